@@ -184,6 +184,7 @@ mod tests {
     #[test]
     fn references_are_read_as_container_engines_read_them() {
         let digest = format!("sha256:{}", "a".repeat(64));
+
         for (image, registry, namespace, repository, reference) in [
             ("alpine", None, None, "alpine", "latest"),
             ("grafana/grafana:11", None, None, "grafana/grafana", "11"),
@@ -199,6 +200,7 @@ mod tests {
             assert_eq!(parsed.repository.as_str(), repository);
             assert_eq!(parsed.reference_or_latest().to_string(), reference);
         }
+
         let invalid = ["", "${IMAGE}", "quay.io/", "Alpine", "a:", "a@sha256:1", "a b", "docker pull", "pull a"];
         for image in invalid.into_iter().chain(["host/virtual_registries/container/x/a"]) {
             assert_eq!(image.parse::<ImageReference>(), Err(ImageReferenceError), "{image}");

@@ -240,6 +240,7 @@ mod tests {
         let stored = checksums_of(&vec![1; size as usize]).encode(&digest);
         let decode = |stored: &[u8], digest, size| Checksums::decode(stored, &keys(), digest, size).is_some();
         assert!(decode(&stored, &digest, size));
+
         for bit in 0..stored.len() * 8 {
             let mut damaged = stored.to_vec();
             damaged[bit / 8] ^= 1 << (bit % 8);
@@ -250,6 +251,7 @@ mod tests {
         }
         assert!(!decode(&stored, &digest, size - 1) && !decode(&stored, &digest, size + BLOCK_BYTES));
         assert!(!decode(&stored, &Digest::sha256(b"b"), size));
+
         let other = ChecksumKeys::new(&[2; 32], &[]);
         let rotated = ChecksumKeys::new(&[2; 32], &[[1; 32]]);
         assert!(Checksums::decode(&stored, &other, &digest, size).is_none());

@@ -290,6 +290,7 @@ mod tests {
     fn invalid_settings_are_refused_without_printing_secrets() {
         assert_eq!(refusal(s3()), "valid");
         assert_eq!(refusal(Cloud { prefix: String::new(), ..s3() }), "valid");
+
         let table = [
             (Cloud { allow_http: false, ..s3() }, "the endpoint of the object store uses http://"),
             (
@@ -309,6 +310,7 @@ mod tests {
             (Cloud { service: azure("acc", ""), ..s3() }, "the container of the object store is empty"),
             (Cloud { service: azure("", "con"), ..s3() }, "the account of the object store is empty"),
         ];
+
         for (cloud, expected) in table {
             let refusal = refusal(cloud);
             assert!(refusal.starts_with(expected), "{refusal}");

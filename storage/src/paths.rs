@@ -309,6 +309,7 @@ mod tests {
     #[test]
     fn names_that_are_never_written_are_rejected() {
         let hex = Digest::sha256(b"").hex();
+
         for name in [
             MARKER.to_owned(),
             PROBE.to_owned(),
@@ -370,6 +371,7 @@ mod tests {
             if changed == name {
                 return Ok(());
             }
+
             // `Path` normalises some names itself. Those are not tested here.
             let Ok(path) = Path::parse(&changed) else { return Ok(()) };
             if let Some((found, part)) = parse(&path) {

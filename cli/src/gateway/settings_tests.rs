@@ -49,6 +49,7 @@ fn invalid_settings_are_refused_with_a_reason() {
         let error = resolved(&[&MINIMUM[..], arguments].concat(), "").unwrap_err().to_string();
         assert!(error.contains(part), "{error}");
     }
+
     for (arguments, file, part) in [
         (&MINIMUM[2..], "", "no node is configured"),
         (&MINIMUM[..2], "", "no bucket is configured"),

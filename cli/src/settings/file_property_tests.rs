@@ -87,6 +87,7 @@ proptest! {
             done(damage, at, &mut lines);
         }
         let text = lines.join("\n");
+
         match parse::<PullOptions>(&text) {
             // The result matches the TOML document, and nothing was skipped.
             Ok(file) => {

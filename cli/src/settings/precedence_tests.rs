@@ -37,6 +37,7 @@ fn compare<T: Args + DeserializeOwned + PartialEq + Debug>(example: &str) {
     flatten(&uncommented(example), &[], &mut keys);
     let command = T::augment_args_for_update(Command::new("test"));
     let defaults = merged::<T>(&[], "").unwrap();
+
     // Options without an effect are hidden.
     for argument in
         command.get_arguments().filter(|argument| argument.get_id() != "upstreams" && !argument.is_hide_set())
@@ -47,6 +48,7 @@ fn compare<T: Args + DeserializeOwned + PartialEq + Debug>(example: &str) {
         let by_flag = merged::<T>(&[&flag], "").unwrap();
         assert_eq!(merged::<T>(&[], &file).unwrap(), by_flag, "{flag}");
         assert_eq!(variable(argument).unwrap(), format!("ROADSTEAD_{}", id.to_uppercase()));
+
         // The help text names the default, unless it depends on the role or on other options.
         let help = argument.get_help().unwrap().to_string();
         let default = help.split_once("[default: ").and_then(|(_, rest)| rest.strip_suffix(']'));
@@ -55,6 +57,7 @@ fn compare<T: Args + DeserializeOwned + PartialEq + Debug>(example: &str) {
             assert_eq!(by_default, defaults, "{help}");
         }
     }
+
     assert!(keys.is_empty(), "no flag sets {keys:?}");
 }
 

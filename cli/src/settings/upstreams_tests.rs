@@ -70,6 +70,7 @@ fn a_file_may_say_more() {
     );
     assert_eq!((upstream.settings.on_not_found, upstream.settings.on_error), (OnNotFound::Gone, OnError::Next));
     assert_eq!(in_file("").unwrap().settings.validity, DAY);
+
     let upstream = in_file(
         "group = 'default'\ndescription = 'images of our teams'\ncache_validity = '2h'\n\
          filters = [{ effect = 'deny', image = 'internal/**' }]",
@@ -80,6 +81,7 @@ fn a_file_may_say_more() {
         (Some("images of our teams"), SECOND * 7200)
     );
     assert_eq!(upstream.settings.rules.as_slice().len(), 1);
+
     let invalid = in_file("filters = [{ effect = 'deny', image = 'Big' }]").unwrap_err().to_string();
     assert!(invalid.starts_with("`filters` of upstream `hub`: filter 1: image"), "{invalid}");
     assert!(in_file("group = 'other'").unwrap_err().to_string().contains("has a `group` other than `default`"));
@@ -131,6 +133,7 @@ proptest! {
         equals in "=|==|",
     ) {
         let text = format!("{name}{equals}{url}");
+
         match flags(&[&text]) {
             Ok(upstreams) => {
                 let upstream = upstreams.into_iter().next().unwrap();

@@ -88,6 +88,7 @@ fn invalid_settings_are_refused_with_a_reason() {
         let error = refused(arguments, file);
         assert!(error.contains(part), "{error}");
     }
+
     let upstream = ["--upstream", "a=http://10.1.2.3:5000", "--allow-upstream-network", "10.1.0.0/16"];
     assert!(settings(&upstream, "").is_ok());
     assert!(settings(&["--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0"], "").is_ok());
@@ -110,6 +111,7 @@ fn no_upstream_gets_a_secret_of_the_same_configuration() {
         );
         settings(&[], &file).map(|_| ()).map_err(|error| error.to_string())
     };
+
     assert_eq!(with_password("password"), Ok(()));
     for name in ["metrics", "bucket"] {
         let error = with_password(name).unwrap_err();
@@ -171,6 +173,7 @@ fn deviations_from_the_checklist_are_warnings() {
         shown.lines().filter_map(|line| line.strip_prefix("# Warning: ").map(str::to_owned)).collect::<Vec<_>>()
     };
     let proxy = "trusted_proxies = [\"10.0.0.0/24\"]\n";
+
     for (text, parts) in [
         ("", &[][..]),
         ("anonymous_pull = true", &[]),

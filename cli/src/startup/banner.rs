@@ -270,6 +270,7 @@ The first command to try:
 
 "
         );
+
         assert_eq!(banner().to_string(), expected);
     }
 

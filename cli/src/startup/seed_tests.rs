@@ -67,6 +67,7 @@ async fn a_setting_that_is_not_in_effect_is_named() {
     let settings = with_password(settings());
     let configuration = stored(&settings, &keyring).await;
     let (_, upstreams) = first_registry(&configuration).unwrap();
+
     let changes: [(Change, &str); 5] = [
         (|upstreams| upstreams[0].settings.name.push('x'), "docker-hubx is not stored"),
         (|upstreams| upstreams[0].settings.url = "https://other.example".parse().unwrap(), "a different url"),
@@ -74,6 +75,7 @@ async fn a_setting_that_is_not_in_effect_is_named() {
         (|upstreams| upstreams[0].settings.on_error = OnError::Next, "a different on_error"),
         (|upstreams| upstreams[1].credentials.as_mut().unwrap().password = Secret::new("other"), "or password"),
     ];
+
     for (change, expected) in changes {
         let mut configured = settings.upstreams.clone();
         change(&mut configured);

@@ -156,6 +156,7 @@ async fn invented_backups_neither_stop_nor_displace_the_real_ones() {
     let server = Roadstead::start(world.serve(&[&["--upstream", &world.upstream_arg()][..], &OFTEN].concat()));
     let written = || backups_written(&server);
     until("a backup is written", || written() > 0).await;
+
     for minutes in 20..40 {
         let time = std::time::SystemTime::now() + std::time::Duration::from_secs(minutes * 60);
         let name = humantime::format_rfc3339_seconds(time).to_string().replace(':', "");
@@ -163,12 +164,15 @@ async fn invented_backups_neither_stop_nor_displace_the_real_ones() {
         std::fs::create_dir(&folder).unwrap();
         std::fs::write(folder.join("0.last"), "invented").unwrap();
     }
+
     // No user may read this file, so it behaves like an object that the store has archived.
     let unreadable = world.data("blobs/backups/2001-01-01T000000Z");
     std::fs::create_dir(&unreadable).unwrap();
     std::os::unix::fs::symlink("/proc/sys/vm/drop_caches", unreadable.join("0.last")).unwrap();
+
     let before = written();
     until("backups are still written", || written() >= before + 3).await;
+
     assert!(server.stop().logged.contains("that the secret key cannot decrypt"));
     let real = files(&world.data("blobs/backups")).into_iter().filter(|file| file.metadata().unwrap().len() > 100);
     assert!(real.count() >= 4);

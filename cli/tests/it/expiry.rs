@@ -42,6 +42,7 @@ async fn every_certificate_of_every_file_is_in_the_log_the_metrics_and_doctor() 
     let root = reqwest::Certificate::from_pem(authority.pem().as_bytes()).unwrap();
     world.client = reqwest::Client::builder().no_proxy().tls_certs_only([root]).build().unwrap();
     let signed = authority.server(&[]).unwrap();
+
     // The first certificate of each file is valid for centuries.
     world.write("chain.pem", &(signed.certificate + &expiring()));
     world.write("chain.key", &signed.key);
@@ -53,7 +54,9 @@ async fn every_certificate_of_every_file_is_in_the_log_the_metrics_and_doctor() 
         upstream = [{ name = 'own', url = 'https://own.example', ca = 'ca.pem' }]
         upstream_connection = [{ host = 'a.example', ca = 'ca.pem', client_certificate = 'chain.pem', client_key = 'chain.key' }]
         storage.regions.far.s3 = { bucket = 'images', region = 'far', ca = 'ca.pem' }";
+
     let roadstead = Roadstead::start(world.serve(&["--config", &world.write("serve.toml", settings)]));
+
     let names = [
         "a.example ca",
         "a.example client_certificate",

@@ -102,12 +102,14 @@ async fn everything_in_an_existing_directory_is_private() {
     };
     let mode = |path: &Path| std::fs::metadata(path).unwrap().permissions().mode() & 0o777;
     open("");
+
     for is_first in [true, false] {
         let roadstead = world.start();
         world.pull(&roadstead, "1").await;
         if is_first {
             world.until_recorded(&roadstead).await;
         }
+
         let written = files(&world.data(""));
         assert!(written.len() > 5, "{written:?}");
         for file in written {
@@ -118,8 +120,10 @@ async fn everything_in_an_existing_directory_is_private() {
         }
         // An empty directory is closed. One with files may be shared on purpose.
         assert_eq!(mode(&world.data("")), if is_first { 0o700 } else { 0o755 });
+
         let logged = roadstead.stop().logged;
         assert_eq!(logged.contains("run `chmod go-rwx "), !is_first, "{logged}");
+
         for name in ["", "node", "blobs", "spool", "audit"].iter() {
             open(name);
         }

@@ -153,6 +153,7 @@ async fn a_certificate_is_valid_for_its_role_only() {
     let other = Authority::new();
     let node = identity(&authority, ProcessRole::Node);
     let address = start_server(node.clone()).await;
+
     assert_eq!(call(address, node.clone(), ProcessRole::Node).await, Code::AlreadyExists);
     for other_role in [ProcessRole::Gateway, ProcessRole::Admin] {
         assert_eq!(
@@ -161,6 +162,7 @@ async fn a_certificate_is_valid_for_its_role_only() {
             "{other_role}"
         );
     }
+
     assert_eq!(call(address, node, ProcessRole::Gateway).await, Code::Unavailable, "a node is no gateway");
     assert_eq!(
         call(address, identity(&other, ProcessRole::Node), ProcessRole::Node).await,

@@ -79,6 +79,7 @@ async fn invalid_connection_settings_are_refused_with_key_and_file() {
     for (name, content) in [("a.pem", &client.certificate), ("a.key", &client.key), ("other.key", &other.key)] {
         world.write(name, content);
     }
+
     for (text, parts) in [
         ("host = 'https://a'", &["host of [[upstream_connection]] number 1", "without scheme and path"][..]),
         ("host = 'a'", &["`a` sets nothing"]),
@@ -99,6 +100,7 @@ async fn invalid_connection_settings_are_refused_with_key_and_file() {
         assert!(parts.iter().all(|part| said.contains(part)), "{text}: {said}");
         assert!(!said.contains("BEGIN PRIVATE KEY-----\n") && said.lines().count() == 1, "{said}");
     }
+
     assert!(!world.path("data").exists());
 }
 

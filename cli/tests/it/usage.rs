@@ -6,6 +6,7 @@ use roadstead_testkit::{Roadstead, command, refused};
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_flags_are_refused_with_an_explanation() {
     let world = ServerFixture::new().await;
+
     for (args, part) in [
         (&["--listen", "8080"][..], "expected an IP address and a port"),
         (&["--admin-listen", "localhost"], "expected an IP address and a port"),
@@ -27,12 +28,14 @@ async fn invalid_flags_are_refused_with_an_explanation() {
         assert!(said.contains(part), "{args:?}: {said}");
         assert!(!said.contains("hunter2"), "{said}");
     }
+
     assert!(!world.path("roadstead-data").exists());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invalid_file_is_refused_with_the_line() {
     let world = ServerFixture::new().await;
+
     for (text, part) in [
         ("\nlisten = 8080", "line 2: "),
         ("port = 8080", "line 1: unknown field `port`"),
@@ -53,6 +56,7 @@ async fn an_invalid_file_is_refused_with_the_line() {
         assert!(!said.contains("hunter2"), "{said}");
         assert_eq!(said.lines().count(), 1, "{said}");
     }
+
     assert!(!world.path("data").exists());
 }
 

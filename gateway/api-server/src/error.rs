@@ -274,6 +274,7 @@ mod tests {
     fn errors_keep_the_bodies_of_gitlab() {
         let changed = "it was changed by another request: read it again and retry";
         let media_type = "415 Unsupported Media Type: send application/json, application/x-www-form-urlencoded or multipart/form-data";
+
         for (error, key, value) in [
             (ApiError::NotFound, "message", json!("404 Not found")),
             (ApiError::Method(String::new()), "message", json!("405 Method Not Allowed")),

@@ -261,6 +261,7 @@ mod tests {
     #[test]
     fn it_holds_together() {
         let document = document(&endpoints());
+
         let mut names = std::collections::HashSet::new();
         for (path, methods) in document["paths"].as_object().unwrap() {
             for (method, operation) in methods.as_object().unwrap() {
@@ -274,6 +275,7 @@ mod tests {
                 }
             }
         }
+
         let text = document.to_string();
         for (at, _) in text.match_indices("#/components/schemas/") {
             let name = text[at..].trim_start_matches("#/components/schemas/").split('"').next().unwrap();

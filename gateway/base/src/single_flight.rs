@@ -142,6 +142,7 @@ mod tests {
         let flights = Arc::new(SingleFlight::<u8, usize>::default());
         let calls = Arc::new(AtomicUsize::new(0));
         let proceed = Arc::new(Notify::new());
+
         let mut waiting = Vec::new();
         for _ in 0..10 {
             let flights = Arc::clone(&flights);
@@ -155,8 +156,10 @@ mod tests {
                 flights.run(7, work).await
             }));
         }
+
         tokio::task::yield_now().await;
         proceed.notify_one();
+
         let mut led = 0;
         for task in waiting {
             let (value, role) = task.await.unwrap().unwrap();
@@ -194,10 +197,12 @@ mod tests {
                 flights.run(1, work).await
             })
         };
+
         started.notified().await;
         leader.abort();
         let follower = flights.run(1, || async { 9 });
         proceed.notify_one();
+
         assert_eq!(follower.await, Ok((5, FlightRole::Joined)));
     }
 

@@ -115,6 +115,7 @@ mod tests {
     #[test]
     fn ranges_of_a_body_of_ten_bytes() {
         use Selection::{Part, Parts, Whole};
+
         for (value, expected) in [
             ("bytes=0-", Ok(Part(0..10))),
             ("bytes=3-5", Ok(Part(3..6))),
@@ -151,6 +152,7 @@ mod tests {
         ] {
             assert_eq!(select(Some(value), 10), expected, "{value}");
         }
+
         assert_eq!(select(None, 10), Ok(Whole));
         assert_eq!(select(Some("bytes=-1"), 0), Err(Unsatisfiable));
     }

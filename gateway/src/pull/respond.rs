@@ -205,6 +205,7 @@ mod tests {
                 format!("\"{}\"", digest.to_string().to_uppercase()),
                 "\"\"".to_owned(),
             ];
+
             let prefix = |weak: bool| if weak { "W/" } else { "" };
             let listed: Vec<String> =
                 tags.iter().map(|(index, weak)| format!("{}{}", prefix(*weak), candidates[*index])).collect();
@@ -213,6 +214,7 @@ mod tests {
             for line in lines {
                 headers.append(IF_NONE_MATCH, HeaderValue::from_str(&line).expect("a header"));
             }
+
             let expected = tags.iter().any(|(index, _)| *index == 0);
             prop_assert_eq!(not_modified(&headers, &ContentHeaders::of(&digest, JSON, None)), expected);
         }

@@ -348,14 +348,17 @@ mod tests {
         ] {
             assert_eq!(get(path), Ok(PullRequest::Ping(registry.map(RegistryId))), "{path}");
         }
+
         let below = |rest: &str| format!("/v2/virtual_registries/container/7/{rest}");
         assert_eq!(get(&below("library/alpine/manifests/3.20")), manifest(7, "library/alpine", "3.20"));
         assert_eq!(get(&below(&format!("a/manifests/{DIGEST}"))), manifest(7, "a", DIGEST));
         assert_eq!(get(&below("manifests/blobs/manifests/tags")), manifest(7, "manifests/blobs", "tags"));
         assert_eq!(get(&below("a/tags/list/manifests/x")), manifest(7, "a/tags/list", "x"));
+
         let blob = Operation::Blob(DIGEST.parse().unwrap());
         assert_eq!(get(&below(&format!("a/b/blobs/{DIGEST}"))), pull(Some(7), "a/b", blob.clone()));
         assert_eq!(get(&format!("/v2/a/b/blobs/{DIGEST}")), pull(None, "a/b", blob));
+
         let tagged = Operation::Manifest("3".parse().unwrap());
         assert_eq!(get("/v2/library/alpine/manifests/3"), pull(None, "library/alpine", tagged.clone()));
         assert_eq!(get("/v2/virtual_registries/manifests/3"), pull(None, "virtual_registries", tagged));
@@ -379,12 +382,14 @@ mod tests {
     fn segments_are_decoded_once() {
         let below = |rest: &str| format!("/v2/virtual_registries/container/7/{rest}");
         let encoded = DIGEST.replace(':', "%3A");
+
         assert_eq!(get(&below(&format!("a/manifests/{encoded}"))), manifest(7, "a", DIGEST));
         assert_eq!(
             get(&below(&format!("a/%62lobs/{}", encoded.to_lowercase()))),
             get(&below(&format!("a/blobs/{DIGEST}")))
         );
         assert_eq!(get("/v2/virtual%5Fregistries/container/7/a/manifests/b"), manifest(7, "a", "b"));
+
         for (path, error) in [
             (below("a%2Fb/manifests/x"), RouteError::Name(NameError::Repository)),
             (below("a/%2e%2e/b/manifests/x"), RouteError::Name(NameError::Repository)),
@@ -406,6 +411,7 @@ mod tests {
             let after = after.map(str::to_owned);
             pull(None, "a/b", Operation::Tags(ListPage { limit, after }))
         };
+
         assert_eq!(get("/v2/a/b/tags/list"), tags(None, None));
         assert_eq!(get("/v2/a/b/tags/list?n=10&last=x%2By&n=20&unknown"), tags(Some(10), Some("x+y")));
         assert_eq!(get("/v2/a/b/tags/list?n=0"), tags(Some(0), None));
@@ -413,6 +419,7 @@ mod tests {
         for limit in ["-1", "x", "+1", "99999999999999999999999"] {
             assert_eq!(get(&format!("/v2/a/tags/list?n={limit}")), Err(RouteError::Limit), "{limit}");
         }
+
         let referrers = |artifact_type: Option<&str>| {
             let subject = DIGEST.parse().unwrap();
             let artifact_type = artifact_type.map(str::to_owned);
@@ -439,6 +446,7 @@ mod tests {
     #[test]
     fn other_paths_are_rejected() {
         let below = |rest: &str| format!("/v2/virtual_registries/container/7/{rest}");
+
         for (path, error) in [
             ("/".to_owned(), RouteError::Unknown),
             ("/v1/".to_owned(), RouteError::Unknown),

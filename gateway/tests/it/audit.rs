@@ -54,11 +54,13 @@ async fn records(world: &GatewayFixture, query: &str, count: usize) -> Vec<Value
 async fn a_pull_is_recorded_with_its_response() {
     let (world, image) = with_image(GatewayFixture::start().await, &[1000]).await;
     let layer = image.layers()[0].digest().to_owned();
+
     let answer = world.request(Method::GET, &manifest("a/b", "x"), &[("x-request-id", "mine")]).await;
     world.request(Method::HEAD, &manifest("a/b", "x"), &[]).await;
     world.request(Method::HEAD, &blob("a/b", &layer), &[]).await;
     world.request(Method::GET, &blob("a/b", &layer), &[("range", "bytes=0-9")]).await;
     world.request(Method::GET, &manifest("a/b", "gone"), &[]).await;
+
     let found_records = records(&world, "kind=pull", 4).await;
     let of = |part: &str| found_records.iter().find(|record| record.to_string().contains(part)).unwrap().clone();
     let mut pull = of("mine");
@@ -74,6 +76,7 @@ async fn a_pull_is_recorded_with_its_response() {
             "bytes": answer.body.len(), "duration_ms": null, "client": "127.0.0.1",
         })
     );
+
     let head = of("HEAD");
     assert_eq!((&head["bytes"], &head["cache"], &head["reference"]), (&json!(0), &json!("hit"), &json!("x")));
     let part = of("\"blob\"");
@@ -147,8 +150,10 @@ async fn maintainers_read_the_records_of_their_group_and_readers_none() {
     token(&world, 1, Role::Maintainer, "rst_ours").await;
     token(&world, group.0, Role::Maintainer, "rst_theirs").await;
     token(&world, 1, Role::Reader, "rst_reader").await;
+
     world.request(Method::GET, &manifest("a/b", "x"), &[]).await;
     records(&world, "", 1).await;
+
     for (principal, query, status, count) in [
         ("rst_ours", "", 200, 1),
         ("rst_ours", "?group_id=1", 200, 1),
@@ -240,9 +245,11 @@ async fn a_change_is_recorded_without_the_password() {
         let request = request.header("content-type", "application/json").body(body.to_owned());
         request.send().await.unwrap().status()
     };
+
     let body = r#"{"url":"https://quay.example","name":"quay","username":"me","password":"hunter2"}"#;
     assert_eq!(change(body).await, 201);
     assert_eq!(change(body).await, 400, "there is a twin");
+
     let found_records = records(&world, "kind=change", 2).await;
     assert_eq!(found_records[1]["action"], "upstream.create");
     assert_eq!(found_records[1]["object"], json!({"type": "upstream", "id": 2, "name": "quay"}));
@@ -276,12 +283,14 @@ async fn a_change_of_links_belongs_to_the_group_of_the_upstream() {
         let request = request.header("content-type", "application/json").body(body.to_string());
         assert!(request.send().await.unwrap().status().is_success(), "{path}");
     };
+
     call(Method::PATCH, "registry_upstreams/1", json!({ "position": 1 })).await;
     call(Method::DELETE, "registry_upstreams/1", json!({})).await;
     call(Method::POST, "registry_upstreams", json!({ "registry_id": 1, "upstream_id": 1 })).await;
     // The upstream belongs to no registry when it is deleted.
     call(Method::DELETE, "registry_upstreams/2", json!({})).await;
     call(Method::DELETE, "upstreams/1", json!({})).await;
+
     let found_records = records(&world, "kind=change", 5).await;
     let groups: Vec<_> = found_records.iter().map(|record| (&record["action"], &record["group_id"])).collect();
     let actions = ["upstream.delete", "link.delete", "link.create", "link.delete", "link.move"];

@@ -44,6 +44,7 @@ async fn bytes_are_streamed_and_the_end_is_held_back_until_the_digest_is_verifie
     let image = Image::builder(2).layers(&[3_000_000]).build();
     world.upstream().push("a", "x", &image);
     let layer = &image.layers()[0];
+
     // All but the last byte have arrived. The end of the body is held back until its digest is verified.
     world.upstream().set_faults([hang(2_999_999)]);
     let mut response = world.begin(&blob("a", layer.digest())).await;
@@ -52,9 +53,11 @@ async fn bytes_are_streamed_and_the_end_is_held_back_until_the_digest_is_verifie
         seen += response.chunk().await.unwrap().unwrap().len();
     }
     assert_eq!(seen, 3_000_000 - 64 * 1024);
+
     let range = [("range", "bytes=2900000-2900009")];
     let part = world.request(Method::GET, &blob("a", layer.digest()), &range).await;
     assert!(part.body == layer.content().read(2_900_000, 10), "a range before the end does not wait for it");
+
     world.upstream().release();
     while let Some(piece) = response.chunk().await.unwrap() {
         seen += piece.len();
@@ -164,9 +167,11 @@ async fn stalled_bodies_of_one_upstream_do_not_delay_others() {
     let well = Image::builder(77).layers(&[100_000]).build();
     world.upstreams[1].push("well", "x", &well);
     world.get(&manifest("well", "x")).await;
+
     world.upstreams[0].set_faults([hang(10_000)]);
     let paths: Vec<String> = stuck.iter().map(|image| blob("stuck", image.layers()[0].digest())).collect();
     let begun = futures::future::join_all(paths.iter().map(|path| world.begin(path)));
+
     let (_, ()) = tokio::join!(begun, async {
         world.upstreams[0]
             .wait_for(|counters| counters.in_flight(Kind::BlobGet) == limits::DOWNLOADS_OF_A_SOURCE_MAX as u64)
@@ -185,6 +190,7 @@ async fn requests_to_a_silent_upstream_do_not_delay_those_to_others() {
     let [healthy, silent] = &world.upstreams[..] else { panic!("two upstreams") };
     healthy.push("a", "x", &image);
     silent.set_faults([Fault::new(Effect::Hold)]);
+
     let paths: Vec<_> = (0..300).map(|tag| manifest("b", &tag.to_string())).collect();
     let mut first_answer = futures::future::select_all(paths.iter().map(|path| Box::pin(world.get(path))));
     let many_wait = silent.wait_for(|counters| counters.of(Kind::ManifestGet) >= 120);
@@ -192,6 +198,7 @@ async fn requests_to_a_silent_upstream_do_not_delay_those_to_others() {
         _ = &mut first_answer => panic!("no answer can have come"),
         _ = many_wait => {}
     }
+
     let path = manifest("a", "x");
     let answer = tokio::select! {
         _ = &mut first_answer => panic!("the other upstream was asked only after one of these requests had timed out"),
@@ -236,11 +243,13 @@ async fn a_proxy_that_sends_a_layer_only_when_it_has_all_of_it_is_waited_for_and
         },
     )
     .await;
+
     let slow = Image::builder(1).layers(&[100_000; 12]).build();
     let ready = Image::builder(2).layers(&[1000]).build();
     world.upstream().push("slow", "x", &slow);
     world.upstream().push("ready", "x", &ready);
     world.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::BlobGet).in_repository("slow")]);
+
     world.get(&manifest("slow", "x")).await;
     let (awaited, abandoned) = slow.layers().split_at(6);
     let mut bodies = Vec::new();

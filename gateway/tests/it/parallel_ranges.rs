@@ -46,6 +46,7 @@ async fn no_fault_of_ranges_reaches_the_client() {
         Fault::new(Effect::Reset { after: 40_000 }).skip(1),
         Fault::new(Effect::ExpireRedirects { after: 100 }).skip(8).times(1),
     ];
+
     for (seed, fault) in (2..).zip(faults) {
         println!("pulling with {fault:?}");
         let image = Image::builder(seed).layers(&[2_000_000]).build();
@@ -73,6 +74,7 @@ async fn takes_ranges(world: &GatewayFixture, seed: u64) -> bool {
 async fn a_request_that_is_refused_beside_ranges_is_repeated_and_pauses_nothing() {
     let refusal = |status, kind| Fault::bare_status(status, "busy").on(kind).times(2);
     let long_wait = [refusal(429, Kind::ManifestGet), Fault::header("retry-after", "60").on(Kind::ManifestGet)];
+
     for faults in [
         vec![refusal(429, Kind::ManifestGet)],
         vec![refusal(503, Kind::ManifestGet)],
@@ -82,6 +84,7 @@ async fn a_request_that_is_refused_beside_ranges_is_repeated_and_pauses_nothing(
         let (world, layer) = with_slow_connections(4_000_000, None).await;
         world.upstream().set_auth(Auth::Token(TokenAuth::default()));
         world.upstream().push("b", "x", &Image::builder(9).layers(&[10]).build());
+
         let refused = async {
             eventually("ranges are open", async || world.upstream().counters().in_flight(Kind::BlobGet) > 8).await;
             world.upstream().set_faults(faults.clone());
@@ -90,6 +93,7 @@ async fn a_request_that_is_refused_beside_ranges_is_repeated_and_pauses_nothing(
         };
         let path = blob("a", layer.digest());
         assert_eq!(tokio::join!(world.get(&path), refused).0.digest(), layer.digest());
+
         assert!(takes_ranges(&world, 2).await);
         assert!(world.upstream().counters().peak_in_flight(Kind::BlobGet) <= 11, "a third fewer than 16");
         tokio::time::resume();
@@ -133,6 +137,7 @@ async fn a_layer_that_is_always_damaged_is_downloaded_twice_and_its_end_is_never
     let layer = image.layers()[0].digest();
     world.upstream().push("a", "x", &image);
     world.upstream().set_faults([Fault::new(Effect::Corrupt { at: 5 }).on(Kind::BlobGet)]);
+
     for range in ["bytes=0-", "bytes=-47"].repeat(4) {
         if let Ok(response) = world.send(Method::GET, &world.url(&blob("a", layer)), &[("range", range)]).await {
             assert!(response.status() == 502 || response.bytes().await.is_err(), "{range}");
@@ -141,6 +146,7 @@ async fn a_layer_that_is_always_damaged_is_downloaded_twice_and_its_end_is_never
             .await;
     }
     assert_eq!(world.upstream().counters().blob_gets(layer), 2);
+
     world.upstream().set_faults([]);
     world.clock.advance(Duration::from_secs(5));
     assert_eq!(world.get(&blob("a", layer)).await.digest(), layer);

@@ -68,10 +68,12 @@ async fn configuration_and_layers_are_prefetched() {
     let world = GatewayFixture::start().await.prefetching(4).await;
     let by_tag = pushed(&world, "a", 1, &[3_000_000, 10, 20_000]);
     let by_digest = pushed(&world, "b", 2, &[700]);
+
     pull_manifest(&world, "a", "x").await;
     pull_manifest(&world, "b", by_digest.digest()).await;
     settle_all(&world, &by_tag).await;
     settle_all(&world, &by_digest).await;
+
     world.upstream().stop().await;
     for (repository, image) in [("a", &by_tag), ("b", &by_digest)] {
         for part in image.blobs() {
@@ -81,6 +83,7 @@ async fn configuration_and_layers_are_prefetched() {
             world.get(&blob(repository, part.digest())).await;
         }
     }
+
     wait_for_outcome(&world, "fetched", 6).await;
     assert_eq!(metric(&world, "roadstead_prefetches_used_total").await, 6, "each once");
     let bytes: u64 = by_tag.blobs().chain(by_digest.blobs()).map(|part| part.size()).sum();
@@ -223,6 +226,7 @@ async fn no_prefetch_starts_while_many_downloads_are_running() {
     let busy = pushed(&world, "busy", 1, &[100; 32]);
     let image = pushed(&world, "a", 2, &[1000, 2000]);
     world.upstream().set_faults([hold().in_repository("busy")]);
+
     let paths: Vec<_> = busy.layers().iter().map(|layer| blob("busy", layer.digest())).collect();
     let clients = futures::future::join_all(paths.iter().map(|path| world.get(path)));
     let meanwhile = async {
@@ -235,6 +239,7 @@ async fn no_prefetch_starts_while_many_downloads_are_running() {
         world.upstream().release();
     };
     let (answers, ()) = tokio::join!(clients, meanwhile);
+
     assert!(answers.iter().all(|answer| answer.status == 200));
     settle_all(&world, &image).await;
 }

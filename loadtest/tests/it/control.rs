@@ -111,6 +111,7 @@ async fn the_changes_of_a_scenario_are_applied() {
 #[tokio::test]
 async fn invalid_input_is_refused_with_the_reason_and_changes_nothing() {
     let world = world().await;
+
     for (method, setting, body, status, reason) in [
         (Method::PUT, "faults", r#"[{"effect":"no such"}]"#, 400, "unknown variant `no such`"),
         (Method::PUT, "faults", "[", 400, "EOF while parsing"),
@@ -126,6 +127,7 @@ async fn invalid_input_is_refused_with_the_reason_and_changes_nothing() {
         let text = refused.text().await.unwrap();
         assert!(text.contains(reason), "{setting} {body}: {text}");
     }
+
     assert_eq!(world.get_layer().await.status(), 200);
     let registry_path = format!("{}/v2/", world.upstream.control_url().unwrap());
     assert_eq!(world.client.get(registry_path).send().await.unwrap().status(), 404);

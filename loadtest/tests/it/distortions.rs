@@ -36,6 +36,7 @@ async fn a_low_bandwidth_sends_single_bytes() {
 async fn an_endless_body_continues_after_the_content() {
     let world = UpstreamFixture::start().await;
     world.upstream.set_faults([Fault::new(Effect::Endless)]);
+
     for path in [world.layer_path(), manifest_path("1")] {
         let mut response = world.get(&path).await;
         assert_eq!(header(&response, "content-length"), None);
@@ -47,6 +48,7 @@ async fn an_endless_body_continues_after_the_content() {
             assert_eq!(digest_of(&received[..100_000]), world.layer().digest());
         }
     }
+
     // A range starts at the requested offset and is endless too.
     let mut response = world.get_range("bytes=10-19").await;
     let mut received = 0;
@@ -63,6 +65,7 @@ async fn a_redirect_can_lead_to_any_location() {
     let registry = world.upstream.url();
     let cdn = world.upstream.cdn_url();
     let digest = world.layer().digest().to_owned();
+
     for (template, location) in [
         ("http://registry.invalid/x", "http://registry.invalid/x".to_owned()),
         ("{registry}{target}", format!("{registry}{}", world.layer_path())),
@@ -72,8 +75,10 @@ async fn a_redirect_can_lead_to_any_location() {
         let response = world.get_layer().await;
         assert_eq!((response.status().as_u16(), header(&response, "location")), (307, Some(location.as_str())));
     }
+
     let expired = format!("{cdn}/blobs/{digest}?signature=0");
     assert_eq!(world.client.get(&expired).send().await.unwrap().status(), 403);
+
     let see_other = Effect::RedirectTo { location: "/elsewhere".into(), status: 303 };
     world.upstream.set_faults([Fault::new(see_other).on(Kind::ManifestGet)]);
     assert_eq!(world.get(&manifest_path("1")).await.status(), 303);

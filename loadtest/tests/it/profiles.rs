@@ -77,6 +77,7 @@ async fn every_registry_challenges_with_its_realm_and_service() {
         let world = world(profile).await;
         assert_eq!(world.challenge().await, (401, realm.to_owned(), service.to_owned()), "{profile}");
     }
+
     for profile in [Profile::Mcr, Profile::Kubernetes, Profile::Plain] {
         let ping = world(profile).await.get("/v2/").await;
         assert_eq!((ping.status().as_u16(), header(&ping, "www-authenticate")), (200, None), "{profile}");
@@ -100,6 +101,7 @@ async fn token_fields_and_lifetimes_match_the_registry() {
         let (answer, token) = world.signed_in(repository, USER).await;
         assert_eq!(answer.as_object().unwrap().keys().collect::<Vec<_>>(), fields, "{profile}");
         assert_eq!(answer["expires_in"].as_u64(), expires_in, "{profile}");
+
         let path = format!("/v2/{repository}/manifests/1");
         let pull = world.with_token(Method::GET, &path, &token).header("accept", "*/*");
         assert_eq!(pull.send().await.unwrap().status(), 200, "{profile}");
@@ -161,6 +163,7 @@ async fn most_registries_redirect_blobs() {
     ] {
         let world = world(profile).await;
         world.upstream.set_auth(Auth::None);
+
         let blob = world.get_layer().await;
         assert_eq!(blob.status(), status, "{profile}");
         assert_eq!(world.head(&world.layer_path()).await.status(), head, "{profile}");
@@ -183,24 +186,29 @@ async fn docker_hub_counts_pulls_down_to_a_429() {
     let path = manifest_path("1");
     let send = |method| world.with_token(method, &path, &token).send();
     let remaining = |answer: &Response| header(answer, "ratelimit-remaining").map(str::to_owned);
+
     for _ in 0..3 {
         let head = send(Method::HEAD).await.unwrap();
         assert_eq!((head.status().as_u16(), remaining(&head).as_deref()), (200, Some("2;w=3600")));
         assert_eq!(header(&head, "ratelimit-limit"), Some("100;w=3600"));
         assert_eq!(header(&head, "docker-ratelimit-source"), Some("127.0.0.1"));
     }
+
     for left in ["1;w=3600", "0;w=3600"] {
         let pulled = send(Method::GET).await.unwrap();
         assert_eq!((pulled.status().as_u16(), remaining(&pulled).as_deref()), (200, Some(left)));
     }
+
     let refused = send(Method::GET).await.unwrap();
     assert_eq!((refused.status().as_u16(), remaining(&refused).as_deref()), (429, Some("0;w=3600")));
     let text = refused.text().await.unwrap();
     assert!(text.contains("TOOMANYREQUESTS") && text.contains("https://www.docker.com/increase-rate-limit"), "{text}");
+
     // HEAD requests and missing manifests are not counted, and authenticated clients have a separate budget.
     assert_eq!(send(Method::HEAD).await.unwrap().status(), 200);
     let missing = world.with_token(Method::GET, &manifest_path("none"), &token).send().await.unwrap();
     assert_eq!(missing.status(), 404);
+
     let (_, token) = world.signed_in(REPOSITORY, USER).await;
     let pulled = world.with_token(Method::GET, &path, &token).send().await.unwrap();
     assert_eq!(header(&pulled, "ratelimit-remaining"), Some("101;w=3600"));

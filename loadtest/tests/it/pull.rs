@@ -20,6 +20,7 @@ async fn error_code(response: reqwest::Response) -> String {
 async fn a_whole_image_is_pulled_and_every_digest_matches() {
     let world = UpstreamFixture::start().await;
     assert_eq!(world.get("/v2/").await.status(), 200);
+
     for reference in ["1", world.image.digest()] {
         let response = world.get(&manifest_path(reference)).await;
         assert_eq!(response.status(), 200);
@@ -32,6 +33,7 @@ async fn a_whole_image_is_pulled_and_every_digest_matches() {
         assert_eq!(manifest["config"]["digest"], world.image.id());
         assert_eq!(manifest["layers"].as_array().unwrap().len(), 2);
     }
+
     for blob in world.image.blobs() {
         let response = world.get(&blob_path(blob.digest())).await;
         assert_eq!(response.content_length(), Some(blob.size()));

@@ -86,6 +86,7 @@ async fn two_drivers_share_the_pulls_and_servers_take_turns() {
         &image,
     ];
     let joining = ["join", &leader];
+
     let ((code, report), joined) = tokio::join!(run(&args), program(&joining));
     assert!(code == 0 && joined.status.success(), "{joined:?}");
     for (server, world) in [one, other].iter().enumerate() {

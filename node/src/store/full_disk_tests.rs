@@ -49,6 +49,7 @@ fn a_commit_waits_for_space_and_reads_go_on() {
         write(&state, index, 1 << 20).expect("it does not sync");
     }
     assert_eq!(rows(&state), 41, "the file was extended, and reads see what is not on disk");
+
     thread::scope(|scope| {
         // Dropped if an assertion fails, so that the commit ends.
         let _permit = disk.allow_waits();
@@ -63,6 +64,7 @@ fn a_commit_waits_for_space_and_reads_go_on() {
         full_disk.set_full(false);
         synced.recv().expect("a result").expect("there is space again");
     });
+
     assert!(!disk.is_full());
     write(&state, 41, 10).expect("the database is usable");
     state.checkpoint().expect("the database is usable");
@@ -118,6 +120,7 @@ proptest! {
         let (has_delayed, delayed, is_extended) = <(AtomicBool, Mutex<Delayed>, AtomicBool)>::default();
         let file = DatabaseFile { file, path, disk, has_delayed, delayed, is_extended };
         let mut expected = Vec::new();
+
         for step in steps {
             match step {
                 Step::SetFull(is_full) => full_disk.set_full(is_full),
@@ -136,6 +139,7 @@ proptest! {
                 // Without a permit it fails on a full disk.
                 Step::Sync => drop(file.sync_data()),
             }
+
             for start in [0, expected.len() / 2] {
                 let mut content = vec![1; expected.len() - start];
                 file.read(start as u64, &mut content).expect("a read");
@@ -143,6 +147,7 @@ proptest! {
             }
             prop_assert_eq!(file.len().expect("a length"), expected.len() as u64);
         }
+
         full_disk.set_full(false);
         // The first sync after an extension does not write.
         for _ in 0..2 { file.sync_data().expect("there is space"); }

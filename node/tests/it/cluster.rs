@@ -92,10 +92,12 @@ async fn a_leader_ends_no_session_for_keep_alives_missed_without_a_quorum() {
     let leader = cluster.node(first).meta();
     bootstrap(&leader).await;
     let end_expired = async || leader.end_expired_sessions().await.expect("a step of the job");
+
     for outage in [2 * SECOND, 5 * SECOND] {
         let registration = Registration::alone(GatewayId("gateway".into()), RegionId::default_region());
         let session = leader.open_session(&registration).await.expect("a session");
         assert_eq!(end_expired().await, []);
+
         cluster.isolate(3 - first);
         // The write waits longer for a quorum than the election timeout. The other member lacks the entry and cannot
         // become leader.
@@ -104,6 +106,7 @@ async fn a_leader_ends_no_session_for_keep_alives_missed_without_a_quorum() {
             clock.advance(SECOND);
             assert_eq!(end_expired().await, [], "no keep-alive could arrive");
         }
+
         cluster.heal();
         // On a busy machine a second may pass without a heartbeat. The leader then restarts its count, so the session
         // ends later, but never earlier.
@@ -174,18 +177,22 @@ async fn an_interrupted_snapshot_installation_is_completed_at_the_next_start() {
     let mut cluster = Cluster::start_with(root.path(), 3, compaction, Arc::new(SystemClock)).await;
     let leader = cluster.leader_of(&[1, 2, 3]).await;
     bootstrap(&cluster.node(leader).meta()).await;
+
     let isolated = others(leader)[0];
     cluster.stop(isolated).await;
     put_tokens(&cluster.node(leader).meta(), 0..120).await;
     cluster.compacted(leader, 90).await;
     let covered = cluster.node(leader).status().snapshot;
+
     // The state after a crash between the installation of the snapshot file and that of the state.
     let snapshot = |id| cluster.directory(id).join("snapshot");
     std::fs::copy(snapshot(leader), snapshot(isolated)).expect("the snapshot");
     cluster.isolate(isolated);
     cluster.start_member(isolated).await;
+
     let status = cluster.node(isolated).status();
     assert!(status.applied >= covered && status.snapshot == covered, "{status:?}");
+
     let (revision, expected) = tokens(&cluster.node(leader).meta(), Consistency::Linearizable).await;
     cluster.heal();
     cluster.applied(isolated, revision.0).await;

@@ -30,6 +30,7 @@ async fn crash_repeatedly(seed: u64, checkpoint: Duration, compaction: Compactio
         config.compaction = compaction;
     };
     let mut world = ClusterFixture::start_with(adjust, Arc::new(SystemClock)).await;
+
     let mut expected = Vec::new();
     for round in 0..4 {
         world.power.cut_after(200 + seed * 37 % 211 + round * 53);
@@ -41,6 +42,7 @@ async fn crash_repeatedly(seed: u64, checkpoint: Duration, compaction: Compactio
             expected.extend(acknowledged);
         }
         assert!(!world.power.is_on());
+
         world.crash().await;
         world.start_again(seed * 1000 + round + 1).await;
         let (_, found) = tokens(&world.meta(), Consistency::Linearizable).await;
@@ -48,6 +50,7 @@ async fn crash_repeatedly(seed: u64, checkpoint: Duration, compaction: Compactio
             assert!(found.contains(name), "seed {seed}, round {round}: {name} was acknowledged and lost");
         }
     }
+
     assert!(expected.len() > 20, "only {} writes were acknowledged", expected.len());
 }
 

@@ -49,6 +49,7 @@ async fn the_leader_reports_a_member_whose_clock_differs() {
     net.clocks = clocks.iter().map(|(id, clock)| (*id, Arc::clone(clock) as _)).collect();
     net.form(3).await;
     let leader = net.leader(&[1, 2, 3]).await;
+
     let (member, wrong) = clocks.iter().find(|(id, _)| *id != leader).expect("each member has a clock");
     wrong.set(NOW.after(Duration::from_secs(300 * 24 * 3600)));
     let reported = async {
@@ -61,6 +62,7 @@ async fn the_leader_reports_a_member_whose_clock_differs() {
             next_poll().await;
         }
     };
+
     let reported = tokio::time::timeout(TEST_TIMEOUT, reported).await.expect("the next heartbeat tells the time");
     assert_eq!(reported, (format!("node {member}"), format!("node {leader}")));
 }
@@ -69,6 +71,7 @@ async fn the_leader_reports_a_member_whose_clock_differs() {
 async fn the_status_shows_every_member_and_why_one_is_unreachable() {
     let (mut net, leader) = three().await;
     let follower = others(leader)[0];
+
     let status = net.admin(follower).status(pb::StatusRequest { local: false }).await.expect("a status").into_inner();
     assert_eq!(status.leader, leader);
     assert_eq!(Some(status.cluster.as_str()), net.node(1).cluster());
@@ -78,6 +81,7 @@ async fn the_status_shows_every_member_and_why_one_is_unreachable() {
         assert_eq!((node.role(), node.voter, node.error.as_str()), (role, true, ""), "{node:?}");
         assert_eq!(node.address, net.address(node.node));
     }
+
     let crashed = others(leader)[1];
     net.crash(crashed).await;
     let status = net.admin(follower).status(pb::StatusRequest { local: false }).await.expect("a status").into_inner();

@@ -176,22 +176,26 @@ async fn a_node_that_cannot_be_added_is_refused_with_the_reason() {
         let request = pb::AddNodeRequest { node, address: net.address(address_of), voter: true };
         net.admin(1).add_node(request).await.expect_err("it is refused").message().to_owned()
     };
+
     let foreign = add(7, 7).await;
     assert!(foreign.contains("node 7 belongs to cluster"), "{foreign}");
     let misnamed = add(3, 2).await;
     assert!(misnamed.contains("this is node 2, not node 3: add it under the number 2"), "{misnamed}");
     let taken = add(1, 2).await;
     assert!(taken.contains("node 1 is already a member"), "{taken}");
+
     let renamed = net.address(2).replace("127.0.0.1", "localhost");
     let request = pb::AddNodeRequest { node: 2, address: renamed.clone(), voter: true };
     let other = net.admin(1).add_node(request).await.expect_err("the node has another address").message().to_owned();
     assert!(other.contains(&format!("its own address is {}: add it by that address", net.address(2))), "{other}");
     assert!(other.contains(&format!("restart it with `--address {renamed}`")), "{other}");
+
     let address = add(2, 1).await;
     assert!(address.contains("node 1 already has the address"), "{address}");
     let request = pb::AddNodeRequest { node: 9, address: "127.0.0.1:1".to_owned(), voter: true };
     let unreachable = net.admin(1).add_node(request).await.expect_err("no process listens there");
     assert!(unreachable.message().contains("127.0.0.1:1 cannot be added"), "{unreachable}");
+
     assert_eq!(net.node(1).status().voters, [1]);
     assert_eq!(net.node(2).status().role, Role::Waiting);
     assert_eq!(net.node(2).cluster(), None, "it is still in no group");
@@ -236,16 +240,19 @@ async fn the_number_of_a_removed_member_can_be_reused_with_an_empty_directory_on
     let removed = others(leader)[0];
     net.stop(removed).await;
     net.remove(leader, removed).await.expect("it is removed");
+
     net.start(removed).await;
     let returning = net.add(leader, removed, true).await.expect_err("it still has its old directory");
     assert!(returning.message().contains("was a member of cluster"), "{returning}");
     assert!(returning.message().contains("start it with an empty one"), "{returning}");
     assert_eq!(net.node(leader).status().voters, others(removed));
+
     net.stop(removed).await;
     net.wipe(removed);
     net.start(removed).await;
     net.add(leader, removed, true).await.expect("its directory is empty");
     wait_for_tokens(&net, removed, &names(0..5)).await;
+
     // The vote of the added member counts.
     net.crash(others(removed)[0]).await;
     let leader = net.leader(&net.running()).await;
@@ -293,11 +300,13 @@ async fn a_single_member_that_gets_a_reachable_address_can_grow_to_three() {
     net.node(1).ready().await.expect("it founds its group");
     bootstrap(&net.meta(1)).await;
     put_tokens(&net.meta(1), 0..5).await;
+
     // A member that ran as `serve` has recorded an address that other members cannot reach.
     net.stop(1).await;
     net.forget_address(1);
     net.start(1).await;
     net.node(1).ready().await.expect("it leads again");
+
     for id in [2, 3] {
         net.start(id).await;
         // The member may still be recording its new address, which is a membership change too.
@@ -307,6 +316,7 @@ async fn a_single_member_that_gets_a_reachable_address_can_grow_to_three() {
         }
     }
     wait_for_tokens(&net, 3, &names(0..5)).await;
+
     net.crash(1).await;
     let leader = net.leader(&[2, 3]).await;
     put_token(&net.meta(leader), "x").await.expect("they are a quorum");

@@ -51,15 +51,18 @@ async fn an_address_at_which_the_member_is_not_reached_is_not_recorded() {
     net.timing.greet_interval = Duration::from_secs(3600);
     let (net, [leader, member, other]) = three_of(net).await;
     let before = net.addresses(leader).await;
+
     let unused = net.greet(member, leader, UNUSED_ADDRESS).await;
     assert!(unused.refusal.contains(&format!("node {member} was not found at {UNUSED_ADDRESS}")), "{unused:?}");
     assert!(unused.is_member && !unused.found);
+
     let renamed = net.address(other).replace("127.0.0.1", "localhost");
     let foreign = net.greet(member, leader, &renamed).await;
     assert!(foreign.refusal.contains(&format!("this is node {other}, not node {member}")), "{foreign:?}");
     let taken = net.greet(member, leader, &net.address(other)).await;
     assert!(taken.refusal.contains(&format!("this is node {other}, not node {member}")), "{taken:?}");
     assert_eq!(net.addresses(leader).await, before);
+
     let own_address = net.address(member).replace("127.0.0.1", "localhost");
     let found = net.greet(member, leader, &own_address).await;
     assert!(found.found && found.refusal.is_empty(), "{found:?}");

@@ -51,6 +51,7 @@ async fn a_group_is_restored_from_a_snapshot_of_another_and_grows() {
     let cluster =
         restore(&new.directory(5), &open(&file), 5, "somewhere:1", SystemClock.now()).expect("it is restored");
     assert_ne!(Some(cluster.as_str()), net.node(1).cluster(), "the new group has its own name");
+
     new.start(5).await;
     new.node(5).ready().await.expect("it leads");
     assert_eq!(new.node(5).cluster(), Some(cluster.as_str()));
@@ -59,11 +60,13 @@ async fn a_group_is_restored_from_a_snapshot_of_another_and_grows() {
     assert!(new.node(5).status().applied > Some(old));
     assert_eq!(new.meta(5).watch(Revision(old)).await.err(), Some(MetaError::Compacted));
     put_token(&new.meta(5), "new").await.expect("a write");
+
     new.start(6).await;
     new.add(5, 6, true).await.expect("it grows");
     new.until("the new member has caught up", || new.node(6).status().applied >= new.node(5).status().applied).await;
     let expected = tokens(&new.meta(5), Consistency::Local).await.1;
     assert_eq!(tokens(&new.meta(6), Consistency::Local).await.1, expected);
+
     new.stop(5).await;
     new.start_as(5, Formation::Wait).await;
     new.leader(&[5, 6]).await;
@@ -133,6 +136,7 @@ async fn the_sessions_and_leases_of_a_snapshot_are_not_restored() {
     let upstream = net.meta(1).configuration(Consistency::Linearizable).await.expect("a read").upstreams.remove(0);
     let repository = "a".parse().expect("a name");
     let entry = EntryRef { upstream: upstream.id, repository, reference: Reference::Tag("1".parse().expect("a tag")) };
+
     let acquire = async |net: &Net, gateway: &str| {
         let gateway = GatewayId(gateway.to_owned());
         let region = RegionId::default_region();
@@ -144,6 +148,7 @@ async fn the_sessions_and_leases_of_a_snapshot_are_not_restored() {
         let request = AcquireRequest { session, key, entry, upstream_epoch: upstream.epoch, region, unreadable: None };
         (session, net.meta(1).acquire(request).await.expect("an answer"))
     };
+
     let (session, _) = acquire(&net, "a").await;
 
     let new = restored(&export(&net).await, SystemClock.now()).await;

@@ -27,6 +27,7 @@ fn vote(envelope: pb::Envelope) -> pb::VoteRequest {
 async fn each_role_may_call_only_the_services_that_it_needs() {
     let net = Net::group(1).await;
     let cluster = net.node(1).cluster().expect("a name").to_owned();
+
     for (role, raft_allowed, admin_allowed, meta_allowed) in [
         (ProcessRole::Node, true, true, false),
         (ProcessRole::Admin, false, true, false),
@@ -34,10 +35,12 @@ async fn each_role_may_call_only_the_services_that_it_needs() {
     ] {
         let dialer = net.dialer(net.authority.identity(role));
         let channel = dialer.channel(&net.address(1), ProcessRole::Node).expect("a channel");
+
         let greeting = pb::GreetRequest { envelope: Some(envelope(&cluster, 1)), address: String::new() };
         let greeting = RaftClient::new(channel.clone()).greet(greeting).await;
         let refused = |code: Option<Code>| code == Some(Code::PermissionDenied);
         assert_eq!(refused(greeting.err().map(|status| status.code())), !raft_allowed, "raft by {role}");
+
         let status = AdminClient::new(channel.clone()).status(admin::StatusRequest { local: true }).await;
         assert!(status.is_ok(), "status by {role}");
         let removal = AdminClient::new(channel.clone()).remove_node(admin::RemoveNodeRequest { node: 9 }).await;
@@ -45,6 +48,7 @@ async fn each_role_may_call_only_the_services_that_it_needs() {
         let discard = admin::DiscardSecretsRequest { dry_run: true };
         let discard = AdminClient::new(channel.clone()).discard_secrets(discard).await;
         assert_eq!(refused(discard.err().map(|status| status.code())), !admin_allowed, "discarding by {role}");
+
         let proposal = MetaClient::new(channel.clone()).propose(meta::Proposal::default()).await;
         assert_eq!(refused(proposal.err().map(|status| status.code())), !meta_allowed, "proposals by {role}");
         let session = LeasesClient::new(channel).keep_alive(meta::KeepAliveRequest::default()).await;
@@ -85,6 +89,7 @@ async fn a_member_stops_at_an_entry_of_a_newer_version() {
     let cluster = net.node(1).cluster().expect("a name").to_owned();
     let dialer = net.dialer(net.authority.identity(ProcessRole::Node));
     let mut raft = RaftClient::new(dialer.channel(&net.address(1), ProcessRole::Node).expect("a channel"));
+
     // A proposal with only a time and a command with the unknown number 99.
     let proposal = vec![0x08, 0x01, 0x9a, 0x06, 0x00];
     let log_id = pb::LogId { term: 1_000_000, node: 9, index: 1_000_000 };
@@ -96,6 +101,7 @@ async fn a_member_stops_at_an_entry_of_a_newer_version() {
         entries: vec![entry],
         committed: None,
     };
+
     raft.append(request).await.expect_err("it is refused");
     let reason = tokio::time::timeout(TEST_TIMEOUT, net.node(1).stopped()).await;
     let reason = reason.expect("it stops");

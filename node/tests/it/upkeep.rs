@@ -34,6 +34,7 @@ async fn no_write_is_lost_while_the_members_restart_one_after_the_other() {
     let mut net = Net::group(3).await;
     let leader = net.leader(&[1, 2, 3]).await;
     bootstrap(&net.meta(leader)).await;
+
     let metas = |net: &Net| net.running().into_iter().map(|id| net.meta(id)).collect::<Vec<_>>();
     let (members, receiver) = watch::channel(metas(&net));
     let written = Arc::new(AtomicUsize::new(0));
@@ -52,6 +53,7 @@ async fn no_write_is_lost_while_the_members_restart_one_after_the_other() {
             longest
         }
     });
+
     for id in 1..=3 {
         let before = written.load(Ordering::Relaxed);
         net.stop(id).await;
@@ -62,6 +64,7 @@ async fn no_write_is_lost_while_the_members_restart_one_after_the_other() {
         let applied = net.node(net.leader(&[1, 2, 3]).await).status().applied;
         net.until("it has caught up", || net.node(id).status().applied >= applied).await;
     }
+
     drop(members);
     let longest = writer.await.expect("the writer");
     let written = written.load(Ordering::Relaxed);
@@ -112,6 +115,7 @@ async fn a_stopping_server_ends_its_watches() {
     use roadstead_proto::pb::meta::v1 as pb;
     use roadstead_proto::pb::meta::v1::meta_client::MetaClient;
     use roadstead_rpc::ProcessRole;
+
     let mut net = Net::group(3).await;
     let leader = net.leader(&[1, 2, 3]).await;
     let stopping = others(leader)[0];
@@ -119,6 +123,7 @@ async fn a_stopping_server_ends_its_watches() {
     let mut meta = MetaClient::new(dialer.channel(&net.address(stopping), ProcessRole::Node).expect("a channel"));
     let after = net.node(stopping).status().applied.unwrap_or(0);
     let mut watch = meta.watch(pb::WatchRequest { after }).await.expect("a watch").into_inner();
+
     net.stop(stopping).await;
     let ended = loop {
         match watch.message().await {

@@ -44,16 +44,19 @@ async fn a_watch_resumes_where_it_ended() {
     let meta = world.meta();
     let (revision, _) = tokens(&meta, Consistency::Linearizable).await;
     put_tokens(&meta, 0..10).await;
+
     let mut first = meta.watch(revision).await.expect("a watch");
     let mut seen = Vec::new();
     for _ in 0..4 {
         seen.push(next(&mut first).await);
     }
     drop(first);
+
     let mut second = meta.watch(seen[3].revision).await.expect("it resumes");
     for _ in 4..10 {
         seen.push(next(&mut second).await);
     }
+
     let mut whole = meta.watch(revision).await.expect("a watch");
     for change in seen {
         assert_eq!(next(&mut whole).await, change);
@@ -101,6 +104,7 @@ async fn a_member_without_a_quorum_sends_no_progress_events() {
     let net = Net::group(3).await;
     let leader = net.leader(&[1, 2, 3]).await;
     bootstrap(&net.meta(leader)).await;
+
     // First a follower, so that the leader stays the same.
     for isolated in [others(leader)[0], leader] {
         let open = async |id: u64| {
@@ -109,6 +113,7 @@ async fn a_member_without_a_quorum_sends_no_progress_events() {
         let mut isolated_watch = open(isolated).await;
         let mut other_watch = open(others(leader)[1]).await;
         heartbeat(&mut isolated_watch).await;
+
         net.isolate(isolated);
         silence(&mut isolated_watch).await;
         // A new watch would start with the revision of the member.
@@ -116,6 +121,7 @@ async fn a_member_without_a_quorum_sends_no_progress_events() {
         assert!(refused.message().contains("cannot reach a quorum"), "{refused}");
         heartbeat(&mut other_watch).await;
         net.watch(others(leader)[1]).await.expect("the others are a quorum");
+
         net.heal();
         heartbeat(&mut isolated_watch).await;
     }

@@ -175,6 +175,7 @@ fn a_retired_key_is_kept_for_a_day() {
     let mut world = StateFixture::new();
     world.propose(add_key(None)).unwrap();
     world.propose(add_key(Some(1))).unwrap();
+
     let retired = world.now;
     assert_eq!(world.apply(Command::RetireSigningKey(SigningKeyId(1))).changes.len(), 1);
     world.now = world.now.after(limits::SIGNING_KEY_KEPT);
@@ -183,15 +184,18 @@ fn a_retired_key_is_kept_for_a_day() {
         [],
         "a repeated command changes nothing"
     );
+
     world.propose(Command::ResealSigningKey { id: SigningKeyId(1), sealed: sealed(2) }).unwrap();
     world.propose(add_key(Some(2))).unwrap();
     let keys = |world: &StateFixture| -> Vec<_> {
         world.configuration().signing_keys.iter().map(|key| (key.id.0, key.retired_at, key.sealed.nonce[0])).collect()
     };
     assert_eq!(keys(&world), [(1, Some(retired), 2), (2, None, 1), (3, None, 1)]);
+
     world.now = world.now.after(Duration::from_millis(1));
     world.propose(add_key(Some(3))).unwrap();
     assert_eq!(keys(&world), [(2, None, 1), (3, None, 1), (4, None, 1)]);
+
     let missing = SigningKeyId(1);
     world.assert_refused(Command::RetireSigningKey(missing), Refusal::NoSigningKey(missing));
     world.assert_refused(Command::ResealSigningKey { id: missing, sealed: sealed(1) }, Refusal::NoSigningKey(missing));
@@ -225,15 +229,18 @@ pub(crate) fn put_rule(id: Option<u64>, settings: ClaimRuleSettings, at_most: us
 fn providers_are_created_replaced_and_removed() {
     let mut world = groups();
     let put = |id| Ok(Outcome::IdentityProviderPut(IdentityProviderId(id)));
+
     assert_eq!(world.propose(put_provider(None, "github", 2)), put(1));
     let created = world.now;
     world.now = created.after(Duration::from_secs(1));
     assert_eq!(world.propose(put_provider(None, "gitlab", 2)), put(2));
+
     world.assert_refused(put_provider(None, "third", 2), Refusal::TooManyIdentityProviders(2));
     world.assert_refused(put_provider(None, "gitlab", MANY), Refusal::NameTaken);
     world.assert_refused(put_provider(Some(1), "gitlab", MANY), Refusal::NameTaken);
     let missing = IdentityProviderId(9);
     world.assert_refused(put_provider(Some(9), "ninth", MANY), Refusal::NoIdentityProvider(missing));
+
     assert_eq!(
         world.propose(put_provider(Some(1), "hub", 2)),
         put(1),
@@ -243,6 +250,7 @@ fn providers_are_created_replaced_and_removed() {
     let rows = world.configuration().identity_providers;
     assert_eq!(rows[0].settings, provider("hub"));
     assert_eq!((rows[0].created_at, rows[0].updated_at), (created, world.now));
+
     world.assert_refused(Command::DeleteIdentityProvider(missing), Refusal::NoIdentityProvider(missing));
     world.propose(Command::DeleteIdentityProvider(IdentityProviderId(2))).unwrap();
     assert_eq!(world.propose(put_provider(None, "gitlab", 2)), put(3), "ids are never reused");
@@ -254,17 +262,21 @@ fn claim_rules_belong_to_a_provider() {
     for name in ["github", "gitlab"] {
         world.propose(put_provider(None, name, MANY)).unwrap();
     }
+
     let put = |id| Ok(Outcome::ClaimRulePut(ClaimRuleId(id)));
     assert_eq!(world.propose(put_rule(None, claim_rule(1, ONE), 1)), put(1));
     assert_eq!(world.propose(put_rule(None, claim_rule(2, ONE), 1)), put(2), "rules of other providers do not count");
+
     world.assert_refused(put_rule(None, claim_rule(1, ONE), 1), Refusal::TooManyClaimRules(1));
     world.assert_refused(put_rule(Some(2), claim_rule(1, ONE), 1), Refusal::TooManyClaimRules(1));
     world.assert_refused(put_rule(None, claim_rule(9, ONE), 1), Refusal::NoIdentityProvider(IdentityProviderId(9)));
     world.assert_refused(put_rule(None, claim_rule(1, GroupId(9)), MANY), Refusal::NoGroup(GroupId(9)));
     world.assert_refused(put_rule(Some(9), claim_rule(1, ONE), MANY), Refusal::NoClaimRule(ClaimRuleId(9)));
+
     assert_eq!(world.propose(put_rule(Some(1), claim_rule(1, TWO), 1)), put(1));
     assert_eq!(world.configuration().claim_rules[0].settings, claim_rule(1, TWO));
     assert_eq!(world.propose(put_rule(None, claim_rule(2, TWO), MANY)), put(3));
+
     world.propose(Command::DeleteClaimRule(ClaimRuleId(3))).unwrap();
     world.assert_refused(Command::DeleteClaimRule(ClaimRuleId(3)), Refusal::NoClaimRule(ClaimRuleId(3)));
     world.propose(Command::DeleteIdentityProvider(IdentityProviderId(1))).unwrap();

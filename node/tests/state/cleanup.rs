@@ -354,12 +354,14 @@ fn the_content_of_an_image_in_use_is_kept() {
         world.pull(&by_digest(upstream, "a", b"other"), b"other", ContentKind::Blob);
         world.pull_manifest(&manifest, b"manifest", ContentKind::Manifest, &[b"layer", b"never pulled"]);
         world.pull_manifest(&image, b"index", ContentKind::Manifest, &[b"manifest", b"of another platform"]);
+
         // Clients have everything below the tag, and only request the digest of the tag.
         for _ in 0..20 {
             world.advance(DAY / 7);
             world.touch(GROUP, &image, downloads);
         }
         assert_eq!(world.clean(), (1, 5), "only the layer that no image names, {downloads}");
+
         world.advance(DAY);
         assert_eq!(world.clean(), (0, 0), "{downloads}");
         world.advance(DAY);

@@ -66,6 +66,7 @@ fn each_delivered_tag_manifest_and_blob_is_an_entry() {
     ];
     assert_eq!(world.paths(UPSTREAM, None), expected);
     assert_eq!((world.total(UPSTREAM), world.total(UpstreamId(2))), (Some(3), Some(2)));
+
     let entry = world.listed(&nginx).unwrap();
     let content = entry.content.clone().unwrap();
     assert_eq!((content.size, &content.media_type), (8, &MediaType::octet_stream()));
@@ -83,11 +84,13 @@ fn each_delivered_tag_manifest_and_blob_is_an_entry() {
             usage: Usage::default(),
         }
     );
+
     assert_eq!(
         world.page(UPSTREAM, None, 1, 100).entries.last(),
         Some(&entry),
         "the list and the single query return the same entry"
     );
+
     let layer = world.listed(&by_digest(UPSTREAM, "library/nginx", b"layer")).unwrap();
     assert_eq!((layer.kind, layer.upstream_etag, layer.created_at), (BLOB, None, world.now));
     assert_eq!(world.listed(&tag(UPSTREAM, "library/nginx", "1.0")), None);
@@ -164,21 +167,26 @@ fn purged_entries_are_not_listed() {
     for entry in [&one, &two] {
         world.pull(entry, b"manifest", MANIFEST);
     }
+
     world.propose(Command::PurgeEntry(one.clone())).unwrap();
     world.propose(Command::PurgeEntry(one.clone())).unwrap();
     assert_eq!((world.listed(&one), world.total(UPSTREAM)), (None, Some(2)));
+
     world.propose(Command::PurgeEntry(by_digest(UPSTREAM, "a", b"manifest"))).unwrap();
     assert_eq!(world.paths(UPSTREAM, None), ["a/manifests/2"]);
     assert_eq!(world.listed(&two).unwrap().content, None, "its manifest was purged");
+
     world.propose(Command::PurgeUpstream(UPSTREAM)).unwrap();
     assert_eq!((world.paths(UPSTREAM, None), world.total(UPSTREAM)), (vec![], Some(0)));
     assert_eq!(world.listed(&two).map(|reserved| reserved.content), Some(None), "the tag stays reserved");
+
     world.advance_ms(10);
     world.pull(&two, b"manifest", MANIFEST);
     assert_eq!((world.paths(UPSTREAM, None).len(), world.total(UPSTREAM)), (2, Some(2)));
     // One row per entry: the rows of the old epoch were removed.
     let rows = world.rows.scan(TableId::Indexed, &[], None, usize::MAX).unwrap();
     assert_eq!(rows.len(), 2);
+
     world.propose(Command::DeleteUpstream(UPSTREAM)).unwrap();
     assert_eq!(world.page(UPSTREAM, None, 1, 20), EntryPage::default());
     assert_eq!(world.listed(&two), None);
@@ -190,6 +198,7 @@ fn a_search_matches_any_part_of_the_path() {
     for (name, version) in [("library/nginx", "1.0-RC1"), ("library/node", "20"), ("nginx", "latest")] {
         world.pull(&tag(UPSTREAM, name, version), name.as_bytes(), MANIFEST);
     }
+
     for (search, count) in [
         ("nginx", 4),
         ("/nginx", 4),
@@ -216,9 +225,11 @@ fn pages_together_are_the_whole_list() {
         world.advance_ms(1);
         world.pull(&by_digest(UPSTREAM, "a", &[number]), &[number], BLOB);
     }
+
     let whole = world.page(UPSTREAM, None, 1, 100).entries;
     assert_eq!(whole.len(), 7);
     assert!(whole.windows(2).all(|pair| pair[0].created_at > pair[1].created_at), "newest first");
+
     for (search, per_page) in [(None, 1), (None, 3), (None, 7), (Some("a"), 3), (Some("a"), 7)] {
         let mut listed = Vec::new();
         for number in 1.. {
@@ -234,6 +245,7 @@ fn pages_together_are_the_whole_list() {
         let beyond = world.page(UPSTREAM, search, 100, per_page);
         assert_eq!((beyond.entries, beyond.has_next, beyond.total), (vec![], false, Some(7)));
     }
+
     assert_eq!(world.page(UPSTREAM, None, 0, 3).entries, whole[..3], "page 0 is the first page");
     assert_eq!(world.page(UPSTREAM, None, u64::MAX, usize::MAX).entries, []);
 }
@@ -250,11 +262,13 @@ fn a_list_that_is_cut_is_marked() {
     }
     let counted = EntryCount { epoch, entries: count, descriptors: 0, other_groups: [].into() };
     ENTRY_COUNTS.put(&mut world.rows, UPSTREAM, &counted).unwrap();
+
     let page = |search, number| world.page(UPSTREAM, search, number, 100);
     let first = page(None, 1);
     assert_eq!((first.has_next, first.total, first.is_cut), (true, Some(count), false));
     let beyond = page(None, limits::ENTRIES_SCAN_MAX as u64 / 100 + 100);
     assert_eq!((beyond.entries, beyond.total, beyond.is_cut), (vec![], Some(count), true));
+
     let searched = page(Some("nothing"), 1);
     assert_eq!((searched.entries, searched.total, searched.is_cut), (vec![], None, true));
     let searched = page(Some("blobs"), 1);
@@ -358,6 +372,7 @@ proptest! {
     #[test]
     fn the_index_matches_the_rows(steps in proptest::collection::vec(step(), 1..60)) {
         let mut world = with_two_upstreams();
+
         for step in steps {
             run_step(&mut world, step);
             for id in [UpstreamId(1), UpstreamId(2)] {

@@ -140,6 +140,7 @@ fn keys_of_pullers() {
 #[test]
 fn statistics() {
     let mut golden = Golden::new("statistics");
+
     let day = Day(20_784);
     let labels = table::Labels {
         group: Some(GroupId(1)),
@@ -164,6 +165,7 @@ fn statistics() {
         "0000000000005130ff030000000000000001"
     );
     golden.add(&RowCount { rows: 1 });
+
     let counts = Counts {
         client_downloads: 16,
         first_pulled_at: Some(Timestamp(15)),
@@ -183,10 +185,12 @@ fn statistics() {
         last_pulled_at: Some(Timestamp(14)),
     };
     golden.add(&counts);
+
     let few = Counts { pulls: 7, served_bytes: 9, ..Counts::default() };
     let half_hours = HalfHourCounts::pack([(1, few), (47, counts)].into());
     golden.add(&half_hours);
     golden.add(&WeekCounts { days: vec![Counts::default(), few] });
+
     let row = StatisticsRow {
         digest: None,
         start: Timestamp(5),
@@ -244,6 +248,7 @@ fn keys() {
     let tag: Tag = "1.0".parse().unwrap();
     let name = "6c6962726172792f7800"; // "library/x", 0
     let two = "0000000000000002";
+
     assert_eq!(hex(&LOCATIONS.key_bytes((&digest(), &RegionId::default_region()))), "01<sha256>64656661756c7400");
     assert_eq!(
         hex(&CONTENT_ACCESS.key_bytes((UpstreamId(2), repository, &digest()))),
@@ -255,11 +260,13 @@ fn keys() {
     assert_eq!(hex(&USAGE.key_bytes(&entry)), format!("{two}{name}74312e3000"));
     assert_eq!(hex(&PARENTS.key_bytes(parent_key(&digest(), &entry))), format!("{two}{name}01<sha256>74312e3000"));
     assert_eq!(hex(&PINS.key_bytes(PinKey::of(GroupId(2), &pin().parse().unwrap()))), format!("{two}612e622f63006400"));
+
     let newest_first = format!("{two}0000000000000005fffffffffffffffc{name}74312e3000");
     let indexed = IndexKey { epoch: Epoch(5), created_at: Timestamp(3), entry: entry.clone() };
     assert_eq!(hex(&INDEXED.key_bytes(indexed)), newest_first);
     assert_eq!(hex(&INDEXED.start_of((UpstreamId(2), Epoch(5)))), newest_first[..32]);
     assert_eq!(hex(&LEASES.key_bytes(LeaseKey::Manifest(entry))), format!("6d{two}{name}74312e3000"));
+
     let mut source = UpstreamSettings::new("u", "https://a.b".parse().unwrap()).source();
     source.credential = CredentialId([0xcc; 16]);
     let origin = "68747470733a2f2f612e623a34343300"; // "https://a.b:443", 0
@@ -272,6 +279,7 @@ fn keys() {
 #[test]
 fn rows() {
     let mut golden = Golden::new("rows");
+
     let location =
         BlobLocation { key: ObjectKey { digest: digest(), token: FencingToken(3) }, size: 4, stored_at: Timestamp(5) };
     golden.add(&location);
@@ -284,6 +292,7 @@ fn rows() {
         upstream_epoch: Epoch(3),
     };
     golden.add(&access);
+
     let tag = TagEntry {
         digest: digest(),
         checked_at: Timestamp(1),
@@ -297,9 +306,11 @@ fn rows() {
             .collect(),
     };
     golden.add(&tag);
+
     let absence = Absence { upstream: UpstreamId(1), asked_at: Timestamp(3), times: 4 };
     let previous = Some(EntryRef { upstream: UpstreamId(3), ..tag_entry() });
     golden.add(&Route { served: tag_entry(), previous, not_here: vec![absence], routing: Revision(6) });
+
     golden.add(&verdict());
     golden.add(&PullerCount { rows: 1, dropped_at: Some(Timestamp(2)) });
     golden.add(&LostGateway {
@@ -318,6 +329,7 @@ fn rows() {
         ..DigestRecord::new(Some(UpstreamId(1)), "a".parse().unwrap(), Timestamp(2))
     });
     golden.add(&FactsCount { rows: 1, limit: 2 });
+
     let rules = group_rules(&["deny ** in a"]);
     golden.add(&Group {
         webhooks: Vec::new(),
@@ -340,6 +352,7 @@ fn rows_of_the_index() {
 #[test]
 fn rows_of_objects() {
     let mut golden = Golden::new("rows_of_objects");
+
     let object = StoredObject {
         size: 1,
         kind: ContentKind::Manifest,
@@ -351,6 +364,7 @@ fn rows_of_objects() {
     golden.add(&object);
     let with_group = StoredObject { group: GroupId(3), is_unread: true, ..object };
     golden.add(&with_group);
+
     let usage = GroupUsage { bytes: 1, unread_bytes: 2 };
     golden.add(&usage);
     let retired = RetiredObject { size: 1, retired_at: Timestamp(2) };
@@ -367,8 +381,10 @@ fn keys_of_objects() {
     let object = ObjectKey { digest, token: FencingToken(3) };
     let repository: RepositoryName = "a".parse().unwrap();
     let region_text = "64656661756c7400";
+
     let reference = REFERENCES.key_bytes((&digest, UpstreamId(2), &repository));
     assert_eq!(hex(&reference), "01<sha256>00000000000000026100");
+
     let group = "0000000000000007";
     assert_eq!(hex(&STORE_USAGE.key_bytes(&region)), region_text);
     for (is_unread, queue, kind, rank) in [
@@ -382,6 +398,7 @@ fn keys_of_objects() {
         let eviction = EVICTION_ORDER.key_bytes(eviction_key(&region, &digest, &stored));
         assert_eq!(hex(&eviction), format!("{region_text}{group}{queue}0000000000000004{rank}01<sha256>"));
     }
+
     assert_eq!(hex(&GROUP_USAGE.key_bytes((&region, GroupId(7)))), format!("{region_text}{group}"));
     let retired = RETIRED_OBJECTS.key_bytes((&region, Revision(5), &object));
     assert_eq!(hex(&retired), format!("{region_text}000000000000000501<sha256>0000000000000003"));
@@ -421,6 +438,7 @@ fn a_completion() {
         group: GroupId(1),
         is_prefetched: false,
     };
+
     let completion = |copied| Proposal {
         at: Timestamp(7),
         command: Command::Complete(Completion {
@@ -432,6 +450,7 @@ fn a_completion() {
             tag: None,
         }),
     };
+
     golden.add(&completion(false));
     golden.add(&completion(true));
 }
@@ -520,10 +539,12 @@ fn rows_of_access_usage_and_cleanups() {
     let mut golden = Golden::new("rows_of_access_usage_and_cleanups");
     let created_at = Timestamp(4);
     let updated_at = Timestamp(5);
+
     let key =
         SigningKey { id: SigningKeyId(1), sealed: sealed(), public: [9; 32], created_at, retired_at: Some(updated_at) };
     golden.add(&key);
     golden.add(&LastUse { at: created_at });
+
     let run = CleanupRun {
         at: Timestamp(1),
         unused_since: Timestamp(4),
@@ -543,6 +564,7 @@ fn rows_of_access_usage_and_cleanups() {
     golden.add(&EntryUse { at: Timestamp(1), groups: [GroupId(2)].into() });
     golden.add(&Children(vec![digest()]));
     golden.add(&policy);
+
     let provider = IdentityProvider { id: IdentityProviderId(1), settings: provider(), created_at, updated_at };
     golden.add(&provider);
     let rule = ClaimRule { id: ClaimRuleId(1), settings: claim_rule(), admission: Revision(6), created_at, updated_at };
@@ -585,6 +607,7 @@ fn commands_of_the_management_api() {
         anonymous_pull: Some(false),
         warm_up: None,
     };
+
     let token = CreateToken {
         check: None,
         name: "n".parse().unwrap(),
@@ -605,6 +628,7 @@ fn commands_of_the_management_api() {
     let sealed_key = sealed();
     let provider_settings = provider();
     let upstream_settings = settings();
+
     for command in [
         Command::CreateRegistry(create(group)),
         Command::CreateRegistry(create("a/b".parse().unwrap())),

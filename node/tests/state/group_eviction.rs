@@ -50,6 +50,7 @@ fn a_group_that_pulls_much_takes_nothing_from_one_that_takes_less_than_its_part(
     for number in 0..4_u8 {
         world.pull_blob(quiet, &[number; 10]);
     }
+
     for number in 4..24_u8 {
         world.pull_blob(busy, &[number; 10]);
         if world.live_bytes() > 92 {
@@ -58,6 +59,7 @@ fn a_group_that_pulls_much_takes_nothing_from_one_that_takes_less_than_its_part(
     }
     assert!((0..4_u8).all(|number| world.has(&[number; 10])), "the older images of the other group stay");
     assert!(world.has(&[23; 10]) && !world.has(&[4; 10]), "its own ones go in the order of their last use");
+
     // What a group does not use for a week is free for the others.
     world.now.0 += 8 * 24 * HOUR;
     for number in 24..30_u8 {
@@ -177,6 +179,7 @@ fn layers_that_no_client_has_read_go_first() {
     world.is_prefetching = true;
     world.pull_blob(upstream, b"read later");
     world.use_entry(&by_digest(upstream, "a", b"read later"), 1);
+
     // A client of another gateway reads it before the download is recorded.
     world.is_read_while_downloading = true;
     world.pull_blob(upstream, b"read early");
@@ -184,10 +187,12 @@ fn layers_that_no_client_has_read_go_first() {
     for number in 0..20_u8 {
         world.pull_blob(upstream, &[number; 10]);
     }
+
     world.evict(50, &[]);
     let unread: BTreeSet<u8> = (0..20).filter(|number| world.has(&[*number; 10])).collect();
     assert_eq!(unread, [18, 19].into_iter().collect(), "the latest ones stay");
     assert!([&b"used......"[..], b"read later", b"read early"].into_iter().all(|content| world.has(content)));
+
     // While they take little room, they are like others: a client that is pulling finds them.
     world.is_prefetching = false;
     for number in 20..90_u8 {
@@ -208,6 +213,7 @@ proptest! {
     fn a_group_below_its_part_loses_nothing(pulls in prop::collection::vec((0..4_usize, 1..30_usize, any::<bool>()), 1..60)) {
         const BUDGET: u64 = 200;
         let (mut world, upstreams) = with_groups(["a", "b", "c", "d"]);
+
         for (number, (group, size, is_prefetching)) in pulls.into_iter().enumerate() {
             // Half of the unread layers may go first.
             world.is_prefetching = is_prefetching && group == 3;
@@ -222,6 +228,7 @@ proptest! {
             let before = taken(&world);
             // The greatest part with which all fit.
             let part = (0..=BUDGET).rev().find(|part| before.iter().map(|bytes| bytes.min(part)).sum::<u64>() <= BUDGET);
+
             while !world.evict(BUDGET, &[]).is_complete {}
             prop_assert!(world.live_bytes() <= BUDGET);
             for (before, after) in before.into_iter().zip(taken(&world)).take(3) {

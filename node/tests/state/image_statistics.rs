@@ -117,9 +117,11 @@ fn reported_pulls_are_added_up() {
 fn pulls_beyond_the_row_limit_of_a_group_are_added_to_one_row_per_registry() {
     let mut world = world();
     world.crowd();
+
     world.report(one_pull_each(ONE, 0, GROUP_ROWS_MAX + 5));
     world.report(one_pull_each(TWO, 0, 3));
     world.report(one_pull_each(ONE, 2, 4));
+
     assert_eq!(
         world.rows_in(TableId::StatisticsByDay) as u64,
         GROUP_ROWS_MAX + 2 + 2,
@@ -130,6 +132,7 @@ fn pulls_beyond_the_row_limit_of_a_group_are_added_to_one_row_per_registry() {
     assert_eq!(world.lines(&common_row(2)), ["784 2 - - 3"]);
     let third = StatisticsQuery { image: Some("a/n3".to_owned()), limit: 1, ..everything() };
     assert_eq!(world.lines(&third), ["784 1 a/n3 ci 2"], "existing rows are still updated");
+
     world.report(vec![pulled(TODAY.after(1), ONE, "a/b", "ci", 1)]);
     assert_eq!(
         world.lines(&StatisticsQuery { from: TODAY.after(1).start(), ..everything() }),
@@ -160,6 +163,7 @@ fn a_group_with_many_tags_leaves_rows_for_other_groups() {
     let mut world = world();
     let other = world.registry("2", "hub");
     world.crowd();
+
     world.report(one_pull_each(ONE, 0, FREE_ROWS));
     world.report(one_pull_each(other, 0, 1000));
     let query = StatisticsQuery { registry: Some(other), limit: 2000, ..everything() };
@@ -169,6 +173,7 @@ fn a_group_with_many_tags_leaves_rows_for_other_groups() {
         (1000, true),
         "each pull has its own row"
     );
+
     // The number of rows per day is limited for any number of groups.
     for group in 3..10 {
         let registry = world.registry(&group.to_string(), "hub");
@@ -210,6 +215,7 @@ fn rows_start_with_the_newest_day_and_pages_are_consistent() {
         "783 2 library/python:3.11 dev 2",
         "782 1 library/python:3.11 ci 1",
     ];
+
     assert_eq!(world.lines(&everything()), all);
     for per_page in 1..=6_u64 {
         let page = |page: u64| {
@@ -241,6 +247,7 @@ fn a_query_filters_by_day_registry_and_image() {
 #[test]
 fn rows_are_added_up_by_image_day_or_account() {
     let world = used_world();
+
     let by_account = StatisticsQuery { by_account: true, ..most_pulled() };
     assert_eq!(
         world.lines(&StatisticsQuery { by_registry: true, by_image: true, ..most_pulled() }),
@@ -255,9 +262,11 @@ fn rows_are_added_up_by_image_day_or_account() {
     assert_eq!(world.lines(&by_account), ["- - - dev 18", "- - - ci 13"]);
     let accounts = StatisticsQuery { image: Some("python:3.11".to_owned()), ..by_account };
     assert_eq!(world.lines(&accounts), ["- - - dev 18", "- - - ci 1"], "the accounts that pulled the image");
+
     let second = StatisticsQuery { offset: 1, limit: 1, ..by_day() };
     let page = world.usage(&second);
     assert_eq!((page.rows.iter().map(line).collect::<Vec<_>>(), page.has_next), (vec!["783 - - - 6".to_owned()], true));
+
     let counts = world.usage(&by_day()).rows[1].counts;
     assert_eq!(
         counts,
@@ -275,6 +284,7 @@ fn rows_are_added_up_over_days() {
         pulled(TODAY, TWO, "library/python:3.11", "dev", 2),
         pulled(TODAY, ONE, "library/ruby", "ci", 4),
     ]);
+
     let query = StatisticsQuery { by_registry: true, by_image: true, by_account: true, ..most_pulled() };
     let ruby = "- 1 library/ruby ci 4";
     assert_eq!(
@@ -282,6 +292,7 @@ fn rows_are_added_up_over_days() {
         ["- 1 library/python:3.11 ci 9", ruby, "- 1 library/python:3.11 dev 2", "- 2 library/python:3.11 dev 2"]
     );
     assert_eq!(world.lines(&StatisticsQuery { image: Some("ruby".to_owned()), ..query.clone() }), [ruby]);
+
     let first = world.usage(&StatisticsQuery { limit: 1, ..query });
     let counts =
         Counts { pulls: 9, hits: 2, served_bytes: 90, last_pulled_at: Some(Timestamp(8)), ..Counts::default() };

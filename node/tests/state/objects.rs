@@ -200,12 +200,14 @@ fn no_command_removes_thousands_of_rows() {
         }
         world.now.0 += HOUR;
     };
+
     pull(&mut world);
     let mut steps = 1;
     while !world.evict(0, &[]).is_complete {
         steps += 1;
     }
     assert!(steps >= 4 && world.live().is_empty(), "{steps} steps");
+
     pull(&mut world);
     world.propose(Command::PurgeUpstream(upstream)).unwrap();
     let mut steps = 1;
@@ -283,6 +285,7 @@ fn a_use_counts_in_its_region_although_another_region_uses_the_image_more_often(
     let elsewhere = world.region.clone();
     world.region.clone_from(&here);
     world.pull_image(upstream, "a", b"manifest", b"layer");
+
     for _ in 0..5 {
         for (region, later) in [(&elsewhere, HOUR), (&here, HOUR / 10)] {
             world.now.0 += later;
@@ -290,6 +293,7 @@ fn a_use_counts_in_its_region_although_another_region_uses_the_image_more_often(
             world.use_entry(&image, 0);
         }
     }
+
     for content in [&b"manifest"[..], b"layer"] {
         let key = (&Digest::sha256(content), &world.region());
         let row = OBJECTS.get(&world.rows, key).unwrap().unwrap();
@@ -308,11 +312,13 @@ fn a_base_layer_stays_while_an_image_of_any_repository_has_it() {
         world.now.0 += 10;
     }
     world.now.0 += HOUR;
+
     let size = manifest(0).len() as u64;
     world.evict_fully(4 + 2 * size, &[]);
     let last = [manifest(IMAGES - 2), manifest(IMAGES - 1)];
     assert_eq!(world.live(), digests([&last[0][..], &last[1], b"base"]).into_iter().collect());
     assert_eq!(world.paths(upstream, Some("r000")), ["r000/manifests/1.0"], "evicted images have no content");
+
     assert!(world.propose(Command::PurgeEntry(base)).is_ok());
     for image in IMAGES - 2..IMAGES {
         world.propose(Command::PurgeEntry(tag(upstream, &format!("r{image:03}"), "1.0"))).unwrap();
@@ -336,6 +342,7 @@ fn a_layer_goes_with_the_last_of_several_evicted_indexes() {
     world.pull_image(upstream, "b", b"manifest", b"layer");
     world.now.0 += HOUR;
     let all = world.storage().usage.live_bytes;
+
     // Without the layer, there is no room to make.
     let evicted = world.evict(all - 2 * (7 + 10), &[]);
     assert!(evicted.is_complete);
@@ -394,6 +401,7 @@ fn a_signature_stays_as_long_as_its_image_is_used_or_protected() {
         world.pull(&by_digest(upstream, "a", b"payload"), b"payload", ContentKind::Blob);
         let signed = world.live();
         let live_bytes = world.storage().usage.live_bytes;
+
         world.now.0 += 2 * HOUR;
         world.pull_image(upstream, "b", b"other manifest", b"other layer");
         world.now.0 += 2 * HOUR;
@@ -403,6 +411,7 @@ fn a_signature_stays_as_long_as_its_image_is_used_or_protected() {
             world.use_entry(&tag(upstream, "a", "1.0"), 0);
             world.evict_fully(live_bytes, &[]);
         }
+
         assert_eq!(world.live(), signed, "protected: {is_protected}");
     }
 }
@@ -472,6 +481,7 @@ impl IdealLru {
 fn the_hit_ratio_is_close_to_that_of_an_ideal_lru_cache() {
     const IMAGES: usize = 400;
     const PULLS: u32 = 8_000;
+
     let (mut world, upstream) = with_one_upstream();
     let layer = |image: usize| vec![b'x'; 100 + image * 37 % 900 + image];
     let size = |image: usize| layer(image).len() as u64 + 4;
@@ -480,6 +490,7 @@ fn the_hit_ratio_is_close_to_that_of_an_ideal_lru_cache() {
     let mut hits = 0;
     let mut ideal_hits = 0;
     let mut random = 1_u64;
+
     for _ in 0..PULLS {
         world.now.0 += 30_000;
         random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -490,6 +501,7 @@ fn the_hit_ratio_is_close_to_that_of_an_ideal_lru_cache() {
         let name = format!("image{image}");
         let manifest = image.to_be_bytes();
         let layer = layer(image);
+
         let live = |world: &StateFixture, content: &[u8]| {
             let key = (&Digest::sha256(content), &RegionId::default_region());
             LOCATIONS.get(&world.rows, key).unwrap().is_some()
@@ -497,6 +509,7 @@ fn the_hit_ratio_is_close_to_that_of_an_ideal_lru_cache() {
         let is_hit = live(&world, &manifest[4..]) && live(&world, &layer);
         hits += u32::from(is_hit);
         ideal_hits += u32::from(ideal.pull(image, size(image), budget));
+
         if !is_hit {
             world.pull_image(upstream, &name, &manifest[4..], &layer);
         }
@@ -510,6 +523,7 @@ fn the_hit_ratio_is_close_to_that_of_an_ideal_lru_cache() {
         }
         assert!(world.storage().usage.bytes() <= budget);
     }
+
     assert!(ideal_hits > PULLS / 4 && f64::from(hits) >= 0.95 * f64::from(ideal_hits), "{hits} of {ideal_hits}");
 }
 
@@ -644,6 +658,7 @@ fn check(world: &StateFixture) -> Result<(), TestCaseError> {
     let references: BTreeSet<_> =
         all_rows(world, REFERENCES).map(|((digest, upstream, repository), _)| (upstream, repository, digest)).collect();
     prop_assert_eq!(&accesses, &references, "each content access has a reference");
+
     let configuration = world.configuration();
     for (entry @ (id, ..), access) in all_rows(world, CONTENT_ACCESS) {
         let upstream = configuration.upstreams.iter().find(|upstream| upstream.id == id);
@@ -654,6 +669,7 @@ fn check(world: &StateFixture) -> Result<(), TestCaseError> {
             entry
         );
     }
+
     let referenced: BTreeSet<_> = accesses.iter().map(|(.., digest)| *digest).collect();
     let mut objects = BTreeMap::new();
     let mut order = BTreeSet::new();
@@ -669,12 +685,14 @@ fn check(world: &StateFixture) -> Result<(), TestCaseError> {
         usage.live_objects += 1;
         usage.live_bytes += object.size;
     }
+
     prop_assert_eq!(&objects.keys().copied().collect::<BTreeSet<_>>(), &world.live(), "each location has an object");
     let order_rows = all_rows(world, EVICTION_ORDER);
     prop_assert_eq!(&order, &order_rows.map(|(key, _)| EVICTION_ORDER.key_bytes(key)).collect());
     let group_rows = all_rows(world, GROUP_USAGE).collect();
     prop_assert_eq!(&groups, &group_rows, "the space that a group takes is the sum of its objects");
     prop_assert!(world.live().is_subset(&referenced), "an object without references is retired");
+
     let retired = world.storage().retired;
     prop_assert!(retired.iter().all(|retired| !retired.is_live), "a live object is retired");
     usage.retired_objects = retired.len() as u64;

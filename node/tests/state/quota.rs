@@ -79,12 +79,14 @@ fn the_computed_size_is_slightly_above_the_message_size() {
         create_upstream(two, largest_upstream("b")),
         add_key(None),
     ];
+
     for command in first.into_iter().chain(one_of_each_kind()) {
         let before = (world.size(1).total, world.message_size());
         world.propose(command.clone()).unwrap();
         let growth = (world.size(1).total - before.0, world.message_size() - before.1);
         assert!(growth.0 >= growth.1, "{command:?}: computed {} for {} bytes", growth.0, growth.1);
     }
+
     let sum = world.size(1).total;
     let message = world.message_size();
     let rows = 14;

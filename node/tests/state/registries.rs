@@ -296,6 +296,7 @@ fn resealing_a_password_keeps_entries_and_routes() {
     };
     let settings = UpstreamSettings { credentials: Some(credentials), ..anonymous_upstream("a") };
     world.propose(create_upstream(registry, settings)).unwrap();
+
     let before = world.upstream_row(UpstreamId(1));
     let routing = world.registry_row(registry).routing;
     let reseal = |upstream, n, if_updated_at| Command::ResealCredentials {
@@ -304,15 +305,18 @@ fn resealing_a_password_keeps_entries_and_routes() {
         id: CredentialId([n; 16]),
         if_updated_at,
     };
+
     assert_eq!(world.apply(reseal(before.id, 2, before.updated_at)).changes.len(), 1);
     let after = world.upstream_row(before.id);
     let credentials = after.settings.credentials.unwrap();
     assert_eq!((credentials.username.as_str(), credentials.password), ("u", sealed(2)));
     assert_eq!((credentials.id, after.epoch), (CredentialId([2; 16]), before.epoch));
     assert_eq!(world.registry_row(registry).routing, routing);
+
     // A change that is based on the earlier version is refused, and so is the replacement of another password.
     assert!(after.updated_at > before.updated_at);
     world.assert_refused(reseal(before.id, 3, before.updated_at), Refusal::Changed);
+
     // An upstream without a password has nothing to encrypt again.
     let other = world.upstream(registry, "b");
     let read = world.upstream_row(other).updated_at;
@@ -341,6 +345,7 @@ fn a_link_requires_an_unlinked_upstream_of_the_same_group() {
     let foreign = world.upstream(other, "a");
     let link = |registry, upstream| Command::Link { registry, upstream, at_most: MANY, across_groups: false };
     let missing = (RegistryId(MISSING), UpstreamId(MISSING));
+
     world.assert_refused(link(missing.0, foreign), Refusal::NoRegistry(missing.0));
     world.assert_refused(link(one, missing.1), Refusal::NoUpstream(missing.1));
     world.assert_refused(link(one, foreign), Refusal::OtherGroup(foreign));
@@ -349,12 +354,14 @@ fn a_link_requires_an_unlinked_upstream_of_the_same_group() {
         ErrorCode::NotFound,
         "the response does not reveal that the upstream exists"
     );
+
     world.assert_refused(link(two, UpstreamId(3)), Refusal::AlreadyLinked);
     assert_eq!(Refusal::AlreadyLinked.field(), Some("upstream"));
     world.assert_refused(
         Command::Link { registry: two, upstream: UpstreamId(1), at_most: 2, across_groups: false },
         Refusal::TooManyUpstreams(2),
     );
+
     let routing = world.registry_row(two).routing;
     assert_eq!(
         world.propose(Command::Link { registry: two, upstream: UpstreamId(1), at_most: 3, across_groups: false }),
@@ -385,10 +392,12 @@ fn moving_a_link_shifts_the_links_in_between() {
         for upstream in [4, 1] {
             world.link(other, UpstreamId(upstream));
         }
+
         let routing = world.registry_row(registry).routing;
         let before = world.registry_row(other);
         let id = world.link_of(registry, UpstreamId(from));
         let case = format!("{from} to {to}");
+
         let applied = world.apply(Command::MoveLink { id, position: to });
         assert_eq!(applied.outcome, Ok(Outcome::Linked { link: id, position }), "{case}");
         assert_eq!(world.order(registry), expected.map(UpstreamId), "{case}");
@@ -397,6 +406,7 @@ fn moving_a_link_shifts_the_links_in_between() {
         assert_eq!(applied.changes.len(), usize::from(has_moved), "{case}: announced changes");
         assert_eq!(world.order(other), [4, 1].map(UpstreamId), "{case}");
         assert_eq!(world.registry_row(other), before, "{case}");
+
         world.assert_refused(Command::MoveLink { id, position: 0 }, Refusal::InvalidPosition);
     }
 }
@@ -423,6 +433,7 @@ fn removing_a_link_closes_the_gap_and_keeps_the_upstream() {
 fn commands_for_missing_objects_are_refused() {
     let registry = RegistryId(MISSING);
     let upstream = UpstreamId(MISSING);
+
     for (command, refusal) in [
         (rename(registry, "x"), Refusal::NoRegistry(registry)),
         (Command::DeleteRegistry(registry), Refusal::NoRegistry(registry)),

@@ -223,12 +223,14 @@ fn check_invariants(configuration: &Configuration) -> Result<(), TestCaseError> 
         let distinct: BTreeSet<_> = registry_links.iter().map(|link| link.upstream).collect();
         prop_assert_eq!(distinct.len(), registry_links.len(), "an upstream is linked once");
     }
+
     for (at, upstream) in upstreams.iter().enumerate() {
         let duplicate = upstreams[..at]
             .iter()
             .find(|other| other.group == upstream.group && other.settings.is_duplicate_of(&upstream.settings));
         prop_assert_eq!(duplicate, None, "duplicate of {:?}", upstream.id);
     }
+
     for link in links {
         let registry = registries.iter().find(|registry| registry.id == link.registry);
         let upstream = upstreams.iter().find(|upstream| upstream.id == link.upstream);
@@ -237,6 +239,7 @@ fn check_invariants(configuration: &Configuration) -> Result<(), TestCaseError> 
         };
         prop_assert_eq!(registry.group, upstream.group);
     }
+
     Ok(())
 }
 
@@ -250,10 +253,12 @@ proptest! {
             let source = |id| configuration.upstreams.iter().find(|row| row.id == id).map(|row| row.settings.url.clone());
             links.map(|link| (link.upstream, source(link.upstream))).collect()
         };
+
         for command in log {
             let before = world.configuration();
             let applied = world.apply(command.clone());
             let after = world.configuration();
+
             check_invariants(&after)?;
             let is_unchanged = Configuration { revision: after.revision, ..before.clone() } == after;
             prop_assert!(applied.outcome.is_ok() || is_unchanged, "{:?} was refused and changed the configuration", command);

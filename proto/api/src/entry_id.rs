@@ -67,6 +67,7 @@ mod tests {
             let id = entry_id(&entry);
             prop_assert!(id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_'));
             prop_assert_eq!(entry_of_id(&id), Some(entry));
+
             // Any other text is another entry or invalid.
             let mut other = id.clone().into_bytes();
             let at = at.index(other.len());
@@ -76,6 +77,7 @@ mod tests {
             }) {
                 prop_assert_eq!(entry_id(&found.1), found.0);
             }
+
             for cut in [1, id.len() / 2] {
                 prop_assert_eq!(entry_of_id(&id[..id.len() - cut]).map(|found| entry_id(&found)).filter(|found| *found == id), None);
             }

@@ -254,6 +254,7 @@ mod tests {
         let fresh = json!({ "answered_by": 1, "freshness": "fresh", "fresh_until": "2030-01-03T08:02:00Z" });
         let stale = json!({ "answered_by": 1, "freshness": "stale" });
         let partial = json!({ "answered_by": 1, "freshness": "fresh", "stored_images": [{ "blobs": 2, "stored_blobs": 1, "bytes": 0 }] });
+
         for (changes, of_upstream, expected) in [
             (json!({}), json!({}), "is not cached."),
             (json!({}), json!({ "not_here": true }), "was not found at any upstream."),

@@ -229,6 +229,7 @@ mod tests {
             token[name] = value;
             read::<TokenSpec>(token)
         };
+
         assert!(token("expires_at", json!("2100-01-01")).is_ok());
         for (name, value) in [
             ("name", json!("a\nb")),

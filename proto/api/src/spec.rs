@@ -318,6 +318,7 @@ mod tests {
             &CLAIM_RULE,
             &GITLAB,
         ];
+
         for field in specs.into_iter().flat_map(|all| all.iter()) {
             assert!(!field.description.is_empty(), "{}", field.name);
             if !field.is_required && !field.has_dependent_default {

@@ -76,6 +76,7 @@ fn an_authority_signs_only_within_its_name_constraints() {
         Ok(network) => GeneralSubtree::IpAddress(network),
         Err(()) => GeneralSubtree::DnsName((*text).to_owned()),
     };
+
     for (permitted, excluded, name, host, is_valid) in [
         (&["corp.example"][..], &[][..], "corp.example", "corp.example", true),
         (&["corp.example"], &[], "*.CORP.example", "a.corp.example", true),
@@ -97,6 +98,7 @@ fn an_authority_signs_only_within_its_name_constraints() {
         });
         let root = self_signed(params);
         let intermediate = signed(authority("intermediate"), &root);
+
         let result = verified(&[&signed(server(name), &intermediate), &intermediate], &root, host);
         assert_eq!(result.is_ok(), is_valid, "{name} for {host} in {permitted:?} without {excluded:?}: {result:?}");
     }
@@ -123,6 +125,7 @@ fn the_limits_of_an_authority_apply_and_pinning_avoids_them() {
         (|root| root.not_after = date_time_ymd(2001, 1, 1), "has expired"),
         (|root| root.not_before = date_time_ymd(3001, 1, 1), "not valid yet"),
     ];
+
     for (limit, reason) in limits {
         let mut params = authority("root");
         limit(&mut params);

@@ -286,6 +286,7 @@ mod tests {
         let at = |ms, validity, stale| {
             entry.freshness(Timestamp(ms), Duration::from_millis(validity), Duration::from_millis(stale))
         };
+
         assert_eq!(at(1_000, 10, 5), Freshness::Fresh);
         assert_eq!(at(1_009, 10, 5), Freshness::Fresh);
         assert_eq!(at(1_010, 10, 5), Freshness::Stale);

@@ -61,6 +61,7 @@ mod tests {
         };
         let rules = ["platform/**", "platform/*", "platform/ci", "platform/ci"];
         let rules = ProjectRules::new((1..).zip(rules).map(|(group, text)| rule(text, group)).collect()).unwrap();
+
         for (project, group) in [
             ("platform/ci", Some(3)),
             ("platform/web", Some(2)),
@@ -70,6 +71,7 @@ mod tests {
         ] {
             assert_eq!(rules.of(project).map(|rule| rule.group.0), group, "{project}");
         }
+
         let many = vec![rule("a", 1); PROJECT_RULES_MAX + 1];
         assert_eq!(ProjectRules::new(many), Err(ProjectRulesError));
     }

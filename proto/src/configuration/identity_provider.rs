@@ -202,6 +202,7 @@ mod tests {
         ] {
             assert_eq!(text.parse::<WebUrl>().map(|url| url.as_str().to_owned()), Ok(text.to_owned()));
         }
+
         let long = format!("https://host/{}", "a".repeat(limits::WEB_URL_MAX));
         for text in [
             "",

@@ -257,6 +257,7 @@ mod tests {
         for path in ["default", "platform/ci", "a.b", "7up", "1/2", "A_b-c/d"] {
             assert!(matches!(path.parse(), Ok(GroupRef::Path(parsed)) if parsed.as_str() == path), "{path}");
         }
+
         let long = "a".repeat(256);
         for text in [
             "",

@@ -109,6 +109,7 @@ mod tests {
             assert_eq!(parsed.matches(repository, suffix), matches, "{filter} {repository}{suffix}");
             assert_eq!(parsed.as_str(), filter);
         }
+
         for text in ["", "a***", "a\nb"] {
             assert!(text.parse::<ImageFilter>().is_err(), "{text:?}");
         }

@@ -167,6 +167,7 @@ fn seen(days: u32) -> SeenDigest {
 #[test]
 fn the_most_specific_rule_in_force_decides_and_a_later_one_warns() {
     assert_eq!(TODAY.to_string(), "2026-12-31");
+
     for (texts, decides, warns) in [
         (&["allow a.io/other"][..], None, None),
         (&["deny b.io/b"], None, None),
@@ -235,6 +236,7 @@ fn a_digest_is_not_replaced_and_neither_is_a_replacement() {
 #[test]
 fn a_tag_gets_its_pin_or_the_newest_digest_without_an_obstacle() {
     let pin = format!("pin a.io/b:1 to {}", seen(1).digest);
+
     for (texts, history, expected) in [
         (&["cooldown a.io/b:2 3d"][..], &[1, 5][..], "1"),
         (&[COOLDOWN], &[1, 2, 3, 4], "3"),
@@ -282,6 +284,7 @@ fn a_tag_gets_its_pin_or_the_newest_digest_without_an_obstacle() {
 #[test]
 fn a_digest_is_served_if_it_or_its_indexes_meet_each_requirement() {
     let pin = format!("pin a.io/b:1 to {}", seen(1).digest);
+
     for (texts, expected) in [
         (&[COOLDOWN, "tag 1 0"][..], "0"),
         (&[STRICT], "held 3d"),
@@ -314,6 +317,7 @@ fn a_digest_is_served_if_it_or_its_indexes_meet_each_requirement() {
 #[test]
 fn the_digests_that_any_team_may_get_are_selectable() {
     let for_data = "require ** passes scanned for data from 2027-02-01";
+
     for (texts, history, expected) in [
         (&["recalled 0"][..], &[0, 1, 2][..], &[1][..]),
         (&["recalled 50", "0 lists 50"], &[0, 1, 2], &[1]),
@@ -364,6 +368,7 @@ fn workers_get_the_held_digests_and_the_newest_ones_up_to_a_pass() {
 fn an_allowed_tag_opens_only_its_own_digests() {
     let (pin, other_pin) =
         (format!("pin a.io/b:3.1 to {}", seen(2).digest), format!("pin a.io/b:2 to {}", seen(2).digest));
+
     for (texts, expected) in [
         (&[][..], "no allowed tag"),
         (&["tag 3.1 2"], "2"),
@@ -402,6 +407,7 @@ fn a_tag_does_not_move_to_an_index_that_may_hide_a_recalled_image() {
 #[test]
 fn the_images_after_a_recall_wait_until_a_person_accepts_one() {
     const RECALL: &str = "9 days ago: recalled 10";
+
     for (texts, history, expected) in [
         (&[RECALL][..], &[8, 10, 20][..], "20"),
         (&[RECALL], &[2, 8, 10, 20], "20"),

@@ -273,6 +273,7 @@ mod tests {
     #[tokio::test]
     async fn the_bucket_is_in_the_host_name_or_in_the_path() {
         let public = Some("https://outside.example".to_owned());
+
         for (cloud, inside, outside) in [
             (cloud(s3(None)), "inside.example:9000/images", "inside.example:9000/images"),
             (

@@ -208,6 +208,7 @@ pub async fn ranges_outside_the_object_are_refused(factory: Factory) {
 /// If the sizes in the metadata and the store differ, no bytes are returned.
 pub async fn a_different_size_is_damage(factory: Factory) {
     let subject = factory().await;
+
     for size in [100, CHUNK_BYTES, CHUNK_BYTES + 100] {
         let sample = Sample::new(size as usize, size);
         sample.put(&*subject.store).await;
@@ -219,6 +220,7 @@ pub async fn a_different_size_is_damage(factory: Factory) {
             }
         }
         assert!(sample.read(&*subject.store).await.unwrap() == sample.bytes, "the right size is still readable");
+
         // The object is in memory now, and must not be served with another size. A partial range that is within both
         // sizes has the right bytes and may be served.
         for claimed in [size - 1, size + 1] {
@@ -294,6 +296,7 @@ pub async fn a_digest_mismatch_that_the_producer_reports_is_a_refusal(factory: F
 /// A dropped put leaves nothing: its clean-up ends soon after the drop, and a new put of the same key waits for it.
 pub async fn a_dropped_put_leaves_nothing_and_releases_the_key(factory: Factory) {
     let subject = factory().await;
+
     for sent in [0, 100, (1 << 20) + 1, 2 * CHUNK] {
         let sample = Sample::new(3 * CHUNK, sent as u64);
         let gate = Gate::default();
@@ -303,6 +306,7 @@ pub async fn a_dropped_put_leaves_nothing_and_releases_the_key(factory: Factory)
             body_gate.pass().await;
             Err("never reached".into())
         });
+
         let put = subject.store.put(&sample.key, PutBody::verified(part.stream().chain(end).boxed()));
         tokio::select! {
             _ = put => panic!("the body has not ended"),
@@ -311,6 +315,7 @@ pub async fn a_dropped_put_leaves_nothing_and_releases_the_key(factory: Factory)
         // The second put waits for the first one's clean-up, so after it has failed too nothing is left.
         assert_eq!(kind(subject.store.put(&sample.key, sample.body_failing_after(0)).await), StorageErrorKind::Aborted);
         assert_absent(&*subject.store, &sample).await;
+
         sample.put(&*subject.store).await;
         assert!(sample.read(&*subject.store).await.unwrap() == sample.bytes);
     }
@@ -320,6 +325,7 @@ pub async fn a_dropped_put_leaves_nothing_and_releases_the_key(factory: Factory)
 pub async fn a_committed_temp_file_is_read_back(factory: Factory) {
     let subject = factory().await;
     let store = &*subject.store;
+
     for (len, token) in [(0, 1), (100, 2), (3 * CHUNK_BYTES as usize + 7, 3)] {
         let sample = Sample::new(len, token);
         // Only directories support temporary files. Other stores pass here without a check.
@@ -329,6 +335,7 @@ pub async fn a_committed_temp_file_is_read_back(factory: Factory) {
         }
         assert_eq!((temp_file.len(), temp_file.key()), (len as u64, &sample.key));
         assert_absent(store, &sample).await;
+
         assert_eq!(store.commit(temp_file).await.unwrap().size, len as u64);
         assert_eq!(
             collect(store.get(&sample.key, len as u64, 0..len as u64).await.unwrap()).await.unwrap(),
@@ -425,12 +432,14 @@ pub async fn listings_contain_the_stored_objects(factory: Factory) {
         keys
     };
     let [empty, first, second, large] = &samples;
+
     let all = listed(&*subject.store, ListingScope::All).await;
     assert!(all.iter().all(|object| object.modified > Timestamp(1_600_000_000_000)));
     let checksums: Vec<_> =
         all.iter().filter(|object| object.part == PutPart::Checksums).map(|object| object.key).collect();
     assert_eq!(checksums, [large.key]);
     assert_eq!(objects(all), expected(&[empty, first, second, large, &other]));
+
     let of_digest = listed(&*subject.store, ListingScope::Digest(first.key.digest)).await;
     assert_eq!(objects(of_digest), expected(&[first, second]));
     let of_large = listed(&*subject.store, ListingScope::Digest(large.key.digest)).await;
@@ -441,6 +450,7 @@ pub async fn listings_contain_the_stored_objects(factory: Factory) {
 /// Concurrent reads, writes and deletes do not affect each other.
 pub async fn concurrent_reads_and_writes_are_independent(factory: Factory) {
     let subject = factory().await;
+
     let tasks = (0..24_u64).map(|seed| {
         let store = Arc::clone(&subject.store);
         tokio::spawn(async move {
@@ -455,6 +465,7 @@ pub async fn concurrent_reads_and_writes_are_independent(factory: Factory) {
             }
         })
     });
+
     for result in futures::future::join_all(tasks).await {
         result.unwrap();
     }

@@ -164,10 +164,12 @@ async fn unusable_checksums_are_created_again() {
     for sample in samples {
         sample.put(&tier_at(dir.path()).await).await;
     }
+
     let checksums_file = |sample: &Sample| checksums_file(dir.path(), &sample.key);
     fs::remove_file(checksums_file(&missing)).unwrap();
     flip(&checksums_file(&damaged), 40);
     fs::copy(checksums_file(&replaced), checksums_file(&swapped)).unwrap();
+
     let keys = ChecksumKeys::new(&[2; 32], &[]);
     let tier = ObjectTier::open_local(dir.path(), &keys, options()).await.unwrap();
     for sample in samples {
@@ -177,12 +179,14 @@ async fn unusable_checksums_are_created_again() {
         }
         assert!(sample.read(&tier).await.unwrap() == sample.bytes);
     }
+
     // A store that is only read creates no checksums, so these were stored.
     let folder = Arc::new(LocalFileSystem::new_with_prefix(dir.path()).unwrap());
     let reader = ObjectTier::for_reading(folder, &keys, options());
     for sample in samples {
         assert!(sample.read(&reader).await.unwrap() == sample.bytes);
     }
+
     fs::remove_file(checksums_file(&missing)).unwrap();
     let reader =
         ObjectTier::for_reading(Arc::new(LocalFileSystem::new_with_prefix(dir.path()).unwrap()), &keys, options());
@@ -207,6 +211,7 @@ async fn forged_content_is_never_returned() {
     let own = TempDir::new().unwrap();
     let sample = put(dir.path(), LARGE, 1).await;
     let forged = put(dir.path(), LARGE, 2).await;
+
     let attacker = ObjectTier::open_local(own.path(), &ChecksumKeys::new(&[66; 32], &[]), options()).await.unwrap();
     // The attacker's own Roadstead creates the files under the name of the object.
     attacker.put(&sample.key, PutBody::verified(forged.stream())).await.unwrap();
@@ -214,6 +219,7 @@ async fn forged_content_is_never_returned() {
         [(dir.path(), &sample), (dir.path(), &forged), (own.path(), &sample)]
             .map(|(dir, sample)| Some(fs::read(checksums_file(dir, &sample.key)).unwrap()));
     fs::write(file(dir.path(), &sample.key), &forged.bytes).unwrap();
+
     for (case, checksums) in [right, of_another_object, of_another_key, None].into_iter().enumerate() {
         match checksums {
             Some(checksums) => fs::write(checksums_file(dir.path(), &sample.key), checksums).unwrap(),

@@ -88,6 +88,7 @@ async fn a_damaged_file_is_replaced() {
     let other = world.stored(300_000, 2).await;
     world.read(&store, &sample).await;
     world.read(&store, &other).await;
+
     let mut flipped = fs::read(world.file_of(&sample)).unwrap();
     flipped[299_999] ^= 1;
     let damages: [&dyn Fn(&Path); 4] = [
@@ -96,6 +97,7 @@ async fn a_damaged_file_is_replaced() {
         &|file| fs::rename(world.file_of(&other), file).unwrap(),
         &|_| fs::remove_dir_all(&world.folder).unwrap(),
     ];
+
     for damage in damages {
         damage(&world.file_of(&sample));
         assert_eq!(world.read(&store, &sample).await, sample.size());

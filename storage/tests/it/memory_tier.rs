@@ -63,6 +63,7 @@ async fn concurrent_readers_of_an_uncached_chunk_share_one_read() {
         let world = MemoryTierFixture::with(64 * MIB, 64 * MIB).await;
         let sample = world.stored(len, 1).await;
         let gate = world.hold_reads(&sample, When::Always);
+
         let readers: Vec<_> = (0..64)
             .map(|_| {
                 let store = Arc::clone(&world.store);
@@ -78,6 +79,7 @@ async fn concurrent_readers_of_an_uncached_chunk_share_one_read() {
             tokio::task::yield_now().await;
         }
         gate.open();
+
         for reader in readers {
             assert!(reader.await.unwrap() == sample.bytes[..len.min(CHUNK) as usize]);
         }
@@ -112,6 +114,7 @@ async fn a_failed_load_is_reported_to_all_waiting_readers_and_not_cached() {
     let gate = Gate::default();
     world.faulty.fail_at(Op::Get, ".sums", When::Once, FaultKind::Held(gate.clone()));
     world.faulty.fail(Op::Get, When::Once, FaultKind::Unavailable);
+
     let readers: Vec<_> = (0..8)
         .map(|_| {
             let store = Arc::clone(&world.store);
@@ -126,6 +129,7 @@ async fn a_failed_load_is_reported_to_all_waiting_readers_and_not_cached() {
         tokio::task::yield_now().await;
     }
     gate.open();
+
     for reader in readers {
         assert_eq!(reader.await.unwrap().kind(), StorageErrorKind::Unavailable);
     }
@@ -154,16 +158,19 @@ async fn a_read_loads_each_chunk_of_its_range_once() {
 #[tokio::test]
 async fn a_read_from_memory_copies_nothing() {
     let world = MemoryTierFixture::with(64 * MIB, 128 * MIB).await;
+
     for len in [100, CHUNK, 3 * CHUNK] {
         let sample = world.stored(len, len).await;
         sample.read(&*world.store).await.unwrap();
         let reads = world.reads(&sample);
+
         let mut reads_from_memory = Vec::new();
         for _ in 0..2 {
             let stream = world.store.get(&sample.key, sample.size(), 0..sample.size()).await.unwrap();
             // Kept until both are compared: otherwise a copy could be allocated at the address of the other one.
             reads_from_memory.push(stream.try_collect::<Vec<_>>().await.unwrap());
         }
+
         let addresses = |items: &[bytes::Bytes]| items.iter().map(|item| item.as_ptr()).collect::<Vec<_>>();
         assert_eq!(
             addresses(&reads_from_memory[0]),

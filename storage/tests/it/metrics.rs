@@ -62,6 +62,7 @@ async fn a_scrape_shows_the_reads_that_memory_saved() {
             "roadstead_storage_transferred_bytes_total counter",
         ]
     );
+
     let operations = |tier, operation, outcome| {
         let labels =
             [format!("tier=\"{tier}\""), format!("operation=\"{operation}\""), format!("outcome=\"{outcome}\"")];
@@ -72,11 +73,13 @@ async fn a_scrape_shows_the_reads_that_memory_saved() {
     assert_eq!(operations("object", "get", "ok"), Some(2.0), "two chunks, once each");
     assert_eq!(operations("store", "stat", "not_found"), Some(1.0));
     assert_eq!(operations("object", "put", "ok"), Some(1.0));
+
     let size = sample.size() as f64;
     let transferred = |tier, operation| scrape.value("roadstead_storage_transferred_bytes_total", &[tier, operation]);
     assert_eq!(transferred("tier=\"store\"", "operation=\"get\""), Some(2.0 * size));
     assert_eq!(transferred("tier=\"object\"", "operation=\"get\""), Some(size));
     assert_eq!(transferred("tier=\"object\"", "operation=\"put\""), Some(size));
+
     let cached = scrape.value("roadstead_storage_memory_bytes", &["purpose=\"chunks\""]).unwrap();
     assert!(cached > size && cached < size + 4096.0, "{cached}");
     let lookups = |result| scrape.value("roadstead_storage_chunk_lookups_total", &[result]);

@@ -161,9 +161,11 @@ async fn a_full_disk_refuses_writes_and_serves_reads() {
         let store = tier_at(folder.path()).await;
         stored.put(&store).await;
     }
+
     let full = ObjectTierOptions { min_free_bytes: u64::MAX, ..options() };
     let store = ObjectTier::open_local(folder.path(), &checksum_keys(), full).await.unwrap();
     assert!(stored.read(&store).await.unwrap() == stored.bytes);
+
     for (operation, error) in [
         ("put", store.put(&refused.key, refused.body()).await.unwrap_err()),
         ("create_temp_file", store.create_temp_file(&refused.key).await.unwrap_err()),
@@ -172,6 +174,7 @@ async fn a_full_disk_refuses_writes_and_serves_reads() {
         let reason = std::error::Error::source(&error).and_then(|cause| cause.source()).unwrap().to_string();
         assert!(reason.contains("min_free_space"), "{operation}: {reason}");
     }
+
     store.probe().await.expect("the store is ready, because stored objects can be read");
     let listed: Vec<ListedObject> = store.list(ListingScope::Digest(refused.key.digest)).try_collect().await.unwrap();
     assert!(listed.is_empty(), "a refused body leaves nothing: {listed:?}");

@@ -50,12 +50,15 @@ async fn segments_are_listed_by_day_read_and_removed() {
         for (name, text) in [(&second, "two\n"), (&first, "1\n"), (&other, "other\n")] {
             put(&segments, name, text).await;
         }
+
         assert_eq!(files(&segments, DAY).await, [("a-1.jsonl".to_owned(), 2), ("b-1.jsonl".to_owned(), 4)]);
         assert_eq!(files(&segments, DAY.after(2)).await, []);
         assert_eq!(segments.days().await.unwrap(), [DAY, DAY.after(1)]);
         assert_eq!(segments.get(&second, 4).await.unwrap(), "two\n");
+
         put(&segments, &second, "2\n").await;
         assert_eq!(segments.get(&second, 4).await.unwrap(), "2\n", "the second put replaces the first");
+
         segments.delete(&first).await.unwrap();
         segments.delete(&first).await.unwrap();
         assert!(matches!(segments.get(&first, 9).await, Err(SegmentError::Missing(missing)) if missing == first));

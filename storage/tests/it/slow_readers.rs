@@ -109,6 +109,7 @@ async fn paused_readers_give_back_the_memory_for_reading_ahead() {
     let store = tiered(Arc::new(tier_over(Arc::new(InMemory::new())).await), 0, 2 * READERS);
     let sample = Sample::new(4 * CHUNK as usize, 1);
     sample.put(&*store).await;
+
     let mut paused = Vec::new();
     // Readers may hold four chunks. Each of these pauses in a chunk that was read ahead.
     for _ in 0..4 {
@@ -120,8 +121,10 @@ async fn paused_readers_give_back_the_memory_for_reading_ahead() {
     for stream in &mut paused {
         stream.try_next().await.unwrap();
     }
+
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(store.bytes_in_memory(), 4 * CHUNK);
+
     drop(holders);
     for stream in paused {
         assert!(sample.bytes[..2 * CHUNK as usize].ends_with(&collect(stream).await.unwrap()));

@@ -49,6 +49,7 @@ async fn a_failed_put_leaves_nothing() {
     let (faulty, tier) = faulty_tier().await;
     let small = Sample::new(100, 1);
     let large = Sample::new(LARGE, 2);
+
     for (op, path) in [(Op::Put, ".1"), (Op::Begin, ""), (Op::Part, ""), (Op::Complete, ""), (Op::Put, ".sums")] {
         for (when, kind) in [
             (When::Always, FaultKind::Unavailable),
@@ -66,6 +67,7 @@ async fn a_failed_put_leaves_nothing() {
                     assert!(sample.read(&tier).await.unwrap() == sample.bytes);
                     tier.delete(&sample.key).await.unwrap();
                 }
+
                 let affects_sample = if sample.size() == 100 { op == Op::Put && path == ".1" } else { true };
                 let must_fail = is_possible && affects_sample && (when == When::Always || when == When::Once);
                 assert!(result.is_err() || !must_fail, "{op:?} {kind:?} had no effect");
@@ -134,6 +136,7 @@ async fn a_put_that_is_dropped_during_its_commit_is_undone() {
 #[tokio::test]
 async fn a_second_put_of_a_key_waits_for_the_clean_up_of_the_first() {
     let (faulty, tier) = faulty_tier().await;
+
     for (len, op) in [(100, Op::Put), (LARGE, Op::Complete)] {
         let sample = Sample::new(len, 1);
         let gate = Gate::default();
@@ -143,6 +146,7 @@ async fn a_second_put_of_a_key_waits_for_the_clean_up_of_the_first() {
             _ = tier.put(&sample.key, sample.body()) => panic!("the commit is held"),
             () = gate.arrival() => {}
         }
+
         let again = tier.clone();
         let key = sample.key;
         let body = PutBody::verified(counted(&sample, &bytes_read));
@@ -151,6 +155,7 @@ async fn a_second_put_of_a_key_waits_for_the_clean_up_of_the_first() {
             tokio::task::yield_now().await;
         }
         assert_eq!(bytes_read.load(Ordering::SeqCst), 0, "the second put has not started");
+
         gate.open();
         second.await.unwrap().unwrap();
         assert!(sample.read(&tier).await.unwrap() == sample.bytes);
@@ -198,6 +203,7 @@ async fn a_slow_store_limits_the_rate_of_the_body() {
     let gate = Gate::default();
     let bytes_read = Arc::new(AtomicUsize::new(0));
     faulty.fail(Op::Part, When::Always, FaultKind::Held(gate.clone()));
+
     let body = PutBody::verified(counted(&sample, &bytes_read));
     let key = sample.key;
     let putting = tier.clone();
@@ -208,6 +214,7 @@ async fn a_slow_store_limits_the_rate_of_the_body() {
     }
     // One part in transit, one complete, and the piece that did not fit.
     assert!(bytes_read.load(Ordering::SeqCst) <= 2 * PART + 65_536, "{bytes_read:?}");
+
     gate.open();
     put.await.unwrap().unwrap();
     assert!(sample.read(&tier).await.unwrap() == sample.bytes);
@@ -221,6 +228,7 @@ async fn all_uploads_share_one_memory_budget() {
     let gate = Gate::default();
     let bytes_read = Arc::new(AtomicUsize::new(0));
     faulty.fail(Op::Part, When::Always, FaultKind::Held(gate.clone()));
+
     let puts: Vec<_> = (0..16_u64)
         .map(|seed| {
             let tier = tier.clone();
@@ -235,6 +243,7 @@ async fn all_uploads_share_one_memory_budget() {
     }
     // Two parts, and of each put what needs no permit, and the current piece.
     assert!(bytes_read.load(Ordering::SeqCst) <= 2 * PART + 16 * 2 * 65_536, "{bytes_read:?}");
+
     gate.open();
     for put in puts {
         put.await.unwrap().unwrap();

@@ -90,6 +90,7 @@ async fn on_a_disk_that_other_programs_have_filled_pulls_succeed_and_changes_wai
     let options =
         format!("--data-dir {DATA} --min-free-space 16MiB --storage-budget 1GB --upstream hub={}", upstream.url());
     let roadstead = sandbox.serve(&options);
+
     let registries = format!(
         "curl -sS --max-time 10 -H 'PRIVATE-TOKEN: {}' http://{GATEWAY}/api/v4/groups/default/-/virtual_registries/container/registries",
         sandbox.read(&format!("{DATA}/admin-token"))
@@ -110,6 +111,7 @@ async fn on_a_disk_that_other_programs_have_filled_pulls_succeed_and_changes_wai
         };
         eventually("the layer is stored", is_stored_by_a_pull).await;
     };
+
     store(stored).await;
     let monitoring = Monitoring::of_server(&sandbox, &roadstead.admin_url);
     monitoring.until_alerts_are(&[]).await;

@@ -39,6 +39,7 @@ async fn a_script_sets_up_four_registries_and_jobs_pull_from_them() {
          python3 -B '{0}/examples/four_registries.py'",
         repository("clients/python").display()
     ));
+
     let entries = public_registries::images().map(|image| format!("   {}", image.replace(':', "/manifests/")));
     for expected in entries
         .iter()
@@ -52,6 +53,7 @@ async fn a_script_sets_up_four_registries_and_jobs_pull_from_them() {
         listed.lines().count(),
         "nothing is listed twice:\n{listed}"
     );
+
     let registries: Value =
         api("GET", &format!("v4/groups/{GROUP}/-/virtual_registries/container/registries"), json!({})).parse().unwrap();
     assert_eq!(registries[0]["group_id"], GROUP);
@@ -60,6 +62,7 @@ async fn a_script_sets_up_four_registries_and_jobs_pull_from_them() {
         !api("GET", &format!("v4/virtual_registries/container/registries/{id}/upstreams"), json!({}))
             .contains("secret")
     );
+
     let quay = upstreams[3].counters();
     assert!(
         quay.of(Kind::CdnGet) > 0 && quay.cdn_authorizations() == 0,

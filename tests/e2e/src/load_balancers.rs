@@ -120,6 +120,7 @@ async fn pull_through(marker: &str, (file, command): (&str, &str), options: &str
                 }
             });
         }
+
         let restart = threads.spawn(|| {
             first.stop();
             let restarted = start_gateway(&sandbox, "gw-a", options);

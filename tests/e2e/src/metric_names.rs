@@ -117,6 +117,7 @@ fn assert_names_exist(metrics: &Metrics) {
         ["md", "yaml", "json", "toml", "tpl", "txt"].iter().any(|kind| file.extension() == Some(kind.as_ref()))
     });
     documents.extend(["README.md", "SECURITY.md"].map(repository));
+
     let mut unknown = Vec::new();
     for file in documents {
         let text = fs::read_to_string(&file).unwrap();
@@ -133,6 +134,7 @@ fn assert_names_exist(metrics: &Metrics) {
             }
         }
     }
+
     assert!(unknown.is_empty(), "these metrics do not exist: {unknown:#?}");
 }
 
@@ -222,6 +224,7 @@ async fn documents_alerts_and_the_dashboard_name_the_metrics_of_a_cluster() {
 
     let of_gateways = reference(&["Metrics of every process", "Metrics of gateways"]);
     let of_nodes = reference(&["Metrics of every process", "Metrics of nodes"]);
+
     // Background tasks set some of the gauges.
     let deadline = Instant::now() + TIMEOUT;
     let (at_gateway, at_node) = loop {
@@ -238,6 +241,7 @@ async fn documents_alerts_and_the_dashboard_name_the_metrics_of_a_cluster() {
         assert!(!is_late, "docs/reference/metrics.md differs from gateway and node: {wrong:#?}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     };
+
     assert_generated("reference/metrics", &reference_page(&at_gateway, &at_node));
     let mut metrics = parse(&at_gateway);
     metrics.append(&mut parse(&at_node));

@@ -35,6 +35,7 @@ async fn pulled_and_warmed_images_are_verified_after_a_restart_without_the_upstr
     let registry = Distribution::start(&sandbox);
     registry.push_image("team/unsigned", &["amd64"]).await;
     let roadstead = sandbox.serve(AS_UPSTREAM);
+
     let mut signed = Vec::new();
     for (format, is_bundle) in FORMATS {
         registry.push_image(&format!("{format}/pulled"), &["amd64"]).await;
@@ -52,6 +53,7 @@ async fn pulled_and_warmed_images_are_verified_after_a_restart_without_the_upstr
         sandbox.run(&format!("roadstead image warm --url http://{GATEWAY} --token-file {ADMIN_TOKEN_FILE} --platform linux/amd64 {warmed}"));
         signed.extend([pulled, warmed, format!("{format}/warmed@{}", digest(&platform))]);
     }
+
     unsigned_is_pulled_and_not_verified();
     until_idle(&roadstead).await;
 

@@ -42,6 +42,7 @@ async fn an_operator_moves_a_team_to_a_hardened_image_and_rolls_a_tag_back() {
         tar: true,
     };
     upstreams[0].create_image(python(10)).await;
+
     // The story asks for a new image by one file, and waits for another.
     let (asked, moved) = (sandbox.path("move"), sandbox.path("moved"));
     let _hub = tokio::spawn(async move {
@@ -52,6 +53,7 @@ async fn an_operator_moves_a_team_to_a_hardened_image_and_rolls_a_tag_back() {
         std::fs::write(moved, "").unwrap();
         upstreams
     });
+
     sandbox.write("days", "+0d");
     let clock = "LD_PRELOAD=$(ls /usr/lib/*/faketime/libfaketimeMT.so.1) FAKETIME_TIMESTAMP_FILE=$PWD/days FAKETIME_NO_CACHE=1 \
                  FAKETIME_DONT_FAKE_MONOTONIC=1 NO_FAKE_STAT=1";
@@ -60,10 +62,12 @@ async fn an_operator_moves_a_team_to_a_hardened_image_and_rolls_a_tag_back() {
     );
     let _roadstead = Roadstead::from(sandbox.start("roadstead", &serve)).until_it_serves();
     sandbox.run("echo secret > password; roadstead upstream create dhi.io --registry 1 --username user --password-file password --hardened true");
+
     let mirror =
         "[[registry]]\nlocation = 'docker.io'\n[[registry.mirror]]\nlocation = '127.0.0.1:8080'\ninsecure = true\n";
     sandbox.write("/etc/containers/registries.conf", mirror);
     let _docker = start_docker(&sandbox, "{}");
+
     sandbox.set("ROADSTEAD_SCREENSHOTS", std::env::var_os("ROADSTEAD_SCREENSHOTS").unwrap_or_default());
     let story = repository("tests/e2e/browser/steering.js");
     println!("{}", sandbox.run(&format!("node '{}' {}", story.display(), if is_long() { "long" } else { "" })));

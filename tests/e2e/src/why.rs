@@ -51,6 +51,7 @@ async fn causes_at_the_upstream_and_in_the_configuration_are_found() {
     };
     let used_up = RateLimit { anonymous: 100, spent: 100, retry_after: true, ..RateLimit::default() };
     world.sandbox.write("password", "wrong");
+
     let mut cases = Vec::new();
     for (name, config, options, cause) in [
         ("birch", Config::default(), "", "upstream_unavailable"),

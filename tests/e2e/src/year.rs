@@ -34,6 +34,7 @@ async fn nothing_grows_after_the_first_400_days() {
     let mut pace = tokio::time::interval(Duration::from_millis(1100));
     pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     pace.tick().await;
+
     for day in 1..=days {
         world.live(day).await;
         pace.tick().await;
@@ -49,6 +50,7 @@ async fn nothing_grows_after_the_first_400_days() {
             println!("day {day}: {SIZES:?} {:?}", sizes.last().unwrap());
         }
     }
+
     if days == 2 * RETAINED_DAYS {
         let retained = &sizes[sizes.len() / 2..];
         let (first, second) = retained.split_at(retained.len() / 2);
@@ -230,6 +232,7 @@ impl YearFixture {
             self.get("v1/tokens").await.to_string().contains(&format!("job-{day:04}")),
             "the wrong clock has deleted a valid token"
         );
+
         // Counts are recorded once in a real minute and at a stop, so those of some days are missing.
         let [first, last] = [30, 3].map(|ago| self.sandbox.run(&format!("date -u -d '{ago} days ago' +%F")));
         assert_ne!(
@@ -237,6 +240,7 @@ impl YearFixture {
             json!([]),
             "the wrong clock has deleted statistics"
         );
+
         // These two count as just used until the time of the wrong clock. docs/fixing/outages.md#clock-skew gives this remedy.
         if seconds > RETAINED_DAYS * DAY {
             self.sandbox.run(&format!(

@@ -151,6 +151,7 @@ mod tests {
         for text in ["a:1", "localhost:7000", "node-a.example:65535", "10.0.0.1:7000", "[::1]:7000", "a_b.svc.:7000"] {
             assert_eq!(text.parse::<HostPort>().map(|address| address.to_string()), Ok(text.to_owned()), "{text}");
         }
+
         for text in [
             "",
             ":",
@@ -174,6 +175,7 @@ mod tests {
         ] {
             assert!(text.parse::<HostPort>().is_err(), "{text}");
         }
+
         let loopback = |text: &str| text.parse::<HostPort>().unwrap().is_loopback();
         assert!(loopback("127.0.0.1:1") && loopback("[::1]:1") && loopback("localhost:1") && !loopback("10.0.0.1:1"));
     }

@@ -61,6 +61,7 @@ fn redirects_are_for_named_networks_of_clients() {
 #[test]
 fn what_cannot_be_is_a_sentence_without_secrets() {
     let credentials = |text: &str| format!("{S3}{text}");
+
     for (text, part) in [
         ("[s3]\nbucket = 'a'\n[gcs]\nbucket = 'b'".to_owned(), "[storage.s3] and [storage.gcs] are both set"),
         ("[s3]\nbucket = ''".to_owned(), "the bucket of the object store is empty"),
@@ -107,6 +108,7 @@ proptest! {
         let secret = if bucket.is_empty() { String::new() } else { secret };
         let text = format!("{bucket}{secret}\n[redirect]\n{mode}\n{networks}\n{expiry}");
         let Ok(options) = toml::from_str(&text) else { return Ok(()) };
+
         match resolve(&options, &|name| (name == "KEY").then(|| "hunter2".into())) {
             Ok(settings) => {
                 let shown = format!("{settings:?}");

@@ -8,6 +8,7 @@ use crate::world::TAG;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_shows_only_the_values_that_differ_and_no_password() {
     let console = Console::new().await;
+
     for (password, hardened) in [("hunter2", "false"), ("hunter3", "false"), ("hunter3", "true")] {
         let file = console.world.write("password", password);
         console.does(&[
@@ -23,6 +24,7 @@ async fn a_change_shows_only_the_values_that_differ_and_no_password() {
         ]);
     }
     console.until(|| console.does(&["audit"]).contains("hardened: false → true")).await;
+
     let records = console.json(&["audit", "--limit", "2"]);
     let fields: Vec<_> = records.as_array().unwrap().iter().map(|record| &record["fields"]).collect();
     assert_eq!(json!(fields), json!([["hardened"], ["password"]]));

@@ -53,6 +53,7 @@ async fn a_form_is_refused_if_its_settings_changed_after_it_was_opened() {
             ],
         ),
     ];
+
     for (page, fields) in forms {
         let html = admin.open(page).await.html;
         let (_, rest) = html.split_once("name=\"version\" value=\"").unwrap_or_else(|| panic!("{page}: {html}"));

@@ -34,6 +34,7 @@ async fn a_deletion_names_all_that_goes_with_it() {
     console.does(&words("upstream link local --registry ci"));
     console.world.pull(&console.roadstead, TAG).await;
     console.world.until_recorded(&console.roadstead).await;
+
     let new_account = "upstream update local --username other --password-file password";
     for (line, consequence) in [
         (new_account, "The cached images of `local` are deleted"),
@@ -77,7 +78,9 @@ async fn an_account_is_not_opened_to_anonymous_clients_unasked() {
     let account = "--username robot --password-file password";
     let file = "[[registry]]\nname = 'open'\nanonymous_pull = true\nupstreams = ['private']";
     console.world.write("open.toml", file);
+
     assert!(console.fails(1, &words("apply -f open.toml --accept cache_lost")).contains("without a token"));
+
     for (line, registry, upstream) in [
         ("registry update ci --anonymous-pull --open-shared-upstreams", "ci", "private"),
         ("upstream link private", "default", "private"),
@@ -90,8 +93,10 @@ async fn an_account_is_not_opened_to_anonymous_clients_unasked() {
             format!("`{registry}` could then pull, without a token, everything that the account of `{upstream}`");
         needs_yes(&console, line, &sentence);
     }
+
     console.does(&words(&format!("upstream update local {account}")));
     console.does(&words("apply -f open.toml"));
+
     let doctor = console.types(&["doctor"]).out;
     assert!(
         doctor.contains("registry `open` allows anonymous pulls, so its clients can pull any image that"),
@@ -135,6 +140,7 @@ async fn owned_names_are_not_left_to_other_upstreams_unasked() {
     console.world.write("owning.toml", &format!("{upstream}\n{registry}"));
     console.world.write("fewer.toml", &upstream.replace("'platform/**', ", ""));
     console.world.write("unlinked.toml", &registry.replace("'inner', ", ""));
+
     for (line, names) in [
         ("upstream update inner --owns tools/**", "platform/**"),
         ("apply -f fewer.toml", "platform/**"),
@@ -145,6 +151,7 @@ async fn owned_names_are_not_left_to_other_upstreams_unasked() {
         console.does(&words("apply -f owning.toml"));
         needs_yes(&console, line, &format!("could then serve the names {names}, which `inner` currently owns."));
     }
+
     console.does(&words("apply -f owning.toml"));
     console.does(&words("upstream update inner --owns platform/** --owns tools/** --owns more/**"));
     console.does(&words("upstream unlink local"));

@@ -240,6 +240,7 @@ async fn doctor_verifies_a_pull_from_a_shared_upstream_with_the_token_of_a_reade
     console.does(&["registry", "create", "ci", "--group", "team-a"]);
     console.does(&["upstream", "link", "1", "--registry", "ci"]);
     let token = console.json(&["token", "create", "eyes", "--group", "team-a", "--role", "reader"]);
+
     // A client that has the image only resolves the tag.
     let manifest = console.manifest().replace("/all/", "/team-a_ci/");
     console.install("docker", &format!("/usr/bin/env -i /usr/bin/curl -fsSI -o /dev/null '{manifest}'"));
@@ -249,8 +250,10 @@ async fn doctor_verifies_a_pull_from_a_shared_upstream_with_the_token_of_a_reade
         said(command)
     };
     let image = format!("{REPOSITORY}:{TAG}");
+
     let explained = as_reader(&["image", "explain", &image]).out;
     assert!(explained.contains("belongs to another group") && !explained.contains("not stored"), "{explained}");
+
     let told = as_reader(&["doctor", "--pull", &image]);
     assert_eq!(told.code, Some(0), "{told:?}");
     assert!(told.out.contains("ok  pull") && told.out.contains("was served by Roadstead"), "{told:?}");
@@ -270,6 +273,7 @@ async fn all_commands_say_that_an_upstream_refuses_its_password() {
     let told = console.doctor(&[]);
     assert_eq!(told.code, Some(1), "{told:?}");
     assert!(told.out.contains("NO  error     Upstream `hub` in group `default` refuses its credentials."), "{told:?}");
+
     for args in [
         &["upstream", "list"][..],
         &["upstream", "list", "--registry", "default"],
@@ -280,12 +284,14 @@ async fn all_commands_say_that_an_upstream_refuses_its_password() {
         let told = console.does(args);
         assert!(told.contains(sentence), "{args:?}: {told}");
     }
+
     console.roadstead.logged("upstream=default/hub");
     let metrics = console.world.metrics(&console.roadstead).await;
     assert!(
         metrics.contains(r#"roadstead_upstream_credentials_refused{group="default",upstream="hub"} 1"#),
         "{metrics}"
     );
+
     assert_eq!(console.doctor(&["--registry", "ci"]).code, Some(0), "another registry does not use it");
 }
 

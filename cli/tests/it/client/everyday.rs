@@ -33,6 +33,7 @@ async fn an_upstream_is_only_added_if_its_password_works() {
         let file = console.world.write("password", password);
         console.types(&["upstream", "add", "dhi", url, "--hardened", "--username", "me", "--password-file", &file])
     };
+
     for (url, cause) in [
         (private.url(), "rejected the credentials"),
         (private.url().replace("http:", "https:"), "responded without TLS"),
@@ -41,7 +42,9 @@ async fn an_upstream_is_only_added_if_its_password_works() {
         assert!(refused.code == Some(1) && refused.err.contains(cause), "{refused:?}");
         assert!(!console.does(&["upstream", "list"]).contains("dhi"));
     }
+
     assert!(add(&private.url(), "right").out.contains("The connection test succeeded."));
+
     console.does(&["upstream", "move", "dhi", "1"]);
     assert!(console.types(&["doctor"]).out.contains("--owns '*'"));
 }

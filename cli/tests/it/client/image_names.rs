@@ -27,6 +27,7 @@ async fn all_commands_accept_all_names_of_an_image() {
         &[&full],
         &[&bare],
     ];
+
     for name in names {
         let run = |command: &str| console.does(&[&["image", command], name].concat());
         assert!(run("warm").contains(image.digest()), "{name:?}");
@@ -173,7 +174,9 @@ async fn a_warm_up_of_a_folder_names_what_it_leaves_out() {
     ] {
         std::fs::write(folder.path().join(name), text).unwrap();
     }
+
     let told = console.types(&["image", "warm", folder.path().to_str().unwrap()]);
+
     assert!(told.code == Some(0) && !told.err.contains("requirements"), "{told:?}");
     assert!(told.out.contains("The list may be incomplete"), "{told:?}");
     for text in ["build-${TARGETARCH}", "Dockerfile", "/assets/logo.png", "images.txt", "vendor"] {
@@ -200,6 +203,7 @@ async fn the_advice_for_a_missing_password_file_is_to_correct_the_file() {
         "--auth-file",
         &file,
     ]);
+
     assert!(!console.world.get(&console.roadstead, "manifests/1").await.status().is_success());
     console.until(|| console.types(&["why", "library/demo:1"]).out.contains("keys, role or password file")).await;
 }

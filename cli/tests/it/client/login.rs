@@ -144,6 +144,7 @@ async fn clients_continue_without_credentials_whatever_is_wrong_with_a_login() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let silent = listener.local_addr().unwrap().to_string();
     let running = console.roadstead.url.strip_prefix("http://").unwrap();
+
     for (host, mut login, reason) in [
         (running, json!({"token": "rst_revoked"}), "run `roadstead login --url"),
         (running, json!({"token_file": "/absent"}), "cannot read the token from /absent"),

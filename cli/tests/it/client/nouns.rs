@@ -35,6 +35,7 @@ async fn upstreams_are_added_ordered_and_linked() {
     let console = Console::new().await;
     let url = console.world.upstream.url();
     let second = format!("{url}/second");
+
     console.does(&[
         "upstream",
         "add",
@@ -47,16 +48,19 @@ async fn upstreams_are_added_ordered_and_linked() {
         "--on-error",
         "next",
     ]);
+
     let names = || {
         let listed = console.json(&["upstream", "list", "--registry", "1"]);
         listed.as_array().unwrap().iter().map(|entry| entry["name"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
     };
     assert_eq!(names(), ["local", "second"]);
+
     assert_eq!(
         console.does(&["upstream", "move", "second", "1", "--registry", "1"]),
         "Upstream `second` is now at position 1 in registry `default`.\n"
     );
     assert_eq!(names(), ["second", "local"]);
+
     let shown = console.does(&["upstream", "show", "second"]);
     assert!(shown.contains("90m") && shown.contains("next"), "{shown}");
 
@@ -79,16 +83,21 @@ async fn an_upstream_with_a_private_authority_is_added() {
     let tls = Some(Tls::new(Arc::clone(&authority)));
     let private = Upstream::start(Config { tls, ..Config::default() }).await.unwrap();
     console.does(&["upstream", "add", "private", &private.url(), "--registry", "1"]);
+
     let refused = console.fails(1, &["upstream", "test", "private"]);
     assert!(refused.contains("`--upstream-ca FILE`"), "{refused}");
+
     let file = console.world.write("ca.pem", &authority.pem());
     console.does(&["upstream", "update", "private", "--upstream-ca", &file]);
     console.does(&["upstream", "test", "private"]);
+
     // A file for `apply` contains the authority.
     let exported = console.world.write("exported.toml", &console.does(&["export"]));
     assert_eq!(console.does(&["apply", "-f", &exported]), "Nothing to do.\n");
+
     console.does(&["upstream", "update", "private", "--upstream-ca", ""]);
     assert!(console.does(&["apply", "-f", &exported]).contains("ca nothing -> one certificate"));
+
     let invalid = console.world.write("invalid.pem", "-----BEGIN CERTIFICATE-----");
     let refused = console.fails(1, &["upstream", "update", "private", "--upstream-ca", &invalid]);
     assert!(refused.contains("ca it contains no readable PEM certificate"), "{refused}");
@@ -106,6 +115,7 @@ async fn passwords_are_read_from_stdin_a_file_or_the_environment() {
     };
     let mut of_variable = with_password("variable", &["--password-env", "HUB_PASSWORD"]);
     of_variable.env("HUB_PASSWORD", "hunter2");
+
     for said in [
         run_with_input(with_password("input", &["--password-stdin"]), "hunter2\n"),
         said(with_password("file", &["--password-file", "password"])),
@@ -114,6 +124,7 @@ async fn passwords_are_read_from_stdin_a_file_or_the_environment() {
         assert_eq!(said.code, Some(0), "{said:?}");
         assert!(said.out.contains(" me") && !said.out.contains("hunter2"), "{said:?}");
     }
+
     let refused = said(with_password("absent", &["--password-env", "HUB_PASSWORD"]));
     assert_eq!(refused.code, Some(64));
     assert!(refused.err.contains("HUB_PASSWORD, which is not set"), "{refused:?}");
@@ -251,11 +262,14 @@ async fn commands_use_the_group_of_the_token() {
         command.env("ROADSTEAD_TOKEN", token["token"].as_str().unwrap());
         said(command)
     };
+
     let explained = theirs(&["image", "explain", "library/demo"]);
     assert_eq!(explained.code, Some(0), "{explained:?}");
+
     let made = theirs(&["registry", "create", "mine", "--output", "json"]);
     assert_eq!(made.code, Some(0), "{made:?}");
     assert_eq!(console.json(&["registry", "show", "mine"])["group_id"], token["group_id"]);
+
     let several = theirs(&["image", "explain", "library/demo"]);
     assert!(
         several.err.contains("there are several registries: `first`, `mine`; select one with --registry"),
@@ -280,10 +294,12 @@ async fn the_secret_key_is_replaced() {
     let url = format!("{}/private", console.world.upstream.url());
     let args = ["upstream", "add", "private", &url, "--no-test", "--username", "me", "--password-stdin"];
     assert_eq!(run_with_input(console.command(&args), "hunter2\n").code, Some(0));
+
     let file = console.world.data("secret-key");
     let old = std::fs::read_to_string(&file).unwrap();
     let new = console.does(&["key", "generate"]);
     assert_eq!(new.trim().len(), 64, "{new}");
+
     // First the new key, then the old one, which still decrypts the stored passwords.
     console.world.write("data/secret-key", &format!("{new}{old}\n"));
     console = console.restarted();
@@ -291,9 +307,11 @@ async fn the_secret_key_is_replaced() {
     let current = sealed["current_key"].as_str().unwrap();
     let others = sealed["sealed_under"].as_array().unwrap();
     assert!(others.iter().any(|key| key["key"] != current), "{sealed}");
+
     let done = console.json(&["key", "reseal"]);
     assert_eq!((&done["left"], done["resealed"].as_u64().unwrap() >= 2), (&0.into(), true), "{done}");
     assert!(console.does(&["key", "reseal"]).contains("Re-encrypted 0 secrets; 0 remain."));
+
     // The old key is removed.
     console.world.write("data/secret-key", &new);
     console = console.restarted();

@@ -30,6 +30,7 @@ async fn an_unreachable_server_is_reported_with_a_hint() {
 #[tokio::test(flavor = "multi_thread")]
 async fn missing_and_unknown_tokens_are_reported() {
     let console = Console::new().await;
+
     for (token, part) in [
         (None, "set ROADSTEAD_TOKEN or --token-file"),
         (Some("rst_unknown"), "the one in ROADSTEAD_TOKEN is unknown or has expired"),
@@ -44,6 +45,7 @@ async fn missing_and_unknown_tokens_are_reported() {
         assert!(said.err.contains("requires a token") && said.err.contains(part), "{}", said.err);
         assert!(!said.err.contains("rst_"), "{}", said.err);
     }
+
     console.world.write("token", "rst_unknown");
     let refused = console.fails(1, &["registry", "list", "--token-file", "token"]);
     assert!(refused.contains("the one in token is unknown or has expired"), "{refused}");
@@ -60,6 +62,7 @@ async fn a_wrong_listener_is_detected() {
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_arguments_are_refused_without_a_request() {
     let console = Console::new().await;
+
     for (args, part) in [
         (&["registry", "update", "1"][..], "nothing to change"),
         (&["registry", "list", "--url", "https://me:hunter2@a.example"], "--url is not a valid server URL"),

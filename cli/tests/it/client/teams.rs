@@ -85,6 +85,7 @@ async fn a_group_is_deleted_once_it_is_empty() {
 #[tokio::test(flavor = "multi_thread")]
 async fn errors_name_what_is_missing() {
     let console = Console::new().await;
+
     for (command, missing, list) in [
         ("token create ci --group team-a", "group `team-a`", "group list"),
         ("token list --group team-a", "group `team-a`", "group list"),

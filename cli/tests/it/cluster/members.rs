@@ -171,6 +171,7 @@ async fn a_new_cluster_is_restored_from_a_snapshot() {
 fn an_invalid_snapshot_creates_no_directory() {
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("file"), "not a snapshot").unwrap();
+
     for name in ["file", "absent"] {
         let args = [
             "cluster",
@@ -184,6 +185,7 @@ fn an_invalid_snapshot_creates_no_directory() {
             "--data-dir",
             "data",
         ];
+
         let (code, told) = refused(command(directory.path(), &args));
         assert_eq!(code, Some(1), "{told}");
         assert!(

@@ -13,20 +13,25 @@ async fn cluster_commands_require_an_admin_certificate() {
         command.args(tls);
         refused(command)
     };
+
     // The certificate is checked before any node is called. A node's own certificate would be accepted by the server,
     // but the command refuses it too.
     let (code, said) = status(&cluster.authority().issue("gateway", "gw-a"));
     assert_eq!(code, Some(64), "{said}");
     assert!(said.contains("gw-a.pem is not valid for the role admin"), "{said}");
+
     let (code, said) = status(&[]);
     assert_eq!(code, Some(1), "{said}");
     assert!(said.contains("cannot show the cluster: ") && said.contains("if it uses TLS, set --cluster-ca"), "{said}");
+
     let (code, said) = status(&Authority::new().issue("admin", "stranger"));
     assert_eq!(code, Some(1), "{said}");
     assert!(said.contains(&node.address), "{said}");
+
     let (code, said) = status(&cluster.authority().issue("admin", "admin")[..4]);
     assert_eq!(code, Some(64), "{said}");
     assert!(said.contains("--cluster-key is missing"), "{said}");
+
     node.process.stop();
 }
 
@@ -35,6 +40,7 @@ async fn invalid_cluster_changes_are_refused() {
     let cluster = Cluster::new().await;
     let first = cluster.create();
     let waiting = cluster.start_node(2);
+
     for (node, words, part) in [
         (&first, &["remove", "--id", "9"][..], "the cluster has no node 9"),
         (&first, &["remove", "--id", "1"], "last"),
@@ -49,9 +55,11 @@ async fn invalid_cluster_changes_are_refused() {
         assert!(told.starts_with("roadstead: cannot ") && told.contains(part), "{words:?}: {said}");
         assert!(told.contains(&node.address), "{words:?}: {said}");
     }
+
     let (code, said) = refused(cluster.command("127.0.0.1:1", &["status"]));
     assert_eq!(code, Some(1), "{said}");
     assert!(said.contains("cannot show the cluster: 127.0.0.1:1 is unreachable"), "{said}");
+
     waiting.process.stop();
     first.process.stop();
 }
@@ -84,6 +92,7 @@ fn invalid_settings_are_refused_without_side_effects() {
     let gateway = authority.issue("gateway", "gw");
     let mixed = [&node[..4], &gateway[4..]].concat();
     let own = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
+
     for (words, part) in [
         (own(&["node"]), "has no ID"),
         (own(&["node", "--node-id", "1", "--listen", "0.0.0.0:0"]), "set --address HOST:PORT"),
@@ -105,6 +114,7 @@ fn invalid_settings_are_refused_without_side_effects() {
         assert_eq!(code, Some(64), "{words:?}: {said}");
         assert!(said.contains(part), "{words:?}: {said}");
     }
+
     assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
 }
 

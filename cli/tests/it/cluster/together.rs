@@ -38,10 +38,12 @@ async fn three_nodes_and_two_gateways_find_each_other_and_report_their_status() 
         assert!(names.contains(&"gw-a") && names.contains(&"gw-b"), "{names:?}");
         assert_eq!(cluster.world.status(&format!("{}/readyz", node.admin_url)).await, 200);
     }
+
     let table = cluster.ask(&second, &["status"]);
     for part in ["NODE", "leader", "follower", "GATEWAY", "gw-a", "gw-b", &first.address, env!("CARGO_PKG_VERSION")] {
         assert!(table.contains(part), "{part} is missing in\n{table}");
     }
+
     let metrics = cluster.world.client.get(format!("{}/metrics", first.admin_url)).send().await.unwrap();
     let metrics = metrics.text().await.unwrap();
     for part in ["roadstead_node_ready 1", "roadstead_node_voters 3", "roadstead_node_has_leader 1"] {

@@ -138,8 +138,10 @@ async fn a_cold_pull_through_two_gateways_is_one_trace() {
             && spans.iter().all(|(_, span)| has_parent(spans, span))
     };
     receiver.until(is_complete).await;
+
     let spans = receiver.0.borrow().clone();
     assert!(spans.iter().all(|(_, span)| span.trace_id == TRACE.to_be_bytes()));
+
     let received = world.upstream.counters().last(Kind::BlobGet).unwrap().traceparent.clone().unwrap();
     let is_request_to_upstream = |span: &Span| {
         let id = u64::from_be_bytes(span.span_id[..].try_into().unwrap());

@@ -85,6 +85,7 @@ async fn reads_continue_and_writes_reach_the_new_leader() {
     let client = nodes.client();
     purge(&client).await.unwrap();
     let leader = nodes.leader().await;
+
     let reader = client.clone();
     let (stopped, mut is_stopped) = tokio::sync::oneshot::channel::<()>();
     let reads = tokio::spawn(async move {
@@ -96,9 +97,11 @@ async fn reads_continue_and_writes_reach_the_new_leader() {
         }
         reads
     });
+
     nodes.stop(leader).await;
     write_until_accepted(&client).await;
     stopped.send(()).unwrap();
+
     assert!(reads.await.expect("no read fails") > 0);
 }
 
@@ -125,6 +128,7 @@ async fn a_follower_refers_the_client_to_the_leader() {
 #[tokio::test(start_paused = true)]
 async fn a_hanging_node_delays_only_one_call() {
     let nodes = Nodes::start(3).await;
+
     for hanging_node in nodes.ids() {
         // The only node that answers has the lowest latency.
         nodes.set_all(ConnectionState::Refused);
@@ -133,6 +137,7 @@ async fn a_hanging_node_delays_only_one_call() {
         read_row(&client).await.unwrap();
         nodes.set_all(ConnectionState::Up);
         nodes.wire.set(&address(hanging_node), ConnectionState::Hanging);
+
         // A call that waits for the hanging node takes at least this long.
         let is_quick = async || {
             let began = Instant::now();
@@ -156,6 +161,7 @@ async fn every_call_has_a_deadline() {
     let client = nodes.client();
     purge(&client).await.unwrap();
     nodes.set_all(ConnectionState::Hanging);
+
     let began = Instant::now();
     let local = async {
         assert!(is_unavailable(&read_row(&client).await));
@@ -239,6 +245,7 @@ async fn a_watch_uses_a_node_that_has_the_changes_or_is_compacted() {
     purge(&client).await.unwrap();
     let start = revision(&client, Consistency::Linearizable).await.unwrap();
     purge(&client).await.unwrap();
+
     let ids = nodes.ids();
     for (number, id) in ids.iter().enumerate() {
         // A restarted member does not have the changes from before its start.
@@ -252,6 +259,7 @@ async fn a_watch_uses_a_node_that_has_the_changes_or_is_compacted() {
             assert_eq!(opened.err(), Some(MetaError::Compacted));
         }
     }
+
     let now = revision(&client, Consistency::Local).await.unwrap();
     let mut watch = client.watch(now).await.expect("from a new configuration on there is a watch");
     purge(&client).await.unwrap();
@@ -358,13 +366,16 @@ async fn revisions_never_go_back_and_stale_rows_are_a_last_resort() {
     for id in nodes.ids().into_iter().filter(|id| *id != lagging) {
         nodes.wire.set(&address(id), ConnectionState::Refused);
     }
+
     let stale = nodes.client_of(vec![address(lagging)]);
     assert!(revision(&stale, Consistency::Local).await.unwrap() < seen, "it does lag");
     assert!(is_unavailable(&revision(&client, Consistency::Local).await), "an older configuration is none");
     read_row(&client).await.expect("an older row is one");
+
     let began = Instant::now();
     read_row(&client).await.unwrap();
     assert!(began.elapsed() < limits::META_HEDGE_AFTER, "later reads do not wait for the node to catch up");
+
     nodes.cluster.heal();
     nodes.cluster.applied(lagging, seen.0).await;
     assert!(revision(&client, Consistency::Local).await.unwrap() >= seen);

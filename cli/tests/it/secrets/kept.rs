@@ -75,8 +75,10 @@ async fn a_cluster_and_its_snapshots_store_no_readable_secrets() {
     let mut gateway = cluster.gateway("gw-a", &[&node]);
     gateway.env("RUST_LOG", "trace").env("ROADSTEAD_ADMIN_TOKEN", ADMIN);
     let gateway = Roadstead::start(gateway);
+
     let told = ApiSession::everything(&cluster.world, &gateway, ADMIN).await;
     cluster.ask(&node, &["snapshot", "--out", "metadata.snapshot"]);
+
     let mut search = Search::default();
     let secrets = told.secrets;
     let answered = told.answered;
@@ -86,6 +88,7 @@ async fn a_cluster_and_its_snapshots_store_no_readable_secrets() {
         search.text(&format!("what the {name} said"), ended.printed + &ended.logged);
     }
     search.files_below(&cluster.world.path(""));
+
     search.finds(USER, &["metadata.snapshot", "node-1/state.redb"]);
     search.finds("upstream.create", &["blobs/audit/"]);
     search.finds_nothing_of(secrets.iter().map(String::as_str).chain([SECRET_KEY, PASSWORD]));

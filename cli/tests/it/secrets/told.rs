@@ -121,9 +121,11 @@ impl<'a> ApiSession<'a> {
         let provider = self.create("/api/v1/identity_providers", provider).await["id"].clone();
         let rule = json!({ "provider_id": provider, "claims": { "sub": "a" }, "group_id": 1, "role": "reader" });
         let rule = self.create("/api/v1/claim_rules", rule).await["id"].clone();
+
         let rules = json!([{ "project": "a/**", "group_id": 1, "role": "reader" }]);
         let gitlab = self.call(Method::PUT, "/api/v1/gitlab", json!({ "url": issuer, "rules": rules })).await;
         assert_eq!(gitlab.0, 200, "{gitlab:?}");
+
         let claims = json!({ "iss": issuer, "aud": "roadstead", "sub": "a", "iat": 1, "exp": 4_000_000_000_u64 });
         let parts =
             [json!({ "alg": "RS256", "kid": "a" }), claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
@@ -133,6 +135,7 @@ impl<'a> ApiSession<'a> {
             let login = self.request(Method::GET, "/jwt/auth").basic_auth("gitlab-ci-token", Some(password));
             assert_eq!(self.send(login).await.0, status, "{password}");
         }
+
         (provider, rule)
     }
 

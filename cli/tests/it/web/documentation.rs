@@ -19,6 +19,7 @@ async fn without_a_token_every_link_leads_to_a_page_and_its_heading() {
     let roadstead = world.start();
     let stranger = Visitor { client: world.client.clone(), url: roadstead.url.clone(), cookie: String::new() };
     let start = stranger.open("/ui/docs").await.location;
+
     let mut waiting = vec![Url::parse(&format!("{}{start}", roadstead.url)).unwrap()];
     let mut pages = BTreeMap::new();
     while let Some(address) = waiting.pop() {
@@ -35,6 +36,7 @@ async fn without_a_token_every_link_leads_to_a_page_and_its_heading() {
         let anchors = values(&pages[address.path()], " id=\"");
         assert!(address.fragment().is_none_or(|anchor| anchors.contains(&anchor)), "{address}");
     }
+
     assert!(pages["/ui/docs/fixing/my-pull-fails.md"].contains("<table>"));
     assert!(pages["/ui/docs/start/demo.md"].contains("<a href=\"/ui/policy/held\">"));
     assert!(pages.contains_key("/ui/docs/images/why.png"));

@@ -85,6 +85,7 @@ async fn a_search_with_one_hit_leads_to_it() {
     let admin = Visitor::admin(&world, &roadstead).await;
     let digest = world.image.digest();
     let page = |reference: &str| format!("/ui/images/{}{reference}?registry=1", world.full_name("library/demo"));
+
     for (text, expected) in [
         ("demo", page("").as_str()),
         ("docker%20pull%20demo:1", &page(":1")),
@@ -97,6 +98,7 @@ async fn a_search_with_one_hit_leads_to_it() {
     ] {
         assert_eq!(admin.open(&format!("/ui/search?q={text}")).await.location, expected, "{text}");
     }
+
     // A link that repeated a whole log would be too long to follow, and would hold memory until it is read.
     let log = "Downloading%20".repeat(1500) + "manifest%20unknown";
     let link = admin.open(&format!("/ui/search?q={log}")).await.location;

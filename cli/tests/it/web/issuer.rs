@@ -90,10 +90,12 @@ async fn token(State(issuer): State<Arc<Issuer>>, headers: HeaderMap, form: Stri
     assert_eq!(headers["content-length"], form.len().to_string());
     let form = parameters(&form);
     assert!(form["grant_type"] == "authorization_code" && !form.contains_key("client_secret"));
+
     if form["code"] == UNANSWERED_CODE {
         issuer.unanswered.send_modify(|count| *count += 1);
         return std::future::pending().await;
     }
+
     let grant = issuer.grants.lock().unwrap().remove(&form["code"]);
     let grant = grant.filter(|(request, _)| {
         let challenge = encode_hex(&URL_SAFE_NO_PAD.decode(&request["code_challenge"]).unwrap());

@@ -97,6 +97,7 @@ async fn linked_pages(visitor: &Visitor) -> Vec<(String, Page)> {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_role_can_open_all_its_links_and_reads_nothing_false() {
     let site = Installation::new().await;
+
     for (group, role) in [
         ("default", "admin"),
         ("default", "maintainer"),
@@ -113,6 +114,7 @@ async fn each_role_can_open_all_its_links_and_reads_nothing_false() {
             }
         }
     }
+
     assert!(site.admin.open("/ui/registries/1").await.html.contains("default (shop"), "equal names are told apart");
 }
 

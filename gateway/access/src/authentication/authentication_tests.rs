@@ -139,10 +139,12 @@ fn a_jwt_of_a_clock_that_was_far_ahead_is_refused() {
 fn a_jwt_is_valid_for_its_scopes_until_it_expires() {
     let snapshot = snapshot(&[1, 2], vec![token()]);
     let jwt = bearer_jwt(&snapshot, Subject::Token(1), NOW);
+
     let Ok(Principal::Authenticated(principal)) = authenticate(&snapshot, &jwt, NOW) else {
         panic!("the JWT is refused")
     };
     assert_eq!((principal.group, principal.role, principal.name().name), (GroupId(1), Role::Reader, "ci"));
+
     for (name, covered) in [
         ("virtual_registries/container/7/a/b", true),
         ("virtual_registries/container/7/a", false),
@@ -152,6 +154,7 @@ fn a_jwt_is_valid_for_its_scopes_until_it_expires() {
         let RepositoryAddress { registry, repository } = RepositoryAddress::parse(name).unwrap();
         assert_eq!(principal.covers(registry, &repository), covered, "{name}");
     }
+
     assert!(
         authenticate(&snapshot, &jwt, NOW.after(limits::JWT_LIFETIME).before(std::time::Duration::from_secs(1)))
             .is_ok()
@@ -188,8 +191,10 @@ fn a_retired_key_verifies_until_its_last_jwt_has_expired() {
         let tokens = vec![Token { expires_at: None, ..token() }];
         Snapshot::build(Configuration { tokens, signing_keys: vec![key(retired_at)], ..Default::default() }, &keyring)
     };
+
     let retired = with_key(Some(NOW));
     assert!(retired.signing.current().is_none());
+
     // A stolen key can still sign after it is retired.
     for (at, accepted) in [(NOW, true), (NOW.after(limits::LOGIN_TOKEN_LIFETIME + limits::CLOCK_LEEWAY), false)] {
         let jwt = bearer_jwt(&with_key(None), Subject::Token(1), at);

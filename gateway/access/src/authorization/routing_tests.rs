@@ -72,6 +72,7 @@ fn rules_hold_for_the_full_name_at_each_upstream() {
     let digest = Digest::sha256(b"");
     let (pin, by_digest) = (format!("pin docker.io/a/b:latest to {digest}"), format!("a/b@{digest}"));
     let replace = "replace docker.io/a/** with ghcr.io/new/**";
+
     for (rule, name, expected) in [
         (replace, "a/b", "dhi.io/a/b | ghcr.io/new/b"),
         (replace, "mirror a/b", "ghcr.io/new/b"),

@@ -201,6 +201,7 @@ mod tests {
             ..at("dhi.io")
         };
         let owner = UpstreamSettings { owns: OwnedImages::parse(&["team/**"]).unwrap(), ..at("internal.example") };
+
         for (source, name, expected) in [
             (signed_in("docker.io"), "library/python:3", &["python", "library/python"][..]),
             (at("quay.io"), "coreos/etcd:3", &["coreos/etcd"]),
@@ -223,6 +224,7 @@ mod tests {
                 Some(tag) => format!("{}:{tag}", candidate.repository),
                 None => candidate.repository.to_string(),
             };
+
             let candidates = group([hardened.clone(), owner.clone()]).candidates(&image, &source);
             assert_eq!(candidates.iter().map(text).collect::<Vec<_>>(), expected, "{name}");
         }

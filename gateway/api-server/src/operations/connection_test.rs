@@ -377,6 +377,7 @@ mod tests {
         let status = |status| UpstreamFault::of_status(status, None);
         let connection = |kind| UpstreamFault::Connection(ConnectionError { kind, text: "why".to_owned() });
         let nowhere = format!("Error: Connection failed: {NOWHERE}");
+
         for (fault, code, text) in [
             (status(StatusCode::UNAUTHORIZED), Code::CredentialsRefused, "Error: 401 - Unauthorized"),
             (
@@ -393,6 +394,7 @@ mod tests {
             let test = test_result::<()>(&Err(TestFailure { fault, at: FailedHost::Registry }));
             assert_eq!((test.failure.map(|failure| failure.code), test.result.as_deref()), (Some(code), Some(text)));
         }
+
         assert_eq!(serde_json::to_string(&test_result(&Ok(()))).unwrap(), r#"{"success":true}"#);
     }
 }

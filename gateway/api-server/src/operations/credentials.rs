@@ -138,6 +138,7 @@ mod tests {
         let stored = pair("old", "secret").seal(&keyring).unwrap();
         let set = |username, password| Ok(CredentialChange::Set(pair(username, password)));
         let refused = |text: &str| Err(text.to_owned());
+
         for (username, password, stored, has_moved, expected) in [
             (None, None, Some(&stored), false, Ok(CredentialChange::Kept)),
             (None, None, Some(&stored), true, Ok(CredentialChange::Cleared)),

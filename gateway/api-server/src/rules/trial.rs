@@ -280,9 +280,11 @@ mod tests {
                 updated_at: now,
             };
             let configuration = Configuration::default();
+
             let mut report = RuleTrialReport::new(&configuration, &upstream, &added.parse().unwrap()).unwrap();
             report.add(Some(week())).await;
             let trial = report.finish(7);
+
             assert_eq!((trial.pulls, trial.upstream_pulls), (expected, 15), "{current:?} {added}");
         }
     }

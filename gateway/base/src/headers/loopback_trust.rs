@@ -95,6 +95,7 @@ mod tests {
     #[test]
     fn only_names_that_no_other_host_can_have_mean_this_machine() {
         use RequestedHost::{OtherAddress, OtherName, ThisMachine};
+
         for (host, expected) in [
             ("127.0.0.1:8080", ThisMachine),
             ("127.9.9.9", ThisMachine),
@@ -123,6 +124,7 @@ mod tests {
         ] {
             assert_eq!(RequestedHost::from_authority(host), expected, "{host}");
         }
+
         let of = |uri: &str, hosts: &[&str]| {
             let request = hosts.iter().fold(Request::get(uri), |request, host| request.header(HOST, *host));
             RequestedHost::of(&request.body(()).unwrap().into_parts().0)

@@ -81,12 +81,15 @@ async fn an_idle_http2_connection_is_closed_though_its_client_answers_pings() {
     let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(client_end));
     let (mut client, connection) = handshake.await.unwrap();
     let connection = tokio::spawn(connection);
+
     let answer = client.send_request(Request::get("http://a/").body(Body::empty()).unwrap()).await.unwrap();
     assert_eq!(answer.into_body().collect().await.unwrap().to_bytes(), "at last");
+
     let idle_since = Instant::now();
     let _ = connection.await.unwrap();
     let lasted = idle_since.elapsed();
     assert!(lasted >= limits::CONNECTION_IDLE && lasted <= LONGEST, "{lasted:?}");
+
     stop.cancel();
     served.await.unwrap();
 }
@@ -169,6 +172,7 @@ async fn only_trusted_proxies_may_name_the_client_by_the_proxy_protocol() {
         let command = ppp::v2::Version::Two | ppp::v2::Command::Proxy;
         ppp::v2::Builder::with_addresses(command, ppp::v2::Protocol::Stream, addresses).build().unwrap()
     };
+
     for (trusted, header, expected) in [
         ("127.0.0.0/8", from("203.0.113.7"), Some("203.0.113.7")),
         ("127.0.0.0/8", Vec::new(), Some("127.0.0.1")),
@@ -182,13 +186,16 @@ async fn only_trusted_proxies_may_name_the_client_by_the_proxy_protocol() {
         let handler = Arc::new(ClientAddress);
         let load = Running::default();
         let served = tokio::spawn(serve(Box::new(listener), transport, handler, load, stop.clone(), Duration::ZERO));
+
         client.write_all(&[&header, REQUEST].concat()).await.unwrap();
         let mut response = String::new();
         let _ = client.read_to_string(&mut response).await;
+
         match expected {
             Some(client) => assert!(response.ends_with(&format!("\r\n\r\n{client}")), "{response}"),
             None => assert!(response.starts_with("HTTP/1.1 400"), "{response}"),
         }
+
         stop.cancel();
         served.await.unwrap();
     }

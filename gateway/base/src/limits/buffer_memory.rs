@@ -179,14 +179,18 @@ mod tests {
                 full.push(buffer);
             }
         };
+
         let of_one = fill(BufferOwner::Group(GroupId(1)));
         assert_eq!(of_one.len() * chunk.len(), BUFFERS_OF_AN_OWNER_MAX);
+
         let others: Vec<_> = (2..7).map(|id| fill(BufferOwner::Group(GroupId(id)))).collect();
         assert!(others.iter().all(|buffers| !buffers.is_empty()), "each group gets some memory");
         drop(others);
+
         let client = |last: u16| BufferOwner::Sender(IpAddr::from([0x2001, 0xdb8, 0, last, 0, 0, 0, 1]).into());
         let of_clients: Vec<_> = (1..9).map(|last| fill(client(last))).collect();
         assert!(!fill(BufferOwner::Group(GroupId(2))).is_empty(), "clients leave memory to upstreams");
+
         drop(of_clients);
         drop(of_one);
         assert!(buffers.used.lock().is_empty());

@@ -121,6 +121,7 @@ mod tests {
             upstream(UpstreamFault::Denied(Box::new(UpstreamDenial { status, code, message: String::new() })))
         };
         let withdrawn = || FetchError::Withdrawn { upstream: "a".to_owned() };
+
         let look_up = |named_by, on_error, answers: [Result<UpstreamAnswer<&'static str>, FetchError>; 2]| {
             let upstreams = [on_error, OnError::Stop].map(|on_error| Arc::new(view(on_error)));
             let lookup =
@@ -130,6 +131,7 @@ mod tests {
         let asks_next = |named_by, on_error, answer| {
             matches!(look_up(named_by, on_error, [answer, Ok(UpstreamAnswer::Here("second"))]), Ok("second"))
         };
+
         for (answer, by_tag, by_tag_with_next, by_digest) in [
             (Ok(UpstreamAnswer::Here("first")), false, false, false),
             (Ok(UpstreamAnswer::NotHere(UpstreamMiss::NOT_FOUND)), true, true, true),
@@ -143,6 +145,7 @@ mod tests {
                     .map(|(named_by, on_error)| asks_next(named_by, on_error, answer.clone()));
             assert_eq!(asked, [by_tag, by_tag_with_next, by_digest], "{answer:?}");
         }
+
         let missing = look_up(
             NamedBy::Digest,
             OnError::Stop,

@@ -86,6 +86,7 @@ fn an_eviction_drops_only_its_own_rows_also_if_they_arrive_late() {
         create_revision: Revision(1),
         upstream_epoch: view.upstream.epoch,
     };
+
     let insert = |generation| {
         for repository in &repositories {
             cache.insert_if_current(
@@ -98,8 +99,10 @@ fn an_eviction_drops_only_its_own_rows_also_if_they_arrive_late() {
         }
     };
     let cached = || repositories.each_ref().map(|repository| cache.cached(&view, repository, &digest).is_some());
+
     let before = cache.generation();
     insert(before);
+
     let entry = EntryRef {
         upstream: view.upstream.id,
         repository: repositories[0].clone(),
@@ -107,8 +110,10 @@ fn an_eviction_drops_only_its_own_rows_also_if_they_arrive_late() {
     };
     cache.forget_evicted(&[entry], |_| Some(Arc::clone(&view)));
     assert_eq!(cached(), [false, true]);
+
     insert(before);
     assert_eq!(cached(), [false, true]);
+
     insert(cache.generation());
     assert_eq!(cached(), [true, true]);
 }

@@ -366,10 +366,12 @@ mod tests {
             objects.released();
             clients.each_ref().map(|client| client.1.lock().unwrap())
         };
+
         let normal = SlowClientLimit::Pause(UNREAD_MAX);
         let short = SlowClientLimit::Pause(RETIRED_UNREAD_MAX);
         let slow = SlowClientLimit::Speed(RETIRED_SPEED_MIN);
         assert_eq!(patience(), [normal; 3]);
+
         let retired = |object, revision| Retired {
             revision: Revision(revision),
             object,
@@ -379,6 +381,7 @@ mod tests {
         };
         objects.close(&[retired(keys[0], 1), retired(keys[1], 2)], Revision(2));
         assert_eq!(patience(), [slow, short, normal], "the first one has had more time");
+
         objects.set_limit(Some(100_000), 96_000);
         assert_eq!(patience(), [slow, slow, normal], "new layers need the space");
         drop(reads);

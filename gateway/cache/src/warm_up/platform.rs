@@ -44,6 +44,7 @@ mod tests {
             architecture: architecture.to_owned(),
             variant: variant.map(str::to_owned),
         };
+
         for (platform, architecture, variant, expected) in [
             ("linux/amd64", "amd64", None, true),
             ("linux/arm", "arm", Some("v7"), true),
@@ -57,6 +58,7 @@ mod tests {
             assert_eq!(parsed.to_string(), platform);
             assert_eq!(includes(&parsed, &manifest(architecture, variant)), expected, "{platform}");
         }
+
         for text in ["", "amd64", "linux/", "a/b/c/d", "linux//amd64", "linux/amd 64"] {
             assert_eq!(text.parse::<Platform>(), Err(PlatformError), "{text}");
         }

@@ -262,14 +262,17 @@ fn images(page: &AuditPage) -> Vec<String> {
 #[tokio::test]
 async fn records_are_written_as_lines_of_json() {
     let mut fixture = fixture().await;
+
     fixture.record_pull("library/python:3.11", 42);
     fixture.log.change(change(NOON, "upstream.update", ("upstream", 1), 1)).await;
     fixture.write().await;
+
     let file = &spool::files(&fixture.tasks.uploader.dir).unwrap()[0];
     let text = std::fs::read_to_string(&file.path).unwrap();
     let lines: Vec<serde_json::Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let mut pull = lines[0].clone();
     pull["duration_ms"] = 0.into();
+
     assert_eq!(
         pull,
         serde_json::json!({
@@ -313,8 +316,10 @@ fn special_characters_in_names_are_escaped() {
         duration: Duration::from_millis(1234),
         is_partial: true,
     };
+
     let line =
         String::from_utf8(pull.line(ODD, ResolvedNames { group: None, upstream: Some(ODD), host: Some(ODD) })).unwrap();
+
     let record: Record = serde_json::from_str(&line).unwrap();
     let RecordBody::Pull(read) = record.body else { panic!("{line}") };
     assert_eq!([&record.gateway, &record.principal.name, &read.upstream.unwrap(), &read.error.unwrap()], [ODD; 4]);
@@ -330,6 +335,7 @@ fn only_pulls_are_recorded() {
         ..audited_pull("a/b:1", method)
     };
     let by_digest = |method| AuditedPull { operation: "manifest", ..blob(method) };
+
     for (pull, status, is_recorded) in [
         (audited_pull("a/b:1", Method::GET), 200, true),
         (audited_pull("a/b:1", Method::HEAD), 200, true),
@@ -353,6 +359,7 @@ async fn a_long_download_is_recorded_in_parts() {
     let blob = AuditedPull { operation: "blob", ..audited_pull("a/b:1", Method::GET) };
     let mut body =
         AuditedBody::new(body, Arc::clone(&fixture.log), blob, outcome(200, "miss"), |_| "broken".to_owned());
+
     let mut recorded = Vec::new();
     for seconds in [10, 10, 10, 10, 40] {
         fixture.clock.advance(Duration::from_secs(seconds));
@@ -362,10 +369,12 @@ async fn a_long_download_is_recorded_in_parts() {
         recorded.push(fixture.query(all_records()).await.records.len());
     }
     assert_eq!(recorded, [0, 0, 1, 1, 2], "every half minute");
+
     pieces.send(Bytes::from_static(b"end")).unwrap();
     body.frame().await.unwrap().unwrap();
     drop(body);
     fixture.write().await;
+
     let page = fixture.query(all_records()).await;
     let parts = page.records.iter().map(|record| match &record.body {
         RecordBody::Pull(pull) => (pull.bytes, pull.is_partial),
@@ -435,6 +444,7 @@ async fn files_of_an_earlier_process_are_uploaded_and_torn_lines_are_skipped() {
     first.record_pull("a/b:1", 1);
     first.write().await;
     let path = spool::files(&first.tasks.uploader.dir).unwrap()[0].path.clone();
+
     let clock = first.clock;
     let meta = first.meta;
     let store = first.store;
@@ -443,9 +453,11 @@ async fn files_of_an_earlier_process_are_uploaded_and_torn_lines_are_skipped() {
     let torn = [std::fs::read(&path).unwrap(), b"{\"at\":\"2026-11-27T12:00:00.0".to_vec()].concat();
     std::fs::write(&path, torn).unwrap();
     std::fs::write(path.with_file_name("notes.txt"), "not ours").unwrap();
+
     let mut second = fixture_with(clock, meta, store, dir, "gw").await;
     assert!(second.upload().await);
     assert_eq!((second.spooled(), second.images().await), (0, vec!["a/b:1".to_owned()]));
+
     second.record_pull("a/b:2", 1);
     second.write().await;
     second.tasks.writer.close().await;
@@ -527,11 +539,13 @@ async fn remaining_records_are_uploaded_and_counted_at_shutdown() {
     );
     let tasks = std::mem::replace(&mut fixture.tasks, empty.await.tasks);
     let running = tokio::spawn(tasks.run(stop.clone(), CancellationToken::new()));
+
     for tag in 0..100 {
         fixture.record_pull(&format!("a/b:{tag}"), 1);
     }
     stop.cancel();
     running.await.unwrap();
+
     assert_eq!(
         (fixture.stored(TODAY).await.len(), fixture.images().await.len(), fixture.observed.load(Ordering::Relaxed)),
         (1, 100, 100)
@@ -577,6 +591,7 @@ async fn the_oldest_days_of_a_log_that_is_too_large_are_deleted() {
             fixture.segments.put(&name, Bytes::from_static(b"{}\n")).await.unwrap();
         }
     }
+
     let mut sizes = StoredDays::default();
     fixture.retention.space.set_limit(8 * 4096, 1);
     fixture.retention.apply(&mut sizes).await.unwrap();
@@ -584,6 +599,7 @@ async fn the_oldest_days_of_a_log_that_is_too_large_are_deleted() {
     assert_eq!(fixture.retention.space.stored(), 6 * 4096);
     fixture.write().await;
     assert_eq!(fixture.images().await, ["audit_log.delete_day"; 2], "the log says what it lacks");
+
     fixture.retention.space.set_limit(2 * 4096, 1);
     fixture.retention.apply(&mut sizes).await.unwrap();
     let names = fixture.stored(TODAY).await;
@@ -628,11 +644,13 @@ async fn changed_and_forged_files_are_reported() {
     fixture.write().await;
     fixture.close_active_file().await;
     assert!(fixture.upload().await);
+
     let is_unverified = async |fixture: &Fixture| -> Vec<bool> {
         fixture.query(all_records()).await.records.iter().map(|record| record.is_unverified).collect()
     };
     assert_eq!(is_unverified(&fixture).await, [false]);
     assert!(!fixture.has_metric("roadstead_audit_unverified_total", ""));
+
     // Stores a file's content under another name, and a file that was written with another key.
     let name = &fixture.stored(TODAY).await[0];
     let file = fixture.segments.get(name, 1 << 20).await.unwrap();
@@ -640,6 +658,7 @@ async fn changed_and_forged_files_are_reported() {
     fixture.segments.put(&copy, file).await.unwrap();
     let forged = change(NOON, "forged", ("x", 1), 1).line("gw").encode();
     put_unverified(&fixture, &format!("gw-{:015}-1", NOON.0), &forged).await;
+
     let mut marks = is_unverified(&fixture).await;
     marks.sort_unstable();
     assert_eq!(marks, [false, true, true]);
@@ -767,6 +786,7 @@ async fn a_slow_query_reports_how_far_it_got_and_blocks_no_other_group() {
     fixture.store.fail_at(Op::Get, "-0000000000000004.", When::Always, FaultKind::Held(gate.clone()));
     let query = AuditSearch { take: 2400, ..all_records() };
     let newest = AuditSearch { take: 20, ..all_records() };
+
     // Two queries run. The next two start when those time out, and the last two have waited too long by then.
     let slow = (0..3 * AUDIT_QUERIES_PER_GROUP_MAX).map(|_| fixture.reader.read(GroupId(1), &query));
     let other = async {
@@ -775,12 +795,14 @@ async fn a_slow_query_reports_how_far_it_got_and_blocks_no_other_group() {
     };
     let began = tokio::time::Instant::now();
     let ((outcome, at), slow) = tokio::join!(other.map(|page| (page, began.elapsed())), join_all(slow));
+
     assert_eq!(outcome, all[..20]);
     assert!(at < limits::SCAN_TIMEOUT, "{at:?}");
     assert!(began.elapsed() < 3 * limits::SCAN_TIMEOUT, "{:?}", began.elapsed());
     let page = slow.into_iter().next().unwrap().unwrap();
     let back_to = page.looked_back_to.expect("the query read everything");
     assert!(page.records.len() > 1000 && images(&page) == all[..page.records.len()]);
+
     gate.open();
     let rest = fixture.query(AuditSearch { to: back_to, ..query }).await;
     assert_eq!((page.records.len() + rest.records.len(), rest.looked_back_to), (2400, None));
@@ -804,11 +826,13 @@ async fn a_filter_matches_the_fields_of_a_record() {
             other => panic!("expected a pull: {other:?}"),
         }
     };
+
     let pulls = pull(ci(), "library/python:3.11", 1);
     let anonymous = pull(Principal::Anonymous, "library/ruby:3", 2);
     let changes = change(NOON, "upstream.update", ("upstream", 2), 1).line("gw");
     let matches = |filter: AuditFilter| [&pulls, &anonymous, &changes].map(|record| filter.matches(record));
     let any = AuditFilter::default();
+
     assert_eq!(matches(any.clone()), [true, true, true]);
     assert_eq!(matches(AuditFilter { kind: Some(RecordKind::Pull), ..any.clone() }), [true, true, false]);
     assert_eq!(matches(AuditFilter { kind: Some(RecordKind::Change), ..any.clone() }), [false, false, true]);

@@ -358,24 +358,29 @@ mod tests {
     fn a_client_that_invents_names_leaves_room_for_others() {
         let mut merger = EventMerger::default();
         let mut lines = Vec::new();
+
         for number in 0..100_000 {
             // A host can use any address of its network.
             let client = format!("2001:db8::{:x}", number % 1000);
             lines.extend(merger.add(pull(&format!("a/b:{number}"), &client, 0), DAILY_MAX, encode));
         }
         assert_eq!(images(&lines[lines.len() - 1..]), [("a/b:*".to_owned(), 1)]);
+
         for number in 0..100_000 {
             lines.extend(merger.add(pull(&format!("a/b{number}:1"), "2001:db8::1", 0), DAILY_MAX, encode));
         }
         assert_eq!(images(&lines[lines.len() - 1..]), [("*:*".to_owned(), 1)]);
+
         let other = merger.add(pull("secret/app:1", "10.0.0.1", 0), DAILY_MAX, encode);
         assert_eq!(images(&[other.expect("another client has its own record")]), [("secret/app:1".to_owned(), 1)]);
         let changed = merger.add(AuditEvent::Change(Box::new(change(NOON, "x", ("x", 1), 1))), DAILY_MAX, encode);
         assert_eq!(images(&[changed.expect("changes have their own limit")]), [("x".to_owned(), 1)]);
+
         lines.extend(merger.take(encode));
         let all: u64 = images(&lines).iter().map(|(_, count)| count).sum();
         assert_eq!(all, 200_000, "each pull is counted");
         assert!(lines.iter().map(|line| line.bytes.len() as u64).sum::<u64>() < DAILY_MAX / 2 + 2000);
+
         let tomorrow = merger.add(pull("a/b:1", "2001:db8::1", 24 * 3_600_000), DAILY_MAX, encode);
         assert_eq!(images(&[tomorrow.expect("a new day has space")]), [("a/b:1".to_owned(), 1)]);
     }
@@ -389,6 +394,7 @@ mod tests {
             }
             event
         };
+
         // The client has used this many bytes today, which decides the level of detail.
         for (used, expected) in [
             (0, &[("one.example/a/b", 30), ("two.example/a/b", 20)][..]),
@@ -398,9 +404,11 @@ mod tests {
             let mut merger = EventMerger { day: Day::of(NOON), ..EventMerger::default() };
             let event = at_host("one.example");
             merger.bytes_of(&event).add(client_hash(&event), used);
+
             let hosts = ["one.example"; 30].into_iter().chain(["two.example"; 20]);
             let mut lines: Vec<_> = hosts.filter_map(|host| merger.add(at_host(host), DAILY_MAX, encode)).collect();
             lines.extend(merger.take(encode));
+
             let mut pulls = std::collections::BTreeMap::new();
             for line in lines {
                 let record: serde_json::Value = serde_json::from_slice(&line.bytes).unwrap();

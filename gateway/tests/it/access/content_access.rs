@@ -52,8 +52,10 @@ async fn a_running_download_requires_content_access() {
     world.upstream().push("tenant/secret", "x", &secret);
     let layer = secret.layers()[0].digest();
     world.upstream().set_faults([Fault::new(Effect::Hang { after: 100_000 }).on(Kind::BlobGet)]);
+
     let running = world.begin(&blob("tenant/secret", layer)).await;
     assert_eq!(world.get(&blob("other/repository", layer)).await.status.as_u16(), 404, "not in that repository");
+
     world.upstream().push("shares/it", "x", &secret);
     let joins = world.begin(&blob("shares/it", layer)).await;
     world.upstream().release();
@@ -63,6 +65,7 @@ async fn a_running_download_requires_content_access() {
         layer_size(&secret),
         "a repository that has it too joins the download"
     );
+
     // The content access is kept after a restart, as if the image had been pulled.
     let mut world = world;
     world.restart().await;
@@ -100,12 +103,14 @@ async fn a_blob_that_was_stored_while_waiting_is_not_downloaded_again() {
     world.upstream().push("one", "x", &shared);
     world.upstream().push("two", "x", &shared);
     let layer = shared.layers()[0].digest();
+
     let slow = Fault::latency(std::time::Duration::from_secs(3)).on(Kind::BlobHead).times(1);
     let fails = Fault::status(503, "UNAVAILABLE").on(Kind::BlobGet).times(1);
     let held = Fault::new(Effect::Hold).on(Kind::BlobGet).times(1);
     world.upstream().set_faults([slow, held, fails]);
     let first = blob("one", layer);
     let second = blob("two", layer);
+
     // The second request joins a download that fails, and detects the failure late.
     let others = async {
         world.upstream().wait_for(|counters| counters.of(Kind::BlobHead) == 1).await;
@@ -118,6 +123,7 @@ async fn a_blob_that_was_stored_while_waiting_is_not_downloaded_again() {
         world.get(&second).await
     };
     let (_, answer, ()) = tokio::join!(world.get(&first), begins, others);
+
     assert_eq!(answer.digest(), layer);
     assert_eq!(world.upstream().counters().bytes_of(layer), layer_size(&shared), "one download");
 }
@@ -222,6 +228,7 @@ async fn a_purged_entry_is_downloaded_again() {
     world.upstream().push("a", "x", &image);
     world.get(&manifest("a", "x")).await;
     world.settle(image.digest()).await;
+
     let purge = |reference: &str| {
         let reference: Reference = reference.parse().unwrap();
         Command::PurgeEntry(EntryRef { upstream: UpstreamId(1), repository: "a".parse().unwrap(), reference })
@@ -229,6 +236,7 @@ async fn a_purged_entry_is_downloaded_again() {
     let gets = world.upstream().counters().of(Kind::ManifestGet);
     world.meta.propose(purge("x")).await.unwrap();
     world.meta.propose(purge(image.digest())).await.unwrap();
+
     // The gateway learns of the purge by its watch.
     let requests = async || {
         world.get(&manifest("a", "x")).await;
@@ -279,6 +287,7 @@ async fn a_refusal_of_one_repository_does_not_affect_another() {
         let other_request = || Fault { repository: Some("nope".into()), ..fault.clone().on(Kind::BlobGet) };
         let held = Fault::new(Effect::Hold).on(Kind::BlobGet).in_repository("nope");
         world.upstream().set_faults([held, other_request()]);
+
         let path = blob("nope", layer);
         let other = world.get(&path);
         let owner = async {
@@ -292,6 +301,7 @@ async fn a_refusal_of_one_repository_does_not_affect_another() {
             tokio::join!(pull, release).0
         };
         let (refused, served) = tokio::join!(other, owner);
+
         assert!(!refused.status.is_success());
         assert_eq!(served.digest(), layer, "{fault:?}");
     }
@@ -306,6 +316,7 @@ async fn a_redirect_does_not_allow_joining_a_pending_download() {
     let gate = |kind| Fault::redirect_to("{registry}/v2/").on(kind).in_repository("no/business");
     let hold = Fault::new(Effect::Hold).on(Kind::BlobGet).in_repository("tenant/secret");
     world.upstream().set_faults([gate(Kind::BlobHead), gate(Kind::BlobGet), hold]);
+
     let owner_path = blob("tenant/secret", layer);
     let other = blob("no/business", layer);
     let other_request = async {
@@ -318,6 +329,7 @@ async fn a_redirect_does_not_allow_joining_a_pending_download() {
         tokio::join!(world.get(&other), release).0
     };
     let (owner, other_request) = tokio::join!(world.get(&owner_path), other_request);
+
     assert_eq!((owner.digest().as_str(), other_request.status.as_u16()), (layer, 502));
 }
 
@@ -333,15 +345,18 @@ async fn what_an_earlier_password_delivered_is_not_shared() {
     for repository in ["secret", "other"] {
         world.upstream().push(repository, "x", &image);
     }
+
     world.get(&blob("secret", stored)).await;
     world.settle(stored).await;
     world.upstream().set_faults([Fault::new(Effect::Hang { after: 100_000 }).on(Kind::BlobGet).times(1)]);
     let download = world.begin(&blob("secret", running)).await;
+
     world.clock.advance(std::time::Duration::from_secs(1));
     office.admin().patch("/api/v1/upstreams/1", serde_json::json!({ "password": "weak" })).await;
     world.upstream().release();
     read(download).await.unwrap();
     office.world.restart().await;
+
     for layer in [stored, running] {
         office.world.get(&blob("other", layer)).await;
         assert_eq!(office.world.upstream().counters().blob_gets(layer), 2, "the new password downloads it again");

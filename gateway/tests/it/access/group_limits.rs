@@ -207,6 +207,7 @@ async fn the_requested_warm_ups_of_a_group_take_turns() {
         upstream.push(&format!("team/n{seed}"), "1", &Image::builder(seed).layers(&[1000]).build());
     }
     upstream.set_faults([Fault::new(Effect::Hold).on(Kind::BlobGet)]);
+
     let request = |seed| office.maintainer().post(WARM_UP, json!({ "images": [format!("team/n{seed}:1")] }));
     let meanwhile = async {
         eventually("eight images wait for their blobs", async || upstream.counters().of(Kind::BlobGet) >= 16).await;

@@ -215,6 +215,7 @@ async fn invalid_id_tokens_are_refused() {
     let claims = jobs.claims();
     let now = jobs.world.clock.now().0 / 1000;
     assert_eq!(jobs.status(&key.sign(&claims)).await, 200);
+
     let head = |algorithm: &str| json!({"alg": algorithm, "typ": "JWT", "kid": "first"});
     let hmac = |secret: &[u8], text: &str| {
         hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), text.as_bytes()).as_ref().to_vec()
@@ -228,6 +229,7 @@ async fn invalid_id_tokens_are_refused() {
         claims.as_object_mut().unwrap().remove(name);
         key.sign(&claims)
     };
+
     for (what, token) in [
         ("another audience", but(json!({"aud": "harbor"}))),
         ("other audiences", but(json!({"aud": ["harbor", "vault"]}))),
@@ -271,6 +273,7 @@ async fn invalid_id_tokens_are_refused() {
         assert!(!text.contains("no rule"), "{what}: {text}");
         assert!(!jobs.pulls(&token).await, "{what}");
     }
+
     // Just within the allowed clock skew.
     assert_eq!(jobs.status(&but(json!({"exp": now - 59, "nbf": now + 60, "iat": now + 60}))).await, 200);
 }
@@ -403,6 +406,7 @@ async fn providers_with_the_same_issuer_are_distinguished_by_their_keys() {
     let provider = put_provider(&jobs.world, "other", &jobs.ci, jwks).await;
     put_rule(&jobs.world, provider, &[("project_path", "elsewhere/**")]).await;
     jobs.world.restart().await;
+
     let claims = |project: &str| jobs.claims_with(json!({"project_path": project}));
     assert_eq!(jobs.status(&jobs.key.sign(&claims("platform/ci"))).await, 200);
     assert_eq!(jobs.status(&key.sign(&claims("elsewhere/ci"))).await, 200);
@@ -411,6 +415,7 @@ async fn providers_with_the_same_issuer_are_distinguished_by_their_keys() {
         assert_eq!(status, 401, "a rule is about one of them");
         assert!(text.contains("no rule allows this CI job"), "{text}");
     }
+
     // If one provider is down, tokens of the other still work. A token that the first may have signed is answered with
     // 503, not refused.
     jobs.ci.set_fault(503);

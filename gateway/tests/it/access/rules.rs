@@ -120,6 +120,7 @@ async fn an_allow_rule_denies_all_other_images() {
 #[tokio::test]
 async fn one_word_in_a_rule_is_an_official_image_at_a_mirror_of_docker_hub_only() {
     let allow = |image| Rule { effect: Effect::Allow, ..deny(image, None, None) };
+
     // Docker Hub is never asked for a name of one word.
     for (stands_for, statuses) in [("docker.io".parse().ok(), [404, 403, 403]), (None, [403, 200, 200])] {
         let rules = vec![
@@ -133,6 +134,7 @@ async fn one_word_in_a_rule_is_an_official_image_at_a_mirror_of_docker_hub_only(
             settings[0].stands_for = stands_for;
         })
         .await;
+
         for (repository, expected) in ["tool", "library/tool", "library/redis"].into_iter().zip(statuses) {
             world.upstream().push(repository, "1", &image(1));
             assert_eq!(world.get(&manifest(repository, "1")).await.status.as_u16(), expected, "{repository}");

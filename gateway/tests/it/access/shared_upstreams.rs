@@ -132,6 +132,7 @@ async fn a_change_of_another_group_does_not_repeat_a_request() {
     let world = GatewayFixture::start().await;
     let image = pushed(&world, "a", 1, &[1000]);
     world.upstream().set_faults([Fault::new(Effect::Hold).times(1)]);
+
     let change = async {
         world.upstream().wait_for(|counters| counters.total() > 0).await;
         let group = "other".parse().unwrap();
@@ -144,6 +145,7 @@ async fn a_change_of_another_group_does_not_repeat_a_request() {
         eventually("the gateway knows the registry", async || world.get_url(&url).await.message() != unknown).await;
         world.upstream().release();
     };
+
     let layer = blob("a", image.layers()[0].digest());
     assert_eq!(tokio::join!(world.head(&layer), change).0.status, 200);
     assert_eq!(world.upstream().counters().of(Kind::BlobHead), 1);

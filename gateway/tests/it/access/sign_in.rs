@@ -149,9 +149,11 @@ async fn a_token_that_is_refused_at_its_first_use_is_replaced_once() {
             Fault::header("www-authenticate", &refusal).on(Kind::ManifestGet).skip(skipped).times(times),
         ]
     };
+
     world.upstream().set_faults(revoked(1, 1));
     assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
     assert_eq!(world.upstream().counters().of(Kind::Token), 2);
+
     // If every token is refused, the result is an error and not "not found".
     let other = Image::builder(22).layers(&[10]).build();
     world.upstream().push("b", "x", &other);
@@ -259,6 +261,7 @@ async fn a_web_page_does_not_get_the_access_of_local_clients() {
     let local = OtherGateway::start("local", config, components).await;
     let image = local.url(&manifest("a", "x"));
     let ask = async |url: &str, headers: &[(&str, &str)]| world.request_url(Method::GET, url, headers).await;
+
     for host in ["localhost:8080", "127.0.0.1", "[::1]:8080", "host.docker.internal:8080"] {
         assert_eq!(ask(&image, &[("host", host)]).await.status.as_u16(), 200, "{host}");
     }
@@ -268,6 +271,7 @@ async fn a_web_page_does_not_get_the_access_of_local_clients() {
         assert_eq!(refused.status.as_u16(), 401, "{header:?}");
         assert!(refused.message().contains("`localhost`"), "{}", refused.message());
     }
+
     // An anonymous JWT of a local client gives a page no access either.
     let scope = "repository:virtual_registries/container/1/a:pull";
     let issued = ask(&format!("{}/jwt/auth?scope={scope}", local.base()), &[]).await;

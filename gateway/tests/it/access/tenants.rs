@@ -125,12 +125,14 @@ impl TwoTenants {
     async fn assert_no_access(&self, base: &str) {
         let world = self.world();
         let thief = &self.thief;
+
         for (false_answer, faults) in self.false_answers() {
             thief.upstream.set_faults(faults);
             for reference in ["x", self.secret.digest()] {
                 let named = thief.pull(world, base, &manifest("copy/cat", reference)).await;
                 assert_eq!(named.digest(), self.secret.digest(), "the manifest is its own");
             }
+
             for repository in ["copy/cat", "team/secret"] {
                 let path = blob(repository, self.layer());
                 // The cached result of the previous answer expires.
@@ -150,6 +152,7 @@ impl TwoTenants {
                 assert!(thief.upstream.counters().total() > before, "only its own upstream was asked: {false_answer}");
             }
         }
+
         thief.upstream.set_faults([]);
     }
 }
@@ -179,6 +182,7 @@ async fn a_registry_that_confirms_every_digest_gives_no_access() {
     for (url, account) in [(&whole, ("thief", "own")), (&part, ("thief", "own")), (&part, ("owner", "secret"))] {
         tenants.thief.add_upstream(&tenants.office, url, Some(account)).await;
     }
+
     let confirms = |repository: &str| {
         let size = Fault::header("content-length", &SIZE.to_string()).on(Kind::BlobHead).in_repository(repository);
         [Fault::bare_status(200, "").on(Kind::BlobHead).in_repository(repository), size]
@@ -187,6 +191,7 @@ async fn a_registry_that_confirms_every_digest_gives_no_access() {
     let faults = confirms("mirror/cat").into_iter().chain(confirms("mirror/mirror/cat"));
     registry.set_faults(faults.chain([hangs]));
     let second = world.second_gateway().await;
+
     let assert_no_access = async |when: &str| {
         for base in [second.base(), &world.base()] {
             for range in ["", "bytes=0-99"] {
@@ -227,15 +232,18 @@ async fn a_layer_is_only_served_to_its_owner_during_its_download() {
     let world = tenants.world();
     let second = tenants.world().second_gateway().await;
     tenants.owner.upstream.set_faults([Fault::new(Effect::Hang { after: 200_000 }).on(Kind::BlobGet)]);
+
     // One gateway downloads the layer, the other one follows.
     let path = blob("team/secret", tenants.layer());
     let mut owners = Vec::new();
     for base in [second.base(), &world.base()] {
         owners.push(tenants.owner.begin(world, base, (Method::GET, &path, "")).await);
     }
+
     for base in [second.base(), &world.base()] {
         tenants.assert_no_access(base).await;
     }
+
     tenants.owner.upstream.release();
     for body in owners {
         assert_eq!(digest_of(&read(body).await.unwrap()), tenants.layer());

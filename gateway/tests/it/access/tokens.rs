@@ -171,6 +171,7 @@ async fn revoking_a_token_ends_its_running_downloads() {
     token(&world, 1, kept).await;
     let is_known = async || login(&world, Some(kept), "").await.status().is_success();
     eventually("the gateway knows the tokens", is_known).await;
+
     let download = async |token: &str| {
         let url = world.url(&blob("a/b", image.layers()[0].digest()));
         let response = world.send(Method::GET, &url, &[("authorization", &format!("Bearer {token}"))]).await.unwrap();
@@ -179,9 +180,11 @@ async fn revoking_a_token_ends_its_running_downloads() {
     };
     let of_revoked = download("rst_revoked").await;
     let of_kept = download(kept).await;
+
     world.meta.propose(Command::RevokeToken(revoked)).await.unwrap();
     let is_refused = async || login(&world, Some("rst_revoked"), "").await.status() == 401;
     eventually("the gateway has received the change", is_refused).await;
+
     assert!(of_revoked.bytes().await.is_err(), "the download is aborted");
     assert_eq!(of_kept.bytes().await.unwrap().len(), 32 << 20);
 }
@@ -247,6 +250,7 @@ async fn wrong_passwords_are_refused_and_forms_are_accepted() {
     let (world, _) = closed().await;
     token(&world, 1, "rst_ci").await;
     let good = jwt(&world, Some("rst_ci"), "").await;
+
     for password in ["rst_other", "", "eyJhbGciOiJub25lIn0.e30.", "glcbt-1", &good] {
         let refused = login(&world, Some(password), "").await;
         assert_eq!(refused.status(), 401, "{password}");
@@ -254,6 +258,7 @@ async fn wrong_passwords_are_refused_and_forms_are_accepted() {
         assert_eq!(body["errors"][0]["code"], "UNAUTHORIZED");
         assert!(body["details"].as_str().unwrap().contains("token"));
     }
+
     let form = |body: &str| {
         let request = reqwest::Client::new().post(format!("{}/jwt/auth", world.base()));
         request.header("content-type", "application/x-www-form-urlencoded").body(body.to_owned()).send()
@@ -261,10 +266,12 @@ async fn wrong_passwords_are_refused_and_forms_are_accepted() {
     let answer = form(&format!("grant_type=password&username=x&password=rst_ci&service=s&scope={PULL}")).await.unwrap();
     let answer: Value = json(answer).await;
     assert_eq!(status(&world, &manifest("a/b", "x"), answer["access_token"].as_str().unwrap()).await, 200);
+
     assert_eq!(form("grant_type=refresh_token&refresh_token=x").await.unwrap().status(), 400);
     assert_eq!(form("grant_type=password&username=x&password=wrong").await.unwrap().status(), 401);
     let long = format!("grant_type=password&password={}", "x".repeat(300_000));
     assert_eq!(form(&long).await.unwrap().status(), 413);
+
     let put = reqwest::Client::new().put(format!("{}/jwt/auth", world.base())).send().await.unwrap();
     assert_eq!(put.status(), 405);
 }
@@ -330,9 +337,11 @@ async fn a_login_token_is_a_password_for_pulls_until_its_hour_has_passed() {
 #[tokio::test]
 async fn a_client_without_a_token_cannot_tell_whether_a_prefix_exists() {
     let (mut world, _) = closed().await;
+
     for mirror in [Some(RegistryId(1)), None] {
         world.mirror = mirror;
         world.restart().await;
+
         for path in ["v2/PREFIX/a/b/manifests/x", "v2/PREFIX/a/b/tags/list", "PREFIX/v2/", "PREFIX/v2/a/b/manifests/x"]
         {
             let mut seen = Vec::new();
@@ -355,6 +364,7 @@ async fn the_challenge_for_a_prefix_leads_to_a_token_for_its_registry() {
     world.mirror = None;
     world.restart().await;
     token(&world, 1, "rst_ci").await;
+
     for path in ["v2/all/a/b/manifests/x", "all/v2/a/b/manifests/x"] {
         let url = format!("{}/{path}", world.base());
         let refused = world.get_url(&url).await;
@@ -362,6 +372,7 @@ async fn the_challenge_for_a_prefix_leads_to_a_token_for_its_registry() {
         else {
             panic!("{refused:?}")
         };
+
         let password = [("authorization", "Bearer rst_ci")];
         let issued = world.request_url(Method::GET, &format!("{realm}?scope={scope}"), &password).await;
         let issued: Value = serde_json::from_slice(&issued.body).unwrap();

@@ -112,17 +112,20 @@ async fn the_fleet_lists_gateways_with_their_load() {
     let busy =
         async || report_of(&world, "test").await.is_some_and(|report| (report.downloads, report.requests) == (1, 1));
     eventually("the report shows the download and its client", busy).await;
+
     second.begin_stop();
     eventually("the gateway drains or has ended", async || {
         report_of(&world, "second").await.is_none_or(|report| report.draining)
     })
     .await;
+
     world.upstream().set_faults([]);
     world.upstream().release();
     assert_eq!(read(pull).await.unwrap().len(), 300_000);
     let idle =
         async || report_of(&world, "test").await.is_some_and(|report| (report.downloads, report.requests) == (0, 0));
     eventually("the report shows no more downloads", idle).await;
+
     second.ended().await;
     eventually("the stopped gateway has left the fleet", async || gateways(&world).await.len() == 1).await;
 }

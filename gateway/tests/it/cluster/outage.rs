@@ -74,6 +74,7 @@ async fn during_an_outage_each_gateway_downloads_a_blob_once_and_one_copy_is_kep
             assert_eq!(digest_of(&read(body).await.unwrap()), digest);
         }
     };
+
     world.upstream().set_faults([hang(1_000_000)]);
     world.meta.set_outage(true);
     let mut clients = bodies(&world, &others, &path).await;
@@ -83,8 +84,10 @@ async fn during_an_outage_each_gateway_downloads_a_blob_once_and_one_copy_is_kep
     for body in clients {
         assert_eq!(digest_of(&read(body).await.unwrap()), digest);
     }
+
     assert_eq!(downloads(), 3, "two clients at each of three gateways");
     eventually("each gateway has stored its copy", async || copies() == 3).await;
+
     pull_everywhere().await;
     assert_eq!(downloads(), 3, "each gateway knows its own copy");
 
@@ -143,10 +146,12 @@ async fn a_download_that_spans_the_end_of_an_outage_is_recorded() {
         let query = TagEntryQuery::new(UpstreamId(1), &repository, &tag);
         world.meta.query(&query, Consistency::Local).await.unwrap()
     };
+
     // First by GET, then by HEAD: the manifest is cached already, and only the tag has to be recorded.
     for kind in [Kind::ManifestGet, Kind::ManifestHead] {
         world.upstream().set_faults([Fault::new(Effect::Hold).on(kind)]);
         world.meta.set_outage(true);
+
         let pull = async { assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest()) };
         let release = async {
             world.upstream().wait_for(|counters| counters.of(kind) == 1).await;
@@ -159,6 +164,7 @@ async fn a_download_that_spans_the_end_of_an_outage_is_recorded() {
             world.upstream().release();
         };
         tokio::join!(pull, release);
+
         let checked_at = world.clock.now();
         eventually("the tag is recorded", async || recorded().await.is_some_and(|tag| tag.checked_at == checked_at))
             .await;
@@ -189,17 +195,20 @@ async fn pending_results_are_counted_as_unrecorded() {
     let world = GatewayFixture::start().await;
     let image = Image::builder(3).layers(&[SIZE, 1_000]).build();
     world.upstream().push("a", "x", &image);
+
     world.meta.set_outage(true);
     assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
     for layer in image.layers() {
         assert_eq!(world.get(&blob("a", layer.digest())).await.digest(), layer.digest());
     }
+
     let wait = async || {
         let metrics = world.metrics().await;
         let has_line = |line| metrics.lines().any(|there| there == line);
         has_line("roadstead_downloads_running 0") && has_line("roadstead_unrecorded 3")
     };
     eventually("the manifest and two layers are unrecorded", wait).await;
+
     world.meta.set_outage(false);
     for digest in image.layers().iter().map(|layer| layer.digest()).chain([image.digest()]) {
         world.settle(digest).await;
@@ -231,6 +240,7 @@ async fn a_replaced_object_is_the_one_that_is_recorded() {
         bytes[10] ^= 1;
         std::fs::write(path, bytes).unwrap();
     };
+
     for (harm, harms) in [("gone", &is_gone as &dyn Fn(&Path)), ("damaged", &is_unreadable)] {
         let mut world = GatewayFixture::start().await;
         let image = Image::builder(2).layers(&[SIZE]).build();
@@ -240,10 +250,12 @@ async fn a_replaced_object_is_the_one_that_is_recorded() {
         assert_eq!(world.get(&path).await.digest(), digest);
         world.settle(digest).await;
         let harmed = world.live(digest).await.unwrap();
+
         world.stop().await;
         let file = world.files().into_iter().find(|file| file.starts_with(&digest[7..]) && !file.ends_with(".sums"));
         harms(&world.folder.path().join("blobs/sha256").join(file.unwrap()));
         world.start_again().await;
+
         // The gateway knows the location of the object, but has not read it.
         assert_eq!(world.head(&path).await.status.as_u16(), 200);
 
@@ -268,6 +280,7 @@ async fn content_that_was_purged_before_the_outage_is_recorded_again() {
     let marker = image.config().digest();
     assert_eq!(world.get(&blob("a", marker)).await.digest(), marker);
     world.settle(marker).await;
+
     for purged in [digest, marker] {
         world.meta.propose(purge(purged)).await.unwrap();
     }
@@ -278,6 +291,7 @@ async fn content_that_was_purged_before_the_outage_is_recorded_again() {
         world.upstream().counters().total() > requests
     })
     .await;
+
     world.meta.set_outage(true);
     assert_eq!(world.get(&blob("a", digest)).await.digest(), digest);
     world.meta.set_outage(false);

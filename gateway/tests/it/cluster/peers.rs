@@ -58,6 +58,7 @@ async fn three_gateways_share_one_download() {
     let second = world.gateway_named("second").await;
     let third = world.gateway_named("third").await;
     let path = blob("a", layer(&image).digest());
+
     let mut bodies = Vec::new();
     for _ in 0..8 {
         bodies.push(world.begin(&path).await);
@@ -67,11 +68,13 @@ async fn three_gateways_share_one_download() {
     // All gateways stream bytes before the download has ended.
     let mut first = begin_at(&world, &third, &path).await;
     let begun = read_some(&mut first, 500_000).await;
+
     world.upstream().release();
     for body in bodies {
         assert_eq!(digest_of(&read(body).await.unwrap()), layer(&image).digest());
     }
     assert_eq!(digest_of(&read_rest(first, begun).await), layer(&image).digest());
+
     let counters = world.upstream().counters();
     assert_eq!((counters.blob_gets(layer(&image).digest()), counters.bytes_of(layer(&image).digest())), (1, SIZE));
 }
@@ -150,12 +153,15 @@ async fn a_leader_with_a_new_session_resumes_the_download_at_its_offset() {
         world.upstream().set_faults([hang(1_000_000).times(1)]);
         let line = LeaseConnection::of(&world);
         let second = world.gateway_over(&line, "second").await;
+
         let mut leading = begin_at(&world, &second, &blob("a", digest)).await;
         let begun = read_some(&mut leading, 900_000).await;
         world.meta.lose("second").await.unwrap();
+
         // The first download hangs until the end of the test.
         assert_eq!(digest_of(&read_rest(leading, begun).await), digest, "{size}");
         world.settle(digest).await;
+
         let counters = world.upstream().counters();
         assert_eq!(
             (counters.blob_gets(digest), counters.ranged()),
@@ -184,21 +190,26 @@ async fn a_leader_that_lost_its_session_follows_the_new_leader() {
     let line = LeaseConnection::of(&world);
     let second = world.gateway_over(&line, "second").await;
     let third = world.gateway_named("third").await;
+
     let mut leading = begin_at(&world, &second, &path).await;
     let begun = read_some(&mut leading, 50_000).await;
+
     // It has not learnt that its session ended when the third gateway is granted the lease.
     line.is_silent(true);
     world.meta.lose("second").await.unwrap();
     world.upstream().set_faults([hang(2_000_000).times(1)]);
     let mut new = begin_at(&world, &third, &path).await;
     let of_new = read_some(&mut new, 1_900_000).await;
+
     line.is_silent(false);
     let mut of_old = begun;
     // More than its own upstream request has delivered.
     of_old.extend(read_some(&mut leading, 1_500_000).await);
+
     world.upstream().release();
     assert_eq!(digest_of(&read_rest(leading, of_old).await), digest);
     assert_eq!(digest_of(&read_rest(new, of_new).await), digest);
+
     let counters = world.upstream().counters();
     assert_eq!((counters.blob_gets(digest), counters.ranged()), (2, 0), "one lost the lease, one was granted it");
     assert!(counters.bytes_of(digest) <= SIZE + 200_000, "{}", counters.bytes_of(digest));
@@ -214,6 +225,7 @@ async fn one_gateway_resumes_when_the_leader_lost_its_session() {
     let third = world.gateway_named("third").await;
     let digest = layer(&image).digest();
     let path = blob("a", digest);
+
     let mut leading = begin_at(&world, &second, &path).await;
     let of_leading = read_some(&mut leading, 900_000).await;
     let mut following = Vec::new();
@@ -221,11 +233,13 @@ async fn one_gateway_resumes_when_the_leader_lost_its_session() {
         let begun = read_some(&mut body, 900_000).await;
         following.push((body, begun));
     }
+
     world.meta.lose("second").await.unwrap();
     assert_eq!(digest_of(&read_rest(leading, of_leading).await), digest);
     for (body, begun) in following {
         assert_eq!(digest_of(&read_rest(body, begun).await), digest);
     }
+
     let counters = world.upstream().counters();
     assert_eq!((counters.blob_gets(digest), counters.ranged()), (2, 1), "asked for the rest, and only for that");
     assert!(counters.bytes_of(digest) <= SIZE + 200_000, "{}", counters.bytes_of(digest));
@@ -243,12 +257,15 @@ async fn followed_downloads_do_not_use_download_slots() {
     world.upstream().push("a", "x", &image);
     let (own, others) = image.layers().split_last().unwrap();
     let paths: Vec<_> = others.iter().map(|layer| blob("a", layer.digest())).collect();
+
     // Both gateways have reached their limit: one with downloads, the other with downloads that it follows.
     world.upstream().set_faults([hang(500)]);
     let mut bodies = join_all(paths.iter().map(|path| begin_at(&world, &second, path))).await;
     bodies.extend(join_all(paths.iter().map(|path| world.begin(path))).await);
+
     world.upstream().set_faults([]);
     assert_eq!(world.get(&blob("a", own.digest())).await.digest(), own.digest());
+
     world.upstream().release();
     for (layer, body) in others.iter().chain(others).zip(bodies) {
         assert_eq!(digest_of(&read(body).await.unwrap()), layer.digest());
@@ -288,6 +305,7 @@ async fn a_failed_download_fails_for_all_followers() {
         Fault::new(Effect::Hold).on(Kind::BlobGet).times(1),
         Fault::bare_status(503, "busy").on(Kind::BlobGet),
     ]);
+
     let path = blob("a", digest);
     let url = second.url(&path);
     let fails = async {
@@ -301,6 +319,7 @@ async fn a_failed_download_fails_for_all_followers() {
         world.upstream().release();
     };
     let (one, other, ()) = tokio::join!(world.get(&path), world.get_url(&url), fails);
+
     assert_eq!((one.status.as_u16(), other.status.as_u16()), (502, 502), "{one:?} {other:?}");
     assert_eq!(world.upstream().counters().blob_gets(digest), 3, "one download, with two repeats");
 }
@@ -312,13 +331,16 @@ async fn content_access_is_verified_before_following_for_another_repository() {
     let digest = layer(&image).digest();
     world.upstream().push("b", "x", &image);
     let leading = world.begin(&blob("a", digest)).await;
+
     // Requested first, because the second gateway could otherwise serve it from a download that it already follows.
     let refused = world.get_url(&second.url(&blob("c", digest))).await;
     assert_eq!(refused.status, 404, "{refused:?}");
+
     let proven = begin_at(&world, &second, &blob("b", digest)).await;
     world.upstream().release();
     assert_eq!(digest_of(&read(proven).await.unwrap()), digest);
     assert_eq!(digest_of(&read(leading).await.unwrap()), digest);
+
     let counters = world.upstream().counters();
     assert_eq!(counters.bytes_of(digest), layer(&image).size(), "the bytes came once");
     // The content access of both repositories is recorded: both are served without the upstream.
@@ -382,10 +404,12 @@ async fn a_tag_is_fetched_and_revalidated_once_for_all_gateways() {
             assert_eq!(answer.digest(), image.digest());
         }
     };
+
     pull().await;
     world.tag_recorded("a", "x").await;
     let counters = world.upstream().counters();
     assert_eq!((counters.of(Kind::ManifestGet), counters.of(Kind::ManifestHead)), (1, 0));
+
     world.clock.advance(Duration::from_secs(25 * 3600));
     pull().await;
     let counters = world.upstream().counters();

@@ -104,11 +104,13 @@ async fn a_download_without_an_answer_at_its_leader_begins_at_a_follower() {
         let digest = image.layers()[0].digest();
         let path = blob("a", digest);
         let url = cut_off.url(&blob("a", digest));
+
         let following = async {
             gate.arrival().await;
             world.get(&path).await
         };
         let (leading, following) = in_time(async { tokio::join!(world.get_url(&url), following) }).await;
+
         assert_eq!([leading.digest(), following.digest()], [digest; 2]);
         world.settle(digest).await;
     }
@@ -149,6 +151,7 @@ async fn a_download_that_stalls_at_all_gateways_changes_its_leader_twice() {
             metrics.lines().filter(|line| line.starts_with("roadstead_downloads_total") && line.contains("stalled"));
         stalls.map(|line| line.rsplit(' ').next().unwrap().parse::<u32>().unwrap()).sum::<u32>()
     };
+
     let answer = async {
         eventually("the leader changes twice", async || changes().await >= 2).await;
         // The time in which a further change would happen.
@@ -157,6 +160,7 @@ async fn a_download_that_stalls_at_all_gateways_changes_its_leader_twice() {
         world.upstream().release();
     };
     let (one, other, ()) = in_time(async { tokio::join!(world.get(&path), world.get_url(&url), answer) }).await;
+
     assert_eq!([one.digest(), other.digest()], [digest; 2]);
 }
 
@@ -188,6 +192,7 @@ async fn gateways_agree_on_a_tag_that_moved_while_both_asked_for_it() {
     world.get(&path).await;
     world.settle(old.digest()).await;
     world.clock.advance(Duration::from_secs(25 * 3600));
+
     let new = Image::builder(2).build();
     let url = slow.url(&path);
     let beside = async {
@@ -199,6 +204,7 @@ async fn gateways_agree_on_a_tag_that_moved_while_both_asked_for_it() {
     };
     tokio::join!(world.get_url(&url), beside);
     world.tag_recorded("a", "x").await;
+
     let agree = async || world.get(&path).await.digest() == world.get_url(&url).await.digest();
     eventually("both serve the same image", agree).await;
 }

@@ -30,6 +30,7 @@ async fn a_large_body_is_written_to_one_file() {
     world.upstream().push("a", "x", &image);
     let layer = image.layers()[0].digest();
     let hex = layer.trim_start_matches("sha256:");
+
     world.upstream().set_faults([Fault::new(Effect::Hang { after: 8_000_000 }).on(Kind::BlobGet)]);
     let body = world.begin(&blob("a", layer)).await;
     // Bytes are readable while the file is being written: the second client reads from it, and no second file is
@@ -39,12 +40,15 @@ async fn a_large_body_is_written_to_one_file() {
     while came < 7_000_000 {
         came += begun.chunk().await.unwrap().unwrap().len();
     }
+
     let under_way = world.files();
     assert_eq!(under_way.len(), 1, "{under_way:?}");
     assert!(under_way[0].starts_with(hex) && under_way[0].ends_with("#0"), "{under_way:?}");
+
     world.upstream().release();
     assert_eq!(roadstead_synthetic::content::digest_of(&read(body).await.unwrap()), layer);
     world.settle(layer).await;
+
     let mut stored = world.files();
     stored.sort();
     assert_eq!(stored.len(), 2, "the object and its checksums: {stored:?}");

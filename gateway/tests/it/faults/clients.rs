@@ -116,6 +116,7 @@ async fn ranges_of_an_uncached_blob() {
     let layer = cold(&world, [hang(5_000_000)]).await;
     let whole = Image::builder(1).layers(&[SIZE]).build();
     let whole = whole.layers()[0].content();
+
     let ranges: Vec<u64> = (0..16).map(|n| n * 560_000).collect();
     let pulled = futures::stream::iter(ranges).map(|from| {
         let world = &world;
@@ -126,6 +127,7 @@ async fn ranges_of_an_uncached_blob() {
         }
     });
     let mut pulled = pulled.buffer_unordered(16);
+
     let mut seen = 0;
     while let Some((from, answer)) = pulled.next().await {
         assert_eq!(answer.status, StatusCode::PARTIAL_CONTENT);
@@ -137,6 +139,7 @@ async fn ranges_of_an_uncached_blob() {
         }
     }
     assert_eq!(seen, 16);
+
     drop(pulled);
     world.settle(&layer).await;
     ends_with(world, &layer, 1, true).await;

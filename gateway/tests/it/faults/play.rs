@@ -296,6 +296,7 @@ impl Case {
     async fn check_client(&self, world: &GatewayFixture, path: &str, digest: &str) {
         let response = world.send(Method::GET, &world.url(path), &[]).await.unwrap();
         let status = response.status();
+
         match self.client {
             ClientResult::Complete => {
                 assert_eq!(status, StatusCode::OK, "{}", self.fault);

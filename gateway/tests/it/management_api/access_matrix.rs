@@ -336,6 +336,7 @@ async fn every_role_has_exactly_its_permissions() {
         (Some("rst_maintainer"), Some(Role::Maintainer)),
         (Some("rst_admin"), Some(Role::Admin)),
     ];
+
     let mut calls = 0;
     for endpoint in endpoints() {
         for (token, role) in callers {

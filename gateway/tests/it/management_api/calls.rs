@@ -16,6 +16,7 @@ impl ManagementWorld {
 async fn tokens_are_accepted_in_every_supported_header() {
     let office = ManagementWorld::open().await;
     let path = v4("registries/1");
+
     for headers in [
         ("private-token", "rst_reader"),
         ("authorization", "Bearer rst_reader"),
@@ -24,6 +25,7 @@ async fn tokens_are_accepted_in_every_supported_header() {
     ] {
         assert_eq!(office.with_headers(&path, &[headers]).await.status, 200, "{headers:?}");
     }
+
     for parameter in ["private_token", "access_token", "job_token"] {
         assert_eq!(
             office.with_headers(&format!("{path}?{parameter}=rst_reader"), &[]).await.status,
@@ -31,6 +33,7 @@ async fn tokens_are_accepted_in_every_supported_header() {
             "{parameter}"
         );
     }
+
     for headers in
         [&[][..], &[("private-token", "rst_wrong")], &[("authorization", "Digest x")], &[("private-token", "")]]
     {
@@ -38,6 +41,7 @@ async fn tokens_are_accepted_in_every_supported_header() {
         refused.unauthorized();
         assert!(refused.headers.contains_key("www-authenticate"));
     }
+
     // Without authentication, the answer reveals neither whether an object exists nor whether a request is valid.
     for path in [v4("registries/99"), v4("registries/x"), of_group("99", "registries")] {
         office.client(None).get(&path).await.unauthorized();
@@ -88,6 +92,7 @@ async fn pages_are_linked() {
     for n in 0..4 {
         office.upstream(&format!("u{n}")).await;
     }
+
     let mut path = format!("{}?per_page=2&private_token=rst_reader", of_group("1", "upstreams"));
     let mut seen = Vec::new();
     loop {
@@ -101,6 +106,7 @@ async fn pages_are_linked() {
         path = url.strip_prefix(&office.world.base()).unwrap().to_owned();
     }
     assert_eq!(seen, [1, 2, 3, 4, 5].map(Value::from));
+
     for (query, expected) in [("per_page=0", 1), ("per_page=1000", 5), ("page=99", 0), ("page=-1", 5)] {
         let page = office.reader().get(&of_group("1", &format!("upstreams?{query}"))).await;
         assert_eq!((page.status, page.each("id").len()), (200, expected), "{query}");

@@ -16,6 +16,7 @@ async fn a_policy_is_created_changed_and_deleted() {
     let maintainer = office.maintainer();
     let reader = office.reader();
     reader.get(POLICY).await.not_found();
+
     let created = maintainer.post(POLICY, json!({})).await;
     assert_eq!(created.status, 201);
     assert_eq!(
@@ -38,6 +39,7 @@ async fn a_policy_is_created_changed_and_deleted() {
             "updated_at",
         ]
     );
+
     for (name, value) in [
         ("enabled", json!(false)),
         ("keep_n_days_after_download", json!(30)),
@@ -49,6 +51,7 @@ async fn a_policy_is_created_changed_and_deleted() {
         assert_eq!(created.body[name], value, "{name}");
     }
     maintainer.post(POLICY, json!({})).await.refused("group", "already has a cleanup policy");
+
     let on = json!({ "enabled": true, "cadence": "1", "keep_n_days_after_download": 365, "notify_on_failure": true });
     let changed = maintainer.patch(POLICY, on).await;
     assert_eq!((changed.status, &changed.body["cadence"]), (200, &json!(1)));
@@ -58,6 +61,7 @@ async fn a_policy_is_created_changed_and_deleted() {
     );
     assert!(is_time(&changed.body["next_run_at"]));
     assert_eq!(reader.get(POLICY).await.body, changed.body);
+
     assert_eq!(maintainer.delete(POLICY).await.status, 204);
     maintainer.delete(POLICY).await.not_found();
     maintainer.patch(POLICY, json!({ "enabled": true })).await.not_found();
@@ -146,6 +150,7 @@ async fn used_images_are_kept_completely_and_unused_ones_removed() {
         assert_eq!(policy[name], value, "{name}");
     }
     assert_eq!(cached(&office).await, 5, "the tag of the old image stays");
+
     let told = async || {
         let records = office.admin().get("/api/v1/audit?kind=change").await.body;
         records.as_array().is_some_and(|records| {

@@ -108,6 +108,7 @@ async fn overtaken_by(office: &ManagementWorld, other: Command, method: Method, 
 async fn a_condition_holds_until_its_change_is_applied() {
     let team = Team { name: "shop".to_owned(), members: vec!["theirs".parse().unwrap()] };
     let url = "https://theirs.example".parse().unwrap();
+
     for (other, method, path, body) in [
         (
             Command::ChangeTeams { group: GroupId(1), teams: vec![team] },

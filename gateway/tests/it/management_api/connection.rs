@@ -106,6 +106,7 @@ async fn open_and_closed_ports_are_indistinguishable() {
     });
     office.world.upstream().set_faults([Fault::new(Effect::Hold)]);
     let silent = office.world.upstream().url();
+
     let expected = failure(
         "Error: Connection timeout: no registry responded at this address; see the gateway's log for the cause",
     );
@@ -114,6 +115,7 @@ async fn open_and_closed_ports_are_indistinguishable() {
         assert_eq!(office.tried(json!({ "url": url })).await, expected, "{url}");
         assert!(started.elapsed() >= Duration::from_millis(200), "{url} was answered sooner than a silent port");
     }
+
     let audit = office.admin().get("/api/v1/audit?kind=change").await;
     assert!(!audit.body.to_string().contains("Connection failed"), "maintainers read it: {audit:?}");
     serving.abort();
@@ -133,18 +135,22 @@ async fn stored_credentials_are_only_sent_to_their_upstream() {
     };
     let first = office.world.upstreams[0].url();
     let second = office.world.upstreams[1].url();
+
     assert_eq!(tried(1, json!({})).await, success());
     assert_eq!(tried(1, json!({ "url": format!("{first}/v2/") })).await, success(), "it is the same address");
     assert_eq!(tried(1, json!({ "password": "wrong" })).await, failure("Error: 401 - Unauthorized"));
+
     // The other upstream accepts the same credentials, but they are not sent to it.
     for said in [json!({ "url": second }), json!({ "url": second, "username": "robot" })] {
         assert_eq!(tried(1, said).await, failure("Error: 401 - Unauthorized"));
     }
     let both = json!({ "url": second, "username": "robot", "password": "pass:word" });
     assert_eq!(tried(1, both).await, success());
+
     assert_eq!(tried(2, json!({})).await, failure("Error: 401 - Unauthorized"));
     let reply = office.reader().post(&v4("upstreams/2/test"), json!({ "username": "robot" })).await;
     reply.refused("password", "can't be blank");
+
     // The test changes no settings.
     assert_eq!(office.reader().get(&v4("upstreams/1")).await.body["url"], first);
 }
@@ -184,6 +190,7 @@ async fn a_token_endpoint_on_another_domain_needs_the_setting_that_the_errors_na
 async fn internal_and_unknown_names_are_indistinguishable() {
     let world = GatewayFixture::with_transport(registry::Config::default(), |_| Transport::default()).await;
     let office = ManagementWorld::over(world).await;
+
     let inside = office.tried(json!({ "url": "http://localhost:5000" })).await;
     let nowhere = office.tried(json!({ "url": "http://registry.invalid:5000" })).await;
     assert_eq!(inside, nowhere);
@@ -192,11 +199,13 @@ async fn internal_and_unknown_names_are_indistinguishable() {
         result.starts_with("Error: Connection failed: the host is unknown, or its address is not allowed"),
         "{result}"
     );
+
     let other = async |url: &str| office.reader().post(&v4("upstreams/1/test"), json!({ "url": url })).await;
     for url in ["http://localhost:5000", "http://registry.invalid:5000"] {
         let reply = other(url).await;
         assert_eq!((reply.status, &reply.body), (200, &inside), "{url}");
     }
+
     // An IP address in the request is known to the caller, so the error may mention it.
     let literal = other("http://127.0.0.1:5000").await;
     assert!(literal.status == 400 && literal.body["message"]["url"].is_array(), "{literal:?}");
@@ -266,6 +275,7 @@ async fn connection_tests_of_readers_delay_neither_their_maintainers_nor_other_g
     office.world.upstreams[0].set_faults([Fault::new(Effect::Hold)]);
     let path = of_group("1", "upstreams/test");
     let silent = json!({ "url": office.world.upstreams[0].url() });
+
     let hanging = (0..=limits::CONNECTION_TESTS_MAX).map(|_| office.reader().post(&path, silent.clone()));
     let other = async {
         let requests = || office.world.upstreams[0].counters().total();
@@ -316,6 +326,7 @@ async fn a_blocked_host_of_the_layers_is_named_by_the_test_and_by_the_story_of_a
     filter.set_faults([Fault::bare_status(403, "blocked by policy")]);
     let hosts = ["127.0.0.1:1", "10.1.2.3", &silent.local_addr().unwrap().to_string(), &filter.addr().to_string()]
         .map(str::to_owned);
+
     for (seed, host) in (1..).zip(hosts) {
         let image = Image::builder(seed).layers(&[1000]).build();
         let name = format!("app{seed}");
@@ -325,6 +336,7 @@ async fn a_blocked_host_of_the_layers_is_named_by_the_test_and_by_the_story_of_a
             .world
             .upstream()
             .set_faults([Fault::new(Effect::RedirectTo { location, status: 307 }).on(Kind::BlobGet)]);
+
         office.world.clock.advance(Duration::from_secs(10));
         office.world.get(&manifest(&name, "1")).await;
         office.world.settle(image.digest()).await;

@@ -32,6 +32,7 @@ impl ManagementWorld {
 async fn pulled_content_is_listed() {
     let office = ManagementWorld::open().await;
     assert_eq!(office.entries("").await, Vec::<Value>::new());
+
     let image = office.pulled("team/app", 1).await;
     let entries = office.entries("").await;
     let mut paths: Vec<_> = entries.iter().map(|entry| entry["relative_path"].as_str().unwrap().to_owned()).collect();
@@ -44,6 +45,7 @@ async fn pulled_content_is_listed() {
     ];
     expected.sort();
     assert_eq!(paths, expected);
+
     for entry in &entries {
         assert_eq!(
             Reply::keys(entry),
@@ -70,6 +72,7 @@ async fn pulled_content_is_listed() {
         );
         assert!(is_time(&entry["created_at"]) && is_time(&entry["upstream_checked_at"]), "{entry}");
     }
+
     let tag = entries.iter().find(|entry| entry["relative_path"] == "team/app/manifests/1").unwrap();
     assert_eq!(tag["size"], image.manifest().bytes().len());
     assert_eq!(tag["content_type"], image.manifest().media_type());

@@ -44,11 +44,13 @@ async fn providers_and_their_rules_are_managed() {
         ["claims", "created_at", "group_id", "id", "provider_id", "role", "updated_at"]
     );
     assert_eq!(ruled.body["claims"], json!({ "project_path": "platform/**", "ref_protected": "true" }));
+
     let mut wider = rule;
     wider["role"] = json!("maintainer");
     let path = format!("{RULES}/{}", ruled.id());
     assert_eq!(admin.put(&path, wider).await.body["role"], "maintainer");
     assert_eq!(admin.get(RULES).await.each("role"), [json!("maintainer")]);
+
     // Deleting a provider deletes its rules.
     assert_eq!(admin.delete(&provider_path).await.status, 204);
     admin.get(&path).await.not_found();
@@ -62,13 +64,16 @@ async fn providers_and_their_rules_are_managed() {
 async fn invalid_providers_and_rules_are_refused() {
     let office = ManagementWorld::open().await;
     let admin = office.admin();
+
     let mut body = provider();
     body["issuer"] = json!("gitlab.example");
     let refused = admin.post(PROVIDERS, body).await;
     assert!(refused.body["message"]["issuer"][0].as_str().unwrap().starts_with("must be an http or https URL"));
+
     let mut body = provider();
     body["kind"] = json!("saml");
     admin.post(PROVIDERS, body).await.malformed("kind is invalid");
+
     let id = admin.post(PROVIDERS, provider()).await.id();
     let rule = |provider: u64, claims: serde_json::Value, group: u64| json!({ "provider_id": provider, "claims": claims, "group_id": group, "role": "reader" });
     let good = json!({ "sub": "a" });
@@ -85,6 +90,7 @@ async fn the_gitlab_instance_is_configured() {
     let office = ManagementWorld::open().await;
     let admin = office.admin();
     admin.get(GITLAB).await.not_found();
+
     let body = json!({
         "url": "https://gitlab.example",
         "rules": [{ "project": "platform/**", "group_id": "other", "role": "reader" }],
@@ -93,6 +99,7 @@ async fn the_gitlab_instance_is_configured() {
     assert_eq!((put.status, Reply::keys(&put.body)), (200, vec!["rules", "updated_at", "url"]));
     assert_eq!(put.body["rules"], json!([{ "project": "platform/**", "group_id": 2, "role": "reader" }]));
     assert_eq!(admin.get(GITLAB).await.body, put.body);
+
     let with = |rules: serde_json::Value| json!({ "url": "https://gitlab.example", "rules": rules });
     let unknown = with(json!([{ "project": "a", "group_id": 99, "role": "reader" }]));
     admin.put(GITLAB, unknown).await.not_found();
@@ -101,6 +108,7 @@ async fn the_gitlab_instance_is_configured() {
     let blank = admin.put(GITLAB, blank).await;
     blank.refused("rules", "rule 1: project can't be blank");
     assert_eq!(blank.body["rule"], json!({ "number": 1, "field": "project", "reason": "can't be blank" }));
+
     assert_eq!(admin.delete(GITLAB).await.status, 204);
     admin.get(GITLAB).await.not_found();
 }

@@ -42,16 +42,20 @@ async fn invalid_links_and_positions_are_refused() {
     let link = async |registry: u64, upstream: u64| {
         maintainer.post(&v4("registry_upstreams"), json!({ "registry_id": registry, "upstream_id": upstream })).await
     };
+
     link(1, 1).await.refused("upstream", "is already linked to this registry");
     link(1, 99).await.not_found();
     link(99, 1).await.not_found();
     link(2, 1).await.not_found();
+
     // An admin may access both, but they belong to different groups.
     let both = json!({ "registry_id": 2, "upstream_id": 1 });
     office.admin().post(&v4("registry_upstreams"), both).await.not_found();
+
     maintainer.post(&v4("registry_upstreams"), json!({ "registry_id": 1 })).await.malformed("upstream_id is missing");
     let worded = json!({ "registry_id": "one", "upstream_id": 1 });
     maintainer.post(&v4("registry_upstreams"), worded).await.malformed("registry_id is invalid");
+
     for position in [0, -1] {
         let refused = maintainer.patch(&v4("registry_upstreams/1"), json!({ "position": position })).await;
         refused.refused("position", "must be 1 or more");
@@ -82,6 +86,7 @@ async fn an_admin_shares_an_upstream_with_another_group() {
     }
     assert_eq!(single_upstream["registry_upstreams"].as_array().unwrap().len(), 1, "those of its own group");
     assert_eq!(other.get("/api/v1/groups").await.each("path"), [json!("default"), json!("other")]);
+
     let open = other.patch("/api/v1/registries/2", json!({ "anonymous_pull": true })).await;
     let opens = "would let clients without a token pull any image from upstream `default/first`, which belongs to \
                  another group, using its stored password; an admin can allow that with open_shared_upstreams";
@@ -94,11 +99,14 @@ async fn an_admin_shares_an_upstream_with_another_group() {
         .await
         .refused("anonymous_pull", opens);
     assert_eq!(office.admin().patch("/api/v1/registries/2", confirmed).await.status, 200);
+
     other.get(&v4("upstreams/1")).await.not_found();
     other.patch("/api/v1/upstreams/1", json!({ "name": "theirs" })).await.not_found();
+
     let link = v4(&format!("registry_upstreams/{}", listed[0]["registry_upstream"]["id"]));
     assert_eq!(other.delete(&link).await.status, 204);
     assert_eq!(other.get("/api/v1/upstreams").await.body, json!([]));
+
     // The registry is still open, so the next link needs the same decision.
     let link = json!({ "registry_id": 2, "upstream_id": 1 });
     office.admin().post(path, link).await.refused("anonymous_pull", opens);
@@ -110,9 +118,11 @@ async fn an_admin_shares_an_upstream_with_another_group() {
 async fn what_a_shared_upstream_stands_for_applies_in_other_groups_only_if_an_admin_has_set_it() {
     let office = ManagementWorld::open().await;
     let path = "/api/v1/upstreams/1";
+
     let reason = "is not a registry name: expected a host such as docker.io, optionally with a port";
     office.maintainer().patch(path, json!({ "stands_for": "hub" })).await.refused("stands_for", reason);
     assert_eq!(office.maintainer().patch(path, json!({ "stands_for": "Quay.io" })).await.body["stands_for"], "quay.io");
+
     office.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
     let guest = office.other_maintainer();
     for (client, change, host, applies) in [

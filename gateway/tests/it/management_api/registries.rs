@@ -83,9 +83,11 @@ async fn deleting_a_registry_deletes_its_unshared_upstreams() {
         upstreams.iter().find(|upstream| upstream.id.0 == id).map(|upstream| upstream.epoch)
     };
     let before = (epochs(shared).await, epochs(own).await);
+
     assert_eq!(maintainer.delete(&v4("registries/1/cache")).await.status, 204);
     assert_eq!(epochs(shared).await, before.0, "another one uses it too");
     assert!(epochs(own).await > before.1);
+
     assert_eq!(maintainer.delete(&v4("registries/1")).await.status, 204);
     assert_eq!(maintainer.get(&v4(&format!("upstreams/{shared}"))).await.status, 200);
     maintainer.get(&v4(&format!("upstreams/{own}"))).await.not_found();

@@ -16,6 +16,7 @@ use crate::support::world::eventually;
 async fn a_token_is_created_used_and_revoked() {
     let office = ManagementWorld::open().await;
     let admin = office.admin();
+
     let body = json!({ "name": "ci", "group_id": "other", "role": "maintainer", "expires_in_seconds": 60 });
     let created = admin.post("/api/v1/tokens", body).await;
     assert_eq!(created.status, 201);
@@ -26,6 +27,7 @@ async fn a_token_is_created_used_and_revoked() {
     assert_eq!((&created.body["group_id"], &created.body["role"]), (&json!(2), &json!("maintainer")));
     let token: &'static str = created.body["token"].as_str().unwrap().to_owned().leak();
     assert!(token.starts_with("rst_") && token.len() == 68);
+
     // The token is valid immediately at the gateway that created it.
     let client = office.client(Some(token));
     let who = client.get("/api/v1/whoami").await;
@@ -34,13 +36,16 @@ async fn a_token_is_created_used_and_revoked() {
         "expires_at": created.body["expires_at"],
     });
     assert_eq!((who.status, &who.body), (200, &expected));
+
     let listed = admin.get("/api/v1/tokens?group_id=2").await;
     assert_eq!(listed.each("name"), [json!("rst_other_maintainer"), json!("rst_other_reader"), json!("ci")]);
     assert!(!listed.body.to_string().contains(token));
+
     let used = TokenUse { token: TokenId(created.id()), used_at: Timestamp(1_000_007) };
     office.world.meta.propose(Command::RecordTokenUses(vec![used])).await.unwrap();
     let listed = admin.get("/api/v1/tokens?group_id=2").await;
     assert_eq!(listed.each("last_used_at"), [json!(null), json!(null), json!("1970-01-01T00:16:40.007Z")]);
+
     let revoked = admin.delete(&format!("/api/v1/tokens/{}", created.id())).await;
     assert_eq!((revoked.status, revoked.body), (200, json!({ "unconfirmed_gateways": [] })));
     client.get("/api/v1/whoami").await.unauthorized();
@@ -98,15 +103,18 @@ async fn the_days_until_a_token_expires_are_reported_until_it_is_revoked() {
     };
     create("one-job", 3600).await;
     let created = create("ci", 90 * DAY).await;
+
     office.world.clock.advance(Duration::from_secs(70 * DAY));
     // The gateway's last answer from the metadata is now 70 days old, so it refuses tokens until the next one.
     eventually("tokens are accepted", async || office.admin().get("/api/v1/whoami").await.status == 200).await;
     let has_metric = async |part| office.world.counted("roadstead_token_days_left", part).await;
     eventually("the metric follows the clock", async || has_metric(r#"{group="default",token="ci"} 20"#).await).await;
+
     let owner = office.client(Some(created.body["token"].as_str().unwrap().to_owned().leak()));
     for (client, days) in [(office.admin(), vec![json!(20)]), (owner, vec![json!(20)]), (office.maintainer(), vec![])] {
         assert_eq!(client.get("/api/v1/expiries").await.each("days_left"), days);
     }
+
     office.admin().delete(&format!("/api/v1/tokens/{}", created.id())).await;
     eventually("no token has a metric", async || !has_metric("token=").await).await;
 }
@@ -121,6 +129,7 @@ async fn invalid_tokens_are_refused() {
         body[name] = value;
         admin.post("/api/v1/tokens", body).await
     };
+
     post("name", json!(null)).await.malformed("name is missing");
     post("role", json!("owner")).await.malformed("role is invalid");
     post("group_id", json!("a//b")).await.malformed("group_id is invalid");
@@ -129,10 +138,12 @@ async fn invalid_tokens_are_refused() {
     post("expires_at", json!("1970-01-01")).await.refused("expires_at", "must be in the future");
     post("expires_at", json!("soon")).await.malformed("expires_at is invalid");
     post("expires_in_seconds", json!(0)).await.refused("expires_in_seconds", "must be 1 or more");
+
     let mut both = good.clone();
     both["expires_at"] = json!("2100-01-01");
     both["expires_in_seconds"] = json!(1);
     admin.post("/api/v1/tokens", both).await.malformed("expires_at, expires_in_seconds are mutually exclusive");
+
     let named = post("expires_at", json!("2100-01-01T00:00:00Z")).await;
     assert_eq!(named.body["expires_at"], "2100-01-01T00:00:00.000Z");
     post("role", json!("admin")).await.refused("name", "has already been taken");

@@ -97,9 +97,11 @@ async fn invalid_upstreams_are_refused() {
     let path = v4("registries/1/upstreams");
     let good = json!({ "url": "http://127.0.0.1:1", "name": "a" });
     let post = async |more: Value| maintainer.post(&path, with(good.clone(), more)).await;
+
     maintainer.post(&path, json!({ "name": "a" })).await.malformed("url is missing");
     maintainer.post(&path, json!({ "url": "http://127.0.0.1:1" })).await.malformed("name is missing");
     post(json!({ "cache_validity_hours": "soon" })).await.malformed("cache_validity_hours is invalid");
+
     let all_or_none = "username, password provide all or none of parameters";
     post(json!({ "username": "u" })).await.malformed(all_or_none);
     post(json!({ "password": "p" })).await.malformed(all_or_none);
@@ -109,6 +111,7 @@ async fn invalid_upstreams_are_refused() {
     let too_long = "is too long (maximum is 16384 bytes)";
     post(json!({ "username": &long, "password": "p" })).await.refused("username", too_long);
     post(json!({ "username": "u", "password": &long })).await.refused("password", too_long);
+
     post(json!({ "name": "" })).await.refused("name", "can't be blank");
     let hours = post(json!({ "cache_validity_hours": -1 })).await;
     hours.refused("cache_validity_hours", "must be 0 to 2147483647");
@@ -122,6 +125,7 @@ async fn invalid_upstreams_are_refused() {
         post(json!({ "username": "ä".repeat(8192), "password": "p", "cache_validity_hours": 0 })).await.status,
         201
     );
+
     let patched = maintainer.patch(&v4("upstreams/1"), json!({ "other": 1 })).await;
     patched.malformed(
         "cache_validity_hours, description, name, password, url, username are missing, at least one parameter must be provided",
@@ -134,18 +138,21 @@ async fn duplicate_upstreams_in_a_group_are_refused() {
     let maintainer = office.maintainer();
     let path = v4("registries/1/upstreams");
     let twin = "already has an upstream with the same credentials";
+
     let open = json!({ "url": "http://127.0.0.1:1", "name": "a" });
     assert_eq!(maintainer.post(&path, open.clone()).await.status, 201);
     maintainer
         .post(&path, with(open.clone(), json!({ "name": "b", "url": "http://127.0.0.1:1/v2/" })))
         .await
         .refused("group", twin);
+
     let signed = with(open.clone(), json!({ "username": "u", "password": "p" }));
     let id = maintainer.post(&path, signed.clone()).await.id();
     maintainer.post(&path, signed.clone()).await.refused("group", twin);
     assert_eq!(maintainer.post(&path, with(signed, json!({ "password": "q" }))).await.status, 201);
     let same = maintainer.patch(&v4(&format!("upstreams/{id}")), json!({ "username": "", "password": "" })).await;
     same.refused("group", twin);
+
     // Upstreams of another group do not conflict.
     assert_eq!(office.other_maintainer().post(&v4("registries/2/upstreams"), open).await.status, 201);
 }
@@ -162,13 +169,16 @@ async fn a_changed_address_drops_the_credentials() {
         assert_eq!(reply.status, 200, "{reply:?}");
         office.stored(id).await
     };
+
     // Different spellings of the same address.
     assert_eq!(patch(json!({ "url": "http://127.0.0.1:1/v2/" })).await, pair("u", "p"));
     assert_eq!(patch(json!({ "password": "q" })).await, pair("u", "q"));
     assert_eq!(patch(json!({ "username": "v" })).await, pair("v", "q"));
+
     assert_eq!(patch(json!({ "url": "http://127.0.0.1:2", "username": "v", "password": "r" })).await, pair("v", "r"));
     assert_eq!(patch(json!({ "url": "http://127.0.0.1:3" })).await, None);
     maintainer.patch(&upstream_path, json!({ "password": "p" })).await.refused("username", "can't be blank");
+
     assert_eq!(patch(json!({ "username": "u", "password": "p" })).await, pair("u", "p"));
     assert_eq!(patch(json!({ "url": "http://127.0.0.1:4", "username": "u" })).await, None, "never the stored password");
     assert_eq!(patch(json!({ "username": "u", "password": "p" })).await, pair("u", "p"));
@@ -228,6 +238,7 @@ async fn the_upstreams_of_a_group_are_paginated_and_searched() {
         let body = json!({ "url": format!("http://127.0.0.1:1/{}", name.len()), "name": name });
         assert_eq!(office.maintainer().post(&v4("registries/1/upstreams"), body).await.status, 201);
     }
+
     let reader = office.reader();
     let names = async |query: &str| {
         let listed = reader.get(&of_group("1", &format!("upstreams?{query}"))).await;
@@ -238,6 +249,7 @@ async fn the_upstreams_of_a_group_are_paginated_and_searched() {
     assert_eq!(names("upstream_name=hub+docker").await, ["Docker Hub"]);
     assert_eq!(names("upstream_name=none").await, Vec::<String>::new());
     assert_eq!(names("per_page=2&page=2").await, ["docker mirror", "quay"]);
+
     let page = reader.get(&of_group("1", "upstreams?per_page=3&page=1")).await;
     for (name, value) in [
         ("x-page", "1"),
@@ -267,6 +279,7 @@ async fn the_number_of_upstreams_per_registry_is_limited() {
 async fn an_upstream_is_created_with_all_fields() {
     let office = ManagementWorld::open().await;
     let path = "/api/v1/upstreams/1";
+
     let shown = office.reader().get(path).await;
     for (name, value) in [
         ("cache_validity_seconds", json!(86_400)),
@@ -279,6 +292,7 @@ async fn an_upstream_is_created_with_all_fields() {
     ] {
         assert_eq!(shown.body[name], value, "{name}");
     }
+
     let change = json!({
         "cache_validity_seconds": 90,
         "stale_if_error_seconds": 0,
@@ -293,6 +307,7 @@ async fn an_upstream_is_created_with_all_fields() {
     assert_eq!((&changed.body["on_not_found"], &changed.body["stale_if_error_seconds"]), (&json!("gone"), &json!(0)));
     assert_eq!(changed.body["filters"][0]["image"], "library/*");
     assert_eq!(changed.body["owns"], json!(["platform/**"]));
+
     let wrong = office.maintainer().patch(path, json!({ "owns": ["a", "Bad"] })).await;
     wrong.refused("owns", "pattern 2: contains a character that is not allowed");
     assert_eq!(changed.body["cache_validity_hours"], 1, "rounded up");
@@ -300,6 +315,7 @@ async fn an_upstream_is_created_with_all_fields() {
     let negative = office.maintainer().patch(path, json!({ "cache_validity_seconds": -1 })).await;
     negative.refused("cache_validity_seconds", most);
     office.maintainer().patch(path, json!({ "on_error": "go" })).await.malformed("on_error is invalid");
+
     assert_eq!(office.reader().get("/api/v1/upstreams").await.each("id"), [json!(1)]);
     office.reader().get("/api/v1/upstreams?group_id=2").await.not_found();
 }
@@ -318,6 +334,7 @@ async fn an_upstream_is_created_together_with_its_rules() {
         "on_error": "next",
         "filters": [{ "effect": "deny", "image": "secret/**" }],
     });
+
     let made = office.maintainer().post(path, whole.clone()).await;
     assert_eq!(
         (made.status, &made.body["cache_validity_seconds"], &made.body["on_error"]),
@@ -327,6 +344,7 @@ async fn an_upstream_is_created_together_with_its_rules() {
     assert_eq!(made.body["registry_upstreams"][0]["position"], 2);
     let row = office.row(made.id()).await;
     assert_eq!((row.updated_at, row.settings.rules.as_slice().len()), (row.created_at, 1), "it came with them");
+
     office.maintainer().post(path, json!({ "name": "n" })).await.malformed("url is missing");
     let many = with(whole, json!({ "filters": vec![json!({ "effect": "deny", "image": "a" }); 51] }));
     office.maintainer().post(path, many).await.refused("filters", "must have at most 50 entries");
@@ -374,6 +392,7 @@ async fn a_group_at_its_limit_gets_an_error_with_a_remedy() {
         let create = Command::CreateUpstream { registry, settings, at_most: 20 };
         office.world.meta.propose(create).await.unwrap();
     }
+
     let more = json!({ "url": "http://127.0.0.1:1/more", "name": "more" });
     let advice = "has reached the limit of 4096 KiB for registries and upstreams: remove some of them or their rules, or ask \
                   an admin to raise configuration_per_group";
@@ -388,6 +407,7 @@ async fn a_group_at_its_limit_gets_an_error_with_a_remedy() {
         201,
         "an admin is not held to it"
     );
+
     let without = office.maintainer().put("/api/v1/upstreams/2/filters", json!({ "filters": [] })).await;
     assert_eq!(without.status, 200, "a group without room can delete objects: {without:?}");
 }
@@ -401,6 +421,7 @@ async fn credentials_of_16_kib_with_line_breaks_arrive_in_every_kind_of_body() {
     let form = url::form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
     let parts =
         fields.map(|(name, text)| format!("--x\r\nContent-Disposition: form-data; name={name}\r\n\r\n{text}\r\n"));
+
     for path in [v4("upstreams/1"), "/api/v1/upstreams/1".to_owned()] {
         for body in [
             ("application/json", json!({ "username": username, "password": password }).to_string()),

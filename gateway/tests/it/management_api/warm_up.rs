@@ -31,6 +31,7 @@ async fn a_warm_image_is_pulled_without_the_upstream() {
     let upstream = office.world.upstream();
     let image = Image::builder(1).layers(&[1_000_000, 300_000]).build();
     upstream.push("team/app", "1", &image);
+
     let lines =
         office.maintainer().post(PATH, json!({ "images": ["team/app:1", "team/none", "Team", "quay.io/a/b"] })).await;
     assert_eq!((lines.status, &lines.headers["content-type"]), (200, &"application/x-ndjson".parse().unwrap()));
@@ -47,6 +48,7 @@ async fn a_warm_image_is_pulled_without_the_upstream() {
         let line = last(&lines.body, image);
         assert!(line["error"].as_str().unwrap().contains(part) && line["is_complete"] == false, "{line}");
     }
+
     let before = upstream.counters().total();
     assert_eq!(world.get(&manifest("team/app", "1")).await.digest(), image.digest());
     for layer in image.blobs() {
@@ -161,11 +163,13 @@ async fn an_image_that_is_kept_warm_is_in_use() {
         let lines = office.maintainer().post(PATH, json!({ "images": ["team/app:1"] })).await;
         assert_eq!(last(&lines.body, "team/app:1")["is_complete"], true);
     };
+
     warm_up(&office).await;
     office.world.clock.advance(Duration::from_secs(2 * 3600));
     // Its last answer from the metadata is two hours old, too.
     eventually("the gateway accepts tokens again", async || office.reader().get(PATH).await.status == 200).await;
     warm_up(&office).await;
+
     // Sends the recorded uses.
     office.world.stop().await;
     let query = ObjectsQuery::all(RegionId::default_region());
@@ -234,10 +238,12 @@ async fn a_scheduled_image_is_downloaded_without_a_request() {
     let image = Image::builder(1).layers(&[300_000]).build();
     office.world.upstream().push("team/app", "1", &image);
     assert_eq!(office.reader().get(PATH).await.body["images"], json!([]));
+
     let scheduled = json!({ "images": ["team/app:1"], "platforms": ["linux/amd64"], "every_hours": 24 });
     let put = office.maintainer().put(PATH, json!({ "images": ["podman pull --creds me:secret team/app:1"] })).await;
     assert_eq!((put.status, &put.body), (200, &scheduled));
     assert_eq!(office.reader().get(PATH).await.body, scheduled);
+
     office
         .maintainer()
         .put(PATH, json!({ "images": ["A"] }))
@@ -246,9 +252,11 @@ async fn a_scheduled_image_is_downloaded_without_a_request() {
     let unknown = json!({ "images": ["a"], "platforms": ["amd64"] });
     let reason = "\"amd64\" is not a valid platform: write linux/amd64 or linux/arm/v7";
     office.maintainer().put(PATH, unknown).await.refused("platforms", reason);
+
     let layer = image.layers()[0].digest();
     eventually("the layer is downloaded", async || office.world.upstream().counters().of(Kind::BlobGet) >= 2).await;
     assert_eq!(office.world.upstream().counters().blob_gets(layer), 1);
+
     assert_eq!(office.maintainer().delete(PATH).await.status, 204);
     assert_eq!(office.reader().get(PATH).await.body["images"], json!([]));
 }
@@ -284,6 +292,7 @@ async fn a_failed_warm_up_tells_only_admins_about_the_network() {
             let _ = connection.write_all(b"SSH-2.0-internal\r\n").await;
         }
     });
+
     let errors = async |name: &str, url: &str| {
         let maintainer = office.maintainer();
         let registry = maintainer.post(&of_group("1", "registries"), json!({ "name": name })).await.id();
@@ -295,6 +304,7 @@ async fn a_failed_warm_up_tells_only_admins_about_the_network() {
         let shown = error(&maintainer.post(&path, images.clone()).await.body);
         (shown, error(&office.admin().post(&path, images).await.body))
     };
+
     let (closed, cause) = errors("closed", "http://127.0.0.1:1").await;
     assert_eq!(closed, errors("open", &open).await.0);
     assert_eq!(closed, "upstream inner: did not respond; see the gateway's log for the cause");

@@ -55,6 +55,7 @@ async fn a_namespace_selects_one_upstream() {
     let (mut world, first, second) = two_upstreams().await;
     let path = manifest("library/demo", "1");
     let named = format!("{path}?ns=second.example");
+
     for round in ["cold", "warm", "after a restart"] {
         let answer = bare(&world, Method::GET, &named).await;
         assert_eq!((answer.status, answer.digest().as_str()), (StatusCode::OK, second.digest()), "{round}");
@@ -72,6 +73,7 @@ async fn a_namespace_selects_one_upstream() {
             world.restart().await;
         }
     }
+
     let heads = world.upstreams[1].counters();
     assert_eq!((heads.of(Kind::ManifestGet), heads.of(Kind::BlobGet)), (1, 1));
 }

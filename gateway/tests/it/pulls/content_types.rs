@@ -75,6 +75,7 @@ async fn content_with_sha512_digests_is_served() {
     let image = Image::builder(6).layers(&[5_000_000, 10]).sha512().build();
     assert!(image.digest().starts_with("sha512:"));
     world.upstream().push("a", "1", &image);
+
     for round in ["cold", "warm", "after a restart"] {
         for reference in ["1", image.digest()] {
             let answer = world.get(&manifest("a", reference)).await;
@@ -86,16 +87,19 @@ async fn content_with_sha512_digests_is_served() {
             assert_eq!(answer.header("docker-content-digest"), image.digest(), "{round} {reference}");
             assert_eq!(answer.header("etag"), format!("\"{}\"", image.digest()), "{round} {reference}");
         }
+
         for part in image.blobs() {
             let answer = world.get(&blob("a", part.digest())).await;
             assert_eq!((answer.status, answer.header("docker-content-digest")), (StatusCode::OK, part.digest()));
             assert!(answer.body == part.content().bytes(), "{round}");
             world.settle(part.digest()).await;
         }
+
         if round == "warm" {
             world.restart().await;
         }
     }
+
     let counters = world.upstream().counters();
     assert_eq!((counters.of(Kind::ManifestGet), counters.of(Kind::BlobGet)), (1, 3));
 

@@ -137,6 +137,7 @@ async fn defect_06_a_cached_image_outlives_its_validity_while_the_upstream_is_do
     let mut world = GatewayFixture::start().await;
     let image = image(7);
     pulled(&world, &image).await;
+
     world.upstream().stop().await;
     world.clock.advance(VALIDITY * 2);
     world.restart().await;
@@ -146,6 +147,7 @@ async fn defect_06_a_cached_image_outlives_its_validity_while_the_upstream_is_do
     for part in image.blobs() {
         assert_eq!(world.get(&blob("a", part.digest())).await.digest(), part.digest());
     }
+
     // A tag is served stale for at most a week; content that is addressed by digest does not expire.
     world.clock.advance(VALIDITY * 400);
     assert_eq!(world.get(&manifest("a", image.digest())).await.header("cache-status"), "roadstead; hit");
@@ -159,6 +161,7 @@ async fn defect_06_a_cached_image_outlives_its_validity_while_the_upstream_is_do
 async fn defect_07_a_fault_at_priority_one_serves_no_other_image_from_priority_two() {
     let world = two().await;
     world.upstreams[1].push("a", "x", &image(8));
+
     for fault in [
         Fault::bare_status(401, "who are you"),
         Fault::bare_status(403, "blocked"),
@@ -172,6 +175,7 @@ async fn defect_07_a_fault_at_priority_one_serves_no_other_image_from_priority_t
         assert!(matches!(answer.status.as_u16(), 429 | 502), "{fault:?}: {}", answer.status);
     }
     assert_eq!(world.upstreams[1].counters().total(), 0);
+
     world.upstreams[0].set_faults([Fault::status(404, "MANIFEST_UNKNOWN")]);
     world.clock.advance(Duration::from_secs(600));
     assert_eq!(world.get(&manifest("a", "x")).await.digest(), image(8).digest(), "a true 'not here' goes on");
@@ -183,6 +187,7 @@ async fn defect_08_referrers_are_asked_of_every_upstream_the_subjects_own_first(
     let image = Image::builder(30).layers(&[100]).build();
     let signature = Image::artifact(31, "application/x-signature", image.manifest(), 50);
     let materials = Image::artifact(32, "application/x-sbom", image.manifest(), 60);
+
     // The image is at the second upstream, a signature at both, an attestation only at the first.
     world.upstreams[1].push("a", "1", &image);
     world.upstreams[1].push("a", "sig", &signature);
@@ -190,6 +195,7 @@ async fn defect_08_referrers_are_asked_of_every_upstream_the_subjects_own_first(
     world.upstreams[0].push("a", "sbom", &materials);
     world.get(&manifest("a", "1")).await;
     world.settle(image.digest()).await;
+
     let answer = world.get(&format!("a/referrers/{}", image.digest())).await;
     let index: Value = serde_json::from_slice(&answer.body).unwrap();
     let listed: Vec<&str> =
@@ -240,6 +246,7 @@ async fn defect_10_accept_is_sent_to_registries_that_need_no_token_too() {
 #[tokio::test]
 async fn defect_11_a_404_is_oci_json() {
     let world = two().await;
+
     for refusal in
         [registry::Fault::status(404, "UNKNOWN"), registry::Fault::bare_status(404, "<html>nope</html>").on_content()]
     {

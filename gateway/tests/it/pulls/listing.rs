@@ -63,6 +63,7 @@ async fn tags_of_all_upstream_pages_are_listed_in_order() {
 #[tokio::test]
 async fn pages_are_linked_and_cause_no_further_upstream_requests() {
     let world = with_tags(GatewayFixture::start().await, 25).await;
+
     let mut seen = Vec::new();
     let mut path = "/v2/a/b/tags/list?n=10&ns=first.example".to_owned();
     let mut parts = Vec::new();
@@ -77,8 +78,10 @@ async fn pages_are_linked_and_cause_no_further_upstream_requests() {
         assert_eq!(rest, "; rel=\"next\"");
         path = target.to_owned();
     }
+
     assert_eq!((seen, parts), (tag_numbers(25), vec![10, 10, 5]));
     assert_eq!(world.upstream().counters().of(Kind::Tags), 1);
+
     let rest = world.get("a/b/tags/list?last=v7").await;
     assert_eq!(tags_of(&rest), ["v8", "v9"]);
     let none = world.get("a/b/tags/list?n=0").await;
@@ -266,9 +269,11 @@ async fn referrers_under_the_fallback_tag_are_at_most_a_minute_old() {
     let (_, new) = fallback(&other);
     let without_api = Fault::status(404, "UNSUPPORTED").on(Kind::Referrers);
     world.upstream().set_faults([without_api.clone()]);
+
     world.upstream().push("a", &tag, &old);
     world.get(&format!("a/referrers/{}", image.digest())).await;
     world.settle(old.digest()).await;
+
     world.upstream().push("a", &tag, &new);
     let listed_after = async |seconds| {
         world.clock.advance(Duration::from_secs(seconds));
@@ -277,6 +282,7 @@ async fn referrers_under_the_fallback_tag_are_at_most_a_minute_old() {
     assert_eq!(&listed_after(50).await, old.bytes());
     assert_eq!(&listed_after(11).await, new.bytes());
     world.settle(new.digest()).await;
+
     world.upstream().set_faults([without_api, Fault::status(404, "MANIFEST_UNKNOWN").on_manifests()]);
     assert!(!String::from_utf8_lossy(&listed_after(61).await).contains("sha256"), "the tag was deleted");
 }
@@ -323,9 +329,11 @@ async fn referrers_of_a_lower_upstream_do_not_hide_those_of_a_higher_one() {
     for upstream in &world.upstreams {
         upstream.set_faults([Fault::status(404, "UNSUPPORTED").on(Kind::Referrers)]);
     }
+
     let listed = world.get(&format!("a/referrers/{}", image.digest())).await;
     assert_eq!(digests_of(&listed), [signature.digest()]);
     assert_eq!(&world.get(&manifest("a", signature.digest())).await.body, signature.manifest().bytes());
+
     // Content from the first upstream is also served for a blob that only a manifest of the second upstream refers to.
     let naming = Image::builder(51).layers(&[900]).build();
     let having = Image::builder(51).layers(&[900]).build();

@@ -24,6 +24,7 @@ async fn a_manifest_is_not_served_as_a_blob() {
     world.upstream().push("a", "x", &index);
     let child = index.images()[0].digest().to_owned();
     assert_eq!(world.get(&manifest("a", "x")).await.digest(), index.digest());
+
     // The index refers to its child, which has not been pulled. After a restart only the metadata has that information.
     for round in ["named", "pulled", "recorded"] {
         for digest in [index.digest(), &child] {
@@ -38,6 +39,7 @@ async fn a_manifest_is_not_served_as_a_blob() {
             world.restart().await;
         }
     }
+
     assert_eq!(world.upstream().counters().of(Kind::BlobGet), 0);
 }
 
@@ -69,6 +71,7 @@ async fn a_virtual_registry_can_be_used_as_a_mirror_by_its_prefix() {
     for tag in ["1", "2", "3"] {
         world.upstream().push("library/demo", tag, &image);
     }
+
     assert_eq!(mirror(&world, "").await.status, StatusCode::OK);
     assert_eq!(mirror(&world, &manifest("library/demo", "1")).await.digest(), image.digest());
     for part in image.blobs() {
@@ -76,6 +79,7 @@ async fn a_virtual_registry_can_be_used_as_a_mirror_by_its_prefix() {
     }
     let referrers = mirror(&world, &format!("library/demo/referrers/{}", image.digest())).await;
     assert_eq!(referrers.status, StatusCode::OK);
+
     // The link to the next page also has the prefix.
     let part = mirror(&world, "library/demo/tags/list?n=2").await;
     let next = part.header("link").strip_prefix('<').unwrap().split_once('>').unwrap().0.to_owned();
@@ -122,6 +126,7 @@ async fn several_ranges_get_a_multipart_response() {
         let path = blob("a", image.layers()[0].digest());
         let whole = image.layers()[0].content().bytes();
         let ranges = [0..100_usize, 8_999_000..9_000_000, 5_000_000..5_200_000];
+
         for round in ["cold", "cached", "after a restart"] {
             let header = "bytes=0-99,-1000,5000000-5199999";
             let answer = world.request(Method::GET, &path, &[("range", header)]).await;
@@ -136,8 +141,10 @@ async fn several_ranges_get_a_multipart_response() {
                 world.restart().await;
             }
         }
+
         let counters = world.upstream().counters();
         assert_eq!((counters.of(Kind::BlobGet), counters.of(Kind::BlobHead)), (1, 0));
+
         let refused = world.request(Method::GET, &path, &[("range", "bytes=0-,0-,0-")]).await;
         assert_eq!((refused.status, refused.code().as_str()), (StatusCode::RANGE_NOT_SATISFIABLE, "RANGE_INVALID"));
         let single_part = world.request(Method::GET, &path, &[("range", "bytes=0-9,9000000-")]).await;

@@ -16,6 +16,7 @@ async fn a_range_of_a_manifest_is_served_cold_and_warm_by_tag_and_by_digest() {
         let path = manifest("a", if is_by_tag { &tag } else { image.digest() });
         let whole = image.manifest().bytes();
         let size = whole.len();
+
         // containerd asks for the first range, and fetches in parallel only after a 206.
         for (range, part, is_hit) in [
             ("bytes=0-", 0..size, false),
@@ -42,11 +43,13 @@ async fn a_range_of_a_manifest_follows_the_method_and_the_conditions() {
     let path = manifest("a", "x");
     let size = image.manifest().bytes().len();
     let beyond = format!("bytes={size}-");
+
     for round in ["cold", "warm"] {
         let refused = world.request(Method::GET, &path, &[("range", &beyond)]).await;
         assert_eq!((refused.status.as_u16(), refused.code().as_str()), (416, "RANGE_INVALID"), "{round}");
         assert_eq!(refused.header("content-range"), format!("bytes */{size}"));
     }
+
     let etag = format!("\"{}\"", image.digest());
     let weak = format!("W/{etag}");
     for (range, condition, status, length) in [
@@ -61,6 +64,7 @@ async fn a_range_of_a_manifest_follows_the_method_and_the_conditions() {
         let answer = world.request(Method::GET, &path, &[("range", range), condition]).await;
         assert_eq!((answer.status.as_u16(), answer.body.len()), (status, length), "{range} {condition:?}");
     }
+
     // Ranges are defined for GET only.
     let head = world.request(Method::HEAD, &path, &[("range", &beyond)]).await;
     assert_eq!((head.status, head.header("content-length")), (StatusCode::OK, &*size.to_string()));

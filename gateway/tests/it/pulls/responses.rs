@@ -135,6 +135,7 @@ async fn ranges_of_uncached_and_stored_blobs_are_served() {
     world.upstream().push("a", "x", &image);
     let layer = image.layers()[0].digest().to_owned();
     let whole = image.layers()[0].content().read(0, 9_000_000);
+
     for round in ["cold", "stored"] {
         for (range, from, to) in [
             ("bytes=0-0", 0, 1),
@@ -149,6 +150,7 @@ async fn ranges_of_uncached_and_stored_blobs_are_served() {
         }
         world.settle(&layer).await;
     }
+
     let refused = world.request(Method::GET, &blob("a", &layer), &[("range", "bytes=9000000-")]).await;
     assert_eq!((refused.status.as_u16(), refused.code().as_str()), (416, "RANGE_INVALID"));
     assert_eq!(refused.header("content-range"), "bytes */9000000");
@@ -181,6 +183,7 @@ async fn a_matching_etag_is_answered_with_304() {
 async fn invalid_requests_get_oci_errors_without_upstream_requests() {
     let world = GatewayFixture::start().await;
     let tag = "x".repeat(129);
+
     for (method, path, status, code) in [
         (Method::PUT, manifest("a", "x"), 405, "UNSUPPORTED"),
         (Method::POST, "a/blobs/uploads/".to_owned(), 405, "UNSUPPORTED"),
@@ -199,6 +202,7 @@ async fn invalid_requests_get_oci_errors_without_upstream_requests() {
         assert_eq!((answer.status.as_u16(), answer.code().as_str()), (status, code), "{method} {path}");
         assert_eq!(answer.header("content-type"), "application/json");
     }
+
     for (path, code) in [
         ("/v2/virtual_registries/container/9/a/manifests/x", "NAME_UNKNOWN"),
         ("/v2/_catalog", "UNSUPPORTED"),
@@ -208,6 +212,7 @@ async fn invalid_requests_get_oci_errors_without_upstream_requests() {
         assert_eq!(response.status().as_u16(), 404, "{path}");
         assert!(response.text().await.unwrap().contains(code), "{path}");
     }
+
     assert_eq!(world.upstream().counters().total(), 0, "no upstream was asked");
 }
 
@@ -232,6 +237,7 @@ async fn missing_content_is_404_and_cached_briefly() {
 #[tokio::test]
 async fn ping_and_probes_are_answered() {
     let world = GatewayFixture::start().await;
+
     for path in ["/v2/", "/v2", "/v2/virtual_registries/container/1/", "/livez", "/readyz"] {
         let response = world.send(Method::GET, &format!("{}{path}", world.base()), &[]).await.unwrap();
         assert_eq!(response.status().as_u16(), 200, "{path}");
@@ -242,9 +248,11 @@ async fn ping_and_probes_are_answered() {
             "{path}"
         );
     }
+
     let id = [("x-request-id", "from-the-client")];
     let response = world.send(Method::GET, &format!("{}/v2/", world.base()), &id).await.unwrap();
     assert_eq!(response.headers()["x-request-id"], "from-the-client");
+
     world.get(&manifest("a", "x")).await;
     let metrics = world.metrics().await;
     assert!(metrics.contains("roadstead_pulls_total"), "{metrics}");
@@ -260,6 +268,7 @@ async fn a_lost_or_corrupt_object_is_downloaded_again() {
     for layer in image.layers() {
         world.get(&blob("a", layer.digest())).await;
     }
+
     world.stop().await;
     let folder = world.folder.path().join("blobs/sha256");
     for entry in std::fs::read_dir(&folder).unwrap() {
@@ -274,10 +283,12 @@ async fn a_lost_or_corrupt_object_is_downloaded_again() {
         }
     }
     world.start_again().await;
+
     assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
     for layer in image.layers() {
         assert_eq!(world.get(&blob("a", layer.digest())).await.digest(), layer.digest());
     }
+
     world.restart().await;
     world.upstream().stop().await;
     assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest(), "healed");
@@ -293,6 +304,7 @@ async fn a_body_continues_from_the_upstream_if_its_object_is_damaged_in_the_midd
     world.upstream().push("a", "x", &image);
     let layer = image.layers()[0].digest();
     world.get(&blob("a", layer)).await;
+
     world.stop().await;
     let (_, hex) = layer.split_once(':').unwrap();
     for entry in std::fs::read_dir(world.folder.path().join("blobs/sha256")).unwrap() {
@@ -304,12 +316,14 @@ async fn a_body_continues_from_the_upstream_if_its_object_is_damaged_in_the_midd
         }
     }
     world.start_again().await;
+
     let pulled = world.get(&blob("a", layer)).await;
     assert_eq!(
         (pulled.digest().as_str(), pulled.header("cache-status")),
         (layer, "roadstead; hit"),
         "it began as a hit"
     );
+
     world.settle(layer).await;
     world.restart().await;
     world.upstream().stop().await;
@@ -326,6 +340,7 @@ async fn a_forged_layer_is_downloaded_again() {
     assert_eq!(world.get(&blob("a", layer)).await.digest(), layer);
     world.settle(layer).await;
     let key = world.live(layer).await.unwrap().key;
+
     world.stop().await;
     let folder = world.folder.path().join("blobs");
     let keys = ChecksumKeys::new(&[66; 32], &[]);
@@ -334,6 +349,7 @@ async fn a_forged_layer_is_downloaded_again() {
     attacker.put(&key, PutBody::verified(forged)).await.unwrap();
     drop(attacker);
     world.start_again().await;
+
     let range = [("range", "bytes=5000000-5000999")];
     let part = world.send(Method::GET, &world.url(&blob("a", layer)), &range).await.unwrap().bytes().await.unwrap();
     assert!(part.len() == 1000 && part != [b'!'; 1000][..]);
@@ -376,6 +392,7 @@ async fn unfinished_requests_are_limited_per_client() {
         let refused = world.get_url(&format!("{}{path}", world.base())).await;
         assert_eq!(refused.status.as_u16(), 429, "{path} needs memory too");
     }
+
     let signed_in = [("authorization", "Bearer rst_reader")];
     let account = world.request(Method::GET, &manifest("a", "y"), &signed_in).await;
     assert_eq!(account.status, 404, "an account has its own");
@@ -383,6 +400,7 @@ async fn unfinished_requests_are_limited_per_client() {
         let answer = world.request_url(Method::GET, &format!("{}{path}", world.base()), &signed_in).await;
         assert_eq!(answer.status, 200, "anonymous clients at its address do not keep a token from {path}");
     }
+
     world.upstream().release();
     for body in unfinished {
         read(body).await.unwrap();

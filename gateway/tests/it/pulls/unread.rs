@@ -63,6 +63,7 @@ async fn clients_that_read_nothing_keep_no_objects() {
     let world = GatewayFixture::with_budget(4_000_000).await;
     let idle = idle_client();
     let images: Vec<Image> = (0..40).map(|seed| Image::builder(seed).layers(&[300_000]).build()).collect();
+
     let mut unread = Vec::new();
     for (number, image) in images.iter().enumerate() {
         let tag = number.to_string();
@@ -73,6 +74,7 @@ async fn clients_that_read_nothing_keep_no_objects() {
         unread.push(idle.get(world.url(&path)).send().await.unwrap());
         world.clock.advance(std::time::Duration::from_secs(3600));
     }
+
     let last = images.last().unwrap().layers()[0].digest();
     let requests = || world.upstream().counters().of(Kind::BlobGet);
     eventually("new layers are stored", async || {
@@ -81,6 +83,7 @@ async fn clients_that_read_nothing_keep_no_objects() {
         requests() == before
     })
     .await;
+
     for (image, response) in images.iter().zip(unread) {
         assert_eq!(digest_of(&read(response).await.unwrap()), image.layers()[0].digest(), "it reads on");
     }

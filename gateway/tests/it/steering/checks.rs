@@ -182,17 +182,20 @@ async fn a_worker_pulls_only_the_digests_of_its_check_and_passes_no_other() {
     office.pull_as(SHOP, "library/python:3.9").await;
     office.add_rule("require docker.io/** passes signed").await;
     office.add_rule("require dhi.io/** passes scanned").await;
+
     let worker = Worker::of(&office, "signed").await;
     let task = worker.take(&image(1)).await;
     let covered = task["reference"].as_str().unwrap().replace('@', "/manifests/");
     let uncovered = format!("all/dhi.io/python/manifests/{}", image(2).digest());
     let its_layer = format!("all/dhi.io/python/blobs/{}", image(2).images()[0].layers()[0].digest());
+
     for secret in [worker.token, task["password"].as_str().unwrap()] {
         assert_eq!(office.request_as(secret, &covered).await.status, 200);
         for path in [&uncovered, &its_layer, "library/python/manifests/3.9", "library/python/tags/list"] {
             assert_eq!(office.request_as(secret, path).await.status, 403, "{path}");
         }
     }
+
     Worker::of(&office, "scanned").await.take(&image(2)).await;
     let pass = json!({ "name": "dhi.io/python", "digest": image(2).digest(), "has_passed": true });
     worker.api().post(REPORT, pass).await.not_found();

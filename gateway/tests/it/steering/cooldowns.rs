@@ -66,6 +66,7 @@ async fn over_weeks_of_nightly_images_no_pull_fails_and_only_the_first_is_young(
     let mut office = with_one_upstream().await;
     office.add_rule("cooldown corp.example/app 3d").await;
     let outage = 12..17;
+
     // The nights whose image Roadstead has seen.
     let mut seen: Vec<u64> = Vec::new();
     for night in 1..=28 {
@@ -78,11 +79,13 @@ async fn over_weeks_of_nightly_images_no_pull_fails_and_only_the_first_is_young(
             seen.push(night);
             office.pull_after_a_night_with(&image(night)).await
         };
+
         let is_served = |earlier: u64| earlier == 1 || earlier + 3 <= night;
         // During the outage, the upstream cannot confirm that it still has an image whose cooldown ends.
         let is_confirmed = |earlier: u64| !outage.contains(&night) || earlier + 3 < outage.start;
         let newest = seen.iter().copied().rfind(|earlier| is_served(*earlier) && is_confirmed(*earlier));
         assert_eq!(pulled, image(newest.unwrap()).digest(), "night {night}");
+
         let images: Vec<_> = seen.iter().copied().map(image).collect();
         let manifests = images.iter().flat_map(|image| [image.digest(), image.images()[0].digest()]);
         let check = async |digest: &str| assert_eq!(office.by_digest(digest).await.status, 200, "night {night}");

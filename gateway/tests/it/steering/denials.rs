@@ -15,6 +15,7 @@ async fn a_denial_does_not_hand_the_name_to_the_next_upstream() {
         if is_cached {
             office.pull_as(SHOP, "all/team/app:1").await;
         }
+
         office.add_rule("deny docker.io/team/**").await;
         for path in [
             "manifests/1".to_owned(),
@@ -25,6 +26,7 @@ async fn a_denial_does_not_hand_the_name_to_the_next_upstream() {
             let refused = office.request_as(SHOP, &format!("all/team/app/{path}")).await;
             assert!(refused.status == 403 && refused.message().contains("blocked by rule 1 ("), "{path}: {refused:?}");
         }
+
         assert_eq!(office.pull_as(SHOP, "all/dhi.io/team/app:1").await.digest(), image(4).digest());
         assert_eq!(office.pull_as(SHOP, "all/team/other:1").await.digest(), image(5).digest(), "Docker Hub lacks it");
     }

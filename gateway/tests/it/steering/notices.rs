@@ -78,6 +78,7 @@ async fn a_receiver_that_hangs_redirects_or_is_down_for_an_hour_gets_its_notice_
         office.pull_after_a_night_with(&image(seed)).await;
     }
     let (receiver, elsewhere) = (office.add_webhook(json!({ "name": "chat" })).await, Receiver::start().await);
+
     office.recall(image(2).digest()).await;
     office.until_first_webhook("pending", |pending| pending == 1).await;
     let redirect = Fault::RedirectTo(elsewhere.address.clone());
@@ -89,6 +90,7 @@ async fn a_receiver_that_hangs_redirects_or_is_down_for_an_hour_gets_its_notice_
         office.pull_as(SHOP, "app:1").await;
         office.until_first_webhook("error", |error| error.to_string().contains(said)).await;
     }
+
     office.world.restart().await;
     receiver.inbox().fault = None;
     assert_eq!(office.next_notices(&receiver, 1).await[0]["kind"], "recalled");

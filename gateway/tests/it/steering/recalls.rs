@@ -150,8 +150,10 @@ async fn only_an_admins_recall_reaches_another_group_and_none_reveals_its_images
 async fn bad_input_is_refused_and_changes_nothing() {
     let office = with_poison().await;
     let recall = json!({ "digests": [image(2).digest()], "reason": "why not" });
+
     office.reader().post(&format!("{VERDICTS}/recall"), recall.clone()).await.forbidden();
     office.other_maintainer().post(&format!("{VERDICTS}/recall"), recall).await.not_found();
+
     for (action, change, field, reason) in [
         (
             "recall",
@@ -164,6 +166,7 @@ async fn bad_input_is_refused_and_changes_nothing() {
     ] {
         office.maintainer().post(&format!("{VERDICTS}/{action}"), change).await.refused(field, reason);
     }
+
     let unexplained = json!({ "digests": [image(2).digest()] });
     office.maintainer().post(&format!("{VERDICTS}/recall"), unexplained).await.malformed("reason is missing");
     assert_eq!(office.reader().get(VERDICTS).await.body, json!([]));

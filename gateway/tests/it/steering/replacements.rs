@@ -82,6 +82,7 @@ async fn a_wildcard_keeps_the_rest_of_the_name_and_the_tag() {
 async fn the_rules_of_the_replacement_hold_and_a_missing_one_is_not_made_up_for() {
     let office = with_python().await;
     let refusal = async || office.request_as(SHOP, "library/python/manifests/3.9").await.message();
+
     for (rules, expected) in [
         (
             json!([rule("replace docker.io/library/python with dhi.io/python")]),
@@ -104,6 +105,7 @@ async fn the_rules_of_the_replacement_hold_and_a_missing_one_is_not_made_up_for(
         office.admin().patch(RULES, json!({ "rules": rules })).await;
         assert!(refusal().await.contains(expected), "{}", refusal().await);
     }
+
     office.admin().patch(RULES, json!({ "rules": [rule(REPLACE)] })).await;
     office.admin().patch("/api/v1/upstreams/2", json!({ "filters": [rule("deny python")] })).await;
     let expected = "dhi.io/python:3.13, which cannot be served: the image is blocked by filter 1 of upstream `second`";
@@ -138,6 +140,7 @@ async fn the_report_shows_the_date_of_a_team_and_then_counts_its_pulls_as_harden
         .maintainer()
         .patch(RULES, json!({ "add": [rule(&format!("{REPLACE} from 1970-01-09 for token:rst_reader"))] }))
         .await;
+
     let report_after_pulls = async || {
         office.pull_as(SHOP, "library/python:3.9").await;
         office.pull_as(DATA, "library/python:3.9").await;
@@ -150,6 +153,7 @@ async fn the_report_shows_the_date_of_a_team_and_then_counts_its_pulls_as_harden
         .await;
         report().await
     };
+
     let image = report_after_pulls().await["images"][0].take();
     assert_eq!(image["replacement"], "dhi.io/python:3.13");
     let announced = json!({ "effect": "replace", "from": "1970-01-09T00:00:00.000Z", "instead": "dhi.io/python:3.13" });

@@ -44,11 +44,13 @@ async fn layers_that_no_client_has_read_make_room_for_others() {
     for part in used.blobs() {
         world.get(&blob("used", part.digest())).await;
     }
+
     // A client requests nothing but manifests, for more bytes than the store takes.
     for seed in 301..333 {
         let unread = pull_new_manifest(&world, &format!("unread{seed}"), seed, BUDGET).await;
         assert_eq!(world.upstream().counters().blob_gets(unread.layers()[1].digest()), 1, "it was prefetched");
     }
+
     for part in used.blobs() {
         world.get(&blob("used", part.digest())).await;
         assert_eq!(world.upstream().counters().blob_gets(part.digest()), 1, "it is still stored");
@@ -79,6 +81,7 @@ async fn a_group_takes_no_images_in_use_from_another() {
     // The operator means images of the group `default`.
     world.storage.protected_images = vec!["group default base/**".parse().unwrap()];
     world.restart().await;
+
     let other = CreateRegistry {
         group: "other".parse().unwrap(),
         create_group: true,
@@ -93,11 +96,13 @@ async fn a_group_takes_no_images_in_use_from_another() {
     let url = world.configuration().await.upstreams[0].settings.url.clone();
     let settings = UpstreamSettings::new("other", url);
     world.meta.propose(Command::CreateUpstream { registry, settings, at_most: 10 }).await.unwrap();
+
     let quiet = pushed(&world, "quiet", 500, &[300_000]);
     pull_manifest(&world, "quiet", "x").await;
     let layer = |image: &Image| image.layers()[0].digest().to_owned();
     world.get(&blob("quiet", &layer(&quiet))).await;
     world.settle(&layer(&quiet)).await;
+
     for seed in 501..530 {
         world.clock.advance(Duration::from_secs(60));
         let repository = format!("base/busy{seed}");
@@ -111,6 +116,7 @@ async fn a_group_takes_no_images_in_use_from_another() {
         assert_eq!(get(&blob(&repository, &layer(&busy))).await, (200, 300_000));
         until_evicted(&world, BUDGET).await;
     }
+
     world.get(&blob("quiet", &layer(&quiet))).await;
     assert_eq!(world.upstream().counters().blob_gets(&layer(&quiet)), 1, "it is still stored");
 }

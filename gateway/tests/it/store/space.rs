@@ -82,10 +82,12 @@ async fn a_damaged_object_of_a_full_store_is_stored_again() {
     world.storage.protected_images = vec!["group default **".parse().unwrap()];
     world.storage.limit = StorageLimit::Budget(4_000_000);
     world.restart().await;
+
     let image = Image::builder(1).layers(&[1_300_000, 1_300_001, 1_300_002]).build();
     world.upstream().push("a", "x", &image);
     world.pull_image("x", &image).await;
     eventually("the image is recorded", async || world.live_objects().await == 4).await;
+
     let folder = world.folder.path().join("blobs/sha256");
     let files = || std::fs::read_dir(&folder).unwrap().map(|file| file.unwrap().path());
     let damaged = files().find(|path| path.metadata().unwrap().len() == 1_300_001).unwrap();
@@ -94,6 +96,7 @@ async fn a_damaged_object_of_a_full_store_is_stored_again() {
     std::fs::write(&damaged, vec![0; 1_300_001]).unwrap();
     world.start_again().await;
     eventually("the limit is known", async || world.metrics().await.contains("store_limit_bytes 4000000")).await;
+
     assert!(world.pull_image("x", &image).await, "the layer is fetched again");
     eventually("it is stored", async || !damaged.exists() && world.stored().contains(&1_300_001)).await;
 }
@@ -109,13 +112,16 @@ async fn an_object_is_deleted_only_after_it_has_been_read() {
     let live = async || world.meta.query(&query, Consistency::Local).await.unwrap().usage.live_objects;
     eventually("manifest and layer are recorded", async || live().await == 2).await;
     let second = world.second_gateway().await;
+
     // This client takes the beginning and then pauses.
     let response = reqwest::get(second.url(&blob("a", layer.digest()))).await.unwrap();
     assert_eq!(response.headers()["cache-status"], "roadstead; hit");
     let mut body = response.bytes_stream();
     let mut received = body.next().await.unwrap().unwrap().to_vec();
+
     world.meta.propose(PURGE).await.unwrap();
     eventually("the other objects are deleted", async || world.stored().len() == 2).await;
+
     while let Some(piece) = body.next().await {
         received.extend_from_slice(&piece.unwrap());
     }
@@ -131,6 +137,7 @@ async fn a_slow_reader_of_a_download_keeps_the_stored_object() {
     let layer = slow.layers()[0].digest();
     world.upstream().push("a", "slow", &slow);
     world.upstream().push("a", "other", &other);
+
     let response = reqwest::get(world.url(&blob("a", layer))).await.unwrap();
     let mut body = response.bytes_stream();
     let mut received = body.next().await.unwrap().unwrap().to_vec();
@@ -138,9 +145,11 @@ async fn a_slow_reader_of_a_download_keeps_the_stored_object() {
     let query = StorageQuery { region: RegionId::default_region(), after: Revision(0) };
     let live = async || world.meta.query(&query, Consistency::Local).await.unwrap().usage.live_objects;
     eventually("everything is recorded", async || live().await == 3).await;
+
     world.meta.propose(PURGE).await.unwrap();
     // The layer, and its file with checksums.
     eventually("the other objects are deleted", async || world.stored().len() == 2).await;
+
     while let Some(piece) = body.next().await {
         received.extend_from_slice(&piece.unwrap());
     }
@@ -186,6 +195,7 @@ async fn images_that_are_no_longer_protected_are_evicted_after_a_restart() {
     let mut world = GatewayFixture::with_budget(4_000_000).await;
     world.storage.protected_images = vec!["group default **".parse().unwrap()];
     world.restart().await;
+
     for seed in 80..93 {
         let tag = format!("v{seed}");
         let image = Image::builder(seed).layers(&[300_000]).build();
@@ -195,6 +205,7 @@ async fn images_that_are_no_longer_protected_are_evicted_after_a_restart() {
     let query = StorageQuery { region: RegionId::default_region(), after: Revision(0) };
     let live_bytes = async || world.meta.query(&query, Consistency::Local).await.unwrap().usage.live_bytes;
     eventually("protected images fill the store", async || live_bytes().await > 3_700_000).await;
+
     // An eviction finds them protected.
     let eviction = EvictObjects {
         region: RegionId::default_region(),
@@ -205,6 +216,7 @@ async fn images_that_are_no_longer_protected_are_evicted_after_a_restart() {
     };
     roadstead_upkeep::store_space::evict(&*world.meta, Command::EvictObjects(eviction)).await.unwrap();
     assert!(live_bytes().await > 3_700_000);
+
     world.storage.protected_images.clear();
     world.restart().await;
     let live_bytes = async || world.meta.query(&query, Consistency::Local).await.unwrap().usage.live_bytes;
@@ -221,10 +233,12 @@ async fn warm_pulls_read_no_metadata_while_other_images_are_evicted() {
         world.upstream().push(&format!("r{number}"), "x", image);
         world.pull_from(&format!("r{number}"), "x", image).await;
     }
+
     world.restart().await;
     world.pull_from("r0", "x", &base).await;
     let reads = world.meta.reads_for_pulls();
     let query = StorageQuery { region: RegionId::default_region(), after: Revision(0) };
+
     for _ in &images {
         let stored = world.stored().len();
         let eviction = EvictObjects {
@@ -238,6 +252,7 @@ async fn warm_pulls_read_no_metadata_while_other_images_are_evicted() {
         eventually("the image is deleted", async || world.stored().len() < stored).await;
         assert!(!world.pull_from("r0", "x", &base).await);
     }
+
     assert_eq!(world.meta.reads_for_pulls(), reads);
 }
 
@@ -252,6 +267,7 @@ async fn an_image_that_is_pulled_again_keeps_the_layer_that_it_shares() {
         world.clock.advance(std::time::Duration::from_secs(3600));
     }
     eventually("both images are recorded", async || world.live_objects().await == 4).await;
+
     // Its rows are in memory now.
     world.pull_from("a", "x", &first).await;
     let eviction = EvictObjects {
@@ -263,17 +279,20 @@ async fn an_image_that_is_pulled_again_keeps_the_layer_that_it_shares() {
     };
     world.meta.propose(Command::EvictObjects(eviction)).await.unwrap();
     assert_eq!(world.live_objects().await, 3, "the second image keeps the shared layer");
+
     world.clock.advance(std::time::Duration::from_secs(3600));
     eventually("the first image is pulled again", async || {
         world.pull_from("a", "x", &first).await;
         world.live_objects().await == 4
     })
     .await;
+
     let upstream = UpstreamId(1);
     let deleted =
         EntryRef { upstream, repository: "b".parse().unwrap(), reference: Reference::Tag("x".parse().unwrap()) };
     world.meta.propose(Command::PurgeEntry(deleted)).await.unwrap();
     assert_eq!(world.live_objects().await, 2, "the shared layer stays");
+
     world.upstream().stop().await;
     assert!(!world.pull_from("a", "x", &first).await);
 }
@@ -300,13 +319,16 @@ async fn the_remains_of_a_dead_gateway_and_damaged_objects_are_found() {
     // The files have real times.
     world.clock.advance(std::time::UNIX_EPOCH.elapsed().unwrap() + std::time::Duration::from_secs(3600));
     world.restart().await;
+
     let image = Image::builder(40).layers(&[300_000]).build();
     world.upstream().push("a", "x", &image);
     world.pull_image("x", &image).await;
     eventually("the image is stored", async || world.stored().len() == 2).await;
+
     let folder = world.folder.path().join("blobs/sha256");
     std::fs::write(folder.join(format!("{}.77", "ab".repeat(32))), b"remains").unwrap();
     eventually("the unknown object is deleted", async || !world.stored().contains(&7)).await;
+
     let layer = image.layers()[0].digest().replace("sha256:", "");
     let is_layer = |name: &str| name.starts_with(&layer);
     let files = || std::fs::read_dir(&folder).unwrap().map(|file| file.unwrap().path());
@@ -315,6 +337,7 @@ async fn the_remains_of_a_dead_gateway_and_damaged_objects_are_found() {
     world.stop().await;
     std::fs::write(&stored, vec![0; 300_000]).unwrap();
     world.start_again().await;
+
     let fetches = || world.upstream().counters().blob_gets(image.layers()[0].digest());
     eventually("the damaged object is deleted and fetched again", async || !stored.exists() && fetches() == 2).await;
     assert!(!world.pull_image("x", &image).await, "the pull needs no upstream");

@@ -44,17 +44,20 @@ async fn a_tag_of_a_cached_manifest_costs_a_head_request_only() {
     pulled(&world, "2.0", &two).await;
     let gets = |world: &GatewayFixture| world.upstream().counters().of(Kind::ManifestGet);
     assert_eq!(gets(&world), 2);
+
     // A tag that is not cached.
     world.upstream().retag("a", "latest", one.digest());
     let answer = world.get(&manifest("a", "latest")).await;
     assert_eq!((answer.header("docker-content-digest"), answer.digest().as_str()), (one.digest(), one.digest()));
     assert_eq!(answer.header("cache-status"), "roadstead; fwd=uri-miss; fwd-status=200; detail=known_digest");
     world.tag_recorded("a", "latest").await;
+
     // The tag has moved to another cached manifest.
     world.upstream().retag("a", "latest", two.digest());
     world.clock.advance(VALIDITY);
     assert_eq!(world.get(&manifest("a", "latest")).await.digest(), two.digest());
     world.tag_recorded("a", "latest").await;
+
     // The tag is recorded like any other.
     world.restart().await;
     let again = world.get(&manifest("a", "latest")).await;
@@ -67,11 +70,13 @@ async fn validity_is_extended_when_the_rate_budget_is_low() {
     let world = GatewayFixture::start().await;
     let image = image(3);
     pulled(&world, "x", &image).await;
+
     // Another pull reports the remaining budget: with 5 of 100 left, a day becomes 3.4 days.
     world.clock.advance(VALIDITY * 3);
     world.upstream().set_faults(left(5));
     world.upstream().push("b", "cold", &Image::builder(4).build());
     world.get(&manifest("b", "cold")).await;
+
     let answer = world.get(&manifest("a", "x")).await;
     assert_eq!(
         (answer.header("cache-status"), answer.digest().as_str()),
@@ -82,6 +87,7 @@ async fn validity_is_extended_when_the_rate_budget_is_low() {
     for gauge in ["roadstead_upstream_rate_limit", "roadstead_upstream_rate_remaining"] {
         assert!(world.counted(gauge, "group=\"default\",upstream=").await, "{gauge}");
     }
+
     // The window of that budget ends.
     world.clock.advance(Duration::from_secs(6 * 3600));
     assert_eq!(
@@ -114,15 +120,18 @@ async fn after_a_429_no_requests_are_sent_until_retry_after() {
         let image = image(6);
         world.upstream().push("a", "x", &image);
         world.upstream().set_faults(limited(retry_after));
+
         for path in [manifest("a", "x"), manifest("a", "y"), manifest("a", image.digest())] {
             let refused = world.get(&path).await;
             assert_eq!((refused.status.as_u16(), refused.header("retry-after")), (429, "30"), "{path}");
             assert_eq!(refused.code(), "TOOMANYREQUESTS");
         }
+
         world.clock.advance(Duration::from_secs(12));
         assert_eq!(world.get(&manifest("a", "z")).await.header("retry-after"), "18");
         assert_eq!(world.upstream().counters().total(), 1, "one question, and no more");
         assert!(world.counted("roadstead_upstream_left_alone_total", "reason=\"breaker_rate_limited\"").await);
+
         world.upstream().set_faults([]);
         world.clock.advance(Duration::from_secs(18));
         assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
@@ -186,14 +195,17 @@ async fn missing_content_and_slow_blobs_do_not_open_the_circuit_breaker() {
     let image = image(10);
     world.upstream().push("a", "x", &image);
     world.upstream().push("a", "slow", &slow);
+
     for number in 0..20 {
         assert_eq!(world.get(&manifest("a", &format!("v{number}"))).await.status.as_u16(), 404);
     }
+
     let layer = slow.layers()[0].digest();
     world.upstream().set_faults([Fault::new(Effect::Hold).of(layer)]);
     for _ in 0..limits::BREAKER_FAULTS {
         assert_eq!(world.get(&blob("a", layer)).await.status.as_u16(), 504);
     }
+
     assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
     let other = image.layers()[0].digest();
     assert_eq!(world.get(&blob("a", other)).await.digest(), other, "nor for other blobs");
@@ -232,14 +244,17 @@ async fn a_running_download_continues_while_its_namespace_is_paused() {
     let refused = small.layers()[0].digest();
     let hang = Fault::new(Effect::Hang { after: 1_000_000 }).of(running).times(1);
     world.upstream().set_faults([hang, Fault::status(429, "TOOMANYREQUESTS").of(refused)]);
+
     let body = world.begin(&blob("a", running)).await;
     assert_eq!(world.get(&blob("a", refused)).await.status.as_u16(), 429);
     assert_eq!(world.get(&blob("a", refused)).await.status.as_u16(), 429);
     assert_eq!(world.upstream().counters().blob_gets(refused), 5, "left alone after four repeats");
+
     // The connection of the running download breaks, and the gateway requests the rest.
     world.upstream().stop().await;
     world.upstream().resume().await.unwrap();
     assert_eq!(roadstead_synthetic::content::digest_of(&read(body).await.unwrap()), running);
+
     world.upstream().set_faults([]);
     let open = async || world.get(&blob("a", refused)).await.status.as_u16() == 200;
     eventually("the pause has ended", open).await;

@@ -144,11 +144,13 @@ async fn a_pull_after_a_change_does_not_join_an_older_upstream_request() {
     new_upstream.push("a", "x", &new);
     world.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::ManifestGet)]);
     let settings = UpstreamSettings::new("first", new_upstream.url().parse().unwrap());
+
     let path = manifest("a", "x");
     let before = world.get(&path);
     let after = async {
         world.upstream().wait_for(|counters| counters.of(Kind::ManifestGet) == 1).await;
         world.meta.propose(Command::UpdateUpstream { id: UpstreamId(1), settings, if_updated_at: None }).await.unwrap();
+
         // Until the change arrives, pulls join the held request, so the test must not depend on a single pull.
         let url = world.url(&path);
         // The timeout doubles with each pull, because a busy machine may need seconds for an answer.
@@ -165,6 +167,7 @@ async fn a_pull_after_a_change_does_not_join_an_older_upstream_request() {
         .await;
         world.upstream().release();
     };
+
     let (before, ()) = tokio::join!(before, after);
     assert_eq!(before.digest(), old.digest());
 }

@@ -61,6 +61,7 @@ async fn row_tag_fresh_is_checked_again_if_its_image_was_deleted_upstream() {
     let world = GatewayFixture::start().await;
     let [old, new] = [1, 2].map(|seed| Index::of_platforms(seed, &[("linux", "amd64")], &[1000]));
     let manifest_of = |index: &Index| index.images()[0].digest().to_owned();
+
     for is_layer_deleted in [false, true] {
         let repository = if is_layer_deleted { "layer" } else { "manifest" };
         let deleted = if is_layer_deleted { old.images()[0].layers()[0].digest() } else { old.images()[0].digest() };
@@ -70,10 +71,12 @@ async fn row_tag_fresh_is_checked_again_if_its_image_was_deleted_upstream() {
             assert_eq!(world.get(&manifest(repository, &manifest_of(&old))).await.status.as_u16(), 200);
         }
         world.tag_recorded(repository, "x").await;
+
         world.upstream().push(repository, "x", &new);
         world.upstream().remove(repository, deleted);
         world.clock.advance(Duration::from_secs(60));
         assert_eq!(world.get(&manifest(repository, "x")).await.digest(), old.digest());
+
         let path = if is_layer_deleted { blob(repository, deleted) } else { manifest(repository, deleted) };
         assert_eq!(world.get(&path).await.status.as_u16(), 404);
         assert_eq!(world.get(&manifest(repository, "x")).await.digest(), new.digest(), "{repository}");
@@ -124,6 +127,7 @@ async fn row_tag_expired_with_a_new_digest_is_swapped_in_one_step() {
     pulled(&world, &old).await;
     world.upstream().push("a", "x", &new);
     world.clock.advance(VALIDITY);
+
     // Many clients pull while the new manifest is being downloaded. All of them receive the new one.
     world.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::ManifestGet)]);
     let path = manifest("a", "x");
@@ -133,6 +137,7 @@ async fn row_tag_expired_with_a_new_digest_is_swapped_in_one_step() {
         world.upstream().set_faults([]);
         world.upstream().release();
     };
+
     for answer in tokio::join!(pulls, release).0 {
         assert_eq!((answer.header("docker-content-digest"), answer.digest().as_str()), (new.digest(), new.digest()));
     }
@@ -150,8 +155,10 @@ async fn row_tag_expired_and_the_upstream_fails_is_the_stale_copy_for_seven_days
     pulled(&world, &image).await;
     world.get(&blob("a", image.layers()[0].digest())).await;
     world.settle(image.layers()[0].digest()).await;
+
     let mut age = VALIDITY;
     world.clock.advance(VALIDITY);
+
     for (fault, reason) in [
         (Fault::status(500, "UNKNOWN"), "server_error"),
         (Fault::status(429, "TOOMANYREQUESTS"), "rate_limited"),
@@ -171,9 +178,11 @@ async fn row_tag_expired_and_the_upstream_fails_is_the_stale_copy_for_seven_days
         let sign = if past == 0 { "" } else { "-" };
         assert_eq!(answer.header("cache-status"), format!("roadstead; hit; ttl={sign}{past}; detail={reason}"));
         assert!(world.counted("roadstead_stale_answers_total", &format!("reason=\"{reason}\"")).await, "{reason}");
+
         world.clock.advance(Duration::from_secs(60));
         age += Duration::from_secs(60);
     }
+
     world.upstream().stop().await;
     world.clock.advance(Duration::from_secs(7 * 24 * 3600));
     assert_eq!(world.get(&manifest("a", "x")).await.status.as_u16(), 502, "stale for a week, not for ever");
@@ -195,10 +204,12 @@ async fn row_tag_expired_and_the_upstream_slow_has_one_deadline_for_the_whole_lo
     let mut configs = vec![registry::Config::default(); 3];
     configs[1].auth = registry::Auth::Token(registry::TokenAuth { expires_in: Some(60), ..Default::default() });
     let world = GatewayFixture::with_timeouts_and_settings(configs, timeouts, |_| {}).await;
+
     let image = Image::builder(22).layers(&[10]).build();
     world.upstreams[1].push("a", "x", &image);
     assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
     world.tag_recorded_at(UpstreamId(2), "a", "x").await;
+
     world.clock.advance(VALIDITY);
     world.upstreams[0].set_faults([Fault::latency(LATE)]);
     world.upstreams[1].set_faults([Fault::new(Effect::Hold).on(Kind::Token)]);
@@ -209,9 +220,11 @@ async fn row_tag_expired_and_the_upstream_slow_has_one_deadline_for_the_whole_lo
         assert_eq!(answer.digest(), image.digest());
         began.elapsed()
     };
+
     let first = pull().await;
     assert!((DEADLINE..LATE + DEADLINE).contains(&first), "{first:?}");
     assert!(pull().await < DEADLINE, "the next one does not wait for the same");
+
     // The lookup continued in the background, so the late answers are still used.
     world.upstreams[1].wait_for(|counters| counters.of(Kind::Token) == 2).await;
     world.upstreams[1].set_faults([]);
@@ -244,17 +257,20 @@ async fn row_tag_expired_and_the_upstream_says_404_is_stale_for_a_day() {
     pulled(&world, &image).await;
     world.upstream().remove("a", "x");
     world.clock.advance(VALIDITY);
+
     let answer = world.get(&manifest("a", "x")).await;
     assert_eq!(
         (answer.digest().as_str(), answer.header("cache-status")),
         (image.digest(), "roadstead; hit; ttl=0; detail=not-found")
     );
+
     // The event is counted, and a burst of pulls causes one request.
     assert!(world.counted("roadstead_stale_answers_total", "reason=\"not-found\"").await);
     for _ in 0..5 {
         assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
     }
     assert_eq!(world.upstream().counters().of(Kind::ManifestHead), 1);
+
     world.clock.advance(Duration::from_secs(23 * 3600));
     assert_eq!(world.get(&manifest("a", "x")).await.status.as_u16(), 200);
     world.clock.advance(Duration::from_secs(2 * 3600));

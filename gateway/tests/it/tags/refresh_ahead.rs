@@ -80,6 +80,7 @@ async fn row_soon_to_expire_is_one_check_per_window_per_cluster() {
     let second = world.second_gateway().await;
     let first = world.url(&manifest("a", "x"));
     let other = second.url(&manifest("a", "x"));
+
     let ages = async || {
         let (first, other) = tokio::join!(world.get_url(&first), world.get_url(&other));
         for answer in [&first, &other] {
@@ -88,12 +89,14 @@ async fn row_soon_to_expire_is_one_check_per_window_per_cluster() {
         (first.header("age").to_owned(), other.header("age").to_owned())
     };
     ages().await;
+
     for window in 1..=3 {
         world.clock.advance(BEFORE_EXPIRY);
         eventually("both gateways have the refreshed tag", async || ages().await == ("0".to_owned(), "0".to_owned()))
             .await;
         assert_eq!(world.upstream().counters().of(Kind::ManifestHead), window);
     }
+
     assert_eq!(world.upstream().counters().of(Kind::ManifestGet), 1);
 }
 

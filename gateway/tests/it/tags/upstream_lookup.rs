@@ -137,11 +137,14 @@ async fn a_copy_of_a_lower_upstream_is_refreshed_while_the_higher_one_fails() {
     let new = image(32);
     world.upstreams[0].set_faults([Fault::status(500, "UNKNOWN")]);
     world.upstreams[1].push("a", "x", &old);
+
     assert_eq!(world.get(&manifest("a", "x")).await.digest(), old.digest());
     world.tag_recorded_at(UpstreamId(2), "a", "x").await;
+
     world.upstreams[1].push("a", "x", &new);
     world.clock.advance(Duration::from_secs(25 * 3600));
     assert_eq!(world.get(&manifest("a", "x")).await.digest(), new.digest(), "its own upstream was heard");
+
     // If no upstream has a definite answer, the cached copy is served.
     world.upstreams[1].set_faults([Fault::status(500, "UNKNOWN")]);
     world.tag_recorded_at(UpstreamId(2), "a", "x").await;
@@ -160,9 +163,11 @@ async fn an_upstream_without_the_tag_is_asked_again_at_growing_intervals() {
     let pulled = async || world.get(&manifest("a", "x")).await.digest();
     assert_eq!(pulled().await, public.digest());
     world.tag_recorded_at(UpstreamId(2), "a", "x").await;
+
     let requests = || world.upstreams[0].counters().of(Kind::ManifestGet);
     assert_eq!(pulled().await, public.digest());
     assert_eq!(requests(), 1, "not within 5 s");
+
     for (pause, times) in [(5, 2), (10, 3), (20, 4)] {
         world.clock.advance(Duration::from_secs(pause - 1));
         pulled().await;
@@ -176,6 +181,7 @@ async fn an_upstream_without_the_tag_is_asked_again_at_growing_intervals() {
         };
         eventually("the result is recorded", recorded).await;
     }
+
     world.upstreams[0].push("a", "x", &private);
     world.clock.advance(Duration::from_secs(40));
     pulled().await;
@@ -190,16 +196,19 @@ async fn a_repository_of_one_upstream_is_not_served_by_a_lower_one() {
     world.upstreams[0].push("a", "x", &private);
     assert_eq!(world.get(&manifest("a", "x")).await.digest(), private.digest());
     world.tag_recorded_at(UpstreamId(1), "a", "x").await;
+
     for tag in ["x", "new"] {
         world.upstreams[1].push("a", tag, &public);
     }
     world.upstreams[0].set_faults([Fault::status(404, "MANIFEST_UNKNOWN")]);
+
     // After the validity and the longest time that a stale copy is served.
     world.clock.advance(VALIDITY * 60);
     let refused = world.get(&manifest("a", "x")).await;
     assert_eq!(refused.status.as_u16(), 404);
     assert!(refused.message().contains("served it before"), "{}", refused.message());
     assert_eq!(world.get(&manifest("a", "new")).await.digest(), public.digest(), "other tags do");
+
     let entry = EntryRef {
         upstream: UpstreamId(1),
         repository: "a".parse().unwrap(),
@@ -244,12 +253,14 @@ async fn tag_lists_and_other_registries_do_not_use_the_lower_upstream_either() {
             .await
             .unwrap();
     }
+
     // The purge invalidates the cache of this upstream.
     world.meta.propose(Command::PurgeUpstream(UpstreamId(1))).await.unwrap();
     let through = async |tag: &str| {
         world.get_url(&format!("{}/v2/virtual_registries/container/2/a/manifests/{tag}", world.base())).await
     };
     eventually("the gateway has received the new registry", async || through("v99").await.status.as_u16() == 200).await;
+
     assert_eq!(through("x").await.status.as_u16(), 404);
     let list = world.get("a/tags/list").await;
     assert!(list.message().contains("served it before"), "also before the purge: {}", list.message());
@@ -293,9 +304,11 @@ async fn a_skipped_upstream_is_asked_again() {
     let below = image(49);
     world.upstreams[0].push("a", "x", &above);
     world.upstreams[1].push("a", "x", &below);
+
     world.upstreams[0].set_faults([Fault::status(500, "UNKNOWN")]);
     assert_eq!(world.get(&manifest("a", "x")).await.digest(), below.digest());
     world.tag_recorded_at(UpstreamId(2), "a", "x").await;
+
     world.upstreams[0].set_faults([]);
     let began = world.clock.now();
     let wait_for_recovery = async || {
@@ -345,10 +358,12 @@ async fn only_the_owning_upstream_is_asked_for_owned_names() {
     for repository in ["platform/app", "platform", "library/x"] {
         world.upstreams[0].push(repository, "1", &other);
     }
+
     let missing = world.get(&manifest("platform/app", "1")).await;
     assert_eq!(missing.status.as_u16(), 404);
     assert!(missing.message().contains("owns this name"), "{}", missing.message());
     assert_eq!(world.upstreams[0].counters().total(), 0);
+
     world.upstreams[1].push("platform/app", "2", &owned);
     assert_eq!(world.get(&manifest("platform/app", "2")).await.digest(), owned.digest());
     for repository in ["platform", "library/x"] {

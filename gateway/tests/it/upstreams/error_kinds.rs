@@ -201,6 +201,7 @@ async fn assert_error(expected: &Expected, (operation, method, path): Operation)
     let world = world(case, OnError::Stop).await;
     let answer = world.request(method.clone(), &path, &[]).await;
     let what = format!("{} × {operation}", case.name);
+
     if ["digest", "blob", "head of a blob"].contains(&operation) {
         assert_eq!(answer.status, StatusCode::OK, "{what}: a digest is the same at every upstream");
         return;
@@ -212,10 +213,12 @@ async fn assert_error(expected: &Expected, (operation, method, path): Operation)
         named => assert_eq!(answer.header("retry-after"), named, "{what}"),
     }
     assert_eq!(world.upstreams[1].counters().total(), 0, "{what}: the lower upstream was asked");
+
     let outcome = format!("outcome=\"{outcome}\"");
     // The timeouts of the client and of the upstream request may expire in either order.
     let counted = async || world.counted("roadstead_upstream_requests_total", &outcome).await;
     eventually(&format!("{what}: {outcome} is counted"), counted).await;
+
     // The failure is not cached as "not found": once it is over, the image is served.
     world.upstreams[0].set_faults([]);
     if outcome.contains("credentials") {
@@ -272,6 +275,7 @@ async fn row_nothing_cached_and_not_here_asks_the_next_upstream() {
             ..case("403 of the token endpoint for all credentials", |_| vec![])
         },
     ];
+
     for case in cases {
         for (operation, method, path) in operations() {
             let world = world(&case, OnError::Stop).await;
@@ -284,6 +288,7 @@ async fn row_nothing_cached_and_not_here_asks_the_next_upstream() {
 #[tokio::test]
 async fn row_nothing_cached_and_no_upstream_has_it_is_404_and_cached_briefly() {
     let world = GatewayFixture::with(vec![Config::default(), Config::default()], |_| {}).await;
+
     for (path, code, named) in [
         (manifest("a/b", "missing"), "MANIFEST_UNKNOWN", "a/b:missing"),
         (blob("a/b", image().digest()), "BLOB_UNKNOWN", image().digest()),
@@ -300,6 +305,7 @@ async fn row_nothing_cached_and_no_upstream_has_it_is_404_and_cached_briefly() {
             assert!(round == 0 || now == requests, "{path}: asked again at once");
             requests = now;
         }
+
         world.clock.advance(Duration::from_secs(10));
         world.get(&path).await;
         assert!(world.upstream().counters().total() > requests, "{path}: remembered for too long");
@@ -325,6 +331,7 @@ async fn referrers_are_an_error_when_the_upstream_of_the_image_fails() {
         if case.credentials.is_some() {
             continue;
         }
+
         let world = GatewayFixture::with_timeouts_and_settings(
             vec![Config::default(), Config::default()],
             timeouts_for(&case),
@@ -336,6 +343,7 @@ async fn referrers_are_an_error_when_the_upstream_of_the_image_fails() {
         world.upstreams[1].push("a", "sig", &signature);
         world.get(&manifest("a", "x")).await;
         world.settle(image().digest()).await;
+
         world.upstreams[0].set_faults((case.faults)(&world));
         let answer = world.get(&format!("a/referrers/{}", image().digest())).await;
         // Some registries answer 4xx to the referrers API itself. The gateway then requests the fallback tag, which

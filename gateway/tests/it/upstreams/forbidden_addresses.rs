@@ -111,6 +111,7 @@ async fn a_redirect_to_a_forbidden_address_is_not_followed() {
     let image = Image::builder(1).layers(&[100_000]).build();
     world.upstream().push("a", "x", &image);
     let digest = image.layers()[0].digest();
+
     for inner in [
         "http://127.0.0.2/secret",
         "http://169.254.169.254/latest/meta-data",
@@ -123,6 +124,7 @@ async fn a_redirect_to_a_forbidden_address_is_not_followed() {
         assert_eq!(world.get(&blob("a", digest)).await.status.as_u16(), 502, "{inner}");
         assert!(blocked_requests(&world).await > before, "{inner}");
     }
+
     world.upstream().set_faults([]);
     // As after five redirects to an unknown host.
     world.clock.advance(roadstead_proto::limits::RETRY_AFTER_DEFAULT);
@@ -255,6 +257,7 @@ async fn private_blob_redirects_allow_nothing_else_and_are_recommended_only_wher
     let exchange = ReqwestExchange::resolving(&transport, Arc::clone(&names) as Arc<_>).unwrap();
 
     let redirected = Some(ReferredBy(Some([8, 8, 8, 8].into())));
+
     for (host, address, is_blob, referred_by, remedy) in [
         ("other.example", "10.1.2.3", true, redirected, AddressRemedy::AllowBlobRedirects),
         ("a.named.example", "10.1.2.3", true, redirected, AddressRemedy::AllowBlobRedirects),

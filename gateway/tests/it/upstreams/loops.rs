@@ -58,6 +58,7 @@ async fn an_upstream_may_be_another_registry_of_the_same_cluster() {
     let world = GatewayFixture::start().await;
     let image = Image::builder(1).layers(&[200_000]).build();
     world.upstream().push("a", "x", &image);
+
     let create = CreateRegistry {
         group: "default".parse::<GroupRef>().unwrap(),
         create_group: false,
@@ -69,6 +70,7 @@ async fn an_upstream_may_be_another_registry_of_the_same_cluster() {
     lead(&world, 1, &registry_of(&world, 2)).await;
     let settings = UpstreamSettings::new("origin", world.upstream().url().parse().unwrap());
     world.meta.propose(Command::CreateUpstream { registry: RegistryId(2), settings, at_most: 10 }).await.unwrap();
+
     eventually("the image comes through both registries", async || status(&world, &manifest("a", "x")).await == 200)
         .await;
     for content in image.blobs() {
@@ -130,6 +132,7 @@ async fn an_upstream_does_not_get_the_access_of_local_clients() {
     config.anonymous_pull = AnonymousPull::Local;
     let local = OtherGateway::start("local", config, components).await;
     assert_eq!(world.get_url(&local.url(&manifest("a", "x"))).await.status, 200);
+
     let group = "other".parse().unwrap();
     let name = "other".parse().unwrap();
     let create = CreateRegistry { group, create_group: true, name, description: None, at_most: 10 };
@@ -137,6 +140,7 @@ async fn an_upstream_does_not_get_the_access_of_local_clients() {
     let url = format!("{}/v2/virtual_registries/container/1", local.base());
     let settings = UpstreamSettings::new("theirs", url.parse().unwrap());
     world.meta.propose(Command::CreateUpstream { registry: RegistryId(2), settings, at_most: 10 }).await.unwrap();
+
     let through_upstream = format!("{}/{}", registry_of(&world, 2), manifest("a", "x"));
     eventually("the upstream is asked", async || {
         assert_ne!(world.get_url(&through_upstream).await.status, 200);

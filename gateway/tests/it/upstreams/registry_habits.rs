@@ -38,6 +38,7 @@ async fn every_known_registry_serves_two_images_with_one_layer_and_their_lists()
         let image = image(1);
         let layer = image.layers()[0].digest();
         let project = if profile == Profile::Harbor { "proxy/" } else { "" };
+
         for name in ["team/python", "team/node"] {
             world.upstream().push(name, "x", &image);
             let name = format!("{project}{name}");
@@ -50,6 +51,7 @@ async fn every_known_registry_serves_two_images_with_one_layer_and_their_lists()
                 assert_eq!(world.get(&format!("{name}/{list}")).await.status, status, "{profile}: {list}");
             }
         }
+
         assert!(world.upstream().counters().bytes_of(layer) <= 200_001, "{profile}: the layer is downloaded once");
         assert_eq!(world.get(&manifest("missing", "x")).await.status, StatusCode::NOT_FOUND, "{profile}");
     }
@@ -212,6 +214,7 @@ async fn an_endpoint_that_gives_no_token_without_a_scope_pauses_nothing() {
             _ => Pass,
         }
     }
+
     let scripts: [Script; 3] =
         [|to, sent| reply(to, sent, 400), |to, sent| reply(to, sent, 401), |to, sent| reply(to, sent, 500)];
     for script in scripts {
@@ -284,6 +287,7 @@ async fn failing_lists_and_signatures_pause_no_pulls() {
         world.upstream().push(&format!("a{seed}"), "x", &image(10));
         world.get(&manifest(&format!("a{seed}"), "x")).await;
     }
+
     for seed in 10..16 {
         let tag = format!("{}.sig", digest.replace(':', "-"));
         let failing = Fault::status(500, "UNKNOWN");
@@ -294,6 +298,7 @@ async fn failing_lists_and_signatures_pause_no_pulls() {
             assert_eq!(world.get(&format!("a{seed}/{path}")).await.status, StatusCode::BAD_GATEWAY);
         }
     }
+
     assert!(!is_paused(&world).await);
 }
 

@@ -105,6 +105,7 @@ async fn an_earlier_token_does_not_hide_granted_access() {
             _ => Reply::Pass,
         }
     }
+
     let scripts: [(Script, Script); 2] =
         [(registry::<403, false>, registry::<403, true>), (registry::<404, false>, registry::<404, true>)];
     for (before, after) in scripts {

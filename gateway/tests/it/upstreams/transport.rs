@@ -176,6 +176,7 @@ async fn a_request_is_repeated_if_the_server_closes_its_idle_connection_just_the
         }
         std::future::pending().await
     };
+
     let request = HttpRequest {
         method: Method::GET,
         url,
@@ -187,6 +188,7 @@ async fn a_request_is_repeated_if_the_server_closes_its_idle_connection_just_the
         group: None,
         ca: None,
     };
+
     let exchange = ReqwestExchange::new(&to_loopback()).unwrap();
     tokio::select! {
         () = server => {}
@@ -234,6 +236,7 @@ async fn a_manifest_whose_body_breaks_off_is_requested_again() {
 async fn the_configured_http_version_is_used() {
     let http1 = Protocol::Http1;
     let http2 = Protocol::Http2;
+
     for (named, offered, used) in [
         (HttpVersion::Http1, vec![http2, http1], http1),
         (HttpVersion::Http2, vec![http1, http2], http2),
@@ -245,6 +248,7 @@ async fn the_configured_http_version_is_used() {
             ConnectionSettings { http: named, authorities: trusting(&authority), ..ConnectionSettings::default() };
         let world = GatewayFixture::with_transport(with_tls(tls), |upstream| only_for(upstream, settings)).await;
         let image = pushed(&world);
+
         pull(&world, &image).await;
         let counters = world.upstream().counters();
         assert_eq!(counters.connections_of(used), counters.connections(), "{named:?}");
@@ -293,6 +297,7 @@ async fn another_group_cannot_use_the_client_certificate() {
     let mut world =
         GatewayFixture::with_transport(with_tls(tls), |upstream| among_trusted(&authority, upstream, settings)).await;
     let image = pushed(&world);
+
     let group = "other".parse().unwrap();
     let name = "other".parse().unwrap();
     let create = CreateRegistry { group, create_group: true, name, description: None, at_most: 10 };
@@ -300,6 +305,7 @@ async fn another_group_cannot_use_the_client_certificate() {
     let settings = UpstreamSettings::new("same", world.upstream().url().parse().unwrap());
     world.meta.propose(Command::CreateUpstream { registry: RegistryId(2), settings, at_most: 10 }).await.unwrap();
     world.restart().await;
+
     let paths = [manifest("a", "x"), manifest("a", image.digest()), blob("a", image.layers()[0].digest())];
     for when in ["before it is cached", "when it is cached"] {
         // Often enough to open a circuit breaker.
@@ -342,6 +348,7 @@ async fn connection_errors_state_cause_and_remedy() {
     let plain = ConnectionSettings::default;
     let unknown_identity = || ConnectionSettings { identity: identity(&Authority::new("x").client("x")), ..plain() };
     let only_http2 = ConnectionSettings { http: HttpVersion::Http2, ..plain() };
+
     for (tls, trusted, settings, part) in [
         (open(&http2), None, plain(), "it is not signed by a trusted CA (add its certificate authority"),
         (open(&http1), trusting(&authority), only_http2, "see http in an [[upstream_connection]]"),
@@ -373,6 +380,7 @@ async fn connection_errors_state_cause_and_remedy() {
             group: None,
             ca: None,
         };
+
         match ReqwestExchange::new(&transport).unwrap().send(request).await {
             Err(ExchangeError::Connection(error)) => {
                 let message = error.text;

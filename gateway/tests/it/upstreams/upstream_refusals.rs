@@ -65,14 +65,17 @@ async fn a_forbidden_tag_is_not_served_stale() {
         world.upstream().push("a", "x", &image);
         assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
         world.tag_recorded("a", "x").await;
+
         world.clock.advance(VALIDITY);
         world.upstream().set_faults([refused]);
         assert_eq!(world.get(&manifest("a", "x")).await.status, answered);
+
         // The refusal also applies while the upstream is down afterwards, and after a restart.
         world.tag_recorded("a", "x").await;
         world.clock.advance(VALIDITY);
         world.upstream().set_faults([Fault::status(503, "UNAVAILABLE")]);
         assert!(!world.get(&manifest("a", "x")).await.status.is_success());
+
         world.restart().await;
         assert!(!world.get(&manifest("a", "x")).await.status.is_success());
     }
@@ -99,6 +102,7 @@ async fn a_refused_password_is_paused_for_a_minute_and_reported() {
         expires_at: None,
     };
     world.meta.propose(Command::PutToken(put)).await.unwrap();
+
     let names: Vec<String> = (0..20).map(|number| manifest(&format!("a{number}"), "x")).collect();
     let pull_all = async || {
         let answers = futures::future::join_all(names.iter().map(|name| world.get(name))).await;
@@ -106,10 +110,12 @@ async fn a_refused_password_is_paused_for_a_minute_and_reported() {
         world.upstream().counters().of(Kind::Token)
     };
     assert_eq!(pull_all().await, 2, "one sign-in for twenty repositories, and one without a repository");
+
     world.clock.advance(Duration::from_secs(59));
     assert_eq!(pull_all().await, 2);
     world.clock.advance(Duration::from_secs(2));
     assert_eq!(pull_all().await, 4, "the same after a minute");
+
     assert!(world.counted("roadstead_upstream_credentials_refused", " 1").await);
     let audit = format!("{}/api/v1/audit?kind=change", world.base());
     let recorded = async || {
@@ -144,11 +150,13 @@ async fn an_expired_password_does_not_mean_not_found() {
         settings[0].credentials = Some(GatewayFixture::credentials("robot", "right"));
     })
     .await;
+
     let private = Image::builder(60).layers(&[100]).build();
     let public = Image::builder(61).layers(&[100]).build();
     world.upstream().push("a", "x", &private);
     world.upstreams[1].push("a", "new", &public);
     assert_eq!(world.get(&manifest("a", "x")).await.digest(), private.digest());
+
     world.clock.advance(VALIDITY);
     // ECR answers every request like this.
     world.upstream().set_faults([Fault::status(403, "DENIED")]);

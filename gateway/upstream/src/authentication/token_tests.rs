@@ -142,6 +142,7 @@ fn parsed(body: &str) -> Option<(String, u64)> {
 #[test]
 fn responses_of_token_endpoints_are_parsed() {
     let token = |seconds| Some(("Bearer a".to_owned(), seconds));
+
     for (body, expected) in [
         (r#"{"token":"a"}"#, token(60)),
         (r#"{"access_token":"a","token":"b","expires_in":300,"issued_at":"now"}"#, token(300)),

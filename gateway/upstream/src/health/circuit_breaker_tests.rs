@@ -159,6 +159,7 @@ fn the_pause_follows_retry_after_or_doubles_up_to_a_limit() {
     ] {
         let mut breaker = CircuitBreaker::opened_by(&fault);
         let mut now = START;
+
         for seconds in seconds {
             let pause = Duration::from_secs(seconds);
             assert!(breaker.refuses_all(Monotonic(now.after(pause).0 - 1)), "{fault}: before {seconds}");

@@ -220,9 +220,11 @@ proptest! {
     ) {
         let rates = statuses.iter().filter_map(|status| status.rate.as_ref());
         prop_assume!(rates.filter(|rate| rate.remaining == 0).count() <= 1);
+
         let in_order = breakers();
         let shuffled = breakers();
         let merged = breakers();
+
         in_order.apply(&statuses, NOW, NOW);
         for index in order {
             if !statuses.is_empty() {
@@ -233,6 +235,7 @@ proptest! {
         let mut all = MergedSources::default();
         for status in statuses.iter() { all.add(status, Duration::ZERO); }
         merged.apply(&all.into_circuits(), NOW, NOW);
+
         let effects = in_order.effects(at(seconds));
         prop_assert_eq!(shuffled.effects(at(seconds)), effects);
         prop_assert_eq!(merged.effects(at(seconds)), effects);

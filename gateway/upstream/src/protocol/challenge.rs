@@ -226,15 +226,18 @@ mod tests {
             chosen(&[hub]),
             Some(Challenge::Bearer { realm: "https://auth.docker.io/token".into(), service, scope, error: None })
         );
+
         let commas = r#"bearer Realm = "https://q/a,b" , SERVICE="x",other="a,b""#;
         assert_eq!(chosen(&[commas]), bearer("https://q/a,b", "x"));
         assert_eq!(chosen(&[r#"Basic realm="ECR""#]), Some(Challenge::Basic));
+
         let both = r#"Basic realm="a, b", Bearer realm="https://t",service="s""#;
         assert_eq!(chosen(&[both]), bearer("https://t", "s"));
         assert_eq!(
             chosen(&[r#"Basic realm="a""#, r#"Bearer realm="https://t",service="s""#]),
             bearer("https://t", "s")
         );
+
         assert_eq!(chosen(&["Bearer realm=https://t,service=s"]), bearer("https://t", "s"));
         assert_eq!(chosen(&["Bearer realm=https://t?a=b&c=d ,service=s"]), bearer("https://t?a=b&c=d", "s"));
         for other in ["Negotiate YIIB", "Negotiate YIIB=", "NTLM a/b+c=="] {

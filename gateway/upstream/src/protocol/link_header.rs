@@ -113,9 +113,11 @@ mod tests {
         ] {
             assert_eq!(of(text), Ok(Some(query.to_owned())), "{text}");
         }
+
         for text in [r#"</a?x>; rel="prev""#, "", "rel=next", "<", "/a?x; rel=prev"] {
             assert_eq!(of(text), Ok(None), "{text}");
         }
+
         // Quoted text contains no parameters, and of two relations the first one counts.
         for parameters in
             ["title=\"rel=next\"", "title=\"a; rel=next\"", r#"title="\"; rel=next""#, "rel=prev;rel=next"]

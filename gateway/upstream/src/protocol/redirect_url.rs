@@ -185,6 +185,7 @@ mod tests {
     #[test]
     fn path_and_query_of_a_target_stay_as_written() {
         let from = Url::parse("https://registry.example/v2/a/blobs/x").unwrap();
+
         for (location, target) in [
             ("https://cdn.example/a?name='x'&sig=a%2Fb+c%7e", "https://cdn.example/a?name='x'&sig=a%2Fb+c%7e"),
             ("https://CDN.example:443/a/../b/%2e%2e/{c}?d", "https://cdn.example/a/../b/%2e%2e/{c}?d"),

@@ -22,6 +22,7 @@ async fn a_body_is_checked_against_its_headers_and_the_limit() {
             "list",
         )
     };
+
     assert_eq!(read("identity", "4", &[b"ab", b"cd"]).await.ok().as_deref(), Some(&b"abcd"[..]));
     assert!(
         matches!(read("identity", "5", &[b"abc", b"de"]).await, Err(UpstreamFault::BadAnswer(_))),

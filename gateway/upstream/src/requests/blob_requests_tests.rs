@@ -12,6 +12,7 @@ fn content_ranges() {
     );
     assert_eq!(parse_content_range("bytes 5-9/10"), Some((5, Some(10))));
     assert_eq!(parse_content_range("bytes 5-9/*"), Some((5, None)));
+
     for text in [
         "",
         "bytes",

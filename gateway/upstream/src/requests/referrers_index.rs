@@ -151,6 +151,7 @@ mod tests {
                 .filter(|((digest, _), _)| seen.insert(digest.clone()))
                 .map(|(_, text)| text.clone()).collect();
             let indexes: Vec<Bytes> = all.iter().map(|part| index(part)).collect();
+
             let joined = union(&indexes, artifact_type).unwrap();
             if indexes.len() == 1 && artifact_type.is_none() {
                 prop_assert_eq!(&joined, &indexes[0]);

@@ -15,9 +15,11 @@ fn is_open(policy: &NetworkPolicy, address: &str) -> bool {
 #[test]
 fn public_addresses_are_open_and_private_ones_closed() {
     let policy = NetworkPolicy::default();
+
     for open in ["1.1.1.1", "8.8.8.8", "172.15.255.255", "172.32.0.1", "192.167.1.1", "100.63.0.1", "2606:4700::1111"] {
         assert!(is_open(&policy, open), "{open}");
     }
+
     for closed in [
         "127.0.0.1",
         "127.8.9.1",
@@ -47,6 +49,7 @@ fn public_addresses_are_open_and_private_ones_closed() {
 #[test]
 fn a_private_address_stays_closed_in_every_notation() {
     let policy = NetworkPolicy::default();
+
     for closed in [
         "::ffff:127.0.0.1",
         "::ffff:169.254.169.254",
@@ -60,11 +63,13 @@ fn a_private_address_stays_closed_in_every_notation() {
     ] {
         assert!(!is_open(&policy, closed), "{closed}");
     }
+
     for url in
         ["http://0x7f.1/", "http://2130706433/", "http://127.1/", "http://[::ffff:7f00:1]/", "http://017700000001/"]
     {
         assert!(policy.check_url(&url.parse().unwrap()).is_err(), "{url}");
     }
+
     for open in ["::ffff:1.1.1.1", "64:ff9b::8.8.8.8", "2002:808:808::1"] {
         assert!(is_open(&policy, open), "{open}");
     }

@@ -211,6 +211,7 @@ mod tests {
     #[test]
     fn a_rule_is_printed_in_one_form_which_is_parsed_again() {
         let digest = crate::image::digest::Digest::sha256(b"");
+
         for (written, printed) in [
             ("warn  a/**:3.*", "warn a/**:3.*".to_owned()),
             (
@@ -238,6 +239,7 @@ mod tests {
     #[test]
     fn an_error_says_what_to_write() {
         let digest = crate::image::digest::Digest::sha256(b"");
+
         for (text, expected) in [
             ("forbid a", "a rule begins with allow"),
             ("replace a b", "write `replace IMAGE[:TAG] with IMAGE[:TAG]`"),

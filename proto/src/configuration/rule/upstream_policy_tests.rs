@@ -38,6 +38,7 @@ fn decision(rules: &Rules, pulled: &str) -> (bool, Option<usize>) {
 #[test]
 fn the_most_specific_rule_decides() {
     const PYTHON: &str = "library/python:3.11";
+
     for (texts, pulled, expected) in [
         (&[][..], PYTHON, (true, None)),
         // Images that no rule matches.
@@ -151,6 +152,7 @@ proptest! {
             Some(tag) => Reference::Tag(tag.parse().unwrap()),
             None => Reference::Digest(Digest::sha256(b"")),
         };
+
         let mut best: Option<(usize, &Rule)> = None;
         for (at, rule) in rules.as_slice().iter().enumerate() {
             let matches_tag = match (&rule.tag, &reference) {
@@ -170,6 +172,7 @@ proptest! {
                 FilterDecision { allowed: !has_allow_rule, rule: None }
             }
         };
+
         prop_assert_eq!(decide(&rules, &repository, &reference), expected);
     }
 

@@ -240,6 +240,7 @@ mod tests {
         ] {
             assert_eq!(text.parse::<UpstreamUrl>().unwrap().as_str(), normalised);
         }
+
         assert_eq!(api("http://127.0.0.1:5000", ""), "http://127.0.0.1:5000/v2/");
         assert_eq!(api("https://host/base", "a/manifests/b"), "https://host/base/v2/a/manifests/b");
         assert_eq!(

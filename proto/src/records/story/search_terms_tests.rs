@@ -134,6 +134,7 @@ fn a_request_id_outlasts_errors_for_the_same_image() {
 fn a_story_that_fits_may_be_of_another_pull() {
     let of_tag = Story::sample("1f", Timestamp(0));
     let of_layer = Story { reference: DIGEST.parse().ok().map(Reference::Digest), ..of_tag.clone() };
+
     for (text, story, fits, is_identified) in [
         ("502 Bad Gateway", &of_tag, true, false),
         ("alpine", &of_tag, true, true),
@@ -169,6 +170,7 @@ fn a_client_that_got_an_answer_has_reached_the_gateway() {
 #[test]
 fn the_log_of_a_build_names_the_base_image_that_failed() {
     let limit = "toomanyrequests: You have reached your pull rate limit.";
+
     for (lines, expected) in [
         (&["Step 1/4 : FROM a:1 AS build", "Step 3/4 : FROM b", limit][..], "(image b) 429 too many requests"),
         (
@@ -243,6 +245,7 @@ fn an_image_is_found_in_any_form() {
         ("500 Server Error for http+docker://localhost/v1.41/images/create?tag=1&fromImage=nginx: ", "nginx:1"),
         ("1: Pulling from a\nerror pulling image configuration: download failed: ", "a:1"),
     ];
+
     let expected = rows.map(|(_, image)| format!("(image {image}) 502 bad gateway"));
     let texts = rows.iter().map(|(text, _)| format!("{text}502 Bad Gateway"));
     assert_terms(texts.zip(expected.iter().map(String::as_str)));
@@ -263,6 +266,7 @@ fn an_error_that_the_client_survived_is_no_cause() {
         &format!("GET https://c/v2/t/a/manifests/{signature}.sig: MANIFEST_UNKNOWN (request 2e)"),
         "GET https://c/v2/t/a/referrers/#: 404 Not Found",
     ];
+
     let failure = "(image ~/a:1) 502 bad gateway";
     assert_terms(survived.iter().flat_map(|log| {
         [
@@ -284,6 +288,7 @@ fn a_later_success_cancels_an_error() {
     let errors = [FAILED, "Error response from daemon: 502 Bad Gateway (request 2e)"];
     let logs = successes.iter().flat_map(|success| errors.map(|error| format!("{error}\n{success}")));
     assert_terms(logs.map(|log| (log, "(image ~/a:1) (no failed pull)")));
+
     let others = [
         ("Trying to pull quay.io/t/a:1...\nWriting manifest to image destination", "(image t/a:1) (no failed pull)"),
         ("Status: Downloaded newer image for b:1", "(image ~/a:1) 502 bad gateway"),

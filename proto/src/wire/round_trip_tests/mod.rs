@@ -139,14 +139,17 @@ proptest! {
         let (a, b, c, d, e, position, anonymous_pull) = numbers;
         let (name, description) = texts;
         let (created_at, updated_at) = at;
+
         assert_round_trip(&Group { webhooks: Vec::new(), id: GroupId(a), path: name.clone(), rules: group_rules(), teams: Default::default(), created_at });
         assert_round_trip(&Link { id: LinkId(a), registry: RegistryId(b), upstream: UpstreamId(c), position });
+
         let id = RegistryId(a);
         let group = GroupId(b);
         let routing = Revision(c);
         let new = Registry::new(id, group, name, routing, created_at);
         assert_round_trip(&Registry { description, anonymous_pull, warm_up, updated_at, prefix: "ci".parse().ok(), ..new });
         assert_round_trip(&Upstream { id: UpstreamId(a), group, settings, epoch: Epoch(d), created_at, updated_at });
+
         let PutToken { name, hash, group, role, expires_at } = token;
         assert_round_trip(&Token { check: None, rotation: None, id: TokenId(a), name, hash, group, role, created_at, expires_at });
         assert_round_trip(&Counters {
@@ -181,11 +184,13 @@ proptest! {
         let created_at = Timestamp(a);
         let updated_at = Timestamp(b);
         let upstream_epoch = Epoch(c);
+
         assert_round_trip(&BlobLocation { key, size, stored_at: created_at });
         let Descriptor { digest, media_type, kind, .. } = descriptor.clone();
         assert_round_trip(&descriptor);
         let create_revision = Revision(b);
         assert_round_trip(&ContentAccess { size, media_type, kind, created_at, create_revision, upstream_epoch });
+
         let checked_at = Timestamp(size);
         let upstream_etag = etag.clone();
         let history = [SeenDigest { digest, first_seen_at: created_at, last_seen_at: checked_at }].into_iter().collect();
@@ -193,11 +198,13 @@ proptest! {
         assert_round_trip(&row);
         let tag = EntryRef { upstream: UpstreamId(1), repository: "a".parse().unwrap(), reference: "x".parse().unwrap() };
         assert_round_trip(&WatchEvent::Changed(Change { revision: Revision(7), kind: Changed::Tag(tag.clone(), Box::new(row)) }));
+
         let absence =
             |(id, at, times)| Absence { upstream: UpstreamId(id), asked_at: Timestamp(at), times };
         let not_here = not_here.into_iter().map(absence).collect();
         let previous = gone_since.map(|_| EntryRef { upstream: UpstreamId(a), ..tag.clone() });
         assert_round_trip(&Route { served: tag, previous, not_here, routing: Revision(b) });
+
         assert_round_trip(&Usage { downloads: size, downloaded_at: created_at });
         assert_round_trip(&Purge { epoch: upstream_epoch, at: created_at });
         let gateway = etag.unwrap_or_default();
@@ -217,6 +224,7 @@ proptest! {
         (name, region) in (".{0,9}", region()),
     ) {
         let (a, b, fetched) = numbers;
+
         assert_round_trip(&outcome);
         assert_round_trip(&key);
         assert_round_trip(&KeepAlive { session: SessionId(a), report: report.clone() });
@@ -225,6 +233,7 @@ proptest! {
         assert_round_trip(&WatchEvent::Changed(Change { revision: Revision(a), kind: Changed::Configuration }));
         assert_round_trip(&WatchEvent::Changed(Change { revision: Revision(b), kind: Changed::Purged(entry.clone()) }));
         assert_round_trip(&WatchEvent::Changed(Change { revision: Revision(b), kind: Changed::Evicted(vec![entry.clone()]) }));
+
         let mut queries = vec![AnyQuery::Configuration(ConfigurationQuery), AnyQuery::Usage(EntryUsageQuery(entry.clone())), AnyQuery::Entry(CachedEntryQuery(entry.clone()))];
         if let Reference::Tag(tag) = entry.reference {
             let upstream = entry.upstream;
@@ -245,12 +254,15 @@ proptest! {
             }));
             queries.push(AnyQuery::TagEntry(TagEntryQuery { upstream, repository, tag }));
         }
+
         for (query, consistency) in queries.into_iter().zip([Consistency::Local, Consistency::Linearizable].into_iter().cycle()) {
             assert_round_trip(&ReadRequest { query, consistency });
         }
+
         let reusable_from = if fetched { vec!["team/app".parse().unwrap()] } else { Vec::new() };
         let upstreams = vec![UpstreamContent { upstream: UpstreamId(b), access, descriptor, reusable_from }];
         assert_round_trip(&ContentView { revision: Revision(a), location, upstreams, elsewhere });
+
         let registration = Registration { gateway: GatewayId(name.clone()), region, address: name.clone(), version: name };
         let circuits = report.circuits.clone();
         let outdated_secrets = report.outdated_secrets.clone();
@@ -278,11 +290,13 @@ proptest! {
         let key = SigningKey { id: SigningKeyId(a), sealed, public, created_at, retired_at: maybe };
         assert_round_trip(&key);
         assert_round_trip(&LastUse { at: created_at });
+
         let PutToken { name, hash, group, role, expires_at } = token;
         let token = Token { check: None, rotation: None, id: TokenId(a), name, hash, group, role, created_at, expires_at };
         let tokens = vec![TokenView { token, last_used_at: maybe }];
         assert_round_trip(&AnyAnswer::Tokens(tokens));
         assert_query_round_trip(AnyQuery::Tokens(TokensQuery(maybe.map(|at| GroupId(at.0)))));
+
         let finished_in = vec!["eu".parse().unwrap()];
         let run = CleanupRun { at: updated_at, unused_since: created_at, deleted_objects: deleted.0, deleted_bytes: deleted.1, finished_in };
         assert_round_trip(&EntryUse { at: created_at, groups: [GroupId(created_at.0)].into() });
@@ -296,12 +310,14 @@ proptest! {
             updated_at,
         };
         assert_round_trip(&policy);
+
         let provider = IdentityProvider { id: IdentityProviderId(a), settings: provider, created_at, updated_at };
         assert_round_trip(&provider);
         let rule = ClaimRule { id: ClaimRuleId(a), settings: claim_rule, admission: Revision(a), created_at, updated_at };
         assert_round_trip(&rule);
         let gitlab = GitLabInstance { url, rules, admission: Revision(a), updated_at };
         assert_round_trip(&gitlab);
+
         assert_round_trip(&Configuration {
             revision: Revision(a),
             signing_keys: vec![key],

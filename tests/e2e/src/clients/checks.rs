@@ -42,6 +42,7 @@ async fn only_images_with_the_right_signature_are_served(is_bundle: bool) {
          cosign trusted-root create >root.json",
     );
     let registry = Distribution::start(&sandbox);
+
     let sign = |key: &str, image: &str| {
         sandbox.run(&format!(
             "cosign sign --yes --key {key}.key --use-signing-config=false --tlog-upload=false \
@@ -56,10 +57,12 @@ async fn only_images_with_the_right_signature_are_served(is_bundle: bool) {
         }
         image
     };
+
     let _roadstead = serve(&sandbox, "signed");
     let cosign =
         "signed --every 1h -- cosign verify --key vendor.pub --insecure-ignore-tlog --trusted-root root.json {image}";
     let workers = ["first", "second"].map(|name| start_worker(&sandbox, name, cosign));
+
     let signed = publish(Some("vendor")).await;
     sandbox.until(&pull("team/app:1"));
 

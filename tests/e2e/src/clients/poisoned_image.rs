@@ -123,6 +123,7 @@ async fn a_recall_stops_the_poison_at_all_gateways_and_names_who_got_it() {
     fleet.upstream.set_faults([Fault::status(503, "UNAVAILABLE")]);
     let recalled =
         fleet.sandbox.json(&format!("roadstead image recall {poison} --reason 'it steals credentials' --output json"));
+
     let clients = |answer: &serde_json::Value| -> BTreeSet<String> {
         answer["pullers"]
             .as_array()
@@ -136,6 +137,7 @@ async fn a_recall_stops_the_poison_at_all_gateways_and_names_who_got_it() {
         (clients(&recalled["pulled"]), &recalled["pulled"]["missing"]),
         (expected.clone(), &serde_json::json!([]))
     );
+
     fleet.all_get(":latest", Some(&good));
     fleet.all_get(":1.1", None);
     // Docker answers a pull by digest from its own copy of the manifest, which it collects a moment after the image.

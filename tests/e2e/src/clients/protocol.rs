@@ -89,6 +89,7 @@ async fn listing_referrers(tiny: &Repository, registry: &Distribution<'_>) {
     let subject = image.split_once('@').unwrap().1;
     let pushed = registry.get_json(&format!("library/tiny/manifests/{}", subject.replace(':', "-"))).await;
     let pushed = pushed["manifests"].as_array().unwrap();
+
     for (query, expected) in
         [("", &[SBOM_TYPE, ATTESTATION_TYPE][..]), ("artifactType=application/spdx%2Bjson", &[SBOM_TYPE])]
     {
@@ -106,6 +107,7 @@ async fn listing_referrers(tiny: &Repository, registry: &Distribution<'_>) {
         );
         assert!(listed.iter().all(|descriptor| pushed.contains(descriptor)), "descriptors are unchanged");
     }
+
     assert_eq!(tiny.get(&format!("referrers/{ABSENT}")).await.json()["manifests"], json!([]));
 }
 

@@ -101,11 +101,13 @@ async fn pull_in_all_states(client: Client) {
             ([&IMAGES[..], &[ATTESTED]].concat(), vec![PREFIX, MIRRORED])
         }
     };
+
     let mut daemon = client.set_up(&sandbox);
     let mut expected = Vec::new();
     for image in images {
         expected.push(Expected::of(client, &sandbox, &registry, image).await);
     }
+
     // The engine caches the manifests of removed images for a while, and would not request them again.
     let mut forget_manifests = || {
         if client == Client::Docker {

@@ -75,6 +75,7 @@ impl Client {
     pub async fn pull(self, sandbox: &Sandbox, name: &str) -> Pulled {
         let run = |line: &str| sandbox.run(&format!("rm -rf pulled; mkdir pulled; {line}"));
         let unpack = "cp -a $root/bin $root/srv pulled";
+
         let identity = match self {
             Self::Docker => run(&format!(
                 "{{ {}; docker pull -q {name}; container=$(docker container create {name}); \
@@ -107,6 +108,7 @@ impl Client {
             Self::Oras => run(&format!("python3 pull.py {name} pulled >&2")),
             Self::Http => return pull_by_requests(name).await,
         };
+
         let mut pulled = describe(&sandbox.path("pulled"));
         assert!(!pulled.is_empty(), "{self:?} has pulled no file of {name}");
         pulled.insert("identity".to_owned(), identity);

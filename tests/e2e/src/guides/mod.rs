@@ -114,6 +114,7 @@ async fn a_compromised_image_is_recalled_and_traced() {
         "roadstead token create shop --output json | jq -r .token >shop.token
          docker login -u shop --password-stdin images.example.com <shop.token",
     );
+
     let mut digests = Vec::new();
     for seed in [30, 31] {
         digests.push(installation.rebuild_python(seed).await);
@@ -122,6 +123,7 @@ async fn a_compromised_image_is_recalled_and_traced() {
             .run("roadstead image warm python:3.13; docker pull images.example.com/all/library/python:3.13");
     }
     installation.sandbox.set("DIGEST", &digests[1]);
+
     let printed = installation.follow("fixing/compromised-image");
     assert!(
         printed.contains(&format!("docker.io/library/python:3.13 went back to {}", digests[0]))

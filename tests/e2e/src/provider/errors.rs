@@ -35,6 +35,7 @@ fn validate_names_each_invalid_attribute_without_a_server() {
           expires_at = "1 Jan 2031"
         }"#,
     );
+
     world.assert_errors(
         "validate",
         &[
@@ -58,6 +59,7 @@ fn refusals_of_the_server_name_the_attribute() {
     let token =
         json!({ "group_id": 1, "name": "b", "role": "reader", "token": "rst_0123456789abcdef0123456789abcdef" });
     world.api("POST", "/api/v1/tokens", token);
+
     world.write(
         r#"
         resource "roadstead_group" "taken" {
@@ -83,6 +85,7 @@ fn refusals_of_the_server_name_the_attribute() {
           images = ["a"]
         }"#,
     );
+
     world.assert_errors(
         "apply -auto-approve",
         &[
@@ -156,6 +159,7 @@ fn a_provider_block_may_depend_on_resources() {
           path = "a"
         }"#,
     );
+
     world.apply();
     world.edit(r#"file("roadstead-data/admin-token")"#, r#""rst_revoked""#);
     assert_contains(&world.only_error("plan"), "the `token` in the provider block is unknown");

@@ -34,18 +34,23 @@ fn the_example_is_created_changed_rotated_imported_repaired_and_destroyed() {
         world.sandbox.set(name, value);
     }
     let before = configuration(&world);
+
     let upstream = use_secrets(&world, 0);
     let mut shown = create(&world);
     change_the_order(&world);
+
     drop(upstream);
     let _upstream = use_secrets(&world, 1);
     shown += &rotate_the_secrets(&world);
+
     import_what_was_made_by_hand(&world);
     shown += &revert_changes_by_hand(&world);
+
     shown += &world.sandbox.run("cat terraform.tfstate terraform.log logs/roadstead; python3 -m zipfile -e saved.plan plan; cat plan/tf{plan,state}");
     for secret in [&PASSWORDS[..], &RUNNER_TOKENS, &CHAT_URLS, &[&world.token()]].concat() {
         assert!(!shown.contains(secret), "an output or a file contains {secret}");
     }
+
     world.terraform("destroy -auto-approve");
     assert_eq!(configuration(&world), before);
 }
@@ -84,11 +89,13 @@ fn is_reader(world: &TerraformFixture, token: &str) -> bool {
 fn create(world: &TerraformFixture) -> String {
     let shown = world.terraform("plan -out=saved.plan") + &world.terraform("apply saved.plan");
     world.terraform("plan -detailed-exitcode");
+
     let registry = world.named("registries", "ci");
     assert_contains(&shown, &format!("pull_prefix = {}", registry["pull_prefix"]));
     assert_eq!(world.upstreams_of("ci"), ["internal", "docker-hub", "quay"]);
     assert_eq!(pull(world, 1), 200);
     assert!(is_reader(world, RUNNER_TOKENS[0]));
+
     assert_eq!(fields(world.named("upstreams", "quay")["filters"].as_array().unwrap(), "tag"), ["", "latest"]);
     let rules = world.get(&format!("/api/v1/groups/{}/rules", registry["group_id"]));
     assert_eq!(fields(rules.as_array().unwrap(), "image"), ["docker.io/**"]);
@@ -100,6 +107,7 @@ fn create(world: &TerraformFixture) -> String {
     assert_eq!(json!([policy["enabled"], policy["keep_n_days_after_download"]]), json!([true, 60]));
     assert_eq!(world.list("claim_rules")[0]["claims"], json!({ "repository": "example/payments-*" }));
     assert_eq!(world.get("/api/v1/gitlab")["rules"][0]["group_id"], registry["group_id"]);
+
     shown
 }
 
@@ -139,12 +147,14 @@ fn revert_changes_by_hand(world: &TerraformFixture) -> String {
         &format!("/api/v1/identity_providers/{}", world.list("identity_providers")[0]["id"]),
         Value::Null,
     );
+
     let plan = world.terraform_ends_with(2, "plan -detailed-exitcode");
     let words = plan.split_whitespace().collect::<Vec<_>>().join(" ");
     for difference in [r#"url = "https://elsewhere.example"#, "anonymous_pull = true -> false", "3 to add, 2 to change"]
     {
         assert_contains(&words, difference);
     }
+
     let shown = plan + &world.apply();
     assert_eq!(world.upstreams_of("ci"), ["internal", "quay", "docker-hub"]);
     assert_eq!(world.named("registries", "ci")["anonymous_pull"], false);

@@ -53,6 +53,7 @@ struct Code {
 #[test]
 fn after_each_apply_the_server_has_what_the_code_says_and_no_plan_differs() {
     let mut world = TerraformFixture::start();
+
     for seed in 0..in_short_and_long(1, 30) {
         println!("seed {seed}");
         let random = &mut StdRng::seed_from_u64(seed);

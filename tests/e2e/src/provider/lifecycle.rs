@@ -123,10 +123,12 @@ resource "roadstead_upstream" "chosen" {
 }
 "#,
     );
+
     let settings = |name: &str| {
         let upstream = world.named("upstreams", name);
         json!([upstream["auth"], upstream["cache_validity_seconds"], upstream["host_only"]])
     };
+
     world.apply();
     assert_eq!(settings("own"), json!(["aws", 1, true]));
     assert_eq!(settings("chosen"), json!(["password", 86_400, false]));

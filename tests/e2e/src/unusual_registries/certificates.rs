@@ -62,6 +62,7 @@ fn common_algorithms_are_accepted_and_weak_ones_refused() {
         "tls.minimum_version = ssl.TLSVersion.TLSv1; tls.maximum_version = ssl.TLSVersion.TLSv1_1".to_owned(),
     ];
     let p521_with_tls_1_2 = format!("{p521}; {TLS_1_2}");
+
     let mut cases = vec![
         signed("2048", &format!("-sha256 {PSS}")),
         signed("2048", &format!("-sha512 {PSS}")),
@@ -79,6 +80,7 @@ fn common_algorithms_are_accepted_and_weak_ones_refused() {
             &root().key_of("2048"),
         ),
     ];
+
     for kind in ["P-256", "P-384", "P-521", "2048"] {
         cases.extend(["-sha256", "-sha384", "-sha512"].map(|digest| signed(kind, digest)));
         // A signature of another key of the same kind.
@@ -97,6 +99,7 @@ fn common_algorithms_are_accepted_and_weak_ones_refused() {
     cases.extend(
         old.iter().map(|statements| with_key("2048", statements).refused("must offer TLS 1.3").unlike_skopeo()),
     );
+
     compare_with_skopeo(cases);
 }
 
@@ -104,6 +107,7 @@ fn common_algorithms_are_accepted_and_weak_ones_refused() {
 fn the_limits_of_an_authority_apply() {
     let constrained = |names: &str| below(names, root().with(&format!("nameConstraints=critical,{names}")));
     let directory = root().with("nameConstraints=permitted;dirName:name\n[name]\nO=example");
+
     compare_with_skopeo([
         below("of version 1", named("root")),
         below("self-signed with MD5", root().key_of("2048").options("-md5")),
@@ -143,6 +147,7 @@ fn every_certificate_of_a_chain_is_checked() {
     };
     let through = |title, middle: Certificate| trusting(title, middle.by(&root()), root());
     let with_length = |length| named("root").with(&format!("{AUTHORITY},pathlen:{length}"));
+
     compare_with_skopeo([
         last("marked as a CA", server().with(AUTHORITY)).refused("marked as a CA").unlike_skopeo(),
         last("for any purpose", server().with("extendedKeyUsage=anyExtendedKeyUsage"))

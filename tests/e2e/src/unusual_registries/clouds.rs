@@ -51,6 +51,7 @@ async fn pulls_from_emulated_clouds_go_on_over_ten_expiries() {
          -keyout cloud.key -out cloud.pem",
         hosts.join(",DNS:")
     ));
+
     // A busy disk could delay a write until the last password has expired.
     sandbox.add_disk("secrets", 1);
     let _moto = sandbox.start("moto", "moto_server -H 127.0.0.1 -p 9001");
@@ -58,12 +59,14 @@ async fn pulls_from_emulated_clouds_go_on_over_ten_expiries() {
     let _clouds =
         sandbox.start("clouds", &format!("python3 {} {} http://127.0.0.1:9001", script.display(), upstream.url()));
     sandbox.until(&format!("curl -sS http://127.0.0.1:9001 {STATE} --fail-early"));
+
     let roadstead = sandbox.serve("--upstream-ca cloud.pem --auth-file-dir secrets");
     sandbox.set("ROADSTEAD_TOKEN", sandbox.read(ADMIN_TOKEN_FILE).trim());
     for (host, options) in REGISTRIES {
         sandbox.run(&format!("roadstead upstream create {host} --registry default --host-only true {options}"));
         sandbox.until(&format!("roadstead upstream test {host}"));
     }
+
     let (client, tags) = (http_client(), AtomicU64::new(1));
     let get = async |host: &str, path: &str| {
         client.get(format!("http://127.0.0.1:8080/v2/all/{host}/team/app/{path}")).send().await.unwrap()

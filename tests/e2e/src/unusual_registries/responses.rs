@@ -57,6 +57,7 @@ fn odd_values_of_headers_are_understood() {
         utf8(&format!(r#"{IMAGE}; note="grün""#)),
         format!("{IMAGE}\r\nContent-Type: text/plain"),
     ];
+
     let challenges = [
         r#"bearer REALM="https://HOST/token""#,
         "Bearer\r\n realm=\"https://HOST/token\",\r\n\tservice=\"registry\"",
@@ -66,6 +67,7 @@ fn odd_values_of_headers_are_understood() {
         r#"Bearer realm="https://HOST/token"; service="registry""#,
         "Negotiate\r\nWWW-Authenticate: Bearer realm=\"https://HOST/token\"",
     ];
+
     let locations = [
         "../moved",
         "//HOST/moved",
@@ -75,6 +77,7 @@ fn odd_values_of_headers_are_understood() {
         &utf8("/moved/grün"),
         "/moved/grün",
     ];
+
     let links = [
         "<?last=1>;rel=next",
         "<?last=1>; rel='next'",
@@ -83,6 +86,7 @@ fn odd_values_of_headers_are_understood() {
         "<?last=1>;\r\n rel=\"next\"",
         &utf8(r#"<?last=1>; rel="next"; title="Nächste""#),
     ];
+
     let mut cases = Vec::from(types.map(|kind| replacing(IMAGE, &kind)));
     cases.extend(challenges.map(|value| odd(value, Oddities { challenge: Some(value.into()), ..Oddities::default() })));
     cases.extend(locations.map(|value| odd(value, Oddities { location: Some(value.into()), ..Oddities::default() })));

@@ -50,6 +50,7 @@ fn upstream_ca_applies_to_upstreams_proxies_gitlab_and_identity_providers() {
         "/api/v1/identity_providers",
         json!({ "name": "ci", "kind": "gitlab", "issuer": url, "audience": "a" }),
     );
+
     let parts = [
         json!({ "alg": "RS256", "kid": "1" }),
         json!({ "iss": url, "aud": "a", "sub": "job", "exp": u32::MAX }),
@@ -60,6 +61,7 @@ fn upstream_ca_applies_to_upstreams_proxies_gitlab_and_identity_providers() {
     for credentials in ["gitlab-ci-token:glcbt-64_token".to_owned(), format!("oidc:{id_token}")] {
         sandbox.run(&format!("curl -sS -u {credentials} http://{GATEWAY}/jwt/auth"));
     }
+
     assert!(registry.was_asked_for("/api/v4/job"));
     assert!(registry.was_asked_for("/.well-known/openid-configuration"));
 }

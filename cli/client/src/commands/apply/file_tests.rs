@@ -25,6 +25,7 @@ fn all_keys_are_read() {
         upstreams = ['hub']",
     )
     .unwrap();
+
     let upstream = &desired.upstreams[0];
     assert_eq!(
         (&*upstream.group, &*upstream.url, upstream.settings.cache_validity_seconds),
@@ -33,6 +34,7 @@ fn all_keys_are_read() {
     assert_eq!(upstream.password, Password::Known(Secret::new("hunter2")));
     assert_eq!((upstream.settings.on_error, upstream.settings.on_not_found), (Some(OnError::Next), None));
     assert_eq!(upstream.settings.filters.as_ref().unwrap()[0].to_string(), "deny internal/**");
+
     let registry = &desired.registries[0];
     assert_eq!((&*registry.group, registry.settings.access.anonymous_pull), ("a/b", Some(true)));
     assert_eq!(registry.upstreams.as_deref(), Some(&[UpstreamName { group: "a/b".into(), name: "hub".into() }][..]));
@@ -50,6 +52,7 @@ fn a_missing_password_is_not_an_error_yet() {
 #[test]
 fn invalid_files_are_rejected() {
     let upstream = "[[upstream]]\nname = 'hub'\n";
+
     for (text, part) in [
         ("\nport = 1".to_owned(), "line 2: unknown field `port`"),
         (format!("{upstream}url = 'https://hub.example'\npassword = 'hunter2'"), "must not be written in the file"),

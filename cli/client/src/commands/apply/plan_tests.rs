@@ -175,8 +175,10 @@ fn passwords_are_sent_only_with_visible_changes() {
         assert!(plan.to_string().contains(said), "{plan}");
         assert!(!format!("{plan}{plan:?}").contains("hunter2"));
     }
+
     let moved = lines(&upstream("url = 'https://other.example'"), &actual);
     assert!(moved[1].ends_with("the stored credentials are removed with the old url"), "{moved:?}");
+
     let said = refused(&upstream("url = 'https://hub.example'\ntoken_host = 'git.example'"), &actual);
     assert!(said.contains("must be sent, because its token_host changes"), "{said}");
 }
@@ -201,6 +203,7 @@ fn passwords_that_must_be_sent_must_be_available() {
 fn ambiguous_files_are_rejected() {
     let mut twins = actual();
     twins.upstreams[1].common.name = "hub".to_owned();
+
     for (text, actual, said) in [
         (format!("{HUB}{HUB}"), actual(), "the file declares upstream default/hub twice"),
         (format!("{HUB}{HUB}group = '1'"), actual(), "the file declares upstream default/hub twice"),
@@ -346,6 +349,7 @@ fn differences_of_filters_are_listed() {
     let a = rule("a", "");
     let b = rule("b", "");
     let c = rule("c", "");
+
     for (now, wanted, expected) in [
         (a.clone(), rule("a", ", reason = 'old'"), &["filter deny a: reason nothing -> old"][..]),
         (rule("a", ", instead = 'c'"), rule("a", ", instead = 'd'"), &["filter deny a: instead c -> d"]),
@@ -410,12 +414,15 @@ fn anonymous_pulls_from_an_upstream_of_another_group_need_a_confirmation() {
     actual.upstreams.push(inner);
     let text = "[[registry]]\nname = 'ci'\nanonymous_pull = true\n\
                 upstreams = ['hub', 'quay', { group = 'a/b', name = 'inner' }]";
+
     let opens = "registry default/ci allows anonymous pulls and uses upstream a/b/inner from another group";
     assert!(refused(text, &actual).starts_with(opens));
+
     let confirmed = Permission { open_shared_upstreams: true, ..Permission::default() };
     let opened =
         "+ registry default/ci: clients without a token can pull from upstream a/b/inner, using its stored password";
     assert!(planned(text, &actual, confirmed).lines().any(|line| line == opened));
+
     // The other way round: it uses the upstream already.
     actual.registries[0] = registry(7, 1, "ci", &[(11, 1), (13, 3)]);
     assert!(refused("[[registry]]\nname = 'ci'\nanonymous_pull = true", &actual).starts_with(opens));

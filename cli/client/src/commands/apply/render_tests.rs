@@ -128,6 +128,7 @@ fn an_export_is_readable() {
         registries: vec![registry],
         ..ServerState::default()
     };
+
     let expected = "
 [[upstream]]
 group = \"default\"
@@ -164,6 +165,7 @@ upstreams = [\"hub\"]
 path = \"default\"
 rules = []
 ";
+
     assert_eq!(file(&actual, Some(1)).unwrap().strip_prefix(HEAD).unwrap(), expected);
     assert_eq!(file(&actual, Some(2)).unwrap(), HEAD);
 }

@@ -148,6 +148,7 @@ mod tests {
             saved_money: 0.107,
             ..Saved::default()
         };
+
         assert_eq!(
             text(saved),
             "The cache saved 2.15 GB of downloads ($0.11 at $0.05 per GB): it served 3.22 GB and downloaded 1.07 GB"

@@ -60,6 +60,7 @@ fn type_lines(console: &Console, lines: &str) {
 async fn configure(console: &Console) {
     let Console { world, roadstead } = console;
     world.write("password", "secret");
+
     type_lines(
         console,
         "upstream update local --name old --cache-validity 0s --stands-for old.example
@@ -74,9 +75,11 @@ async fn configure(console: &Console) {
          rule add cooldown~old.example/app~3d
          rule add deny~old.example/denied --reason old",
     );
+
     let added =
         super::super::console::run_with_input(console.command(&["webhook", "add", "chat"]), "http://127.0.0.1:1/hook");
     assert_eq!(added.code, Some(0), "{added:?}");
+
     let token =
         json!({ "name": "runner", "group_id": 1, "role": "reader", "token": RUNNER_TOKEN, "never_expires": true });
     let request = world.client.post(format!("{}/api/v1/tokens", roadstead.url)).bearer_auth(world.admin_token());

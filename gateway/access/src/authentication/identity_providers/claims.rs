@@ -151,6 +151,7 @@ mod tests {
             "list": ["a", 7, false, ["deep"], {"one": "x"}], "empty": [],
             "a.b": "whole", "a": {"b": "within", "c": {"d": "deep"}, "c.e": "dotted"}, "a.c": {"f": "long"},
         }));
+
         for (name, pattern, matches) in [
             ("text", "a/b", true),
             ("text", "a/*", true),

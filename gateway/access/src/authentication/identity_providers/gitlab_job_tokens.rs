@@ -296,6 +296,7 @@ mod tests {
             |last| JobRequester { network: IpAddr::from([10, 0, 0, last]).into(), waiting: Arc::downgrade(&waiting) };
         let attacker = client(1);
         let job = client(2);
+
         let mut pending = Vec::new();
         for _ in 0..50 {
             let mut request = Box::pin(request_limited(&limits, &attacker, &gitlab, &instance, &token));
@@ -304,8 +305,10 @@ mod tests {
         }
         let of_attacker = gitlab.0.load(Ordering::SeqCst);
         assert!(of_attacker < CONCURRENT_JOB_REQUESTS);
+
         assert!(request_limited(&limits, &job, &gitlab, &instance, &token).now_or_never().is_none());
         assert_eq!(gitlab.0.load(Ordering::SeqCst), of_attacker + 1, "the request for the real job is sent at once");
+
         drop(waiting);
         assert!(
             request_limited(&limits, &job, &gitlab, &instance, &token).await.is_err(),

@@ -48,6 +48,7 @@ async fn discovery_accepts_only_the_configured_issuer_and_a_secure_key_url() {
     const KEYS_AT: &str = "https://issuer.example/keys";
     let configuration = |issuer: &str, keys: &str| json!({"issuer": issuer, "jwks_uri": keys});
     let issuer_url = "https://issuer.example";
+
     for (issuer, at, document, accepted) in [
         (issuer_url, AT, configuration(issuer_url, KEYS_AT), true),
         ("https://issuer.example/", AT, configuration("https://issuer.example/", KEYS_AT), true),

@@ -164,6 +164,7 @@ mod tests {
     fn the_type_of_a_key_determines_its_algorithms() {
         use Algorithm::{ES256, ES384, EdDSA, HS256, PS512, RS256, RS512};
         let okp = |curve: &str| json!({"kty": "OKP", "crv": curve, "x": "AAAA", "kid": "k"});
+
         for (key, accepted, refused) in [
             (rsa(json!({"kid": "k"})), &[RS256, RS512, PS512][..], &[HS256, ES256, EdDSA][..]),
             (rsa(json!({"kid": "k", "alg": "RS512"})), &[RS512], &[RS256, HS256]),

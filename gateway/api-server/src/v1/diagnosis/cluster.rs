@@ -201,6 +201,7 @@ mod tests {
         };
         let answer = NodeProbe { revision: Revision(0), is_leader: true, response_time: Duration::ZERO };
         let configured = [("10.0.0.1:1".to_owned(), Ok(answer)), ("10.0.0.2:1".to_owned(), Err("refused".to_owned()))];
+
         for (group, expected) in [
             (vec![], [("10.0.0.1:1", None), ("10.0.0.2:1", None)]),
             (vec![voter("a:1", NodeRole::Leader)], [("a:1", Some(true)), ("10.0.0.2:1", None)]),

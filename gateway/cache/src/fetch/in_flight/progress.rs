@@ -169,6 +169,7 @@ mod tests {
             progress.released_under(promised).ok()
         };
         let held_back = 1_000_000 - HELD_BACK_BYTES;
+
         for (state, promised, expected) in [
             (DownloadState::Receiving { size: Some(9_000_000) }, None, Some(8_000_000)),
             (DownloadState::Receiving { size: Some(9_000_000) }, Some(9_000_000), Some(8_000_000)),

@@ -159,6 +159,7 @@ mod tests {
     fn faults_mean_the_same_at_the_other_end() {
         let wait = Duration::from_secs(7);
         let explanation = Some(Box::new(Explanation::new(Some(GroupId(2)), "DENIED: the key has expired".to_owned())));
+
         for fault in [
             UpstreamFault::explained(StatusCode::BAD_REQUEST, None, explanation.clone()),
             UpstreamFault::CredentialsRefused(StatusCode::FORBIDDEN, explanation),
@@ -183,6 +184,7 @@ mod tests {
         ] {
             assert_eq!(fault_from(fault_to(&fault)), fault);
         }
+
         let left = UpstreamFault::Paused {
             fault: Box::new(UpstreamFault::of_status(StatusCode::TOO_MANY_REQUESTS, Some(wait))),
             retry_in: wait,

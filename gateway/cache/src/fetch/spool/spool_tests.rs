@@ -168,6 +168,7 @@ async fn an_unbacked_one_leaves_a_slow_reader_behind_only_for_others() {
     let slow = spool.attach().unwrap();
     push(&spool);
     fast.skip_to(400_000);
+
     // The slow reader advances, but too little, and has already cost the others too much time.
     spool.state.lock().readers.get_mut(&slow.id).unwrap().cost += LONG;
     let moves = async {
@@ -177,10 +178,12 @@ async fn an_unbacked_one_leaves_a_slow_reader_behind_only_for_others() {
     tokio::join!(async { spool.room(LONG).await.unwrap() }, moves);
     assert_eq!(spool.state.lock().readers.len(), 1);
     assert!(matches!(slow.read(0, 1).await, Err(SpoolError::Passed)), "the fast one goes on");
+
     // A slow reader stays attached if it is the only one.
     let spool = unbacked(&folder);
     let slow = spool.attach().unwrap();
     push(&spool);
+
     spool.state.lock().readers.get_mut(&slow.id).unwrap().cost += LONG;
     let moves = async {
         tokio::task::yield_now().await;

@@ -57,9 +57,11 @@ async fn a_story_continues_the_steps_that_were_explained() {
     .await;
     let office = ManagementWorld::over(world).await;
     office.world.upstreams[1].set_faults([Fault::status(500, "UNKNOWN")]);
+
     let explained = office.reader().get("/api/v1/explain?registry_id=1&image=a/b:1").await.body;
     let answer = office.world.get(&manifest("a/b", "1")).await;
     let story = office.maintainer().story(id(&answer)).await;
+
     let expected = [
         "2 upstreams can serve this name: first `first`, then `second`.",
         "The content is not in the cache.",
@@ -72,6 +74,7 @@ async fn a_story_continues_the_steps_that_were_explained() {
     assert_eq!(texts(&story), expected);
     assert_eq!(texts(&explained), expected[..3]);
     assert_eq!((&story["summary"], &story["status"]), (&expected[5].into(), &502.into()));
+
     let stages: Vec<_> =
         story["outline"].as_array().unwrap().iter().map(|step| [&step["fact"], &step["reasons"]]).collect();
     let outline = json!([
@@ -86,6 +89,7 @@ async fn a_story_continues_the_steps_that_were_explained() {
     ]);
     assert_eq!(json!(stages), outline);
     assert_eq!(story["upstream"], "second");
+
     let advice = office.reader().why(id(&answer)).await["advice"].to_string();
     assert!(advice.contains("`roadstead upstream test second`"), "{advice}");
 }
@@ -152,6 +156,7 @@ async fn the_story_of_a_joined_download_names_no_upstream_of_another_group() {
     world.upstream().push("a", "1", &image);
     let own = json!({ "name": "ours", "url": world.upstream().url() });
     assert_eq!(office.other_maintainer().post("/api/v1/registries/2/upstreams", own).await.status, 201);
+
     world.upstream().set_faults([Fault::new(Effect::Hang { after: 200_000 }).on(Kind::BlobGet)]);
     let layer = crate::support::world::blob("a", image.layers()[0].digest());
     let _first = world.begin(&layer).await;
@@ -159,8 +164,10 @@ async fn the_story_of_a_joined_download_names_no_upstream_of_another_group() {
     let joined = world.send(Method::GET, &url, &[]).await.unwrap();
     assert_eq!(joined.status(), 200);
     let request = joined.headers()["x-request-id"].to_str().unwrap().to_owned();
+
     world.upstream().stop().await;
     assert!(joined.bytes().await.is_err());
+
     let story = office.other_maintainer().story(&request).await.to_string();
     assert!(story.contains("`ours`") && !story.contains("confidential"), "{story}");
 }
@@ -333,10 +340,12 @@ async fn only_the_group_of_an_expired_token_learns_that_it_has_expired() {
     office.world.meta.propose(Command::PutToken(put)).await.unwrap();
     let old = office.client(Some("rst_old"));
     eventually("the gateway has the token", async || old.get("/api/v1/whoami").await.status == 200).await;
+
     office.world.clock.advance(Duration::from_secs(2));
     let url = format!("{}/jwt/auth?scope=repository:virtual_registries/container/1/a:pull", office.world.base());
     let answer = office.world.request_url(Method::GET, &url, &[("authorization", "Bearer rst_old")]).await;
     assert!(answer.message().contains("unknown, revoked or expired"));
+
     let story = office.other_maintainer().story(id(&answer)).await;
     assert_eq!(story["summary"], "The client's token expired at 1970-01-01T00:16:41.000Z.");
     assert_eq!(story["principal"], "token:old");
@@ -351,6 +360,7 @@ async fn each_role_reads_its_part_of_a_story() {
         let header = format!("Bearer {token}");
         office.world.request(Method::GET, &manifest("a", "1"), &[("authorization", &header)]).await
     };
+
     let of_colleague = pull("rst_maintainer").await;
     let seen = async |client: ApiClient<'_>, answer| {
         let story = client.story(id(answer)).await;
@@ -359,6 +369,7 @@ async fn each_role_reads_its_part_of_a_story() {
         (story["principal"].clone(), story["client"].clone(), has_detail)
     };
     let named = |name: &str| (json!(format!("token:{name}")), json!("127.0.0.1"), false);
+
     assert!(seen(office.admin(), &of_colleague).await.2);
     assert_eq!(seen(office.maintainer(), &of_colleague).await, named("rst_maintainer"));
     assert_eq!(seen(office.reader(), &of_colleague).await, (Value::Null, Value::Null, false));
@@ -369,8 +380,10 @@ async fn each_role_reads_its_part_of_a_story() {
         let why = client.why(id(&of_colleague)).await;
         assert_eq!((&why["stories"], &why["last_hour"]), (&json!([]), &json!([])));
     }
+
     let own = pull("rst_reader").await;
     assert_eq!(seen(office.reader(), &own).await, named("rst_reader"));
+
     let anonymous = office.world.get(&manifest("a", "1")).await;
     assert_eq!(office.client(None).story(id(&anonymous)).await["principal"], "anonymous");
     office.client(None).get("/api/v1/why?text=502+Bad+Gateway").await.unauthorized();

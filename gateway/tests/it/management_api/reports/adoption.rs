@@ -114,16 +114,19 @@ async fn the_report_has_weeks_teams_and_images_to_replace() {
         (14, 1, "library/python:3.13-slim", "job:old/job", 100),
     ];
     office.record_pulls(1, &pulls).await;
+
     let report = office.adoption("?weeks=2").await;
     assert_eq!((&report["total"], &report["is_complete"]), (&counts(20, 10, 7), &json!(true)));
     assert_eq!(report["hardened_upstreams"][0]["name"], "second");
     assert_eq!((&report["weeks"][0]["pulls"], &report["weeks"][1]["pulls"]), (&json!(2), &json!(18)));
+
     let teams = json!([
         { "group_id": 1, "name": "shop", "total": counts(5, 0, 5), "weeks": [counts(0, 0, 0), counts(5, 0, 5)] },
         { "group_id": 1, "name": "data", "total": counts(12, 10, 2), "weeks": [counts(2, 0, 2), counts(10, 10, 0)] },
         { "group_id": 1, "name": "token:ci", "total": counts(3, 0, 0), "weeks": [counts(0, 0, 0), counts(3, 0, 0)] },
     ]);
     assert_eq!(report["teams"], teams);
+
     let [image] = &report["images"].as_array().unwrap()[..] else { panic!("{report}") };
     assert_eq!(
         image["counterpart"],
@@ -226,17 +229,20 @@ async fn exceptions_come_first_and_private_names_are_not_sent() {
     let private = office.upstream("private").await;
     let sign_in = json!({ "username": "u", "password": "p" });
     assert_eq!(office.maintainer().patch(&format!("/api/v1/upstreams/{private}"), sign_in).await.status, 200);
+
     let epoch = office.world.configuration().await.upstreams[1].epoch;
     let exceptions = json!({ "counterparts": ["golang:*=golang:1.25-dev", "python = none"] });
     let changed = office.maintainer().patch("/api/v1/upstreams/2", exceptions).await;
     assert_eq!(changed.body["counterparts"], json!(["golang:* = golang:1.25-dev", "python = none"]));
     assert_eq!(office.world.configuration().await.upstreams[1].epoch, epoch);
+
     let pulls = [
         (0, 1, "library/golang:1.25", "token:ci", 1),
         (0, 1, "library/python:3.13", "token:ci", 2),
         (0, private, "secret/app:1", "token:ci", 4),
     ];
     office.record_pulls(1, &pulls).await;
+
     let report = office.adoption("").await;
     assert_eq!(report["total"], counts(7, 0, 1));
     assert_eq!(
@@ -273,12 +279,14 @@ async fn a_trial_counts_what_the_rule_would_have_refused_and_changes_nothing() {
     ];
     office.record_pulls(1, &pulls).await;
     let trial = async |query: &str| office.reader().get(&format!("/api/v1/upstreams/1/filters/trial?{query}")).await;
+
     let denied = trial("rule=deny+python").await.body;
     for (name, expected) in [("pulls", 9), ("upstream_pulls", 11), ("principals", 2), ("teams", 1), ("images", 2)] {
         assert_eq!(denied[name], expected, "{name}");
     }
     assert_eq!(denied["refused"][0]["principal"], "job:shop/checkout");
     assert_eq!(denied["last_pulled_at"], "1970-01-31T00:00:00.000Z");
+
     assert_eq!(trial("rule=deny+python&days=7").await.body["pulls"], 5);
     assert_eq!(trial("rule=allow+python").await.body["refused"][0]["image"], "docker.io/library/ruby");
     assert_eq!(trial("rule=python").await.status, 400);

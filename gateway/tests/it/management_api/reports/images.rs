@@ -24,6 +24,7 @@ async fn with_images() -> ManagementWorld {
             assert_eq!(office.world.get(&blob(repository, content.digest())).await.status, 200);
         }
     }
+
     let objects = async || office.admin().get("/api/v1/storage").await.body["uses"][0]["objects"].clone();
     eventually("all objects are recorded", async || objects().await == 9).await;
     eventually("all tags and pulls are listed", async || {

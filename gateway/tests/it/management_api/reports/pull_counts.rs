@@ -57,6 +57,7 @@ impl ManagementWorld {
 async fn a_pull_counts_once_however_a_client_reaches_the_image() {
     let (office, index, image) = with_images().await;
     let platform = index.images()[0].digest();
+
     for requests in [
         &[(Method::HEAD, "multi"), (Method::GET, index.digest()), (Method::GET, platform)][..],
         &[(Method::GET, "multi"), (Method::GET, platform)],
@@ -68,6 +69,7 @@ async fn a_pull_counts_once_however_a_client_reaches_the_image() {
     ] {
         office.request_manifests(requests).await;
     }
+
     let counts = office.counts_after_all_requests().await;
     assert_eq!(counts["hits"], 5, "the first pull of each tag waited");
     assert_eq!(office.pulls_by_tag(7).await, json!({ "multi": 3, "single": 2, "by digest": 2 }));

@@ -79,6 +79,7 @@ async fn a_scrub_repairs_missing_truncated_and_damaged_objects() {
     };
     let stored = async || office.admin().get("/api/v1/storage").await.body["uses"][0]["objects"] == json!(9);
     eventually("all objects are recorded", stored).await;
+
     for (number, path) in objects().iter().enumerate() {
         let bytes = std::fs::read(path).unwrap();
         match number % 3 {
@@ -87,6 +88,7 @@ async fn a_scrub_repairs_missing_truncated_and_damaged_objects() {
             _ => std::fs::write(path, vec![b'x'; bytes.len()]).unwrap(),
         }
     }
+
     let scrub = async || {
         let reply = office.admin().post("/api/v1/storage/scrub", json!({})).await;
         reply.body.as_array().unwrap().last().unwrap().clone()
@@ -96,6 +98,7 @@ async fn a_scrub_repairs_missing_truncated_and_damaged_objects() {
         (&first["damaged_objects"], &first["repaired_objects"], &first["is_complete"]),
         (&json!(9), &json!(9), &json!(true))
     );
+
     eventually("the repaired objects are recorded", stored).await;
     let second = scrub().await;
     assert_eq!((&second["verified_objects"], &second["damaged_objects"]), (&json!(9), &json!(0)));
@@ -109,14 +112,17 @@ async fn what_a_scrub_cannot_repair_is_repaired_by_the_next_one() {
     pull(&office.world, "app", &image).await;
     let stored = async || office.admin().get("/api/v1/storage").await.body["uses"][0]["objects"] == json!(2);
     eventually("the image is recorded", stored).await;
+
     std::fs::remove_file(object(&office.world, image.layers()[0].digest())).unwrap();
     let scrub = async || {
         let reply = office.admin().post("/api/v1/storage/scrub", json!({})).await;
         let last = reply.body.as_array().unwrap().last().unwrap().clone();
         ["damaged_objects", "repaired_objects"].map(|field| last[field].as_u64().unwrap())
     };
+
     office.world.upstream().set_faults([Fault::status(503, "UNAVAILABLE")]);
     assert_eq!(scrub().await, [1, 0]);
+
     office.world.upstream().set_faults([]);
     // The circuit breaker of the upstream closes again.
     office.world.clock.advance(Duration::from_secs(60));
@@ -134,6 +140,7 @@ async fn a_scrub_repairs_a_manifest_that_is_still_in_memory() {
     }
     let stored = async || office.admin().get("/api/v1/storage").await.body["uses"][0]["objects"] == json!(4);
     eventually("both images are recorded", stored).await;
+
     let requests = || office.world.upstream().counters().of(Kind::ManifestGet);
     let before = requests();
     let purged = EntryRef {
@@ -147,6 +154,7 @@ async fn a_scrub_repairs_a_manifest_that_is_still_in_memory() {
         requests() > before
     })
     .await;
+
     std::fs::write(object(&office.world, image.digest()), "damaged").unwrap();
     let before = requests();
     let reply = office.admin().post("/api/v1/storage/scrub", json!({})).await;

@@ -144,6 +144,7 @@ async fn the_owner_of_a_shared_upstream_sees_other_groups_as_one_sum() {
     let link = Command::Link { registry: RegistryId(2), upstream: UpstreamId(1), at_most: 10, across_groups: true };
     office.world.meta.propose(link).await.unwrap();
     office.world.restart().await;
+
     for (seed, registry, token) in [(1, 1, "rst_reader"), (2, 2, "rst_other_reader"), (3, 2, "rst_other_reader")] {
         let repository = format!("a{seed}");
         pushed(&office.world, &repository, seed);
@@ -155,6 +156,7 @@ async fn the_owner_of_a_shared_upstream_sees_other_groups_as_one_sum() {
         let authorization = format!("Bearer {token}");
         assert_eq!(office.world.request_url(Method::GET, &url, &[("authorization", &authorization)]).await.status, 200);
     }
+
     let accounts = async |client: ApiClient<'_>| {
         client.get("/api/v1/traffic/pull_limit?upstream_id=1").await.body["accounts"].clone()
     };
@@ -165,6 +167,7 @@ async fn the_owner_of_a_shared_upstream_sees_other_groups_as_one_sum() {
     assert_eq!(accounts(office.admin()).await, json!([guest, owner]));
     assert_eq!(accounts(office.reader()).await, json!([unnamed, owner]));
     assert_eq!(accounts(office.other_maintainer()).await, json!([guest]));
+
     office.world.clock.advance(2 * HOUR);
     office.world.restart().await;
     assert_eq!(accounts(office.admin()).await, json!([]), "the default is the last hour");

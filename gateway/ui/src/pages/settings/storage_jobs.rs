@@ -215,6 +215,7 @@ mod tests {
             is_complete: true,
             ..Garbage::default()
         };
+
         for (garbage, is_dry_run, expected) in [
             (
                 Garbage { is_complete: false, ..found.clone() },

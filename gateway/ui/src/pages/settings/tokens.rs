@@ -388,6 +388,7 @@ mod tests {
             last_used_at: None,
             previous_expires_at: None,
         };
+
         for (ends, expected) in [
             (&[Some(100)][..], None),
             (&[None, Some(130)], None),

@@ -272,6 +272,7 @@ mod tests {
                 delivered_at,
                 error,
             };
+
             assert_eq!(delivery_status(&webhook).text, expected);
         }
     }

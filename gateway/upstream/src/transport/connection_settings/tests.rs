@@ -19,6 +19,7 @@ fn hosts_have_the_same_form_as_in_urls() {
         let host = host(text);
         assert_eq!((host.name.as_str(), host.ports().collect::<Vec<_>>()), (name, ports.to_vec()), "{text}");
     }
+
     for text in [
         "",
         "https://a",
@@ -38,6 +39,7 @@ fn hosts_have_the_same_form_as_in_urls() {
     ] {
         assert!(text.parse::<ConnectionHost>().is_err(), "{text}");
     }
+
     assert!(host("a").overlaps(&host("A:443")) && host("a").overlaps(&host("a:80")));
     assert!(!host("a").overlaps(&host("a:5000")) && !host("a:80").overlaps(&host("a:443")));
 }

@@ -57,6 +57,7 @@ mod tests {
             (Some("bytes=x-y"), RequestedRange::Whole),
             (Some("lines=0-1"), RequestedRange::Whole),
         ];
+
         for (header, expected) in table {
             assert_eq!(parse(header, 10), expected, "{header:?}");
         }

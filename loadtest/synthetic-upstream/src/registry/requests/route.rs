@@ -194,6 +194,7 @@ mod tests {
             ("/v2/a/manifests/", Route::Unknown { path: name("/v2/a/manifests/") }),
             ("/", Route::Unknown { path: name("/") }),
         ];
+
         for (path, route) in table {
             assert_eq!(get(path), route, "{path}");
         }

@@ -57,6 +57,7 @@ fn linearizable_histories_are_accepted() {
         // Only the order 2, 1 is consistent with the last read, and only if the first read comes between them.
         ("the search has to backtrack", &[w(1, 0, 10, 1), w(2, 0, 10, 2), r(3, 1, 9, 2), r(4, 11, 12, 1)]),
     ];
+
     for (name, lines) in table {
         assert_eq!(check(&history(lines)).map(|checked| checked.operations), Ok(lines.len()), "{name}");
     }
@@ -83,6 +84,7 @@ fn other_histories_are_rejected() {
             &[w(1, 0, 20, 1), w(2, 0, 20, 2), r(3, 1, 2, 1), r(3, 3, 4, 2), r(4, 5, 6, 1)],
         ),
     ];
+
     for (name, lines) in table {
         assert!(check(&history(lines)).is_err(), "{name}");
     }

@@ -182,6 +182,7 @@ fn ten_thousand_writes_are_checked() {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (seed >> 33) % below
     };
+
     let mut steps: Vec<Vec<Step>> = vec![Vec::new(); keys as usize];
     for _ in 0..15_000 {
         let kind = match draw(30) {
@@ -199,6 +200,7 @@ fn ten_thousand_writes_are_checked() {
         }
     }
     assert!(history.acknowledged() > 8_500 && history.unknown() > 800);
+
     let began = Instant::now();
     let checked = check(&history).unwrap();
     assert_eq!((checked.keys, checked.operations), (keys as usize, 15_000));

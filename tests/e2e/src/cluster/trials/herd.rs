@@ -30,6 +30,7 @@ async fn concurrent_pulls_of_one_image_cause_one_download() {
     }
     let mut slowest = began.elapsed();
     measured!("docker, podman and containerd pulled in {slowest:.1?}");
+
     let report = load.report(TIMEOUT).await;
     report.assert_no_failure("concurrent pulls");
     assert_eq!(report.pulls, clients);
@@ -41,6 +42,7 @@ async fn concurrent_pulls_of_one_image_cause_one_download() {
         direct.slowest,
         report.slowest
     );
+
     let counters = world.upstream.counters().await;
     measured!("the upstream answered {} GETs for {} blobs and a manifest", counters.gets().len(), image.blobs.len());
     // On a machine that is so slow that a gateway is silent for longer than a session lasts, another gateway takes its

@@ -36,6 +36,7 @@ async fn pulls_and_writes_continue_when_the_leader_is_killed() {
                 .await,
         );
     }
+
     let names: Vec<String> = images.iter().map(|image| image.at(world.balancer)).collect();
     let mut args = vec!["--runners", "8", "--time", "1h"];
     args.extend(names.iter().map(String::as_str));
@@ -50,6 +51,7 @@ async fn pulls_and_writes_continue_when_the_leader_is_killed() {
         let ClusterFixture { nodes, network, sandbox, .. } = &mut world;
         nodes[leader].start(sandbox, network);
     }
+
     load.interrupt();
     let report = load.report(TIMEOUT).await;
     report.assert_no_failure("pulls while leaders were killed");
@@ -70,10 +72,12 @@ async fn no_acknowledged_write_is_lost_under_random_kills() {
     let mut leaders = 0;
     let mut succeeded = 0;
     let began = Instant::now();
+
     for kill in 1..=kills {
         // Some writes succeed between any two kills, so that each kill could lose some.
         let goal = writers.acknowledged() + writes / (2 * kills);
         wait_until("writes are acknowledged", TIMEOUT, async || writers.acknowledged() >= goal).await;
+
         let leader = world.until_leader_elected().await;
         let victim = if draw.random_bool(0.6) { leader } else { draw.random_range(0..3) };
         leaders += u64::from(victim == leader);
@@ -90,18 +94,21 @@ async fn no_acknowledged_write_is_lost_under_random_kills() {
         } else {
             tokio::time::sleep(Duration::from_millis(draw.random_range(0..1_200))).await;
         }
+
         let ClusterFixture { nodes, network, sandbox, .. } = &mut world;
         nodes[victim].start(sandbox, network);
         if let Some(second) = second {
             nodes[second].start(sandbox, network);
         }
     }
+
     while writers.acknowledged() < writes {
         let goal = writes.min(writers.acknowledged() + 500);
         wait_until("writes are acknowledged", TIMEOUT, async || writers.acknowledged() >= goal).await;
     }
     until_accepted(&world).await;
     let elapsed = began.elapsed();
+
     let meta = world.meta();
     let history = writers.history(&meta).await;
     let acknowledged = history.acknowledged();

@@ -45,6 +45,7 @@ async fn a_gateway_that_cannot_reach_the_leader_of_a_download_serves_the_blob() 
     let image = world.upstream.create_image("library/large:1", 13, &[40_000_000], false).await;
     let digest = image.largest().digest.clone();
     world.upstream.bandwidth(Some(8_000_000)).await;
+
     let leader = world.load(&[&image.at(world.gateways[0].pulls)]);
     let upstream = &world.upstream;
     wait_until("the download begins", TIMEOUT, async || upstream.counters().await.bytes_of(&digest) > 0).await;
@@ -55,6 +56,7 @@ async fn a_gateway_that_cannot_reach_the_leader_of_a_download_serves_the_blob() 
         upstream.counters().await.bytes_of(&digest) > 13_000_000
     })
     .await;
+
     world.network.partition(&["gateway1"], &["gateway2"]);
     for load in followers {
         let report = load.report(TIMEOUT).await;
@@ -77,6 +79,7 @@ async fn a_gateway_that_cannot_reach_the_leader_of_a_download_serves_the_blob() 
 async fn no_write_is_lost_when_the_leader_is_partitioned() {
     let mut world = ClusterFixture::start_on_hosts(THREE).await;
     let writers = Writers::start(12, 7, || world.meta());
+
     for (fault, blocks_sending, blocks_receiving) in
         [("isolated", true, true), ("unable to send", true, false), ("unable to receive", false, true)]
     {
@@ -96,6 +99,7 @@ async fn no_write_is_lost_when_the_leader_is_partitioned() {
         wait_until("writes are acknowledged", TIMEOUT, async || writers.acknowledged() >= goal).await;
         world.network.remove_faults();
     }
+
     until_accepted(&world).await;
     world.until_caught_up().await;
     let meta = world.meta();
@@ -132,6 +136,7 @@ async fn pull_over_bad_links(mut world: ClusterFixture) {
     measured!(
         "applied faults: 5 % packet loss between nodes ({lossy}), 2 MB/s for gateway1 ({slow}), 20 ms between gateway2 and node1 ({delayed})"
     );
+
     measured!("a write was accepted after {:.2?}", until_accepted(&world).await);
     let names: Vec<String> = world.gateways.iter().map(|gateway| image.at(gateway.pulls)).collect();
     let pulls = in_short_and_long(18, 60).to_string();
@@ -140,6 +145,7 @@ async fn pull_over_bad_links(mut world: ClusterFixture) {
     let report = world.load(&args).report(TIMEOUT).await;
     report.assert_no_failure("pulls over slow and lossy links");
     measured!("{} pulls, the slowest {:.2?}", report.pulls, report.slowest);
+
     let digest = &image.largest().digest;
     assert_eq!(world.upstream.counters().await.gets_of(digest), 1, "the blob was downloaded more than once");
 }

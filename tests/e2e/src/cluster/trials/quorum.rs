@@ -45,6 +45,7 @@ async fn pulls_succeed_without_a_quorum_and_without_any_node() {
     world.nodes[(leader + 2) % 3].kill();
     until_lost_quorum_is_reported(&world, leader).await;
     warm_pulls(&mut world, &names, "without a quorum").await;
+
     // Images with several layers, at every gateway.
     let mut cold = Vec::new();
     for (number, address) in addresses.iter().enumerate() {
@@ -58,6 +59,7 @@ async fn pulls_succeed_without_a_quorum_and_without_any_node() {
         measured!("a cold pull without a quorum took {:.2?}", report.slowest);
         cold.push(image);
     }
+
     // Each gateway downloads for its own clients, and only once.
     let shared = world.upstream.create_image("library/shared:1", 30, &[2_000_000], false).await;
     let load = world.load(&["--runners", "12", &shared.at(world.balancer)]);

@@ -38,18 +38,21 @@ async fn a_cluster_recovers_when_all_processes_are_killed() {
     for member in nodes.iter_mut().chain(gateways.iter_mut()) {
         member.start(sandbox, network);
     }
+
     measured!("a write was accepted {:.2?} after the restart of all processes", until_accepted(&world).await);
     for gateway in 0..3 {
         world.until_ready(gateway).await;
     }
     let goal = writers.acknowledged() + 500;
     wait_until("writes are acknowledged", TIMEOUT, async || writers.acknowledged() >= goal).await;
+
     world.pull_with_clients(&large, world.balancer, 6, TIMEOUT).await;
     world.upstream.take_down().await;
     for gateway in 0..3 {
         let address = world.gateways[gateway].pulls;
         world.pull_with_clients(&warm, address, 1, TIMEOUT).await;
     }
+
     let meta = world.meta();
     let history = writers.history(&meta).await;
     check(&history).unwrap_or_else(|verdict| panic!("{verdict}"));
@@ -143,6 +146,7 @@ async fn a_snapshot_restores_a_cluster_that_has_lost_all_nodes() {
     restore.args(["cluster", "restore", "--snapshot", &snapshot, "--node-id", "1", "--address", &address]);
     restore.args(["--data-dir", &data]);
     run(&mut restore);
+
     let ClusterFixture { nodes, network, sandbox, .. } = &mut world;
     for node in nodes.iter_mut() {
         node.start(sandbox, network);
@@ -154,6 +158,7 @@ async fn a_snapshot_restores_a_cluster_that_has_lost_all_nodes() {
         wait_until("a node answers", TIMEOUT, answers).await;
         world.administer(&["add", "--id", &(number + 1).to_string(), "--address", &address]);
     }
+
     // The gateways run on, and find the new cluster at the old addresses.
     world.until_recorded(&image).await;
     assert_eq!(world.meta().configuration(Consistency::Linearizable).await.unwrap().upstreams, upstreams);

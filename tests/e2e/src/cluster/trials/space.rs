@@ -71,6 +71,7 @@ async fn a_bucket_within_its_budget_serves_ten_times_as_much() {
         images.push(world.upstream.create_image(&name, seed, &[2_000_000, 900_000, 100_000], false).await);
     }
     world.upstream.bandwidth(Some(UPSTREAM)).await;
+
     let world = &world;
     let images = &images;
     let bucket = world.sandbox.path("s3/trials");
@@ -83,6 +84,7 @@ async fn a_bucket_within_its_budget_serves_ten_times_as_much() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
+
     let first = seed();
     let seeds = in_short_and_long(10, 1_000);
     let pulls = AtomicU64::new(0);
@@ -109,6 +111,7 @@ async fn a_bucket_within_its_budget_serves_ten_times_as_much() {
         done.cancel();
     };
     tokio::join!(work, watch);
+
     let largest = largest.into_inner();
     measured!(
         "seeds {first} to {}: {} pulls, all complete; the bucket had at most {:.0} % of its budget",
@@ -117,6 +120,7 @@ async fn a_bucket_within_its_budget_serves_ten_times_as_much() {
         largest as f64 / BUDGET as f64 * 100.0
     );
     assert!(largest < BUDGET + CLIENTS * 3_000_000, "the budget is {BUDGET}, and the bucket had {largest} bytes");
+
     let meta = world.meta();
     wait_until("bucket and metadata name the same objects", TIMEOUT, async || {
         let query = StorageQuery { region: RegionId::default_region(), after: Revision(0) };

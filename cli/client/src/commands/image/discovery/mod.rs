@@ -246,6 +246,7 @@ mod tests {
     #[test]
     fn images_are_found_in_lists_compose_files_and_kubernetes_manifests() {
         let kubernetes = "---\napiVersion: v1\nkind: Pod\nspec:\n  initContainers:\n  - {name: a, image: 'busybox:1'}\n  containers:\n  - name: image\n    image: quay.io/b/c:2\n---\n# empty\n---\nkind: List\nitems: [{image: \"x/y\"}]\n";
+
         for (text, expected) in [
             ("# release 7\nnginx:1.27\t# web\n\n  quay.io/a/b # note: b\n", &["nginx:1.27", "quay.io/a/b"][..]),
             (
@@ -287,6 +288,7 @@ mod tests {
         let dockerfile = "# syntax=docker/dockerfile:1\nARG V=1\nFROM --platform=$BUILDPLATFORM \\\n a/build:$V AS Build\n\
                           RUN --mount=type=bind,from=a/tool python <<EOF\nfrom os import path\nEOF\n\
                           from scratch\nCOPY --from=build / /\nCOPY --from=0 / /\nCOPY --from=a/files / /";
+
         for (text, images, left_out) in [
             (compose, &["a/app:2", "a/db"][..], &["the service own"][..]),
             (gitlab, &["a/base:1", "a/job:2", "a/db", "a/queue"], &["$CI_REGISTRY_IMAGE"]),
@@ -324,6 +326,7 @@ mod tests {
         .map(|text| (text, list_of(text)))
         .filter(|(_, list)| list.images != ["a/b"] || !list.unreadable.is_empty())
         .collect();
+
         assert!(wrong.is_empty(), "{wrong:#?}");
     }
 
@@ -381,11 +384,13 @@ mod tests {
             ("{kind: Pod, image: <your-image>}", &[], "<your-image>"),
             ("image: {{ .Values.image }}", &[], "{{ .Values.image }}"),
         ];
+
         let wrong: Vec<_> = rows
             .into_iter()
             .map(|(text, images, left_out)| (list_of(text), text, images, left_out))
             .filter(|(list, _, images, left_out)| list.images != *images || skipped(list) != [*left_out])
             .collect();
+
         assert!(wrong.is_empty(), "{wrong:#?}");
         assert_eq!(ImageList::of(&["oci://r.io/c:1".to_owned()]).images, ["r.io/c:1"]);
     }
