@@ -6,13 +6,13 @@
 #[path = "../tests/it/certificates.rs"]
 mod certificates;
 #[expect(dead_code, reason = "only the tests use all of it")]
-#[path = "../tests/it/net.rs"]
-mod net;
+#[path = "../tests/it/grpc_cluster.rs"]
+mod grpc_cluster;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use net::{Net, others};
+use grpc_cluster::{Net, others};
 use roadstead_node::{LocalMeta, Timing};
 use roadstead_proto::cache::lease::GatewayId;
 use roadstead_proto::configuration::registry::RegionId;

@@ -7,8 +7,8 @@ use std::process::Command;
 use roadstead_testkit::documentation::page;
 use roadstead_testkit::{POLL_INTERVAL, Process, Roadstead, TIMEOUT, command, files};
 
-use crate::cluster::world::Cluster;
-use crate::world::{REPOSITORY, ServerFixture, TAG};
+use crate::cluster::cluster_fixture::Cluster;
+use crate::test_env::{REPOSITORY, ServerFixture, TAG};
 
 const OFTEN: [&str; 2] = ["--backup-interval", "1s"];
 const ADMIN: &str = "rst_0123456789abcdef0123456789abcdef";

@@ -4,8 +4,8 @@ use std::fs;
 
 use roadstead_testkit::{Roadstead, command, refused, run};
 
-use crate::cluster::world::Cluster;
-use crate::world::{ServerFixture, TAG};
+use crate::cluster::cluster_fixture::Cluster;
+use crate::test_env::{ServerFixture, TAG};
 
 /// A stopped server with a cached image and a backup, whose upstream is gone.
 async fn stopped_server() -> ServerFixture {

@@ -4,7 +4,7 @@ use reqwest::Response;
 use roadstead_synthetic::content::digest_of;
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
-use crate::world::{LAYER_SIZE, ServerFixture, TAG};
+use crate::test_env::{LAYER_SIZE, ServerFixture, TAG};
 use roadstead_testkit::{Roadstead, Signal};
 
 /// How much of the layer arrives before the upstream stops sending.

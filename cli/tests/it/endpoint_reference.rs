@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use roadstead_testkit::documentation::{assert_generated, row};
 use serde_json::Value;
 
-use crate::world::ServerFixture;
+use crate::test_env::ServerFixture;
 
 const INTRODUCTION: &str = "# Endpoints
 

@@ -15,8 +15,8 @@ use roadstead_storage::local_files::ca_file::CaFile;
 use roadstead_storage::open::open_for_reading;
 use roadstead_synthetic::registry::{Authority, Config, Tls};
 
-use crate::cluster::world::Cluster;
-use crate::world::{ServerFixture, TAG};
+use crate::cluster::cluster_fixture::Cluster;
+use crate::test_env::{ServerFixture, TAG};
 use roadstead_testkit::{Roadstead, command};
 
 /// A certificate that expires at the beginning of the eleventh day from now.

@@ -10,8 +10,8 @@ use roadstead_testkit::cluster::NodeProcess;
 use roadstead_testkit::{Process, Roadstead};
 use tokio::net::TcpListener;
 
-use crate::cluster::world::Cluster;
-use crate::world::{ServerFixture, TAG, TO_LOOPBACK};
+use crate::cluster::cluster_fixture::Cluster;
+use crate::test_env::{ServerFixture, TAG, TO_LOOPBACK};
 
 /// The status and the error code of an S3 server's response, and the advice that Roadstead gives for them.
 const REFUSALS: [(u16, &str, &str); 4] = [

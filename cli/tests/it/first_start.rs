@@ -4,7 +4,7 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use crate::world::ServerFixture;
+use crate::test_env::ServerFixture;
 use roadstead_testkit::{Roadstead, files};
 
 /// The prefix in the banner's `docker pull` command.

@@ -3,7 +3,7 @@
 use reqwest::{Client, Method, StatusCode, Version};
 use roadstead_synthetic::registry::{Authority, Signed};
 
-use crate::world::{ServerFixture, TAG};
+use crate::test_env::{ServerFixture, TAG};
 use roadstead_testkit::{Roadstead, command, refused};
 
 /// A client that trusts only this authority.

@@ -2,7 +2,7 @@
 
 use std::net::TcpListener;
 
-use crate::world::{REPOSITORY, ServerFixture, TAG, TO_LOOPBACK};
+use crate::test_env::{REPOSITORY, ServerFixture, TAG, TO_LOOPBACK};
 use roadstead_testkit::{Roadstead, command, refused};
 
 #[tokio::test(flavor = "multi_thread")]

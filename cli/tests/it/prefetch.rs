@@ -2,7 +2,7 @@
 
 use roadstead_synthetic::registry::Kind;
 
-use crate::world::{ServerFixture, TAG};
+use crate::test_env::{ServerFixture, TAG};
 use roadstead_testkit::Roadstead;
 
 #[tokio::test(flavor = "multi_thread")]

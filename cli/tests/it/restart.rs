@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use serde_json::Value;
 
-use crate::world::{ServerFixture, TAG};
+use crate::test_env::{ServerFixture, TAG};
 use roadstead_testkit::{Roadstead, files, refused};
 
 #[tokio::test(flavor = "multi_thread")]

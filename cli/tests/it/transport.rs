@@ -5,7 +5,7 @@ use std::sync::Arc;
 use roadstead_synthetic::registry::{Authority, Config, Kind, Protocol, Tls};
 
 use crate::proxy::Proxy;
-use crate::world::{ServerFixture, TAG};
+use crate::test_env::{ServerFixture, TAG};
 use roadstead_testkit::{Roadstead, refused};
 
 /// A world whose upstream uses TLS. Its authority is in `ca.pem`.

@@ -1,6 +1,6 @@
 //! Invalid usage and configuration: exit code 64, an error message, and no changes.
 
-use crate::world::ServerFixture;
+use crate::test_env::ServerFixture;
 use roadstead_testkit::{Roadstead, command, refused};
 
 #[tokio::test(flavor = "multi_thread")]

@@ -11,7 +11,7 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_synthetic::image::Image;
 use serde_json::{Value, json};
 
-use crate::support::world::{Answer, GatewayFixture, blob, eventually, manifest};
+use crate::support::gateway::{Answer, GatewayFixture, blob, eventually, manifest};
 
 const ADMIN: &str = "rst_admin";
 

@@ -10,7 +10,7 @@ use roadstead_synthetic::content::digest_of;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{self, Effect, Fault, Kind};
 
-use crate::support::world::{GatewayFixture, blob, eventually, manifest, pause_time, read};
+use crate::support::gateway::{GatewayFixture, blob, eventually, manifest, pause_time, read};
 
 fn hang(after: u64) -> Fault {
     Fault::new(Effect::Hang { after }).on(Kind::BlobGet)

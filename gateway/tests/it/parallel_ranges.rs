@@ -6,7 +6,7 @@ use reqwest::Method;
 use roadstead_synthetic::image::{Blob, Image};
 use roadstead_synthetic::registry::{Auth, Bandwidth, Config, Effect, Fault, Kind, Redirect, TokenAuth};
 
-use crate::support::world::{GatewayFixture, blob, eventually, manifest, pause_time};
+use crate::support::gateway::{GatewayFixture, blob, eventually, manifest, pause_time};
 
 async fn with_slow_cdn(size: u64) -> (GatewayFixture, Blob) {
     with_slow_connections(size, Some(Redirect::default())).await

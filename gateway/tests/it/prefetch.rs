@@ -7,7 +7,7 @@ use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::{Config, Effect, Fault, Kind, Redirect};
 use serde_json::{Value, json};
 
-use crate::support::world::{GatewayFixture, blob, eventually, manifest, read};
+use crate::support::gateway::{GatewayFixture, blob, eventually, manifest, read};
 
 const FOREIGN: &str = "application/vnd.docker.image.rootfs.foreign.diff.tar.gzip";
 

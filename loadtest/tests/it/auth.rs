@@ -4,7 +4,7 @@ use reqwest::{Method, Response};
 use roadstead_synthetic::registry::{Auth, Config, Counters, Credentials, Kind, TokenAuth, TokenField, TokenRefusal};
 use serde_json::Value;
 
-use crate::world::{REPOSITORY, UpstreamFixture, header, manifest_path};
+use crate::registry_fixture::{REPOSITORY, UpstreamFixture, header, manifest_path};
 
 const SCOPE: &str = "repository:library/demo:pull";
 

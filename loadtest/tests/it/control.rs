@@ -5,7 +5,7 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Change, Config};
 use serde_json::{Value, json};
 
-use crate::world::{UpstreamFixture, header, manifest_path};
+use crate::registry_fixture::{UpstreamFixture, header, manifest_path};
 
 /// A world with a separate port for `/_control/`.
 async fn world() -> UpstreamFixture {

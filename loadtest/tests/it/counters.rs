@@ -2,7 +2,7 @@
 
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
-use crate::world::{REPOSITORY, UpstreamFixture, blob_path, manifest_path};
+use crate::registry_fixture::{REPOSITORY, UpstreamFixture, blob_path, manifest_path};
 
 #[tokio::test]
 async fn every_request_is_counted_by_kind_and_name() {

@@ -6,7 +6,7 @@ use reqwest::{Method, Response};
 use roadstead_synthetic::content::digest_of;
 use roadstead_synthetic::registry::{Auth, Config, Effect, Fault, Kind, Redirect, TokenAuth};
 
-use crate::world::{REPOSITORY, UpstreamFixture, drain, header, manifest_path};
+use crate::registry_fixture::{REPOSITORY, UpstreamFixture, drain, header, manifest_path};
 
 impl UpstreamFixture {
     async fn get_range(&self, range: &str) -> Response {

@@ -6,7 +6,7 @@ use reqwest::Method;
 use roadstead_synthetic::content::digest_of;
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
-use crate::world::{UpstreamFixture, drain, header, manifest_path};
+use crate::registry_fixture::{UpstreamFixture, drain, header, manifest_path};
 
 #[tokio::test]
 async fn a_status_replaces_the_answer() {

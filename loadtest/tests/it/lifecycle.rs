@@ -2,7 +2,7 @@
 
 use roadstead_synthetic::registry::{Config, Effect, Fault, Kind, Redirect};
 
-use crate::world::{UpstreamFixture, header, manifest_path};
+use crate::registry_fixture::{UpstreamFixture, header, manifest_path};
 
 #[tokio::test]
 async fn a_stopped_upstream_refuses_connections_and_comes_back() {

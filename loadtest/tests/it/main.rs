@@ -12,6 +12,6 @@ mod profiles;
 mod pull;
 mod puller;
 mod redirect;
+mod registry_fixture;
 mod shaping;
 mod tls;
-mod world;

@@ -5,7 +5,7 @@ use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::{Auth, Config, Kind, Profile, RateLimit, Recipe};
 use serde_json::Value;
 
-use crate::world::{REPOSITORY, UpstreamFixture, blob_path, header, manifest_path};
+use crate::registry_fixture::{REPOSITORY, UpstreamFixture, blob_path, header, manifest_path};
 
 const USER: Option<(&str, &str)> = Some(("user", "secret"));
 

@@ -6,7 +6,7 @@ use roadstead_synthetic::image::{Form, Image, Manifest};
 use roadstead_synthetic::index::Index;
 use serde_json::Value;
 
-use crate::world::{REPOSITORY, UpstreamFixture, blob_path, header, manifest_path};
+use crate::registry_fixture::{REPOSITORY, UpstreamFixture, blob_path, header, manifest_path};
 
 async fn json(response: reqwest::Response) -> Value {
     serde_json::from_slice(&response.bytes().await.unwrap()).unwrap()

@@ -7,7 +7,7 @@ use roadstead_synthetic::image::{Form, Image};
 use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind, TokenAuth};
 
-use crate::world::{REPOSITORY, UpstreamFixture};
+use crate::registry_fixture::{REPOSITORY, UpstreamFixture};
 
 struct Puller(Options);
 

@@ -4,7 +4,7 @@ use reqwest::Method;
 use roadstead_synthetic::content::digest_of;
 use roadstead_synthetic::registry::{Config, Kind, Redirect};
 
-use crate::world::{UpstreamFixture, header, manifest_path};
+use crate::registry_fixture::{UpstreamFixture, header, manifest_path};
 
 async fn world(redirect: Redirect) -> UpstreamFixture {
     UpstreamFixture::with(Config { redirect: Some(redirect), ..Config::default() }).await

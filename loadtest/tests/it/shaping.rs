@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use roadstead_synthetic::registry::{Bandwidth, Config};
 
-use crate::world::UpstreamFixture;
+use crate::registry_fixture::UpstreamFixture;
 
 async fn world(bandwidth: Bandwidth) -> UpstreamFixture {
     UpstreamFixture::with(Config { bandwidth, ..Config::default() }).await

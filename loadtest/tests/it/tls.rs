@@ -8,7 +8,7 @@ use roadstead_synthetic::registry::{
     Auth, Authority, Config, Effect, Fault, Kind, Protocol, Redirect, Signed, Tls, TokenAuth,
 };
 
-use crate::world::{UpstreamFixture, header, manifest_path};
+use crate::registry_fixture::{UpstreamFixture, header, manifest_path};
 
 /// A world with TLS, and a client that trusts its certificate.
 async fn world(

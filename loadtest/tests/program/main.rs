@@ -6,8 +6,8 @@
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod local_roadstead;
+#[path = "../it/registry_fixture.rs"]
+#[allow(dead_code, reason = "the tests in `it` use the rest")]
+mod registry_fixture;
 mod run;
 mod upstream;
-#[path = "../it/world.rs"]
-#[allow(dead_code, reason = "the tests in `it` use the rest")]
-mod world;

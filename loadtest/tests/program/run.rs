@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind};
 use serde_json::Value;
 
-use crate::world::{REPOSITORY, UpstreamFixture};
+use crate::registry_fixture::{REPOSITORY, UpstreamFixture};
 
 async fn program(args: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_roadstead-loadtest"));

@@ -6,7 +6,7 @@ use roadstead_synthetic::content::digest_of;
 use roadstead_synthetic::image::Image;
 use roadstead_testkit::Process;
 
-use crate::world::client;
+use crate::registry_fixture::client;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_roadstead-loadtest");
 

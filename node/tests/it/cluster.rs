@@ -14,7 +14,7 @@ use roadstead_proto::metadata::{Leases, MetaError, MetaStore};
 use roadstead_proto::time::Timestamp;
 use tempfile::TempDir;
 
-use crate::world::{bootstrap, names, put_token, put_tokens, tokens};
+use crate::member_fixture::{bootstrap, names, put_token, put_tokens, tokens};
 
 const SECOND: Duration = Duration::from_secs(1);
 

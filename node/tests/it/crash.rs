@@ -8,7 +8,7 @@ use roadstead_proto::clock::SystemClock;
 use roadstead_proto::metadata::query::Consistency;
 use tokio::task::JoinSet;
 
-use crate::world::{ClusterFixture, names, put_token, put_tokens, tokens};
+use crate::member_fixture::{ClusterFixture, names, put_token, put_tokens, tokens};
 
 /// Writes until the member fails, and returns the acknowledged names.
 async fn write_until_failure(meta: Arc<LocalMeta>, writer: u64) -> Vec<String> {

@@ -11,8 +11,8 @@ use roadstead_proto::clock::SystemClock;
 use roadstead_proto::metadata::query::Consistency;
 use tempfile::TempDir;
 
-use crate::net::Net;
-use crate::world::{ClusterFixture, bootstrap, names, put_token, put_tokens, tokens};
+use crate::grpc_cluster::Net;
+use crate::member_fixture::{ClusterFixture, bootstrap, names, put_token, put_tokens, tokens};
 
 const FILES: [&str; 4] = ["marker", "log.redb", "state.redb", "snapshot"];
 const IN_SNAPSHOT: &str = "token-in-the-snapshot";

@@ -16,7 +16,7 @@ use roadstead_proto::metadata::{Leases, MetaError};
 use tempfile::TempDir;
 use tokio::time::{Instant, timeout};
 
-use crate::world::{bootstrap, names, put_token, put_tokens, tokens};
+use crate::member_fixture::{bootstrap, names, put_token, put_tokens, tokens};
 
 async fn start(directory: &Path, disk: &FullDisk) -> Result<Node, StartError> {
     let components = Components { file_access: Arc::new(disk.clone()), ..Components::default() };

@@ -11,8 +11,8 @@ use roadstead_proto::metadata::{MetaError, MetaStore as _};
 use roadstead_proto::time::Timestamp;
 use roadstead_rpc::pb::admin::v1 as pb;
 
-use crate::net::{Net, others};
-use crate::world::{bootstrap, names, put_token, put_tokens, tokens};
+use crate::grpc_cluster::{Net, others};
+use crate::member_fixture::{bootstrap, names, put_token, put_tokens, tokens};
 
 async fn three() -> (Net, u64) {
     let net = Net::group(3).await;

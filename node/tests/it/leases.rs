@@ -12,7 +12,7 @@ use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::{Leases, MetaError};
 use roadstead_proto::time::Timestamp;
 
-use crate::world::ClusterFixture;
+use crate::member_fixture::ClusterFixture;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -1,5 +1,6 @@
 //! Tests of the raft metadata node through its public interface.
 
+mod address_changes;
 mod certificates;
 mod cluster;
 mod conformance;
@@ -7,16 +8,15 @@ mod crash;
 mod damage;
 mod full_disk;
 mod group;
+mod grpc_cluster;
 mod leases;
+mod maintenance;
+mod member_fixture;
 mod membership;
-mod moves;
-mod net;
 mod restart;
 mod restore;
 mod roles;
 mod snapshot;
 mod start;
 mod trust;
-mod upkeep;
 mod watch;
-mod world;

@@ -8,8 +8,8 @@ use roadstead_proto::metadata::query::Consistency;
 use roadstead_rpc::pb::admin::v1 as pb;
 use tonic::Code;
 
-use crate::net::{Net, others};
-use crate::world::{bootstrap, names, put_token, put_tokens, tokens};
+use crate::grpc_cluster::{Net, others};
+use crate::member_fixture::{bootstrap, names, put_token, put_tokens, tokens};
 
 async fn wait_for_tokens(net: &Net, id: u64, expected: &[String]) {
     let wait = async {

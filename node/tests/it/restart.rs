@@ -4,7 +4,7 @@ use roadstead_node::Role;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore};
 
-use crate::world::{ClusterFixture, names, put_tokens, tokens};
+use crate::member_fixture::{ClusterFixture, names, put_tokens, tokens};
 
 #[tokio::test(start_paused = true)]
 async fn a_restarted_member_keeps_its_state_and_leads_again() {
@@ -43,7 +43,7 @@ async fn a_graceful_stop_leaves_no_entry_to_apply_again() {
 async fn a_member_whose_disk_fails_stops_with_the_reason() {
     let world = ClusterFixture::start().await;
     world.power.cut();
-    let outcome = crate::world::put_token(&world.meta(), "lost").await;
+    let outcome = crate::member_fixture::put_token(&world.meta(), "lost").await;
     assert!(outcome.is_err());
     let reason = world.node().stopped().await;
     assert!(reason.contains("power is off"), "{reason}");

@@ -19,8 +19,8 @@ use roadstead_proto::metadata::{Leases as _, MetaError, MetaStore as _};
 use roadstead_proto::time::Timestamp;
 use roadstead_rpc::pb::admin::v1 as pb;
 
-use crate::net::Net;
-use crate::world::{bootstrap, names, put_token, put_tokens, tokens};
+use crate::grpc_cluster::Net;
+use crate::member_fixture::{bootstrap, names, put_token, put_tokens, tokens};
 
 fn open(file: &Path) -> std::fs::File {
     std::fs::File::open(file).expect("a file")

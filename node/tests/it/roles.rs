@@ -12,7 +12,7 @@ use roadstead_rpc::pb::raft::v1::raft_client::RaftClient;
 use tonic::Code;
 
 use crate::certificates::Authority;
-use crate::net::Net;
+use crate::grpc_cluster::Net;
 
 fn envelope(cluster: &str, to: u64) -> pb::Envelope {
     pb::Envelope { cluster: cluster.to_owned(), from: 9, to }

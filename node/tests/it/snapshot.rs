@@ -8,7 +8,7 @@ use roadstead_node::{Compaction, Config, Status};
 use roadstead_proto::clock::SystemClock;
 use roadstead_proto::metadata::query::Consistency;
 
-use crate::world::{ClusterFixture, names, put_tokens, tokens};
+use crate::member_fixture::{ClusterFixture, names, put_tokens, tokens};
 
 fn compact_often(config: &mut Config) {
     config.compaction = Compaction::every(50, 10);

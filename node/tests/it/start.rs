@@ -4,7 +4,7 @@ use std::fs;
 
 use roadstead_node::{Components, Config, Node, StartError};
 
-use crate::world::ClusterFixture;
+use crate::member_fixture::ClusterFixture;
 
 async fn refusal(config: Config) -> StartError {
     match Node::start(config, Components::default()).await {

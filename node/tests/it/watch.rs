@@ -9,8 +9,8 @@ use roadstead_proto::metadata::outcome::{Change, WatchEvent};
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore, Watch};
 
-use crate::net::{Net, others};
-use crate::world::{ClusterFixture, bootstrap, put_tokens, tokens};
+use crate::grpc_cluster::{Net, others};
+use crate::member_fixture::{ClusterFixture, bootstrap, put_tokens, tokens};
 
 async fn next(watch: &mut Watch) -> Change {
     let change = tokio::time::timeout(TEST_TIMEOUT, watch.next_change()).await;

@@ -17,7 +17,7 @@ use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::time::Timestamp;
 use roadstead_state::read;
 
-use crate::world::{MANY, StateFixture, sealed};
+use crate::state_fixture::{MANY, StateFixture, sealed};
 
 const ONE: GroupId = GroupId(1);
 const TWO: GroupId = GroupId(2);

@@ -9,7 +9,7 @@ use roadstead_state::configuration::size_limit::configuration_size;
 use roadstead_state::read;
 
 use crate::image_statistics::{FREE_ROWS, pulled};
-use crate::world::StateFixture;
+use crate::state_fixture::StateFixture;
 
 const TODAY: Day = Day(20_784);
 

@@ -7,7 +7,9 @@ use roadstead_proto::metadata::command::{Command, UpdateRegistry};
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 
-use crate::world::{MANY, StateFixture, anonymous_upstream, create_registry, create_upstream, upstream_with_account};
+use crate::state_fixture::{
+    MANY, StateFixture, anonymous_upstream, create_registry, create_upstream, upstream_with_account,
+};
 
 const QUOTA: ConfigurationQuota = ConfigurationQuota { per_group: 1 << 20, total: 1 << 20 };
 

@@ -18,7 +18,7 @@ use roadstead_proto::records::statistics::{Counts, Series, StatisticsRow};
 use roadstead_proto::time::{DAY, Timestamp};
 use roadstead_state::query;
 
-use crate::world::{StateFixture, tag};
+use crate::state_fixture::{StateFixture, tag};
 
 const CHECK: &str = "scanned";
 const WORKER: &str = "scanner";

@@ -17,7 +17,7 @@ use roadstead_state::table::{CONTENT_ACCESS, TableId};
 
 use crate::objects::{digests, eviction};
 use crate::rules::change_rules;
-use crate::world::{StateFixture, by_digest, tag};
+use crate::state_fixture::{StateFixture, by_digest, tag};
 
 const GROUP: GroupId = GroupId(1);
 const DAY: Duration = Duration::from_secs(24 * 3600);

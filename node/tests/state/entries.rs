@@ -17,7 +17,7 @@ use roadstead_state::read;
 use roadstead_state::rows::Rows as _;
 use roadstead_state::table::{CONTENT_ACCESS, ENTRY_COUNTS, INDEXED, IndexKey, TAGS, TableId};
 
-use crate::world::{StateFixture, anonymous_upstream, by_digest, tag};
+use crate::state_fixture::{StateFixture, anonymous_upstream, by_digest, tag};
 
 const UPSTREAM: UpstreamId = UpstreamId(1);
 const MANIFEST: ContentKind = ContentKind::Manifest;

@@ -19,7 +19,7 @@ use roadstead_proto::time::{DAY, Timestamp};
 use roadstead_state::read;
 use roadstead_state::table::{DIGEST_FACTS, TableId};
 
-use crate::world::{StateFixture, by_digest, tag};
+use crate::state_fixture::{StateFixture, by_digest, tag};
 
 struct Repository {
     world: StateFixture,

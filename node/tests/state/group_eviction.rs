@@ -11,7 +11,7 @@ use roadstead_proto::metadata::command::Command;
 use roadstead_state::table::{GROUP_USAGE, OBJECTS};
 
 use crate::objects::{HOUR, digests, eviction};
-use crate::world::{MANY, StateFixture, by_digest};
+use crate::state_fixture::{MANY, StateFixture, by_digest};
 
 /// A world with a registry and an upstream of its own for each group.
 fn with_groups<const N: usize>(groups: [&str; N]) -> (StateFixture, [UpstreamId; N]) {

@@ -10,8 +10,8 @@ use roadstead_proto::time::Timestamp;
 use roadstead_state::read;
 use roadstead_state::table::{DAY_ROW_COUNTS, RowCountKey, TableId};
 
+use crate::state_fixture::StateFixture;
 use crate::statistics::ever;
-use crate::world::StateFixture;
 
 const ONE: RegistryId = RegistryId(1);
 const TWO: RegistryId = RegistryId(2);

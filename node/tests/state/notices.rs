@@ -14,7 +14,7 @@ use roadstead_proto::time::{DAY, Timestamp};
 use roadstead_state::query;
 use roadstead_state::table::TableId;
 
-use crate::world::StateFixture;
+use crate::state_fixture::StateFixture;
 
 struct Chat {
     world: StateFixture,

@@ -22,7 +22,7 @@ use roadstead_state::table::{
     eviction_key,
 };
 
-use crate::world::{StateFixture, anonymous_upstream, by_digest, tag};
+use crate::state_fixture::{StateFixture, anonymous_upstream, by_digest, tag};
 
 pub(crate) const HOUR: u64 = 3_600_000;
 

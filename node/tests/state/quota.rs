@@ -16,7 +16,9 @@ use roadstead_state::conformance::largest_upstream;
 use roadstead_state::table::GROUPS;
 
 use crate::access::{add_key, claim_rule, put_gitlab, put_provider, put_rule};
-use crate::world::{MANY, StateFixture, anonymous_upstream, create_registry, create_upstream, upstream_with_account};
+use crate::state_fixture::{
+    MANY, StateFixture, anonymous_upstream, create_registry, create_upstream, upstream_with_account,
+};
 
 /// Enough for one upstream of the largest size (about 263,000 bytes) per group, and three in total.
 const QUOTA: ConfigurationQuota = ConfigurationQuota { per_group: 300_000, total: 800_000 };

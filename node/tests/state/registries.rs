@@ -9,7 +9,9 @@ use roadstead_proto::metadata::outcome::{Changed, Outcome};
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::time::Timestamp;
 
-use crate::world::{MANY, StateFixture, anonymous_upstream, create_registry, create_upstream, upstream_with_account};
+use crate::state_fixture::{
+    MANY, StateFixture, anonymous_upstream, create_registry, create_upstream, upstream_with_account,
+};
 
 const MISSING: u64 = 99;
 

@@ -9,7 +9,7 @@ use roadstead_proto::records::facts::FactsQuery;
 use roadstead_state::read;
 use roadstead_state::table::TableId;
 
-use crate::world::{StateFixture, by_digest, tag};
+use crate::state_fixture::{StateFixture, by_digest, tag};
 
 fn with_upstream() -> (StateFixture, UpstreamId) {
     let mut world = StateFixture::new();

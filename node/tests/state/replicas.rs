@@ -27,7 +27,7 @@ use roadstead_proto::wire::Record;
 use roadstead_state::apply;
 use roadstead_state::memory::MemoryRows;
 
-use crate::world::{StateFixture, anonymous_upstream};
+use crate::state_fixture::{StateFixture, anonymous_upstream};
 
 fn entry() -> impl Strategy<Value = EntryRef> {
     (1u64..4, "[ab]", prop_oneof!["[xy]".prop_map(Ok), (0u8..3).prop_map(Err)]).prop_map(

@@ -9,7 +9,7 @@ use roadstead_proto::metadata::command::{Command, UpdateRegistry};
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_state::table::TableId;
 
-use crate::world::StateFixture;
+use crate::state_fixture::StateFixture;
 
 const FIRST: GroupId = GroupId(1);
 const SECOND: GroupId = GroupId(2);

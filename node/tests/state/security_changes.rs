@@ -11,7 +11,7 @@ use roadstead_proto::metadata::command::{Bootstrap, Command, CreateToken, Update
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::security_change::SecurityChange::{self, Recall, Revocation};
 
-use crate::world::{MANY, StateFixture, anonymous_upstream};
+use crate::state_fixture::{MANY, StateFixture, anonymous_upstream};
 
 const GROUP: GroupId = GroupId(1);
 const REGISTRY: RegistryId = RegistryId(1);

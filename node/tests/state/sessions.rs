@@ -9,7 +9,7 @@ use roadstead_proto::wire::Record as _;
 use roadstead_state::rows::Rows as _;
 use roadstead_state::table::TableId;
 
-use crate::world::{StateFixture, tag};
+use crate::state_fixture::{StateFixture, tag};
 
 /// A gateway that holds the lease on a download.
 fn downloading() -> (StateFixture, LeaseKey, FencingToken) {

@@ -12,7 +12,7 @@ use roadstead_state::read;
 use roadstead_state::rows::Rows as _;
 use roadstead_state::table::TableId;
 
-use crate::world::StateFixture;
+use crate::state_fixture::StateFixture;
 
 const TODAY: Day = Day(20_784);
 const YESTERDAY: Day = Day(20_783);

@@ -13,7 +13,7 @@ use roadstead_state::query;
 use roadstead_state::rows::Rows as _;
 use roadstead_state::table::TableId;
 
-use crate::world::StateFixture;
+use crate::state_fixture::StateFixture;
 
 fn find(world: &StateFixture, request_id: &str) -> Option<Story> {
     let search = StoryQuery { terms: SearchTerms::of(request_id), now: world.now, limit: 1, ..StoryQuery::default() };

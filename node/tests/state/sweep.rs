@@ -24,7 +24,7 @@ use roadstead_state::table::{MISSING_SIGNATURES, TableId};
 use roadstead_state::{query, read};
 
 use crate::image_statistics::pulled;
-use crate::world::{StateFixture, by_digest, tag};
+use crate::state_fixture::{StateFixture, by_digest, tag};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 

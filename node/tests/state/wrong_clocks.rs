@@ -11,7 +11,7 @@ use roadstead_proto::metadata::query::ContentQuery;
 use roadstead_proto::time::Timestamp;
 use roadstead_state::read;
 
-use crate::world::{StateFixture, by_digest, create_upstream, upstream_with_account};
+use crate::state_fixture::{StateFixture, by_digest, create_upstream, upstream_with_account};
 
 const NOW: Timestamp = Timestamp(1_800_000_000_000);
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);

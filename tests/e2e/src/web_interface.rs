@@ -14,7 +14,7 @@ async fn an_operator_gets_from_a_new_installation_to_the_explanation_of_a_failed
     let roadstead = sandbox.serve(&format!("--data-dir data --anonymous-pull false --upstream-ca {CA_FILE}"));
     sandbox.write("banner", &roadstead.printed_so_far());
     sandbox.set("ROADSTEAD_SCREENSHOTS", std::env::var_os("ROADSTEAD_SCREENSHOTS").unwrap_or_default());
-    let story = repository("tests/e2e/browser/story.js");
+    let story = repository("tests/e2e/browser/tour.js");
     println!("{}", sandbox.run(&format!("node '{}' . {}", story.display(), if is_long() { "long" } else { "" })));
 }
 
@@ -29,7 +29,7 @@ async fn a_responder_finds_a_digest_recalls_it_and_exports_who_pulled_it() {
     println!("{}", sandbox.run(&format!("node '{}' {}", story.display(), if is_long() { "long" } else { "" })));
 }
 
-/// The steps are in `browser/steering.js`. It moves the clock of Roadstead ahead.
+/// The steps are in `browser/rules.js`. It moves the clock of Roadstead ahead.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_moves_a_team_to_a_hardened_image_and_rolls_a_tag_back() {
     let sandbox = Sandbox::new();
@@ -69,7 +69,7 @@ async fn an_operator_moves_a_team_to_a_hardened_image_and_rolls_a_tag_back() {
     let _docker = start_docker(&sandbox, "{}");
 
     sandbox.set("ROADSTEAD_SCREENSHOTS", std::env::var_os("ROADSTEAD_SCREENSHOTS").unwrap_or_default());
-    let story = repository("tests/e2e/browser/steering.js");
+    let story = repository("tests/e2e/browser/rules.js");
     println!("{}", sandbox.run(&format!("node '{}' {}", story.display(), if is_long() { "long" } else { "" })));
 }
 

@@ -11,10 +11,10 @@ use serde_json::Value;
 
 use crate::catalog::Catalog;
 use crate::cluster::{ADMIN_TOKEN, Cluster, Connections, GATEWAYS, Reading};
+use crate::environment::World;
 use crate::history::{Answer, Question, Target};
 use crate::plan::{Client, DURATION, Habit, names, pick};
 use crate::registry::header;
-use crate::world::World;
 
 /// The end of a blob, which a gateway sends only after the digest check.
 const HELD_BACK: usize = 64 * 1024;

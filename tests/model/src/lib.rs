@@ -6,6 +6,7 @@
 mod catalog;
 mod client;
 mod cluster;
+mod environment;
 mod history;
 pub mod judge;
 mod names;
@@ -15,11 +16,10 @@ mod rules;
 mod rules_run;
 mod run;
 mod settings;
-mod world;
 
 pub use cluster::{ADMIN_TOKEN, Cluster, GATEWAYS};
+pub use environment::World;
 pub use history::History;
 pub use judge::judge;
 pub use plan::Plan;
 pub use run::play;
-pub use world::World;

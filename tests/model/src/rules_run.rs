@@ -10,6 +10,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, Connections, GATEWAYS};
+use crate::environment::{State, World};
 use crate::history::{Meaning, Target};
 use crate::plan::{Disturbance, Product, RegistryChange, SignIn, pick};
 use crate::registry::{Registry, header};
@@ -17,7 +18,6 @@ use crate::rules::{
     CHECK, HOST, OUTAGE_ROUNDS, Outcome, REGISTRIES, ROUND, ROUNDS, Rule, RuledPull, TEAMS, verdict_change,
 };
 use crate::settings::{REPOSITORIES, Repository, Seconds};
-use crate::world::{State, World};
 
 struct Run<'a, C> {
     world: &'a World,

@@ -11,12 +11,12 @@ use serde_json::{Value, json};
 
 use crate::client;
 use crate::cluster::{ADMIN_TOKEN, Cluster, Connections, GATEWAYS};
+use crate::environment::{State, World};
 use crate::history::{History, Meaning, Step, Target};
 use crate::names::{Base, HOSTILE, HOSTS, NamedPull, OFFICIAL, Source, Spelling};
 use crate::plan::{Change, Name, Plan, Product, RegistryChange, SignIn, pick};
 use crate::registry::{Registry, SMALL_LAYER, header};
 use crate::settings::{REPOSITORIES, Seconds, Settings, UPSTREAMS};
-use crate::world::{State, World};
 
 const ROUNDS_OF_NAMES: usize = 4;
 /// In each round, for each [`Base`].

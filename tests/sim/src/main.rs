@@ -4,6 +4,7 @@
 
 mod clock;
 mod content;
+mod context;
 mod draw;
 mod folder;
 mod history;
@@ -18,7 +19,6 @@ mod sabotage;
 mod scenario;
 mod trace;
 mod upstream;
-mod world;
 
 use std::ops::Range;
 use std::path::PathBuf;

@@ -10,12 +10,12 @@ use roadstead_storage::testing::faulty::{FaultKind, Op, When};
 use turmoil::Sim;
 
 use crate::content;
+use crate::context::World;
 use crate::history::{Event, EventKind, History, Recorder};
 use crate::hosts::{gateway, gateway_name, node, node_name, operator, person, puller, watcher};
 use crate::sabotage::{Sabotage, copy_files};
 use crate::scenario::{Action, Scenario, Target};
 use crate::upstream::{Upstream, UpstreamBehaviour};
-use crate::world::World;
 
 /// The number of watchers.
 const WATCHERS: u64 = 2;

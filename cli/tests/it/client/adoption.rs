@@ -4,7 +4,7 @@ use roadstead_synthetic::registry::{Config, Upstream};
 use serde_json::json;
 
 use super::console::Console;
-use crate::world::TAG;
+use crate::test_env::TAG;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pulled_image_with_a_counterpart_is_reported_and_a_rule_is_tried_on_it() {

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::console::Console;
-use crate::world::TAG;
+use crate::test_env::TAG;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_shows_only_the_values_that_differ_and_no_password() {

@@ -2,7 +2,7 @@
 //! the question on a terminal.
 
 use super::console::{Console, said};
-use crate::world::TAG;
+use crate::test_env::TAG;
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()

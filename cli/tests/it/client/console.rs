@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::world::ServerFixture;
+use crate::test_env::ServerFixture;
 use roadstead_testkit::{Roadstead, TIMEOUT, command};
 
 /// A world with a running server and an admin token.

@@ -6,7 +6,7 @@ use std::process::Command;
 use roadstead_synthetic::registry::{Auth, Credentials};
 
 use super::console::{CommandOutput, Console, said};
-use crate::world::{REPOSITORY, TAG};
+use crate::test_env::{REPOSITORY, TAG};
 use roadstead_testkit::{Roadstead, command};
 
 impl Console {
@@ -165,7 +165,7 @@ async fn doctor_reports_why_a_pull_failed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn doctor_says_that_a_pull_failed_on_a_runner_that_is_not_configured() {
-    let world = crate::world::ServerFixture::new().await;
+    let world = crate::test_env::ServerFixture::new().await;
     let roadstead = Roadstead::start(world.serve(&["--upstream", &world.upstream_arg(), "--anonymous-pull", "false"]));
     let console = Console { world, roadstead };
     console.world.write("pool.token", &console.secret(&["create", "pool"]));
@@ -192,7 +192,7 @@ async fn doctor_says_that_a_pull_failed_on_a_runner_that_is_not_configured() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn doctor_stops_if_the_server_is_unreachable() {
-    let world = crate::world::ServerFixture::new().await;
+    let world = crate::test_env::ServerFixture::new().await;
     let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let mut command = command(&world.path(""), &["doctor", "--url", &format!("http://{closed}")]);
     command.env("PATH", world.path("bin"));

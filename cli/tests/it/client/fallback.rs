@@ -3,7 +3,7 @@
 use roadstead_api::NO_FALLBACK_HEADER;
 
 use super::console::Console;
-use crate::world::{REPOSITORY, TAG};
+use crate::test_env::{REPOSITORY, TAG};
 
 const WARNING: &str = "may fall back to the origin registry";
 

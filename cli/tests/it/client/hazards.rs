@@ -3,8 +3,8 @@
 use roadstead_api::hazard::HazardKind;
 
 use super::console::Console;
+use crate::test_env::TAG;
 use crate::web::Visitor;
-use crate::world::TAG;
 
 /// One change in the form of each client. `URL` and `HOST` stand for the address of the upstream `local`.
 struct Case {

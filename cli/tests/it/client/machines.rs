@@ -9,7 +9,7 @@ use roadstead_testkit::Roadstead;
 use serde_json::Value;
 
 use super::console::Console;
-use crate::world::{REPOSITORY, ServerFixture, TAG};
+use crate::test_env::{REPOSITORY, ServerFixture, TAG};
 
 const RUNNERS: [&str; 3] = ["127.0.0.21", "127.0.0.22", "127.0.0.23"];
 

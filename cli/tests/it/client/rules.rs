@@ -3,7 +3,7 @@
 use roadstead_synthetic::image::Image;
 
 use super::console::Console;
-use crate::world::TAG;
+use crate::test_env::TAG;
 
 const IMAGE: &str = "library/demo:1";
 

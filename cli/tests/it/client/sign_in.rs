@@ -84,7 +84,7 @@ async fn a_recall_survives_a_restore_and_who_says_what_the_restore_has_lost() {
     let console = Console::new().await;
     console.does(&["backup"]);
     let digest = console.world.image.digest().to_owned();
-    console.world.pull(&console.roadstead, crate::world::TAG).await;
+    console.world.pull(&console.roadstead, crate::test_env::TAG).await;
     console.does(&["image", "recall", &digest, "--reason", "poisoned"]);
     console.until(|| console.roadstead.logged_so_far().matches("wrote a backup").count() > 1).await;
     let Console { world, roadstead } = console;

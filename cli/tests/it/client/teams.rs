@@ -7,7 +7,7 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Auth, Config, Credentials, Upstream};
 
 use super::console::{Console, said};
-use crate::world::{REPOSITORY, ServerFixture, TAG};
+use crate::test_env::{REPOSITORY, ServerFixture, TAG};
 use roadstead_testkit::Roadstead;
 
 const PAGE: &str = include_str!("../../../../docs/guides/groups.md");

@@ -4,8 +4,8 @@ use roadstead_testkit::Roadstead;
 use serde_json::{Map, Value, json};
 
 use super::console::Console;
+use crate::test_env::ServerFixture;
 use crate::web::Visitor;
-use crate::world::ServerFixture;
 
 const DAY: u64 = 86_400;
 

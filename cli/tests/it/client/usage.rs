@@ -1,7 +1,7 @@
 //! `roadstead usage`.
 
 use super::console::Console;
-use crate::world::TAG;
+use crate::test_env::TAG;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_question_is_answered_in_a_sentence() {

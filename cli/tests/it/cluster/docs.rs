@@ -10,7 +10,7 @@ use std::time::Instant;
 use roadstead_testkit::cluster::SECRET_KEY;
 use roadstead_testkit::{Roadstead, TIMEOUT, command};
 
-use crate::world::{ServerFixture, TAG};
+use crate::test_env::{ServerFixture, TAG};
 
 const PAGE: &str = include_str!("../../../../docs/running/cluster.md");
 

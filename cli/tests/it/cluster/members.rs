@@ -2,8 +2,8 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 
-use super::world::Cluster;
-use crate::world::TAG;
+use super::cluster_fixture::Cluster;
+use crate::test_env::TAG;
 use roadstead_testkit::{Roadstead, command, refused};
 
 #[tokio::test(flavor = "multi_thread")]

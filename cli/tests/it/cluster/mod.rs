@@ -1,10 +1,10 @@
 //! A cluster of real processes: nodes, gateways and administration.
 
+pub(crate) mod cluster_fixture;
 mod docs;
+mod errors;
+mod formation;
 mod members;
-mod refusals;
 mod restore;
 mod revocation;
-mod together;
 mod traces;
-pub(crate) mod world;

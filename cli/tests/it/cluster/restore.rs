@@ -3,8 +3,8 @@
 use std::process::Output;
 use std::time::Instant;
 
-use super::world::Cluster;
-use crate::world::{REPOSITORY, TAG};
+use super::cluster_fixture::Cluster;
+use crate::test_env::{REPOSITORY, TAG};
 use roadstead_testkit::cluster::NodeProcess;
 use roadstead_testkit::{Roadstead, TIMEOUT, command, files};
 

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use reqwest::{Method, RequestBuilder};
 use serde_json::{Value, json};
 
-use super::world::Cluster;
-use crate::world::{REPOSITORY, TAG};
+use super::cluster_fixture::Cluster;
+use crate::test_env::{REPOSITORY, TAG};
 use roadstead_testkit::{Roadstead, TIMEOUT, command};
 
 const ADMIN: &str = "rst_1111111111111111111111111111111111111111111111111111111111111111";

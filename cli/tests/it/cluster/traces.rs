@@ -17,8 +17,8 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tonic::transport::server::TcpIncoming;
 
-use super::world::Cluster;
-use crate::world::{ServerFixture, TAG};
+use super::cluster_fixture::Cluster;
+use crate::test_env::{ServerFixture, TAG};
 use roadstead_testkit::{Roadstead, TIMEOUT, refused};
 
 const TRACE: u128 = 0x4bf9_2f35_77b3_4da6_a3ce_929d_0e0e_4736;

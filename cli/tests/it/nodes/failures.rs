@@ -19,8 +19,8 @@ use roadstead_proto::metadata::query::{Consistency, RouteQuery};
 use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _, Watch};
 use tokio::time::Instant;
 
-use super::wire::ConnectionState;
-use super::world::Nodes;
+use super::network::ConnectionState;
+use super::nodes_fixture::Nodes;
 use roadstead_testkit::TIMEOUT;
 
 /// What the steps of a call may add to its deadline.

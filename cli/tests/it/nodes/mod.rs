@@ -3,7 +3,7 @@
 //! The tests are here because `gateway` does not depend on raft and `node` does not depend on the gateway. Only this
 //! crate depends on both.
 
+mod conformance;
 mod failures;
-mod suite;
-mod wire;
-mod world;
+mod network;
+mod nodes_fixture;

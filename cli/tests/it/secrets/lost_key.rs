@@ -12,8 +12,8 @@ use roadstead_testkit::documentation::{is_printed, page};
 use roadstead_testkit::{Process, Roadstead, command, eventually, refused, run};
 
 use super::{PASSWORD, USER};
-use crate::cluster::world::Cluster;
-use crate::world::{REPOSITORY, ServerFixture, TAG};
+use crate::cluster::cluster_fixture::Cluster;
+use crate::test_env::{REPOSITORY, ServerFixture, TAG};
 
 const DISCARD: &str = "roadstead cluster discard-secrets";
 

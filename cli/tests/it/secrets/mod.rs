@@ -1,14 +1,14 @@
 //! Secrets work and do not leak.
 
-mod configured;
-mod kept;
+mod api_session;
+mod at_rest;
+mod config_file;
 mod lost_key;
 mod search;
-mod told;
 
 use roadstead_synthetic::registry::{Auth, Config, Credentials, TokenAuth};
 
-use crate::world::ServerFixture;
+use crate::test_env::ServerFixture;
 
 const USER: &str = "somebody";
 /// JSON, URLs and forms each encode this password differently.

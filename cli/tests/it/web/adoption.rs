@@ -5,7 +5,7 @@ use reqwest::header::CONTENT_DISPOSITION;
 use roadstead_synthetic::registry::{Config, Upstream};
 
 use super::Visitor;
-use crate::world::{ServerFixture, TAG};
+use crate::test_env::{ServerFixture, TAG};
 use roadstead_testkit::TIMEOUT;
 
 #[tokio::test(flavor = "multi_thread")]

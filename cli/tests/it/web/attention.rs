@@ -3,7 +3,7 @@
 use roadstead_testkit::command;
 
 use super::Visitor;
-use crate::world::ServerFixture;
+use crate::test_env::ServerFixture;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_overview_status_and_doctor_show_the_same_items_and_warnings_fail_neither_command() {

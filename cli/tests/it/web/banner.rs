@@ -3,7 +3,7 @@
 use roadstead_testkit::Roadstead;
 
 use super::Visitor;
-use crate::world::ServerFixture;
+use crate::test_env::ServerFixture;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_banner_is_shown_before_and_after_signing_in() {

@@ -3,8 +3,8 @@
 use roadstead_testkit::Roadstead;
 
 use super::Visitor;
-use crate::cluster::world::Cluster;
-use crate::world::ServerFixture;
+use crate::cluster::cluster_fixture::Cluster;
+use crate::test_env::ServerFixture;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_server_has_a_cluster_page_and_a_reader_is_told_what_it_lacks() {

@@ -3,7 +3,7 @@
 use roadstead_testkit::eventually;
 
 use super::Visitor;
-use crate::world::{ServerFixture, TAG};
+use crate::test_env::{ServerFixture, TAG};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_headline_and_the_csv_of_the_audit_log_follow_the_filter() {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use url::Url;
 
 use super::Visitor;
-use crate::world::ServerFixture;
+use crate::test_env::ServerFixture;
 
 /// The values of an attribute in the content of a page.
 fn values<'a>(html: &'a str, attribute: &str) -> Vec<&'a str> {

@@ -6,7 +6,7 @@ use roadstead_synthetic::image::Image;
 use roadstead_testkit::{Roadstead, eventually};
 
 use super::Visitor;
-use crate::world::{ServerFixture, TAG};
+use crate::test_env::{ServerFixture, TAG};
 
 const PAGE: &str = "/ui/images/library/demo:1?registry=1";
 

@@ -21,7 +21,7 @@ mod upstreams;
 use reqwest::header::{COOKIE, LOCATION, ORIGIN, SET_COOKIE};
 use reqwest::{Client, Method, RequestBuilder};
 
-use crate::world::ServerFixture;
+use crate::test_env::ServerFixture;
 use roadstead_testkit::Roadstead;
 
 /// A browser with a session.

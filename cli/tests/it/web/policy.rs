@@ -4,7 +4,7 @@ use roadstead_testkit::{Roadstead, eventually};
 use serde_json::{Value, json};
 
 use super::Visitor;
-use crate::world::{REPOSITORY, ServerFixture, TAG};
+use crate::test_env::{REPOSITORY, ServerFixture, TAG};
 
 const HELD: &str = "/ui/policy/held";
 const CHECKS: &str = "/ui/policy/checks";

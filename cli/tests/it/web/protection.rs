@@ -6,7 +6,7 @@ use roadstead_synthetic::registry::{Config, Effect, Fault, Upstream};
 use tokio::task::JoinSet;
 
 use super::{Page, Visitor};
-use crate::world::{ServerFixture, TAG};
+use crate::test_env::{ServerFixture, TAG};
 
 const PAGES: [&str; 22] = [
     "/ui/",

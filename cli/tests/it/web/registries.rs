@@ -4,7 +4,7 @@ use reqwest::header::SET_COOKIE;
 use tokio::task::JoinSet;
 
 use super::Visitor;
-use crate::world::{ServerFixture, TAG};
+use crate::test_env::{ServerFixture, TAG};
 use roadstead_testkit::TIMEOUT;
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,7 +3,7 @@
 use roadstead_synthetic::image::Image;
 
 use super::{Page, Visitor};
-use crate::world::{ServerFixture, TAG};
+use crate::test_env::{ServerFixture, TAG};
 
 const FORM: &str = "/ui/policy/rule";
 const LIST: &str = "/ui/policy";

@@ -6,7 +6,7 @@ use reqwest::header::SET_COOKIE;
 use roadstead_proto::day::Day;
 
 use super::{Page, Visitor};
-use crate::world::{ServerFixture, TAG};
+use crate::test_env::{ServerFixture, TAG};
 
 const TOKENS: &str = "/ui/settings/tokens";
 

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use super::issuer::{CLIENT_ID, CLIENT_SECRET, Issuer, UNANSWERED_CODE};
 use super::{Page, Visitor};
-use crate::world::ServerFixture;
+use crate::test_env::ServerFixture;
 use roadstead_testkit::Roadstead;
 
 /// A page that needs a session and no data.

@@ -5,7 +5,7 @@ use axum::routing::post;
 use tokio::net::TcpListener;
 
 use super::Visitor;
-use crate::world::ServerFixture;
+use crate::test_env::ServerFixture;
 
 const TEAMS: &str = "/ui/settings/teams";
 const TEAM_FORM: &str = "/ui/settings/teams/form";

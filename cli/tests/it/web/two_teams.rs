@@ -9,7 +9,7 @@ use roadstead_testkit::{Roadstead, command, eventually};
 use serde_json::Value;
 
 use super::{Page, Visitor};
-use crate::world::{REPOSITORY, ServerFixture, TAG};
+use crate::test_env::{REPOSITORY, ServerFixture, TAG};
 
 /// Registry 1 asks `local` and the hardened `dhi`. Registry 2 belongs to the group `shop`, and asks `local` too. Both have pulled
 /// `library/demo:1`. Only the first has pulled `library/old:1`, which `local` denies by now.

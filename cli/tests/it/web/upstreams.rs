@@ -3,7 +3,7 @@
 use roadstead_synthetic::registry::{Auth, Credentials, Fault, TokenAuth};
 
 use super::Visitor;
-use crate::world::{ServerFixture, TAG};
+use crate::test_env::{ServerFixture, TAG};
 use roadstead_testkit::TIMEOUT;
 
 /// The fields that the form of an upstream always has, and the button that skips the test.

@@ -17,7 +17,7 @@ use roadstead_state::memory::InMemoryMeta;
 use roadstead_synthetic::image::{Image, Manifest};
 use roadstead_synthetic::registry::{self, Effect, Fault, Kind};
 
-use crate::support::world::{GatewayFixture, OtherGateway, blob, client, eventually, manifest, pause_time, read};
+use crate::support::gateway::{GatewayFixture, OtherGateway, blob, client, eventually, manifest, pause_time, read};
 
 fn image(seed: u64) -> Image {
     Image::builder(seed).layers(&[500_000]).build()

@@ -8,7 +8,7 @@ use roadstead_synthetic::registry::{Effect, Fault, Kind};
 use serde_json::{Value, json};
 
 use crate::management_api::ManagementWorld;
-use crate::support::world::{GatewayFixture, blob, manifest, read};
+use crate::support::gateway::{GatewayFixture, blob, manifest, read};
 
 const SECRET: &str = "secret/app";
 /// A repository that really has the layer.

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tracing::{Event, Metadata, Subscriber, span};
 
 use crate::management_api::{ManagementWorld, of_group, v4};
-use crate::support::world::{GatewayFixture, eventually, pause_time};
+use crate::support::gateway::{GatewayFixture, eventually, pause_time};
 
 const REGISTRY: &str = "/api/v1/registries/1";
 const RULES: &str = "/api/v1/groups/1/rules";

@@ -21,7 +21,7 @@ use roadstead_synthetic::image::Image;
 use serde_json::{Value, json};
 
 use crate::support::ci_system::{self, Ci, Key};
-use crate::support::world::{GatewayFixture, eventually, manifest};
+use crate::support::gateway::{GatewayFixture, eventually, manifest};
 
 const SCOPE: &str = "repository:virtual_registries/container/1/a/b:pull";
 const KEYS: &str = "/keys";

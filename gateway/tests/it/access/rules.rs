@@ -11,7 +11,7 @@ use roadstead_synthetic::content::digest_of;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{self, Kind};
 
-use crate::support::world::{GatewayFixture, blob, eventually, manifest, read};
+use crate::support::gateway::{GatewayFixture, blob, eventually, manifest, read};
 
 pub(crate) fn deny(image: &str, tag: Option<&str>, instead: Option<&str>) -> Rule {
     Rule {

@@ -10,7 +10,7 @@ use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
 use crate::prefetch::pushed;
 use crate::store::full_store::until_evicted;
-use crate::support::world::{GatewayFixture, blob, eventually, manifest, pause_time};
+use crate::support::gateway::{GatewayFixture, blob, eventually, manifest, pause_time};
 
 /// The registries of the group that owns the upstream, and of the one that it is shared with.
 const OWNER: RegistryId = RegistryId(1);

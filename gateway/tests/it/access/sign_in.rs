@@ -10,7 +10,7 @@ use roadstead_proto::metadata::command::{Command, PutToken};
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{self, Auth, Credentials, Fault, Kind, TokenAuth, TokenField};
 
-use crate::support::world::{GatewayFixture, OtherGateway, blob, eventually, manifest};
+use crate::support::gateway::{GatewayFixture, OtherGateway, blob, eventually, manifest};
 
 fn image(seed: u64) -> Image {
     Image::builder(seed).layers(&[200_000]).build()

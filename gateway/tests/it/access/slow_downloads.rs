@@ -10,7 +10,7 @@ use roadstead_synthetic::registry::{Effect, Fault, Kind};
 use serde_json::json;
 
 use crate::management_api::ManagementWorld;
-use crate::support::world::{GatewayFixture, blob, eventually, pause_time, read};
+use crate::support::gateway::{GatewayFixture, blob, eventually, pause_time, read};
 
 const SIZE: u64 = 1_000_000;
 const HOSTILE: &str = "hostile/app";

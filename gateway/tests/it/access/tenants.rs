@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::management_api::{ManagementWorld, of_group, v4};
 use crate::support::answer::Answer;
-use crate::support::world::{GatewayFixture, blob, manifest, read};
+use crate::support::gateway::{GatewayFixture, blob, manifest, read};
 
 const SIZE: u64 = 500_000;
 

@@ -16,7 +16,7 @@ use roadstead_proto::time::Timestamp;
 use roadstead_synthetic::image::Image;
 use serde_json::Value;
 
-use crate::support::world::{GatewayFixture, blob, eventually, manifest};
+use crate::support::gateway::{GatewayFixture, blob, eventually, manifest};
 
 const PULL: &str = "repository:virtual_registries/container/1/a/b:pull";
 

@@ -15,7 +15,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::support::world::GatewayFixture;
+use crate::support::gateway::GatewayFixture;
 
 /// The listener of the gateway.
 struct TestListener(UnboundedReceiver<DuplexStream>);

@@ -9,7 +9,7 @@ use roadstead_proto::metadata::fleet::{FleetMember, Registration, Report};
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Auth, Effect, Fault, Kind, TokenAuth};
 
-use crate::support::world::{GatewayFixture, OtherGateway, blob, eventually, manifest, read};
+use crate::support::gateway::{GatewayFixture, OtherGateway, blob, eventually, manifest, read};
 
 const VALIDITY: Duration = Duration::from_secs(24 * 3600);
 

@@ -23,7 +23,7 @@ use roadstead_synthetic::content::digest_of;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Authority, Effect, Fault, Kind, Signed};
 
-use crate::support::world::{GatewayFixture, OtherGateway, blob, eventually, manifest, read};
+use crate::support::gateway::{GatewayFixture, OtherGateway, blob, eventually, manifest, read};
 
 const SIZE: u64 = 3_000_000;
 

@@ -9,8 +9,8 @@ use roadstead_synthetic::content::digest_of;
 use roadstead_synthetic::image::{Blob, Image};
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
+use crate::support::gateway::{GatewayFixture, OtherGateway, blob, eventually, manifest, pause_time, read};
 use crate::support::lease_connection::LeaseConnection;
-use crate::support::world::{GatewayFixture, OtherGateway, blob, eventually, manifest, pause_time, read};
 
 const SIZE: u64 = 3_000_000;
 

@@ -20,7 +20,7 @@ use roadstead_storage::error::StorageError;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Fault, Kind};
 
-use crate::support::world::{GatewayFixture, OtherGateway, blob, eventually, manifest, pause_time};
+use crate::support::gateway::{GatewayFixture, OtherGateway, blob, eventually, manifest, pause_time};
 
 /// The state of the connection to the other region.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

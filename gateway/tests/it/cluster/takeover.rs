@@ -15,7 +15,7 @@ use roadstead_synthetic::content::digest_of;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
-use crate::support::world::{GatewayFixture, OtherGateway, blob, eventually, manifest, read};
+use crate::support::gateway::{GatewayFixture, OtherGateway, blob, eventually, manifest, read};
 
 const SIZE: u64 = 1_000_000;
 const TAKEOVER: Duration = Duration::from_millis(300);

@@ -3,7 +3,7 @@
 use roadstead_synthetic::registry::{self, Auth, Effect, Fault, Kind, Redirect, TokenAuth};
 
 use super::lines;
-use super::play::{ClientResult, Pull, case};
+use super::runner::{ClientResult, Pull, case};
 
 const MISSED: u64 = 4_000_000;
 

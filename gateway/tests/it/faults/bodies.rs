@@ -3,7 +3,7 @@
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{self, Effect, Fault, Kind, Redirect};
 
-use crate::support::world::{GatewayFixture, blob, manifest, read};
+use crate::support::gateway::{GatewayFixture, blob, manifest, read};
 
 #[tokio::test]
 async fn a_corrupt_body_never_ends_cleanly_and_is_not_stored() {

@@ -9,8 +9,8 @@ use roadstead_synthetic::content::digest_of;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
-use super::play::DocumentedFault;
-use crate::support::world::{GatewayFixture, blob, eventually, read};
+use super::runner::DocumentedFault;
+use crate::support::gateway::{GatewayFixture, blob, eventually, read};
 
 const SIZE: u64 = 9_000_000;
 

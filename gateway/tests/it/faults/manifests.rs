@@ -3,7 +3,7 @@
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
 use super::lines;
-use super::play::{Case, ClientResult, Pull, case};
+use super::runner::{Case, ClientResult, Pull, case};
 
 /// A pull by tag.
 fn tag(fault: &'static str, by: impl IntoIterator<Item = Fault>) -> Case {

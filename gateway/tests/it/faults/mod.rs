@@ -5,20 +5,20 @@ mod blobs;
 mod bodies;
 mod clients;
 mod manifests;
-mod play;
+mod runner;
 mod storage;
 mod tokens;
 
 use std::fmt::Write as _;
 use std::path::Path;
 
-use play::DocumentedFault;
+use runner::DocumentedFault;
 
 /// Creates one test for each entry of a part of the table.
 macro_rules! lines {
     ($title:literal, $($name:ident => $fault:expr,)+) => {
         /// The entries as text for the documentation.
-        pub(super) fn documented_faults() -> (&'static str, Vec<super::play::DocumentedFault>) {
+        pub(super) fn documented_faults() -> (&'static str, Vec<super::runner::DocumentedFault>) {
             ($title, vec![$($fault.line(stringify!($name))),+])
         }
 

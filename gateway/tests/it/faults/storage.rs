@@ -5,8 +5,8 @@ use roadstead_storage::testing::faulty::{FaultKind, FaultyStore, Op, When};
 use roadstead_synthetic::registry::Kind;
 
 use super::lines;
-use super::play::{Case, Pull, case};
-use crate::support::world::StoreKind;
+use super::runner::{Case, Pull, case};
+use crate::support::gateway::StoreKind;
 
 /// The disk fails at this point, and the layer is not stored.
 fn failing(fault: &'static str, writes: WriteFailure) -> Case {

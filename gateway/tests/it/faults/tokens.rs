@@ -5,7 +5,7 @@ use roadstead_synthetic::registry::{
 };
 
 use super::lines;
-use super::play::{Case, ClientResult, Pull, case};
+use super::runner::{Case, ClientResult, Pull, case};
 
 fn registry(auth: TokenAuth) -> registry::Config {
     registry::Config { auth: Auth::Token(auth), ..registry::Config::default() }

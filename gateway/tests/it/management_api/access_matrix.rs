@@ -16,8 +16,8 @@ use roadstead_synthetic::image::Image;
 use serde_json::{Value, json};
 
 use super::{ManagementWorld, v4};
+use crate::support::gateway::{GatewayFixture, manifest};
 use crate::support::webhook_receiver::Receiver;
-use crate::support::world::{GatewayFixture, manifest};
 
 /// The objects that an endpoint accesses.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -108,7 +108,7 @@ impl ManagementWorld {
         let url = format!("{}/v2/virtual_registries/container/{}/{path}", self.world.base(), objects.registry);
         // The pull only succeeds once this gateway has received the new configuration.
         let pulled = async || self.world.get_url(&url).await.status == 200;
-        crate::support::world::eventually("the gateway has received the new registry", pulled).await;
+        crate::support::gateway::eventually("the gateway has received the new registry", pulled).await;
         self.world.tag_recorded_at(UpstreamId(objects.upstream), &name, "1").await;
         let listed = self.admin().get(&v4(&format!("upstreams/{}/cache_entries", objects.upstream))).await;
         listed.body[0]["id"].as_str().unwrap().to_owned()

@@ -6,7 +6,7 @@ use roadstead_synthetic::image::Image;
 use serde_json::{Value, json};
 
 use super::{ManagementWorld, Reply, is_time, v4};
-use crate::support::world::{GatewayFixture, blob, eventually, manifest};
+use crate::support::gateway::{GatewayFixture, blob, eventually, manifest};
 
 const POLICY: &str = "/api/v4/groups/1/-/virtual_registries/cleanup/policy";
 

@@ -19,7 +19,7 @@ use roadstead_state::memory::InMemoryMeta;
 use serde_json::{Value, json};
 
 use super::{ManagementWorld, Reply, v4};
-use crate::support::world::OtherGateway;
+use crate::support::gateway::OtherGateway;
 
 /// Metadata in which another change wins this many times.
 struct Crowded {

@@ -12,7 +12,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
 
 use super::{ManagementWorld, of_group, v4};
-use crate::support::world::{GatewayFixture, blob, eventually, manifest};
+use crate::support::gateway::{GatewayFixture, blob, eventually, manifest};
 
 /// An upstream that issues tokens to one account only.
 fn by_token() -> registry::Config {
@@ -310,7 +310,7 @@ async fn the_audit_log_does_not_show_what_only_an_admin_learns_from_a_test() {
     let tested = office.admin().post(&v4("upstreams/1/test"), json!({})).await.body;
     assert!(tested["result"].as_str().unwrap().contains("Connection failed"), "{tested}");
     let recorded = async || office.maintainer().get("/api/v1/audit?kind=change").await.body.to_string();
-    crate::support::world::eventually("the test is in the audit log", async || recorded().await.contains("Error:"))
+    crate::support::gateway::eventually("the test is in the audit log", async || recorded().await.contains("Error:"))
         .await;
     assert!(!recorded().await.contains("Connection failed"));
 }

@@ -9,7 +9,7 @@ use roadstead_proto::records::statistics::{Counts, Series, StatisticsRow};
 use roadstead_proto::time::DAY;
 
 use super::ManagementWorld;
-use crate::support::world::GatewayFixture;
+use crate::support::gateway::GatewayFixture;
 
 /// A gateway whose Docker Hub served `library/app:1` to a project of the team `shop` this many days ago.
 async fn with_a_pull(days_ago: u32) -> ManagementWorld {

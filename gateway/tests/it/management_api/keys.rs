@@ -7,7 +7,7 @@ use roadstead_proto::metadata::command::Command;
 use serde_json::json;
 
 use super::{ManagementWorld, Reply, v4};
-use crate::support::world::{GatewayFixture, KEY, eventually};
+use crate::support::gateway::{GatewayFixture, KEY, eventually};
 
 const KEYS: &str = "/api/v1/signing_keys";
 

@@ -1,8 +1,8 @@
 //! Tests the management API over real HTTP.
 
 mod access_matrix;
-mod calls;
 mod cleanup;
+mod common_behaviour;
 mod concurrent_changes;
 mod connection;
 mod diagnosis;
@@ -29,7 +29,7 @@ use roadstead_proto::metadata::command::{Command, CreateRegistry, PutToken};
 use roadstead_synthetic::registry;
 use serde_json::{Value, json};
 
-use crate::support::world::{GatewayFixture, eventually};
+use crate::support::gateway::{GatewayFixture, eventually};
 
 /// A gateway with two groups and their tokens: `default` has registry 1 and upstream 1, `other` has registry 2.
 pub(crate) struct ManagementWorld {

@@ -10,7 +10,7 @@ use roadstead_proto::time::Timestamp;
 use serde_json::json;
 
 use super::{ManagementWorld, Reply};
-use crate::support::world::eventually;
+use crate::support::gateway::eventually;
 
 #[tokio::test]
 async fn a_token_is_created_used_and_revoked() {

@@ -11,7 +11,7 @@ use roadstead_upstream::transport::connection_settings::Transport;
 use serde_json::{Value, json};
 
 use super::{ManagementWorld, Reply, is_time, of_group, v4};
-use crate::support::world::{GatewayFixture, KEY};
+use crate::support::gateway::{GatewayFixture, KEY};
 
 const UPSTREAM: [&str; 9] =
     ["cache_validity_hours", "created_at", "description", "group_id", "id", "name", "updated_at", "url", "username"];

@@ -16,7 +16,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
 
 use super::{ManagementWorld, of_group, v4};
-use crate::support::world::{GatewayFixture, blob, eventually, manifest, pause_time};
+use crate::support::gateway::{GatewayFixture, blob, eventually, manifest, pause_time};
 
 const PATH: &str = "/api/v1/registries/1/warm_up";
 

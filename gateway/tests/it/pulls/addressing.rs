@@ -8,7 +8,7 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Config, Fault, Kind};
 
 use crate::management_api::ManagementWorld;
-use crate::support::world::{Answer, GatewayFixture, blob, eventually, manifest};
+use crate::support::gateway::{Answer, GatewayFixture, blob, eventually, manifest};
 
 /// Two upstreams with different images under the same name. The second one is called `second.example`.
 async fn two_upstreams() -> (GatewayFixture, Image, Image) {

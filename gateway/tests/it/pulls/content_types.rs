@@ -4,7 +4,7 @@ use reqwest::StatusCode;
 use roadstead_synthetic::image::{Image, Manifest};
 use roadstead_synthetic::registry::Kind;
 
-use crate::support::world::{GatewayFixture, blob, manifest};
+use crate::support::gateway::{GatewayFixture, blob, manifest};
 
 const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
 const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";

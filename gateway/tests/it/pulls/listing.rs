@@ -13,8 +13,8 @@ use roadstead_synthetic::image::{Image, Manifest};
 use roadstead_synthetic::registry::{Config, Effect, Fault, Kind};
 use serde_json::Value;
 
-use crate::support::front::{Front, Reply, To};
-use crate::support::world::{Answer, GatewayFixture, blob, eventually, manifest};
+use crate::support::gateway::{Answer, GatewayFixture, blob, eventually, manifest};
+use crate::support::scripted_proxy::{Front, Reply, To};
 
 const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
 const ABSENT: &str = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";

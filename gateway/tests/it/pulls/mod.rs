@@ -2,13 +2,13 @@
 
 mod addressing;
 mod content_types;
-mod defects;
 pub(crate) mod docker_hub;
 mod listing;
 mod names;
 mod protocol;
 mod ranges;
 mod redirects;
+mod regressions;
 mod responses;
 mod signatures;
-mod unread;
+mod stalled_clients;

@@ -11,7 +11,7 @@ use roadstead_synthetic::registry::{Config, Fault};
 use serde_json::{Value, json};
 
 use crate::management_api::{ManagementWorld, of_group, v4};
-use crate::support::world::{Answer, GatewayFixture, eventually};
+use crate::support::gateway::{Answer, GatewayFixture, eventually};
 
 const HUB: usize = 0;
 const HARDENED: usize = 1;

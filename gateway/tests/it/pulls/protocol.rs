@@ -10,7 +10,7 @@ use roadstead_synthetic::registry::{Config, Effect, Fault, Kind, Redirect};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::support::world::{Answer, GatewayFixture, StoreKind, blob, manifest};
+use crate::support::gateway::{Answer, GatewayFixture, StoreKind, blob, manifest};
 
 /// A request to virtual registry 1 by an engine that uses the registry's prefix as a mirror.
 async fn mirror(world: &GatewayFixture, path: &str) -> Answer {

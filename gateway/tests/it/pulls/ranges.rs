@@ -4,7 +4,7 @@ use reqwest::{Method, StatusCode};
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
-use crate::support::world::{GatewayFixture, blob, manifest};
+use crate::support::gateway::{GatewayFixture, blob, manifest};
 
 #[tokio::test]
 async fn a_range_of_a_manifest_is_served_cold_and_warm_by_tag_and_by_digest() {

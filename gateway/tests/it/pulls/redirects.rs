@@ -6,7 +6,7 @@ use reqwest::{Method, StatusCode};
 use roadstead_base::config::Redirects;
 use roadstead_synthetic::image::Image;
 
-use crate::support::world::{GatewayFixture, blob, manifest};
+use crate::support::gateway::{GatewayFixture, blob, manifest};
 
 fn rules(network: &str) -> Redirects {
     Redirects { min_size: 1_000, networks: vec![network.parse().unwrap()], expiry: Duration::from_secs(90) }

@@ -11,7 +11,7 @@ use roadstead_synthetic::registry::{Config, Effect, Fault, Kind};
 use serde_json::{Value, json};
 
 use crate::management_api::ManagementWorld;
-use crate::support::world::{GatewayFixture, blob, manifest};
+use crate::support::gateway::{GatewayFixture, blob, manifest};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);

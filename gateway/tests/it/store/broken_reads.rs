@@ -7,8 +7,8 @@ use roadstead_synthetic::content::digest_of;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
+use crate::support::gateway::{GatewayFixture, StoreKind, blob, eventually, manifest, read};
 use crate::support::lease_connection::LeaseConnection;
-use crate::support::world::{GatewayFixture, StoreKind, blob, eventually, manifest, read};
 
 /// A bucket that breaks off every read of an object, and an upstream with one layer.
 async fn with_broken_reads() -> (GatewayFixture, String) {

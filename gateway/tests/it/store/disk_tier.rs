@@ -8,7 +8,7 @@ use roadstead_proto::metadata::command::Command;
 use roadstead_storage::testing::faulty::{FaultKind, FaultyStore, Op, When};
 use roadstead_synthetic::image::Image;
 
-use crate::support::world::{GatewayFixture, StoreKind, blob, eventually, pause_time};
+use crate::support::gateway::{GatewayFixture, StoreKind, blob, eventually, pause_time};
 
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs O_TMPFILE")]

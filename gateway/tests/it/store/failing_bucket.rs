@@ -10,7 +10,7 @@ use roadstead_synthetic::image::Image;
 use tokio::time::{sleep, timeout};
 
 use crate::management_api::ManagementWorld;
-use crate::support::world::{GatewayFixture, StoreKind, eventually, pause_time};
+use crate::support::gateway::{GatewayFixture, StoreKind, eventually, pause_time};
 
 /// Longer than the time between two checks of the store.
 const NEXT_CHECK: Duration = Duration::from_secs(90);

@@ -14,7 +14,7 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
 use crate::prefetch::{pull_manifest, pushed, settle_all};
-use crate::support::world::{GatewayFixture, blob, eventually, manifest, pause_time};
+use crate::support::gateway::{GatewayFixture, blob, eventually, manifest, pause_time};
 
 /// Waits until the store takes less than 92 % of its budget.
 pub(crate) async fn until_evicted(world: &GatewayFixture, budget: u64) {

@@ -19,7 +19,7 @@ use roadstead_storage::testing::sample::Sample;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::Kind;
 
-use crate::support::world::{GatewayFixture, StoreKind, blob, eventually, manifest, pause_time};
+use crate::support::gateway::{GatewayFixture, StoreKind, blob, eventually, manifest, pause_time};
 
 const PURGE: Command = Command::PurgeUpstream(UpstreamId(1));
 

@@ -6,7 +6,7 @@ use http::HeaderMap;
 use reqwest::{Method, StatusCode};
 use roadstead_synthetic::content::digest_of;
 
-use crate::support::world::GatewayFixture;
+use crate::support::gateway::GatewayFixture;
 
 /// A completely received answer.
 #[derive(Debug)]

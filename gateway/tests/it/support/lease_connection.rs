@@ -13,7 +13,7 @@ use roadstead_proto::metadata::{Leases, MetaError};
 use roadstead_state::memory::InMemoryMeta;
 use tokio::sync::watch;
 
-use crate::support::world::GatewayFixture;
+use crate::support::gateway::GatewayFixture;
 
 pub(crate) struct LeaseConnection {
     meta: Arc<InMemoryMeta>,

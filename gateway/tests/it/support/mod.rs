@@ -2,8 +2,8 @@
 
 pub(crate) mod answer;
 pub(crate) mod ci_system;
-pub(crate) mod front;
+pub(crate) mod gateway;
 pub(crate) mod lease_connection;
 mod recording;
+pub(crate) mod scripted_proxy;
 pub(crate) mod webhook_receiver;
-pub(crate) mod world;

@@ -6,7 +6,7 @@ use roadstead_proto::configuration::registry::{RegionId, UpstreamId};
 use roadstead_proto::metadata::MetaStoreExt as _;
 use roadstead_proto::metadata::query::{Consistency, ContentQuery, TagEntryQuery};
 
-use crate::support::world::{GatewayFixture, eventually};
+use crate::support::gateway::{GatewayFixture, eventually};
 
 impl GatewayFixture {
     /// The current location of a digest.

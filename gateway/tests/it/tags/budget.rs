@@ -7,7 +7,7 @@ use roadstead_proto::limits;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Config, Effect, Fault, Kind};
 
-use crate::support::world::{GatewayFixture, blob, eventually, manifest, pause_time, read};
+use crate::support::gateway::{GatewayFixture, blob, eventually, manifest, pause_time, read};
 
 const VALIDITY: Duration = Duration::from_secs(24 * 3600);
 

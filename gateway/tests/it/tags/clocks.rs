@@ -15,7 +15,7 @@ use roadstead_synthetic::image::Image;
 use serde_json::json;
 
 use crate::management_api::{ManagementWorld, is_time, v4};
-use crate::support::world::{GatewayFixture, eventually, manifest};
+use crate::support::gateway::{GatewayFixture, eventually, manifest};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const POLICY: &str = "/api/v4/groups/1/-/virtual_registries/cleanup/policy";

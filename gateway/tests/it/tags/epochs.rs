@@ -10,7 +10,7 @@ use roadstead_proto::metadata::{MetaStore as _, MetaStoreExt as _};
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{self, Effect, Fault, Kind};
 
-use crate::support::world::{Answer, GatewayFixture, blob, eventually, manifest};
+use crate::support::gateway::{Answer, GatewayFixture, blob, eventually, manifest};
 
 fn image(seed: u64) -> Image {
     Image::builder(seed).layers(&[300_000]).build()
@@ -84,7 +84,7 @@ async fn a_manifest_that_is_purged_during_its_download_is_not_cached_in_memory()
         world.get(&manifest("a", "x")).await;
         world.upstream().counters().of(Kind::ManifestGet) == 2
     };
-    crate::support::world::eventually("the next pull requests the manifest again", is_requested).await;
+    crate::support::gateway::eventually("the next pull requests the manifest again", is_requested).await;
 }
 
 #[tokio::test]
@@ -160,7 +160,7 @@ async fn a_pull_after_a_change_does_not_join_an_older_upstream_request() {
             timeout *= 2;
             result.is_ok_and(|answer| answer.digest() == new.digest())
         };
-        crate::support::world::eventually(
+        crate::support::gateway::eventually(
             "the new address is used while the old upstream holds its answer",
             is_requested,
         )

@@ -10,7 +10,7 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::{self, Effect, Fault, Kind};
 
-use crate::support::world::{GatewayFixture, blob, eventually, manifest, pause_time};
+use crate::support::gateway::{GatewayFixture, blob, eventually, manifest, pause_time};
 
 const VALIDITY: Duration = Duration::from_secs(24 * 3600);
 

@@ -2,7 +2,7 @@
 
 mod budget;
 pub(crate) mod clocks;
-mod copies;
+mod consistency;
 mod epochs;
 mod freshness;
 mod refresh_ahead;

@@ -8,7 +8,7 @@ use roadstead_proto::configuration::upstream::OnNotFound;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Config, Effect, Fault, Kind};
 
-use crate::support::world::{GatewayFixture, eventually, manifest};
+use crate::support::gateway::{GatewayFixture, eventually, manifest};
 
 const VALIDITY: Duration = Duration::from_secs(24 * 3600);
 /// After the refresh time of every gateway, and before the expiry.

@@ -9,8 +9,8 @@ use roadstead_synthetic::registry::{Config, Fault, Kind};
 use serde_json::json;
 
 use crate::management_api::ManagementWorld;
+use crate::support::gateway::{GatewayFixture, eventually, manifest};
 use crate::support::lease_connection::LeaseConnection;
-use crate::support::world::{GatewayFixture, eventually, manifest};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -14,7 +14,7 @@ use roadstead_proto::metadata::{MetaStore as _, MetaStoreExt as _};
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{self, Fault, Kind};
 
-use crate::support::world::{GatewayFixture, blob, eventually, manifest};
+use crate::support::gateway::{GatewayFixture, blob, eventually, manifest};
 
 const VALIDITY: Duration = Duration::from_secs(24 * 3600);
 

@@ -4,12 +4,12 @@ use reqwest::Method;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::Config;
 
-use crate::support::front::Reply::{
+use crate::support::gateway::{GatewayFixture, blob, manifest};
+use crate::support::scripted_proxy::Reply::{
     self, AskForPassword, AskForToken, Code, Disconnect, Issue, Page, Pass, Redirect, Silence, Text,
 };
-use crate::support::front::To::{self, Login, RedirectTarget, Repository, Root, Token};
-use crate::support::front::{Front, Script};
-use crate::support::world::{GatewayFixture, blob, manifest};
+use crate::support::scripted_proxy::To::{self, Login, RedirectTarget, Repository, Root, Token};
+use crate::support::scripted_proxy::{Front, Script};
 
 const PAGE: &str = include_str!("../../../../docs/reference/cache.md");
 const SCHEMA_1: &str = r#"{"schemaVersion":1,"name":"a","tag":"x","fsLayers":[],"signatures":[{"protected":"e30"}]}"#;
@@ -94,7 +94,7 @@ const EXAMPLES: &[(&str, bool, Script)] = &[
     ("anything else", false, |to, _| open(to, if to == RedirectTarget { Text(404, "") } else { Redirect })),
 ];
 
-/// The cells of each row. A full queue is no answer of an upstream; `turns` tests it.
+/// The cells of each row. A full queue is no answer of an upstream; `fair_queuing` tests it.
 fn rows() -> Vec<Vec<&'static str>> {
     let table = PAGE.lines().skip_while(|line| !line.starts_with("| Upstream response | Meaning |")).skip(2);
     let rows = table.take_while(|line| line.starts_with('|')).filter(|line| !line.contains("`queue_full`"));

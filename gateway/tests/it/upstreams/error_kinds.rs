@@ -10,7 +10,7 @@ use roadstead_proto::configuration::upstream::OnError;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind, TokenAuth, TokenRefusal};
 
-use crate::support::world::{Answer, GatewayFixture, blob, eventually, manifest, pause_time};
+use crate::support::gateway::{Answer, GatewayFixture, blob, eventually, manifest, pause_time};
 
 /// A short timeout for silent upstreams, and the default ones otherwise, because machines may be slow.
 fn timeouts_for(case: &Case) -> Timeouts {

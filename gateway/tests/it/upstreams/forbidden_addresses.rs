@@ -18,7 +18,7 @@ use serde_json::json;
 
 use crate::management_api::{ManagementWorld, v4};
 use crate::support::answer::Answer;
-use crate::support::world::{GatewayFixture, blob, manifest, to_loopback};
+use crate::support::gateway::{GatewayFixture, blob, manifest, to_loopback};
 
 /// Host names whose owner can change their address at any time.
 #[derive(Debug, Default)]

@@ -9,7 +9,7 @@ use roadstead_proto::metadata::command::{Command, CreateRegistry};
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Config, Fault, Kind};
 
-use crate::support::world::{GatewayFixture, OtherGateway, blob, eventually, manifest};
+use crate::support::gateway::{GatewayFixture, OtherGateway, blob, eventually, manifest};
 
 /// The address of a virtual registry for use as an upstream.
 fn registry_of(world: &GatewayFixture, registry: u64) -> String {

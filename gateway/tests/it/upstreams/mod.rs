@@ -1,13 +1,13 @@
 //! Requests to upstreams, and what their answers mean.
 
 mod answer_table;
-mod changing_passwords;
 mod error_kinds;
+mod fair_queuing;
 mod forbidden_addresses;
 mod loops;
+mod password_sources;
 mod rate_limits;
-mod registry_habits;
+mod registry_quirks;
 mod remembered_answers;
 mod transport;
-mod turns;
 mod upstream_refusals;

@@ -6,7 +6,7 @@ use futures::StreamExt as _;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Config, Effect, Fault, Kind, Profile, RateLimit};
 
-use crate::support::world::{GatewayFixture, blob, manifest};
+use crate::support::gateway::{GatewayFixture, blob, manifest};
 
 fn image(seed: u64) -> Image {
     Image::builder(seed).layers(&[10]).build()

@@ -10,8 +10,8 @@ use roadstead_proto::metadata::command::{Command, PutToken};
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind};
 
-use crate::support::front::{Front, Reply, Script, To};
-use crate::support::world::{GatewayFixture, OtherGateway, eventually, manifest, pause_time};
+use crate::support::gateway::{GatewayFixture, OtherGateway, eventually, manifest, pause_time};
+use crate::support::scripted_proxy::{Front, Reply, Script, To};
 
 const SECOND: Duration = Duration::from_secs(1);
 const UPSTREAM: &str = "api/v4/virtual_registries/container/upstreams/1";

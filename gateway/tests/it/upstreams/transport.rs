@@ -22,7 +22,7 @@ use roadstead_upstream::transport::connection_settings::{
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
-use crate::support::world::{GatewayFixture, blob, eventually, manifest, to_loopback};
+use crate::support::gateway::{GatewayFixture, blob, eventually, manifest, to_loopback};
 
 const LAYERS: usize = 4;
 

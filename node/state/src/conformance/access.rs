@@ -18,7 +18,7 @@ use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::{Leases, MetaError, MetaStore, MetaStoreExt as _};
 use roadstead_proto::time::Timestamp;
 
-use super::world::*;
+use super::helpers::*;
 
 const GROUP: GroupId = GroupId(1);
 

@@ -14,7 +14,7 @@ use roadstead_proto::metadata::{Leases, MetaError, MetaStore};
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record as _;
 
-use super::world::*;
+use super::helpers::*;
 
 pub(super) async fn bootstrap_happens_once<S: MetaStore + Leases>(store: &S) {
     assert_eq!(store.propose(two_upstreams()).await, Ok(Outcome::Bootstrapped { created: true }));

@@ -19,7 +19,7 @@ use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::{Leases, MetaError, MetaStore, MetaStoreExt as _};
 use roadstead_proto::time::Timestamp;
 
-use super::world::*;
+use super::helpers::*;
 
 pub(super) async fn a_completion_records_tag_route_and_content<S: MetaStore + Leases>(store: &S) {
     let session = prepared(store).await;

@@ -7,7 +7,7 @@ use roadstead_proto::metadata::query::{CachedEntryQuery, Consistency, EntryCount
 use roadstead_proto::metadata::{Leases, MetaStore, MetaStoreExt as _};
 use roadstead_proto::time::Timestamp;
 
-use super::world::*;
+use super::helpers::*;
 
 async fn page<S: MetaStore>(store: &S, upstream: u64, search: Option<&str>, number: u64, per_page: usize) -> EntryPage {
     let query = EntryQuery {

@@ -9,7 +9,7 @@ use roadstead_proto::metadata::query::{Consistency, TagEntryQuery};
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::{Leases, MetaError, MetaStore, MetaStoreExt as _};
 
-use super::world::*;
+use super::helpers::*;
 
 pub(super) async fn a_purge_discards_results_of_running_work<S: MetaStore + Leases>(store: &S) {
     let session = prepared(store).await;

@@ -6,7 +6,7 @@ use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::metadata::fleet::{RateReading, Report, RetryAfter, SourceStatus};
 use roadstead_proto::metadata::{Leases, MetaStore};
 
-use super::world::*;
+use super::helpers::*;
 
 pub(super) async fn a_keep_alive_returns_the_fleet<S: MetaStore + Leases>(store: &S) {
     let first = prepared(store).await;

@@ -10,7 +10,7 @@ use roadstead_proto::metadata::outcome::CompletionResult;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::{Leases, MetaError, MetaStore};
 
-use super::world::*;
+use super::helpers::*;
 
 pub(super) async fn one_holder_per_key<S: MetaStore + Leases>(store: &S) {
     let first = prepared(store).await;

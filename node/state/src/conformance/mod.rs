@@ -9,18 +9,18 @@ mod content;
 mod entries;
 mod epochs;
 mod fleet;
+mod helpers;
 mod leases;
 mod registries;
 mod statistics;
 mod stories;
 mod watching;
-mod world;
 
 use std::future::Future;
 use std::ops::Deref;
 
+pub use helpers::largest_upstream;
 use roadstead_proto::metadata::{Leases, MetaStore};
-pub use world::largest_upstream;
 
 /// Runs every check, each on its own store.
 pub async fn run_all<S, P, K, F>(make: impl Fn() -> F)

@@ -9,7 +9,7 @@ use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::{Leases, MetaError, MetaStore};
 
-use super::world::*;
+use super::helpers::*;
 
 fn create(group: GroupRef, name: &str) -> Command {
     Command::CreateRegistry(CreateRegistry {

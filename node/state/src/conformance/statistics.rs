@@ -7,7 +7,7 @@ use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{Leases, MetaStore, MetaStoreExt as _};
 use roadstead_proto::records::statistics::{Counts, HalfHour, Resolution, Series, StatisticsQuery, StatisticsRow};
 
-use super::world::*;
+use super::helpers::*;
 
 pub(super) async fn statistics_are_summed_by_period_and_label<S: MetaStore + Leases>(store: &S) {
     store.propose(two_upstreams()).await.expect("bootstrap");

@@ -8,7 +8,7 @@ use roadstead_proto::records::story::search::{CauseCount, StoryQuery};
 use roadstead_proto::records::story::search_terms::SearchTerms;
 use roadstead_proto::records::story::{Cause, Story};
 
-use super::world::*;
+use super::helpers::*;
 
 pub(super) async fn a_story_is_stored_once_and_found_by_its_terms<S: MetaStore + Leases>(store: &S) {
     store.propose(two_upstreams()).await.expect("bootstrap");

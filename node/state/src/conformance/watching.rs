@@ -6,7 +6,7 @@ use roadstead_proto::metadata::outcome::{Changed, WatchEvent};
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{Leases, MetaStore};
 
-use super::world::*;
+use super::helpers::*;
 
 pub(super) async fn watchers_receive_every_change_in_order<S: MetaStore + Leases>(store: &S) {
     store.propose(two_upstreams()).await.expect("bootstrap");

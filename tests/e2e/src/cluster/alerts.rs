@@ -11,7 +11,7 @@ use roadstead_testkit::cluster::ADMIN_TOKEN;
 use roadstead_testkit::{Sandbox, TIMEOUT, http_client, repository};
 use serde_json::{Value, json};
 
-use crate::cluster::world::{ClusterFixture, Member};
+use crate::cluster::cluster_fixture::{ClusterFixture, Member};
 
 /// For how many minutes a scrape is repeated.
 const MINUTES: usize = 30;

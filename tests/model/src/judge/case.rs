@@ -1,10 +1,10 @@
 //! One answer with its evidence: what each upstream had said, and which faults still counted.
 
+use crate::environment::SILENCE;
 use crate::history::{Answer, Fault, History, Meaning, Question, Statement, Step, Target};
 use crate::plan::Change;
 use crate::registry::BUDGET_WINDOW;
 use crate::settings::{Seconds, Settings, Upstream};
-use crate::world::SILENCE;
 
 pub(super) const NEVER: Seconds = Seconds::NEG_INFINITY;
 pub(super) const NOT_HERE_CACHED: Seconds = 10.0;

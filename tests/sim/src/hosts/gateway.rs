@@ -23,12 +23,12 @@ use roadstead_storage::testing::faulty::FaultyStore;
 use tokio_util::sync::CancellationToken;
 
 use super::{ADMIN_PORT, GATEWAY_PORT, PEER_PORT, gateway_name, nodes_client, pause};
+use crate::context::World;
 use crate::history::EventKind;
 use crate::net::{GatewayListener, Network, incoming};
 use crate::recording::Recording;
 use crate::sabotage::Sabotage;
 use crate::upstream::Exchange;
-use crate::world::World;
 
 const KEY: &str = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
 /// The size of an upload part. It is small, so that layers consist of several parts.

@@ -9,9 +9,9 @@ use roadstead_rpc::Dialer;
 use tokio_util::sync::CancellationToken;
 
 use super::{NODE_PORT, node_name};
+use crate::context::World;
 use crate::history::EventKind;
 use crate::net::{Network, incoming};
-use crate::world::World;
 
 /// Runs a member until its host crashes.
 pub(crate) async fn run(world: World, id: u64) -> turmoil::Result {

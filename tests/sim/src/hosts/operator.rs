@@ -10,8 +10,8 @@ use roadstead_rpc::pb::admin::v1::admin_client::AdminClient;
 use roadstead_rpc::{Dialer, ProcessRole};
 
 use super::{NODE_PORT, node_name};
+use crate::context::World;
 use crate::net::Network;
-use crate::world::World;
 
 /// The data directory of the restored node, before it replaces that of the survivor.
 pub(crate) const RESTORED: &str = "restored";

@@ -20,10 +20,10 @@ use roadstead_rpc::{Dialer, ProcessRole as Peer};
 
 use super::{NODE_PORT, node_name, nodes_client, pause};
 use crate::content::REPOSITORY;
+use crate::context::World;
 use crate::history::{EventKind, Recorder};
 use crate::net::Network;
 use crate::sabotage::Sabotage;
-use crate::world::World;
 
 /// The address of the upstream. It is never resolved, because the simulation replaces the transport.
 const UPSTREAM: &str = "https://upstream.example";

@@ -13,8 +13,8 @@ use turmoil::net::TcpStream;
 
 use super::{GATEWAY_PORT, gateway_name, pause};
 use crate::content::REPOSITORY;
+use crate::context::World;
 use crate::history::{EventKind, PullResult, Recorder};
-use crate::world::World;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time without headers after which containerd gives up.

@@ -7,9 +7,9 @@ use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore};
 
 use super::{nodes_client, pause};
+use crate::context::World;
 use crate::history::EventKind;
 use crate::recording::revision_of;
-use crate::world::World;
 
 /// The silence after which a watch is closed. Heartbeats arrive every half second.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);

@@ -11,7 +11,7 @@ use std::process::Command;
 use roadstead_testkit::{Roadstead, repository, run};
 
 use super::console::Console;
-use crate::world::{ServerFixture, TAG};
+use crate::test_env::{ServerFixture, TAG};
 
 const RUNNER_TOKEN: &str = "rst_00000000000000000000000000000000000000000000000000000000000000f1";
 

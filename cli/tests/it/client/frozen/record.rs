@@ -26,7 +26,7 @@ use roadstead_testkit::{Process, repository, run};
 use serde_json::json;
 
 use super::{Console, RUNNER_TOKEN};
-use crate::world::{REPOSITORY, ServerFixture, TAG};
+use crate::test_env::{REPOSITORY, ServerFixture, TAG};
 
 /// Large enough to have a file of checksums, and small in the archive.
 pub(super) fn large_layer() -> Blob {

@@ -14,7 +14,7 @@ use roadstead_synthetic::registry;
 use serde_json::json;
 
 use crate::management_api::{ManagementWorld, v4};
-use crate::support::world::{GatewayFixture, blob, eventually, manifest};
+use crate::support::gateway::{GatewayFixture, blob, eventually, manifest};
 
 fn path(image: &str) -> String {
     format!("/api/v1/explain?registry_id=1&image={image}")

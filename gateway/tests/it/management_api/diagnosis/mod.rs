@@ -1,6 +1,6 @@
 //! Endpoints that explain pulls.
 
 mod explain;
-mod explanations;
 mod failures;
+mod upstream_messages;
 mod why;

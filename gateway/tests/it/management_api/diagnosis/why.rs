@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use crate::management_api::{ApiClient, ManagementWorld};
 use crate::support::answer::{Answer, read};
-use crate::support::world::{GatewayFixture, OtherGateway, blob, eventually, manifest, pause_time};
+use crate::support::gateway::{GatewayFixture, OtherGateway, blob, eventually, manifest, pause_time};
 
 impl ApiClient<'_> {
     async fn why(self, text: &str) -> Value {
@@ -158,7 +158,7 @@ async fn the_story_of_a_joined_download_names_no_upstream_of_another_group() {
     assert_eq!(office.other_maintainer().post("/api/v1/registries/2/upstreams", own).await.status, 201);
 
     world.upstream().set_faults([Fault::new(Effect::Hang { after: 200_000 }).on(Kind::BlobGet)]);
-    let layer = crate::support::world::blob("a", image.layers()[0].digest());
+    let layer = crate::support::gateway::blob("a", image.layers()[0].digest());
     let _first = world.begin(&layer).await;
     let url = format!("{}/v2/virtual_registries/container/2/{layer}", world.base());
     let joined = world.send(Method::GET, &url, &[]).await.unwrap();
@@ -319,7 +319,7 @@ async fn the_story_of_a_download_that_a_drain_ended_outlasts_its_gateway() {
     let stopping = OtherGateway::start("stopping", config, components).await;
     office.world.upstream().set_faults([Fault::new(Effect::Hang { after: 100_000 }).on(Kind::BlobGet)]);
     let url = stopping.url(&blob("a", image.layers()[0].digest()));
-    let response = crate::support::world::client().get(url).send().await.unwrap();
+    let response = crate::support::gateway::client().get(url).send().await.unwrap();
     stopping.stop().await;
     assert!(read(response).await.is_err());
     let why = office.reader().why("a").await;

@@ -16,7 +16,7 @@ use roadstead_synthetic::registry::{Config, Fault, Kind};
 use serde_json::{Value, json};
 
 use crate::management_api::ManagementWorld;
-use crate::support::world::{GatewayFixture, eventually, manifest};
+use crate::support::gateway::{GatewayFixture, eventually, manifest};
 
 const ADOPTION: &str = "/api/v1/adoption";
 const DAY: Duration = Duration::from_secs(24 * 3600);

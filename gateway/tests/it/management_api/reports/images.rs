@@ -7,7 +7,7 @@ use roadstead_synthetic::registry::Fault;
 use serde_json::{Value, json};
 
 use crate::management_api::ManagementWorld;
-use crate::support::world::{blob, eventually, manifest};
+use crate::support::gateway::{blob, eventually, manifest};
 
 const PURGE: &str = "/api/v1/upstreams/1/purge_image";
 

@@ -6,7 +6,7 @@ use roadstead_synthetic::index::Index;
 use serde_json::{Value, json};
 
 use crate::management_api::ManagementWorld;
-use crate::support::world::{eventually, manifest};
+use crate::support::gateway::{eventually, manifest};
 
 /// Repository `a` has an index of two platforms as `multi`, and one image as `single`.
 async fn with_images() -> (ManagementWorld, Index, Image) {

@@ -16,7 +16,7 @@ use roadstead_synthetic::registry::{Fault, Kind};
 use serde_json::{Value, json};
 
 use crate::management_api::{ManagementWorld, v4};
-use crate::support::world::{GatewayFixture, StoreKind, blob, eventually, manifest};
+use crate::support::gateway::{GatewayFixture, StoreKind, blob, eventually, manifest};
 
 #[tokio::test]
 async fn each_layer_counts_once_and_shared_ones_are_shown() {

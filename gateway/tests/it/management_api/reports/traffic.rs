@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::access::rules::deny;
 use crate::management_api::{ApiClient, ManagementWorld};
-use crate::support::world::{GatewayFixture, blob, eventually, manifest};
+use crate::support::gateway::{GatewayFixture, blob, eventually, manifest};
 
 const HOUR: Duration = Duration::from_secs(3600);
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use roadstead_testkit::cluster::ADMIN_TOKEN;
 use roadstead_testkit::{Signal, wait_until};
 
-use crate::cluster::world::{ClusterFixture, Shape, THREE, TIMEOUT};
+use crate::cluster::cluster_fixture::{ClusterFixture, Shape, THREE, TIMEOUT};
 
 /// Starts a cluster in which no alert fires. It has two gateways, to show that each cause fires only once.
 async fn healthy_cluster() -> ClusterFixture {

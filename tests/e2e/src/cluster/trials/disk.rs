@@ -4,7 +4,7 @@ use crate::cluster::history::check;
 
 use super::leader::until_accepted;
 use super::{in_short_and_long, measured};
-use crate::cluster::world::{ClusterFixture, THREE, TIMEOUT};
+use crate::cluster::cluster_fixture::{ClusterFixture, THREE, TIMEOUT};
 use crate::cluster::writers::Writers;
 use roadstead_testkit::wait_until;
 

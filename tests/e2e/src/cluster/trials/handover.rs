@@ -3,7 +3,7 @@
 use tokio::time::timeout;
 
 use super::{in_short_and_long, measured};
-use crate::cluster::world::{ClusterFixture, THREE, TIMEOUT};
+use crate::cluster::cluster_fixture::{ClusterFixture, THREE, TIMEOUT};
 use roadstead_testkit::wait_until;
 
 /// Gateways relay a download in pieces. This much of it may be in transit between them.

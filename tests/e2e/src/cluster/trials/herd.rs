@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use super::{in_short_and_long, measured};
-use crate::cluster::world::{ClusterFixture, THREE, TIMEOUT};
+use crate::cluster::cluster_fixture::{ClusterFixture, THREE, TIMEOUT};
 use crate::support::engines::{start_containerd, start_docker};
 
 const UPSTREAM: u64 = 2_000_000;

@@ -8,8 +8,8 @@ use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Bootstrap, Command};
 
 use super::{in_short_and_long, measured};
+use crate::cluster::cluster_fixture::{ClusterFixture, Shape, THREE, TIMEOUT};
 use crate::cluster::history::check;
-use crate::cluster::world::{ClusterFixture, Shape, THREE, TIMEOUT};
 use crate::cluster::writers::{PROBE, Writers, put};
 use roadstead_testkit::wait_until;
 

@@ -9,8 +9,8 @@ use roadstead_testkit::cluster::ADMIN_TOKEN;
 use roadstead_testkit::documentation::{Text, page};
 use roadstead_testkit::{Sandbox, eventually};
 
+use crate::cluster::cluster_fixture::{ClusterFixture, Member, Shape, THREE};
 use crate::cluster::upstream::{Image, REGISTRY};
-use crate::cluster::world::{ClusterFixture, Member, Shape, THREE};
 
 /// The index of a home gateway that lists all nodes, including the other region's learner.
 const HOME: usize = 0;

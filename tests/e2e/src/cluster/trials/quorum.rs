@@ -2,7 +2,7 @@
 
 use super::leader::until_accepted;
 use super::{in_short_and_long, measured};
-use crate::cluster::world::{ClusterFixture, THREE, TIMEOUT};
+use crate::cluster::cluster_fixture::{ClusterFixture, THREE, TIMEOUT};
 
 async fn warm_pulls(world: &mut ClusterFixture, names: &[String], when: &str) {
     let pulls = in_short_and_long(1_000, 10_000).to_string();

@@ -5,7 +5,7 @@ use std::fs;
 
 use super::measured;
 use super::quorum::until_lost_quorum_is_reported;
-use crate::cluster::world::{ClusterFixture, Shape, THREE, TIMEOUT};
+use crate::cluster::cluster_fixture::{ClusterFixture, Shape, THREE, TIMEOUT};
 use roadstead_testkit::wait_until;
 
 const TWO_REGIONS: Shape = Shape { region: Some("eu"), ..THREE };

@@ -8,8 +8,8 @@ use roadstead_proto::metadata::query::Consistency;
 
 use super::leader::until_accepted;
 use super::measured;
+use crate::cluster::cluster_fixture::{ClusterFixture, Shape, THREE, TIMEOUT, previous_roadstead};
 use crate::cluster::history::check;
-use crate::cluster::world::{ClusterFixture, Shape, THREE, TIMEOUT, previous_roadstead};
 use crate::cluster::writers::Writers;
 use roadstead_testkit::{roadstead_program, run, wait_until};
 

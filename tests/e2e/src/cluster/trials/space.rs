@@ -18,8 +18,8 @@ use roadstead_proto::metadata::{MetaStore as _, MetaStoreExt as _};
 use tokio_util::sync::CancellationToken;
 
 use super::{in_short_and_long, measured};
+use crate::cluster::cluster_fixture::{ClusterFixture, Shape, THREE, TIMEOUT};
 use crate::cluster::upstream::Image;
-use crate::cluster::world::{ClusterFixture, Shape, THREE, TIMEOUT};
 use roadstead_testkit::wait_until;
 
 /// A tenth of the images.
