@@ -1,7 +1,7 @@
 //! An edit that has succeeded is not undone by another one that started before it.
 
 use super::console::Console;
-use crate::web::Visitor;
+use crate::web::browser::Visitor;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn members_that_are_added_at_the_same_time_all_join_the_team() {

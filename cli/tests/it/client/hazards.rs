@@ -4,7 +4,7 @@ use roadstead_api::hazard::HazardKind;
 
 use super::console::Console;
 use crate::test_env::TAG;
-use crate::web::Visitor;
+use crate::web::browser::Visitor;
 
 /// One change in the form of each client. `URL` and `HOST` stand for the address of the upstream `local`.
 struct Case {

@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 
 use super::console::Console;
 use crate::test_env::ServerFixture;
-use crate::web::Visitor;
+use crate::web::browser::Visitor;
 
 const DAY: u64 = 86_400;
 

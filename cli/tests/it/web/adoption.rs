@@ -4,7 +4,7 @@ use reqwest::Method;
 use reqwest::header::CONTENT_DISPOSITION;
 use roadstead_synthetic::registry::{Config, Upstream};
 
-use super::Visitor;
+use super::browser::Visitor;
 use crate::test_env::{ServerFixture, TAG};
 use roadstead_testkit::TIMEOUT;
 

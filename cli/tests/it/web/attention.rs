@@ -2,7 +2,7 @@
 
 use roadstead_testkit::command;
 
-use super::Visitor;
+use super::browser::Visitor;
 use crate::test_env::ServerFixture;
 
 #[tokio::test(flavor = "multi_thread")]

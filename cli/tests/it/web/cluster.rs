@@ -2,7 +2,7 @@
 
 use roadstead_testkit::Roadstead;
 
-use super::Visitor;
+use super::browser::Visitor;
 use crate::cluster::cluster_fixture::Cluster;
 use crate::test_env::ServerFixture;
 

@@ -2,7 +2,7 @@
 
 use roadstead_testkit::eventually;
 
-use super::Visitor;
+use super::browser::Visitor;
 use crate::test_env::{ServerFixture, TAG};
 
 #[tokio::test(flavor = "multi_thread")]

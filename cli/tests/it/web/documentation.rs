@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use url::Url;
 
-use super::Visitor;
+use super::browser::Visitor;
 use crate::test_env::ServerFixture;
 
 /// The values of an attribute in the content of a page.

@@ -5,7 +5,7 @@ use reqwest::header::CONTENT_DISPOSITION;
 use roadstead_synthetic::image::Image;
 use roadstead_testkit::{Roadstead, eventually};
 
-use super::Visitor;
+use super::browser::Visitor;
 use crate::test_env::{ServerFixture, TAG};
 
 const PAGE: &str = "/ui/images/library/demo:1?registry=1";

@@ -3,6 +3,7 @@
 mod adoption;
 mod attention;
 mod banner;
+pub(crate) mod browser;
 mod cluster;
 mod diagnosis;
 mod documentation;
@@ -17,85 +18,3 @@ mod sign_in;
 mod teams_and_webhooks;
 mod two_teams;
 mod upstreams;
-
-use reqwest::header::{COOKIE, LOCATION, ORIGIN, SET_COOKIE};
-use reqwest::{Client, Method, RequestBuilder};
-
-use crate::test_env::ServerFixture;
-use roadstead_testkit::Roadstead;
-
-/// A browser with a session.
-pub(crate) struct Visitor {
-    client: Client,
-    url: String,
-    cookie: String,
-}
-
-/// The answer to a request of a visitor.
-pub(crate) struct Page {
-    pub(crate) status: u16,
-    /// Where a redirect leads; otherwise empty.
-    location: String,
-    pub(crate) html: String,
-}
-
-impl Visitor {
-    async fn sign_in(world: &ServerFixture, roadstead: &Roadstead, token: &str) -> Self {
-        let visitor = Self { client: world.client.clone(), url: roadstead.url.clone(), cookie: String::new() };
-        let response = visitor.form("/ui/sign-in", &[("token", token)]).send().await.unwrap();
-        assert_eq!(response.status(), 303);
-        let cookie = response.headers()[SET_COOKIE].to_str().unwrap().split(';').next().unwrap().to_owned();
-        Self { cookie, ..visitor }
-    }
-
-    pub(crate) async fn admin(world: &ServerFixture, roadstead: &Roadstead) -> Self {
-        Self::sign_in(world, roadstead, &world.admin_token()).await
-    }
-
-    /// Signs in with a new token of the first group, which is named like its role.
-    async fn with_role(world: &ServerFixture, roadstead: &Roadstead, role: &str) -> Self {
-        Self::named(world, roadstead, role, role).await
-    }
-
-    async fn named(world: &ServerFixture, roadstead: &Roadstead, name: &str, role: &str) -> Self {
-        let request = world.client.post(format!("{}/api/v1/tokens?name={name}&role={role}&group_id=1", roadstead.url));
-        let answer = request.bearer_auth(world.admin_token()).send().await.unwrap().text().await.unwrap();
-        let answer: serde_json::Value = serde_json::from_str(&answer).unwrap();
-        Self::sign_in(world, roadstead, answer["token"].as_str().unwrap()).await
-    }
-
-    fn request(&self, method: Method, target: &str) -> RequestBuilder {
-        self.client.request(method, format!("{}{target}", self.url)).header(COOKIE, &self.cookie)
-    }
-
-    fn form(&self, target: &str, fields: &[(&str, &str)]) -> RequestBuilder {
-        let body = url::form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
-        self.request(Method::POST, target).header(ORIGIN, &self.url).body(body)
-    }
-
-    pub(crate) async fn open(&self, target: &str) -> Page {
-        Page::of(self.request(Method::GET, target)).await
-    }
-
-    pub(crate) async fn send(&self, target: &str, fields: &[(&str, &str)]) -> Page {
-        Page::of(self.form(target, fields)).await
-    }
-}
-
-impl Page {
-    async fn of(request: RequestBuilder) -> Self {
-        let response = request.send().await.unwrap();
-        let location = response.headers().get(LOCATION).map(|value| value.to_str().unwrap().to_owned());
-        let status = response.status().as_u16();
-        Self { status, location: location.unwrap_or_default(), html: response.text().await.unwrap() }
-    }
-
-    /// The text of the `<h1>`, without elements in it and with plain spaces.
-    fn headline(&self) -> String {
-        let (_, rest) =
-            self.html.split_once("<h1").unwrap_or_else(|| panic!("no headline: {} {}", self.status, self.html));
-        let (inner, _) = rest.split_once("</h1>").unwrap();
-        let texts = inner.split('<').filter_map(|part| part.split_once('>')).map(|(_, text)| text);
-        texts.collect::<String>().replace('\u{a0}', " ").trim().to_owned()
-    }
-}

@@ -3,7 +3,7 @@
 use roadstead_testkit::{Roadstead, eventually};
 use serde_json::{Value, json};
 
-use super::Visitor;
+use super::browser::Visitor;
 use crate::test_env::{REPOSITORY, ServerFixture, TAG};
 
 const HELD: &str = "/ui/policy/held";

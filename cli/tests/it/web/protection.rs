@@ -5,7 +5,7 @@ use reqwest::header::{ACCEPT, CONTENT_SECURITY_POLICY, COOKIE, ORIGIN};
 use roadstead_synthetic::registry::{Config, Effect, Fault, Upstream};
 use tokio::task::JoinSet;
 
-use super::{Page, Visitor};
+use super::browser::{Page, Visitor};
 use crate::test_env::{ServerFixture, TAG};
 
 const PAGES: [&str; 22] = [

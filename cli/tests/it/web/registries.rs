@@ -3,7 +3,7 @@
 use reqwest::header::SET_COOKIE;
 use tokio::task::JoinSet;
 
-use super::Visitor;
+use super::browser::Visitor;
 use crate::test_env::{ServerFixture, TAG};
 use roadstead_testkit::TIMEOUT;
 

@@ -2,7 +2,7 @@
 
 use roadstead_synthetic::image::Image;
 
-use super::{Page, Visitor};
+use super::browser::{Page, Visitor};
 use crate::test_env::{ServerFixture, TAG};
 
 const FORM: &str = "/ui/policy/rule";

@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use reqwest::header::SET_COOKIE;
 use roadstead_proto::day::Day;
 
-use super::{Page, Visitor};
+use super::browser::{Page, Visitor};
 use crate::test_env::{ServerFixture, TAG};
 
 const TOKENS: &str = "/ui/settings/tokens";

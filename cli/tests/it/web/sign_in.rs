@@ -9,8 +9,8 @@ use reqwest::{Client, Method, RequestBuilder};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
+use super::browser::{Page, Visitor};
 use super::issuer::{CLIENT_ID, CLIENT_SECRET, Issuer, UNANSWERED_CODE};
-use super::{Page, Visitor};
 use crate::test_env::ServerFixture;
 use roadstead_testkit::Roadstead;
 

@@ -4,7 +4,7 @@ use axum::Router;
 use axum::routing::post;
 use tokio::net::TcpListener;
 
-use super::Visitor;
+use super::browser::Visitor;
 use crate::test_env::ServerFixture;
 
 const TEAMS: &str = "/ui/settings/teams";

@@ -8,7 +8,7 @@ use roadstead_synthetic::registry::{Auth, Config, Credentials, Upstream};
 use roadstead_testkit::{Roadstead, command, eventually};
 use serde_json::Value;
 
-use super::{Page, Visitor};
+use super::browser::{Page, Visitor};
 use crate::test_env::{REPOSITORY, ServerFixture, TAG};
 
 /// Registry 1 asks `local` and the hardened `dhi`. Registry 2 belongs to the group `shop`, and asks `local` too. Both have pulled

@@ -2,7 +2,7 @@
 
 use roadstead_synthetic::registry::{Auth, Credentials, Fault, TokenAuth};
 
-use super::Visitor;
+use super::browser::Visitor;
 use crate::test_env::{ServerFixture, TAG};
 use roadstead_testkit::TIMEOUT;
 

@@ -338,7 +338,7 @@ async fn what_an_earlier_password_delivered_is_not_shared() {
     let credentials = Some(GatewayFixture::credentials("robot", "strong"));
     let world =
         GatewayFixture::with(vec![registry::Config::default()], |settings| settings[0].credentials = credentials).await;
-    let mut office = crate::management_api::ManagementWorld::over(world).await;
+    let mut office = crate::support::api::ManagementWorld::over(world).await;
     let image = Image::builder(1).layers(&[500_000, 600_000]).build();
     let world = &office.world;
     let [stored, running] = [0, 1].map(|layer| image.layers()[layer].digest());

@@ -7,7 +7,7 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 use serde_json::{Value, json};
 
-use crate::management_api::ManagementWorld;
+use crate::support::api::ManagementWorld;
 use crate::support::gateway::{GatewayFixture, blob, manifest, read};
 
 const SECRET: &str = "secret/app";

@@ -14,7 +14,7 @@ use roadstead_synthetic::registry::{Effect, Fault, Kind};
 use serde_json::{Value, json};
 use tracing::{Event, Metadata, Subscriber, span};
 
-use crate::management_api::{ManagementWorld, of_group, v4};
+use crate::support::api::{ManagementWorld, of_group, v4};
 use crate::support::gateway::{GatewayFixture, eventually, pause_time};
 
 const REGISTRY: &str = "/api/v1/registries/1";

@@ -9,7 +9,7 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 use serde_json::json;
 
-use crate::management_api::ManagementWorld;
+use crate::support::api::ManagementWorld;
 use crate::support::gateway::{GatewayFixture, blob, eventually, pause_time, read};
 
 const SIZE: u64 = 1_000_000;

@@ -10,8 +10,8 @@ use roadstead_synthetic::image::{Image, Manifest};
 use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind, TokenAuth, Upstream};
 use serde_json::json;
 
-use crate::management_api::{ManagementWorld, of_group, v4};
 use crate::support::answer::Answer;
+use crate::support::api::{ManagementWorld, of_group, v4};
 use crate::support::gateway::{GatewayFixture, blob, manifest, read};
 
 const SIZE: u64 = 500_000;

@@ -15,7 +15,7 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_synthetic::image::Image;
 use serde_json::{Value, json};
 
-use super::{ManagementWorld, v4};
+use crate::support::api::{ManagementWorld, v4};
 use crate::support::gateway::{GatewayFixture, manifest};
 use crate::support::webhook_receiver::Receiver;
 

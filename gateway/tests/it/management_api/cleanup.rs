@@ -5,7 +5,7 @@ use std::time::Duration;
 use roadstead_synthetic::image::Image;
 use serde_json::{Value, json};
 
-use super::{ManagementWorld, Reply, is_time, v4};
+use crate::support::api::{ManagementWorld, Reply, is_time, v4};
 use crate::support::gateway::{GatewayFixture, blob, eventually, manifest};
 
 const POLICY: &str = "/api/v4/groups/1/-/virtual_registries/cleanup/policy";

@@ -3,7 +3,7 @@
 use http::Method;
 use serde_json::{Value, json};
 
-use super::{ManagementWorld, Reply, of_group, v4};
+use crate::support::api::{ManagementWorld, Reply, of_group, v4};
 
 impl ManagementWorld {
     /// Sends a request with these headers.

@@ -18,7 +18,7 @@ use roadstead_proto::metadata::{AnyAnswer, AnyQuery, MetaError, MetaStore, Watch
 use roadstead_state::memory::InMemoryMeta;
 use serde_json::{Value, json};
 
-use super::{ManagementWorld, Reply, v4};
+use crate::support::api::{ManagementWorld, Reply, v4};
 use crate::support::gateway::OtherGateway;
 
 /// Metadata in which another change wins this many times.

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
 
-use super::{ManagementWorld, of_group, v4};
+use crate::support::api::{ManagementWorld, of_group, v4};
 use crate::support::gateway::{GatewayFixture, blob, eventually, manifest};
 
 /// An upstream that issues tokens to one account only.

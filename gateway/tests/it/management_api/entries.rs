@@ -3,7 +3,7 @@
 use roadstead_synthetic::image::Image;
 use serde_json::{Value, json};
 
-use super::{ManagementWorld, Reply, is_time, v4};
+use crate::support::api::{ManagementWorld, Reply, is_time, v4};
 use crate::support::gateway::{blob, manifest};
 
 const ENTRIES: &str = "upstreams/1/cache_entries";

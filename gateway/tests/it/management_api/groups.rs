@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{ManagementWorld, of_group, v4};
+use crate::support::api::{ManagementWorld, of_group, v4};
 
 #[tokio::test]
 async fn a_group_is_created_once_and_found_by_path_or_number() {

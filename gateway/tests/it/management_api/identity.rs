@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{ManagementWorld, Reply};
+use crate::support::api::{ManagementWorld, Reply};
 
 const PROVIDERS: &str = "/api/v1/identity_providers";
 const RULES: &str = "/api/v1/claim_rules";

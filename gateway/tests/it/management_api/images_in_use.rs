@@ -8,7 +8,7 @@ use roadstead_proto::metadata::command::Command;
 use roadstead_proto::records::statistics::{Counts, Series, StatisticsRow};
 use roadstead_proto::time::DAY;
 
-use super::ManagementWorld;
+use crate::support::api::ManagementWorld;
 use crate::support::gateway::GatewayFixture;
 
 /// A gateway whose Docker Hub served `library/app:1` to a project of the team `shop` this many days ago.

@@ -6,7 +6,7 @@ use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::Command;
 use serde_json::json;
 
-use super::{ManagementWorld, Reply, v4};
+use crate::support::api::{ManagementWorld, Reply, v4};
 use crate::support::gateway::{GatewayFixture, KEY, eventually};
 
 const KEYS: &str = "/api/v1/signing_keys";

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{ManagementWorld, Reply, of_group, v4};
+use crate::support::api::{ManagementWorld, Reply, of_group, v4};
 
 #[tokio::test]
 async fn an_upstream_is_linked_moved_and_unlinked() {

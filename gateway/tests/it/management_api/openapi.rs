@@ -1,6 +1,6 @@
 //! The OpenAPI document, which clients are generated from.
 
-use super::ManagementWorld;
+use crate::support::api::ManagementWorld;
 
 #[tokio::test]
 async fn the_openapi_document_is_public() {

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{ManagementWorld, Reply, is_time, of_group, v4};
+use crate::support::api::{ManagementWorld, Reply, is_time, of_group, v4};
 
 #[tokio::test]
 async fn a_registry_is_created_changed_and_deleted() {

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::ManagementWorld;
+use crate::support::api::ManagementWorld;
 
 const FILTERS: &str = "/api/v1/upstreams/1/filters";
 

@@ -9,7 +9,7 @@ use roadstead_proto::metadata::command::Command;
 use roadstead_proto::time::Timestamp;
 use serde_json::json;
 
-use super::{ManagementWorld, Reply};
+use crate::support::api::{ManagementWorld, Reply};
 use crate::support::gateway::eventually;
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use roadstead_synthetic::registry;
 use roadstead_upstream::transport::connection_settings::Transport;
 use serde_json::{Value, json};
 
-use super::{ManagementWorld, Reply, is_time, of_group, v4};
+use crate::support::api::{ManagementWorld, Reply, is_time, of_group, v4};
 use crate::support::gateway::{GatewayFixture, KEY};
 
 const UPSTREAM: [&str; 9] =

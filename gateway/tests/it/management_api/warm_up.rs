@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
 
-use super::{ManagementWorld, of_group, v4};
+use crate::support::api::{ManagementWorld, of_group, v4};
 use crate::support::gateway::{GatewayFixture, blob, eventually, manifest, pause_time};
 
 const PATH: &str = "/api/v1/registries/1/warm_up";

@@ -8,8 +8,8 @@ use roadstead_synthetic::registry::{Auth, Config, Credentials, Fault};
 use serde_json::{Value, json};
 
 use super::checks::{Worker, fail_a_new_image, with_a_passed_image};
-use super::{DAY, image, with_one_upstream};
-use crate::management_api::{ApiClient, ManagementWorld};
+use super::helpers::{DAY, image, with_one_upstream};
+use crate::support::api::{ApiClient, ManagementWorld};
 use crate::support::gateway::{GatewayFixture, eventually, manifest, pause_time};
 use crate::support::webhook_receiver::{Fault as ReceiverFault, Receiver};
 

@@ -7,8 +7,8 @@ use roadstead_proto::records::checks::CLAIM;
 use roadstead_synthetic::index::Index;
 use serde_json::{Value, json};
 
-use super::{DATA, RULES, SHOP, image, with_one_upstream, with_python};
-use crate::management_api::{ApiClient, ManagementWorld};
+use super::helpers::{DATA, RULES, SHOP, image, with_one_upstream, with_python};
+use crate::support::api::{ApiClient, ManagementWorld};
 use crate::support::gateway::{eventually, pause_time};
 
 const REPORT: &str = "/api/v1/checks/report";

@@ -10,8 +10,8 @@ use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::{Config, Fault};
 use serde_json::{Value, json};
 
-use super::{DAY, HARDENED, HUB, SHOP, image, with_one_upstream, with_python};
-use crate::management_api::ManagementWorld;
+use super::helpers::{DAY, HARDENED, HUB, SHOP, image, with_one_upstream, with_python};
+use crate::support::api::ManagementWorld;
 use crate::support::gateway::{GatewayFixture, eventually};
 
 /// With a cooldown of three days, `app:1` has had image 1 for four days, and image 2 since today.

@@ -3,7 +3,7 @@
 use roadstead_synthetic::registry::Fault;
 
 use super::cooldowns::{with_held_image, with_strictly_held_image};
-use super::{SHOP, image, with_one_upstream};
+use super::helpers::{SHOP, image, with_one_upstream};
 use crate::support::gateway::eventually;
 
 #[tokio::test]
@@ -34,10 +34,10 @@ async fn a_deletion_just_before_the_end_of_the_cooldown_is_noticed_and_a_release
 async fn a_held_image_is_not_served_if_only_its_tag_was_deleted() {
     let office = with_held_image().await;
     office.wait_days(2).await;
-    office.wait(super::DAY * 9 / 10).await;
+    office.wait(super::helpers::DAY * 9 / 10).await;
     office.pull_as(SHOP, "app:1").await;
     office.world.upstream().remove("app", "1");
-    office.wait(super::DAY / 5).await;
+    office.wait(super::helpers::DAY / 5).await;
     assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
 }
 

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{HARDENED, HUB, SHOP, image, with_one_upstream, with_python};
+use super::helpers::{HARDENED, HUB, SHOP, image, with_one_upstream, with_python};
 
 #[tokio::test]
 async fn a_denial_does_not_hand_the_name_to_the_next_upstream() {
@@ -99,7 +99,8 @@ async fn allowing_only_a_tag_is_a_hazard_for_a_digest_in_use() {
     office.world.upstream().push("app", "2.7", &image(1));
     assert_eq!(office.by_digest(image(1).digest()).await.status, 200);
 
-    let change = json!({ "add": [super::rule("deny **"), super::rule("allow corp.example/app:3.13")] });
+    let change =
+        json!({ "add": [super::helpers::rule("deny **"), super::helpers::rule("allow corp.example/app:3.13")] });
     let steps = json!({ "steps": [{ "operation": "changeGroupRules", "id": "1", "body": change.to_string() }] });
     let preview = office.maintainer().post("/api/v1/previews", steps).await;
     assert!(preview.body.to_string().contains("It would refuse 1 image in use"), "{preview:?}");

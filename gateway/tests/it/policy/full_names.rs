@@ -3,8 +3,8 @@
 use roadstead_proto::configuration::registry::UpstreamId;
 use serde_json::{Value, json};
 
-use super::{HARDENED, HUB, SHOP, image, with_python};
-use crate::management_api::ManagementWorld;
+use super::helpers::{HARDENED, HUB, SHOP, image, with_python};
+use crate::support::api::ManagementWorld;
 use crate::support::gateway::{Answer, eventually};
 
 /// What the story and the audit record of a failed pull of `team/store` call the image.

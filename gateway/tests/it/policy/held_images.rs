@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use super::checks::{fail_a_new_image, with_a_passed_image};
 use super::cooldowns::with_held_image;
-use super::{image, with_one_upstream};
-use crate::management_api::ManagementWorld;
+use super::helpers::{image, with_one_upstream};
+use crate::support::api::ManagementWorld;
 use crate::support::gateway::eventually;
 
 const HELD: &str = "/api/v1/groups/1/held";

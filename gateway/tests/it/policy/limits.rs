@@ -1,7 +1,7 @@
 //! A gauge shows how close the fullest group is to each limit.
 
-use super::{image, with_one_upstream};
-use crate::management_api::ManagementWorld;
+use super::helpers::{image, with_one_upstream};
+use crate::support::api::ManagementWorld;
 use crate::support::gateway::eventually;
 
 /// The value of the gauge for a limit, or `None` if it has no such series.

@@ -10,8 +10,8 @@ use roadstead_synthetic::registry::Fault as UpstreamFault;
 use serde_json::{Value, json};
 
 use super::checks::{fail_a_new_image, with_a_passed_image};
-use super::{DATA, SHOP, image, with_one_upstream};
-use crate::management_api::ManagementWorld;
+use super::helpers::{DATA, SHOP, image, with_one_upstream};
+use crate::support::api::ManagementWorld;
 use crate::support::gateway::{eventually, pause_time};
 use crate::support::webhook_receiver::{Fault, Receiver};
 

@@ -6,8 +6,8 @@ use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::Fault;
 use serde_json::json;
 
-use super::{DAY, HARDENED, HUB, RULES, SHOP, image, rule, with_one_upstream, with_python};
-use crate::management_api::ManagementWorld;
+use super::helpers::{DAY, HARDENED, HUB, RULES, SHOP, image, rule, with_one_upstream, with_python};
+use crate::support::api::ManagementWorld;
 use crate::support::gateway::{blob, eventually};
 
 /// `app:1` has pointed to image 1, and points to image 2.

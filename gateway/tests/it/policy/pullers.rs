@@ -6,8 +6,8 @@ use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::Command;
 use serde_json::{Value, json};
 
-use super::{DATA, DAY, SHOP, image, with_one_upstream};
-use crate::management_api::ManagementWorld;
+use super::helpers::{DATA, DAY, SHOP, image, with_one_upstream};
+use crate::support::api::ManagementWorld;
 use crate::support::gateway::eventually;
 
 const TEAMS: &str = "/api/v1/groups/1/teams";

@@ -6,8 +6,8 @@ use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::Fault;
 use serde_json::{Value, json};
 
-use super::{HARDENED, SHOP, VERDICTS, image, with_one_upstream, with_python};
-use crate::management_api::ManagementWorld;
+use super::helpers::{HARDENED, SHOP, VERDICTS, image, with_one_upstream, with_python};
+use crate::support::api::ManagementWorld;
 use crate::support::gateway::eventually;
 
 /// `app:1` had the good image 1, and has the poisoned image 2 now. A client has pulled both.
@@ -176,7 +176,7 @@ async fn bad_input_is_refused_and_changes_nothing() {
 async fn a_recall_waits_for_the_other_gateways_and_names_one_that_has_lost_contact() {
     let office = with_poison().await;
     let (second, lost) = (office.world.gateway_named("second").await, office.world.gateway_named("lost").await);
-    let at_second = async || office.request_at(second.base(), super::DATA, "app/manifests/1").await.digest();
+    let at_second = async || office.request_at(second.base(), super::helpers::DATA, "app/manifests/1").await.digest();
     assert_eq!(at_second().await, image(2).digest());
     let gateways = async || office.admin().get("/api/v1/cluster").await.body["gateways"].as_array().unwrap().len();
     eventually("all gateways know each other", async || gateways().await == 3).await;

@@ -6,7 +6,7 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::Fault;
 use serde_json::{Value, json};
 
-use super::{DATA, HARDENED, HUB, RULES, SHOP, image, rule, with_python};
+use super::helpers::{DATA, HARDENED, HUB, RULES, SHOP, image, rule, with_python};
 use crate::support::gateway::eventually;
 
 const REPLACE: &str = "replace docker.io/library/python:3.9 with dhi.io/python:3.13";

@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use super::{DATA, RULES, SHOP, image, rule, with_one_upstream};
-use crate::management_api::v4;
+use super::helpers::{DATA, RULES, SHOP, image, rule, with_one_upstream};
+use crate::support::api::v4;
 use crate::support::gateway::eventually;
 
 #[tokio::test]

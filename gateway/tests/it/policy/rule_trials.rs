@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use super::{HUB, RULES, SHOP, image, with_python};
-use crate::management_api::{ManagementWorld, Reply};
+use super::helpers::{HUB, RULES, SHOP, image, with_python};
+use crate::support::api::{ManagementWorld, Reply};
 use crate::support::gateway::eventually;
 
 impl ManagementWorld {

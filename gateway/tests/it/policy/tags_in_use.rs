@@ -9,8 +9,8 @@ use roadstead_proto::time::Timestamp;
 use roadstead_synthetic::registry::{Fault, Kind};
 use serde_json::{Value, json};
 
-use super::{DAY, image, with_one_upstream};
-use crate::management_api::ManagementWorld;
+use super::helpers::{DAY, image, with_one_upstream};
+use crate::support::api::ManagementWorld;
 use crate::support::gateway::{eventually, pause_time};
 
 const WARM_UP: &str = "/api/v1/registries/1/warm_up";

@@ -7,7 +7,7 @@ use roadstead_proto::metadata::command::Command;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Config, Fault, Kind};
 
-use crate::management_api::ManagementWorld;
+use crate::support::api::ManagementWorld;
 use crate::support::gateway::{Answer, GatewayFixture, blob, eventually, manifest};
 
 /// Two upstreams with different images under the same name. The second one is called `second.example`.

@@ -10,7 +10,7 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Config, Fault};
 use serde_json::{Value, json};
 
-use crate::management_api::{ManagementWorld, of_group, v4};
+use crate::support::api::{ManagementWorld, of_group, v4};
 use crate::support::gateway::{Answer, GatewayFixture, eventually};
 
 const HUB: usize = 0;

@@ -10,7 +10,7 @@ use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::{Config, Effect, Fault, Kind};
 use serde_json::{Value, json};
 
-use crate::management_api::ManagementWorld;
+use crate::support::api::ManagementWorld;
 use crate::support::gateway::{GatewayFixture, blob, manifest};
 
 const MINUTE: Duration = Duration::from_secs(60);

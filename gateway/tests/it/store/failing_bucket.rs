@@ -9,7 +9,7 @@ use roadstead_storage::testing::faulty::{FaultKind, FaultyStore, Op, When};
 use roadstead_synthetic::image::Image;
 use tokio::time::{sleep, timeout};
 
-use crate::management_api::ManagementWorld;
+use crate::support::api::ManagementWorld;
 use crate::support::gateway::{GatewayFixture, StoreKind, eventually, pause_time};
 
 /// Longer than the time between two checks of the store.

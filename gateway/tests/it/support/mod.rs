@@ -1,6 +1,7 @@
 //! What the tests share: a gateway with upstreams, and servers around it.
 
 pub(crate) mod answer;
+pub(crate) mod api;
 pub(crate) mod ci_system;
 pub(crate) mod gateway;
 pub(crate) mod lease_connection;

@@ -14,7 +14,7 @@ use roadstead_proto::time::Timestamp;
 use roadstead_synthetic::image::Image;
 use serde_json::json;
 
-use crate::management_api::{ManagementWorld, is_time, v4};
+use crate::support::api::{ManagementWorld, is_time, v4};
 use crate::support::gateway::{GatewayFixture, eventually, manifest};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);

@@ -14,7 +14,7 @@ use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind, TokenAuth};
 use serde_json::json;
 
-use crate::management_api::{ManagementWorld, v4};
+use crate::support::api::{ManagementWorld, v4};
 use crate::support::gateway::{GatewayFixture, OtherGateway, StoreKind, blob, eventually, manifest};
 
 const VALIDITY: Duration = Duration::from_secs(24 * 3600);

@@ -8,7 +8,7 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Config, Fault, Kind};
 use serde_json::json;
 
-use crate::management_api::ManagementWorld;
+use crate::support::api::ManagementWorld;
 use crate::support::gateway::{GatewayFixture, eventually, manifest};
 use crate::support::lease_connection::LeaseConnection;
 

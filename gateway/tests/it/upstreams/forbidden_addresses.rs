@@ -16,8 +16,8 @@ use roadstead_upstream::transport::connection_settings::{ConnectionSettings, Ori
 use roadstead_upstream::transport::private_addresses::{NameResolver, NetworkPolicy};
 use serde_json::json;
 
-use crate::management_api::{ManagementWorld, v4};
 use crate::support::answer::Answer;
+use crate::support::api::{ManagementWorld, v4};
 use crate::support::gateway::{GatewayFixture, blob, manifest, to_loopback};
 
 /// Host names whose owner can change their address at any time.

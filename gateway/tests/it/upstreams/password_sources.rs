@@ -6,7 +6,7 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Auth, Config, Credentials};
 use serde_json::json;
 
-use crate::management_api::{ManagementWorld, Reply, of_group, v4};
+use crate::support::api::{ManagementWorld, Reply, of_group, v4};
 use crate::support::gateway::manifest;
 
 const ECR: &str = "https://123456789012.dkr.ecr.eu-west-1.amazonaws.com";

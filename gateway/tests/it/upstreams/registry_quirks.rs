@@ -5,7 +5,7 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind, Profile, Redirect, TokenAuth};
 use serde_json::json;
 
-use crate::management_api::ManagementWorld;
+use crate::support::api::ManagementWorld;
 use crate::support::gateway::{GatewayFixture, blob, manifest};
 use crate::support::scripted_proxy::Reply::{AskForPassword, AskForToken, Code, Issue, Pass};
 use crate::support::scripted_proxy::{Front, Script, To};

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{TerraformFixture, assert_contains, fields};
+use super::terraform_fixture::{TerraformFixture, assert_contains, fields};
 
 #[test]
 fn validate_names_each_invalid_attribute_without_a_server() {

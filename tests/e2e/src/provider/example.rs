@@ -4,7 +4,7 @@ use roadstead_testkit::documentation::page;
 use roadstead_testkit::{Process, repository};
 use serde_json::{Value, json};
 
-use super::{TerraformFixture, V4, assert_contains, fields, sandbox_with_terraform};
+use super::terraform_fixture::{TerraformFixture, V4, assert_contains, fields, sandbox_with_terraform};
 use crate::support::api::request;
 
 const PASSWORDS: [&str; 2] = ["first-password-7c1d", "second-password-90ab"];

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{TerraformFixture, assert_contains, fields};
+use super::terraform_fixture::{TerraformFixture, assert_contains, fields};
 
 /// What a team could write to attack the admin who exports it.
 const HOSTILE: &str = "a \"b\" \\ ${file(\"/etc/passwd\")} $${x} %{if true} %%{y} \\${z} é\nEOT\n}";

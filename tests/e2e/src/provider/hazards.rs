@@ -3,7 +3,7 @@
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Config, Upstream};
 
-use super::{TerraformFixture, assert_contains};
+use super::terraform_fixture::{TerraformFixture, assert_contains};
 use crate::support::GATEWAY;
 
 const CODE: &str = r#"

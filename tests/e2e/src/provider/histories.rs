@@ -7,7 +7,7 @@ use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
-use super::{TerraformFixture, V4};
+use super::terraform_fixture::{TerraformFixture, V4};
 use crate::support::in_short_and_long;
 
 const STEPS: usize = 5;

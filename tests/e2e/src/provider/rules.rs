@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{TerraformFixture, assert_contains, fields};
+use super::terraform_fixture::{TerraformFixture, assert_contains, fields};
 
 const RULES: &str = "/api/v1/groups/1/rules";
 const DIGEST: &str = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";

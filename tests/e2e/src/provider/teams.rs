@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{TerraformFixture, assert_contains};
+use super::terraform_fixture::{TerraformFixture, assert_contains};
 
 const CODE: &str = r#"
     resource "roadstead_upstream" "private" {

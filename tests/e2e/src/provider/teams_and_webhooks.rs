@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{TerraformFixture, assert_contains};
+use super::terraform_fixture::{TerraformFixture, assert_contains};
 
 const TEAMS: &str = "/api/v1/groups/1/teams";
 const WEBHOOKS: &str = "/api/v1/groups/1/webhooks";

@@ -13,7 +13,7 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry;
 use serde_json::json;
 
-use crate::management_api::{ManagementWorld, v4};
+use crate::support::api::{ManagementWorld, v4};
 use crate::support::gateway::{GatewayFixture, blob, eventually, manifest};
 
 fn path(image: &str) -> String {

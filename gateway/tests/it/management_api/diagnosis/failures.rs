@@ -4,7 +4,7 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Auth, Config, Credentials, Fault};
 use serde_json::{Value, json};
 
-use crate::management_api::{ApiClient, ManagementWorld, v4};
+use crate::support::api::{ApiClient, ManagementWorld, v4};
 use crate::support::gateway::{GatewayFixture, blob, eventually, manifest};
 
 const EXPLAIN: &str = "/api/v1/explain?registry_id=1&image=a:1";

@@ -8,8 +8,8 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind, Redirect, TokenAuth};
 use serde_json::Value;
 
-use crate::management_api::{ApiClient, ManagementWorld, v4};
 use crate::support::answer::Answer;
+use crate::support::api::{ApiClient, ManagementWorld, v4};
 use crate::support::gateway::{GatewayFixture, blob, eventually, manifest};
 
 const PASSWORD: &str = "correct horse";

@@ -14,8 +14,8 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind};
 use serde_json::{Value, json};
 
-use crate::management_api::{ApiClient, ManagementWorld};
 use crate::support::answer::{Answer, read};
+use crate::support::api::{ApiClient, ManagementWorld};
 use crate::support::gateway::{GatewayFixture, OtherGateway, blob, eventually, manifest, pause_time};
 
 impl ApiClient<'_> {

@@ -15,7 +15,7 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Config, Fault, Kind};
 use serde_json::{Value, json};
 
-use crate::management_api::ManagementWorld;
+use crate::support::api::ManagementWorld;
 use crate::support::gateway::{GatewayFixture, eventually, manifest};
 
 const ADOPTION: &str = "/api/v1/adoption";

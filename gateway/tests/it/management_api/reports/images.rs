@@ -6,7 +6,7 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::Fault;
 use serde_json::{Value, json};
 
-use crate::management_api::ManagementWorld;
+use crate::support::api::ManagementWorld;
 use crate::support::gateway::{blob, eventually, manifest};
 
 const PURGE: &str = "/api/v1/upstreams/1/purge_image";

@@ -5,7 +5,7 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::index::Index;
 use serde_json::{Value, json};
 
-use crate::management_api::ManagementWorld;
+use crate::support::api::ManagementWorld;
 use crate::support::gateway::{eventually, manifest};
 
 /// Repository `a` has an index of two platforms as `multi`, and one image as `single`.

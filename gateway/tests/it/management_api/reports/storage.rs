@@ -15,7 +15,7 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Fault, Kind};
 use serde_json::{Value, json};
 
-use crate::management_api::{ManagementWorld, v4};
+use crate::support::api::{ManagementWorld, v4};
 use crate::support::gateway::{GatewayFixture, StoreKind, blob, eventually, manifest};
 
 #[tokio::test]

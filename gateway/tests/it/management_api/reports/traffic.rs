@@ -14,7 +14,7 @@ use roadstead_synthetic::registry::{self, Fault};
 use serde_json::{Value, json};
 
 use crate::access::rules::deny;
-use crate::management_api::{ApiClient, ManagementWorld};
+use crate::support::api::{ApiClient, ManagementWorld};
 use crate::support::gateway::{GatewayFixture, blob, eventually, manifest};
 
 const HOUR: Duration = Duration::from_secs(3600);

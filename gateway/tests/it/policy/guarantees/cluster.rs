@@ -17,8 +17,8 @@ use serde_json::{Value, json};
 use super::invariants::{self, Pull};
 use super::ledger::{Check, Ledger, Publication, Quality, RULES, Repository, Team};
 use super::random::Random;
-use crate::management_api::ManagementWorld;
-use crate::policy::{self, image, rule};
+use crate::policy::helpers::{self, image, rule};
+use crate::support::api::ManagementWorld;
 use crate::support::gateway::{Answer, GatewayFixture, OtherGateway, eventually};
 use crate::support::webhook_receiver::Receiver;
 
@@ -453,7 +453,7 @@ impl Cluster {
     pub(super) async fn replace_rule(&mut self, old: &str, new: &str) {
         self.log(&format!("replace `{old}` with `{new}`"));
         let change = json!({ "remove": [rule(old).to_string()], "add": [rule(new)] });
-        let changed = self.office.maintainer().patch(policy::RULES, change).await;
+        let changed = self.office.maintainer().patch(helpers::RULES, change).await;
         assert_eq!(changed.status, 200, "{changed:?}");
         self.synchronize().await;
     }

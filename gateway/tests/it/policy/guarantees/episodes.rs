@@ -11,7 +11,7 @@ use super::cluster::{Cluster, Gateway, NIGHT, TAG};
 use super::invariants;
 use super::ledger::Repository::{App, Db, Free, Taken, Web};
 use super::ledger::{COOLDOWN, Publication, Quality, RULES, Repository, Team, WIDER_SCAN};
-use crate::policy::DAY;
+use crate::policy::helpers::DAY;
 use crate::support::gateway::client;
 
 /// More pushes than a tag history holds.

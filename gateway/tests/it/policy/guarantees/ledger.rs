@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use roadstead_proto::time::Timestamp;
 
-use crate::policy::{DATA, SHOP};
+use crate::policy::helpers::{DATA, SHOP};
 
 /// The rules of the group. [`Repository::Free`] has none.
 pub(super) const RULES: [&str; 6] = [
