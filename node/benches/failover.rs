@@ -12,7 +12,7 @@ mod grpc_cluster;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use grpc_cluster::{Net, others};
+use grpc_cluster::{GrpcCluster, others};
 use roadstead_node::{LocalMeta, Timing};
 use roadstead_proto::cache::lease::GatewayId;
 use roadstead_proto::configuration::registry::RegionId;
@@ -40,9 +40,9 @@ async fn write(meta: &LocalMeta, number: usize) -> Result<(), MetaError> {
     meta.open_session(&Registration::alone(gateway, RegionId::default_region())).await.map(drop)
 }
 
-async fn writes(net: &Net, writers: usize, writes_each: usize) {
-    let meta = net.meta(net.leader(&[1, 2, 3]).await);
-    let sync_counts = || (1..=3).map(|id| net.syncs(id)).collect::<Vec<_>>();
+async fn writes(cluster: &GrpcCluster, writers: usize, writes_each: usize) {
+    let meta = cluster.meta(cluster.leader(&[1, 2, 3]).await);
+    let sync_counts = || (1..=3).map(|id| cluster.syncs(id)).collect::<Vec<_>>();
     let before = sync_counts();
     let began = Instant::now();
     let mut tasks = tokio::task::JoinSet::new();
@@ -82,22 +82,22 @@ async fn main() {
         return;
     }
     let kills = std::env::args().nth(1).and_then(|kills| kills.parse().ok()).unwrap_or(20);
-    let mut net = Net::new();
+    let mut cluster = GrpcCluster::new();
     // The tests use longer raft timeouts.
-    net.timing = Timing { session_check: Duration::from_secs(3600), ..Timing::default() };
-    net.form(3).await;
-    writes(&net, 1, 200).await;
-    writes(&net, 2000, 1).await;
-    writes(&net, 2000, 5).await;
+    cluster.timing = Timing { session_check: Duration::from_secs(3600), ..Timing::default() };
+    cluster.form(3).await;
+    writes(&cluster, 1, 200).await;
+    writes(&cluster, 2000, 1).await;
+    writes(&cluster, 2000, 5).await;
     let mut outages = Vec::new();
     for kill in 0..kills {
-        let leader = net.leader(&[1, 2, 3]).await;
-        write(&net.meta(leader), kill).await.expect("a write");
+        let leader = cluster.leader(&[1, 2, 3]).await;
+        write(&cluster.meta(leader), kill).await.expect("a write");
         // The kills happen at different times between two heartbeats.
         tokio::time::sleep(Duration::from_millis(300 + (kill as u64 * 37) % 150)).await;
         let began = Instant::now();
-        net.crash(leader).await;
-        let rest: Vec<_> = others(leader).into_iter().map(|id| net.meta(id)).collect();
+        cluster.crash(leader).await;
+        let rest: Vec<_> = others(leader).into_iter().map(|id| cluster.meta(id)).collect();
         'accepted: loop {
             for meta in &rest {
                 if write(meta, kill).await.is_ok() {
@@ -107,16 +107,16 @@ async fn main() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         outages.push(began.elapsed());
-        net.start(leader).await;
+        cluster.start(leader).await;
     }
     println!("{outages:?}");
     quantiles(&format!("from a kill to the next write, {kills} kills"), outages.clone());
     assert_most_are_short(&outages);
     let mut stop_outages = Vec::new();
     for kill in 0..kills {
-        let leader = net.leader(&[1, 2, 3]).await;
-        let meta = net.meta(others(leader)[0]);
-        let other = net.meta(others(leader)[1]);
+        let leader = cluster.leader(&[1, 2, 3]).await;
+        let meta = cluster.meta(others(leader)[0]);
+        let other = cluster.meta(others(leader)[1]);
         let writer = tokio::spawn(async move {
             let mut longest = Duration::ZERO;
             let end = Instant::now() + Duration::from_millis(500);
@@ -132,9 +132,9 @@ async fn main() {
             }
             longest
         });
-        net.stop(leader).await;
+        cluster.stop(leader).await;
         stop_outages.push(writer.await.expect("the writer"));
-        net.start(leader).await;
+        cluster.start(leader).await;
     }
     quantiles(&format!("no write during an orderly stop, {kills} stops"), stop_outages.clone());
     assert_most_are_short(&stop_outages);

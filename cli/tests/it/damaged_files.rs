@@ -5,20 +5,20 @@ use std::fs;
 use roadstead_testkit::{Roadstead, command, refused, run};
 
 use crate::cluster::cluster_fixture::Cluster;
-use crate::test_env::{ServerFixture, TAG};
+use crate::test_env::{TAG, TestEnv};
 
 /// A stopped server with a cached image and a backup, whose upstream is gone.
-async fn stopped_server() -> ServerFixture {
-    let world = ServerFixture::new().await;
-    let server = world.start();
-    world.pull(&server, TAG).await;
-    world.until_recorded(&server).await;
+async fn stopped_server() -> TestEnv {
+    let env = TestEnv::new().await;
+    let server = env.start();
+    env.pull(&server, TAG).await;
+    env.until_recorded(&server).await;
 
-    let mut backup = command(&world.path(""), &["backup"]);
-    run(backup.env("ROADSTEAD_URL", &server.url).env("ROADSTEAD_TOKEN", world.admin_token()));
+    let mut backup = command(&env.path(""), &["backup"]);
+    run(backup.env("ROADSTEAD_URL", &server.url).env("ROADSTEAD_TOKEN", env.admin_token()));
     server.stop();
-    world.upstream.stop().await;
-    world
+    env.upstream.stop().await;
+    env
 }
 
 /// The path that the error says to move elsewhere first.
@@ -29,34 +29,34 @@ fn path_to_move(error: &str) -> &str {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_rebuilds_its_state_once_the_damaged_file_is_moved_away() {
-    let world = stopped_server().await;
-    world.write("data/node/state.redb", "");
+    let env = stopped_server().await;
+    env.write("data/node/state.redb", "");
 
-    let (code, error) = refused(world.serve(&[]));
+    let (code, error) = refused(env.serve(&[]));
     assert_eq!(code, Some(1), "{error}");
     assert!(error.contains("state.redb is damaged: it is empty"), "{error}");
 
-    fs::rename(path_to_move(&error), world.path("damaged")).unwrap();
-    let server = world.start();
-    world.pull(&server, TAG).await;
+    fs::rename(path_to_move(&error), env.path("damaged")).unwrap();
+    let server = env.start();
+    env.pull(&server, TAG).await;
     server.stop();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_without_its_log_or_its_marker_is_restored_from_a_backup() {
     for emptied in [&["log.redb", "state.redb"][..], &["marker"]] {
-        let world = stopped_server().await;
+        let env = stopped_server().await;
         for name in emptied {
-            world.write(&format!("data/node/{name}"), "");
+            env.write(&format!("data/node/{name}"), "");
         }
 
-        let (code, error) = refused(world.serve(&[]));
+        let (code, error) = refused(env.serve(&[]));
         assert_eq!(code, Some(1), "{error}");
         assert!(error.contains(&format!("{} is damaged", emptied[0])) && error.contains("--restore"), "{error}");
 
-        fs::rename(path_to_move(&error), world.path("damaged")).unwrap();
-        let server = Roadstead::start(world.serve(&["--restore"]));
-        world.pull(&server, TAG).await;
+        fs::rename(path_to_move(&error), env.path("damaged")).unwrap();
+        let server = Roadstead::start(env.serve(&["--restore"]));
+        env.pull(&server, TAG).await;
         server.stop();
     }
 }
@@ -73,7 +73,7 @@ async fn a_member_with_empty_files_is_removed_and_added_again() {
     let address = third.address.clone();
     third.process.stop();
     for name in ["node-3/log.redb", "node-3/state.redb"] {
-        cluster.world.write(name, "");
+        cluster.env.write(name, "");
     }
     let (code, error) = refused(cluster.node_command(3, &address));
     assert_eq!(code, Some(1), "{error}");
@@ -84,7 +84,7 @@ async fn a_member_with_empty_files_is_removed_and_added_again() {
         .map(|words| words.split(' ').filter(|word| !["--node", "HOST:PORT"].contains(word)).collect())
         .collect();
     cluster.ask(&first, &advised[0]);
-    fs::remove_dir_all(cluster.world.path("node-3")).unwrap();
+    fs::remove_dir_all(cluster.env.path("node-3")).unwrap();
     let third = cluster.start_node_at(3, &address);
     assert_eq!(cluster.ask(&first, &advised[1]), "Node 3 is now a voter.\n");
 

@@ -4,20 +4,20 @@ use reqwest::Response;
 use roadstead_synthetic::content::digest_of;
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
-use crate::test_env::{LAYER_SIZE, ServerFixture, TAG};
+use crate::test_env::{LAYER_SIZE, TAG, TestEnv};
 use roadstead_testkit::{Roadstead, Signal};
 
 /// How much of the layer arrives before the upstream stops sending.
 const ARRIVED: u64 = LAYER_SIZE / 2;
 
 /// A pull that hangs in the middle of the layer, and the bytes received so far.
-async fn slow_pull(world: &ServerFixture, roadstead: &Roadstead) -> (Response, Vec<u8>) {
+async fn slow_pull(env: &TestEnv, roadstead: &Roadstead) -> (Response, Vec<u8>) {
     // Set before the manifest is pulled, because that starts to prefetch the layer.
-    world.upstream.add_fault(Fault::new(Effect::Hang { after: ARRIVED }).on(Kind::BlobGet));
-    let manifest = world.get(roadstead, &format!("manifests/{TAG}")).await;
+    env.upstream.add_fault(Fault::new(Effect::Hang { after: ARRIVED }).on(Kind::BlobGet));
+    let manifest = env.get(roadstead, &format!("manifests/{TAG}")).await;
     assert_eq!(manifest.status(), 200);
-    let layer = format!("blobs/{}", world.image.layers()[0].digest());
-    let mut response = world.get(roadstead, &layer).await;
+    let layer = format!("blobs/{}", env.image.layers()[0].digest());
+    let mut response = env.get(roadstead, &layer).await;
     assert_eq!(response.status(), 200);
     let first = response.chunk().await.unwrap().unwrap().to_vec();
     (response, first)
@@ -25,37 +25,37 @@ async fn slow_pull(world: &ServerFixture, roadstead: &Roadstead) -> (Response, V
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_process_exits_after_running_pulls() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let (mut response, mut received) = slow_pull(&world, &roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let (mut response, mut received) = slow_pull(&env, &roadstead).await;
 
     roadstead.signal(Signal::TERM);
     roadstead.logged("shutting down");
     roadstead.logged("draining");
-    assert_eq!(world.status(&format!("{}/readyz", roadstead.admin_url)).await, 503);
-    assert_eq!(world.status(&format!("{}/livez", roadstead.admin_url)).await, 200);
-    world.upstream.release();
+    assert_eq!(env.status(&format!("{}/readyz", roadstead.admin_url)).await, 503);
+    assert_eq!(env.status(&format!("{}/livez", roadstead.admin_url)).await, 200);
+    env.upstream.release();
     while let Some(chunk) = response.chunk().await.unwrap() {
         received.extend_from_slice(&chunk);
     }
-    assert_eq!(digest_of(&received), world.image.layers()[0].digest());
+    assert_eq!(digest_of(&received), env.image.layers()[0].digest());
     drop(response);
     assert_eq!(roadstead.ended().code, Some(0));
 
     // A download that was completed during the drain is also stored.
-    world.upstream.stop().await;
-    let again = world.start();
-    let layer = world.get(&again, &format!("blobs/{}", world.image.layers()[0].digest())).await;
-    assert_eq!(digest_of(&layer.bytes().await.unwrap()), world.image.layers()[0].digest());
+    env.upstream.stop().await;
+    let again = env.start();
+    let layer = env.get(&again, &format!("blobs/{}", env.image.layers()[0].digest())).await;
+    assert_eq!(digest_of(&layer.bytes().await.unwrap()), env.image.layers()[0].digest());
     again.stop();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_idle_process_exits_on_sigterm_and_sigint() {
-    let world = ServerFixture::new().await;
+    let env = TestEnv::new().await;
     for signal in [Signal::TERM, Signal::INT] {
-        let roadstead = world.start();
-        assert_eq!(world.status(&format!("{}/readyz", roadstead.url)).await, 200);
+        let roadstead = env.start();
+        assert_eq!(env.status(&format!("{}/readyz", roadstead.url)).await, 200);
         roadstead.signal(signal);
         let ended = roadstead.ended();
         assert_eq!(ended.code, Some(0), "{}", ended.logged);
@@ -64,9 +64,9 @@ async fn an_idle_process_exits_on_sigterm_and_sigint() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_signal_exits_at_once() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let (_response, _) = slow_pull(&world, &roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let (_response, _) = slow_pull(&env, &roadstead).await;
     roadstead.signal(Signal::TERM);
     roadstead.logged("send a second signal to exit immediately");
     roadstead.signal(Signal::INT);
@@ -76,10 +76,10 @@ async fn a_second_signal_exits_at_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_drain_has_a_timeout() {
-    let world = ServerFixture::new().await;
-    let file = world.write("serve.toml", "drain_timeout = '100ms'");
-    let roadstead = Roadstead::start(world.serve(&["--upstream", &world.upstream_arg(), "--config", &file]));
-    let (_response, _) = slow_pull(&world, &roadstead).await;
+    let env = TestEnv::new().await;
+    let file = env.write("serve.toml", "drain_timeout = '100ms'");
+    let roadstead = Roadstead::start(env.serve(&["--upstream", &env.upstream_arg(), "--config", &file]));
+    let (_response, _) = slow_pull(&env, &roadstead).await;
     roadstead.signal(Signal::TERM);
     let ended = roadstead.ended();
     assert_eq!(ended.code, Some(0), "{}", ended.logged);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use roadstead_testkit::documentation::{assert_generated, row};
 use serde_json::Value;
 
-use crate::test_env::ServerFixture;
+use crate::test_env::TestEnv;
 
 const INTRODUCTION: &str = "# Endpoints
 
@@ -97,9 +97,9 @@ fn named_type(schema: &Value) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_reference_pages_are_current() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let response = world.client.get(format!("{}/api/openapi.json", roadstead.url)).send().await.unwrap();
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let response = env.client.get(format!("{}/api/openapi.json", roadstead.url)).send().await.unwrap();
     let document: Value = response.text().await.unwrap().parse().unwrap();
 
     let mut page = format!("{INTRODUCTION}\n## Requests\n");

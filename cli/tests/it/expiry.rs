@@ -16,7 +16,7 @@ use roadstead_storage::open::open_for_reading;
 use roadstead_synthetic::registry::{Authority, Config, Tls};
 
 use crate::cluster::cluster_fixture::Cluster;
-use crate::test_env::{ServerFixture, TAG};
+use crate::test_env::{TAG, TestEnv};
 use roadstead_testkit::{Roadstead, command};
 
 /// A certificate that expires at the beginning of the eleventh day from now.
@@ -37,16 +37,16 @@ fn expiring_in(metrics: &str) -> Vec<&str> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_certificate_of_every_file_is_in_the_log_the_metrics_and_doctor() {
-    let mut world = ServerFixture::new().await;
+    let mut env = TestEnv::new().await;
     let authority = Authority::new("authority");
     let root = reqwest::Certificate::from_pem(authority.pem().as_bytes()).unwrap();
-    world.client = reqwest::Client::builder().no_proxy().tls_certs_only([root]).build().unwrap();
+    env.client = reqwest::Client::builder().no_proxy().tls_certs_only([root]).build().unwrap();
     let signed = authority.server(&[]).unwrap();
 
     // The first certificate of each file is valid for centuries.
-    world.write("chain.pem", &(signed.certificate + &expiring()));
-    world.write("chain.key", &signed.key);
-    world.write("ca.pem", &(authority.pem() + &expiring()));
+    env.write("chain.pem", &(signed.certificate + &expiring()));
+    env.write("chain.key", &signed.key);
+    env.write("ca.pem", &(authority.pem() + &expiring()));
     let settings = "
         tls_certificate = 'chain.pem'
         tls_key = 'chain.key'
@@ -55,7 +55,7 @@ async fn every_certificate_of_every_file_is_in_the_log_the_metrics_and_doctor() 
         upstream_connection = [{ host = 'a.example', ca = 'ca.pem', client_certificate = 'chain.pem', client_key = 'chain.key' }]
         storage.regions.far.s3 = { bucket = 'images', region = 'far', ca = 'ca.pem' }";
 
-    let roadstead = Roadstead::start(world.serve(&["--config", &world.write("serve.toml", settings)]));
+    let roadstead = Roadstead::start(env.serve(&["--config", &env.write("serve.toml", settings)]));
 
     let names = [
         "a.example ca",
@@ -69,10 +69,10 @@ async fn every_certificate_of_every_file_is_in_the_log_the_metrics_and_doctor() 
         roadstead.logged(&format!("certificate=\"{name}\""));
     }
     roadstead.logged("`roadstead upstream update 1 --upstream-ca FILE`");
-    assert_eq!(expiring_in(&world.metrics(&roadstead).await), names);
+    assert_eq!(expiring_in(&env.metrics(&roadstead).await), names);
 
     let args = ["doctor", "--url", &roadstead.url, "--ca", "ca.pem", "--token-file", "data/admin-token"];
-    let doctor = command(&world.path(""), &args).env("PATH", "").output().unwrap();
+    let doctor = command(&env.path(""), &args).env("PATH", "").output().unwrap();
     let said = String::from_utf8(doctor.stdout).unwrap();
     let is_reported = |name| said.lines().any(|line| line.starts_with("NO") && line.contains(&format!("`{name}`")));
     assert!(!doctor.status.success() && names.iter().all(is_reported), "{said}");
@@ -87,7 +87,7 @@ async fn a_node_reports_an_authority_of_the_cluster_that_expires() {
     std::fs::write(&ca, std::fs::read_to_string(&ca).unwrap() + &expiring()).unwrap();
     let node = cluster.create_with(node);
     node.process.logged("the certificate expires soon");
-    let metrics = cluster.world.client.get(format!("{}/metrics", node.admin_url)).send().await.unwrap();
+    let metrics = cluster.env.client.get(format!("{}/metrics", node.admin_url)).send().await.unwrap();
     assert_eq!(expiring_in(&metrics.text().await.unwrap()), ["cluster_ca"]);
     node.process.stop();
 }
@@ -97,24 +97,24 @@ async fn renewed_files_for_an_upstream_are_used_without_a_restart() {
     let authority = Arc::new(Authority::new("authority"));
     let former = Authority::new("former");
     let tls = Tls { clients: Some(Arc::clone(&authority)), ..Tls::new(Arc::clone(&authority)) };
-    let world = ServerFixture::with(Config { tls: Some(tls), ..Config::default() }).await;
+    let env = TestEnv::with(Config { tls: Some(tls), ..Config::default() }).await;
     let write = |authority: &Authority| {
         // One file, so that the change is never half done.
         let client = authority.client("roadstead");
-        world.write("new.pem", &[client.certificate, client.key, authority.pem()].concat());
-        std::fs::rename(world.path("new.pem"), world.path("all.pem")).unwrap();
+        env.write("new.pem", &[client.certificate, client.key, authority.pem()].concat());
+        std::fs::rename(env.path("new.pem"), env.path("all.pem")).unwrap();
     };
     write(&former);
-    let host = world.upstream.addr();
+    let host = env.upstream.addr();
     let settings = format!(
         "[[upstream_connection]]\nhost = '{host}'\nca = 'all.pem'\nclient_certificate = 'all.pem'\nclient_key = 'all.pem'"
     );
-    let settings = world.write("serve.toml", &settings);
-    let roadstead = Roadstead::start(world.serve(&["--upstream", &world.upstream_arg(), "--config", &settings]));
+    let settings = env.write("serve.toml", &settings);
+    let roadstead = Roadstead::start(env.serve(&["--upstream", &env.upstream_arg(), "--config", &settings]));
 
     write(&authority);
     roadstead.logged("new connections use the new certificate");
-    world.pull(&roadstead, TAG).await;
+    env.pull(&roadstead, TAG).await;
     roadstead.stop();
 }
 
@@ -122,14 +122,14 @@ async fn renewed_files_for_an_upstream_are_used_without_a_restart() {
 async fn a_renewed_authority_of_a_bucket_is_used_without_a_restart() {
     // Any server with TLS shows whether the client trusts it.
     let authority = Arc::new(Authority::new("authority"));
-    let world = ServerFixture::with(Config { tls: Some(Tls::new(Arc::clone(&authority))), ..Config::default() }).await;
-    let file = CaFile::read(world.write("ca.pem", &Authority::new("former").pem()).into()).unwrap();
+    let env = TestEnv::with(Config { tls: Some(Tls::new(Arc::clone(&authority))), ..Config::default() }).await;
+    let file = CaFile::read(env.write("ca.pem", &Authority::new("former").pem()).into()).unwrap();
     let credentials = Some(S3Credentials { access_key_id: "id".to_owned(), secret_access_key: Secret::new("secret") });
     let s3 = S3 { bucket: "images".to_owned(), region: None, path_style: None, credentials };
     let bucket = Cloud {
         service: Service::S3(s3),
         prefix: String::new(),
-        endpoint: Some(world.upstream.url()),
+        endpoint: Some(env.upstream.url()),
         public_endpoint: None,
         allow_http: false,
         certificates: Some(file.clone()),
@@ -141,9 +141,9 @@ async fn a_renewed_authority_of_a_bucket_is_used_without_a_restart() {
         async || format!("{:?}", store.get(&object, 1, 0..1).await.err()).contains("not signed by a trusted CA");
     assert!(is_distrusted().await);
 
-    world.write("ca.pem", "");
+    env.write("ca.pem", "");
     assert!(file.reload().is_err(), "an incomplete file is not used");
-    world.write("ca.pem", &authority.pem());
+    env.write("ca.pem", &authority.pem());
     assert!(file.reload().unwrap());
     // The failures have opened the circuit breaker, until its next probe.
     let trusted = async {

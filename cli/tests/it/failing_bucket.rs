@@ -11,7 +11,7 @@ use roadstead_testkit::{Process, Roadstead};
 use tokio::net::TcpListener;
 
 use crate::cluster::cluster_fixture::Cluster;
-use crate::test_env::{ServerFixture, TAG, TO_LOOPBACK};
+use crate::test_env::{TAG, TO_LOOPBACK, TestEnv};
 
 /// The status and the error code of an S3 server's response, and the advice that Roadstead gives for them.
 const REFUSALS: [(u16, &str, &str); 4] = [
@@ -55,11 +55,11 @@ fn assert_fails(command: Command, advice: &str) {
     assert!(ended.code == Some(1) && ended.logged.contains(advice), "{}", ended.output());
 }
 
-async fn assert_serves_without_its_bucket(world: &ServerFixture, command: Command, cause: &str) {
+async fn assert_serves_without_its_bucket(env: &TestEnv, command: Command, cause: &str) {
     let server = Roadstead::start(command);
-    world.pull(&server, TAG).await;
+    env.pull(&server, TAG).await;
 
-    let readiness = world.client.get(format!("{}/readyz", server.url)).send().await.unwrap();
+    let readiness = env.client.get(format!("{}/readyz", server.url)).send().await.unwrap();
     assert_eq!(readiness.status(), 200);
     assert!(readiness.text().await.unwrap().contains("the object store is not usable"));
     assert!(server.logged("the object store is failing").contains(cause), "{}", server.logged_so_far());
@@ -68,7 +68,7 @@ async fn assert_serves_without_its_bucket(world: &ServerFixture, command: Comman
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refusing_bucket_stops_a_new_server_and_a_rollout_but_not_a_server_with_metadata() {
-    let (new, existing) = (ServerFixture::new().await, ServerFixture::new().await);
+    let (new, existing) = (TestEnv::new().await, TestEnv::new().await);
     existing.start().stop();
 
     for (status, code, advice) in REFUSALS {
@@ -87,22 +87,22 @@ async fn a_refusing_bucket_stops_a_new_server_and_a_rollout_but_not_a_server_wit
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_with_metadata_starts_if_its_bucket_hangs_or_it_gets_no_credentials() {
-    let world = ServerFixture::new().await;
-    world.start().stop();
+    let env = TestEnv::new().await;
+    env.start().stop();
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = format!("http://{}", silent.local_addr().unwrap());
 
-    assert_serves_without_its_bucket(&world, with_bucket(world.serve(&[]), &endpoint), "").await;
+    assert_serves_without_its_bucket(&env, with_bucket(env.serve(&[]), &endpoint), "").await;
 
-    let mut without_credentials = with_bucket(world.serve(&[]), &endpoint);
+    let mut without_credentials = with_bucket(env.serve(&[]), &endpoint);
     without_credentials.env_remove("AWS_ACCESS_KEY_ID").env_remove("AWS_SECRET_ACCESS_KEY");
     without_credentials.env("AWS_METADATA_ENDPOINT", "http://127.0.0.1:1");
-    assert_serves_without_its_bucket(&world, without_credentials, "127.0.0.1:1/").await;
+    assert_serves_without_its_bucket(&env, without_credentials, "127.0.0.1:1/").await;
 }
 
 fn gateway(cluster: &Cluster, node: &NodeProcess, endpoint: &str) -> Command {
     let other_region = format!("[storage.regions.us.s3]\nbucket = 'us'\nendpoint = '{endpoint}'\nallow_http = true\n");
-    let config = cluster.world.write("gateway.toml", &other_region);
+    let config = cluster.env.write("gateway.toml", &other_region);
 
     let mut command = with_bucket(cluster.gateway_without_storage("gw-b", &[&node.address]), endpoint);
     command.args(["--config", &config, "--anonymous-pull", "true"]).args(TO_LOOPBACK);
@@ -118,7 +118,7 @@ async fn a_refusing_bucket_stops_the_first_gateway_of_a_cluster_but_no_later_one
     assert_fails(gateway(&cluster, &node, &bucket.endpoint), advice);
 
     Roadstead::start(cluster.gateway("gw-a", &[&node])).stop();
-    assert_serves_without_its_bucket(&cluster.world, gateway(&cluster, &node, &bucket.endpoint), advice).await;
+    assert_serves_without_its_bucket(&cluster.env, gateway(&cluster, &node, &bucket.endpoint), advice).await;
 
     let mut check = gateway(&cluster, &node, &bucket.endpoint);
     check.arg("--check-storage");

@@ -3,7 +3,7 @@
 use reqwest::{Client, Method, StatusCode, Version};
 use roadstead_synthetic::registry::{Authority, Signed};
 
-use crate::test_env::{ServerFixture, TAG};
+use crate::test_env::{TAG, TestEnv};
 use roadstead_testkit::{Roadstead, command, refused};
 
 /// A client that trusts only this authority.
@@ -12,39 +12,39 @@ fn client(authority: &Authority) -> Client {
     Client::builder().no_proxy().tls_certs_only([root]).build().unwrap()
 }
 
-fn write(world: &ServerFixture, Signed { certificate, key }: &Signed) {
-    world.write("tls.pem", certificate);
-    world.write("tls.key", key);
+fn write(env: &TestEnv, Signed { certificate, key }: &Signed) {
+    env.write("tls.pem", certificate);
+    env.write("tls.key", key);
 }
 
 const TLS: [&str; 4] = ["--tls-certificate", "tls.pem", "--tls-key", "tls.key"];
 
-/// A world with a server over TLS, whose certificate this authority has signed.
-async fn over_tls(authority: &Authority, args: &[&str]) -> (ServerFixture, Roadstead) {
-    let mut world = ServerFixture::new().await;
-    world.client = client(authority);
-    write(&world, &authority.server(&[]).unwrap());
-    let upstream = world.upstream_arg();
+/// An environment with a server over TLS, whose certificate this authority has signed.
+async fn over_tls(authority: &Authority, args: &[&str]) -> (TestEnv, Roadstead) {
+    let mut env = TestEnv::new().await;
+    env.client = client(authority);
+    write(&env, &authority.server(&[]).unwrap());
+    let upstream = env.upstream_arg();
     let args = [&["--upstream", &upstream], &TLS[..], args].concat();
-    let roadstead = Roadstead::start(world.serve(&args));
-    (world, roadstead)
+    let roadstead = Roadstead::start(env.serve(&args));
+    (env, roadstead)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn images_are_pulled_over_tls_and_http_2() {
     let authority = Authority::new("authority");
-    let (world, roadstead) = over_tls(&authority, &["--anonymous-pull", "false"]).await;
-    let refused = world.get(&roadstead, &format!("manifests/{TAG}")).await;
+    let (env, roadstead) = over_tls(&authority, &["--anonymous-pull", "false"]).await;
+    let refused = env.get(&roadstead, &format!("manifests/{TAG}")).await;
     assert_eq!((refused.status(), refused.version()), (StatusCode::UNAUTHORIZED, Version::HTTP_2));
-    let head = world.request(Method::HEAD, &roadstead, &format!("manifests/{TAG}")).send().await.unwrap();
+    let head = env.request(Method::HEAD, &roadstead, &format!("manifests/{TAG}")).send().await.unwrap();
     assert_eq!((head.status(), head.version()), (StatusCode::UNAUTHORIZED, Version::HTTP_2));
     assert!(head.bytes().await.unwrap().is_empty(), "a body would break the stream");
     let challenge = refused.headers()["www-authenticate"].to_str().unwrap();
     assert!(challenge.starts_with("Bearer realm=\"https://"), "{challenge}");
     roadstead.stop();
 
-    let roadstead = Roadstead::start(world.serve(&TLS));
-    world.pull(&roadstead, TAG).await;
+    let roadstead = Roadstead::start(env.serve(&TLS));
+    env.pull(&roadstead, TAG).await;
     roadstead.stop();
 }
 
@@ -52,41 +52,41 @@ async fn images_are_pulled_over_tls_and_http_2() {
 async fn a_replaced_certificate_is_used_without_a_restart() {
     let first = Authority::new("first");
     let second = Authority::new("second");
-    let (mut world, roadstead) = over_tls(&first, &[]).await;
-    world.pull(&roadstead, TAG).await;
-    assert!(world.metrics(&roadstead).await.contains("roadstead_certificate_days_left{certificate=\"server\""));
+    let (mut env, roadstead) = over_tls(&first, &[]).await;
+    env.pull(&roadstead, TAG).await;
+    assert!(env.metrics(&roadstead).await.contains("roadstead_certificate_days_left{certificate=\"server\""));
 
     // Half of the change is no reason to stop using the previous certificate.
     let signed = second.server(&[]).unwrap();
-    world.write("tls.pem", &signed.certificate);
+    env.write("tls.pem", &signed.certificate);
     roadstead.logged("the new certificate files cannot be used");
-    world.client = client(&first);
-    world.pull(&roadstead, TAG).await;
+    env.client = client(&first);
+    env.pull(&roadstead, TAG).await;
 
-    write(&world, &signed);
+    write(&env, &signed);
     roadstead.logged("new connections use the new certificate");
-    world.client = client(&second);
-    world.pull(&roadstead, TAG).await;
+    env.client = client(&second);
+    env.pull(&roadstead, TAG).await;
     roadstead.stop();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_health_check_needs_no_token_and_the_metrics_do() {
-    let mut world = ServerFixture::new().await;
+    let mut env = TestEnv::new().await;
     let authority = Authority::new("authority");
-    world.client = client(&authority);
-    write(&world, &authority.server(&[]).unwrap());
-    world.write("token", "0123456789abcdef0123456789abcdef\n");
-    let roadstead = Roadstead::start(world.serve(&[&TLS[..], &["--metrics-token-file", "token"]].concat()));
+    env.client = client(&authority);
+    write(&env, &authority.server(&[]).unwrap());
+    env.write("token", "0123456789abcdef0123456789abcdef\n");
+    let roadstead = Roadstead::start(env.serve(&[&TLS[..], &["--metrics-token-file", "token"]].concat()));
 
-    let metrics = || world.client.get(format!("{}/metrics", roadstead.admin_url));
+    let metrics = || env.client.get(format!("{}/metrics", roadstead.admin_url));
     assert_eq!(metrics().send().await.unwrap().status(), 401);
     assert_eq!(metrics().bearer_auth("another").send().await.unwrap().status(), 401);
     assert_eq!(metrics().bearer_auth("0123456789abcdef0123456789abcdef").send().await.unwrap().status(), 200);
 
     let address = roadstead.admin_url.strip_prefix("https://").unwrap().to_owned();
     let healthcheck = || {
-        let mut healthcheck = command(&world.path(""), &["healthcheck"]);
+        let mut healthcheck = command(&env.path(""), &["healthcheck"]);
         healthcheck.env("ROADSTEAD_ADMIN_LISTEN", &address);
         healthcheck
     };
@@ -99,10 +99,10 @@ async fn the_health_check_needs_no_token_and_the_metrics_do() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn incomplete_tls_settings_are_refused() {
-    let world = ServerFixture::new().await;
-    write(&world, &Authority::new("a").server(&[]).unwrap());
-    world.write("other.key", &Authority::new("a").client("b").key);
-    world.write("chosen", "a-token-for-prometheus\n");
+    let env = TestEnv::new().await;
+    write(&env, &Authority::new("a").server(&[]).unwrap());
+    env.write("other.key", &Authority::new("a").client("b").key);
+    env.write("chosen", "a-token-for-prometheus\n");
     for (args, part) in [
         (&["--tls-certificate", "tls.pem"][..], "--tls-key is missing"),
         (&["--tls-key", "tls.key"], "--tls-certificate is missing"),
@@ -111,7 +111,7 @@ async fn incomplete_tls_settings_are_refused() {
         (&["--metrics-token-file", "missing"], "cannot read --metrics-token-file"),
         (&["--metrics-token-file", "chosen"], "does not contain a random token"),
     ] {
-        let (code, said) = refused(world.serve(args));
+        let (code, said) = refused(env.serve(args));
         assert_eq!(code, Some(64), "{args:?}: {said}");
         assert!(said.contains(part), "{args:?}: {said}");
     }

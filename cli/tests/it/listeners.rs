@@ -2,51 +2,51 @@
 
 use std::net::TcpListener;
 
-use crate::test_env::{REPOSITORY, ServerFixture, TAG, TO_LOOPBACK};
+use crate::test_env::{REPOSITORY, TAG, TO_LOOPBACK, TestEnv};
 use roadstead_testkit::{Roadstead, command, refused};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_address_in_use_is_reported_before_anything_is_written() {
-    let world = ServerFixture::new().await;
+    let env = TestEnv::new().await;
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap().to_string();
     for (flag, other) in [("--listen", "--admin-listen"), ("--admin-listen", "--listen")] {
         let args = ["serve", flag, &address, other, "127.0.0.1:0", "--data-dir", "data"];
-        let (code, said) = refused(command(&world.path(""), &args));
+        let (code, said) = refused(command(&env.path(""), &args));
         assert_eq!(code, Some(1), "{said}");
         assert!(said.contains(&format!("cannot listen on {address}: the address is already in use")), "{said}");
         assert!(said.contains(flag), "{said}");
     }
-    assert!(!world.path("data").exists());
+    assert!(!env.path("data").exists());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_process_with_the_same_directory_is_refused() {
-    let world = ServerFixture::new().await;
-    let first = world.start();
-    let (code, said) = refused(world.serve(&[]));
+    let env = TestEnv::new().await;
+    let first = env.start();
+    let (code, said) = refused(env.serve(&[]));
     assert_eq!(code, Some(1), "{said}");
     assert!(said.contains("is in use by another roadstead process"), "{said}");
-    world.pull(&first, TAG).await;
+    env.pull(&first, TAG).await;
     first.stop();
-    world.start().stop();
+    env.start().stop();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invalid_data_directory_is_reported() {
-    let world = ServerFixture::new().await;
-    world.write("data", "a file");
-    let (code, said) = refused(world.serve(&[]));
+    let env = TestEnv::new().await;
+    env.write("data", "a file");
+    let (code, said) = refused(env.serve(&[]));
     assert_eq!(code, Some(1), "{said}");
     assert!(said.contains("is not a directory"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_of_other_machines_need_a_token() {
-    let world = ServerFixture::new().await;
-    let upstream = world.upstream_arg();
+    let env = TestEnv::new().await;
+    let upstream = env.upstream_arg();
     let args = ["serve", "--listen", "0.0.0.0:0", "--admin-listen", "127.0.0.1:0", "--data-dir", "data"];
-    let mut command = command(&world.path(""), &args);
+    let mut command = command(&env.path(""), &args);
     command.args(["--upstream", &upstream]).args(TO_LOOPBACK);
     let roadstead = Roadstead::start(command);
     roadstead.printed_line("Pulls require a token");
@@ -56,19 +56,19 @@ async fn clients_of_other_machines_need_a_token() {
 
     let (_, registry) = roadstead.prefix.split_once('/').unwrap();
     let manifest = format!("{}/v2/{registry}{REPOSITORY}/manifests/{TAG}", roadstead.url);
-    let request = || world.client.get(&manifest);
+    let request = || env.client.get(&manifest);
     assert_eq!(request().send().await.unwrap().status(), 401);
     assert_eq!(request().basic_auth("admin", Some("rst_wrong")).send().await.unwrap().status(), 401);
-    assert_eq!(world.upstream.counters().total(), 0, "a refused request reaches no upstream");
-    let token = world.admin_token();
+    assert_eq!(env.upstream.counters().total(), 0, "a refused request reaches no upstream");
+    let token = env.admin_token();
     assert_eq!(request().basic_auth("admin", Some(token)).send().await.unwrap().status(), 200);
     roadstead.stop();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_start_prints_the_public_url() {
-    let world = ServerFixture::new().await;
-    let roadstead = Roadstead::start(world.serve(&["--public-url", "https://images.example"]));
+    let env = TestEnv::new().await;
+    let roadstead = Roadstead::start(env.serve(&["--public-url", "https://images.example"]));
     assert_eq!(roadstead.prefix, "images.example/all/");
     assert!(roadstead.field("Listens at").starts_with("127.0.0.1:"));
 }

@@ -19,19 +19,19 @@ pub(crate) const LAYER_SIZE: u64 = 1024 * 1024;
 /// Allows upstreams on this machine.
 pub(crate) const TO_LOOPBACK: [&str; 2] = ["--allow-upstream-network", "127.0.0.0/8"];
 
-pub(crate) struct ServerFixture {
+pub(crate) struct TestEnv {
     pub(crate) upstream: Upstream,
     pub(crate) image: Image,
     pub(crate) client: Client,
     directory: TempDir,
 }
 
-impl ServerFixture {
+impl TestEnv {
     pub(crate) async fn new() -> Self {
         Self::with(Config::default()).await
     }
 
-    /// A world whose upstream has this configuration.
+    /// An environment whose upstream has this configuration.
     pub(crate) async fn with(config: Config) -> Self {
         let upstream = Upstream::start(config).await.unwrap();
         let image = Image::builder(1).layers(&[LAYER_SIZE]).build();
@@ -39,7 +39,7 @@ impl ServerFixture {
         Self { upstream, image, client: http_client(), directory: tempfile::tempdir().unwrap() }
     }
 
-    /// A path in this world's directory, which is the working directory of its processes.
+    /// A path in this environment's directory, which is the working directory of its processes.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
@@ -70,7 +70,7 @@ impl ServerFixture {
         format!("{}/{image}", self.upstream.url().split_once("://").unwrap().1)
     }
 
-    /// `roadstead serve` on free ports with this world's data directory; upstreams on this machine are allowed.
+    /// `roadstead serve` on free ports with this environment's data directory; upstreams on this machine are allowed.
     pub(crate) fn serve(&self, args: &[&str]) -> Command {
         let mut all = vec!["serve", "--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0", "--data-dir", "data"];
         all.extend(TO_LOOPBACK);
@@ -78,7 +78,7 @@ impl ServerFixture {
         command(self.directory.path(), &all)
     }
 
-    /// Starts the server with the world's upstream.
+    /// Starts the server with the environment's upstream.
     pub(crate) fn start(&self) -> Roadstead {
         Roadstead::start(self.serve(&["--upstream", &self.upstream_arg()]))
     }

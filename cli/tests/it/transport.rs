@@ -5,79 +5,78 @@ use std::sync::Arc;
 use roadstead_synthetic::registry::{Authority, Config, Kind, Protocol, Tls};
 
 use crate::proxy::Proxy;
-use crate::test_env::{ServerFixture, TAG};
+use crate::test_env::{TAG, TestEnv};
 use roadstead_testkit::{Roadstead, refused};
 
-/// A world whose upstream uses TLS. Its authority is in `ca.pem`.
-async fn over_tls(adjust: impl FnOnce(&mut Tls)) -> ServerFixture {
+/// An environment whose upstream uses TLS. Its authority is in `ca.pem`.
+async fn over_tls(adjust: impl FnOnce(&mut Tls)) -> TestEnv {
     let authority = Arc::new(Authority::new("authority"));
     let mut tls = Tls::new(Arc::clone(&authority));
     adjust(&mut tls);
-    let world = ServerFixture::with(Config { tls: Some(tls), ..Config::default() }).await;
-    world.write("ca.pem", &authority.pem());
-    world
+    let env = TestEnv::with(Config { tls: Some(tls), ..Config::default() }).await;
+    env.write("ca.pem", &authority.pem());
+    env
 }
 
 /// A pull that fails because the upstream cannot be reached.
-async fn unreachable(world: &ServerFixture, roadstead: &Roadstead) {
-    let answer = world.get(roadstead, &format!("manifests/{TAG}")).await;
+async fn unreachable(env: &TestEnv, roadstead: &Roadstead) {
+    let answer = env.get(roadstead, &format!("manifests/{TAG}")).await;
     assert_eq!(answer.status(), 502);
     assert!(answer.text().await.unwrap().contains("UNAVAILABLE"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upstream_authority_is_trusted_when_configured() {
-    let world = over_tls(|_| {}).await;
-    let named = world.upstream_arg();
-    let distrusting = Roadstead::start(world.serve(&["--upstream", &named]));
-    unreachable(&world, &distrusting).await;
+    let env = over_tls(|_| {}).await;
+    let named = env.upstream_arg();
+    let distrusting = Roadstead::start(env.serve(&["--upstream", &named]));
+    unreachable(&env, &distrusting).await;
     distrusting.logged("not signed by a trusted CA");
     distrusting.logged("add its certificate authority to the upstream with `--upstream-ca FILE`");
     distrusting.stop();
 
-    let trusting = Roadstead::start(world.serve(&["--upstream", &named, "--upstream-ca", "ca.pem"]));
-    world.pull(&trusting, TAG).await;
+    let trusting = Roadstead::start(env.serve(&["--upstream", &named, "--upstream-ca", "ca.pem"]));
+    env.pull(&trusting, TAG).await;
     trusting.stop();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_configured_client_certificate_is_used() {
     let clients = Arc::new(Authority::new("clients"));
-    let world = over_tls(|tls| tls.clients = Some(Arc::clone(&clients))).await;
+    let env = over_tls(|tls| tls.clients = Some(Arc::clone(&clients))).await;
     let client = clients.client("roadstead");
-    world.write("client.pem", &client.certificate);
-    world.write("client.key", &client.key);
-    let host = world.upstream.addr().to_string();
+    env.write("client.pem", &client.certificate);
+    env.write("client.key", &client.key);
+    let host = env.upstream.addr().to_string();
     let without = format!("[[upstream_connection]]\nhost = '{host}'\nca = 'ca.pem'\n");
     let with = format!("{without}client_certificate = 'client.pem'\nclient_key = 'client.key'\nhttp = '1.1'\n");
-    let without = world.write("without.toml", &without);
-    let with = world.write("with.toml", &with);
+    let without = env.write("without.toml", &without);
+    let with = env.write("with.toml", &with);
 
-    let without_certificate =
-        Roadstead::start(world.serve(&["--upstream", &world.upstream_arg(), "--config", &without]));
-    unreachable(&world, &without_certificate).await;
+    let without_certificate = Roadstead::start(env.serve(&["--upstream", &env.upstream_arg(), "--config", &without]));
+    unreachable(&env, &without_certificate).await;
     without_certificate.logged("see client_certificate in an [[upstream_connection]]");
     without_certificate.stop();
 
-    let checked = world.serve(&["--config", &with, "--check-config"]).output().unwrap();
+    let checked = env.serve(&["--config", &with, "--check-config"]).output().unwrap();
     let said = String::from_utf8(checked.stdout).unwrap();
     let table = format!("host = \"{host}\"\nca = \"ca.pem\"\nclient_certificate = \"client.pem\"\n");
     assert!(said.contains(&table) && !said.contains("PRIVATE"), "{said}");
 
-    let with_certificate = Roadstead::start(world.serve(&["--upstream", &world.upstream_arg(), "--config", &with]));
-    world.pull(&with_certificate, TAG).await;
-    let counters = world.upstream.counters();
+    let with_certificate = Roadstead::start(env.serve(&["--upstream", &env.upstream_arg(), "--config", &with]));
+    env.pull(&with_certificate, TAG).await;
+    let counters = env.upstream.counters();
     assert!(counters.client_certificates() > 0);
     assert_eq!(counters.of_protocol(Kind::ManifestGet, Protocol::Http1), counters.of(Kind::ManifestGet));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_connection_settings_are_refused_with_key_and_file() {
-    let world = ServerFixture::new().await;
+    let env = TestEnv::new().await;
     let client = Authority::new("a").client("b");
     let other = Authority::new("a").client("b");
     for (name, content) in [("a.pem", &client.certificate), ("a.key", &client.key), ("other.key", &other.key)] {
-        world.write(name, content);
+        env.write(name, content);
     }
 
     for (text, parts) in [
@@ -94,75 +93,75 @@ async fn invalid_connection_settings_are_refused_with_key_and_file() {
         ("host = 's3.dualstack.us-east-1.amazonaws.com'\nprivate_blob_redirects = true", &["all S3 buckets"]),
         ("host = 'a'\nhttp = 2", &["line 3"]),
     ] {
-        let file = world.write("serve.toml", &format!("[[upstream_connection]]\n{text}"));
-        let (code, said) = refused(world.serve(&["--config", &file]));
+        let file = env.write("serve.toml", &format!("[[upstream_connection]]\n{text}"));
+        let (code, said) = refused(env.serve(&["--config", &file]));
         assert_eq!(code, Some(64), "{text}: {said}");
         assert!(parts.iter().all(|part| said.contains(part)), "{text}: {said}");
         assert!(!said.contains("BEGIN PRIVATE KEY-----\n") && said.lines().count() == 1, "{said}");
     }
 
-    assert!(!world.path("data").exists());
+    assert!(!env.path("data").exists());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn upstreams_are_reached_through_the_proxy_of_the_environment() {
-    let world = over_tls(|_| {}).await;
-    let addr = world.upstream.addr().to_string();
+    let env = over_tls(|_| {}).await;
+    let addr = env.upstream.addr().to_string();
     for variable in ["HTTPS_PROXY", "https_proxy", "ALL_PROXY"] {
         let proxy = Proxy::open().await;
-        let mut command = world.serve(&["--upstream", &world.upstream_arg(), "--upstream-ca", "ca.pem"]);
+        let mut command = env.serve(&["--upstream", &env.upstream_arg(), "--upstream-ca", "ca.pem"]);
         command.env(variable, proxy.url("me:hunter2@"));
         let roadstead = Roadstead::start(command);
-        world.pull(&roadstead, TAG).await;
+        env.pull(&roadstead, TAG).await;
         let tunnels = proxy.tunnels();
-        assert_eq!(tunnels.len() as u64, world.upstream.counters().connections(), "{variable}: all through it");
+        assert_eq!(tunnels.len() as u64, env.upstream.counters().connections(), "{variable}: all through it");
         assert!(tunnels.iter().all(|tunnel| tunnel.to == addr), "{tunnels:?}");
         assert!(tunnels.iter().all(|tunnel| tunnel.authorization.as_deref() == Some("Basic bWU6aHVudGVyMg==")));
         let ended = roadstead.stop();
         assert!(!ended.logged.contains("hunter2") && !ended.printed.contains("hunter2"), "{}", ended.logged);
-        world.upstream.reset_counters();
-        std::fs::remove_dir_all(world.path("data")).unwrap();
+        env.upstream.reset_counters();
+        std::fs::remove_dir_all(env.path("data")).unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_proxy_bypasses_the_proxy() {
-    let world = over_tls(|_| {}).await;
+    let env = over_tls(|_| {}).await;
     let proxy = Proxy::open().await;
-    let mut command = world.serve(&["--upstream", &world.upstream_arg(), "--upstream-ca", "ca.pem"]);
-    command.env("HTTPS_PROXY", proxy.url("")).env("NO_PROXY", format!("example.com,{}", world.upstream.addr()));
+    let mut command = env.serve(&["--upstream", &env.upstream_arg(), "--upstream-ca", "ca.pem"]);
+    command.env("HTTPS_PROXY", proxy.url("")).env("NO_PROXY", format!("example.com,{}", env.upstream.addr()));
     let roadstead = Roadstead::start(command);
-    world.pull(&roadstead, TAG).await;
+    env.pull(&roadstead, TAG).await;
     assert!(proxy.tunnels().is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upstream_with_an_ipv6_address_is_reached_through_the_proxy() {
-    let world = over_tls(|_| {}).await;
+    let env = over_tls(|_| {}).await;
     let proxy = Proxy::open().await;
-    let upstream = world.upstream_arg().replace("127.0.0.1", "[::1]");
+    let upstream = env.upstream_arg().replace("127.0.0.1", "[::1]");
     let mut command =
-        world.serve(&["--upstream", &upstream, "--upstream-ca", "ca.pem", "--allow-upstream-network", "::1/128"]);
+        env.serve(&["--upstream", &upstream, "--upstream-ca", "ca.pem", "--allow-upstream-network", "::1/128"]);
     command.env("HTTPS_PROXY", proxy.url("me:hunter2@"));
     let roadstead = Roadstead::start(command);
-    world.pull(&roadstead, TAG).await;
+    env.pull(&roadstead, TAG).await;
     let tunnel = &proxy.tunnels()[0];
-    assert_eq!(tunnel.to, format!("[::1]:{}", world.upstream.addr().port()));
+    assert_eq!(tunnel.to, format!("[::1]:{}", env.upstream.addr().port()));
     assert_eq!(tunnel.authorization.as_deref(), Some("Basic bWU6aHVudGVyMg=="));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failing_proxy_is_reported_without_its_password() {
-    let world = over_tls(|_| {}).await;
+    let env = over_tls(|_| {}).await;
     let proxy = Proxy::open().await;
     let start = |url: String| {
-        let mut command = world.serve(&["--upstream", &world.upstream_arg(), "--upstream-ca", "ca.pem"]);
+        let mut command = env.serve(&["--upstream", &env.upstream_arg(), "--upstream-ca", "ca.pem"]);
         command.env("HTTPS_PROXY", url);
         Roadstead::start(command)
     };
     proxy.refuse();
     let refused = start(proxy.url("me:hunter2@"));
-    unreachable(&world, &refused).await;
+    unreachable(&env, &refused).await;
     refused.logged(&format!("through the proxy {} from the environment", proxy.addr()));
     refused.logged("proxy authorization required");
     assert!(!refused.stop().logged.contains("hunter2"));
@@ -170,22 +169,22 @@ async fn a_failing_proxy_is_reported_without_its_password() {
     let url = proxy.url("me:hunter2@");
     proxy.close().await;
     let closed = start(url);
-    unreachable(&world, &closed).await;
+    unreachable(&env, &closed).await;
     closed.logged("Connection refused");
     assert!(!closed.stop().logged.contains("hunter2"));
-    assert_eq!(world.upstream.counters().connections(), 0, "nothing went around it");
+    assert_eq!(env.upstream.counters().connections(), 0, "nothing went around it");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invalid_proxy_is_refused_and_a_valid_one_shown() {
-    let world = ServerFixture::new().await;
-    let mut bad = world.serve(&[]);
+    let env = TestEnv::new().await;
+    let mut bad = env.serve(&[]);
     bad.env("HTTPS_PROXY", "socks5://me:hunter2@proxy.internal:1080");
     let (code, said) = refused(bad);
     assert_eq!(code, Some(64), "{said}");
     assert!(said.contains("HTTPS_PROXY is not a valid proxy URL") && !said.contains("hunter2"), "{said}");
 
-    let mut good = world.serve(&["--check-config"]);
+    let mut good = env.serve(&["--check-config"]);
     good.env("HTTPS_PROXY", "http://me:hunter2@proxy.internal:3128").env("NO_PROXY", ".internal");
     let said = String::from_utf8(good.output().unwrap().stdout).unwrap();
     assert!(said.contains("http://proxy.internal:3128 (HTTPS_PROXY)\n# Without proxy: .internal (NO_PROXY)"), "{said}");

@@ -15,53 +15,53 @@ use crate::support::gateway::{Answer, GatewayFixture, blob, eventually, manifest
 
 const ADMIN: &str = "rst_admin";
 
-async fn token(world: &GatewayFixture, group: u64, role: Role, text: &str) {
+async fn token(gateway: &GatewayFixture, group: u64, role: Role, text: &str) {
     let name = text.parse().unwrap();
     let create =
         CreateToken { check: None, name, hash: TokenHash::of(text), group: GroupId(group), role, expires_at: None };
-    world.meta.propose(Command::CreateToken(create)).await.unwrap();
-    let is_known = async || api(world, text, "/api/v1/usage").await.status != 401;
+    gateway.meta.propose(Command::CreateToken(create)).await.unwrap();
+    let is_known = async || api(gateway, text, "/api/v1/usage").await.status != 401;
     eventually("the gateway has received the token", is_known).await;
 }
 
 /// An image at `a/b:x`, and an admin token.
-async fn with_image(world: GatewayFixture, layers: &[u64]) -> (GatewayFixture, Image) {
+async fn with_image(gateway: GatewayFixture, layers: &[u64]) -> (GatewayFixture, Image) {
     let image = Image::builder(1).layers(layers).build();
-    world.upstream().push("a/b", "x", &image);
-    token(&world, 1, Role::Admin, ADMIN).await;
-    (world, image)
+    gateway.upstream().push("a/b", "x", &image);
+    token(&gateway, 1, Role::Admin, ADMIN).await;
+    (gateway, image)
 }
 
-async fn api(world: &GatewayFixture, token: &str, path: &str) -> Answer {
-    world.request_url(Method::GET, &format!("{}{path}", world.base()), &[("private-token", token)]).await
+async fn api(gateway: &GatewayFixture, token: &str, path: &str) -> Answer {
+    gateway.request_url(Method::GET, &format!("{}{path}", gateway.base()), &[("private-token", token)]).await
 }
 
-async fn list(world: &GatewayFixture, query: &str) -> Vec<Value> {
-    let answer = api(world, ADMIN, &format!("/api/v1/audit?{query}")).await;
+async fn list(gateway: &GatewayFixture, query: &str) -> Vec<Value> {
+    let answer = api(gateway, ADMIN, &format!("/api/v1/audit?{query}")).await;
     assert_eq!(answer.status, 200, "{}", String::from_utf8_lossy(&answer.body));
     serde_json::from_slice(&answer.body).unwrap()
 }
 
 /// Waits until the list has this many records, and returns it.
-async fn records(world: &GatewayFixture, query: &str, count: usize) -> Vec<Value> {
-    eventually("the records are written", async || list(world, query).await.len() >= count).await;
-    let found_records = list(world, query).await;
+async fn records(gateway: &GatewayFixture, query: &str, count: usize) -> Vec<Value> {
+    eventually("the records are written", async || list(gateway, query).await.len() >= count).await;
+    let found_records = list(gateway, query).await;
     assert_eq!(found_records.len(), count, "{found_records:?}");
     found_records
 }
 
 #[tokio::test]
 async fn a_pull_is_recorded_with_its_response() {
-    let (world, image) = with_image(GatewayFixture::start().await, &[1000]).await;
+    let (gateway, image) = with_image(GatewayFixture::start().await, &[1000]).await;
     let layer = image.layers()[0].digest().to_owned();
 
-    let answer = world.request(Method::GET, &manifest("a/b", "x"), &[("x-request-id", "mine")]).await;
-    world.request(Method::HEAD, &manifest("a/b", "x"), &[]).await;
-    world.request(Method::HEAD, &blob("a/b", &layer), &[]).await;
-    world.request(Method::GET, &blob("a/b", &layer), &[("range", "bytes=0-9")]).await;
-    world.request(Method::GET, &manifest("a/b", "gone"), &[]).await;
+    let answer = gateway.request(Method::GET, &manifest("a/b", "x"), &[("x-request-id", "mine")]).await;
+    gateway.request(Method::HEAD, &manifest("a/b", "x"), &[]).await;
+    gateway.request(Method::HEAD, &blob("a/b", &layer), &[]).await;
+    gateway.request(Method::GET, &blob("a/b", &layer), &[("range", "bytes=0-9")]).await;
+    gateway.request(Method::GET, &manifest("a/b", "gone"), &[]).await;
 
-    let found_records = records(&world, "kind=pull", 4).await;
+    let found_records = records(&gateway, "kind=pull", 4).await;
     let of = |part: &str| found_records.iter().find(|record| record.to_string().contains(part)).unwrap().clone();
     let mut pull = of("mine");
     pull["duration_ms"] = Value::Null;
@@ -71,7 +71,7 @@ async fn a_pull_is_recorded_with_its_response() {
             "at": "1970-01-01T00:16:40.000Z", "kind": "pull", "gateway": "test", "request_id": "mine",
             "principal": {"kind": "anonymous", "id": null, "name": ""}, "group_id": 1, "registry_id": 1,
             "operation": "manifest", "method": "GET", "image": "a/b", "reference": "x",
-            "name": format!("{}/a/b", &world.upstream().url()["http://".len()..]),
+            "name": format!("{}/a/b", &gateway.upstream().url()["http://".len()..]),
             "digest": answer.digest(), "upstream_id": 1, "upstream": "first", "cache": "miss", "status": 200,
             "bytes": answer.body.len(), "duration_ms": null, "client": "127.0.0.1",
         })
@@ -91,53 +91,53 @@ async fn a_pull_is_recorded_with_its_response() {
 #[tokio::test]
 async fn the_client_of_a_record_is_the_one_that_a_trusted_proxy_reports() {
     let claims = [("x-forwarded-for", "198.51.100.1, 203.0.113.7")];
-    let (world, _) = with_image(GatewayFixture::start().await, &[1000]).await;
-    world.request(Method::GET, &manifest("a/b", "x"), &claims).await;
-    assert_eq!(records(&world, "kind=pull", 1).await[0]["client"], "127.0.0.1", "the header is not trusted");
-    let world = world.behind(&["127.0.0.1/32"]).await;
+    let (gateway, _) = with_image(GatewayFixture::start().await, &[1000]).await;
+    gateway.request(Method::GET, &manifest("a/b", "x"), &claims).await;
+    assert_eq!(records(&gateway, "kind=pull", 1).await[0]["client"], "127.0.0.1", "the header is not trusted");
+    let gateway = gateway.behind(&["127.0.0.1/32"]).await;
     // The order of records from different processes is undefined within the same millisecond.
-    world.clock.advance(Duration::from_millis(1));
-    world.request(Method::GET, &manifest("a/b", "x"), &claims).await;
-    assert_eq!(records(&world, "kind=pull", 2).await[0]["client"], "203.0.113.7");
+    gateway.clock.advance(Duration::from_millis(1));
+    gateway.request(Method::GET, &manifest("a/b", "x"), &claims).await;
+    assert_eq!(records(&gateway, "kind=pull", 2).await[0]["client"], "203.0.113.7");
 }
 
 #[tokio::test]
 async fn a_cancelled_body_is_recorded_with_the_bytes_sent() {
     let size = 40_000_000;
-    let (world, image) = with_image(GatewayFixture::start().await, &[size]).await;
-    let url = world.url(&blob("a/b", image.layers()[0].digest()));
-    world.request(Method::GET, &manifest("a/b", "x"), &[]).await;
-    let mut response = world.send(Method::GET, &url, &[]).await.unwrap();
+    let (gateway, image) = with_image(GatewayFixture::start().await, &[size]).await;
+    let url = gateway.url(&blob("a/b", image.layers()[0].digest()));
+    gateway.request(Method::GET, &manifest("a/b", "x"), &[]).await;
+    let mut response = gateway.send(Method::GET, &url, &[]).await.unwrap();
     response.chunk().await.unwrap();
     drop(response);
-    let blobs = async || list(&world, "kind=pull").await.into_iter().find(|record| record["operation"] == "blob");
+    let blobs = async || list(&gateway, "kind=pull").await.into_iter().find(|record| record["operation"] == "blob");
     eventually("its record is written", async || blobs().await.is_some()).await;
     let record = blobs().await.unwrap();
     let bytes = record["bytes"].as_u64().unwrap();
     assert!(bytes > 0 && bytes < size, "{record}");
-    assert_eq!(list(&world, "image=sha256:*").await, Vec::<Value>::new(), "a digest is no image");
+    assert_eq!(list(&gateway, "image=sha256:*").await, Vec::<Value>::new(), "a digest is no image");
 }
 
 #[tokio::test]
 async fn a_record_names_the_principal_and_challenges_are_not_recorded() {
-    let (world, _) = with_image(GatewayFixture::closed().await, &[1000]).await;
-    token(&world, 1, Role::Reader, "rst_ci").await;
-    let refused = world.request(Method::GET, &manifest("a/b", "x"), &[]).await;
+    let (gateway, _) = with_image(GatewayFixture::closed().await, &[1000]).await;
+    token(&gateway, 1, Role::Reader, "rst_ci").await;
+    let refused = gateway.request(Method::GET, &manifest("a/b", "x"), &[]).await;
     assert_eq!(refused.status, 401);
-    let pulled = world.request(Method::GET, &manifest("a/b", "x"), &[("authorization", "Bearer rst_ci")]).await;
+    let pulled = gateway.request(Method::GET, &manifest("a/b", "x"), &[("authorization", "Bearer rst_ci")]).await;
     assert_eq!(pulled.status, 200);
-    let found_records = records(&world, "kind=pull", 1).await;
+    let found_records = records(&gateway, "kind=pull", 1).await;
     assert_eq!(found_records[0]["principal"], json!({"kind": "token", "id": 2, "name": "rst_ci"}));
-    assert_eq!(list(&world, "principal=token:rst_ci&image=a/b:x").await, found_records);
-    assert_eq!(list(&world, "principal=unknown").await, Vec::<Value>::new());
-    assert_eq!(list(&world, "from=1970-01-02").await, Vec::<Value>::new());
-    assert_eq!(list(&world, "from=1970-01-01&to=1970-01-01").await, found_records, "a day that is named counts");
-    assert_eq!(list(&world, "registry_id=2").await, Vec::<Value>::new());
+    assert_eq!(list(&gateway, "principal=token:rst_ci&image=a/b:x").await, found_records);
+    assert_eq!(list(&gateway, "principal=unknown").await, Vec::<Value>::new());
+    assert_eq!(list(&gateway, "from=1970-01-02").await, Vec::<Value>::new());
+    assert_eq!(list(&gateway, "from=1970-01-01&to=1970-01-01").await, found_records, "a day that is named counts");
+    assert_eq!(list(&gateway, "registry_id=2").await, Vec::<Value>::new());
 }
 
 #[tokio::test]
 async fn maintainers_read_the_records_of_their_group_and_readers_none() {
-    let (world, _) = with_image(GatewayFixture::start().await, &[1000]).await;
+    let (gateway, _) = with_image(GatewayFixture::start().await, &[1000]).await;
     let create = CreateRegistry {
         group: "other".parse::<GroupRef>().unwrap(),
         create_group: true,
@@ -145,14 +145,14 @@ async fn maintainers_read_the_records_of_their_group_and_readers_none() {
         description: None,
         at_most: 10,
     };
-    let created = world.meta.propose(Command::CreateRegistry(create)).await.unwrap();
+    let created = gateway.meta.propose(Command::CreateRegistry(create)).await.unwrap();
     let Outcome::RegistryCreated { group, .. } = created else { panic!("no registry: {created:?}") };
-    token(&world, 1, Role::Maintainer, "rst_ours").await;
-    token(&world, group.0, Role::Maintainer, "rst_theirs").await;
-    token(&world, 1, Role::Reader, "rst_reader").await;
+    token(&gateway, 1, Role::Maintainer, "rst_ours").await;
+    token(&gateway, group.0, Role::Maintainer, "rst_theirs").await;
+    token(&gateway, 1, Role::Reader, "rst_reader").await;
 
-    world.request(Method::GET, &manifest("a/b", "x"), &[]).await;
-    records(&world, "", 1).await;
+    gateway.request(Method::GET, &manifest("a/b", "x"), &[]).await;
+    records(&gateway, "", 1).await;
 
     for (principal, query, status, count) in [
         ("rst_ours", "", 200, 1),
@@ -167,7 +167,7 @@ async fn maintainers_read_the_records_of_their_group_and_readers_none() {
         ("rst_ours", "?from=yesterday", 400, 0),
         ("rst_ours", "?page=9999", 400, 0),
     ] {
-        let answer = api(&world, principal, &format!("/api/v1/audit{query}")).await;
+        let answer = api(&gateway, principal, &format!("/api/v1/audit{query}")).await;
         assert_eq!(answer.status, status, "{principal} {query}");
         let found_records: Value = serde_json::from_slice(&answer.body).unwrap();
         assert_eq!(found_records.as_array().map_or(0, Vec::len), count, "{principal} {query}");
@@ -176,44 +176,46 @@ async fn maintainers_read_the_records_of_their_group_and_readers_none() {
 
 #[tokio::test]
 async fn only_admins_see_a_refused_pull_with_the_token_of_another_group() {
-    let (world, _) = with_image(GatewayFixture::closed().await, &[1000]).await;
-    let created = world.meta.propose(Command::CreateGroup("other".parse().unwrap())).await.unwrap();
+    let (gateway, _) = with_image(GatewayFixture::closed().await, &[1000]).await;
+    let created = gateway.meta.propose(Command::CreateGroup("other".parse().unwrap())).await.unwrap();
     let Outcome::GroupCreated(group) = created else { panic!("no group: {created:?}") };
-    token(&world, 1, Role::Maintainer, "rst_ours").await;
-    token(&world, group.0, Role::Reader, "rst_theirs").await;
-    let refused = world.request(Method::GET, &manifest("a/b", "x"), &[("authorization", "Bearer rst_theirs")]).await;
+    token(&gateway, 1, Role::Maintainer, "rst_ours").await;
+    token(&gateway, group.0, Role::Reader, "rst_theirs").await;
+    let refused = gateway.request(Method::GET, &manifest("a/b", "x"), &[("authorization", "Bearer rst_theirs")]).await;
     assert_eq!(refused.status, 404);
 
-    let sees_it =
-        async |reader| String::from_utf8_lossy(&api(&world, reader, "/api/v1/audit").await.body).contains("rst_theirs");
+    let sees_it = async |reader| {
+        String::from_utf8_lossy(&api(&gateway, reader, "/api/v1/audit").await.body).contains("rst_theirs")
+    };
     eventually("the admin sees the pull", async || sees_it(ADMIN).await).await;
     assert!(!sees_it("rst_ours").await);
 }
 
 #[tokio::test]
 async fn maintainers_see_the_pulls_of_another_group_from_their_open_registry() {
-    let (world, _) = with_image(GatewayFixture::start().await, &[1000]).await;
-    let created = world.meta.propose(Command::CreateGroup("other".parse().unwrap())).await.unwrap();
+    let (gateway, _) = with_image(GatewayFixture::start().await, &[1000]).await;
+    let created = gateway.meta.propose(Command::CreateGroup("other".parse().unwrap())).await.unwrap();
     let Outcome::GroupCreated(group) = created else { panic!("no group: {created:?}") };
-    token(&world, 1, Role::Maintainer, "rst_ours").await;
-    token(&world, group.0, Role::Reader, "rst_theirs").await;
+    token(&gateway, 1, Role::Maintainer, "rst_ours").await;
+    token(&gateway, group.0, Role::Reader, "rst_theirs").await;
     for (tag, status) in [("x", 200), ("absent", 404)] {
-        let answer = world.request(Method::GET, &manifest("a/b", tag), &[("authorization", "Bearer rst_theirs")]).await;
+        let answer =
+            gateway.request(Method::GET, &manifest("a/b", tag), &[("authorization", "Bearer rst_theirs")]).await;
         assert_eq!(answer.status, status);
     }
-    assert!(records(&world, "kind=pull", 2).await.iter().all(|record| record["group_id"] == 1));
+    assert!(records(&gateway, "kind=pull", 2).await.iter().all(|record| record["group_id"] == 1));
     let sees_it =
-        async || String::from_utf8_lossy(&api(&world, "rst_ours", "/api/v1/audit").await.body).contains("rst_theirs");
+        async || String::from_utf8_lossy(&api(&gateway, "rst_ours", "/api/v1/audit").await.body).contains("rst_theirs");
     eventually("the maintainer sees the pulls", sees_it).await;
 }
 
 #[tokio::test]
 async fn a_change_of_rules_names_the_first_ten_warnings_that_it_adds_and_removes() {
-    let (world, _) = with_image(GatewayFixture::start().await, &[1000]).await;
+    let (gateway, _) = with_image(GatewayFixture::start().await, &[1000]).await;
     for numbers in [0..2, 1..14] {
         let rules: Vec<Value> =
             numbers.map(|number| json!({"effect": "warn", "image": format!("a.example/{number}")})).collect();
-        let request = reqwest::Client::new().patch(format!("{}/api/v1/groups/1/rules", world.base()));
+        let request = reqwest::Client::new().patch(format!("{}/api/v1/groups/1/rules", gateway.base()));
         let request = request
             .header("x-accept-hazards", "all")
             .header("private-token", ADMIN)
@@ -221,27 +223,27 @@ async fn a_change_of_rules_names_the_first_ten_warnings_that_it_adds_and_removes
         assert_eq!(request.send().await.unwrap().status(), 200);
     }
     let added: Vec<String> = (2..12).map(|number| format!("warn a.example/{number}")).collect();
-    let found_records = records(&world, "kind=change", 2).await;
+    let found_records = records(&gateway, "kind=change", 2).await;
     assert_eq!(found_records[0]["rules"], json!({"added": added, "removed": ["warn a.example/0"], "more": 2}));
 }
 
 #[tokio::test]
 async fn a_change_that_is_refused_because_of_an_earlier_one_is_recorded() {
-    let (world, _) = with_image(GatewayFixture::start().await, &[1000]).await;
+    let (gateway, _) = with_image(GatewayFixture::start().await, &[1000]).await;
     let body = json!({"filters": [], "if_updated_at": "2001-01-01T00:00:00.000Z"});
-    let request = reqwest::Client::new().put(format!("{}/api/v1/upstreams/1/filters", world.base()));
+    let request = reqwest::Client::new().put(format!("{}/api/v1/upstreams/1/filters", gateway.base()));
     assert_eq!(request.header("private-token", ADMIN).body(body.to_string()).send().await.unwrap().status(), 400);
-    let found_records = records(&world, "kind=change", 1).await;
+    let found_records = records(&gateway, "kind=change", 1).await;
     assert_eq!(found_records[0]["action"], "upstream.update");
     assert_eq!(found_records[0]["outcome"], "it was changed by another request: read it again and retry");
 }
 
 #[tokio::test]
 async fn a_change_is_recorded_without_the_password() {
-    let (world, _) = with_image(GatewayFixture::start().await, &[1000]).await;
+    let (gateway, _) = with_image(GatewayFixture::start().await, &[1000]).await;
     let path = "/api/v4/virtual_registries/container/registries/1/upstreams";
     let change = async |body: &str| {
-        let request = reqwest::Client::new().post(format!("{}{path}", world.base())).header("private-token", ADMIN);
+        let request = reqwest::Client::new().post(format!("{}{path}", gateway.base())).header("private-token", ADMIN);
         let request = request.header("content-type", "application/json").body(body.to_owned());
         request.send().await.unwrap().status()
     };
@@ -250,7 +252,7 @@ async fn a_change_is_recorded_without_the_password() {
     assert_eq!(change(body).await, 201);
     assert_eq!(change(body).await, 400, "there is a twin");
 
-    let found_records = records(&world, "kind=change", 2).await;
+    let found_records = records(&gateway, "kind=change", 2).await;
     assert_eq!(found_records[1]["action"], "upstream.create");
     assert_eq!(found_records[1]["object"], json!({"type": "upstream", "id": 2, "name": "quay"}));
     assert_eq!(found_records[0]["fields"], json!(["name", "password", "url", "username"]));
@@ -268,14 +270,14 @@ async fn a_change_is_recorded_without_the_password() {
         found_records[0]
     );
     assert!(!format!("{found_records:?}").contains("hunter2"));
-    assert_eq!(list(&world, "upstream_id=2").await, found_records[1..]);
+    assert_eq!(list(&gateway, "upstream_id=2").await, found_records[1..]);
 }
 
 #[tokio::test]
 async fn a_change_of_links_belongs_to_the_group_of_the_upstream() {
-    let (world, _) = with_image(GatewayFixture::start().await, &[1000]).await;
+    let (gateway, _) = with_image(GatewayFixture::start().await, &[1000]).await;
     let call = async |method: Method, path: &str, body: Value| {
-        let url = format!("{}/api/v4/virtual_registries/container/{path}", world.base());
+        let url = format!("{}/api/v4/virtual_registries/container/{path}", gateway.base());
         let request = reqwest::Client::new()
             .request(method, url)
             .header("private-token", ADMIN)
@@ -291,7 +293,7 @@ async fn a_change_of_links_belongs_to_the_group_of_the_upstream() {
     call(Method::DELETE, "registry_upstreams/2", json!({})).await;
     call(Method::DELETE, "upstreams/1", json!({})).await;
 
-    let found_records = records(&world, "kind=change", 5).await;
+    let found_records = records(&gateway, "kind=change", 5).await;
     let groups: Vec<_> = found_records.iter().map(|record| (&record["action"], &record["group_id"])).collect();
     let actions = ["upstream.delete", "link.delete", "link.create", "link.delete", "link.move"];
     let expected: Vec<_> = actions.iter().map(|action| (json!(action), json!(1))).collect();
@@ -300,42 +302,42 @@ async fn a_change_of_links_belongs_to_the_group_of_the_upstream() {
 
 #[tokio::test]
 async fn records_survive_a_restart_and_usage_is_counted() {
-    let (mut world, _) = with_image(GatewayFixture::start().await, &[1000]).await;
+    let (mut gateway, _) = with_image(GatewayFixture::start().await, &[1000]).await;
     for _ in 0..3 {
-        world.request(Method::GET, &manifest("a/b", "x"), &[]).await;
+        gateway.request(Method::GET, &manifest("a/b", "x"), &[]).await;
     }
-    world.restart().await;
-    let day = world.folder.path().join("blobs/audit/1970-01-01");
+    gateway.restart().await;
+    let day = gateway.folder.path().join("blobs/audit/1970-01-01");
     assert_eq!(std::fs::read_dir(day).unwrap().count(), 1, "it is in the store");
-    assert_eq!(std::fs::read_dir(world.folder.path().join("audit/test")).unwrap().count(), 0);
+    assert_eq!(std::fs::read_dir(gateway.folder.path().join("audit/test")).unwrap().count(), 0);
     let pages: Vec<_> = [1, 2].map(|page| format!("per_page=2&page={page}")).into();
-    let lengths = [list(&world, &pages[0]).await.len(), list(&world, &pages[1]).await.len()];
+    let lengths = [list(&gateway, &pages[0]).await.len(), list(&gateway, &pages[1]).await.len()];
     assert_eq!(lengths, [2, 1]);
-    let next = api(&world, ADMIN, "/api/v1/audit?per_page=2").await;
+    let next = api(&gateway, ADMIN, "/api/v1/audit?per_page=2").await;
     assert_eq!((next.header("x-next-page"), next.header("x-total")), ("2", ""));
 
-    let usage = api(&world, ADMIN, "/api/v1/usage?image=a/b:x&group_by=principal").await;
+    let usage = api(&gateway, ADMIN, "/api/v1/usage?image=a/b:x&group_by=principal").await;
     let usage: Value = serde_json::from_slice(&usage.body).unwrap();
     let row = &usage[0];
     assert_eq!(
         (&row["principal"], &row["pulls"], &row["hits"], &row["image"]),
         (&json!("anonymous"), &json!(3), &json!(2), &Value::Null)
     );
-    let url = format!("{}/api/v1/usage?format=csv", world.base());
-    let csv = world.request_url(Method::GET, &url, &[("private-token", ADMIN)]).await;
+    let url = format!("{}/api/v1/usage?format=csv", gateway.base());
+    let csv = gateway.request_url(Method::GET, &url, &[("private-token", ADMIN)]).await;
     assert_eq!(csv.header("content-type"), "text/csv; charset=utf-8");
     let text = String::from_utf8(csv.body.to_vec()).unwrap();
     assert!(text.lines().nth(1).unwrap().starts_with("1970-01-01,1,1,a/b,x,anonymous,3,2,"), "{text}");
-    token(&world, 1, Role::Reader, "rst_reader").await;
-    assert_eq!(api(&world, "rst_reader", "/api/v1/usage").await.status, 200);
-    assert_eq!(api(&world, "rst_reader", "/api/v1/usage?registry_id=9").await.status, 404);
+    token(&gateway, 1, Role::Reader, "rst_reader").await;
+    assert_eq!(api(&gateway, "rst_reader", "/api/v1/usage").await.status, 200);
+    assert_eq!(api(&gateway, "rst_reader", "/api/v1/usage?registry_id=9").await.status, 404);
 }
 
 #[tokio::test]
 async fn a_pull_succeeds_when_records_cannot_be_written() {
-    let (world, _) = with_image(GatewayFixture::start().await, &[1000]).await;
-    std::fs::remove_dir_all(world.folder.path().join("audit/test")).unwrap();
-    assert_eq!(world.request(Method::GET, &manifest("a/b", "x"), &[]).await.status, 200);
-    let is_counted = async || world.counted("roadstead_audit_dropped_total", "disk").await;
+    let (gateway, _) = with_image(GatewayFixture::start().await, &[1000]).await;
+    std::fs::remove_dir_all(gateway.folder.path().join("audit/test")).unwrap();
+    assert_eq!(gateway.request(Method::GET, &manifest("a/b", "x"), &[]).await.status, 200);
+    let is_counted = async || gateway.counted("roadstead_audit_dropped_total", "disk").await;
     eventually("the dropped record is counted", is_counted).await;
 }

@@ -20,85 +20,85 @@ fn hold() -> Fault {
 }
 
 /// An image with layers of these sizes, under a tag of the first upstream.
-pub(crate) fn pushed(world: &GatewayFixture, repository: &str, seed: u64, layers: &[u64]) -> Image {
+pub(crate) fn pushed(gateway: &GatewayFixture, repository: &str, seed: u64, layers: &[u64]) -> Image {
     let image = Image::builder(seed).layers(layers).build();
-    world.upstream().push(repository, "x", &image);
+    gateway.upstream().push(repository, "x", &image);
     image
 }
 
 /// A client pulls only the manifest.
-pub(crate) async fn pull_manifest(world: &GatewayFixture, repository: &str, reference: &str) {
-    assert_eq!(world.get(&manifest(repository, reference)).await.status, 200, "{repository}:{reference}");
+pub(crate) async fn pull_manifest(gateway: &GatewayFixture, repository: &str, reference: &str) {
+    assert_eq!(gateway.get(&manifest(repository, reference)).await.status, 200, "{repository}:{reference}");
 }
 
 /// The value of a metric; 0 if it does not exist.
-async fn metric(world: &GatewayFixture, series: &str) -> u64 {
-    let metrics = world.metrics().await;
+async fn metric(gateway: &GatewayFixture, series: &str) -> u64 {
+    let metrics = gateway.metrics().await;
     let value = metrics.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
     value.map_or(0, |value| value.parse().unwrap())
 }
 
 /// The number of prefetched blobs with this outcome.
-async fn outcomes(world: &GatewayFixture, outcome: &str) -> u64 {
-    metric(world, &format!("roadstead_prefetches_total{{outcome=\"{outcome}\"}}")).await
+async fn outcomes(gateway: &GatewayFixture, outcome: &str) -> u64 {
+    metric(gateway, &format!("roadstead_prefetches_total{{outcome=\"{outcome}\"}}")).await
 }
 
 /// Waits until this many blobs have this outcome.
-async fn wait_for_outcome(world: &GatewayFixture, outcome: &str, count: u64) {
-    eventually(outcome, async || outcomes(world, outcome).await >= count).await;
-    assert_eq!(outcomes(world, outcome).await, count, "{outcome}");
+async fn wait_for_outcome(gateway: &GatewayFixture, outcome: &str, count: u64) {
+    eventually(outcome, async || outcomes(gateway, outcome).await >= count).await;
+    assert_eq!(outcomes(gateway, outcome).await, count, "{outcome}");
 }
 
-pub(crate) async fn settle_all(world: &GatewayFixture, image: &Image) {
+pub(crate) async fn settle_all(gateway: &GatewayFixture, image: &Image) {
     for blob in image.blobs() {
-        world.settle(blob.digest()).await;
+        gateway.settle(blob.digest()).await;
     }
 }
 
 /// Waits until all earlier prefetches are decided. The queue is processed in order, so this pulls another image and
 /// waits for it.
-async fn wait_for_earlier_prefetches(world: &GatewayFixture, seed: u64) {
-    let image = pushed(world, &format!("marker-{seed}"), seed, &[1000]);
-    pull_manifest(world, &format!("marker-{seed}"), "x").await;
-    settle_all(world, &image).await;
+async fn wait_for_earlier_prefetches(gateway: &GatewayFixture, seed: u64) {
+    let image = pushed(gateway, &format!("marker-{seed}"), seed, &[1000]);
+    pull_manifest(gateway, &format!("marker-{seed}"), "x").await;
+    settle_all(gateway, &image).await;
 }
 
 #[tokio::test]
 async fn configuration_and_layers_are_prefetched() {
-    let world = GatewayFixture::start().await.prefetching(4).await;
-    let by_tag = pushed(&world, "a", 1, &[3_000_000, 10, 20_000]);
-    let by_digest = pushed(&world, "b", 2, &[700]);
+    let gateway = GatewayFixture::start().await.prefetching(4).await;
+    let by_tag = pushed(&gateway, "a", 1, &[3_000_000, 10, 20_000]);
+    let by_digest = pushed(&gateway, "b", 2, &[700]);
 
-    pull_manifest(&world, "a", "x").await;
-    pull_manifest(&world, "b", by_digest.digest()).await;
-    settle_all(&world, &by_tag).await;
-    settle_all(&world, &by_digest).await;
+    pull_manifest(&gateway, "a", "x").await;
+    pull_manifest(&gateway, "b", by_digest.digest()).await;
+    settle_all(&gateway, &by_tag).await;
+    settle_all(&gateway, &by_digest).await;
 
-    world.upstream().stop().await;
+    gateway.upstream().stop().await;
     for (repository, image) in [("a", &by_tag), ("b", &by_digest)] {
         for part in image.blobs() {
-            let answer = world.get(&blob(repository, part.digest())).await;
+            let answer = gateway.get(&blob(repository, part.digest())).await;
             assert_eq!((answer.header("cache-status"), answer.digest().as_str()), ("roadstead; hit", part.digest()));
-            assert_eq!(world.upstream().counters().blob_gets(part.digest()), 1);
-            world.get(&blob(repository, part.digest())).await;
+            assert_eq!(gateway.upstream().counters().blob_gets(part.digest()), 1);
+            gateway.get(&blob(repository, part.digest())).await;
         }
     }
 
-    wait_for_outcome(&world, "fetched", 6).await;
-    assert_eq!(metric(&world, "roadstead_prefetches_used_total").await, 6, "each once");
+    wait_for_outcome(&gateway, "fetched", 6).await;
+    assert_eq!(metric(&gateway, "roadstead_prefetches_used_total").await, 6, "each once");
     let bytes: u64 = by_tag.blobs().chain(by_digest.blobs()).map(|part| part.size()).sum();
-    assert_eq!(metric(&world, "roadstead_prefetch_bytes_total").await, bytes);
-    assert_eq!(metric(&world, "roadstead_prefetches_running").await, 0);
+    assert_eq!(metric(&gateway, "roadstead_prefetch_bytes_total").await, bytes);
+    assert_eq!(metric(&gateway, "roadstead_prefetches_running").await, 0);
 }
 
 #[tokio::test]
 async fn indexes_attestations_artifacts_and_foreign_layers_are_not_prefetched() {
-    let world = GatewayFixture::start().await.prefetching(1).await;
+    let gateway = GatewayFixture::start().await.prefetching(1).await;
     let index = Index::of_platforms(1, &[("linux", "amd64"), ("linux", "arm64")], &[1000]);
-    world.upstream().push("index", "x", &index);
-    let image = pushed(&world, "parts", 2, &[2000]);
+    gateway.upstream().push("index", "x", &index);
+    let image = pushed(&gateway, "parts", 2, &[2000]);
     let artifact = Image::artifact(3, "application/spdx+json", image.manifest(), 500);
-    world.upstream().push("artifact", "x", &artifact);
+    gateway.upstream().push("artifact", "x", &artifact);
     let made_of = |layer: Value| {
         let config = image.config();
         let config = json!({ "mediaType": config.media_type(), "digest": config.digest(), "size": config.size() });
@@ -107,422 +107,422 @@ async fn indexes_attestations_artifacts_and_foreign_layers_are_not_prefetched() 
     };
     let layer = &image.layers()[0];
     let child = |media_type: &str| json!({ "mediaType": media_type, "digest": layer.digest(), "size": layer.size() });
-    world.upstream().push("parts", "attestation", &made_of(child("application/vnd.in-toto+json")));
-    world.upstream().push("parts", "foreign", &made_of(child(FOREIGN)));
+    gateway.upstream().push("parts", "attestation", &made_of(child("application/vnd.in-toto+json")));
+    gateway.upstream().push("parts", "foreign", &made_of(child(FOREIGN)));
 
     for (repository, tag) in [("index", "x"), ("artifact", "x"), ("parts", "attestation"), ("parts", "foreign")] {
-        pull_manifest(&world, repository, tag).await;
+        pull_manifest(&gateway, repository, tag).await;
     }
-    wait_for_earlier_prefetches(&world, 1000).await;
-    assert_eq!(world.upstream().counters().of(Kind::BlobGet), 2, "the marker's own");
+    wait_for_earlier_prefetches(&gateway, 1000).await;
+    assert_eq!(gateway.upstream().counters().of(Kind::BlobGet), 2, "the marker's own");
 
     // Of an index, only the image that a client requests is prefetched.
     let chosen = &index.images()[1];
-    pull_manifest(&world, "index", chosen.digest()).await;
-    settle_all(&world, chosen).await;
-    assert_eq!(world.upstream().counters().of(Kind::BlobGet), 4);
+    pull_manifest(&gateway, "index", chosen.digest()).await;
+    settle_all(&gateway, chosen).await;
+    assert_eq!(gateway.upstream().counters().of(Kind::BlobGet), 4);
 }
 
 #[tokio::test]
 async fn the_first_get_starts_the_prefetch_and_head_does_not() {
-    let world = GatewayFixture::start().await.prefetching(1).await;
-    let image = pushed(&world, "a", 1, &[1000]);
+    let gateway = GatewayFixture::start().await.prefetching(1).await;
+    let image = pushed(&gateway, "a", 1, &[1000]);
     // As docker and containerd do.
-    assert_eq!(world.head(&manifest("a", "x")).await.digest(), digest_of(b""));
+    assert_eq!(gateway.head(&manifest("a", "x")).await.digest(), digest_of(b""));
     let headers = [("if-none-match", format!("\"{}\"", image.digest()))];
     let headers = headers.each_ref().map(|(name, value)| (*name, value.as_str()));
-    let unchanged = world.request(Method::GET, &manifest("a", "x"), &headers).await;
+    let unchanged = gateway.request(Method::GET, &manifest("a", "x"), &headers).await;
     assert_eq!(unchanged.status, 304, "who has the manifest has its layers");
-    wait_for_earlier_prefetches(&world, 1000).await;
-    assert_eq!(world.upstream().counters().blob_gets(image.id()), 0);
+    wait_for_earlier_prefetches(&gateway, 1000).await;
+    assert_eq!(gateway.upstream().counters().blob_gets(image.id()), 0);
 
-    let answer = world.get(&manifest("a", image.digest())).await;
+    let answer = gateway.get(&manifest("a", image.digest())).await;
     assert_eq!(answer.header("cache-status"), "roadstead; hit");
-    settle_all(&world, &image).await;
+    settle_all(&gateway, &image).await;
     // Further pulls of the same manifest start no prefetch.
-    pull_manifest(&world, "a", "x").await;
-    pull_manifest(&world, "a", image.digest()).await;
-    wait_for_earlier_prefetches(&world, 1001).await;
-    wait_for_outcome(&world, "fetched", 6).await;
-    assert_eq!(outcomes(&world, "stored").await, 0, "no prefetch found it stored");
+    pull_manifest(&gateway, "a", "x").await;
+    pull_manifest(&gateway, "a", image.digest()).await;
+    wait_for_earlier_prefetches(&gateway, 1001).await;
+    wait_for_outcome(&gateway, "fetched", 6).await;
+    assert_eq!(outcomes(&gateway, "stored").await, 0, "no prefetch found it stored");
 }
 
 #[tokio::test]
 async fn a_manifest_that_another_gateway_has_fetched_starts_the_prefetch_too() {
-    let world = GatewayFixture::start().await.prefetching(1).await;
-    let image = pushed(&world, "a", 1, &[1000]);
-    let other = world.second_gateway().await;
-    assert_eq!(world.request_url(Method::HEAD, &other.url(&manifest("a", "x")), &[]).await.status, 200);
-    world.settle(image.digest()).await;
-    pull_manifest(&world, "a", "x").await;
-    settle_all(&world, &image).await;
+    let gateway = GatewayFixture::start().await.prefetching(1).await;
+    let image = pushed(&gateway, "a", 1, &[1000]);
+    let other = gateway.second_gateway().await;
+    assert_eq!(gateway.request_url(Method::HEAD, &other.url(&manifest("a", "x")), &[]).await.status, 200);
+    gateway.settle(image.digest()).await;
+    pull_manifest(&gateway, "a", "x").await;
+    settle_all(&gateway, &image).await;
 }
 
 #[tokio::test]
 async fn prefetching_can_be_disabled() {
-    let mut world = GatewayFixture::start().await;
-    pushed(&world, "a", 1, &[1000]);
-    pull_manifest(&world, "a", "x").await;
-    world.stop().await;
-    assert_eq!(world.upstream().counters().of(Kind::BlobGet), 0);
+    let mut gateway = GatewayFixture::start().await;
+    pushed(&gateway, "a", 1, &[1000]);
+    pull_manifest(&gateway, "a", "x").await;
+    gateway.stop().await;
+    assert_eq!(gateway.upstream().counters().of(Kind::BlobGet), 0);
 }
 
 #[tokio::test]
 async fn a_client_that_joins_a_prefetch_releases_its_permit() {
-    let world = GatewayFixture::start().await.prefetching(1).await;
-    let image = pushed(&world, "a", 1, &[3_000_000, 1000]);
+    let gateway = GatewayFixture::start().await.prefetching(1).await;
+    let image = pushed(&gateway, "a", 1, &[3_000_000, 1000]);
     let first = image.layers()[0].digest();
     let second = image.layers()[1].digest();
-    world.upstream().set_faults([hang(1_000_000).of(first)]);
-    pull_manifest(&world, "a", "x").await;
-    world.upstream().wait_for(|counters| counters.blob_gets(first) == 1).await;
+    gateway.upstream().set_faults([hang(1_000_000).of(first)]);
+    pull_manifest(&gateway, "a", "x").await;
+    gateway.upstream().wait_for(|counters| counters.blob_gets(first) == 1).await;
 
-    let joined = world.begin(&blob("a", first)).await;
+    let joined = gateway.begin(&blob("a", first)).await;
     assert_eq!(joined.headers()["cache-status"], "roadstead; fwd=uri-miss; collapsed");
-    world.settle(second).await;
-    world.upstream().release();
+    gateway.settle(second).await;
+    gateway.upstream().release();
     assert_eq!(digest_of(&read(joined).await.unwrap()), first);
-    let counters = world.upstream().counters();
+    let counters = gateway.upstream().counters();
     assert_eq!((counters.blob_gets(first), counters.bytes_of(first)), (1, 3_000_000));
-    wait_for_outcome(&world, "promoted", 1).await;
+    wait_for_outcome(&gateway, "promoted", 1).await;
 }
 
 #[tokio::test]
 async fn a_client_does_not_wait_for_a_queued_prefetch() {
-    let world = GatewayFixture::start().await.prefetching(1).await;
-    let image = pushed(&world, "a", 1, &[3_000_000, 1000]);
+    let gateway = GatewayFixture::start().await.prefetching(1).await;
+    let image = pushed(&gateway, "a", 1, &[3_000_000, 1000]);
     let first = image.layers()[0].digest();
     let second = image.layers()[1].digest();
-    world.upstream().set_faults([hang(1_000_000).of(first)]);
-    pull_manifest(&world, "a", "x").await;
-    world.upstream().wait_for(|counters| counters.blob_gets(first) == 1).await;
+    gateway.upstream().set_faults([hang(1_000_000).of(first)]);
+    pull_manifest(&gateway, "a", "x").await;
+    gateway.upstream().wait_for(|counters| counters.blob_gets(first) == 1).await;
 
-    let answer = world.get(&blob("a", second)).await;
+    let answer = gateway.get(&blob("a", second)).await;
     assert_eq!(answer.header("cache-status"), "roadstead; fwd=uri-miss; fwd-status=200");
     assert_eq!(answer.digest(), second);
-    world.settle(second).await;
-    world.upstream().release();
-    settle_all(&world, &image).await;
-    wait_for_outcome(&world, "stored", 1).await;
-    assert!(image.blobs().all(|blob| world.upstream().counters().blob_gets(blob.digest()) == 1));
+    gateway.settle(second).await;
+    gateway.upstream().release();
+    settle_all(&gateway, &image).await;
+    wait_for_outcome(&gateway, "stored", 1).await;
+    assert!(image.blobs().all(|blob| gateway.upstream().counters().blob_gets(blob.digest()) == 1));
 }
 
 #[tokio::test]
 async fn the_number_of_parallel_prefetches_is_limited() {
-    let world = GatewayFixture::start().await.prefetching(3).await;
-    let image = pushed(&world, "a", 1, &[1000; 12]);
-    world.upstream().set_faults([hold()]);
-    pull_manifest(&world, "a", "x").await;
-    world.upstream().wait_for(|counters| counters.in_flight(Kind::BlobGet) == 3).await;
-    world.upstream().set_faults([]);
-    world.upstream().release();
-    settle_all(&world, &image).await;
-    assert_eq!(world.upstream().counters().peak_in_flight(Kind::BlobGet), 3);
+    let gateway = GatewayFixture::start().await.prefetching(3).await;
+    let image = pushed(&gateway, "a", 1, &[1000; 12]);
+    gateway.upstream().set_faults([hold()]);
+    pull_manifest(&gateway, "a", "x").await;
+    gateway.upstream().wait_for(|counters| counters.in_flight(Kind::BlobGet) == 3).await;
+    gateway.upstream().set_faults([]);
+    gateway.upstream().release();
+    settle_all(&gateway, &image).await;
+    assert_eq!(gateway.upstream().counters().peak_in_flight(Kind::BlobGet), 3);
 }
 
 #[tokio::test]
 async fn no_prefetch_starts_while_many_downloads_are_running() {
-    let world = GatewayFixture::start().await.prefetching(4).await;
-    let busy = pushed(&world, "busy", 1, &[100; 32]);
-    let image = pushed(&world, "a", 2, &[1000, 2000]);
-    world.upstream().set_faults([hold().in_repository("busy")]);
+    let gateway = GatewayFixture::start().await.prefetching(4).await;
+    let busy = pushed(&gateway, "busy", 1, &[100; 32]);
+    let image = pushed(&gateway, "a", 2, &[1000, 2000]);
+    gateway.upstream().set_faults([hold().in_repository("busy")]);
 
     let paths: Vec<_> = busy.layers().iter().map(|layer| blob("busy", layer.digest())).collect();
-    let clients = futures::future::join_all(paths.iter().map(|path| world.get(path)));
+    let clients = futures::future::join_all(paths.iter().map(|path| gateway.get(path)));
     let meanwhile = async {
-        world.upstream().wait_for(|counters| counters.in_flight(Kind::BlobGet) == 32).await;
-        pull_manifest(&world, "a", "x").await;
+        gateway.upstream().wait_for(|counters| counters.in_flight(Kind::BlobGet) == 32).await;
+        pull_manifest(&gateway, "a", "x").await;
         // Client requests are still served.
-        let answer = world.get(&blob("a", image.layers()[1].digest())).await;
+        let answer = gateway.get(&blob("a", image.layers()[1].digest())).await;
         assert_eq!(answer.header("cache-status"), "roadstead; fwd=uri-miss; fwd-status=200");
-        assert_eq!(world.upstream().counters().blob_gets(image.id()), 0);
-        world.upstream().release();
+        assert_eq!(gateway.upstream().counters().blob_gets(image.id()), 0);
+        gateway.upstream().release();
     };
     let (answers, ()) = tokio::join!(clients, meanwhile);
 
     assert!(answers.iter().all(|answer| answer.status == 200));
-    settle_all(&world, &image).await;
+    settle_all(&gateway, &image).await;
 }
 
 #[tokio::test]
 async fn blobs_beyond_the_queue_size_are_dropped() {
-    let world = GatewayFixture::start().await.prefetching(1).await;
-    world.upstream().set_faults([hold()]);
+    let gateway = GatewayFixture::start().await.prefetching(1).await;
+    gateway.upstream().set_faults([hold()]);
     for seed in 0..10 {
-        pushed(&world, &format!("a{seed}"), seed, &[10; 120]);
-        pull_manifest(&world, &format!("a{seed}"), "x").await;
+        pushed(&gateway, &format!("a{seed}"), seed, &[10; 120]);
+        pull_manifest(&gateway, &format!("a{seed}"), "x").await;
     }
     // 10 images with 121 blobs each. 1024 of them are queued, one may be in progress and one may be about to be queued.
-    let let_go = outcomes(&world, "full").await;
+    let let_go = outcomes(&gateway, "full").await;
     assert!((10 * 121 - 1026..=10 * 121 - 1024).contains(&let_go), "{let_go}");
-    world.upstream().release();
+    gateway.upstream().release();
 }
 
 #[tokio::test]
 async fn prefetching_stops_at_a_failing_upstream_and_clients_continue() {
-    let world = GatewayFixture::start().await.prefetching(1).await;
-    let image = pushed(&world, "a", 1, &[1000, 2000]);
-    world.upstream().set_faults([Fault::status(503, "UNAVAILABLE").on(Kind::BlobGet)]);
-    pull_manifest(&world, "a", "x").await;
-    wait_for_outcome(&world, "failed", 1).await;
-    wait_for_outcome(&world, "upstream_failing", 2).await;
-    assert!(image.layers().iter().all(|layer| world.upstream().counters().blob_gets(layer.digest()) == 0));
+    let gateway = GatewayFixture::start().await.prefetching(1).await;
+    let image = pushed(&gateway, "a", 1, &[1000, 2000]);
+    gateway.upstream().set_faults([Fault::status(503, "UNAVAILABLE").on(Kind::BlobGet)]);
+    pull_manifest(&gateway, "a", "x").await;
+    wait_for_outcome(&gateway, "failed", 1).await;
+    wait_for_outcome(&gateway, "upstream_failing", 2).await;
+    assert!(image.layers().iter().all(|layer| gateway.upstream().counters().blob_gets(layer.digest()) == 0));
 
-    world.upstream().set_faults([]);
+    gateway.upstream().set_faults([]);
     for part in image.blobs() {
-        assert_eq!(world.get(&blob("a", part.digest())).await.digest(), part.digest());
+        assert_eq!(gateway.get(&blob("a", part.digest())).await.digest(), part.digest());
     }
-    world.clock.advance(std::time::Duration::from_secs(6));
-    wait_for_earlier_prefetches(&world, 1000).await;
+    gateway.clock.advance(std::time::Duration::from_secs(6));
+    wait_for_earlier_prefetches(&gateway, 1000).await;
 }
 
 #[tokio::test]
 async fn blobs_that_cannot_be_stored_are_not_prefetched() {
-    let world = GatewayFixture::start().await.prefetching(1).await;
-    let layers = world.folder.path().join("blobs/sha256");
-    let image = pushed(&world, "a", 1, &[1000, 2000]);
+    let gateway = GatewayFixture::start().await.prefetching(1).await;
+    let layers = gateway.folder.path().join("blobs/sha256");
+    let image = pushed(&gateway, "a", 1, &[1000, 2000]);
     // A file in the place of a directory.
     let _ = std::fs::remove_dir(&layers);
     std::fs::write(&layers, "").unwrap();
-    pull_manifest(&world, "a", "x").await;
-    wait_for_outcome(&world, "not_stored", 1).await;
-    wait_for_outcome(&world, "store_failing", 2).await;
-    assert_eq!(world.upstream().counters().of(Kind::BlobGet), 1);
+    pull_manifest(&gateway, "a", "x").await;
+    wait_for_outcome(&gateway, "not_stored", 1).await;
+    wait_for_outcome(&gateway, "store_failing", 2).await;
+    assert_eq!(gateway.upstream().counters().of(Kind::BlobGet), 1);
     let layer = image.layers()[0].digest();
-    assert_eq!(world.get(&blob("a", layer)).await.digest(), layer, "clients get their bytes all the same");
+    assert_eq!(gateway.get(&blob("a", layer)).await.digest(), layer, "clients get their bytes all the same");
 
     std::fs::remove_file(&layers).unwrap();
-    world.clock.advance(std::time::Duration::from_secs(61));
-    wait_for_earlier_prefetches(&world, 1000).await;
+    gateway.clock.advance(std::time::Duration::from_secs(61));
+    wait_for_earlier_prefetches(&gateway, 1000).await;
 }
 
 #[tokio::test]
 async fn a_client_retries_a_failed_prefetch() {
-    let world = GatewayFixture::start().await.prefetching(1).await;
-    let image = pushed(&world, "a", 1, &[1000]);
+    let gateway = GatewayFixture::start().await.prefetching(1).await;
+    let image = pushed(&gateway, "a", 1, &[1000]);
     let layer = image.layers()[0].digest();
-    world.upstream().set_faults([
+    gateway.upstream().set_faults([
         hold().of(layer).times(1),
         Fault::status(503, "UNAVAILABLE").on(Kind::BlobGet).of(layer).times(1),
     ]);
-    pull_manifest(&world, "a", "x").await;
-    world.upstream().wait_for(|counters| counters.blob_gets(layer) == 1).await;
+    pull_manifest(&gateway, "a", "x").await;
+    gateway.upstream().wait_for(|counters| counters.blob_gets(layer) == 1).await;
     let path = blob("a", layer);
     let released = async {
-        wait_for_outcome(&world, "promoted", 1).await;
-        world.upstream().release();
+        wait_for_outcome(&gateway, "promoted", 1).await;
+        gateway.upstream().release();
     };
-    let (answer, ()) = tokio::join!(world.get(&path), released);
+    let (answer, ()) = tokio::join!(gateway.get(&path), released);
     assert_eq!((answer.status.as_u16(), answer.digest().as_str()), (200, layer));
 }
 
 #[tokio::test]
 async fn a_blob_with_an_unexpected_size_is_not_prefetched() {
-    let world = GatewayFixture::start().await.prefetching(1).await;
-    let image = pushed(&world, "a", 1, &[3_000_000]);
+    let gateway = GatewayFixture::start().await.prefetching(1).await;
+    let image = pushed(&gateway, "a", 1, &[3_000_000]);
     let text = String::from_utf8(image.manifest().bytes().to_vec()).unwrap().replace("3000000", "5");
-    world.upstream().push("a", "lie", &Manifest::raw(image.manifest().media_type(), text));
-    pull_manifest(&world, "a", "lie").await;
-    wait_for_outcome(&world, "failed", 1).await;
-    world.settle(image.id()).await;
+    gateway.upstream().push("a", "lie", &Manifest::raw(image.manifest().media_type(), text));
+    pull_manifest(&gateway, "a", "lie").await;
+    wait_for_outcome(&gateway, "failed", 1).await;
+    gateway.settle(image.id()).await;
     // A client that requests the blob receives the right content.
     let layer = image.layers()[0].digest();
-    assert_eq!(world.get(&blob("a", layer)).await.digest(), layer);
+    assert_eq!(gateway.get(&blob("a", layer)).await.digest(), layer);
 }
 
 #[tokio::test]
 async fn a_prefetch_that_was_queued_too_long_is_dropped() {
-    let world = GatewayFixture::start().await.prefetching(1).await;
-    let image = pushed(&world, "a", 1, &[1000, 2000]);
-    world.upstream().set_faults([hold().of(image.id())]);
-    pull_manifest(&world, "a", "x").await;
-    world.upstream().wait_for(|counters| counters.blob_gets(image.id()) == 1).await;
-    world.clock.advance(std::time::Duration::from_secs(301));
-    world.upstream().release();
-    wait_for_outcome(&world, "late", 2).await;
-    assert_eq!(world.upstream().counters().of(Kind::BlobGet), 1);
+    let gateway = GatewayFixture::start().await.prefetching(1).await;
+    let image = pushed(&gateway, "a", 1, &[1000, 2000]);
+    gateway.upstream().set_faults([hold().of(image.id())]);
+    pull_manifest(&gateway, "a", "x").await;
+    gateway.upstream().wait_for(|counters| counters.blob_gets(image.id()) == 1).await;
+    gateway.clock.advance(std::time::Duration::from_secs(301));
+    gateway.upstream().release();
+    wait_for_outcome(&gateway, "late", 2).await;
+    assert_eq!(gateway.upstream().counters().of(Kind::BlobGet), 1);
 }
 
 /// `a:x` and `b:x`, and the layer that both have.
-fn with_common_base(world: &GatewayFixture) -> (Image, Image, String) {
-    let first = pushed(world, "a", 1, &[100_000]);
+fn with_common_base(gateway: &GatewayFixture) -> (Image, Image, String) {
+    let first = pushed(gateway, "a", 1, &[100_000]);
     let second = Image::builder(2).base(&first).layers(&[2000]).build();
-    world.upstream().push("b", "x", &second);
+    gateway.upstream().push("b", "x", &second);
     let base = first.layers()[0].digest().to_owned();
     (first, second, base)
 }
 
 /// Waits until `b` has the base layer without a request of a client, and pulls it in an outage.
-async fn assert_base_survives_an_outage(world: &GatewayFixture, base: &str) {
-    wait_for_outcome(world, "shared", 1).await;
-    assert_eq!(world.upstream().counters().blob_gets(base), 1);
-    world.upstream().stop().await;
-    assert_eq!(world.get(&blob("b", base)).await.digest(), base);
+async fn assert_base_survives_an_outage(gateway: &GatewayFixture, base: &str) {
+    wait_for_outcome(gateway, "shared", 1).await;
+    assert_eq!(gateway.upstream().counters().blob_gets(base), 1);
+    gateway.upstream().stop().await;
+    assert_eq!(gateway.get(&blob("b", base)).await.digest(), base);
 }
 
 #[tokio::test]
 async fn a_stored_base_layer_is_recorded_for_the_next_image_without_a_download() {
-    let world = GatewayFixture::start().await.prefetching(4).await;
-    let (first, _, base) = with_common_base(&world);
-    pull_manifest(&world, "a", "x").await;
-    settle_all(&world, &first).await;
-    pull_manifest(&world, "b", "x").await;
-    assert_base_survives_an_outage(&world, &base).await;
+    let gateway = GatewayFixture::start().await.prefetching(4).await;
+    let (first, _, base) = with_common_base(&gateway);
+    pull_manifest(&gateway, "a", "x").await;
+    settle_all(&gateway, &first).await;
+    pull_manifest(&gateway, "b", "x").await;
+    assert_base_survives_an_outage(&gateway, &base).await;
 }
 
 #[tokio::test]
 async fn a_base_layer_that_is_still_downloading_here_or_at_another_gateway_is_recorded_afterwards() {
     for is_elsewhere in [false, true] {
-        let world = GatewayFixture::start().await.prefetching(1).await;
-        let (_, second, base) = with_common_base(&world);
-        let other = world.second_gateway().await;
-        world.upstream().set_faults([hang(10).of(&base)]);
-        let url = if is_elsewhere { other.url(&blob("a", &base)) } else { world.url(&blob("a", &base)) };
-        let download = world.send(Method::GET, &url, &[]).await.unwrap();
-        pull_manifest(&world, "b", "x").await;
+        let gateway = GatewayFixture::start().await.prefetching(1).await;
+        let (_, second, base) = with_common_base(&gateway);
+        let other = gateway.second_gateway().await;
+        gateway.upstream().set_faults([hang(10).of(&base)]);
+        let url = if is_elsewhere { other.url(&blob("a", &base)) } else { gateway.url(&blob("a", &base)) };
+        let download = gateway.send(Method::GET, &url, &[]).await.unwrap();
+        pull_manifest(&gateway, "b", "x").await;
         // It follows the base layer in the queue.
-        world.settle(second.layers()[1].digest()).await;
-        world.upstream().release();
+        gateway.settle(second.layers()[1].digest()).await;
+        gateway.upstream().release();
         read(download).await.unwrap();
-        assert_base_survives_an_outage(&world, &base).await;
+        assert_base_survives_an_outage(&gateway, &base).await;
     }
 }
 
 #[tokio::test]
 async fn an_image_with_two_names_is_complete_under_both_also_if_the_client_has_its_manifest() {
-    let world = GatewayFixture::start().await.prefetching(4).await;
-    let image = pushed(&world, "a", 1, &[1000]);
-    world.upstream().push("b", "x", &image);
-    pull_manifest(&world, "a", "x").await;
-    settle_all(&world, &image).await;
-    assert_eq!(world.head(&manifest("b", "x")).await.status, 200);
-    wait_for_outcome(&world, "shared", 2).await;
-    world.upstream().stop().await;
+    let gateway = GatewayFixture::start().await.prefetching(4).await;
+    let image = pushed(&gateway, "a", 1, &[1000]);
+    gateway.upstream().push("b", "x", &image);
+    pull_manifest(&gateway, "a", "x").await;
+    settle_all(&gateway, &image).await;
+    assert_eq!(gateway.head(&manifest("b", "x")).await.status, 200);
+    wait_for_outcome(&gateway, "shared", 2).await;
+    gateway.upstream().stop().await;
     for part in image.blobs() {
-        assert_eq!(world.get(&blob("b", part.digest())).await.digest(), part.digest());
+        assert_eq!(gateway.get(&blob("b", part.digest())).await.digest(), part.digest());
     }
 }
 
 #[tokio::test]
 async fn a_later_pull_repeats_a_prefetch_that_has_failed() {
-    let world = GatewayFixture::start().await.prefetching(1).await;
-    let image = pushed(&world, "a", 1, &[1000]);
-    world.upstream().set_faults([Fault::status(503, "UNAVAILABLE").on(Kind::BlobGet)]);
-    pull_manifest(&world, "a", "x").await;
-    wait_for_outcome(&world, "upstream_failing", 1).await;
-    world.upstream().set_faults([]);
-    world.clock.advance(std::time::Duration::from_secs(60));
-    pull_manifest(&world, "a", "x").await;
-    settle_all(&world, &image).await;
+    let gateway = GatewayFixture::start().await.prefetching(1).await;
+    let image = pushed(&gateway, "a", 1, &[1000]);
+    gateway.upstream().set_faults([Fault::status(503, "UNAVAILABLE").on(Kind::BlobGet)]);
+    pull_manifest(&gateway, "a", "x").await;
+    wait_for_outcome(&gateway, "upstream_failing", 1).await;
+    gateway.upstream().set_faults([]);
+    gateway.clock.advance(std::time::Duration::from_secs(60));
+    pull_manifest(&gateway, "a", "x").await;
+    settle_all(&gateway, &image).await;
 }
 
 #[tokio::test]
 async fn only_the_upstream_of_the_manifest_is_used_for_prefetching() {
-    let world = GatewayFixture::with(vec![Config::default(), Config::default()], |_| {}).await.prefetching(4).await;
+    let gateway = GatewayFixture::with(vec![Config::default(), Config::default()], |_| {}).await.prefetching(4).await;
     let image = Image::builder(1).layers(&[1000]).build();
-    world.upstreams[1].push("a", "x", &image);
-    pull_manifest(&world, "a", "x").await;
-    settle_all(&world, &image).await;
-    let counters = world.upstream().counters();
+    gateway.upstreams[1].push("a", "x", &image);
+    pull_manifest(&gateway, "a", "x").await;
+    settle_all(&gateway, &image).await;
+    let counters = gateway.upstream().counters();
     assert_eq!((counters.of(Kind::BlobGet), counters.of(Kind::BlobHead)), (0, 0));
 }
 
 #[tokio::test]
 async fn a_drain_finishes_prefetches_that_clients_have_joined() {
-    let mut world = GatewayFixture::start().await.prefetching(1).await;
-    let image = pushed(&world, "a", 1, &[1000, 2000]);
+    let mut gateway = GatewayFixture::start().await.prefetching(1).await;
+    let image = pushed(&gateway, "a", 1, &[1000, 2000]);
     let first = image.layers()[0].digest().to_owned();
-    world.upstream().set_faults([Fault::new(Effect::Hang { after: 500 }).on(Kind::BlobGet).of(&first)]);
-    pull_manifest(&world, "a", "x").await;
-    world.upstream().wait_for(|counters| counters.blob_gets(&first) == 1).await;
-    let joined = world.begin(&blob("a", &first)).await;
+    gateway.upstream().set_faults([Fault::new(Effect::Hang { after: 500 }).on(Kind::BlobGet).of(&first)]);
+    pull_manifest(&gateway, "a", "x").await;
+    gateway.upstream().wait_for(|counters| counters.blob_gets(&first) == 1).await;
+    let joined = gateway.begin(&blob("a", &first)).await;
     // The client's download no longer counts as a prefetch, so the next one starts. No client waits for that one.
-    world.upstream().wait_for(|counters| counters.of(Kind::BlobGet) == 3).await;
-    let stopping = world.begin_stop();
-    world.until_refused().await;
-    world.upstream().release();
+    gateway.upstream().wait_for(|counters| counters.of(Kind::BlobGet) == 3).await;
+    let stopping = gateway.begin_stop();
+    gateway.until_refused().await;
+    gateway.upstream().release();
     assert_eq!(digest_of(&read(joined).await.unwrap()), first);
     stopping.await.unwrap();
-    world.start_again().await;
-    world.upstream().stop().await;
-    assert_eq!(world.get(&blob("a", &first)).await.digest(), first);
+    gateway.start_again().await;
+    gateway.upstream().stop().await;
+    assert_eq!(gateway.get(&blob("a", &first)).await.digest(), first);
 }
 
 #[tokio::test]
 async fn nothing_is_prefetched_without_free_space() {
-    let world = GatewayFixture::start().await.with_full_disk().await.prefetching(4).await;
-    let image = pushed(&world, "a", 1, &[9_000_000]);
+    let gateway = GatewayFixture::start().await.with_full_disk().await.prefetching(4).await;
+    let image = pushed(&gateway, "a", 1, &[9_000_000]);
     let layer = image.layers()[0].digest();
     // No byte of it arrives before a client requests it.
-    world.upstream().set_faults([Fault::new(Effect::Hang { after: 0 }).on(Kind::BlobGet).of(layer).times(1)]);
-    pull_manifest(&world, "a", "x").await;
-    wait_for_outcome(&world, "failed", 1).await;
-    world.upstream().release();
-    assert_eq!(world.get(&blob("a", layer)).await.digest(), layer);
-    assert_eq!(world.upstream().counters().bytes_of(layer), 9_000_000, "one download's worth");
+    gateway.upstream().set_faults([Fault::new(Effect::Hang { after: 0 }).on(Kind::BlobGet).of(layer).times(1)]);
+    pull_manifest(&gateway, "a", "x").await;
+    wait_for_outcome(&gateway, "failed", 1).await;
+    gateway.upstream().release();
+    assert_eq!(gateway.get(&blob("a", layer)).await.digest(), layer);
+    assert_eq!(gateway.upstream().counters().bytes_of(layer), 9_000_000, "one download's worth");
 }
 
 #[tokio::test]
 async fn a_drain_cancels_prefetches_without_clients() {
-    let mut world = GatewayFixture::start().await.prefetching(4).await;
-    let image = pushed(&world, "a", 1, &[9_000_000]);
+    let mut gateway = GatewayFixture::start().await.prefetching(4).await;
+    let image = pushed(&gateway, "a", 1, &[9_000_000]);
     let layer = image.layers()[0].digest();
-    world.upstream().set_faults([Fault::new(Effect::Hang { after: 5_000_000 }).on(Kind::BlobGet).of(layer)]);
-    pull_manifest(&world, "a", "x").await;
-    world.upstream().wait_for(|counters| counters.blob_gets(layer) == 1).await;
+    gateway.upstream().set_faults([Fault::new(Effect::Hang { after: 5_000_000 }).on(Kind::BlobGet).of(layer)]);
+    pull_manifest(&gateway, "a", "x").await;
+    gateway.upstream().wait_for(|counters| counters.blob_gets(layer) == 1).await;
     // It would hang for longer than this test waits for the drain.
-    world.stop().await;
+    gateway.stop().await;
     // A cancelled put removes its file in the background.
-    let nothing_left = async || !world.files().iter().any(|file| file.contains('#'));
+    let nothing_left = async || !gateway.files().iter().any(|file| file.contains('#'));
     eventually("no file is left", nothing_left).await;
 }
 
 #[tokio::test]
 async fn a_prefetch_is_not_used_as_circuit_breaker_probe() {
-    let world = GatewayFixture::start().await.prefetching(4).await;
+    let gateway = GatewayFixture::start().await.prefetching(4).await;
     for seed in 10..20 {
-        pushed(&world, "broken", seed, &[1000]);
+        pushed(&gateway, "broken", seed, &[1000]);
         let other = Image::builder(seed).layers(&[1000]).build();
-        world.upstream().set_faults([Fault::status(500, "UNKNOWN").on(Kind::BlobGet)]);
-        world.get(&blob("broken", other.layers()[0].digest())).await;
+        gateway.upstream().set_faults([Fault::status(500, "UNKNOWN").on(Kind::BlobGet)]);
+        gateway.get(&blob("broken", other.layers()[0].digest())).await;
     }
     // The circuit breaker allows one probe after its delay.
-    world.upstream().set_faults([]);
-    world.clock.advance(std::time::Duration::from_secs(600));
-    let image = pushed(&world, "a", 1, &[2000]);
-    pull_manifest(&world, "a", "x").await;
-    wait_for_outcome(&world, "upstream_failing", 2).await;
-    assert_eq!(world.get(&blob("a", image.layers()[0].digest())).await.digest(), image.layers()[0].digest());
+    gateway.upstream().set_faults([]);
+    gateway.clock.advance(std::time::Duration::from_secs(600));
+    let image = pushed(&gateway, "a", 1, &[2000]);
+    pull_manifest(&gateway, "a", "x").await;
+    wait_for_outcome(&gateway, "upstream_failing", 2).await;
+    assert_eq!(gateway.get(&blob("a", image.layers()[0].digest())).await.digest(), image.layers()[0].digest());
 }
 
 #[tokio::test]
 async fn a_prefetch_gives_its_connection_to_a_request_that_was_refused() {
-    let world = GatewayFixture::start().await.prefetching(4).await;
-    let image = pushed(&world, "a", 1, &[100_000, 100_000]);
+    let gateway = GatewayFixture::start().await.prefetching(4).await;
+    let image = pushed(&gateway, "a", 1, &[100_000, 100_000]);
     let [joined, unwanted] = [0, 1].map(|index| image.layers()[index].digest());
-    pushed(&world, "b", 2, &[1000]);
-    world.upstream().set_faults([hang(70_000)]);
-    pull_manifest(&world, "a", "x").await;
-    eventually("both layers are prefetched", async || world.upstream().counters().bytes_of(unwanted) > 0).await;
-    let response = world.send(Method::GET, &world.url(&blob("a", joined)), &[]).await.unwrap();
+    pushed(&gateway, "b", 2, &[1000]);
+    gateway.upstream().set_faults([hang(70_000)]);
+    pull_manifest(&gateway, "a", "x").await;
+    eventually("both layers are prefetched", async || gateway.upstream().counters().bytes_of(unwanted) > 0).await;
+    let response = gateway.send(Method::GET, &gateway.url(&blob("a", joined)), &[]).await.unwrap();
 
-    world.upstream().add_fault(Fault::bare_status(429, "too many connections").on(Kind::ManifestGet).times(1));
-    pull_manifest(&world, "b", "x").await;
-    eventually("one connection is closed", async || world.upstream().counters().aborted(Kind::BlobGet) == 1).await;
-    world.upstream().release();
+    gateway.upstream().add_fault(Fault::bare_status(429, "too many connections").on(Kind::ManifestGet).times(1));
+    pull_manifest(&gateway, "b", "x").await;
+    eventually("one connection is closed", async || gateway.upstream().counters().aborted(Kind::BlobGet) == 1).await;
+    gateway.upstream().release();
     assert_eq!(digest_of(&response.bytes().await.unwrap()), joined);
-    assert_eq!([joined, unwanted].map(|layer| world.upstream().counters().blob_gets(layer)), [1, 1]);
+    assert_eq!([joined, unwanted].map(|layer| gateway.upstream().counters().blob_gets(layer)), [1, 1]);
 }
 
 #[tokio::test]
 async fn the_first_prefetches_of_an_upstream_give_way_at_the_target_of_its_redirects() {
     let config = Config { redirect: Some(Redirect::default()), ..Config::default() };
-    let world = GatewayFixture::with(vec![config], |_| {}).await.prefetching(4).await;
-    let other = pushed(&world, "b", 2, &[1000]);
-    pushed(&world, "a", 1, &[1000]);
-    world.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::CdnGet)]);
-    pull_manifest(&world, "a", "x").await;
-    world.upstream().wait_for(|counters| counters.in_flight(Kind::CdnGet) == 2).await;
-    world.upstream().set_faults([Fault::bare_status(429, "too many connections").on(Kind::CdnGet).times(1)]);
-    assert_eq!(world.get(&blob("b", other.layers()[0].digest())).await.status, 200);
+    let gateway = GatewayFixture::with(vec![config], |_| {}).await.prefetching(4).await;
+    let other = pushed(&gateway, "b", 2, &[1000]);
+    pushed(&gateway, "a", 1, &[1000]);
+    gateway.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::CdnGet)]);
+    pull_manifest(&gateway, "a", "x").await;
+    gateway.upstream().wait_for(|counters| counters.in_flight(Kind::CdnGet) == 2).await;
+    gateway.upstream().set_faults([Fault::bare_status(429, "too many connections").on(Kind::CdnGet).times(1)]);
+    assert_eq!(gateway.get(&blob("b", other.layers()[0].digest())).await.status, 200);
 }

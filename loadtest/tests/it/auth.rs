@@ -4,12 +4,12 @@ use reqwest::{Method, Response};
 use roadstead_synthetic::registry::{Auth, Config, Counters, Credentials, Kind, TokenAuth, TokenField, TokenRefusal};
 use serde_json::Value;
 
-use crate::registry_fixture::{REPOSITORY, UpstreamFixture, header, manifest_path};
+use crate::registry_fixture::{REPOSITORY, RegistryFixture, header, manifest_path};
 
 const SCOPE: &str = "repository:library/demo:pull";
 
-async fn world(auth: TokenAuth) -> UpstreamFixture {
-    UpstreamFixture::with(Config { auth: Auth::Token(auth), ..Config::default() }).await
+async fn start_registry(auth: TokenAuth) -> RegistryFixture {
+    RegistryFixture::with(Config { auth: Auth::Token(auth), ..Config::default() }).await
 }
 
 fn private() -> TokenAuth {
@@ -20,7 +20,7 @@ fn private() -> TokenAuth {
     }
 }
 
-impl UpstreamFixture {
+impl RegistryFixture {
     async fn request_token(&self, scope: &str, credentials: Option<(&str, &str)>) -> Response {
         let request = self.request(Method::GET, &format!("/token?service=synthetic&scope={scope}"));
         match credentials {
@@ -46,86 +46,86 @@ impl UpstreamFixture {
 #[tokio::test]
 async fn basic_authentication_is_required_for_every_request() {
     let auth = Auth::Basic(Credentials::new("user", "secret"));
-    let world = UpstreamFixture::with(Config { auth, ..Config::default() }).await;
-    let refused = world.get("/v2/").await;
+    let registry = RegistryFixture::with(Config { auth, ..Config::default() }).await;
+    let refused = registry.get("/v2/").await;
     assert_eq!(refused.status(), 401);
     assert_eq!(header(&refused, "www-authenticate"), Some("Basic realm=\"synthetic\""));
     for (password, status) in [("wrong", 401), ("secret", 200)] {
-        let request = world.request(Method::GET, &manifest_path("1")).basic_auth("user", Some(password));
+        let request = registry.request(Method::GET, &manifest_path("1")).basic_auth("user", Some(password));
         assert_eq!(request.send().await.unwrap().status(), status);
     }
 }
 
 #[tokio::test]
 async fn the_challenge_leads_to_a_token_for_the_repository() {
-    let world = world(TokenAuth::default()).await;
-    let url = world.upstream.url();
-    let ping = world.get("/v2/").await;
+    let registry = start_registry(TokenAuth::default()).await;
+    let url = registry.upstream.url();
+    let ping = registry.get("/v2/").await;
     assert_eq!(ping.status(), 401);
     let expected = format!("Bearer realm=\"{url}/token\",service=\"synthetic\"");
     assert_eq!(header(&ping, "www-authenticate"), Some(expected.as_str()));
-    let refused = world.get(&manifest_path("1")).await;
+    let refused = registry.get(&manifest_path("1")).await;
     let expected = format!("{expected},scope=\"{SCOPE}\"");
     assert_eq!(header(&refused, "www-authenticate"), Some(expected.as_str()));
-    let token = world.token(SCOPE, None).await;
-    assert_eq!(world.get_with(&token).await.status(), 200);
-    assert_eq!(world.upstream.counters().of_key(Kind::Token, SCOPE), 1);
+    let token = registry.token(SCOPE, None).await;
+    assert_eq!(registry.get_with(&token).await.status(), 200);
+    assert_eq!(registry.upstream.counters().of_key(Kind::Token, SCOPE), 1);
 }
 
 #[tokio::test]
 async fn a_token_for_another_repository_is_insufficient() {
-    let world = world(TokenAuth::default()).await;
-    let token = world.token("repository:other:pull", None).await;
-    let refused = world.get_with(&token).await;
+    let registry = start_registry(TokenAuth::default()).await;
+    let token = registry.token("repository:other:pull", None).await;
+    let refused = registry.get_with(&token).await;
     assert_eq!(refused.status(), 401);
     assert!(header(&refused, "www-authenticate").unwrap().ends_with(",error=\"insufficient_scope\""));
-    let refused = world.get_with("made-up").await;
+    let refused = registry.get_with("made-up").await;
     assert!(header(&refused, "www-authenticate").unwrap().ends_with(",error=\"invalid_token\""));
 }
 
 #[tokio::test]
 async fn a_private_repository_requires_credentials() {
-    let world = world(private()).await;
-    let anonymous = world.token(SCOPE, None).await;
-    assert_eq!(world.get_with(&anonymous).await.status(), 401);
-    let token = world.token(SCOPE, Some(("user", "secret"))).await;
-    assert_eq!(world.get_with(&token).await.status(), 200);
-    assert_eq!(world.request_token(SCOPE, Some(("user", "wrong"))).await.status(), 401);
+    let registry = start_registry(private()).await;
+    let anonymous = registry.token(SCOPE, None).await;
+    assert_eq!(registry.get_with(&anonymous).await.status(), 401);
+    let token = registry.token(SCOPE, Some(("user", "secret"))).await;
+    assert_eq!(registry.get_with(&token).await.status(), 200);
+    assert_eq!(registry.request_token(SCOPE, Some(("user", "wrong"))).await.status(), 401);
     // Other repositories remain public.
-    world.upstream.push("open", "1", &world.image);
-    let token = world.token("repository:open:pull", None).await;
-    let request = world.request(Method::GET, "/v2/open/manifests/1").bearer_auth(token);
+    registry.upstream.push("open", "1", &registry.image);
+    let token = registry.token("repository:open:pull", None).await;
+    let request = registry.request(Method::GET, "/v2/open/manifests/1").bearer_auth(token);
     assert_eq!(request.send().await.unwrap().status(), 200);
 }
 
 #[tokio::test]
 async fn some_token_endpoints_refuse_a_scope_directly() {
     for (refusal, status) in [(TokenRefusal::Unauthorized, 401), (TokenRefusal::Forbidden, 403)] {
-        let world = world(TokenAuth { refusal, ..private() }).await;
-        assert_eq!(world.request_token(SCOPE, None).await.status(), status);
-        assert_eq!(world.request_token(SCOPE, Some(("user", "secret"))).await.status(), 200);
+        let registry = start_registry(TokenAuth { refusal, ..private() }).await;
+        assert_eq!(registry.request_token(SCOPE, None).await.status(), status);
+        assert_eq!(registry.request_token(SCOPE, Some(("user", "secret"))).await.status(), 200);
     }
-    let world = world(TokenAuth { anonymous: false, ..private() }).await;
-    assert_eq!(world.request_token("repository:open:pull", None).await.status(), 401);
+    let registry = start_registry(TokenAuth { anonymous: false, ..private() }).await;
+    assert_eq!(registry.request_token("repository:open:pull", None).await.status(), 401);
 }
 
 #[tokio::test]
 async fn the_service_must_match_the_challenge() {
-    let world = world(TokenAuth::default()).await;
-    assert_eq!(world.get(&format!("/token?service=other&scope={SCOPE}")).await.status(), 400);
-    assert_eq!(world.get(&format!("/token?scope={SCOPE}")).await.status(), 400);
+    let registry = start_registry(TokenAuth::default()).await;
+    assert_eq!(registry.get(&format!("/token?service=other&scope={SCOPE}")).await.status(), 400);
+    assert_eq!(registry.get(&format!("/token?scope={SCOPE}")).await.status(), 400);
 }
 
 #[tokio::test]
 async fn tokens_expire_and_are_revoked() {
-    let world = world(TokenAuth { expires_in: Some(0), ..TokenAuth::default() }).await;
-    let expired = world.token(SCOPE, None).await;
-    assert_eq!(world.get_with(&expired).await.status(), 401);
-    world.upstream.set_auth(Auth::Token(TokenAuth::default()));
-    let token = world.token(SCOPE, None).await;
-    assert_eq!(world.get_with(&token).await.status(), 200);
-    world.upstream.revoke_tokens();
-    assert_eq!(world.get_with(&token).await.status(), 401);
+    let registry = start_registry(TokenAuth { expires_in: Some(0), ..TokenAuth::default() }).await;
+    let expired = registry.token(SCOPE, None).await;
+    assert_eq!(registry.get_with(&expired).await.status(), 401);
+    registry.upstream.set_auth(Auth::Token(TokenAuth::default()));
+    let token = registry.token(SCOPE, None).await;
+    assert_eq!(registry.get_with(&token).await.status(), 200);
+    registry.upstream.revoke_tokens();
+    assert_eq!(registry.get_with(&token).await.status(), 401);
 }
 
 #[tokio::test]
@@ -135,8 +135,8 @@ async fn the_fields_of_the_token_answer_are_configurable() {
         (TokenField::Token, None, vec!["token"]),
         (TokenField::AccessToken, None, vec!["access_token"]),
     ] {
-        let world = world(TokenAuth { field, expires_in, ..TokenAuth::default() }).await;
-        let answer = world.request_token(SCOPE, None).await.bytes().await.unwrap();
+        let registry = start_registry(TokenAuth { field, expires_in, ..TokenAuth::default() }).await;
+        let answer = registry.request_token(SCOPE, None).await.bytes().await.unwrap();
         let answer: Value = serde_json::from_slice(&answer).unwrap();
         assert_eq!(answer.as_object().unwrap().keys().collect::<Vec<_>>(), keys);
     }
@@ -145,21 +145,21 @@ async fn the_fields_of_the_token_answer_are_configurable() {
 #[tokio::test]
 async fn a_token_for_the_placeholder_scope_is_insufficient() {
     let scope = "repository:user/image:pull";
-    let world = world(TokenAuth { challenge_scope: Some(scope.into()), ..TokenAuth::default() }).await;
-    let refused = world.get(&manifest_path("1")).await;
+    let registry = start_registry(TokenAuth { challenge_scope: Some(scope.into()), ..TokenAuth::default() }).await;
+    let refused = registry.get(&manifest_path("1")).await;
     assert!(header(&refused, "www-authenticate").unwrap().ends_with(&format!(",scope=\"{scope}\"")));
-    let placeholder = world.token(scope, None).await;
-    assert_eq!(world.get_with(&placeholder).await.status(), 401);
-    let own = world.token(SCOPE, None).await;
-    assert_eq!(world.get_with(&own).await.status(), 200);
+    let placeholder = registry.token(scope, None).await;
+    assert_eq!(registry.get_with(&placeholder).await.status(), 401);
+    let own = registry.token(SCOPE, None).await;
+    assert_eq!(registry.get_with(&own).await.status(), 200);
 }
 
 #[tokio::test]
 async fn secrets_are_not_recorded() {
-    let world = world(private()).await;
-    let token = world.token(SCOPE, Some(("user", "secret"))).await;
-    world.get_with(&token).await;
-    let counters: Counters = world.upstream.counters();
+    let registry = start_registry(private()).await;
+    let token = registry.token(SCOPE, Some(("user", "secret"))).await;
+    registry.get_with(&token).await;
+    let counters: Counters = registry.upstream.counters();
     assert_eq!(counters.last(Kind::Token).unwrap().authorization.as_deref(), Some("Basic"));
     assert_eq!(counters.last(Kind::ManifestGet).unwrap().authorization.as_deref(), Some("Bearer"));
     assert!(!format!("{counters:?}").contains(&token));
@@ -167,8 +167,8 @@ async fn secrets_are_not_recorded() {
 
 #[tokio::test]
 async fn the_token_endpoint_may_be_at_another_host() {
-    let world = world(TokenAuth { realm_host: Some("localhost".into()), ..TokenAuth::default() }).await;
-    let refused = world.get("/v2/").await;
-    let expected = format!("realm=\"http://localhost:{}/token\"", world.upstream.addr().port());
+    let registry = start_registry(TokenAuth { realm_host: Some("localhost".into()), ..TokenAuth::default() }).await;
+    let refused = registry.get("/v2/").await;
+    let expected = format!("realm=\"http://localhost:{}/token\"", registry.upstream.addr().port());
     assert!(header(&refused, "www-authenticate").unwrap().contains(&expected));
 }

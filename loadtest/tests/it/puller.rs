@@ -7,7 +7,7 @@ use roadstead_synthetic::image::{Form, Image};
 use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind, TokenAuth};
 
-use crate::registry_fixture::{REPOSITORY, UpstreamFixture};
+use crate::registry_fixture::{REPOSITORY, RegistryFixture};
 
 struct Puller(Options);
 
@@ -28,74 +28,74 @@ impl Puller {
         })
     }
 
-    async fn pull(&self, world: &UpstreamFixture, tag: &str) -> Result<(), PullError> {
-        let name = format!("{}/{REPOSITORY}:{tag}", world.upstream.url()).parse().unwrap();
+    async fn pull(&self, registry: &RegistryFixture, tag: &str) -> Result<(), PullError> {
+        let name = format!("{}/{REPOSITORY}:{tag}", registry.upstream.url()).parse().unwrap();
         Session::new(self.0.clone(), 0).pull(&[name]).await
     }
 }
 
 #[tokio::test]
 async fn every_object_of_an_image_is_requested_once() {
-    let world = UpstreamFixture::start().await;
+    let registry = RegistryFixture::start().await;
     let puller = Puller::new();
-    puller.pull(&world, "1").await.unwrap();
-    let counters = world.upstream.counters();
+    puller.pull(&registry, "1").await.unwrap();
+    let counters = registry.upstream.counters();
     assert_eq!((counters.of(Kind::ManifestHead), counters.of(Kind::ManifestGet)), (1, 1));
-    assert_eq!(counters.of_key(Kind::ManifestGet, &format!("{REPOSITORY}@{}", world.image.digest())), 1);
-    assert!(world.image.blobs().all(|blob| counters.blob_gets(blob.digest()) == 1));
+    assert_eq!(counters.of_key(Kind::ManifestGet, &format!("{REPOSITORY}@{}", registry.image.digest())), 1);
+    assert!(registry.image.blobs().all(|blob| counters.blob_gets(blob.digest()) == 1));
     assert_eq!(puller.0.tally.lock().bytes, counters.bytes());
 }
 
 #[tokio::test]
 async fn one_platform_of_an_index_is_pulled() {
-    let world = UpstreamFixture::start().await;
+    let registry = RegistryFixture::start().await;
     let puller = Puller::new();
     let index = Index::of_platforms(3, &[("linux", "amd64"), ("linux", "arm64")], &[10]);
-    world.upstream.push(REPOSITORY, "multi", &index);
-    puller.pull(&world, "multi").await.unwrap();
-    let gets = |image: &Image| world.upstream.counters().blob_gets(image.id());
+    registry.upstream.push(REPOSITORY, "multi", &index);
+    puller.pull(&registry, "multi").await.unwrap();
+    let gets = |image: &Image| registry.upstream.counters().blob_gets(image.id());
     assert_eq!((gets(&index.images()[0]), gets(&index.images()[1])), (0, 1));
 }
 
 #[tokio::test]
 async fn an_index_without_the_platform_is_a_failure() {
-    let world = UpstreamFixture::start().await;
+    let registry = RegistryFixture::start().await;
     let puller = Puller::new();
-    world.upstream.push(REPOSITORY, "other", &Index::of_platforms(3, &[("plan9", "mips")], &[10]));
-    assert!(matches!(puller.pull(&world, "other").await, Err(PullError::Manifest(_))));
+    registry.upstream.push(REPOSITORY, "other", &Index::of_platforms(3, &[("plan9", "mips")], &[10]));
+    assert!(matches!(puller.pull(&registry, "other").await, Err(PullError::Manifest(_))));
 }
 
 #[tokio::test]
 async fn interrupted_downloads_are_resumed_by_range() {
-    let world = UpstreamFixture::start().await;
+    let registry = RegistryFixture::start().await;
     let puller = Puller::new();
-    let fault = || Fault::new(Effect::Reset { after: 40_000 }).on(Kind::BlobGet).of(world.layer().digest()).times(1);
-    world.upstream.set_faults([fault()]);
-    puller.pull(&world, "1").await.unwrap();
-    assert_eq!(world.upstream.counters().ranged(), 1);
+    let fault = || Fault::new(Effect::Reset { after: 40_000 }).on(Kind::BlobGet).of(registry.layer().digest()).times(1);
+    registry.upstream.set_faults([fault()]);
+    puller.pull(&registry, "1").await.unwrap();
+    assert_eq!(registry.upstream.counters().ranged(), 1);
     assert_eq!(puller.0.tally.lock().retries, 1);
     // An upstream that ignores the range sends the earlier bytes again.
-    world.upstream.set_faults([fault(), Fault::new(Effect::IgnoreRange).on(Kind::BlobGet)]);
-    puller.pull(&world, "1").await.unwrap();
+    registry.upstream.set_faults([fault(), Fault::new(Effect::IgnoreRange).on(Kind::BlobGet)]);
+    puller.pull(&registry, "1").await.unwrap();
     assert_eq!(puller.0.tally.lock().retries, 2);
 }
 
 #[tokio::test]
 async fn a_download_is_given_up_after_five_attempts() {
-    let world = UpstreamFixture::start().await;
+    let registry = RegistryFixture::start().await;
     let puller = Puller::new();
-    world.upstream.set_faults([Fault::new(Effect::Disconnect).on(Kind::BlobGet)]);
-    assert!(matches!(puller.pull(&world, "1").await, Err(PullError::NoAnswer { .. })));
+    registry.upstream.set_faults([Fault::new(Effect::Disconnect).on(Kind::BlobGet)]);
+    assert!(matches!(puller.pull(&registry, "1").await, Err(PullError::NoAnswer { .. })));
     assert!(puller.0.tally.lock().retries >= 4);
 }
 
 #[tokio::test]
 async fn wrong_bytes_are_a_failure_unless_verification_is_off() {
-    let world = UpstreamFixture::start().await;
-    world.upstream.set_faults([Fault::new(Effect::Corrupt { at: 3 }).of(world.layer().digest())]);
-    let checked = Puller::new().pull(&world, "1").await;
-    assert!(matches!(&checked, Err(PullError::WrongDigest { expected, .. }) if expected == world.layer().digest()));
-    Puller(Options { verify: false, ..Puller::new().0 }).pull(&world, "1").await.unwrap();
+    let registry = RegistryFixture::start().await;
+    registry.upstream.set_faults([Fault::new(Effect::Corrupt { at: 3 }).of(registry.layer().digest())]);
+    let checked = Puller::new().pull(&registry, "1").await;
+    assert!(matches!(&checked, Err(PullError::WrongDigest { expected, .. }) if expected == registry.layer().digest()));
+    Puller(Options { verify: false, ..Puller::new().0 }).pull(&registry, "1").await.unwrap();
 }
 
 #[tokio::test]
@@ -103,20 +103,20 @@ async fn a_challenge_is_answered_with_the_password_or_with_a_token() {
     let credentials = Credentials::new("ci", "secret");
     let token = TokenAuth { anonymous: false, credentials: Some(credentials.clone()), ..TokenAuth::default() };
     for auth in [Auth::Basic(credentials), Auth::Token(token)] {
-        let world = UpstreamFixture::with(Config { auth, ..Config::default() }).await;
+        let registry = RegistryFixture::with(Config { auth, ..Config::default() }).await;
         for client in [ClientKind::Docker, ClientKind::Containerd] {
-            let refused = Puller::with(client, Some(("ci", "wrong"))).pull(&world, "1").await;
+            let refused = Puller::with(client, Some(("ci", "wrong"))).pull(&registry, "1").await;
             assert!(matches!(refused, Err(PullError::Refused { status, .. }) if status == 401), "{refused:?}");
-            Puller::with(client, Some(("ci", "secret"))).pull(&world, "1").await.unwrap();
+            Puller::with(client, Some(("ci", "secret"))).pull(&registry, "1").await.unwrap();
         }
     }
 }
 
 #[tokio::test]
 async fn images_with_docker_media_types_are_pulled() {
-    let world = UpstreamFixture::start().await;
+    let registry = RegistryFixture::start().await;
     let puller = Puller::new();
-    world.upstream.push(REPOSITORY, "docker", &Image::builder(9).form(Form::Docker).build());
-    world.upstream.set_faults([Fault::new(Effect::StrictAccept)]);
-    puller.pull(&world, "docker").await.unwrap();
+    registry.upstream.push(REPOSITORY, "docker", &Image::builder(9).form(Form::Docker).build());
+    registry.upstream.set_faults([Fault::new(Effect::StrictAccept)]);
+    puller.pull(&registry, "docker").await.unwrap();
 }

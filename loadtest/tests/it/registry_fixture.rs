@@ -9,13 +9,13 @@ use roadstead_synthetic::registry::{Config, Upstream};
 /// The repository of the image.
 pub(crate) const REPOSITORY: &str = "library/demo";
 
-pub(crate) struct UpstreamFixture {
+pub(crate) struct RegistryFixture {
     pub(crate) upstream: Upstream,
     pub(crate) image: Image,
     pub(crate) client: Client,
 }
 
-impl UpstreamFixture {
+impl RegistryFixture {
     pub(crate) async fn start() -> Self {
         Self::with(Config::default()).await
     }

@@ -8,20 +8,20 @@ use roadstead_synthetic::registry::{
     Auth, Authority, Config, Effect, Fault, Kind, Protocol, Redirect, Signed, Tls, TokenAuth,
 };
 
-use crate::registry_fixture::{UpstreamFixture, header, manifest_path};
+use crate::registry_fixture::{RegistryFixture, header, manifest_path};
 
-/// A world with TLS, and a client that trusts its certificate.
-async fn world(
+/// A registry with TLS, and a client that trusts its certificate.
+async fn start_registry(
     config: Config,
     adjust: impl FnOnce(&mut Tls),
     client: impl FnOnce(ClientBuilder) -> ClientBuilder,
-) -> UpstreamFixture {
+) -> RegistryFixture {
     let authority = Arc::new(Authority::new("authority"));
     let mut tls = Tls::new(Arc::clone(&authority));
     adjust(&mut tls);
-    let mut world = UpstreamFixture::with(Config { tls: Some(tls), ..config }).await;
-    world.client = client(trusting(&authority)).build().unwrap();
-    world
+    let mut registry = RegistryFixture::with(Config { tls: Some(tls), ..config }).await;
+    registry.client = client(trusting(&authority)).build().unwrap();
+    registry
 }
 
 fn trusting(authority: &Authority) -> ClientBuilder {
@@ -40,15 +40,15 @@ async fn the_best_offered_http_version_is_used_and_counted() {
         (vec![Protocol::Http2], Protocol::Http2),
         (vec![Protocol::Http1], Protocol::Http1),
     ] {
-        let world = world(Config::default(), |tls| tls.protocols = offered, |client| client).await;
-        assert!(world.upstream.url().starts_with("https://"));
-        assert_eq!(world.head(&manifest_path("1")).await.status(), 200);
-        let body = world.get_layer().await.bytes().await.unwrap();
-        assert_eq!(digest_of(&body), world.layer().digest());
-        let counters = world.upstream.counters();
+        let registry = start_registry(Config::default(), |tls| tls.protocols = offered, |client| client).await;
+        assert!(registry.upstream.url().starts_with("https://"));
+        assert_eq!(registry.head(&manifest_path("1")).await.status(), 200);
+        let body = registry.get_layer().await.bytes().await.unwrap();
+        assert_eq!(digest_of(&body), registry.layer().digest());
+        let counters = registry.upstream.counters();
         assert_eq!((counters.connections(), counters.connections_of(expected)), (1, 1));
         assert_eq!(counters.of_protocol(Kind::BlobGet, expected), 1);
-        assert_eq!(counters.bytes_of(world.layer().digest()), 100_000);
+        assert_eq!(counters.bytes_of(registry.layer().digest()), 100_000);
     }
 }
 
@@ -56,30 +56,30 @@ async fn the_best_offered_http_version_is_used_and_counted() {
 async fn tokens_and_redirects_stay_on_tls() {
     let config =
         Config { auth: Auth::Token(TokenAuth::default()), redirect: Some(Redirect::default()), ..Config::default() };
-    let world = world(config, |_| {}, |client| client).await;
-    let refused = world.get_layer().await;
-    let realm = format!("realm=\"{}/token\"", world.upstream.url());
+    let registry = start_registry(config, |_| {}, |client| client).await;
+    let refused = registry.get_layer().await;
+    let realm = format!("realm=\"{}/token\"", registry.upstream.url());
     assert!(header(&refused, "www-authenticate").unwrap().contains(&realm));
-    world.upstream.set_auth(Auth::None);
-    let location = header(&world.get_layer().await, "location").unwrap().to_owned();
-    assert!(location.starts_with(&world.upstream.cdn_url()), "{location}");
-    assert_eq!(world.client.get(&location).send().await.unwrap().status(), 200);
+    registry.upstream.set_auth(Auth::None);
+    let location = header(&registry.get_layer().await, "location").unwrap().to_owned();
+    assert!(location.starts_with(&registry.upstream.cdn_url()), "{location}");
+    assert_eq!(registry.client.get(&location).send().await.unwrap().status(), 200);
 }
 
 #[tokio::test]
 async fn faults_interrupt_tls_connections() {
     for protocol in [Protocol::Http1, Protocol::Http2] {
-        let world = world(Config::default(), |tls| tls.protocols = vec![protocol], |client| client).await;
-        world.upstream.set_faults([Fault::new(Effect::Truncate { after: 50_000 }).on(Kind::BlobGet)]);
-        assert!(world.get_layer().await.bytes().await.is_err(), "{protocol:?}");
+        let registry = start_registry(Config::default(), |tls| tls.protocols = vec![protocol], |client| client).await;
+        registry.upstream.set_faults([Fault::new(Effect::Truncate { after: 50_000 }).on(Kind::BlobGet)]);
+        assert!(registry.get_layer().await.bytes().await.is_err(), "{protocol:?}");
     }
 }
 
 #[tokio::test]
 async fn a_client_that_trusts_another_authority_fails_in_the_handshake() {
-    let world = world(Config::default(), |_| {}, |_| trusting(&Authority::new("another authority"))).await;
-    assert!(world.request(Method::GET, "/v2/").send().await.unwrap_err().is_connect());
-    let counters = world.upstream.wait_for(|counters| counters.handshakes_failed() == 1).await;
+    let registry = start_registry(Config::default(), |_| {}, |_| trusting(&Authority::new("another authority"))).await;
+    assert!(registry.request(Method::GET, "/v2/").send().await.unwrap_err().is_connect());
+    let counters = registry.upstream.wait_for(|counters| counters.handshakes_failed() == 1).await;
     assert_eq!(counters.total(), 0);
 }
 
@@ -90,15 +90,15 @@ async fn client_certificates_are_required_and_counted() {
     let config = || Config { redirect: Some(Redirect::default()), ..Config::default() };
     let required = |tls: &mut Tls| tls.clients = Some(Arc::clone(&clients));
 
-    let without_certificate = world(config(), required, |client| client).await;
+    let without_certificate = start_registry(config(), required, |client| client).await;
     assert!(without_certificate.request(Method::GET, "/v2/").send().await.is_err());
     without_certificate.upstream.wait_for(|counters| counters.handshakes_failed() == 1).await;
 
-    let world = world(config(), required, |client| client.identity(client_identity)).await;
-    let location = header(&world.get_layer().await, "location").unwrap().to_owned();
-    assert_eq!(world.upstream.counters().client_certificates(), 1);
-    assert_eq!(world.upstream.counters().cdn_client_certificates(), 0);
+    let registry = start_registry(config(), required, |client| client.identity(client_identity)).await;
+    let location = header(&registry.get_layer().await, "location").unwrap().to_owned();
+    assert_eq!(registry.upstream.counters().client_certificates(), 1);
+    assert_eq!(registry.upstream.counters().cdn_client_certificates(), 0);
     // A client that also presents its certificate to the redirect origin is counted.
-    assert_eq!(world.client.get(&location).send().await.unwrap().status(), 200);
-    assert_eq!(world.upstream.counters().cdn_client_certificates(), 1);
+    assert_eq!(registry.client.get(&location).send().await.unwrap().status(), 200);
+    assert_eq!(registry.upstream.counters().cdn_client_certificates(), 1);
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind};
 use serde_json::Value;
 
-use crate::registry_fixture::{REPOSITORY, UpstreamFixture};
+use crate::registry_fixture::{REPOSITORY, RegistryFixture};
 
 async fn program(args: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_roadstead-loadtest"));
@@ -20,8 +20,8 @@ async fn run(args: &[&str]) -> (i32, Value) {
     (output.status.code().unwrap(), serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}")))
 }
 
-fn image(world: &UpstreamFixture) -> String {
-    format!("{}/{REPOSITORY}:1", world.upstream.addr())
+fn image(registry: &RegistryFixture) -> String {
+    format!("{}/{REPOSITORY}:1", registry.upstream.addr())
 }
 
 /// An unused address. Its port is below the ephemeral range, so the kernel does not give it to another socket before the
@@ -41,9 +41,9 @@ fn free_address() -> String {
 
 #[tokio::test]
 async fn a_failed_pull_fails_the_test_and_is_counted_by_reason() {
-    let world = UpstreamFixture::start().await;
-    world.upstream.set_faults([Fault::status(404, "MANIFEST_UNKNOWN").on(Kind::ManifestHead).times(1)]);
-    let (code, report) = run(&["--pulls", "3", &image(&world)]).await;
+    let registry = RegistryFixture::start().await;
+    registry.upstream.set_faults([Fault::status(404, "MANIFEST_UNKNOWN").on(Kind::ManifestHead).times(1)]);
+    let (code, report) = run(&["--pulls", "3", &image(&registry)]).await;
     assert_eq!((code, &report["verdict"]), (2, &"Failed. 1 of 3 pulls failed.".into()));
     assert_eq!(
         report["loads"][0]["servers"][0]["failures"]["resolving the tag: the server responded with 404 Not Found"],
@@ -53,24 +53,24 @@ async fn a_failed_pull_fails_the_test_and_is_counted_by_reason() {
 
 #[tokio::test]
 async fn in_an_open_loop_one_stall_delays_all_pulls_that_are_due_meanwhile() {
-    let world = UpstreamFixture::start().await;
-    world.upstream.set_faults([Fault::new(Effect::Latency { millis: 1000 }).on(Kind::ManifestHead).times(1)]);
-    let (code, report) = run(&["--rate", "100", "--pulls", "20", "--max-p99", "500ms", &image(&world)]).await;
+    let registry = RegistryFixture::start().await;
+    registry.upstream.set_faults([Fault::new(Effect::Latency { millis: 1000 }).on(Kind::ManifestHead).times(1)]);
+    let (code, report) = run(&["--rate", "100", "--pulls", "20", "--max-p99", "500ms", &image(&registry)]).await;
     assert_eq!(code, 2);
     assert!(report["loads"][0]["servers"][0]["latency_ms"]["p50"].as_f64().unwrap() > 800.0, "{report}");
 }
 
 #[tokio::test]
 async fn runners_use_the_next_address_when_one_is_down() {
-    let world = UpstreamFixture::start().await;
-    let server = format!("127.0.0.1:1,{}", world.upstream.addr());
+    let registry = RegistryFixture::start().await;
+    let server = format!("127.0.0.1:1,{}", registry.upstream.addr());
     let (code, report) = run(&["--runners", "4", "--server", &server, &format!("{REPOSITORY}:1")]).await;
     assert_eq!((code, &report["loads"][0]["servers"][0]["retries"]), (0, &2.into()));
 }
 
 #[tokio::test]
 async fn two_drivers_share_the_pulls_and_servers_take_turns() {
-    let (one, other, leader) = (UpstreamFixture::start().await, UpstreamFixture::start().await, free_address());
+    let (one, other, leader) = (RegistryFixture::start().await, RegistryFixture::start().await, free_address());
     let servers =
         [format!("--server=one={}", one.upstream.addr()), format!("--server=other={}", other.upstream.addr())];
     let image = format!("{REPOSITORY}:1");
@@ -89,8 +89,8 @@ async fn two_drivers_share_the_pulls_and_servers_take_turns() {
 
     let ((code, report), joined) = tokio::join!(run(&args), program(&joining));
     assert!(code == 0 && joined.status.success(), "{joined:?}");
-    for (server, world) in [one, other].iter().enumerate() {
-        assert_eq!(world.upstream.counters().blob_gets(world.layer().digest()), 14);
+    for (server, registry) in [one, other].iter().enumerate() {
+        assert_eq!(registry.upstream.counters().blob_gets(registry.layer().digest()), 14);
         assert_eq!(report["loads"][0]["servers"][server]["completed"], 14);
     }
 }
@@ -98,16 +98,16 @@ async fn two_drivers_share_the_pulls_and_servers_take_turns() {
 #[tokio::test]
 async fn the_token_of_the_first_server_is_not_sent_to_the_second() {
     let config = || Config { auth: Auth::Basic(Credentials::new("loadtest", "rst_first")), ..Config::default() };
-    let worlds = [UpstreamFixture::with(config()).await, UpstreamFixture::with(config()).await];
-    let [first, second] = worlds.each_ref().map(|world| format!("--server={}", world.upstream.addr()));
+    let registries = [RegistryFixture::with(config()).await, RegistryFixture::with(config()).await];
+    let [first, second] = registries.each_ref().map(|registry| format!("--server={}", registry.upstream.addr()));
     let (_, report) = run(&[&first, &second, &format!("{REPOSITORY}:1")]).await;
     assert_eq!([0, 1].map(|server| report["loads"][0]["servers"][server]["failed"].as_u64().unwrap()), [0, 1]);
 }
 
 #[tokio::test]
 async fn a_test_with_a_dead_address_or_a_missing_event_does_not_pass() {
-    let world = UpstreamFixture::start().await;
-    let (alive, image) = (world.upstream.addr().to_string(), format!("{REPOSITORY}:1"));
+    let registry = RegistryFixture::start().await;
+    let (alive, image) = (registry.upstream.addr().to_string(), format!("{REPOSITORY}:1"));
     let dead = program(&["run", "--scenario=failover", "--server", &format!("{alive},127.0.0.1:1"), &image]).await;
     assert!(String::from_utf8_lossy(&dead.stderr).contains("cannot warm the cache"), "{dead:?}");
     let (code, report) = run(&["--scenario=failover", "--pulls=1", "--server", &alive, &image]).await;

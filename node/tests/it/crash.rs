@@ -8,7 +8,7 @@ use roadstead_proto::clock::SystemClock;
 use roadstead_proto::metadata::query::Consistency;
 use tokio::task::JoinSet;
 
-use crate::member_fixture::{ClusterFixture, names, put_token, put_tokens, tokens};
+use crate::member_fixture::{MemberFixture, names, put_token, put_tokens, tokens};
 
 /// Writes until the member fails, and returns the acknowledged names.
 async fn write_until_failure(meta: Arc<LocalMeta>, writer: u64) -> Vec<String> {
@@ -29,23 +29,23 @@ async fn crash_repeatedly(seed: u64, checkpoint: Duration, compaction: Compactio
         config.timing.checkpoint = checkpoint;
         config.compaction = compaction;
     };
-    let mut world = ClusterFixture::start_with(adjust, Arc::new(SystemClock)).await;
+    let mut member = MemberFixture::start_with(adjust, Arc::new(SystemClock)).await;
 
     let mut expected = Vec::new();
     for round in 0..4 {
-        world.power.cut_after(200 + seed * 37 % 211 + round * 53);
+        member.power.cut_after(200 + seed * 37 % 211 + round * 53);
         let mut writers = JoinSet::new();
         for writer in 0..4 {
-            writers.spawn(write_until_failure(world.meta(), round * 10 + writer));
+            writers.spawn(write_until_failure(member.meta(), round * 10 + writer));
         }
         for acknowledged in writers.join_all().await {
             expected.extend(acknowledged);
         }
-        assert!(!world.power.is_on());
+        assert!(!member.power.is_on());
 
-        world.crash().await;
-        world.start_again(seed * 1000 + round + 1).await;
-        let (_, found) = tokens(&world.meta(), Consistency::Linearizable).await;
+        member.crash().await;
+        member.start_again(seed * 1000 + round + 1).await;
+        let (_, found) = tokens(&member.meta(), Consistency::Linearizable).await;
         for name in &expected {
             assert!(found.contains(name), "seed {seed}, round {round}: {name} was acknowledged and lost");
         }
@@ -70,11 +70,11 @@ async fn no_acknowledged_write_is_lost_during_checkpoints_and_snapshots() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unsynced_entries_are_applied_again() {
-    let mut world = ClusterFixture::start().await;
-    put_tokens(&world.meta(), 0..50).await;
-    let before = world.node().status();
+    let mut member = MemberFixture::start().await;
+    put_tokens(&member.meta(), 0..50).await;
+    let before = member.node().status();
     assert!(before.unsynced >= 50, "{before:?}");
-    world.crash().await;
-    world.start_again(0).await;
-    assert_eq!(tokens(&world.meta(), Consistency::Linearizable).await.1, names(0..50));
+    member.crash().await;
+    member.start_again(0).await;
+    assert_eq!(tokens(&member.meta(), Consistency::Linearizable).await.1, names(0..50));
 }

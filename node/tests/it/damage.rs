@@ -11,33 +11,33 @@ use roadstead_proto::clock::SystemClock;
 use roadstead_proto::metadata::query::Consistency;
 use tempfile::TempDir;
 
-use crate::grpc_cluster::Net;
-use crate::member_fixture::{ClusterFixture, bootstrap, names, put_token, put_tokens, tokens};
+use crate::grpc_cluster::GrpcCluster;
+use crate::member_fixture::{MemberFixture, bootstrap, names, put_token, put_tokens, tokens};
 
 const FILES: [&str; 4] = ["marker", "log.redb", "state.redb", "snapshot"];
 const IN_SNAPSHOT: &str = "token-in-the-snapshot";
 const IN_LOG: &str = "token-in-the-log";
 
 /// A running member with one token in its snapshot, and another that is in its log instead.
-async fn member() -> ClusterFixture {
+async fn start_member() -> MemberFixture {
     let keep_nothing = |config: &mut Config| config.compaction = Compaction::every(1_000, 0);
-    let world = ClusterFixture::start_with(keep_nothing, Arc::new(SystemClock)).await;
-    put_token(&world.meta(), IN_SNAPSHOT).await.expect("a token");
-    compact(&world).await;
-    put_token(&world.meta(), IN_LOG).await.expect("a token");
-    world
+    let member = MemberFixture::start_with(keep_nothing, Arc::new(SystemClock)).await;
+    put_token(&member.meta(), IN_SNAPSHOT).await.expect("a token");
+    compact(&member).await;
+    put_token(&member.meta(), IN_LOG).await.expect("a token");
+    member
 }
 
-async fn stopped_member() -> ClusterFixture {
-    let mut world = member().await;
-    world.stop().await;
-    world
+async fn stopped_member() -> MemberFixture {
+    let mut member = start_member().await;
+    member.stop().await;
+    member
 }
 
-async fn compact(world: &ClusterFixture) {
-    world.node().compact().await.expect("it runs");
+async fn compact(member: &MemberFixture) {
+    member.node().compact().await.expect("it runs");
     let compacted = async {
-        while world.node().status().log_entries > 0 {
+        while member.node().status().log_entries > 0 {
             next_poll().await;
         }
     };
@@ -56,9 +56,9 @@ async fn assert_damaged(config: &Config, name: &str) {
     assert!(matches!(&error, StartError::Damaged { file, .. } if file.ends_with(name)), "{name}: {error}");
 }
 
-async fn assert_starts_with_both_tokens(world: &mut ClusterFixture) {
-    world.start_again(0).await;
-    assert_eq!(tokens(&world.meta(), Consistency::Local).await.1, [IN_SNAPSHOT, IN_LOG]);
+async fn assert_starts_with_both_tokens(member: &mut MemberFixture) {
+    member.start_again(0).await;
+    assert_eq!(tokens(&member.meta(), Consistency::Local).await.1, [IN_SNAPSHOT, IN_LOG]);
 }
 
 /// Changes one bit wherever the file contains `text`.
@@ -74,42 +74,42 @@ fn flip_bit_in(file: &Path, text: &str) {
 
 #[tokio::test(start_paused = true)]
 async fn a_file_that_is_empty_or_cut_short_is_refused() {
-    let mut world = stopped_member().await;
+    let mut member = stopped_member().await;
     for name in FILES {
-        let file = world.config.data_dir.join(name);
+        let file = member.config.data_dir.join(name);
         let intact = fs::read(&file).expect("the file");
         for length in [0, 1, intact.len() / 2, intact.len() - 1] {
             fs::write(&file, &intact[..length]).expect("it is cut off");
-            assert_damaged(&world.config, name).await;
+            assert_damaged(&member.config, name).await;
         }
         fs::write(&file, intact).expect("it is put back");
     }
-    assert_starts_with_both_tokens(&mut world).await;
+    assert_starts_with_both_tokens(&mut member).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_changed_bit_is_refused_after_a_stop_and_after_a_crash() {
     for has_crashed in [false, true] {
         for (name, text) in [("log.redb", IN_LOG), ("state.redb", IN_SNAPSHOT), ("snapshot", IN_SNAPSHOT)] {
-            let mut world = member().await;
+            let mut member = start_member().await;
             if has_crashed {
                 // A wrong page of the log's very last commit looks like a power loss during that commit.
-                put_tokens(&world.meta(), 0..100).await;
-                world.crash().await;
+                put_tokens(&member.meta(), 0..100).await;
+                member.crash().await;
             } else {
-                world.stop().await;
+                member.stop().await;
             }
 
-            flip_bit_in(&world.config.data_dir.join(name), text);
-            assert_damaged(&world.config, name).await;
+            flip_bit_in(&member.config.data_dir.join(name), text);
+            assert_damaged(&member.config, name).await;
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn damage_to_the_header_of_a_database_is_refused_or_harmless() {
-    let world = stopped_member().await;
-    let directory = &world.config.data_dir;
+    let member = stopped_member().await;
+    let directory = &member.config.data_dir;
     let intact = FILES.map(|name| (name, fs::read(directory.join(name)).expect("the file")));
 
     for name in ["log.redb", "state.redb"] {
@@ -123,7 +123,7 @@ async fn damage_to_the_header_of_a_database_is_refused_or_harmless() {
                 fs::write(directory.join(other), content).expect("the file is written");
             }
 
-            match Node::start(world.config.clone(), Components::default()).await {
+            match Node::start(member.config.clone(), Components::default()).await {
                 Ok(node) => {
                     node.ready().await.expect("the member is ready");
                     let (_, found) = tokens(&node.meta(), Consistency::Local).await;
@@ -140,13 +140,13 @@ async fn damage_to_the_header_of_a_database_is_refused_or_harmless() {
 #[tokio::test(start_paused = true)]
 async fn removing_a_damaged_state_or_snapshot_loses_nothing() {
     for name in ["state.redb", "snapshot"] {
-        let mut world = stopped_member().await;
-        let file = world.config.data_dir.join(name);
+        let mut member = stopped_member().await;
+        let file = member.config.data_dir.join(name);
         flip_bit_in(&file, IN_SNAPSHOT);
-        assert_eq!(refusal(&world.config).await.recovery(), Some(Recovery::Rebuild(&file)));
+        assert_eq!(refusal(&member.config).await.recovery(), Some(Recovery::Rebuild(&file)));
 
         fs::remove_file(&file).expect("the file is removed");
-        assert_starts_with_both_tokens(&mut world).await;
+        assert_starts_with_both_tokens(&mut member).await;
         assert!(file.exists(), "{name} is rebuilt");
     }
 }
@@ -159,82 +159,82 @@ async fn files_that_cannot_be_rebuilt_are_missed() {
         &["marker", "log.redb", "state.redb"],
         &["log.redb", "state.redb", "snapshot"],
     ] {
-        let world = stopped_member().await;
+        let member = stopped_member().await;
         for name in lost {
-            fs::remove_file(world.config.data_dir.join(name)).expect("the file is removed");
+            fs::remove_file(member.config.data_dir.join(name)).expect("the file is removed");
         }
-        assert_eq!(refusal(&world.config).await.recovery(), Some(Recovery::Replace), "{lost:?}");
+        assert_eq!(refusal(&member.config).await.recovery(), Some(Recovery::Replace), "{lost:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_older_log_is_refused() {
-    let mut world = member().await;
-    let file = world.config.data_dir.join("log.redb");
+    let mut member = start_member().await;
+    let file = member.config.data_dir.join("log.redb");
     let older = fs::read(&file).expect("the log");
-    put_tokens(&world.meta(), 0..1).await;
-    world.stop().await;
+    put_tokens(&member.meta(), 0..1).await;
+    member.stop().await;
 
     fs::write(&file, older).expect("the log is replaced");
-    assert_damaged(&world.config, "log.redb").await;
+    assert_damaged(&member.config, "log.redb").await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_older_state_or_snapshot_is_brought_up_to_date() {
     for name in ["state.redb", "snapshot"] {
-        let mut world = member().await;
-        let file = world.config.data_dir.join(name);
+        let mut member = start_member().await;
+        let file = member.config.data_dir.join(name);
         let older = fs::read(&file).expect("the file");
-        put_tokens(&world.meta(), 0..5).await;
-        compact(&world).await;
-        put_tokens(&world.meta(), 5..10).await;
-        world.stop().await;
+        put_tokens(&member.meta(), 0..5).await;
+        compact(&member).await;
+        put_tokens(&member.meta(), 5..10).await;
+        member.stop().await;
 
         fs::write(&file, older).expect("the file is replaced");
-        world.start_again(0).await;
-        assert_eq!(tokens(&world.meta(), Consistency::Local).await.1[2..], names(0..10), "{name}");
+        member.start_again(0).await;
+        assert_eq!(tokens(&member.meta(), Consistency::Local).await.1[2..], names(0..10), "{name}");
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_marker_from_before_the_member_joined_is_refused() {
-    let mut net = Net::group(1).await;
-    net.start(2).await;
-    let marker = net.directory(2).join("marker");
+    let mut cluster = GrpcCluster::group(1).await;
+    cluster.start(2).await;
+    let marker = cluster.directory(2).join("marker");
     let older = fs::read(&marker).expect("the marker");
-    net.add(1, 2, false).await.expect("it is added");
-    net.until("it has applied the log", || net.node(2).status().applied.is_some()).await;
-    net.stop(2).await;
+    cluster.add(1, 2, false).await.expect("it is added");
+    cluster.until("it has applied the log", || cluster.node(2).status().applied.is_some()).await;
+    cluster.stop(2).await;
 
     fs::write(&marker, older).expect("the marker is replaced");
-    assert_damaged(&Config { node_id: 2, ..Config::alone(net.directory(2)) }, "marker").await;
+    assert_damaged(&Config { node_id: 2, ..Config::alone(cluster.directory(2)) }, "marker").await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_member_that_has_lost_its_log_but_not_its_marker_is_not_reported_as_added() {
-    let mut net = Net::group(2).await;
-    net.start(3).await;
-    let databases = ["log.redb", "state.redb"].map(|name| net.directory(3).join(name));
+    let mut cluster = GrpcCluster::group(2).await;
+    cluster.start(3).await;
+    let databases = ["log.redb", "state.redb"].map(|name| cluster.directory(3).join(name));
     let new = databases.each_ref().map(|file| fs::read(file).expect("a database"));
-    net.add(1, 3, true).await.expect("it is added");
-    net.stop(3).await;
+    cluster.add(1, 3, true).await.expect("it is added");
+    cluster.stop(3).await;
 
     for (file, content) in databases.iter().zip(new) {
         fs::write(file, content).expect("the database is replaced");
     }
-    net.start(3).await;
-    let refused = net.add(1, 3, true).await.expect_err("nothing would change");
+    cluster.start(3).await;
+    let refused = cluster.add(1, 3, true).await.expect_err("nothing would change");
     assert!(refused.message().contains("its data directory was lost"), "{refused}");
 
     // No heartbeat must reach it, because a debug build of openraft asserts that no log gets shorter.
-    net.isolate(3);
-    net.stop(3).await;
-    net.heal();
-    net.remove(1, 3).await.expect("it is removed");
-    net.wipe(3);
-    net.start(3).await;
-    net.add(1, 3, true).await.expect("it is added again");
-    net.node(3).ready().await.expect("it has caught up");
+    cluster.isolate(3);
+    cluster.stop(3).await;
+    cluster.heal();
+    cluster.remove(1, 3).await.expect("it is removed");
+    cluster.wipe(3);
+    cluster.start(3).await;
+    cluster.add(1, 3, true).await.expect("it is added again");
+    cluster.node(3).ready().await.expect("it has caught up");
 }
 
 #[tokio::test(start_paused = true)]
@@ -260,13 +260,13 @@ async fn a_power_loss_at_any_point_of_the_first_start_is_not_damage() {
 
 #[tokio::test(start_paused = true)]
 async fn a_power_loss_at_any_point_of_a_rebuild_is_not_damage() {
-    let mut world = stopped_member().await;
+    let mut member = stopped_member().await;
     for operations in 0.. {
-        fs::remove_file(world.config.data_dir.join("state.redb")).expect("the state is removed");
-        let is_interrupted = start_until_power_loss(&world.config, operations, operations).await;
+        fs::remove_file(member.config.data_dir.join("state.redb")).expect("the state is removed");
+        let is_interrupted = start_until_power_loss(&member.config, operations, operations).await;
 
-        assert_starts_with_both_tokens(&mut world).await;
-        world.stop().await;
+        assert_starts_with_both_tokens(&mut member).await;
+        member.stop().await;
         if !is_interrupted {
             break;
         }

@@ -34,7 +34,7 @@ use tonic::transport::Channel;
 
 use crate::certificates::Authority;
 
-pub(crate) struct Net {
+pub(crate) struct GrpcCluster {
     root: TempDir,
     pub(crate) authority: Authority,
     node_identity: Identity,
@@ -58,7 +58,7 @@ pub(crate) struct Member {
     server: JoinHandle<()>,
 }
 
-impl Net {
+impl GrpcCluster {
     pub(crate) fn new() -> Self {
         Self::over(Arc::default())
     }
@@ -88,9 +88,9 @@ impl Net {
 
     /// A group of `size` voters.
     pub(crate) async fn group(size: u64) -> Self {
-        let mut net = Self::new();
-        net.form(size).await;
-        net
+        let mut cluster = Self::new();
+        cluster.form(size).await;
+        cluster
     }
 
     pub(crate) async fn form(&mut self, size: u64) {

@@ -15,7 +15,7 @@ use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore};
 use tempfile::TempDir;
 
-pub(crate) struct ClusterFixture {
+pub(crate) struct MemberFixture {
     directory: TempDir,
     pub(crate) config: Config,
     pub(crate) clock: Arc<dyn Clock>,
@@ -23,21 +23,21 @@ pub(crate) struct ClusterFixture {
     pub(crate) power: Power,
 }
 
-impl ClusterFixture {
+impl MemberFixture {
     /// A running member with its first configuration.
     pub(crate) async fn start() -> Self {
         Self::start_with(|_| {}, Arc::new(SystemClock)).await
     }
 
-    /// Like [`ClusterFixture::start`], with other settings and another clock.
+    /// Like [`MemberFixture::start`], with other settings and another clock.
     pub(crate) async fn start_with(adjust: impl FnOnce(&mut Config), clock: Arc<dyn Clock>) -> Self {
         let directory = TempDir::new().expect("a temporary directory");
         let mut config = Config::alone(directory.path().join("node"));
         adjust(&mut config);
-        let mut world = Self { directory, config, clock, node: None, power: Power::on(0) };
-        world.start_again(0).await;
-        bootstrap(&world.meta()).await;
-        world
+        let mut member = Self { directory, config, clock, node: None, power: Power::on(0) };
+        member.start_again(0).await;
+        bootstrap(&member.meta()).await;
+        member
     }
 
     /// Restarts on the same directory. The seed determines which unsynced writes survive the next crash.

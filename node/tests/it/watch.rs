@@ -9,8 +9,8 @@ use roadstead_proto::metadata::outcome::{Change, WatchEvent};
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore, Watch};
 
-use crate::grpc_cluster::{Net, others};
-use crate::member_fixture::{ClusterFixture, bootstrap, put_tokens, tokens};
+use crate::grpc_cluster::{GrpcCluster, others};
+use crate::member_fixture::{MemberFixture, bootstrap, put_tokens, tokens};
 
 async fn next(watch: &mut Watch) -> Change {
     let change = tokio::time::timeout(TEST_TIMEOUT, watch.next_change()).await;
@@ -19,12 +19,12 @@ async fn next(watch: &mut Watch) -> Change {
 
 #[tokio::test(start_paused = true)]
 async fn a_published_change_is_readable() {
-    let world = ClusterFixture::start().await;
-    let meta = world.meta();
+    let member = MemberFixture::start().await;
+    let meta = member.meta();
     let (revision, _) = tokens(&meta, Consistency::Linearizable).await;
     let mut watch = meta.watch(revision).await.expect("a watch");
     let writer = tokio::spawn({
-        let meta = world.meta();
+        let meta = member.meta();
         async move { put_tokens(&meta, 0..50).await }
     });
     let mut last = revision;
@@ -40,8 +40,8 @@ async fn a_published_change_is_readable() {
 
 #[tokio::test(start_paused = true)]
 async fn a_watch_resumes_where_it_ended() {
-    let world = ClusterFixture::start().await;
-    let meta = world.meta();
+    let member = MemberFixture::start().await;
+    let meta = member.meta();
     let (revision, _) = tokens(&meta, Consistency::Linearizable).await;
     put_tokens(&meta, 0..10).await;
 
@@ -65,11 +65,11 @@ async fn a_watch_resumes_where_it_ended() {
 
 #[tokio::test(start_paused = true)]
 async fn changes_from_before_a_restart_are_compacted() {
-    let mut world = ClusterFixture::start().await;
-    let (before, _) = tokens(&world.meta(), Consistency::Linearizable).await;
-    put_tokens(&world.meta(), 0..3).await;
-    world.restart().await;
-    let meta = world.meta();
+    let mut member = MemberFixture::start().await;
+    let (before, _) = tokens(&member.meta(), Consistency::Linearizable).await;
+    put_tokens(&member.meta(), 0..3).await;
+    member.restart().await;
+    let meta = member.meta();
     assert_eq!(meta.watch(before).await.err(), Some(MetaError::Compacted));
     let (now, _) = tokens(&meta, Consistency::Local).await;
     let mut watch = meta.watch(now).await.expect("a watch from the current revision");
@@ -80,10 +80,10 @@ async fn changes_from_before_a_restart_are_compacted() {
 #[tokio::test(start_paused = true)]
 async fn a_member_behind_the_requested_revision_refuses_a_watch_after_the_timeout() {
     // The short timeout is set only now, because the first start may take longer.
-    let mut world = ClusterFixture::start().await;
-    world.config.timing.quorum_timeout = Duration::from_millis(50);
-    world.restart().await;
-    let meta = world.meta();
+    let mut member = MemberFixture::start().await;
+    member.config.timing.quorum_timeout = Duration::from_millis(50);
+    member.restart().await;
+    let meta = member.meta();
     let future = Revision(1_000_000);
     assert!(matches!(meta.watch(future).await, Err(MetaError::Unavailable(_))));
 }
@@ -101,28 +101,28 @@ async fn silence(watch: &mut Watch) {
 
 #[tokio::test(start_paused = true)]
 async fn a_member_without_a_quorum_sends_no_progress_events() {
-    let net = Net::group(3).await;
-    let leader = net.leader(&[1, 2, 3]).await;
-    bootstrap(&net.meta(leader)).await;
+    let cluster = GrpcCluster::group(3).await;
+    let leader = cluster.leader(&[1, 2, 3]).await;
+    bootstrap(&cluster.meta(leader)).await;
 
     // First a follower, so that the leader stays the same.
     for isolated in [others(leader)[0], leader] {
         let open = async |id: u64| {
-            net.meta(id).watch(Revision(net.node(id).status().applied.unwrap_or(0))).await.expect("a watch")
+            cluster.meta(id).watch(Revision(cluster.node(id).status().applied.unwrap_or(0))).await.expect("a watch")
         };
         let mut isolated_watch = open(isolated).await;
         let mut other_watch = open(others(leader)[1]).await;
         heartbeat(&mut isolated_watch).await;
 
-        net.isolate(isolated);
+        cluster.isolate(isolated);
         silence(&mut isolated_watch).await;
         // A new watch would start with the revision of the member.
-        let refused = net.watch(isolated).await.expect_err("there is no quorum");
+        let refused = cluster.watch(isolated).await.expect_err("there is no quorum");
         assert!(refused.message().contains("cannot reach a quorum"), "{refused}");
         heartbeat(&mut other_watch).await;
-        net.watch(others(leader)[1]).await.expect("the others are a quorum");
+        cluster.watch(others(leader)[1]).await.expect("the others are a quorum");
 
-        net.heal();
+        cluster.heal();
         heartbeat(&mut isolated_watch).await;
     }
 }

@@ -24,10 +24,10 @@ const TWO: GroupId = GroupId(2);
 
 /// Groups 1 and 2.
 fn groups() -> StateFixture {
-    let mut world = StateFixture::new();
-    world.registry("1", "hub");
-    world.registry("2", "hub");
-    world
+    let mut state = StateFixture::new();
+    state.registry("1", "hub");
+    state.registry("2", "hub");
+    state
 }
 
 fn create_token(group: GroupId, name: &str, text: &str) -> Command {
@@ -60,8 +60,8 @@ impl StateFixture {
 
 #[test]
 fn a_created_token_has_the_requested_settings() {
-    let mut world = groups();
-    let applied = world.apply(create_token(TWO, "ci", "rst_a"));
+    let mut state = groups();
+    let applied = state.apply(create_token(TWO, "ci", "rst_a"));
     assert_eq!(applied.outcome, Ok(Outcome::TokenCreated(TokenId(1))));
     assert_eq!(applied.changes[0].kind, Changed::Configuration, "gateways are notified");
     let expected = Token {
@@ -72,41 +72,41 @@ fn a_created_token_has_the_requested_settings() {
         hash: TokenHash::of("rst_a"),
         group: TWO,
         role: Role::Reader,
-        created_at: world.now,
+        created_at: state.now,
         expires_at: Some(Timestamp(9_000)),
     };
-    assert_eq!(world.tokens(None), [TokenView { token: expected, last_used_at: None }]);
-    world.assert_refused(create_token(GroupId(3), "ci", "rst_b"), Refusal::NoGroup(GroupId(3)));
+    assert_eq!(state.tokens(None), [TokenView { token: expected, last_used_at: None }]);
+    state.assert_refused(create_token(GroupId(3), "ci", "rst_b"), Refusal::NoGroup(GroupId(3)));
 }
 
 #[test]
 fn the_name_of_a_token_is_unique_within_its_group_and_its_hash_everywhere() {
-    let mut world = groups();
-    let first = world.token(ONE, "ci", "rst_a");
-    world.assert_refused(create_token(ONE, "ci", "rst_b"), Refusal::NameTaken);
-    world.assert_refused(create_token(TWO, "ci", "rst_a"), Refusal::TokenTaken);
-    let second = world.token(TWO, "ci", "rst_b");
-    let ids = |world: &StateFixture, group| world.tokens(group).iter().map(|view| view.token.id).collect::<Vec<_>>();
-    assert_eq!(ids(&world, Some(ONE)), [first]);
-    assert_eq!(ids(&world, Some(TWO)), [second]);
-    assert_eq!(ids(&world, None), [first, second]);
-    assert_eq!(ids(&world, Some(GroupId(9))), []);
+    let mut state = groups();
+    let first = state.token(ONE, "ci", "rst_a");
+    state.assert_refused(create_token(ONE, "ci", "rst_b"), Refusal::NameTaken);
+    state.assert_refused(create_token(TWO, "ci", "rst_a"), Refusal::TokenTaken);
+    let second = state.token(TWO, "ci", "rst_b");
+    let ids = |state: &StateFixture, group| state.tokens(group).iter().map(|view| view.token.id).collect::<Vec<_>>();
+    assert_eq!(ids(&state, Some(ONE)), [first]);
+    assert_eq!(ids(&state, Some(TWO)), [second]);
+    assert_eq!(ids(&state, None), [first, second]);
+    assert_eq!(ids(&state, Some(GroupId(9))), []);
 }
 
 #[test]
 fn a_revoked_token_is_removed_and_its_id_is_not_reused() {
-    let mut world = groups();
-    let first = world.token(ONE, "ci", "rst_a");
-    let second = world.token(ONE, "other", "rst_b");
-    world.propose(Command::RecordTokenUses(vec![TokenUse { token: second, used_at: Timestamp(5) }])).unwrap();
-    let applied = world.apply(Command::RevokeToken(second));
+    let mut state = groups();
+    let first = state.token(ONE, "ci", "rst_a");
+    let second = state.token(ONE, "other", "rst_b");
+    state.propose(Command::RecordTokenUses(vec![TokenUse { token: second, used_at: Timestamp(5) }])).unwrap();
+    let applied = state.apply(Command::RevokeToken(second));
     assert_eq!((applied.outcome, applied.changes.len()), (Ok(Outcome::Done), 1));
-    assert_eq!(world.configuration().tokens.iter().map(|token| token.id).collect::<Vec<_>>(), [first]);
-    world.assert_refused(Command::RevokeToken(second), Refusal::NoToken(second));
+    assert_eq!(state.configuration().tokens.iter().map(|token| token.id).collect::<Vec<_>>(), [first]);
+    state.assert_refused(Command::RevokeToken(second), Refusal::NoToken(second));
     assert_eq!(Refusal::NoToken(second).code(), ErrorCode::NotFound);
-    let third = world.token(ONE, "other", "rst_b");
+    let third = state.token(ONE, "other", "rst_b");
     assert_eq!(
-        (third, world.last_used_at(third)),
+        (third, state.last_used_at(third)),
         (TokenId(3), None),
         "the new token has its own id and no recorded use"
     );
@@ -114,32 +114,32 @@ fn a_revoked_token_is_removed_and_its_id_is_not_reused() {
 
 #[test]
 fn the_latest_use_is_kept_and_not_announced() {
-    let mut world = groups();
-    let one = world.token(ONE, "a", "rst_a");
-    let two = world.token(ONE, "b", "rst_b");
+    let mut state = groups();
+    let one = state.token(ONE, "a", "rst_a");
+    let two = state.token(ONE, "b", "rst_b");
     let used = |token, at| TokenUse { token, used_at: Timestamp(at) };
     let deleted = used(TokenId(99), 7);
-    let applied = world.apply(Command::RecordTokenUses(vec![used(one, 50), deleted, used(two, 10), used(one, 40)]));
+    let applied = state.apply(Command::RecordTokenUses(vec![used(one, 50), deleted, used(two, 10), used(one, 40)]));
     assert_eq!((applied.outcome, applied.changes), (Ok(Outcome::Done), vec![]));
-    assert_eq!((world.last_used_at(one), world.last_used_at(two)), (Some(Timestamp(50)), Some(Timestamp(10))));
-    world.propose(Command::RecordTokenUses(vec![used(one, 30), used(two, 20)])).unwrap();
-    assert_eq!((world.last_used_at(one), world.last_used_at(two)), (Some(Timestamp(50)), Some(Timestamp(20))));
+    assert_eq!((state.last_used_at(one), state.last_used_at(two)), (Some(Timestamp(50)), Some(Timestamp(10))));
+    state.propose(Command::RecordTokenUses(vec![used(one, 30), used(two, 20)])).unwrap();
+    assert_eq!((state.last_used_at(one), state.last_used_at(two)), (Some(Timestamp(50)), Some(Timestamp(20))));
 }
 
 #[test]
 fn a_use_that_a_wrong_clock_has_dated_in_the_future_hides_no_later_one() {
-    let mut world = groups();
-    let token = world.token(ONE, "a", "rst_a");
-    for used_at in [Timestamp(1_000_000_000), world.now] {
-        world.propose(Command::RecordTokenUses(vec![TokenUse { token, used_at }])).unwrap();
+    let mut state = groups();
+    let token = state.token(ONE, "a", "rst_a");
+    for used_at in [Timestamp(1_000_000_000), state.now] {
+        state.propose(Command::RecordTokenUses(vec![TokenUse { token, used_at }])).unwrap();
     }
-    assert_eq!(world.last_used_at(token), Some(world.now));
+    assert_eq!(state.last_used_at(token), Some(state.now));
 }
 
 #[test]
 fn the_token_of_the_first_start_does_not_replace_one_of_another_group() {
-    let mut world = groups();
-    let other = world.token(TWO, "admin", "rst_a");
+    let mut state = groups();
+    let other = state.token(TWO, "admin", "rst_a");
     let put = |text| {
         Command::PutToken(PutToken {
             name: "admin".to_owned(),
@@ -149,9 +149,9 @@ fn the_token_of_the_first_start_does_not_replace_one_of_another_group() {
             expires_at: None,
         })
     };
-    world.propose(put("rst_b")).unwrap();
-    world.propose(put("rst_c")).unwrap();
-    let tokens: Vec<_> = world.tokens(None).into_iter().map(|view| (view.token.id, view.token.hash)).collect();
+    state.propose(put("rst_b")).unwrap();
+    state.propose(put("rst_c")).unwrap();
+    let tokens: Vec<_> = state.tokens(None).into_iter().map(|view| (view.token.id, view.token.hash)).collect();
     assert_eq!(tokens, [(other, TokenHash::of("rst_a")), (TokenId(2), TokenHash::of("rst_c"))]);
 }
 
@@ -161,44 +161,44 @@ pub(crate) fn add_key(newest: Option<u64>) -> Command {
 
 #[test]
 fn only_one_of_several_gateways_adds_the_first_signing_key() {
-    let mut world = StateFixture::new();
-    assert_eq!(world.propose(add_key(None)), Ok(Outcome::SigningKeyAdded(SigningKeyId(1))));
-    world.assert_refused(add_key(None), Refusal::Changed);
-    let [key] = &world.configuration().signing_keys[..] else { panic!("expected one signing key") };
-    assert_eq!((key.public, &key.sealed, key.created_at, key.retired_at), ([7; 32], &sealed(1), world.now, None));
-    assert_eq!(world.propose(add_key(Some(1))), Ok(Outcome::SigningKeyAdded(SigningKeyId(2))));
-    world.assert_refused(add_key(Some(1)), Refusal::Changed);
+    let mut state = StateFixture::new();
+    assert_eq!(state.propose(add_key(None)), Ok(Outcome::SigningKeyAdded(SigningKeyId(1))));
+    state.assert_refused(add_key(None), Refusal::Changed);
+    let [key] = &state.configuration().signing_keys[..] else { panic!("expected one signing key") };
+    assert_eq!((key.public, &key.sealed, key.created_at, key.retired_at), ([7; 32], &sealed(1), state.now, None));
+    assert_eq!(state.propose(add_key(Some(1))), Ok(Outcome::SigningKeyAdded(SigningKeyId(2))));
+    state.assert_refused(add_key(Some(1)), Refusal::Changed);
 }
 
 #[test]
 fn a_retired_key_is_kept_for_a_day() {
-    let mut world = StateFixture::new();
-    world.propose(add_key(None)).unwrap();
-    world.propose(add_key(Some(1))).unwrap();
+    let mut state = StateFixture::new();
+    state.propose(add_key(None)).unwrap();
+    state.propose(add_key(Some(1))).unwrap();
 
-    let retired = world.now;
-    assert_eq!(world.apply(Command::RetireSigningKey(SigningKeyId(1))).changes.len(), 1);
-    world.now = world.now.after(limits::SIGNING_KEY_KEPT);
+    let retired = state.now;
+    assert_eq!(state.apply(Command::RetireSigningKey(SigningKeyId(1))).changes.len(), 1);
+    state.now = state.now.after(limits::SIGNING_KEY_KEPT);
     assert_eq!(
-        world.apply(Command::RetireSigningKey(SigningKeyId(1))).changes,
+        state.apply(Command::RetireSigningKey(SigningKeyId(1))).changes,
         [],
         "a repeated command changes nothing"
     );
 
-    world.propose(Command::ResealSigningKey { id: SigningKeyId(1), sealed: sealed(2) }).unwrap();
-    world.propose(add_key(Some(2))).unwrap();
-    let keys = |world: &StateFixture| -> Vec<_> {
-        world.configuration().signing_keys.iter().map(|key| (key.id.0, key.retired_at, key.sealed.nonce[0])).collect()
+    state.propose(Command::ResealSigningKey { id: SigningKeyId(1), sealed: sealed(2) }).unwrap();
+    state.propose(add_key(Some(2))).unwrap();
+    let keys = |state: &StateFixture| -> Vec<_> {
+        state.configuration().signing_keys.iter().map(|key| (key.id.0, key.retired_at, key.sealed.nonce[0])).collect()
     };
-    assert_eq!(keys(&world), [(1, Some(retired), 2), (2, None, 1), (3, None, 1)]);
+    assert_eq!(keys(&state), [(1, Some(retired), 2), (2, None, 1), (3, None, 1)]);
 
-    world.now = world.now.after(Duration::from_millis(1));
-    world.propose(add_key(Some(3))).unwrap();
-    assert_eq!(keys(&world), [(2, None, 1), (3, None, 1), (4, None, 1)]);
+    state.now = state.now.after(Duration::from_millis(1));
+    state.propose(add_key(Some(3))).unwrap();
+    assert_eq!(keys(&state), [(2, None, 1), (3, None, 1), (4, None, 1)]);
 
     let missing = SigningKeyId(1);
-    world.assert_refused(Command::RetireSigningKey(missing), Refusal::NoSigningKey(missing));
-    world.assert_refused(Command::ResealSigningKey { id: missing, sealed: sealed(1) }, Refusal::NoSigningKey(missing));
+    state.assert_refused(Command::RetireSigningKey(missing), Refusal::NoSigningKey(missing));
+    state.assert_refused(Command::ResealSigningKey { id: missing, sealed: sealed(1) }, Refusal::NoSigningKey(missing));
 }
 
 fn provider(name: &str) -> ProviderSettings {
@@ -227,60 +227,60 @@ pub(crate) fn put_rule(id: Option<u64>, settings: ClaimRuleSettings, at_most: us
 
 #[test]
 fn providers_are_created_replaced_and_removed() {
-    let mut world = groups();
+    let mut state = groups();
     let put = |id| Ok(Outcome::IdentityProviderPut(IdentityProviderId(id)));
 
-    assert_eq!(world.propose(put_provider(None, "github", 2)), put(1));
-    let created = world.now;
-    world.now = created.after(Duration::from_secs(1));
-    assert_eq!(world.propose(put_provider(None, "gitlab", 2)), put(2));
+    assert_eq!(state.propose(put_provider(None, "github", 2)), put(1));
+    let created = state.now;
+    state.now = created.after(Duration::from_secs(1));
+    assert_eq!(state.propose(put_provider(None, "gitlab", 2)), put(2));
 
-    world.assert_refused(put_provider(None, "third", 2), Refusal::TooManyIdentityProviders(2));
-    world.assert_refused(put_provider(None, "gitlab", MANY), Refusal::NameTaken);
-    world.assert_refused(put_provider(Some(1), "gitlab", MANY), Refusal::NameTaken);
+    state.assert_refused(put_provider(None, "third", 2), Refusal::TooManyIdentityProviders(2));
+    state.assert_refused(put_provider(None, "gitlab", MANY), Refusal::NameTaken);
+    state.assert_refused(put_provider(Some(1), "gitlab", MANY), Refusal::NameTaken);
     let missing = IdentityProviderId(9);
-    world.assert_refused(put_provider(Some(9), "ninth", MANY), Refusal::NoIdentityProvider(missing));
+    state.assert_refused(put_provider(Some(9), "ninth", MANY), Refusal::NoIdentityProvider(missing));
 
     assert_eq!(
-        world.propose(put_provider(Some(1), "hub", 2)),
+        state.propose(put_provider(Some(1), "hub", 2)),
         put(1),
         "replacing a provider does not count against the limit"
     );
-    assert_eq!(world.propose(put_provider(Some(1), "hub", 2)), put(1), "a provider can keep its name");
-    let rows = world.configuration().identity_providers;
+    assert_eq!(state.propose(put_provider(Some(1), "hub", 2)), put(1), "a provider can keep its name");
+    let rows = state.configuration().identity_providers;
     assert_eq!(rows[0].settings, provider("hub"));
-    assert_eq!((rows[0].created_at, rows[0].updated_at), (created, world.now));
+    assert_eq!((rows[0].created_at, rows[0].updated_at), (created, state.now));
 
-    world.assert_refused(Command::DeleteIdentityProvider(missing), Refusal::NoIdentityProvider(missing));
-    world.propose(Command::DeleteIdentityProvider(IdentityProviderId(2))).unwrap();
-    assert_eq!(world.propose(put_provider(None, "gitlab", 2)), put(3), "ids are never reused");
+    state.assert_refused(Command::DeleteIdentityProvider(missing), Refusal::NoIdentityProvider(missing));
+    state.propose(Command::DeleteIdentityProvider(IdentityProviderId(2))).unwrap();
+    assert_eq!(state.propose(put_provider(None, "gitlab", 2)), put(3), "ids are never reused");
 }
 
 #[test]
 fn claim_rules_belong_to_a_provider() {
-    let mut world = groups();
+    let mut state = groups();
     for name in ["github", "gitlab"] {
-        world.propose(put_provider(None, name, MANY)).unwrap();
+        state.propose(put_provider(None, name, MANY)).unwrap();
     }
 
     let put = |id| Ok(Outcome::ClaimRulePut(ClaimRuleId(id)));
-    assert_eq!(world.propose(put_rule(None, claim_rule(1, ONE), 1)), put(1));
-    assert_eq!(world.propose(put_rule(None, claim_rule(2, ONE), 1)), put(2), "rules of other providers do not count");
+    assert_eq!(state.propose(put_rule(None, claim_rule(1, ONE), 1)), put(1));
+    assert_eq!(state.propose(put_rule(None, claim_rule(2, ONE), 1)), put(2), "rules of other providers do not count");
 
-    world.assert_refused(put_rule(None, claim_rule(1, ONE), 1), Refusal::TooManyClaimRules(1));
-    world.assert_refused(put_rule(Some(2), claim_rule(1, ONE), 1), Refusal::TooManyClaimRules(1));
-    world.assert_refused(put_rule(None, claim_rule(9, ONE), 1), Refusal::NoIdentityProvider(IdentityProviderId(9)));
-    world.assert_refused(put_rule(None, claim_rule(1, GroupId(9)), MANY), Refusal::NoGroup(GroupId(9)));
-    world.assert_refused(put_rule(Some(9), claim_rule(1, ONE), MANY), Refusal::NoClaimRule(ClaimRuleId(9)));
+    state.assert_refused(put_rule(None, claim_rule(1, ONE), 1), Refusal::TooManyClaimRules(1));
+    state.assert_refused(put_rule(Some(2), claim_rule(1, ONE), 1), Refusal::TooManyClaimRules(1));
+    state.assert_refused(put_rule(None, claim_rule(9, ONE), 1), Refusal::NoIdentityProvider(IdentityProviderId(9)));
+    state.assert_refused(put_rule(None, claim_rule(1, GroupId(9)), MANY), Refusal::NoGroup(GroupId(9)));
+    state.assert_refused(put_rule(Some(9), claim_rule(1, ONE), MANY), Refusal::NoClaimRule(ClaimRuleId(9)));
 
-    assert_eq!(world.propose(put_rule(Some(1), claim_rule(1, TWO), 1)), put(1));
-    assert_eq!(world.configuration().claim_rules[0].settings, claim_rule(1, TWO));
-    assert_eq!(world.propose(put_rule(None, claim_rule(2, TWO), MANY)), put(3));
+    assert_eq!(state.propose(put_rule(Some(1), claim_rule(1, TWO), 1)), put(1));
+    assert_eq!(state.configuration().claim_rules[0].settings, claim_rule(1, TWO));
+    assert_eq!(state.propose(put_rule(None, claim_rule(2, TWO), MANY)), put(3));
 
-    world.propose(Command::DeleteClaimRule(ClaimRuleId(3))).unwrap();
-    world.assert_refused(Command::DeleteClaimRule(ClaimRuleId(3)), Refusal::NoClaimRule(ClaimRuleId(3)));
-    world.propose(Command::DeleteIdentityProvider(IdentityProviderId(1))).unwrap();
-    let remaining: Vec<_> = world.configuration().claim_rules.iter().map(|rule| rule.id.0).collect();
+    state.propose(Command::DeleteClaimRule(ClaimRuleId(3))).unwrap();
+    state.assert_refused(Command::DeleteClaimRule(ClaimRuleId(3)), Refusal::NoClaimRule(ClaimRuleId(3)));
+    state.propose(Command::DeleteIdentityProvider(IdentityProviderId(1))).unwrap();
+    let remaining: Vec<_> = state.configuration().claim_rules.iter().map(|rule| rule.id.0).collect();
     assert_eq!(remaining, [2]);
 }
 
@@ -295,19 +295,19 @@ pub(crate) fn put_gitlab(url: &str, group: GroupId) -> Command {
 
 #[test]
 fn there_is_at_most_one_gitlab_instance() {
-    let mut world = groups();
-    world.assert_refused(put_gitlab("https://gitlab.example", GroupId(9)), Refusal::NoGroup(GroupId(9)));
-    world.propose(put_gitlab("https://gitlab.example", ONE)).unwrap();
-    world.propose(put_gitlab("https://other.example", TWO)).unwrap();
-    let instance = world.configuration().gitlab.unwrap();
+    let mut state = groups();
+    state.assert_refused(put_gitlab("https://gitlab.example", GroupId(9)), Refusal::NoGroup(GroupId(9)));
+    state.propose(put_gitlab("https://gitlab.example", ONE)).unwrap();
+    state.propose(put_gitlab("https://other.example", TWO)).unwrap();
+    let instance = state.configuration().gitlab.unwrap();
     // A second change within the same millisecond still gets another time, by which clients detect it.
     assert_eq!(
         (instance.url.as_str(), instance.rules, instance.updated_at.0),
-        ("https://other.example", project_rules(TWO), world.now.0 + 1)
+        ("https://other.example", project_rules(TWO), state.now.0 + 1)
     );
-    assert_eq!(world.apply(Command::DeleteGitLab).changes.len(), 1);
-    assert_eq!(world.configuration().gitlab, None);
-    assert_eq!(world.apply(Command::DeleteGitLab).changes, [], "there was no instance");
+    assert_eq!(state.apply(Command::DeleteGitLab).changes.len(), 1);
+    assert_eq!(state.configuration().gitlab, None);
+    assert_eq!(state.apply(Command::DeleteGitLab).changes, [], "there was no instance");
 }
 
 fn set_admin(text: &str) -> Command {
@@ -316,15 +316,15 @@ fn set_admin(text: &str) -> Command {
 
 #[test]
 fn an_admin_token_that_was_replaced_or_revoked_is_never_stored_again() {
-    let mut world = groups();
-    world.propose(set_admin("first")).unwrap();
-    assert_eq!(world.propose(set_admin("second")), Ok(Outcome::TokenCreated(TokenId(2))));
-    assert_eq!(world.apply(set_admin("second")).changes, []);
-    world.assert_refused(set_admin("first"), Refusal::FormerAdminToken);
-    assert_eq!(world.configuration().admin_token().map(|token| token.hash), Some(TokenHash::of("second")));
+    let mut state = groups();
+    state.propose(set_admin("first")).unwrap();
+    assert_eq!(state.propose(set_admin("second")), Ok(Outcome::TokenCreated(TokenId(2))));
+    assert_eq!(state.apply(set_admin("second")).changes, []);
+    state.assert_refused(set_admin("first"), Refusal::FormerAdminToken);
+    assert_eq!(state.configuration().admin_token().map(|token| token.hash), Some(TokenHash::of("second")));
 
-    world.propose(Command::RevokeToken(TokenId(2))).unwrap();
-    world.assert_refused(set_admin("second"), Refusal::FormerAdminToken);
-    world.token(TWO, "ci", "of a reader");
-    world.assert_refused(set_admin("of a reader"), Refusal::TokenTaken);
+    state.propose(Command::RevokeToken(TokenId(2))).unwrap();
+    state.assert_refused(set_admin("second"), Refusal::FormerAdminToken);
+    state.token(TWO, "ci", "of a reader");
+    state.assert_refused(set_admin("of a reader"), Refusal::TokenTaken);
 }

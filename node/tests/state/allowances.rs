@@ -15,15 +15,15 @@ const TODAY: Day = Day(20_784);
 
 /// The groups 1 and 2, each with a registry.
 fn two_groups() -> (StateFixture, RegistryId, RegistryId) {
-    let mut world = StateFixture::new();
-    let one = world.registry("1", "hub");
-    let two = world.registry("2", "hub");
-    world.now = TODAY.start();
-    (world, one, two)
+    let mut state = StateFixture::new();
+    let one = state.registry("1", "hub");
+    let two = state.registry("2", "hub");
+    state.now = TODAY.start();
+    (state, one, two)
 }
 
-fn of_first_group(world: &StateFixture) -> GroupAllowances {
-    read::allowances::of_all_groups(&world.rows).unwrap().groups.remove(0)
+fn of_first_group(state: &StateFixture) -> GroupAllowances {
+    read::allowances::of_all_groups(&state.rows).unwrap().groups.remove(0)
 }
 
 fn one_pull_each(registry: RegistryId, repositories: u64) -> Vec<StatisticsRow> {
@@ -32,43 +32,43 @@ fn one_pull_each(registry: RegistryId, repositories: u64) -> Vec<StatisticsRow> 
 
 #[test]
 fn the_image_statistics_are_at_100_percent_when_rows_are_merged_and_for_the_next_day() {
-    let (mut world, one, two) = two_groups();
-    world.crowd();
-    world.report(one_pull_each(two, 2000));
-    world.report(one_pull_each(one, FREE_ROWS));
+    let (mut state, one, two) = two_groups();
+    state.crowd();
+    state.report(one_pull_each(two, 2000));
+    state.report(one_pull_each(one, FREE_ROWS));
 
     let max = (FREE_ROWS - 2000) / 2;
-    assert_eq!(of_first_group(&world).image_statistics, Allowance { used: max, max });
-    assert_eq!(of_first_group(&world).other_statistics.percent(), 0);
+    assert_eq!(of_first_group(&state).image_statistics, Allowance { used: max, max });
+    assert_eq!(of_first_group(&state).other_statistics.percent(), 0);
 
     for (days_later, percent) in [(1, 100), (7, 0)] {
-        world.now = TODAY.after(days_later).start();
-        world.report(one_pull_each(one, 0));
-        assert_eq!(of_first_group(&world).image_statistics.percent(), percent);
+        state.now = TODAY.after(days_later).start();
+        state.report(one_pull_each(one, 0));
+        assert_eq!(of_first_group(&state).image_statistics.percent(), percent);
     }
 }
 
 #[test]
 fn the_records_of_who_pulled_are_measured_against_the_limit_of_anonymous_clients() {
-    let (mut world, one, two) = two_groups();
+    let (mut state, one, two) = two_groups();
     let served = |registry: RegistryId| StatisticsRow {
         series: Series::Digests,
         digest: format!("sha256:{:064x}", 1).parse().ok(),
         ..pulled(TODAY, registry, "app:1", "token:ci", 1)
     };
-    world.report([served(one), served(two)]);
+    state.report([served(one), served(two)]);
 
     let max = (limits::PULLER_ROWS_MAX - 1) / 3;
-    assert_eq!(of_first_group(&world).pullers, Allowance { used: 1, max });
+    assert_eq!(of_first_group(&state).pullers, Allowance { used: 1, max });
 }
 
 #[test]
 fn the_configuration_is_measured_as_its_limit_measures_it() {
-    let (world, _, _) = two_groups();
-    let size = configuration_size(&world.rows, GroupId(1)).unwrap();
+    let (state, _, _) = two_groups();
+    let size = configuration_size(&state.rows, GroupId(1)).unwrap();
     assert!(0 < size.group && size.group < size.total, "{size:?}");
 
-    let allowances = read::allowances::of_all_groups(&world.rows).unwrap();
+    let allowances = read::allowances::of_all_groups(&state.rows).unwrap();
     assert_eq!(allowances.configuration, Allowance { used: size.total, max: limits::CONFIGURATION_MAX });
     assert_eq!(allowances.groups[0].configuration.used, size.group);
 }

@@ -28,37 +28,37 @@ fn confirmed(command: Command) -> Command {
 
 /// A registry of a group, and an upstream of another one.
 fn two_groups() -> (StateFixture, RegistryId, UpstreamId) {
-    let mut world = StateFixture::new();
-    let owner = world.registry("owners", "images");
-    let other = world.registry("others", "images");
-    let upstream = world.upstream(owner, "hub");
-    (world, other, upstream)
+    let mut state = StateFixture::new();
+    let owner = state.registry("owners", "images");
+    let other = state.registry("others", "images");
+    let upstream = state.upstream(owner, "hub");
+    (state, other, upstream)
 }
 
 #[test]
 fn neither_order_of_sharing_and_opening_gives_images_to_clients_without_a_token() {
-    let (mut world, registry, upstream) = two_groups();
-    world.propose(open(registry, true).within(QUOTA)).unwrap();
-    world.assert_refused(share(registry, upstream).within(QUOTA), Refusal::OpensSharedUpstream(upstream));
+    let (mut state, registry, upstream) = two_groups();
+    state.propose(open(registry, true).within(QUOTA)).unwrap();
+    state.assert_refused(share(registry, upstream).within(QUOTA), Refusal::OpensSharedUpstream(upstream));
 
-    world.propose(open(registry, false).within(QUOTA)).unwrap();
-    world.propose(share(registry, upstream).within(QUOTA)).unwrap();
-    world.assert_refused(open(registry, true).within(QUOTA), Refusal::OpensSharedUpstream(upstream));
+    state.propose(open(registry, false).within(QUOTA)).unwrap();
+    state.propose(share(registry, upstream).within(QUOTA)).unwrap();
+    state.assert_refused(open(registry, true).within(QUOTA), Refusal::OpensSharedUpstream(upstream));
 }
 
 #[test]
 fn an_admin_can_decide_it_for_the_address_and_account_of_that_time() {
-    let (mut world, registry, upstream) = two_groups();
-    world.propose(open(registry, true).within(QUOTA)).unwrap();
-    assert!(matches!(world.propose(confirmed(share(registry, upstream))), Ok(Outcome::Linked { .. })));
+    let (mut state, registry, upstream) = two_groups();
+    state.propose(open(registry, true).within(QUOTA)).unwrap();
+    assert!(matches!(state.propose(confirmed(share(registry, upstream))), Ok(Outcome::Linked { .. })));
     let update = |settings| Command::UpdateUpstream { id: upstream, settings, if_updated_at: None }.within(QUOTA);
     for settings in [anonymous_upstream("internal"), upstream_with_account("hub", 1, 1)] {
-        world.assert_refused(update(settings), Refusal::OpenElsewhere(registry));
+        state.assert_refused(update(settings), Refusal::OpenElsewhere(registry));
     }
-    world.propose(open(registry, false).within(QUOTA)).unwrap();
-    world.propose(update(upstream_with_account("hub", 1, 1))).unwrap();
-    world.propose(confirmed(open(registry, true))).unwrap();
-    world.propose(update(upstream_with_account("hub", 2, 2))).unwrap();
+    state.propose(open(registry, false).within(QUOTA)).unwrap();
+    state.propose(update(upstream_with_account("hub", 1, 1))).unwrap();
+    state.propose(confirmed(open(registry, true))).unwrap();
+    state.propose(update(upstream_with_account("hub", 2, 2))).unwrap();
 }
 
 fn command() -> impl Strategy<Value = Command> {
@@ -87,14 +87,14 @@ fn command() -> impl Strategy<Value = Command> {
 proptest! {
     #[test]
     fn no_sequence_of_commands_opens_an_upstream_of_another_group(commands in prop::collection::vec(command(), 1..40)) {
-        let mut world = StateFixture::new();
+        let mut state = StateFixture::new();
         for group in ["group1", "group2"] {
-            let registry = world.registry(group, "first");
-            world.upstream(registry, "first");
+            let registry = state.registry(group, "first");
+            state.upstream(registry, "first");
         }
         for command in commands {
-            let _ = world.propose(command.clone().within(QUOTA));
-            let configuration = world.configuration();
+            let _ = state.propose(command.clone().within(QUOTA));
+            let configuration = state.configuration();
             for link in &configuration.links {
                 let registry = configuration.registries.iter().find(|registry| registry.id == link.registry).unwrap();
                 let upstream = configuration.upstreams.iter().find(|upstream| upstream.id == link.upstream).unwrap();

@@ -27,8 +27,8 @@ const RUNNER: u64 = 2;
 const MINUTE: Duration = Duration::from_mins(1);
 
 /// Images are named by their manifest, such as `app/old`: the part before the slash is the repository.
-struct Gate {
-    world: StateFixture,
+struct CheckFixture {
+    state: StateFixture,
     group: GroupId,
     registry: RegistryId,
     upstream: UpstreamId,
@@ -42,20 +42,20 @@ fn repository(image: &str) -> &str {
     image.split_once('/').unwrap().0
 }
 
-impl Gate {
+impl CheckFixture {
     fn without_rule() -> Self {
-        let mut world = StateFixture::new();
-        world.now = Timestamp(0).after(DAY);
-        let registry = world.registry("1", "ci");
-        let upstream = world.upstream(registry, "a");
-        let group = world.upstream_row(upstream).group;
-        Self { world, group, registry, upstream }
+        let mut state = StateFixture::new();
+        state.now = Timestamp(0).after(DAY);
+        let registry = state.registry("1", "ci");
+        let upstream = state.upstream(registry, "a");
+        let group = state.upstream_row(upstream).group;
+        Self { state, group, registry, upstream }
     }
 
     fn new() -> Self {
-        let mut gate = Self::without_rule();
-        gate.add_rule();
-        gate
+        let mut checks = Self::without_rule();
+        checks.add_rule();
+        checks
     }
 
     fn add_rule(&mut self) {
@@ -64,21 +64,21 @@ impl Gate {
 
     fn set_rules(&mut self, rules: &[&str]) {
         self.wait(MINUTE);
-        let if_rules = self.world.configuration().groups.remove(0).rules;
+        let if_rules = self.state.configuration().groups.remove(0).rules;
         let rules = GroupRules::new(rules.iter().map(|rule| rule.parse().unwrap()).collect()).unwrap();
-        self.world
+        self.state
             .propose(Command::ChangeRules { group: self.group, rules, unpinned: GroupRules::default(), if_rules })
             .unwrap();
     }
 
     fn wait(&mut self, time: Duration) {
-        self.world.now = self.world.now.after(time);
+        self.state.now = self.state.now.after(time);
     }
 
     /// Moves the tag `1` to an image.
     fn publish(&mut self, image: &str) {
         self.wait(MINUTE);
-        self.world.pull_index(&tag(self.upstream, repository(image), "1"), image.as_bytes(), &[]);
+        self.state.pull_index(&tag(self.upstream, repository(image), "1"), image.as_bytes(), &[]);
     }
 
     fn serve(&mut self, image: &str) {
@@ -90,10 +90,10 @@ impl Gate {
             digest: Some(digest(image)),
             tag: "1".parse().ok(),
             account: Some("token:ci".to_owned()),
-            counts: Counts { pulls: 1, last_pulled_at: Some(self.world.now), ..Counts::default() },
+            counts: Counts { pulls: 1, last_pulled_at: Some(self.state.now), ..Counts::default() },
             ..StatisticsRow::default()
         };
-        self.world.propose(Command::RecordStatistics(vec![row])).unwrap();
+        self.state.propose(Command::RecordStatistics(vec![row])).unwrap();
     }
 
     fn queue(&mut self, image: &str, priority: CheckPriority) {
@@ -122,7 +122,7 @@ impl Gate {
         let request = CheckRequest {
             group: self.group,
             check: CHECK.parse().unwrap(),
-            name: self.world.upstream_row(self.upstream).full_name(self.group, &repository(image).parse().unwrap()),
+            name: self.state.upstream_row(self.upstream).full_name(self.group, &repository(image).parse().unwrap()),
             digest: digest(image),
             registry: self.registry,
             upstream: self.upstream,
@@ -131,12 +131,12 @@ impl Gate {
             priority,
             clients: vec![client],
         };
-        self.world.propose(Command::QueueChecks(vec![request]))
+        self.state.propose(Command::QueueChecks(vec![request]))
     }
 
     fn claim(&mut self, worker: &str) -> Option<CheckClaim> {
         let claim = Command::ClaimCheck { group: self.group, check: CHECK.parse().unwrap(), worker: worker.to_owned() };
-        let Ok(Outcome::CheckClaimed(run)) = self.world.propose(claim) else { panic!("a claim is never refused") };
+        let Ok(Outcome::CheckClaimed(run)) = self.state.propose(claim) else { panic!("a claim is never refused") };
         run.map(|run| CheckClaim::new(run.key(), run.claimed_by.unwrap()))
     }
 
@@ -144,7 +144,7 @@ impl Gate {
     fn report(&mut self, claim: CheckClaim, result: Result<&[&str], &[&str]>) -> Result<Outcome, Refusal> {
         let (Ok(ids) | Err(ids)) = result;
         let findings = ids.iter().map(|id| Finding { id: (*id).to_owned(), severity: Severity::Unknown });
-        self.world.propose(Command::ReportCheck(CheckReport {
+        self.state.propose(Command::ReportCheck(CheckReport {
             claim,
             has_passed: result.is_ok(),
             output: String::new(),
@@ -175,7 +175,7 @@ impl Gate {
 
     fn run(&self, image: &str) -> CheckRun {
         let query = AnyQuery::Checks(ChecksQuery { group: self.group, digests: vec![digest(image)] });
-        let Ok(AnyAnswer::Checks(mut page)) = query::run(&self.world.rows, &query, self.world.revision) else {
+        let Ok(AnyAnswer::Checks(mut page)) = query::run(&self.state.rows, &query, self.state.revision) else {
             panic!()
         };
         page.runs.remove(0)
@@ -187,158 +187,158 @@ impl Gate {
 
     fn void(&mut self, worker: &str) {
         let void = VoidResults { group: self.group, check: None, worker: Some(worker.to_owned()), after: None };
-        self.world.propose(Command::VoidResults(void)).unwrap();
+        self.state.propose(Command::VoidResults(void)).unwrap();
     }
 }
 
 #[test]
 fn repositories_take_turns() {
-    let mut gate = Gate::new();
+    let mut checks = CheckFixture::new();
     for image in ["slow/1", "slow/2", "slow/3", "slow/4", "web/1", "app/1"] {
-        gate.wait(MINUTE);
-        gate.queue(image, CheckPriority::Refused);
+        checks.wait(MINUTE);
+        checks.queue(image, CheckPriority::Refused);
     }
 
     for image in ["app/1", "slow/1", "web/1", "slow/2", "slow/3"] {
-        gate.finish(image, Ok(&[]));
+        checks.finish(image, Ok(&[]));
     }
 }
 
 #[test]
 fn clients_take_turns_even_if_one_only_waits_for_the_update_of_a_tag() {
-    let mut gate = Gate::new();
-    gate.crawl(5);
-    gate.queue_for(RUNNER, "updated/1", CheckPriority::Requested).unwrap();
-    gate.queue_for(RUNNER, "web/1", CheckPriority::Refused).unwrap();
+    let mut checks = CheckFixture::new();
+    checks.crawl(5);
+    checks.queue_for(RUNNER, "updated/1", CheckPriority::Requested).unwrap();
+    checks.queue_for(RUNNER, "web/1", CheckPriority::Refused).unwrap();
 
-    assert_eq!(gate.work(5), ["junk00/1", "web/1", "junk01/1", "updated/1", "junk02/1"].map(digest));
+    assert_eq!(checks.work(5), ["junk00/1", "web/1", "junk01/1", "updated/1", "junk02/1"].map(digest));
 }
 
 #[test]
 fn a_client_cannot_delay_an_image_by_asking_for_it_too() {
-    let mut gate = Gate::new();
-    gate.crawl(5);
+    let mut checks = CheckFixture::new();
+    checks.crawl(5);
     for client in [CRAWLER, RUNNER, CRAWLER] {
-        gate.queue_for(client, "web/1", CheckPriority::Refused).unwrap();
+        checks.queue_for(client, "web/1", CheckPriority::Refused).unwrap();
     }
 
-    assert_eq!(gate.work(6)[1], digest("web/1"));
-    assert_eq!(gate.claim(WORKER), None, "the image is checked once");
+    assert_eq!(checks.work(6)[1], digest("web/1"));
+    assert_eq!(checks.claim(WORKER), None, "the image is checked once");
 }
 
 #[test]
 fn refused_pulls_do_not_starve_first_checks_and_those_do_not_starve_rescans() {
-    let mut gate = Gate::new();
-    gate.queue("old/1", CheckPriority::Background);
-    gate.finish("old/1", Ok(&[]));
-    gate.wait(2 * DAY);
+    let mut checks = CheckFixture::new();
+    checks.queue("old/1", CheckPriority::Background);
+    checks.finish("old/1", Ok(&[]));
+    checks.wait(2 * DAY);
     for number in 0..10 {
-        gate.queue(&format!("first{number}/1"), CheckPriority::Background);
+        checks.queue(&format!("first{number}/1"), CheckPriority::Background);
     }
-    gate.crawl(10);
+    checks.crawl(10);
 
-    let order = gate.work(21);
+    let order = checks.work(21);
     assert_eq!([&order[9], &order[18]], [&digest("first0/1"), &digest("old/1")]);
 }
 
 #[test]
 fn in_a_full_group_a_short_queue_displaces_a_long_one() {
-    let mut gate = Gate::new();
-    gate.crawl(12);
-    gate.world.propose(Command::LimitFacts { group: gate.group, limit: 12, after: None }).unwrap();
-    gate.queue_for(RUNNER, "junk11/1", CheckPriority::Refused).unwrap();
+    let mut checks = CheckFixture::new();
+    checks.crawl(12);
+    checks.state.propose(Command::LimitFacts { group: checks.group, limit: 12, after: None }).unwrap();
+    checks.queue_for(RUNNER, "junk11/1", CheckPriority::Refused).unwrap();
 
     let full = Err(Refusal::TooManyDigests(12));
-    assert_eq!(gate.queue_for(CRAWLER, "more/1", CheckPriority::Refused), full);
-    assert_eq!(gate.queue_for(RUNNER, "web/1", CheckPriority::Refused), Ok(Outcome::Done));
-    assert_eq!(gate.queue_for(RUNNER, "web/2", CheckPriority::Refused), full, "others want what is left to displace");
+    assert_eq!(checks.queue_for(CRAWLER, "more/1", CheckPriority::Refused), full);
+    assert_eq!(checks.queue_for(RUNNER, "web/1", CheckPriority::Refused), Ok(Outcome::Done));
+    assert_eq!(checks.queue_for(RUNNER, "web/2", CheckPriority::Refused), full, "others want what is left to displace");
 
-    let order = gate.work(12);
+    let order = checks.work(12);
     assert!(order[..4].contains(&digest("web/1")) && !order.contains(&digest("junk10/1")));
 }
 
 #[test]
 fn a_worker_that_extends_its_claim_keeps_the_run() {
-    let mut gate = Gate::new();
-    gate.queue("app/1", CheckPriority::Refused);
-    let claim = gate.claim(WORKER).unwrap();
-    gate.wait(CLAIM / 2);
-    gate.world.propose(Command::ExtendClaim(claim)).unwrap();
+    let mut checks = CheckFixture::new();
+    checks.queue("app/1", CheckPriority::Refused);
+    let claim = checks.claim(WORKER).unwrap();
+    checks.wait(CLAIM / 2);
+    checks.state.propose(Command::ExtendClaim(claim)).unwrap();
 
-    gate.wait(CLAIM / 2);
-    assert_eq!(gate.claim("other"), None);
+    checks.wait(CLAIM / 2);
+    assert_eq!(checks.claim("other"), None);
 }
 
 #[test]
 fn the_retry_for_a_refused_pull_precedes_first_checks_and_rescans() {
-    let mut gate = Gate::new();
-    gate.queue("old/1", CheckPriority::Background);
-    gate.finish("old/1", Ok(&[]));
-    gate.wait(2 * DAY);
-    gate.queue("background/1", CheckPriority::Background);
-    gate.queue("fallback/1", CheckPriority::Requested);
-    gate.queue("refused/1", CheckPriority::Refused);
+    let mut checks = CheckFixture::new();
+    checks.queue("old/1", CheckPriority::Background);
+    checks.finish("old/1", Ok(&[]));
+    checks.wait(2 * DAY);
+    checks.queue("background/1", CheckPriority::Background);
+    checks.queue("fallback/1", CheckPriority::Requested);
+    checks.queue("refused/1", CheckPriority::Refused);
 
-    gate.finish("refused/1", Err(&[]));
-    gate.wait(MINUTE);
+    checks.finish("refused/1", Err(&[]));
+    checks.wait(MINUTE);
     for image in ["refused/1", "fallback/1", "background/1", "old/1"] {
-        gate.finish(image, Ok(&[]));
+        checks.finish(image, Ok(&[]));
     }
-    assert_eq!(gate.claim(WORKER), None);
+    assert_eq!(checks.claim(WORKER), None);
 }
 
 #[test]
 fn only_the_worker_that_holds_the_claim_can_report() {
-    let mut gate = Gate::new();
-    gate.queue("app/1", CheckPriority::Refused);
-    let first = gate.claim(WORKER).unwrap();
+    let mut checks = CheckFixture::new();
+    checks.queue("app/1", CheckPriority::Refused);
+    let first = checks.claim(WORKER).unwrap();
     let forged = CheckClaim { worker: "thief".to_owned(), ..first.clone() };
-    assert_eq!(gate.report(forged, Ok(&[])), Err(Refusal::NoCheckRun));
+    assert_eq!(checks.report(forged, Ok(&[])), Err(Refusal::NoCheckRun));
 
-    gate.wait(CLAIM);
-    let second = gate.claim("other").unwrap();
-    assert_eq!(gate.report(first, Ok(&[])), Err(Refusal::NoCheckRun));
-    assert!(gate.report(second.clone(), Err(&[])).is_ok());
-    assert_eq!(gate.report(second, Ok(&[])), Err(Refusal::NoCheckRun));
+    checks.wait(CLAIM);
+    let second = checks.claim("other").unwrap();
+    assert_eq!(checks.report(first, Ok(&[])), Err(Refusal::NoCheckRun));
+    assert!(checks.report(second.clone(), Err(&[])).is_ok());
+    assert_eq!(checks.report(second, Ok(&[])), Err(Refusal::NoCheckRun));
 }
 
 #[test]
 fn a_claim_with_a_malformed_name_or_digest_is_refused() {
-    let mut gate = Gate::new();
-    gate.queue("app/1", CheckPriority::Refused);
-    let claim = gate.claim(WORKER).unwrap();
+    let mut checks = CheckFixture::new();
+    checks.queue("app/1", CheckPriority::Refused);
+    let claim = checks.claim(WORKER).unwrap();
 
     for text in ["", "Not valid\0"] {
         let with_name = CheckClaim { name: text.to_owned(), ..claim.clone() };
         let with_digest = CheckClaim { digest: text.to_owned(), ..claim.clone() };
-        assert_eq!(gate.report(with_name, Ok(&[])), Err(Refusal::NoCheckRun));
-        assert_eq!(gate.report(with_digest, Ok(&[])), Err(Refusal::NoCheckRun));
+        assert_eq!(checks.report(with_name, Ok(&[])), Err(Refusal::NoCheckRun));
+        assert_eq!(checks.report(with_digest, Ok(&[])), Err(Refusal::NoCheckRun));
     }
 }
 
 #[test]
 fn a_finding_that_is_newer_than_the_scan_of_the_baseline_has_the_baseline_scanned_again() {
-    let mut gate = Gate::new();
-    gate.publish_and_scan("app/old", Ok(&[]));
-    gate.publish_and_scan("app/new", Err(&["CVE-1"]));
-    assert!(!gate.is_admitted("app/new"));
+    let mut checks = CheckFixture::new();
+    checks.publish_and_scan("app/old", Ok(&[]));
+    checks.publish_and_scan("app/new", Err(&["CVE-1"]));
+    assert!(!checks.is_admitted("app/new"));
 
-    gate.finish("app/old", Err(&["CVE-1", "CVE-2"]));
-    assert!(gate.is_admitted("app/new"));
-    assert!(!gate.run("app/new").admits(Some(&"2".parse().unwrap())));
+    checks.finish("app/old", Err(&["CVE-1", "CVE-2"]));
+    assert!(checks.is_admitted("app/new"));
+    assert!(!checks.run("app/new").admits(Some(&"2".parse().unwrap())));
 }
 
 #[test]
 fn a_finding_that_was_fixed_may_not_return() {
-    let mut gate = Gate::new();
-    gate.publish_and_scan("app/old", Ok(&["CVE-1", "CVE-2"]));
-    gate.publish_and_scan("app/better", Err(&["CVE-1"]));
-    gate.publish_and_scan("app/worse", Err(&["CVE-1", "CVE-2"]));
-    gate.finish("app/better", Err(&["CVE-1"]));
+    let mut checks = CheckFixture::new();
+    checks.publish_and_scan("app/old", Ok(&["CVE-1", "CVE-2"]));
+    checks.publish_and_scan("app/better", Err(&["CVE-1"]));
+    checks.publish_and_scan("app/worse", Err(&["CVE-1", "CVE-2"]));
+    checks.finish("app/better", Err(&["CVE-1"]));
 
-    assert!(gate.is_admitted("app/better") && !gate.is_admitted("app/worse"));
-    assert_eq!(gate.run("app/worse").failure().unwrap(), "CVE-2");
-    assert_eq!(gate.claim(WORKER), None);
+    assert!(checks.is_admitted("app/better") && !checks.is_admitted("app/worse"));
+    assert_eq!(checks.run("app/worse").failure().unwrap(), "CVE-2");
+    assert_eq!(checks.claim(WORKER), None);
 }
 
 #[test]
@@ -347,85 +347,86 @@ fn an_empty_or_truncated_report_is_never_accepted() {
     let many: Vec<&str> = ids.iter().map(String::as_str).collect();
 
     for findings in [&[][..], &many] {
-        let mut gate = Gate::new();
-        gate.publish_and_scan("app/old", Ok(&many));
-        gate.publish_and_scan("app/new", Err(findings));
-        assert!(!gate.is_admitted("app/new"));
+        let mut checks = CheckFixture::new();
+        checks.publish_and_scan("app/old", Ok(&many));
+        checks.publish_and_scan("app/new", Err(findings));
+        assert!(!checks.is_admitted("app/new"));
     }
 }
 
 #[test]
 fn a_scanner_that_fails_without_findings_leaves_the_last_scan() {
-    let mut gate = Gate::new();
-    gate.publish_and_scan("app/old", Ok(&["CVE-1"]));
-    gate.wait(DAY);
-    gate.finish("app/old", Err(&[]));
+    let mut checks = CheckFixture::new();
+    checks.publish_and_scan("app/old", Ok(&["CVE-1"]));
+    checks.wait(DAY);
+    checks.finish("app/old", Err(&[]));
 
-    gate.publish_and_scan("app/new", Err(&["CVE-1"]));
-    assert!(gate.is_admitted("app/new"));
+    checks.publish_and_scan("app/new", Err(&["CVE-1"]));
+    assert!(checks.is_admitted("app/new"));
 }
 
 #[test]
 fn only_an_image_that_was_served_before_the_rule_is_its_own_baseline() {
-    let mut gate = Gate::without_rule();
-    gate.publish("served/1");
-    gate.serve("served/1");
-    gate.publish("cached/1");
-    gate.add_rule();
+    let mut checks = CheckFixture::without_rule();
+    checks.publish("served/1");
+    checks.serve("served/1");
+    checks.publish("cached/1");
+    checks.add_rule();
     // A team that is exempt from the check pulls this one.
-    gate.publish("later/1");
-    gate.serve("later/1");
+    checks.publish("later/1");
+    checks.serve("later/1");
 
     for (image, is_admitted) in [("served/1", true), ("cached/1", false), ("later/1", false)] {
-        gate.queue(image, CheckPriority::Background);
-        gate.finish(image, Err(&["CVE-1"]));
-        assert_eq!(gate.is_admitted(image), is_admitted, "{image}");
+        checks.queue(image, CheckPriority::Background);
+        checks.finish(image, Err(&["CVE-1"]));
+        assert_eq!(checks.is_admitted(image), is_admitted, "{image}");
     }
 }
 
 #[test]
 fn voiding_a_token_keeps_the_passes_that_another_has_confirmed() {
-    let mut gate = Gate::new();
-    gate.publish_and_scan("app/honest", Ok(&[]));
-    gate.wait(DAY);
-    gate.finish_as("thief", "app/honest", Ok(&["CVE-1"]));
+    let mut checks = CheckFixture::new();
+    checks.publish_and_scan("app/honest", Ok(&[]));
+    checks.wait(DAY);
+    checks.finish_as("thief", "app/honest", Ok(&["CVE-1"]));
     // The forged findings make this image look like no regression.
-    gate.publish_and_scan("app/bad", Err(&["CVE-1"]));
-    gate.queue("other/bad", CheckPriority::Refused);
-    gate.finish_as("thief", "other/bad", Ok(&[]));
-    let admitted = |gate: &Gate| ["app/honest", "app/bad", "other/bad"].map(|image| gate.is_admitted(image));
-    assert_eq!(admitted(&gate), [true, true, true]);
+    checks.publish_and_scan("app/bad", Err(&["CVE-1"]));
+    checks.queue("other/bad", CheckPriority::Refused);
+    checks.finish_as("thief", "other/bad", Ok(&[]));
+    let admitted =
+        |checks: &CheckFixture| ["app/honest", "app/bad", "other/bad"].map(|image| checks.is_admitted(image));
+    assert_eq!(admitted(&checks), [true, true, true]);
 
-    gate.void("thief");
-    assert_eq!(admitted(&gate), [true, false, false]);
-    assert_eq!(std::iter::from_fn(|| gate.claim(WORKER)).count(), 3);
+    checks.void("thief");
+    assert_eq!(admitted(&checks), [true, false, false]);
+    assert_eq!(std::iter::from_fn(|| checks.claim(WORKER)).count(), 3);
 }
 
 #[test]
 fn voiding_calls_for_a_backup_if_it_removes_a_result() {
-    let mut gate = Gate::new();
-    gate.publish_and_scan("app/1", Ok(&[]));
-    let before = gate.world.configuration().last_revocation;
+    let mut checks = CheckFixture::new();
+    checks.publish_and_scan("app/1", Ok(&[]));
+    let before = checks.state.configuration().last_revocation;
 
-    gate.void("other");
-    assert_eq!(gate.world.configuration().last_revocation, before);
-    gate.void(WORKER);
-    assert_eq!(gate.world.configuration().last_revocation, gate.world.revision);
+    checks.void("other");
+    assert_eq!(checks.state.configuration().last_revocation, before);
+    checks.void(WORKER);
+    assert_eq!(checks.state.configuration().last_revocation, checks.state.revision);
 }
 
 /// Whether an image is admitted that a client has pulled under the rules `first`, after the rules have changed in `steps`.
 fn is_admitted_after(first: &[&str], steps: &[&[&str]]) -> bool {
-    let mut gate = Gate::without_rule();
-    gate.set_rules(first);
-    gate.publish_and_scan("app/bad", Err(&["CVE-1"]));
-    gate.serve("app/bad");
-    assert!(!gate.is_admitted("app/bad"), "{first:?}");
+    let mut checks = CheckFixture::without_rule();
+    checks.set_rules(first);
+    checks.publish_and_scan("app/bad", Err(&["CVE-1"]));
+    checks.serve("app/bad");
+    assert!(!checks.is_admitted("app/bad"), "{first:?}");
 
     for rules in steps {
-        gate.set_rules(rules);
+        checks.set_rules(rules);
     }
-    gate.queue("app/bad", CheckPriority::Refused);
-    gate.is_admitted("app/bad")
+    checks.queue("app/bad", CheckPriority::Refused);
+    checks.is_admitted("app/bad")
 }
 
 #[test]
@@ -456,46 +457,50 @@ fn a_gate_that_was_off_begins_anew() {
 
 #[test]
 fn a_released_image_is_the_baseline_of_its_rebuild() {
-    let mut gate = Gate::new();
-    gate.publish_and_scan("app/first", Err(&["CVE-1", "CVE-2"]));
-    let name = Some(gate.run("app/first").name);
+    let mut checks = CheckFixture::new();
+    checks.publish_and_scan("app/first", Err(&["CVE-1", "CVE-2"]));
+    let name = Some(checks.run("app/first").name);
     let release = Verdict { name, ..Verdict::new(VerdictKind::Released, Digest::sha256(b"app/first")) };
-    gate.world
-        .propose(Command::ChangeVerdicts { group: Some(gate.group), add: vec![release], remove: vec![] })
+    checks
+        .state
+        .propose(Command::ChangeVerdicts { group: Some(checks.group), add: vec![release], remove: vec![] })
         .unwrap();
 
-    gate.publish_and_scan("app/better", Err(&["CVE-1"]));
-    assert!(gate.is_admitted("app/better"));
+    checks.publish_and_scan("app/better", Err(&["CVE-1"]));
+    assert!(checks.is_admitted("app/better"));
 }
 
 #[test]
 fn an_image_that_a_person_has_accepted_is_no_baseline() {
-    let mut gate = Gate::new();
-    gate.publish_and_scan("app/first", Err(&["CVE-1", "CVE-2"]));
-    let name = Some(gate.run("app/first").name);
+    let mut checks = CheckFixture::new();
+    checks.publish_and_scan("app/first", Err(&["CVE-1", "CVE-2"]));
+    let name = Some(checks.run("app/first").name);
     let accept = Verdict { name, ..Verdict::new(VerdictKind::Accepted, Digest::sha256(b"app/first")) };
-    gate.world.propose(Command::ChangeVerdicts { group: Some(gate.group), add: vec![accept], remove: vec![] }).unwrap();
+    checks
+        .state
+        .propose(Command::ChangeVerdicts { group: Some(checks.group), add: vec![accept], remove: vec![] })
+        .unwrap();
 
-    gate.publish_and_scan("app/better", Err(&["CVE-1"]));
-    assert!(!gate.is_admitted("app/better"));
+    checks.publish_and_scan("app/better", Err(&["CVE-1"]));
+    assert!(!checks.is_admitted("app/better"));
 }
 
 #[test]
 fn repeated_pulls_of_a_vulnerable_image_do_not_delay_new_images() {
-    let mut gate = Gate::new();
-    gate.publish_and_scan("bad/1", Err(&["CVE-1"]));
-    gate.wait(10 * MINUTE);
-    gate.queue("bad/1", CheckPriority::Refused);
-    gate.queue("web/1", CheckPriority::Requested);
+    let mut checks = CheckFixture::new();
+    checks.publish_and_scan("bad/1", Err(&["CVE-1"]));
+    checks.wait(10 * MINUTE);
+    checks.queue("bad/1", CheckPriority::Refused);
+    checks.queue("web/1", CheckPriority::Requested);
 
-    gate.finish("web/1", Ok(&[]));
-    gate.finish("bad/1", Ok(&[]));
+    checks.finish("web/1", Ok(&[]));
+    checks.finish("bad/1", Ok(&[]));
 }
 
 #[test]
 fn a_run_whose_registry_is_deleted_is_not_given_to_a_worker() {
-    let mut gate = Gate::new();
-    gate.queue("app/1", CheckPriority::Refused);
-    gate.world.propose(Command::DeleteRegistry(gate.registry)).unwrap();
-    assert_eq!(gate.claim(WORKER), None);
+    let mut checks = CheckFixture::new();
+    checks.queue("app/1", CheckPriority::Refused);
+    checks.state.propose(Command::DeleteRegistry(checks.registry)).unwrap();
+    assert_eq!(checks.claim(WORKER), None);
 }

@@ -22,7 +22,7 @@ use roadstead_state::table::{DIGEST_FACTS, TableId};
 use crate::state_fixture::{StateFixture, by_digest, tag};
 
 struct Repository {
-    world: StateFixture,
+    state: StateFixture,
     group: GroupId,
     registry: RegistryId,
     upstream: UpstreamId,
@@ -31,17 +31,17 @@ struct Repository {
 
 impl Repository {
     fn new() -> Self {
-        let mut world = StateFixture::new();
-        world.now = Timestamp(0).after(DAY);
-        let registry = world.registry("1", "ci");
-        let upstream = world.upstream(registry, "a");
-        let row = world.upstream_row(upstream);
+        let mut state = StateFixture::new();
+        state.now = Timestamp(0).after(DAY);
+        let registry = state.registry("1", "ci");
+        let upstream = state.upstream(registry, "a");
+        let row = state.upstream_row(upstream);
         let none = GroupRules::default();
         let rules = GroupRules::new(vec!["require ** passes signed".parse().unwrap()]).unwrap();
-        world
+        state
             .propose(Command::ChangeRules { group: row.group, rules, unpinned: none.clone(), if_rules: none })
             .unwrap();
-        Self { world, group: row.group, registry, upstream, name: row.full_name(row.group, &"app".parse().unwrap()) }
+        Self { state, group: row.group, registry, upstream, name: row.full_name(row.group, &"app".parse().unwrap()) }
     }
 
     fn request(&self, manifest: &[u8]) -> CheckRequest {
@@ -65,14 +65,14 @@ impl Repository {
 
     /// Returns the changes that gateways are told.
     fn pass(&mut self, manifest: &[u8]) -> Vec<Changed> {
-        self.world.propose(self.queue(manifest)).unwrap();
+        self.state.propose(self.queue(manifest)).unwrap();
         let claim = CheckClaim::new(self.request(manifest).key(), "signer".to_owned());
         let take =
             Command::ClaimCheck { group: self.group, check: "signed".parse().unwrap(), worker: claim.worker.clone() };
-        self.world.propose(take).unwrap();
+        self.state.propose(take).unwrap();
 
         let report = CheckReport { claim, has_passed: true, output: String::new(), findings: None, interval: DAY };
-        self.world.apply(Command::ReportCheck(report)).changes.into_iter().map(|change| change.kind).collect()
+        self.state.apply(Command::ReportCheck(report)).changes.into_iter().map(|change| change.kind).collect()
     }
 
     fn serve(&mut self, manifest: &[u8]) {
@@ -84,15 +84,15 @@ impl Repository {
             digest: Some(Digest::sha256(manifest)),
             tag: "nightly".parse().ok(),
             account: Some("token:ci".to_owned()),
-            counts: Counts { pulls: 1, last_pulled_at: Some(self.world.now), ..Counts::default() },
+            counts: Counts { pulls: 1, last_pulled_at: Some(self.state.now), ..Counts::default() },
             ..StatisticsRow::default()
         };
-        self.world.propose(Command::RecordStatistics(vec![row])).unwrap();
+        self.state.propose(Command::RecordStatistics(vec![row])).unwrap();
     }
 
     fn sweep_after(&mut self, time: Duration) {
-        self.world.now = self.world.now.after(time);
-        while let Ok(Outcome::Swept { is_complete: false, .. }) = self.world.propose(Command::Sweep(self.world.now)) {}
+        self.state.now = self.state.now.after(time);
+        while let Ok(Outcome::Swept { is_complete: false, .. }) = self.state.propose(Command::Sweep(self.state.now)) {}
     }
 
     /// Whether the manifest or one of its indexes has a pass.
@@ -106,18 +106,18 @@ impl Repository {
             with_lineage: true,
             with_platforms: false,
         };
-        let page = read::facts::search(&self.world.rows, &query, self.world.revision).unwrap();
+        let page = read::facts::search(&self.state.rows, &query, self.state.revision).unwrap();
         page.facts.iter().any(|facts| !facts.passed.is_empty())
     }
 
     fn in_use(&self) -> Vec<Digest> {
         let query =
-            InUseQuery { group: self.group, name: None, now: self.world.now, with_platforms: false, after: None };
-        read::facts::in_use(&self.world.rows, &query).unwrap().images.iter().map(|image| image.facts.digest).collect()
+            InUseQuery { group: self.group, name: None, now: self.state.now, with_platforms: false, after: None };
+        read::facts::in_use(&self.state.rows, &query).unwrap().images.iter().map(|image| image.facts.digest).collect()
     }
 
     fn limit(&mut self, limit: u64) {
-        self.world.propose(Command::LimitFacts { group: self.group, limit, after: None }).unwrap();
+        self.state.propose(Command::LimitFacts { group: self.group, limit, after: None }).unwrap();
     }
 }
 
@@ -131,10 +131,10 @@ fn a_pass_is_announced_without_a_change_of_the_configuration() {
 fn an_evicted_index_covers_its_platform_for_as_long_as_that_is_in_use() {
     let mut app = Repository::new();
     let index = by_digest(app.upstream, "app", b"index");
-    app.world.pull_index(&index, b"index", &[b"platform"]);
+    app.state.pull_index(&index, b"index", &[b"platform"]);
     app.pass(b"index");
     app.serve(b"platform");
-    app.world.propose(Command::PurgeEntry(index)).unwrap();
+    app.state.propose(Command::PurgeEntry(index)).unwrap();
 
     app.sweep_after(80 * DAY);
     app.serve(b"platform");
@@ -144,13 +144,13 @@ fn an_evicted_index_covers_its_platform_for_as_long_as_that_is_in_use() {
 
     app.sweep_after(11 * DAY);
     assert!(!app.is_covered(b"platform"));
-    assert_eq!([TableId::DigestFacts, TableId::Checks].map(|table| app.world.rows_in(table)), [0, 0]);
+    assert_eq!([TableId::DigestFacts, TableId::Checks].map(|table| app.state.rows_in(table)), [0, 0]);
 }
 
 #[test]
 fn a_cached_image_keeps_its_pass_although_it_is_not_in_use() {
     let mut app = Repository::new();
-    app.world.pull(&by_digest(app.upstream, "app", b"image"), b"image", ContentKind::Manifest);
+    app.state.pull(&by_digest(app.upstream, "app", b"image"), b"image", ContentKind::Manifest);
     app.pass(b"image");
     app.sweep_after(200 * DAY);
     assert!(app.is_covered(b"image") && app.in_use().is_empty());
@@ -161,8 +161,8 @@ fn a_digest_remembers_the_tag_under_which_it_was_served() {
     let mut app = Repository::new();
     app.serve(b"image");
 
-    let query = InUseQuery { group: app.group, name: None, now: app.world.now, with_platforms: false, after: None };
-    let images = read::facts::in_use(&app.world.rows, &query).unwrap().images;
+    let query = InUseQuery { group: app.group, name: None, now: app.state.now, with_platforms: false, after: None };
+    let images = read::facts::in_use(&app.state.rows, &query).unwrap().images;
     assert_eq!(images[0].facts.tags, ["nightly".parse().unwrap()]);
 }
 
@@ -171,17 +171,17 @@ fn an_index_is_recalled_even_if_there_is_no_room_for_its_platforms() {
     let mut app = Repository::new();
     let platforms: Vec<[u8; 1]> = (0..100).map(|number| [number]).collect();
     let listed: Vec<&[u8]> = platforms.iter().map(<[u8; 1]>::as_slice).collect();
-    app.world.pull_index(&by_digest(app.upstream, "app", b"index"), b"index", &listed);
+    app.state.pull_index(&by_digest(app.upstream, "app", b"index"), b"index", &listed);
 
     let mut recall_within = |per_group| {
         let add = vec![Verdict::new(VerdictKind::Recalled, Digest::sha256(b"index"))];
         let command = Box::new(Command::ChangeVerdicts { group: Some(app.group), add, remove: Vec::new() });
         let quota = ConfigurationQuota { per_group, total: 1 << 20 };
-        app.world
+        app.state
             .propose(Command::Within { quota, open_shared_upstreams: false, if_unchanged_since: None, command })
             .unwrap();
 
-        let verdicts = app.world.configuration().verdicts;
+        let verdicts = app.state.configuration().verdicts;
         (
             verdicts.iter().filter(|verdict| !verdict.is_marker()).count(),
             verdicts.iter().any(|verdict| verdict.is_incomplete),
@@ -194,24 +194,24 @@ fn an_index_is_recalled_even_if_there_is_no_room_for_its_platforms() {
 impl Repository {
     fn recall(&mut self, content: &[u8]) {
         let add = vec![Verdict::new(VerdictKind::Recalled, Digest::sha256(content))];
-        self.world.propose(Command::ChangeVerdicts { group: Some(self.group), add, remove: Vec::new() }).unwrap();
+        self.state.propose(Command::ChangeVerdicts { group: Some(self.group), add, remove: Vec::new() }).unwrap();
     }
 
     fn is_recalled(&self, content: &[u8]) -> bool {
-        self.world.configuration().verdicts.iter().any(|verdict| verdict.digest == Digest::sha256(content))
+        self.state.configuration().verdicts.iter().any(|verdict| verdict.digest == Digest::sha256(content))
     }
 }
 
 #[test]
 fn a_recall_follows_an_inner_index_that_is_cached_later_and_marks_a_tag_with_the_same_platform() {
     let mut app = Repository::new();
-    app.world.pull_index(&tag(app.upstream, "app", "1"), b"outer", &[b"inner", b"shared"]);
-    app.world.now = app.world.now.after(DAY);
-    app.world.pull_index(&tag(app.upstream, "app", "latest"), b"twin", &[b"shared"]);
+    app.state.pull_index(&tag(app.upstream, "app", "1"), b"outer", &[b"inner", b"shared"]);
+    app.state.now = app.state.now.after(DAY);
+    app.state.pull_index(&tag(app.upstream, "app", "latest"), b"twin", &[b"shared"]);
 
     app.recall(b"outer");
     assert!(app.is_recalled(b"inner") && app.is_recalled(b"twin") && !app.is_recalled(b"deep"));
-    app.world.pull_index(&by_digest(app.upstream, "app", b"inner"), b"inner", &[b"deep"]);
+    app.state.pull_index(&by_digest(app.upstream, "app", b"inner"), b"inner", &[b"deep"]);
     assert!(app.is_recalled(b"deep"));
 }
 
@@ -219,11 +219,11 @@ fn a_recall_follows_an_inner_index_that_is_cached_later_and_marks_a_tag_with_the
 fn the_recall_of_one_platform_never_spreads_to_the_others() {
     let mut app = Repository::new();
     let entry = tag(app.upstream, "app", "1");
-    app.world.pull_index(&entry, b"index", &[b"amd64", b"arm64"]);
-    app.world.pull_index(&by_digest(app.upstream, "app", b"amd64"), b"amd64", &[]);
+    app.state.pull_index(&entry, b"index", &[b"amd64", b"arm64"]);
+    app.state.pull_index(&by_digest(app.upstream, "app", b"amd64"), b"amd64", &[]);
 
     app.recall(b"amd64");
-    app.world.pull_index(&entry, b"index", &[b"amd64", b"arm64"]);
+    app.state.pull_index(&entry, b"index", &[b"amd64", b"arm64"]);
     assert!(app.is_recalled(b"index") && !app.is_recalled(b"arm64"));
 }
 
@@ -231,23 +231,23 @@ fn the_recall_of_one_platform_never_spreads_to_the_others() {
 fn a_confirmation_is_recorded_in_the_facts_of_the_digest() {
     let mut app = Repository::new();
     let (entry, digest) = (tag(app.upstream, "app", "1"), Digest::sha256(b"index"));
-    app.world.pull_index(&entry, b"index", &[]);
-    app.world.now = app.world.now.after(DAY);
-    app.world.propose(Command::ConfirmDigest { group: app.group, entry, digest }).unwrap();
+    app.state.pull_index(&entry, b"index", &[]);
+    app.state.now = app.state.now.after(DAY);
+    app.state.propose(Command::ConfirmDigest { group: app.group, entry, digest }).unwrap();
 
     let key = FactsKey { group: app.group, name: app.name.clone(), digest };
-    let row = DIGEST_FACTS.get(&app.world.rows, key).unwrap().unwrap();
-    assert_eq!(row.confirmed_at, Some(app.world.now));
+    let row = DIGEST_FACTS.get(&app.state.rows, key).unwrap().unwrap();
+    assert_eq!(row.confirmed_at, Some(app.state.now));
 }
 
 #[test]
 fn further_indexes_do_not_displace_the_one_that_has_passed() {
     let mut app = Repository::new();
     for number in 0..100_u8 {
-        app.world.pull_index(&by_digest(app.upstream, "app", &[number]), &[number], &[b"platform"]);
+        app.state.pull_index(&by_digest(app.upstream, "app", &[number]), &[number], &[b"platform"]);
     }
-    app.world.now = app.world.now.after(DAY);
-    app.world.pull_index(&by_digest(app.upstream, "app", b"index"), b"index", &[b"platform"]);
+    app.state.now = app.state.now.after(DAY);
+    app.state.pull_index(&by_digest(app.upstream, "app", b"index"), b"index", &[b"platform"]);
     app.pass(b"index");
     assert!(app.is_covered(b"platform"));
 }
@@ -260,11 +260,11 @@ fn a_full_group_drops_what_was_never_served_and_then_refuses_new_digests() {
         app.serve(manifest);
     }
     app.pass(b"never served");
-    app.world.now = app.world.now.after(DAY);
+    app.state.now = app.state.now.after(DAY);
 
     app.limit(2);
     assert!(app.is_covered(b"one") && app.is_covered(b"two") && !app.is_covered(b"never served"));
-    app.world.assert_refused(app.queue(b"new"), Refusal::TooManyDigests(2));
+    app.state.assert_refused(app.queue(b"new"), Refusal::TooManyDigests(2));
 
     app.limit(10);
     app.pass(b"new");

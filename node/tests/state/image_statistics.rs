@@ -20,13 +20,13 @@ const TODAY: Day = Day(20_784);
 pub(crate) const FREE_ROWS: u64 = 10_000;
 const GROUP_ROWS_MAX: u64 = FREE_ROWS / 2;
 
-/// A world with registries 1 and 2 on a certain day.
-fn world() -> StateFixture {
-    let mut world = StateFixture::new();
-    world.registry("1", "hub");
-    world.registry("1", "quay");
-    world.now = TODAY.start();
-    world
+/// Metadata with registries 1 and 2 on a certain day.
+fn with_registries() -> StateFixture {
+    let mut state = StateFixture::new();
+    state.registry("1", "hub");
+    state.registry("1", "quay");
+    state.now = TODAY.start();
+    state
 }
 
 /// `image` is `repository` or `repository:tag`.
@@ -102,11 +102,11 @@ fn line(row: &StatisticsRow) -> String {
 
 #[test]
 fn reported_pulls_are_added_up() {
-    let mut world = world();
+    let mut state = with_registries();
     let first = pulled(TODAY, ONE, "library/python:3.11", "ci", 3);
-    world.report(vec![first.clone(), pulled(TODAY, ONE, "library/python:3.11", "dev", 1), first.clone()]);
-    world.report(vec![pulled(TODAY, ONE, "library/python:3.11", "ci", 2)]);
-    let page = world.usage(&everything());
+    state.report(vec![first.clone(), pulled(TODAY, ONE, "library/python:3.11", "dev", 1), first.clone()]);
+    state.report(vec![pulled(TODAY, ONE, "library/python:3.11", "ci", 2)]);
+    let page = state.usage(&everything());
     let counts =
         Counts { pulls: 8, hits: 3, served_bytes: 80, last_pulled_at: Some(Timestamp(3)), ..Counts::default() };
     let row = StatisticsRow { counts, ..first };
@@ -115,27 +115,27 @@ fn reported_pulls_are_added_up() {
 
 #[test]
 fn pulls_beyond_the_row_limit_of_a_group_are_added_to_one_row_per_registry() {
-    let mut world = world();
-    world.crowd();
+    let mut state = with_registries();
+    state.crowd();
 
-    world.report(one_pull_each(ONE, 0, GROUP_ROWS_MAX + 5));
-    world.report(one_pull_each(TWO, 0, 3));
-    world.report(one_pull_each(ONE, 2, 4));
+    state.report(one_pull_each(ONE, 0, GROUP_ROWS_MAX + 5));
+    state.report(one_pull_each(TWO, 0, 3));
+    state.report(one_pull_each(ONE, 2, 4));
 
     assert_eq!(
-        world.rows_in(TableId::StatisticsByDay) as u64,
+        state.rows_in(TableId::StatisticsByDay) as u64,
         GROUP_ROWS_MAX + 2 + 2,
         "with two overflow rows and two row counts"
     );
     let common_row = |registry| StatisticsQuery { registry: Some(RegistryId(registry)), limit: 1, ..everything() };
-    assert_eq!(world.lines(&common_row(1)), ["784 1 - - 5"], "the pulls without a row of their own");
-    assert_eq!(world.lines(&common_row(2)), ["784 2 - - 3"]);
+    assert_eq!(state.lines(&common_row(1)), ["784 1 - - 5"], "the pulls without a row of their own");
+    assert_eq!(state.lines(&common_row(2)), ["784 2 - - 3"]);
     let third = StatisticsQuery { image: Some("a/n3".to_owned()), limit: 1, ..everything() };
-    assert_eq!(world.lines(&third), ["784 1 a/n3 ci 2"], "existing rows are still updated");
+    assert_eq!(state.lines(&third), ["784 1 a/n3 ci 2"], "existing rows are still updated");
 
-    world.report(vec![pulled(TODAY.after(1), ONE, "a/b", "ci", 1)]);
+    state.report(vec![pulled(TODAY.after(1), ONE, "a/b", "ci", 1)]);
     assert_eq!(
-        world.lines(&StatisticsQuery { from: TODAY.after(1).start(), ..everything() }),
+        state.lines(&StatisticsQuery { from: TODAY.after(1).start(), ..everything() }),
         ["785 1 a/b ci 1"],
         "another day"
     );
@@ -143,31 +143,31 @@ fn pulls_beyond_the_row_limit_of_a_group_are_added_to_one_row_per_registry() {
 
 #[test]
 fn a_query_for_one_image_is_marked_as_cut_on_a_day_that_reached_the_row_limit() {
-    let mut world = world();
-    world.crowd();
-    world.report(one_pull_each(ONE, 0, GROUP_ROWS_MAX + 5));
-    world.report(vec![pulled(TODAY.after(1), ONE, "a/n3000", "ci", 1)]);
+    let mut state = with_registries();
+    state.crowd();
+    state.report(one_pull_each(ONE, 0, GROUP_ROWS_MAX + 5));
+    state.report(vec![pulled(TODAY.after(1), ONE, "a/n3000", "ci", 1)]);
 
     let name = "a/n3000";
     let by_filter = StatisticsQuery { image: Some(name.to_owned()), ..everything() };
     let by_repository = StatisticsQuery { repository: name.parse().ok(), ..everything() };
     for query in [by_filter, by_repository] {
-        assert_eq!(world.lines(&query), ["785 1 a/n3000 ci 1", "784 1 a/n3000 ci 1"]);
-        assert!(world.usage(&query).is_cut);
-        assert!(!world.usage(&StatisticsQuery { from: TODAY.after(1).start(), ..query }).is_cut);
+        assert_eq!(state.lines(&query), ["785 1 a/n3000 ci 1", "784 1 a/n3000 ci 1"]);
+        assert!(state.usage(&query).is_cut);
+        assert!(!state.usage(&StatisticsQuery { from: TODAY.after(1).start(), ..query }).is_cut);
     }
 }
 
 #[test]
 fn a_group_with_many_tags_leaves_rows_for_other_groups() {
-    let mut world = world();
-    let other = world.registry("2", "hub");
-    world.crowd();
+    let mut state = with_registries();
+    let other = state.registry("2", "hub");
+    state.crowd();
 
-    world.report(one_pull_each(ONE, 0, FREE_ROWS));
-    world.report(one_pull_each(other, 0, 1000));
+    state.report(one_pull_each(ONE, 0, FREE_ROWS));
+    state.report(one_pull_each(other, 0, 1000));
     let query = StatisticsQuery { registry: Some(other), limit: 2000, ..everything() };
-    let found = world.usage(&query).rows;
+    let found = state.usage(&query).rows;
     assert_eq!(
         (found.len(), found.iter().all(|row| row.repository.is_some())),
         (1000, true),
@@ -176,38 +176,38 @@ fn a_group_with_many_tags_leaves_rows_for_other_groups() {
 
     // The number of rows per day is limited for any number of groups.
     for group in 3..10 {
-        let registry = world.registry(&group.to_string(), "hub");
-        world.report(one_pull_each(registry, 0, GROUP_ROWS_MAX));
+        let registry = state.registry(&group.to_string(), "hub");
+        state.report(one_pull_each(registry, 0, GROUP_ROWS_MAX));
     }
     let overflow_rows_and_row_counts = 9 + 10;
-    assert!(world.rows_in(TableId::StatisticsByDay) as u64 <= FREE_ROWS + overflow_rows_and_row_counts);
+    assert!(state.rows_in(TableId::StatisticsByDay) as u64 <= FREE_ROWS + overflow_rows_and_row_counts);
 }
 
 #[test]
 fn reports_for_missing_registries_are_ignored_and_future_days_are_limited() {
-    let mut world = world();
-    world.report(vec![pulled(TODAY, RegistryId(9), "a/b", "ci", 1)]);
-    assert_eq!(world.rows_in(TableId::StatisticsByDay), 0);
-    world.report(vec![pulled(TODAY.after(9_999), ONE, "a/b", "ci", 1)]);
-    assert_eq!(world.lines(&everything()), ["784 1 a/b ci 1"], "a day in the far future is recorded as today");
+    let mut state = with_registries();
+    state.report(vec![pulled(TODAY, RegistryId(9), "a/b", "ci", 1)]);
+    assert_eq!(state.rows_in(TableId::StatisticsByDay), 0);
+    state.report(vec![pulled(TODAY.after(9_999), ONE, "a/b", "ci", 1)]);
+    assert_eq!(state.lines(&everything()), ["784 1 a/b ci 1"], "a day in the far future is recorded as today");
 }
 
 /// Three days, two registries.
-fn used_world() -> StateFixture {
-    let mut world = world();
-    world.report(vec![
+fn with_usage() -> StateFixture {
+    let mut state = with_registries();
+    state.report(vec![
         pulled(TODAY.before(2), ONE, "library/python:3.11", "ci", 1),
         pulled(TODAY.before(1), TWO, "library/python:3.11", "dev", 2),
         pulled(TODAY.before(1), ONE, "library/python:3.11-slim", "ci", 4),
         pulled(TODAY, ONE, "library/ruby", "ci", 8),
         pulled(TODAY, ONE, "library/python:3.11", "dev", 16),
     ]);
-    world
+    state
 }
 
 #[test]
 fn rows_start_with_the_newest_day_and_pages_are_consistent() {
-    let world = used_world();
+    let state = with_usage();
     let all = [
         "784 1 library/python:3.11 dev 16",
         "784 1 library/ruby ci 8",
@@ -216,10 +216,10 @@ fn rows_start_with_the_newest_day_and_pages_are_consistent() {
         "782 1 library/python:3.11 ci 1",
     ];
 
-    assert_eq!(world.lines(&everything()), all);
+    assert_eq!(state.lines(&everything()), all);
     for per_page in 1..=6_u64 {
         let page = |page: u64| {
-            world.usage(&StatisticsQuery { offset: (page - 1) * per_page, limit: per_page, ..everything() })
+            state.usage(&StatisticsQuery { offset: (page - 1) * per_page, limit: per_page, ..everything() })
         };
         let pages = (all.len() as u64).div_ceil(per_page);
         let listed: Vec<_> = (1..=pages).flat_map(|number| page(number).rows).map(|row| line(&row)).collect();
@@ -230,27 +230,27 @@ fn rows_start_with_the_newest_day_and_pages_are_consistent() {
 
 #[test]
 fn a_query_filters_by_day_registry_and_image() {
-    let world = used_world();
+    let state = with_usage();
     let days = StatisticsQuery { from: TODAY.before(1).start(), to: TODAY.start(), ..everything() };
-    assert_eq!(world.lines(&days), ["783 1 library/python:3.11-slim ci 4", "783 2 library/python:3.11 dev 2"]);
+    assert_eq!(state.lines(&days), ["783 1 library/python:3.11-slim ci 4", "783 2 library/python:3.11 dev 2"]);
     let two = StatisticsQuery { registry: Some(RegistryId(2)), ..everything() };
-    assert_eq!(world.lines(&two), ["783 2 library/python:3.11 dev 2"]);
-    assert_eq!(world.lines(&StatisticsQuery { registry: Some(RegistryId(9)), ..everything() }), [""; 0]);
+    assert_eq!(state.lines(&two), ["783 2 library/python:3.11 dev 2"]);
+    assert_eq!(state.lines(&StatisticsQuery { registry: Some(RegistryId(9)), ..everything() }), [""; 0]);
     let image = StatisticsQuery { image: Some("python:3.11".to_owned()), from: TODAY.start(), ..everything() };
-    assert_eq!(world.lines(&image), ["784 1 library/python:3.11 dev 16"]);
+    assert_eq!(state.lines(&image), ["784 1 library/python:3.11 dev 16"]);
     assert_eq!(
-        world.lines(&StatisticsQuery { from: TODAY.after(1).start(), to: Timestamp(0), ..everything() }),
+        state.lines(&StatisticsQuery { from: TODAY.after(1).start(), to: Timestamp(0), ..everything() }),
         [""; 0]
     );
 }
 
 #[test]
 fn rows_are_added_up_by_image_day_or_account() {
-    let world = used_world();
+    let state = with_usage();
 
     let by_account = StatisticsQuery { by_account: true, ..most_pulled() };
     assert_eq!(
-        world.lines(&StatisticsQuery { by_registry: true, by_image: true, ..most_pulled() }),
+        state.lines(&StatisticsQuery { by_registry: true, by_image: true, ..most_pulled() }),
         [
             "- 1 library/python:3.11 - 17",
             "- 1 library/ruby - 8",
@@ -258,16 +258,16 @@ fn rows_are_added_up_by_image_day_or_account() {
             "- 2 library/python:3.11 - 2",
         ]
     );
-    assert_eq!(world.lines(&by_day()), ["784 - - - 24", "783 - - - 6", "782 - - - 1"]);
-    assert_eq!(world.lines(&by_account), ["- - - dev 18", "- - - ci 13"]);
+    assert_eq!(state.lines(&by_day()), ["784 - - - 24", "783 - - - 6", "782 - - - 1"]);
+    assert_eq!(state.lines(&by_account), ["- - - dev 18", "- - - ci 13"]);
     let accounts = StatisticsQuery { image: Some("python:3.11".to_owned()), ..by_account };
-    assert_eq!(world.lines(&accounts), ["- - - dev 18", "- - - ci 1"], "the accounts that pulled the image");
+    assert_eq!(state.lines(&accounts), ["- - - dev 18", "- - - ci 1"], "the accounts that pulled the image");
 
     let second = StatisticsQuery { offset: 1, limit: 1, ..by_day() };
-    let page = world.usage(&second);
+    let page = state.usage(&second);
     assert_eq!((page.rows.iter().map(line).collect::<Vec<_>>(), page.has_next), (vec!["783 - - - 6".to_owned()], true));
 
-    let counts = world.usage(&by_day()).rows[1].counts;
+    let counts = state.usage(&by_day()).rows[1].counts;
     assert_eq!(
         counts,
         Counts { pulls: 6, hits: 2, served_bytes: 60, last_pulled_at: Some(Timestamp(4)), ..Counts::default() }
@@ -276,8 +276,8 @@ fn rows_are_added_up_by_image_day_or_account() {
 
 #[test]
 fn rows_are_added_up_over_days() {
-    let mut world = world();
-    world.report(vec![
+    let mut state = with_registries();
+    state.report(vec![
         pulled(TODAY, ONE, "library/python:3.11", "ci", 1),
         pulled(TODAY.before(1), ONE, "library/python:3.11", "ci", 8),
         pulled(TODAY, ONE, "library/python:3.11", "dev", 2),
@@ -288,12 +288,12 @@ fn rows_are_added_up_over_days() {
     let query = StatisticsQuery { by_registry: true, by_image: true, by_account: true, ..most_pulled() };
     let ruby = "- 1 library/ruby ci 4";
     assert_eq!(
-        world.lines(&query),
+        state.lines(&query),
         ["- 1 library/python:3.11 ci 9", ruby, "- 1 library/python:3.11 dev 2", "- 2 library/python:3.11 dev 2"]
     );
-    assert_eq!(world.lines(&StatisticsQuery { image: Some("ruby".to_owned()), ..query.clone() }), [ruby]);
+    assert_eq!(state.lines(&StatisticsQuery { image: Some("ruby".to_owned()), ..query.clone() }), [ruby]);
 
-    let first = world.usage(&StatisticsQuery { limit: 1, ..query });
+    let first = state.usage(&StatisticsQuery { limit: 1, ..query });
     let counts =
         Counts { pulls: 9, hits: 2, served_bytes: 90, last_pulled_at: Some(Timestamp(8)), ..Counts::default() };
     assert_eq!((first.rows[0].counts, first.has_next), (counts, true));
@@ -301,14 +301,14 @@ fn rows_are_added_up_over_days() {
 
 #[test]
 fn a_query_examines_a_limited_number_of_rows() {
-    let mut world = world();
+    let mut state = with_registries();
     let rows_per_day = limits::IMAGE_SCAN_MAX / 2;
     for (day, rows) in [(0, rows_per_day), (1, rows_per_day), (2, 2)] {
-        world.report((0..rows).map(|number| pulled(TODAY.before(day), ONE, &format!("a/n{number}"), "ci", 1)));
+        state.report((0..rows).map(|number| pulled(TODAY.before(day), ONE, &format!("a/n{number}"), "ci", 1)));
     }
-    let days = world.usage(&StatisticsQuery { image: Some("a/n0".to_owned()), ..everything() });
+    let days = state.usage(&StatisticsQuery { image: Some("a/n0".to_owned()), ..everything() });
     assert_eq!((days.rows.len(), days.is_cut), (2, true));
-    let first = world.usage(&everything());
+    let first = state.usage(&everything());
     assert_eq!(
         (first.rows.len(), first.has_next, first.is_cut),
         (100, true, false),
@@ -339,12 +339,12 @@ fn a_lookup_and_a_download_are_one_pull_of_the_tag_whichever_is_reported_first()
         ];
         for _ in 0..2 {
             rows.reverse();
-            let mut world = world();
-            world.report(rows.clone());
+            let mut state = with_registries();
+            state.report(rows.clone());
 
-            let pulls: Vec<_> = world.usage(&everything()).rows.iter().map(|row| row.counts.pulls).collect();
+            let pulls: Vec<_> = state.usage(&everything()).rows.iter().map(|row| row.counts.pulls).collect();
             assert_eq!(pulls, expected, "{rows:?}");
-            let totals = world.usage(&ever(Series::Totals, Resolution::HalfHour));
+            let totals = state.usage(&ever(Series::Totals, Resolution::HalfHour));
             assert_eq!(totals.rows[0].counts.pulls, expected.iter().sum::<u64>(), "{rows:?}");
         }
     }
@@ -352,13 +352,13 @@ fn a_lookup_and_a_download_are_one_pull_of_the_tag_whichever_is_reported_first()
 
 #[test]
 fn a_query_for_one_repository_finds_its_rows_in_every_registry_and_no_others() {
-    let mut world = world();
+    let mut state = with_registries();
     let images = ["a:1", "app:1", "app:2", "app/worker:1", "apple:1"];
-    world.report(
+    state.report(
         [ONE, TWO].into_iter().flat_map(|registry| images.map(|image| pulled(TODAY, registry, image, "ci", 1))),
     );
 
-    let rows = world.usage(&StatisticsQuery { repository: "app".parse().ok(), ..everything() }).rows;
+    let rows = state.usage(&StatisticsQuery { repository: "app".parse().ok(), ..everything() }).rows;
 
     let found: Vec<_> = rows.iter().map(line).collect();
     assert_eq!(found, ["784 1 app:1 ci 1", "784 1 app:2 ci 1", "784 2 app:1 ci 1", "784 2 app:2 ci 1"]);
@@ -366,17 +366,17 @@ fn a_query_for_one_repository_finds_its_rows_in_every_registry_and_no_others() {
 
 #[test]
 fn older_days_keep_their_sums_by_image_and_by_account() {
-    let mut world = used_world();
+    let mut state = with_usage();
     let by_image = StatisticsQuery { by_image: true, ..by_day() };
     let by_account = StatisticsQuery { by_account: true, ..by_day() };
-    let before = [world.lines(&by_image), world.lines(&by_account)];
+    let before = [state.lines(&by_image), state.lines(&by_account)];
 
-    world.sweep_after_days(limits::IMAGE_DETAILS_KEPT_DAYS);
+    state.sweep_after_days(limits::IMAGE_DETAILS_KEPT_DAYS);
 
-    assert_eq!([world.lines(&by_image), world.lines(&by_account)], before);
-    assert_eq!(world.rows_in(TableId::StatisticsByDay), 2 + 2, "the last day, and its two row counts");
+    assert_eq!([state.lines(&by_image), state.lines(&by_account)], before);
+    assert_eq!(state.rows_in(TableId::StatisticsByDay), 2 + 2, "the last day, and its two row counts");
     assert_eq!(
-        world.lines(&everything()),
+        state.lines(&everything()),
         [
             "784 1 library/python:3.11 dev 16",
             "784 1 library/ruby ci 8",
@@ -389,12 +389,12 @@ fn older_days_keep_their_sums_by_image_and_by_account() {
 
 #[test]
 fn slices_add_up_to_the_whole_answer_and_keep_the_tags_of_an_account_together() {
-    let mut world = world();
+    let mut state = with_registries();
     for (days_ago, accounts) in [(0, 3000), (1, 4000), (40, 10)] {
         for account in 0..accounts {
             // The download is reported first, so only the query gives its pull to a tag.
             let reports = [("app", 0, 1), ("app:1", 1, 0), ("app:2", 1, 1), ("other:1", 1, 1)];
-            world.report(reports.map(|(image, lookups, client_downloads)| StatisticsRow {
+            state.report(reports.map(|(image, lookups, client_downloads)| StatisticsRow {
                 counts: Counts { lookups, client_downloads, ..Counts::default() },
                 ..pulled(TODAY.before(days_ago), ONE, image, &account.to_string(), 0)
             }));
@@ -403,12 +403,12 @@ fn slices_add_up_to_the_whole_answer_and_keep_the_tags_of_an_account_together() 
 
     for repository in [None, "app".parse().ok()] {
         let mut query = StatisticsQuery { repository, limit: limits::STATISTICS_SUMS_MAX, ..everything() };
-        let mut whole = world.lines(&query);
+        let mut whole = state.lines(&query);
 
         let mut slices = Vec::new();
         query.slice = Some(Vec::new());
         while query.slice.is_some() {
-            let page = world.usage(&query);
+            let page = state.usage(&query);
             slices.push(page.rows.iter().map(line).collect::<Vec<_>>());
             query.slice = page.next_slice;
         }

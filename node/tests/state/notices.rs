@@ -16,17 +16,17 @@ use roadstead_state::table::TableId;
 
 use crate::state_fixture::StateFixture;
 
-struct Chat {
-    world: StateFixture,
+struct WebhookFixture {
+    state: StateFixture,
     group: GroupId,
 }
 
-impl Chat {
+impl WebhookFixture {
     fn new() -> Self {
-        let mut world = StateFixture::new();
-        let registry = world.registry("1", "ci");
-        let upstream = world.upstream(registry, "a");
-        let group = world.upstream_row(upstream).group;
+        let mut state = StateFixture::new();
+        let registry = state.registry("1", "ci");
+        let upstream = state.upstream(registry, "a");
+        let group = state.upstream_row(upstream).group;
 
         let webhook = Webhook {
             name: "chat".to_owned(),
@@ -37,8 +37,8 @@ impl Chat {
             own_url: String::new(),
             created_at: Timestamp(0),
         };
-        world.propose(Command::ChangeWebhook { group, name: webhook.name.clone(), webhook: Some(webhook) }).unwrap();
-        Self { world, group }
+        state.propose(Command::ChangeWebhook { group, name: webhook.name.clone(), webhook: Some(webhook) }).unwrap();
+        Self { state, group }
     }
 
     fn add(&mut self, events: impl IntoIterator<Item = u64>, is_urgent: bool) {
@@ -48,19 +48,19 @@ impl Chat {
             remembered: 8 * DAY,
         };
         let notices = events.into_iter().map(notice).collect();
-        self.world.propose(Command::AddNotices(AddNotices { group: self.group, notices })).unwrap();
+        self.state.propose(Command::AddNotices(AddNotices { group: self.group, notices })).unwrap();
     }
 
     fn outbox(&self) -> Outbox {
         let query = AnyQuery::Outboxes(OutboxesQuery { group: self.group, webhook: Some("chat".to_owned()) });
-        let Ok(AnyAnswer::Outboxes(mut found)) = query::run(&self.world.rows, &query, self.world.revision) else {
+        let Ok(AnyAnswer::Outboxes(mut found)) = query::run(&self.state.rows, &query, self.state.revision) else {
             panic!()
         };
         found.outboxes.remove(0)
     }
 
     fn record(&mut self, message: &OutboxMessage, attempts: u32, state: DeliveryState) -> Result<Outcome, Refusal> {
-        self.world.propose(Command::RecordDelivery(DeliveryStep {
+        self.state.propose(Command::RecordDelivery(DeliveryStep {
             group: self.group,
             webhook: "chat".to_owned(),
             message: message.number,
@@ -73,8 +73,8 @@ impl Chat {
 
     /// A day later, the next message ends in `state`.
     fn attempt(&mut self, state: DeliveryState) {
-        self.world.now = self.world.now.after(DAY);
-        let message = self.outbox().next_message(self.world.now).unwrap().clone();
+        self.state.now = self.state.now.after(DAY);
+        let message = self.outbox().next_message(self.state.now).unwrap().clone();
         self.record(&message, message.attempts, DeliveryState::Started).unwrap();
         self.record(&message, message.attempts + 1, state).unwrap();
     }
@@ -82,7 +82,7 @@ impl Chat {
 
 #[test]
 fn a_full_outbox_still_takes_recalls_and_takes_the_other_events_later() {
-    let mut chat = Chat::new();
+    let mut chat = WebhookFixture::new();
     chat.add(0..600, false);
     chat.add([1000], true);
     assert_eq!(chat.outbox().pending(), 501);
@@ -96,7 +96,7 @@ fn a_full_outbox_still_takes_recalls_and_takes_the_other_events_later() {
 
 #[test]
 fn a_message_that_has_grown_since_it_was_read_is_not_sent() {
-    let mut chat = Chat::new();
+    let mut chat = WebhookFixture::new();
     chat.add([1], false);
     let outdated = chat.outbox().messages.remove(0);
     chat.add([2], false);
@@ -105,7 +105,7 @@ fn a_message_that_has_grown_since_it_was_read_is_not_sent() {
 
 #[test]
 fn a_recall_is_retried_for_longer_than_other_notices() {
-    let mut chat = Chat::new();
+    let mut chat = WebhookFixture::new();
     chat.add([1], false);
     chat.add([2], true);
     for _ in 0..12 {
@@ -118,10 +118,10 @@ fn a_recall_is_retried_for_longer_than_other_notices() {
 
 #[test]
 fn an_announced_event_is_forgotten_when_its_time_is_up() {
-    let mut chat = Chat::new();
+    let mut chat = WebhookFixture::new();
     chat.add([1], false);
     for (days, rows) in [(7, 1), (2, 0)] {
-        chat.world.sweep_after_days(days);
-        assert_eq!(chat.world.rows_in(TableId::AnnouncedEvents), rows);
+        chat.state.sweep_after_days(days);
+        assert_eq!(chat.state.rows_in(TableId::AnnouncedEvents), rows);
     }
 }

@@ -42,12 +42,12 @@ fn large(registry: RegistryId, host: &str) -> Command {
     create_upstream(registry, largest_upstream(host)).within(QUOTA)
 }
 
-/// A world with two groups, each with a registry.
+/// Metadata with two groups, each with a registry.
 fn two_groups() -> (StateFixture, RegistryId, RegistryId) {
-    let mut world = StateFixture::new();
-    let one = world.registry("1", "a");
-    let two = world.registry("2", "a");
-    (world, one, two)
+    let mut state = StateFixture::new();
+    let one = state.registry("1", "a");
+    let two = state.registry("2", "a");
+    (state, one, two)
 }
 
 /// Commands that add one object of every kind to the first group, except registries and upstreams.
@@ -71,7 +71,7 @@ fn one_of_each_kind() -> [Command; 5] {
 
 #[test]
 fn the_computed_size_is_slightly_above_the_message_size() {
-    let mut world = StateFixture::new();
+    let mut state = StateFixture::new();
     let one = RegistryId(1);
     let two = RegistryId(2);
     let first = [
@@ -83,78 +83,78 @@ fn the_computed_size_is_slightly_above_the_message_size() {
     ];
 
     for command in first.into_iter().chain(one_of_each_kind()) {
-        let before = (world.size(1).total, world.message_size());
-        world.propose(command.clone()).unwrap();
-        let growth = (world.size(1).total - before.0, world.message_size() - before.1);
+        let before = (state.size(1).total, state.message_size());
+        state.propose(command.clone()).unwrap();
+        let growth = (state.size(1).total - before.0, state.message_size() - before.1);
         assert!(growth.0 >= growth.1, "{command:?}: computed {} for {} bytes", growth.0, growth.1);
     }
 
-    let sum = world.size(1).total;
-    let message = world.message_size();
+    let sum = state.size(1).total;
+    let message = state.message_size();
     let rows = 14;
     assert!((message..message + 5 * rows).contains(&sum), "computed {sum} for {message} bytes");
-    assert!(world.size(2).group > 200_000 && world.size(1).group < 1_000);
+    assert!(state.size(2).group > 200_000 && state.size(1).group < 1_000);
 }
 
 #[test]
 fn every_row_counts_in_a_table_of_thousands() {
-    let (mut world, ..) = two_groups();
-    let before = world.size(1).total;
-    let group = world.configuration().groups.remove(0);
+    let (mut state, ..) = two_groups();
+    let before = state.size(1).total;
+    let group = state.configuration().groups.remove(0);
     let row = group.encode();
     let more = 2500;
     for number in 0..more {
-        GROUPS.put(&mut world.rows, GroupId(1000 + number), &group).unwrap();
+        GROUPS.put(&mut state.rows, GroupId(1000 + number), &group).unwrap();
     }
-    let each = (world.size(1).total - before) / more;
+    let each = (state.size(1).total - before) / more;
     assert!(each >= row.len() as u64, "{each} bytes for a row of {}", row.len());
 }
 
 #[test]
 fn a_full_configuration_accepts_no_new_object_of_any_kind() {
-    let (mut world, registry, _) = two_groups();
-    let upstream = world.upstream(registry, "a");
-    let more = world.registry("1", "b");
+    let (mut state, registry, _) = two_groups();
+    let upstream = state.upstream(registry, "a");
+    let more = state.registry("1", "b");
     let link = Command::Link { registry: more, upstream, at_most: MANY, across_groups: false };
-    world.propose(put_provider(None, "the rule's", MANY)).unwrap();
+    state.propose(put_provider(None, "the rule's", MANY)).unwrap();
     let exhausted = ConfigurationQuota { per_group: limits::CONFIGURATION_MAX, total: 0 };
     for command in one_of_each_kind().into_iter().chain([link]) {
-        world.assert_refused(command.clone().within(exhausted), Refusal::ConfigurationFull(0));
-        world.propose(command).unwrap();
+        state.assert_refused(command.clone().within(exhausted), Refusal::ConfigurationFull(0));
+        state.propose(command).unwrap();
     }
 }
 
 #[test]
 fn a_full_group_does_not_limit_other_groups() {
-    let (mut world, one, two) = two_groups();
+    let (mut state, one, two) = two_groups();
     let full = Refusal::GroupFull(QUOTA.per_group);
-    world.propose(large(one, "a")).unwrap();
-    world.assert_refused(large(one, "b"), full);
-    let update = world.update_command(one, largest_upstream("c"));
-    world.assert_refused(update.within(QUOTA), full);
+    state.propose(large(one, "a")).unwrap();
+    state.assert_refused(large(one, "b"), full);
+    let update = state.update_command(one, largest_upstream("c"));
+    state.assert_refused(update.within(QUOTA), full);
     let description = Some(Some("d".repeat(1000).parse().unwrap()));
     let describe =
         |id| Command::UpdateRegistry(UpdateRegistry { description: description.clone(), ..UpdateRegistry::of(id) });
-    let tight = ConfigurationQuota { per_group: world.size(1).group, ..QUOTA };
-    world.assert_refused(describe(one).within(tight), Refusal::GroupFull(tight.per_group));
-    world.assert_refused(create_registry("1", "b").within(tight), Refusal::GroupFull(tight.per_group));
-    world.propose(large(two, "a")).unwrap();
-    world.propose(describe(two).within(QUOTA)).unwrap();
+    let tight = ConfigurationQuota { per_group: state.size(1).group, ..QUOTA };
+    state.assert_refused(describe(one).within(tight), Refusal::GroupFull(tight.per_group));
+    state.assert_refused(create_registry("1", "b").within(tight), Refusal::GroupFull(tight.per_group));
+    state.propose(large(two, "a")).unwrap();
+    state.propose(describe(two).within(QUOTA)).unwrap();
 }
 
 #[test]
 fn a_full_configuration_can_be_reduced() {
-    let (mut world, registry, _) = two_groups();
-    let id = match world.propose(large(registry, "a")) {
+    let (mut state, registry, _) = two_groups();
+    let id = match state.propose(large(registry, "a")) {
         Ok(Outcome::UpstreamCreated { upstream, .. }) => upstream,
         other => panic!("expected an upstream, got {other:?}"),
     };
     let exhausted = ConfigurationQuota { per_group: 0, total: 0 };
     let mut settings = largest_upstream("a");
     settings.rules = Rules::new(settings.rules.as_slice()[1..].to_vec()).unwrap();
-    world.propose(Command::UpdateUpstream { id, settings, if_updated_at: None }.within(exhausted)).unwrap();
-    world.propose(Command::DeleteUpstream(id).within(exhausted)).unwrap();
-    world.assert_refused(
+    state.propose(Command::UpdateUpstream { id, settings, if_updated_at: None }.within(exhausted)).unwrap();
+    state.propose(Command::DeleteUpstream(id).within(exhausted)).unwrap();
+    state.assert_refused(
         create_upstream(registry, anonymous_upstream("b")).within(exhausted),
         Refusal::ConfigurationFull(0),
     );
@@ -162,22 +162,22 @@ fn a_full_configuration_can_be_reduced() {
 
 #[test]
 fn the_total_limit_also_applies_to_admins() {
-    let (mut world, one, two) = two_groups();
+    let (mut state, one, two) = two_groups();
     let admin_quota = ConfigurationQuota { per_group: QUOTA.total, ..QUOTA };
     let create = |registry, host| create_upstream(registry, largest_upstream(host)).within(admin_quota);
     for host in ["a", "b", "c"] {
-        world.propose(create(one, host)).unwrap();
+        state.propose(create(one, host)).unwrap();
     }
-    world.assert_refused(create(two, "a"), Refusal::ConfigurationFull(QUOTA.total));
-    assert!(world.message_size() <= QUOTA.total);
+    state.assert_refused(create(two, "a"), Refusal::ConfigurationFull(QUOTA.total));
+    assert!(state.message_size() <= QUOTA.total);
 }
 
 #[test]
 fn a_registry_that_exceeds_the_quota_creates_no_group() {
-    let (mut world, ..) = two_groups();
+    let (mut state, ..) = two_groups();
     let Command::CreateRegistry(create) = create_registry("new", "a") else { unreachable!() };
     let exhausted = ConfigurationQuota { per_group: 0, total: limits::CONFIGURATION_MAX };
-    world.assert_refused(
+    state.assert_refused(
         Command::CreateRegistry(CreateRegistry { at_most: 9, ..create }).within(exhausted),
         Refusal::GroupFull(0),
     );

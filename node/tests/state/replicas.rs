@@ -247,7 +247,7 @@ proptest! {
     /// The routes of a registry depend on its upstreams: they are invalidated exactly when these change.
     #[test]
     fn every_configuration_satisfies_the_invariants(log in proptest::collection::vec(configuration_command(), 1..60)) {
-        let mut world = StateFixture::new();
+        let mut state = StateFixture::new();
         let order = |configuration: &Configuration, id: RegistryId| -> Vec<_> {
             let links = configuration.links.iter().filter(|link| link.registry == id);
             let source = |id| configuration.upstreams.iter().find(|row| row.id == id).map(|row| row.settings.url.clone());
@@ -255,9 +255,9 @@ proptest! {
         };
 
         for command in log {
-            let before = world.configuration();
-            let applied = world.apply(command.clone());
-            let after = world.configuration();
+            let before = state.configuration();
+            let applied = state.apply(command.clone());
+            let after = state.configuration();
 
             check_invariants(&after)?;
             let is_unchanged = Configuration { revision: after.revision, ..before.clone() } == after;

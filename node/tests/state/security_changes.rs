@@ -17,54 +17,54 @@ const GROUP: GroupId = GroupId(1);
 const REGISTRY: RegistryId = RegistryId(1);
 
 fn installation() -> StateFixture {
-    let mut world = StateFixture::new();
+    let mut state = StateFixture::new();
     let upstreams = vec![anonymous_upstream("a")];
     let bootstrap = Bootstrap { group_path: "default".into(), registry_name: "all".into(), upstreams };
-    assert_eq!(recorded(&mut world, Command::Bootstrap(bootstrap)), None);
-    world
+    assert_eq!(recorded(&mut state, Command::Bootstrap(bootstrap)), None);
+    state
 }
 
 /// Applies a command, and returns the security change that gateways see afterwards.
 #[track_caller]
-fn recorded(world: &mut StateFixture, command: Command) -> Option<SecurityChange> {
-    world.propose(command).unwrap();
+fn recorded(state: &mut StateFixture, command: Command) -> Option<SecurityChange> {
+    state.propose(command).unwrap();
 
-    let configuration = world.configuration();
-    if configuration.last_recall == world.revision {
+    let configuration = state.configuration();
+    if configuration.last_recall == state.revision {
         return Some(Recall);
     }
-    (configuration.last_revocation == world.revision).then_some(Revocation)
+    (configuration.last_revocation == state.revision).then_some(Revocation)
 }
 
 #[test]
 fn removing_a_secret_calls_for_a_backup_but_a_command_without_effect_does_not() {
-    let mut world = installation();
+    let mut state = installation();
     let (id, hash) = (TokenId(1), TokenHash::of("first"));
     let name = "runner".parse().unwrap();
     let create = CreateToken { name, hash, group: GROUP, role: Role::Reader, expires_at: None, check: None };
-    assert_eq!(recorded(&mut world, Command::CreateToken(create)), None);
+    assert_eq!(recorded(&mut state, Command::CreateToken(create)), None);
 
     let overlap = Duration::from_hours(1);
     let rotate = Command::RotateToken { id, hash: TokenHash::of("second"), expires_at: None, overlap };
-    assert_eq!(recorded(&mut world, rotate), Some(Revocation));
-    assert_eq!(recorded(&mut world, Command::RevokeToken(id)), Some(Revocation));
-    world.assert_refused(Command::RevokeToken(id), Refusal::NoToken(id));
+    assert_eq!(recorded(&mut state, rotate), Some(Revocation));
+    assert_eq!(recorded(&mut state, Command::RevokeToken(id)), Some(Revocation));
+    state.assert_refused(Command::RevokeToken(id), Refusal::NoToken(id));
 
     // Every gateway sets the admin token when it starts.
     for expected in [Some(Revocation), None] {
-        assert_eq!(recorded(&mut world, Command::SetAdminToken(TokenHash::of("admin"))), expected);
+        assert_eq!(recorded(&mut state, Command::SetAdminToken(TokenHash::of("admin"))), expected);
     }
 }
 
 #[test]
 fn a_change_of_what_is_served_calls_for_a_backup() {
-    let mut world = installation();
+    let mut state = installation();
     let recall = Verdict::new(VerdictKind::Recalled, Digest::sha256(b"compromised"));
     let team = Team { name: "shop".to_owned(), members: vec!["shop/*".parse().unwrap()] };
     let closed = UpdateRegistry { anonymous_pull: Some(false), ..UpdateRegistry::of(REGISTRY) };
     let described = UpdateRegistry { description: Some("For CI".parse().ok()), ..UpdateRegistry::of(REGISTRY) };
     let upstreams = vec![UpstreamId(2)];
-    world.propose(Command::UpdateRegistry(UpdateRegistry { anonymous_pull: Some(true), ..closed.clone() })).unwrap();
+    state.propose(Command::UpdateRegistry(UpdateRegistry { anonymous_pull: Some(true), ..closed.clone() })).unwrap();
 
     for (command, expected) in [
         (Command::ChangeVerdicts { group: None, add: vec![recall], remove: Vec::new() }, Some(Recall)),
@@ -77,6 +77,6 @@ fn a_change_of_what_is_served_calls_for_a_backup() {
             Some(Revocation),
         ),
     ] {
-        assert_eq!(recorded(&mut world, command.clone()), expected, "{command:?}");
+        assert_eq!(recorded(&mut state, command.clone()), expected, "{command:?}");
     }
 }

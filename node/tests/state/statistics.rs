@@ -19,12 +19,12 @@ const YESTERDAY: Day = Day(20_783);
 const GROUP_ROWS_MAX: u64 = limits::SERIES_ROWS_MAX / 2;
 
 /// Registry 1 in group 1, and registry 2 in group 2.
-fn world() -> StateFixture {
-    let mut world = StateFixture::new();
-    world.registry("1", "ours");
-    world.registry("2", "theirs");
-    world.now = TODAY.start();
-    world
+fn with_registries() -> StateFixture {
+    let mut state = StateFixture::new();
+    state.registry("1", "ours");
+    state.registry("2", "theirs");
+    state.now = TODAY.start();
+    state
 }
 
 fn at(day: Day, index: u8) -> Timestamp {
@@ -79,27 +79,27 @@ impl StateFixture {
 
 #[test]
 fn traffic_is_summed_by_half_hour_hour_day_and_time_span() {
-    let mut world = world();
-    world.report([pulls(at(TODAY, 1), 1, 1, 8), pulls(at(YESTERDAY, 47), 1, 1, 2)]);
-    world.report([pulls(at(YESTERDAY, 46), 1, 1, 1), pulls(at(YESTERDAY, 47), 1, 1, 4)]);
+    let mut state = with_registries();
+    state.report([pulls(at(TODAY, 1), 1, 1, 8), pulls(at(YESTERDAY, 47), 1, 1, 2)]);
+    state.report([pulls(at(YESTERDAY, 46), 1, 1, 1), pulls(at(YESTERDAY, 47), 1, 1, 4)]);
     for (step, expected) in [
         (Resolution::HalfHour, vec![(at(YESTERDAY, 46), 1), (at(YESTERDAY, 47), 6), (at(TODAY, 1), 8)]),
         (Resolution::Hour, vec![(at(YESTERDAY, 46), 7), (at(TODAY, 0), 8)]),
         (Resolution::Day, vec![(at(YESTERDAY, 0), 7), (at(TODAY, 0), 8)]),
         (Resolution::Total, vec![(Timestamp(0), 15)]),
     ] {
-        assert_eq!(world.pulls_by_period(&ever(Totals, step)), expected, "{step:?}");
+        assert_eq!(state.pulls_by_period(&ever(Totals, step)), expected, "{step:?}");
     }
 }
 
 #[test]
 fn a_time_span_includes_the_half_hours_that_it_overlaps() {
-    let mut world = world();
-    world.report(
+    let mut state = with_registries();
+    state.report(
         [(YESTERDAY, 46, 1), (YESTERDAY, 47, 2), (TODAY, 0, 4)]
             .map(|(day, index, count)| pulls(at(day, index), 1, 1, count)),
     );
-    let total = |from, to| world.pull_sums(&StatisticsQuery::total(Totals, from, to));
+    let total = |from, to| state.pull_sums(&StatisticsQuery::total(Totals, from, to));
     assert_eq!(total(at(YESTERDAY, 47), at(TODAY, 0)), [2]);
     assert_eq!(total(Timestamp(at(YESTERDAY, 47).0 - 1), Timestamp(at(TODAY, 0).0 + 1)), [7]);
     assert!(total(at(TODAY, 0), at(TODAY, 0)).is_empty());
@@ -107,11 +107,11 @@ fn a_time_span_includes_the_half_hours_that_it_overlaps() {
 
 #[test]
 fn traffic_is_filtered_and_divided_by_group_registry_and_upstream() {
-    let mut world = world();
-    let now = world.now;
+    let mut state = with_registries();
+    let now = state.now;
     let mut faulty = pulls(now, 1, 2, 2);
     faulty.counts.paused_requests = 1;
-    world.report([pulls(now, 1, 1, 1), faulty, pulls(now, 2, 1, 4), pulls(now, 99, 1, 8)]);
+    state.report([pulls(now, 1, 1, 1), faulty, pulls(now, 2, 1, 4), pulls(now, 99, 1, 8)]);
     let all = || ever(Totals, Resolution::Total);
     for (query, expected) in [
         (all(), vec![7]),
@@ -122,38 +122,38 @@ fn traffic_is_filtered_and_divided_by_group_registry_and_upstream() {
         (StatisticsQuery { upstreams: vec![UpstreamId(1)], ..all() }, vec![5]),
         (StatisticsQuery { group: Some(GroupId(2)), registry: Some(RegistryId(1)), ..all() }, vec![]),
     ] {
-        assert_eq!(world.pull_sums(&query), expected, "{query:?}");
+        assert_eq!(state.pull_sums(&query), expected, "{query:?}");
     }
 }
 
 #[test]
 fn a_group_beyond_its_rows_loses_only_detail_and_leaves_rows_to_others() {
-    let mut world = world();
-    let now = world.now;
-    world.report((0..GROUP_ROWS_MAX + 3).map(|account| of_account(pulls(now, 1, 1, 1), account)));
-    world.report([of_account(pulls(now, 2, 1, 1), "other")]);
-    world.report((1..=GROUP_ROWS_MAX + 5).map(|upstream| pulls(now, 1, upstream, 1)));
+    let mut state = with_registries();
+    let now = state.now;
+    state.report((0..GROUP_ROWS_MAX + 3).map(|account| of_account(pulls(now, 1, 1, 1), account)));
+    state.report([of_account(pulls(now, 2, 1, 1), "other")]);
+    state.report((1..=GROUP_ROWS_MAX + 5).map(|upstream| pulls(now, 1, upstream, 1)));
 
     let accounts =
-        world.sums(&StatisticsQuery { by_upstream: true, by_account: true, ..ever(Accounts, Resolution::Total) });
+        state.sums(&StatisticsQuery { by_upstream: true, by_account: true, ..ever(Accounts, Resolution::Total) });
     assert_eq!(accounts.len() as u64, GROUP_ROWS_MAX + 2);
     assert_eq!(
         (accounts[0].upstream, accounts[0].account.as_deref(), accounts[0].counts.pulls),
         (Some(UpstreamId(1)), None, 3)
     );
     assert!(accounts.iter().any(|sum| sum.account.as_deref() == Some("other")));
-    let totals = world.sums(&StatisticsQuery { by_upstream: true, ..ever(Totals, Resolution::Total) });
+    let totals = state.sums(&StatisticsQuery { by_upstream: true, ..ever(Totals, Resolution::Total) });
     assert_eq!((totals.len() as u64, totals[0].upstream, totals[0].counts.pulls), (GROUP_ROWS_MAX + 1, None, 5));
 }
 
 #[test]
 fn a_large_answer_keeps_the_newest_periods() {
-    let mut world = world();
+    let mut state = with_registries();
     for day in [YESTERDAY, TODAY] {
-        world.report((1..=120).flat_map(|upstream| (0..48).map(move |index| pulls(at(day, index), 1, upstream, 1))));
+        state.report((1..=120).flat_map(|upstream| (0..48).map(move |index| pulls(at(day, index), 1, upstream, 1))));
     }
     let result = read::statistics(
-        &world.rows,
+        &state.rows,
         &StatisticsQuery { by_upstream: true, limit: 10_000, ..ever(Totals, Resolution::HalfHour) },
     )
     .unwrap();
@@ -163,26 +163,26 @@ fn a_large_answer_keeps_the_newest_periods() {
 
 #[test]
 fn half_hours_are_kept_for_40_days_and_days_for_400() {
-    let mut world = world();
+    let mut state = with_registries();
     let report = pulls(at(TODAY, 10), 1, 1, 1);
-    world.report([report.clone(), of_account(report, "ci")]);
-    world.sweep_after_days(40);
-    assert_eq!(world.pull_sums(&ever(Totals, Resolution::Hour)), [1]);
-    world.sweep_after_days(1);
-    assert_eq!(world.rows_in(TableId::StatisticsByHalfHour), 0);
-    world.sweep_after_days(359);
+    state.report([report.clone(), of_account(report, "ci")]);
+    state.sweep_after_days(40);
+    assert_eq!(state.pull_sums(&ever(Totals, Resolution::Hour)), [1]);
+    state.sweep_after_days(1);
+    assert_eq!(state.rows_in(TableId::StatisticsByHalfHour), 0);
+    state.sweep_after_days(359);
     assert_eq!(
-        world.pull_sums(&StatisticsQuery::total(Totals, at(TODAY, 20), world.now)),
+        state.pull_sums(&StatisticsQuery::total(Totals, at(TODAY, 20), state.now)),
         [1],
         "an old day counts as a whole"
     );
-    world.sweep_after_days(1);
-    assert_eq!(world.rows_in(TableId::StatisticsByDay), 0);
+    state.sweep_after_days(1);
+    assert_eq!(state.rows_in(TableId::StatisticsByDay), 0);
 }
 
 #[test]
 fn traffic_of_a_gateway_whose_clock_is_far_ahead_counts_now() {
-    let mut world = world();
-    world.report([pulls(at(TODAY.after(2), 5), 1, 1, 1)]);
-    assert_eq!(world.pulls_by_period(&ever(Totals, Resolution::HalfHour)), [(world.now, 1)]);
+    let mut state = with_registries();
+    state.report([pulls(at(TODAY.after(2), 5), 1, 1, 1)]);
+    assert_eq!(state.pulls_by_period(&ever(Totals, Resolution::HalfHour)), [(state.now, 1)]);
 }

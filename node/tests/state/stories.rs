@@ -15,9 +15,9 @@ use roadstead_state::table::TableId;
 
 use crate::state_fixture::StateFixture;
 
-fn find(world: &StateFixture, request_id: &str) -> Option<Story> {
-    let search = StoryQuery { terms: SearchTerms::of(request_id), now: world.now, limit: 1, ..StoryQuery::default() };
-    match query::run(&world.rows, &AnyQuery::Stories(search), world.revision).unwrap() {
+fn find(state: &StateFixture, request_id: &str) -> Option<Story> {
+    let search = StoryQuery { terms: SearchTerms::of(request_id), now: state.now, limit: 1, ..StoryQuery::default() };
+    match query::run(&state.rows, &AnyQuery::Stories(search), state.revision).unwrap() {
         AnyAnswer::Stories(mut found) => found.stories.pop(),
         other => panic!("{other:?}"),
     }
@@ -25,8 +25,8 @@ fn find(world: &StateFixture, request_id: &str) -> Option<Story> {
 
 #[test]
 fn the_last_failures_are_one_recent_story_for_each_tag() {
-    let mut world = StateFixture::new();
-    world.now = Timestamp(10_000);
+    let mut state = StateFixture::new();
+    state.now = Timestamp(10_000);
     let stories = vec![
         Story { repository: "library/old".parse().ok(), ..Story::sample("too-old", Timestamp(1)) },
         Story { repository: "library/other".parse().ok(), ..Story::sample("other", Timestamp(2)) },
@@ -34,18 +34,18 @@ fn the_last_failures_are_one_recent_story_for_each_tag() {
         Story { cause: Cause::Rule, ..Story::sample("last", Timestamp(4)) },
         Story { has_failed: false, ..Story::sample("served", Timestamp(5)) },
     ];
-    world.propose(Command::RecordStories(stories)).unwrap();
+    state.propose(Command::RecordStories(stories)).unwrap();
     let search =
-        StoryQuery { last_failures_since: Some(Timestamp(2)), now: world.now, limit: 10, ..StoryQuery::default() };
-    let response = query::run(&world.rows, &AnyQuery::Stories(search), world.revision).unwrap();
+        StoryQuery { last_failures_since: Some(Timestamp(2)), now: state.now, limit: 10, ..StoryQuery::default() };
+    let response = query::run(&state.rows, &AnyQuery::Stories(search), state.revision).unwrap();
     let AnyAnswer::Stories(found) = response else { panic!("{response:?}") };
     assert_eq!(found.stories.iter().map(|story| story.request_id.as_str()).collect::<Vec<_>>(), ["last", "other"]);
 }
 
 #[test]
 fn a_flood_of_stories_pushes_out_only_older_ones_of_its_group_and_cause() {
-    let mut world = StateFixture::new();
-    world.now = Timestamp(10_000);
+    let mut state = StateFixture::new();
+    state.now = Timestamp(10_000);
     let sample = |id: &str| Story::sample(id, Timestamp(0));
     let others = vec![
         Story { group: Some(GroupId(2)), ..sample("of-another-group") },
@@ -54,22 +54,22 @@ fn a_flood_of_stories_pushes_out_only_older_ones_of_its_group_and_cause() {
     ];
     let flood = |number: u64| Story { at: Timestamp(number), summary: "x".repeat(4000), ..sample(&number.to_string()) };
     let flood: Vec<_> = (0..4000).map(flood).collect();
-    world.propose(Command::RecordStories(others.clone())).unwrap();
+    state.propose(Command::RecordStories(others.clone())).unwrap();
     for batch in flood.chunks(50) {
-        world.propose(Command::RecordStories(batch.to_vec())).unwrap();
+        state.propose(Command::RecordStories(batch.to_vec())).unwrap();
     }
 
-    let rows = world.rows.scan(TableId::Stories, &[], None, usize::MAX).unwrap();
+    let rows = state.rows.scan(TableId::Stories, &[], None, usize::MAX).unwrap();
     let bytes = rows.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum::<u64>();
     assert!((STORIES_BYTES_MAX - 5000..=STORIES_BYTES_MAX).contains(&bytes), "{bytes}");
-    assert!(others.iter().all(|story| find(&world, &story.request_id).is_some()));
-    assert_eq!((find(&world, "0").is_some(), find(&world, "3999").is_some()), (false, true));
+    assert!(others.iter().all(|story| find(&state, &story.request_id).is_some()));
+    assert_eq!((find(&state, "0").is_some(), find(&state, "3999").is_some()), (false, true));
 }
 
 #[test]
 fn clients_without_a_token_neither_push_out_nor_hide_the_stories_of_those_with_one() {
-    let mut world = StateFixture::new();
-    world.now = Timestamp(10_000);
+    let mut state = StateFixture::new();
+    state.now = Timestamp(10_000);
     let story = |number: u64| Story {
         account: if number < 1500 { "token:ci" } else { ["", "anonymous"][number as usize % 2] }.to_owned(),
         reference: number.to_string().parse().ok().map(Reference::Tag),
@@ -78,19 +78,19 @@ fn clients_without_a_token_neither_push_out_nor_hide_the_stories_of_those_with_o
     };
     let stories: Vec<_> = (0..4000).map(story).collect();
     for batch in stories.chunks(50) {
-        world.propose(Command::RecordStories(batch.to_vec())).unwrap();
+        state.propose(Command::RecordStories(batch.to_vec())).unwrap();
     }
 
-    assert!(find(&world, "(request id-0)").is_some());
+    assert!(find(&state, "(request id-0)").is_some());
     for (text, last_failures_since) in [("", None), ("alpine", None), ("", Some(Timestamp(0)))] {
         let search = StoryQuery {
             terms: SearchTerms::of(text),
             last_failures_since,
-            now: world.now,
+            now: state.now,
             limit: 1,
             ..StoryQuery::default()
         };
-        let response = query::run(&world.rows, &AnyQuery::Stories(search), world.revision).unwrap();
+        let response = query::run(&state.rows, &AnyQuery::Stories(search), state.revision).unwrap();
         let AnyAnswer::Stories(found) = response else { panic!("{response:?}") };
         assert_eq!(found.stories[0].request_id, "id-1499");
     }
@@ -98,9 +98,9 @@ fn clients_without_a_token_neither_push_out_nor_hide_the_stories_of_those_with_o
 
 #[test]
 fn a_story_from_the_future_gets_the_time_of_the_metadata() {
-    let mut world = StateFixture::new();
-    world.propose(Command::RecordStories(vec![Story::sample("a", Timestamp(u64::MAX))])).unwrap();
-    assert!(find(&world, "a").unwrap().at <= world.now);
+    let mut state = StateFixture::new();
+    state.propose(Command::RecordStories(vec![Story::sample("a", Timestamp(u64::MAX))])).unwrap();
+    assert!(find(&state, "a").unwrap().at <= state.now);
 }
 
 const HALF_HOUR_MS: u64 = 1_800_000;
@@ -128,17 +128,17 @@ proptest! {
         text in prop::sample::select(&["", "502 Bad Gateway", "alpine", "team/app:3", "(request id-2)"][..]),
         limit in 1..6_usize,
     ) {
-        let mut world = StateFixture::new();
-        world.now = Timestamp(10 * HALF_HOUR_MS);
+        let mut state = StateFixture::new();
+        state.now = Timestamp(10 * HALF_HOUR_MS);
         let numbered = |(story, number): (Story, u64)| {
             Story { at: Timestamp(story.at.0 + number), request_id: format!("id-{number}"), ..story }
         };
         let stories: Vec<Story> = stories.into_iter().zip(0..).map(numbered).collect();
-        world.propose(Command::RecordStories(stories.clone())).unwrap();
-        let search = StoryQuery { terms: SearchTerms::of(text), now: world.now, limit, ..StoryQuery::default() };
+        state.propose(Command::RecordStories(stories.clone())).unwrap();
+        let search = StoryQuery { terms: SearchTerms::of(text), now: state.now, limit, ..StoryQuery::default() };
         let mut expected = FoundStories::default();
         expected.search(&search, stories);
-        let response = query::run(&world.rows, &AnyQuery::Stories(search), world.revision).unwrap();
+        let response = query::run(&state.rows, &AnyQuery::Stories(search), state.revision).unwrap();
         prop_assert_eq!(response, AnyAnswer::Stories(expected));
     }
 }

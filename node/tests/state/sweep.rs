@@ -31,10 +31,10 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 impl StateFixture {
     /// A registry with these upstreams.
     fn with_upstreams<const N: usize>(hosts: [&str; N]) -> (Self, RegistryId, [UpstreamId; N]) {
-        let mut world = Self::new();
-        let registry = world.registry("default", "hub");
-        let upstreams = hosts.map(|host| world.upstream(registry, host));
-        (world, registry, upstreams)
+        let mut state = Self::new();
+        let registry = state.registry("default", "hub");
+        let upstreams = hosts.map(|host| state.upstream(registry, host));
+        (state, registry, upstreams)
     }
 
     pub(crate) fn sweep_after_days(&mut self, days: u32) {
@@ -72,20 +72,20 @@ impl StateFixture {
 
 #[test]
 fn a_deleted_registry_leaves_no_row_of_its_images() {
-    let (mut world, registry, [upstream]) = StateFixture::with_upstreams(["hub"]);
+    let (mut state, registry, [upstream]) = StateFixture::with_upstreams(["hub"]);
     for name in ["invalidated", "deleted"] {
-        world.pull_through(registry, &[], upstream, name);
+        state.pull_through(registry, &[], upstream, name);
     }
-    world.propose(Command::PurgeEntry(tag(upstream, "app", "deleted"))).unwrap();
-    world.propose(Command::PurgeUpstream(upstream)).unwrap();
-    world.sweep_after_days(0);
-    world.pull_through(registry, &[], upstream, "current");
-    world.count_download(by_digest(upstream, "app", b"its download failed"));
-    world.propose(Command::DeleteRegistry(registry)).unwrap();
+    state.propose(Command::PurgeEntry(tag(upstream, "app", "deleted"))).unwrap();
+    state.propose(Command::PurgeUpstream(upstream)).unwrap();
+    state.sweep_after_days(0);
+    state.pull_through(registry, &[], upstream, "current");
+    state.count_download(by_digest(upstream, "app", b"its download failed"));
+    state.propose(Command::DeleteRegistry(registry)).unwrap();
     // The facts about a digest belong to its name, and outlive the registry.
-    world.sweep_after_days(91);
+    state.sweep_after_days(91);
 
-    let used: Vec<_> = TableId::ALL.into_iter().filter(|table| world.rows_in(*table) > 0).map(TableId::name).collect();
+    let used: Vec<_> = TableId::ALL.into_iter().filter(|table| state.rows_in(*table) > 0).map(TableId::name).collect();
     // A gateway deletes the retired objects.
     let others = ["counters", "groups", "sessions", "retired objects", "store usage", "sweep", "prefixes"];
     assert_eq!(used, others);
@@ -93,47 +93,47 @@ fn a_deleted_registry_leaves_no_row_of_its_images() {
 
 #[test]
 fn nothing_of_a_cached_image_is_removed_however_old_it_is() {
-    let (mut world, registry, [higher, upstream]) = StateFixture::with_upstreams(["private", "hub"]);
-    world.pull_through(registry, &[higher], upstream, "1");
-    world.sweep_after_days(0);
-    let before = TableId::ALL.map(|table| world.rows_in(table));
-    world.sweep_after_days(1000);
-    assert_eq!(TableId::ALL.map(|table| world.rows_in(table)), before);
+    let (mut state, registry, [higher, upstream]) = StateFixture::with_upstreams(["private", "hub"]);
+    state.pull_through(registry, &[higher], upstream, "1");
+    state.sweep_after_days(0);
+    let before = TableId::ALL.map(|table| state.rows_in(table));
+    state.sweep_after_days(1000);
+    assert_eq!(TableId::ALL.map(|table| state.rows_in(table)), before);
 }
 
 #[test]
 fn a_tag_without_its_image_stays_longer_if_it_reserves_a_name() {
-    let (mut world, registry, [private, purged, last]) = StateFixture::with_upstreams(["private", "purged", "last"]);
+    let (mut state, registry, [private, purged, last]) = StateFixture::with_upstreams(["private", "purged", "last"]);
     for (upstream, name) in [(private, "a"), (purged, "b"), (last, "c")] {
-        world.pull_through(registry, &[], upstream, name);
-        world.propose(Command::PurgeEntry(by_digest(upstream, "app", name.as_bytes()))).unwrap();
+        state.pull_through(registry, &[], upstream, name);
+        state.propose(Command::PurgeEntry(by_digest(upstream, "app", name.as_bytes()))).unwrap();
     }
-    world.propose(Command::PurgeUpstream(purged)).unwrap();
+    state.propose(Command::PurgeUpstream(purged)).unwrap();
     for (days, tags) in [(89, 3), (2, 2), (308, 2), (2, 1), (1000, 1)] {
-        world.sweep_after_days(days);
+        state.sweep_after_days(days);
         assert_eq!(
-            [TableId::Tags, TableId::Routes, TableId::Usage].map(|table| world.rows_in(table)),
+            [TableId::Tags, TableId::Routes, TableId::Usage].map(|table| state.rows_in(table)),
             [tags; 3],
             "{days}"
         );
     }
-    assert_eq!(world.paths(private, None).len(), 1);
+    assert_eq!(state.paths(private, None).len(), 1);
 }
 
 #[test]
 fn a_purge_keeps_its_effects_without_its_row() {
-    let (mut world, registry, [higher, upstream]) = StateFixture::with_upstreams(["private", "hub"]);
-    let key = world.pull_through(registry, &[higher], upstream, "1");
-    let began = world.revision;
+    let (mut state, registry, [higher, upstream]) = StateFixture::with_upstreams(["private", "hub"]);
+    let key = state.pull_through(registry, &[higher], upstream, "1");
+    let began = state.revision;
     let entry = by_digest(upstream, "other", b"1");
-    world.propose(Command::PurgeEntry(entry.clone())).unwrap();
-    world.propose(Command::PurgeEntry(tag(higher, "app", "1"))).unwrap();
-    world.sweep_after_days(8);
-    assert_eq!(world.rows_in(TableId::Purges), 0);
-    assert_eq!(read::route(&world.rows, &key).unwrap().unwrap().not_here, []);
+    state.propose(Command::PurgeEntry(entry.clone())).unwrap();
+    state.propose(Command::PurgeEntry(tag(higher, "app", "1"))).unwrap();
+    state.sweep_after_days(8);
+    assert_eq!(state.rows_in(TableId::Purges), 0);
+    assert_eq!(read::route(&state.rows, &key).unwrap().unwrap().not_here, []);
 
-    let upstream_epoch = world.upstream_row(upstream).epoch;
-    let region = world.region();
+    let upstream_epoch = state.upstream_row(upstream).epoch;
+    let region = state.region();
     let access_since = |began: Revision| {
         let entry = entry.clone();
         let region = region.clone();
@@ -149,70 +149,70 @@ fn a_purge_keeps_its_effects_without_its_row() {
             group: GroupId(1),
         })
     };
-    assert_eq!(world.propose(access_since(began)), Err(Refusal::EpochChanged));
-    assert_eq!(world.propose(access_since(world.revision)), Ok(Outcome::Done));
+    assert_eq!(state.propose(access_since(began)), Err(Refusal::EpochChanged));
+    assert_eq!(state.propose(access_since(state.revision)), Ok(Outcome::Done));
 }
 
 #[test]
 fn all_old_usage_statistics_are_removed_without_further_pulls() {
-    let (mut world, registry, _) = StateFixture::with_upstreams(["hub"]);
+    let (mut state, registry, _) = StateFixture::with_upstreams(["hub"]);
     for pulls in [2500, 7] {
-        let day = Day::of(world.now);
-        world.report((0..pulls).map(|account| pulled(day, registry, "app", &account.to_string(), 1)));
-        world.sweep_after_days(1);
+        let day = Day::of(state.now);
+        state.report((0..pulls).map(|account| pulled(day, registry, "app", &account.to_string(), 1)));
+        state.sweep_after_days(1);
     }
-    world.sweep_after_days(limits::IMAGE_DETAILS_KEPT_DAYS - 1);
-    assert_eq!(world.rows_in(TableId::StatisticsByDay), 7 + 2, "the last day, and its two row counts");
+    state.sweep_after_days(limits::IMAGE_DETAILS_KEPT_DAYS - 1);
+    assert_eq!(state.rows_in(TableId::StatisticsByDay), 7 + 2, "the last day, and its two row counts");
 
-    world.sweep_after_days(limits::STATISTICS_KEPT_DAYS - limits::IMAGE_DETAILS_KEPT_DAYS);
-    assert_eq!(world.rows_in(TableId::StatisticsByDay), 0);
-    assert!(world.rows_in(TableId::StatisticsByWeek) > 0);
-    world.sweep_after_days(7);
-    assert_eq!(world.rows_in(TableId::StatisticsByWeek), 0);
+    state.sweep_after_days(limits::STATISTICS_KEPT_DAYS - limits::IMAGE_DETAILS_KEPT_DAYS);
+    assert_eq!(state.rows_in(TableId::StatisticsByDay), 0);
+    assert!(state.rows_in(TableId::StatisticsByWeek) > 0);
+    state.sweep_after_days(7);
+    assert_eq!(state.rows_in(TableId::StatisticsByWeek), 0);
 }
 
 #[test]
 fn sign_outs_take_few_rows_and_hold_until_their_sessions_expire() {
-    let (mut world, ..) = StateFixture::with_upstreams([]);
-    let began = world.now.0;
+    let (mut state, ..) = StateFixture::with_upstreams([]);
+    let began = state.now.0;
     let session = |owner: &str, number: u64| (owner.to_owned(), Timestamp(began + number));
     for (owner, ends_at) in (3..1000).map(|number| session("eve", number)).chain([session("ada", 2)]) {
-        assert_eq!(world.apply(Command::SignOut { owner, ends_at }).changes, [], "no gateway loads the configuration");
+        assert_eq!(state.apply(Command::SignOut { owner, ends_at }).changes, [], "no gateway loads the configuration");
     }
     let is_signed_out = |(owner, ends_at)| {
-        let response = query::run(&world.rows, &AnyQuery::IsSignedOut(SignOutQuery { owner, ends_at }), world.revision);
+        let response = query::run(&state.rows, &AnyQuery::IsSignedOut(SignOutQuery { owner, ends_at }), state.revision);
         response.unwrap() == AnyAnswer::IsSignedOut(true)
     };
     assert!(is_signed_out(session("ada", 2)) && (3..1000).all(|number| is_signed_out(session("eve", number))));
     assert!(!is_signed_out(session("ada", 1)) && !is_signed_out(session("eve", 1000)));
-    assert_eq!(world.rows_in(TableId::SignOuts), 33);
-    world.sweep_after_days(2);
-    assert_eq!(world.rows_in(TableId::SignOuts), 0);
+    assert_eq!(state.rows_in(TableId::SignOuts), 33);
+    state.sweep_after_days(2);
+    assert_eq!(state.rows_in(TableId::SignOuts), 0);
 }
 
 #[test]
 fn a_story_is_removed_after_a_week() {
-    let (mut world, ..) = StateFixture::with_upstreams([]);
-    world.propose(Command::RecordStories(vec![Story::sample("a", world.now)])).unwrap();
+    let (mut state, ..) = StateFixture::with_upstreams([]);
+    state.propose(Command::RecordStories(vec![Story::sample("a", state.now)])).unwrap();
     for (days, rows) in [(7, 1), (1, 0)] {
-        world.sweep_after_days(days);
-        assert_eq!([TableId::Stories, TableId::StorySpace].map(|table| world.rows_in(table)), [rows; 2]);
+        state.sweep_after_days(days);
+        assert_eq!([TableId::Stories, TableId::StorySpace].map(|table| state.rows_in(table)), [rows; 2]);
     }
 }
 
 #[test]
 fn a_token_is_removed_a_week_after_it_has_expired() {
-    let (mut world, ..) = StateFixture::with_upstreams([]);
-    for (name, expires_at) in [("expiring", Some(world.now.after(DAY))), ("lasting", None)] {
+    let (mut state, ..) = StateFixture::with_upstreams([]);
+    for (name, expires_at) in [("expiring", Some(state.now.after(DAY))), ("lasting", None)] {
         let hash = TokenHash::of(name);
         let group = GroupId(1);
         let token =
             CreateToken { check: None, name: name.parse().unwrap(), hash, group, role: Role::Reader, expires_at };
-        world.propose(Command::CreateToken(token)).unwrap();
+        state.propose(Command::CreateToken(token)).unwrap();
     }
     for (days, tokens) in [(7, 2), (2, 1), (1000, 1)] {
-        world.sweep_after_days(days);
-        assert_eq!(world.configuration().tokens.len(), tokens, "{days}");
+        state.sweep_after_days(days);
+        assert_eq!(state.configuration().tokens.len(), tokens, "{days}");
     }
 }
 
@@ -227,57 +227,57 @@ fn the_documentation_says_for_each_table_what_removes_its_rows() {
 
 #[test]
 fn the_routes_of_a_deleted_registry_go_on_the_same_day() {
-    let (mut world, registry, [upstream]) = StateFixture::with_upstreams(["hub"]);
-    let deleted = world.registry("default", "deleted");
-    world.link(deleted, upstream);
+    let (mut state, registry, [upstream]) = StateFixture::with_upstreams(["hub"]);
+    let deleted = state.registry("default", "deleted");
+    state.link(deleted, upstream);
     for registry in [registry, deleted] {
-        world.pull_through(registry, &[], upstream, "1");
+        state.pull_through(registry, &[], upstream, "1");
     }
-    world.sweep_after_days(0);
-    world.propose(Command::DeleteRegistry(deleted)).unwrap();
-    world.sweep_after_days(0);
-    assert_eq!(world.rows_in(TableId::Routes), 1);
+    state.sweep_after_days(0);
+    state.propose(Command::DeleteRegistry(deleted)).unwrap();
+    state.sweep_after_days(0);
+    assert_eq!(state.rows_in(TableId::Routes), 1);
 }
 
 #[test]
 fn a_clock_that_is_ahead_removes_no_token_no_reserved_tag_and_no_statistics() {
-    let (mut world, registry, [private, _]) = StateFixture::with_upstreams(["private", "hub"]);
-    world.pull_through(registry, &[], private, "1");
-    world.propose(Command::PurgeUpstream(private)).unwrap();
+    let (mut state, registry, [private, _]) = StateFixture::with_upstreams(["private", "hub"]);
+    state.pull_through(registry, &[], private, "1");
+    state.propose(Command::PurgeUpstream(private)).unwrap();
     let hash = TokenHash::of("rst_ci");
-    let expires_at = Some(world.now.after(DAY));
+    let expires_at = Some(state.now.after(DAY));
     let token = PutToken { name: "ci".into(), hash, group: GroupId(1), role: Role::Reader, expires_at };
-    world.propose(Command::PutToken(token)).unwrap();
+    state.propose(Command::PutToken(token)).unwrap();
     let pull = |at| Command::RecordStatistics(vec![pulled(Day::of(at), registry, "app", "ci", 1)]);
-    world.propose(pull(world.now)).unwrap();
-    world.sweep_after_days(0);
+    state.propose(pull(state.now)).unwrap();
+    state.sweep_after_days(0);
 
-    let confirmed = world.now;
-    world.now = confirmed.after(1000 * DAY);
-    world.propose(pull(world.now)).unwrap();
-    world.propose(Command::Sweep(confirmed)).unwrap();
-    let rows = |world: &StateFixture| {
-        [TableId::Tokens, TableId::Tags, TableId::StatisticsByDay].map(|table| world.rows_in(table))
+    let confirmed = state.now;
+    state.now = confirmed.after(1000 * DAY);
+    state.propose(pull(state.now)).unwrap();
+    state.propose(Command::Sweep(confirmed)).unwrap();
+    let rows = |state: &StateFixture| {
+        [TableId::Tokens, TableId::Tags, TableId::StatisticsByDay].map(|table| state.rows_in(table))
     };
     // Each day has one row of statistics, and two row counts.
-    assert_eq!(rows(&world), [1, 1, 6]);
-    world.sweep_after_days(0);
-    assert_eq!(rows(&world), [0, 0, 3], "the time was right after all");
+    assert_eq!(rows(&state), [1, 1, 6]);
+    state.sweep_after_days(0);
+    assert_eq!(rows(&state), [0, 0, 3], "the time was right after all");
 }
 
 #[test]
 fn the_answer_that_an_image_has_no_signature_stays_as_long_as_the_image() {
-    let (mut world, _, [upstream]) = StateFixture::with_upstreams(["a"]);
+    let (mut state, _, [upstream]) = StateFixture::with_upstreams(["a"]);
     let image = tag(upstream, "app", "1");
-    world.pull_manifest(&image, b"manifest", ContentKind::Manifest, &[]);
+    state.pull_manifest(&image, b"manifest", ContentKind::Manifest, &[]);
     let signature = Tag::referrers(&Digest::sha256(b"manifest")).unwrap();
     let key = (upstream, &image.repository, &signature);
-    let missing = TagEntry::missing(world.upstream_row(upstream).epoch);
-    MISSING_SIGNATURES.put(&mut world.rows, key, &missing).unwrap();
-    let read = |world: &StateFixture| read::tag_entry(&world.rows, upstream, &image.repository, &signature).unwrap();
-    world.sweep_after_days(500);
-    assert_eq!(read(&world), Some(missing));
-    world.propose(Command::PurgeEntry(image.clone())).unwrap();
-    world.sweep_after_days(1);
-    assert_eq!(read(&world), None);
+    let missing = TagEntry::missing(state.upstream_row(upstream).epoch);
+    MISSING_SIGNATURES.put(&mut state.rows, key, &missing).unwrap();
+    let read = |state: &StateFixture| read::tag_entry(&state.rows, upstream, &image.repository, &signature).unwrap();
+    state.sweep_after_days(500);
+    assert_eq!(read(&state), Some(missing));
+    state.propose(Command::PurgeEntry(image.clone())).unwrap();
+    state.sweep_after_days(1);
+    assert_eq!(read(&state), None);
 }

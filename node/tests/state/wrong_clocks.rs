@@ -18,28 +18,28 @@ const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// A group whose cleanup policy was created while the clock showed `shown`.
 fn with_policy_from(shown: Timestamp) -> StateFixture {
-    let mut world = StateFixture { now: shown, ..StateFixture::new() };
-    world.registry("1", "hub");
+    let mut state = StateFixture { now: shown, ..StateFixture::new() };
+    state.registry("1", "hub");
     let settings = CleanupSettings { enabled: true, ..CleanupSettings::default() };
-    world.propose(Command::CreateCleanupPolicy { group: GroupId(1), settings }).unwrap();
-    world
+    state.propose(Command::CreateCleanupPolicy { group: GroupId(1), settings }).unwrap();
+    state
 }
 
 #[test]
 fn new_rows_get_the_right_time_as_soon_as_the_clock_is_corrected() {
-    let mut world = with_policy_from(NOW.after(YEAR));
-    world.now = NOW;
-    world.registry("1", "later");
-    assert_eq!(world.configuration().registries.last().unwrap().created_at, NOW);
+    let mut state = with_policy_from(NOW.after(YEAR));
+    state.now = NOW;
+    state.registry("1", "later");
+    assert_eq!(state.configuration().registries.last().unwrap().created_at, NOW);
 }
 
 #[test]
 fn a_cleanup_that_a_wrong_clock_has_scheduled_is_due() {
     for (shown, is_due) in [(NOW, false), (NOW.after(YEAR), true)] {
-        let mut world = with_policy_from(shown);
-        world.now = NOW;
-        world.clean();
-        assert_eq!(world.policy().last_run.is_some(), is_due);
+        let mut state = with_policy_from(shown);
+        state.now = NOW;
+        state.clean();
+        assert_eq!(state.policy().last_run.is_some(), is_due);
     }
 }
 
@@ -47,15 +47,15 @@ fn a_cleanup_that_a_wrong_clock_has_scheduled_is_due() {
 fn only_content_of_the_current_password_is_shared_whatever_the_clock_showed() {
     let id = UpstreamId(1);
     for (pulled_at, rotated_at) in [(NOW.after(YEAR), NOW), (NOW, NOW.after(YEAR))] {
-        let mut world = StateFixture { now: pulled_at, ..StateFixture::new() };
-        let registry = world.registry("1", "hub");
-        world.propose(create_upstream(registry, upstream_with_account("hub", 1, 1))).unwrap();
-        world.pull(&by_digest(id, "private", b"earlier"), b"earlier", ContentKind::Manifest);
-        world.now = rotated_at;
+        let mut state = StateFixture { now: pulled_at, ..StateFixture::new() };
+        let registry = state.registry("1", "hub");
+        state.propose(create_upstream(registry, upstream_with_account("hub", 1, 1))).unwrap();
+        state.pull(&by_digest(id, "private", b"earlier"), b"earlier", ContentKind::Manifest);
+        state.now = rotated_at;
         let settings = upstream_with_account("hub", 2, 2);
-        world.propose(Command::UpdateUpstream { id, settings, if_updated_at: None }).unwrap();
-        world.now = NOW;
-        world.pull(&by_digest(id, "private", b"later"), b"later", ContentKind::Manifest);
+        state.propose(Command::UpdateUpstream { id, settings, if_updated_at: None }).unwrap();
+        state.now = NOW;
+        state.pull(&by_digest(id, "private", b"later"), b"later", ContentKind::Manifest);
 
         let may_share = |content: &[u8]| {
             let repository = "other".parse().unwrap();
@@ -63,9 +63,9 @@ fn only_content_of_the_current_password_is_shared_whatever_the_clock_showed() {
                 upstreams: vec![id],
                 repository,
                 digest: Digest::sha256(content),
-                region: world.region(),
+                region: state.region(),
             };
-            !read::content(&world.rows, &query, world.revision).unwrap().upstreams[0].reusable_from.is_empty()
+            !read::content(&state.rows, &query, state.revision).unwrap().upstreams[0].reusable_from.is_empty()
         };
         assert_eq!((may_share(b"earlier"), may_share(b"later")), (false, true));
     }

@@ -66,62 +66,62 @@ impl DiskTierFixture {
 
 #[tokio::test(start_paused = true)]
 async fn each_chunk_is_read_from_the_bucket_once_also_over_a_restart() {
-    let world = DiskTierFixture::new().await;
-    let sample = world.stored(9 * MIB + 1, 1).await;
-    let store = world.start(100 * MIB, 0).await;
+    let tier = DiskTierFixture::new().await;
+    let sample = tier.stored(9 * MIB + 1, 1).await;
+    let store = tier.start(100 * MIB, 0).await;
     collect(store.get(&sample.key, sample.size(), 5 * MIB..6 * MIB).await.unwrap()).await.unwrap();
     store.disk_tier().unwrap().settled().await;
-    let store = world.start(100 * MIB, 0).await;
-    assert_eq!(world.read(&store, &sample).await, 5 * MIB + 1);
-    assert_eq!(world.read(&store, &sample).await, 0);
+    let store = tier.start(100 * MIB, 0).await;
+    assert_eq!(tier.read(&store, &sample).await, 5 * MIB + 1);
+    assert_eq!(tier.read(&store, &sample).await, 0);
 
     store.delete(&sample.key).await.unwrap();
     store.disk_tier().unwrap().settled().await;
-    assert!(world.files().is_empty());
+    assert!(tier.files().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_damaged_file_is_replaced() {
-    let world = DiskTierFixture::new().await;
-    let store = world.start(100 * MIB, 0).await;
-    let sample = world.stored(300_000, 1).await;
-    let other = world.stored(300_000, 2).await;
-    world.read(&store, &sample).await;
-    world.read(&store, &other).await;
+    let tier = DiskTierFixture::new().await;
+    let store = tier.start(100 * MIB, 0).await;
+    let sample = tier.stored(300_000, 1).await;
+    let other = tier.stored(300_000, 2).await;
+    tier.read(&store, &sample).await;
+    tier.read(&store, &other).await;
 
-    let mut flipped = fs::read(world.file_of(&sample)).unwrap();
+    let mut flipped = fs::read(tier.file_of(&sample)).unwrap();
     flipped[299_999] ^= 1;
     let damages: [&dyn Fn(&Path); 4] = [
         &|file| fs::write(file, &flipped).unwrap(),
         &|file| fs::write(file, &sample.bytes[..1000]).unwrap(),
-        &|file| fs::rename(world.file_of(&other), file).unwrap(),
-        &|_| fs::remove_dir_all(&world.folder).unwrap(),
+        &|file| fs::rename(tier.file_of(&other), file).unwrap(),
+        &|_| fs::remove_dir_all(&tier.folder).unwrap(),
     ];
 
     for damage in damages {
-        damage(&world.file_of(&sample));
-        assert_eq!(world.read(&store, &sample).await, sample.size());
-        assert_eq!(world.read(&store, &sample).await, 0);
+        damage(&tier.file_of(&sample));
+        assert_eq!(tier.read(&store, &sample).await, sample.size());
+        assert_eq!(tier.read(&store, &sample).await, 0);
     }
     assert!(store.disk_tier().unwrap().usage().0 < 2 * sample.size(), "deleted files do not count");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_full_disk_keeps_nothing() {
-    let world = DiskTierFixture::new().await;
-    let store = world.start(100 * MIB, u64::MAX).await;
-    world.read(&store, &world.stored(1000, 1).await).await;
-    assert!(world.files().is_empty());
+    let tier = DiskTierFixture::new().await;
+    let store = tier.start(100 * MIB, u64::MAX).await;
+    tier.read(&store, &tier.stored(1000, 1).await).await;
+    assert!(tier.files().is_empty());
 }
 
 #[tokio::test]
 async fn a_disk_that_hangs_is_passed_by() {
-    let world = DiskTierFixture::new().await;
-    let store = world.start(100 * MIB, 0).await;
-    let sample = world.stored(1000, 1).await;
-    world.read(&store, &sample).await;
+    let tier = DiskTierFixture::new().await;
+    let store = tier.start(100 * MIB, 0).await;
+    let sample = tier.stored(1000, 1).await;
+    tier.read(&store, &sample).await;
     // Opening a named pipe waits for a writer.
-    let file = world.file_of(&sample);
+    let file = tier.file_of(&sample);
     fs::remove_file(&file).unwrap();
     assert!(std::process::Command::new("mkfifo").arg(&file).status().unwrap().success());
     let read = sample.read(&store).await;
@@ -132,20 +132,20 @@ async fn a_disk_that_hangs_is_passed_by() {
 
 #[tokio::test(start_paused = true)]
 async fn one_pass_over_a_huge_image_evicts_nothing_that_is_reused_but_new_favourites_do() {
-    let world = DiskTierFixture::new().await;
-    let store = world.start(1_000_000, 0).await;
-    let favourite = world.stored(600_000, 1).await;
-    world.read(&store, &favourite).await;
-    world.read(&store, &favourite).await;
+    let tier = DiskTierFixture::new().await;
+    let store = tier.start(1_000_000, 0).await;
+    let favourite = tier.stored(600_000, 1).await;
+    tier.read(&store, &favourite).await;
+    tier.read(&store, &favourite).await;
     for size in [150_000, 700_000, 150_001, 2_000_000, 150_002, 300_000] {
-        world.read(&store, &world.stored(size, size).await).await;
-        assert!(world.files().iter().map(|file| file.metadata().unwrap().len()).sum::<u64>() <= 1_000_000);
+        tier.read(&store, &tier.stored(size, size).await).await;
+        assert!(tier.files().iter().map(|file| file.metadata().unwrap().len()).sum::<u64>() <= 1_000_000);
     }
-    assert_eq!(world.read(&store, &favourite).await, 0);
+    assert_eq!(tier.read(&store, &favourite).await, 0);
 
-    let next = world.stored(700_000, 2).await;
+    let next = tier.stored(700_000, 2).await;
     for from_bucket in [700_000, 700_000, 0] {
-        assert_eq!(world.read(&store, &next).await, from_bucket);
+        assert_eq!(tier.read(&store, &next).await, from_bucket);
     }
 }
 
@@ -154,15 +154,15 @@ async fn a_link_in_the_folder_changes_no_file_outside_of_it() {
     let links: [fn(&Path, &Path) -> std::io::Result<()>; 2] =
         [|from, to| std::os::unix::fs::symlink(from, to), |from, to| fs::hard_link(from, to)];
     for link in links {
-        let world = DiskTierFixture::new().await;
-        let store = world.start(100 * MIB, 0).await;
-        let sample = world.stored(1000, 1).await;
+        let tier = DiskTierFixture::new().await;
+        let store = tier.start(100 * MIB, 0).await;
+        let sample = tier.stored(1000, 1).await;
         let outside = tempfile::NamedTempFile::new().unwrap();
         fs::write(&outside, "the secret key").unwrap();
         let name = format!("sha256-{}.{}", sample.key.digest.hex(), sample.key.token.0);
-        link(outside.path(), &world.folder.path().join(name)).unwrap();
-        world.read(&store, &sample).await;
+        link(outside.path(), &tier.folder.path().join(name)).unwrap();
+        tier.read(&store, &sample).await;
         assert!(fs::read(&outside).unwrap() == b"the secret key");
-        assert!(world.files().is_empty(), "the link is removed");
+        assert!(tier.files().is_empty(), "the link is removed");
     }
 }

@@ -28,7 +28,7 @@ struct StalledReader {
     stream: BlobStream,
 }
 
-async fn world() -> (TempDir, Arc<TieredStore>, Sample) {
+async fn store_with_blob() -> (TempDir, Arc<TieredStore>, Sample) {
     let dir = TempDir::new().unwrap();
     let store = tiered(Arc::new(tier_at(dir.path()).await), MEMORY, READERS);
     let sample = Sample::new(BLOB as usize, 1);
@@ -58,7 +58,7 @@ fn retained(readers: &[StalledReader]) -> (u64, u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn five_hundred_stalled_readers_stay_within_the_configured_memory() {
-    let (_dir, store, sample) = world().await;
+    let (_dir, store, sample) = store_with_blob().await;
     let readers = stalled_readers(&store, &sample, 500).await;
     let (blocks, copies) = retained(&readers);
     assert!(blocks <= READERS && copies <= 500 * 32 * 1024, "{blocks} bytes of blocks, {copies} of copies");
@@ -74,7 +74,7 @@ async fn five_hundred_stalled_readers_stay_within_the_configured_memory() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stalled_readers_do_not_block_others() {
-    let (_dir, store, sample) = world().await;
+    let (_dir, store, sample) = store_with_blob().await;
     let stalled = stalled_readers(&store, &sample, 500).await;
     let other = Sample::new(3 * CHUNK as usize, 2);
     other.put(&*store).await;
@@ -93,7 +93,7 @@ async fn stalled_readers_do_not_block_others() {
 /// Items outlive their stream and still count.
 #[tokio::test]
 async fn returned_items_are_counted_until_they_are_dropped() {
-    let (_dir, store, sample) = world().await;
+    let (_dir, store, sample) = store_with_blob().await;
     let items: Vec<Bytes> = {
         let stream = store.get(&sample.key, BLOB, 0..CHUNK).await.unwrap();
         stream.try_collect().await.unwrap()

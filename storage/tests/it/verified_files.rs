@@ -59,20 +59,20 @@ impl LocalStoreFixture {
         };
         let sample = Sample::new(5 * MIB as usize, 1);
         sample.put(&*store).await;
-        let mut world = Self { store, sample, file: PathBuf::new(), registry, _provider: provider, _folder: folder };
-        world.chunks_from_file().await;
+        let mut tier = Self { store, sample, file: PathBuf::new(), registry, _provider: provider, _folder: folder };
+        tier.chunks_from_file().await;
         if let Some(disk) = disk {
             disk.settled().await;
         }
         let paths = fs::read_dir(files).unwrap().map(|entry| entry.unwrap().path());
-        world.file = paths.max_by_key(|path| path.metadata().unwrap().len()).unwrap();
+        tier.file = paths.max_by_key(|path| path.metadata().unwrap().len()).unwrap();
         // Whatever the umask is.
-        fs::set_permissions(&world.file, Permissions::from_mode(0o644)).unwrap();
+        fs::set_permissions(&tier.file, Permissions::from_mode(0o644)).unwrap();
         let began = Instant::now();
-        while world.chunks_from_file().await < 2 {
+        while tier.chunks_from_file().await < 2 {
             assert!(began.elapsed() < Duration::from_secs(60), "the file is hashed again and again");
         }
-        world
+        tier
     }
 
     async fn chunks_from_file(&self) -> u64 {
@@ -110,14 +110,14 @@ fn replace(path: &Path) {
 #[tokio::test]
 async fn a_change_is_found_in_a_directory_and_healed_in_the_disk_tier() {
     for change in [forge, replace] {
-        let world = LocalStoreFixture::verified(Place::Directory).await;
-        change(&world.file);
-        assert!(world.sample.read(&*world.store).await.is_err());
-        drop(world);
+        let tier = LocalStoreFixture::verified(Place::Directory).await;
+        change(&tier.file);
+        assert!(tier.sample.read(&*tier.store).await.is_err());
+        drop(tier);
 
-        let world = LocalStoreFixture::verified(Place::DiskTier).await;
-        change(&world.file);
-        assert_eq!(world.chunks_from_file().await, 0);
+        let tier = LocalStoreFixture::verified(Place::DiskTier).await;
+        change(&tier.file);
+        assert_eq!(tier.chunks_from_file().await, 0);
     }
 }
 
@@ -132,13 +132,13 @@ async fn a_change_during_a_read_does_not_reach_the_reader() {
 
 #[tokio::test]
 async fn a_read_of_several_blocks_ends_before_one_that_was_not_verified() {
-    let world = LocalStoreFixture::verified(Place::Directory).await;
-    forge(&world.file);
+    let tier = LocalStoreFixture::verified(Place::Directory).await;
+    forge(&tier.file);
     let began = Instant::now();
-    while world.chunks_from_file_in(2 * MIB..2 * MIB + 1).await != Some(1) {
+    while tier.chunks_from_file_in(2 * MIB..2 * MIB + 1).await != Some(1) {
         assert!(began.elapsed() < Duration::from_secs(60), "the intact block is hashed again and again");
     }
-    assert_eq!(world.chunks_from_file_in(2 * MIB..3 * MIB).await, None);
+    assert_eq!(tier.chunks_from_file_in(2 * MIB..3 * MIB).await, None);
 }
 
 #[tokio::test]
@@ -156,18 +156,18 @@ async fn a_reader_that_keeps_its_bytes_gets_ever_smaller_reads() {
 
 #[tokio::test]
 async fn a_file_is_hashed_again_after_ten_minutes() {
-    let world = LocalStoreFixture::verified(Place::Directory).await;
+    let tier = LocalStoreFixture::verified(Place::Directory).await;
     tokio::time::pause();
     tokio::time::advance(Duration::from_secs(600)).await;
     tokio::time::resume();
-    assert_eq!(world.chunks_from_file().await, 0);
+    assert_eq!(tier.chunks_from_file().await, 0);
 }
 
 #[tokio::test]
 async fn a_file_that_other_users_may_write_is_always_hashed() {
-    let world = LocalStoreFixture::verified(Place::Directory).await;
-    fs::set_permissions(&world.file, Permissions::from_mode(0o664)).unwrap();
+    let tier = LocalStoreFixture::verified(Place::Directory).await;
+    fs::set_permissions(&tier.file, Permissions::from_mode(0o664)).unwrap();
     // This takes longer than a change needs to settle.
     drop(LocalStoreFixture::verified(Place::Directory).await);
-    assert_eq!([world.chunks_from_file().await, world.chunks_from_file().await], [0, 0]);
+    assert_eq!([tier.chunks_from_file().await, tier.chunks_from_file().await], [0, 0]);
 }

@@ -14,8 +14,8 @@ use crate::support::{is_long, upstream_with};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_commands_of_the_page_work() {
-    let world = LoadTestFixture::start().await;
-    let sandbox = &world.sandbox;
+    let cluster = LoadTestFixture::start().await;
+    let sandbox = &cluster.sandbox;
     let first_test = if is_long() {
         // Without SHA extensions, the driver needs two cores for the digests alone.
         documented("run").replace("--scenario", "--no-verify --scenario")
@@ -45,14 +45,14 @@ async fn the_commands_of_the_page_work() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_scenario_shows_what_it_is_for() {
-    let world = LoadTestFixture::start().await;
+    let cluster = LoadTestFixture::start().await;
     let play = |scenario: &str, options: &str| {
         let servers =
             ["gw-c", "gw-b"].map(|host| format!("http://{host}:8080/virtual_registries/container/2")).join(",");
         let line = format!(
             "roadstead-loadtest run --scenario {scenario}.toml --upstream-listen 10.0.2.7:5000 --no-baseline --json - --server {servers} {options}"
         );
-        let result = world.sandbox.json(&format!("ip netns exec first {line}"))["loads"][0]["servers"][0].take();
+        let result = cluster.sandbox.json(&format!("ip netns exec first {line}"))["loads"][0]["servers"][0].take();
         move |pointer: &str| result.pointer(pointer).and_then(Value::as_f64).unwrap()
     };
 
@@ -61,11 +61,11 @@ async fn each_scenario_shows_what_it_is_for() {
     assert!(stampede("/cost/upstream_bytes") < stampede("/bytes") / 90.0);
     let new_base = play("new-base-image", "--time 4s");
     assert!(new_base("/cost/upstream_bytes") > 40_000.0 && new_base("/hit_percent") < 100.0);
-    world.sandbox.run("roadstead upstream update driver --cache-validity 1s");
+    cluster.sandbox.run("roadstead upstream update driver --cache-validity 1s");
     assert!(play("rolling-tag", "--time 8s")("/cost/upstream_bytes") > 15_000.0);
     assert_eq!(play("slow-clients", "--time 4s --pulls 12")("/completed"), 12.0);
     assert_eq!(play("regions", "--time 4s")("/completed"), 6.0);
-    let kill = format!("--on 'stop=kill -KILL {}' --on start=true", world.gateways[2].id());
+    let kill = format!("--on 'stop=kill -KILL {}' --on start=true", cluster.gateways[2].id());
     assert!(play("failover", &format!("--time 4s --rate 20 {kill}"))("/retries") > 0.0);
 }
 

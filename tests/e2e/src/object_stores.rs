@@ -110,28 +110,28 @@ fn s3_passes_the_storage_suite() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn s3_keeps_blobs_over_a_restart_and_serves_signed_redirects() {
-    let world = StoreFixture::new().await;
-    let _s3 = start_s3(&world.sandbox);
-    let large = world.largest();
-    let roadstead = world.serve(S3_SETTINGS);
+    let env = StoreFixture::new().await;
+    let _s3 = start_s3(&env.sandbox);
+    let large = env.largest();
+    let roadstead = env.serve(S3_SETTINGS);
     roadstead.logged("detected the capabilities of the object store");
-    world.sandbox.run(&format!(
+    env.sandbox.run(&format!(
         "curl -fsS {}/metrics | grep 'roadstead_storage_capability.*signed_urls.* 1$'",
         roadstead.admin_url
     ));
-    world.pull();
-    world.pull();
+    env.pull();
+    env.pull();
     roadstead.stop();
-    assert!(world.has_files(&format!("{OBJECTS}/sha256"), &large.digest()[7..]));
-    assert!(!world.has_files(&format!("{OBJECTS}/uploads"), ""), "no upload is in progress");
+    assert!(env.has_files(&format!("{OBJECTS}/sha256"), &large.digest()[7..]));
+    assert!(!env.has_files(&format!("{OBJECTS}/uploads"), ""), "no upload is in progress");
 
-    world.upstream.stop().await;
-    let roadstead = world.serve(S3_SETTINGS);
-    world.pull();
+    env.upstream.stop().await;
+    let roadstead = env.serve(S3_SETTINGS);
+    env.pull();
     assert_eq!(get(large).await.status(), 200, "redirects are off by default");
     roadstead.stop();
 
-    let roadstead = world.serve(&format!("{S3_SETTINGS}{REDIRECTS}endpoint = 'http://localhost:9000'"));
+    let roadstead = env.serve(&format!("{S3_SETTINGS}{REDIRECTS}endpoint = 'http://localhost:9000'"));
     let redirect = get(large).await;
     assert_eq!(redirect.status(), 307);
     let location = redirect.headers()["location"].to_str().unwrap();
@@ -140,84 +140,84 @@ async fn s3_keeps_blobs_over_a_restart_and_serves_signed_redirects() {
         "{location}"
     );
     assert_eq!(redirect.headers()["docker-content-digest"], large.digest());
-    assert_eq!(get(&world.image.layers()[0]).await.status(), 200, "a small blob is not redirected");
+    assert_eq!(get(&env.image.layers()[0]).await.status(), 200, "a small blob is not redirected");
     assert_eq!(http_client().head(url_of(large)).send().await.unwrap().status(), 200);
-    world.sandbox.run(&format!("curl -fsSL -r 1000000-2000000 -o part {}", url_of(large)));
-    assert!(std::fs::read(world.sandbox.path("part")).unwrap() == large.content().bytes()[1_000_000..=2_000_000]);
-    world.pull();
+    env.sandbox.run(&format!("curl -fsSL -r 1000000-2000000 -o part {}", url_of(large)));
+    assert!(std::fs::read(env.sandbox.path("part")).unwrap() == large.content().bytes()[1_000_000..=2_000_000]);
+    env.pull();
     assert!(!roadstead.stop().logged.contains("X-Amz-Signature"));
 
-    let roadstead = world.serve(&format!("{S3_SETTINGS}{}", REDIRECTS.replace("127.0.0.0", "10.0.0.0")));
+    let roadstead = env.serve(&format!("{S3_SETTINGS}{}", REDIRECTS.replace("127.0.0.0", "10.0.0.0")));
     assert_eq!(get(large).await.status(), 200, "a client of another network is not redirected");
     roadstead.stop();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn s3_has_no_parts_left_of_the_upload_of_a_killed_gateway() {
-    let world = StoreFixture::new().await;
-    let _s3 = start_s3(&world.sandbox);
+    let env = StoreFixture::new().await;
+    let _s3 = start_s3(&env.sandbox);
     let uploads = format!("{OBJECTS}/uploads");
-    world.upstream.set_bandwidth(Bandwidth::total(10_000_000));
-    let roadstead = world.serve(S3_SETTINGS);
-    let _client = world.sandbox.start("client", &format!("curl -s -o /dev/null {}", url_of(world.largest())));
-    eventually("the upload has begun", async || world.has_files(&uploads, &world.largest().digest()[7..])).await;
+    env.upstream.set_bandwidth(Bandwidth::total(10_000_000));
+    let roadstead = env.serve(S3_SETTINGS);
+    let _client = env.sandbox.start("client", &format!("curl -s -o /dev/null {}", url_of(env.largest())));
+    eventually("the upload has begun", async || env.has_files(&uploads, &env.largest().digest()[7..])).await;
     roadstead.kill();
-    assert!(world.has_files("s3", "/.upload"));
+    assert!(env.has_files("s3", "/.upload"));
 
     // Uploads are aborted a day after they began.
-    world.sandbox.run(&format!("find {uploads} -type f -exec touch -d '2 days ago' {{}} +"));
-    let roadstead = world.serve(S3_SETTINGS);
-    world.sandbox.run(&format!(
+    env.sandbox.run(&format!("find {uploads} -type f -exec touch -d '2 days ago' {{}} +"));
+    let roadstead = env.serve(S3_SETTINGS);
+    env.sandbox.run(&format!(
         "curl -fsS -X POST -H \"PRIVATE-TOKEN: $(cat {ADMIN_TOKEN_FILE})\" http://{GATEWAY}/api/v1/storage/gc"
     ));
     roadstead.logged("unfinished uploads of stopped gateways were aborted");
-    assert!(!world.has_files("s3", "/.upload") && !world.has_files(&uploads, ""));
-    pull_blob(&world.sandbox, world.largest());
+    assert!(!env.has_files("s3", "/.upload") && !env.has_files(&uploads, ""));
+    pull_blob(&env.sandbox, env.largest());
     roadstead.stop();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn s3_with_a_wrong_secret_stops_a_new_server_and_a_rollout_but_not_a_restart() {
     const REFUSED: &str = "the store refuses the signature";
-    let world = StoreFixture::new().await;
-    let _s3 = start_s3(&world.sandbox);
+    let env = StoreFixture::new().await;
+    let _s3 = start_s3(&env.sandbox);
     let check = page("running/storage").block_after("<!-- commands: check -->");
     let check = check.with("/etc/roadstead/gateway.toml", "serve.toml").commands().remove(0);
 
-    world.sandbox.write("serve.toml", S3_SETTINGS);
-    world.sandbox.write("secret", "wrong-secret");
-    let printed = world.sandbox.fails("roadstead serve --config serve.toml");
+    env.sandbox.write("serve.toml", S3_SETTINGS);
+    env.sandbox.write("secret", "wrong-secret");
+    let printed = env.sandbox.fails("roadstead serve --config serve.toml");
     assert!(printed.contains(REFUSED) && !printed.contains("wrong-secret"), "{printed}");
 
-    world.sandbox.write("secret", SECRET_KEY);
-    let roadstead = world.serve(S3_SETTINGS);
-    assert!(world.sandbox.run(&check).contains("works.\nOwner: cluster "));
-    world.sandbox.write("secret", "wrong-secret");
-    assert!(world.sandbox.fails(&check).contains(REFUSED));
+    env.sandbox.write("secret", SECRET_KEY);
+    let roadstead = env.serve(S3_SETTINGS);
+    assert!(env.sandbox.run(&check).contains("works.\nOwner: cluster "));
+    env.sandbox.write("secret", "wrong-secret");
+    assert!(env.sandbox.fails(&check).contains(REFUSED));
     roadstead.stop();
 
-    let roadstead = world.serve(S3_SETTINGS);
+    let roadstead = env.serve(S3_SETTINGS);
     roadstead.logged(REFUSED);
-    world.pull();
+    env.pull();
     assert!(!roadstead.stop().output().contains("wrong-secret"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn s3_that_is_down_at_a_restart_is_used_once_it_is_back() {
-    let world = StoreFixture::new().await;
-    let s3 = start_s3(&world.sandbox);
-    world.serve(S3_SETTINGS).stop();
+    let env = StoreFixture::new().await;
+    let s3 = start_s3(&env.sandbox);
+    env.serve(S3_SETTINGS).stop();
     s3.kill();
 
-    let roadstead = world.serve(S3_SETTINGS);
+    let roadstead = env.serve(S3_SETTINGS);
     roadstead.logged("the object store cannot be reached");
-    pull_blob(&world.sandbox, &world.image.layers()[0]);
+    pull_blob(&env.sandbox, &env.image.layers()[0]);
 
-    let _s3 = start_s3(&world.sandbox);
+    let _s3 = start_s3(&env.sandbox);
     roadstead.logged("the object store works again");
-    world.pull();
+    env.pull();
     assert!(!roadstead.stop().logged.contains(SECRET_KEY));
-    assert!(world.has_files(&format!("{OBJECTS}/sha256"), &world.largest().digest()[7..]));
+    assert!(env.has_files(&format!("{OBJECTS}/sha256"), &env.largest().digest()[7..]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -251,8 +251,8 @@ async fn emulated_azure_passes_the_storage_suite() {
 #[tokio::test(flavor = "multi_thread")]
 async fn emulated_google_cloud_storage_keeps_blobs_over_a_restart_and_serves_signed_redirects() {
     const GCS: &str = "http://127.0.0.1:9002";
-    let world = StoreFixture::new().await;
-    let sandbox = &world.sandbox;
+    let env = StoreFixture::new().await;
+    let sandbox = &env.sandbox;
     let _moto = start_moto(sandbox);
     let _proxy =
         sandbox.start("gcs", &format!("python3 '{}' 9002 {MOTO}", repository("tests/e2e/gcs_proxy.py").display()));
@@ -267,20 +267,20 @@ async fn emulated_google_cloud_storage_keeps_blobs_over_a_restart_and_serves_sig
         "[storage.gcs]\nbucket = 'test'\nprefix = 'gcs'\nendpoint = '{GCS}'\nallow_http = true\ncredentials_file = 'key.json'\n"
     );
 
-    let roadstead = world.serve(&settings);
+    let roadstead = env.serve(&settings);
     assert!(roadstead.logged("capabilities=signed_urls").contains("bucket=gs://test/gcs"));
-    world.pull();
+    env.pull();
     roadstead.stop();
     let objects = sandbox.run(&format!("curl -fsS --oauth2-bearer any '{GCS}/test?list-type=2&prefix=gcs/'"));
-    assert!(objects.contains(&format!("gcs/sha256/{}", &world.largest().digest()[7..])));
+    assert!(objects.contains(&format!("gcs/sha256/{}", &env.largest().digest()[7..])));
 
-    world.upstream.stop().await;
-    let roadstead = world.serve(&settings);
-    world.pull();
+    env.upstream.stop().await;
+    let roadstead = env.serve(&settings);
+    env.pull();
     roadstead.stop();
-    let roadstead = world.serve(&(settings + REDIRECTS));
-    assert_eq!(get(world.largest()).await.status(), 307);
-    world.pull();
+    let roadstead = env.serve(&(settings + REDIRECTS));
+    assert_eq!(get(env.largest()).await.status(), 307);
+    env.pull();
     roadstead.stop();
 }
 

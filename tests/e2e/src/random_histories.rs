@@ -9,7 +9,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
 use futures::{StreamExt as _, stream};
-use roadstead_model::{ADMIN_TOKEN, GATEWAYS, Plan, World, judge, play};
+use roadstead_model::{ADMIN_TOKEN, Environment, GATEWAYS, Plan, judge, play};
 use roadstead_testkit::cluster::{Cluster, NodeProcess};
 use roadstead_testkit::{Roadstead, Sandbox, built, eventually, files, run, wait_until};
 use tokio::net::{TcpListener, TcpStream};
@@ -62,9 +62,9 @@ async fn play_with_processes(sandbox: &Sandbox, seed: u64) -> (String, Vec<Strin
         roadstead_model::Cluster::restart(&processes, gateway).await.unwrap();
     }
     let listener = TcpListener::bind("0.0.0.0:0").await.unwrap();
-    let world = Arc::new(World::new(listener.local_addr().unwrap().port()));
-    let registries = tokio::spawn(serve_registries(listener, Arc::clone(&world)));
-    let history = play(&plan, &world, &processes).await.unwrap();
+    let env = Arc::new(Environment::new(listener.local_addr().unwrap().port()));
+    let registries = tokio::spawn(serve_registries(listener, Arc::clone(&env)));
+    let history = play(&plan, &env, &processes).await.unwrap();
 
     for (gateway, descriptors) in processes.gateways.into_iter().filter_map(RefCell::into_inner) {
         for gauge in ["roadstead_downloads_running", "roadstead_unrecorded"] {
@@ -82,9 +82,9 @@ async fn play_with_processes(sandbox: &Sandbox, seed: u64) -> (String, Vec<Strin
     (history.to_string(), spawn_blocking(move || judge(&history, TOLERANCE)).await.unwrap())
 }
 
-async fn serve_registries(listener: TcpListener, world: Arc<World>) {
+async fn serve_registries(listener: TcpListener, env: Arc<Environment>) {
     let answer = async move |request: Request| {
-        let Some(response) = world.answer(&request.into_parts().0).await else {
+        let Some(response) = env.answer(&request.into_parts().0).await else {
             // An error before the first byte makes the server close the connection without a response.
             return Response::new(Body::from_stream(stream::iter([Err::<Vec<u8>, _>(io::Error::other("closed"))])));
         };

@@ -14,8 +14,8 @@ async fn an_operator_gets_from_a_new_installation_to_the_explanation_of_a_failed
     let roadstead = sandbox.serve(&format!("--data-dir data --anonymous-pull false --upstream-ca {CA_FILE}"));
     sandbox.write("banner", &roadstead.printed_so_far());
     sandbox.set("ROADSTEAD_SCREENSHOTS", std::env::var_os("ROADSTEAD_SCREENSHOTS").unwrap_or_default());
-    let story = repository("tests/e2e/browser/tour.js");
-    println!("{}", sandbox.run(&format!("node '{}' . {}", story.display(), if is_long() { "long" } else { "" })));
+    let script = repository("tests/e2e/browser/tour.js");
+    println!("{}", sandbox.run(&format!("node '{}' . {}", script.display(), if is_long() { "long" } else { "" })));
 }
 
 /// The steps are in `browser/incident.js`.
@@ -25,8 +25,8 @@ async fn a_responder_finds_a_digest_recalls_it_and_exports_who_pulled_it() {
     let _upstreams = public_registries::start(&sandbox).await;
     let _roadstead = sandbox.serve(&format!("--anonymous-pull false --upstream-ca {CA_FILE}"));
     sandbox.set("ROADSTEAD_SCREENSHOTS", std::env::var_os("ROADSTEAD_SCREENSHOTS").unwrap_or_default());
-    let story = repository("tests/e2e/browser/incident.js");
-    println!("{}", sandbox.run(&format!("node '{}' {}", story.display(), if is_long() { "long" } else { "" })));
+    let script = repository("tests/e2e/browser/incident.js");
+    println!("{}", sandbox.run(&format!("node '{}' {}", script.display(), if is_long() { "long" } else { "" })));
 }
 
 /// The steps are in `browser/rules.js`. It moves the clock of Roadstead ahead.
@@ -43,7 +43,7 @@ async fn an_operator_moves_a_team_to_a_hardened_image_and_rolls_a_tag_back() {
     };
     upstreams[0].create_image(python(10)).await;
 
-    // The story asks for a new image by one file, and waits for another.
+    // The script asks for a new image by one file, and waits for another.
     let (asked, moved) = (sandbox.path("move"), sandbox.path("moved"));
     let _hub = tokio::spawn(async move {
         while !asked.exists() {
@@ -69,8 +69,8 @@ async fn an_operator_moves_a_team_to_a_hardened_image_and_rolls_a_tag_back() {
     let _docker = start_docker(&sandbox, "{}");
 
     sandbox.set("ROADSTEAD_SCREENSHOTS", std::env::var_os("ROADSTEAD_SCREENSHOTS").unwrap_or_default());
-    let story = repository("tests/e2e/browser/rules.js");
-    println!("{}", sandbox.run(&format!("node '{}' {}", story.display(), if is_long() { "long" } else { "" })));
+    let script = repository("tests/e2e/browser/rules.js");
+    println!("{}", sandbox.run(&format!("node '{}' {}", script.display(), if is_long() { "long" } else { "" })));
 }
 
 /// The steps are in `browser/checks.js`. It runs the commands that the page shows.
@@ -80,8 +80,8 @@ async fn an_operator_requires_a_check_and_releases_an_image_that_fails_it() {
     let _upstreams = public_registries::start(&sandbox).await;
     let _roadstead = sandbox.serve(&format!("--anonymous-pull true --upstream-ca {CA_FILE}"));
     sandbox.set("ROADSTEAD_SCREENSHOTS", std::env::var_os("ROADSTEAD_SCREENSHOTS").unwrap_or_default());
-    let story = repository("tests/e2e/browser/checks.js");
-    println!("{}", sandbox.run(&format!("node '{}' {}", story.display(), if is_long() { "long" } else { "" })));
+    let script = repository("tests/e2e/browser/checks.js");
+    println!("{}", sandbox.run(&format!("node '{}' {}", script.display(), if is_long() { "long" } else { "" })));
 }
 
 /// The steps are in `browser/teams.js`, which also receives the webhook's messages.
@@ -91,6 +91,6 @@ async fn an_admin_adds_a_team_and_its_webhook() {
     let _upstreams = public_registries::start(&sandbox).await;
     let _roadstead = sandbox.serve(&format!("--anonymous-pull false --upstream-ca {CA_FILE}"));
     sandbox.set("ROADSTEAD_SCREENSHOTS", std::env::var_os("ROADSTEAD_SCREENSHOTS").unwrap_or_default());
-    let story = repository("tests/e2e/browser/teams.js");
-    println!("{}", sandbox.run(&format!("node '{}' {}", story.display(), if is_long() { "long" } else { "" })));
+    let script = repository("tests/e2e/browser/teams.js");
+    println!("{}", sandbox.run(&format!("node '{}' {}", script.display(), if is_long() { "long" } else { "" })));
 }

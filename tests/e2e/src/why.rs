@@ -40,17 +40,17 @@ listen registry
 
 #[tokio::test(flavor = "multi_thread")]
 async fn causes_at_the_upstream_and_in_the_configuration_are_found() {
-    let world = DiagnosisFixture::start();
+    let cluster = DiagnosisFixture::start();
     let with_fault = |fault| Config { faults: vec![fault], ..Config::default() };
     // The timeouts of this case take most of the time, so the others run meanwhile.
-    let silent = world.add_registry("alder", with_fault(Fault::new(Effect::Hold)), "").await;
+    let silent = cluster.add_registry("alder", with_fault(Fault::new(Effect::Hold)), "").await;
     let credentials = Some(Credentials::new("robot", "right"));
     let private = Config {
         auth: Auth::Token(TokenAuth { credentials, anonymous: false, ..TokenAuth::default() }),
         ..Config::default()
     };
     let used_up = RateLimit { anonymous: 100, spent: 100, retry_after: true, ..RateLimit::default() };
-    world.sandbox.write("password", "wrong");
+    cluster.sandbox.write("password", "wrong");
 
     let mut cases = Vec::new();
     for (name, config, options, cause) in [
@@ -61,7 +61,7 @@ async fn causes_at_the_upstream_and_in_the_configuration_are_found() {
         ("hazel", with_fault(Fault::new(Effect::Corrupt { at: 500_000 }).on(Kind::BlobGet)), "", "damaged_content"),
         ("larch", Config::default(), "", "not_found"),
     ] {
-        let case = world.add_registry(name, config, options).await;
+        let case = cluster.add_registry(name, config, options).await;
         match cause {
             "upstream_unavailable" => case.upstream.stop().await,
             "not_found" => case.upstream.remove("larch/app", "1"),
@@ -71,14 +71,14 @@ async fn causes_at_the_upstream_and_in_the_configuration_are_found() {
     }
 
     std::thread::scope(|threads| {
-        threads.spawn(|| world.fails_by(&silent, "upstream_timeout"));
+        threads.spawn(|| cluster.fails_by(&silent, "upstream_timeout"));
         for (case, cause) in &cases {
-            let printed = world.fails_by(case, cause);
+            let printed = cluster.fails_by(case, cause);
             if *cause == "upstream_unavailable" {
-                assert_eq!(world.why("reader", &printed), *cause);
+                assert_eq!(cluster.why("reader", &printed), *cause);
             }
             if matches!(*cause, "rule" | "not_found") {
-                world.builds_fail_by(case, cause);
+                cluster.builds_fail_by(case, cause);
             }
         }
     });
@@ -86,50 +86,50 @@ async fn causes_at_the_upstream_and_in_the_configuration_are_found() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn causes_at_the_client_and_at_the_gateways_are_found() {
-    let mut world = DiagnosisFixture::start();
+    let mut cluster = DiagnosisFixture::start();
 
-    let too_large = world.add_registry_with_layer("oak", 24_000_000, Config::default(), "").await;
-    world.fails_by(&too_large, "client_disk_full");
+    let too_large = cluster.add_registry_with_layer("oak", 24_000_000, Config::default(), "").await;
+    cluster.fails_by(&too_large, "client_disk_full");
 
     // A rolling restart interrupts each attempt of the engine. The last gateway that sent the layer stays stopped.
     let slow = Config { bandwidth: Bandwidth::total(100_000), ..Config::default() };
-    let slow = world.add_registry_with_layer("pine", 16_000_000, slow, "").await;
-    let mut pull = world.sandbox.start("pull", &format!("docker pull {}", slow.name));
+    let slow = cluster.add_registry_with_layer("pine", 16_000_000, slow, "").await;
+    let mut pull = cluster.sandbox.start("pull", &format!("docker pull {}", slow.name));
     let mut stopped = None;
     for attempt in 0.. {
-        let sender = || world.senders_of(slow.image.layers()[0].digest()).get(attempt).copied();
+        let sender = || cluster.senders_of(slow.image.layers()[0].digest()).get(attempt).copied();
         eventually("the layer is sent, or the pull has ended", async || sender().is_some() || !pull.is_running()).await;
         let Some(sender) = sender() else { break };
         if let Some(index) = stopped.replace(sender) {
-            world.gateways[index] = Some(start_gateway(&world.sandbox, index));
+            cluster.gateways[index] = Some(start_gateway(&cluster.sandbox, index));
         }
-        world.gateways[sender].take().unwrap().stop();
+        cluster.gateways[sender].take().unwrap().stop();
     }
-    assert_eq!(world.why("maintainer", &failed(&pull.ended())), "gateway_stopped");
+    assert_eq!(cluster.why("maintainer", &failed(&pull.ended())), "gateway_stopped");
     slow.upstream.stop().await;
-    world.gateways[stopped.unwrap()] = Some(start_gateway(&world.sandbox, stopped.unwrap()));
+    cluster.gateways[stopped.unwrap()] = Some(start_gateway(&cluster.sandbox, stopped.unwrap()));
 
-    let not_stored = world.add_registry("rowan", Config::default(), "").await;
-    world.sandbox.fill_disk("gateways");
-    world.sandbox.run(&format!("docker pull {}", not_stored.name));
-    assert_eq!(world.why("maintainer", &not_stored.name), "storage");
-    world.sandbox.run("rm gateways/filler");
+    let not_stored = cluster.add_registry("rowan", Config::default(), "").await;
+    cluster.sandbox.fill_disk("gateways");
+    cluster.sandbox.run(&format!("docker pull {}", not_stored.name));
+    assert_eq!(cluster.why("maintainer", &not_stored.name), "storage");
+    cluster.sandbox.run("rm gateways/filler");
 
-    let expired = world.add_registry("maple", Config::default(), "").await;
+    let expired = cluster.add_registry("maple", Config::default(), "").await;
     // A busy machine may need longer for the login than the token is valid.
     let token = [4, 16, 64].into_iter().find_map(|seconds| {
         let name = format!("short-{seconds}");
-        world.create_token(&name, &format!("--expires-in {seconds}s"));
-        (world.sandbox.output(&login(&name)).code == Some(0)).then(|| world.sandbox.read(&name))
+        cluster.create_token(&name, &format!("--expires-in {seconds}s"));
+        (cluster.sandbox.output(&login(&name)).code == Some(0)).then(|| cluster.sandbox.read(&name))
     });
     for (_, address) in GATEWAYS {
         let url = format!("http://{address}/jwt/auth?service=dependency_proxy");
-        world.sandbox.until(&format!(
+        cluster.sandbox.until(&format!(
             "test 401 = $(curl -sS -o /dev/null -w '%{{http_code}}' -u ci:{} {url})",
             token.as_ref().unwrap()
         ));
     }
-    world.fails_by(&expired, "sign_in");
+    cluster.fails_by(&expired, "sign_in");
 }
 
 struct DiagnosisFixture {
@@ -183,12 +183,12 @@ impl DiagnosisFixture {
         sandbox.set("ROADSTEAD_URL", format!("http://{BALANCER}"));
         sandbox.set("ROADSTEAD_TOKEN", ADMIN_TOKEN);
         sandbox.until("roadstead registry list");
-        let world = Self { gateways, balancer, _others: [docker, node], sandbox };
+        let cluster = Self { gateways, balancer, _others: [docker, node], sandbox };
         for role in ["maintainer", "reader"] {
-            world.create_token(role, &format!("--role {role}"));
+            cluster.create_token(role, &format!("--role {role}"));
         }
-        world.sandbox.until(&login("reader"));
-        world
+        cluster.sandbox.until(&login("reader"));
+        cluster
     }
 
     /// Writes the token to a file with its name.

@@ -28,7 +28,7 @@ const SIZES: [&str; 3] = ["bytes of metadata", "bytes of images", "files of the 
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_grows_after_the_first_400_days() {
     let days = std::env::var("ROADSTEAD_YEAR_DAYS").map_or(2 * RETAINED_DAYS, |days| days.parse().unwrap());
-    let mut world = YearFixture::start().await;
+    let mut cluster = YearFixture::start().await;
     let mut sizes = Vec::new();
     // Background work looks at the clock once a second.
     let mut pace = tokio::time::interval(Duration::from_millis(1100));
@@ -36,17 +36,17 @@ async fn nothing_grows_after_the_first_400_days() {
     pace.tick().await;
 
     for day in 1..=days {
-        world.live(day).await;
+        cluster.live(day).await;
         pace.tick().await;
         if let Some((_, seconds, restarts)) = JUMPS.iter().find(|(first, ..)| JUMPS_FROM.contains(&(day - first))) {
-            world.jump(day, *seconds, *restarts).await;
+            cluster.jump(day, *seconds, *restarts).await;
         }
         if day % RENEW_EVERY == 0 {
-            world.renew_certificate();
+            cluster.renew_certificate();
         }
         if day % RESTART_EVERY == 0 {
-            world.restart(day % KILL_EVERY == 0).await;
-            sizes.push(world.sizes().await);
+            cluster.restart(day % KILL_EVERY == 0).await;
+            sizes.push(cluster.sizes().await);
             println!("day {day}: {SIZES:?} {:?}", sizes.last().unwrap());
         }
     }
@@ -116,13 +116,13 @@ impl YearFixture {
             .pool_max_idle_per_host(0)
             .build()
             .unwrap();
-        let mut world =
+        let mut cluster =
             Self { gateway: start_gateway(&sandbox), node, _upstream: upstream, client, base: String::new(), sandbox };
-        world
+        cluster
             .api(Method::POST, POLICY, json!({ "enabled": true, "cadence": 1, "keep_n_days_after_download": 14 }))
             .await;
-        world.base = world.push("base", "1", 0).await;
-        world
+        cluster.base = cluster.push("base", "1", 0).await;
+        cluster
     }
 
     async fn send(&self, method: Method, url: String, token: &str, body: &Value) -> Vec<u8> {

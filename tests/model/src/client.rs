@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::catalog::Catalog;
 use crate::cluster::{ADMIN_TOKEN, Cluster, Connections, GATEWAYS, Reading};
-use crate::environment::World;
+use crate::environment::Environment;
 use crate::history::{Answer, Question, Target};
 use crate::plan::{Client, DURATION, Habit, names, pick};
 use crate::registry::header;
@@ -22,10 +22,10 @@ const HELD_BACK: usize = 64 * 1024;
 /// The paths of a virtual registry before the repository: by number and by prefix.
 pub(crate) type Addresses = [String; 2];
 
-pub(crate) async fn run(client: &Client, world: &World, cluster: &impl Cluster, addresses: &Addresses) {
+pub(crate) async fn run(client: &Client, env: &Environment, cluster: &impl Cluster, addresses: &Addresses) {
     let random = &mut StdRng::seed_from_u64(client.seed);
     let mut session = Session {
-        world,
+        env,
         connections: Connections::new(cluster),
         address: &addresses[client.seed as usize % addresses.len()],
     };
@@ -36,7 +36,7 @@ pub(crate) async fn run(client: &Client, world: &World, cluster: &impl Cluster, 
         if next > DURATION {
             return;
         }
-        world.wait_until(next).await;
+        env.wait_until(next).await;
         let name = client.name.unwrap_or_else(|| pick(random, &names()));
         let question = Question {
             gateway: random.random_range(..GATEWAYS),
@@ -61,12 +61,12 @@ pub(crate) async fn run(client: &Client, world: &World, cluster: &impl Cluster, 
                 _ => {}
             }
         }
-        next = (next + client.interval).max(world.now());
+        next = (next + client.interval).max(env.now());
     }
 }
 
 struct Session<'a, C> {
-    world: &'a World,
+    env: &'a Environment,
     connections: Connections<'a, C>,
     address: &'a str,
 }
@@ -74,12 +74,12 @@ struct Session<'a, C> {
 impl<C: Cluster> Session<'_, C> {
     /// Requests one manifest of an index, and one of its blobs.
     async fn pull_platform(&mut self, random: &mut StdRng, first: &Question, index: usize) {
-        let manifest = pick(random, &self.world.state().catalog.objects[index].children);
-        let blobs = self.world.state().catalog.objects[manifest].children.clone();
+        let manifest = pick(random, &self.env.state().catalog.objects[index].children);
+        let blobs = self.env.state().catalog.objects[manifest].children.clone();
         // These clients have the base layer from the first repository, so that the second one gets it only by a prefetch.
         let base = if first.repository == names()[0].0 { 1 } else { 2 };
         let blob = blobs[pick(random, &[0, base, base, 2, 2, 2])];
-        let size = self.world.state().catalog.objects[blob].bytes.len();
+        let size = self.env.state().catalog.objects[blob].bytes.len();
         let question = |target, parent| Question { target, parent: Some(parent), ..first.clone() };
         if self.ask(question(Target::Manifest(manifest), index), Reading::Fast).await.is_some() {
             let method = if random.random_bool(0.15) { Method::HEAD } else { Method::GET };
@@ -98,8 +98,8 @@ impl<C: Cluster> Session<'_, C> {
 
     /// Requests the first manifest of an index, and all of its blobs that are not among the `kept` ones.
     async fn pull_missing(&mut self, first: &Question, index: usize, kept: &mut BTreeSet<usize>) {
-        let manifest = self.world.state().catalog.objects[index].children[0];
-        let blobs = self.world.state().catalog.objects[manifest].children.clone();
+        let manifest = self.env.state().catalog.objects[index].children[0];
+        let blobs = self.env.state().catalog.objects[manifest].children.clone();
         let question = |target, parent| Question { target, parent: Some(parent), ..first.clone() };
         if self.ask(question(Target::Manifest(manifest), index), Reading::Fast).await.is_none() {
             return;
@@ -113,7 +113,7 @@ impl<C: Cluster> Session<'_, C> {
 
     /// Records the answer to a question, and returns its content.
     async fn ask(&mut self, question: Question, reading: Reading) -> Option<usize> {
-        let digest = |object: usize| self.world.state().catalog.objects[object].digest.clone();
+        let digest = |object: usize| self.env.state().catalog.objects[object].digest.clone();
         let path = match question.target {
             Target::Tag(tag) => format!("manifests/v{tag}"),
             Target::Manifest(object) => format!("manifests/{}", digest(object)),
@@ -129,10 +129,10 @@ impl<C: Cluster> Session<'_, C> {
         if let Some(range) = &question.range {
             request = request.header("range", format!("bytes={}-{}", range.start, range.end - 1));
         }
-        let began = self.world.now();
+        let began = self.env.now();
         let sent = self.connections.send_and_read(question.gateway, request, String::new(), reading).await;
         let (response, end) = sent.unwrap_or_else(|error| (Response::default(), Err(error)));
-        let mut state = self.world.state();
+        let mut state = self.env.state();
         let is_success = response.status().is_success();
         let flaw = is_success.then(|| flaw(&question, &response, end.is_ok(), &state.catalog)).flatten();
         if flaw.is_none() && end.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::Interrupted) {
@@ -150,7 +150,7 @@ impl<C: Cluster> Session<'_, C> {
         let first = content.as_ref().and_then(|content| content.first().copied());
         state.history.answers.push(Answer {
             began,
-            ended: self.world.now(),
+            ended: self.env.now(),
             question,
             status,
             // All tiers make the same promises.

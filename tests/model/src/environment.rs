@@ -19,7 +19,7 @@ const LATENCY: Duration = Duration::from_millis(10);
 
 /// Everything outside the cluster under test.
 #[derive(Debug)]
-pub struct World {
+pub struct Environment {
     pub(crate) port: u16,
     began: Instant,
     state: Mutex<State>,
@@ -32,7 +32,7 @@ pub(crate) struct State {
     pub history: History,
 }
 
-impl World {
+impl Environment {
     /// Starts the clock. Each registry will have loopback addresses of its own, with this port.
     pub fn new(port: u16) -> Self {
         Self { port, began: Instant::now(), state: Mutex::default() }

@@ -18,7 +18,7 @@ mod run;
 mod settings;
 
 pub use cluster::{ADMIN_TOKEN, Cluster, GATEWAYS};
-pub use environment::World;
+pub use environment::Environment;
 pub use history::History;
 pub use judge::judge;
 pub use plan::Plan;

@@ -10,7 +10,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, Connections, GATEWAYS};
-use crate::environment::{State, World};
+use crate::environment::{Environment, State};
 use crate::history::{Meaning, Target};
 use crate::plan::{Disturbance, Product, RegistryChange, SignIn, pick};
 use crate::registry::{Registry, header};
@@ -20,7 +20,7 @@ use crate::rules::{
 use crate::settings::{REPOSITORIES, Repository, Seconds};
 
 struct Run<'a, C> {
-    world: &'a World,
+    env: &'a Environment,
     connections: Connections<'a, C>,
     /// The number of the upstream registry.
     upstream: usize,
@@ -32,12 +32,12 @@ struct Run<'a, C> {
 type Passes = Mutex<Vec<(usize, Seconds)>>;
 
 /// Returns all pulls.
-pub(crate) async fn play(world: &World, cluster: &impl Cluster, random: &mut StdRng) -> io::Result<Vec<RuledPull>> {
+pub(crate) async fn play(env: &Environment, cluster: &impl Cluster, random: &mut StdRng) -> io::Result<Vec<RuledPull>> {
     let (passes, of_worker) = (Passes::default(), StdRng::from_rng(random));
     tokio::select! {
         biased;
-        pulls = play_rounds(world, cluster, random, &passes) => pulls,
-        Err(error) = work(world, cluster, of_worker, &passes) => Err(error),
+        pulls = play_rounds(env, cluster, random, &passes) => pulls,
+        Err(error) = work(env, cluster, of_worker, &passes) => Err(error),
     }
 }
 
@@ -50,20 +50,20 @@ fn record_pass(passes: &Passes, image: usize, now: Seconds) {
 }
 
 /// The worker of the check. Each run passes by chance, so an image that has failed may pass later.
-async fn work(world: &World, cluster: &impl Cluster, mut random: StdRng, passes: &Passes) -> io::Result<()> {
+async fn work(env: &Environment, cluster: &impl Cluster, mut random: StdRng, passes: &Passes) -> io::Result<()> {
     let mut connections = Connections::new(cluster);
     let fields = json!({ "name": CHECK, "group_id": 1, "role": "reader", "check": CHECK });
     let created = connections.call(0, "POST", "v1/tokens", &fields).await?;
     let token = created["token"].as_str().unwrap_or_default();
     loop {
         let mut task = connections.call_as(token, 0, "POST", "v1/checks/claim", &json!({ "check": CHECK })).await?;
-        let Some(image) = task["digest"].as_str().and_then(|digest| world.state().catalog.find(digest)) else {
-            world.wait_until(world.now() + ROUND / 16.0).await;
+        let Some(image) = task["digest"].as_str().and_then(|digest| env.state().catalog.find(digest)) else {
+            env.wait_until(env.now() + ROUND / 16.0).await;
             continue;
         };
         let has_passed = random.random_bool(0.6);
         if has_passed {
-            record_pass(passes, image, world.now());
+            record_pass(passes, image, env.now());
         }
         task = json!({ "name": task["name"], "digest": task["digest"], "has_passed": has_passed });
         connections.call_as(token, 0, "POST", "v1/checks/report", &task).await?;
@@ -71,28 +71,28 @@ async fn work(world: &World, cluster: &impl Cluster, mut random: StdRng, passes:
 }
 
 async fn play_rounds(
-    world: &World,
+    env: &Environment,
     cluster: &impl Cluster,
     random: &mut StdRng,
     passes: &Passes,
 ) -> io::Result<Vec<RuledPull>> {
     let (upstream, url) = {
-        let mut state = world.state();
+        let mut state = env.state();
         let product = Product { sign_in: SignIn::Open, budget: None, ..state.history.products[0] };
-        let registry = Registry::new(world.port, state.registries.len(), 0, product);
+        let registry = Registry::new(env.port, state.registries.len(), 0, product);
         let found = (state.registries.len(), registry.url.clone());
         state.registries.push(registry);
         found
     };
     let mut run =
-        Run { world, connections: Connections::new(cluster), upstream, rules: Vec::new(), is_in_outage: false, passes };
+        Run { env, connections: Connections::new(cluster), upstream, rules: Vec::new(), is_in_outage: false, passes };
     let path = "v4/groups/default/-/virtual_registries/container/registries";
     let created = run.call("POST", path, json!({ "name": REGISTRIES[0] })).await?;
     // Rules have dates in whole seconds of the cluster's clock.
     let created_at =
         humantime::parse_rfc3339(created["created_at"].as_str().unwrap_or_default()).map_err(io::Error::other)?;
     let since_1970 = created_at.duration_since(UNIX_EPOCH).map_err(io::Error::other)?;
-    let start = world.now() - since_1970.as_secs_f64().fract() + 1.0;
+    let start = env.now() - since_1970.as_secs_f64().fract() + 1.0;
     let time = |at: Seconds| {
         let seconds = Duration::from_secs(since_1970.as_secs() + 1) + Duration::from_secs_f64((at - start).round());
         humantime::format_rfc3339_seconds(UNIX_EPOCH + seconds).to_string()
@@ -114,7 +114,7 @@ async fn play_rounds(
     let mut pulls = Vec::new();
     for round in 0..ROUNDS {
         let now = start + round as Seconds * ROUND;
-        world.wait_until(now).await;
+        env.wait_until(now).await;
         run.is_in_outage = round >= ROUNDS - OUTAGE_ROUNDS;
         for repository in REPOSITORIES.into_iter().filter(|_| round == 0 || random.random_bool(0.5)) {
             run.change(RegistryChange::Push((repository, 1)));
@@ -128,7 +128,7 @@ async fn play_rounds(
             let rule = Rule::random(random, repository, &images, now);
             run.rules.retain(|other| !other.is_replaced_by(&rule));
             run.rules.push(rule);
-            let digest = |image: usize| world.state().catalog.objects[image].digest.clone();
+            let digest = |image: usize| env.state().catalog.objects[image].digest.clone();
             let rules: Vec<Value> = run.rules.iter().filter_map(|rule| rule.to_json(digest, time)).collect();
             for (action, fields) in verdict_change(&dropped, &run.rules, digest) {
                 run.call("POST", &format!("v1/groups/{}/verdicts/{action}", created["group_id"]), fields).await?;
@@ -138,7 +138,7 @@ async fn play_rounds(
             run.call("PATCH", &rules_of_group, json!({ "rules": rules, "remove": remove })).await?;
         }
         // On a busy machine the rounds fall behind. The change must still reach both gateways before the first pull.
-        world.wait_until((now + ROUND / 2.0).max(world.now() + ROUND / 4.0)).await;
+        env.wait_until((now + ROUND / 2.0).max(env.now() + ROUND / 4.0)).await;
         let registries = pick(random, &[REGISTRIES, [REGISTRIES[1], REGISTRIES[0]]]);
         for ((team, token), registry) in TEAMS.into_iter().zip(&tokens).zip(registries) {
             let client = (team, token.as_str().unwrap_or_default());
@@ -154,13 +154,13 @@ async fn play_rounds(
 
 impl<C: Cluster> Run<'_, C> {
     fn change(&self, change: RegistryChange) {
-        let State { registries, catalog, .. } = &mut *self.world.state();
+        let State { registries, catalog, .. } = &mut *self.env.state();
         registries[self.upstream].change(change, catalog);
     }
 
     fn seen(&self) -> Vec<(Repository, usize, Seconds)> {
         let mut seen: Vec<(Repository, usize, Seconds)> = Vec::new();
-        for said in self.world.state().history.statements.iter().filter(|said| said.registry == self.upstream) {
+        for said in self.env.state().history.statements.iter().filter(|said| said.registry == self.upstream) {
             if let (Some(repository), Some(Target::Tag(_)), Meaning::Here(images)) =
                 (said.repository, said.target, &said.meaning)
                 && seen.iter().all(|known| known.1 != images[0])
@@ -180,17 +180,17 @@ impl<C: Cluster> Run<'_, C> {
         repository: Repository,
         digest: Option<usize>,
     ) -> io::Result<RuledPull> {
-        let world = self.world;
-        let digest_of = |object: usize| world.state().catalog.objects[object].digest.clone();
+        let env = self.env;
+        let digest_of = |object: usize| env.state().catalog.objects[object].digest.clone();
         let mut get = async |path: String| {
             let request = Request::get(format!("/v2/default_{registry}/{repository}/{path}"))
                 .header("authorization", format!("Bearer {token}"));
             self.connections.send(random.random_range(..GATEWAYS), request, String::new()).await
         };
-        let began = world.now();
+        let began = env.now();
         let response = get(format!("manifests/{}", digest.map_or("v1".to_owned(), digest_of))).await?;
-        let ended = world.now();
-        let image = world.state().catalog.find(header(response.headers(), "docker-content-digest"));
+        let ended = env.now();
+        let image = env.state().catalog.find(header(response.headers(), "docker-content-digest"));
         let mut outcome = match (response.status().as_u16(), image) {
             (200, Some(image)) => Outcome::Image(image),
             (403, _) => Outcome::Refused,
@@ -198,7 +198,7 @@ impl<C: Cluster> Run<'_, C> {
         };
         let mut parent = if digest.is_none() { image } else { None };
         for kind in ["manifests", "blobs"] {
-            parent = parent.and_then(|object| world.state().catalog.objects[object].children.last().copied());
+            parent = parent.and_then(|object| env.state().catalog.objects[object].children.last().copied());
             let Some(child) = parent else { break };
             let status = get(format!("{kind}/{}", digest_of(child))).await?.status();
             // Content that no client has pulled before an outage may be missing.

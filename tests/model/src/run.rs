@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::client;
 use crate::cluster::{ADMIN_TOKEN, Cluster, Connections, GATEWAYS};
-use crate::environment::{State, World};
+use crate::environment::{Environment, State};
 use crate::history::{History, Meaning, Step, Target};
 use crate::names::{Base, HOSTILE, HOSTS, NamedPull, OFFICIAL, Source, Spelling};
 use crate::plan::{Change, Name, Plan, Product, RegistryChange, SignIn, pick};
@@ -23,38 +23,38 @@ const ROUNDS_OF_NAMES: usize = 4;
 const PULLS_BY_NAME: usize = 6;
 const V4: &str = "v4/virtual_registries/container";
 
-/// Runs a plan against a cluster whose gateways reach the registries of `world`.
+/// Runs a plan against a cluster whose gateways reach the registries of `env`.
 ///
 /// # Errors
 /// If a call of the management API or a restart fails.
-pub async fn play(plan: &Plan, world: &World, cluster: &impl Cluster) -> io::Result<History> {
-    world.state().history.products.clone_from(&plan.products);
+pub async fn play(plan: &Plan, env: &Environment, cluster: &impl Cluster) -> io::Result<History> {
+    env.state().history.products.clone_from(&plan.products);
     let connections = Connections::new(cluster);
     let settings = plan.settings.clone();
-    let mut operator = Operator { world, connections, settings, ids: Vec::new(), calls: 0 };
+    let mut operator = Operator { env, connections, settings, ids: Vec::new(), calls: 0 };
     let registries = operator.set_up().await?;
     let addresses = [0, 1].map(|at| [Base::Number, Base::Prefix].map(|base| base.path(at, &registries[at])));
     let clients =
-        plan.clients.iter().map(|client| client::run(client, world, cluster, &addresses[client.virtual_registry]));
+        plan.clients.iter().map(|client| client::run(client, env, cluster, &addresses[client.virtual_registry]));
     let changes = async {
         for (at, upstream, change) in &plan.changes {
-            world.wait_until(*at).await;
+            env.wait_until(*at).await;
             operator.make(*upstream, *change).await?;
         }
         io::Result::Ok(())
     };
     tokio::join!(changes, clients.collect::<FuturesUnordered<_>>().count()).0?;
-    let mut history = std::mem::take(&mut world.state().history);
+    let mut history = std::mem::take(&mut env.state().history);
     history.prefetches = plan.prefetch > 0;
-    world.state().history.products.clone_from(&plan.products);
+    env.state().history.products.clone_from(&plan.products);
     let random = &mut StdRng::seed_from_u64(plan.clients[0].seed);
     history.named_pulls = operator.try_names(&registries, &history, random).await?;
-    history.ruled_pulls = crate::rules_run::play(world, cluster, random).await?;
+    history.ruled_pulls = crate::rules_run::play(env, cluster, random).await?;
     Ok(history)
 }
 
 struct Operator<'a, C> {
-    world: &'a World,
+    env: &'a Environment,
     connections: Connections<'a, C>,
     settings: Settings,
     /// The ID of each upstream, and of its link with the first virtual registry.
@@ -87,7 +87,7 @@ impl<C: Cluster> Operator<'_, C> {
             self.call("POST", &format!("{V4}/registry_upstreams"), fields).await?;
         }
         // The other gateway learns of the last change meanwhile.
-        self.world.wait_until(self.world.now() + 1.0).await;
+        self.env.wait_until(self.env.now() + 1.0).await;
         Ok([first, second])
     }
 
@@ -100,10 +100,10 @@ impl<C: Cluster> Operator<'_, C> {
         random: &mut StdRng,
     ) -> io::Result<[(usize, String); 2]> {
         let (url, objects) = {
-            let State { registries: all, catalog, history } = &mut *self.world.state();
+            let State { registries: all, catalog, history } = &mut *self.env.state();
             let product =
                 Product { sign_in: SignIn::Open, budget: None, redirects: false, quirk: None, ..history.products[0] };
-            let mut registry = Registry::new(self.world.port, all.len(), HOSTILE, product);
+            let mut registry = Registry::new(self.env.port, all.len(), HOSTILE, product);
             let platform = catalog.image(SMALL_LAYER);
             registry.under_every_name = Some(platform);
             let url = registry.url.clone();
@@ -156,7 +156,7 @@ impl<C: Cluster> Operator<'_, C> {
                 let uri = spelling.uri(&registries[spelling.virtual_registry], pick(random, &objects));
                 let request = Request::get(uri.as_str()).header("authorization", format!("Bearer {token}"));
                 let response = self.connections.send(gateway, request, String::new()).await?;
-                let served = self.world.state().catalog.find(header(response.headers(), "docker-content-digest"));
+                let served = self.env.state().catalog.find(header(response.headers(), "docker-content-digest"));
                 let source = response.status().is_success().then(|| match served {
                     Some(object) if object == index || object == layer => Source::Hostile,
                     _ => served.and_then(|image| self.source(image, before)).unwrap_or(Source::Unknown),
@@ -170,7 +170,7 @@ impl<C: Cluster> Operator<'_, C> {
 
     /// The upstream and the repository that have delivered an image for a tag.
     fn source(&self, image: usize, before: &History) -> Option<Source> {
-        let state = self.world.state();
+        let state = self.env.state();
         let mut statements = before.statements.iter().chain(&state.history.statements);
         let said = statements
             .find(|said| matches!(said.target, Some(Target::Tag(_))) && said.meaning == Meaning::Here(vec![image]))?;
@@ -179,10 +179,10 @@ impl<C: Cluster> Operator<'_, C> {
     }
 
     async fn make(&mut self, upstream: usize, change: Change) -> io::Result<()> {
-        let began = self.world.now();
+        let began = self.env.now();
         if self.apply(upstream, change).await? {
-            let step = Step { began, ended: self.world.now(), upstream, change, settings: self.settings.clone() };
-            self.world.state().history.steps.push(step);
+            let step = Step { began, ended: self.env.now(), upstream, change, settings: self.settings.clone() };
+            self.env.state().history.steps.push(step);
         }
         Ok(())
     }
@@ -190,15 +190,15 @@ impl<C: Cluster> Operator<'_, C> {
     /// Returns whether the change has had an effect.
     async fn apply(&mut self, number: usize, change: Change) -> io::Result<bool> {
         let (id, link) = self.ids[number].clone();
-        let has_password = self.world.state().history.products[number].sign_in.has_password();
+        let has_password = self.env.state().history.products[number].sign_in.has_password();
         let upstream = &mut self.settings.upstreams[number];
         let fields = match change {
             Change::Create => return Ok(true),
             Change::Registry(change) => {
-                while self.world.is_firewall_being_checked(upstream.registry) {
-                    self.world.wait_until(self.world.now() + 0.05).await;
+                while self.env.is_firewall_being_checked(upstream.registry) {
+                    self.env.wait_until(self.env.now() + 0.05).await;
                 }
-                let State { registries, catalog, .. } = &mut *self.world.state();
+                let State { registries, catalog, .. } = &mut *self.env.state();
                 registries[upstream.registry].change(change, catalog);
                 return Ok(true);
             }
@@ -235,7 +235,7 @@ impl<C: Cluster> Operator<'_, C> {
             Change::StorePassword => self.connection(number),
             Change::MistypePassword => json!({ "password": format!("mistyped-{}", self.calls) }),
             Change::NewUser => {
-                self.world.state().registries[upstream.registry].new_user();
+                self.env.state().registries[upstream.registry].new_user();
                 self.connection(number)
             }
         };
@@ -256,17 +256,17 @@ impl<C: Cluster> Operator<'_, C> {
 
     /// Creates a registry for an upstream, and returns the fields that lead to it.
     fn new_address(&mut self, upstream: usize) -> Value {
-        let mut state = self.world.state();
+        let mut state = self.env.state();
         let number = state.registries.len();
         let product = state.history.products[upstream];
-        state.registries.push(Registry::new(self.world.port, number, upstream, product));
+        state.registries.push(Registry::new(self.env.port, number, upstream, product));
         drop(state);
         self.settings.upstreams[upstream].registry = number;
         self.connection(upstream)
     }
 
     fn connection(&self, upstream: usize) -> Value {
-        let state = self.world.state();
+        let state = self.env.state();
         let Registry { url, credentials, .. } = &state.registries[self.settings.upstreams[upstream].registry];
         match state.history.products[upstream].sign_in.has_password() {
             true => json!({ "url": url, "username": credentials.user, "password": credentials.password }),

@@ -19,7 +19,7 @@ use crate::upstream::Upstream;
 
 /// Clones share the same state.
 #[derive(Clone)]
-pub(crate) struct World {
+pub(crate) struct SimContext {
     pub(crate) seed: u64,
     pub(crate) nodes: u64,
     pub(crate) learners: u64,
@@ -40,7 +40,7 @@ pub(crate) struct World {
     starts: Shared<BTreeMap<String, u64>>,
 }
 
-impl World {
+impl SimContext {
     pub(crate) fn new(
         seed: u64,
         scenario: &Scenario,

@@ -16,7 +16,7 @@ use roadstead_base::config::{AnonymousPull, Config, Prefetch, SpaceSettings};
 use roadstead_base::http_exchange::{ExchangeError, ForbiddenAddress, HttpExchange, HttpRequest, HttpResponse};
 use roadstead_base::http_server::Listener;
 use roadstead_gateway::Gateway;
-use roadstead_model::{ADMIN_TOKEN, Cluster, GATEWAYS, History, Plan, World, play};
+use roadstead_model::{ADMIN_TOKEN, Cluster, Environment, GATEWAYS, History, Plan, play};
 use roadstead_node::testing::pipes::{Incoming, Pipes};
 use roadstead_proto::clock::RuntimeClock;
 use roadstead_proto::configuration::registry::GroupId;
@@ -50,7 +50,7 @@ pub(crate) fn run(seed: u64, sabotage: Option<Sabotage>) -> io::Result<History> 
         let plan = Plan::from_seed(seed);
         let clock = Arc::new(RuntimeClock::at(Timestamp(BEGINNING_MS.unsigned_abs())));
         let cluster = Gateways {
-            world: Arc::new(World::new(5000)),
+            env: Arc::new(Environment::new(5000)),
             meta: Arc::new(InMemoryMeta::new(Arc::clone(&clock) as Arc<_>)),
             clock,
             sabotage,
@@ -68,7 +68,7 @@ pub(crate) fn run(seed: u64, sabotage: Option<Sabotage>) -> io::Result<History> 
         for gateway in 0..GATEWAYS {
             cluster.restart(gateway).await?;
         }
-        play(&plan, &cluster.world, &cluster).await
+        play(&plan, &cluster.env, &cluster).await
     })
 }
 
@@ -76,7 +76,7 @@ pub(crate) fn run(seed: u64, sabotage: Option<Sabotage>) -> io::Result<History> 
 type RunningGateway = (CancellationToken, JoinHandle<()>);
 
 struct Gateways {
-    world: Arc<World>,
+    env: Arc<Environment>,
     meta: Arc<InMemoryMeta>,
     clock: Arc<RuntimeClock>,
     bucket: Arc<FaultyStore>,
@@ -101,7 +101,7 @@ impl Cluster for Gateways {
         let name = gateway_name(number as u64);
         let config = config(&name, SpaceSettings::default());
         let config = Config { anonymous_pull: AnonymousPull::Off, prefetch: self.prefetch, ..config };
-        let exchange = Arc::new(Registries(Arc::clone(&self.world)));
+        let exchange = Arc::new(Registries(Arc::clone(&self.env)));
         let clock = Arc::clone(&self.clock);
         let dialer = Dialer::through(Arc::clone(&self.pipes) as Arc<_>);
         // Only for its deliberate errors: the model has a history of its own.
@@ -134,7 +134,7 @@ impl Listener for PipeListener {
     }
 }
 
-struct Registries(Arc<World>);
+struct Registries(Arc<Environment>);
 
 #[async_trait]
 impl HttpExchange for Registries {

@@ -10,7 +10,7 @@ use roadstead_storage::testing::faulty::{FaultKind, Op, When};
 use turmoil::Sim;
 
 use crate::content;
-use crate::context::World;
+use crate::context::SimContext;
 use crate::history::{Event, EventKind, History, Recorder};
 use crate::hosts::{gateway, gateway_name, node, node_name, operator, person, puller, watcher};
 use crate::sabotage::{Sabotage, copy_files};
@@ -43,7 +43,7 @@ pub(crate) fn run(scenario: &Scenario, seed: u64, sabotage: Option<Sabotage>) ->
     }));
     let images = content::images(seed, scenario.images, scenario.layer_bytes);
     let upstream = Upstream::new(seed, &images, scenario.behaviour);
-    let world = World::new(seed, scenario, images, upstream, sabotage);
+    let context = SimContext::new(seed, scenario, images, upstream, sabotage);
     let sim = turmoil::Builder::new()
         .rng_seed(seed)
         .enable_random_order()
@@ -53,8 +53,8 @@ pub(crate) fn run(scenario: &Scenario, seed: u64, sabotage: Option<Sabotage>) ->
         .tcp_capacity(4096)
         .simulation_duration(TIME_LIMIT)
         .build();
-    let history = world.history.clone();
-    let mut run = Run { sim, scenario, recorder: history.of("-"), world, down: Vec::new() };
+    let history = context.history.clone();
+    let mut run = Run { sim, scenario, recorder: history.of("-"), context, down: Vec::new() };
     let failure = run.execute().err().map(|error| error.to_string());
     RunResult { history, failure, lasted: run.sim.elapsed() }
 }
@@ -62,7 +62,7 @@ pub(crate) fn run(scenario: &Scenario, seed: u64, sabotage: Option<Sabotage>) ->
 struct Run<'a> {
     sim: Sim<'static>,
     scenario: &'a Scenario,
-    world: World,
+    context: SimContext,
     recorder: Recorder,
     down: Vec<String>,
 }
@@ -74,12 +74,12 @@ impl Run<'_> {
         self.sabotage()?;
         self.remove_faults();
         self.run_until_clients_finish()?;
-        let world = self.world.clone();
-        self.sim.client("auditor", person::read(world));
+        let context = self.context.clone();
+        self.sim.client("auditor", person::read(context));
         self.run_until_clients_finish()?;
         if self.scenario.budget.is_some() {
             // After the last purge.
-            self.sim.client("comparer", person::compare(self.world.clone()));
+            self.sim.client("comparer", person::compare(self.context.clone()));
         }
         self.run_until_clients_finish()
     }
@@ -96,34 +96,34 @@ impl Run<'_> {
 
     fn set_up(&mut self) -> turmoil::Result {
         for id in 1..=self.scenario.nodes {
-            let world = self.world.clone();
-            self.sim.host(node_name(id), move || node::run(world.clone(), id));
+            let context = self.context.clone();
+            self.sim.host(node_name(id), move || node::run(context.clone(), id));
         }
         for number in 1..=self.scenario.gateways {
-            let world = self.world.clone();
-            self.sim.host(gateway_name(number), move || gateway::run(world.clone(), number));
+            let context = self.context.clone();
+            self.sim.host(gateway_name(number), move || gateway::run(context.clone(), number));
         }
-        self.sim.client("founder", person::found(self.world.clone()));
+        self.sim.client("founder", person::found(self.context.clone()));
         self.run_until_clients_finish()?;
         for number in 1..=WATCHERS {
-            let world = self.world.clone();
-            self.sim.host(format!("watcher-{number}"), move || watcher::run(world.clone(), number));
+            let context = self.context.clone();
+            self.sim.host(format!("watcher-{number}"), move || watcher::run(context.clone(), number));
         }
         self.refuse_deletions();
-        let draw = self.world.draw("pullers");
+        let draw = self.context.draw("pullers");
         for number in 1..=self.scenario.pullers {
             let mut images: Vec<usize> = (0..self.scenario.images).collect();
             let first = usize::try_from(draw.any() % images.len() as u64).expect("an index");
             images.rotate_left(first);
             let wait = draw.millis(0, self.scenario.spread_ms);
-            self.sim.client(format!("puller-{number}"), puller::run(self.world.clone(), number, images, wait));
+            self.sim.client(format!("puller-{number}"), puller::run(self.context.clone(), number, images, wait));
         }
         let until = self.sim.elapsed() + self.scenario.duration;
         if self.scenario.budget.is_some() {
-            self.sim.client("purger", person::purge(self.world.clone(), until));
+            self.sim.client("purger", person::purge(self.context.clone(), until));
         }
         for number in 1..=ADMINISTRATORS {
-            self.sim.client(format!("person-{number}"), person::change(self.world.clone(), number, until));
+            self.sim.client(format!("person-{number}"), person::change(self.context.clone(), number, until));
         }
         Ok(())
     }
@@ -131,7 +131,7 @@ impl Run<'_> {
     fn play_scenario(&mut self) -> turmoil::Result {
         let began = self.sim.elapsed();
         let mut actions = self.scenario.actions.iter().peekable();
-        let mut is_copied = self.world.sabotage != Some(Sabotage::LostWrites);
+        let mut is_copied = self.context.sabotage != Some(Sabotage::LostWrites);
         while self.sim.elapsed() < began + self.scenario.duration {
             if !is_copied && self.sim.elapsed() >= began + self.scenario.duration / 2 {
                 is_copied = true;
@@ -152,8 +152,8 @@ impl Run<'_> {
 
     /// Replaces the data of a node with a cluster that is restored from it. Unlike a fault, this takes time.
     fn restore(&mut self, id: u64) -> turmoil::Result {
-        let world = self.world.clone();
-        self.sim.host("operator", move || operator::restore(world.clone(), id));
+        let context = self.context.clone();
+        self.sim.host("operator", move || operator::restore(context.clone(), id));
         while self.sim.is_host_running("operator") {
             self.step()?;
         }
@@ -169,7 +169,7 @@ impl Run<'_> {
 
     /// Applies the deliberate errors that happen at the end of the scenario.
     fn sabotage(&mut self) -> turmoil::Result {
-        match self.world.sabotage {
+        match self.context.sabotage {
             Some(Sabotage::LostWrites) => {
                 let nodes = 1..=self.scenario.nodes;
                 for id in nodes.clone() {
@@ -183,8 +183,8 @@ impl Run<'_> {
                 for number in 1..=self.scenario.gateways {
                     self.apply(&Action::Crash(Target::Gateway(number)));
                 }
-                let world = self.world.clone();
-                self.sim.client("puller-late", puller::run(world, 1, vec![0], Duration::ZERO));
+                let context = self.context.clone();
+                self.sim.client("puller-late", puller::run(context, 1, vec![0], Duration::ZERO));
                 self.down.clear();
             }
             _ => {}
@@ -208,8 +208,8 @@ impl Run<'_> {
 
     /// The deliberate error of a bucket that deletes nothing.
     fn refuse_deletions(&self) {
-        if self.world.sabotage == Some(Sabotage::NoDeletions) {
-            self.world.bucket.fail(Op::Delete, When::Always, FaultKind::Refused);
+        if self.context.sabotage == Some(Sabotage::NoDeletions) {
+            self.context.bucket.fail(Op::Delete, When::Always, FaultKind::Refused);
         }
     }
 
@@ -220,9 +220,9 @@ impl Run<'_> {
     fn target(&self, target: &Target) -> String {
         match target {
             Target::Node(id) => node_name(*id),
-            Target::Leader => node_name(self.world.leader.load(Ordering::Relaxed).max(1)),
+            Target::Leader => node_name(self.context.leader.load(Ordering::Relaxed).max(1)),
             Target::Gateway(number) => gateway_name(*number),
-            Target::Downloading => downloading_gateway(&self.world.history.all()).unwrap_or_else(|| gateway_name(1)),
+            Target::Downloading => downloading_gateway(&self.context.history.all()).unwrap_or_else(|| gateway_name(1)),
         }
     }
 
@@ -244,7 +244,7 @@ impl Run<'_> {
                 }
                 self.fault(format!("crash {host}"));
                 // The power is cut first: writes that happen while the process is dropped must not reach the disk.
-                if let Some(power) = self.world.powers.borrow_mut().remove(&host) {
+                if let Some(power) = self.context.powers.borrow_mut().remove(&host) {
                     power.cut();
                 }
                 self.sim.crash(host.as_str());
@@ -290,26 +290,26 @@ impl Run<'_> {
             Action::Skew(target, wrong_by_ms) => {
                 let host = self.target(target);
                 self.fault(format!("skew {host} {wrong_by_ms}"));
-                self.world.clock(&host).set(*wrong_by_ms);
+                self.context.clock(&host).set(*wrong_by_ms);
             }
             Action::BucketDown => {
                 self.fault("bucket down".to_owned());
-                self.world.bucket.heal();
-                self.world.bucket.fail_everything();
+                self.context.bucket.heal();
+                self.context.bucket.fail_everything();
             }
             Action::BucketUp => {
                 self.fault("bucket up".to_owned());
-                self.world.bucket.heal();
+                self.context.bucket.heal();
             }
             Action::BucketSlow(millis) => {
                 self.fault(format!("bucket slow {millis}"));
                 for op in [Op::Get, Op::Put, Op::Part] {
-                    self.world.bucket.fail(op, When::Always, FaultKind::Latency(Duration::from_millis(*millis)));
+                    self.context.bucket.fail(op, When::Always, FaultKind::Latency(Duration::from_millis(*millis)));
                 }
             }
             Action::Upstream(behaviour) => {
                 self.fault(format!("{behaviour:?}"));
-                self.world.upstream.set_behaviour(*behaviour);
+                self.context.upstream.set_behaviour(*behaviour);
             }
         }
     }

@@ -42,7 +42,7 @@ fn apply(console: &Console, args: &[&str]) -> String {
 
 async fn declared() -> Console {
     let console = Console::new().await;
-    console.world.write("roadstead.toml", &FILE.replace("URL", &console.world.upstream.url()));
+    console.env.write("roadstead.toml", &FILE.replace("URL", &console.env.upstream.url()));
     console
 }
 
@@ -83,7 +83,7 @@ async fn applying_an_export_changes_nothing() {
     apply(&console, &[]);
     let exported = console.does(&["export"]);
     assert!(exported.contains("name = \"second\"") && !exported.contains("hunter2"), "{exported}");
-    console.world.write("exported.toml", &exported);
+    console.env.write("exported.toml", &exported);
     assert_eq!(console.does(&["apply", "-f", "exported.toml", "--prune"]), "Nothing to do.\n");
 }
 
@@ -92,8 +92,8 @@ async fn undeclared_resources_are_deleted_only_with_prune() {
     let console = declared().await;
     apply(&console, &[]);
     console.does(&["registry", "create", "foreign", "--group", "another/group"]);
-    let url = console.world.upstream.url();
-    console.world.write(
+    let url = console.env.upstream.url();
+    console.env.write(
         "less.toml",
         &format!("[[upstream]]\nname = 'second'\nurl = '{url}/second'\n[[registry]]\nname = 'ci'\n"),
     );
@@ -122,10 +122,10 @@ async fn undeclared_resources_are_deleted_only_with_prune() {
 async fn address_and_filters_are_applied_together() {
     let console = declared().await;
     apply(&console, &[]);
-    let url = console.world.upstream.url();
+    let url = console.env.upstream.url();
     let moved = |image: &str| {
         let rules = format!("filters = [{{ effect = 'deny', image = '{image}' }}]");
-        console.world.write("moved.toml", &format!("[[upstream]]\nname = 'second'\nurl = '{url}/third'\n{rules}\n"));
+        console.env.write("moved.toml", &format!("[[upstream]]\nname = 'second'\nurl = '{url}/third'\n{rules}\n"));
     };
     let shown = || console.json(&["upstream", "show", "second"]);
     moved("Secret/**");
@@ -134,8 +134,8 @@ async fn address_and_filters_are_applied_together() {
 
     // The client accepts this configuration and the server rejects it. Nothing may be applied.
     moved("secret/**");
-    let text = std::fs::read_to_string(console.world.path("moved.toml")).unwrap();
-    console.world.write("closed.toml", &text.replace(&url, "http://10.0.0.1"));
+    let text = std::fs::read_to_string(console.env.path("moved.toml")).unwrap();
+    console.env.write("closed.toml", &text.replace(&url, "http://10.0.0.1"));
     let before = shown();
     let refused = console.fails(1, &["apply", "-f", "closed.toml"]);
     assert!(refused.contains("0 of 1 steps were completed") && refused.contains("Remaining:\n~ upstream"), "{refused}");
@@ -152,7 +152,7 @@ async fn upstreams_with_the_same_name_are_not_exported() {
     apply(&console, &[]);
     // Only GitLab's API accepts a name twice.
     let url = format!("{}/api/v4/virtual_registries/container/upstreams/2?name=local", console.roadstead.url);
-    let renamed = console.world.client.patch(url).bearer_auth(console.world.admin_token()).send().await.unwrap();
+    let renamed = console.env.client.patch(url).bearer_auth(console.env.admin_token()).send().await.unwrap();
     assert_eq!(renamed.status(), 200);
     let refused = console.types(&["export"]);
     assert_eq!((refused.code, &*refused.out), (Some(1), ""));
@@ -167,7 +167,7 @@ async fn a_maintainer_of_another_group_gets_a_hint_to_set_the_group() {
     let console = declared().await;
     console.does(&["registry", "create", "theirs", "--group", "a/b"]);
     let made = console.json(&["token", "create", "pipeline", "--role", "maintainer", "--group", "a/b"]);
-    console.world.write("ours.toml", "[[registry]]\nname = 'ci'\n");
+    console.env.write("ours.toml", "[[registry]]\nname = 'ci'\n");
     let apply = |file: &str| {
         let mut command = console.command(&["apply", "-f", file]);
         command.env("ROADSTEAD_TOKEN", made["token"].as_str().unwrap());
@@ -175,7 +175,7 @@ async fn a_maintainer_of_another_group_gets_a_hint_to_set_the_group() {
     };
     let refused = apply("ours.toml");
     assert!(refused.code == Some(1) && refused.err.contains("set `group = \"a/b\"`"), "{refused:?}");
-    console.world.write("ours.toml", "[[registry]]\ngroup = 'a/b'\nname = 'ci'\n");
+    console.env.write("ours.toml", "[[registry]]\ngroup = 'a/b'\nname = 'ci'\n");
     assert!(apply("ours.toml").out.contains("+ registry a/b/ci"));
 }
 
@@ -183,16 +183,16 @@ async fn a_maintainer_of_another_group_gets_a_hint_to_set_the_group() {
 async fn long_credentials_with_line_breaks_are_applied_exported_and_shown_in_one_line() {
     let console = Console::new().await;
     let [username, password] = ["a\nbc", "\"\n\tx"].map(|text| text.repeat(4096));
-    console.world.upstream.set_auth(Auth::Basic(Credentials::new(&username, &password)));
-    console.world.write("key.json", &format!("{password}\n"));
-    let url = console.world.upstream.url();
+    console.env.upstream.set_auth(Auth::Basic(Credentials::new(&username, &password)));
+    console.env.write("key.json", &format!("{password}\n"));
+    let url = console.env.upstream.url();
     let account = format!("username = {username:?}\npassword_file = 'key.json'\ntoken_host = 'git.example'");
-    console.world.write("roadstead.toml", &format!("[[upstream]]\nname = 'local'\nurl = '{url}'\n{account}"));
+    console.env.write("roadstead.toml", &format!("[[upstream]]\nname = 'local'\nurl = '{url}'\n{account}"));
 
     for text in [apply(&console, &[]), console.does(&["upstream", "list"])] {
         assert!(text.contains("a?bc…") && text.contains("git.example") && text.len() < 1000, "{text}");
     }
     console.does(&["upstream", "test", "local"]);
-    console.world.write("roadstead.toml", &console.does(&["export"]));
+    console.env.write("roadstead.toml", &console.does(&["export"]));
     assert_eq!(apply(&console, &[]), "Nothing to do.\n");
 }

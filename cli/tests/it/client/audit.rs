@@ -10,7 +10,7 @@ async fn a_change_shows_only_the_values_that_differ_and_no_password() {
     let console = Console::new().await;
 
     for (password, hardened) in [("hunter2", "false"), ("hunter3", "false"), ("hunter3", "true")] {
-        let file = console.world.write("password", password);
+        let file = console.env.write("password", password);
         console.does(&[
             "upstream",
             "update",
@@ -40,8 +40,8 @@ async fn objects_keep_their_names_after_they_are_gone() {
     console.does(&["upstream", "unlink", "local", "--registry", "shop"]);
     console.does(&["token", "create", "laptop"]);
     console.does(&["token", "revoke", "laptop"]);
-    console.world.pull(&console.roadstead, TAG).await;
-    let pulled = format!("pulled {}", console.world.full_name("library/demo:1"));
+    console.env.pull(&console.roadstead, TAG).await;
+    let pulled = format!("pulled {}", console.env.full_name("library/demo:1"));
     console.until(|| console.does(&["audit"]).contains(&pulled)).await;
 
     assert!(console.does(&["audit"]).contains("revoked token laptop"));

@@ -26,7 +26,7 @@ impl RunnerFixture {
         let console = Console::new().await;
         console.does(&["upstream", "update", "local", "--stands-for", "docker.io"]);
         console.does(&["upstream", "add", "ghcr.io", "http://127.0.0.1:1", "--registry", "1", "--yes"]);
-        console.world.write("pool.token", &console.secret(&["create", "pool"]));
+        console.env.write("pool.token", &console.secret(&["create", "pool"]));
 
         let runner = Self { console };
         runner.set_engine("28.5.2", CONTAINERD_STORE);
@@ -55,21 +55,21 @@ impl RunnerFixture {
     }
 
     fn read(&self, file: &str) -> String {
-        std::fs::read_to_string(self.console.world.path(file)).unwrap()
+        std::fs::read_to_string(self.console.env.path(file)).unwrap()
     }
 
     fn file_count(&self) -> usize {
-        files(&self.console.world.path("etc")).iter().filter(|file| !file.ends_with(SETUP_FILE)).count()
+        files(&self.console.env.path("etc")).iter().filter(|file| !file.ends_with(SETUP_FILE)).count()
     }
 
     /// Installs `client` in the machine image `image/`.
     fn install_in_image(&self, client: &str, options: &str) -> CommandOutput {
-        std::fs::create_dir_all(self.console.world.path("image")).unwrap();
+        std::fs::create_dir_all(self.console.env.path("image")).unwrap();
         self.client_config(&format!("install {client} --mode enforce --token-file pool.token --root image {options}"))
     }
 
     fn write(&self, file: &str, content: &str) {
-        let path = self.console.world.path(file);
+        let path = self.console.env.path(file);
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, content).unwrap();
     }
@@ -91,7 +91,7 @@ async fn install_writes_a_private_file_for_each_host_and_is_idempotent() {
     let output = runner.install("");
 
     for host in ["docker.io", "registry-1.docker.io", "index.docker.io", "registry.hub.docker.com", "ghcr.io"] {
-        let path = runner.console.world.path(&format!("etc/docker/certs.d/{host}/hosts.toml"));
+        let path = runner.console.env.path(&format!("etc/docker/certs.d/{host}/hosts.toml"));
         assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600, "{host}");
     }
     assert_eq!(runner.file_count(), 5, "a loopback address gets no file");
@@ -170,7 +170,7 @@ async fn an_engine_that_ignores_the_files_fails_install_and_doctor() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_machine_image_gets_its_files_without_an_engine() {
     let runner = RunnerFixture::new().await;
-    std::fs::create_dir(runner.console.world.path("image")).unwrap();
+    std::fs::create_dir(runner.console.env.path("image")).unwrap();
 
     for client in ["containerd", "podman"] {
         let result =
@@ -183,7 +183,7 @@ async fn a_machine_image_gets_its_files_without_an_engine() {
     for client in ["containerd", "podman"] {
         runner.client_config(&format!("remove {client} --root image"));
     }
-    assert_eq!(files(&runner.console.world.path("image")).len() + runner.file_count(), 0);
+    assert_eq!(files(&runner.console.env.path("image")).len() + runner.file_count(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -237,7 +237,7 @@ async fn a_podman_login_that_hides_the_pools_token_is_reported() {
     let console = &runner.console;
     console.install("podman", "exit 1");
 
-    let login = console.world.path("run/containers/auth.json");
+    let login = console.env.path("run/containers/auth.json");
     let host = console.roadstead.url.trim_start_matches("http://");
     let auth = STANDARD.encode(format!("me:{}", console.secret(&["create", "laptop"])));
     runner.write("run/containers/auth.json", &json!({"auths": {host: {"auth": auth}}}).to_string());
@@ -263,13 +263,13 @@ async fn a_login_file_that_stops_podman_fails_the_check_with_a_remedy() {
     assert_eq!(installed.code, Some(0), "{installed:?}");
 
     // podman still gets the pool's token from the helper.
-    std::fs::create_dir_all(console.world.path("home/.docker")).unwrap();
-    console.world.write("home/.docker/config.json", "{");
+    std::fs::create_dir_all(console.env.path("home/.docker")).unwrap();
+    console.env.write("home/.docker/config.json", "{");
     let doctor = console.doctor(&[]);
     assert!(doctor.code == Some(0) && doctor.out.contains("uses the token `pool`"), "{doctor:?}");
 
-    std::fs::remove_file(console.world.path("home/.config/containers/roadstead-login")).unwrap();
-    let login = console.world.path("run/containers/auth.json");
+    std::fs::remove_file(console.env.path("home/.config/containers/roadstead-login")).unwrap();
+    let login = console.env.path("run/containers/auth.json");
     let assert_is_reported = |problem: &str| {
         let doctor = console.doctor(&[]);
         let report = doctor.out.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -376,7 +376,7 @@ async fn a_setting_that_would_stop_working_needs_one_confirmation() {
             stopped.code == Some(1) && stopped.err.contains(name) && stopped.err.contains("own.example"),
             "{stopped:?}"
         );
-        assert_eq!(files(&runner.console.world.path("image")).len(), 1);
+        assert_eq!(files(&runner.console.env.path("image")).len(), 1);
         assert_eq!(runner.install_in_image(client, "--yes").code, Some(0));
         assert_eq!(runner.install_in_image(client, "").code, Some(0), "{client} asks again");
     }
@@ -408,8 +408,8 @@ async fn podmans_helper_gives_the_token_only_to_roadstead() {
     runner.install_in_image("podman", "");
     let ask = |host: &str| {
         let mut helper = Command::new("sh");
-        helper.arg(runner.console.world.path("image/usr/bin/docker-credential-roadstead-pool")).arg("get");
-        helper.env("HOME", runner.console.world.path("image/root"));
+        helper.arg(runner.console.env.path("image/usr/bin/docker-credential-roadstead-pool")).arg("get");
+        helper.env("HOME", runner.console.env.path("image/root"));
         run_with_input(helper, host).out
     };
     let own_host = runner.console.roadstead.url.trim_start_matches("http://");
@@ -426,13 +426,13 @@ async fn all_users_can_list_new_folders_whatever_the_umask_is() {
     let install = runner.console.command(&["client-config", "install", "docker", "--mode=enforce", "--root=."]);
     let mut with_umask = Command::new("sh");
     with_umask.args(["-c", r#"umask 077; exec "$@""#, "-"]).arg(install.get_program()).args(install.get_args());
-    with_umask.current_dir(runner.console.world.path(""));
+    with_umask.current_dir(runner.console.env.path(""));
     with_umask.env("ROADSTEAD_URL", &runner.console.roadstead.url).env("ROADSTEAD_TOKEN", runner.read("pool.token"));
 
     assert_eq!(said(with_umask).code, Some(0));
 
     for folder in ["etc/docker", "etc/docker/certs.d", "etc/docker/certs.d/docker.io"] {
-        let mode = runner.console.world.path(folder).metadata().unwrap().permissions().mode();
+        let mode = runner.console.env.path(folder).metadata().unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o755, "{folder}");
     }
 }
@@ -453,7 +453,7 @@ async fn a_node_is_warned_if_its_pods_would_need_roadstead_to_start() {
 async fn no_file_is_written_through_a_link_to_another_host_or_out_of_the_image() {
     for (link, target) in [("image/etc/docker/certs.d/ghcr.io", "image/etc/docker/certs.d"), ("image/etc", "outside")] {
         let runner = RunnerFixture::new().await;
-        let [link, target] = [link, target].map(|name| runner.console.world.path(name));
+        let [link, target] = [link, target].map(|name| runner.console.env.path(name));
         for folder in [&target, link.parent().unwrap()] {
             std::fs::create_dir_all(folder).unwrap();
         }

@@ -1,7 +1,7 @@
 //! An edit that has succeeded is not undone by another one that started before it.
 
 use super::console::Console;
-use crate::web::browser::Visitor;
+use crate::web::browser::Browser;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn members_that_are_added_at_the_same_time_all_join_the_team() {
@@ -22,7 +22,7 @@ async fn members_that_are_added_at_the_same_time_all_join_the_team() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_form_is_refused_if_its_settings_changed_after_it_was_opened() {
     let console = Console::new().await;
-    let admin = Visitor::admin(&console.world, &console.roadstead).await;
+    let admin = Browser::admin(&console.env, &console.roadstead).await;
     console.does(&["team", "create", "shop", "shop/first"]);
     console.does(&["sign-in", "create", "oidc", "sub=a", "--issuer", "https://id.example", "--role", "maintainer"]);
 
@@ -44,7 +44,7 @@ async fn a_form_is_refused_if_its_settings_changed_after_it_was_opened() {
             "/ui/upstreams/1",
             &[
                 ("name", "renamed"),
-                ("url", &console.world.upstream.url()),
+                ("url", &console.env.upstream.url()),
                 ("cache_validity_seconds", "60"),
                 ("stale_if_error_seconds", "60"),
                 ("on_error", "stop"),

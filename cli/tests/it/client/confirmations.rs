@@ -11,7 +11,7 @@ fn words(line: &str) -> Vec<&str> {
 /// The registry `ci` has the upstream `private`, with an account.
 async fn with_a_private_upstream() -> Console {
     let console = Console::new().await;
-    console.world.write("password", "secret");
+    console.env.write("password", "secret");
     console.does(&words("registry create ci"));
     let account = "--username robot --password-file password --no-test --host-only";
     console.does(&words(&format!("upstream add private https://private.example --registry ci {account}")));
@@ -32,8 +32,8 @@ fn needs_yes(console: &Console, line: &str, consequence: &str) {
 async fn a_deletion_names_all_that_goes_with_it() {
     let console = with_a_private_upstream().await;
     console.does(&words("upstream link local --registry ci"));
-    console.world.pull(&console.roadstead, TAG).await;
-    console.world.until_recorded(&console.roadstead).await;
+    console.env.pull(&console.roadstead, TAG).await;
+    console.env.until_recorded(&console.roadstead).await;
 
     let new_account = "upstream update local --username other --password-file password";
     for (line, consequence) in [
@@ -55,18 +55,18 @@ async fn a_deletion_names_all_that_goes_with_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn neither_a_file_nor_a_name_without_a_tag_deletes_unasked() {
     let console = Console::new().await;
-    let (world, url) = (&console.world, console.world.upstream.url());
-    world.write("moved.toml", &format!("[[upstream]]\nname = 'local'\nurl = '{url}/other'"));
-    world.write("rules.toml", "[[group]]\npath = 'default'\nrules = []");
-    world.pull(&console.roadstead, TAG).await;
-    console.does(&words(&format!("tag pin library/demo:1 {} --reason broken", world.image.digest())));
+    let (env, url) = (&console.env, console.env.upstream.url());
+    env.write("moved.toml", &format!("[[upstream]]\nname = 'local'\nurl = '{url}/other'"));
+    env.write("rules.toml", "[[group]]\npath = 'default'\nrules = []");
+    env.pull(&console.roadstead, TAG).await;
+    console.does(&words(&format!("tag pin library/demo:1 {} --reason broken", env.image.digest())));
     for (line, consequence) in [
         ("apply -f rules.toml --prune", "The pin `pin"),
         ("image delete library/demo", "All cached tags of library/demo"),
         ("apply -f moved.toml", "The cached images of `local` are deleted"),
     ] {
-        world.pull(&console.roadstead, TAG).await;
-        world.until_recorded(&console.roadstead).await;
+        env.pull(&console.roadstead, TAG).await;
+        env.until_recorded(&console.roadstead).await;
         needs_yes(&console, line, consequence);
     }
 }
@@ -77,7 +77,7 @@ async fn an_account_is_not_opened_to_anonymous_clients_unasked() {
     console.does(&words("registry update default --anonymous-pull"));
     let account = "--username robot --password-file password";
     let file = "[[registry]]\nname = 'open'\nanonymous_pull = true\nupstreams = ['private']";
-    console.world.write("open.toml", file);
+    console.env.write("open.toml", file);
 
     assert!(console.fails(1, &words("apply -f open.toml --accept cache_lost")).contains("without a token"));
 
@@ -109,14 +109,14 @@ async fn a_file_that_fails_halfway_leaves_no_account_public() {
     let console = with_a_private_upstream().await;
     console.does(&words("registry update default --anonymous-pull"));
     let refused = "[[upstream]]\nname = 'refused'\nurl = 'http://10.0.0.1'";
-    let url = console.world.upstream.url();
+    let url = console.env.upstream.url();
     let account =
         format!("[[upstream]]\nname = 'local'\nurl = '{url}'\nusername = 'robot'\npassword_file = 'password'");
     for change in [
         "[[registry]]\nname = 'ci'\nanonymous_pull = true\nupstreams = ['refused']",
         &format!("{account}\n[[registry]]\nname = 'default'\nupstreams = ['refused']"),
     ] {
-        console.world.write("change.toml", &format!("{refused}\n{change}"));
+        console.env.write("change.toml", &format!("{refused}\n{change}"));
         let failure = console.fails(1, &words("apply -f change.toml --accept none"));
         assert!(failure.contains("steps were completed"), "{failure}");
         let doctor = console.types(&["doctor"]).out;
@@ -127,7 +127,7 @@ async fn a_file_that_fails_halfway_leaves_no_account_public() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_list_of_rules_names_those_that_it_deletes() {
     let console = Console::new().await;
-    console.world.write("group.toml", "[[group]]\npath = 'default'\nrules = []");
+    console.env.write("group.toml", "[[group]]\npath = 'default'\nrules = []");
     console.does(&["rule", "add", "deny **/evil"]);
     needs_yes(&console, "apply -f group.toml", "The rule `deny **/evil` is deleted.");
 }
@@ -137,9 +137,9 @@ async fn owned_names_are_not_left_to_other_upstreams_unasked() {
     let console = Console::new().await;
     let upstream = "[[upstream]]\nname = 'inner'\nurl = 'https://inner.example'\nowns = ['platform/**', 'tools/**']";
     let registry = "[[registry]]\nname = 'default'\nupstreams = ['inner', 'local']";
-    console.world.write("owning.toml", &format!("{upstream}\n{registry}"));
-    console.world.write("fewer.toml", &upstream.replace("'platform/**', ", ""));
-    console.world.write("unlinked.toml", &registry.replace("'inner', ", ""));
+    console.env.write("owning.toml", &format!("{upstream}\n{registry}"));
+    console.env.write("fewer.toml", &upstream.replace("'platform/**', ", ""));
+    console.env.write("unlinked.toml", &registry.replace("'inner', ", ""));
 
     for (line, names) in [
         ("upstream update inner --owns tools/**", "platform/**"),
@@ -162,11 +162,11 @@ async fn a_rule_that_could_not_be_tried_needs_yes_unless_its_registry_is_new() {
     let console = Console::new().await;
     let file = "[[registry]]\nname = 'new'\n[[group]]\npath = 'default'\n\
                 rules = [{ effect = 'deny', image = '**/evil', registry = 'new' }]";
-    console.world.write("new.toml", file);
+    console.env.write("new.toml", file);
     console.does(&words("apply -f new.toml"));
 
     // The trial refuses a pattern with the server's address and a pull prefix.
-    console.world.write("untried.toml", &file.replace("}]", "}, { effect = 'deny', image = 'localhost/all/**' }]"));
+    console.env.write("untried.toml", &file.replace("}]", "}, { effect = 'deny', image = 'localhost/all/**' }]"));
     needs_yes(&console, "apply -f untried.toml", "This rule could not be checked");
 }
 
@@ -191,7 +191,7 @@ async fn a_team_does_not_become_admin_unasked() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_token_is_not_sent_to_a_url_that_was_meant_for_the_upstream() {
     let console = Console::new().await;
-    let mut command = console.command(&["upstream", "test", "local", "--url", &console.world.upstream.url()]);
+    let mut command = console.command(&["upstream", "test", "local", "--url", &console.env.upstream.url()]);
     command.env_remove("ROADSTEAD_URL");
     assert!(said(command).err.contains("with --upstream-url"));
 }
@@ -201,7 +201,7 @@ async fn likely_mistakes_are_named() {
     let console = Console::new().await;
     let refusal = console.fails(64, &words("upstream add ecr https://ecr.example"));
     assert!(refusal.contains("the URL does not belong to"), "{refusal}");
-    console.world.write("twice.toml", "[[registry]]\nname = 'a'\nname = 'b'");
+    console.env.write("twice.toml", "[[registry]]\nname = 'a'\nname = 'b'");
     let refusal = console.fails(64, &words("apply -f twice.toml"));
     assert!(refusal.contains("line 3: the key `name` is already set"), "{refusal}");
     assert!(console.does(&words("registry create prod")).contains("Pull with the prefix above"));

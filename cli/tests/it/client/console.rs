@@ -5,12 +5,12 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::test_env::ServerFixture;
+use crate::test_env::TestEnv;
 use roadstead_testkit::{Roadstead, TIMEOUT, command};
 
-/// A world with a running server and an admin token.
+/// An environment with a running server and an admin token.
 pub(super) struct Console {
-    pub(super) world: ServerFixture,
+    pub(super) env: TestEnv,
     pub(super) roadstead: Roadstead,
 }
 
@@ -24,23 +24,23 @@ pub(super) struct CommandOutput {
 
 impl Console {
     pub(super) async fn new() -> Self {
-        let world = ServerFixture::new().await;
-        let roadstead = world.start();
-        Self { world, roadstead }
+        let env = TestEnv::new().await;
+        let roadstead = env.start();
+        Self { env, roadstead }
     }
 
     /// Restarts the server on the same data.
     pub(super) fn restarted(self) -> Self {
-        let Self { world, roadstead } = self;
+        let Self { env, roadstead } = self;
         roadstead.stop();
-        let roadstead = world.start();
-        Self { world, roadstead }
+        let roadstead = env.start();
+        Self { env, roadstead }
     }
 
     /// A command with the URL of the server and the admin token.
     pub(super) fn command(&self, args: &[&str]) -> Command {
-        let mut command = command(&self.world.path(""), args);
-        let token = std::fs::read_to_string(self.world.data("admin-token")).unwrap();
+        let mut command = command(&self.env.path(""), args);
+        let token = std::fs::read_to_string(self.env.data("admin-token")).unwrap();
         command.env("ROADSTEAD_URL", &self.roadstead.url).env("ROADSTEAD_TOKEN", token.trim());
         command
     }

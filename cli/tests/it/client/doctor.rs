@@ -12,7 +12,7 @@ use roadstead_testkit::{Roadstead, command};
 impl Console {
     /// Installs a script as a client program.
     pub(super) fn install(&self, name: &str, script: &str) {
-        let folder = self.world.path("bin");
+        let folder = self.env.path("bin");
         std::fs::create_dir_all(&folder).unwrap();
         std::fs::write(folder.join(name), format!("#!/bin/sh\n{script}\n")).unwrap();
         std::fs::set_permissions(folder.join(name), std::fs::Permissions::from_mode(0o755)).unwrap();
@@ -24,9 +24,9 @@ impl Console {
     }
 
     pub(super) fn with_test_environment(&self, mut command: Command) -> Command {
-        let folders = ["bin", "home/.local/bin"].map(|folder| self.world.path(folder));
-        command.env("PATH", std::env::join_paths(folders).unwrap()).env("HOME", self.world.path("home"));
-        command.env("ROADSTEAD_DOCTOR_ETC", "etc").env("XDG_RUNTIME_DIR", self.world.path("run"));
+        let folders = ["bin", "home/.local/bin"].map(|folder| self.env.path(folder));
+        command.env("PATH", std::env::join_paths(folders).unwrap()).env("HOME", self.env.path("home"));
+        command.env("ROADSTEAD_DOCTOR_ETC", "etc").env("XDG_RUNTIME_DIR", self.env.path("run"));
         command.env_remove("REGISTRY_AUTH_FILE").env_remove("DOCKER_CONFIG").env_remove("XDG_CONFIG_HOME");
         command.env_remove("CONTAINER_RUNTIME_ENDPOINT");
         command
@@ -38,12 +38,12 @@ impl Console {
 
     /// Writes a configuration file below `etc`.
     pub(super) fn configure(&self, name: &str, content: &str) {
-        let path = self.world.path("etc").join(name);
+        let path = self.env.path("etc").join(name);
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, content).unwrap();
     }
 
-    /// The path of the manifest of the world's image.
+    /// The path of the manifest of the environment's image.
     fn manifest(&self) -> String {
         let (_, path) = self.roadstead.prefix.split_once('/').unwrap();
         format!("{}/v2/{path}{REPOSITORY}/manifests/{TAG}", self.roadstead.url)
@@ -58,7 +58,7 @@ async fn doctor_warns_about_a_private_upstream_until_it_owns_its_names() {
         assert_eq!(told.code, Some(0), "{told:?}");
         told.out
     };
-    let password = console.world.path("password");
+    let password = console.env.path("password");
     std::fs::write(&password, "secret").unwrap();
     run(&["upstream", "update", "1", "--username", "robot", "--password-file", password.to_str().unwrap()]);
     run(&["upstream", "add", "public", "http://127.0.0.1:1", "--registry", "1"]);
@@ -114,8 +114,8 @@ async fn doctor_uses_the_address_and_the_settings_of_docker_desktop() {
     let settings = console.docker_mirror_settings();
     assert!(settings.contains("insecure-registries") && !settings.contains("127.0.0.1"), "{settings}");
 
-    std::fs::create_dir_all(console.world.path("home/.docker")).unwrap();
-    std::fs::write(console.world.path("home/.docker/daemon.json"), settings).unwrap();
+    std::fs::create_dir_all(console.env.path("home/.docker")).unwrap();
+    std::fs::write(console.env.path("home/.docker/daemon.json"), settings).unwrap();
     let report = console.doctor(&[]).out;
     assert!(report.contains("ok  docker    configured to pull"), "{report}");
 }
@@ -165,10 +165,10 @@ async fn doctor_reports_why_a_pull_failed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn doctor_says_that_a_pull_failed_on_a_runner_that_is_not_configured() {
-    let world = crate::test_env::ServerFixture::new().await;
-    let roadstead = Roadstead::start(world.serve(&["--upstream", &world.upstream_arg(), "--anonymous-pull", "false"]));
-    let console = Console { world, roadstead };
-    console.world.write("pool.token", &console.secret(&["create", "pool"]));
+    let env = crate::test_env::TestEnv::new().await;
+    let roadstead = Roadstead::start(env.serve(&["--upstream", &env.upstream_arg(), "--anonymous-pull", "false"]));
+    let console = Console { env, roadstead };
+    console.env.write("pool.token", &console.secret(&["create", "pool"]));
     console.install("podman", "echo unauthorized >&2; exit 125");
 
     let told = console.doctor(&["--pull", "alpine", "--token-file", "pool.token"]);
@@ -184,7 +184,7 @@ async fn doctor_says_that_a_pull_failed_on_a_runner_that_is_not_configured() {
     }
 
     // A rejected token is reported once, and is not mistaken for a registry that does not serve the host.
-    console.world.write("pool.token", "rst_unknown");
+    console.env.write("pool.token", "rst_unknown");
     let told = console.doctor(&["--pull", "ghcr.io/acme/app", "--token-file", "pool.token"]);
     assert!(told.out.contains("NO  token") && told.out.contains("not tested; fix the failed check"), "{told:?}");
     assert!(told.err.contains("failed checks: 1"), "{told:?}");
@@ -192,10 +192,10 @@ async fn doctor_says_that_a_pull_failed_on_a_runner_that_is_not_configured() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn doctor_stops_if_the_server_is_unreachable() {
-    let world = crate::test_env::ServerFixture::new().await;
+    let env = crate::test_env::TestEnv::new().await;
     let closed = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    let mut command = command(&world.path(""), &["doctor", "--url", &format!("http://{closed}")]);
-    command.env("PATH", world.path("bin"));
+    let mut command = command(&env.path(""), &["doctor", "--url", &format!("http://{closed}")]);
+    command.env("PATH", env.path("bin"));
     let told = said(command);
     assert_eq!(told.code, Some(1), "{told:?}");
     assert!(
@@ -221,7 +221,7 @@ async fn doctor_detects_a_mirror_without_a_matching_upstream() {
         "upstream",
         "add",
         "docker.io",
-        &format!("{}/hub", console.world.upstream.url()),
+        &format!("{}/hub", console.env.upstream.url()),
         "--registry",
         "1",
         "--yes",
@@ -236,7 +236,7 @@ async fn doctor_detects_a_mirror_without_a_matching_upstream() {
 #[tokio::test(flavor = "multi_thread")]
 async fn doctor_verifies_a_pull_from_a_shared_upstream_with_the_token_of_a_reader() {
     let console = Console::new().await;
-    console.world.pull(&console.roadstead, TAG).await;
+    console.env.pull(&console.roadstead, TAG).await;
     console.does(&["registry", "create", "ci", "--group", "team-a"]);
     console.does(&["upstream", "link", "1", "--registry", "ci"]);
     let token = console.json(&["token", "create", "eyes", "--group", "team-a", "--role", "reader"]);
@@ -262,8 +262,8 @@ async fn doctor_verifies_a_pull_from_a_shared_upstream_with_the_token_of_a_reade
 #[tokio::test(flavor = "multi_thread")]
 async fn all_commands_say_that_an_upstream_refuses_its_password() {
     let console = Console::new().await;
-    console.world.upstream.set_auth(Auth::Basic(Credentials::new("robot", "right")));
-    let password = console.world.write("password", "wrong");
+    console.env.upstream.set_auth(Auth::Basic(Credentials::new("robot", "right")));
+    let password = console.env.write("password", "wrong");
     console.does(&["upstream", "update", "1", "--name", "hub", "--username", "robot", "--password-file", &password]);
     console.does(&["registry", "create", "ci", "--group", "team-a"]);
     console.does(&["upstream", "add", "hub", "http://127.0.0.1:1", "--registry", "ci"]);
@@ -286,7 +286,7 @@ async fn all_commands_say_that_an_upstream_refuses_its_password() {
     }
 
     console.roadstead.logged("upstream=default/hub");
-    let metrics = console.world.metrics(&console.roadstead).await;
+    let metrics = console.env.metrics(&console.roadstead).await;
     assert!(
         metrics.contains(r#"roadstead_upstream_credentials_refused{group="default",upstream="hub"} 1"#),
         "{metrics}"
@@ -300,8 +300,8 @@ async fn doctor_takes_no_command_from_the_name_of_an_upstream() {
     let console = Console::new().await;
     let name = "the registry has no upstream for $(id)";
     console.does(&["upstream", "add", name, "http://127.0.0.1:1", "--registry", "1"]);
-    assert_eq!(console.world.status(&format!("{}-absent", console.manifest())).await, 502);
-    assert_eq!(console.world.status(&format!("{}?ns=[::1]:1", console.manifest())).await, 404);
+    assert_eq!(console.env.status(&format!("{}-absent", console.manifest())).await, 502);
+    assert_eq!(console.env.status(&format!("{}?ns=[::1]:1", console.manifest())).await, 404);
     console.until(|| console.doctor(&[]).out.contains("pulls from [::1]:1 bypass")).await;
     let told = console.doctor(&[]).out;
     assert!(told.contains("--stands-for '[::1]:1'`") && told.matches("bypass the cache").count() == 1, "{told}");
@@ -313,13 +313,13 @@ async fn doctor_reports_mirror_requests_that_no_upstream_stands_for() {
     console.does(&["upstream", "add", "other", "http://127.0.0.1:1", "--registry", "1"]);
     console.does(&["upstream", "filter", "create", "local", "deny docker.io/library/redis"]);
     let url = format!("{}?ns=docker.io", console.manifest());
-    assert_eq!(console.world.status(&url).await, 404);
+    assert_eq!(console.env.status(&url).await, 404);
     console.until(|| console.doctor(&[]).out.contains("pulls from docker.io bypass the cache")).await;
     let told = console.doctor(&[]);
     assert!(told.code == Some(1) && told.out.contains("matches no official image"), "{told:?}");
 
     console.does(&["upstream", "update", "local", "--stands-for", "docker.io"]);
-    assert_eq!(console.world.status(&url).await, 200);
+    assert_eq!(console.env.status(&url).await, 200);
     let told = console.doctor(&[]);
     assert!(!told.out.contains("docker.io"), "{told:?}");
 }

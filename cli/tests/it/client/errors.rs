@@ -3,16 +3,16 @@
 use std::net::TcpListener;
 
 use super::console::{Console, said};
-use crate::test_env::ServerFixture;
+use crate::test_env::TestEnv;
 use roadstead_testkit::command;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unreachable_server_is_reported_with_a_hint() {
-    let world = ServerFixture::new().await;
+    let env = TestEnv::new().await;
     // A port that was free a moment ago and has no listener.
     let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let url = format!("http://127.0.0.1:{port}");
-    let said = said(command(&world.path(""), &["registry", "list", "--url", &url]));
+    let said = said(command(&env.path(""), &["registry", "list", "--url", &url]));
     assert_eq!((said.code, &*said.out), (Some(1), ""));
     assert!(
         said.err.starts_with(&format!("roadstead: cannot list registries: {url} is unreachable: ")),
@@ -46,7 +46,7 @@ async fn missing_and_unknown_tokens_are_reported() {
         assert!(!said.err.contains("rst_"), "{}", said.err);
     }
 
-    console.world.write("token", "rst_unknown");
+    console.env.write("token", "rst_unknown");
     let refused = console.fails(1, &["registry", "list", "--token-file", "token"]);
     assert!(refused.contains("the one in token is unknown or has expired"), "{refused}");
 }

@@ -11,7 +11,7 @@ impl Console {
     /// Sends a request for the image that must be refused, with a new token of this name.
     async fn is_refused(&self, token: &str, prefix: &str, header: Option<&str>) {
         let url = format!("{}/v2/{prefix}{REPOSITORY}/manifests/{TAG}", self.roadstead.url);
-        let mut request = self.world.client.get(url).bearer_auth(self.secret(&["create", token]));
+        let mut request = self.env.client.get(url).bearer_auth(self.secret(&["create", token]));
         if let Some(header) = header {
             request = request.header(header, "true");
         }
@@ -30,7 +30,7 @@ impl Console {
 #[tokio::test(flavor = "multi_thread")]
 async fn who_and_recall_list_the_refused_clients_that_may_have_a_fallback() {
     let console = Console::new().await;
-    let digest = console.world.image.digest();
+    let digest = console.env.image.digest();
     let recall = ["image", "recall", digest, "--reason", "malware"];
     assert!(console.does(&recall).contains(WARNING));
 
@@ -63,7 +63,7 @@ async fn who_lists_the_mirror_clients_of_a_denied_tag() {
 
     console.is_refused("mirrored", "", None).await;
 
-    for image in [REPOSITORY, console.world.image.digest()] {
+    for image in [REPOSITORY, console.env.image.digest()] {
         assert_eq!(console.refused_clients(image, "token:mirrored").await, ["token:mirrored"], "{image}");
     }
 }
@@ -73,7 +73,7 @@ async fn an_enforcing_runner_with_an_invalid_token_does_not_pull_anonymously() {
     let console = Console::new().await;
     console.does(&["registry", "update", "1", "--anonymous-pull", "true", "--yes"]);
     let url = format!("{}/v2/{REPOSITORY}/manifests/{TAG}", console.roadstead.url);
-    let request = || console.world.client.get(&url).bearer_auth("rst_expired");
+    let request = || console.env.client.get(&url).bearer_auth("rst_expired");
 
     assert_eq!(request().send().await.unwrap().status(), 200);
     assert_eq!(request().header(NO_FALLBACK_HEADER, "true").send().await.unwrap().status(), 401);

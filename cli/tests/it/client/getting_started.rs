@@ -9,8 +9,8 @@ use crate::test_env::{REPOSITORY, TAG};
 async fn a_pull_shows_in_the_status_and_in_lists_that_fit_the_terminal() {
     let console = Console::new().await;
     console.does(&["registry", "create", "empty", "--description", &"a long text ".repeat(30)]);
-    console.world.pull(&console.roadstead, TAG).await;
-    console.world.until_recorded(&console.roadstead).await;
+    console.env.pull(&console.roadstead, TAG).await;
+    console.env.until_recorded(&console.roadstead).await;
     console.until(|| console.does(&["status"]).contains("1 pull, 0 % from the cache")).await;
     assert!(console.does(&["status"]).contains(&console.roadstead.prefix));
     assert_eq!(console.json(&["image", "list", "demo"])[0]["image"], REPOSITORY);
@@ -30,7 +30,7 @@ async fn an_upstream_is_only_added_if_its_password_works() {
     let auth = Auth::Basic(Credentials::new("me", "right"));
     let private = Upstream::start(Config { auth, ..Config::default() }).await.unwrap();
     let add = |url: &str, password: &str| {
-        let file = console.world.write("password", password);
+        let file = console.env.write("password", password);
         console.types(&["upstream", "add", "dhi", url, "--hardened", "--username", "me", "--password-file", &file])
     };
 

@@ -4,7 +4,7 @@ use roadstead_api::hazard::HazardKind;
 
 use super::console::Console;
 use crate::test_env::TAG;
-use crate::web::browser::Visitor;
+use crate::web::browser::Browser;
 
 /// One change in the form of each client. `URL` and `HOST` stand for the address of the upstream `local`.
 struct Case {
@@ -173,13 +173,13 @@ fn cases() -> impl Iterator<Item = Case> {
 impl Console {
     /// Pulls the image, and waits until it is cached and counts as in use.
     pub(super) async fn use_the_image(&self) {
-        self.world.pull(&self.roadstead, TAG).await;
-        self.world.until_recorded(&self.roadstead).await;
+        self.env.pull(&self.roadstead, TAG).await;
+        self.env.until_recorded(&self.roadstead).await;
         self.until(|| self.json(&["rule", "try", "deny **"])["images"] != 0).await;
     }
 
     fn with_url(&self, text: &str) -> String {
-        let url = self.world.upstream.url();
+        let url = self.env.upstream.url();
         text.replace("URL", &url).replace("HOST", url.trim_start_matches("http://"))
     }
 }
@@ -187,7 +187,7 @@ impl Console {
 async fn prepared(case: &Case) -> Console {
     let console = Console::new().await;
     console.use_the_image().await;
-    console.world.write("password", "secret");
+    console.env.write("password", "secret");
     for &command in case.setup {
         console.does(&[command, &["--yes"]].concat());
     }
@@ -227,7 +227,7 @@ async fn apply_needs_each_hazard_accepted_before_its_first_step() {
         let kind = case.kind;
         let console = prepared(&case).await;
         let harmless_first_step = "[[registry]]\nname = 'new'\n";
-        let file = console.world.write("change.toml", &format!("{harmless_first_step}{}", console.with_url(case.file)));
+        let file = console.env.write("change.toml", &format!("{harmless_first_step}{}", console.with_url(case.file)));
 
         assert!(console.does(&["apply", "-f", &file, "--dry-run"]).contains(&format!("Hazard {kind}: ")), "{kind}");
         needs_acceptance(&console, &["apply", "-f", &file], kind, case.message);
@@ -239,7 +239,7 @@ async fn a_form_needs_each_hazard_accepted() {
     for case in cases() {
         let kind = case.kind;
         let console = prepared(&case).await;
-        let admin = Visitor::admin(&console.world, &console.roadstead).await;
+        let admin = Browser::admin(&console.env, &console.roadstead).await;
         let values: Vec<_> = case.form.iter().map(|(name, value)| (*name, console.with_url(value))).collect();
         let mut form: Vec<_> = values.iter().map(|(name, value)| (*name, value.as_str())).collect();
         let before = console.does(&["export"]);
@@ -262,7 +262,7 @@ async fn a_form_needs_each_hazard_accepted() {
 async fn the_question_before_a_removal_includes_its_hazards() {
     let case = case(HazardKind::OwnershipLost);
     let console = prepared(&case).await;
-    let admin = Visitor::admin(&console.world, &console.roadstead).await;
+    let admin = Browser::admin(&console.env, &console.roadstead).await;
 
     for page in ["/ui/upstreams/2/remove", "/ui/upstreams/2/delete"] {
         let html = admin.send(page, &[("registry", "1")]).await.html;
@@ -274,7 +274,7 @@ async fn the_question_before_a_removal_includes_its_hazards() {
 async fn only_a_plain_request_to_the_api_of_gitlab_is_not_examined() {
     let console = prepared(&case(HazardKind::OwnershipLost)).await;
     let url = format!("{}/api/v4/virtual_registries/container/upstreams/2", console.roadstead.url);
-    let delete = || console.world.client.delete(&url).bearer_auth(console.world.admin_token());
+    let delete = || console.env.client.delete(&url).bearer_auth(console.env.admin_token());
 
     assert_eq!(delete().header("x-error-codes", "true").send().await.unwrap().status(), 409);
     assert_eq!(delete().send().await.unwrap().status(), 204);

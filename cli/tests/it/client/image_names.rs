@@ -9,7 +9,7 @@ use super::console::{Console, run_with_input};
 async fn with_nginx() -> (Console, Image) {
     let console = Console::new().await;
     let image = Image::builder(7).layers(&[1000]).build();
-    console.world.upstream.push("library/nginx", "1.27", &image);
+    console.env.upstream.push("library/nginx", "1.27", &image);
     console.does(&["upstream", "update", "local", "--stands-for", "docker.io"]);
     (console, image)
 }
@@ -44,7 +44,7 @@ async fn all_commands_accept_all_names_of_an_image() {
 async fn a_tag_that_a_new_password_made_stale_has_no_date_in_the_future() {
     let (console, _) = with_nginx().await;
     let set_password = |password| {
-        let file = console.world.write("password", password);
+        let file = console.env.write("password", password);
         console.does(&["upstream", "update", "local", "--username", "robot", "--password-file", &file]);
     };
     set_password("first");
@@ -88,7 +88,7 @@ async fn commands_act_on_the_image_that_a_pull_gets_and_name_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_warm_up_waits_out_a_short_rate_limit() {
     let (console, image) = with_nginx().await;
-    console.world.upstream.set_faults([Fault::status(429, "TOOMANYREQUESTS").on_manifests().times(1)]);
+    console.env.upstream.set_faults([Fault::status(429, "TOOMANYREQUESTS").on_manifests().times(1)]);
     assert!(console.does(&["image", "warm", "library/nginx:1.27"]).contains(image.digest()));
 }
 
@@ -96,7 +96,7 @@ async fn a_warm_up_waits_out_a_short_rate_limit() {
 async fn adding_an_upstream_that_the_group_has_uses_it_unless_a_setting_would_be_lost() {
     let console = Console::new().await;
     console.does(&["registry", "create", "ci"]);
-    let add = ["upstream", "add", "again", &console.world.upstream.url(), "--registry", "ci"];
+    let add = ["upstream", "add", "again", &console.env.upstream.url(), "--registry", "ci"];
     let with_rule = console.types(&[&add[..], &["--filter", "deny secret/**"]].concat());
     assert!(with_rule.err.contains("as `local`, with different settings (filters)"), "{with_rule:?}");
     assert_eq!(console.json(&add)["registry_upstreams"][1]["registry_id"], 2);
@@ -109,7 +109,7 @@ async fn a_host_gets_a_second_upstream_only_for_another_account() {
     let added = console.does(&add);
     assert!(added.contains("It serves the image names that begin with all/ghcr.io/."), "{added}");
     assert_eq!(console.json(&add)["id"], 2);
-    let file = console.world.write("password", "hunter2");
+    let file = console.env.write("password", "hunter2");
     let account = ["--username", "me", "--password-file", &file, "--no-test"];
     let refused = console.types(&[&add[..], &account[..]].concat());
     assert!(refused.code != Some(0) && refused.err.contains("choose another name"), "{refused:?}");
@@ -189,7 +189,7 @@ async fn the_advice_for_a_missing_password_file_is_to_correct_the_file() {
     let console = Console::new().await;
     let auth = Auth::Basic(Credentials::new("robot", "hunter2"));
     let private = Upstream::start(Config { auth, ..Config::default() }).await.unwrap();
-    let file = console.world.path("absent").display().to_string();
+    let file = console.env.path("absent").display().to_string();
     console.does(&[
         "upstream",
         "update",
@@ -204,6 +204,6 @@ async fn the_advice_for_a_missing_password_file_is_to_correct_the_file() {
         &file,
     ]);
 
-    assert!(!console.world.get(&console.roadstead, "manifests/1").await.status().is_success());
+    assert!(!console.env.get(&console.roadstead, "manifests/1").await.status().is_success());
     console.until(|| console.types(&["why", "library/demo:1"]).out.contains("keys, role or password file")).await;
 }

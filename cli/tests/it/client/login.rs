@@ -13,15 +13,15 @@ const HELPER: &str = "docker-credential-roadstead";
 
 /// A command of a user who has set nothing but `PATH` and the URL of the server.
 fn by_user(console: &Console, args: &[&str]) -> Command {
-    let mut command = command(&console.world.path(""), args);
-    command.env("PATH", console.world.path("bin")).env("ROADSTEAD_URL", &console.roadstead.url);
+    let mut command = command(&console.env.path(""), args);
+    command.env("PATH", console.env.path("bin")).env("ROADSTEAD_URL", &console.roadstead.url);
     command
 }
 
 /// What docker does.
 fn ask_helper(console: &Console, action: &str, input: &str) -> CommandOutput {
-    let mut helper = Command::new(console.world.path("bin").join(HELPER));
-    helper.arg(action).env("HOME", console.world.path(""));
+    let mut helper = Command::new(console.env.path("bin").join(HELPER));
+    helper.arg(action).env("HOME", console.env.path(""));
     run_with_input(helper, input)
 }
 
@@ -41,20 +41,20 @@ async fn a_login_gives_docker_a_new_password_for_each_pull() {
     // Docker could not use the login.
     let refused = run_with_input(by_user(&console, &["login"]), token);
     assert!(refused.err.contains("sudo ln -s") && refused.err.contains(HELPER), "{refused:?}");
-    std::fs::create_dir(console.world.path("bin")).unwrap();
-    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_roadstead"), console.world.path("bin").join(HELPER)).unwrap();
+    std::fs::create_dir(console.env.path("bin")).unwrap();
+    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_roadstead"), console.env.path("bin").join(HELPER)).unwrap();
     let wrong = run_with_input(by_user(&console, &["login"]), "rst_wrong");
     assert!(wrong.err.contains("the saved one is unknown or has expired"), "{wrong:?}");
     let signed_in = run_with_input(by_user(&console, &["login"]), &format!("{token}\n"));
     assert!(signed_in.out.starts_with(&format!("Signed in to {host} as `laptop` (reader)")), "{signed_in:?}");
 
-    let docker = std::fs::read(console.world.path(".docker/config.json")).unwrap();
+    let docker = std::fs::read(console.env.path(".docker/config.json")).unwrap();
     assert_eq!(serde_json::from_slice::<Value>(&docker).unwrap(), json!({"credHelpers": {host: "roadstead"}}));
     let answer = ask_helper(&console, "get", host);
     let credentials: Value = serde_json::from_str(&answer.out).unwrap_or_else(|_| panic!("{answer:?}"));
     let user = credentials["Username"].as_str().unwrap();
     let password = credentials["Secret"].as_str().unwrap();
-    let pulls = console.world.client.get(format!("{}/jwt/auth", console.roadstead.url));
+    let pulls = console.env.client.get(format!("{}/jwt/auth", console.roadstead.url));
     assert_eq!(pulls.basic_auth(user, Some(password)).send().await.unwrap().status(), 200);
     // `docker login` without a password returns what it got.
     assert_eq!(ask_helper(&console, "store", &answer.out).code, Some(0));
@@ -72,16 +72,16 @@ async fn a_login_gives_docker_a_new_password_for_each_pull() {
 async fn a_token_that_docker_stores_or_a_file_renews_is_used() {
     let console = Console::new().await;
     let host = console.roadstead.url.strip_prefix("http://").unwrap();
-    std::fs::create_dir(console.world.path("bin")).unwrap();
-    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_roadstead"), console.world.path("bin").join(HELPER)).unwrap();
+    std::fs::create_dir(console.env.path("bin")).unwrap();
+    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_roadstead"), console.env.path("bin").join(HELPER)).unwrap();
     let token = |name| console.json(&["token", "create", name])["token"].as_str().unwrap().to_owned();
-    let file = console.world.write("token", &token("first"));
+    let file = console.env.write("token", &token("first"));
     assert_eq!(said(by_user(&console, &["login", "--token-file", &file])).code, Some(0));
     console.does(&["token", "revoke", "first"]);
     console.until(|| ask_helper(&console, "get", host).code == Some(1)).await;
     let refused = reason_without_credentials(&ask_helper(&console, "get", host));
     assert!(refused.contains("requires a token") && refused.contains(&file), "{refused}");
-    console.world.write("token", &token("second"));
+    console.env.write("token", &token("second"));
     assert_eq!(ask_helper(&console, "get", host).code, Some(0));
 
     // As `docker login` with a user name and a password does.
@@ -94,14 +94,14 @@ async fn a_token_that_docker_stores_or_a_file_renews_is_used() {
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_remember_the_server_of_a_login_but_only_for_its_token() {
     let console = Console::new().await;
-    std::fs::create_dir(console.world.path("bin")).unwrap();
-    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_roadstead"), console.world.path("bin").join(HELPER)).unwrap();
-    let signed_in = run_with_input(by_user(&console, &["login"]), &console.world.admin_token());
+    std::fs::create_dir(console.env.path("bin")).unwrap();
+    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_roadstead"), console.env.path("bin").join(HELPER)).unwrap();
+    let signed_in = run_with_input(by_user(&console, &["login"]), &console.env.admin_token());
     assert_eq!(signed_in.code, Some(0), "{signed_in:?}");
     let url = &console.roadstead.url;
     let without_url = |args: &[&str]| {
         let mut command = by_user(&console, args);
-        command.env_remove("ROADSTEAD_URL").current_dir(console.world.path("bin"));
+        command.env_remove("ROADSTEAD_URL").current_dir(console.env.path("bin"));
         said(command)
     };
 
@@ -113,7 +113,7 @@ async fn commands_remember_the_server_of_a_login_but_only_for_its_token() {
     }
 
     // This token is valid there, but the command must not guess that.
-    let file = console.world.write("token", &console.world.admin_token());
+    let file = console.env.write("token", &console.env.admin_token());
     assert_eq!(without_url(&["whoami", "--token-file", &file]).code, Some(1));
 
     assert!(without_url(&["logout"]).out.starts_with("Removed"));
@@ -123,22 +123,22 @@ async fn commands_remember_the_server_of_a_login_but_only_for_its_token() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_token_of_a_login_is_sent_to_its_own_url_only() {
     let console = Console::new().await;
-    console.world.write("token", &console.world.admin_token());
-    std::fs::create_dir(console.world.path("bin")).unwrap();
-    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_roadstead"), console.world.path("bin").join(HELPER)).unwrap();
+    console.env.write("token", &console.env.admin_token());
+    std::fs::create_dir(console.env.path("bin")).unwrap();
+    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_roadstead"), console.env.path("bin").join(HELPER)).unwrap();
     assert_eq!(said(by_user(&console, &["login", "--token-file", "token"])).code, Some(0));
     let other_scheme = console.roadstead.url.replace("http://", "https://");
     let refused = said(by_user(&console, &["registry", "list", "--url", &other_scheme]));
     assert!(refused.err.contains(&other_scheme), "{refused:?}");
-    std::fs::remove_file(console.world.path("token")).unwrap();
+    std::fs::remove_file(console.env.path("token")).unwrap();
     assert_eq!(said(by_user(&console, &["logout"])).code, Some(0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_continue_without_credentials_whatever_is_wrong_with_a_login() {
     let console = Console::new().await;
-    let helper = |action| command(&console.world.path(""), &["credential-helper", action]);
-    let logins = console.world.path(".config/roadstead/logins");
+    let helper = |action| command(&console.env.path(""), &["credential-helper", action]);
+    let logins = console.env.path(".config/roadstead/logins");
     std::fs::create_dir_all(&logins).unwrap();
     // It accepts connections, and never answers.
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

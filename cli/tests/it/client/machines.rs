@@ -9,7 +9,7 @@ use roadstead_testkit::Roadstead;
 use serde_json::Value;
 
 use super::console::Console;
-use crate::test_env::{REPOSITORY, ServerFixture, TAG};
+use crate::test_env::{REPOSITORY, TAG, TestEnv};
 
 const RUNNERS: [&str; 3] = ["127.0.0.21", "127.0.0.22", "127.0.0.23"];
 
@@ -74,9 +74,9 @@ async fn a_token_shows_the_machines_that_still_use_a_previous_secret() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn why_follows_an_anonymous_retry_back_to_the_token_of_the_same_machine() {
-    let world = ServerFixture::new().await;
-    let roadstead = Roadstead::start(world.serve(&["--upstream", &world.upstream_arg(), "--anonymous-pull", "false"]));
-    let console = Console { world, roadstead };
+    let env = TestEnv::new().await;
+    let roadstead = Roadstead::start(env.serve(&["--upstream", &env.upstream_arg(), "--anonymous-pull", "false"]));
+    let console = Console { env, roadstead };
     let pool = console.secret(&["create", "pool"]);
     console.rotate("0s");
     let grant = reqwest::get(format!("{}/all/jwt/auth", console.roadstead.url)).await.unwrap().text().await.unwrap();

@@ -33,7 +33,7 @@ async fn a_registry_is_created_changed_and_deleted() {
 #[tokio::test(flavor = "multi_thread")]
 async fn upstreams_are_added_ordered_and_linked() {
     let console = Console::new().await;
-    let url = console.world.upstream.url();
+    let url = console.env.upstream.url();
     let second = format!("{url}/second");
 
     console.does(&[
@@ -87,18 +87,18 @@ async fn an_upstream_with_a_private_authority_is_added() {
     let refused = console.fails(1, &["upstream", "test", "private"]);
     assert!(refused.contains("`--upstream-ca FILE`"), "{refused}");
 
-    let file = console.world.write("ca.pem", &authority.pem());
+    let file = console.env.write("ca.pem", &authority.pem());
     console.does(&["upstream", "update", "private", "--upstream-ca", &file]);
     console.does(&["upstream", "test", "private"]);
 
     // A file for `apply` contains the authority.
-    let exported = console.world.write("exported.toml", &console.does(&["export"]));
+    let exported = console.env.write("exported.toml", &console.does(&["export"]));
     assert_eq!(console.does(&["apply", "-f", &exported]), "Nothing to do.\n");
 
     console.does(&["upstream", "update", "private", "--upstream-ca", ""]);
     assert!(console.does(&["apply", "-f", &exported]).contains("ca nothing -> one certificate"));
 
-    let invalid = console.world.write("invalid.pem", "-----BEGIN CERTIFICATE-----");
+    let invalid = console.env.write("invalid.pem", "-----BEGIN CERTIFICATE-----");
     let refused = console.fails(1, &["upstream", "update", "private", "--upstream-ca", &invalid]);
     assert!(refused.contains("ca it contains no readable PEM certificate"), "{refused}");
 }
@@ -106,8 +106,8 @@ async fn an_upstream_with_a_private_authority_is_added() {
 #[tokio::test(flavor = "multi_thread")]
 async fn passwords_are_read_from_stdin_a_file_or_the_environment() {
     let console = Console::new().await;
-    let url = console.world.upstream.url();
-    console.world.write("password", "hunter2\n");
+    let url = console.env.upstream.url();
+    console.env.write("password", "hunter2\n");
     let with_password = |name: &str, option: &[&str]| {
         let url = format!("{url}/{name}");
         let args = ["upstream", "add", name, &url, "--no-test", "--username", "me"];
@@ -133,7 +133,7 @@ async fn passwords_are_read_from_stdin_a_file_or_the_environment() {
 #[tokio::test(flavor = "multi_thread")]
 async fn stored_credentials_are_changed_and_removed() {
     let console = Console::new().await;
-    let url = format!("{}/private", console.world.upstream.url());
+    let url = format!("{}/private", console.env.upstream.url());
     let add = ["upstream", "add", "private", &url, "--no-test", "--username", "me", "--password-stdin"];
     assert_eq!(run_with_input(console.command(&add), "hunter2\n").code, Some(0));
     let password = run_with_input(console.command(&["upstream", "update", "private", "--password-stdin"]), "hunter3\n");
@@ -202,7 +202,7 @@ async fn a_token_is_valid_until_it_is_revoked() {
 async fn pulled_content_is_listed_until_it_is_deleted() {
     let console = Console::new().await;
     assert_eq!(console.does(&["cache", "list", "local", "--layers"]), "Nothing is cached.\n");
-    console.world.pull(&console.roadstead, TAG).await;
+    console.env.pull(&console.roadstead, TAG).await;
     let name = format!("{REPOSITORY}:{TAG}");
     let search = ["cache", "list", "local", "--search", &name];
     console.until(|| console.does(&search).contains(&name)).await;
@@ -220,13 +220,13 @@ async fn pulled_content_is_listed_until_it_is_deleted() {
 
     let full = format!("{}{REPOSITORY}:{TAG}", console.roadstead.prefix);
     for image in [format!("{REPOSITORY}:{TAG}"), REPOSITORY.to_owned(), full] {
-        console.world.pull(&console.roadstead, TAG).await;
+        console.env.pull(&console.roadstead, TAG).await;
         console.until(|| console.does(&search).contains(&name)).await;
         console.does(&["image", "delete", &image, "--yes"]);
         assert_eq!(console.does(&["cache", "list", "local", "--layers"]), "Nothing is cached.\n");
         assert!(console.fails(1, &["image", "delete", &image, "--yes"]).contains("not cached"));
     }
-    console.world.pull(&console.roadstead, TAG).await;
+    console.env.pull(&console.roadstead, TAG).await;
     console.until(|| console.does(&search).contains(&name)).await;
     let error = console.fails(1, &["image", "delete", "other/image", REPOSITORY, "another/image", "--yes"]);
     assert!(error.contains("not cached: other/image, another/image;"), "{error}");
@@ -240,7 +240,7 @@ async fn an_image_is_explained_before_and_after_its_pull() {
     let image = format!("{REPOSITORY}:{TAG}");
     let explained = console.does(&["image", "explain", &image]);
     assert!(explained.contains("is not cached."), "{explained}");
-    console.world.pull(&console.roadstead, TAG).await;
+    console.env.pull(&console.roadstead, TAG).await;
     let explains = |part: &str| console.does(&["image", "explain", &image]).contains(part);
     console.until(|| explains("fresh until") && explains("from “local”")).await;
     assert!(explains("Pulls do not require a token."), "this server listens on this machine only");
@@ -279,29 +279,29 @@ async fn commands_use_the_group_of_the_token() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_token_is_required_next_to_the_data_directory() {
-    let world = crate::test_env::ServerFixture::new().await;
-    let upstream = world.upstream_arg();
+    let env = crate::test_env::TestEnv::new().await;
+    let upstream = env.upstream_arg();
     let args = ["serve", "--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0", "--upstream", &upstream];
-    let serve = command(&world.path(""), &[&args[..], &crate::test_env::TO_LOOPBACK].concat());
+    let serve = command(&env.path(""), &[&args[..], &crate::test_env::TO_LOOPBACK].concat());
     let roadstead = roadstead_testkit::Roadstead::start(serve);
-    let said = said(command(&world.path(""), &["registry", "list", "--url", &roadstead.url]));
+    let said = said(command(&env.path(""), &["registry", "list", "--url", &roadstead.url]));
     assert_eq!(said.code, Some(0), "{said:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_secret_key_is_replaced() {
     let mut console = Console::new().await;
-    let url = format!("{}/private", console.world.upstream.url());
+    let url = format!("{}/private", console.env.upstream.url());
     let args = ["upstream", "add", "private", &url, "--no-test", "--username", "me", "--password-stdin"];
     assert_eq!(run_with_input(console.command(&args), "hunter2\n").code, Some(0));
 
-    let file = console.world.data("secret-key");
+    let file = console.env.data("secret-key");
     let old = std::fs::read_to_string(&file).unwrap();
     let new = console.does(&["key", "generate"]);
     assert_eq!(new.trim().len(), 64, "{new}");
 
     // First the new key, then the old one, which still decrypts the stored passwords.
-    console.world.write("data/secret-key", &format!("{new}{old}\n"));
+    console.env.write("data/secret-key", &format!("{new}{old}\n"));
     console = console.restarted();
     let sealed = console.json(&["key", "status"]);
     let current = sealed["current_key"].as_str().unwrap();
@@ -313,7 +313,7 @@ async fn the_secret_key_is_replaced() {
     assert!(console.does(&["key", "reseal"]).contains("Re-encrypted 0 secrets; 0 remain."));
 
     // The old key is removed.
-    console.world.write("data/secret-key", &new);
+    console.env.write("data/secret-key", &new);
     console = console.restarted();
     let sealed = console.json(&["key", "status"]);
     assert_eq!(sealed["sealed_under"].as_array().unwrap().len(), 1, "{sealed}");
@@ -348,6 +348,6 @@ async fn outputs_have_names_and_only_those_that_the_token_may_see() {
     of_team.env("ROADSTEAD_TOKEN", token["token"].as_str().unwrap());
     assert_eq!(super::console::said(of_team).out, "Deleted the cache of upstream `hub`.\n");
 
-    console.world.pull(&console.roadstead, TAG).await;
+    console.env.pull(&console.roadstead, TAG).await;
     console.until(|| console.does(&["cache", "du"]).contains("upstream default/hub")).await;
 }

@@ -9,7 +9,7 @@ const SECRETS: [(&str, &str); 2] = [("PASSWORD", "hunter2"), ("CHAT_URL", "http:
 
 async fn send(console: &Console, method: &str, path: &str, body: Value) -> Value {
     let url = format!("{}/api/{path}", console.roadstead.url);
-    let request = console.world.client.request(method.parse().unwrap(), url).bearer_auth(console.world.admin_token());
+    let request = console.env.client.request(method.parse().unwrap(), url).bearer_auth(console.env.admin_token());
     let response = request.header("content-type", "application/json").body(body.to_string()).send().await.unwrap();
 
     let status = response.status();
@@ -37,7 +37,7 @@ async fn company() -> Console {
 
 /// The platform group has no registry. It owns an upstream that the shop uses, and one that nobody uses.
 async fn add_registries(console: &Console) {
-    let url = console.world.upstream.url();
+    let url = console.env.upstream.url();
     let spare = json!({ "group_id": "platform", "name": "spare", "url": format!("{url}/spare") });
     create(console, "v1/upstreams", spare).await;
     let base = json!({
@@ -102,7 +102,7 @@ async fn add_sign_in_rules(console: &Console) {
 
 /// Applies a file with `--prune`, and with these variables set.
 fn apply(console: &Console, file: &str, variables: &[(&str, &str)]) -> String {
-    let file = console.world.write("company.toml", file);
+    let file = console.env.write("company.toml", file);
     let mut command = console.command(&["apply", "--file", &file, "--prune", "--yes"]);
     command.envs(variables.iter().copied());
 
@@ -189,7 +189,7 @@ async fn apply_asks_before_it_deletes_webhooks_or_changes_who_signs_in() {
         ),
         ("webhook = []\n[[group]]\npath = 'acme/shop'".to_owned(), "with its address and signing secret"),
     ] {
-        let file = console.world.write("change.toml", &text);
+        let file = console.env.write("change.toml", &text);
         let refusal = console.fails(1, &["apply", "--file", &file, "--prune"]);
         assert!(refusal.split_whitespace().collect::<Vec<_>>().join(" ").contains(expected), "{refusal}");
     }

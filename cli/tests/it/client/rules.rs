@@ -7,26 +7,26 @@ use crate::test_env::TAG;
 
 const IMAGE: &str = "library/demo:1";
 
-/// The tag has pointed to the image of the world, and points to the returned digest now.
+/// The tag has pointed to the image of the environment, and points to the returned digest now.
 async fn with_moved_tag() -> (Console, String) {
     let console = Console::new().await;
-    console.world.pull(&console.roadstead, TAG).await;
+    console.env.pull(&console.roadstead, TAG).await;
     let newer = Image::builder(77).layers(&[100]).build();
-    console.world.upstream.push("library/demo", TAG, &newer);
+    console.env.upstream.push("library/demo", TAG, &newer);
     console.does(&["image", "warm", IMAGE]);
     console.until(|| console.json(&["tag", "history", IMAGE])["history"][1].is_object()).await;
     (console, newer.digest().to_owned())
 }
 
 async fn served(console: &Console) -> String {
-    let response = console.world.get(&console.roadstead, &format!("manifests/{TAG}")).await;
+    let response = console.env.get(&console.roadstead, &format!("manifests/{TAG}")).await;
     response.headers()["docker-content-digest"].to_str().unwrap().to_owned()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_command_rolls_a_tag_back_and_the_next_apply_leaves_that_alone() {
     let (console, newer) = with_moved_tag().await;
-    let older = console.world.image.digest();
+    let older = console.env.image.digest();
     let pinned = console.does(&["tag", "pin", IMAGE, "--reason", "it crashes"]);
     assert!(pinned.lines().any(|line| line.starts_with(older) && line.ends_with("  served")), "{pinned}");
     console.does(&["tag", "pin", IMAGE, "--reason", "a repeated command goes back no further"]);
@@ -34,14 +34,14 @@ async fn one_command_rolls_a_tag_back_and_the_next_apply_leaves_that_alone() {
 
     let file = "[[registry]]\nname = 'default'\nupstreams = ['local']\n[[group]]\npath = 'default'\n\
                 rules = [{ effect = 'warn', image = '**/a', teams = ['shop'], from = '2030-01-01T00:00:00Z' }]";
-    let file = console.world.write("rules.toml", file);
+    let file = console.env.write("rules.toml", file);
     assert!(console.does(&["apply", "--file", &file]).contains("rule + warn **/a from 2030-01-01 for shop"));
     assert!(!console.does(&["apply", "--file", &file]).contains("rule"));
     assert_eq!(served(&console).await, older);
-    let exported = console.world.write("exported.toml", &console.does(&["export"]));
+    let exported = console.env.write("exported.toml", &console.does(&["export"]));
     assert!(!console.does(&["apply", "--file", &exported, "--prune"]).contains("rule"));
 
-    let pin = format!("pin {} to {older}", console.world.full_name(IMAGE));
+    let pin = format!("pin {} to {older}", console.env.full_name(IMAGE));
     assert!(console.does(&["apply", "--file", &file, "--prune", "--yes"]).contains(&format!("rule - {pin}")));
     assert_eq!(served(&console).await, newer);
     assert!(console.does(&["apply", "--file", &exported]).contains(&format!("rule + {pin}")));
@@ -56,14 +56,14 @@ async fn one_command_rolls_a_tag_back_and_the_next_apply_leaves_that_alone() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recall_overrules_a_pin_and_its_digest_is_left_out_of_the_pulled_images() {
     let (console, newer) = with_moved_tag().await;
-    let older = console.world.image.digest();
+    let older = console.env.image.digest();
     assert_eq!(served(&console).await, newer);
-    let pulled = |digest| format!("{}@{digest}\n", console.world.full_name(IMAGE));
+    let pulled = |digest| format!("{}@{digest}\n", console.env.full_name(IMAGE));
     console.until(|| console.does(&["image", "pulled"]).contains(&pulled(newer.as_str()))).await;
     console.does(&["tag", "pin", IMAGE, &newer, "--reason", "it works"]);
     console.does(&["group", "create", "other"]);
 
-    let file = console.world.write("advisory.txt", &format!("\u{feff}# From the advisory\r\napp@{newer}\r\n"));
+    let file = console.env.write("advisory.txt", &format!("\u{feff}# From the advisory\r\napp@{newer}\r\n"));
     let recalled = console.does(&["image", "recall", "--file", &file, "--reason", "it is poisoned"]);
     assert!(recalled.contains("the group `default`, but not in other groups"), "{recalled}");
     assert!(recalled.contains(&format!("went back to {older}")), "{recalled}");
@@ -84,10 +84,10 @@ async fn the_image_after_a_recall_is_listed_and_served_once_it_is_accepted() {
     assert!(recalled.contains("roadstead tag accept"), "{recalled}");
 
     let corrected = Image::builder(78).layers(&[100]).build();
-    console.world.upstream.push("library/demo", TAG, &corrected);
+    console.env.upstream.push("library/demo", TAG, &corrected);
     console.does(&["image", "warm", IMAGE]);
     console.until(|| console.does(&["tag", "history", IMAGE]).contains("current, waiting for")).await;
-    assert_eq!(served(&console).await, console.world.image.digest());
+    assert_eq!(served(&console).await, console.env.image.digest());
     console.until(|| console.does(&["image", "held"]).contains("recall of an earlier image: it is poisoned")).await;
     assert!(console.fails(1, &["tag", "release", IMAGE]).contains("roadstead tag accept"));
     assert!(console.fails(1, &["tag", "accept", IMAGE, &poisoned]).contains("is not waiting"));
@@ -103,8 +103,8 @@ async fn a_pin_holds_in_all_registries_of_the_group() {
     console.does(&["upstream", "link", "local", "--registry", "ci"]);
     console.does(&["tag", "pin", IMAGE, "--registry", "default", "--reason", "it crashes"]);
     let url = format!("{}/v2/ci/library/demo/manifests/{TAG}", console.roadstead.url);
-    let response = console.world.client.get(url).send().await.unwrap();
-    assert_eq!(response.headers()["docker-content-digest"], console.world.image.digest());
+    let response = console.env.client.get(url).send().await.unwrap();
+    assert_eq!(response.headers()["docker-content-digest"], console.env.image.digest());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -113,7 +113,7 @@ async fn a_short_name_is_completed_unless_it_can_mean_several_images() {
     console.does(&["upstream", "update", "local", "--stands-for", "docker.io"]);
     assert!(console.does(&["rule", "try", "warn demo"]).ends_with("to add the rule: warn docker.io/library/demo\n"));
     console.does(&["rule", "add", "deny demo:1", "--registry", "default"]);
-    assert_eq!(console.world.get(&console.roadstead, "manifests/1").await.status(), 403);
+    assert_eq!(console.env.get(&console.roadstead, "manifests/1").await.status(), 403);
     let removed = console.does(&["rule", "remove", "deny demo:1 in default"]);
     assert!(removed.starts_with("Removed: deny docker.io/library/demo:1 in default\n"), "{removed}");
 
@@ -146,16 +146,16 @@ async fn a_doubtful_rule_is_added_only_with_yes() {
 async fn an_edited_rule_keeps_its_number_and_a_warning_becomes_a_replacement() {
     let console = Console::new().await;
     let hardened = Image::builder(79).layers(&[100]).build();
-    console.world.upstream.push("hardened/demo", TAG, &hardened);
+    console.env.upstream.push("hardened/demo", TAG, &hardened);
     console.does(&["rule", "add", "warn library/demo:2", "--reason", "it is old", "--instead", "hardened/demo:1"]);
     console.does(&["rule", "add", "warn library/other"]);
     console.does(&["rule", "edit", "1", "warn library/demo:1"]);
-    assert_eq!(served(&console).await, console.world.image.digest());
+    assert_eq!(served(&console).await, console.env.image.digest());
 
     let rules = console.json(&["rule", "edit", "warn library/demo:1", "--replace"]);
     assert_eq!(rules.as_array().unwrap().len(), 2, "{rules}");
     assert_eq!([&rules[0]["effect"], &rules[0]["reason"]], ["replace", "it is old"]);
-    assert_eq!(rules[0]["instead"], console.world.full_name("hardened/demo:1"));
+    assert_eq!(rules[0]["instead"], console.env.full_name("hardened/demo:1"));
     assert_eq!(served(&console).await, hardened.digest());
     assert!(console.fails(1, &["rule", "edit", "2", "--replace"]).contains("specify the replacement with --instead"));
     assert!(console.fails(1, &["rule", "edit", "3", "--reason", "x"]).contains("has no rule `3`"));
@@ -172,7 +172,7 @@ async fn a_cooldown_is_added_explained_released_and_removed() {
     let again = console.does(&["rule", "add", "cooldown ** 3d", "--reason", "poisoned releases"]);
     assert!(again.contains("in place of `cooldown ** 3d`"), "{again}");
     assert!(console.does(&["rule", "list"]).contains("1       cooldown ** 3d  poisoned releases"));
-    assert_eq!(served(&console).await, console.world.image.digest());
+    assert_eq!(served(&console).await, console.env.image.digest());
     assert!(console.does(&["image", "explain", IMAGE]).contains(&format!("The newer image {newer} is held until")));
 
     console.does(&["tag", "release", IMAGE]);
@@ -187,7 +187,7 @@ async fn a_cooldown_does_not_take_back_unasked_what_clients_have_got() {
     let (console, newer) = with_moved_tag().await;
     assert_eq!(served(&console).await, newer);
     let warning =
-        format!("It would roll 1 tag back to an earlier image at once, such as {}.", console.world.full_name(IMAGE));
+        format!("It would roll 1 tag back to an earlier image at once, such as {}.", console.env.full_name(IMAGE));
     let hazards = |rule| console.json(&["rule", "try", rule])["hazards"].clone();
     console.until(|| hazards("cooldown ** 3d")[0]["message"] == warning).await;
     for harmless in ["cooldown ** 0s", "cooldown library/other 3d"] {
@@ -196,21 +196,21 @@ async fn a_cooldown_does_not_take_back_unasked_what_clients_have_got() {
     assert!(console.fails(1, &["rule", "add", "cooldown ** 3d"]).contains("--yes"));
     let rules = "[[group]]\npath = 'default'\nrules = [{ effect = 'cooldown', image = '**', delay = '3d' }]";
     for more in ["", "[[registry]]\nname = 'new'"] {
-        let file = console.world.write("rules.toml", &format!("{rules}\n{more}"));
+        let file = console.env.write("rules.toml", &format!("{rules}\n{more}"));
         assert!(console.fails(1, &["apply", "--file", &file]).contains("It would roll 1 tag back"), "{more}");
     }
     assert_eq!(served(&console).await, newer);
 
     console.does(&["rule", "add", "cooldown ** 3d", "--yes"]);
     console.does(&["rule", "add", "cooldown ** 2d"]);
-    assert_eq!(served(&console).await, console.world.image.digest());
+    assert_eq!(served(&console).await, console.env.image.digest());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rule_does_not_refuse_unasked_an_image_in_use_that_it_does_not_name() {
     let console = Console::new().await;
-    console.world.pull(&console.roadstead, TAG).await;
-    let name = console.world.full_name("library/demo");
+    console.env.pull(&console.roadstead, TAG).await;
+    let name = console.env.full_name("library/demo");
     let warning = format!("It would refuse 1 image in use at once, such as {name}");
     let hazards = |rule| console.json(&["rule", "try", rule])["hazards"].to_string();
     console.until(|| hazards("cooldown ** 3d strict").contains(&warning)).await;
@@ -221,10 +221,10 @@ async fn a_rule_does_not_refuse_unasked_an_image_in_use_that_it_does_not_name() 
     for rule in ["deny **", "cooldown ** 3d strict"] {
         assert!(console.fails(1, &["rule", "add", rule]).contains("It would refuse 1 image"), "{rule}");
     }
-    assert_eq!(served(&console).await, console.world.image.digest());
+    assert_eq!(served(&console).await, console.env.image.digest());
 
     console.does(&["rule", "add", "cooldown ** 3d strict", "--yes"]);
-    assert_eq!(console.world.get(&console.roadstead, "manifests/1").await.status(), 403);
+    assert_eq!(console.env.get(&console.roadstead, "manifests/1").await.status(), 403);
     console.does(&["rule", "add", "cooldown ** 2d strict"]);
 }
 
@@ -257,10 +257,10 @@ async fn a_warm_up_downloads_the_held_image_too() {
     let (console, _) = with_moved_tag().await;
     console.does(&["rule", "add", "cooldown ** 3d", "--yes"]);
     let held = Image::builder(78).layers(&[100]).build();
-    console.world.upstream.push("library/demo", TAG, &held);
+    console.env.upstream.push("library/demo", TAG, &held);
     console.does(&["image", "warm", IMAGE]);
-    console.world.upstream.clear();
-    let layer = console.world.get(&console.roadstead, &format!("blobs/{}", held.layers()[0].digest())).await;
+    console.env.upstream.clear();
+    let layer = console.env.get(&console.roadstead, &format!("blobs/{}", held.layers()[0].digest())).await;
     assert_eq!(layer.status(), 200);
 }
 
@@ -275,7 +275,7 @@ async fn deleting_a_replaced_name_deletes_the_tag_of_the_replacement() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_edited_rule_keeps_its_messages_only_for_the_same_image_and_names_what_it_displaces() {
     let console = Console::new().await;
-    let [demo, other] = ["library/demo", "library/other"].map(|image| console.world.full_name(image));
+    let [demo, other] = ["library/demo", "library/other"].map(|image| console.env.full_name(image));
     console.does(&["rule", "add", "warn library/demo", "--reason", "it is old", "--instead", "hardened/demo"]);
     console.does(&["rule", "add", "allow library/other"]);
     let before = console.json(&["rule", "list"]);
@@ -310,7 +310,7 @@ async fn apply_warns_of_a_doubtful_rule_unless_a_dry_run_would_try_it_without_it
     let upstream = "[[upstream]]\nname = 'own.example'\nurl = 'http://127.0.0.1:1'\n\
                     [[registry]]\nname = 'default'\nupstreams = ['local', 'own.example']";
     let warns = |text: &str, flags: &[&str]| {
-        let file = console.world.write("rules.toml", text);
+        let file = console.env.write("rules.toml", text);
         let said = console.does(&[&["apply", "--file", &file], flags].concat());
         said.contains("Warning about `deny own.example/**`: No upstream serves the host")
     };
@@ -325,28 +325,28 @@ async fn the_history_of_a_short_name_that_only_mirrors_pull_is_that_of_docker_hu
     console.does(&["upstream", "update", "local", "--stands-for", "docker.io", "--host-only", "true"]);
     console.does(&["upstream", "add", "own.example", "http://127.0.0.1:1", "--yes"]);
     let url = format!("{}/v2/library/demo/manifests/{TAG}", console.roadstead.url);
-    assert_eq!(console.world.client.get(url).send().await.unwrap().status(), 200);
+    assert_eq!(console.env.client.get(url).send().await.unwrap().status(), 200);
 
     let history = |name| console.json(&["tag", "history", name]);
     console.until(|| history("docker.io/library/demo:1")["history"][0].is_object()).await;
     let short = history(IMAGE);
     assert_eq!(
         [&short["name"], &short["history"][0]["digest"]],
-        ["docker.io/library/demo", console.world.image.digest()]
+        ["docker.io/library/demo", console.env.image.digest()]
     );
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn why_names_the_image_of_a_digest_that_was_pinned_under_a_replacement() {
     let console = Console::new().await;
-    let (original, replacement) = (console.world.full_name("library/old"), console.world.full_name("library/demo"));
-    let digest = console.world.image.digest();
+    let (original, replacement) = (console.env.full_name("library/old"), console.env.full_name("library/demo"));
+    let digest = console.env.image.digest();
     let url = |reference: &str| format!("{}/v2/all/library/old/manifests/{reference}", console.roadstead.url);
     console.does(&["rule", "add", &format!("replace {original} with {replacement}"), "--yes"]);
-    assert_eq!(console.world.status(&url("1")).await, 200);
+    assert_eq!(console.env.status(&url("1")).await, 200);
     console.does(&["rule", "remove", "1"]);
 
-    assert_eq!(console.world.status(&url(digest)).await, 404);
+    assert_eq!(console.env.status(&url(digest)).await, 404);
 
     let advice = format!("{replacement}@{digest}");
     console.until(|| console.types(&["why", &format!("library/old@{digest}")]).out.contains(&advice)).await;
@@ -361,7 +361,7 @@ async fn a_recall_resolves_tags_and_short_digests() {
     for _ in 0..2 {
         let recalled = console.types(&["image", "recall", IMAGE, "--reason", "poisoned"]);
         assert!(recalled.code == Some(0) && recalled.err.contains(&newer), "{recalled:?}");
-        assert_eq!(served(&console).await, console.world.image.digest());
+        assert_eq!(served(&console).await, console.env.image.digest());
     }
     assert!(console.does(&["verdict", "list"]).contains("poisoned"));
 
@@ -401,7 +401,7 @@ async fn a_change_of_the_wrong_rule_can_be_undone_with_the_printed_command() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pin_without_a_digest_announces_the_rollback() {
     let (console, newer) = with_moved_tag().await;
-    let (current, previous) = (&newer[7..19], &console.world.image.digest()[7..19]);
+    let (current, previous) = (&newer[7..19], &console.env.image.digest()[7..19]);
 
     let notice = console.types(&["tag", "pin", IMAGE, "--reason", "stable"]).err;
     assert!(notice.contains(&format!("back from {current} to {previous}")), "{notice}");

@@ -72,25 +72,25 @@ async fn a_backup_on_request_has_the_newest_change() {
     let listed = console.json(&["backup", "list"]);
     assert!(listed.as_array().unwrap().iter().any(|backup| backup["name"] == name), "{listed}");
 
-    let Console { world, roadstead } = console;
+    let Console { env, roadstead } = console;
     roadstead.kill();
-    std::fs::remove_dir_all(world.data("node")).unwrap();
-    let roadstead = roadstead_testkit::Roadstead::start(world.serve(&["--restore", &name]));
-    assert!(Console { world, roadstead }.does(&words("registry list")).contains("newest"));
+    std::fs::remove_dir_all(env.data("node")).unwrap();
+    let roadstead = roadstead_testkit::Roadstead::start(env.serve(&["--restore", &name]));
+    assert!(Console { env, roadstead }.does(&words("registry list")).contains("newest"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recall_survives_a_restore_and_who_says_what_the_restore_has_lost() {
     let console = Console::new().await;
     console.does(&["backup"]);
-    let digest = console.world.image.digest().to_owned();
-    console.world.pull(&console.roadstead, crate::test_env::TAG).await;
+    let digest = console.env.image.digest().to_owned();
+    console.env.pull(&console.roadstead, crate::test_env::TAG).await;
     console.does(&["image", "recall", &digest, "--reason", "poisoned"]);
     console.until(|| console.roadstead.logged_so_far().matches("wrote a backup").count() > 1).await;
-    let Console { world, roadstead } = console;
+    let Console { env, roadstead } = console;
     roadstead.kill();
-    std::fs::remove_dir_all(world.data("node")).unwrap();
-    let console = Console { roadstead: roadstead_testkit::Roadstead::start(world.serve(&["--restore"])), world };
+    std::fs::remove_dir_all(env.data("node")).unwrap();
+    let console = Console { roadstead: roadstead_testkit::Roadstead::start(env.serve(&["--restore"])), env };
     let who = console.does(&["image", "who", &digest]);
     assert!(
         who.contains("was recalled") && who.contains("anonymous") && who.contains("A backup was restored"),

@@ -97,7 +97,7 @@ async fn a_wrong_guess_is_answered_with_advice() {
 async fn who_accepts_the_short_digests_that_it_prints() {
     let console = Console::new().await;
     console.use_the_image().await;
-    let digest = console.world.image.digest();
+    let digest = console.env.image.digest();
     console.until(|| console.json(&["image", "who", digest])["pullers"] != json!([])).await;
 
     let short = &digest["sha256:".len()..][..12];
@@ -128,7 +128,7 @@ async fn create_never_connects_to_a_url_that_was_meant_for_the_new_object() {
     let stranger = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     stranger.set_nonblocking(true).unwrap();
     let url = format!("http://{}", stranger.local_addr().unwrap());
-    let token_file = console.world.data("admin-token");
+    let token_file = console.env.data("admin-token");
 
     for (noun, corrected) in [
         ("upstream", format!("roadstead upstream create quay {url}")),

@@ -7,7 +7,7 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Auth, Config, Credentials, Upstream};
 
 use super::console::{Console, said};
-use crate::test_env::{REPOSITORY, ServerFixture, TAG};
+use crate::test_env::{REPOSITORY, TAG, TestEnv};
 use roadstead_testkit::Roadstead;
 
 const PAGE: &str = include_str!("../../../../docs/guides/groups.md");
@@ -19,7 +19,7 @@ fn run_page(console: &Console, private_registry: &str) -> String {
     let script = commands.collect::<Vec<_>>().join("\n").replace("https://registry.team-b.example", private_registry);
     let roadstead = console.command(&[]);
     let mut shell = Command::new("/bin/sh");
-    shell.args(["-ec", &script]).current_dir(console.world.path("")).env_clear();
+    shell.args(["-ec", &script]).current_dir(console.env.path("")).env_clear();
     shell.envs(roadstead.get_envs().filter_map(|(name, value)| Some((name, value?))));
     let directory = Path::new(roadstead.get_program()).parent().unwrap();
     shell.env("PATH", format!("{}:{}", directory.display(), std::env::var("PATH").unwrap()));
@@ -30,18 +30,18 @@ fn run_page(console: &Console, private_registry: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_documented_commands_give_a_team_its_own_images() {
-    let world = ServerFixture::new().await;
-    let hub = format!("docker-hub={}", world.upstream.url());
-    let roadstead = Roadstead::start(world.serve(&["--upstream", &hub, "--anonymous-pull", "false"]));
-    let console = Console { world, roadstead };
+    let env = TestEnv::new().await;
+    let hub = format!("docker-hub={}", env.upstream.url());
+    let roadstead = Roadstead::start(env.serve(&["--upstream", &hub, "--anonymous-pull", "false"]));
+    let console = Console { env, roadstead };
     let auth = Auth::Basic(Credentials { user: "robot".into(), password: "secret".into() });
     let private = Upstream::start(Config { auth, ..Config::default() }).await.unwrap();
     private.push("team-b/app", "1.0", &Image::builder(2).layers(&[10]).build());
-    console.world.write("robot.password", "secret");
+    console.env.write("robot.password", "secret");
     let printed = run_page(&console, &private.url());
     assert!(printed.contains("/team-b_all\"]"), "containerd is configured for the registry of the team: {printed}");
 
-    let ours = std::fs::read_to_string(console.world.path("team-b-ci.token")).unwrap();
+    let ours = std::fs::read_to_string(console.env.path("team-b-ci.token")).unwrap();
     let theirs = console.json(&["token", "create", "first-team"])["token"].as_str().unwrap().to_owned();
     let public = format!("{REPOSITORY}/manifests/{TAG}");
     for (token, registry, image, is_served) in [
@@ -53,7 +53,7 @@ async fn the_documented_commands_give_a_team_its_own_images() {
         (&theirs, 1, "team-b/app/manifests/1.0", false),
     ] {
         let url = format!("{}/v2/virtual_registries/container/{registry}/{image}", console.roadstead.url);
-        let response = console.world.client.get(url).basic_auth("ci", Some(token)).send().await.unwrap();
+        let response = console.env.client.get(url).basic_auth("ci", Some(token)).send().await.unwrap();
         assert_eq!(response.status().is_success(), is_served, "{image} of registry {registry}: {response:?}");
     }
 }
@@ -66,7 +66,7 @@ async fn only_admins_create_groups_and_each_only_once() {
     assert!(console.fails(1, &["group", "create", "a/b"]).contains("it already exists"));
     assert!(console.fails(1, &["group", "create", "a b"]).contains("cannot create group `a b`"));
     let token = console.json(&["token", "create", "lead", "--group", "a/b", "--role", "maintainer"]);
-    console.world.write("token", token["token"].as_str().unwrap());
+    console.env.write("token", token["token"].as_str().unwrap());
     assert!(console.fails(1, &["group", "create", "c", "--token-file", "token"]).contains("role is too low"));
     assert_eq!(console.json(&["group", "list"]).as_array().unwrap().len(), 2);
     assert!(!console.does(&["group", "list", "--token-file", "token"]).contains("default"));
@@ -111,7 +111,7 @@ async fn a_team_is_told_which_group_manages_a_shared_upstream() {
     console.does(&["group", "create", "team-b"]);
     console.does(&["upstream", "link", "local", "--registry", "team-b"]);
     let token = console.json(&["token", "create", "lead", "--group", "team-b", "--role", "maintainer"]);
-    console.world.write("token", token["token"].as_str().unwrap());
+    console.env.write("token", token["token"].as_str().unwrap());
     let theirs = |args: &[&str]| console.types(&[args, &["--token-file", "token"]].concat());
     for command in [&["upstream", "update", "local", "--on-error", "next"][..], &["cache", "list", "local"]] {
         assert!(theirs(command).err.contains("upstream `local` belongs to group `default`"), "{command:?}");
@@ -121,7 +121,7 @@ async fn a_team_is_told_which_group_manages_a_shared_upstream() {
         assert!(format!("{}{}", told.out, told.err).contains("omits `local` of group `default`"), "{told:?}");
     }
     let manifest = format!("{}/v2/team-b_all/{REPOSITORY}/manifests/{TAG}", console.roadstead.url);
-    assert_eq!(console.world.client.get(manifest).send().await.unwrap().status(), 200);
+    assert_eq!(console.env.client.get(manifest).send().await.unwrap().status(), 200);
     console.until(|| theirs(&["image", "list"]).out.contains(REPOSITORY)).await;
 }
 
@@ -142,6 +142,6 @@ async fn the_doctor_of_an_admin_reports_the_upstreams_of_all_teams() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_plan_shows_the_group_that_it_would_create() {
     let console = Console::new().await;
-    let file = console.world.write("file.toml", "[[registry]]\ngroup = 'team-b'\nname = 'ci'\n");
+    let file = console.env.write("file.toml", "[[registry]]\ngroup = 'team-b'\nname = 'ci'\n");
     assert!(console.does(&["apply", "-f", &file, "--dry-run"]).starts_with("+ group team-b\n"));
 }

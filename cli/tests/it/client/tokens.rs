@@ -67,7 +67,7 @@ async fn the_admin_token_has_no_overlap() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_token_is_written_to_a_private_file() {
     let console = Console::new().await;
-    let path = console.world.path("shop.token");
+    let path = console.env.path("shop.token");
     assert!(console.fails(1, &["token", "create", "shop", "--out", "absent/shop.token"]).contains("no token was"));
 
     let printed = console.does(&["token", "create", "shop", "--out", "shop.token"]);

@@ -4,8 +4,8 @@ use roadstead_testkit::Roadstead;
 use serde_json::{Map, Value, json};
 
 use super::console::Console;
-use crate::test_env::ServerFixture;
-use crate::web::browser::Visitor;
+use crate::test_env::TestEnv;
+use crate::web::browser::Browser;
 
 const DAY: u64 = 86_400;
 
@@ -75,23 +75,23 @@ fn tables() -> String {
 }
 
 /// Starts a server that reaches no registry and no cloud: it has keys of its own, and its proxy refuses connections.
-fn start(world: ServerFixture, args: &[&str]) -> Console {
-    world.write("password", "hunter2");
-    let mut serve = world.serve(args);
+fn start(env: TestEnv, args: &[&str]) -> Console {
+    env.write("password", "hunter2");
+    let mut serve = env.serve(args);
     serve.env("HTTPS_PROXY", "http://127.0.0.1:1").env("AWS_ACCESS_KEY_ID", "id").env("AWS_SECRET_ACCESS_KEY", "key");
-    Console { roadstead: Roadstead::start(serve), world }
+    Console { roadstead: Roadstead::start(serve), env }
 }
 
 async fn empty_server() -> Console {
-    let world = ServerFixture::new().await;
-    let upstream = world.upstream_arg();
-    start(world, &["--upstream", &upstream])
+    let env = TestEnv::new().await;
+    let upstream = env.upstream_arg();
+    start(env, &["--upstream", &upstream])
 }
 
 async fn configured_server() -> Console {
-    let world = ServerFixture::new().await;
-    let file = world.write("serve.toml", &tables());
-    start(world, &["--config", &file])
+    let env = TestEnv::new().await;
+    let file = env.write("serve.toml", &tables());
+    start(env, &["--config", &file])
 }
 
 fn chosen(console: &Console, given: &Map<String, Value>) -> Value {
@@ -129,8 +129,8 @@ async fn through_the_api() {
             given.insert("password".to_owned(), json!("hunter2"));
         }
 
-        let request = console.world.client.post(format!("{}/api/v1/upstreams", console.roadstead.url));
-        let request = request.bearer_auth(console.world.admin_token()).header("content-type", "application/json");
+        let request = console.env.client.post(format!("{}/api/v1/upstreams", console.roadstead.url));
+        let request = request.bearer_auth(console.env.admin_token()).header("content-type", "application/json");
         let response = request.body(json!(given).to_string()).send().await.unwrap();
         assert_eq!(response.status(), 201, "{}", response.text().await.unwrap());
     }
@@ -168,7 +168,7 @@ async fn through_the_command() {
 #[tokio::test(flavor = "multi_thread")]
 async fn through_the_form() {
     let console = empty_server().await;
-    let admin = Visitor::admin(&console.world, &console.roadstead).await;
+    let admin = Browser::admin(&console.env, &console.roadstead).await;
     let untouched = untouched_lists(&admin.open("/ui/registries/1/add").await.html);
     assert!(untouched.iter().any(|(name, _)| name == "cache_validity_seconds"), "{untouched:?}");
 
@@ -190,11 +190,11 @@ async fn through_the_form() {
 #[tokio::test(flavor = "multi_thread")]
 async fn through_apply_and_export() {
     let console = empty_server().await;
-    console.world.write("declared.toml", &tables());
+    console.env.write("declared.toml", &tables());
     console.does(&["apply", "-f", "declared.toml", "--yes"]);
     assert_as_expected(&console);
 
-    console.world.write("exported.toml", &console.does(&["export"]));
+    console.env.write("exported.toml", &console.does(&["export"]));
     console.does(&["upstream", "update", "plain", "--description", "changed"]);
     assert!(console.does(&["apply", "-f", "exported.toml"]).starts_with("~ upstream default/plain: description"));
     for file in ["declared.toml", "exported.toml"] {
@@ -218,7 +218,7 @@ async fn through_the_configuration_file() {
     // The file does not set this TTL, so the change is no difference from the file.
     console.does(&["upstream", "update", "own", "--cache-validity", "5m"]);
     console.roadstead.stop();
-    let console = start(console.world, &["--config", "serve.toml"]);
+    let console = start(console.env, &["--config", "serve.toml"]);
     assert_eq!(console.json(&["upstream", "show", "own"])["cache_validity_seconds"], 300);
     let printed = console.roadstead.printed_so_far();
     assert!(!printed.contains("differ from the stored ones"), "{printed}");

@@ -7,9 +7,9 @@ use crate::test_env::TAG;
 async fn each_question_is_answered_in_a_sentence() {
     let console = Console::new().await;
     for _ in 0..3 {
-        console.world.pull(&console.roadstead, TAG).await;
+        console.env.pull(&console.roadstead, TAG).await;
     }
-    let image = &console.world.image;
+    let image = &console.env.image;
     let size = image.manifest().bytes().len() as u64 + image.blobs().map(|blob| blob.size()).sum::<u64>();
     console.until(|| console.json(&["usage", "savings"])["total"]["served_bytes"] == 3 * size).await;
 

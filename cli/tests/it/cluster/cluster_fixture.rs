@@ -5,10 +5,10 @@ use std::process::Command;
 
 use roadstead_testkit::cluster::{self, NodeProcess};
 
-use crate::test_env::{ServerFixture, TO_LOOPBACK};
+use crate::test_env::{TO_LOOPBACK, TestEnv};
 
 pub(crate) struct Cluster {
-    pub(crate) world: ServerFixture,
+    pub(crate) env: TestEnv,
     commands: cluster::Cluster,
 }
 
@@ -22,23 +22,23 @@ impl Deref for Cluster {
 
 impl Cluster {
     pub(crate) async fn new() -> Self {
-        Self::around(ServerFixture::new().await)
+        Self::around(TestEnv::new().await)
     }
 
-    /// A cluster with the upstream of this world.
-    pub(crate) fn around(world: ServerFixture) -> Self {
-        Self { commands: cluster::Cluster::new(world.path("")), world }
+    /// A cluster with the upstream of this environment.
+    pub(crate) fn around(env: TestEnv) -> Self {
+        Self { commands: cluster::Cluster::new(env.path("")), env }
     }
 
-    /// A gateway with the shared directory and the upstream of this world.
+    /// A gateway with the shared directory and the upstream of this environment.
     pub(crate) fn private_gateway(&self, name: &str, nodes: &[&NodeProcess]) -> Command {
         let nodes: Vec<&str> = nodes.iter().map(|node| node.address.as_str()).collect();
         let mut command = self.bare_gateway(name, &nodes);
-        command.args(["--upstream", &self.world.upstream_arg()]).args(TO_LOOPBACK);
+        command.args(["--upstream", &self.env.upstream_arg()]).args(TO_LOOPBACK);
         command
     }
 
-    /// A gateway with the shared directory and the upstream of this world, which allows pulls without a token.
+    /// A gateway with the shared directory and the upstream of this environment, which allows pulls without a token.
     pub(crate) fn gateway(&self, name: &str, nodes: &[&NodeProcess]) -> Command {
         let mut command = self.private_gateway(name, nodes);
         command.args(["--anonymous-pull", "true"]);

@@ -10,7 +10,7 @@ use std::time::Instant;
 use roadstead_testkit::cluster::SECRET_KEY;
 use roadstead_testkit::{Roadstead, TIMEOUT, command};
 
-use crate::test_env::{ServerFixture, TAG};
+use crate::test_env::{TAG, TestEnv};
 
 const PAGE: &str = include_str!("../../../../docs/running/cluster.md");
 
@@ -158,16 +158,16 @@ fn a_gateway_starts_in_the_shell_of_an_administrator() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn serve_grows_into_a_cluster_with_its_address_its_token_and_its_cache() {
-    let (world, page) = (ServerFixture::new().await, Page::new());
+    let (env, page) = (TestEnv::new().await, Page::new());
     let listen = &page.addresses["127.0.0.1:8080"];
-    let upstream = format!("--upstream {} --allow-upstream-network 127.0.0.0/8", world.upstream_arg());
+    let upstream = format!("--upstream {} --allow-upstream-network 127.0.0.0/8", env.upstream_arg());
     let serve = Roadstead::start(
         page.shell(&format!("exec roadstead serve --listen {listen} --admin-listen 127.0.0.1:0 {upstream}")),
     );
-    world.pull(&serve, TAG).await;
+    env.pull(&serve, TAG).await;
     page.run(&["certificates"]);
     serve.stop();
-    world.upstream.stop().await;
+    env.upstream.stop().await;
 
     let [first, gateway] = &page.commands("background: grown")[..] else { panic!("a node and a gateway") };
     let start = |command: &str| Roadstead::spawn(page.shell(&format!("exec {command}")));
@@ -186,7 +186,7 @@ async fn serve_grows_into_a_cluster_with_its_address_its_token_and_its_cache() {
 
     first.stop();
     succeeds(&format!("roadstead token create after --url http://{listen} --token-file roadstead-data/admin-token"));
-    world.pull(&gateway, TAG).await;
+    env.pull(&gateway, TAG).await;
     for process in [gateway].into_iter().chain(others) {
         process.stop();
     }

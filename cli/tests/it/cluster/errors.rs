@@ -9,7 +9,7 @@ async fn cluster_commands_require_an_admin_certificate() {
     let cluster = Cluster::new().await;
     let node = cluster.create();
     let status = |tls: &[String]| {
-        let mut command = command(&cluster.world.path(""), &["cluster", "status", "--node", &node.address]);
+        let mut command = command(&cluster.env.path(""), &["cluster", "status", "--node", &node.address]);
         command.args(tls);
         refused(command)
     };

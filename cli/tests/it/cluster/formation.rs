@@ -22,8 +22,8 @@ async fn three_nodes_and_two_gateways_find_each_other_and_report_their_status() 
     let b = Roadstead::start(cluster.gateway("gw-b", &[&third, &first]));
     assert!(b.printed_line("  Nodes").contains(&third.address));
     assert!(b.printed_line("  Gateway").contains("gw-b in region default"));
-    cluster.world.pull(&a, TAG).await;
-    cluster.world.pull(&b, TAG).await;
+    cluster.env.pull(&a, TAG).await;
+    cluster.env.pull(&b, TAG).await;
 
     let is_whole = |status: &serde_json::Value| {
         let nodes = status["nodes"].as_array().unwrap();
@@ -36,7 +36,7 @@ async fn three_nodes_and_two_gateways_find_each_other_and_report_their_status() 
         let names: Vec<&str> =
             status["gateways"].as_array().unwrap().iter().map(|gateway| gateway["gateway"].as_str().unwrap()).collect();
         assert!(names.contains(&"gw-a") && names.contains(&"gw-b"), "{names:?}");
-        assert_eq!(cluster.world.status(&format!("{}/readyz", node.admin_url)).await, 200);
+        assert_eq!(cluster.env.status(&format!("{}/readyz", node.admin_url)).await, 200);
     }
 
     let table = cluster.ask(&second, &["status"]);
@@ -44,7 +44,7 @@ async fn three_nodes_and_two_gateways_find_each_other_and_report_their_status() 
         assert!(table.contains(part), "{part} is missing in\n{table}");
     }
 
-    let metrics = cluster.world.client.get(format!("{}/metrics", first.admin_url)).send().await.unwrap();
+    let metrics = cluster.env.client.get(format!("{}/metrics", first.admin_url)).send().await.unwrap();
     let metrics = metrics.text().await.unwrap();
     for part in ["roadstead_node_ready 1", "roadstead_node_voters 3", "roadstead_node_has_leader 1"] {
         assert!(metrics.lines().any(|line| line == part), "{part} is missing in\n{metrics}");
@@ -52,7 +52,7 @@ async fn three_nodes_and_two_gateways_find_each_other_and_report_their_status() 
 
     // A node leaves without an interruption: the leader hands over, and pulled images stay available.
     first.process.stop();
-    cluster.world.pull(&a, TAG).await;
+    cluster.env.pull(&a, TAG).await;
     a.stop();
     b.stop();
     second.process.stop();
@@ -68,7 +68,7 @@ async fn a_gateway_waits_for_its_nodes() {
     gateway.logged("waiting for the nodes: not ready until one responds");
     cluster.ask(&node, &["init"]);
     let gateway = gateway.until_it_serves();
-    cluster.world.pull(&gateway, TAG).await;
+    cluster.env.pull(&gateway, TAG).await;
     gateway.stop();
 
     let address = node.address.clone();
@@ -85,9 +85,9 @@ async fn a_gateway_with_another_key_does_not_start() {
     let node = cluster.create();
     let text = format!(
         "allow_upstream_networks = ['127.0.0.0/8']\n[[upstream]]\nname = 'guarded'\nurl = '{}'\nusername = 'me'\npassword_env = 'GUARDED_PASSWORD'\n",
-        cluster.world.upstream.url()
+        cluster.env.upstream.url()
     );
-    let file = cluster.world.write("gateway.toml", &text);
+    let file = cluster.env.write("gateway.toml", &text);
     let with_file = |name| {
         let mut command = cluster.bare_gateway(name, &[&node.address]);
         command.args(["--config", &file]).env("GUARDED_PASSWORD", "hunter2");
@@ -115,13 +115,13 @@ async fn a_gateway_explains_a_pull_that_has_just_failed_at_another_one() {
         command.env("ROADSTEAD_ADMIN_TOKEN", ADMIN);
         Roadstead::start(command)
     });
-    cluster.world.upstream.set_faults([Fault::status(500, "UNKNOWN").on_manifests()]);
-    assert_eq!(cluster.world.get(&there, &format!("manifests/{TAG}")).await.status(), 502);
+    cluster.env.upstream.set_faults([Fault::status(500, "UNKNOWN").on_manifests()]);
+    assert_eq!(cluster.env.get(&there, &format!("manifests/{TAG}")).await.status(), 502);
 
     let image = format!("{REPOSITORY}:{TAG}");
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
-        let mut explain = command(&cluster.world.path(""), &["image", "explain", &image, "--url", &here.url]);
+        let mut explain = command(&cluster.env.path(""), &["image", "explain", &image, "--url", &here.url]);
         let said = String::from_utf8(explain.env("ROADSTEAD_TOKEN", ADMIN).output().unwrap().stdout).unwrap();
         if said.contains("at gateway gw-b)") && said.contains("upstream `local` is failing: responded with 500") {
             break;

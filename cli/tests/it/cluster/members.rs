@@ -15,7 +15,7 @@ async fn a_dead_node_is_replaced() {
     cluster.add(&first, 2, &second);
     cluster.add(&second, 3, &third);
     let gateway = Roadstead::start(cluster.gateway("gw-a", &[&first, &second, &third]));
-    cluster.world.pull(&gateway, TAG).await;
+    cluster.env.pull(&gateway, TAG).await;
 
     third.process.kill();
     let status = cluster.status_once(&second, |status| status["nodes"][2]["role"] == "unknown");
@@ -37,7 +37,7 @@ async fn a_dead_node_is_replaced() {
     // The leadership is transferred to the requested node, and the gateway follows it.
     assert_eq!(cluster.ask(&second, &["transfer", "--to", "4"]), "Node 4 is now the leader.\n");
     cluster.status_once(&first, |status| status["leader"] == 4);
-    cluster.world.pull(&gateway, TAG).await;
+    cluster.env.pull(&gateway, TAG).await;
 
     // A restarted node continues with its old state.
     let address = second.address.clone();
@@ -69,13 +69,13 @@ async fn a_snapshot_file_is_only_readable_by_its_owner() {
     let cluster = Cluster::new().await;
     let first = cluster.create();
     let gateway = Roadstead::start(cluster.gateway("gw-a", &[&first]));
-    cluster.world.pull(&gateway, TAG).await;
+    cluster.env.pull(&gateway, TAG).await;
     let said = cluster.ask(&first, &["snapshot", "--out", "metadata.snapshot"]);
-    let path = cluster.world.path("metadata.snapshot");
+    let path = cluster.env.path("metadata.snapshot");
     let metadata = std::fs::metadata(&path).unwrap();
     assert!(said.starts_with(&format!("Wrote {} bytes to metadata.snapshot.", metadata.len())), "{said}");
     assert_eq!(metadata.permissions().mode() & 0o777, 0o600);
-    assert!(!cluster.world.path("metadata.snapshot.part").exists());
+    assert!(!cluster.env.path("metadata.snapshot.part").exists());
 
     // A second snapshot replaces the first one; a snapshot that fails leaves it unchanged.
     cluster.ask(&first, &["snapshot", "--out", "metadata.snapshot"]);
@@ -97,14 +97,14 @@ async fn a_snapshot_is_taken_from_the_leader_or_with_local_from_the_called_node(
     cluster.add(&first, 2, &second);
     cluster.add(&first, 3, &third);
     let gateway = Roadstead::start(cluster.gateway("gw-a", &[&first]));
-    cluster.world.pull(&gateway, TAG).await;
-    cluster.world.until_recorded(&gateway).await;
+    cluster.env.pull(&gateway, TAG).await;
+    cluster.env.until_recorded(&gateway).await;
     gateway.stop();
     let caught_up = |status: &serde_json::Value| {
         status["leader"] == 1 && status["nodes"].as_array().unwrap().iter().all(|node| node["lag"] == 0)
     };
     cluster.status_once(&second, caught_up);
-    let read = |name: &str| std::fs::read(cluster.world.path(name)).ok();
+    let read = |name: &str| std::fs::read(cluster.env.path(name)).ok();
     cluster.ask(&second, &["snapshot", "--out", "led"]);
     cluster.ask(&second, &["snapshot", "--out", "own", "--local"]);
     assert!(read("led").is_some_and(|led| led.len() > 1_000) && read("led") == read("own"));
@@ -127,16 +127,16 @@ async fn a_new_cluster_is_restored_from_a_snapshot() {
     let first = cluster.create();
     let address = first.address.clone();
     let gateway = Roadstead::start(cluster.gateway("gw-a", &[&first]));
-    cluster.world.pull(&gateway, TAG).await;
-    cluster.world.until_recorded(&gateway).await;
+    cluster.env.pull(&gateway, TAG).await;
+    cluster.env.until_recorded(&gateway).await;
     cluster.ask(&first, &["snapshot", "--out", "metadata.snapshot"]);
     let old = cluster.status_once(&first, |status| status["leader"] == 1);
     first.process.kill();
-    std::fs::remove_dir_all(cluster.world.path("node-1")).unwrap();
+    std::fs::remove_dir_all(cluster.env.path("node-1")).unwrap();
 
     let restore = |data_dir: &str| {
         let args = ["cluster", "restore", "--snapshot", "metadata.snapshot", "--node-id", "1", "--address", &address];
-        let mut command = command(&cluster.world.path(""), &args);
+        let mut command = command(&cluster.env.path(""), &args);
         command.args(["--data-dir", data_dir]);
         command
     };
@@ -155,11 +155,11 @@ async fn a_new_cluster_is_restored_from_a_snapshot() {
     let first = cluster.start_node_at(1, &address);
     let new = cluster.status_once(&first, |status| status["gateways"].as_array().is_some_and(|all| all.len() == 1));
     assert_ne!(new["cluster"], old["cluster"]);
-    let asked = cluster.world.upstream.counters().total();
+    let asked = cluster.env.upstream.counters().total();
     gateway.stop();
     let gateway = Roadstead::start(cluster.gateway("gw-b", &[&first]));
-    cluster.world.pull(&gateway, TAG).await;
-    assert_eq!(cluster.world.upstream.counters().total(), asked);
+    cluster.env.pull(&gateway, TAG).await;
+    assert_eq!(cluster.env.upstream.counters().total(), asked);
     let second = cluster.start_node(2);
     cluster.add(&first, 2, &second);
     gateway.stop();

@@ -37,7 +37,7 @@ async fn a_token_that_is_revoked_at_one_gateway_is_refused_by_the_other() {
     };
     let here = gateway("gw-a", &first);
     let there = gateway("gw-b", &second);
-    let client = &cluster.world.client;
+    let client = &cluster.env.client;
     let as_admin =
         |method, path: &str| client.request(method, format!("{}{path}", here.url)).header("private-token", ADMIN);
     let (_, registry) = there.prefix.split_once('/').unwrap();
@@ -86,7 +86,7 @@ async fn a_token_that_is_revoked_at_one_gateway_is_refused_by_the_other() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gateway_with_the_previous_admin_token_starts_and_does_not_bring_it_back() {
     let cluster = Cluster::new().await;
-    let world = &cluster.world;
+    let env = &cluster.env;
     let node = cluster.create();
     let start = |name| {
         let mut command = cluster.private_gateway(name, &[&node]);
@@ -94,21 +94,21 @@ async fn a_gateway_with_the_previous_admin_token_starts_and_does_not_bring_it_ba
         Roadstead::start(command)
     };
     let first = start("gw-a");
-    world.write("token", ADMIN);
+    env.write("token", ADMIN);
     let rotate = |out| {
         let args = ["token", "rotate", "admin", "--url", &first.url, "--token-file", "token", "--out", out];
-        command(&world.path(""), &args).output().unwrap()
+        command(&env.path(""), &args).output().unwrap()
     };
     assert!(!rotate("absent/token").status.success());
     let rotated = rotate("token");
     assert!(rotated.status.success(), "{rotated:?}");
-    let new = std::fs::read_to_string(world.path("token")).unwrap();
+    let new = std::fs::read_to_string(env.path("token")).unwrap();
     assert!(!String::from_utf8_lossy(&rotated.stdout).contains(new.trim()));
 
     let second = start("gw-b");
     second.logged("this process's admin token was replaced or revoked");
     for gateway in [&first, &second] {
-        let whoami = |token| world.client.get(format!("{}/api/v1/whoami", gateway.url)).bearer_auth(token);
+        let whoami = |token| env.client.get(format!("{}/api/v1/whoami", gateway.url)).bearer_auth(token);
         assert_eq!((status(whoami(ADMIN)).await, status(whoami(new.trim())).await), (401, 200));
     }
     for process in [first, second, node.process] {
@@ -127,7 +127,7 @@ async fn a_revocation_is_unconfirmed_while_a_learner_lacks_it() {
     let gateway = Roadstead::start(gateway);
     let create_and_revoke = |name| {
         let run = |verb| {
-            let mut command = command(&cluster.world.path(""), &["token", verb, name, "--url", &gateway.url]);
+            let mut command = command(&cluster.env.path(""), &["token", verb, name, "--url", &gateway.url]);
             command.env("ROADSTEAD_TOKEN", ADMIN).output().unwrap()
         };
         assert!(run("create").status.success());

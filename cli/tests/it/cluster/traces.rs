@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tonic::transport::server::TcpIncoming;
 
 use super::cluster_fixture::Cluster;
-use crate::test_env::{ServerFixture, TAG};
+use crate::test_env::{TAG, TestEnv};
 use roadstead_testkit::{Roadstead, TIMEOUT, refused};
 
 const TRACE: u128 = 0x4bf9_2f35_77b3_4da6_a3ce_929d_0e0e_4736;
@@ -103,18 +103,18 @@ async fn a_cold_pull_through_two_gateways_is_one_trace() {
         gateway.env("OTEL_SERVICE_NAME", name).env("OTEL_TRACES_SAMPLER", "parentbased_always_off");
         Roadstead::start(gateway)
     });
-    let world = &cluster.world;
-    let layer = format!("blobs/{}", world.image.layers()[0].digest());
+    let env = &cluster.env;
+    let layer = format!("blobs/{}", env.image.layers()[0].digest());
     let parent = format!("00-{TRACE:032x}-{CLIENT_SPAN:016x}-01");
-    let get = |gateway| tokio::spawn(world.request(Method::GET, gateway, &layer).header("traceparent", &parent).send());
+    let get = |gateway| tokio::spawn(env.request(Method::GET, gateway, &layer).header("traceparent", &parent).send());
 
     // The second gateway follows the download of the first.
-    world.upstream.set_faults([Fault::new(Effect::Hold).on(Kind::BlobGet)]);
+    env.upstream.set_faults([Fault::new(Effect::Hold).on(Kind::BlobGet)]);
     let first = get(&a);
-    world.upstream.wait_for(|counters| counters.in_flight(Kind::BlobGet) == 1).await;
+    env.upstream.wait_for(|counters| counters.in_flight(Kind::BlobGet) == 1).await;
     let second = get(&b);
     receiver.until(|spans| names(spans).contains("b: roadstead.peer.v1.Peer/Follow")).await;
-    world.upstream.release();
+    env.upstream.release();
     for request in [first, second] {
         request.await.unwrap().unwrap().bytes().await.unwrap();
     }
@@ -142,7 +142,7 @@ async fn a_cold_pull_through_two_gateways_is_one_trace() {
     let spans = receiver.0.borrow().clone();
     assert!(spans.iter().all(|(_, span)| span.trace_id == TRACE.to_be_bytes()));
 
-    let received = world.upstream.counters().last(Kind::BlobGet).unwrap().traceparent.clone().unwrap();
+    let received = env.upstream.counters().last(Kind::BlobGet).unwrap().traceparent.clone().unwrap();
     let is_request_to_upstream = |span: &Span| {
         let id = u64::from_be_bytes(span.span_id[..].try_into().unwrap());
         received == format!("00-{TRACE:032x}-{id:016x}-01")
@@ -154,16 +154,16 @@ async fn a_cold_pull_through_two_gateways_is_one_trace() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failure_is_exported_although_nothing_is_sampled() {
     let (receiver, http, _) = Receiver::start().await;
-    let world = ServerFixture::new().await;
-    let mut serve = exporting(world.serve(&["--upstream", &world.upstream_arg()]), &http);
+    let env = TestEnv::new().await;
+    let mut serve = exporting(env.serve(&["--upstream", &env.upstream_arg()]), &http);
     serve.env("OTEL_TRACES_SAMPLER", "traceidratio").env("OTEL_TRACES_SAMPLER_ARG", "0");
     // Only the end of the process exports.
     serve.env("OTEL_BSP_SCHEDULE_DELAY", "3600000");
     let roadstead = Roadstead::start(serve);
-    world.pull(&roadstead, TAG).await;
-    world.upstream.set_faults([Fault::status(500, "UNKNOWN")]);
-    assert_eq!(world.get(&roadstead, "manifests/other").await.status(), 502);
-    let why = world.client.get(format!("{}/api/v1/why?text=demo:other", roadstead.url)).send().await.unwrap();
+    env.pull(&roadstead, TAG).await;
+    env.upstream.set_faults([Fault::status(500, "UNKNOWN")]);
+    assert_eq!(env.get(&roadstead, "manifests/other").await.status(), 502);
+    let why = env.client.get(format!("{}/api/v1/why?text=demo:other", roadstead.url)).send().await.unwrap();
     let why: serde_json::Value = serde_json::from_slice(&why.bytes().await.unwrap()).unwrap();
     let trace = u128::from_str_radix(why["stories"][0]["trace_id"].as_str().unwrap(), 16).unwrap();
     roadstead.stop();
@@ -185,8 +185,8 @@ async fn a_failure_is_exported_although_nothing_is_sampled() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unknown_protocol_ends_the_start() {
-    let world = ServerFixture::new().await;
-    let mut serve = exporting(world.serve(&[]), "http://127.0.0.1:1");
+    let env = TestEnv::new().await;
+    let mut serve = exporting(env.serve(&[]), "http://127.0.0.1:1");
     serve.env("OTEL_EXPORTER_OTLP_PROTOCOL", "http/json");
     let (_, said) = refused(serve);
     assert!(said.contains("the protocol `http/json` is not supported"), "{said}");

@@ -65,7 +65,7 @@ fn is_unavailable<T: std::fmt::Debug>(answer: &Result<T, MetaError>) -> bool {
 impl Nodes {
     fn set_all(&self, state: ConnectionState) {
         for id in self.ids() {
-            self.wire.set(&address(id), state);
+            self.network.set(&address(id), state);
         }
     }
 
@@ -110,7 +110,7 @@ async fn a_write_waits_for_the_next_leader() {
     let nodes = Nodes::start(3).await;
     let leader = nodes.leader().await;
     nodes.cluster.isolate(leader);
-    nodes.wire.set(&address(leader), ConnectionState::Refused);
+    nodes.network.set(&address(leader), ConnectionState::Refused);
     // Without an existing connection: a write on a connection that was closed may have been executed, and is not
     // repeated.
     write_until_accepted(&nodes.client()).await;
@@ -132,11 +132,11 @@ async fn a_hanging_node_delays_only_one_call() {
     for hanging_node in nodes.ids() {
         // The only node that answers has the lowest latency.
         nodes.set_all(ConnectionState::Refused);
-        nodes.wire.set(&address(hanging_node), ConnectionState::Up);
+        nodes.network.set(&address(hanging_node), ConnectionState::Up);
         let client = nodes.client();
         read_row(&client).await.unwrap();
         nodes.set_all(ConnectionState::Up);
-        nodes.wire.set(&address(hanging_node), ConnectionState::Hanging);
+        nodes.network.set(&address(hanging_node), ConnectionState::Hanging);
 
         // A call that waits for the hanging node takes at least this long.
         let is_quick = async || {
@@ -184,7 +184,7 @@ async fn a_write_with_a_lost_answer_is_not_repeated() {
     let client = nodes.client();
     purge(&client).await.unwrap();
     let start = revision(&client, Consistency::Linearizable).await.unwrap();
-    nodes.wire.set(&address(nodes.leader().await), ConnectionState::NoAnswers);
+    nodes.network.set(&address(nodes.leader().await), ConnectionState::NoAnswers);
     assert!(is_unavailable(&purge(&client).await));
 
     let leader = nodes.cluster.node(nodes.leader().await).meta();
@@ -322,7 +322,7 @@ async fn tokens_for_pulls_outlive_the_quorum_but_not_the_last_node() {
     nodes.set_all(ConnectionState::Refused);
     until("pulls with a token stop", || !contact.accepts_tokens_for_pulls()).await;
 
-    nodes.wire.set(&address(1), ConnectionState::Up);
+    nodes.network.set(&address(1), ConnectionState::Up);
     until("one node is enough for pulls", || contact.accepts_tokens_for_pulls()).await;
     assert!(!contact.accepts_tokens_for_management());
 
@@ -340,7 +340,7 @@ async fn a_gateway_loads_the_changes_that_a_node_received_before_it_lost_the_quo
     purge(&writer).await.unwrap();
     let snapshots = following(nodes.client_of(vec![address(follower)])).await;
 
-    nodes.wire.set(&address(follower), ConnectionState::Refused);
+    nodes.network.set(&address(follower), ConnectionState::Refused);
     until("the gateway has lost its node", || snapshots.contact().stale_for() > limits::WATCH_SILENCE_MAX).await;
     purge(&writer).await.unwrap();
     let missed = revision(&writer, Consistency::Linearizable).await.unwrap();
@@ -349,7 +349,7 @@ async fn a_gateway_loads_the_changes_that_a_node_received_before_it_lost_the_quo
     // By then the node has noticed that it is cut off.
     until("tokens are refused", || !snapshots.contact().accepts_tokens_for_pulls()).await;
 
-    nodes.wire.set(&address(follower), ConnectionState::Up);
+    nodes.network.set(&address(follower), ConnectionState::Up);
     until("the change is loaded", || snapshots.current().revision >= missed).await;
     assert!(snapshots.contact().is_without_quorum());
 }
@@ -364,7 +364,7 @@ async fn revisions_never_go_back_and_stale_rows_are_a_last_resort() {
     purge(&client).await.unwrap();
     let seen = revision(&client, Consistency::Linearizable).await.unwrap();
     for id in nodes.ids().into_iter().filter(|id| *id != lagging) {
-        nodes.wire.set(&address(id), ConnectionState::Refused);
+        nodes.network.set(&address(id), ConnectionState::Refused);
     }
 
     let stale = nodes.client_of(vec![address(lagging)]);
@@ -385,13 +385,13 @@ async fn revisions_never_go_back_and_stale_rows_are_a_last_resort() {
 async fn a_name_can_resolve_to_several_nodes_and_is_resolved_again() {
     let nodes = Nodes::start(3).await;
     let client = nodes.client_of(vec!["nodes:1".to_owned()]);
-    nodes.wire.resolve_to("nodes:1", &[address(1)]);
+    nodes.network.resolve_to("nodes:1", &[address(1)]);
     read_row(&client).await.unwrap();
-    nodes.wire.set(&address(1), ConnectionState::Refused);
-    nodes.wire.resolve_to("nodes:1", &[address(2), address(3)]);
+    nodes.network.set(&address(1), ConnectionState::Refused);
+    nodes.network.resolve_to("nodes:1", &[address(2), address(3)]);
     read_row(&client).await.expect("the name is resolved again when no node answers");
     // The name lookup fails, and then all nodes are back.
-    nodes.wire.resolve_to("nodes:1", &[]);
+    nodes.network.resolve_to("nodes:1", &[]);
     nodes.set_all(ConnectionState::Refused);
     assert!(is_unavailable(&read_row(&client).await));
     nodes.set_all(ConnectionState::Up);

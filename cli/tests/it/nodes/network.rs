@@ -23,13 +23,13 @@ pub(crate) enum ConnectionState {
 }
 
 #[derive(Default)]
-pub(crate) struct Wire {
+pub(crate) struct Network {
     pipes: Pipes,
     endpoints: Mutex<BTreeMap<String, watch::Sender<ConnectionState>>>,
     names: Mutex<BTreeMap<String, Vec<String>>>,
 }
 
-impl Wire {
+impl Network {
     pub(crate) fn listen(&self, name: &str) -> Incoming {
         self.endpoints.lock().insert(name.to_owned(), watch::channel(ConnectionState::Up).0);
         self.pipes.listen(name)
@@ -77,11 +77,11 @@ async fn copy_while_unchanged(
     }
 }
 
-/// Connects clients through the [`Wire`].
-pub(crate) struct WireConnector(pub(crate) Arc<Wire>);
+/// Connects clients through the [`Network`].
+pub(crate) struct NetworkConnector(pub(crate) Arc<Network>);
 
 #[async_trait::async_trait]
-impl Connect for WireConnector {
+impl Connect for NetworkConnector {
     async fn connect(&self, name: &str) -> io::Result<Box<dyn Connection>> {
         let state = self.0.endpoints.lock().get(name).ok_or(io::ErrorKind::NotFound)?.subscribe();
         if *state.borrow() == ConnectionState::Refused {

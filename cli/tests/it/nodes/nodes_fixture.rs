@@ -12,13 +12,13 @@ use tempfile::TempDir;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::network::{Wire, WireConnector};
+use super::network::{Network, NetworkConnector};
 use roadstead_testkit::TIMEOUT;
 
 /// A running group with all members in this process.
 pub(crate) struct Nodes {
     pub(crate) cluster: Cluster,
-    pub(crate) wire: Arc<Wire>,
+    pub(crate) network: Arc<Network>,
     serving: BTreeMap<u64, (CancellationToken, JoinHandle<()>)>,
     _directory: TempDir,
 }
@@ -27,7 +27,7 @@ impl Nodes {
     pub(crate) async fn start(size: u64) -> Self {
         let directory = TempDir::new().unwrap();
         let cluster = Cluster::start_with(directory.path(), size, Compaction::default(), Arc::new(SystemClock)).await;
-        let mut nodes = Self { cluster, wire: Arc::default(), serving: BTreeMap::new(), _directory: directory };
+        let mut nodes = Self { cluster, network: Arc::default(), serving: BTreeMap::new(), _directory: directory };
         for id in 1..=size {
             nodes.serve(id).await;
         }
@@ -40,7 +40,7 @@ impl Nodes {
     }
 
     async fn serve(&mut self, id: u64) {
-        let incoming = self.wire.listen(&address(id));
+        let incoming = self.network.listen(&address(id));
         let node = Arc::clone(self.cluster.node(id));
         let stop = CancellationToken::new();
         let served = grpc::serve_through(node, incoming, None, stop.clone());
@@ -54,7 +54,7 @@ impl Nodes {
 
     /// A client that is configured with these names.
     pub(crate) fn client_of(&self, names: Vec<String>) -> GrpcMeta {
-        GrpcMeta::new(names, Dialer::through(Arc::new(WireConnector(Arc::clone(&self.wire)))))
+        GrpcMeta::new(names, Dialer::through(Arc::new(NetworkConnector(Arc::clone(&self.network)))))
     }
 
     /// Stops a member gracefully.

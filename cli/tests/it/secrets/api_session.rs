@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use url::Url;
 
 use super::{PASSWORD, USER};
-use crate::test_env::{REPOSITORY, ServerFixture, TAG};
+use crate::test_env::{REPOSITORY, TAG, TestEnv};
 use roadstead_testkit::Roadstead;
 
 /// An address without a listener.
@@ -18,7 +18,7 @@ const WRONG_TOKEN: &str = "rst_a_token_that_was_never_issued";
 const JOB_TOKEN: &str = "glcbt-64_a_job_that_nobody_vouches_for";
 
 pub(crate) struct ApiSession<'a> {
-    world: &'a ServerFixture,
+    env: &'a TestEnv,
     roadstead: &'a Roadstead,
     /// An admin token.
     admin: &'a str,
@@ -33,8 +33,8 @@ type Objects = [(&'static str, Value); 6];
 
 impl<'a> ApiSession<'a> {
     /// Sends all kinds of secrets, and then reads every resource.
-    pub(crate) async fn everything(world: &'a ServerFixture, roadstead: &'a Roadstead, admin: &'a str) -> Self {
-        let mut session = Self { world, roadstead, admin, secrets: vec![admin.to_owned()], answered: String::new() };
+    pub(crate) async fn everything(env: &'a TestEnv, roadstead: &'a Roadstead, admin: &'a str) -> Self {
+        let mut session = Self { env, roadstead, admin, secrets: vec![admin.to_owned()], answered: String::new() };
         let (registry, upstream) = session.credentials().await;
         session.failed_requests(&upstream).await;
         let (provider, rule) = session.identities().await;
@@ -61,7 +61,7 @@ impl<'a> ApiSession<'a> {
     }
 
     fn request(&self, method: Method, path: &str) -> reqwest::RequestBuilder {
-        self.world.client.request(method, format!("{}{path}", self.roadstead.url))
+        self.env.client.request(method, format!("{}{path}", self.roadstead.url))
     }
 
     async fn call(&mut self, method: Method, path: &str, body: Value) -> (u16, Value) {
@@ -88,7 +88,7 @@ impl<'a> ApiSession<'a> {
     /// Sets a valid password for an upstream.
     async fn credentials(&mut self) -> (Value, Value) {
         self.secrets.push(PASSWORD.to_owned());
-        let (registry, upstream) = self.registry("guarded", &self.world.upstream.url()).await;
+        let (registry, upstream) = self.registry("guarded", &self.env.upstream.url()).await;
         let test = format!("/api/v4/virtual_registries/container/upstreams/{upstream}/test");
         assert_eq!(self.call(Method::POST, &test, json!({})).await.1, json!({ "success": true }));
         (registry, upstream)

@@ -35,27 +35,27 @@ async fn signing_keys(node: &Path, key: &str) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_process_stores_no_readable_secrets() {
-    let world = guarded().await;
-    let mut command = world.serve(&["--upstream", "other=http://127.0.0.1:1", "--anonymous-pull", "false"]);
+    let env = guarded().await;
+    let mut command = env.serve(&["--upstream", "other=http://127.0.0.1:1", "--anonymous-pull", "false"]);
     command.env("RUST_LOG", "trace");
     let roadstead = Roadstead::start(command);
-    let admin = std::fs::read_to_string(world.data("admin-token")).unwrap();
-    let mut told = ApiSession::everything(&world, &roadstead, admin.trim()).await;
+    let admin = std::fs::read_to_string(env.data("admin-token")).unwrap();
+    let mut told = ApiSession::everything(&env, &roadstead, admin.trim()).await;
     let mut search = Search::default();
-    search.text("the metrics", world.metrics(&roadstead).await);
+    search.text("the metrics", env.metrics(&roadstead).await);
     search.text("the answers", std::mem::take(&mut told.answered));
     let mut secrets = told.secrets;
     let ended = roadstead.stop();
     search.text("the log", ended.logged);
 
-    let key = std::fs::read_to_string(world.data("secret-key")).unwrap();
-    secrets.extend(signing_keys(&world.data("node"), &key).await);
+    let key = std::fs::read_to_string(env.data("secret-key")).unwrap();
+    secrets.extend(signing_keys(&env.data("node"), &key).await);
     secrets.push(key.trim().to_owned());
     // These two files contain secrets on purpose, and only their owner may read them.
     for name in ["secret-key", "admin-token"] {
-        std::fs::remove_file(world.data(name)).unwrap();
+        std::fs::remove_file(env.data(name)).unwrap();
     }
-    search.files_below(&world.data(""));
+    search.files_below(&env.data(""));
     search.finds(USER, &["the answers", "node/state.redb", "node/log.redb", "node/snapshot"]);
     search.finds("upstream.create", &["blobs/audit/"]);
     search.finds_nothing_of(secrets.iter().map(String::as_str));
@@ -76,7 +76,7 @@ async fn a_cluster_and_its_snapshots_store_no_readable_secrets() {
     gateway.env("RUST_LOG", "trace").env("ROADSTEAD_ADMIN_TOKEN", ADMIN);
     let gateway = Roadstead::start(gateway);
 
-    let told = ApiSession::everything(&cluster.world, &gateway, ADMIN).await;
+    let told = ApiSession::everything(&cluster.env, &gateway, ADMIN).await;
     cluster.ask(&node, &["snapshot", "--out", "metadata.snapshot"]);
 
     let mut search = Search::default();
@@ -87,7 +87,7 @@ async fn a_cluster_and_its_snapshots_store_no_readable_secrets() {
         let ended = process.stop();
         search.text(&format!("what the {name} said"), ended.printed + &ended.logged);
     }
-    search.files_below(&cluster.world.path(""));
+    search.files_below(&cluster.env.path(""));
 
     search.finds(USER, &["metadata.snapshot", "node-1/state.redb"]);
     search.finds("upstream.create", &["blobs/audit/"]);

@@ -2,90 +2,90 @@
 
 use super::search::Search;
 use super::{PASSWORD, USER, guarded};
-use crate::test_env::{ServerFixture, TAG};
+use crate::test_env::{TAG, TestEnv};
 use roadstead_testkit::{Roadstead, refused};
 
 /// Writes a configuration file that gets the password from `source`.
-fn configured(world: &ServerFixture, source: &str) -> String {
+fn configured(env: &TestEnv, source: &str) -> String {
     let text =
-        format!("[[upstream]]\nname = 'guarded'\nurl = '{}'\nusername = '{USER}'\n{source}\n", world.upstream.url());
-    world.write("serve.toml", &text)
+        format!("[[upstream]]\nname = 'guarded'\nurl = '{}'\nusername = '{USER}'\n{source}\n", env.upstream.url());
+    env.write("serve.toml", &text)
 }
 
-fn with_password_file(world: &ServerFixture) -> String {
-    let path = world.write("password", &format!("{PASSWORD}\n"));
-    configured(world, &format!("password_file = '{path}'"))
+fn with_password_file(env: &TestEnv) -> String {
+    let path = env.write("password", &format!("{PASSWORD}\n"));
+    configured(env, &format!("password_file = '{path}'"))
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_password_from_a_file_is_used_and_does_not_leak() {
-    let world = guarded().await;
-    let file = with_password_file(&world);
-    let mut command = world.serve(&["--config", &file]);
+    let env = guarded().await;
+    let file = with_password_file(&env);
+    let mut command = env.serve(&["--config", &file]);
     command.env("RUST_LOG", "trace");
     let roadstead = Roadstead::start(command);
-    world.pull(&roadstead, TAG).await;
+    env.pull(&roadstead, TAG).await;
     let first = roadstead.stop();
     // The second start reads the password again and compares it.
-    let second = Roadstead::start(world.serve(&["--config", &file])).stop();
+    let second = Roadstead::start(env.serve(&["--config", &file])).stop();
     assert!(!second.printed.contains("Warning"), "{}", second.printed);
 
     let mut search = Search::default();
     for (what, said) in [("printed", first.printed + &second.printed), ("logged", first.logged + &second.logged)] {
         search.text(what, said);
     }
-    search.files_below(&world.data(""));
+    search.files_below(&env.data(""));
     search.finds_nothing_of([PASSWORD]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_password_from_the_environment_is_used() {
-    let world = guarded().await;
-    let file = configured(&world, "password_env = 'GUARDED_PASSWORD'");
-    let mut command = world.serve(&["--config", &file]);
+    let env = guarded().await;
+    let file = configured(&env, "password_env = 'GUARDED_PASSWORD'");
+    let mut command = env.serve(&["--config", &file]);
     command.env("GUARDED_PASSWORD", PASSWORD);
     let roadstead = Roadstead::start(command);
-    world.pull(&roadstead, TAG).await;
+    env.pull(&roadstead, TAG).await;
     roadstead.stop();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_changed_password_causes_a_warning() {
-    let world = guarded().await;
-    let file = with_password_file(&world);
-    Roadstead::start(world.serve(&["--config", &file])).stop();
-    world.write("password", "another");
-    let roadstead = Roadstead::start(world.serve(&["--config", &file]));
+    let env = guarded().await;
+    let file = with_password_file(&env);
+    Roadstead::start(env.serve(&["--config", &file])).stop();
+    env.write("password", "another");
+    let roadstead = Roadstead::start(env.serve(&["--config", &file]));
     let warning = roadstead.printed_line("Warning: ");
     assert!(warning.contains("a different username or password"), "{warning}");
-    world.pull(&roadstead, TAG).await;
+    env.pull(&roadstead, TAG).await;
     roadstead.stop();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_secret_key_prevents_the_start() {
-    let world = guarded().await;
-    let file = with_password_file(&world);
-    Roadstead::start(world.serve(&["--config", &file])).stop();
+    let env = guarded().await;
+    let file = with_password_file(&env);
+    Roadstead::start(env.serve(&["--config", &file])).stop();
 
-    let mut command = world.serve(&[]);
+    let mut command = env.serve(&[]);
     command.env("ROADSTEAD_SECRET_KEY", "00".repeat(32));
     let (code, said) = refused(command);
     assert_eq!(code, Some(1), "{said}");
     assert!(said.contains("upstream `guarded` cannot be decrypted with the key from ROADSTEAD_SECRET_KEY"), "{said}");
 
-    let key = std::fs::read_to_string(world.data("secret-key")).unwrap();
-    std::fs::remove_file(world.data("secret-key")).unwrap();
-    let (code, said) = refused(world.serve(&[]));
+    let key = std::fs::read_to_string(env.data("secret-key")).unwrap();
+    std::fs::remove_file(env.data("secret-key")).unwrap();
+    let (code, said) = refused(env.serve(&[]));
     assert_eq!(code, Some(1), "{said}");
     assert!(said.contains("encrypted with a key that is missing"), "{said}");
-    assert!(!world.data("secret-key").exists(), "a new key would hide that the old one is lost");
+    assert!(!env.data("secret-key").exists(), "a new key would hide that the old one is lost");
 
     // The key may also come from the environment.
-    let mut command = world.serve(&[]);
+    let mut command = env.serve(&[]);
     command.env("ROADSTEAD_SECRET_KEY", key.trim());
     let roadstead = Roadstead::start(command);
-    world.pull(&roadstead, TAG).await;
+    env.pull(&roadstead, TAG).await;
     roadstead.stop();
-    assert!(!world.data("secret-key").exists());
+    assert!(!env.data("secret-key").exists());
 }

@@ -4,31 +4,30 @@ use reqwest::Method;
 use reqwest::header::CONTENT_DISPOSITION;
 use roadstead_synthetic::registry::{Config, Upstream};
 
-use super::browser::Visitor;
-use crate::test_env::{ServerFixture, TAG};
+use super::browser::Browser;
+use crate::test_env::{TAG, TestEnv};
 use roadstead_testkit::TIMEOUT;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pulled_image_with_a_counterpart_is_shown_and_a_rule_is_tried_on_it() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
     assert_eq!(admin.open("/ui/adoption").await.headline(), "Adoption Not set up");
 
     let hardened = Upstream::start(Config::default()).await.unwrap();
-    hardened.push("demo", "1-debian13", &world.image);
+    hardened.push("demo", "1-debian13", &env.image);
     let add = format!("{}/api/v1/registries/1/upstreams?name=dhi&hardened=true&url={}", roadstead.url, hardened.url());
-    world
-        .client
+    env.client
         .post(add)
         .header("x-accept-hazards", "all")
-        .bearer_auth(world.admin_token())
+        .bearer_auth(env.admin_token())
         .send()
         .await
         .unwrap()
         .error_for_status()
         .unwrap();
-    world.pull(&roadstead, TAG).await;
+    env.pull(&roadstead, TAG).await;
     let counted =
         async { while !admin.open("/ui/adoption").await.html.contains("100\u{a0}% of pulls in the last 4 weeks") {} };
     tokio::time::timeout(TIMEOUT, counted).await.expect("the pull is counted");
@@ -37,7 +36,7 @@ async fn a_pulled_image_with_a_counterpart_is_shown_and_a_rule_is_tried_on_it() 
     assert!(html.contains("in the last 7 days") && html.contains("/ui/adoption/team?name=anonymous"), "{html}");
     let team = admin.open("/ui/adoption/team?name=anonymous").await;
     assert_eq!(team.headline(), "anonymous 1 image to replace");
-    for name in [world.full_name("library/demo:1"), format!("{}/demo:1-debian13", &hardened.url()["http://".len()..])] {
+    for name in [env.full_name("library/demo:1"), format!("{}/demo:1-debian13", &hardened.url()["http://".len()..])] {
         assert!(team.html.contains(&format!("/ui/images/{name}?registry=1")), "{}", team.html);
     }
 
@@ -45,10 +44,10 @@ async fn a_pulled_image_with_a_counterpart_is_shown_and_a_rule_is_tried_on_it() 
     assert_eq!(csv.headers()[CONTENT_DISPOSITION], "attachment; filename=\"adoption.csv\"");
     assert!(csv.text().await.unwrap().contains("library/demo,1,2,demo,1-debian13"));
 
-    let trial = format!("/ui/policy/rule?effect=deny&image={}", world.full_name("library/demo"));
-    let reader = Visitor::with_role(&world, &roadstead, "reader").await;
-    for (visitor, may_add) in [(&admin, true), (&reader, false)] {
-        let html = visitor.open(&trial).await.html.replace('\u{a0}', " ");
+    let trial = format!("/ui/policy/rule?effect=deny&image={}", env.full_name("library/demo"));
+    let reader = Browser::with_role(&env, &roadstead, "reader").await;
+    for (browser, may_add) in [(&admin, true), (&reader, false)] {
+        let html = browser.open(&trial).await.html.replace('\u{a0}', " ");
         assert!(
             html.contains("It would have refused 1 pull by 1 account in 1 team")
                 && html.contains("it may fall back to the origin registry"),

@@ -2,17 +2,17 @@
 
 use roadstead_testkit::command;
 
-use super::browser::Visitor;
-use crate::test_env::ServerFixture;
+use super::browser::Browser;
+use crate::test_env::TestEnv;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_overview_status_and_doctor_show_the_same_items_and_warnings_fail_neither_command() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
     let run = |args: &[&str]| {
-        let mut process = command(&world.path(""), args);
-        process.env("ROADSTEAD_URL", &roadstead.url).env("ROADSTEAD_TOKEN", world.admin_token()).env("PATH", "");
+        let mut process = command(&env.path(""), args);
+        process.env("ROADSTEAD_URL", &roadstead.url).env("ROADSTEAD_TOKEN", env.admin_token()).env("PATH", "");
         let output = process.output().unwrap();
         assert!(output.status.success(), "{args:?}: {output:?}");
         String::from_utf8(output.stdout).unwrap()

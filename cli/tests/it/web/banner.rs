@@ -2,16 +2,16 @@
 
 use roadstead_testkit::Roadstead;
 
-use super::browser::Visitor;
-use crate::test_env::ServerFixture;
+use super::browser::Browser;
+use crate::test_env::TestEnv;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_banner_is_shown_before_and_after_signing_in() {
-    let world = ServerFixture::new().await;
+    let env = TestEnv::new().await;
     let banner = "Staging. [Get help](/ui/help)";
-    let roadstead = Roadstead::start(world.serve(&["--upstream", &world.upstream_arg(), "--ui-banner", banner]));
-    let stranger = Visitor { client: world.client.clone(), url: roadstead.url.clone(), cookie: String::new() };
-    let admin = Visitor::admin(&world, &roadstead).await;
+    let roadstead = Roadstead::start(env.serve(&["--upstream", &env.upstream_arg(), "--ui-banner", banner]));
+    let stranger = Browser { client: env.client.clone(), url: roadstead.url.clone(), cookie: String::new() };
+    let admin = Browser::admin(&env, &roadstead).await;
 
     for page in [stranger.open("/ui/sign-in").await, admin.open("/ui/").await, admin.open("/ui/missing").await] {
         assert!(page.html.contains("Staging. <a href=\"/ui/help\">Get help</a>"), "{}", page.html);

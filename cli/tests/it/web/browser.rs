@@ -3,17 +3,17 @@
 use reqwest::header::{COOKIE, LOCATION, ORIGIN, SET_COOKIE};
 use reqwest::{Client, Method, RequestBuilder};
 
-use crate::test_env::ServerFixture;
+use crate::test_env::TestEnv;
 use roadstead_testkit::Roadstead;
 
 /// A browser with a session.
-pub(crate) struct Visitor {
+pub(crate) struct Browser {
     pub(super) client: Client,
     pub(super) url: String,
     pub(super) cookie: String,
 }
 
-/// The answer to a request of a visitor.
+/// The answer to a request of a browser.
 pub(crate) struct Page {
     pub(crate) status: u16,
     /// Where a redirect leads; otherwise empty.
@@ -21,29 +21,29 @@ pub(crate) struct Page {
     pub(crate) html: String,
 }
 
-impl Visitor {
-    pub(super) async fn sign_in(world: &ServerFixture, roadstead: &Roadstead, token: &str) -> Self {
-        let visitor = Self { client: world.client.clone(), url: roadstead.url.clone(), cookie: String::new() };
-        let response = visitor.form("/ui/sign-in", &[("token", token)]).send().await.unwrap();
+impl Browser {
+    pub(super) async fn sign_in(env: &TestEnv, roadstead: &Roadstead, token: &str) -> Self {
+        let browser = Self { client: env.client.clone(), url: roadstead.url.clone(), cookie: String::new() };
+        let response = browser.form("/ui/sign-in", &[("token", token)]).send().await.unwrap();
         assert_eq!(response.status(), 303);
         let cookie = response.headers()[SET_COOKIE].to_str().unwrap().split(';').next().unwrap().to_owned();
-        Self { cookie, ..visitor }
+        Self { cookie, ..browser }
     }
 
-    pub(crate) async fn admin(world: &ServerFixture, roadstead: &Roadstead) -> Self {
-        Self::sign_in(world, roadstead, &world.admin_token()).await
+    pub(crate) async fn admin(env: &TestEnv, roadstead: &Roadstead) -> Self {
+        Self::sign_in(env, roadstead, &env.admin_token()).await
     }
 
     /// Signs in with a new token of the first group, which is named like its role.
-    pub(super) async fn with_role(world: &ServerFixture, roadstead: &Roadstead, role: &str) -> Self {
-        Self::named(world, roadstead, role, role).await
+    pub(super) async fn with_role(env: &TestEnv, roadstead: &Roadstead, role: &str) -> Self {
+        Self::named(env, roadstead, role, role).await
     }
 
-    pub(super) async fn named(world: &ServerFixture, roadstead: &Roadstead, name: &str, role: &str) -> Self {
-        let request = world.client.post(format!("{}/api/v1/tokens?name={name}&role={role}&group_id=1", roadstead.url));
-        let answer = request.bearer_auth(world.admin_token()).send().await.unwrap().text().await.unwrap();
+    pub(super) async fn named(env: &TestEnv, roadstead: &Roadstead, name: &str, role: &str) -> Self {
+        let request = env.client.post(format!("{}/api/v1/tokens?name={name}&role={role}&group_id=1", roadstead.url));
+        let answer = request.bearer_auth(env.admin_token()).send().await.unwrap().text().await.unwrap();
         let answer: serde_json::Value = serde_json::from_str(&answer).unwrap();
-        Self::sign_in(world, roadstead, answer["token"].as_str().unwrap()).await
+        Self::sign_in(env, roadstead, answer["token"].as_str().unwrap()).await
     }
 
     pub(super) fn request(&self, method: Method, target: &str) -> RequestBuilder {

@@ -2,25 +2,25 @@
 
 use roadstead_testkit::eventually;
 
-use super::browser::Visitor;
-use crate::test_env::{ServerFixture, TAG};
+use super::browser::Browser;
+use crate::test_env::{TAG, TestEnv};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_headline_and_the_csv_of_the_audit_log_follow_the_filter() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let visitor = Visitor::named(&world, &roadstead, "@formula", "maintainer").await;
-    world.pull(&roadstead, TAG).await;
-    world.get(&roadstead, "manifests/gone").await;
-    let csv = async |query: &str| visitor.open(&format!("/ui/audit/csv?{query}")).await.html;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let browser = Browser::named(&env, &roadstead, "@formula", "maintainer").await;
+    env.pull(&roadstead, TAG).await;
+    env.get(&roadstead, "manifests/gone").await;
+    let csv = async |query: &str| browser.open(&format!("/ui/audit/csv?{query}")).await.html;
     eventually("both pulls are recorded", async || csv("image=demo").await.lines().count() == 3).await;
 
-    let page = visitor.open("/ui/audit?image=demo").await;
+    let page = browser.open("/ui/audit?image=demo").await;
     assert_eq!(page.headline(), "Audit log");
     let html = page.html.replace('\u{a0}', " ");
     assert!(html.contains("1 pull and 1 failed pull for “demo” in the last 7 days."), "{html}");
     assert!(page.html.contains("/ui/audit/csv?image=demo"));
-    let failed = visitor.open("/ui/audit?failed=true&days=1").await.html.replace('\u{a0}', " ");
+    let failed = browser.open("/ui/audit?failed=true&days=1").await.html.replace('\u{a0}', " ");
     assert!(failed.contains("<p>1 failed pull in the last 24 hours."), "{failed}");
     let changes = csv("kind=change").await;
     assert!(changes.contains(",'@formula,signed in,") && !changes.contains("pulled"), "{changes}");
@@ -28,13 +28,13 @@ async fn the_headline_and_the_csv_of_the_audit_log_follow_the_filter() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_address_of_an_explanation_can_be_shared_and_has_no_secret_of_the_log() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
     let error = r#"pinging container registry c: Get "https://c/v2/": http: server gave HTTP response to HTTPS client"#;
     let log = format!("PASSWORD=hunter2\n{error}\n{}", "Cleaning up\n".repeat(500));
-    let address = Visitor::admin(&world, &roadstead).await.send("/ui/why", &[("text", &log)]).await.location;
+    let address = Browser::admin(&env, &roadstead).await.send("/ui/why", &[("text", &log)]).await.location;
     assert!(!address.contains("hunter2"), "{address}");
-    let colleague = Visitor::with_role(&world, &roadstead, "reader").await;
+    let colleague = Browser::with_role(&env, &roadstead, "reader").await;
     let page = colleague.open(&address).await;
     assert_eq!(page.headline(), "Pull diagnosis Failed");
     assert!(page.html.contains("The pull failed because the client refuses plain HTTP."), "{}", page.html);

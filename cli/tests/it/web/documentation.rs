@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use url::Url;
 
-use super::browser::Visitor;
-use crate::test_env::ServerFixture;
+use super::browser::Browser;
+use crate::test_env::TestEnv;
 
 /// The values of an attribute in the content of a page.
 fn values<'a>(html: &'a str, attribute: &str) -> Vec<&'a str> {
@@ -15,9 +15,9 @@ fn values<'a>(html: &'a str, attribute: &str) -> Vec<&'a str> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_token_every_link_leads_to_a_page_and_its_heading() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let stranger = Visitor { client: world.client.clone(), url: roadstead.url.clone(), cookie: String::new() };
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let stranger = Browser { client: env.client.clone(), url: roadstead.url.clone(), cookie: String::new() };
     let start = stranger.open("/ui/docs").await.location;
 
     let mut waiting = vec![Url::parse(&format!("{}{start}", roadstead.url)).unwrap()];
@@ -45,9 +45,9 @@ async fn without_a_token_every_link_leads_to_a_page_and_its_heading() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_search_needs_no_token_and_every_result_leads_to_its_section() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let stranger = Visitor { client: world.client.clone(), url: roadstead.url.clone(), cookie: String::new() };
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let stranger = Browser { client: env.client.clone(), url: roadstead.url.clone(), cookie: String::new() };
 
     let results = stranger.open("/ui/docs/search?q=webhooks").await.html;
     assert!(results.contains("/ui/docs/guides/notices.md#") && results.contains("<mark>"), "{results}");
@@ -58,7 +58,7 @@ async fn the_search_needs_no_token_and_every_result_leads_to_its_section() {
     let nothing = stranger.open("/ui/docs/search?q=%22%3E%3Cxyzzy%3E").await.html;
     assert!(nothing.contains("No section matches") && !nothing.contains("<xyzzy"), "{nothing}");
 
-    let admin = Visitor::admin(&world, &roadstead).await;
+    let admin = Browser::admin(&env, &roadstead).await;
     let offered = admin.open("/ui/search?q=xyzzy").await.html;
     assert!(offered.contains("/ui/docs/search?q=xyzzy"), "{offered}");
 }

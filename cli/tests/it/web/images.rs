@@ -5,8 +5,8 @@ use reqwest::header::CONTENT_DISPOSITION;
 use roadstead_synthetic::image::Image;
 use roadstead_testkit::{Roadstead, eventually};
 
-use super::browser::Visitor;
-use crate::test_env::{ServerFixture, TAG};
+use super::browser::Browser;
+use crate::test_env::{TAG, TestEnv};
 
 const PAGE: &str = "/ui/images/library/demo:1?registry=1";
 
@@ -15,35 +15,35 @@ fn short(digest: &str) -> &str {
 }
 
 /// Pulls the tag, moves it at the upstream, and pulls it again. Returns the newer image.
-async fn pull_two_digests(world: &ServerFixture, roadstead: &Roadstead, admin: &Visitor) -> Image {
-    world.pull(roadstead, TAG).await;
-    world.until_recorded(roadstead).await;
+async fn pull_two_digests(env: &TestEnv, roadstead: &Roadstead, admin: &Browser) -> Image {
+    env.pull(roadstead, TAG).await;
+    env.until_recorded(roadstead).await;
 
     let newer = Image::builder(2).layers(&[100]).build();
-    world.upstream.push("library/demo", TAG, &newer);
+    env.upstream.push("library/demo", TAG, &newer);
     admin.send(PAGE, &[]).await;
-    assert_eq!(world.get(roadstead, "manifests/1").await.headers()["docker-content-digest"], newer.digest());
-    world.until_recorded(roadstead).await;
+    assert_eq!(env.get(roadstead, "manifests/1").await.headers()["docker-content-digest"], newer.digest());
+    env.until_recorded(roadstead).await;
     newer
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_image_is_downloaded_listed_and_purged_after_a_question() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let maintainer = Visitor::with_role(&world, &roadstead, "maintainer").await;
-    let name = world.full_name("library/demo");
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let maintainer = Browser::with_role(&env, &roadstead, "maintainer").await;
+    let name = env.full_name("library/demo");
     assert_eq!(maintainer.open(PAGE).await.headline(), format!("{name}:1 Not cached"));
 
     assert_eq!(maintainer.send(PAGE, &[]).await.location, PAGE);
-    world.until_recorded(&roadstead).await;
+    env.until_recorded(&roadstead).await;
     let page = maintainer.open(PAGE).await;
     assert_eq!(page.headline(), format!("{name}:1 Serving"));
-    assert!(page.html.contains(&format!("Serving {} from the cache.", short(world.image.digest()))), "{}", page.html);
+    assert!(page.html.contains(&format!("Serving {} from the cache.", short(env.image.digest()))), "{}", page.html);
 
     let purge = [("change", "purge"), ("image", "1/library/demo"), ("confirmed", "yes")];
     // A change ends the listing that the gateway keeps.
-    Visitor::with_role(&world, &roadstead, "reader").await;
+    Browser::with_role(&env, &roadstead, "reader").await;
     assert!(maintainer.open("/ui/images").await.html.contains("The cache holds 1 image (1.05\u{a0}MB)."));
     assert_eq!(maintainer.send("/ui/images", &purge[..2]).await.headline(), format!("Purge {name}?"));
     assert_eq!(maintainer.send("/ui/images", &purge).await.location, "/ui/images");
@@ -52,21 +52,21 @@ async fn an_image_is_downloaded_listed_and_purged_after_a_question() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_list_has_a_column_of_tags_and_no_filter_without_images() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    world.pull(&roadstead, TAG).await;
-    world.until_recorded(&roadstead).await;
-    let html = Visitor::admin(&world, &roadstead).await.open("/ui/images").await.html;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    env.pull(&roadstead, TAG).await;
+    env.until_recorded(&roadstead).await;
+    let html = Browser::admin(&env, &roadstead).await.open("/ui/images").await.html;
     assert!(html.contains("Pulled tags") && !html.contains("only=failing") && !html.contains("status="), "{html}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reader_can_neither_purge_nor_download() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    world.pull(&roadstead, TAG).await;
-    world.until_recorded(&roadstead).await;
-    let reader = Visitor::with_role(&world, &roadstead, "reader").await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    env.pull(&roadstead, TAG).await;
+    env.until_recorded(&roadstead).await;
+    let reader = Browser::with_role(&env, &roadstead, "reader").await;
     for target in ["/ui/images", PAGE] {
         let page = reader.open(target).await;
         assert!(page.html.contains("<b>demo</b>") && !page.html.contains("Purge"), "{}", page.html);
@@ -78,13 +78,13 @@ async fn a_reader_can_neither_purge_nor_download() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_search_with_one_hit_leads_to_it() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    world.pull(&roadstead, TAG).await;
-    world.until_recorded(&roadstead).await;
-    let admin = Visitor::admin(&world, &roadstead).await;
-    let digest = world.image.digest();
-    let page = |reference: &str| format!("/ui/images/{}{reference}?registry=1", world.full_name("library/demo"));
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    env.pull(&roadstead, TAG).await;
+    env.until_recorded(&roadstead).await;
+    let admin = Browser::admin(&env, &roadstead).await;
+    let digest = env.image.digest();
+    let page = |reference: &str| format!("/ui/images/{}{reference}?registry=1", env.full_name("library/demo"));
 
     for (text, expected) in [
         ("demo", page("").as_str()),
@@ -107,26 +107,26 @@ async fn a_search_with_one_hit_leads_to_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fresh_tag_is_checked_at_its_upstream_on_request() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    world.pull(&roadstead, "1").await;
-    world.until_recorded(&roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    env.pull(&roadstead, "1").await;
+    env.until_recorded(&roadstead).await;
     let newer = Image::builder(2).layers(&[100]).build();
-    world.upstream.push("library/demo", "1", &newer);
-    let admin = Visitor::admin(&world, &roadstead).await;
+    env.upstream.push("library/demo", "1", &newer);
+    let admin = Browser::admin(&env, &roadstead).await;
     let page = "/ui/images/library/demo:1?registry=1";
     assert!(admin.open(page).await.html.contains("Check for an update"));
     admin.send(page, &[]).await;
-    assert_eq!(world.get(&roadstead, "manifests/1").await.headers()["docker-content-digest"], newer.digest());
+    assert_eq!(env.get(&roadstead, "manifests/1").await.headers()["docker-content-digest"], newer.digest());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn denying_an_image_leads_to_a_rule_of_the_group() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let maintainer = Visitor::with_role(&world, &roadstead, "maintainer").await;
-    world.pull(&roadstead, TAG).await;
-    world.until_recorded(&roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let maintainer = Browser::with_role(&env, &roadstead, "maintainer").await;
+    env.pull(&roadstead, TAG).await;
+    env.until_recorded(&roadstead).await;
 
     let html = maintainer.open(PAGE).await.html;
     let (before, _) = html.split_once("\">Deny this image").unwrap();
@@ -136,24 +136,24 @@ async fn denying_an_image_leads_to_a_rule_of_the_group() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_and_the_list_show_a_recall_and_the_digest_that_is_served_instead() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let alice = Visitor::named(&world, &roadstead, "alice", "maintainer").await;
-    let newer = pull_two_digests(&world, &roadstead, &alice).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let alice = Browser::named(&env, &roadstead, "alice", "maintainer").await;
+    let newer = pull_two_digests(&env, &roadstead, &alice).await;
     let recall = [("change", "recall"), ("reason", "steals credentials")];
     let recalled = alice.send(&format!("/ui/who?image={}", newer.digest()), &recall).await;
     assert_eq!(recalled.headline(), format!("Digest {} Recalled", short(newer.digest())));
     assert!(recalled.html.contains("These results cover only your group."), "{}", recalled.html);
 
     let page = alice.open(PAGE).await;
-    assert_eq!(page.headline(), format!("{}:1 Newest image recalled", world.full_name("library/demo")));
+    assert_eq!(page.headline(), format!("{}:1 Newest image recalled", env.full_name("library/demo")));
     let sentence =
-        format!("Serving {}. {} was recalled by alice (token)", short(world.image.digest()), short(newer.digest()));
+        format!("Serving {}. {} was recalled by alice (token)", short(env.image.digest()), short(newer.digest()));
     for text in [sentence.as_str(), "“steals credentials”", "Recalled</span>", "Serving</span>", ">1 team</a>"] {
         assert!(page.html.contains(text), "{text} is missing from {}", page.html);
     }
 
-    let reader = Visitor::with_role(&world, &roadstead, "reader").await;
+    let reader = Browser::with_role(&env, &roadstead, "reader").await;
     let html = reader.open(PAGE).await.html;
     assert!(html.contains(&sentence) && !html.contains("Pulled by") && !html.contains("/ui/who"), "{html}");
 
@@ -166,25 +166,25 @@ async fn the_page_and_the_list_show_a_recall_and_the_digest_that_is_served_inste
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_required_check_has_a_column() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
-    world.pull(&roadstead, TAG).await;
-    world.until_recorded(&roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
+    env.pull(&roadstead, TAG).await;
+    env.until_recorded(&roadstead).await;
     let rule = [("effect", "require"), ("image", "**"), ("check", "signed"), ("add", "require ** passes signed")];
     assert_eq!(admin.send("/ui/policy/rule", &rule).await.status, 303);
 
     let page = admin.open(PAGE).await;
-    assert_eq!(page.headline(), format!("{}:1 Waiting for check", world.full_name("library/demo")));
+    assert_eq!(page.headline(), format!("{}:1 Waiting for check", env.full_name("library/demo")));
     assert!(page.html.contains("<th scope=\"col\" class=\"p2\">signed</th>"), "{}", page.html);
     assert!(page.html.contains("Pulls are refused.") && !page.html.contains("Serving"), "{}", page.html);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_image_that_nobody_has_pulled_is_not_listed_as_serving() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
     admin.send(PAGE, &[]).await;
 
     let is_listed = async || admin.open("/ui/images").await.html.contains(">Cached</span>");
@@ -193,14 +193,14 @@ async fn an_image_that_nobody_has_pulled_is_not_listed_as_serving() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_short_digest_that_has_left_the_cache_leads_to_its_clients_and_their_csv() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
-    world.pull(&roadstead, TAG).await;
-    world.until_recorded(&roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
+    env.pull(&roadstead, TAG).await;
+    env.until_recorded(&roadstead).await;
     admin.send("/ui/images", &[("change", "purge"), ("image", "1/library/demo"), ("confirmed", "yes")]).await;
 
-    let digest = world.image.digest();
+    let digest = env.image.digest();
     let found = admin.send("/ui/search", &[("q", short(digest))]).await;
     let address = admin.open(&found.location).await.location;
     assert_eq!(address, format!("/ui/who?image={digest}"));
@@ -213,14 +213,14 @@ async fn a_short_digest_that_has_left_the_cache_leads_to_its_clients_and_their_c
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_name_of_an_incomplete_csv_file_says_so() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
-    world.pull(&roadstead, TAG).await;
-    world.until_recorded(&roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
+    env.pull(&roadstead, TAG).await;
+    env.until_recorded(&roadstead).await;
 
     // The image has never been scanned, so the search for a finding is incomplete.
-    for (subject, name) in [(world.image.digest(), "pulls.csv"), ("CVE-2027-1234", "pulls-incomplete.csv")] {
+    for (subject, name) in [(env.image.digest(), "pulls.csv"), ("CVE-2027-1234", "pulls-incomplete.csv")] {
         let csv = admin.request(Method::GET, &format!("/ui/who?image={subject}&csv=yes")).send().await.unwrap();
         assert_eq!(csv.headers()[CONTENT_DISPOSITION], format!("attachment; filename=\"{name}\""));
         assert!(csv.text().await.unwrap().starts_with("group_id,team,"));
@@ -229,11 +229,11 @@ async fn the_name_of_an_incomplete_csv_file_says_so() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_search_without_results_is_not_an_all_clear() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
-    world.pull(&roadstead, TAG).await;
-    world.until_recorded(&roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
+    env.pull(&roadstead, TAG).await;
+    env.until_recorded(&roadstead).await;
 
     let unknown = admin.open("/ui/who?image=0123456789ab").await;
     assert_eq!(unknown.headline(), "Pull history Not searched");
@@ -242,7 +242,7 @@ async fn a_search_without_results_is_not_an_all_clear() {
     let unscanned = admin.open("/ui/who?image=CVE-2027-1234").await;
     assert_eq!(unscanned.headline(), "CVE-2027-1234 Incomplete results");
 
-    let reader = Visitor::with_role(&world, &roadstead, "reader").await;
+    let reader = Browser::with_role(&env, &roadstead, "reader").await;
     for text in ["CVE-2027-1234", "0123456789ab"] {
         let html = reader.open(&format!("/ui/search?q={text}")).await.html;
         assert!(html.contains("Pull history was not searched"), "{html}");
@@ -251,15 +251,15 @@ async fn a_search_without_results_is_not_an_all_clear() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn signature_tags_are_hidden_until_they_are_asked_for() {
-    let world = ServerFixture::new().await;
-    let signature = format!("{}.sig", world.image.digest().replace(':', "-"));
-    world.upstream.push("library/demo", &signature, &Image::builder(2).layers(&[100]).build());
-    let roadstead = world.start();
-    world.pull(&roadstead, TAG).await;
-    assert_eq!(world.get(&roadstead, &format!("manifests/{signature}")).await.status(), 200);
-    world.until_recorded(&roadstead).await;
+    let env = TestEnv::new().await;
+    let signature = format!("{}.sig", env.image.digest().replace(':', "-"));
+    env.upstream.push("library/demo", &signature, &Image::builder(2).layers(&[100]).build());
+    let roadstead = env.start();
+    env.pull(&roadstead, TAG).await;
+    assert_eq!(env.get(&roadstead, &format!("manifests/{signature}")).await.status(), 200);
+    env.until_recorded(&roadstead).await;
 
-    let admin = Visitor::admin(&world, &roadstead).await;
+    let admin = Browser::admin(&env, &roadstead).await;
     let html = admin.open(PAGE).await.html;
     assert!(html.contains("Show 1 signature or attachment tag") && !html.contains(&signature), "{html}");
     assert!(admin.open(&format!("{PAGE}&attachments=yes")).await.html.contains(&signature));

@@ -3,36 +3,36 @@
 use roadstead_testkit::{Roadstead, eventually};
 use serde_json::{Value, json};
 
-use super::browser::Visitor;
-use crate::test_env::{REPOSITORY, ServerFixture, TAG};
+use super::browser::Browser;
+use crate::test_env::{REPOSITORY, TAG, TestEnv};
 
 const HELD: &str = "/ui/policy/held";
 const CHECKS: &str = "/ui/policy/checks";
 const RECALLS: &str = "/ui/policy/recalls";
 
 /// Sends a request to `/api/v1` with a token, and returns the response. It is null if there is no body.
-async fn post(world: &ServerFixture, roadstead: &Roadstead, token: &str, path: &str, body: Value) -> Value {
-    let request = world.client.post(format!("{}/api/v1/{path}", roadstead.url)).bearer_auth(token);
+async fn post(env: &TestEnv, roadstead: &Roadstead, token: &str, path: &str, body: Value) -> Value {
+    let request = env.client.post(format!("{}/api/v1/{path}", roadstead.url)).bearer_auth(token);
     let response = request.header("content-type", "application/json").body(body.to_string()).send().await.unwrap();
     serde_json::from_str(&response.error_for_status().unwrap().text().await.unwrap()).unwrap_or_default()
 }
 
-async fn until_it_shows(visitor: &Visitor, target: &str, text: &str) {
-    eventually(&format!("{target} shows {text}"), async || visitor.open(target).await.html.contains(text)).await;
+async fn until_it_shows(browser: &Browser, target: &str, text: &str) {
+    eventually(&format!("{target} shows {text}"), async || browser.open(target).await.html.contains(text)).await;
 }
 
 /// Requires the check `signed` for all images, and accepts that this affects the images in use.
-async fn require_check(admin: &Visitor) {
+async fn require_check(admin: &Browser) {
     let rule = [("effect", "require"), ("image", "**"), ("check", "signed"), ("add", "require ** passes signed")];
     assert_eq!(admin.send("/ui/policy/rule", &rule).await.location, CHECKS);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_empty_tab_explains_itself_and_offers_changes_only_to_maintainers() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let maintainer = Visitor::with_role(&world, &roadstead, "maintainer").await;
-    let reader = Visitor::with_role(&world, &roadstead, "reader").await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let maintainer = Browser::with_role(&env, &roadstead, "maintainer").await;
+    let reader = Browser::with_role(&env, &roadstead, "reader").await;
 
     for (tab, text) in [
         ("/ui/policy", "No rules yet"),
@@ -40,8 +40,8 @@ async fn each_empty_tab_explains_itself_and_offers_changes_only_to_maintainers()
         (CHECKS, "No checks are required"),
         (RECALLS, "No recalls or releases"),
     ] {
-        for (visitor, may_change) in [(&maintainer, true), (&reader, false)] {
-            let page = visitor.open(tab).await;
+        for (browser, may_change) in [(&maintainer, true), (&reader, false)] {
+            let page = browser.open(tab).await;
             assert_eq!(page.headline(), "Policy");
             assert!(page.html.contains(text), "{}", page.html);
             assert_eq!(page.html.contains(">Require a check</a>"), may_change, "{tab}");
@@ -52,45 +52,45 @@ async fn each_empty_tab_explains_itself_and_offers_changes_only_to_maintainers()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tag_that_waits_for_a_check_is_listed_and_released() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
-    world.pull(&roadstead, TAG).await;
-    world.until_recorded(&roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
+    env.pull(&roadstead, TAG).await;
+    env.until_recorded(&roadstead).await;
     require_check(&admin).await;
     assert!(admin.open(CHECKS).await.html.contains("roadstead check run signed"));
 
     until_it_shows(&admin, HELD, "Must pass “signed”.").await;
     assert!(admin.open(&format!("{HELD}?state=recalled")).await.html.contains("No held images match"));
-    let reader = Visitor::with_role(&world, &roadstead, "reader").await;
+    let reader = Browser::with_role(&env, &roadstead, "reader").await;
     assert!(!reader.open(HELD).await.html.contains("/ui/policy/held/release"));
 
-    let release = format!("{HELD}/release?image={}@{}", world.full_name(REPOSITORY), world.image.digest());
+    let release = format!("{HELD}/release?image={}@{}", env.full_name(REPOSITORY), env.image.digest());
     assert_eq!(reader.send(&release, &[]).await.status, 403);
     assert_eq!(admin.send(&release, &[("reason", "verified by hand")]).await.location, HELD);
     assert!(admin.open(HELD).await.html.contains("No images are held"));
     assert!(admin.open(RECALLS).await.html.contains("verified by hand"));
-    world.pull(&roadstead, TAG).await;
+    env.pull(&roadstead, TAG).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pass_is_listed_with_its_worker_and_voided() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
-    world.pull(&roadstead, TAG).await;
-    world.until_recorded(&roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
+    env.pull(&roadstead, TAG).await;
+    env.until_recorded(&roadstead).await;
     require_check(&admin).await;
 
     let spec = json!({ "name": "signer", "check": "signed", "role": "reader", "group_id": 1 });
-    let created = post(&world, &roadstead, &world.admin_token(), "tokens", spec).await;
+    let created = post(&env, &roadstead, &env.admin_token(), "tokens", spec).await;
     let as_worker =
-        async |path: &str, body: Value| post(&world, &roadstead, created["token"].as_str().unwrap(), path, body).await;
+        async |path: &str, body: Value| post(&env, &roadstead, created["token"].as_str().unwrap(), path, body).await;
     eventually("the worker gets a digest", async || {
         !as_worker("checks/claim", json!({ "check": "signed" })).await.is_null()
     })
     .await;
-    let report = json!({ "name": world.full_name(REPOSITORY), "digest": world.image.digest(), "has_passed": true });
+    let report = json!({ "name": env.full_name(REPOSITORY), "digest": env.image.digest(), "has_passed": true });
     as_worker("checks/report", report).await;
     until_it_shows(&admin, CHECKS, "Passed by signer").await;
 
@@ -102,17 +102,17 @@ async fn a_pass_is_listed_with_its_worker_and_voided() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recall_is_listed_with_its_reason_and_undone() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
-    let reader = Visitor::with_role(&world, &roadstead, "reader").await;
-    world.pull(&roadstead, TAG).await;
-    let digest = world.image.digest();
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
+    let reader = Browser::with_role(&env, &roadstead, "reader").await;
+    env.pull(&roadstead, TAG).await;
+    let digest = env.image.digest();
     let recall = json!({ "digests": [digest], "reason": "steals credentials" });
-    post(&world, &roadstead, &world.admin_token(), "groups/1/verdicts/recall", recall).await;
+    post(&env, &roadstead, &env.admin_token(), "groups/1/verdicts/recall", recall).await;
 
-    for (visitor, may_act) in [(&admin, true), (&reader, false)] {
-        let html = visitor.open(RECALLS).await.html;
+    for (browser, may_act) in [(&admin, true), (&reader, false)] {
+        let html = browser.open(RECALLS).await.html;
         assert!(html.contains("steals credentials"), "{html}");
         assert_eq!([html.contains("Who pulled it"), html.contains(">Undo<")], [may_act; 2]);
     }
@@ -121,5 +121,5 @@ async fn a_recall_is_listed_with_its_reason_and_undone() {
     let target = format!("{RECALLS}/undo");
     assert!(admin.send(&target, &undo[..2]).await.headline().starts_with("Undo the recall of"));
     assert_eq!(admin.send(&target, &undo).await.location, RECALLS);
-    world.pull(&roadstead, TAG).await;
+    env.pull(&roadstead, TAG).await;
 }

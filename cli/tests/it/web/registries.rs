@@ -3,15 +3,15 @@
 use reqwest::header::SET_COOKIE;
 use tokio::task::JoinSet;
 
-use super::browser::Visitor;
-use crate::test_env::{ServerFixture, TAG};
+use super::browser::Browser;
+use crate::test_env::{TAG, TestEnv};
 use roadstead_testkit::TIMEOUT;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upstream_whose_test_fails_is_added_only_on_request() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
     let add = async |action| {
         let times = [("cache_validity_seconds", "60"), ("stale_if_error_seconds", "60")];
         let fields = [("name", "down"), ("url", "http://127.0.0.1:9"), ("action", action), times[0], times[1]];
@@ -26,30 +26,30 @@ async fn an_upstream_whose_test_fails_is_added_only_on_request() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rule_applies_after_its_confirmation_and_explains_the_pulls_that_it_refuses() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
     let rule = ("filter", "deny library/demo");
 
     assert_eq!(admin.send("/ui/upstreams/1/filters", &[rule]).await.headline(), "Add the filter “deny library/demo”?");
-    world.pull(&roadstead, TAG).await;
+    env.pull(&roadstead, TAG).await;
     admin.send("/ui/upstreams/1/filters", &[rule, ("confirmed", "yes")]).await;
-    assert_eq!(world.get(&roadstead, "manifests/1").await.status(), 403);
+    assert_eq!(env.get(&roadstead, "manifests/1").await.status(), 403);
     let why = admin.send("/ui/why", &[("text", "library/demo:1")]).await;
     let why = admin.open(&why.location).await;
     assert!(why.html.contains("The pull failed because a rule denies this image."), "{}", why.html);
 
     admin.send("/ui/upstreams/1/filters/delete", &[rule]).await;
-    world.pull(&roadstead, TAG).await;
+    env.pull(&roadstead, TAG).await;
     let deleted = async { while !admin.open("/ui/audit").await.html.contains("Deletes “deny library/demo”.") {} };
     tokio::time::timeout(TIMEOUT, deleted).await.expect("the audit log names the deleted rule");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_of_simultaneous_rules_is_saved_or_reported_as_not_saved() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
     admin.send("/ui/settings/gitlab", &[("url", "http://127.0.0.1:1")]).await;
 
     for (page, list, field) in [("/ui/upstreams/1", "filters", "filter"), ("/ui/settings/gitlab", "rules", "project")] {
@@ -69,9 +69,9 @@ async fn each_of_simultaneous_rules_is_saved_or_reported_as_not_saved() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_of_a_registry_has_the_command_that_configures_a_runner() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let page = Visitor::admin(&world, &roadstead).await.open("/ui/registries/1").await.html;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let page = Browser::admin(&env, &roadstead).await.open("/ui/registries/1").await.html;
 
     for client in ["docker", "containerd", "podman"] {
         let command = format!("client-config install {client} --mode enforce --url {} --registry 1", roadstead.url);
@@ -81,9 +81,9 @@ async fn the_page_of_a_registry_has_the_command_that_configures_a_runner() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_registry_is_deleted_only_after_its_name_was_typed() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
 
     assert_eq!(admin.send("/ui/registries/1/delete", &[("confirmed", "yes")]).await.headline(), "Delete “default”?");
     assert_eq!(admin.send("/ui/registries/1/delete", &[("confirmed", "default")]).await.status, 303);
@@ -92,9 +92,9 @@ async fn a_registry_is_deleted_only_after_its_name_was_typed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_warm_up_reports_each_image() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
 
     let page = admin.send("/ui/registries/1/warm-up", &[("images", "library/demo:1\nlibrary/missing:1")]).await;
     assert_eq!(page.html.matches("Cached:").count(), 1, "{}", page.html);

@@ -5,8 +5,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use reqwest::header::SET_COOKIE;
 use roadstead_proto::day::Day;
 
-use super::browser::{Page, Visitor};
-use crate::test_env::{ServerFixture, TAG};
+use super::browser::{Browser, Page};
+use crate::test_env::{TAG, TestEnv};
 
 const TOKENS: &str = "/ui/settings/tokens";
 
@@ -17,9 +17,9 @@ fn shown_token(html: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_is_shown_once_and_its_revocation_ends_its_session() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
     let today = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() / 86_400;
     let next_week = Day(u32::try_from(today).unwrap() + 7).to_string();
     let fields = [("name", "ci"), ("role", "reader"), ("group_id", "1"), ("expires_at", next_week.as_str())];
@@ -33,7 +33,7 @@ async fn a_token_is_shown_once_and_its_revocation_ends_its_session() {
     let again = admin.send(TOKENS, &fields).await;
     assert!(again.status == 400 && again.html.contains("already been taken"), "{}", again.html);
 
-    let reader = Visitor::sign_in(&world, &roadstead, &token).await;
+    let reader = Browser::sign_in(&env, &roadstead, &token).await;
     assert_eq!(admin.send("/ui/settings/tokens/2/revoke", &[]).await.headline(), "Revoke “ci”?");
     assert_eq!(reader.open(TOKENS).await.status, 200);
     let confirmed = admin.send("/ui/settings/tokens/2/revoke", &[("confirmed", "ci")]).await;
@@ -43,9 +43,9 @@ async fn a_token_is_shown_once_and_its_revocation_ends_its_session() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tokens_are_found_by_name_and_role() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
     let tokens = [("shop-ci", "reader"), ("shop-deploy", "maintainer"), ("data-ci", "reader")];
     for (name, role) in tokens {
         admin.send(TOKENS, &[("name", name), ("role", role), ("group_id", "1")]).await;
@@ -62,13 +62,13 @@ async fn tokens_are_found_by_name_and_role() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_visitor_who_replaces_the_admin_token_stays_signed_in() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let mut admin = Visitor::admin(&world, &roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let mut admin = Browser::admin(&env, &roadstead).await;
 
     let response = admin.form("/ui/settings/tokens/admin", &[("confirmed", "admin")]).send().await.unwrap();
     let cookie = response.headers()[SET_COOKIE].to_str().unwrap().split(';').next().unwrap().to_owned();
-    assert_ne!(shown_token(&response.text().await.unwrap()), world.admin_token());
+    assert_ne!(shown_token(&response.text().await.unwrap()), env.admin_token());
     assert!(admin.open(TOKENS).await.location.starts_with("/ui/sign-in"));
     admin.cookie = cookie;
     assert_eq!(admin.open(TOKENS).await.headline(), "Tokens");
@@ -76,9 +76,9 @@ async fn the_visitor_who_replaces_the_admin_token_stays_signed_in() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn jobs_are_accepted_once_their_provider_or_instance_has_a_rule() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
     let grant = |name, value| [(name, value), ("group_id", "shop"), ("role", "reader")];
     admin.send("/ui/settings/groups", &[("path", "shop")]).await;
 
@@ -102,9 +102,9 @@ async fn jobs_are_accepted_once_their_provider_or_instance_has_a_rule() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rule_that_may_admit_strangers_is_saved_only_after_a_question() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
     let fields = [("name", "SSO"), ("kind", "generic"), ("issuer", "http://127.0.0.1:1"), ("audience", "cache")];
     let provider = admin.send("/ui/settings/providers", &fields).await.location;
     admin.send("/ui/settings/gitlab", &[("url", "http://127.0.0.1:1")]).await;
@@ -123,10 +123,10 @@ async fn a_rule_that_may_admit_strangers_is_saved_only_after_a_question() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_maintainer_sets_the_cleanup_policy_and_reads_which_role_the_rest_takes() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let maintainer = Visitor::with_role(&world, &roadstead, "maintainer").await;
-    let reader = Visitor::with_role(&world, &roadstead, "reader").await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let maintainer = Browser::with_role(&env, &roadstead, "maintainer").await;
+    let reader = Browser::with_role(&env, &roadstead, "reader").await;
     let policy = [("enabled", "true"), ("keep_n_days_after_download", "14"), ("cadence", "7")];
 
     assert_eq!(reader.send("/ui/settings/cleanup", &policy).await.status, 403);
@@ -145,11 +145,11 @@ async fn a_maintainer_sets_the_cleanup_policy_and_reads_which_role_the_rest_take
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_of_work_on_the_store_ends_with_its_result() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    world.pull(&roadstead, TAG).await;
-    world.until_recorded(&roadstead).await;
-    let admin = Visitor::admin(&world, &roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    env.pull(&roadstead, TAG).await;
+    env.until_recorded(&roadstead).await;
+    let admin = Browser::admin(&env, &roadstead).await;
 
     for (work, result) in [("scrub", "No damaged objects were found."), ("gc", "No garbage was found.")] {
         let Page { html, .. } = admin.send(&format!("/ui/settings/maintenance/{work}"), &[]).await;
@@ -160,9 +160,9 @@ async fn the_page_of_work_on_the_store_ends_with_its_result() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_is_written_at_the_press_of_a_button() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
     assert_eq!(admin.send("/ui/settings/maintenance/backup", &[]).await.status, 303);
     assert!(admin.open("/ui/settings/maintenance").await.html.contains("Last backup: "));
 }
@@ -170,15 +170,15 @@ async fn a_backup_is_written_at_the_press_of_a_button() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rotated_secret_works_only_during_the_chosen_overlap() {
     const ROTATE: &str = "/ui/settings/tokens/2/rotate";
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
-    let first = Visitor::with_role(&world, &roadstead, "reader").await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
+    let first = Browser::with_role(&env, &roadstead, "reader").await;
     assert!(admin.open(ROTATE).await.html.contains(r#"<option value="604800" selected>"#));
 
     let rotated = admin.send(ROTATE, &[("overlap_seconds", "3600")]).await;
     assert_eq!(rotated.headline(), "Token “reader” Rotated");
-    let second = Visitor::sign_in(&world, &roadstead, &shown_token(&rotated.html)).await;
+    let second = Browser::sign_in(&env, &roadstead, &shown_token(&rotated.html)).await;
     assert_eq!(first.open(TOKENS).await.status, 200);
     assert!(admin.open(TOKENS).await.html.contains("The previous secret works until"));
 
@@ -190,9 +190,9 @@ async fn a_rotated_secret_works_only_during_the_chosen_overlap() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_worker_token_comes_with_the_command_that_starts_its_worker() {
     const WORKER: &str = "/ui/settings/tokens/worker";
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
 
     let form = admin.open(&format!("{TOKENS}?check=scanned")).await;
     assert_eq!(form.headline(), "New worker token");
@@ -204,15 +204,15 @@ async fn a_worker_token_comes_with_the_command_that_starts_its_worker() {
     assert!(created.html.contains("roadstead check run scanned --url"), "{}", created.html);
     assert!(admin.open(TOKENS).await.html.contains("worker for “scanned”"));
 
-    let maintainer = Visitor::with_role(&world, &roadstead, "maintainer").await;
+    let maintainer = Browser::with_role(&env, &roadstead, "maintainer").await;
     assert_eq!(maintainer.send(WORKER, &[("check", "signed")]).await.status, 403);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn groups_are_offered_only_once_there_are_several() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
     admin.send("/ui/settings/gitlab", &[("url", "http://127.0.0.1:1")]).await;
 
     for has_groups in [false, true] {

@@ -9,43 +9,43 @@ use reqwest::{Client, Method, RequestBuilder};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use super::browser::{Page, Visitor};
+use super::browser::{Browser, Page};
 use super::issuer::{CLIENT_ID, CLIENT_SECRET, Issuer, UNANSWERED_CODE};
-use crate::test_env::ServerFixture;
+use crate::test_env::TestEnv;
 use roadstead_testkit::Roadstead;
 
 /// A page that needs a session and no data.
 const PAGE: &str = "/ui/keys";
 
-fn stranger(world: &ServerFixture, roadstead: &Roadstead) -> Visitor {
-    Visitor { client: world.client.clone(), url: roadstead.url.clone(), cookie: String::new() }
+fn stranger(env: &TestEnv, roadstead: &Roadstead) -> Browser {
+    Browser { client: env.client.clone(), url: roadstead.url.clone(), cookie: String::new() }
 }
 
 /// Sends a request that is answered with a redirect, and keeps the first cookie. Returns where the redirect leads.
-async fn follow(request: RequestBuilder, visitor: &mut Visitor) -> String {
+async fn follow(request: RequestBuilder, browser: &mut Browser) -> String {
     let response = request.send().await.unwrap();
     assert_eq!(response.status(), 303, "{}", response.text().await.unwrap());
-    visitor.cookie = response.headers()[SET_COOKIE].to_str().unwrap().split(';').next().unwrap().to_owned();
+    browser.cookie = response.headers()[SET_COOKIE].to_str().unwrap().split(';').next().unwrap().to_owned();
     response.headers()[LOCATION].to_str().unwrap().to_owned()
 }
 
 /// Returns the address at the provider.
-async fn begin(visitor: &mut Visitor) -> String {
-    follow(visitor.request(Method::GET, &format!("/ui/sign-in/oidc?next={PAGE}")), visitor).await
+async fn begin(browser: &mut Browser) -> String {
+    follow(browser.request(Method::GET, &format!("/ui/sign-in/oidc?next={PAGE}")), browser).await
 }
 
-async fn api(world: &ServerFixture, roadstead: &Roadstead, method: Method, path: &str, body: Value) -> Value {
-    let request = world.client.request(method, format!("{}/api/v1/{path}", roadstead.url));
-    let request = request.bearer_auth(world.admin_token()).header(CONTENT_TYPE, "application/json");
+async fn api(env: &TestEnv, roadstead: &Roadstead, method: Method, path: &str, body: Value) -> Value {
+    let request = env.client.request(method, format!("{}/api/v1/{path}", roadstead.url));
+    let request = request.bearer_auth(env.admin_token()).header(CONTENT_TYPE, "application/json");
     let request = request.header("x-accept-hazards", "all");
     let response = request.body(body.to_string()).send().await.unwrap().error_for_status().unwrap();
     serde_json::from_str(&response.text().await.unwrap()).unwrap_or_default()
 }
 
-fn start_with(world: &ServerFixture, issuer: &Issuer) -> Roadstead {
-    let secret = world.write("oidc.secret", CLIENT_SECRET);
+fn start_with(env: &TestEnv, issuer: &Issuer) -> Roadstead {
+    let secret = env.write("oidc.secret", CLIENT_SECRET);
     let args = ["--oidc-issuer", &issuer.url, "--oidc-client-id", CLIENT_ID, "--oidc-client-secret-file", &secret];
-    Roadstead::start(world.serve(&args))
+    Roadstead::start(env.serve(&args))
 }
 
 fn rule(group: &str, role: &str) -> Value {
@@ -53,13 +53,13 @@ fn rule(group: &str, role: &str) -> Value {
 }
 
 /// A server at which members of `platform` are maintainers.
-async fn with_provider() -> (ServerFixture, Arc<Issuer>, Roadstead) {
-    let (world, issuer) = (ServerFixture::new().await, Issuer::start().await);
-    let roadstead = start_with(&world, &issuer);
+async fn with_provider() -> (TestEnv, Arc<Issuer>, Roadstead) {
+    let (env, issuer) = (TestEnv::new().await, Issuer::start().await);
+    let roadstead = start_with(&env, &issuer);
     let provider = json!({"name": "Company", "kind": "generic", "issuer": issuer.url, "audience": CLIENT_ID});
-    api(&world, &roadstead, Method::POST, "identity_providers", provider).await;
-    api(&world, &roadstead, Method::POST, "claim_rules", rule("platform", "maintainer")).await;
-    (world, issuer, roadstead)
+    api(&env, &roadstead, Method::POST, "identity_providers", provider).await;
+    api(&env, &roadstead, Method::POST, "claim_rules", rule("platform", "maintainer")).await;
+    (env, issuer, roadstead)
 }
 
 fn ada() -> Value {
@@ -68,64 +68,64 @@ fn ada() -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_person_has_the_role_of_the_claim_rule_until_its_claims_change() {
-    let (world, issuer, roadstead) = with_provider().await;
-    let mut visitor = stranger(&world, &roadstead);
-    assert!(visitor.open("/ui/sign-in").await.html.contains("Continue with Company"));
-    let callback = issuer.authorize(&begin(&mut visitor).await, ada());
+    let (env, issuer, roadstead) = with_provider().await;
+    let mut browser = stranger(&env, &roadstead);
+    assert!(browser.open("/ui/sign-in").await.html.contains("Continue with Company"));
+    let callback = issuer.authorize(&begin(&mut browser).await, ada());
 
     // Another process finishes the sign-in, as another gateway behind a load balancer does.
     roadstead.stop();
-    let roadstead = start_with(&world, &issuer);
-    visitor.url.clone_from(&roadstead.url);
-    assert_eq!(follow(visitor.request(Method::GET, &callback), &mut visitor).await, PAGE);
-    assert!(visitor.open(PAGE).await.html.contains("ada@example.com (maintainer)"));
+    let roadstead = start_with(&env, &issuer);
+    browser.url.clone_from(&roadstead.url);
+    assert_eq!(follow(browser.request(Method::GET, &callback), &mut browser).await, PAGE);
+    assert!(browser.open(PAGE).await.html.contains("ada@example.com (maintainer)"));
 
-    api(&world, &roadstead, Method::PUT, "claim_rules/1", rule("platform", "reader")).await;
-    assert!(visitor.open(PAGE).await.html.contains("ada@example.com (reader)"));
-    api(&world, &roadstead, Method::PUT, "claim_rules/1", rule("security", "admin")).await;
-    assert!(visitor.open(PAGE).await.location.starts_with("/ui/sign-in"));
-    api(&world, &roadstead, Method::PUT, "claim_rules/1", rule("platform", "reader")).await;
-    assert!(visitor.open(PAGE).await.location.starts_with("/ui/sign-in"), "the session stays ended");
+    api(&env, &roadstead, Method::PUT, "claim_rules/1", rule("platform", "reader")).await;
+    assert!(browser.open(PAGE).await.html.contains("ada@example.com (reader)"));
+    api(&env, &roadstead, Method::PUT, "claim_rules/1", rule("security", "admin")).await;
+    assert!(browser.open(PAGE).await.location.starts_with("/ui/sign-in"));
+    api(&env, &roadstead, Method::PUT, "claim_rules/1", rule("platform", "reader")).await;
+    assert!(browser.open(PAGE).await.location.starts_with("/ui/sign-in"), "the session stays ended");
 }
 
-async fn person(world: &ServerFixture, issuer: &Issuer, roadstead: &Roadstead, sub: &str) -> Visitor {
-    let mut visitor = stranger(world, roadstead);
+async fn person(env: &TestEnv, issuer: &Issuer, roadstead: &Roadstead, sub: &str) -> Browser {
+    let mut browser = stranger(env, roadstead);
     let claims = json!({"sub": sub, "preferred_username": "ada", "groups": ["platform"]});
-    let callback = issuer.authorize(&begin(&mut visitor).await, claims);
-    follow(visitor.request(Method::GET, &callback), &mut visitor).await;
-    visitor
+    let callback = issuer.authorize(&begin(&mut browser).await, claims);
+    follow(browser.request(Method::GET, &callback), &mut browser).await;
+    browser
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_stays_ended_when_the_change_of_its_provider_is_undone() {
-    let (world, issuer, roadstead) = with_provider().await;
-    let visitor = person(&world, &issuer, &roadstead, "1").await;
+    let (env, issuer, roadstead) = with_provider().await;
+    let browser = person(&env, &issuer, &roadstead, "1").await;
     for (audience, status) in [(CLIENT_ID, 200), ("other", 303), (CLIENT_ID, 303)] {
         let provider = json!({"name": "Renamed", "kind": "generic", "issuer": issuer.url, "audience": audience});
-        api(&world, &roadstead, Method::PUT, "identity_providers/1", provider).await;
-        assert_eq!(visitor.open(PAGE).await.status, status);
+        api(&env, &roadstead, Method::PUT, "identity_providers/1", provider).await;
+        assert_eq!(browser.open(PAGE).await.status, status);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_person_with_the_name_of_another_ends_no_session_of_that_one() {
-    let (world, issuer, roadstead) = with_provider().await;
-    let ada = person(&world, &issuer, &roadstead, "1").await;
+    let (env, issuer, roadstead) = with_provider().await;
+    let ada = person(&env, &issuer, &roadstead, "1").await;
     for _ in 0..33 {
-        person(&world, &issuer, &roadstead, "2").await.send("/ui/sign-out", &[]).await;
+        person(&env, &issuer, &roadstead, "2").await.send("/ui/sign-out", &[]).await;
     }
     assert_eq!(ada.open(PAGE).await.status, 200);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_audit_log_has_each_sign_in_and_tells_people_of_one_name_apart() {
-    let (world, issuer, roadstead) = with_provider().await;
-    person(&world, &issuer, &roadstead, "1").await;
-    person(&world, &issuer, &roadstead, "2").await;
-    Visitor::admin(&world, &roadstead).await;
+    let (env, issuer, roadstead) = with_provider().await;
+    person(&env, &issuer, &roadstead, "1").await;
+    person(&env, &issuer, &roadstead, "2").await;
+    Browser::admin(&env, &roadstead).await;
     // The stop writes all records.
     roadstead.stop();
-    let records = api(&world, &start_with(&world, &issuer), Method::GET, "audit?kind=change", json!({})).await;
+    let records = api(&env, &start_with(&env, &issuer), Method::GET, "audit?kind=change", json!({})).await;
     let sign_ins = records.as_array().unwrap().iter().filter(|record| record["action"] == "sign_in");
     let principals: Vec<_> = sign_ins.map(|record| &record["principal"]).collect();
     let ada = |sub| json!({"kind": "person", "id": null, "name": "ada", "subject": format!("{sub} at {}", issuer.url)});
@@ -135,35 +135,35 @@ async fn the_audit_log_has_each_sign_in_and_tells_people_of_one_name_apart() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_stays_ended_when_its_revoked_token_is_created_again() {
     const TOKEN: &str = "rst_0123456789abcdef0123456789abcdef";
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
     let token = json!({"name": "ci", "group_id": 1, "role": "reader", "token": TOKEN});
-    let created = api(&world, &roadstead, Method::POST, "tokens", token.clone()).await;
-    let visitor = Visitor::sign_in(&world, &roadstead, TOKEN).await;
-    api(&world, &roadstead, Method::DELETE, &format!("tokens/{}", created["id"]), json!({})).await;
-    api(&world, &roadstead, Method::POST, "tokens", token).await;
-    assert_eq!(visitor.open(PAGE).await.status, 303);
+    let created = api(&env, &roadstead, Method::POST, "tokens", token.clone()).await;
+    let browser = Browser::sign_in(&env, &roadstead, TOKEN).await;
+    api(&env, &roadstead, Method::DELETE, &format!("tokens/{}", created["id"]), json!({})).await;
+    api(&env, &roadstead, Method::POST, "tokens", token).await;
+    assert_eq!(browser.open(PAGE).await.status, 303);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_sign_in_says_why() {
-    let (world, issuer, roadstead) = with_provider().await;
-    let mut visitor = stranger(&world, &roadstead);
+    let (env, issuer, roadstead) = with_provider().await;
+    let mut browser = stranger(&env, &roadstead);
     for (claims, headline) in [
         (json!({"groups": ["sales"]}), "Access denied"),
         (json!({"groups": ["platform"], "nonce": "other"}), "Invalid ID token"),
         (json!({"groups": ["platform"], "aud": "other"}), "Invalid ID token"),
     ] {
-        let callback = issuer.authorize(&begin(&mut visitor).await, claims);
-        assert_eq!(visitor.open(&callback).await.headline(), headline);
-        assert_eq!(visitor.open(&callback).await.headline(), "Sign-in rejected");
+        let callback = issuer.authorize(&begin(&mut browser).await, claims);
+        assert_eq!(browser.open(&callback).await.headline(), headline);
+        assert_eq!(browser.open(&callback).await.headline(), "Sign-in rejected");
     }
 
-    let callback = issuer.authorize(&begin(&mut visitor).await, ada());
+    let callback = issuer.authorize(&begin(&mut browser).await, ada());
     let denied = format!("{}&error=access_denied", callback.split_once("&code=").unwrap().0);
-    assert!(visitor.open(&denied).await.html.contains("“access_denied”"));
+    assert!(browser.open(&denied).await.html.contains("“access_denied”"));
 
-    let mut victim = stranger(&world, &roadstead);
+    let mut victim = stranger(&env, &roadstead);
     assert_eq!(victim.open(&callback).await.headline(), "Expired sign-in");
     begin(&mut victim).await;
     assert_eq!(victim.open(&callback).await.headline(), "Expired sign-in");
@@ -172,33 +172,33 @@ async fn a_failed_sign_in_says_why() {
 #[tokio::test(flavor = "multi_thread")]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs the loopback address 127.0.0.2")]
 async fn many_sign_ins_of_one_client_do_not_delay_that_of_another() {
-    let (world, issuer, roadstead) = with_provider().await;
-    let mut attacker = stranger(&world, &roadstead);
+    let (env, issuer, roadstead) = with_provider().await;
+    let mut attacker = stranger(&env, &roadstead);
     let callback = issuer.authorize(&begin(&mut attacker).await, ada());
     let invented = format!("{}&code={UNANSWERED_CODE}", callback.split_once("&code=").unwrap().0);
     let _running: JoinSet<_> = (0..20).map(|_| attacker.request(Method::GET, &invented).send()).collect();
     issuer.unanswered.subscribe().wait_for(|count| *count >= 2).await.unwrap();
 
     let elsewhere = Client::builder().no_proxy().redirect(Policy::none()).local_address(IpAddr::from([127, 0, 0, 2]));
-    let mut visitor = Visitor { client: elsewhere.build().unwrap(), ..stranger(&world, &roadstead) };
-    let callback = issuer.authorize(&begin(&mut visitor).await, ada());
-    assert_eq!(follow(visitor.request(Method::GET, &callback), &mut visitor).await, PAGE);
+    let mut browser = Browser { client: elsewhere.build().unwrap(), ..stranger(&env, &roadstead) };
+    let callback = issuer.authorize(&begin(&mut browser).await, ada());
+    assert_eq!(follow(browser.request(Method::GET, &callback), &mut browser).await, PAGE);
     assert_eq!(*issuer.unanswered.borrow(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn id_tokens_and_tokens_for_pulls_begin_no_session() {
-    let (world, issuer, roadstead) = with_provider().await;
-    let login = api(&world, &roadstead, Method::POST, "login_tokens", json!({})).await;
-    let request = world.client.get(format!("{}/jwt/auth?service=dependency_proxy", roadstead.url));
-    let issued = request.basic_auth("admin", Some(world.admin_token())).send().await.unwrap().text().await.unwrap();
+    let (env, issuer, roadstead) = with_provider().await;
+    let login = api(&env, &roadstead, Method::POST, "login_tokens", json!({})).await;
+    let request = env.client.get(format!("{}/jwt/auth?service=dependency_proxy", roadstead.url));
+    let issued = request.basic_auth("admin", Some(env.admin_token())).send().await.unwrap().text().await.unwrap();
     let issued: Value = serde_json::from_str(&issued).unwrap();
     // A CI job can choose the audience of its ID token.
     let of_a_job = issuer.id_token(&ada());
 
     for token in [login["token"].as_str().unwrap(), issued["token"].as_str().unwrap(), &of_a_job] {
-        assert_eq!(stranger(&world, &roadstead).send("/ui/sign-in", &[("token", token)]).await.status, 403);
-        let whoami = world.client.get(format!("{}/api/v1/whoami", roadstead.url)).bearer_auth(token);
+        assert_eq!(stranger(&env, &roadstead).send("/ui/sign-in", &[("token", token)]).await.status, 403);
+        let whoami = env.client.get(format!("{}/api/v1/whoami", roadstead.url)).bearer_auth(token);
         assert_eq!(whoami.send().await.unwrap().status(), 401);
     }
     roadstead.logged("sign-ins with wrong credentials were refused");
@@ -206,38 +206,38 @@ async fn id_tokens_and_tokens_for_pulls_begin_no_session() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_link_of_the_first_start_signs_in_once() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
     assert_eq!(roadstead.field("Web UI"), format!("{}/ui/", roadstead.url));
     let line = roadstead.printed_line(&format!("  {}/ui/sign-in/once?code=", roadstead.url));
     let link = line.trim().strip_prefix(&roadstead.url).unwrap();
-    let mut visitor = stranger(&world, &roadstead);
-    let opened = |visitor: &Visitor, site: &str| visitor.request(Method::GET, link).header("sec-fetch-site", site);
+    let mut browser = stranger(&env, &roadstead);
+    let opened = |browser: &Browser, site: &str| browser.request(Method::GET, link).header("sec-fetch-site", site);
 
-    assert_eq!(Page::of(opened(&visitor, "cross-site")).await.status, 200, "another site only gets the form");
-    assert_eq!(follow(opened(&visitor, "none"), &mut visitor).await, "/ui/");
-    assert_eq!(visitor.open(PAGE).await.status, 200);
-    assert_eq!(stranger(&world, &roadstead).send(link, &[]).await.headline(), "Expired sign-in link");
+    assert_eq!(Page::of(opened(&browser, "cross-site")).await.status, 200, "another site only gets the form");
+    assert_eq!(follow(opened(&browser, "none"), &mut browser).await, "/ui/");
+    assert_eq!(browser.open(PAGE).await.status, 200);
+    assert_eq!(stranger(&env, &roadstead).send(link, &[]).await.headline(), "Expired sign-in link");
 
     assert!(!roadstead.stop().logged.contains(link.split_once('=').unwrap().1));
-    assert!(!world.start().stop().printed.contains("code="));
+    assert!(!env.start().stop().printed.contains("code="));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_of_the_cookie_is_refused_after_sign_out() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let (visitor, colleague) = (Visitor::admin(&world, &roadstead).await, Visitor::admin(&world, &roadstead).await);
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let (browser, colleague) = (Browser::admin(&env, &roadstead).await, Browser::admin(&env, &roadstead).await);
 
-    assert_eq!(visitor.send("/ui/sign-out", &[]).await.location, "/ui/sign-in");
-    assert!(visitor.open(PAGE).await.location.starts_with("/ui/sign-in"));
+    assert_eq!(browser.send("/ui/sign-out", &[]).await.location, "/ui/sign-in");
+    assert!(browser.open(PAGE).await.location.starts_with("/ui/sign-in"));
     assert_eq!(colleague.open(PAGE).await.status, 200);
 
     roadstead.stop();
-    let roadstead = world.start();
-    for (visitor, status) in [(visitor, 303), (colleague, 200)] {
+    let roadstead = env.start();
+    for (browser, status) in [(browser, 303), (colleague, 200)] {
         assert_eq!(
-            Visitor { url: roadstead.url.clone(), ..visitor }.open(PAGE).await.status,
+            Browser { url: roadstead.url.clone(), ..browser }.open(PAGE).await.status,
             status,
             "after a restart"
         );
@@ -246,37 +246,37 @@ async fn a_copy_of_the_cookie_is_refused_after_sign_out() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_link_of_the_command_line_signs_in_once_also_at_another_process() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let mut command = roadstead_testkit::command(&world.path(""), &["ui", "--url", &roadstead.url]);
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let mut command = roadstead_testkit::command(&env.path(""), &["ui", "--url", &roadstead.url]);
     let printed =
-        String::from_utf8(command.env("ROADSTEAD_TOKEN", world.admin_token()).output().unwrap().stdout).unwrap();
+        String::from_utf8(command.env("ROADSTEAD_TOKEN", env.admin_token()).output().unwrap().stdout).unwrap();
     let link = printed.trim().strip_prefix(&roadstead.url).unwrap();
-    let with_session = Visitor::admin(&world, &roadstead).await;
+    let with_session = Browser::admin(&env, &roadstead).await;
     assert_eq!(with_session.open("/ui/sign-in/link").await.status, 404, "a session cannot prolong itself");
     roadstead.stop();
 
-    let roadstead = world.start();
-    let visitor = stranger(&world, &roadstead);
-    assert!(visitor.open(link).await.html.contains("Sign in as admin"), "a preview does not use the link up");
-    assert_eq!(visitor.send(link, &[]).await.location, "/ui/");
-    assert_eq!(visitor.send(link, &[]).await.headline(), "Expired sign-in link");
+    let roadstead = env.start();
+    let browser = stranger(&env, &roadstead);
+    assert!(browser.open(link).await.html.contains("Sign in as admin"), "a preview does not use the link up");
+    assert_eq!(browser.send(link, &[]).await.location, "/ui/");
+    assert_eq!(browser.send(link, &[]).await.headline(), "Expired sign-in link");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_link_replaces_the_session_of_another_token_only_after_a_question() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
     let link_of = async |token: &str| {
-        let request = world.client.get(format!("{}/ui/sign-in/link", roadstead.url)).header("private-token", token);
+        let request = env.client.get(format!("{}/ui/sign-in/link", roadstead.url)).header("private-token", token);
         request.send().await.unwrap().text().await.unwrap().trim_matches('"').to_owned()
     };
     let other = json!({ "name": "mallory", "role": "maintainer", "group_id": 1 });
-    let other = api(&world, &roadstead, Method::POST, "tokens", other).await;
-    let admin = Visitor::admin(&world, &roadstead).await;
+    let other = api(&env, &roadstead, Method::POST, "tokens", other).await;
+    let admin = Browser::admin(&env, &roadstead).await;
     let open = async |link: String| Page::of(admin.request(Method::GET, &link).header("sec-fetch-site", "none")).await;
 
     let question = open(link_of(other["token"].as_str().unwrap()).await).await;
     assert!(question.html.contains("Sign in as mallory") && question.html.contains("ends your session as admin"));
-    assert_eq!(open(link_of(&world.admin_token()).await).await.location, "/ui/");
+    assert_eq!(open(link_of(&env.admin_token()).await).await.location, "/ui/");
 }

@@ -4,8 +4,8 @@ use axum::Router;
 use axum::routing::post;
 use tokio::net::TcpListener;
 
-use super::browser::Visitor;
-use crate::test_env::ServerFixture;
+use super::browser::Browser;
+use crate::test_env::TestEnv;
 
 const TEAMS: &str = "/ui/settings/teams";
 const TEAM_FORM: &str = "/ui/settings/teams/form";
@@ -23,9 +23,9 @@ async fn start_receiver() -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_team_is_created_and_edited_but_never_replaced_or_emptied_by_mistake() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
     assert!(admin.open(TEAMS).await.html.contains("No teams yet"));
     assert!(admin.open(TEAM_FORM).await.html.contains(r#"value="token:admin">"#));
 
@@ -45,9 +45,9 @@ async fn a_team_is_created_and_edited_but_never_replaced_or_emptied_by_mistake()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn deleting_a_team_warns_about_the_webhooks_and_rules_that_name_it() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let maintainer = Visitor::with_role(&world, &roadstead, "maintainer").await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let maintainer = Browser::with_role(&env, &roadstead, "maintainer").await;
     maintainer.send(TEAM_FORM, &[("name", "shop"), ("members", "acme/web")]).await;
     for (name, team) in [("shop-chat", "shop"), ("data-chat", "data")] {
         maintainer.send(WEBHOOK_FORM, &[("name", name), ("address", "http://127.0.0.1:1/"), ("team", team)]).await;
@@ -68,9 +68,9 @@ async fn deleting_a_team_warns_about_the_webhooks_and_rules_that_name_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_webhook_keeps_its_secret_url_when_it_is_edited() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let maintainer = Visitor::with_role(&world, &roadstead, "maintainer").await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let maintainer = Browser::with_role(&env, &roadstead, "maintainer").await;
     let address = start_receiver().await;
     let [edit, test, delete] = ["form", "test", "delete"].map(|action| format!("{WEBHOOKS}/{action}?name=chat"));
 
@@ -98,9 +98,9 @@ async fn a_webhook_keeps_its_secret_url_when_it_is_edited() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reader_sees_teams_but_no_webhooks_and_changes_neither() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let reader = Visitor::with_role(&world, &roadstead, "reader").await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let reader = Browser::with_role(&env, &roadstead, "reader").await;
 
     let teams = reader.open(TEAMS).await;
     assert_eq!(teams.headline(), "Teams");

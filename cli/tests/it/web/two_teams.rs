@@ -8,36 +8,36 @@ use roadstead_synthetic::registry::{Auth, Config, Credentials, Upstream};
 use roadstead_testkit::{Roadstead, command, eventually};
 use serde_json::Value;
 
-use super::browser::{Page, Visitor};
-use crate::test_env::{REPOSITORY, ServerFixture, TAG};
+use super::browser::{Browser, Page};
+use crate::test_env::{REPOSITORY, TAG, TestEnv};
 
 /// Registry 1 asks `local` and the hardened `dhi`. Registry 2 belongs to the group `shop`, and asks `local` too. Both have pulled
 /// `library/demo:1`. Only the first has pulled `library/old:1`, which `local` denies by now.
 struct Installation {
     roadstead: Roadstead,
-    world: ServerFixture,
+    env: TestEnv,
     hardened: Upstream,
-    admin: Visitor,
+    admin: Browser,
 }
 
 impl Installation {
     async fn new() -> Self {
-        let world = ServerFixture::new().await;
-        world.upstream.push("library/old", TAG, &world.image);
+        let env = TestEnv::new().await;
+        env.upstream.push("library/old", TAG, &env.image);
         let hardened = Upstream::start(Config::default()).await.unwrap();
-        hardened.push("demo", "1-debian13", &world.image);
-        let roadstead = world.start();
-        let admin = Visitor::admin(&world, &roadstead).await;
-        let site = Self { roadstead, world, hardened, admin };
+        hardened.push("demo", "1-debian13", &env.image);
+        let roadstead = env.start();
+        let admin = Browser::admin(&env, &roadstead).await;
+        let site = Self { roadstead, env, hardened, admin };
         site.run(&format!("upstream add dhi {} --registry 1 --hardened true", site.hardened.url()));
         let group = site.admin.send("/ui/settings/groups", &[("path", "shop"), ("registry", "default")]).await;
         assert_eq!(group.location, "/ui/registries/2", "a new group has a registry");
         site.run("upstream link local --registry 2");
 
-        site.world.pull(&site.roadstead, TAG).await;
+        site.env.pull(&site.roadstead, TAG).await;
         site.pull_manifest(1, "library/old", &site.token("ci", "default", "reader")).await;
         site.pull_manifest(2, REPOSITORY, &site.token("checkout", "shop", "reader")).await;
-        site.world.until_recorded(&site.roadstead).await;
+        site.env.until_recorded(&site.roadstead).await;
         site.admin.send("/ui/upstreams/1/filters", &[("filter", "deny library/old"), ("confirmed", "yes")]).await;
         until_it_shows(&site.admin, "/ui/adoption", "checkout (token)").await;
         site
@@ -49,8 +49,8 @@ impl Installation {
     }
 
     fn run_with(&self, arguments: &[&str]) -> String {
-        let mut command = command(&self.world.path(""), arguments);
-        command.env("ROADSTEAD_URL", &self.roadstead.url).env("ROADSTEAD_TOKEN", self.world.admin_token());
+        let mut command = command(&self.env.path(""), arguments);
+        command.env("ROADSTEAD_URL", &self.roadstead.url).env("ROADSTEAD_TOKEN", self.env.admin_token());
         let output = command.output().unwrap();
         assert!(output.status.success(), "{arguments:?}: {output:?}");
         String::from_utf8(output.stdout).unwrap()
@@ -61,31 +61,31 @@ impl Installation {
         serde_json::from_str::<Value>(&created).unwrap()["token"].as_str().unwrap().to_owned()
     }
 
-    async fn member(&self, group: &str, role: &str) -> Visitor {
-        Visitor::sign_in(&self.world, &self.roadstead, &self.token(&format!("{group}-{role}"), group, role)).await
+    async fn member(&self, group: &str, role: &str) -> Browser {
+        Browser::sign_in(&self.env, &self.roadstead, &self.token(&format!("{group}-{role}"), group, role)).await
     }
 
     async fn pull_manifest(&self, registry: u64, repository: &str, token: &str) {
         let url =
             format!("{}/v2/virtual_registries/container/{registry}/{repository}/manifests/{TAG}", self.roadstead.url);
-        let response = self.world.client.get(url).bearer_auth(token).send().await.unwrap();
+        let response = self.env.client.get(url).bearer_auth(token).send().await.unwrap();
         response.error_for_status().unwrap().bytes().await.unwrap();
     }
 }
 
-async fn until_it_shows(visitor: &Visitor, target: &str, text: &str) {
-    eventually(&format!("{target} shows {text}"), async || visitor.open(target).await.html.contains(text)).await;
+async fn until_it_shows(browser: &Browser, target: &str, text: &str) {
+    eventually(&format!("{target} shows {text}"), async || browser.open(target).await.html.contains(text)).await;
 }
 
 /// Every page that links lead to from the overview, with its address. Of the addresses with one path, only the first is opened.
-async fn linked_pages(visitor: &Visitor) -> Vec<(String, Page)> {
+async fn linked_pages(browser: &Browser) -> Vec<(String, Page)> {
     let mut targets = vec!["/ui/".to_owned()];
     let mut paths = HashSet::new();
     let mut pages = Vec::new();
     while let Some(target) = targets.pop() {
         let path = target.split(['?', '#']).next().unwrap();
         if path.starts_with("/ui/") && paths.insert(path.to_owned()) {
-            let page = visitor.open(&target).await;
+            let page = browser.open(&target).await;
             let links = page.html.split("href=\"").skip(1).filter_map(|rest| rest.split('"').next());
             targets.extend(links.map(|link| link.replace("&#38;", "&")).chain([page.location.clone()]));
             pages.push((target, page));
@@ -125,7 +125,7 @@ async fn the_second_team_sees_its_own_pulls_from_the_shared_upstream_and_no_othe
     let list = shop.open("/ui/images").await;
     assert!(list.html.contains("Your group pulled 1 image from shared upstreams"), "{}", list.html);
     assert!(list.html.contains("<b>demo</b>:1") && !list.html.contains("<b>old</b>"), "{}", list.html);
-    let name = site.world.full_name("library/demo:1");
+    let name = site.env.full_name("library/demo:1");
     assert_eq!(shop.open("/ui/search?q=demo").await.location, format!("/ui/images/{name}?registry=2"));
     let headline = shop.open("/ui/images/library/demo").await.headline();
     assert_eq!(headline, format!("{name} Serving"));
@@ -167,13 +167,13 @@ async fn a_denied_image_has_no_pull_command_and_an_allowed_one_has_its_platforms
     assert!(denied.html.contains("is denied by a filter of “local”."), "{}", denied.html);
     assert!(!denied.html.contains("Download now") && !denied.html.contains("docker pull"), "{}", denied.html);
 
-    site.world.upstream.push(REPOSITORY, "2", &Index::new(Form::Oci, vec![site.world.image.clone()]));
+    site.env.upstream.push(REPOSITORY, "2", &Index::new(Form::Oci, vec![site.env.image.clone()]));
     site.run("image warm library/demo:2");
     let allowed = "/ui/images/library/demo:1?registry=1";
     until_it_shows(&site.admin, allowed, "amd64</td><td class=\"n\">1.05\u{a0}MB").await;
     assert!(site.admin.open(allowed).await.html.contains("podman pull --tls-verify=false"));
 
-    let name = site.world.full_name(REPOSITORY);
+    let name = site.env.full_name(REPOSITORY);
     let of_team = format!("deny {name}:1 for data");
     site.run_with(&["rule", "add", &of_team, "--yes"]);
     until_it_shows(&site.admin, allowed, &format!("applies to some teams: “{of_team}”")).await;
@@ -187,7 +187,7 @@ async fn a_denied_image_has_no_pull_command_and_an_allowed_one_has_its_platforms
 #[tokio::test(flavor = "multi_thread")]
 async fn the_list_links_an_image_of_a_shared_upstream_by_its_full_name() {
     let site = Installation::new().await;
-    site.hardened.push("tool", TAG, &site.world.image);
+    site.hardened.push("tool", TAG, &site.env.image);
     site.run("upstream update dhi --stands-for dhi.io --host-only true");
     site.run("upstream link dhi --registry 2");
     site.pull_manifest(2, "dhi.io/tool", &site.token("build", "shop", "reader")).await;
@@ -203,23 +203,23 @@ async fn an_upstream_that_is_added_with_a_refused_password_is_a_problem_of_its_g
     let auth = Auth::Basic(Credentials::new("robot", "right"));
     let private = Upstream::start(Config { auth, ..Config::default() }).await.unwrap();
     let url = private.url();
-    let add = async |visitor: &Visitor, action| {
+    let add = async |browser: &Browser, action| {
         let times = [("cache_validity_seconds", "60"), ("stale_if_error_seconds", "60")];
         let fields = [("name", "own"), ("url", &url), ("username", "robot"), ("password", "wrong"), ("action", action)];
-        visitor.send("/ui/registries/2/add", &[&fields[..], &times[..]].concat()).await.html
+        browser.send("/ui/registries/2/add", &[&fields[..], &times[..]].concat()).await.html
     };
     let maintainer = site.member("shop", "maintainer").await;
     let reader = site.member("shop", "reader").await;
     let other_group = site.member("default", "reader").await;
-    for (visitor, sees_address) in [(&site.admin, true), (&maintainer, false)] {
-        let test = add(visitor, "test").await;
+    for (browser, sees_address) in [(&site.admin, true), (&maintainer, false)] {
+        let test = add(browser, "test").await;
         assert!(test.contains("/v2/ responded in"), "{test}");
         assert_eq!(test.contains("<p>to 127.0.0.1</p>"), sees_address);
     }
 
     add(&maintainer, "force").await;
-    for (visitor, advice) in [(&maintainer, "Replace the password"), (&reader, "Tell a maintainer of your group.")] {
-        let overview = visitor.open("/ui/").await;
+    for (browser, advice) in [(&maintainer, "Replace the password"), (&reader, "Tell a maintainer of your group.")] {
+        let overview = browser.open("/ui/").await;
         assert_eq!(overview.headline(), "Overview Needs attention");
         assert!(overview.html.contains("Upstream <code>own</code> refuses its credentials."), "{}", overview.html);
         assert!(overview.html.contains(advice), "{}", overview.html);

@@ -2,8 +2,8 @@
 
 use roadstead_synthetic::registry::{Auth, Credentials, Fault, TokenAuth};
 
-use super::browser::Visitor;
-use crate::test_env::{ServerFixture, TAG};
+use super::browser::Browser;
+use crate::test_env::{TAG, TestEnv};
 use roadstead_testkit::TIMEOUT;
 
 /// The fields that the form of an upstream always has, and the button that skips the test.
@@ -18,14 +18,14 @@ const SETTINGS: [(&str, &str); 6] = [
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pull_limit_that_runs_low_is_a_problem_on_the_overview() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
     assert!(!admin.open("/ui/upstreams").await.html.contains("Pulls left"));
 
     let headers = [("ratelimit-limit", "200;w=21600"), ("ratelimit-remaining", "38;w=21600")];
-    world.upstream.set_faults(headers.map(|(name, value)| Fault::header(name, value).on_manifests()));
-    world.pull(&roadstead, TAG).await;
+    env.upstream.set_faults(headers.map(|(name, value)| Fault::header(name, value).on_manifests()));
+    env.pull(&roadstead, TAG).await;
 
     let overview = admin.open("/ui/").await.html;
     assert!(overview.contains("Upstream <code>local</code> allows only 38 more pulls"), "{overview}");
@@ -38,9 +38,9 @@ async fn a_pull_limit_that_runs_low_is_a_problem_on_the_overview() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_form_asks_what_a_common_registry_needs() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
     let form = async |kind| admin.open(&format!("/ui/registries/1/add?kind={kind}")).await.html;
     assert!(form("ecr").await.contains("Secret access key"));
     assert!(!form("mcr").await.contains("field-username"));
@@ -48,11 +48,11 @@ async fn the_form_asks_what_a_common_registry_needs() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_test_of_plain_http_claims_no_valid_certificate() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
 
-    let url = world.upstream.url();
+    let url = env.upstream.url();
     let page = admin.send("/ui/registries/1/add", &[("name", "plain"), ("url", &url), ("action", "test")]).await;
     assert_eq!(page.headline(), "New upstream Test passed");
     assert!(page.html.contains("Registry API found") && !page.html.contains("Certificate is valid"), "{}", page.html);
@@ -60,12 +60,12 @@ async fn the_test_of_plain_http_claims_no_valid_certificate() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_of_a_failed_pull_draws_when_the_failures_began() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
-    world.upstream.set_faults([Fault::status(503, "UNAVAILABLE").on_manifests()]);
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
+    env.upstream.set_faults([Fault::status(503, "UNAVAILABLE").on_manifests()]);
     for tag in ["2", "3"] {
-        assert!(world.get(&roadstead, &format!("manifests/{tag}")).await.status().is_server_error());
+        assert!(env.get(&roadstead, &format!("manifests/{tag}")).await.status().is_server_error());
     }
 
     let drawn = async {
@@ -77,19 +77,14 @@ async fn the_page_of_a_failed_pull_draws_when_the_failures_began() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pasted_key_keeps_its_lines_and_goes_to_a_token_host_only_if_it_is_typed() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
     let key = "{\n\"}".repeat(4096);
     let credentials = Some(Credentials::new("me", &key));
     let realm_host = Some("localhost".to_owned());
-    world.upstream.set_auth(Auth::Token(TokenAuth {
-        credentials,
-        realm_host,
-        anonymous: false,
-        ..TokenAuth::default()
-    }));
-    let url = world.upstream.url();
+    env.upstream.set_auth(Auth::Token(TokenAuth { credentials, realm_host, anonymous: false, ..TokenAuth::default() }));
+    let url = env.upstream.url();
     let save = async |token_host: &str, password: &str| {
         let times = [("cache_validity_seconds", "60"), ("stale_if_error_seconds", "60"), ("action", "save")];
         let fields =
@@ -107,10 +102,10 @@ async fn a_pasted_key_keeps_its_lines_and_goes_to_a_token_host_only_if_it_is_typ
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_form_opens_an_account_to_anonymous_clients_unasked() {
-    let world = ServerFixture::new().await;
-    let roadstead = world.start();
-    let admin = Visitor::admin(&world, &roadstead).await;
-    let (url, warning) = (world.upstream.url() + "/paid", "could then pull, without a token");
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
+    let (url, warning) = (env.upstream.url() + "/paid", "could then pull, without a token");
     let open = [("name", "default"), ("official_images", "true"), ("anonymous_pull", "true")];
     assert_eq!(admin.send("/ui/registries/1/edit", &open).await.status, 303, "it has no account yet");
 

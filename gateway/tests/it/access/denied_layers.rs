@@ -7,7 +7,7 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 use serde_json::{Value, json};
 
-use crate::support::api::ManagementWorld;
+use crate::support::api::ApiFixture;
 use crate::support::gateway::{GatewayFixture, blob, manifest, read};
 
 const SECRET: &str = "secret/app";
@@ -25,85 +25,85 @@ fn deny_to_guests() -> Value {
 }
 
 /// Gives a group these rules, and pushes one image to all three repositories.
-async fn with_rules(mut office: ManagementWorld, group: u64, rules: Value) -> (GatewayFixture, Image) {
-    let changed = office.admin().patch(&format!("/api/v1/groups/{group}/rules"), json!({ "add": rules })).await;
+async fn with_rules(mut api: ApiFixture, group: u64, rules: Value) -> (GatewayFixture, Image) {
+    let changed = api.admin().patch(&format!("/api/v1/groups/{group}/rules"), json!({ "add": rules })).await;
     assert_eq!(changed.status, 200, "{changed:?}");
     // A gateway starts with the current configuration.
-    office.world.restart().await;
+    api.gateway.restart().await;
 
     let image = Image::builder(1).layers(&[500_000]).build();
     for repository in [SECRET, HONEST, FORGED] {
-        office.world.upstream().push(repository, "x", &image);
+        api.gateway.upstream().push(repository, "x", &image);
     }
-    office.world.upstream().set_faults([forgery()]);
-    (office.world, image)
+    api.gateway.upstream().set_faults([forgery()]);
+    (api.gateway, image)
 }
 
 async fn with_denied_image() -> (GatewayFixture, Image) {
-    with_rules(ManagementWorld::open().await, 1, json!([deny_to_guests()])).await
+    with_rules(ApiFixture::open().await, 1, json!([deny_to_guests()])).await
 }
 
 /// Pulls the image's layer from the secret repository, and returns its digest.
-async fn store_layer<'a>(world: &GatewayFixture, image: &'a Image) -> &'a str {
+async fn store_layer<'a>(gateway: &GatewayFixture, image: &'a Image) -> &'a str {
     let layer = image.layers()[0].digest();
-    assert_eq!(world.get(&blob(SECRET, layer)).await.digest(), layer);
-    world.settle(layer).await;
+    assert_eq!(gateway.get(&blob(SECRET, layer)).await.digest(), layer);
+    gateway.settle(layer).await;
     layer
 }
 
 #[tokio::test]
 async fn another_repository_must_deliver_a_stored_layer_itself() {
-    let (world, image) = with_denied_image().await;
-    let layer = store_layer(&world, &image).await;
+    let (gateway, image) = with_denied_image().await;
+    let layer = store_layer(&gateway, &image).await;
 
-    assert_eq!(world.get(&blob(FORGED, layer)).await.status, 404);
-    assert_eq!(world.get(&blob(HONEST, layer)).await.digest(), layer);
+    assert_eq!(gateway.get(&blob(FORGED, layer)).await.status, 404);
+    assert_eq!(gateway.get(&blob(HONEST, layer)).await.digest(), layer);
 }
 
 #[tokio::test]
 async fn another_repository_cannot_read_a_running_download_at_any_gateway() {
-    let (world, image) = with_denied_image().await;
-    let second = world.second_gateway().await;
+    let (gateway, image) = with_denied_image().await;
+    let second = gateway.second_gateway().await;
     let layer = image.layers()[0].digest();
     let hang = Fault::new(Effect::Hang { after: 100_000 }).on(Kind::BlobGet).in_repository(SECRET);
-    world.upstream().set_faults([forgery(), hang]);
-    let running = world.begin(&blob(SECRET, layer)).await;
+    gateway.upstream().set_faults([forgery(), hang]);
+    let running = gateway.begin(&blob(SECRET, layer)).await;
 
     let path = blob(FORGED, layer);
-    for url in [world.url(&path), second.url(&path)] {
-        let response = world.send(reqwest::Method::GET, &url, &[]).await.unwrap();
+    for url in [gateway.url(&path), second.url(&path)] {
+        let response = gateway.send(reqwest::Method::GET, &url, &[]).await.unwrap();
         assert_eq!(response.status(), 404, "{url}");
     }
 
-    world.upstream().release();
+    gateway.upstream().release();
     read(running).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_prefetch_does_not_reuse_a_denied_layer() {
-    let (world, image) = with_denied_image().await;
-    let world = world.prefetching(1).await;
-    let layer = store_layer(&world, &image).await;
-    assert_eq!(world.get(&manifest(FORGED, "x")).await.status, 200);
+    let (gateway, image) = with_denied_image().await;
+    let gateway = gateway.prefetching(1).await;
+    let layer = store_layer(&gateway, &image).await;
+    assert_eq!(gateway.get(&manifest(FORGED, "x")).await.status, 200);
 
     // Prefetches run in order, so the forged image is done once a later one is stored.
     let later = Image::builder(2).layers(&[1000]).build();
-    world.upstream().push("later/app", "x", &later);
-    world.get(&manifest("later/app", "x")).await;
-    world.settle(later.layers()[0].digest()).await;
+    gateway.upstream().push("later/app", "x", &later);
+    gateway.get(&manifest("later/app", "x")).await;
+    gateway.settle(later.layers()[0].digest()).await;
 
-    assert_eq!(world.get(&blob(FORGED, layer)).await.status, 404);
+    assert_eq!(gateway.get(&blob(FORGED, layer)).await.status, 404);
 }
 
 #[tokio::test]
 async fn the_rules_of_another_group_with_the_same_account_prevent_reuse() {
-    let office = ManagementWorld::open().await;
-    let twin = json!({ "name": "twin", "url": office.world.upstream().url() });
-    assert_eq!(office.admin().post("/api/v1/registries/2/upstreams", twin).await.status, 201);
-    let (world, image) = with_rules(office, 2, json!([deny_to_guests()])).await;
-    let layer = store_layer(&world, &image).await;
+    let api = ApiFixture::open().await;
+    let twin = json!({ "name": "twin", "url": api.gateway.upstream().url() });
+    assert_eq!(api.admin().post("/api/v1/registries/2/upstreams", twin).await.status, 201);
+    let (gateway, image) = with_rules(api, 2, json!([deny_to_guests()])).await;
+    let layer = store_layer(&gateway, &image).await;
 
-    assert_eq!(world.get(&blob(FORGED, layer)).await.status, 404);
+    assert_eq!(gateway.get(&blob(FORGED, layer)).await.status, 404);
 }
 
 #[tokio::test]
@@ -117,10 +117,10 @@ async fn a_layer_is_reused_only_if_it_is_always_allowed_to_everyone() {
         (json!([deny_to_guests(), { "effect": "allow", "image": name, "until": "2100-01-01" }]), 2),
         (json!([{ "effect": "deny", "image": name, "from": "2100-01-01" }]), 2),
     ] {
-        let (world, image) = with_rules(ManagementWorld::open().await, 1, rules.clone()).await;
-        let layer = store_layer(&world, &image).await;
+        let (gateway, image) = with_rules(ApiFixture::open().await, 1, rules.clone()).await;
+        let layer = store_layer(&gateway, &image).await;
 
-        assert_eq!(world.get(&blob(HONEST, layer)).await.digest(), layer);
-        assert_eq!(world.upstream().counters().blob_gets(layer), downloads, "{rules}");
+        assert_eq!(gateway.get(&blob(HONEST, layer)).await.digest(), layer);
+        assert_eq!(gateway.upstream().counters().blob_gets(layer), downloads, "{rules}");
     }
 }

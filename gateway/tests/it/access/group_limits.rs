@@ -14,7 +14,7 @@ use roadstead_synthetic::registry::{Effect, Fault, Kind};
 use serde_json::{Value, json};
 use tracing::{Event, Metadata, Subscriber, span};
 
-use crate::support::api::{ManagementWorld, of_group, v4};
+use crate::support::api::{ApiFixture, of_group, v4};
 use crate::support::gateway::{GatewayFixture, eventually, pause_time};
 
 const REGISTRY: &str = "/api/v1/registries/1";
@@ -22,8 +22,8 @@ const RULES: &str = "/api/v1/groups/1/rules";
 const WARM_UP: &str = "/api/v1/registries/1/warm_up";
 
 /// The audit log has its smallest daily limit, 2 MiB.
-async fn with_small_log() -> ManagementWorld {
-    ManagementWorld::over(GatewayFixture::with_budget(100_000_000).await).await
+async fn with_small_log() -> ApiFixture {
+    ApiFixture::over(GatewayFixture::with_budget(100_000_000).await).await
 }
 
 /// Ten rules of 2 kB, which differ from those of other rounds.
@@ -34,9 +34,9 @@ fn long_rules(effect: &str, round: u32) -> Value {
 }
 
 /// The newest hundred change records, the newest first.
-async fn changes(office: &mut ManagementWorld) -> Vec<Value> {
-    office.world.restart().await;
-    office.admin().get("/api/v1/audit?kind=change&per_page=100").await.body.as_array().unwrap().clone()
+async fn changes(api: &mut ApiFixture) -> Vec<Value> {
+    api.gateway.restart().await;
+    api.admin().get("/api/v1/audit?kind=change&per_page=100").await.body.as_array().unwrap().clone()
 }
 
 fn new_values<'a>(records: &'a [Value], field: &str) -> Vec<&'a str> {
@@ -46,35 +46,35 @@ fn new_values<'a>(records: &'a [Value], field: &str) -> Vec<&'a str> {
 
 #[tokio::test]
 async fn the_rules_of_a_record_are_cut() {
-    let mut office = ManagementWorld::open().await;
-    office.maintainer().patch(RULES, long_rules("deny", 0)).await;
-    let records = changes(&mut office).await;
+    let mut api = ApiFixture::open().await;
+    api.maintainer().patch(RULES, long_rules("deny", 0)).await;
+    let records = changes(&mut api).await;
     assert_eq!(records[0]["rules"]["added"][0].as_str().unwrap().chars().count(), 1024 + 1);
 }
 
 #[tokio::test]
 async fn other_rules_in_the_same_change_hide_no_rule_that_decides_access() {
-    let mut office = ManagementWorld::open().await;
+    let mut api = ApiFixture::open().await;
     let deny = |number| json!({ "effect": "deny", "image": format!("a.example/{number}") });
     let rules: Vec<_> = (0..12).map(deny).collect();
-    office.maintainer().patch(RULES, json!({ "rules": rules })).await;
-    office.maintainer().patch(RULES, long_rules("warn", 0)).await;
-    assert_eq!(changes(&mut office).await[0]["rules"]["removed"][11], "deny a.example/11");
+    api.maintainer().patch(RULES, json!({ "rules": rules })).await;
+    api.maintainer().patch(RULES, long_rules("warn", 0)).await;
+    assert_eq!(changes(&mut api).await[0]["rules"]["removed"][11], "deny a.example/11");
 }
 
 #[tokio::test]
 async fn changes_of_access_keep_their_values_after_a_flood_of_other_changes() {
-    let mut office = with_small_log().await;
+    let mut api = with_small_log().await;
     for round in 0..60 {
-        assert_eq!(office.maintainer().patch(RULES, long_rules("warn", round)).await.status, 200);
+        assert_eq!(api.maintainer().patch(RULES, long_rules("warn", round)).await.status, 200);
     }
     for is_open in [true, false].repeat(12) {
-        office.maintainer().patch(REGISTRY, json!({ "anonymous_pull": is_open })).await;
+        api.maintainer().patch(REGISTRY, json!({ "anonymous_pull": is_open })).await;
     }
-    office.maintainer().patch("/api/v1/upstreams/1", json!({ "username": "me", "password": "secret" })).await;
-    office.maintainer().patch(RULES, json!({ "add": [{ "effect": "deny", "image": "**/a" }] })).await;
+    api.maintainer().patch("/api/v1/upstreams/1", json!({ "username": "me", "password": "secret" })).await;
+    api.maintainer().patch(RULES, json!({ "add": [{ "effect": "deny", "image": "**/a" }] })).await;
 
-    let records = changes(&mut office).await;
+    let records = changes(&mut api).await;
     assert!(records.iter().any(|record| record["object"]["name"] == "*"), "the flood is summarised");
     assert_eq!(new_values(&records, "anonymous_pull").len(), 24);
     assert_eq!(new_values(&records, "username"), ["me"]);
@@ -84,45 +84,45 @@ async fn changes_of_access_keep_their_values_after_a_flood_of_other_changes() {
 
 #[tokio::test]
 async fn a_group_that_has_used_its_part_of_the_log_is_refused_and_others_are_not() {
-    let office = with_small_log().await;
+    let api = with_small_log().await;
     let mut round = 0;
-    while office.maintainer().patch(RULES, long_rules("deny", round)).await.status == 200 {
+    while api.maintainer().patch(RULES, long_rules("deny", round)).await.status == 200 {
         round += 1;
         assert!(round < 60, "the changes are not limited");
     }
-    let refused = office.maintainer().patch(RULES, long_rules("deny", round)).await;
+    let refused = api.maintainer().patch(RULES, long_rules("deny", round)).await;
     assert!(refused.body.to_string().contains("too many changes today"), "{refused:?}");
-    assert_eq!(office.maintainer().patch(REGISTRY, json!({ "anonymous_pull": true })).await.status, 200);
-    assert_eq!(office.admin().patch(RULES, long_rules("deny", round)).await.status, 200);
-    assert_eq!(office.other_maintainer().patch("/api/v1/groups/2/rules", long_rules("deny", 0)).await.status, 200);
-    office.world.clock.advance(std::time::Duration::from_secs(24 * 3600));
-    eventually("the gateway has heard from the metadata", async || office.reader().get(REGISTRY).await.status == 200)
+    assert_eq!(api.maintainer().patch(REGISTRY, json!({ "anonymous_pull": true })).await.status, 200);
+    assert_eq!(api.admin().patch(RULES, long_rules("deny", round)).await.status, 200);
+    assert_eq!(api.other_maintainer().patch("/api/v1/groups/2/rules", long_rules("deny", 0)).await.status, 200);
+    api.gateway.clock.advance(std::time::Duration::from_secs(24 * 3600));
+    eventually("the gateway has heard from the metadata", async || api.reader().get(REGISTRY).await.status == 200)
         .await;
-    assert_eq!(office.maintainer().patch(RULES, long_rules("deny", 0)).await.status, 200);
+    assert_eq!(api.maintainer().patch(RULES, long_rules("deny", 0)).await.status, 200);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn concurrent_changes_do_not_hide_the_values_of_each_other() {
-    let mut office = ManagementWorld::open().await;
+    let mut api = ApiFixture::open().await;
     let path = v4("registries/1");
-    join_all((0..100).map(|number| office.maintainer().patch(&path, json!({ "name": format!("n{number}") })))).await;
-    let records = changes(&mut office).await;
+    join_all((0..100).map(|number| api.maintainer().patch(&path, json!({ "name": format!("n{number}") })))).await;
+    let records = changes(&mut api).await;
     assert_eq!(BTreeSet::from_iter(new_values(&records, "name")).len(), 100);
 }
 
 #[tokio::test]
 async fn a_record_tells_upstreams_of_the_same_name_apart() {
-    let mut office = ManagementWorld::open().await;
+    let mut api = ApiFixture::open().await;
     let twin = json!({ "group_id": 1, "name": "second", "url": "http://127.0.0.1:1" });
-    let twin = office.maintainer().post("/api/v1/upstreams", twin).await.id();
-    office.maintainer().patch(&v4(&format!("upstreams/{twin}")), json!({ "name": "first" })).await;
-    office.maintainer().put(&format!("{REGISTRY}/upstreams"), json!({ "upstream_ids": [twin] })).await;
-    assert_eq!(new_values(&changes(&mut office).await, "upstreams"), ["first (2)"]);
+    let twin = api.maintainer().post("/api/v1/upstreams", twin).await.id();
+    api.maintainer().patch(&v4(&format!("upstreams/{twin}")), json!({ "name": "first" })).await;
+    api.maintainer().put(&format!("{REGISTRY}/upstreams"), json!({ "upstream_ids": [twin] })).await;
+    assert_eq!(new_values(&changes(&mut api).await, "upstreams"), ["first (2)"]);
 }
 
 /// The number of registries of a group that have the result of a scheduled warm-up.
-async fn warmed_registries(office: &ManagementWorld, group: u64) -> usize {
-    let registries = office.world.configuration().await.registries;
+async fn warmed_registries(api: &ApiFixture, group: u64) -> usize {
+    let registries = api.gateway.configuration().await.registries;
     let of_group = registries.iter().filter(|registry| registry.group == GroupId(group));
     of_group.filter_map(|registry| registry.warm_up.as_ref()?.last_run.as_ref()).count()
 }
@@ -130,30 +130,30 @@ async fn warmed_registries(office: &ManagementWorld, group: u64) -> usize {
 #[tokio::test]
 async fn the_scheduled_warm_ups_of_a_group_take_turns() {
     pause_time();
-    let mut office = ManagementWorld::open().await;
+    let mut api = ApiFixture::open().await;
     let images = json!({ "images": ["a/b:1"] });
     for number in 0..24 {
         let id =
-            office.maintainer().post(&of_group("1", "registries"), json!({ "name": format!("r{number}") })).await.id();
-        office.maintainer().put(&format!("/api/v1/registries/{id}/warm_up"), images.clone()).await;
+            api.maintainer().post(&of_group("1", "registries"), json!({ "name": format!("r{number}") })).await.id();
+        api.maintainer().put(&format!("/api/v1/registries/{id}/warm_up"), images.clone()).await;
     }
-    office.other_maintainer().put("/api/v1/registries/2/warm_up", images).await;
+    api.other_maintainer().put("/api/v1/registries/2/warm_up", images).await;
     // All lists are then due at the same time.
-    office.world.restart().await;
-    eventually("the other group has its result", async || warmed_registries(&office, 2).await == 1).await;
-    assert!(warmed_registries(&office, 1).await <= 12);
-    eventually("each registry has had its turn", async || warmed_registries(&office, 1).await == 24).await;
+    api.gateway.restart().await;
+    eventually("the other group has its result", async || warmed_registries(&api, 2).await == 1).await;
+    assert!(warmed_registries(&api, 1).await <= 12);
+    eventually("each registry has had its turn", async || warmed_registries(&api, 1).await == 24).await;
 }
 
 #[tokio::test]
 async fn the_failures_of_a_scheduled_warm_up_do_not_exceed_the_size_of_the_configuration() {
     pause_time();
-    let mut office = ManagementWorld::open().await;
-    office.maintainer().put(WARM_UP, json!({ "images": ["team/none:1"] })).await;
-    office.world.limits.configuration_per_group = 100;
-    office.world.restart().await;
-    eventually("the run ends", async || warmed_registries(&office, 1).await == 1).await;
-    let run = office.reader().get(WARM_UP).await.body["last_run"].clone();
+    let mut api = ApiFixture::open().await;
+    api.maintainer().put(WARM_UP, json!({ "images": ["team/none:1"] })).await;
+    api.gateway.limits.configuration_per_group = 100;
+    api.gateway.restart().await;
+    eventually("the run ends", async || warmed_registries(&api, 1).await == 1).await;
+    let run = api.reader().get(WARM_UP).await.body["last_run"].clone();
     assert_eq!((&run["failed"], &run["failures"]), (&json!(1), &json!([])));
 }
 
@@ -184,16 +184,16 @@ async fn a_warm_up_logs_only_its_first_failures() {
     pause_time();
     let lines = Arc::new(AtomicUsize::new(0));
     let _subscriber = tracing::subscriber::set_default(WarmUpLines(Arc::clone(&lines)));
-    let office = ManagementWorld::open().await;
-    office.world.upstream().push("team/app", "1", &Image::builder(1).layers(&[1000]).build());
+    let api = ApiFixture::open().await;
+    api.gateway.upstream().push("team/app", "1", &Image::builder(1).layers(&[1000]).build());
     // It is asked for the signatures of each image.
-    office.upstream("unreachable").await;
+    api.upstream("unreachable").await;
     let images = ["unknown.example/a/b:1", "team/app:1"].repeat(15);
     let images = json!({ "images": images });
-    office.maintainer().post(WARM_UP, images.clone()).await;
+    api.maintainer().post(WARM_UP, images.clone()).await;
     let of_request = lines.swap(0, Ordering::Relaxed);
-    office.maintainer().put(WARM_UP, images).await;
-    eventually("the run ends", async || warmed_registries(&office, 1).await == 1).await;
+    api.maintainer().put(WARM_UP, images).await;
+    eventually("the run ends", async || warmed_registries(&api, 1).await == 1).await;
     let counts = [of_request, lines.load(Ordering::Relaxed)];
     assert!(counts.iter().all(|count| *count <= 10 + 1), "{counts:?}");
 }
@@ -201,18 +201,18 @@ async fn a_warm_up_logs_only_its_first_failures() {
 #[tokio::test]
 async fn the_requested_warm_ups_of_a_group_take_turns() {
     pause_time();
-    let office = ManagementWorld::open().await;
-    let upstream = office.world.upstream();
+    let api = ApiFixture::open().await;
+    let upstream = api.gateway.upstream();
     for seed in 0..12 {
         upstream.push(&format!("team/n{seed}"), "1", &Image::builder(seed).layers(&[1000]).build());
     }
     upstream.set_faults([Fault::new(Effect::Hold).on(Kind::BlobGet)]);
 
-    let request = |seed| office.maintainer().post(WARM_UP, json!({ "images": [format!("team/n{seed}:1")] }));
+    let request = |seed| api.maintainer().post(WARM_UP, json!({ "images": [format!("team/n{seed}:1")] }));
     let meanwhile = async {
         eventually("eight images wait for their blobs", async || upstream.counters().of(Kind::BlobGet) >= 16).await;
         let of_other_group = json!({ "images": ["a/b:1"] });
-        assert_eq!(office.other_maintainer().post("/api/v1/registries/2/warm_up", of_other_group).await.status, 200);
+        assert_eq!(api.other_maintainer().post("/api/v1/registries/2/warm_up", of_other_group).await.status, 200);
         assert_eq!(upstream.counters().of(Kind::ManifestGet), 8);
     };
     tokio::select! {
@@ -224,17 +224,17 @@ async fn the_requested_warm_ups_of_a_group_take_turns() {
 #[tokio::test]
 async fn the_passwords_of_a_group_are_renewed_a_few_at_a_time() {
     pause_time();
-    let mut world = GatewayFixture::start().await;
-    world.stop().await;
+    let mut gateway = GatewayFixture::start().await;
+    gateway.stop().await;
     for number in 0..24 {
         // Their address belongs to no cloud, so each renewal fails without a request.
         let mut settings = UpstreamSettings::new("cloud", format!("http://127.0.0.1:1/{number}").parse().unwrap());
         settings.auth.method = AuthMethod::Aws;
-        world.meta.propose(Command::CreateUpstream { registry: RegistryId(1), settings, at_most: 30 }).await.unwrap();
+        gateway.meta.propose(Command::CreateUpstream { registry: RegistryId(1), settings, at_most: 30 }).await.unwrap();
     }
-    world.start_again().await;
+    gateway.start_again().await;
     let is_failing = |line: &&str| line.starts_with("roadstead_upstream_renewal_failing") && line.ends_with(" 1");
-    let failing = async || world.metrics().await.lines().filter(is_failing).count();
+    let failing = async || gateway.metrics().await.lines().filter(is_failing).count();
     eventually("the first renewals have failed", async || failing().await > 0).await;
     assert!(failing().await <= 12);
     eventually("each upstream has had its turn", async || failing().await == 24).await;

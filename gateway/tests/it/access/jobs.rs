@@ -29,15 +29,15 @@ const JOB: &str = "/api/v4/job";
 const JOB_TOKEN: &str = "glcbt-64_Tk5YqWJz";
 
 /// A gateway that requires tokens, with an image at `a/b:x`, and a CI system.
-struct JobWorld {
-    world: GatewayFixture,
+struct JobFixture {
+    gateway: GatewayFixture,
     ci: Ci,
     key: Key,
     image: Image,
     rule: ClaimRuleId,
 }
 
-impl JobWorld {
+impl JobFixture {
     /// Allows jobs of `platform/**` to pull, with ID tokens for `roadstead` and with job tokens.
     async fn start() -> Self {
         let ci = Ci::start().await;
@@ -46,17 +46,17 @@ impl JobWorld {
     }
 
     async fn over(ci: Ci, jwks: Jwks) -> Self {
-        let mut world = GatewayFixture::closed().await;
+        let mut gateway = GatewayFixture::closed().await;
         let image = Image::builder(1).layers(&[1000]).build();
-        world.upstream().push("a/b", "x", &image);
+        gateway.upstream().push("a/b", "x", &image);
         let key = Key::new("first");
         ci.set_keys(&[&key]);
-        let provider = put_provider(&world, "ci", &ci, jwks).await;
-        let rule = put_rule(&world, provider, &[("project_path", "platform/**")]).await;
-        put_gitlab(&world, &ci, &["platform/**"]).await;
+        let provider = put_provider(&gateway, "ci", &ci, jwks).await;
+        let rule = put_rule(&gateway, provider, &[("project_path", "platform/**")]).await;
+        put_gitlab(&gateway, &ci, &["platform/**"]).await;
         // After a restart the gateway has the configuration without waiting for its watch.
-        world.restart().await;
-        let jobs = Self { world, ci, key, image, rule };
+        gateway.restart().await;
+        let jobs = Self { gateway, ci, key, image, rule };
         let sign = async || jobs.login(None).await.status().is_success();
         eventually("the gateway has a signing key", sign).await;
         jobs
@@ -64,7 +64,7 @@ impl JobWorld {
 
     /// The claims in an ID token of a job of `platform/ci`.
     fn claims(&self) -> Value {
-        let now = self.world.clock.now().0 / 1000;
+        let now = self.gateway.clock.now().0 / 1000;
         json!({
             "iss": self.ci.url, "aud": "roadstead", "sub": "project_path:platform/ci:ref_type:branch:ref:main",
             "project_path": "platform/ci", "job_id": "331", "ref_protected": "true",
@@ -81,11 +81,11 @@ impl JobWorld {
 
     /// Requests a pull token, as `docker login -u gitlab-ci-token` does.
     async fn login(&self, password: Option<&str>) -> Response {
-        let url = format!("{}/jwt/auth?service=dependency_proxy&scope={SCOPE}", self.world.base());
+        let url = format!("{}/jwt/auth?service=dependency_proxy&scope={SCOPE}", self.gateway.base());
         let pair = |password: &str| format!("Basic {}", STANDARD.encode(format!("gitlab-ci-token:{password}")));
         let basic = password.map(pair);
         let headers: Vec<(&str, &str)> = basic.iter().map(|basic| ("authorization", basic.as_str())).collect();
-        self.world.send(Method::GET, &url, &headers).await.unwrap()
+        self.gateway.send(Method::GET, &url, &headers).await.unwrap()
     }
 
     async fn status(&self, password: &str) -> u16 {
@@ -110,27 +110,27 @@ impl JobWorld {
     async fn pulls(&self, jwt: &str) -> bool {
         let bearer = format!("Bearer {jwt}");
         let headers = [("authorization", bearer.as_str())];
-        let pulled = self.world.request(Method::GET, &manifest("a/b", "x"), &headers).await;
+        let pulled = self.gateway.request(Method::GET, &manifest("a/b", "x"), &headers).await;
         let is_pulled = pulled.status == 200 && pulled.digest() == self.image.digest();
         assert!(is_pulled || pulled.status == 401, "{pulled:?}");
         is_pulled
     }
 
     fn advance_seconds(&self, seconds: u64) {
-        self.world.clock.advance(Duration::from_secs(seconds));
+        self.gateway.clock.advance(Duration::from_secs(seconds));
     }
 
     /// Advances the clock by hours. The gateway rejects passwords if it has not heard from the metadata for too long,
     /// so this also waits for a change.
     async fn advance_hours(&self, hours: u64) {
         self.advance_seconds(hours * 3600);
-        put_gitlab(&self.world, &self.ci, &["platform/**"]).await;
+        put_gitlab(&self.gateway, &self.ci, &["platform/**"]).await;
         eventually("the gateway has received a metadata update", async || self.status("rst_nobody").await == 401).await;
     }
 }
 
 /// Configures a provider with the issuer of `ci`.
-async fn put_provider(world: &GatewayFixture, name: &str, ci: &Ci, jwks: Jwks) -> IdentityProviderId {
+async fn put_provider(gateway: &GatewayFixture, name: &str, ci: &Ci, jwks: Jwks) -> IdentityProviderId {
     let settings = ProviderSettings {
         name: name.parse().unwrap(),
         kind: ProviderKind::GitLab,
@@ -139,16 +139,18 @@ async fn put_provider(world: &GatewayFixture, name: &str, ci: &Ci, jwks: Jwks) -
         jwks,
     };
     let put = Command::PutIdentityProvider { id: None, settings, at_most: 10 };
-    let Outcome::IdentityProviderPut(provider) = world.meta.propose(put).await.unwrap() else { panic!("no provider") };
+    let Outcome::IdentityProviderPut(provider) = gateway.meta.propose(put).await.unwrap() else {
+        panic!("no provider")
+    };
     provider
 }
 
-async fn put_rule(world: &GatewayFixture, provider: IdentityProviderId, claims: &[(&str, &str)]) -> ClaimRuleId {
-    change_rule(world, None, provider, claims).await
+async fn put_rule(gateway: &GatewayFixture, provider: IdentityProviderId, claims: &[(&str, &str)]) -> ClaimRuleId {
+    change_rule(gateway, None, provider, claims).await
 }
 
 async fn change_rule(
-    world: &GatewayFixture,
+    gateway: &GatewayFixture,
     id: Option<ClaimRuleId>,
     provider: IdentityProviderId,
     claims: &[(&str, &str)],
@@ -157,21 +159,21 @@ async fn change_rule(
     let claims = Claims::new(claims.iter().map(claim).collect()).unwrap();
     let settings = ClaimRuleSettings { provider, claims, group: GroupId(1), role: Role::Reader };
     let put = Command::PutClaimRule { id, settings, at_most: 10 };
-    let Outcome::ClaimRulePut(id) = world.meta.propose(put).await.unwrap() else { panic!("no rule") };
+    let Outcome::ClaimRulePut(id) = gateway.meta.propose(put).await.unwrap() else { panic!("no rule") };
     id
 }
 
-async fn put_gitlab(world: &GatewayFixture, ci: &Ci, projects: &[&str]) {
+async fn put_gitlab(gateway: &GatewayFixture, ci: &Ci, projects: &[&str]) {
     let rule =
         |project: &&str| ProjectRule { project: project.parse().unwrap(), group: GroupId(1), role: Role::Reader };
     let rules = ProjectRules::new(projects.iter().map(rule).collect()).unwrap();
     let put = Command::PutGitLab { url: ci.url.parse().unwrap(), rules };
-    world.meta.propose(put).await.unwrap();
+    gateway.meta.propose(put).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_job_pulls_with_its_id_token() {
-    let jobs = JobWorld::start().await;
+    let jobs = JobFixture::start().await;
     let token = jobs.key.sign(&jobs.claims());
     for _ in 0..3 {
         assert!(jobs.pulls(&jobs.signed_in(&token).await).await);
@@ -187,8 +189,8 @@ async fn a_job_pulls_with_its_id_token() {
 
 #[tokio::test]
 async fn a_pull_token_expires_with_its_id_token() {
-    let jobs = JobWorld::start().await;
-    let now = jobs.world.clock.now().0 / 1000;
+    let jobs = JobFixture::start().await;
+    let now = jobs.gateway.clock.now().0 / 1000;
     let token = jobs.key.sign(&jobs.claims_with(json!({"exp": now + 100})));
     let answer: Value = serde_json::from_slice(&jobs.login(Some(&token)).await.bytes().await.unwrap()).unwrap();
     assert_eq!(answer["expires_in"], 100 + limits::CLOCK_LEEWAY.as_secs());
@@ -203,17 +205,17 @@ async fn a_pull_token_expires_with_its_id_token() {
 async fn keys_can_have_a_configured_url() {
     let ci = Ci::start().await;
     let jwks = Jwks::Url(format!("{}/keys", ci.url).parse().unwrap());
-    let jobs = JobWorld::over(ci, jwks).await;
+    let jobs = JobFixture::over(ci, jwks).await;
     assert_eq!(jobs.status(&jobs.key.sign(&jobs.claims())).await, 200);
     assert_eq!(jobs.ci.request_count("/.well-known/openid-configuration"), 0);
 }
 
 #[tokio::test]
 async fn invalid_id_tokens_are_refused() {
-    let jobs = JobWorld::start().await;
+    let jobs = JobFixture::start().await;
     let key = &jobs.key;
     let claims = jobs.claims();
-    let now = jobs.world.clock.now().0 / 1000;
+    let now = jobs.gateway.clock.now().0 / 1000;
     assert_eq!(jobs.status(&key.sign(&claims)).await, 200);
 
     let head = |algorithm: &str| json!({"alg": algorithm, "typ": "JWT", "kid": "first"});
@@ -280,7 +282,7 @@ async fn invalid_id_tokens_are_refused() {
 
 #[tokio::test]
 async fn a_job_without_a_matching_rule_is_refused() {
-    let jobs = JobWorld::start().await;
+    let jobs = JobFixture::start().await;
     for project in ["platform", "platforms/ci", "other/ci", "x/platform/ci"] {
         let (status, text) = jobs.refused(&jobs.key.sign(&jobs.claims_with(json!({"project_path": project})))).await;
         assert_eq!(status, 401, "{project}");
@@ -290,28 +292,28 @@ async fn a_job_without_a_matching_rule_is_refused() {
 
 #[tokio::test]
 async fn deleting_a_rule_invalidates_its_pull_tokens() {
-    let jobs = JobWorld::start().await;
+    let jobs = JobFixture::start().await;
     let token = jobs.key.sign(&jobs.claims());
     let jwt = jobs.signed_in(&token).await;
     assert!(jobs.pulls(&jwt).await);
-    jobs.world.meta.propose(Command::DeleteClaimRule(jobs.rule)).await.unwrap();
+    jobs.gateway.meta.propose(Command::DeleteClaimRule(jobs.rule)).await.unwrap();
     eventually("the issued tokens are invalid", async || !jobs.pulls(&jwt).await).await;
     assert_eq!(jobs.status(&token).await, 401);
 }
 
 #[tokio::test]
 async fn jobs_sign_in_again_after_their_rule_has_other_claims() {
-    let jobs = JobWorld::start().await;
-    let provider = jobs.world.configuration().await.identity_providers[0].id;
+    let jobs = JobFixture::start().await;
+    let provider = jobs.gateway.configuration().await.identity_providers[0].id;
     let pull_token = jobs.signed_in(&jobs.key.sign(&jobs.claims())).await;
     assert!(jobs.pulls(&pull_token).await);
-    change_rule(&jobs.world, Some(jobs.rule), provider, &[("project_path", "other/**")]).await;
+    change_rule(&jobs.gateway, Some(jobs.rule), provider, &[("project_path", "other/**")]).await;
     eventually("the rule now admits other jobs", async || !jobs.pulls(&pull_token).await).await;
 }
 
 #[tokio::test]
 async fn new_keys_are_fetched_and_unknown_key_ids_do_not_cause_requests() {
-    let jobs = JobWorld::start().await;
+    let jobs = JobFixture::start().await;
     let first = &jobs.key;
     let second = Key::new("second");
     assert_eq!(jobs.status(&first.sign(&jobs.claims())).await, 200);
@@ -342,7 +344,7 @@ async fn new_keys_are_fetched_and_unknown_key_ids_do_not_cause_requests() {
 
 #[tokio::test]
 async fn a_key_without_a_name_is_replaced() {
-    let jobs = JobWorld::start().await;
+    let jobs = JobFixture::start().await;
     let nameless = |key: &Key| key.sign_with_header(&json!({"alg": "ES256"}), &jobs.claims());
     assert_eq!(jobs.status(&nameless(&jobs.key)).await, 200);
     let second = Key::new("second");
@@ -356,7 +358,7 @@ async fn a_key_without_a_name_is_replaced() {
 
 #[tokio::test]
 async fn cached_keys_are_used_while_the_provider_is_unavailable() {
-    let jobs = JobWorld::start().await;
+    let jobs = JobFixture::start().await;
     let sign = || jobs.key.sign(&jobs.claims());
     jobs.ci.set_fault(503);
     let answer = jobs.login(Some(&sign())).await;
@@ -385,7 +387,7 @@ async fn cached_keys_are_used_while_the_provider_is_unavailable() {
 
 #[tokio::test]
 async fn a_provider_must_match_its_issuer_and_must_not_redirect() {
-    let jobs = JobWorld::start().await;
+    let jobs = JobFixture::start().await;
     let token = jobs.key.sign(&jobs.claims());
     jobs.ci.set_issuer("https://gitlab.example");
     assert_eq!(jobs.status(&token).await, 503);
@@ -398,14 +400,14 @@ async fn a_provider_must_match_its_issuer_and_must_not_redirect() {
 
 #[tokio::test]
 async fn providers_with_the_same_issuer_are_distinguished_by_their_keys() {
-    let mut jobs = JobWorld::start().await;
+    let mut jobs = JobFixture::start().await;
     let other = Ci::start().await;
     let key = Key::new("other");
     other.set_keys(&[&key]);
     let jwks = Jwks::Url(format!("{}/keys", other.url).parse().unwrap());
-    let provider = put_provider(&jobs.world, "other", &jobs.ci, jwks).await;
-    put_rule(&jobs.world, provider, &[("project_path", "elsewhere/**")]).await;
-    jobs.world.restart().await;
+    let provider = put_provider(&jobs.gateway, "other", &jobs.ci, jwks).await;
+    put_rule(&jobs.gateway, provider, &[("project_path", "elsewhere/**")]).await;
+    jobs.gateway.restart().await;
 
     let claims = |project: &str| jobs.claims_with(json!({"project_path": project}));
     assert_eq!(jobs.status(&jobs.key.sign(&claims("platform/ci"))).await, 200);
@@ -426,7 +428,7 @@ async fn providers_with_the_same_issuer_are_distinguished_by_their_keys() {
 
 #[tokio::test]
 async fn concurrent_sign_ins_cause_one_request() {
-    let jobs = JobWorld::start().await;
+    let jobs = JobFixture::start().await;
     jobs.ci.start_job(JOB_TOKEN, "platform/ci");
     let token = jobs.key.sign(&jobs.claims());
     let logins = (0..20).flat_map(|_| [jobs.status(&token), jobs.status(JOB_TOKEN)]);
@@ -437,7 +439,7 @@ async fn concurrent_sign_ins_cause_one_request() {
 
 #[tokio::test]
 async fn a_gitlab_job_pulls_with_its_job_token() {
-    let jobs = JobWorld::start().await;
+    let jobs = JobFixture::start().await;
     for token in [JOB_TOKEN, "glcbt-eyJraWQiOiJ4IiwiYWxnIjoiUlMyNTYifQ.e30.x"] {
         jobs.ci.start_job(token, "platform/tools/ci");
         let requests = jobs.ci.request_count(JOB);
@@ -456,7 +458,7 @@ async fn a_gitlab_job_pulls_with_its_job_token() {
 
 #[tokio::test]
 async fn an_unknown_job_token_is_refused() {
-    let jobs = JobWorld::start().await;
+    let jobs = JobFixture::start().await;
     assert_eq!(jobs.status(JOB_TOKEN).await, 401);
     assert_eq!(jobs.status(JOB_TOKEN).await, 401);
     assert_eq!(jobs.ci.request_count(JOB), 1, "that is remembered");
@@ -472,17 +474,17 @@ async fn an_unknown_job_token_is_refused() {
 
 #[tokio::test]
 async fn removing_a_project_invalidates_its_pull_tokens() {
-    let jobs = JobWorld::start().await;
+    let jobs = JobFixture::start().await;
     jobs.ci.start_job(JOB_TOKEN, "platform/ci");
     let jwt = jobs.signed_in(JOB_TOKEN).await;
     assert!(jobs.pulls(&jwt).await);
-    put_gitlab(&jobs.world, &jobs.ci, &["platform/web"]).await;
+    put_gitlab(&jobs.gateway, &jobs.ci, &["platform/web"]).await;
     eventually("the issued tokens are invalid", async || !jobs.pulls(&jwt).await).await;
     assert_eq!(jobs.status(JOB_TOKEN).await, 401, "what GitLab said of it is remembered, what a rule says is not");
-    put_gitlab(&jobs.world, &jobs.ci, &["platform/ci"]).await;
+    put_gitlab(&jobs.gateway, &jobs.ci, &["platform/ci"]).await;
     eventually("a new rule allows the job", async || jobs.pulls(&jwt).await).await;
     let requests = jobs.ci.request_count(JOB);
-    jobs.world.meta.propose(Command::DeleteGitLab).await.unwrap();
+    jobs.gateway.meta.propose(Command::DeleteGitLab).await.unwrap();
     eventually("job tokens are refused without a GitLab instance", async || !jobs.pulls(&jwt).await).await;
     jobs.advance_seconds(60);
     assert_eq!(jobs.status(JOB_TOKEN).await, 401);
@@ -491,7 +493,7 @@ async fn removing_a_project_invalidates_its_pull_tokens() {
 
 #[tokio::test]
 async fn cached_job_tokens_are_accepted_while_gitlab_is_unavailable() {
-    let jobs = JobWorld::start().await;
+    let jobs = JobFixture::start().await;
     jobs.ci.start_job(JOB_TOKEN, "platform/ci");
     jobs.ci.set_fault(502);
     assert_eq!(jobs.status(JOB_TOKEN).await, 503);

@@ -9,7 +9,7 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 use serde_json::json;
 
-use crate::support::api::ManagementWorld;
+use crate::support::api::ApiFixture;
 use crate::support::gateway::{GatewayFixture, blob, eventually, pause_time, read};
 
 const SIZE: u64 = 1_000_000;
@@ -23,12 +23,12 @@ const NEVER: Duration = Duration::from_hours(1);
 /// repositories have. No other timeout ends a download.
 async fn start(slow_download: Duration) -> (GatewayFixture, String) {
     let timeouts = Timeouts { slow_download, takeover: NEVER, answer: NEVER, headers: NEVER, ..Timeouts::default() };
-    let world = GatewayFixture::start().await.with_timeouts(timeouts, NEVER).await;
+    let gateway = GatewayFixture::start().await.with_timeouts(timeouts, NEVER).await;
     let image = Image::builder(1).layers(&[SIZE]).build();
     for repository in [HOSTILE, HONEST] {
-        world.upstream().push(repository, "x", &image);
+        gateway.upstream().push(repository, "x", &image);
     }
-    (world, image.layers()[0].digest().to_owned())
+    (gateway, image.layers()[0].digest().to_owned())
 }
 
 fn hostile(effect: Effect) -> Fault {
@@ -36,16 +36,16 @@ fn hostile(effect: Effect) -> Fault {
 }
 
 /// Starts the hostile repository's download, and disconnects.
-async fn occupy(world: &GatewayFixture, layer: &str) {
-    let before = world.upstream().counters().of(Kind::BlobGet);
+async fn occupy(gateway: &GatewayFixture, layer: &str) {
+    let before = gateway.upstream().counters().of(Kind::BlobGet);
     let path = blob(HOSTILE, layer);
     let request = async {
-        let _response = world.begin(&path).await;
+        let _response = gateway.begin(&path).await;
         std::future::pending().await
     };
     tokio::select! {
         () = request => {}
-        _ = world.upstream().wait_for(|counters| counters.of(Kind::BlobGet) > before) => {}
+        _ = gateway.upstream().wait_for(|counters| counters.of(Kind::BlobGet) > before) => {}
     }
 }
 
@@ -62,20 +62,20 @@ async fn a_client_leaves_a_slow_download_of_another_repository_and_the_layer_is_
         Effect::Hang { after: SIZE - 1 },
     ] {
         for is_at_peer in [false, true] {
-            let (world, layer) = start(SHORT).await;
-            let second = world.second_gateway().await;
-            world.upstream().set_faults([hostile(effect.clone())]);
-            occupy(&world, &layer).await;
+            let (gateway, layer) = start(SHORT).await;
+            let second = gateway.second_gateway().await;
+            gateway.upstream().set_faults([hostile(effect.clone())]);
+            occupy(&gateway, &layer).await;
 
             let path = blob(HONEST, &layer);
-            let url = if is_at_peer { second.url(&path) } else { world.url(&path) };
-            assert_eq!(in_time(world.get_url(&url)).await.digest(), layer, "{effect:?}, at a peer: {is_at_peer}");
+            let url = if is_at_peer { second.url(&path) } else { gateway.url(&path) };
+            assert_eq!(in_time(gateway.get_url(&url)).await.digest(), layer, "{effect:?}, at a peer: {is_at_peer}");
 
-            world.settle(&layer).await;
-            for url in [world.url(&path), second.url(&path)] {
-                assert_eq!(in_time(world.get_url(&url)).await.digest(), layer);
+            gateway.settle(&layer).await;
+            for url in [gateway.url(&path), second.url(&path)] {
+                assert_eq!(in_time(gateway.get_url(&url)).await.digest(), layer);
             }
-            assert_eq!(world.upstream().counters().of(Kind::BlobGet), 2, "{effect:?}, at a peer: {is_at_peer}");
+            assert_eq!(gateway.upstream().counters().of(Kind::BlobGet), 2, "{effect:?}, at a peer: {is_at_peer}");
         }
     }
 }
@@ -84,13 +84,13 @@ async fn a_client_leaves_a_slow_download_of_another_repository_and_the_layer_is_
 async fn a_response_that_has_begun_continues_from_its_own_repository() {
     pause_time();
     for after in [SIZE / 2, SIZE - 1] {
-        let (world, layer) = start(Timeouts::default().slow_download).await;
-        world.upstream().set_faults([hostile(Effect::Hang { after })]);
-        occupy(&world, &layer).await;
+        let (gateway, layer) = start(Timeouts::default().slow_download).await;
+        gateway.upstream().set_faults([hostile(Effect::Hang { after })]);
+        occupy(&gateway, &layer).await;
 
-        let mut response = world.begin(&blob(HONEST, &layer)).await;
+        let mut response = gateway.begin(&blob(HONEST, &layer)).await;
         let mut body = response.chunk().await.unwrap().unwrap().to_vec();
-        assert_eq!(world.upstream().counters().of(Kind::BlobGet), 1, "the download is shared at first");
+        assert_eq!(gateway.upstream().counters().of(Kind::BlobGet), 1, "the download is shared at first");
 
         body.extend(in_time(read(response)).await.unwrap());
         assert_eq!(digest_of(&body), layer);
@@ -100,85 +100,87 @@ async fn a_response_that_has_begun_continues_from_its_own_repository() {
 #[tokio::test]
 async fn a_response_with_wrong_bytes_of_another_repository_is_never_completed() {
     pause_time();
-    let (world, layer) = start(Timeouts::default().slow_download).await;
-    world.upstream().set_faults([hostile(Effect::Corrupt { at: 300_000 }), hostile(Effect::Hang { after: SIZE / 2 })]);
-    occupy(&world, &layer).await;
+    let (gateway, layer) = start(Timeouts::default().slow_download).await;
+    gateway
+        .upstream()
+        .set_faults([hostile(Effect::Corrupt { at: 300_000 }), hostile(Effect::Hang { after: SIZE / 2 })]);
+    occupy(&gateway, &layer).await;
 
-    let response = world.begin(&blob(HONEST, &layer)).await;
+    let response = gateway.begin(&blob(HONEST, &layer)).await;
     assert!(in_time(read(response)).await.is_err());
-    assert_eq!(in_time(world.get(&blob(HONEST, &layer))).await.digest(), layer);
+    assert_eq!(in_time(gateway.get(&blob(HONEST, &layer))).await.digest(), layer);
 }
 
 #[tokio::test]
 async fn another_repository_cannot_capture_the_retry_of_a_client() {
-    let (world, layer) = start(NEVER).await;
+    let (gateway, layer) = start(NEVER).await;
     let attack = || [hostile(Effect::Corrupt { at: 0 }), hostile(Effect::Hang { after: SIZE / 2 })];
     let outage = Fault::status(500, "UNKNOWN").on(Kind::BlobGet).in_repository(HONEST);
-    world.upstream().set_faults(attack().into_iter().chain([outage]));
-    occupy(&world, &layer).await;
+    gateway.upstream().set_faults(attack().into_iter().chain([outage]));
+    occupy(&gateway, &layer).await;
 
     // The hostile download fails its digest check, and the client's own repository is down for the moment.
-    let response = world.begin(&blob(HONEST, &layer)).await;
-    world.upstream().release();
+    let response = gateway.begin(&blob(HONEST, &layer)).await;
+    gateway.upstream().release();
     assert!(in_time(read(response)).await.is_err());
 
-    world.upstream().set_faults([hostile(Effect::Bandwidth { bytes_per_second: 20 })]);
-    occupy(&world, &layer).await;
-    assert_eq!(in_time(world.get(&blob(HONEST, &layer))).await.digest(), layer);
+    gateway.upstream().set_faults([hostile(Effect::Bandwidth { bytes_per_second: 20 })]);
+    occupy(&gateway, &layer).await;
+    assert_eq!(in_time(gateway.get(&blob(HONEST, &layer))).await.digest(), layer);
 }
 
 #[tokio::test]
 async fn a_warm_up_leaves_a_slow_download_of_another_repository() {
     pause_time();
-    let (world, layer) = start(Timeouts::default().slow_download).await;
-    let office = ManagementWorld::over(world).await;
-    office.world.upstream().set_faults([hostile(Effect::Hang { after: SIZE / 2 })]);
-    occupy(&office.world, &layer).await;
+    let (gateway, layer) = start(Timeouts::default().slow_download).await;
+    let api = ApiFixture::over(gateway).await;
+    api.gateway.upstream().set_faults([hostile(Effect::Hang { after: SIZE / 2 })]);
+    occupy(&api.gateway, &layer).await;
 
     let images = json!({ "images": [format!("{HONEST}:x")] });
-    in_time(office.maintainer().post("/api/v1/registries/1/warm_up", images)).await;
-    assert!(office.world.is_recorded(&layer).await);
+    in_time(api.maintainer().post("/api/v1/registries/1/warm_up", images)).await;
+    assert!(api.gateway.is_recorded(&layer).await);
 }
 
 #[tokio::test]
 async fn a_slow_connection_is_shared_and_a_very_slow_one_carries_one_download_per_repository() {
     pause_time();
     for (bytes_per_second, downloads) in [(20_000, 1), (8_000, 2)] {
-        let (world, _) = start(Timeouts::default().slow_download).await;
+        let (gateway, _) = start(Timeouts::default().slow_download).await;
         let image = Image::builder(2).layers(&[300_000]).build();
         let layer = image.layers()[0].digest();
         for repository in ["one", "two"] {
-            world.upstream().push(repository, "x", &image);
+            gateway.upstream().push(repository, "x", &image);
         }
-        world.upstream().set_faults([Fault::bandwidth(bytes_per_second).on(Kind::BlobGet)]);
+        gateway.upstream().set_faults([Fault::bandwidth(bytes_per_second).on(Kind::BlobGet)]);
 
         let mut responses = Vec::new();
         for repository in ["one", "two", "one", "two"] {
-            responses.push(read(world.begin(&blob(repository, layer)).await));
+            responses.push(read(gateway.begin(&blob(repository, layer)).await));
         }
         for body in futures::future::join_all(responses).await {
             assert_eq!(digest_of(&body.unwrap()), layer);
         }
-        assert_eq!(world.upstream().counters().of(Kind::BlobGet), downloads, "{bytes_per_second} B/s");
+        assert_eq!(gateway.upstream().counters().of(Kind::BlobGet), downloads, "{bytes_per_second} B/s");
     }
 }
 
 #[tokio::test]
 async fn a_client_at_another_gateway_waits_for_a_slow_download_of_its_own_repository() {
-    let (world, layer) = start(SHORT).await;
-    let second = world.second_gateway().await;
-    world.upstream().set_faults([hostile(Effect::Hold)]);
-    occupy(&world, &layer).await;
+    let (gateway, layer) = start(SHORT).await;
+    let second = gateway.second_gateway().await;
+    gateway.upstream().set_faults([hostile(Effect::Hold)]);
+    occupy(&gateway, &layer).await;
 
     let url = second.url(&blob(HOSTILE, &layer));
     let release = async {
         eventually("it follows", async || second.counted("roadstead_downloads_followed_total", "began").await).await;
         // The other repository's client is served only once the download counts as too slow at that gateway.
-        assert_eq!(in_time(world.get_url(&second.url(&blob(HONEST, &layer)))).await.digest(), layer);
-        assert_eq!(world.upstream().counters().of(Kind::BlobGet), 2);
-        world.upstream().release();
+        assert_eq!(in_time(gateway.get_url(&second.url(&blob(HONEST, &layer)))).await.digest(), layer);
+        assert_eq!(gateway.upstream().counters().of(Kind::BlobGet), 2);
+        gateway.upstream().release();
     };
-    let (response, ()) = tokio::join!(world.send(Method::GET, &url, &[]), release);
+    let (response, ()) = tokio::join!(gateway.send(Method::GET, &url, &[]), release);
     assert_eq!(digest_of(&read(response.unwrap()).await.unwrap()), layer);
-    assert_eq!(world.upstream().counters().of(Kind::BlobGet), 2);
+    assert_eq!(gateway.upstream().counters().of(Kind::BlobGet), 2);
 }

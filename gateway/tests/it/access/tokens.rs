@@ -22,17 +22,17 @@ const PULL: &str = "repository:virtual_registries/container/1/a/b:pull";
 
 /// A gateway that requires tokens, with an image at `a/b:x`.
 async fn closed() -> (GatewayFixture, Image) {
-    let world = GatewayFixture::closed().await;
+    let gateway = GatewayFixture::closed().await;
     let image = Image::builder(1).layers(&[1000]).build();
-    world.upstream().push("a/b", "x", &image);
-    (world, image)
+    gateway.upstream().push("a/b", "x", &image);
+    (gateway, image)
 }
 
-async fn token(world: &GatewayFixture, group: u64, text: &str) -> TokenId {
-    token_until(world, group, text, None).await
+async fn token(gateway: &GatewayFixture, group: u64, text: &str) -> TokenId {
+    token_until(gateway, group, text, None).await
 }
 
-async fn token_until(world: &GatewayFixture, group: u64, text: &str, expires_at: Option<Timestamp>) -> TokenId {
+async fn token_until(gateway: &GatewayFixture, group: u64, text: &str, expires_at: Option<Timestamp>) -> TokenId {
     let create = CreateToken {
         check: None,
         name: text.parse().unwrap(),
@@ -41,14 +41,14 @@ async fn token_until(world: &GatewayFixture, group: u64, text: &str, expires_at:
         role: Role::Reader,
         expires_at,
     };
-    let Outcome::TokenCreated(id) = world.meta.propose(Command::CreateToken(create)).await.unwrap() else {
+    let Outcome::TokenCreated(id) = gateway.meta.propose(Command::CreateToken(create)).await.unwrap() else {
         panic!("no token")
     };
     id
 }
 
 /// Creates a second group with a registry.
-async fn another_group(world: &GatewayFixture) -> GroupId {
+async fn another_group(gateway: &GatewayFixture) -> GroupId {
     let create = CreateRegistry {
         group: "platform/other".parse::<GroupRef>().unwrap(),
         create_group: true,
@@ -56,18 +56,18 @@ async fn another_group(world: &GatewayFixture) -> GroupId {
         description: None,
         at_most: 10,
     };
-    let Outcome::RegistryCreated { group, .. } = world.meta.propose(Command::CreateRegistry(create)).await.unwrap()
+    let Outcome::RegistryCreated { group, .. } = gateway.meta.propose(Command::CreateRegistry(create)).await.unwrap()
     else {
         panic!("no registry")
     };
     group
 }
 
-async fn login(world: &GatewayFixture, password: Option<&str>, query: &str) -> Response {
-    let url = format!("{}/jwt/auth?service=dependency_proxy&account=x&{query}", world.base());
+async fn login(gateway: &GatewayFixture, password: Option<&str>, query: &str) -> Response {
+    let url = format!("{}/jwt/auth?service=dependency_proxy&account=x&{query}", gateway.base());
     let basic = password.map(|password| format!("Basic {}", STANDARD.encode(format!("anybody:{password}"))));
     let headers: Vec<(&str, &str)> = basic.iter().map(|basic| ("authorization", basic.as_str())).collect();
-    world.send(Method::GET, &url, &headers).await.unwrap()
+    gateway.send(Method::GET, &url, &headers).await.unwrap()
 }
 
 async fn json(response: Response) -> Value {
@@ -75,73 +75,73 @@ async fn json(response: Response) -> Value {
 }
 
 /// Exchanges a password for a JWT, once the gateway has received the configuration.
-async fn jwt(world: &GatewayFixture, password: Option<&str>, query: &str) -> String {
-    let is_known = async || login(world, password, query).await.status().is_success();
+async fn jwt(gateway: &GatewayFixture, password: Option<&str>, query: &str) -> String {
+    let is_known = async || login(gateway, password, query).await.status().is_success();
     eventually("the gateway signs a token", is_known).await;
-    let answer: Value = json(login(world, password, query).await).await;
+    let answer: Value = json(login(gateway, password, query).await).await;
     assert_eq!(answer["token"], answer["access_token"]);
     assert_eq!(answer["expires_in"], 300);
     assert!(answer["issued_at"].as_str().unwrap().ends_with('Z'));
     answer["token"].as_str().unwrap().to_owned()
 }
 
-async fn status(world: &GatewayFixture, path: &str, jwt: &str) -> u16 {
+async fn status(gateway: &GatewayFixture, path: &str, jwt: &str) -> u16 {
     let bearer = format!("Bearer {jwt}");
-    world.request(Method::GET, path, &[("authorization", &bearer)]).await.status.as_u16()
+    gateway.request(Method::GET, path, &[("authorization", &bearer)]).await.status.as_u16()
 }
 
 #[tokio::test]
 async fn the_challenge_leads_to_a_token_for_pulls() {
-    let (world, image) = closed().await;
-    token(&world, 1, "rst_ci").await;
-    let refused = world.send(Method::GET, &world.url(&manifest("a/b", "x")), &[]).await.unwrap();
+    let (gateway, image) = closed().await;
+    token(&gateway, 1, "rst_ci").await;
+    let refused = gateway.send(Method::GET, &gateway.url(&manifest("a/b", "x")), &[]).await.unwrap();
     let challenge = refused.headers()["www-authenticate"].to_str().unwrap().to_owned();
     assert_eq!(
         challenge,
-        format!(r#"Bearer realm="{}/jwt/auth",service="dependency_proxy",scope="{PULL}""#, world.base())
+        format!(r#"Bearer realm="{}/jwt/auth",service="dependency_proxy",scope="{PULL}""#, gateway.base())
     );
-    let jwt = jwt(&world, Some("rst_ci"), &format!("scope={PULL}")).await;
+    let jwt = jwt(&gateway, Some("rst_ci"), &format!("scope={PULL}")).await;
     assert!(!jwt.contains("rst_"));
     let bearer = format!("Bearer {jwt}");
-    let pulled = world.request(Method::GET, &manifest("a/b", "x"), &[("authorization", &bearer)]).await;
+    let pulled = gateway.request(Method::GET, &manifest("a/b", "x"), &[("authorization", &bearer)]).await;
     assert_eq!(pulled.digest(), image.digest());
     // `docker login` ends with the ping.
-    let ping = format!("{}/v2/", world.base());
-    assert_eq!(world.send(Method::GET, &ping, &[("authorization", &bearer)]).await.unwrap().status(), 200);
+    let ping = format!("{}/v2/", gateway.base());
+    assert_eq!(gateway.send(Method::GET, &ping, &[("authorization", &bearer)]).await.unwrap().status(), 200);
 }
 
 #[tokio::test]
 async fn a_token_is_valid_for_its_scope() {
-    let (world, _) = closed().await;
-    token(&world, 1, "rst_ci").await;
-    world.upstream().push("other", "x", &Image::builder(2).layers(&[10]).build());
-    let narrow = jwt(&world, Some("rst_ci"), &format!("scope={PULL}")).await;
-    assert_eq!(status(&world, &manifest("a/b", "x"), &narrow).await, 200);
+    let (gateway, _) = closed().await;
+    token(&gateway, 1, "rst_ci").await;
+    gateway.upstream().push("other", "x", &Image::builder(2).layers(&[10]).build());
+    let narrow = jwt(&gateway, Some("rst_ci"), &format!("scope={PULL}")).await;
+    assert_eq!(status(&gateway, &manifest("a/b", "x"), &narrow).await, 200);
     let bearer = format!("Bearer {narrow}");
-    let refused = world.send(Method::GET, &world.url(&manifest("other", "x")), &[("authorization", &bearer)]).await;
+    let refused = gateway.send(Method::GET, &gateway.url(&manifest("other", "x")), &[("authorization", &bearer)]).await;
     let refused = refused.unwrap();
     assert_eq!(refused.status(), 401);
     let challenge = refused.headers()["www-authenticate"].to_str().unwrap().to_owned();
     assert!(challenge.ends_with(r#"container/1/other:pull",error="insufficient_scope""#), "{challenge}");
     // Several parameters, and several scopes in one parameter.
     let both = format!("scope=repository:x:pull&scope={PULL}%20repository:virtual_registries/container/1/other:pull");
-    let wide = jwt(&world, Some("rst_ci"), &both).await;
+    let wide = jwt(&gateway, Some("rst_ci"), &both).await;
     for path in [manifest("a/b", "x"), manifest("other", "x")] {
-        assert_eq!(status(&world, &path, &wide).await, 200, "{path}");
+        assert_eq!(status(&gateway, &path, &wide).await, 200, "{path}");
     }
 }
 
 #[tokio::test]
 async fn registries_of_other_groups_look_like_missing_ones() {
-    let (world, _) = closed().await;
-    let group = another_group(&world).await;
-    token(&world, group.0, "rst_foreign").await;
-    let foreign = jwt(&world, Some("rst_foreign"), &format!("scope={PULL}")).await;
-    let missing = world.url(&manifest("a/b", "x")).replace("container/1/", "container/99/");
+    let (gateway, _) = closed().await;
+    let group = another_group(&gateway).await;
+    token(&gateway, group.0, "rst_foreign").await;
+    let foreign = jwt(&gateway, Some("rst_foreign"), &format!("scope={PULL}")).await;
+    let missing = gateway.url(&manifest("a/b", "x")).replace("container/1/", "container/99/");
     let bearer = format!("Bearer {foreign}");
     let sent = [("authorization", &*bearer), ("x-request-id", "the-same")];
-    let other_group = world.send(Method::GET, &world.url(&manifest("a/b", "x")), &sent).await;
-    let missing = world.send(Method::GET, &missing, &sent).await;
+    let other_group = gateway.send(Method::GET, &gateway.url(&manifest("a/b", "x")), &sent).await;
+    let missing = gateway.send(Method::GET, &missing, &sent).await;
     let other_group = other_group.unwrap();
     let missing = missing.unwrap();
     assert_eq!((other_group.status().as_u16(), missing.status().as_u16()), (404, 404));
@@ -150,39 +150,39 @@ async fn registries_of_other_groups_look_like_missing_ones() {
 
 #[tokio::test]
 async fn revoking_a_token_invalidates_its_pull_tokens() {
-    let (world, _) = closed().await;
-    let id = token(&world, 1, "rst_ci").await;
-    let jwt = jwt(&world, Some("rst_ci"), &format!("scope={PULL}")).await;
-    assert_eq!(status(&world, &manifest("a/b", "x"), &jwt).await, 200);
-    world.meta.propose(Command::RevokeToken(id)).await.unwrap();
-    let revoked = async || status(&world, &manifest("a/b", "x"), &jwt).await == 401;
+    let (gateway, _) = closed().await;
+    let id = token(&gateway, 1, "rst_ci").await;
+    let jwt = jwt(&gateway, Some("rst_ci"), &format!("scope={PULL}")).await;
+    assert_eq!(status(&gateway, &manifest("a/b", "x"), &jwt).await, 200);
+    gateway.meta.propose(Command::RevokeToken(id)).await.unwrap();
+    let revoked = async || status(&gateway, &manifest("a/b", "x"), &jwt).await == 401;
     eventually("the gateway has received the change", revoked).await;
-    assert_eq!(login(&world, Some("rst_ci"), "").await.status(), 401);
+    assert_eq!(login(&gateway, Some("rst_ci"), "").await.status(), 401);
 }
 
 #[tokio::test]
 async fn revoking_a_token_ends_its_running_downloads() {
-    let (world, _) = closed().await;
+    let (gateway, _) = closed().await;
     // Too large for the buffers between the gateway and a client that does not read.
     let image = Image::builder(2).layers(&[32 << 20]).build();
-    world.upstream().push("a/b", "large", &image);
-    let revoked = token(&world, 1, "rst_revoked").await;
+    gateway.upstream().push("a/b", "large", &image);
+    let revoked = token(&gateway, 1, "rst_revoked").await;
     let kept = "rst_kept";
-    token(&world, 1, kept).await;
-    let is_known = async || login(&world, Some(kept), "").await.status().is_success();
+    token(&gateway, 1, kept).await;
+    let is_known = async || login(&gateway, Some(kept), "").await.status().is_success();
     eventually("the gateway knows the tokens", is_known).await;
 
     let download = async |token: &str| {
-        let url = world.url(&blob("a/b", image.layers()[0].digest()));
-        let response = world.send(Method::GET, &url, &[("authorization", &format!("Bearer {token}"))]).await.unwrap();
+        let url = gateway.url(&blob("a/b", image.layers()[0].digest()));
+        let response = gateway.send(Method::GET, &url, &[("authorization", &format!("Bearer {token}"))]).await.unwrap();
         assert_eq!(response.status(), 200);
         response
     };
     let of_revoked = download("rst_revoked").await;
     let of_kept = download(kept).await;
 
-    world.meta.propose(Command::RevokeToken(revoked)).await.unwrap();
-    let is_refused = async || login(&world, Some("rst_revoked"), "").await.status() == 401;
+    gateway.meta.propose(Command::RevokeToken(revoked)).await.unwrap();
+    let is_refused = async || login(&gateway, Some("rst_revoked"), "").await.status() == 401;
     eventually("the gateway has received the change", is_refused).await;
 
     assert!(of_revoked.bytes().await.is_err(), "the download is aborted");
@@ -191,68 +191,68 @@ async fn revoking_a_token_ends_its_running_downloads() {
 
 #[tokio::test]
 async fn a_pull_token_is_valid_for_five_minutes() {
-    let (world, _) = closed().await;
-    token(&world, 1, "rst_ci").await;
-    let jwt = jwt(&world, Some("rst_ci"), &format!("scope={PULL}")).await;
-    world.clock.advance(std::time::Duration::from_secs(299));
-    assert_eq!(status(&world, &manifest("a/b", "x"), &jwt).await, 200);
-    world.clock.advance(std::time::Duration::from_secs(1));
-    assert_eq!(status(&world, &manifest("a/b", "x"), &jwt).await, 401);
+    let (gateway, _) = closed().await;
+    token(&gateway, 1, "rst_ci").await;
+    let jwt = jwt(&gateway, Some("rst_ci"), &format!("scope={PULL}")).await;
+    gateway.clock.advance(std::time::Duration::from_secs(299));
+    assert_eq!(status(&gateway, &manifest("a/b", "x"), &jwt).await, 200);
+    gateway.clock.advance(std::time::Duration::from_secs(1));
+    assert_eq!(status(&gateway, &manifest("a/b", "x"), &jwt).await, 401);
 }
 
 #[tokio::test]
 async fn an_anonymous_token_is_valid_for_open_registries() {
-    let (world, image) = closed().await;
-    let anonymous = jwt(&world, None, &format!("scope={PULL}")).await;
-    assert_eq!(status(&world, &manifest("a/b", "x"), &anonymous).await, 401);
+    let (gateway, image) = closed().await;
+    let anonymous = jwt(&gateway, None, &format!("scope={PULL}")).await;
+    assert_eq!(status(&gateway, &manifest("a/b", "x"), &anonymous).await, 401);
     let open = UpdateRegistry { anonymous_pull: Some(true), ..UpdateRegistry::of(RegistryId(1)) };
-    world.meta.propose(Command::UpdateRegistry(open)).await.unwrap();
-    let is_open = async || status(&world, &manifest("a/b", "x"), &anonymous).await == 200;
+    gateway.meta.propose(Command::UpdateRegistry(open)).await.unwrap();
+    let is_open = async || status(&gateway, &manifest("a/b", "x"), &anonymous).await == 200;
     eventually("the registry is open", is_open).await;
     // Pulls also work without a token, but the ping still answers with a challenge.
-    assert_eq!(world.get(&manifest("a/b", "x")).await.digest(), image.digest());
-    let ping = format!("{}/v2/", world.base());
-    assert_eq!(world.send(Method::GET, &ping, &[]).await.unwrap().status(), 401);
+    assert_eq!(gateway.get(&manifest("a/b", "x")).await.digest(), image.digest());
+    let ping = format!("{}/v2/", gateway.base());
+    assert_eq!(gateway.send(Method::GET, &ping, &[]).await.unwrap().status(), 401);
 }
 
 #[tokio::test]
 async fn a_pull_token_expires_with_its_access_token() {
-    let (world, _) = closed().await;
-    let end = world.clock.now().after(Duration::from_secs(100));
-    token_until(&world, 1, "rst_ci", Some(end)).await;
-    let is_known = async || login(&world, Some("rst_ci"), "").await.status().is_success();
+    let (gateway, _) = closed().await;
+    let end = gateway.clock.now().after(Duration::from_secs(100));
+    token_until(&gateway, 1, "rst_ci", Some(end)).await;
+    let is_known = async || login(&gateway, Some("rst_ci"), "").await.status().is_success();
     eventually("the gateway signs a token", is_known).await;
-    let answer = json(login(&world, Some("rst_ci"), "").await).await;
+    let answer = json(login(&gateway, Some("rst_ci"), "").await).await;
     assert_eq!(answer["expires_in"], 100);
 }
 
 /// A TLS proxy sends the original scheme and host, so that docker does not request its token over `http`.
 #[tokio::test]
 async fn the_challenge_uses_the_address_that_a_trusted_proxy_reports() {
-    let (world, _) = closed().await;
+    let (gateway, _) = closed().await;
     let claims = [("x-forwarded-proto", "https"), ("x-forwarded-host", "images.example")];
-    let realm = async |world: &GatewayFixture, headers: &[(&str, &str)]| {
-        let refused = world.send(Method::GET, &format!("{}/v2/", world.base()), headers).await.unwrap();
+    let realm = async |gateway: &GatewayFixture, headers: &[(&str, &str)]| {
+        let refused = gateway.send(Method::GET, &format!("{}/v2/", gateway.base()), headers).await.unwrap();
         let challenge = refused.headers()["www-authenticate"].to_str().unwrap().to_owned();
         challenge.split('"').nth(1).unwrap().to_owned()
     };
-    assert_eq!(realm(&world, &claims).await, format!("{}/jwt/auth", world.base()), "the header is not trusted");
-    let world = world.behind(&["127.0.0.0/8"]).await;
-    assert_eq!(realm(&world, &claims).await, "https://images.example/jwt/auth");
-    let host = world.base().replace("http://", "");
-    assert_eq!(realm(&world, &claims[..1]).await, format!("https://{host}/jwt/auth"));
+    assert_eq!(realm(&gateway, &claims).await, format!("{}/jwt/auth", gateway.base()), "the header is not trusted");
+    let gateway = gateway.behind(&["127.0.0.0/8"]).await;
+    assert_eq!(realm(&gateway, &claims).await, "https://images.example/jwt/auth");
+    let host = gateway.base().replace("http://", "");
+    assert_eq!(realm(&gateway, &claims[..1]).await, format!("https://{host}/jwt/auth"));
     let odd = [("x-forwarded-proto", "gopher"), ("x-forwarded-host", "a\",error=\"x")];
-    assert_eq!(realm(&world, &odd).await, format!("http://{host}/jwt/auth"));
+    assert_eq!(realm(&gateway, &odd).await, format!("http://{host}/jwt/auth"));
 }
 
 #[tokio::test]
 async fn wrong_passwords_are_refused_and_forms_are_accepted() {
-    let (world, _) = closed().await;
-    token(&world, 1, "rst_ci").await;
-    let good = jwt(&world, Some("rst_ci"), "").await;
+    let (gateway, _) = closed().await;
+    token(&gateway, 1, "rst_ci").await;
+    let good = jwt(&gateway, Some("rst_ci"), "").await;
 
     for password in ["rst_other", "", "eyJhbGciOiJub25lIn0.e30.", "glcbt-1", &good] {
-        let refused = login(&world, Some(password), "").await;
+        let refused = login(&gateway, Some(password), "").await;
         assert_eq!(refused.status(), 401, "{password}");
         let body: Value = json(refused).await;
         assert_eq!(body["errors"][0]["code"], "UNAUTHORIZED");
@@ -260,40 +260,40 @@ async fn wrong_passwords_are_refused_and_forms_are_accepted() {
     }
 
     let form = |body: &str| {
-        let request = reqwest::Client::new().post(format!("{}/jwt/auth", world.base()));
+        let request = reqwest::Client::new().post(format!("{}/jwt/auth", gateway.base()));
         request.header("content-type", "application/x-www-form-urlencoded").body(body.to_owned()).send()
     };
     let answer = form(&format!("grant_type=password&username=x&password=rst_ci&service=s&scope={PULL}")).await.unwrap();
     let answer: Value = json(answer).await;
-    assert_eq!(status(&world, &manifest("a/b", "x"), answer["access_token"].as_str().unwrap()).await, 200);
+    assert_eq!(status(&gateway, &manifest("a/b", "x"), answer["access_token"].as_str().unwrap()).await, 200);
 
     assert_eq!(form("grant_type=refresh_token&refresh_token=x").await.unwrap().status(), 400);
     assert_eq!(form("grant_type=password&username=x&password=wrong").await.unwrap().status(), 401);
     let long = format!("grant_type=password&password={}", "x".repeat(300_000));
     assert_eq!(form(&long).await.unwrap().status(), 413);
 
-    let put = reqwest::Client::new().put(format!("{}/jwt/auth", world.base())).send().await.unwrap();
+    let put = reqwest::Client::new().put(format!("{}/jwt/auth", gateway.base())).send().await.unwrap();
     assert_eq!(put.status(), 405);
 }
 
 #[tokio::test]
 async fn the_last_use_of_a_token_is_recorded() {
-    let (world, _) = closed().await;
-    let id = token(&world, 1, "rst_ci").await;
-    world.clock.advance(std::time::Duration::from_secs(50));
-    jwt(&world, Some("rst_ci"), "").await;
-    wait_until_recorded(&world, id).await;
+    let (gateway, _) = closed().await;
+    let id = token(&gateway, 1, "rst_ci").await;
+    gateway.clock.advance(std::time::Duration::from_secs(50));
+    jwt(&gateway, Some("rst_ci"), "").await;
+    wait_until_recorded(&gateway, id).await;
     // The use is also recorded if the password is sent with the pull itself, as containerd does.
-    world.clock.advance(std::time::Duration::from_secs(50));
-    assert_eq!(status(&world, &manifest("a/b", "x"), "rst_ci").await, 200);
-    wait_until_recorded(&world, id).await;
+    gateway.clock.advance(std::time::Duration::from_secs(50));
+    assert_eq!(status(&gateway, &manifest("a/b", "x"), "rst_ci").await, 200);
+    wait_until_recorded(&gateway, id).await;
 }
 
 /// Waits until the current time is recorded as the last use of the token.
-async fn wait_until_recorded(world: &GatewayFixture, id: roadstead_proto::configuration::registry::TokenId) {
-    let now = world.clock.now();
+async fn wait_until_recorded(gateway: &GatewayFixture, id: roadstead_proto::configuration::registry::TokenId) {
+    let now = gateway.clock.now();
     let wait_until_recorded = async || {
-        let tokens = world.meta.query(&TokensQuery(None), Consistency::Local).await.unwrap();
+        let tokens = gateway.meta.query(&TokensQuery(None), Consistency::Local).await.unwrap();
         tokens.iter().any(|view| view.token.id == id && view.last_used_at == Some(now))
     };
     eventually("the last use of the token is recorded", wait_until_recorded).await;
@@ -301,12 +301,12 @@ async fn wait_until_recorded(world: &GatewayFixture, id: roadstead_proto::config
 
 #[tokio::test]
 async fn a_login_token_is_a_password_for_pulls_until_its_hour_has_passed() {
-    let (world, _) = closed().await;
-    let token_id = token(&world, 1, "rst_reader").await;
-    let _ = jwt(&world, Some("rst_reader"), PULL).await;
+    let (gateway, _) = closed().await;
+    let token_id = token(&gateway, 1, "rst_reader").await;
+    let _ = jwt(&gateway, Some("rst_reader"), PULL).await;
     let call = async |method, path: &str, password: &str| {
-        let url = format!("{}/api/v1/{path}", world.base());
-        world.send(method, &url, &[("private-token", password)]).await.unwrap()
+        let url = format!("{}/api/v1/{path}", gateway.base());
+        gateway.send(method, &url, &[("private-token", password)]).await.unwrap()
     };
     let created = call(Method::POST, "login_tokens", "rst_reader").await;
     assert_eq!(created.status(), 201);
@@ -316,37 +316,37 @@ async fn a_login_token_is_a_password_for_pulls_until_its_hour_has_passed() {
     assert_eq!(call(Method::GET, "whoami", password).await.status(), 401);
     assert_eq!(call(Method::POST, "login_tokens", password).await.status(), 401);
 
-    let pull = jwt(&world, Some(password), &format!("scope={PULL}")).await;
-    assert_eq!(status(&world, &manifest("a/b", "x"), &pull).await, 200);
-    assert_eq!(login(&world, Some(&pull), "").await.status(), 401, "a token for one image is no password");
-    world.clock.advance(Duration::from_secs(3599));
-    let last = json(login(&world, Some(password), &format!("scope={PULL}")).await).await;
+    let pull = jwt(&gateway, Some(password), &format!("scope={PULL}")).await;
+    assert_eq!(status(&gateway, &manifest("a/b", "x"), &pull).await, 200);
+    assert_eq!(login(&gateway, Some(&pull), "").await.status(), 401, "a token for one image is no password");
+    gateway.clock.advance(Duration::from_secs(3599));
+    let last = json(login(&gateway, Some(password), &format!("scope={PULL}")).await).await;
     assert_eq!(last["expires_in"], 1);
     let last = last["token"].as_str().unwrap();
-    assert_eq!(status(&world, &manifest("a/b", "x"), last).await, 200);
-    world.clock.advance(Duration::from_secs(1));
-    assert_eq!(login(&world, Some(password), "").await.status(), 401);
-    assert_eq!(status(&world, &manifest("a/b", "x"), last).await, 401, "it ends with the password");
+    assert_eq!(status(&gateway, &manifest("a/b", "x"), last).await, 200);
+    gateway.clock.advance(Duration::from_secs(1));
+    assert_eq!(login(&gateway, Some(password), "").await.status(), 401);
+    assert_eq!(status(&gateway, &manifest("a/b", "x"), last).await, 401, "it ends with the password");
 
     let created = json(call(Method::POST, "login_tokens", "rst_reader").await).await;
-    world.meta.propose(Command::RevokeToken(token_id)).await.unwrap();
-    let is_refused = async || login(&world, created["token"].as_str(), "").await.status() == 401;
+    gateway.meta.propose(Command::RevokeToken(token_id)).await.unwrap();
+    let is_refused = async || login(&gateway, created["token"].as_str(), "").await.status() == 401;
     eventually("the login token is refused with the token that it was created by", is_refused).await;
 }
 
 #[tokio::test]
 async fn a_client_without_a_token_cannot_tell_whether_a_prefix_exists() {
-    let (mut world, _) = closed().await;
+    let (mut gateway, _) = closed().await;
 
     for mirror in [Some(RegistryId(1)), None] {
-        world.mirror = mirror;
-        world.restart().await;
+        gateway.mirror = mirror;
+        gateway.restart().await;
 
         for path in ["v2/PREFIX/a/b/manifests/x", "v2/PREFIX/a/b/tags/list", "PREFIX/v2/", "PREFIX/v2/a/b/manifests/x"]
         {
             let mut seen = Vec::new();
             for prefix in ["all", "kingfisher"] {
-                let answer = world.get_url(&format!("{}/{}", world.base(), path.replace("PREFIX", prefix))).await;
+                let answer = gateway.get_url(&format!("{}/{}", gateway.base(), path.replace("PREFIX", prefix))).await;
                 seen.push((
                     answer.status,
                     answer.header("www-authenticate").replace(prefix, "PREFIX"),
@@ -360,23 +360,26 @@ async fn a_client_without_a_token_cannot_tell_whether_a_prefix_exists() {
 
 #[tokio::test]
 async fn the_challenge_for_a_prefix_leads_to_a_token_for_its_registry() {
-    let (mut world, image) = closed().await;
-    world.mirror = None;
-    world.restart().await;
-    token(&world, 1, "rst_ci").await;
+    let (mut gateway, image) = closed().await;
+    gateway.mirror = None;
+    gateway.restart().await;
+    token(&gateway, 1, "rst_ci").await;
 
     for path in ["v2/all/a/b/manifests/x", "all/v2/a/b/manifests/x"] {
-        let url = format!("{}/{path}", world.base());
-        let refused = world.get_url(&url).await;
+        let url = format!("{}/{path}", gateway.base());
+        let refused = gateway.get_url(&url).await;
         let [_, realm, _, _, _, scope, _] = refused.header("www-authenticate").split('"').collect::<Vec<_>>()[..]
         else {
             panic!("{refused:?}")
         };
 
         let password = [("authorization", "Bearer rst_ci")];
-        let issued = world.request_url(Method::GET, &format!("{realm}?scope={scope}"), &password).await;
+        let issued = gateway.request_url(Method::GET, &format!("{realm}?scope={scope}"), &password).await;
         let issued: Value = serde_json::from_slice(&issued.body).unwrap();
         let bearer = format!("Bearer {}", issued["token"].as_str().unwrap());
-        assert_eq!(world.request_url(Method::GET, &url, &[("authorization", &bearer)]).await.digest(), image.digest());
+        assert_eq!(
+            gateway.request_url(Method::GET, &url, &[("authorization", &bearer)]).await.digest(),
+            image.digest()
+        );
     }
 }

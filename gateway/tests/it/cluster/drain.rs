@@ -45,14 +45,14 @@ async fn status(connections: &UnboundedSender<DuplexStream>, path: &str) -> u16 
 async fn during_the_drain_delay_connections_are_accepted_and_readiness_fails() {
     const DELAY: Duration = Duration::from_secs(5);
     const MOMENT: Duration = Duration::from_millis(2);
-    let world = GatewayFixture::start().await;
-    let (mut config, components) = world.parts("draining", Telemetry::new().unwrap());
+    let gateway = GatewayFixture::start().await;
+    let (mut config, components) = gateway.parts("draining", Telemetry::new().unwrap());
     config.drain_delay = DELAY;
-    let gateway = Gateway::start(config, components).await.unwrap();
+    let running = Gateway::start(config, components).await.unwrap();
     let (connections, public) = unbounded_channel();
     let (_admin_connections, admin) = unbounded_channel();
     let stop = CancellationToken::new();
-    let served = tokio::spawn(gateway.serve(TestListener(public), TestListener(admin), stop.clone()));
+    let served = tokio::spawn(running.serve(TestListener(public), TestListener(admin), stop.clone()));
     assert_eq!(status(&connections, "/readyz").await, 200);
 
     let began = Instant::now();

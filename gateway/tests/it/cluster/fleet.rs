@@ -13,90 +13,90 @@ use crate::support::gateway::{GatewayFixture, OtherGateway, blob, eventually, ma
 
 const VALIDITY: Duration = Duration::from_secs(24 * 3600);
 
-/// A world with a second gateway that has sent a request to the upstream. Its gauges have the upstream's name only
+/// Two gateways, of which the second has sent a request to the upstream. Its gauges have the upstream's name only
 /// after that.
 async fn two(image: &Image) -> (GatewayFixture, OtherGateway) {
-    let world = GatewayFixture::start().await;
-    let second = world.second_gateway().await;
-    world.upstream().push("a", "x", image);
-    world.upstream().push("b", "y", &Image::builder(99).build());
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
-    world.tag_recorded("a", "x").await;
-    assert_eq!(world.get_url(&second.url(&manifest("b", "y"))).await.status.as_u16(), 200);
-    (world, second)
+    let gateway = GatewayFixture::start().await;
+    let second = gateway.second_gateway().await;
+    gateway.upstream().push("a", "x", image);
+    gateway.upstream().push("b", "y", &Image::builder(99).build());
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
+    gateway.tag_recorded("a", "x").await;
+    assert_eq!(gateway.get_url(&second.url(&manifest("b", "y"))).await.status.as_u16(), 200);
+    (gateway, second)
 }
 
 /// The gateways in the report that another one receives.
-async fn gateways(world: &GatewayFixture) -> Vec<FleetMember> {
+async fn gateways(gateway: &GatewayFixture) -> Vec<FleetMember> {
     let observer = Registration::alone(GatewayId("observer".into()), RegionId::default_region());
-    let session = world.meta.open_session(&observer).await.unwrap();
-    let mut fleet = world.meta.keep_alive(session, &Report::default()).await.unwrap();
-    world.meta.close_session(session).await.unwrap();
+    let session = gateway.meta.open_session(&observer).await.unwrap();
+    let mut fleet = gateway.meta.keep_alive(session, &Report::default()).await.unwrap();
+    gateway.meta.close_session(session).await.unwrap();
     fleet.gateways.retain(|member| member.session != session);
     fleet.gateways
 }
 
-async fn report_of(world: &GatewayFixture, name: &str) -> Option<Report> {
-    let gateways = gateways(world).await;
+async fn report_of(gateway: &GatewayFixture, name: &str) -> Option<Report> {
+    let gateways = gateways(gateway).await;
     gateways.into_iter().find(|member| member.registration.gateway.0 == name).and_then(|member| member.report)
 }
 
 #[tokio::test]
 async fn all_gateways_respect_the_retry_after_of_a_token_endpoint() {
-    let (world, second) = two(&Image::builder(1).build()).await;
+    let (gateway, second) = two(&Image::builder(1).build()).await;
     let limited =
         [Fault::status(429, "TOOMANYREQUESTS").on(Kind::Token), Fault::header("retry-after", "30").on(Kind::Token)];
-    world.upstream().set_auth(Auth::Token(TokenAuth::default()));
-    world.upstream().set_faults(limited);
-    assert_eq!(world.get(&manifest("a", "cold")).await.status.as_u16(), 429);
+    gateway.upstream().set_auth(Auth::Token(TokenAuth::default()));
+    gateway.upstream().set_faults(limited);
+    assert_eq!(gateway.get(&manifest("a", "cold")).await.status.as_u16(), 429);
     let open = async || second.counted("roadstead_upstream_breaker", "circuit=\"manifests\"").await;
     eventually("the other gateway has received the report", open).await;
-    let upstream_requests = world.upstream().counters().total();
-    let refused = world.get_url(&second.url(&manifest("a", "cold"))).await;
+    let upstream_requests = gateway.upstream().counters().total();
+    let refused = gateway.get_url(&second.url(&manifest("a", "cold"))).await;
     assert_eq!((refused.status.as_u16(), refused.code().as_str()), (429, "TOOMANYREQUESTS"));
     let retry_after: u64 = refused.header("retry-after").parse().unwrap();
     assert!((32..=35).contains(&retry_after), "it comes a little later, and not at the same moment: {retry_after}");
-    assert_eq!(world.upstream().counters().total(), upstream_requests);
+    assert_eq!(gateway.upstream().counters().total(), upstream_requests);
     assert!(
         !second.counted("roadstead_upstream_breaker", "circuit=\"blobs\"").await,
         "a limit on manifests is none on blobs"
     );
 
     // The gateway that received `Retry-After` sends the next request, and the other one follows a little later.
-    world.upstream().set_faults([]);
-    world.clock.advance(Duration::from_secs(30));
-    assert_eq!(world.get_url(&second.url(&manifest("a", "cold"))).await.status.as_u16(), 429);
-    assert_eq!(world.upstream().counters().total(), upstream_requests);
-    assert_eq!(world.get(&manifest("a", "cold")).await.status.as_u16(), 404);
-    world.clock.advance(Duration::from_secs(5));
-    assert_eq!(world.get_url(&second.url(&manifest("a", "cold"))).await.status.as_u16(), 404);
+    gateway.upstream().set_faults([]);
+    gateway.clock.advance(Duration::from_secs(30));
+    assert_eq!(gateway.get_url(&second.url(&manifest("a", "cold"))).await.status.as_u16(), 429);
+    assert_eq!(gateway.upstream().counters().total(), upstream_requests);
+    assert_eq!(gateway.get(&manifest("a", "cold")).await.status.as_u16(), 404);
+    gateway.clock.advance(Duration::from_secs(5));
+    assert_eq!(gateway.get_url(&second.url(&manifest("a", "cold"))).await.status.as_u16(), 404);
 }
 
 #[tokio::test]
 async fn a_low_rate_budget_extends_validity_at_all_gateways() {
     let image = Image::builder(2).build();
-    let (world, second) = two(&image).await;
-    world.clock.advance(VALIDITY * 3);
+    let (gateway, second) = two(&image).await;
+    gateway.clock.advance(VALIDITY * 3);
     let left = [("ratelimit-limit", "100;w=21600"), ("ratelimit-remaining", "5;w=21600")];
-    world.upstream().set_faults(left.map(|(name, value)| Fault::header(name, value).on_manifests()));
-    world.upstream().push("b", "cold", &Image::builder(3).build());
-    assert_eq!(world.get(&manifest("b", "cold")).await.status.as_u16(), 200);
+    gateway.upstream().set_faults(left.map(|(name, value)| Fault::header(name, value).on_manifests()));
+    gateway.upstream().push("b", "cold", &Image::builder(3).build());
+    assert_eq!(gateway.get(&manifest("b", "cold")).await.status.as_u16(), 200);
     let knows = async || second.counted("roadstead_upstream_rate_remaining", "} 5").await;
     eventually("the other gateway has received the report", knows).await;
-    let answer = world.get_url(&second.url(&manifest("a", "x"))).await;
+    let answer = gateway.get_url(&second.url(&manifest("a", "x"))).await;
     assert_eq!(
         (answer.header("cache-status"), answer.digest().as_str()),
         ("roadstead; hit; detail=rate_budget", image.digest())
     );
-    assert_eq!(world.upstream().counters().of(Kind::ManifestHead), 0);
+    assert_eq!(gateway.upstream().counters().of(Kind::ManifestHead), 0);
 }
 
 #[tokio::test]
 async fn the_fleet_lists_gateways_with_their_load() {
-    let world = GatewayFixture::start().await;
-    let mut second = world.second_gateway().await;
-    eventually("both gateways are in the fleet", async || gateways(&world).await.len() == 2).await;
-    let both = gateways(&world).await;
+    let gateway = GatewayFixture::start().await;
+    let mut second = gateway.second_gateway().await;
+    eventually("both gateways are in the fleet", async || gateways(&gateway).await.len() == 2).await;
+    let both = gateways(&gateway).await;
     let first = both.iter().find(|member| member.registration.gateway.0 == "test").unwrap();
     assert_eq!(first.registration.version, env!("CARGO_PKG_VERSION"));
     eventually("both gateways see each other", async || {
@@ -105,44 +105,44 @@ async fn the_fleet_lists_gateways_with_their_load() {
     .await;
 
     let image = Image::builder(4).layers(&[300_000]).build();
-    world.upstream().push("a", "x", &image);
-    world.upstream().set_faults([Fault::new(Effect::Hang { after: 200_000 }).on(Kind::BlobGet)]);
+    gateway.upstream().push("a", "x", &image);
+    gateway.upstream().set_faults([Fault::new(Effect::Hang { after: 200_000 }).on(Kind::BlobGet)]);
     let layer = image.layers()[0].digest();
-    let pull = world.begin(&blob("a", layer)).await;
+    let pull = gateway.begin(&blob("a", layer)).await;
     let busy =
-        async || report_of(&world, "test").await.is_some_and(|report| (report.downloads, report.requests) == (1, 1));
+        async || report_of(&gateway, "test").await.is_some_and(|report| (report.downloads, report.requests) == (1, 1));
     eventually("the report shows the download and its client", busy).await;
 
     second.begin_stop();
     eventually("the gateway drains or has ended", async || {
-        report_of(&world, "second").await.is_none_or(|report| report.draining)
+        report_of(&gateway, "second").await.is_none_or(|report| report.draining)
     })
     .await;
 
-    world.upstream().set_faults([]);
-    world.upstream().release();
+    gateway.upstream().set_faults([]);
+    gateway.upstream().release();
     assert_eq!(read(pull).await.unwrap().len(), 300_000);
     let idle =
-        async || report_of(&world, "test").await.is_some_and(|report| (report.downloads, report.requests) == (0, 0));
+        async || report_of(&gateway, "test").await.is_some_and(|report| (report.downloads, report.requests) == (0, 0));
     eventually("the report shows no more downloads", idle).await;
 
     second.ended().await;
-    eventually("the stopped gateway has left the fleet", async || gateways(&world).await.len() == 1).await;
+    eventually("the stopped gateway has left the fleet", async || gateways(&gateway).await.len() == 1).await;
 }
 
 #[tokio::test]
 async fn a_gateway_detects_a_metadata_outage() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     eventually("the gateway is connected to the metadata", async || {
-        world.counted("roadstead_fleet_present", " 1").await
+        gateway.counted("roadstead_fleet_present", " 1").await
     })
     .await;
-    world.meta.set_outage(true);
-    let alone = async || world.counted("roadstead_fleet_present", " 0").await;
+    gateway.meta.set_outage(true);
+    let alone = async || gateway.counted("roadstead_fleet_present", " 0").await;
     eventually("the gateway has detected the outage", alone).await;
-    world.meta.set_outage(false);
+    gateway.meta.set_outage(false);
     eventually("the gateway has reconnected to the metadata", async || {
-        world.counted("roadstead_fleet_present", " 1").await
+        gateway.counted("roadstead_fleet_present", " 1").await
     })
     .await;
 }

@@ -33,19 +33,19 @@ fn hang(after: u64) -> Fault {
 
 /// Three gateways that are peers.
 async fn three_gateways() -> (GatewayFixture, [OtherGateway; 2], Image) {
-    let world = GatewayFixture::start().await;
-    let others = [world.gateway_named("second").await, world.gateway_named("third").await];
+    let gateway = GatewayFixture::start().await;
+    let others = [gateway.peer_named("second").await, gateway.peer_named("third").await];
     let image = Image::builder(1).layers(&[SIZE]).build();
-    world.upstream().push("a", "x", &image);
+    gateway.upstream().push("a", "x", &image);
     let know = async || {
-        let mut all = world.counted("roadstead_fleet_gateways", " 3").await;
+        let mut all = gateway.counted("roadstead_fleet_gateways", " 3").await;
         for other in &others {
             all &= other.counted("roadstead_fleet_gateways", " 3").await;
         }
         all
     };
     eventually("the gateways see each other", know).await;
-    (world, others, image)
+    (gateway, others, image)
 }
 
 fn purge(digest: &str) -> Command {
@@ -53,34 +53,34 @@ fn purge(digest: &str) -> Command {
     Command::PurgeEntry(EntryRef { upstream: UpstreamId(1), repository: "a".parse().unwrap(), reference })
 }
 
-async fn bodies(world: &GatewayFixture, others: &[OtherGateway], path: &str) -> Vec<reqwest::Response> {
-    let mut bodies = vec![world.begin(path).await];
+async fn bodies(gateway: &GatewayFixture, others: &[OtherGateway], path: &str) -> Vec<reqwest::Response> {
+    let mut bodies = vec![gateway.begin(path).await];
     for other in others {
-        bodies.push(world.send(Method::GET, &other.url(path), &[]).await.unwrap());
+        bodies.push(gateway.send(Method::GET, &other.url(path), &[]).await.unwrap());
     }
     bodies
 }
 
 #[tokio::test]
 async fn during_an_outage_each_gateway_downloads_a_blob_once_and_one_copy_is_kept() {
-    let (world, others, image) = three_gateways().await;
+    let (gateway, others, image) = three_gateways().await;
     let digest = image.layers()[0].digest();
     let path = blob("a", digest);
-    let downloads = || world.upstream().counters().blob_gets(digest);
+    let downloads = || gateway.upstream().counters().blob_gets(digest);
     let copies =
-        || world.files().iter().filter(|file| file.starts_with(&digest[7..]) && !file.ends_with(".sums")).count();
+        || gateway.files().iter().filter(|file| file.starts_with(&digest[7..]) && !file.ends_with(".sums")).count();
     let pull_everywhere = async || {
-        for body in bodies(&world, &others, &path).await {
+        for body in bodies(&gateway, &others, &path).await {
             assert_eq!(digest_of(&read(body).await.unwrap()), digest);
         }
     };
 
-    world.upstream().set_faults([hang(1_000_000)]);
-    world.meta.set_outage(true);
-    let mut clients = bodies(&world, &others, &path).await;
-    clients.extend(bodies(&world, &others, &path).await);
-    world.upstream().set_faults([]);
-    world.upstream().release();
+    gateway.upstream().set_faults([hang(1_000_000)]);
+    gateway.meta.set_outage(true);
+    let mut clients = bodies(&gateway, &others, &path).await;
+    clients.extend(bodies(&gateway, &others, &path).await);
+    gateway.upstream().set_faults([]);
+    gateway.upstream().release();
     for body in clients {
         assert_eq!(digest_of(&read(body).await.unwrap()), digest);
     }
@@ -91,9 +91,9 @@ async fn during_an_outage_each_gateway_downloads_a_blob_once_and_one_copy_is_kep
     pull_everywhere().await;
     assert_eq!(downloads(), 3, "each gateway knows its own copy");
 
-    world.meta.set_outage(false);
-    world.settle(digest).await;
-    assert!(world.live(digest).await.unwrap().key.token >= FencingToken::provisional(0));
+    gateway.meta.set_outage(false);
+    gateway.settle(digest).await;
+    assert!(gateway.live(digest).await.unwrap().key.token >= FencingToken::provisional(0));
     eventually("the other copies are deleted", async || copies() == 1).await;
     pull_everywhere().await;
     assert_eq!(downloads(), 3);
@@ -101,135 +101,136 @@ async fn during_an_outage_each_gateway_downloads_a_blob_once_and_one_copy_is_kep
 
 #[tokio::test]
 async fn a_blob_whose_download_began_in_an_outage_is_recorded_when_it_ends() {
-    let (world, _others, image) = three_gateways().await;
+    let (gateway, _others, image) = three_gateways().await;
     let digest = image.layers()[0].digest();
-    world.upstream().set_faults([hang(1_000_000).times(1)]);
-    world.meta.set_outage(true);
-    let body = world.begin(&blob("a", digest)).await;
-    world.meta.set_outage(false);
+    gateway.upstream().set_faults([hang(1_000_000).times(1)]);
+    gateway.meta.set_outage(true);
+    let body = gateway.begin(&blob("a", digest)).await;
+    gateway.meta.set_outage(false);
     let marker = image.config().digest();
-    world.get(&blob("a", marker)).await;
-    world.settle(marker).await;
-    world.upstream().release();
+    gateway.get(&blob("a", marker)).await;
+    gateway.settle(marker).await;
+    gateway.upstream().release();
     assert_eq!(digest_of(&read(body).await.unwrap()), digest);
-    world.settle(digest).await;
-    assert_eq!(world.upstream().counters().blob_gets(digest), 1);
+    gateway.settle(digest).await;
+    assert_eq!(gateway.upstream().counters().blob_gets(digest), 1);
 }
 
 #[tokio::test]
 async fn a_tag_is_recorded_after_the_outage_with_its_original_time() {
-    let (world, _others, image) = three_gateways().await;
-    world.meta.set_outage(true);
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
-    let checked_at = world.clock.now();
-    world.clock.advance(Duration::from_secs(600));
-    world.meta.set_outage(false);
+    let (gateway, _others, image) = three_gateways().await;
+    gateway.meta.set_outage(true);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
+    let checked_at = gateway.clock.now();
+    gateway.clock.advance(Duration::from_secs(600));
+    gateway.meta.set_outage(false);
     let recorded = async || {
         let repository = "a".parse().unwrap();
         let tag = "x".parse().unwrap();
         let query = TagEntryQuery::new(UpstreamId(1), &repository, &tag);
-        world.meta.query(&query, Consistency::Local).await.unwrap()
+        gateway.meta.query(&query, Consistency::Local).await.unwrap()
     };
     eventually("the tag is recorded", async || recorded().await.is_some()).await;
     assert_eq!(recorded().await.unwrap().checked_at, checked_at);
-    world.settle(image.digest()).await;
-    assert_eq!(world.upstream().counters().of(Kind::ManifestGet), 1);
+    gateway.settle(image.digest()).await;
+    assert_eq!(gateway.upstream().counters().of(Kind::ManifestGet), 1);
 }
 
 #[tokio::test]
 async fn a_download_that_spans_the_end_of_an_outage_is_recorded() {
-    let (world, _others, image) = three_gateways().await;
+    let (gateway, _others, image) = three_gateways().await;
     let marker = image.config().digest();
     let recorded = async || {
         let repository = "a".parse().unwrap();
         let tag = "x".parse().unwrap();
         let query = TagEntryQuery::new(UpstreamId(1), &repository, &tag);
-        world.meta.query(&query, Consistency::Local).await.unwrap()
+        gateway.meta.query(&query, Consistency::Local).await.unwrap()
     };
 
     // First by GET, then by HEAD: the manifest is cached already, and only the tag has to be recorded.
     for kind in [Kind::ManifestGet, Kind::ManifestHead] {
-        world.upstream().set_faults([Fault::new(Effect::Hold).on(kind)]);
-        world.meta.set_outage(true);
+        gateway.upstream().set_faults([Fault::new(Effect::Hold).on(kind)]);
+        gateway.meta.set_outage(true);
 
-        let pull = async { assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest()) };
+        let pull = async { assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest()) };
         let release = async {
-            world.upstream().wait_for(|counters| counters.of(kind) == 1).await;
-            world.meta.set_outage(false);
+            gateway.upstream().wait_for(|counters| counters.of(kind) == 1).await;
+            gateway.meta.set_outage(false);
             eventually("the gateway has detected the outage", async || {
-                world.get(&blob("a", marker)).await;
-                world.is_recorded(marker).await
+                gateway.get(&blob("a", marker)).await;
+                gateway.is_recorded(marker).await
             })
             .await;
-            world.upstream().release();
+            gateway.upstream().release();
         };
         tokio::join!(pull, release);
 
-        let checked_at = world.clock.now();
+        let checked_at = gateway.clock.now();
         eventually("the tag is recorded", async || recorded().await.is_some_and(|tag| tag.checked_at == checked_at))
             .await;
-        world.settle(image.digest()).await;
-        world.clock.advance(Duration::from_secs(25 * 3600));
+        gateway.settle(image.digest()).await;
+        gateway.clock.advance(Duration::from_secs(25 * 3600));
     }
 }
 
 #[tokio::test]
 async fn a_leader_without_metadata_completes_the_download_for_its_followers() {
-    let (world, others, image) = three_gateways().await;
+    let (gateway, others, image) = three_gateways().await;
     let digest = image.layers()[0].digest();
     let path = blob("a", digest);
-    world.upstream().set_faults([hang(1_000_000).times(1)]);
-    let bodies = bodies(&world, &others, &path).await;
-    world.meta.set_outage(true);
-    world.upstream().release();
+    gateway.upstream().set_faults([hang(1_000_000).times(1)]);
+    let bodies = bodies(&gateway, &others, &path).await;
+    gateway.meta.set_outage(true);
+    gateway.upstream().release();
     for body in bodies {
         assert_eq!(digest_of(&read(body).await.unwrap()), digest);
     }
-    world.meta.set_outage(false);
-    world.settle(digest).await;
-    assert_eq!(world.upstream().counters().blob_gets(digest), 1);
+    gateway.meta.set_outage(false);
+    gateway.settle(digest).await;
+    assert_eq!(gateway.upstream().counters().blob_gets(digest), 1);
 }
 
 #[tokio::test]
 async fn pending_results_are_counted_as_unrecorded() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let image = Image::builder(3).layers(&[SIZE, 1_000]).build();
-    world.upstream().push("a", "x", &image);
+    gateway.upstream().push("a", "x", &image);
 
-    world.meta.set_outage(true);
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
+    gateway.meta.set_outage(true);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
     for layer in image.layers() {
-        assert_eq!(world.get(&blob("a", layer.digest())).await.digest(), layer.digest());
+        assert_eq!(gateway.get(&blob("a", layer.digest())).await.digest(), layer.digest());
     }
 
     let wait = async || {
-        let metrics = world.metrics().await;
+        let metrics = gateway.metrics().await;
         let has_line = |line| metrics.lines().any(|there| there == line);
         has_line("roadstead_downloads_running 0") && has_line("roadstead_unrecorded 3")
     };
     eventually("the manifest and two layers are unrecorded", wait).await;
 
-    world.meta.set_outage(false);
+    gateway.meta.set_outage(false);
     for digest in image.layers().iter().map(|layer| layer.digest()).chain([image.digest()]) {
-        world.settle(digest).await;
+        gateway.settle(digest).await;
     }
-    eventually("no result is unrecorded", async || world.counted("roadstead_unrecorded", " 0").await).await;
+    eventually("no result is unrecorded", async || gateway.counted("roadstead_unrecorded", " 0").await).await;
 }
 
 #[tokio::test]
 async fn a_pending_result_is_dropped_if_it_was_purged() {
-    let (world, _others, image) = three_gateways().await;
+    let (gateway, _others, image) = three_gateways().await;
     let digest = image.layers()[0].digest();
-    world.meta.set_outage(true);
-    assert_eq!(world.get(&blob("a", digest)).await.digest(), digest);
-    world.meta.set_outage(false);
+    gateway.meta.set_outage(true);
+    assert_eq!(gateway.get(&blob("a", digest)).await.digest(), digest);
+    gateway.meta.set_outage(false);
     // Before the gateway detects the end of the outage, which it checks four times a second.
-    world.meta.propose(purge(digest)).await.unwrap();
+    gateway.meta.propose(purge(digest)).await.unwrap();
     let marker = image.config().digest();
-    assert_eq!(world.get(&blob("a", marker)).await.digest(), marker);
-    world.settle(marker).await;
-    eventually("the object is discarded", async || world.files().iter().all(|file| !file.contains(&digest[7..]))).await;
-    assert!(!world.is_recorded(digest).await);
+    assert_eq!(gateway.get(&blob("a", marker)).await.digest(), marker);
+    gateway.settle(marker).await;
+    eventually("the object is discarded", async || gateway.files().iter().all(|file| !file.contains(&digest[7..])))
+        .await;
+    assert!(!gateway.is_recorded(digest).await);
 }
 
 #[tokio::test]
@@ -242,107 +243,107 @@ async fn a_replaced_object_is_the_one_that_is_recorded() {
     };
 
     for (harm, harms) in [("gone", &is_gone as &dyn Fn(&Path)), ("damaged", &is_unreadable)] {
-        let mut world = GatewayFixture::start().await;
+        let mut gateway = GatewayFixture::start().await;
         let image = Image::builder(2).layers(&[SIZE]).build();
-        world.upstream().push("a", "x", &image);
+        gateway.upstream().push("a", "x", &image);
         let digest = image.layers()[0].digest();
         let path = blob("a", digest);
-        assert_eq!(world.get(&path).await.digest(), digest);
-        world.settle(digest).await;
-        let harmed = world.live(digest).await.unwrap();
+        assert_eq!(gateway.get(&path).await.digest(), digest);
+        gateway.settle(digest).await;
+        let harmed = gateway.live(digest).await.unwrap();
 
-        world.stop().await;
-        let file = world.files().into_iter().find(|file| file.starts_with(&digest[7..]) && !file.ends_with(".sums"));
-        harms(&world.folder.path().join("blobs/sha256").join(file.unwrap()));
-        world.start_again().await;
+        gateway.stop().await;
+        let file = gateway.files().into_iter().find(|file| file.starts_with(&digest[7..]) && !file.ends_with(".sums"));
+        harms(&gateway.folder.path().join("blobs/sha256").join(file.unwrap()));
+        gateway.start_again().await;
 
         // The gateway knows the location of the object, but has not read it.
-        assert_eq!(world.head(&path).await.status.as_u16(), 200);
+        assert_eq!(gateway.head(&path).await.status.as_u16(), 200);
 
-        world.meta.set_outage(true);
-        assert_eq!(world.get(&path).await.digest(), digest, "{harm}");
-        assert_eq!(world.upstream().counters().blob_gets(digest), 2, "{harm}");
-        world.meta.set_outage(false);
-        let is_another = async || world.live(digest).await.is_some_and(|live| live.key != harmed.key);
+        gateway.meta.set_outage(true);
+        assert_eq!(gateway.get(&path).await.digest(), digest, "{harm}");
+        assert_eq!(gateway.upstream().counters().blob_gets(digest), 2, "{harm}");
+        gateway.meta.set_outage(false);
+        let is_another = async || gateway.live(digest).await.is_some_and(|live| live.key != harmed.key);
         eventually("the new object is recorded", is_another).await;
-        world.restart().await;
-        world.upstream().stop().await;
-        assert_eq!(world.get(&path).await.digest(), digest, "{harm}, and healed");
+        gateway.restart().await;
+        gateway.upstream().stop().await;
+        assert_eq!(gateway.get(&path).await.digest(), digest, "{harm}, and healed");
     }
 }
 
 #[tokio::test]
 async fn content_that_was_purged_before_the_outage_is_recorded_again() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let image = Image::builder(1).layers(&[SIZE]).build();
-    world.upstream().push("a", "x", &image);
+    gateway.upstream().push("a", "x", &image);
     let digest = image.layers()[0].digest();
     let marker = image.config().digest();
-    assert_eq!(world.get(&blob("a", marker)).await.digest(), marker);
-    world.settle(marker).await;
+    assert_eq!(gateway.get(&blob("a", marker)).await.digest(), marker);
+    gateway.settle(marker).await;
 
     for purged in [digest, marker] {
-        world.meta.propose(purge(purged)).await.unwrap();
+        gateway.meta.propose(purge(purged)).await.unwrap();
     }
     // Purges arrive in order.
-    let requests = world.upstream().counters().total();
+    let requests = gateway.upstream().counters().total();
     eventually("the gateway has received the purges", async || {
-        world.get(&blob("a", marker)).await;
-        world.upstream().counters().total() > requests
+        gateway.get(&blob("a", marker)).await;
+        gateway.upstream().counters().total() > requests
     })
     .await;
 
-    world.meta.set_outage(true);
-    assert_eq!(world.get(&blob("a", digest)).await.digest(), digest);
-    world.meta.set_outage(false);
-    world.settle(digest).await;
+    gateway.meta.set_outage(true);
+    assert_eq!(gateway.get(&blob("a", digest)).await.digest(), digest);
+    gateway.meta.set_outage(false);
+    gateway.settle(digest).await;
 }
 
 #[tokio::test]
 async fn a_gateway_without_metadata_is_ready_and_reports_the_outage() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let probe =
-        async || String::from_utf8(world.get_url(&format!("{}/readyz", world.base())).await.body.to_vec()).unwrap();
+        async || String::from_utf8(gateway.get_url(&format!("{}/readyz", gateway.base())).await.body.to_vec()).unwrap();
     assert_eq!(probe().await, "ready\n");
-    world.meta.set_outage(true);
+    gateway.meta.set_outage(true);
     eventually("the readiness probe reports the outage", async || {
         probe().await.contains("the metadata is not accepting writes")
     })
     .await;
-    assert_eq!(world.get_url(&format!("{}/readyz", world.base())).await.status.as_u16(), 200);
-    world.meta.set_outage(false);
+    assert_eq!(gateway.get_url(&format!("{}/readyz", gateway.base())).await.status.as_u16(), 200);
+    gateway.meta.set_outage(false);
     eventually("the gateway reports ready again", async || probe().await == "ready\n").await;
 }
 
 #[tokio::test]
 async fn without_any_node_tokens_are_accepted_for_an_hour_and_then_the_gateway_is_not_ready() {
-    let world = GatewayFixture::closed().await;
-    world.meta.propose(token("rst_ci")).await.unwrap();
+    let gateway = GatewayFixture::closed().await;
+    gateway.meta.propose(token("rst_ci")).await.unwrap();
     let headers = [("authorization", "Bearer rst_ci")];
     let status = async || {
-        let answer = world.request(Method::GET, &manifest("a", "x"), &headers).await;
+        let answer = gateway.request(Method::GET, &manifest("a", "x"), &headers).await;
         (answer.status.as_u16(), answer.message())
     };
     eventually("the gateway has received the token", async || status().await.0 == 404).await;
-    world.meta.set_outage(true);
-    world.clock.advance(Duration::from_secs(3500));
+    gateway.meta.set_outage(true);
+    gateway.clock.advance(Duration::from_secs(3500));
     assert_eq!(status().await.0, 404, "the image is not there, and the token is good");
-    assert_eq!(readiness(&world, &world.base()).await, 200);
+    assert_eq!(readiness(&gateway, &gateway.base()).await, 200);
 
-    world.clock.advance(Duration::from_secs(200));
+    gateway.clock.advance(Duration::from_secs(200));
     let (code, message) = status().await;
     assert_eq!(code, 503, "{message}");
     assert!(message.contains("disconnected from the metadata nodes"), "{message}");
-    assert_eq!(readiness(&world, &world.base()).await, 503);
+    assert_eq!(readiness(&gateway, &gateway.base()).await, 503);
 
-    world.meta.set_outage(false);
-    world.meta.propose(token("rst_ci")).await.unwrap();
+    gateway.meta.set_outage(false);
+    gateway.meta.propose(token("rst_ci")).await.unwrap();
     eventually("the gateway accepts tokens again", async || status().await.0 == 404).await;
-    assert_eq!(readiness(&world, &world.base()).await, 200);
+    assert_eq!(readiness(&gateway, &gateway.base()).await, 200);
 }
 
-async fn readiness(world: &GatewayFixture, base: &str) -> u16 {
-    world.get_url(&format!("{base}/readyz")).await.status.as_u16()
+async fn readiness(gateway: &GatewayFixture, base: &str) -> u16 {
+    gateway.get_url(&format!("{base}/readyz")).await.status.as_u16()
 }
 
 fn token(text: &str) -> Command {
@@ -357,26 +358,26 @@ fn token(text: &str) -> Command {
 
 #[tokio::test]
 async fn a_gateway_whose_certificate_has_expired_is_ready_during_the_grace_period() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let authority = Authority::new("authority");
     let Signed { certificate, key } = authority.client("gateway");
     let identity =
         Identity::new(&IdentityPem { authority: authority.pem(), certificate, key: Secret::new(key) }).unwrap();
-    let (config, mut components) = world.parts("expired", Telemetry::new().unwrap());
+    let (config, mut components) = gateway.parts("expired", Telemetry::new().unwrap());
     components.dialer = Dialer::new(Some(identity));
     // In the year 5000.
     let clock = Arc::new(ManualClock::at(Timestamp(95_617_584_000_000)));
     components.clock = Arc::clone(&clock) as Arc<_>;
     let expired = OtherGateway::start("expired", config, components).await;
 
-    world.meta.set_outage(true);
+    gateway.meta.set_outage(true);
     eventually("the gateway notices the outage", async || {
-        let probe = world.get_url(&format!("{}/readyz", expired.base())).await;
+        let probe = gateway.get_url(&format!("{}/readyz", expired.base())).await;
         String::from_utf8_lossy(&probe.body).contains("the metadata is not accepting writes")
     })
     .await;
-    assert_eq!(readiness(&world, expired.base()).await, 200);
+    assert_eq!(readiness(&gateway, expired.base()).await, 200);
 
     clock.advance(Duration::from_mins(61));
-    assert_eq!(readiness(&world, expired.base()).await, 503);
+    assert_eq!(readiness(&gateway, expired.base()).await, 503);
 }

@@ -20,11 +20,11 @@ fn hang(after: u64) -> Fault {
 
 /// An upstream with one layer, whose first download hangs after a million bytes.
 async fn start_stalled_download() -> (GatewayFixture, Image) {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let image = Image::builder(1).layers(&[SIZE]).build();
-    world.upstream().push("a", "x", &image);
-    world.upstream().set_faults([hang(1_000_000).times(1)]);
-    (world, image)
+    gateway.upstream().push("a", "x", &image);
+    gateway.upstream().set_faults([hang(1_000_000).times(1)]);
+    (gateway, image)
 }
 
 fn layer(image: &Image) -> &Blob {
@@ -32,8 +32,8 @@ fn layer(image: &Image) -> &Blob {
 }
 
 /// Starts a pull through another gateway and returns after the headers.
-async fn begin_at(world: &GatewayFixture, gateway: &OtherGateway, path: &str) -> reqwest::Response {
-    world.send(Method::GET, &gateway.url(path), &[]).await.unwrap()
+async fn begin_at(gateway: &GatewayFixture, peer: &OtherGateway, path: &str) -> reqwest::Response {
+    gateway.send(Method::GET, &peer.url(path), &[]).await.unwrap()
 }
 
 /// Reads this many bytes of a body.
@@ -54,90 +54,90 @@ async fn read_rest(mut response: reqwest::Response, mut received: Vec<u8>) -> Ve
 
 #[tokio::test]
 async fn three_gateways_share_one_download() {
-    let (world, image) = start_stalled_download().await;
-    let second = world.gateway_named("second").await;
-    let third = world.gateway_named("third").await;
+    let (gateway, image) = start_stalled_download().await;
+    let second = gateway.peer_named("second").await;
+    let third = gateway.peer_named("third").await;
     let path = blob("a", layer(&image).digest());
 
     let mut bodies = Vec::new();
     for _ in 0..8 {
-        bodies.push(world.begin(&path).await);
-        bodies.push(begin_at(&world, &second, &path).await);
-        bodies.push(begin_at(&world, &third, &path).await);
+        bodies.push(gateway.begin(&path).await);
+        bodies.push(begin_at(&gateway, &second, &path).await);
+        bodies.push(begin_at(&gateway, &third, &path).await);
     }
     // All gateways stream bytes before the download has ended.
-    let mut first = begin_at(&world, &third, &path).await;
+    let mut first = begin_at(&gateway, &third, &path).await;
     let begun = read_some(&mut first, 500_000).await;
 
-    world.upstream().release();
+    gateway.upstream().release();
     for body in bodies {
         assert_eq!(digest_of(&read(body).await.unwrap()), layer(&image).digest());
     }
     assert_eq!(digest_of(&read_rest(first, begun).await), layer(&image).digest());
 
-    let counters = world.upstream().counters();
+    let counters = gateway.upstream().counters();
     assert_eq!((counters.blob_gets(layer(&image).digest()), counters.bytes_of(layer(&image).digest())), (1, SIZE));
 }
 
 #[tokio::test]
 async fn a_follower_serves_ranges_from_its_own_spool() {
-    let (world, image) = start_stalled_download().await;
-    let second = world.second_gateway().await;
+    let (gateway, image) = start_stalled_download().await;
+    let second = gateway.second_gateway().await;
     let path = blob("a", layer(&image).digest());
-    let leading = world.begin(&path).await;
+    let leading = gateway.begin(&path).await;
     let mut parts = Vec::new();
     for from in [0, 999_000, 1_500_000, 2_999_990] {
         let range = [("range", format!("bytes={from}-{}", from + 9))];
         let range: Vec<_> = range.iter().map(|(name, value)| (*name, value.as_str())).collect();
-        parts.push((from, world.send(Method::GET, &second.url(&path), &range).await.unwrap()));
+        parts.push((from, gateway.send(Method::GET, &second.url(&path), &range).await.unwrap()));
     }
-    world.upstream().release();
+    gateway.upstream().release();
     for (from, part) in parts {
         assert_eq!(part.status(), 206);
         assert_eq!(read(part).await.unwrap(), layer(&image).content().read(from, 10), "from {from}");
     }
     assert_eq!(digest_of(&read(leading).await.unwrap()), layer(&image).digest());
-    assert_eq!(world.upstream().counters().blob_gets(layer(&image).digest()), 1);
+    assert_eq!(gateway.upstream().counters().blob_gets(layer(&image).digest()), 1);
 }
 
 #[tokio::test]
 async fn a_follower_resumes_the_download_at_its_offset() {
-    let (world, image) = start_stalled_download().await;
-    let second = world.second_gateway().await;
+    let (gateway, image) = start_stalled_download().await;
+    let second = gateway.second_gateway().await;
     let digest = layer(&image).digest();
     let path = blob("a", digest);
-    let leading = begin_at(&world, &second, &path).await;
-    let mut following = world.begin(&path).await;
+    let leading = begin_at(&gateway, &second, &path).await;
+    let mut following = gateway.begin(&path).await;
     let begun = read_some(&mut following, 900_000).await;
-    second.kill_and_end_session(&world).await;
+    second.kill_and_end_session(&gateway).await;
     drop(leading);
     assert_eq!(digest_of(&read_rest(following, begun).await), digest);
-    let counters = world.upstream().counters();
+    let counters = gateway.upstream().counters();
     assert_eq!((counters.blob_gets(digest), counters.ranged()), (2, 1), "asked for the rest, and only for that");
     assert!(counters.bytes_of(digest) <= SIZE + 200_000, "{}", counters.bytes_of(digest));
     // The rest that it downloaded is stored for all gateways.
-    world.settle(digest).await;
-    assert_eq!(world.get(&path).await.digest(), digest);
-    assert_eq!(world.upstream().counters().blob_gets(digest), 2);
+    gateway.settle(digest).await;
+    assert_eq!(gateway.get(&path).await.digest(), digest);
+    assert_eq!(gateway.upstream().counters().blob_gets(digest), 2);
 }
 
 #[tokio::test]
 async fn of_two_followers_one_takes_over_and_the_other_follows_it() {
-    let (world, image) = start_stalled_download().await;
-    let second = world.gateway_named("second").await;
-    let third = world.gateway_named("third").await;
+    let (gateway, image) = start_stalled_download().await;
+    let second = gateway.peer_named("second").await;
+    let third = gateway.peer_named("third").await;
     let digest = layer(&image).digest();
     let path = blob("a", digest);
-    let leading = begin_at(&world, &second, &path).await;
-    let mut one = world.begin(&path).await;
-    let mut other = begin_at(&world, &third, &path).await;
+    let leading = begin_at(&gateway, &second, &path).await;
+    let mut one = gateway.begin(&path).await;
+    let mut other = begin_at(&gateway, &third, &path).await;
     let of_one = read_some(&mut one, 900_000).await;
     let of_other = read_some(&mut other, 900_000).await;
-    second.kill_and_end_session(&world).await;
+    second.kill_and_end_session(&gateway).await;
     drop(leading);
     assert_eq!(digest_of(&read_rest(one, of_one).await), digest);
     assert_eq!(digest_of(&read_rest(other, of_other).await), digest);
-    let counters = world.upstream().counters();
+    let counters = gateway.upstream().counters();
     assert_eq!(counters.blob_gets(digest), 2);
     assert!(counters.bytes_of(digest) <= SIZE + 200_000, "{}", counters.bytes_of(digest));
 }
@@ -146,23 +146,23 @@ async fn of_two_followers_one_takes_over_and_the_other_follows_it() {
 async fn a_leader_with_a_new_session_resumes_the_download_at_its_offset() {
     // In memory, and in a file of the store.
     for size in [SIZE, 6_000_000] {
-        let world = GatewayFixture::start().await;
+        let gateway = GatewayFixture::start().await;
         let image = Image::builder(size).layers(&[size]).build();
         let digest = layer(&image).digest();
-        world.upstream().push("a", "x", &image);
-        world.upstream().set_faults([hang(1_000_000).times(1)]);
-        let line = LeaseConnection::of(&world);
-        let second = world.gateway_over(&line, "second").await;
+        gateway.upstream().push("a", "x", &image);
+        gateway.upstream().set_faults([hang(1_000_000).times(1)]);
+        let line = LeaseConnection::of(&gateway);
+        let second = gateway.peer_over(&line, "second").await;
 
-        let mut leading = begin_at(&world, &second, &blob("a", digest)).await;
+        let mut leading = begin_at(&gateway, &second, &blob("a", digest)).await;
         let begun = read_some(&mut leading, 900_000).await;
-        world.meta.lose("second").await.unwrap();
+        gateway.meta.lose("second").await.unwrap();
 
         // The first download hangs until the end of the test.
         assert_eq!(digest_of(&read_rest(leading, begun).await), digest, "{size}");
-        world.settle(digest).await;
+        gateway.settle(digest).await;
 
-        let counters = world.upstream().counters();
+        let counters = gateway.upstream().counters();
         assert_eq!(
             (counters.blob_gets(digest), counters.ranged()),
             (2, 1),
@@ -181,24 +181,24 @@ async fn a_leader_with_a_new_session_resumes_the_download_at_its_offset() {
 
 #[tokio::test]
 async fn a_leader_that_lost_its_session_follows_the_new_leader() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let image = Image::builder(6).layers(&[SIZE]).build();
     let digest = layer(&image).digest();
     let path = blob("a", digest);
-    world.upstream().push("a", "x", &image);
-    world.upstream().set_faults([hang(100_000).times(1)]);
-    let line = LeaseConnection::of(&world);
-    let second = world.gateway_over(&line, "second").await;
-    let third = world.gateway_named("third").await;
+    gateway.upstream().push("a", "x", &image);
+    gateway.upstream().set_faults([hang(100_000).times(1)]);
+    let line = LeaseConnection::of(&gateway);
+    let second = gateway.peer_over(&line, "second").await;
+    let third = gateway.peer_named("third").await;
 
-    let mut leading = begin_at(&world, &second, &path).await;
+    let mut leading = begin_at(&gateway, &second, &path).await;
     let begun = read_some(&mut leading, 50_000).await;
 
     // It has not learnt that its session ended when the third gateway is granted the lease.
     line.is_silent(true);
-    world.meta.lose("second").await.unwrap();
-    world.upstream().set_faults([hang(2_000_000).times(1)]);
-    let mut new = begin_at(&world, &third, &path).await;
+    gateway.meta.lose("second").await.unwrap();
+    gateway.upstream().set_faults([hang(2_000_000).times(1)]);
+    let mut new = begin_at(&gateway, &third, &path).await;
     let of_new = read_some(&mut new, 1_900_000).await;
 
     line.is_silent(false);
@@ -206,102 +206,102 @@ async fn a_leader_that_lost_its_session_follows_the_new_leader() {
     // More than its own upstream request has delivered.
     of_old.extend(read_some(&mut leading, 1_500_000).await);
 
-    world.upstream().release();
+    gateway.upstream().release();
     assert_eq!(digest_of(&read_rest(leading, of_old).await), digest);
     assert_eq!(digest_of(&read_rest(new, of_new).await), digest);
 
-    let counters = world.upstream().counters();
+    let counters = gateway.upstream().counters();
     assert_eq!((counters.blob_gets(digest), counters.ranged()), (2, 0), "one lost the lease, one was granted it");
     assert!(counters.bytes_of(digest) <= SIZE + 200_000, "{}", counters.bytes_of(digest));
-    world.settle(digest).await;
+    gateway.settle(digest).await;
     assert!(second.counted("roadstead_downloads_total", "outcome=\"lease_lost\"").await);
     assert_eq!((line.granted().len(), line.completed()), (1, vec![]), "the old token completes nothing");
 }
 
 #[tokio::test]
 async fn one_gateway_resumes_when_the_leader_lost_its_session() {
-    let (world, image) = start_stalled_download().await;
-    let second = world.gateway_named("second").await;
-    let third = world.gateway_named("third").await;
+    let (gateway, image) = start_stalled_download().await;
+    let second = gateway.peer_named("second").await;
+    let third = gateway.peer_named("third").await;
     let digest = layer(&image).digest();
     let path = blob("a", digest);
 
-    let mut leading = begin_at(&world, &second, &path).await;
+    let mut leading = begin_at(&gateway, &second, &path).await;
     let of_leading = read_some(&mut leading, 900_000).await;
     let mut following = Vec::new();
-    for mut body in [world.begin(&path).await, begin_at(&world, &third, &path).await] {
+    for mut body in [gateway.begin(&path).await, begin_at(&gateway, &third, &path).await] {
         let begun = read_some(&mut body, 900_000).await;
         following.push((body, begun));
     }
 
-    world.meta.lose("second").await.unwrap();
+    gateway.meta.lose("second").await.unwrap();
     assert_eq!(digest_of(&read_rest(leading, of_leading).await), digest);
     for (body, begun) in following {
         assert_eq!(digest_of(&read_rest(body, begun).await), digest);
     }
 
-    let counters = world.upstream().counters();
+    let counters = gateway.upstream().counters();
     assert_eq!((counters.blob_gets(digest), counters.ranged()), (2, 1), "asked for the rest, and only for that");
     assert!(counters.bytes_of(digest) <= SIZE + 200_000, "{}", counters.bytes_of(digest));
     assert!(second.counted("roadstead_downloads_total", "outcome=\"lease_lost\"").await);
-    world.settle(digest).await;
+    gateway.settle(digest).await;
 }
 
 #[tokio::test]
 async fn followed_downloads_do_not_use_download_slots() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let slots = limits::DOWNLOADS_OF_A_SOURCE_MAX;
-    let second = world.second_gateway().await;
+    let second = gateway.second_gateway().await;
     let sizes: Vec<u64> = (1_000..).take(slots + 1).collect();
     let image = Image::builder(7).layers(&sizes).build();
-    world.upstream().push("a", "x", &image);
+    gateway.upstream().push("a", "x", &image);
     let (own, others) = image.layers().split_last().unwrap();
     let paths: Vec<_> = others.iter().map(|layer| blob("a", layer.digest())).collect();
 
     // Both gateways have reached their limit: one with downloads, the other with downloads that it follows.
-    world.upstream().set_faults([hang(500)]);
-    let mut bodies = join_all(paths.iter().map(|path| begin_at(&world, &second, path))).await;
-    bodies.extend(join_all(paths.iter().map(|path| world.begin(path))).await);
+    gateway.upstream().set_faults([hang(500)]);
+    let mut bodies = join_all(paths.iter().map(|path| begin_at(&gateway, &second, path))).await;
+    bodies.extend(join_all(paths.iter().map(|path| gateway.begin(path))).await);
 
-    world.upstream().set_faults([]);
-    assert_eq!(world.get(&blob("a", own.digest())).await.digest(), own.digest());
+    gateway.upstream().set_faults([]);
+    assert_eq!(gateway.get(&blob("a", own.digest())).await.digest(), own.digest());
 
-    world.upstream().release();
+    gateway.upstream().release();
     for (layer, body) in others.iter().chain(others).zip(bodies) {
         assert_eq!(digest_of(&read(body).await.unwrap()), layer.digest());
     }
-    assert_eq!(world.upstream().counters().of(Kind::BlobGet), sizes.len() as u64);
+    assert_eq!(gateway.upstream().counters().of(Kind::BlobGet), sizes.len() as u64);
 }
 
 #[tokio::test]
 async fn a_draining_leader_hands_over_without_interrupting_its_clients() {
-    let (world, image) = start_stalled_download().await;
-    let mut second = world.second_gateway().await;
+    let (gateway, image) = start_stalled_download().await;
+    let mut second = gateway.second_gateway().await;
     let digest = layer(&image).digest();
     let path = blob("a", digest);
-    let mut leading = begin_at(&world, &second, &path).await;
+    let mut leading = begin_at(&gateway, &second, &path).await;
     let of_leading = read_some(&mut leading, 900_000).await;
-    let mut following = world.begin(&path).await;
+    let mut following = gateway.begin(&path).await;
     let of_following = read_some(&mut following, 900_000).await;
     // The first download still hangs, so the rest can only come from the second gateway.
     second.begin_stop();
     assert_eq!(digest_of(&read_rest(following, of_following).await), digest);
     assert_eq!(digest_of(&read_rest(leading, of_leading).await), digest);
     second.ended().await;
-    let counters = world.upstream().counters();
+    let counters = gateway.upstream().counters();
     assert_eq!((counters.blob_gets(digest), counters.ranged()), (2, 1));
-    world.settle(digest).await;
-    assert_eq!(world.get(&path).await.digest(), digest);
+    gateway.settle(digest).await;
+    assert_eq!(gateway.get(&path).await.digest(), digest);
 }
 
 #[tokio::test]
 async fn a_failed_download_fails_for_all_followers() {
-    let world = GatewayFixture::start().await;
-    let second = world.second_gateway().await;
+    let gateway = GatewayFixture::start().await;
+    let second = gateway.second_gateway().await;
     let image = Image::builder(3).layers(&[SIZE]).build();
-    world.upstream().push("a", "x", &image);
+    gateway.upstream().push("a", "x", &image);
     let digest = layer(&image).digest();
-    world.upstream().set_faults([
+    gateway.upstream().set_faults([
         Fault::new(Effect::Hold).on(Kind::BlobGet).times(1),
         Fault::bare_status(503, "busy").on(Kind::BlobGet),
     ]);
@@ -309,45 +309,45 @@ async fn a_failed_download_fails_for_all_followers() {
     let path = blob("a", digest);
     let url = second.url(&path);
     let fails = async {
-        world.upstream().wait_for(|counters| counters.of(Kind::BlobGet) == 1).await;
+        gateway.upstream().wait_for(|counters| counters.of(Kind::BlobGet) == 1).await;
         eventually("one gateway follows the other", async || {
             let began = "began\"} 1";
-            world.counted("roadstead_downloads_followed_total", began).await
+            gateway.counted("roadstead_downloads_followed_total", began).await
                 || second.counted("roadstead_downloads_followed_total", began).await
         })
         .await;
-        world.upstream().release();
+        gateway.upstream().release();
     };
-    let (one, other, ()) = tokio::join!(world.get(&path), world.get_url(&url), fails);
+    let (one, other, ()) = tokio::join!(gateway.get(&path), gateway.get_url(&url), fails);
 
     assert_eq!((one.status.as_u16(), other.status.as_u16()), (502, 502), "{one:?} {other:?}");
-    assert_eq!(world.upstream().counters().blob_gets(digest), 3, "one download, with two repeats");
+    assert_eq!(gateway.upstream().counters().blob_gets(digest), 3, "one download, with two repeats");
 }
 
 #[tokio::test]
 async fn content_access_is_verified_before_following_for_another_repository() {
-    let (world, image) = start_stalled_download().await;
-    let second = world.second_gateway().await;
+    let (gateway, image) = start_stalled_download().await;
+    let second = gateway.second_gateway().await;
     let digest = layer(&image).digest();
-    world.upstream().push("b", "x", &image);
-    let leading = world.begin(&blob("a", digest)).await;
+    gateway.upstream().push("b", "x", &image);
+    let leading = gateway.begin(&blob("a", digest)).await;
 
     // Requested first, because the second gateway could otherwise serve it from a download that it already follows.
-    let refused = world.get_url(&second.url(&blob("c", digest))).await;
+    let refused = gateway.get_url(&second.url(&blob("c", digest))).await;
     assert_eq!(refused.status, 404, "{refused:?}");
 
-    let proven = begin_at(&world, &second, &blob("b", digest)).await;
-    world.upstream().release();
+    let proven = begin_at(&gateway, &second, &blob("b", digest)).await;
+    gateway.upstream().release();
     assert_eq!(digest_of(&read(proven).await.unwrap()), digest);
     assert_eq!(digest_of(&read(leading).await.unwrap()), digest);
 
-    let counters = world.upstream().counters();
+    let counters = gateway.upstream().counters();
     assert_eq!(counters.bytes_of(digest), layer(&image).size(), "the bytes came once");
     // The content access of both repositories is recorded: both are served without the upstream.
     for repository in ["a", "b"] {
         let path = blob(repository, digest);
         eventually("the content access is recorded", async || {
-            world.get(&path).await.header("cache-status").contains("hit")
+            gateway.get(&path).await.header("cache-status").contains("hit")
         })
         .await;
     }
@@ -355,17 +355,17 @@ async fn content_access_is_verified_before_following_for_another_repository() {
 
 #[tokio::test]
 async fn corrupt_bodies_are_interrupted_at_all_gateways() {
-    let world = GatewayFixture::start().await;
-    let second = world.second_gateway().await;
+    let gateway = GatewayFixture::start().await;
+    let second = gateway.second_gateway().await;
     let image = Image::builder(4).layers(&[SIZE]).build();
-    world.upstream().push("a", "x", &image);
+    gateway.upstream().push("a", "x", &image);
     let digest = layer(&image).digest();
-    world.upstream().set_faults([
+    gateway.upstream().set_faults([
         Fault::latency(Duration::from_millis(300)).on(Kind::BlobGet),
         Fault::new(Effect::Corrupt { at: 1_500_000 }).on(Kind::BlobGet),
     ]);
     let path = blob("a", digest);
-    let (one, other) = tokio::join!(world.begin(&path), begin_at(&world, &second, &path));
+    let (one, other) = tokio::join!(gateway.begin(&path), begin_at(&gateway, &second, &path));
     assert!(read(one).await.is_err());
     assert!(read(other).await.is_err());
 }
@@ -373,45 +373,45 @@ async fn corrupt_bodies_are_interrupted_at_all_gateways() {
 #[tokio::test]
 async fn an_unreachable_leader_is_bypassed_after_a_delay() {
     pause_time();
-    let (world, image) = start_stalled_download().await;
-    let cut_off = world.unreachable_gateway("second").await;
+    let (gateway, image) = start_stalled_download().await;
+    let cut_off = gateway.unreachable_gateway("second").await;
     let digest = layer(&image).digest();
     let path = blob("a", digest);
-    let leading = begin_at(&world, &cut_off, &path).await;
+    let leading = begin_at(&gateway, &cut_off, &path).await;
     // The second download does not hang. It starts only after the gateway has waited for the first leader.
-    assert_eq!(world.get(&path).await.digest(), digest);
-    assert_eq!(world.upstream().counters().blob_gets(digest), 2);
-    assert!(!world.is_recorded(digest).await, "only the leading gateway records the blob");
-    world.upstream().release();
+    assert_eq!(gateway.get(&path).await.digest(), digest);
+    assert_eq!(gateway.upstream().counters().blob_gets(digest), 2);
+    assert!(!gateway.is_recorded(digest).await, "only the leading gateway records the blob");
+    gateway.upstream().release();
     assert_eq!(digest_of(&read(leading).await.unwrap()), digest);
-    world.settle(digest).await;
+    gateway.settle(digest).await;
 }
 
 #[tokio::test]
 async fn a_tag_is_fetched_and_revalidated_once_for_all_gateways() {
-    let world = GatewayFixture::start().await;
-    let second = world.gateway_named("second").await;
-    let third = world.gateway_named("third").await;
+    let gateway = GatewayFixture::start().await;
+    let second = gateway.peer_named("second").await;
+    let third = gateway.peer_named("third").await;
     let image = Image::builder(5).build();
-    world.upstream().push("a", "x", &image);
+    gateway.upstream().push("a", "x", &image);
     // Long enough that all requests arrive before the first answer.
-    world.upstream().set_faults([Fault::latency(Duration::from_millis(500)).on_manifests()]);
+    gateway.upstream().set_faults([Fault::latency(Duration::from_millis(500)).on_manifests()]);
     let path = manifest("a", "x");
-    let urls = [world.url(&path), second.url(&path), third.url(&path)];
+    let urls = [gateway.url(&path), second.url(&path), third.url(&path)];
     let pull = async || {
-        let pulls = urls.iter().map(|url| world.get_url(url));
+        let pulls = urls.iter().map(|url| gateway.get_url(url));
         for answer in futures::future::join_all(pulls).await {
             assert_eq!(answer.digest(), image.digest());
         }
     };
 
     pull().await;
-    world.tag_recorded("a", "x").await;
-    let counters = world.upstream().counters();
+    gateway.tag_recorded("a", "x").await;
+    let counters = gateway.upstream().counters();
     assert_eq!((counters.of(Kind::ManifestGet), counters.of(Kind::ManifestHead)), (1, 0));
 
-    world.clock.advance(Duration::from_secs(25 * 3600));
+    gateway.clock.advance(Duration::from_secs(25 * 3600));
     pull().await;
-    let counters = world.upstream().counters();
+    let counters = gateway.upstream().counters();
     assert_eq!((counters.of(Kind::ManifestGet), counters.of(Kind::ManifestHead)), (1, 1));
 }

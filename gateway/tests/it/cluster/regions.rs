@@ -108,188 +108,188 @@ impl BlobStore for RemoteRegion {
     }
 }
 
-/// A gateway in the region "west", and its connection to the world's own region.
-async fn west(world: &GatewayFixture) -> (OtherGateway, Arc<RemoteRegion>) {
+/// A gateway in the region "west", and its connection to the home region.
+async fn start_west(gateway: &GatewayFixture) -> (OtherGateway, Arc<RemoteRegion>) {
     let mut remote = None;
-    let gateway = world.gateway_in("west", |store| {
+    let west = gateway.peer_in("west", |store| {
         let region =
             Arc::new(RemoteRegion { store, state: Mutex::new(RegionState::Available), requests: AtomicUsize::new(0) });
         remote = Some(Arc::clone(&region));
         region
     });
-    let gateway = gateway.await;
-    (gateway, remote.unwrap())
+    let west = west.await;
+    (west, remote.unwrap())
 }
 
 fn image(seed: u64) -> Image {
     Image::builder(seed).layers(&[1_500_000, 40_000]).build()
 }
 
-/// Pulls an image completely through the world's own gateway and waits until it is recorded.
-async fn pulled(world: &GatewayFixture, repository: &str, image: &Image) {
-    world.upstream().push(repository, "x", image);
-    assert_eq!(world.get(&manifest(repository, "x")).await.digest(), image.digest());
-    world.tag_recorded(repository, "x").await;
+/// Pulls an image completely through the gateway of the home region and waits until it is recorded.
+async fn pulled(gateway: &GatewayFixture, repository: &str, image: &Image) {
+    gateway.upstream().push(repository, "x", image);
+    assert_eq!(gateway.get(&manifest(repository, "x")).await.digest(), image.digest());
+    gateway.tag_recorded(repository, "x").await;
     for layer in image.layers() {
-        assert_eq!(world.get(&blob(repository, layer.digest())).await.digest(), layer.digest());
-        world.settle(layer.digest()).await;
+        assert_eq!(gateway.get(&blob(repository, layer.digest())).await.digest(), layer.digest());
+        gateway.settle(layer.digest()).await;
     }
 }
 
-async fn content(world: &GatewayFixture, region: &str, repository: &str, digest: &str) -> ContentView {
+async fn content(gateway: &GatewayFixture, region: &str, repository: &str, digest: &str) -> ContentView {
     let query = ContentQuery {
         upstreams: vec![UpstreamId(1)],
         repository: repository.parse().unwrap(),
         digest: digest.parse().unwrap(),
         region: region.parse().unwrap(),
     };
-    world.meta.query(&query, Consistency::Local).await.unwrap()
+    gateway.meta.query(&query, Consistency::Local).await.unwrap()
 }
 
-async fn wait_until_recorded_in(world: &GatewayFixture, region: &str, digest: &str) {
-    let recorded = async || content(world, region, "a", digest).await.location.is_some();
+async fn wait_until_recorded_in(gateway: &GatewayFixture, region: &str, digest: &str) {
+    let recorded = async || content(gateway, region, "a", digest).await.location.is_some();
     eventually("the region has its own copy", recorded).await;
 }
 
 #[tokio::test]
 async fn a_slow_copy_continues_in_ranges() {
     pause_time();
-    let mut world = GatewayFixture::start().await;
+    let mut gateway = GatewayFixture::start().await;
     let image = Image::builder(1).layers(&[6 << 20]).build();
     let layer = image.layers()[0].digest();
-    pulled(&world, "a", &image).await;
-    let requests = world.upstream().counters().total();
-    world.limits.smallest_range = Some(64 << 10);
-    let (gateway, remote) = west(&world).await;
+    pulled(&gateway, "a", &image).await;
+    let requests = gateway.upstream().counters().total();
+    gateway.limits.smallest_range = Some(64 << 10);
+    let (west, remote) = start_west(&gateway).await;
     remote.set_state(RegionState::Slow);
-    assert_eq!(world.get_url(&gateway.url(&blob("a", layer))).await.digest(), layer);
+    assert_eq!(gateway.get_url(&west.url(&blob("a", layer))).await.digest(), layer);
     assert!(remote.requests() > 8, "{} requests", remote.requests());
-    assert_eq!(world.upstream().counters().total(), requests);
+    assert_eq!(gateway.upstream().counters().total(), requests);
 }
 
 #[tokio::test]
 async fn a_region_copies_content_from_the_other_without_upstream_requests() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let image = image(1);
-    pulled(&world, "a", &image).await;
-    let requests = world.upstream().counters().total();
-    let (gateway, remote) = west(&world).await;
-    let by_tag = world.get_url(&gateway.url(&manifest("a", "x"))).await;
+    pulled(&gateway, "a", &image).await;
+    let requests = gateway.upstream().counters().total();
+    let (west, remote) = start_west(&gateway).await;
+    let by_tag = gateway.get_url(&west.url(&manifest("a", "x"))).await;
     assert_eq!((by_tag.digest().as_str(), by_tag.header("cache-status")), (image.digest(), "roadstead; hit"));
-    let before = content(&world, "west", "a", image.layers()[0].digest()).await;
+    let before = content(&gateway, "west", "a", image.layers()[0].digest()).await;
     for layer in image.layers() {
-        let copied = world.get_url(&gateway.url(&blob("a", layer.digest()))).await;
+        let copied = gateway.get_url(&west.url(&blob("a", layer.digest()))).await;
         let expected = (layer.digest(), "roadstead; hit; detail=region");
         assert_eq!((copied.digest().as_str(), copied.header("cache-status")), expected);
     }
-    assert_eq!(world.upstream().counters().total(), requests, "the upstream was not asked");
-    assert!(gateway.counted("roadstead_region_bytes", "region=\"default\"").await);
-    assert!(!gateway.counted("roadstead_upstream_bytes", "").await, "and has sent nothing");
+    assert_eq!(gateway.upstream().counters().total(), requests, "the upstream was not asked");
+    assert!(west.counted("roadstead_region_bytes", "region=\"default\"").await);
+    assert!(!west.counted("roadstead_upstream_bytes", "").await, "and has sent nothing");
 
     // The region now has its own copies, with the existing content access.
     for digest in image.layers().iter().map(|layer| layer.digest()).chain([image.digest()]) {
-        wait_until_recorded_in(&world, "west", digest).await;
+        wait_until_recorded_in(&gateway, "west", digest).await;
     }
-    let after = content(&world, "west", "a", image.layers()[0].digest()).await;
+    let after = content(&gateway, "west", "a", image.layers()[0].digest()).await;
     assert_eq!(after.upstreams, before.upstreams, "a copy is no delivery: the right stays as it was");
-    gateway.stop().await;
-    let (gateway, alone) = west(&world).await;
+    west.stop().await;
+    let (west, alone) = start_west(&gateway).await;
     alone.set_state(RegionState::Hanging);
-    world.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
-    assert_eq!(world.get_url(&gateway.url(&manifest("a", "x"))).await.digest(), image.digest());
+    gateway.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
+    assert_eq!(gateway.get_url(&west.url(&manifest("a", "x"))).await.digest(), image.digest());
     for layer in image.layers() {
-        assert_eq!(world.get_url(&gateway.url(&blob("a", layer.digest()))).await.digest(), layer.digest());
+        assert_eq!(gateway.get_url(&west.url(&blob("a", layer.digest()))).await.digest(), layer.digest());
     }
-    assert_eq!((alone.requests(), world.upstream().counters().total()), (0, requests));
+    assert_eq!((alone.requests(), gateway.upstream().counters().total()), (0, requests));
     assert!(remote.requests() >= 3);
 }
 
 #[tokio::test]
 async fn a_copy_requires_content_access() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let image = image(2);
-    pulled(&world, "a", &image).await;
-    let (gateway, remote) = west(&world).await;
+    pulled(&gateway, "a", &image).await;
+    let (west, remote) = start_west(&gateway).await;
     let layer = image.layers()[0].digest();
-    let stolen = world.get_url(&gateway.url(&blob("b", layer))).await;
+    let stolen = gateway.get_url(&west.url(&blob("b", layer))).await;
     assert_eq!((stolen.status.as_u16(), remote.requests()), (404, 0), "another repository asks the upstream itself");
-    assert!(content(&world, "west", "b", layer).await.location.is_none());
+    assert!(content(&gateway, "west", "b", layer).await.location.is_none());
 }
 
 #[tokio::test]
 async fn content_is_copied_while_the_upstream_is_down() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let image = image(3);
-    pulled(&world, "a", &image).await;
-    let (gateway, _) = west(&world).await;
-    world.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
+    pulled(&gateway, "a", &image).await;
+    let (west, _) = start_west(&gateway).await;
+    gateway.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
     for other in Image::builder(33).layers(&[10, 11, 12, 13, 14, 15]).build().layers() {
-        let failed = world.get_url(&gateway.url(&blob("a", other.digest()))).await;
+        let failed = gateway.get_url(&west.url(&blob("a", other.digest()))).await;
         assert!(failed.status.is_server_error());
     }
-    assert!(gateway.counted("roadstead_upstream_breaker", "circuit=\"blobs\"").await, "it is left alone");
+    assert!(west.counted("roadstead_upstream_breaker", "circuit=\"blobs\"").await, "it is left alone");
     for layer in image.layers() {
-        assert_eq!(world.get_url(&gateway.url(&blob("a", layer.digest()))).await.digest(), layer.digest());
+        assert_eq!(gateway.get_url(&west.url(&blob("a", layer.digest()))).await.digest(), layer.digest());
     }
-    world.clock.advance(Duration::from_secs(24 * 3600));
-    let stale = world.get_url(&gateway.url(&manifest("a", "x"))).await;
+    gateway.clock.advance(Duration::from_secs(24 * 3600));
+    let stale = gateway.get_url(&west.url(&manifest("a", "x"))).await;
     assert_eq!((stale.status.as_u16(), stale.digest().as_str()), (200, image.digest()));
 }
 
 #[tokio::test]
 async fn a_hanging_region_delays_only_one_pull() {
     pause_time();
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let image = image(4);
-    pulled(&world, "a", &image).await;
-    let (gateway, remote) = west(&world).await;
+    pulled(&gateway, "a", &image).await;
+    let (west, remote) = start_west(&gateway).await;
     remote.set_state(RegionState::Hanging);
     for layer in image.layers() {
-        let answer = world.get_url(&gateway.url(&blob("a", layer.digest()))).await;
+        let answer = gateway.get_url(&west.url(&blob("a", layer.digest()))).await;
         assert_eq!(
             (answer.digest().as_str(), answer.header("cache-status")),
             (layer.digest(), "roadstead; fwd=uri-miss; fwd-status=200")
         );
     }
     assert_eq!(remote.requests(), 1, "only the first one waits");
-    assert_eq!(world.upstream().counters().of(Kind::BlobGet), 4);
-    assert!(gateway.counted("roadstead_region_copies_total", "outcome=\"away\"").await);
+    assert_eq!(gateway.upstream().counters().of(Kind::BlobGet), 4);
+    assert!(west.counted("roadstead_region_copies_total", "outcome=\"away\"").await);
 }
 
 #[tokio::test]
 async fn a_missing_or_interrupted_copy_is_completed_from_the_upstream() {
     for (state, ranged) in [(RegionState::Missing, 0), (RegionState::BreakingAfter(2), 1)] {
-        let world = GatewayFixture::start().await;
+        let gateway = GatewayFixture::start().await;
         let image = image(5);
-        pulled(&world, "a", &image).await;
-        let (gateway, remote) = west(&world).await;
+        pulled(&gateway, "a", &image).await;
+        let (west, remote) = start_west(&gateway).await;
         remote.set_state(state);
         let layer = image.layers()[0].digest();
-        assert_eq!(world.get_url(&gateway.url(&blob("a", layer))).await.digest(), layer, "{state:?}");
-        let counters = world.upstream().counters();
+        assert_eq!(gateway.get_url(&west.url(&blob("a", layer))).await.digest(), layer, "{state:?}");
+        let counters = gateway.upstream().counters();
         assert_eq!((counters.blob_gets(layer), counters.ranged()), (2, ranged), "{state:?}: the rest, and no more");
-        wait_until_recorded_in(&world, "west", layer).await;
+        wait_until_recorded_in(&gateway, "west", layer).await;
         remote.set_state(RegionState::Available);
         let other = image.layers()[1].digest();
-        assert_eq!(world.get_url(&gateway.url(&blob("a", other))).await.digest(), other);
-        assert_eq!(world.upstream().counters().blob_gets(other), 1, "the region is there all the same");
+        assert_eq!(gateway.get_url(&west.url(&blob("a", other))).await.digest(), other);
+        assert_eq!(gateway.upstream().counters().blob_gets(other), 1, "the region is there all the same");
     }
 }
 
 #[tokio::test]
 async fn each_region_works_without_the_other() {
-    let world = GatewayFixture::start().await;
-    let (gateway, remote) = west(&world).await;
+    let gateway = GatewayFixture::start().await;
+    let (west, remote) = start_west(&gateway).await;
     remote.set_state(RegionState::Hanging);
     let image = image(6);
-    world.upstream().push("a", "x", &image);
-    assert_eq!(world.get_url(&gateway.url(&manifest("a", "x"))).await.digest(), image.digest());
+    gateway.upstream().push("a", "x", &image);
+    assert_eq!(gateway.get_url(&west.url(&manifest("a", "x"))).await.digest(), image.digest());
     for layer in image.layers() {
-        assert_eq!(world.get_url(&gateway.url(&blob("a", layer.digest()))).await.digest(), layer.digest());
-        wait_until_recorded_in(&world, "west", layer.digest()).await;
+        assert_eq!(gateway.get_url(&west.url(&blob("a", layer.digest()))).await.digest(), layer.digest());
+        wait_until_recorded_in(&gateway, "west", layer.digest()).await;
     }
     assert_eq!(remote.requests(), 0, "there is nothing to copy");
     // The other region has no access to this bucket, and asks the upstream.
-    assert_eq!(world.get(&blob("a", image.layers()[0].digest())).await.digest(), image.layers()[0].digest());
-    assert_eq!(world.upstream().counters().blob_gets(image.layers()[0].digest()), 2);
+    assert_eq!(gateway.get(&blob("a", image.layers()[0].digest())).await.digest(), image.layers()[0].digest());
+    assert_eq!(gateway.upstream().counters().blob_gets(image.layers()[0].digest()), 2);
 }

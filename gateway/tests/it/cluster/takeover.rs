@@ -63,14 +63,14 @@ impl HttpExchange for Exchange {
 async fn start(takeover: Duration) -> (GatewayFixture, Image) {
     let timeouts =
         Timeouts { takeover, headers: takeover / 3, answer: 2 * TIMEOUT, stale: 2 * TIMEOUT, ..Timeouts::default() };
-    let world = GatewayFixture::with_timeouts_and_settings(vec![Default::default()], timeouts, |_| {}).await;
+    let gateway = GatewayFixture::with_timeouts_and_settings(vec![Default::default()], timeouts, |_| {}).await;
     let image = Image::builder(1).layers(&[SIZE]).build();
-    world.upstream().push("a", "x", &image);
-    (world, image)
+    gateway.upstream().push("a", "x", &image);
+    (gateway, image)
 }
 
-async fn gateway_on(world: &GatewayFixture, line: Line) -> OtherGateway {
-    let (config, mut components) = world.parts("cut off", Telemetry::new().unwrap());
+async fn gateway_on(gateway: &GatewayFixture, line: Line) -> OtherGateway {
+    let (config, mut components) = gateway.parts("cut off", Telemetry::new().unwrap());
     components.exchange = Arc::new(Exchange(components.exchange, line));
     OtherGateway::start("cut off", config, components).await
 }
@@ -81,72 +81,72 @@ async fn in_time<T>(work: impl Future<Output = T>) -> T {
 
 #[tokio::test]
 async fn a_download_that_stalls_at_its_leader_continues_at_a_follower() {
-    let (world, image) = start(TAKEOVER).await;
-    let cut_off = gateway_on(&world, Line::CutInTheBody).await;
+    let (gateway, image) = start(TAKEOVER).await;
+    let cut_off = gateway_on(&gateway, Line::CutInTheBody).await;
     let digest = image.layers()[0].digest();
-    let leading = world.send(Method::GET, &cut_off.url(&blob("a", digest)), &[]).await.unwrap();
-    assert_eq!(in_time(world.get(&blob("a", digest))).await.digest(), digest);
+    let leading = gateway.send(Method::GET, &cut_off.url(&blob("a", digest)), &[]).await.unwrap();
+    assert_eq!(in_time(gateway.get(&blob("a", digest))).await.digest(), digest);
     assert_eq!(digest_of(&in_time(read(leading)).await.unwrap()), digest, "the former leader follows");
-    world.settle(digest).await;
+    gateway.settle(digest).await;
 }
 
 #[tokio::test]
 async fn a_download_without_an_answer_at_its_leader_begins_at_a_follower() {
     // With the size from the manifest, the leader's client has its headers before the blob turns out to be stored.
     for knows_size in [false, true] {
-        let (world, image) = start(TAKEOVER).await;
+        let (gateway, image) = start(TAKEOVER).await;
         let gate = Gate::default();
         if knows_size {
-            world.get(&manifest("a", "x")).await;
-            world.settle(image.digest()).await;
+            gateway.get(&manifest("a", "x")).await;
+            gateway.settle(image.digest()).await;
         }
-        let cut_off = gateway_on(&world, Line::Refused(gate.clone())).await;
+        let cut_off = gateway_on(&gateway, Line::Refused(gate.clone())).await;
         let digest = image.layers()[0].digest();
         let path = blob("a", digest);
         let url = cut_off.url(&blob("a", digest));
 
         let following = async {
             gate.arrival().await;
-            world.get(&path).await
+            gateway.get(&path).await
         };
-        let (leading, following) = in_time(async { tokio::join!(world.get_url(&url), following) }).await;
+        let (leading, following) = in_time(async { tokio::join!(gateway.get_url(&url), following) }).await;
 
         assert_eq!([leading.digest(), following.digest()], [digest; 2]);
-        world.settle(digest).await;
+        gateway.settle(digest).await;
     }
 }
 
 #[tokio::test]
 async fn a_follower_asks_the_upstream_itself_after_a_refused_connection_of_its_leader() {
-    let (world, image) = start(2 * TIMEOUT).await;
+    let (gateway, image) = start(2 * TIMEOUT).await;
     let gate = Gate::default();
-    let cut_off = gateway_on(&world, Line::Refused(gate.clone())).await;
+    let cut_off = gateway_on(&gateway, Line::Refused(gate.clone())).await;
     let digest = image.layers()[0].digest();
     let path = blob("a", digest);
     let url = cut_off.url(&blob("a", digest));
     let following = async {
         gate.arrival().await;
-        world.get(&path).await
+        gateway.get(&path).await
     };
     let refusal = async {
-        eventually("it follows", async || world.counted("roadstead_downloads_followed_total", "began").await).await;
+        eventually("it follows", async || gateway.counted("roadstead_downloads_followed_total", "began").await).await;
         gate.open();
     };
-    let (leading, following, ()) = tokio::join!(world.get_url(&url), following, refusal);
+    let (leading, following, ()) = tokio::join!(gateway.get_url(&url), following, refusal);
     assert_eq!((leading.status.as_u16(), following.digest().as_str()), (502, digest));
 }
 
 #[tokio::test]
 async fn a_download_that_stalls_at_all_gateways_changes_its_leader_twice() {
-    let (world, image) = start(TAKEOVER).await;
-    let second = world.second_gateway().await;
+    let (gateway, image) = start(TAKEOVER).await;
+    let second = gateway.second_gateway().await;
     let digest = image.layers()[0].digest();
-    world.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::BlobGet)]);
+    gateway.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::BlobGet)]);
     let path = blob("a", digest);
     let url = second.url(&blob("a", digest));
     let changes = async || {
-        let of_second = world.get_url(&format!("{}/metrics", second.admin())).await.body;
-        let metrics = world.metrics().await + str::from_utf8(&of_second).unwrap();
+        let of_second = gateway.get_url(&format!("{}/metrics", second.admin())).await.body;
+        let metrics = gateway.metrics().await + str::from_utf8(&of_second).unwrap();
         let stalls =
             metrics.lines().filter(|line| line.starts_with("roadstead_downloads_total") && line.contains("stalled"));
         stalls.map(|line| line.rsplit(' ').next().unwrap().parse::<u32>().unwrap()).sum::<u32>()
@@ -157,9 +157,9 @@ async fn a_download_that_stalls_at_all_gateways_changes_its_leader_twice() {
         // The time in which a further change would happen.
         tokio::time::sleep(4 * TAKEOVER).await;
         assert_eq!(changes().await, 2);
-        world.upstream().release();
+        gateway.upstream().release();
     };
-    let (one, other, ()) = in_time(async { tokio::join!(world.get(&path), world.get_url(&url), answer) }).await;
+    let (one, other, ()) = in_time(async { tokio::join!(gateway.get(&path), gateway.get_url(&url), answer) }).await;
 
     assert_eq!([one.digest(), other.digest()], [digest; 2]);
 }
@@ -167,44 +167,44 @@ async fn a_download_that_stalls_at_all_gateways_changes_its_leader_twice() {
 #[tokio::test]
 async fn a_manifest_is_fetched_beside_a_gateway_that_gets_no_answer() {
     for by_tag in [true, false] {
-        let (world, image) = start(TAKEOVER).await;
+        let (gateway, image) = start(TAKEOVER).await;
         let gate = Gate::default();
-        let cut_off = gateway_on(&world, Line::Refused(gate.clone())).await;
+        let cut_off = gateway_on(&gateway, Line::Refused(gate.clone())).await;
         let path = manifest("a", if by_tag { "x" } else { image.digest() });
         let url = cut_off.url(&path);
         let beside = async {
             gate.arrival().await;
-            let answer = in_time(world.get(&path)).await;
+            let answer = in_time(gateway.get(&path)).await;
             gate.open();
             answer
         };
-        let (_, beside) = tokio::join!(world.get_url(&url), beside);
+        let (_, beside) = tokio::join!(gateway.get_url(&url), beside);
         assert_eq!(beside.digest(), image.digest());
     }
 }
 
 #[tokio::test]
 async fn gateways_agree_on_a_tag_that_moved_while_both_asked_for_it() {
-    let (world, old) = start(TAKEOVER).await;
+    let (gateway, old) = start(TAKEOVER).await;
     let gate = Gate::default();
-    let slow = gateway_on(&world, Line::Slow(gate.clone())).await;
+    let slow = gateway_on(&gateway, Line::Slow(gate.clone())).await;
     let path = manifest("a", "x");
-    world.get(&path).await;
-    world.settle(old.digest()).await;
-    world.clock.advance(Duration::from_secs(25 * 3600));
+    gateway.get(&path).await;
+    gateway.settle(old.digest()).await;
+    gateway.clock.advance(Duration::from_secs(25 * 3600));
 
     let new = Image::builder(2).build();
     let url = slow.url(&path);
     let beside = async {
         gate.arrival().await;
-        world.upstream().push("a", "x", &new);
-        assert_eq!(in_time(world.get(&path)).await.digest(), new.digest());
-        world.clock.advance(Duration::from_secs(1));
+        gateway.upstream().push("a", "x", &new);
+        assert_eq!(in_time(gateway.get(&path)).await.digest(), new.digest());
+        gateway.clock.advance(Duration::from_secs(1));
         gate.open();
     };
-    tokio::join!(world.get_url(&url), beside);
-    world.tag_recorded("a", "x").await;
+    tokio::join!(gateway.get_url(&url), beside);
+    gateway.tag_recorded("a", "x").await;
 
-    let agree = async || world.get(&path).await.digest() == world.get_url(&url).await.digest();
+    let agree = async || gateway.get(&path).await.digest() == gateway.get_url(&url).await.digest();
     eventually("both serve the same image", agree).await;
 }

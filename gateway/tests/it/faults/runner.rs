@@ -217,67 +217,67 @@ impl Case {
 
     async fn play_once(&self, image: &Image, smallest_range: Option<u64>) {
         let layer = image.layers()[0].digest().to_owned();
-        let mut world = GatewayFixture::with(vec![self.upstream.clone()], |settings| {
+        let mut gateway = GatewayFixture::with(vec![self.upstream.clone()], |settings| {
             settings[0].credentials =
                 self.credentials.map(|(user, password)| GatewayFixture::credentials(user, password));
         })
         .await;
-        world.upstream().push("a/b", "x", image);
-        world.limits.smallest_range = smallest_range;
-        world = self.shape(world).await;
+        gateway.upstream().push("a/b", "x", image);
+        gateway.limits.smallest_range = smallest_range;
+        gateway = self.shape(gateway).await;
         if self.pull == Pull::LayerOfManifest {
-            assert_eq!(world.get(&manifest("a/b", "x")).await.digest(), image.digest());
-            world.settle(image.digest()).await;
+            assert_eq!(gateway.get(&manifest("a/b", "x")).await.digest(), image.digest());
+            gateway.settle(image.digest()).await;
         }
-        world.upstream().reset_counters();
-        world.upstream().set_faults(self.faults.clone());
+        gateway.upstream().reset_counters();
+        gateway.upstream().set_faults(self.faults.clone());
 
         let (path, digest) = match self.pull {
             Pull::Tag => (manifest("a/b", "x"), image.digest().to_owned()),
             Pull::Digest => (manifest("a/b", image.digest()), image.digest().to_owned()),
             Pull::Layer | Pull::LayerOfManifest => (blob("a/b", &layer), layer.clone()),
         };
-        self.check_client(&world, &path, &digest).await;
+        self.check_client(&gateway, &path, &digest).await;
 
-        wait_until_idle(&world).await;
+        wait_until_idle(&gateway).await;
         if smallest_range.is_none() {
-            self.check_upstream(&world, &layer);
+            self.check_upstream(&gateway, &layer);
         }
-        assert_eq!(world.is_recorded(&digest).await, self.stored == Stored::Yes, "{}: stored", self.fault);
+        assert_eq!(gateway.is_recorded(&digest).await, self.stored == Stored::Yes, "{}: stored", self.fault);
 
         // The fault has ended. If the object was stored, it is served without the upstream; otherwise the same gateway
         // downloads it again.
-        world.upstream().set_faults([]);
-        world.upstream().set_auth(registry::Auth::None);
-        world.clock.advance(Duration::from_secs(3600));
+        gateway.upstream().set_faults([]);
+        gateway.upstream().set_auth(registry::Auth::None);
+        gateway.clock.advance(Duration::from_secs(3600));
         if self.stored == Stored::Yes {
-            world.upstream().stop().await;
+            gateway.upstream().stop().await;
         }
-        let again = world.get(&path).await;
+        let again = gateway.get(&path).await;
         assert_eq!((again.status, again.digest()), (StatusCode::OK, digest.clone()), "{}: the next pull", self.fault);
-        wait_until_idle(&world).await;
+        wait_until_idle(&gateway).await;
         if smallest_range.is_some() && self.faults.is_empty() {
-            assert!(world.upstream().counters().ranged() > 1, "{}: the download was not split", self.fault);
+            assert!(gateway.upstream().counters().ranged() > 1, "{}: the download was not split", self.fault);
         }
 
         // After a drain no temporary file is left, and a new start serves the stored content.
-        world.stop().await;
-        let temporary: Vec<String> = world.files().into_iter().filter(|file| file.contains('#')).collect();
+        gateway.stop().await;
+        let temporary: Vec<String> = gateway.files().into_iter().filter(|file| file.contains('#')).collect();
         assert!(temporary.is_empty(), "{}: temporary files are left: {temporary:?}", self.fault);
-        world.start_again_without_faults().await;
-        let again = world.get(&path).await;
+        gateway.start_again_without_faults().await;
+        let again = gateway.get(&path).await;
         assert_eq!((again.status, again.digest()), (StatusCode::OK, digest), "{}: after a restart", self.fault);
-        world.stop().await;
+        gateway.stop().await;
     }
 
-    async fn shape(&self, world: GatewayFixture) -> GatewayFixture {
+    async fn shape(&self, gateway: GatewayFixture) -> GatewayFixture {
         let timeouts = Timeouts {
             resume_pause: Duration::from_millis(1),
             resume_pause_max: Duration::from_millis(2),
             ..Timeouts::default()
         };
-        let world = match self.timeout {
-            TimeoutKind::Default => world.with_timeouts(timeouts, Duration::from_secs(20)).await,
+        let gateway = match self.timeout {
+            TimeoutKind::Default => gateway.with_timeouts(timeouts, Duration::from_secs(20)).await,
             TimeoutKind::Short => {
                 let little = Timeouts {
                     answer: SHORT_TIMEOUT,
@@ -286,15 +286,15 @@ impl Case {
                     standstill: SHORT_TIMEOUT,
                     ..timeouts
                 };
-                world.with_timeouts(little, SHORT_TIMEOUT).await
+                gateway.with_timeouts(little, SHORT_TIMEOUT).await
             }
         };
-        let world = world.with_store(self.store_kind.clone()).await;
-        if self.room { world } else { world.with_full_disk().await }
+        let gateway = gateway.with_store(self.store_kind.clone()).await;
+        if self.room { gateway } else { gateway.with_full_disk().await }
     }
 
-    async fn check_client(&self, world: &GatewayFixture, path: &str, digest: &str) {
-        let response = world.send(Method::GET, &world.url(path), &[]).await.unwrap();
+    async fn check_client(&self, gateway: &GatewayFixture, path: &str, digest: &str) {
+        let response = gateway.send(Method::GET, &gateway.url(path), &[]).await.unwrap();
         let status = response.status();
 
         match self.client {
@@ -324,8 +324,8 @@ impl Case {
         }
     }
 
-    fn check_upstream(&self, world: &GatewayFixture, layer: &str) {
-        let counters = world.upstream().counters();
+    fn check_upstream(&self, gateway: &GatewayFixture, layer: &str) {
+        let counters = gateway.upstream().counters();
         let requests: Vec<(Kind, u64)> =
             KINDS.iter().map(|kind| (*kind, counters.of(*kind))).filter(|requests| requests.1 > 0).collect();
         let mut expected = self.requests.clone();
@@ -342,9 +342,9 @@ impl Case {
 }
 
 /// Waits until no download runs and all results are recorded.
-async fn wait_until_idle(world: &GatewayFixture) {
+async fn wait_until_idle(gateway: &GatewayFixture) {
     eventually("all downloads have ended", async || {
-        let metrics = world.metrics().await;
+        let metrics = gateway.metrics().await;
         ["roadstead_downloads_running", "roadstead_unrecorded"].iter().all(|gauge| {
             let value = metrics.lines().find(|line| line.starts_with(gauge));
             value.is_none_or(|line| line.ends_with(" 0"))

@@ -15,13 +15,13 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_synthetic::image::Image;
 use serde_json::{Value, json};
 
-use crate::support::api::{ManagementWorld, v4};
+use crate::support::api::{ApiFixture, v4};
 use crate::support::gateway::{GatewayFixture, manifest};
 use crate::support::webhook_receiver::Receiver;
 
 /// The objects that an endpoint accesses.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum About {
+enum Scope {
     /// The objects of a group.
     Group,
     /// No specific group: every authenticated caller sees their own objects.
@@ -34,14 +34,14 @@ enum About {
 
 /// A call that succeeds once for every authorized role.
 struct Case {
-    about: About,
+    scope: Scope,
     path: String,
     body: Option<Value>,
 }
 
 impl Case {
-    fn new(about: About, path: String, body: Option<Value>) -> Self {
-        Self { about, path, body }
+    fn new(scope: Scope, path: String, body: Option<Value>) -> Self {
+        Self { scope, path, body }
     }
 }
 
@@ -58,14 +58,14 @@ struct Objects {
 
 static NUMBERS: AtomicU64 = AtomicU64::new(1);
 
-impl ManagementWorld {
+impl ApiFixture {
     async fn does(&self, command: Command) -> Outcome {
-        self.world.meta.propose(command).await.unwrap()
+        self.gateway.meta.propose(command).await.unwrap()
     }
 
     async fn create_upstream(&self, registry: u64, number: u64, name: &str) -> (u64, u64) {
         // All upstreams have the same URL. The accounts differ, because a group must not have two identical upstreams.
-        let mut settings = UpstreamSettings::new(name, self.world.upstream().url().parse().unwrap());
+        let mut settings = UpstreamSettings::new(name, self.gateway.upstream().url().parse().unwrap());
         settings.credentials = Some(GatewayFixture::credentials(&format!("{name}{number}"), "p"));
         let create = Command::CreateUpstream { registry: RegistryId(registry), settings, at_most: 9 };
         match self.does(create).await {
@@ -96,27 +96,27 @@ impl ManagementWorld {
     async fn clear(&self, objects: Objects) {
         let loose = Command::DeleteUpstream(UpstreamId(objects.loose));
         for command in [loose, Command::DeleteRegistry(RegistryId(objects.registry))] {
-            let _ = self.world.meta.propose(command).await;
+            let _ = self.gateway.meta.propose(command).await;
         }
     }
 
     /// The id of a cached entry of an upstream of the group.
     async fn cached_entry(&self, objects: &Objects) -> String {
         let name = format!("matrix/n{}", objects.number);
-        self.world.upstream().push(&name, "1", &Image::builder(objects.number).layers(&[10]).build());
+        self.gateway.upstream().push(&name, "1", &Image::builder(objects.number).layers(&[10]).build());
         let path = manifest(&name, "1");
-        let url = format!("{}/v2/virtual_registries/container/{}/{path}", self.world.base(), objects.registry);
+        let url = format!("{}/v2/virtual_registries/container/{}/{path}", self.gateway.base(), objects.registry);
         // The pull only succeeds once this gateway has received the new configuration.
-        let pulled = async || self.world.get_url(&url).await.status == 200;
+        let pulled = async || self.gateway.get_url(&url).await.status == 200;
         crate::support::gateway::eventually("the gateway has received the new registry", pulled).await;
-        self.world.tag_recorded_at(UpstreamId(objects.upstream), &name, "1").await;
+        self.gateway.tag_recorded_at(UpstreamId(objects.upstream), &name, "1").await;
         let listed = self.admin().get(&v4(&format!("upstreams/{}/cache_entries", objects.upstream))).await;
         listed.body[0]["id"].as_str().unwrap().to_owned()
     }
 
     async fn policy(&self, group: u64, wait_until_available: bool) {
         let group = GroupId(group);
-        let _ = self.world.meta.propose(Command::DeleteCleanupPolicy(group)).await;
+        let _ = self.gateway.meta.propose(Command::DeleteCleanupPolicy(group)).await;
         if wait_until_available {
             self.does(Command::CreateCleanupPolicy { group, settings: CleanupSettings::default() }).await;
         }
@@ -136,26 +136,26 @@ impl ManagementWorld {
     async fn case(&self, endpoint: &Operation, group: u64, objects: Objects) -> Case {
         let Objects { number, registry, upstream, loose, link } = objects;
         let filled = |id: &str| endpoint.path.replace("{id}", id).replace("{*id}", id);
-        let of = |id: u64, body: Option<Value>| Case::new(About::Group, filled(&id.to_string()), body);
-        let admins = |path: String, body: Option<Value>| Case::new(About::Cluster, path, body);
+        let of = |id: u64, body: Option<Value>| Case::new(Scope::Group, filled(&id.to_string()), body);
+        let admins = |path: String, body: Option<Value>| Case::new(Scope::Cluster, path, body);
         let plain = endpoint.path.to_owned();
         let address = json!({ "url": format!("http://127.0.0.1:1/{number}"), "name": format!("n{number}") });
         let name = json!({ "name": format!("n{number}") });
         match endpoint.id {
             "listRegistriesV4" | "listUpstreamsV4" | "showGroup" | "listGroupRules" | "listTeams" | "listVerdicts"
             | "listChecks" | "listCheckQueues" | "listHeldTags" | "listWebhooks" => of(group, None),
-            "claimCheck" => Case::new(About::Check, plain, Some(json!({ "check": "signed" }))),
+            "claimCheck" => Case::new(Scope::Check, plain, Some(json!({ "check": "signed" }))),
             "reportCheck" => {
-                Case::new(About::Check, plain, Some(json!({ "name": "a", "digest": "b", "has_passed": true })))
+                Case::new(Scope::Check, plain, Some(json!({ "name": "a", "digest": "b", "has_passed": true })))
             }
             "voidChecks" => admins(filled(&group.to_string()), Some(json!({ "worker": "stolen" }))),
-            "extendCheckClaim" => Case::new(About::Check, plain, Some(json!({ "name": "a", "digest": "b" }))),
+            "extendCheckClaim" => Case::new(Scope::Check, plain, Some(json!({ "name": "a", "digest": "b" }))),
             "putWebhook" | "updateWebhook" | "deleteWebhook" | "testWebhook" => {
                 let webhook = json!({ "name": "chat", "address": Receiver::start().await.address });
                 self.admin().put(&format!("/api/v1/groups/{group}/webhooks"), webhook.clone()).await;
                 let path = filled(&group.to_string());
                 match endpoint.id {
-                    "deleteWebhook" => Case::new(About::Group, format!("{path}?name=chat"), None),
+                    "deleteWebhook" => Case::new(Scope::Group, format!("{path}?name=chat"), None),
                     "testWebhook" => of(group, Some(json!({ "name": "chat" }))),
                     _ => of(group, Some(webhook)),
                 }
@@ -180,10 +180,10 @@ impl ManagementWorld {
             "testUpstreamV4" | "testUpstream" => of(upstream, Some(json!({}))),
             "updateUpstream" => of(upstream, Some(json!({ "on_error": "next" }))),
             "replaceFilters" => of(upstream, Some(json!({ "filters": [] }))),
-            "tryFilter" => Case::new(About::Group, format!("{}?rule=deny+a", filled(&upstream.to_string())), None),
+            "tryFilter" => Case::new(Scope::Group, format!("{}?rule=deny+a", filled(&upstream.to_string())), None),
             "changeGroupRules" => of(group, Some(json!({ "add": [] }))),
-            "tryGroupRule" => Case::new(About::Group, format!("{}?rule=deny+**", filled(&group.to_string())), None),
-            "previewChanges" => Case::new(About::Everyone, plain, Some(json!({ "steps": [] }))),
+            "tryGroupRule" => Case::new(Scope::Group, format!("{}?rule=deny+**", filled(&group.to_string())), None),
+            "previewChanges" => Case::new(Scope::Everyone, plain, Some(json!({ "steps": [] }))),
             "changeTeams" => of(group, Some(json!({ "teams": {} }))),
             "recallDigests" => {
                 of(group, Some(json!({ "digests": [format!("sha256:{number:064x}")], "reason": "a test" })))
@@ -197,15 +197,15 @@ impl ManagementWorld {
                 self.admin().post(&format!("/api/v1/groups/{group}/verdicts/recall"), recall).await;
                 of(group, Some(json!({ "digests": digests })))
             }
-            "showAdoption" | "showPullers" => Case::new(About::Group, format!("{plain}?group_id={group}"), None),
+            "showAdoption" | "showPullers" => Case::new(Scope::Group, format!("{plain}?group_id={group}"), None),
             "createLinkV4" | "createLink" => {
                 let body = json!({ "registry_id": registry, "upstream_id": loose });
-                Case::new(About::Group, plain, Some(body))
+                Case::new(Scope::Group, plain, Some(body))
             }
             "moveLinkV4" | "moveLink" => of(link, Some(json!({ "position": 1 }))),
             "deleteLinkV4" | "deleteLink" => of(link, None),
             "deleteCacheEntryV4" | "deleteCacheEntry" => {
-                Case::new(About::Group, filled(&self.cached_entry(&objects).await), None)
+                Case::new(Scope::Group, filled(&self.cached_entry(&objects).await), None)
             }
             "showCleanupPolicyV4" | "showCleanupPolicy" | "deleteCleanupPolicyV4" | "deleteCleanupPolicy" => {
                 self.policy(group, true).await;
@@ -219,7 +219,7 @@ impl ManagementWorld {
                 self.policy(group, false).await;
                 of(group, Some(json!({})))
             }
-            "listGroups" | "showCaller" | "listExpiries" | "showAttention" => Case::new(About::Everyone, plain, None),
+            "listGroups" | "showCaller" | "listExpiries" | "showAttention" => Case::new(Scope::Everyone, plain, None),
             "showCluster" => admins(plain, None),
             "createGroup" => admins(plain, Some(json!({ "path": format!("g{number}") }))),
             "releasePrefix" => {
@@ -238,27 +238,27 @@ impl ManagementWorld {
             }
             "createUnlinkedUpstream" => {
                 let body = json!({ "group_id": group, "url": address["url"], "name": address["name"] });
-                Case::new(About::Group, plain, Some(body))
+                Case::new(Scope::Group, plain, Some(body))
             }
-            "createLoginToken" => Case::new(About::Everyone, plain, Some(json!({}))),
-            "explainFailedPull" => Case::new(About::Everyone, plain, None),
+            "createLoginToken" => Case::new(Scope::Everyone, plain, Some(json!({}))),
+            "explainFailedPull" => Case::new(Scope::Everyone, plain, None),
             "explainImage" | "showPulled" => {
                 let path = format!("{plain}?registry_id={registry}&image=library/alpine:3.20");
-                Case::new(About::Group, path, None)
+                Case::new(Scope::Group, path, None)
             }
             "listRegistries" | "listUpstreams" | "listAuditRecords" | "listUsage" | "showStorage" => {
-                Case::new(About::Group, format!("{plain}?group_id={group}"), None)
+                Case::new(Scope::Group, format!("{plain}?group_id={group}"), None)
             }
             "showTraffic" | "showSavings" | "showPullLimitUse" | "showRefusals" => {
-                Case::new(About::Group, format!("{plain}?group_id={group}"), None)
+                Case::new(Scope::Group, format!("{plain}?group_id={group}"), None)
             }
             "listTokens" => admins(format!("{plain}?group_id={group}"), None),
             "listSigningKeys" | "showSecrets" | "listIdentityProviders" | "listClaimRules" | "deleteGitlab" => {
                 admins(plain, None)
             }
             "warmUp" | "scheduleWarmUp" => of(registry, Some(json!({ "images": ["a"] }))),
-            "listImages" => Case::new(About::Group, format!("{plain}?group_id={group}"), None),
-            "showImage" => Case::new(About::Group, format!("{}?image=a", filled(&registry.to_string())), None),
+            "listImages" => Case::new(Scope::Group, format!("{plain}?group_id={group}"), None),
+            "showImage" => Case::new(Scope::Group, format!("{}?image=a", filled(&registry.to_string())), None),
             "purgeImage" => of(upstream, Some(json!({ "image": "a" }))),
             "showWarmUp" | "deleteWarmUp" => of(registry, None),
             "scrubStorage" | "takeOverStorage" | "listBackups" | "createBackup" => admins(plain, None),
@@ -312,24 +312,24 @@ fn rule(provider: u64, group: u64) -> Value {
 
 /// The expected status for a caller of group 1 with this role. The API checks the credentials first (401), then the
 /// group (404), then the role (403).
-fn expected(endpoint: &Operation, about: About, role: Option<Role>, group: u64) -> u16 {
+fn expected(endpoint: &Operation, scope: Scope, role: Option<Role>, group: u64) -> u16 {
     let Some(role) = role else { return 401 };
-    let may = match about {
-        About::Check => false,
+    let may = match scope {
+        Scope::Check => false,
         // Metadata in memory has no snapshots. The tests of the program write backups.
         _ if role == Role::Admin && endpoint.id == "createBackup" => return 503,
         _ if role == Role::Admin => true,
-        About::Everyone => role >= endpoint.role,
-        About::Cluster => false,
-        About::Group if group != 1 => return 404,
-        About::Group => role >= endpoint.role,
+        Scope::Everyone => role >= endpoint.role,
+        Scope::Cluster => false,
+        Scope::Group if group != 1 => return 404,
+        Scope::Group => role >= endpoint.role,
     };
     if may { endpoint.success.as_u16() } else { 403 }
 }
 
 #[tokio::test]
 async fn every_role_has_exactly_its_permissions() {
-    let office = ManagementWorld::open().await;
+    let api = ApiFixture::open().await;
     let callers = [
         (None, None),
         (Some("rst_reader"), Some(Role::Reader)),
@@ -341,12 +341,12 @@ async fn every_role_has_exactly_its_permissions() {
     for endpoint in endpoints() {
         for (token, role) in callers {
             for group in [1, 2] {
-                let objects = office.objects(group).await;
-                let Case { about, path, body } = office.case(&endpoint, group, objects).await;
-                let reply = office.client(token).call(endpoint.method.clone(), &path, body).await;
-                let expected = expected(&endpoint, about, role, group);
+                let objects = api.objects(group).await;
+                let Case { scope, path, body } = api.case(&endpoint, group, objects).await;
+                let reply = api.client(token).call(endpoint.method.clone(), &path, body).await;
+                let expected = expected(&endpoint, scope, role, group);
                 assert_eq!(reply.status, expected, "{} {path} as {token:?}: {:?}", endpoint.id, reply.body);
-                office.clear(objects).await;
+                api.clear(objects).await;
                 calls += 1;
             }
         }
@@ -356,13 +356,13 @@ async fn every_role_has_exactly_its_permissions() {
 
 #[tokio::test]
 async fn a_worker_can_call_nothing_but_the_endpoints_of_its_check() {
-    let office = ManagementWorld::open().await;
-    let token = office.worker_token("signed").await;
+    let api = ApiFixture::open().await;
+    let token = api.worker_token("signed").await;
     for endpoint in endpoints().into_iter().filter(|endpoint| !endpoint.is_for_workers) {
-        let objects = office.objects(1).await;
-        let Case { path, body, .. } = office.case(&endpoint, 1, objects).await;
-        let reply = office.client(Some(token)).call(endpoint.method.clone(), &path, body).await;
+        let objects = api.objects(1).await;
+        let Case { path, body, .. } = api.case(&endpoint, 1, objects).await;
+        let reply = api.client(Some(token)).call(endpoint.method.clone(), &path, body).await;
         assert_eq!(reply.status, 403, "{}: {:?}", endpoint.id, reply.body);
-        office.clear(objects).await;
+        api.clear(objects).await;
     }
 }

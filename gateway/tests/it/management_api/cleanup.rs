@@ -5,16 +5,16 @@ use std::time::Duration;
 use roadstead_synthetic::image::Image;
 use serde_json::{Value, json};
 
-use crate::support::api::{ManagementWorld, Reply, is_time, v4};
+use crate::support::api::{ApiFixture, Reply, is_time, v4};
 use crate::support::gateway::{GatewayFixture, blob, eventually, manifest};
 
 const POLICY: &str = "/api/v4/groups/1/-/virtual_registries/cleanup/policy";
 
 #[tokio::test]
 async fn a_policy_is_created_changed_and_deleted() {
-    let office = ManagementWorld::open().await;
-    let maintainer = office.maintainer();
-    let reader = office.reader();
+    let api = ApiFixture::open().await;
+    let maintainer = api.maintainer();
+    let reader = api.reader();
     reader.get(POLICY).await.not_found();
 
     let created = maintainer.post(POLICY, json!({})).await;
@@ -69,8 +69,8 @@ async fn a_policy_is_created_changed_and_deleted() {
 
 #[tokio::test]
 async fn invalid_policy_periods_are_refused() {
-    let office = ManagementWorld::open().await;
-    let maintainer = office.maintainer();
+    let api = ApiFixture::open().await;
+    let maintainer = api.maintainer();
     for days in [0, 366, -1] {
         let refused = maintainer.post(POLICY, json!({ "keep_n_days_after_download": days })).await;
         refused.refused("keep_n_days_after_download", "must be 1 to 365");
@@ -86,56 +86,56 @@ async fn invalid_policy_periods_are_refused() {
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Pulls everything of an image, like a client with an empty store.
-async fn pull(world: &GatewayFixture, image: &Image, tag: &str) {
+async fn pull(gateway: &GatewayFixture, image: &Image, tag: &str) {
     let mut paths = vec![manifest("a", tag), manifest("a", image.digest())];
     paths.extend(image.blobs().map(|content| blob("a", content.digest())));
     for path in paths {
-        assert_eq!(world.get(&path).await.status, 200, "{path}");
+        assert_eq!(gateway.get(&path).await.status, 200, "{path}");
     }
     for content in image.blobs() {
-        world.settle(content.digest()).await;
+        gateway.settle(content.digest()).await;
     }
-    world.tag_recorded("a", tag).await;
+    gateway.tag_recorded("a", tag).await;
 }
 
 /// A group whose cache is cleaned every day, with images that were pulled once.
-async fn with_images<const N: usize>(tags: [&str; N]) -> (ManagementWorld, [Image; N]) {
-    let office = ManagementWorld::open().await;
+async fn with_images<const N: usize>(tags: [&str; N]) -> (ApiFixture, [Image; N]) {
+    let api = ApiFixture::open().await;
     let mut seed = 0;
     let images = tags.map(|_| {
         seed += 1;
         Image::builder(seed).layers(&[1000 * seed]).build()
     });
     for (tag, image) in tags.iter().zip(&images) {
-        office.world.upstream().push("a", tag, image);
-        pull(&office.world, image, tag).await;
+        api.gateway.upstream().push("a", tag, image);
+        pull(&api.gateway, image, tag).await;
     }
     let policy = json!({ "enabled": true, "cadence": 1, "notify_on_success": true, "notify_on_failure": true });
-    assert_eq!(office.maintainer().post(POLICY, policy).await.status, 201);
-    (office, images)
+    assert_eq!(api.maintainer().post(POLICY, policy).await.status, 201);
+    (api, images)
 }
 
 /// Waits until a run has deleted something, and returns the policy.
-async fn after_a_run(office: &ManagementWorld) -> Value {
-    let has_run = async || office.reader().get(POLICY).await.body["last_run_deleted_entries_count"] != 0;
+async fn after_a_run(api: &ApiFixture) -> Value {
+    let has_run = async || api.reader().get(POLICY).await.body["last_run_deleted_entries_count"] != 0;
     eventually("a cleanup has run", has_run).await;
-    office.reader().get(POLICY).await.body
+    api.reader().get(POLICY).await.body
 }
 
-async fn cached(office: &ManagementWorld) -> usize {
-    office.reader().get(&v4("upstreams/1/cache_entries?per_page=100")).await.each("id").len()
+async fn cached(api: &ApiFixture) -> usize {
+    api.reader().get(&v4("upstreams/1/cache_entries?per_page=100")).await.each("id").len()
 }
 
 #[tokio::test]
 async fn used_images_are_kept_completely_and_unused_ones_removed() {
-    let (mut office, [old, used]) = with_images(["old", "used"]).await;
-    assert_eq!(cached(&office).await, 8, "of each a tag, a manifest, a configuration and a layer");
-    office.world.clock.advance(32 * DAY);
+    let (mut api, [old, used]) = with_images(["old", "used"]).await;
+    assert_eq!(cached(&api).await, 8, "of each a tag, a manifest, a configuration and a layer");
+    api.gateway.clock.advance(32 * DAY);
     // This client has the whole image, and only requests the digest of the tag.
-    assert_eq!(office.world.head(&manifest("a", "used")).await.status, 200);
-    office.world.restart().await;
+    assert_eq!(api.gateway.head(&manifest("a", "used")).await.status, 200);
+    api.gateway.restart().await;
 
-    let policy = after_a_run(&office).await;
+    let policy = after_a_run(&api).await;
     let size = old.manifest().bytes().len() as u64 + old.blobs().map(|content| content.size()).sum::<u64>();
     let detailed = json!({ "container": { "deleted_entries_count": 3, "deleted_size": size } });
     for (name, value) in [
@@ -149,10 +149,10 @@ async fn used_images_are_kept_completely_and_unused_ones_removed() {
     ] {
         assert_eq!(policy[name], value, "{name}");
     }
-    assert_eq!(cached(&office).await, 5, "the tag of the old image stays");
+    assert_eq!(cached(&api).await, 5, "the tag of the old image stays");
 
     let told = async || {
-        let records = office.admin().get("/api/v1/audit?kind=change").await.body;
+        let records = api.admin().get("/api/v1/audit?kind=change").await.body;
         records.as_array().is_some_and(|records| {
             records.iter().any(|record| {
                 record["action"] == "cleanup_policy.run"
@@ -162,74 +162,74 @@ async fn used_images_are_kept_completely_and_unused_ones_removed() {
         })
     };
     eventually("the cleanup is in the audit log", told).await;
-    assert!(office.world.counted("roadstead_evicted_objects_total", " 3").await);
+    assert!(api.gateway.counted("roadstead_evicted_objects_total", " 3").await);
 
-    let world = &office.world;
-    world.upstream().stop().await;
-    pull(world, &used, "used").await;
-    world.upstream().resume().await.unwrap();
-    pull(world, &old, "old").await;
-    eventually("the image is cached again", async || cached(&office).await == 8).await;
+    let gateway = &api.gateway;
+    gateway.upstream().stop().await;
+    pull(gateway, &used, "used").await;
+    gateway.upstream().resume().await.unwrap();
+    pull(gateway, &old, "old").await;
+    eventually("the image is cached again", async || cached(&api).await == 8).await;
 }
 
 #[tokio::test]
 async fn the_least_recently_used_entries_are_removed_over_quota() {
-    let mut office = ManagementWorld::open().await;
+    let mut api = ApiFixture::open().await;
     let images = [1, 2].map(|seed| Image::builder(seed).layers(&[1000 * seed]).build());
     for (tag, image) in ["old", "new"].iter().zip(&images) {
-        office.world.clock.advance(3 * DAY);
-        office.world.upstream().push("a", tag, image);
-        pull(&office.world, image, tag).await;
+        api.gateway.clock.advance(3 * DAY);
+        api.gateway.upstream().push("a", tag, image);
+        pull(&api.gateway, image, tag).await;
     }
     // Each image has a tag, a manifest, a configuration and a layer.
-    office.world.limits.entries_per_group = 7;
-    office.world.restart().await;
-    eventually("the old image is removed", async || cached(&office).await == 4).await;
-    office.world.upstream().stop().await;
-    pull(&office.world, &images[1], "new").await;
+    api.gateway.limits.entries_per_group = 7;
+    api.gateway.restart().await;
+    eventually("the old image is removed", async || cached(&api).await == 4).await;
+    api.gateway.upstream().stop().await;
+    pull(&api.gateway, &images[1], "new").await;
 }
 
 #[tokio::test]
 async fn images_of_a_group_far_over_quota_are_served_and_not_stored() {
-    let (mut office, [used]) = with_images(["used"]).await;
-    office.world.limits.entries_per_group = 2;
-    office.world.restart().await;
-    let world = &office.world;
-    eventually("the quota was checked", async || world.counted("roadstead_groups_over_quota", " 1").await).await;
+    let (mut api, [used]) = with_images(["used"]).await;
+    api.gateway.limits.entries_per_group = 2;
+    api.gateway.restart().await;
+    let gateway = &api.gateway;
+    eventually("the quota was checked", async || gateway.counted("roadstead_groups_over_quota", " 1").await).await;
     let image = Image::builder(99).layers(&[1000]).build();
-    world.upstream().push("a", "new", &image);
-    assert_eq!(world.get(&manifest("a", "new")).await.digest(), image.digest());
-    world.upstream().push("a", "alias", &image);
-    world.upstream().push("b", "used", &used);
+    gateway.upstream().push("a", "new", &image);
+    assert_eq!(gateway.get(&manifest("a", "new")).await.digest(), image.digest());
+    gateway.upstream().push("a", "alias", &image);
+    gateway.upstream().push("b", "used", &used);
     for path in [manifest("a", "alias"), blob("a", image.layers()[0].digest()), blob("b", used.layers()[0].digest())] {
-        assert_eq!(world.get(&path).await.status, 200, "{path}");
+        assert_eq!(gateway.get(&path).await.status, 200, "{path}");
     }
     // A gateway stops when everything is recorded.
-    office.world.restart().await;
-    assert_eq!(cached(&office).await, 4, "only the image that is in use");
+    api.gateway.restart().await;
+    assert_eq!(cached(&api).await, 4, "only the image that is in use");
 }
 
 #[tokio::test]
 async fn a_pinned_image_outlives_the_age_limit_and_an_outage() {
-    let (mut office, [_, pinned]) = with_images(["old", "pinned"]).await;
-    let name = format!("{}/a", office.world.upstream().addr());
+    let (mut api, [_, pinned]) = with_images(["old", "pinned"]).await;
+    let name = format!("{}/a", api.gateway.upstream().addr());
     let pin = json!({ "effect": "pin", "image": name, "tag": "pinned", "digest": pinned.digest() });
-    assert_eq!(office.maintainer().patch("/api/v1/groups/1/rules", json!({ "add": [pin] })).await.status, 200);
-    office.world.clock.advance(32 * DAY);
-    office.world.restart().await;
+    assert_eq!(api.maintainer().patch("/api/v1/groups/1/rules", json!({ "add": [pin] })).await.status, 200);
+    api.gateway.clock.advance(32 * DAY);
+    api.gateway.restart().await;
 
-    assert_eq!(after_a_run(&office).await["last_run_deleted_entries_count"], 3);
-    office.world.upstream().stop().await;
-    assert_eq!(office.world.get(&manifest("a", "pinned")).await.digest(), pinned.digest());
+    assert_eq!(after_a_run(&api).await["last_run_deleted_entries_count"], 3);
+    api.gateway.upstream().stop().await;
+    assert_eq!(api.gateway.get(&manifest("a", "pinned")).await.digest(), pinned.digest());
     for content in pinned.blobs() {
-        assert_eq!(office.world.get(&blob("a", content.digest())).await.status, 200);
+        assert_eq!(api.gateway.get(&blob("a", content.digest())).await.status, 200);
     }
 }
 
 #[tokio::test]
 async fn v1_manages_the_same_policy_as_v4() {
-    let office = ManagementWorld::open().await;
-    let maintainer = office.maintainer();
+    let api = ApiFixture::open().await;
+    let maintainer = api.maintainer();
     let path = "/api/v1/groups/default/cleanup_policy";
 
     assert_eq!(maintainer.post(path, json!({ "cadense": 14 })).await.body["code"], "unknown_parameter");

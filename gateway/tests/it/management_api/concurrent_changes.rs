@@ -18,17 +18,17 @@ use roadstead_proto::metadata::{AnyAnswer, AnyQuery, MetaError, MetaStore, Watch
 use roadstead_state::memory::InMemoryMeta;
 use serde_json::{Value, json};
 
-use crate::support::api::{ManagementWorld, Reply, v4};
+use crate::support::api::{ApiFixture, Reply, v4};
 use crate::support::gateway::OtherGateway;
 
 /// Metadata in which another change wins this many times.
-struct Crowded {
+struct ContendedMeta {
     inner: Arc<InMemoryMeta>,
     others: AtomicUsize,
 }
 
 #[async_trait]
-impl MetaStore for Crowded {
+impl MetaStore for ContendedMeta {
     async fn read(&self, query: AnyQuery, consistency: Consistency) -> Result<AnyAnswer, MetaError> {
         self.inner.read(query, consistency).await
     }
@@ -56,26 +56,26 @@ impl MetaStore for Crowded {
 
 #[tokio::test]
 async fn a_change_is_retried_after_conflicts() {
-    let office = ManagementWorld::open().await;
-    let (config, mut components) = office.world.parts("crowded", Telemetry::new().unwrap());
-    let crowded = Arc::new(Crowded { inner: Arc::clone(&office.world.meta), others: AtomicUsize::new(30) });
+    let api = ApiFixture::open().await;
+    let (config, mut components) = api.gateway.parts("crowded", Telemetry::new().unwrap());
+    let crowded = Arc::new(ContendedMeta { inner: Arc::clone(&api.gateway.meta), others: AtomicUsize::new(30) });
     components.meta = Arc::clone(&crowded) as Arc<_>;
-    let gateway = OtherGateway::start("crowded", config, components).await;
-    let url = format!("{}{}", gateway.base(), v4("upstreams/1"));
+    let peer = OtherGateway::start("crowded", config, components).await;
+    let url = format!("{}{}", peer.base(), v4("upstreams/1"));
     let headers = [("private-token", "rst_maintainer"), ("content-type", "application/json")];
     let body = r#"{"description":"mine"}"#.to_owned();
-    let changed = office.world.send_body(Method::PATCH, &url, &headers, body).await.unwrap();
+    let changed = api.gateway.send_body(Method::PATCH, &url, &headers, body).await.unwrap();
     assert_eq!((changed.status().as_u16(), crowded.others.load(Ordering::SeqCst)), (200, 0));
 }
 
 /// Metadata in which another gateway applies a command just before the next change through the API.
-struct Overtaken {
+struct RacingMeta {
     inner: Arc<InMemoryMeta>,
     other: Mutex<Option<Command>>,
 }
 
 #[async_trait]
-impl MetaStore for Overtaken {
+impl MetaStore for RacingMeta {
     async fn read(&self, query: AnyQuery, consistency: Consistency) -> Result<AnyAnswer, MetaError> {
         self.inner.read(query, consistency).await
     }
@@ -94,14 +94,14 @@ impl MetaStore for Overtaken {
 }
 
 /// Sends a request as an admin, and applies `other` after its handler has read the configuration.
-async fn overtaken_by(office: &ManagementWorld, other: Command, method: Method, path: &str, body: Value) -> Reply {
-    let (config, mut components) = office.world.parts("overtaken", Telemetry::new().unwrap());
-    components.meta = Arc::new(Overtaken { inner: Arc::clone(&office.world.meta), other: Mutex::new(Some(other)) });
-    let gateway = OtherGateway::start("overtaken", config, components).await;
+async fn overtaken_by(api: &ApiFixture, other: Command, method: Method, path: &str, body: Value) -> Reply {
+    let (config, mut components) = api.gateway.parts("overtaken", Telemetry::new().unwrap());
+    components.meta = Arc::new(RacingMeta { inner: Arc::clone(&api.gateway.meta), other: Mutex::new(Some(other)) });
+    let peer = OtherGateway::start("overtaken", config, components).await;
 
-    let url = format!("{}{path}", gateway.base());
+    let url = format!("{}{path}", peer.base());
     let headers = [("private-token", "rst_admin"), ("content-type", "application/json")];
-    Reply::of(office.world.send_body(method, &url, &headers, body.to_string()).await.unwrap()).await
+    Reply::of(api.gateway.send_body(method, &url, &headers, body.to_string()).await.unwrap()).await
 }
 
 #[tokio::test]
@@ -129,25 +129,25 @@ async fn a_condition_holds_until_its_change_is_applied() {
             json!({ "upstream_ids": [1], "if_upstream_ids": [1] }),
         ),
     ] {
-        let office = ManagementWorld::open().await;
-        let refused = overtaken_by(&office, other, method, path, body).await;
+        let api = ApiFixture::open().await;
+        let refused = overtaken_by(&api, other, method, path, body).await;
         assert_eq!(refused.body["code"], "concurrent_change", "{path}: {refused:?}");
     }
 }
 
 #[tokio::test]
 async fn concurrent_changes_of_a_webhook_are_both_kept() {
-    let office = ManagementWorld::open().await;
+    let api = ApiFixture::open().await;
     let path = "/api/v1/groups/1/webhooks";
     let spec = json!({ "name": "chat", "address": "http://127.0.0.1:1/hook", "if_absent": true });
-    assert!(office.admin().put(path, spec.clone()).await.status < 300);
-    assert_eq!(office.admin().put(path, spec).await.status, 400);
+    assert!(api.admin().put(path, spec.clone()).await.status < 300);
+    assert_eq!(api.admin().put(path, spec).await.status, 400);
 
-    let configuration = office.world.meta.configuration(Consistency::Local).await.unwrap();
+    let configuration = api.gateway.meta.configuration(Consistency::Local).await.unwrap();
     let webhook = Webhook { reports_moves: true, ..configuration.groups[0].webhooks[0].clone() };
     let other = Command::ChangeWebhook { group: GroupId(1), name: "chat".to_owned(), webhook: Some(webhook) };
-    overtaken_by(&office, other, Method::PATCH, path, json!({ "name": "chat", "teams": ["shop"] })).await;
+    overtaken_by(&api, other, Method::PATCH, path, json!({ "name": "chat", "teams": ["shop"] })).await;
 
-    let stored = &office.admin().get(path).await.body[0];
+    let stored = &api.admin().get(path).await.body[0];
     assert_eq!((&stored["teams"], &stored["reports_moves"]), (&json!(["shop"]), &json!(true)));
 }

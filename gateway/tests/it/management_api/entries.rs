@@ -3,21 +3,21 @@
 use roadstead_synthetic::image::Image;
 use serde_json::{Value, json};
 
-use crate::support::api::{ManagementWorld, Reply, is_time, v4};
+use crate::support::api::{ApiFixture, Reply, is_time, v4};
 use crate::support::gateway::{blob, manifest};
 
 const ENTRIES: &str = "upstreams/1/cache_entries";
 
-impl ManagementWorld {
+impl ApiFixture {
     /// Pulls an image by its tag, and one of its layers.
     async fn pulled(&self, repository: &str, seed: u64) -> Image {
         let image = Image::builder(seed).layers(&[1000]).build();
-        self.world.upstream().push(repository, "1", &image);
-        assert_eq!(self.world.get(&manifest(repository, "1")).await.status, 200);
+        self.gateway.upstream().push(repository, "1", &image);
+        assert_eq!(self.gateway.get(&manifest(repository, "1")).await.status, 200);
         let layer = image.blobs().last().unwrap().digest().to_owned();
-        assert_eq!(self.world.get(&blob(repository, &layer)).await.status, 200);
-        self.world.tag_recorded(repository, "1").await;
-        self.world.settle(&layer).await;
+        assert_eq!(self.gateway.get(&blob(repository, &layer)).await.status, 200);
+        self.gateway.tag_recorded(repository, "1").await;
+        self.gateway.settle(&layer).await;
         image
     }
 
@@ -30,11 +30,11 @@ impl ManagementWorld {
 
 #[tokio::test]
 async fn pulled_content_is_listed() {
-    let office = ManagementWorld::open().await;
-    assert_eq!(office.entries("").await, Vec::<Value>::new());
+    let api = ApiFixture::open().await;
+    assert_eq!(api.entries("").await, Vec::<Value>::new());
 
-    let image = office.pulled("team/app", 1).await;
-    let entries = office.entries("").await;
+    let image = api.pulled("team/app", 1).await;
+    let entries = api.entries("").await;
     let mut paths: Vec<_> = entries.iter().map(|entry| entry["relative_path"].as_str().unwrap().to_owned()).collect();
     paths.sort();
     let layer = image.blobs().last().unwrap().digest();
@@ -83,13 +83,13 @@ async fn pulled_content_is_listed() {
 
 #[tokio::test]
 async fn entries_can_be_searched_and_paginated() {
-    let office = ManagementWorld::open().await;
-    office.pulled("team/app", 1).await;
-    office.pulled("team/web", 2).await;
+    let api = ApiFixture::open().await;
+    api.pulled("team/app", 1).await;
+    api.pulled("team/web", 2).await;
     for (search, count) in [("team", 6), ("/team/app", 3), ("manifests/1", 2), ("APP", 3), ("other", 0)] {
-        assert_eq!(office.entries(&format!("?search={search}")).await.len(), count, "{search}");
+        assert_eq!(api.entries(&format!("?search={search}")).await.len(), count, "{search}");
     }
-    let page = office.reader().get(&v4(&format!("{ENTRIES}?per_page=4&page=2"))).await;
+    let page = api.reader().get(&v4(&format!("{ENTRIES}?per_page=4&page=2"))).await;
     assert_eq!((page.body.as_array().unwrap().len(), &page.headers["x-total"]), (2, &"6".parse().unwrap()));
     assert_eq!(
         (&page.headers["x-prev-page"], &page.headers["x-next-page"]),
@@ -99,30 +99,30 @@ async fn entries_can_be_searched_and_paginated() {
 
 #[tokio::test]
 async fn a_deleted_entry_is_requested_again() {
-    let office = ManagementWorld::open().await;
-    let image = office.pulled("team/app", 1).await;
-    let entries = office.entries("?search=manifests/1").await;
+    let api = ApiFixture::open().await;
+    let image = api.pulled("team/app", 1).await;
+    let entries = api.entries("?search=manifests/1").await;
     let path = v4(&format!("cache_entries/{}", entries[0]["id"].as_str().unwrap()));
-    office.other_maintainer().delete(&path).await.not_found();
-    office.reader().delete(&path).await.forbidden();
-    assert_eq!(office.maintainer().delete(&path).await.status, 204);
-    office.maintainer().delete(&path).await.not_found();
-    assert_eq!(office.entries("").await.len(), 0, "manifest and layer went with their tag");
+    api.other_maintainer().delete(&path).await.not_found();
+    api.reader().delete(&path).await.forbidden();
+    assert_eq!(api.maintainer().delete(&path).await.status, 204);
+    api.maintainer().delete(&path).await.not_found();
+    assert_eq!(api.entries("").await.len(), 0, "manifest and layer went with their tag");
     // The next pull returns the manifest that the tag names now.
     let newer = Image::builder(9).layers(&[1000]).build();
-    office.world.upstream().push("team/app", "1", &newer);
-    assert_eq!(office.world.get(&manifest("team/app", "1")).await.digest(), newer.digest());
+    api.gateway.upstream().push("team/app", "1", &newer);
+    assert_eq!(api.gateway.get(&manifest("team/app", "1")).await.digest(), newer.digest());
     assert_ne!(image.digest(), newer.digest());
     for id in ["AAAA", "!", "%2E%2E%2Fx", "a/b"] {
-        office.maintainer().delete(&v4(&format!("cache_entries/{id}"))).await.not_found();
+        api.maintainer().delete(&v4(&format!("cache_entries/{id}"))).await.not_found();
     }
 }
 
 #[tokio::test]
 async fn v1_lists_entries_in_pages_and_deletes_them() {
-    let office = ManagementWorld::open().await;
-    let maintainer = office.maintainer();
-    office.pulled("team/app", 1).await;
+    let api = ApiFixture::open().await;
+    let maintainer = api.maintainer();
+    api.pulled("team/app", 1).await;
 
     let page = maintainer.get(&format!("/api/v1/{ENTRIES}?per_page=2")).await;
     assert_eq!(page.each("id").len(), 2);
@@ -137,11 +137,11 @@ async fn v1_lists_entries_in_pages_and_deletes_them() {
 #[tokio::test]
 async fn v1_purges_the_cache_of_an_upstream_or_a_registry() {
     for path in ["/api/v1/upstreams/1/cache", "/api/v1/registries/1/cache"] {
-        let office = ManagementWorld::open().await;
-        office.pulled("team/app", 1).await;
+        let api = ApiFixture::open().await;
+        api.pulled("team/app", 1).await;
 
-        assert_eq!(office.maintainer().delete(path).await.status, 204, "{path}");
+        assert_eq!(api.maintainer().delete(path).await.status, 204, "{path}");
 
-        assert_eq!(office.entries("").await.len(), 0, "{path}");
+        assert_eq!(api.entries("").await.len(), 0, "{path}");
     }
 }

@@ -2,12 +2,12 @@
 
 use serde_json::json;
 
-use crate::support::api::{ManagementWorld, of_group, v4};
+use crate::support::api::{ApiFixture, of_group, v4};
 
 #[tokio::test]
 async fn a_group_is_created_once_and_found_by_path_or_number() {
-    let office = ManagementWorld::open().await;
-    let admin = office.admin();
+    let api = ApiFixture::open().await;
+    let admin = api.admin();
     let created = admin.post("/api/v1/groups", json!({ "path": "a/b" })).await;
     assert_eq!(created.status, 201, "{created:?}");
     for name in ["a%2Fb".to_owned(), created.id().to_string()] {
@@ -25,8 +25,8 @@ async fn a_group_is_created_once_and_found_by_path_or_number() {
 
 #[tokio::test]
 async fn only_an_empty_group_is_deleted() {
-    let office = ManagementWorld::open().await;
-    let admin = office.admin();
+    let api = ApiFixture::open().await;
+    let admin = api.admin();
     let refusal =
         async |group: &str| admin.delete(&format!("/api/v1/groups/{group}")).await.body["message"]["group"].to_string();
     assert!(refusal("default").await.contains("admin token"));
@@ -66,8 +66,8 @@ async fn only_an_empty_group_is_deleted() {
 
 #[tokio::test]
 async fn an_upstream_is_created_without_a_registry() {
-    let office = ManagementWorld::open().await;
-    let maintainer = office.maintainer();
+    let api = ApiFixture::open().await;
+    let maintainer = api.maintainer();
     let rules = json!([{ "effect": "deny", "image": "a", "tag": null, "instead": null, "reason": null }]);
     let fields = json!({ "group_id": 1, "name": "inner", "url": "http://127.0.0.1:1", "filters": rules });
     let created = maintainer.post("/api/v1/upstreams", fields.clone()).await;

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::support::api::{ManagementWorld, Reply};
+use crate::support::api::{ApiFixture, Reply};
 
 const PROVIDERS: &str = "/api/v1/identity_providers";
 const RULES: &str = "/api/v1/claim_rules";
@@ -14,8 +14,8 @@ fn provider() -> serde_json::Value {
 
 #[tokio::test]
 async fn providers_and_their_rules_are_managed() {
-    let office = ManagementWorld::open().await;
-    let admin = office.admin();
+    let api = ApiFixture::open().await;
+    let admin = api.admin();
     let created = admin.post(PROVIDERS, provider()).await;
     assert_eq!(created.status, 201);
     assert_eq!(
@@ -62,8 +62,8 @@ async fn providers_and_their_rules_are_managed() {
 
 #[tokio::test]
 async fn invalid_providers_and_rules_are_refused() {
-    let office = ManagementWorld::open().await;
-    let admin = office.admin();
+    let api = ApiFixture::open().await;
+    let admin = api.admin();
 
     let mut body = provider();
     body["issuer"] = json!("gitlab.example");
@@ -87,8 +87,8 @@ async fn invalid_providers_and_rules_are_refused() {
 
 #[tokio::test]
 async fn the_gitlab_instance_is_configured() {
-    let office = ManagementWorld::open().await;
-    let admin = office.admin();
+    let api = ApiFixture::open().await;
+    let admin = api.admin();
     admin.get(GITLAB).await.not_found();
 
     let body = json!({

@@ -8,16 +8,16 @@ use roadstead_proto::metadata::command::Command;
 use roadstead_proto::records::statistics::{Counts, Series, StatisticsRow};
 use roadstead_proto::time::DAY;
 
-use crate::support::api::ManagementWorld;
+use crate::support::api::ApiFixture;
 use crate::support::gateway::GatewayFixture;
 
 /// A gateway whose Docker Hub served `library/app:1` to a project of the team `shop` this many days ago.
-async fn with_a_pull(days_ago: u32) -> ManagementWorld {
-    let mut world = GatewayFixture::as_docker_hub().await;
-    world.stop().await;
-    world.clock.advance(DAY);
+async fn with_a_pull(days_ago: u32) -> ApiFixture {
+    let mut gateway = GatewayFixture::as_docker_hub().await;
+    gateway.stop().await;
+    gateway.clock.advance(DAY);
 
-    let counts = Counts { lookups: 1, last_pulled_at: Some(world.clock.now()), ..Counts::default() };
+    let counts = Counts { lookups: 1, last_pulled_at: Some(gateway.clock.now()), ..Counts::default() };
     let pull = StatisticsRow {
         series: Series::Digests,
         registry: Some(RegistryId(1)),
@@ -29,15 +29,15 @@ async fn with_a_pull(days_ago: u32) -> ManagementWorld {
         counts,
         ..StatisticsRow::default()
     };
-    world.meta.propose(Command::RecordStatistics(vec![pull])).await.unwrap();
+    gateway.meta.propose(Command::RecordStatistics(vec![pull])).await.unwrap();
 
-    world.clock.advance(days_ago * DAY);
-    world.start_again().await;
-    ManagementWorld::over(world).await
+    gateway.clock.advance(days_ago * DAY);
+    gateway.start_again().await;
+    ApiFixture::over(gateway).await
 }
 
-async fn is_hazard(office: &ManagementWorld, rule: &str) -> bool {
-    let trial = office.admin().get(&format!("/api/v1/groups/default/rules/trial?rule={rule}")).await;
+async fn is_hazard(api: &ApiFixture, rule: &str) -> bool {
+    let trial = api.admin().get(&format!("/api/v1/groups/default/rules/trial?rule={rule}")).await;
     !trial.body["hazards"].as_array().unwrap_or_else(|| panic!("{trial:?}")).is_empty()
 }
 
@@ -50,26 +50,26 @@ async fn an_image_is_in_use_for_90_days() {
 
 #[tokio::test]
 async fn a_rule_for_a_team_is_a_hazard_only_if_that_team_uses_the_image() {
-    let office = with_a_pull(0).await;
-    assert!(is_hazard(&office, "deny ** for shop").await);
-    assert!(!is_hazard(&office, "deny ** for data").await);
+    let api = with_a_pull(0).await;
+    assert!(is_hazard(&api, "deny ** for shop").await);
+    assert!(!is_hazard(&api, "deny ** for data").await);
 }
 
 #[tokio::test]
 async fn full_records_do_not_turn_a_rule_for_unused_images_into_a_hazard() {
-    let office = with_a_pull(0).await;
+    let api = with_a_pull(0).await;
     // Rows without labels are what remains of pulls that found no room.
     let lost = |series: Series| StatisticsRow {
-        start: office.world.clock.now(),
+        start: api.gateway.clock.now(),
         series,
         registry: Some(RegistryId(1)),
         counts: Counts { pulls: 1, ..Counts::default() },
         ..StatisticsRow::default()
     };
     let rows = vec![lost(Series::Images), lost(Series::Digests)];
-    office.world.meta.propose(Command::RecordStatistics(rows)).await.unwrap();
+    api.gateway.meta.propose(Command::RecordStatistics(rows)).await.unwrap();
 
-    assert!(!is_hazard(&office, "deny docker.io/unused/**").await);
-    assert!(!is_hazard(&office, "deny docker.io/unused/** for data").await);
-    assert!(is_hazard(&office, "deny ** for data").await, "the team's pull may be among the lost ones");
+    assert!(!is_hazard(&api, "deny docker.io/unused/**").await);
+    assert!(!is_hazard(&api, "deny docker.io/unused/** for data").await);
+    assert!(is_hazard(&api, "deny ** for data").await, "the team's pull may be among the lost ones");
 }

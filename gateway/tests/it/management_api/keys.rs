@@ -6,12 +6,12 @@ use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::Command;
 use serde_json::json;
 
-use crate::support::api::{ManagementWorld, Reply, v4};
+use crate::support::api::{ApiFixture, Reply, v4};
 use crate::support::gateway::{GatewayFixture, KEY, eventually};
 
 const KEYS: &str = "/api/v1/signing_keys";
 
-impl ManagementWorld {
+impl ApiFixture {
     /// Waits until the gateway has created a key.
     async fn with_a_key(&self) {
         let has_one = async || self.admin().get(KEYS).await.each("signs") == [json!(true)];
@@ -21,9 +21,9 @@ impl ManagementWorld {
 
 #[tokio::test]
 async fn signing_keys_are_rotated() {
-    let office = ManagementWorld::open().await;
-    office.with_a_key().await;
-    let admin = office.admin();
+    let api = ApiFixture::open().await;
+    api.with_a_key().await;
+    let admin = api.admin();
     let added = admin.post(KEYS, json!({})).await;
     assert_eq!((added.status, Reply::keys(&added.body)), (201, vec!["created_at", "id", "retired_at", "signs"]));
     assert_eq!((added.id(), &added.body["signs"]), (2, &json!(true)));
@@ -39,18 +39,18 @@ async fn signing_keys_are_rotated() {
 
 #[tokio::test]
 async fn secrets_are_encrypted_again_with_a_new_key() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     // A password that was stored under the old key.
     let old = Keyring::generate().unwrap();
-    let mut settings = world.configuration().await.upstreams[0].settings.clone();
+    let mut settings = gateway.configuration().await.upstreams[0].settings.clone();
     settings.credentials = Some(old.credentials("robot", &Secret::new("hunter2")).unwrap());
-    let id = world.configuration().await.upstreams[0].id;
+    let id = gateway.configuration().await.upstreams[0].id;
     let update = Command::UpdateUpstream { id, settings, if_updated_at: None };
-    world.meta.propose(update).await.unwrap();
-    let world = world.with_keys(&format!("{KEY} {}", old.to_hex().expose())).await;
-    let office = ManagementWorld::over(world).await;
-    office.with_a_key().await;
-    let admin = office.admin();
+    gateway.meta.propose(update).await.unwrap();
+    let gateway = gateway.with_keys(&format!("{KEY} {}", old.to_hex().expose())).await;
+    let api = ApiFixture::over(gateway).await;
+    api.with_a_key().await;
+    let admin = api.admin();
     let current = Keyring::from_hex(KEY).unwrap().current().to_string();
     let before = old.current().to_string();
     let shown = admin.get("/api/v1/secrets").await;
@@ -60,18 +60,18 @@ async fn secrets_are_encrypted_again_with_a_new_key() {
     listed.sort_by_key(|entry| entry["key"] == json!(before));
     assert_eq!(listed, [under(&current, 1), under(&before, 1)]);
 
-    let url = office.world.upstream().url();
+    let url = api.gateway.upstream().url();
     let twin = json!({ "url": url, "name": "twin", "username": "robot", "password": "hunter2" });
     let refused = admin.post(&v4("registries/1/upstreams"), twin).await;
     refused.refused("group", "already has an upstream with the same credentials");
 
-    let epoch = office.world.configuration().await.upstreams[0].epoch;
+    let epoch = api.gateway.configuration().await.upstreams[0].epoch;
     let resealed = admin.post("/api/v1/secrets/reseal", json!({})).await;
     assert_eq!((resealed.status, &resealed.body), (200, &json!({ "resealed": 1, "left": 0 })));
     let recorded = async || admin.get("/api/v1/audit?upstream_id=1").await.each("action") == [json!("upstream.reseal")];
     eventually("the change is in the audit log", recorded).await;
     assert_eq!(admin.get("/api/v1/secrets").await.body["sealed_under"], json!([under(&current, 2)]));
-    let upstream = office.world.configuration().await.upstreams[0].clone();
+    let upstream = api.gateway.configuration().await.upstreams[0].clone();
     let credentials = upstream.settings.credentials.unwrap();
     let keyring = Keyring::from_hex(KEY).unwrap();
     assert_eq!(keyring.open(Purpose::UpstreamPassword, &credentials.password).unwrap().expose(), "hunter2");

@@ -2,15 +2,15 @@
 
 use serde_json::json;
 
-use crate::support::api::{ManagementWorld, Reply, of_group, v4};
+use crate::support::api::{ApiFixture, Reply, of_group, v4};
 
 #[tokio::test]
 async fn an_upstream_is_linked_moved_and_unlinked() {
-    let office = ManagementWorld::open().await;
-    let maintainer = office.maintainer();
-    let reader = office.reader();
-    let b = office.upstream("b").await;
-    let c = office.upstream("c").await;
+    let api = ApiFixture::open().await;
+    let maintainer = api.maintainer();
+    let reader = api.reader();
+    let b = api.upstream("b").await;
+    let c = api.upstream("c").await;
     let other = maintainer.post(&of_group("1", "registries"), json!({ "name": "other" })).await.id();
     let linked = maintainer.post(&v4("registry_upstreams"), json!({ "registry_id": other, "upstream_id": c })).await;
     assert_eq!((linked.status, Reply::keys(&linked.body)), (201, vec!["id", "position", "registry_id", "upstream_id"]));
@@ -37,8 +37,8 @@ async fn an_upstream_is_linked_moved_and_unlinked() {
 
 #[tokio::test]
 async fn invalid_links_and_positions_are_refused() {
-    let office = ManagementWorld::open().await;
-    let maintainer = office.maintainer();
+    let api = ApiFixture::open().await;
+    let maintainer = api.maintainer();
     let link = async |registry: u64, upstream: u64| {
         maintainer.post(&v4("registry_upstreams"), json!({ "registry_id": registry, "upstream_id": upstream })).await
     };
@@ -50,7 +50,7 @@ async fn invalid_links_and_positions_are_refused() {
 
     // An admin may access both, but they belong to different groups.
     let both = json!({ "registry_id": 2, "upstream_id": 1 });
-    office.admin().post(&v4("registry_upstreams"), both).await.not_found();
+    api.admin().post(&v4("registry_upstreams"), both).await.not_found();
 
     maintainer.post(&v4("registry_upstreams"), json!({ "registry_id": 1 })).await.malformed("upstream_id is missing");
     let worded = json!({ "registry_id": "one", "upstream_id": 1 });
@@ -67,17 +67,17 @@ async fn invalid_links_and_positions_are_refused() {
 
 #[tokio::test]
 async fn an_admin_shares_an_upstream_with_another_group() {
-    let office = ManagementWorld::open().await;
+    let api = ApiFixture::open().await;
     let account = json!({ "username": "team", "password": "secret" });
-    assert_eq!(office.maintainer().patch(&v4("upstreams/1"), account).await.status, 200);
+    assert_eq!(api.maintainer().patch(&v4("upstreams/1"), account).await.status, 200);
     let link = json!({ "registry_id": 2, "upstream_id": 1 });
     let path = "/api/v1/registry_upstreams";
-    for maintainer in [office.maintainer(), office.other_maintainer()] {
+    for maintainer in [api.maintainer(), api.other_maintainer()] {
         maintainer.post(path, link.clone()).await.not_found();
     }
-    assert_eq!(office.admin().post(path, link).await.status, 201);
+    assert_eq!(api.admin().post(path, link).await.status, 201);
 
-    let other = office.other_maintainer();
+    let other = api.other_maintainer();
     let listed = other.get(&v4("registries/2/upstreams")).await.body;
     let all = other.get("/api/v1/upstreams").await.body;
     let single_upstream = other.get("/api/v1/upstreams/1").await.body;
@@ -93,12 +93,8 @@ async fn an_admin_shares_an_upstream_with_another_group() {
     open.refused("anonymous_pull", opens);
     let confirmed = json!({ "anonymous_pull": true, "open_shared_upstreams": true });
     other.patch("/api/v1/registries/2", confirmed.clone()).await.refused("anonymous_pull", opens);
-    office
-        .admin()
-        .patch("/api/v1/registries/2", json!({ "anonymous_pull": true }))
-        .await
-        .refused("anonymous_pull", opens);
-    assert_eq!(office.admin().patch("/api/v1/registries/2", confirmed).await.status, 200);
+    api.admin().patch("/api/v1/registries/2", json!({ "anonymous_pull": true })).await.refused("anonymous_pull", opens);
+    assert_eq!(api.admin().patch("/api/v1/registries/2", confirmed).await.status, 200);
 
     other.get(&v4("upstreams/1")).await.not_found();
     other.patch("/api/v1/upstreams/1", json!({ "name": "theirs" })).await.not_found();
@@ -109,30 +105,30 @@ async fn an_admin_shares_an_upstream_with_another_group() {
 
     // The registry is still open, so the next link needs the same decision.
     let link = json!({ "registry_id": 2, "upstream_id": 1 });
-    office.admin().post(path, link).await.refused("anonymous_pull", opens);
+    api.admin().post(path, link).await.refused("anonymous_pull", opens);
     let confirmed = json!({ "registry_id": 2, "upstream_id": 1, "open_shared_upstreams": true });
-    assert_eq!(office.admin().post(path, confirmed).await.status, 201);
+    assert_eq!(api.admin().post(path, confirmed).await.status, 201);
 }
 
 #[tokio::test]
 async fn what_a_shared_upstream_stands_for_applies_in_other_groups_only_if_an_admin_has_set_it() {
-    let office = ManagementWorld::open().await;
+    let api = ApiFixture::open().await;
     let path = "/api/v1/upstreams/1";
 
     let reason = "is not a registry name: expected a host such as docker.io, optionally with a port";
-    office.maintainer().patch(path, json!({ "stands_for": "hub" })).await.refused("stands_for", reason);
-    assert_eq!(office.maintainer().patch(path, json!({ "stands_for": "Quay.io" })).await.body["stands_for"], "quay.io");
+    api.maintainer().patch(path, json!({ "stands_for": "hub" })).await.refused("stands_for", reason);
+    assert_eq!(api.maintainer().patch(path, json!({ "stands_for": "Quay.io" })).await.body["stands_for"], "quay.io");
 
-    office.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
-    let guest = office.other_maintainer();
+    api.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
+    let guest = api.other_maintainer();
     for (client, change, host, applies) in [
-        (office.admin(), json!({ "hardened": true }), "quay.io", false),
-        (office.admin(), json!({ "stands_for": "quay.io" }), "quay.io", true),
-        (office.maintainer(), json!({ "stands_for": "quay.io", "on_error": "next" }), "quay.io", true),
-        (office.admin(), json!({ "stands_for": "" }), "quay.io", false),
-        (office.maintainer(), json!({ "stands_for": "ghcr.io" }), "ghcr.io", false),
-        (office.admin(), json!({ "stands_for": "ghcr.io" }), "ghcr.io", true),
-        (office.maintainer(), json!({ "token_host": "auth.example" }), "ghcr.io", true),
+        (api.admin(), json!({ "hardened": true }), "quay.io", false),
+        (api.admin(), json!({ "stands_for": "quay.io" }), "quay.io", true),
+        (api.maintainer(), json!({ "stands_for": "quay.io", "on_error": "next" }), "quay.io", true),
+        (api.admin(), json!({ "stands_for": "" }), "quay.io", false),
+        (api.maintainer(), json!({ "stands_for": "ghcr.io" }), "ghcr.io", false),
+        (api.admin(), json!({ "stands_for": "ghcr.io" }), "ghcr.io", true),
+        (api.maintainer(), json!({ "token_host": "auth.example" }), "ghcr.io", true),
     ] {
         assert_eq!(client.patch(path, change.clone()).await.status, 200);
         let explained = guest.get(&format!("/api/v1/explain?registry_id=2&image={host}/a")).await;
@@ -145,14 +141,14 @@ async fn what_a_shared_upstream_stands_for_applies_in_other_groups_only_if_an_ad
 
 #[tokio::test]
 async fn the_owner_of_a_shared_upstream_cannot_take_it_out_of_the_rules_of_another_group() {
-    let office = ManagementWorld::open().await;
-    let (path, admin, owner) = ("/api/v1/upstreams/1", office.admin(), office.maintainer());
+    let api = ApiFixture::open().await;
+    let (path, admin, owner) = ("/api/v1/upstreams/1", api.admin(), api.maintainer());
     admin.patch(path, json!({ "stands_for": "quay.io" })).await;
     admin.post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
     let rule = json!({ "add": [{ "effect": "deny", "image": "quay.io/banned/**" }] });
-    assert_eq!(office.other_maintainer().patch("/api/v1/groups/2/rules", rule).await.status, 200);
+    assert_eq!(api.other_maintainer().patch("/api/v1/groups/2/rules", rule).await.status, 200);
 
-    let moved = format!("{}/moved", office.world.upstream().url());
+    let moved = format!("{}/moved", api.gateway.upstream().url());
     for (field, value) in [("url", moved.as_str()), ("stands_for", "ghcr.io"), ("stands_for", "")] {
         let refused = owner.patch(path, json!({ field: value })).await;
         refused.refused(field, "can only be changed by an admin, because other groups use this upstream");
@@ -163,89 +159,89 @@ async fn the_owner_of_a_shared_upstream_cannot_take_it_out_of_the_rules_of_anoth
     let refused = admin.patch(path, json!({ "stands_for": "ghcr.io" })).await;
     assert!(refused.body.to_string().contains("`deny quay.io/banned/**` of group 2"), "{refused:?}");
     assert_eq!(admin.patch(path, json!({ "url": moved })).await.status, 200);
-    let pull = office.other_maintainer().get("/v2/virtual_registries/container/2/banned/app/manifests/1").await;
+    let pull = api.other_maintainer().get("/v2/virtual_registries/container/2/banned/app/manifests/1").await;
     assert_eq!(pull.status, 403);
 }
 
 #[tokio::test]
 async fn only_an_admin_changes_what_a_shared_upstream_owns() {
-    let office = ManagementWorld::open().await;
+    let api = ApiFixture::open().await;
     let path = "/api/v1/upstreams/1";
-    assert_eq!(office.maintainer().patch(path, json!({ "owns": ["tools/**"] })).await.status, 200);
-    office.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
+    assert_eq!(api.maintainer().patch(path, json!({ "owns": ["tools/**"] })).await.status, 200);
+    api.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
     for owns in [json!([]), json!(["**"])] {
-        let refused = office.maintainer().patch(path, json!({ "owns": owns })).await;
+        let refused = api.maintainer().patch(path, json!({ "owns": owns })).await;
         refused.refused("owns", "can only be changed by an admin, because other groups use this upstream");
     }
-    assert_eq!(office.maintainer().patch(path, json!({ "owns": ["tools/**"], "name": "b" })).await.status, 200);
-    assert_eq!(office.admin().patch(path, json!({ "owns": [] })).await.status, 200);
+    assert_eq!(api.maintainer().patch(path, json!({ "owns": ["tools/**"], "name": "b" })).await.status, 200);
+    assert_eq!(api.admin().patch(path, json!({ "owns": [] })).await.status, 200);
 }
 
 #[tokio::test]
 async fn no_other_setting_widens_what_a_shared_upstream_owns() {
-    let office = ManagementWorld::open().await;
+    let api = ApiFixture::open().await;
     let path = "/api/v1/upstreams/1";
-    office.maintainer().patch(path, json!({ "owns": ["tools.example/**", "python"], "name": "tools.example" })).await;
-    office.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
-    assert_eq!(office.maintainer().patch(path, json!({ "stands_for": "docker.io" })).await.status, 200);
+    api.maintainer().patch(path, json!({ "owns": ["tools.example/**", "python"], "name": "tools.example" })).await;
+    api.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
+    assert_eq!(api.maintainer().patch(path, json!({ "stands_for": "docker.io" })).await.status, 200);
     for (registry, is_asked) in [(2, false), (1, true)] {
-        office.admin().get(&format!("/v2/virtual_registries/container/{registry}/library/python/manifests/3")).await;
+        api.admin().get(&format!("/v2/virtual_registries/container/{registry}/library/python/manifests/3")).await;
         assert_eq!(
-            office.world.upstream().counters().manifest_requests("library/python", "3") > 0,
+            api.gateway.upstream().counters().manifest_requests("library/python", "3") > 0,
             is_asked,
             "registry {registry}"
         );
     }
-    assert_eq!(office.admin().patch(path, json!({ "stands_for": "docker.io" })).await.status, 200);
-    let refused = office.maintainer().patch(path, json!({ "stands_for": "" })).await;
+    assert_eq!(api.admin().patch(path, json!({ "stands_for": "docker.io" })).await.status, 200);
+    let refused = api.maintainer().patch(path, json!({ "stands_for": "" })).await;
     refused.refused("stands_for", "can only be changed by an admin, because other groups use this upstream");
 }
 
 #[tokio::test]
 async fn a_shared_upstream_is_hardened_for_other_groups_only_if_an_admin_has_marked_it() {
-    let office = ManagementWorld::open().await;
-    office.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
-    for (client, expected) in [(office.maintainer(), 0), (office.admin(), 1), (office.maintainer(), 1)] {
+    let api = ApiFixture::open().await;
+    api.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
+    for (client, expected) in [(api.maintainer(), 0), (api.admin(), 1), (api.maintainer(), 1)] {
         assert_eq!(client.patch("/api/v1/upstreams/1", json!({ "hardened": true })).await.status, 200);
-        let report = office.other_maintainer().get("/api/v1/adoption").await.body;
+        let report = api.other_maintainer().get("/api/v1/adoption").await.body;
         assert_eq!(report["hardened_upstreams"].as_array().unwrap().len(), expected);
     }
 }
 
 #[tokio::test]
 async fn all_upstreams_are_replaced_in_one_step_or_not_at_all() {
-    let office = ManagementWorld::open().await;
-    let second = office.upstream("second").await;
+    let api = ApiFixture::open().await;
+    let second = api.upstream("second").await;
     let theirs = json!({ "group_id": 2, "name": "theirs", "url": "http://127.0.0.1:1" });
-    let theirs = office.admin().post("/api/v1/upstreams", theirs).await.id();
+    let theirs = api.admin().post("/api/v1/upstreams", theirs).await.id();
     let path = "/api/v1/registries/1/upstreams";
     let order = async || {
-        let upstreams = office.admin().get(&v4("registries/1/upstreams")).await.body;
+        let upstreams = api.admin().get(&v4("registries/1/upstreams")).await.body;
         upstreams.as_array().unwrap().iter().map(|upstream| upstream["id"].as_u64().unwrap()).collect::<Vec<_>>()
     };
     let too_many: Vec<u64> = (1..=21).collect();
     for (ids, status) in
         [(vec![second, theirs], 404), (vec![second, 99], 404), (vec![second, second], 400), (too_many, 400)]
     {
-        assert_eq!(office.maintainer().put(path, json!({ "upstream_ids": ids })).await.status, status, "{ids:?}");
+        assert_eq!(api.maintainer().put(path, json!({ "upstream_ids": ids })).await.status, status, "{ids:?}");
         assert_eq!(order().await, [1, second]);
     }
 
-    office.admin().patch("/api/v1/registries/1", json!({ "anonymous_pull": true })).await;
-    assert_eq!(office.admin().put(path, json!({ "upstream_ids": [theirs, second] })).await.status, 400);
-    office.admin().put(path, json!({ "upstream_ids": [theirs, second], "open_shared_upstreams": true })).await;
+    api.admin().patch("/api/v1/registries/1", json!({ "anonymous_pull": true })).await;
+    assert_eq!(api.admin().put(path, json!({ "upstream_ids": [theirs, second] })).await.status, 400);
+    api.admin().put(path, json!({ "upstream_ids": [theirs, second], "open_shared_upstreams": true })).await;
     assert_eq!(order().await, [theirs, second]);
 
     // A maintainer may keep what an admin has shared.
-    office.maintainer().put(path, json!({ "upstream_ids": [second, 1, theirs] })).await;
+    api.maintainer().put(path, json!({ "upstream_ids": [second, 1, theirs] })).await;
     assert_eq!(order().await, [second, 1, theirs]);
 }
 
 #[tokio::test]
 async fn v1_moves_unlinks_and_deletes_an_upstream() {
-    let office = ManagementWorld::open().await;
-    let maintainer = office.maintainer();
-    office.upstream("second").await;
+    let api = ApiFixture::open().await;
+    let maintainer = api.maintainer();
+    api.upstream("second").await;
 
     let moved = maintainer.patch("/api/v1/registry_upstreams/1", json!({ "position": 9 })).await;
     assert_eq!(moved.body, json!({ "id": 1, "registry_id": 1, "upstream_id": 1, "position": 2 }));
@@ -259,9 +255,9 @@ async fn v1_moves_unlinks_and_deletes_an_upstream() {
 
 #[tokio::test]
 async fn changes_of_both_apis_can_be_previewed() {
-    let office = ManagementWorld::open().await;
-    let maintainer = office.maintainer();
-    office.upstream("second").await;
+    let api = ApiFixture::open().await;
+    let maintainer = api.maintainer();
+    api.upstream("second").await;
     maintainer.patch("/api/v1/upstreams/1", json!({ "owns": ["platform/**"] })).await;
     let before = maintainer.get("/api/v1/registries").await.body;
 

@@ -1,11 +1,11 @@
 //! The OpenAPI document, which clients are generated from.
 
-use crate::support::api::ManagementWorld;
+use crate::support::api::ApiFixture;
 
 #[tokio::test]
 async fn the_openapi_document_is_public() {
-    let office = ManagementWorld::open().await;
-    let document = office.client(None).get("/api/openapi.json").await;
+    let api = ApiFixture::open().await;
+    let document = api.client(None).get("/api/openapi.json").await;
     assert_eq!((document.status, &document.body["openapi"]), (200, &"3.1.0".into()));
     for endpoint in roadstead_api_server::endpoints() {
         let operation = &document.body["paths"][endpoint.path.replace("{*", "{")];
@@ -17,5 +17,5 @@ async fn the_openapi_document_is_public() {
             endpoint.id
         );
     }
-    assert_eq!(office.client(None).post("/api/openapi.json", ().into()).await.status, 405);
+    assert_eq!(api.client(None).post("/api/openapi.json", ().into()).await.status, 405);
 }

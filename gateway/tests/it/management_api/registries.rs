@@ -2,12 +2,12 @@
 
 use serde_json::json;
 
-use crate::support::api::{ManagementWorld, Reply, is_time, of_group, v4};
+use crate::support::api::{ApiFixture, Reply, is_time, of_group, v4};
 
 #[tokio::test]
 async fn a_registry_is_created_changed_and_deleted() {
-    let office = ManagementWorld::open().await;
-    let maintainer = office.maintainer();
+    let api = ApiFixture::open().await;
+    let maintainer = api.maintainer();
     let of_ours = of_group("1", "registries");
     let created = maintainer.post(&of_ours, json!({ "name": "ci", "description": "for jobs" })).await;
     assert_eq!(created.status, 201);
@@ -17,7 +17,7 @@ async fn a_registry_is_created_changed_and_deleted() {
     assert!(is_time(&created.body["created_at"]) && is_time(&created.body["updated_at"]));
 
     let id = created.id();
-    let listed = office.reader().get(&of_group("default", "registries")).await;
+    let listed = api.reader().get(&of_group("default", "registries")).await;
     assert_eq!((listed.status, listed.each("id")), (200, vec![json!(1), json!(id)]));
     assert!(!listed.headers.contains_key("x-total"), "this list has no pages");
 
@@ -27,16 +27,16 @@ async fn a_registry_is_created_changed_and_deleted() {
     assert_eq!(changed.body["description"], "for jobs", "null is absent");
     assert_eq!(maintainer.patch(&registry_path, json!({ "description": "" })).await.body["description"], json!(null));
 
-    let shown = office.reader().get(&registry_path).await;
+    let shown = api.reader().get(&registry_path).await;
     assert_eq!((shown.status, &shown.body["registry_upstreams"]), (200, &json!([])));
     assert_eq!(maintainer.delete(&registry_path).await.status, 204);
-    office.reader().get(&registry_path).await.not_found();
+    api.reader().get(&registry_path).await.not_found();
 }
 
 #[tokio::test]
 async fn invalid_registries_are_refused() {
-    let office = ManagementWorld::open().await;
-    let maintainer = office.maintainer();
+    let api = ApiFixture::open().await;
+    let maintainer = api.maintainer();
     let path = of_group("1", "registries");
     maintainer.post(&path, json!({})).await.malformed("name is missing");
     maintainer.post(&path, json!({ "name": null })).await.malformed("name is missing");
@@ -55,31 +55,31 @@ async fn invalid_registries_are_refused() {
 
 #[tokio::test]
 async fn creating_a_registry_can_create_its_group() {
-    let office = ManagementWorld::open().await;
+    let api = ApiFixture::open().await;
     let body = json!({ "name": "a" });
-    office.maintainer().post(&of_group("platform%2Fci", "registries"), body.clone()).await.not_found();
-    let created = office.admin().post(&of_group("platform%2Fci", "registries"), body.clone()).await;
+    api.maintainer().post(&of_group("platform%2Fci", "registries"), body.clone()).await.not_found();
+    let created = api.admin().post(&of_group("platform%2Fci", "registries"), body.clone()).await;
     assert_eq!((created.status, &created.body["group_id"]), (201, &json!(3)));
-    let numbered = office.admin().post(&of_group("785414", "registries"), body).await;
+    let numbered = api.admin().post(&of_group("785414", "registries"), body).await;
     assert_eq!((numbered.status, &numbered.body["group_id"]), (201, &json!(785_414)));
-    let groups = office.admin().get("/api/v1/groups").await;
+    let groups = api.admin().get("/api/v1/groups").await;
     assert_eq!(groups.each("path"), ["default", "other", "platform/ci", "785414"].map(|path| json!(path)));
     assert_eq!(groups.headers["x-total"], "4");
     assert_eq!(Reply::keys(&groups.body[0]), ["created_at", "id", "path"]);
-    assert_eq!(office.reader().get("/api/v1/groups").await.each("id"), [json!(1)]);
+    assert_eq!(api.reader().get("/api/v1/groups").await.each("id"), [json!(1)]);
 }
 
 #[tokio::test]
 async fn deleting_a_registry_deletes_its_unshared_upstreams() {
-    let office = ManagementWorld::open().await;
-    let maintainer = office.maintainer();
-    let shared = office.upstream("shared").await;
-    let own = office.upstream("own").await;
+    let api = ApiFixture::open().await;
+    let maintainer = api.maintainer();
+    let shared = api.upstream("shared").await;
+    let own = api.upstream("own").await;
     let other = maintainer.post(&of_group("1", "registries"), json!({ "name": "b" })).await.id();
     let link = json!({ "registry_id": other, "upstream_id": shared });
     assert_eq!(maintainer.post(&v4("registry_upstreams"), link).await.status, 201);
     let epochs = async |id: u64| {
-        let upstreams = office.world.configuration().await.upstreams;
+        let upstreams = api.gateway.configuration().await.upstreams;
         upstreams.iter().find(|upstream| upstream.id.0 == id).map(|upstream| upstream.epoch)
     };
     let before = (epochs(shared).await, epochs(own).await);
@@ -96,23 +96,23 @@ async fn deleting_a_registry_deletes_its_unshared_upstreams() {
 
 #[tokio::test]
 async fn a_registry_is_created_with_all_fields() {
-    let office = ManagementWorld::open().await;
-    let shown = office.reader().get("/api/v1/registries/1").await;
+    let api = ApiFixture::open().await;
+    let shown = api.reader().get("/api/v1/registries/1").await;
     assert_eq!((shown.status, &shown.body["anonymous_pull"]), (200, &json!(false)));
     assert_eq!(shown.body["pull_prefix"], "all");
     assert_eq!(shown.body["registry_upstreams"], json!([{ "id": 1, "position": 1, "upstream_id": 1 }]));
-    let opened = office.maintainer().patch("/api/v1/registries/1", json!({ "anonymous_pull": true })).await;
+    let opened = api.maintainer().patch("/api/v1/registries/1", json!({ "anonymous_pull": true })).await;
     assert_eq!((opened.status, &opened.body["anonymous_pull"]), (200, &json!(true)));
-    assert_eq!(office.reader().get("/api/v1/registries").await.each("id"), [json!(1)]);
-    assert_eq!(office.admin().get("/api/v1/registries").await.each("id"), [json!(1), json!(2)]);
-    assert_eq!(office.admin().get("/api/v1/registries?group_id=other").await.each("id"), [json!(2)]);
-    office.reader().get("/api/v1/registries?group_id=other").await.not_found();
+    assert_eq!(api.reader().get("/api/v1/registries").await.each("id"), [json!(1)]);
+    assert_eq!(api.admin().get("/api/v1/registries").await.each("id"), [json!(1), json!(2)]);
+    assert_eq!(api.admin().get("/api/v1/registries?group_id=other").await.each("id"), [json!(2)]);
+    api.reader().get("/api/v1/registries?group_id=other").await.not_found();
 }
 
 #[tokio::test]
 async fn v1_creates_changes_and_deletes_a_registry() {
-    let office = ManagementWorld::open().await;
-    let maintainer = office.maintainer();
+    let api = ApiFixture::open().await;
+    let maintainer = api.maintainer();
 
     let created = maintainer.post("/api/v1/groups/default/registries", json!({ "name": "ci" })).await;
     assert_eq!(created.status, 201, "{created:?}");
@@ -131,8 +131,8 @@ async fn v1_creates_changes_and_deletes_a_registry() {
 
 #[tokio::test]
 async fn v1_changes_nothing_if_the_new_name_is_taken() {
-    let office = ManagementWorld::open().await;
-    let maintainer = office.maintainer();
+    let api = ApiFixture::open().await;
+    let maintainer = api.maintainer();
     maintainer.post("/api/v1/groups/1/registries", json!({ "name": "taken" })).await;
 
     let refused = maintainer.patch("/api/v1/registries/1", json!({ "name": "taken", "anonymous_pull": true })).await;
@@ -143,11 +143,11 @@ async fn v1_changes_nothing_if_the_new_name_is_taken() {
 
 #[tokio::test]
 async fn v1_creates_a_missing_group_only_for_an_admin() {
-    let office = ManagementWorld::open().await;
+    let api = ApiFixture::open().await;
     let path = "/api/v1/groups/platform%2Fci/registries";
 
-    office.maintainer().post(path, json!({ "name": "a" })).await.not_found();
+    api.maintainer().post(path, json!({ "name": "a" })).await.not_found();
 
-    let created = office.admin().post(path, json!({ "name": "a" })).await;
-    assert_eq!(created.body["group_id"], office.admin().get("/api/v1/groups/platform%2Fci").await.id());
+    let created = api.admin().post(path, json!({ "name": "a" })).await;
+    assert_eq!(created.body["group_id"], api.admin().get("/api/v1/groups/platform%2Fci").await.id());
 }

@@ -2,33 +2,33 @@
 
 use serde_json::json;
 
-use crate::support::api::ManagementWorld;
+use crate::support::api::ApiFixture;
 
 const FILTERS: &str = "/api/v1/upstreams/1/filters";
 
 #[tokio::test]
 async fn rules_are_replaced_as_a_whole() {
-    let office = ManagementWorld::open().await;
+    let api = ApiFixture::open().await;
     let rules = json!([
         { "effect": "deny", "image": "library/python", "tag": "3.11*", "instead": "hardened/python:3.11", "reason": "old" },
         { "effect": "allow", "image": "**", "tag": null, "instead": null, "reason": null },
     ]);
-    let replaced = office.maintainer().put(FILTERS, json!({ "filters": rules })).await;
+    let replaced = api.maintainer().put(FILTERS, json!({ "filters": rules })).await;
     assert_eq!((replaced.status, &replaced.body), (200, &rules));
-    assert_eq!(office.reader().get(FILTERS).await.body, rules);
+    assert_eq!(api.reader().get(FILTERS).await.body, rules);
     let short = json!({ "filters": [{ "effect": "deny", "image": "a" }] });
-    assert_eq!(office.maintainer().put(FILTERS, short).await.body[0]["tag"], json!(null));
+    assert_eq!(api.maintainer().put(FILTERS, short).await.body[0]["tag"], json!(null));
     // A form contains the filters as JSON.
     let form = "filters=%5B%5D".to_owned();
     let form = Some(("application/x-www-form-urlencoded", form));
-    assert_eq!(office.maintainer().send(http::Method::PUT, FILTERS, form).await.body, json!([]));
+    assert_eq!(api.maintainer().send(http::Method::PUT, FILTERS, form).await.body, json!([]));
 }
 
 #[tokio::test]
 async fn invalid_rules_are_refused() {
-    let office = ManagementWorld::open().await;
-    let put = async |rules| office.maintainer().put(FILTERS, json!({ "filters": rules })).await;
-    office.maintainer().put(FILTERS, json!({})).await.malformed("filters is missing");
+    let api = ApiFixture::open().await;
+    let put = async |rules| api.maintainer().put(FILTERS, json!({ "filters": rules })).await;
+    api.maintainer().put(FILTERS, json!({})).await.malformed("filters is missing");
     for wrong in
         [json!("all"), json!({}), json!([1]), json!([{ "image": "a" }]), json!([{ "effect": "ask", "image": "a" }])]
     {
@@ -44,13 +44,13 @@ async fn invalid_rules_are_refused() {
 
 #[tokio::test]
 async fn rules_are_replaced_only_if_the_upstream_is_as_it_was_read() {
-    let office = ManagementWorld::open().await;
-    let read = office.reader().get("/api/v1/upstreams/1").await.body["updated_at"].clone();
+    let api = ApiFixture::open().await;
+    let read = api.reader().get("/api/v1/upstreams/1").await.body["updated_at"].clone();
     let put = async |image: &str| {
         let rules = json!([{ "effect": "deny", "image": image }]);
-        office.maintainer().put(FILTERS, json!({ "filters": rules, "if_updated_at": read })).await
+        api.maintainer().put(FILTERS, json!({ "filters": rules, "if_updated_at": read })).await
     };
     assert_eq!(put("first").await.status, 200);
     put("second").await.refused("base", "it was changed by another request: read it again and retry");
-    assert_eq!(office.reader().get(FILTERS).await.each("image"), [json!("first")]);
+    assert_eq!(api.reader().get(FILTERS).await.each("image"), [json!("first")]);
 }

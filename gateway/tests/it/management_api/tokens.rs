@@ -9,13 +9,13 @@ use roadstead_proto::metadata::command::Command;
 use roadstead_proto::time::Timestamp;
 use serde_json::json;
 
-use crate::support::api::{ManagementWorld, Reply};
+use crate::support::api::{ApiFixture, Reply};
 use crate::support::gateway::eventually;
 
 #[tokio::test]
 async fn a_token_is_created_used_and_revoked() {
-    let office = ManagementWorld::open().await;
-    let admin = office.admin();
+    let api = ApiFixture::open().await;
+    let admin = api.admin();
 
     let body = json!({ "name": "ci", "group_id": "other", "role": "maintainer", "expires_in_seconds": 60 });
     let created = admin.post("/api/v1/tokens", body).await;
@@ -29,7 +29,7 @@ async fn a_token_is_created_used_and_revoked() {
     assert!(token.starts_with("rst_") && token.len() == 68);
 
     // The token is valid immediately at the gateway that created it.
-    let client = office.client(Some(token));
+    let client = api.client(Some(token));
     let who = client.get("/api/v1/whoami").await;
     let expected = json!({
         "kind": "token", "name": "ci", "token_id": created.id(), "group_id": 2, "role": "maintainer",
@@ -42,7 +42,7 @@ async fn a_token_is_created_used_and_revoked() {
     assert!(!listed.body.to_string().contains(token));
 
     let used = TokenUse { token: TokenId(created.id()), used_at: Timestamp(1_000_007) };
-    office.world.meta.propose(Command::RecordTokenUses(vec![used])).await.unwrap();
+    api.gateway.meta.propose(Command::RecordTokenUses(vec![used])).await.unwrap();
     let listed = admin.get("/api/v1/tokens?group_id=2").await;
     assert_eq!(listed.each("last_used_at"), [json!(null), json!(null), json!("1970-01-01T00:16:40.007Z")]);
 
@@ -54,19 +54,19 @@ async fn a_token_is_created_used_and_revoked() {
 
 #[tokio::test]
 async fn a_token_expires() {
-    let office = ManagementWorld::open().await;
+    let api = ApiFixture::open().await;
     let body = json!({ "name": "a", "group_id": 1, "role": "reader", "expires_in_seconds": 60 });
-    let created = office.admin().post("/api/v1/tokens", body).await;
-    let client = office.client(Some(created.body["token"].as_str().unwrap().to_owned().leak()));
+    let created = api.admin().post("/api/v1/tokens", body).await;
+    let client = api.client(Some(created.body["token"].as_str().unwrap().to_owned().leak()));
     assert_eq!(client.get("/api/v1/whoami").await.status, 200);
-    office.world.clock.advance(Duration::from_secs(60));
+    api.gateway.clock.advance(Duration::from_secs(60));
     client.get("/api/v1/whoami").await.unauthorized();
 }
 
 #[tokio::test]
 async fn a_token_expires_after_90_days_unless_the_request_opts_out() {
-    let office = ManagementWorld::open().await;
-    let admin = office.admin();
+    let api = ApiFixture::open().await;
+    let admin = api.admin();
 
     let usual = admin.post("/api/v1/tokens", json!({ "name": "usual", "group_id": 1, "role": "reader" })).await;
     // The test's clock starts on 1 January.
@@ -82,47 +82,47 @@ async fn a_token_expires_after_90_days_unless_the_request_opts_out() {
 
 #[tokio::test]
 async fn an_expired_token_frees_its_name_at_once_and_is_removed_later() {
-    let office = ManagementWorld::open().await;
+    let api = ApiFixture::open().await;
     let body = json!({ "name": "ci", "group_id": 1, "role": "reader", "expires_in_seconds": 60 });
-    assert_eq!(office.admin().post("/api/v1/tokens", body.clone()).await.status, 201);
-    office.world.clock.advance(Duration::from_secs(60));
-    assert_eq!(office.admin().post("/api/v1/tokens", body).await.status, 201);
+    assert_eq!(api.admin().post("/api/v1/tokens", body.clone()).await.status, 201);
+    api.gateway.clock.advance(Duration::from_secs(60));
+    assert_eq!(api.admin().post("/api/v1/tokens", body).await.status, 201);
 
-    office.world.clock.advance(Duration::from_secs(8 * 24 * 3600));
-    let is_removed = async || office.world.configuration().await.tokens.iter().all(|token| token.name != "ci");
+    api.gateway.clock.advance(Duration::from_secs(8 * 24 * 3600));
+    let is_removed = async || api.gateway.configuration().await.tokens.iter().all(|token| token.name != "ci");
     eventually("the gateway removes the token", is_removed).await;
 }
 
 #[tokio::test]
 async fn the_days_until_a_token_expires_are_reported_until_it_is_revoked() {
     const DAY: u64 = 24 * 3600;
-    let office = ManagementWorld::open().await;
+    let api = ApiFixture::open().await;
     let create = async |name: &str, seconds: u64| {
         let body = json!({ "name": name, "group_id": 1, "role": "reader", "expires_in_seconds": seconds });
-        office.admin().post("/api/v1/tokens", body).await
+        api.admin().post("/api/v1/tokens", body).await
     };
     create("one-job", 3600).await;
     let created = create("ci", 90 * DAY).await;
 
-    office.world.clock.advance(Duration::from_secs(70 * DAY));
+    api.gateway.clock.advance(Duration::from_secs(70 * DAY));
     // The gateway's last answer from the metadata is now 70 days old, so it refuses tokens until the next one.
-    eventually("tokens are accepted", async || office.admin().get("/api/v1/whoami").await.status == 200).await;
-    let has_metric = async |part| office.world.counted("roadstead_token_days_left", part).await;
+    eventually("tokens are accepted", async || api.admin().get("/api/v1/whoami").await.status == 200).await;
+    let has_metric = async |part| api.gateway.counted("roadstead_token_days_left", part).await;
     eventually("the metric follows the clock", async || has_metric(r#"{group="default",token="ci"} 20"#).await).await;
 
-    let owner = office.client(Some(created.body["token"].as_str().unwrap().to_owned().leak()));
-    for (client, days) in [(office.admin(), vec![json!(20)]), (owner, vec![json!(20)]), (office.maintainer(), vec![])] {
+    let owner = api.client(Some(created.body["token"].as_str().unwrap().to_owned().leak()));
+    for (client, days) in [(api.admin(), vec![json!(20)]), (owner, vec![json!(20)]), (api.maintainer(), vec![])] {
         assert_eq!(client.get("/api/v1/expiries").await.each("days_left"), days);
     }
 
-    office.admin().delete(&format!("/api/v1/tokens/{}", created.id())).await;
+    api.admin().delete(&format!("/api/v1/tokens/{}", created.id())).await;
     eventually("no token has a metric", async || !has_metric("token=").await).await;
 }
 
 #[tokio::test]
 async fn invalid_tokens_are_refused() {
-    let office = ManagementWorld::open().await;
-    let admin = office.admin();
+    let api = ApiFixture::open().await;
+    let admin = api.admin();
     let good = json!({ "name": "a", "group_id": 1, "role": "reader" });
     let post = async |name: &str, value: serde_json::Value| {
         let mut body = good.clone();
@@ -153,9 +153,9 @@ async fn invalid_tokens_are_refused() {
 async fn a_token_that_is_revoked_while_its_request_arrives_changes_nothing() {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-    let office = ManagementWorld::open().await;
+    let api = ApiFixture::open().await;
     let body = json!({ "name": "late", "role": "reader", "group_id": 1 }).to_string();
-    let mut client = tokio::net::TcpStream::connect(office.world.base().trim_start_matches("http://")).await.unwrap();
+    let mut client = tokio::net::TcpStream::connect(api.gateway.base().trim_start_matches("http://")).await.unwrap();
     let head = format!(
         "POST /api/v1/tokens HTTP/1.1\r\nhost: localhost\r\nprivate-token: rst_maintainer\r\nexpect: 100-continue\r\n\
          content-type: application/json\r\ncontent-length: {}\r\n\r\n",
@@ -164,7 +164,7 @@ async fn a_token_that_is_revoked_while_its_request_arrives_changes_nothing() {
     client.write_all(head.as_bytes()).await.unwrap();
     // The gateway asks for the body after it has checked the token.
     client.read_exact(&mut [0; "HTTP/1.1 100 Continue\r\n\r\n".len()]).await.unwrap();
-    assert_eq!(office.admin().delete("/api/v1/tokens/2").await.status, 200);
+    assert_eq!(api.admin().delete("/api/v1/tokens/2").await.status, 200);
     client.write_all(body.as_bytes()).await.unwrap();
     let mut status = [0; 12];
     client.read_exact(&mut status).await.unwrap();
@@ -173,17 +173,17 @@ async fn a_token_that_is_revoked_while_its_request_arrives_changes_nothing() {
 
 #[tokio::test]
 async fn an_admin_may_choose_a_value_that_is_long_and_was_never_the_admin_token() {
-    let office = ManagementWorld::open().await;
+    let api = ApiFixture::open().await;
     let create = async |name: &str, token: &str| {
         let fields = json!({ "name": name, "group_id": 1, "role": "reader", "token": token });
-        office.admin().post("/api/v1/tokens", fields).await
+        api.admin().post("/api/v1/tokens", fields).await
     };
     let chosen = "rst_abcdefghijklmnopqrstuvwxyz012345";
     assert_eq!(create("chosen", chosen).await.status, 201);
-    assert_eq!(office.client(Some(chosen)).get("/api/v1/whoami").await.body["name"], "chosen");
+    assert_eq!(api.client(Some(chosen)).get("/api/v1/whoami").await.body["name"], "chosen");
 
-    let former = office.admin().post("/api/v1/admin_token", json!({})).await.body["token"].take();
-    office.admin().post("/api/v1/admin_token", json!({})).await;
+    let former = api.admin().post("/api/v1/admin_token", json!({})).await.body["token"].take();
+    api.admin().post("/api/v1/admin_token", json!({})).await;
     for token in [chosen, former.as_str().unwrap(), &chosen[..35], &chosen[1..], &chosen.replace('m', ".")] {
         let refused = create("other", token).await;
         assert!(refused.body["message"]["token"].is_array(), "{token}: {refused:?}");

@@ -10,15 +10,15 @@ use roadstead_synthetic::registry;
 use roadstead_upstream::transport::connection_settings::Transport;
 use serde_json::{Value, json};
 
-use crate::support::api::{ManagementWorld, Reply, is_time, of_group, v4};
+use crate::support::api::{ApiFixture, Reply, is_time, of_group, v4};
 use crate::support::gateway::{GatewayFixture, KEY};
 
 const UPSTREAM: [&str; 9] =
     ["cache_validity_hours", "created_at", "description", "group_id", "id", "name", "updated_at", "url", "username"];
 
-impl ManagementWorld {
+impl ApiFixture {
     async fn row(&self, id: u64) -> Upstream {
-        let upstreams = self.world.configuration().await.upstreams;
+        let upstreams = self.gateway.configuration().await.upstreams;
         upstreams.into_iter().find(|upstream| upstream.id.0 == id).unwrap()
     }
 
@@ -42,9 +42,9 @@ fn with(base: Value, more: Value) -> Value {
 
 #[tokio::test]
 async fn an_upstream_is_created_changed_and_deleted() {
-    let office = ManagementWorld::open().await;
-    let maintainer = office.maintainer();
-    let reader = office.reader();
+    let api = ApiFixture::open().await;
+    let maintainer = api.maintainer();
+    let reader = api.reader();
     let body = json!({ "url": "http://127.0.0.1:1/base/v2/", "name": "hub", "username": "u", "password": "hunter2" });
     let created = maintainer.post(&v4("registries/1/upstreams"), body).await;
     assert_eq!(created.status, 201);
@@ -56,7 +56,7 @@ async fn an_upstream_is_created_changed_and_deleted() {
     assert_eq!((&created.body["username"], &created.body["cache_validity_hours"]), (&json!("u"), &json!(24)));
     assert_eq!(created.body["registry_upstream"], json!({ "id": 2, "registry_id": 1, "position": 2 }));
     assert!(is_time(&created.body["created_at"]));
-    assert_eq!(office.stored(id).await, pair("u", "hunter2"));
+    assert_eq!(api.stored(id).await, pair("u", "hunter2"));
 
     let listed = reader.get(&v4("registries/1/upstreams")).await;
     assert_eq!((listed.status, listed.each("id")), (200, vec![json!(1), json!(id)]));
@@ -76,11 +76,11 @@ async fn an_upstream_is_created_changed_and_deleted() {
         assert!(!reply.body.to_string().contains("hunter2") && !reply.body.to_string().contains("password"));
     }
 
-    let epoch = office.row(id).await.epoch;
+    let epoch = api.row(id).await.epoch;
     assert_eq!(maintainer.delete(&format!("{upstream_path}/cache")).await.status, 204);
-    assert!(office.row(id).await.epoch > epoch);
+    assert!(api.row(id).await.epoch > epoch);
     // The following positions move up.
-    let last = office.upstream("last").await;
+    let last = api.upstream("last").await;
     assert_eq!(maintainer.delete(&upstream_path).await.status, 204);
     reader.get(&upstream_path).await.not_found();
     let listed = reader.get(&v4("registries/1/upstreams")).await;
@@ -92,8 +92,8 @@ async fn an_upstream_is_created_changed_and_deleted() {
 
 #[tokio::test]
 async fn invalid_upstreams_are_refused() {
-    let office = ManagementWorld::open().await;
-    let maintainer = office.maintainer();
+    let api = ApiFixture::open().await;
+    let maintainer = api.maintainer();
     let path = v4("registries/1/upstreams");
     let good = json!({ "url": "http://127.0.0.1:1", "name": "a" });
     let post = async |more: Value| maintainer.post(&path, with(good.clone(), more)).await;
@@ -134,8 +134,8 @@ async fn invalid_upstreams_are_refused() {
 
 #[tokio::test]
 async fn duplicate_upstreams_in_a_group_are_refused() {
-    let office = ManagementWorld::open().await;
-    let maintainer = office.maintainer();
+    let api = ApiFixture::open().await;
+    let maintainer = api.maintainer();
     let path = v4("registries/1/upstreams");
     let twin = "already has an upstream with the same credentials";
 
@@ -154,20 +154,20 @@ async fn duplicate_upstreams_in_a_group_are_refused() {
     same.refused("group", twin);
 
     // Upstreams of another group do not conflict.
-    assert_eq!(office.other_maintainer().post(&v4("registries/2/upstreams"), open).await.status, 201);
+    assert_eq!(api.other_maintainer().post(&v4("registries/2/upstreams"), open).await.status, 201);
 }
 
 #[tokio::test]
 async fn a_changed_address_drops_the_credentials() {
-    let office = ManagementWorld::open().await;
-    let maintainer = office.maintainer();
+    let api = ApiFixture::open().await;
+    let maintainer = api.maintainer();
     let body = json!({ "url": "http://127.0.0.1:1", "name": "a", "username": "u", "password": "p" });
     let id = maintainer.post(&v4("registries/1/upstreams"), body).await.id();
     let upstream_path = v4(&format!("upstreams/{id}"));
     let patch = async |body: Value| {
         let reply = maintainer.patch(&upstream_path, body).await;
         assert_eq!(reply.status, 200, "{reply:?}");
-        office.stored(id).await
+        api.stored(id).await
     };
 
     // Different spellings of the same address.
@@ -187,17 +187,17 @@ async fn a_changed_address_drops_the_credentials() {
 
 #[tokio::test]
 async fn forbidden_addresses_are_refused_when_configured() {
-    let office = ManagementWorld::open().await;
-    let maintainer = office.maintainer();
+    let api = ApiFixture::open().await;
+    let maintainer = api.maintainer();
     let path = v4("registries/1/upstreams");
-    let id = office.upstream("a").await;
+    let id = api.upstream("a").await;
     for host in ["10.0.0.1", "169.254.169.254", "[fd00::1]", "[::ffff:10.0.0.1]"] {
         let body = json!({ "url": format!("http://{host}"), "name": "a" });
         for reply in [
             maintainer.post(&path, body.clone()).await,
             maintainer.patch(&v4(&format!("upstreams/{id}")), body.clone()).await,
-            office.reader().post(&of_group("1", "upstreams/test"), body.clone()).await,
-            office.reader().post(&v4(&format!("upstreams/{id}/test")), body.clone()).await,
+            api.reader().post(&of_group("1", "upstreams/test"), body.clone()).await,
+            api.reader().post(&v4(&format!("upstreams/{id}/test")), body.clone()).await,
         ] {
             let reason = reply.body["message"]["url"][0].as_str().unwrap_or_default();
             assert!(reply.status == 400 && reason.contains("--allow-upstream-network"), "{host}: {reply:?}");
@@ -207,39 +207,39 @@ async fn forbidden_addresses_are_refused_when_configured() {
 
 #[tokio::test]
 async fn only_an_admin_learns_that_a_host_name_has_a_forbidden_address() {
-    let world = GatewayFixture::with_transport(registry::Config::default(), |_| Transport::default()).await;
-    let office = ManagementWorld::over(world).await;
+    let gateway = GatewayFixture::with_transport(registry::Config::default(), |_| Transport::default()).await;
+    let api = ApiFixture::over(gateway).await;
     let path = v4("registries/1/upstreams");
     let body = json!({ "url": "http://localhost:5000", "name": "a" });
-    let refused = office.admin().post(&path, body.clone()).await;
+    let refused = api.admin().post(&path, body.clone()).await;
     let reason = refused.body["message"]["url"][0].as_str().unwrap_or_default();
     assert!(refused.status == 400 && reason.contains("is not an allowed upstream address"), "{refused:?}");
     // To others, it looks like a name that does not resolve.
     for url in ["http://localhost:5000", "http://registry.invalid"] {
-        assert_eq!(office.maintainer().post(&path, json!({ "url": url, "name": "a" })).await.status, 201, "{url}");
+        assert_eq!(api.maintainer().post(&path, json!({ "url": url, "name": "a" })).await.status, 201, "{url}");
     }
 }
 
 #[tokio::test]
 async fn tokens_of_the_server_are_no_passwords() {
-    let office = ManagementWorld::open().await;
+    let api = ApiFixture::open().await;
     let account = json!({ "username": "robot", "password": "rst_reader" });
     let reason = "is one of Roadstead's own tokens or keys, which are never sent to upstreams";
-    office.maintainer().patch(&v4("upstreams/1"), account.clone()).await.refused("password", reason);
-    office.reader().post(&v4("upstreams/1/test"), account).await.refused("password", reason);
+    api.maintainer().patch(&v4("upstreams/1"), account.clone()).await.refused("password", reason);
+    api.reader().post(&v4("upstreams/1/test"), account).await.refused("password", reason);
     let account = json!({ "username": "robot", "password": "the-key-of-the-bucket" });
-    office.maintainer().patch(&v4("upstreams/1"), account).await.refused("password", reason);
+    api.maintainer().patch(&v4("upstreams/1"), account).await.refused("password", reason);
 }
 
 #[tokio::test]
 async fn the_upstreams_of_a_group_are_paginated_and_searched() {
-    let office = ManagementWorld::open().await;
+    let api = ApiFixture::open().await;
     for name in ["Docker Hub", "docker mirror", "quay"] {
         let body = json!({ "url": format!("http://127.0.0.1:1/{}", name.len()), "name": name });
-        assert_eq!(office.maintainer().post(&v4("registries/1/upstreams"), body).await.status, 201);
+        assert_eq!(api.maintainer().post(&v4("registries/1/upstreams"), body).await.status, 201);
     }
 
-    let reader = office.reader();
+    let reader = api.reader();
     let names = async |query: &str| {
         let listed = reader.get(&of_group("1", &format!("upstreams?{query}"))).await;
         assert_eq!(listed.status, 200);
@@ -266,21 +266,21 @@ async fn the_upstreams_of_a_group_are_paginated_and_searched() {
 
 #[tokio::test]
 async fn the_number_of_upstreams_per_registry_is_limited() {
-    let office = ManagementWorld::open().await;
+    let api = ApiFixture::open().await;
     for n in 2..=20 {
-        office.upstream(&format!("u{n}")).await;
+        api.upstream(&format!("u{n}")).await;
     }
     let body = json!({ "url": "http://127.0.0.1:1/more", "name": "more" });
-    let refused = office.maintainer().post(&v4("registries/1/upstreams"), body).await;
+    let refused = api.maintainer().post(&v4("registries/1/upstreams"), body).await;
     refused.refused("registry", "has reached the limit of 20 upstreams");
 }
 
 #[tokio::test]
 async fn an_upstream_is_created_with_all_fields() {
-    let office = ManagementWorld::open().await;
+    let api = ApiFixture::open().await;
     let path = "/api/v1/upstreams/1";
 
-    let shown = office.reader().get(path).await;
+    let shown = api.reader().get(path).await;
     for (name, value) in [
         ("cache_validity_seconds", json!(86_400)),
         ("stale_if_error_seconds", json!(604_800)),
@@ -301,28 +301,28 @@ async fn an_upstream_is_created_with_all_fields() {
         "filters": [{ "effect": "deny", "image": "library/*", "tag": null, "reason": "too old" }],
         "owns": ["platform/**"],
     });
-    let changed = office.maintainer().patch(path, change).await;
+    let changed = api.maintainer().patch(path, change).await;
     assert_eq!(changed.status, 200, "{changed:?}");
     assert_eq!((&changed.body["cache_validity_seconds"], &changed.body["on_error"]), (&json!(90), &json!("next")));
     assert_eq!((&changed.body["on_not_found"], &changed.body["stale_if_error_seconds"]), (&json!("gone"), &json!(0)));
     assert_eq!(changed.body["filters"][0]["image"], "library/*");
     assert_eq!(changed.body["owns"], json!(["platform/**"]));
 
-    let wrong = office.maintainer().patch(path, json!({ "owns": ["a", "Bad"] })).await;
+    let wrong = api.maintainer().patch(path, json!({ "owns": ["a", "Bad"] })).await;
     wrong.refused("owns", "pattern 2: contains a character that is not allowed");
     assert_eq!(changed.body["cache_validity_hours"], 1, "rounded up");
     let most = "must be 0 to 7730941129200";
-    let negative = office.maintainer().patch(path, json!({ "cache_validity_seconds": -1 })).await;
+    let negative = api.maintainer().patch(path, json!({ "cache_validity_seconds": -1 })).await;
     negative.refused("cache_validity_seconds", most);
-    office.maintainer().patch(path, json!({ "on_error": "go" })).await.malformed("on_error is invalid");
+    api.maintainer().patch(path, json!({ "on_error": "go" })).await.malformed("on_error is invalid");
 
-    assert_eq!(office.reader().get("/api/v1/upstreams").await.each("id"), [json!(1)]);
-    office.reader().get("/api/v1/upstreams?group_id=2").await.not_found();
+    assert_eq!(api.reader().get("/api/v1/upstreams").await.each("id"), [json!(1)]);
+    api.reader().get("/api/v1/upstreams?group_id=2").await.not_found();
 }
 
 #[tokio::test]
 async fn an_upstream_is_created_together_with_its_rules() {
-    let office = ManagementWorld::open().await;
+    let api = ApiFixture::open().await;
     let path = "/api/v1/registries/1/upstreams";
     let whole = json!({
         "url": "http://127.0.0.1:1/whole",
@@ -335,86 +335,82 @@ async fn an_upstream_is_created_together_with_its_rules() {
         "filters": [{ "effect": "deny", "image": "secret/**" }],
     });
 
-    let made = office.maintainer().post(path, whole.clone()).await;
+    let made = api.maintainer().post(path, whole.clone()).await;
     assert_eq!(
         (made.status, &made.body["cache_validity_seconds"], &made.body["on_error"]),
         (201, &json!(90), &json!("next"))
     );
     assert_eq!((&made.body["filters"][0]["image"], &made.body["username"]), (&json!("secret/**"), &json!("u")));
     assert_eq!(made.body["registry_upstreams"][0]["position"], 2);
-    let row = office.row(made.id()).await;
+    let row = api.row(made.id()).await;
     assert_eq!((row.updated_at, row.settings.rules.as_slice().len()), (row.created_at, 1), "it came with them");
 
-    office.maintainer().post(path, json!({ "name": "n" })).await.malformed("url is missing");
+    api.maintainer().post(path, json!({ "name": "n" })).await.malformed("url is missing");
     let many = with(whole, json!({ "filters": vec![json!({ "effect": "deny", "image": "a" }); 51] }));
-    office.maintainer().post(path, many).await.refused("filters", "must have at most 50 entries");
+    api.maintainer().post(path, many).await.refused("filters", "must have at most 50 entries");
 }
 
 #[tokio::test]
 async fn address_and_rules_are_changed_in_one_step() {
-    let office = ManagementWorld::open().await;
+    let api = ApiFixture::open().await;
     let made = json!({ "url": "http://127.0.0.1:1", "name": "a", "username": "u", "password": "p" });
-    let id = office.maintainer().post("/api/v1/registries/1/upstreams", made).await.id();
+    let id = api.maintainer().post("/api/v1/registries/1/upstreams", made).await.id();
     let upstream_path = format!("/api/v1/upstreams/{id}");
-    let before = office.row(id).await;
+    let before = api.row(id).await;
     let moved = |image: &str| {
         json!({ "url": "http://127.0.0.1:2", "name": "b", "description": "d", "on_error": "next", "cache_validity_seconds": 90,
                 "filters": [{ "effect": "deny", "image": image }] })
     };
-    let refused = office.maintainer().patch(&upstream_path, moved("Secret")).await;
+    let refused = api.maintainer().patch(&upstream_path, moved("Secret")).await;
     refused.refused("filters", "filter 1: image contains a character that is not allowed");
-    assert_eq!(office.row(id).await, before, "it did not move without its rules");
+    assert_eq!(api.row(id).await, before, "it did not move without its rules");
     let closed = with(moved("secret/**"), json!({ "url": "http://10.0.0.1" }));
-    let closed = office.maintainer().patch(&upstream_path, closed).await;
+    let closed = api.maintainer().patch(&upstream_path, closed).await;
     assert!(closed.status == 400 && closed.body["message"]["url"].is_array(), "{closed:?}");
 
-    let changed = office.maintainer().patch(&upstream_path, moved("secret/**")).await;
+    let changed = api.maintainer().patch(&upstream_path, moved("secret/**")).await;
     assert_eq!((changed.status, &changed.body["filters"][0]["image"]), (200, &json!("secret/**")), "{changed:?}");
-    let moved_at = office.row(id).await.epoch;
-    let routing = office.world.configuration().await.registries[0].routing;
+    let moved_at = api.row(id).await.epoch;
+    let routing = api.gateway.configuration().await.registries[0].routing;
     assert_eq!(moved_at, routing.into(), "the rules are not changed after it has moved");
     for (name, value) in [("url", "http://127.0.0.1:2"), ("name", "b"), ("description", "d"), ("on_error", "next")] {
         assert_eq!(changed.body[name], value, "{name}");
     }
-    assert_eq!(office.stored(id).await, None, "credentials stay with the address that they were stored for");
+    assert_eq!(api.stored(id).await, None, "credentials stay with the address that they were stored for");
     let signed = json!({ "url": "http://127.0.0.1:3", "username": "u", "password": "q" });
-    assert_eq!(office.maintainer().patch(&upstream_path, signed).await.body["filters"][0]["image"], "secret/**");
-    assert_eq!(office.stored(id).await, pair("u", "q"));
+    assert_eq!(api.maintainer().patch(&upstream_path, signed).await.body["filters"][0]["image"], "secret/**");
+    assert_eq!(api.stored(id).await, pair("u", "q"));
 }
 
 #[tokio::test]
 async fn a_group_at_its_limit_gets_an_error_with_a_remedy() {
-    let office = ManagementWorld::open().await;
+    let api = ApiFixture::open().await;
     // The state of a group that was filled before the limit existed.
     for number in 0..18 {
         let registry = RegistryId(1);
         let settings = largest_upstream(&format!("host-{number}"));
         let create = Command::CreateUpstream { registry, settings, at_most: 20 };
-        office.world.meta.propose(create).await.unwrap();
+        api.gateway.meta.propose(create).await.unwrap();
     }
 
     let more = json!({ "url": "http://127.0.0.1:1/more", "name": "more" });
     let advice = "has reached the limit of 4096 KiB for registries and upstreams: remove some of them or their rules, or ask \
                   an admin to raise configuration_per_group";
-    office.maintainer().post(&v4("registries/1/upstreams"), more.clone()).await.refused("group", advice);
+    api.maintainer().post(&v4("registries/1/upstreams"), more.clone()).await.refused("group", advice);
     assert_eq!(
-        office.other_maintainer().post(&v4("registries/2/upstreams"), more.clone()).await.status,
+        api.other_maintainer().post(&v4("registries/2/upstreams"), more.clone()).await.status,
         201,
         "others have room"
     );
-    assert_eq!(
-        office.admin().post(&v4("registries/1/upstreams"), more).await.status,
-        201,
-        "an admin is not held to it"
-    );
+    assert_eq!(api.admin().post(&v4("registries/1/upstreams"), more).await.status, 201, "an admin is not held to it");
 
-    let without = office.maintainer().put("/api/v1/upstreams/2/filters", json!({ "filters": [] })).await;
+    let without = api.maintainer().put("/api/v1/upstreams/2/filters", json!({ "filters": [] })).await;
     assert_eq!(without.status, 200, "a group without room can delete objects: {without:?}");
 }
 
 #[tokio::test]
 async fn credentials_of_16_kib_with_line_breaks_arrive_in_every_kind_of_body() {
-    let office = ManagementWorld::open().await;
+    let api = ApiFixture::open().await;
     // These characters have long escapes.
     let [username, password] = ["\u{1}\n", "\n\u{2}"].map(|text| text.repeat(8192));
     let fields = [("username", &username), ("password", &password)];
@@ -429,37 +425,37 @@ async fn credentials_of_16_kib_with_line_breaks_arrive_in_every_kind_of_body() {
             ("multipart/form-data; boundary=x", parts.concat() + "--x--\r\n"),
         ] {
             let kind = body.0;
-            office.maintainer().patch(&path, json!({ "username": "", "password": "" })).await;
-            assert_eq!(office.maintainer().send(reqwest::Method::PATCH, &path, Some(body)).await.status, 200, "{kind}");
-            assert!(office.stored(1).await == pair(&username, &password), "{kind}");
+            api.maintainer().patch(&path, json!({ "username": "", "password": "" })).await;
+            assert_eq!(api.maintainer().send(reqwest::Method::PATCH, &path, Some(body)).await.status, 200, "{kind}");
+            assert!(api.stored(1).await == pair(&username, &password), "{kind}");
         }
     }
 }
 
 #[tokio::test]
 async fn a_new_token_host_of_a_maintainer_removes_the_stored_credentials() {
-    let office = ManagementWorld::open().await;
+    let api = ApiFixture::open().await;
     let path = "/api/v1/upstreams/1";
     for (caller, fields, expected) in [
-        (office.maintainer(), json!({ "token_host": "a.example", "username": "u", "password": "p" }), pair("u", "p")),
-        (office.maintainer(), json!({ "token_host": "A.example" }), pair("u", "p")),
-        (office.maintainer(), json!({ "token_host": "" }), pair("u", "p")),
-        (office.admin(), json!({ "token_host": "b.example" }), pair("u", "p")),
-        (office.maintainer(), json!({ "token_host": "c.example", "username": "u" }), None),
+        (api.maintainer(), json!({ "token_host": "a.example", "username": "u", "password": "p" }), pair("u", "p")),
+        (api.maintainer(), json!({ "token_host": "A.example" }), pair("u", "p")),
+        (api.maintainer(), json!({ "token_host": "" }), pair("u", "p")),
+        (api.admin(), json!({ "token_host": "b.example" }), pair("u", "p")),
+        (api.maintainer(), json!({ "token_host": "c.example", "username": "u" }), None),
     ] {
         assert_eq!(caller.patch(path, fields.clone()).await.status, 200);
-        assert_eq!(office.stored(1).await, expected, "{fields}");
+        assert_eq!(api.stored(1).await, expected, "{fields}");
     }
-    assert_eq!(office.maintainer().patch(path, json!({ "token_host": "https://a.example" })).await.status, 400);
+    assert_eq!(api.maintainer().patch(path, json!({ "token_host": "https://a.example" })).await.status, 400);
 }
 
 #[tokio::test]
 async fn only_the_gitlab_api_accepts_a_name_twice_in_a_group() {
     const TAKEN: &str = "is already used by an upstream of this group; choose another name, or update that upstream";
-    let office = ManagementWorld::open().await;
-    let admin = office.admin();
-    office.upstream("taken").await;
-    let other = format!("/api/v1/upstreams/{}", office.upstream("other").await);
+    let api = ApiFixture::open().await;
+    let admin = api.admin();
+    api.upstream("taken").await;
+    let other = format!("/api/v1/upstreams/{}", api.upstream("other").await);
     let linked = json!({ "name": "taken", "url": "http://127.0.0.1:1/new" });
     let unlinked = |group: u64| json!({ "name": "taken", "url": "http://127.0.0.1:1/new", "group_id": group });
 
@@ -476,28 +472,28 @@ async fn only_the_gitlab_api_accepts_a_name_twice_in_a_group() {
 
 #[tokio::test]
 async fn the_identity_of_the_gateway_is_a_default_only_for_an_admin_and_not_in_the_api_of_gitlab() {
-    let office = ManagementWorld::open().await;
+    let api = ApiFixture::open().await;
     for (account, client, path, expected) in [
-        (1, office.admin(), "/api/v1/registries/1/upstreams", "aws"),
-        (2, office.maintainer(), "/api/v1/registries/1/upstreams", "password"),
-        (3, office.admin(), "/api/v4/virtual_registries/container/registries/1/upstreams", "password"),
+        (1, api.admin(), "/api/v1/registries/1/upstreams", "aws"),
+        (2, api.maintainer(), "/api/v1/registries/1/upstreams", "password"),
+        (3, api.admin(), "/api/v4/virtual_registries/container/registries/1/upstreams", "password"),
     ] {
         let url = format!("https://{account:012}.dkr.ecr.eu-west-1.amazonaws.com");
         let id = client.post(path, json!({ "name": format!("ecr-{account}"), "url": url })).await.id();
-        assert_eq!(office.admin().get(&format!("/api/v1/upstreams/{id}")).await.body["auth"], expected, "{url}");
+        assert_eq!(api.admin().get(&format!("/api/v1/upstreams/{id}")).await.body["auth"], expected, "{url}");
     }
 }
 
 #[tokio::test]
 async fn the_api_of_gitlab_does_not_report_the_ttl_of_owned_names_as_forever() {
-    let office = ManagementWorld::open().await;
+    let api = ApiFixture::open().await;
     let fields = json!({ "name": "own", "url": "http://127.0.0.1:1", "owns": ["acme/**"] });
-    let created = office.maintainer().post("/api/v1/registries/1/upstreams", fields).await;
+    let created = api.maintainer().post("/api/v1/registries/1/upstreams", fields).await;
     assert_eq!(created.body["cache_validity_seconds"], 1);
 
     let path = v4(&format!("upstreams/{}", created.id()));
-    assert_eq!(office.maintainer().get(&path).await.body["cache_validity_hours"], 1);
-    assert_eq!(office.maintainer().patch(&path, json!({ "description": "changed" })).await.status, 200);
-    let stored = office.maintainer().get(&format!("/api/v1/upstreams/{}", created.id())).await;
+    assert_eq!(api.maintainer().get(&path).await.body["cache_validity_hours"], 1);
+    assert_eq!(api.maintainer().patch(&path, json!({ "description": "changed" })).await.status, 200);
+    let stored = api.maintainer().get(&format!("/api/v1/upstreams/{}", created.id())).await;
     assert_eq!(stored.body["cache_validity_seconds"], 1);
 }

@@ -11,73 +11,73 @@ use roadstead_synthetic::registry::{Config, Fault};
 use serde_json::{Value, json};
 
 use super::helpers::{DAY, HARDENED, HUB, SHOP, image, with_one_upstream, with_python};
-use crate::support::api::ManagementWorld;
+use crate::support::api::ApiFixture;
 use crate::support::gateway::{GatewayFixture, eventually};
 
 /// With a cooldown of three days, `app:1` has had image 1 for four days, and image 2 since today.
-pub(super) async fn with_held_image() -> ManagementWorld {
-    let office = with_one_upstream().await;
-    office.add_rule("cooldown ** 3d").await;
-    office.pull_after_a_night_with(&image(1)).await;
-    office.world.clock.advance(3 * DAY);
-    assert_eq!(office.pull_after_a_night_with(&image(2)).await, image(1).digest());
-    office
+pub(super) async fn with_held_image() -> ApiFixture {
+    let api = with_one_upstream().await;
+    api.add_rule("cooldown ** 3d").await;
+    api.pull_after_a_night_with(&image(1)).await;
+    api.gateway.clock.advance(3 * DAY);
+    assert_eq!(api.pull_after_a_night_with(&image(2)).await, image(1).digest());
+    api
 }
 
 /// Like [`with_held_image`], but the cooldown has just been made strict.
-pub(super) async fn with_strictly_held_image() -> ManagementWorld {
-    let office = with_held_image().await;
-    office.add_rule("cooldown ** 3d strict").await;
-    office
+pub(super) async fn with_strictly_held_image() -> ApiFixture {
+    let api = with_held_image().await;
+    api.add_rule("cooldown ** 3d strict").await;
+    api
 }
 
 #[tokio::test]
 async fn a_default_cooldown_holds_the_tag_but_never_refuses_its_digests() {
-    let office = with_held_image().await;
-    assert_eq!(office.pull_as(SHOP, &format!("app:{}", image(2).digest())).await.digest(), image(2).digest());
-    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+    let api = with_held_image().await;
+    assert_eq!(api.pull_as(SHOP, &format!("app:{}", image(2).digest())).await.digest(), image(2).digest());
+    assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
 }
 
 #[tokio::test]
 async fn a_gateway_that_cannot_read_the_history_does_not_take_a_held_image_for_the_first_one() {
-    let office = with_held_image().await;
-    let cold = office.world.gateway_named("cold").await;
-    assert_eq!(office.request_at(cold.base(), SHOP, "").await.status, 200);
-    office.world.meta.set_outage(true);
+    let api = with_held_image().await;
+    let cold = api.gateway.peer_named("cold").await;
+    assert_eq!(api.request_at(cold.base(), SHOP, "").await.status, 200);
+    api.gateway.meta.set_outage(true);
 
-    let unknown = office.request_at(cold.base(), SHOP, "app/manifests/1").await;
+    let unknown = api.request_at(cold.base(), SHOP, "app/manifests/1").await;
     assert!(unknown.status == 503 && unknown.message().contains("metadata"), "{unknown:?}");
-    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+    assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
 }
 
 #[tokio::test]
 async fn a_manifest_of_schema_1_does_not_break_the_tag_however_long_it_stays() {
-    let office = with_held_image().await;
+    let api = with_held_image().await;
     let schema_1 = r#"{"schemaVersion":1,"fsLayers":[],"signatures":[],"SchemaVersion":2}"#;
-    office.world.upstream().push("app", "1", &Manifest::raw("application/vnd.oci.image.manifest.v1+json", schema_1));
-    office.wait_days(1).await;
-    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
-    office.wait_days(20).await;
-    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(2).digest());
+    api.gateway.upstream().push("app", "1", &Manifest::raw("application/vnd.oci.image.manifest.v1+json", schema_1));
+    api.wait_days(1).await;
+    assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+    api.wait_days(20).await;
+    assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(2).digest());
 }
 
 #[tokio::test]
 async fn over_weeks_of_nightly_images_no_pull_fails_and_only_the_first_is_young() {
-    let mut office = with_one_upstream().await;
-    office.add_rule("cooldown corp.example/app 3d").await;
+    let mut api = with_one_upstream().await;
+    api.add_rule("cooldown corp.example/app 3d").await;
     let outage = 12..17;
 
     // The nights whose image Roadstead has seen.
     let mut seen: Vec<u64> = Vec::new();
     for night in 1..=28 {
         let pulled = if outage.contains(&night) {
-            office.world.upstream().set_faults([Fault::status(503, "UNAVAILABLE")]);
-            office.world.clock.advance(DAY);
-            office.pull_as(SHOP, "app:1").await.digest()
+            api.gateway.upstream().set_faults([Fault::status(503, "UNAVAILABLE")]);
+            api.gateway.clock.advance(DAY);
+            api.pull_as(SHOP, "app:1").await.digest()
         } else {
-            office.world.upstream().set_faults([]);
+            api.gateway.upstream().set_faults([]);
             seen.push(night);
-            office.pull_after_a_night_with(&image(night)).await
+            api.pull_after_a_night_with(&image(night)).await
         };
 
         let is_served = |earlier: u64| earlier == 1 || earlier + 3 <= night;
@@ -88,31 +88,28 @@ async fn over_weeks_of_nightly_images_no_pull_fails_and_only_the_first_is_young(
 
         let images: Vec<_> = seen.iter().copied().map(image).collect();
         let manifests = images.iter().flat_map(|image| [image.digest(), image.images()[0].digest()]);
-        let check = async |digest: &str| assert_eq!(office.by_digest(digest).await.status, 200, "night {night}");
+        let check = async |digest: &str| assert_eq!(api.by_digest(digest).await.status, 200, "night {night}");
         futures::future::join_all(manifests.map(check)).await;
         if night % 7 == 0 {
-            office.world.restart().await;
+            api.gateway.restart().await;
         }
     }
 }
 
 #[tokio::test]
 async fn a_strict_cooldown_refuses_a_held_digest_and_its_platforms_but_not_its_layers() {
-    let office = with_strictly_held_image().await;
+    let api = with_strictly_held_image().await;
     let held = image(2);
     // The second platform has not been downloaded.
     for digest in [held.digest(), held.images()[0].digest(), held.images()[1].digest()] {
-        let refused = office.by_digest(digest).await;
+        let refused = api.by_digest(digest).await;
         assert!(refused.status == 403 && refused.message().contains("held until 1970-01-09T00:16:40Z"), "{refused:?}");
-        assert!(office.explained(&format!("app@{digest}")).await["refused"].as_str().unwrap().contains("held until"));
+        assert!(api.explained(&format!("app@{digest}")).await["refused"].as_str().unwrap().contains("held until"));
     }
-    assert_eq!(
-        office.request_as(SHOP, &format!("app/blobs/{}", held.images()[0].layers()[0].digest())).await.status,
-        200
-    );
-    assert_eq!(office.by_digest(image(1).images()[1].digest()).await.status, 200, "a new platform of the old image");
+    assert_eq!(api.request_as(SHOP, &format!("app/blobs/{}", held.images()[0].layers()[0].digest())).await.status, 200);
+    assert_eq!(api.by_digest(image(1).images()[1].digest()).await.status, 200, "a new platform of the old image");
 
-    let explained = office.explained("app:1").await;
+    let explained = api.explained("app:1").await;
     assert_eq!(
         [&explained["digest"], &explained["history"][0]["held_until"]],
         [image(1).digest(), "1970-01-09T00:16:40.000Z"]
@@ -122,37 +119,37 @@ async fn a_strict_cooldown_refuses_a_held_digest_and_its_platforms_but_not_its_l
 
 #[tokio::test]
 async fn the_first_digest_of_a_tag_is_served_and_reported_although_another_tag_holds_it() {
-    let office = with_held_image().await;
-    office.world.upstream().retag("app", "1.1", image(2).digest());
-    let first = office.pull_as(SHOP, "app:1.1").await;
+    let api = with_held_image().await;
+    api.gateway.upstream().retag("app", "1.1", image(2).digest());
+    let first = api.pull_as(SHOP, "app:1.1").await;
     let warning = "this image was served during its cooldown because no older image is known; see rule 1";
     assert!(first.header("warning").contains(warning), "{first:?}");
-    assert_eq!(office.audited("kind=pull&image=app:1.1", "warning").await[0]["digest"], image(2).digest());
+    assert_eq!(api.audited("kind=pull&image=app:1.1", "warning").await[0]["digest"], image(2).digest());
 }
 
 #[tokio::test]
 async fn a_strict_cooldown_refuses_new_tags_and_unknown_digests_but_no_signature() {
-    let office = with_one_upstream().await;
-    office.add_rule("cooldown ** 3d strict").await;
+    let api = with_one_upstream().await;
+    api.add_rule("cooldown ** 3d strict").await;
     let signature = Image::artifact(7, "application/vnd.dev.sigstore.bundle.v0.3+json", image(1).manifest(), 10);
-    office.world.upstream().push("app", "1", &image(1));
-    office.world.upstream().push("app", "unpulled", &image(2));
-    office.world.upstream().push("app", "signature", &signature);
-    assert!(office.request_as(SHOP, "app/manifests/1").await.message().contains("held until 1970-01-04T00:16:40Z"));
-    assert_eq!(office.by_digest(image(2).digest()).await.status, 403);
-    assert_eq!(office.by_digest(signature.digest()).await.status, 200);
+    api.gateway.upstream().push("app", "1", &image(1));
+    api.gateway.upstream().push("app", "unpulled", &image(2));
+    api.gateway.upstream().push("app", "signature", &signature);
+    assert!(api.request_as(SHOP, "app/manifests/1").await.message().contains("held until 1970-01-04T00:16:40Z"));
+    assert_eq!(api.by_digest(image(2).digest()).await.status, 403);
+    assert_eq!(api.by_digest(signature.digest()).await.status, 200);
 
-    office.release(&image(2)).await;
-    assert_eq!(office.by_digest(image(2).images()[0].digest()).await.status, 200, "the platform of a released index");
-    office.until_recorded(&image(1)).await;
-    office.world.clock.advance(3 * DAY);
-    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+    api.release(&image(2)).await;
+    assert_eq!(api.by_digest(image(2).images()[0].digest()).await.status, 200, "the platform of a released index");
+    api.until_recorded(&image(1)).await;
+    api.gateway.clock.advance(3 * DAY);
+    assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
 }
 
 #[tokio::test]
 async fn a_strict_cooldown_holds_an_image_that_has_the_fields_of_a_signature_or_an_index() {
-    let office = with_one_upstream().await;
-    office.add_rule("cooldown ** 3d strict").await;
+    let api = with_one_upstream().await;
+    api.add_rule("cooldown ** 3d strict").await;
     let (other, plain) = (image(1), Image::builder(9).layers(&[1000]).build());
     let subject = json!({ "mediaType": other.manifest().media_type(), "digest": other.digest(), "size": 1 });
     for (field, value, suffix) in [("subject", subject, ".sig"), ("manifests", json!([]), "")] {
@@ -161,10 +158,10 @@ async fn a_strict_cooldown_holds_an_image_that_has_the_fields_of_a_signature_or_
         let disguised = Manifest::raw(plain.manifest().media_type(), fields.to_string());
         let signature_tag = format!("{}{suffix}", other.digest().replace(':', "-"));
         for tag in [field, signature_tag.as_str()] {
-            office.world.upstream().push("app", tag, &disguised);
+            api.gateway.upstream().push("app", tag, &disguised);
         }
         for reference in [disguised.digest(), signature_tag.as_str(), field] {
-            let refused = office.request_as(SHOP, &format!("app/manifests/{reference}")).await;
+            let refused = api.request_as(SHOP, &format!("app/manifests/{reference}")).await;
             assert!(refused.status == 403 && refused.message().contains("held until"), "{field}: {refused:?}");
         }
     }
@@ -176,181 +173,180 @@ async fn a_name_keeps_its_image_while_that_of_an_earlier_upstream_is_new() {
     for (name, old_upstream, old_name, new_upstream) in
         [("team/app", HARDENED, "team/app", HUB), ("python", HUB, "library/python", HARDENED)]
     {
-        let office = with_python().await;
+        let api = with_python().await;
         let (old, new, tagged) = (image(3), image(4), format!("{name}:1"));
-        let pulled = async || office.pull_as(SHOP, &format!("all/{tagged}")).await.digest();
-        office.add_rule("cooldown ** 3d").await;
-        office.world.upstreams[old_upstream].push(old_name, "1", &old);
+        let pulled = async || api.pull_as(SHOP, &format!("all/{tagged}")).await.digest();
+        api.add_rule("cooldown ** 3d").await;
+        api.gateway.upstreams[old_upstream].push(old_name, "1", &old);
         assert_eq!(pulled().await, old.digest(), "{name}");
         let key = TagKey { registry: RegistryId(1), repository: name.parse().unwrap(), tag: "1".parse().unwrap() };
-        let route = async || office.world.meta.query(&RouteQuery(key.clone()), Consistency::Local).await.unwrap();
+        let route = async || api.gateway.meta.query(&RouteQuery(key.clone()), Consistency::Local).await.unwrap();
         eventually("the route is recorded", async || route().await.is_some()).await;
-        office.wait_days(4).await;
+        api.wait_days(4).await;
 
-        office.world.upstreams[new_upstream].push(name, "1", &new);
+        api.gateway.upstreams[new_upstream].push(name, "1", &new);
         for round in ["cold", "warm"] {
             assert_eq!(pulled().await, old.digest(), "{name}, {round}");
         }
-        let explained = office.explained(&tagged).await;
+        let explained = api.explained(&tagged).await;
         assert_eq!([&explained["digest"], &explained["repository"]], [old.digest(), old_name], "{explained}");
-        let warmed = office.maintainer().post("/api/v1/registries/1/warm_up", json!({ "images": [tagged] })).await;
+        let warmed = api.maintainer().post("/api/v1/registries/1/warm_up", json!({ "images": [tagged] })).await;
         assert_eq!(warmed.each("digest").last(), Some(&json!(old.digest())), "{warmed:?}");
 
-        office.wait_days(3).await;
+        api.wait_days(3).await;
         assert_eq!(pulled().await, new.digest(), "{name}");
     }
 }
 
 #[tokio::test]
 async fn the_platforms_of_an_untagged_index_are_served_when_its_strict_cooldown_has_ended() {
-    let office = with_one_upstream().await;
-    office.add_rule("cooldown ** 3d strict").await;
-    office.world.upstream().push("app", "unpulled", &image(1));
-    assert_eq!(office.by_digest(image(1).digest()).await.status, 403);
+    let api = with_one_upstream().await;
+    api.add_rule("cooldown ** 3d strict").await;
+    api.gateway.upstream().push("app", "unpulled", &image(1));
+    assert_eq!(api.by_digest(image(1).digest()).await.status, 403);
     eventually("the index is recorded", async || {
-        office.explained(&format!("app@{}", image(1).digest())).await["stored"] == true
+        api.explained(&format!("app@{}", image(1).digest())).await["stored"] == true
     })
     .await;
-    office.world.clock.advance(3 * DAY);
-    assert_eq!(office.pull_as(SHOP, &format!("app:{}", image(1).digest())).await.digest(), image(1).digest());
+    api.gateway.clock.advance(3 * DAY);
+    assert_eq!(api.pull_as(SHOP, &format!("app:{}", image(1).digest())).await.digest(), image(1).digest());
 }
 
 #[tokio::test]
 async fn a_released_image_is_served_at_once_and_the_audit_log_says_who_released_it() {
-    let office = with_held_image().await;
-    office.release(&image(2)).await;
-    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(2).digest());
-    let record = &office.audited("kind=change", "action").await[0];
+    let api = with_held_image().await;
+    api.release(&image(2)).await;
+    assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(2).digest());
+    let record = &api.audited("kind=change", "action").await[0];
     let said = [&record["principal"]["name"], &record["action"], &record["object"]["name"]];
     assert_eq!(said, ["rst_maintainer", "digest.release", image(2).digest()]);
 }
 
 #[tokio::test]
 async fn the_served_and_the_held_image_are_not_evicted_while_one_is_held() {
-    let office = with_held_image().await;
-    office.evict_all().await;
-    assert!(office.is_stored(&image(1)).await && office.is_stored(&image(2)).await);
+    let api = with_held_image().await;
+    api.evict_all().await;
+    assert!(api.is_stored(&image(1)).await && api.is_stored(&image(2)).await);
 
-    office.wait_days(3).await;
-    office.pull_after_a_night_with(&image(2)).await;
+    api.wait_days(3).await;
+    api.pull_after_a_night_with(&image(2)).await;
     let is_confirmed = async || {
-        office.evict_all().await;
-        !office.is_stored(&image(1)).await
+        api.evict_all().await;
+        !api.is_stored(&image(1)).await
     };
     eventually("the older image is no longer needed", is_confirmed).await;
-    assert!(!office.is_stored(&image(1)).await && !office.is_stored(&image(2)).await);
+    assert!(!api.is_stored(&image(1)).await && !api.is_stored(&image(2)).await);
 }
 
 #[tokio::test]
 async fn only_an_admin_deletes_the_tag_history_of_a_shared_upstream() {
-    let office = with_held_image().await;
-    office.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
+    let api = with_held_image().await;
+    api.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
 
     let (path, tag) = ("/api/v1/upstreams/1/purge_image", json!({ "image": "app", "reference": "1" }));
-    let refused = office.maintainer().post(path, tag.clone()).await;
+    let refused = api.maintainer().post(path, tag.clone()).await;
     assert!(refused.body.to_string().contains("only an admin can delete a tag"), "{refused:?}");
-    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
-    assert_eq!(office.admin().post(path, tag).await.body["entries"], 1);
+    assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+    assert_eq!(api.admin().post(path, tag).await.body["entries"], 1);
 }
 
 #[tokio::test]
 async fn a_purge_ends_no_cooldown_even_if_the_older_image_is_gone() {
-    let mut office = with_held_image().await;
-    let purge = async |office: &mut ManagementWorld| {
-        office.world.meta.propose(Command::PurgeUpstream(UpstreamId(1))).await.unwrap();
-        office.world.restart().await;
+    let mut api = with_held_image().await;
+    let purge = async |api: &mut ApiFixture| {
+        api.gateway.meta.propose(Command::PurgeUpstream(UpstreamId(1))).await.unwrap();
+        api.gateway.restart().await;
     };
-    purge(&mut office).await;
-    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+    purge(&mut api).await;
+    assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
 
-    office.world.upstream().remove("app", image(1).digest());
-    purge(&mut office).await;
-    let refused = office.request_as(SHOP, "app/manifests/1").await;
+    api.gateway.upstream().remove("app", image(1).digest());
+    purge(&mut api).await;
+    let refused = api.request_as(SHOP, "app/manifests/1").await;
     assert!(refused.status == 403 && refused.message().contains("roadstead tag release"), "{refused:?}");
 }
 
 #[tokio::test]
 async fn a_platform_that_the_old_image_shares_with_the_held_one_is_served() {
-    let office = with_strictly_held_image().await;
+    let api = with_strictly_held_image().await;
     let mixed = Index::new(Form::Oci, vec![image(3).images()[0].clone(), image(1).images()[1].clone()]);
-    office.pull_after_a_night_with(&mixed).await;
-    assert_eq!(office.by_digest(mixed.images()[1].digest()).await.status, 200);
-    assert_eq!(office.by_digest(mixed.images()[0].digest()).await.status, 403);
+    api.pull_after_a_night_with(&mixed).await;
+    assert_eq!(api.by_digest(mixed.images()[1].digest()).await.status, 200);
+    assert_eq!(api.by_digest(mixed.images()[0].digest()).await.status, 403);
 }
 
 #[tokio::test]
 async fn a_cooldown_applies_again_after_an_exception_with_an_end() {
-    let office = with_held_image().await;
-    office.add_rule("cooldown ** 0s until 1970-01-07").await;
-    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(2).digest());
-    office.world.clock.advance(DAY);
-    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+    let api = with_held_image().await;
+    api.add_rule("cooldown ** 0s until 1970-01-07").await;
+    assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(2).digest());
+    api.gateway.clock.advance(DAY);
+    assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
 }
 
 #[tokio::test]
 async fn deleting_a_tag_from_the_cache_does_not_release_its_held_image() {
-    let mut office = with_held_image().await;
-    let purged =
-        office.admin().post("/api/v1/upstreams/1/purge_image", json!({ "image": "app", "reference": "1" })).await;
+    let mut api = with_held_image().await;
+    let purged = api.admin().post("/api/v1/upstreams/1/purge_image", json!({ "image": "app", "reference": "1" })).await;
     assert_eq!(purged.status, 200, "{}", purged.body);
-    assert!(!office.is_stored(&image(2)).await);
-    office.world.restart().await;
-    assert_eq!(office.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+    assert!(!api.is_stored(&image(2)).await);
+    api.gateway.restart().await;
+    assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
 }
 
 #[tokio::test]
 async fn a_second_take_over_does_not_release_the_image_of_the_first() {
-    let office = ManagementWorld::over(GatewayFixture::with(vec![Config::default(); 3], |_| ()).await).await;
-    office.add_rule("cooldown ** 3d").await;
+    let api = ApiFixture::over(GatewayFixture::with(vec![Config::default(); 3], |_| ()).await).await;
+    api.add_rule("cooldown ** 3d").await;
     let key = TagKey { registry: RegistryId(1), repository: "app".parse().unwrap(), tag: "1".parse().unwrap() };
     for (upstream, days) in [(3, 4), (2, 2), (1, 0)] {
-        office.world.upstreams[usize::try_from(upstream).unwrap() - 1].push("app", "1", &image(upstream));
+        api.gateway.upstreams[usize::try_from(upstream).unwrap() - 1].push("app", "1", &image(upstream));
         eventually("the upstream has taken the name over", async || {
-            assert_eq!(office.pull_as(SHOP, "all/app:1").await.digest(), image(3).digest(), "upstream {upstream}");
-            let route = office.world.meta.query(&RouteQuery(key.clone()), Consistency::Local).await.unwrap();
+            assert_eq!(api.pull_as(SHOP, "all/app:1").await.digest(), image(3).digest(), "upstream {upstream}");
+            let route = api.gateway.meta.query(&RouteQuery(key.clone()), Consistency::Local).await.unwrap();
             route.is_some_and(|route| route.served.upstream == UpstreamId(upstream))
         })
         .await;
-        office.wait_days(days).await;
+        api.wait_days(days).await;
     }
-    assert_eq!(office.pull_as(SHOP, "all/app:1").await.digest(), image(3).digest());
+    assert_eq!(api.pull_as(SHOP, "all/app:1").await.digest(), image(3).digest());
 }
 
 #[tokio::test]
 async fn an_image_whose_layers_claim_to_be_attestations_passes_only_with_a_signature_tag() {
-    let office = with_one_upstream().await;
-    office.add_rule("cooldown ** 3d strict").await;
+    let api = with_one_upstream().await;
+    api.add_rule("cooldown ** 3d strict").await;
     let plain = Image::builder(9).layers(&[1000]).build();
     let mut fields: Value = serde_json::from_slice(plain.manifest().bytes()).unwrap();
     fields["layers"][0]["mediaType"] = json!("application/vnd.in-toto+json");
     let disguised = Manifest::raw(plain.manifest().media_type(), fields.to_string());
     let signature_tag = format!("{}.att", image(1).digest().replace(':', "-"));
-    office.world.upstream().push("app", &signature_tag, &disguised);
-    assert_eq!(office.by_digest(disguised.digest()).await.status, 403);
-    assert_eq!(office.by_digest(&signature_tag).await.status, 200);
-    assert_eq!(office.by_digest(disguised.digest()).await.status, 403);
+    api.gateway.upstream().push("app", &signature_tag, &disguised);
+    assert_eq!(api.by_digest(disguised.digest()).await.status, 403);
+    assert_eq!(api.by_digest(&signature_tag).await.status, 200);
+    assert_eq!(api.by_digest(disguised.digest()).await.status, 403);
 }
 
 #[tokio::test]
 async fn an_index_without_a_tag_does_not_release_the_held_platforms_in_it() {
-    let office = with_strictly_held_image().await;
+    let api = with_strictly_held_image().await;
     let platform = image(2).images()[0].clone();
     let index = Index::new(Form::Oci, vec![platform.clone()]);
-    office.world.upstream().push("app", "unpulled", &index);
-    assert_eq!(office.by_digest(index.digest()).await.status, 403);
-    assert_eq!(office.by_digest(platform.digest()).await.status, 403);
+    api.gateway.upstream().push("app", "unpulled", &index);
+    assert_eq!(api.by_digest(index.digest()).await.status, 403);
+    assert_eq!(api.by_digest(platform.digest()).await.status, 403);
 }
 
 #[tokio::test]
 async fn a_refused_copy_at_an_earlier_upstream_does_not_block_the_digests_of_a_tag() {
-    let office = with_python().await;
-    office.add_rule("cooldown docker.io/** 3d strict").await;
-    office.world.upstreams[HARDENED].push("team/app", "1", &image(3));
-    office.pull_as(SHOP, "all/team/app:1").await;
+    let api = with_python().await;
+    api.add_rule("cooldown docker.io/** 3d strict").await;
+    api.gateway.upstreams[HARDENED].push("team/app", "1", &image(3));
+    api.pull_as(SHOP, "all/team/app:1").await;
 
-    office.world.upstreams[HUB].push("team/app", "copy", &image(3));
+    api.gateway.upstreams[HUB].push("team/app", "copy", &image(3));
     for digest in [image(3).digest(), image(3).images()[0].digest()] {
-        assert_eq!(office.request_as(SHOP, &format!("all/docker.io/team/app/manifests/{digest}")).await.status, 403);
-        assert_eq!(office.request_as(SHOP, &format!("all/team/app/manifests/{digest}")).await.status, 200);
+        assert_eq!(api.request_as(SHOP, &format!("all/docker.io/team/app/manifests/{digest}")).await.status, 403);
+        assert_eq!(api.request_as(SHOP, &format!("all/team/app/manifests/{digest}")).await.status, 200);
     }
 }

@@ -14,7 +14,7 @@ use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::Config;
 use serde_json::{Value, json};
 
-use crate::support::api::{ManagementWorld, of_group};
+use crate::support::api::{ApiFixture, of_group};
 use crate::support::gateway::{Answer, GatewayFixture, eventually};
 
 pub(super) const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -28,24 +28,24 @@ pub(super) const HUB: usize = 0;
 pub(super) const HARDENED: usize = 1;
 
 /// One upstream, at which the full name of `app` is `corp.example/app`.
-pub(super) async fn with_one_upstream() -> ManagementWorld {
-    let world =
+pub(super) async fn with_one_upstream() -> ApiFixture {
+    let gateway =
         GatewayFixture::with(vec![Config::default()], |settings| settings[0].stands_for = "corp.example".parse().ok());
-    ManagementWorld::over(world.await).await
+    ApiFixture::over(gateway.await).await
 }
 
 /// Docker Hub has `library/python:3.9`, which is image 1. The hardened upstream has `python:3.13`, which is image 2.
-pub(super) async fn with_python() -> ManagementWorld {
-    let world = GatewayFixture::with(vec![Config::default(); 2], |settings| {
+pub(super) async fn with_python() -> ApiFixture {
+    let gateway = GatewayFixture::with(vec![Config::default(); 2], |settings| {
         settings[HUB].stands_for = "docker.io".parse().ok();
         settings[HARDENED].stands_for = "dhi.io".parse().ok();
         settings[HARDENED].hardened = true;
     });
-    let office = ManagementWorld::over(world.await).await;
-    office.admin().patch("/api/v1/registries/1", json!({ "official_images": true })).await;
-    office.world.upstreams[HUB].push("library/python", "3.9", &image(1));
-    office.world.upstreams[HARDENED].push("python", "3.13", &image(2));
-    office
+    let api = ApiFixture::over(gateway.await).await;
+    api.admin().patch("/api/v1/registries/1", json!({ "official_images": true })).await;
+    api.gateway.upstreams[HUB].push("library/python", "3.9", &image(1));
+    api.gateway.upstreams[HARDENED].push("python", "3.13", &image(2));
+    api
 }
 
 /// An image for two platforms. Clients pull the first.
@@ -57,7 +57,7 @@ pub(super) fn rule(text: &str) -> Rule {
     Rule::from(&text.parse().unwrap())
 }
 
-impl ManagementWorld {
+impl ApiFixture {
     pub(super) async fn add_rule(&self, text: &str) {
         let added = self.maintainer().patch(RULES, json!({ "add": [rule(text)] })).await;
         assert_eq!(added.status, 200, "{}", added.body);
@@ -90,13 +90,13 @@ impl ManagementWorld {
         id
     }
 
-    pub(super) async fn request_at(&self, gateway: &str, token: &str, path: &str) -> Answer {
+    pub(super) async fn request_at(&self, base: &str, token: &str, path: &str) -> Answer {
         let authorization = format!("Bearer {token}");
-        self.world.request_url(Method::GET, &format!("{gateway}/v2/{path}"), &[("authorization", &authorization)]).await
+        self.gateway.request_url(Method::GET, &format!("{base}/v2/{path}"), &[("authorization", &authorization)]).await
     }
 
     pub(super) async fn request_as(&self, token: &str, path: &str) -> Answer {
-        self.request_at(&self.world.base(), token, path).await
+        self.request_at(&self.gateway.base(), token, path).await
     }
 
     /// Pulls `repository:tag` as a client does: the index, the first platform and its blobs. Returns the answer for the tag.
@@ -123,10 +123,10 @@ impl ManagementWorld {
 
     /// After a jump of the clock, the gateway accepts no token until it has heard from the metadata.
     pub(super) async fn wait(&self, time: Duration) {
-        self.world.clock.advance(time);
-        let description = Some(self.world.clock.now().0.to_string().parse().ok());
+        self.gateway.clock.advance(time);
+        let description = Some(self.gateway.clock.now().0.to_string().parse().ok());
         let update = UpdateRegistry { description, ..UpdateRegistry::of(RegistryId(2)) };
-        self.world.meta.propose(Command::UpdateRegistry(update)).await.unwrap();
+        self.gateway.meta.propose(Command::UpdateRegistry(update)).await.unwrap();
         eventually("tokens are accepted", async || self.request_as(SHOP, "").await.status == 200).await;
     }
 
@@ -144,7 +144,7 @@ impl ManagementWorld {
         let (repository, tag) = name.split_once(':').unwrap();
         let (repository, tag) = (repository.parse().unwrap(), tag.parse().unwrap());
         let entry = async || {
-            self.world.meta.query(&TagEntryQuery::new(upstream, &repository, &tag), Consistency::Local).await.unwrap()
+            self.gateway.meta.query(&TagEntryQuery::new(upstream, &repository, &tag), Consistency::Local).await.unwrap()
         };
         eventually("the tag is recorded", async || {
             entry().await.is_some_and(|entry| entry.digest.to_string() == digest)
@@ -159,7 +159,7 @@ impl ManagementWorld {
             let (repository, region) = ("app".parse().unwrap(), RegionId::default_region());
             let query =
                 ContentQuery { upstreams: vec![UpstreamId(1)], repository, digest: digest.parse().unwrap(), region };
-            if self.world.meta.query(&query, Consistency::Local).await.unwrap().location.is_none() {
+            if self.gateway.meta.query(&query, Consistency::Local).await.unwrap().location.is_none() {
                 return false;
             }
         }
@@ -168,7 +168,7 @@ impl ManagementWorld {
 
     /// A day later, `app:1` points to this image, and a client has pulled the tag. Returns the digest that it got.
     pub(super) async fn pull_after_a_night_with(&self, image: &Index) -> String {
-        self.world.upstream().push("app", "1", image);
+        self.gateway.upstream().push("app", "1", image);
         self.wait_days(1).await;
         let digest = self.pull_as(SHOP, "app:1").await.digest();
         self.until_recorded(image).await;
@@ -187,7 +187,7 @@ impl ManagementWorld {
         };
         for forget_protected in [true, false] {
             let eviction = EvictObjects { forget_protected, ..eviction.clone() };
-            roadstead_upkeep::store_space::evict(&*self.world.meta, Command::EvictObjects(eviction)).await.unwrap();
+            roadstead_upkeep::store_space::evict(&*self.gateway.meta, Command::EvictObjects(eviction)).await.unwrap();
         }
     }
 

@@ -1,37 +1,37 @@
 //! A gauge shows how close the fullest group is to each limit.
 
 use super::helpers::{image, with_one_upstream};
-use crate::support::api::ManagementWorld;
+use crate::support::api::ApiFixture;
 use crate::support::gateway::eventually;
 
 /// The value of the gauge for a limit, or `None` if it has no such series.
-async fn usage(office: &ManagementWorld, limit: &str) -> Option<u64> {
+async fn usage(api: &ApiFixture, limit: &str) -> Option<u64> {
     let series = format!("roadstead_limit_usage_percent{{limit=\"{limit}\"}} ");
-    let metrics = office.world.metrics().await;
+    let metrics = api.gateway.metrics().await;
     metrics.lines().find_map(|line| line.strip_prefix(series.as_str())?.parse().ok())
 }
 
 #[tokio::test]
 async fn the_gauge_has_the_usage_of_the_fullest_group() {
-    let mut office = with_one_upstream().await;
-    office.pull_after_a_night_with(&image(1)).await;
-    office.add_registry(&[1]).await;
+    let mut api = with_one_upstream().await;
+    api.pull_after_a_night_with(&image(1)).await;
+    api.add_registry(&[1]).await;
     for number in 0..4 {
-        office.add_rule(&format!("deny corp.example/old{number}")).await;
+        api.add_rule(&format!("deny corp.example/old{number}")).await;
     }
 
     // The first group has two registries, and the other has one.
-    office.world.limits.registries_per_group = 2;
-    office.world.limits.entries_per_group = 50;
-    office.world.limits.configuration_per_group = 100;
-    office.world.restart().await;
-    eventually("the limits are measured", async || usage(&office, "registries").await == Some(100)).await;
-    eventually("the rules are counted", async || usage(&office, "rules").await == Some(3)).await;
+    api.gateway.limits.registries_per_group = 2;
+    api.gateway.limits.entries_per_group = 50;
+    api.gateway.limits.configuration_per_group = 100;
+    api.gateway.restart().await;
+    eventually("the limits are measured", async || usage(&api, "registries").await == Some(100)).await;
+    eventually("the rules are counted", async || usage(&api, "rules").await == Some(3)).await;
 
-    assert_eq!(usage(&office, "webhooks").await, Some(0));
-    assert!(usage(&office, "group_configuration").await > Some(100));
+    assert_eq!(usage(&api, "webhooks").await, Some(0));
+    assert!(usage(&api, "group_configuration").await > Some(100));
     for limit in ["cache_entries", "digests"] {
-        let percent = usage(&office, limit).await.unwrap();
+        let percent = usage(&api, limit).await.unwrap();
         assert!((1..80).contains(&percent), "{limit}: {percent}");
     }
 }

@@ -11,14 +11,14 @@ use serde_json::{Value, json};
 
 use super::checks::{fail_a_new_image, with_a_passed_image};
 use super::helpers::{DATA, SHOP, image, with_one_upstream};
-use crate::support::api::ManagementWorld;
+use crate::support::api::ApiFixture;
 use crate::support::gateway::{eventually, pause_time};
 use crate::support::webhook_receiver::{Fault, Receiver};
 
 const WEBHOOKS: &str = "/api/v1/groups/1/webhooks";
 const MINUTE: Duration = Duration::from_mins(1);
 
-impl ManagementWorld {
+impl ApiFixture {
     async fn add_webhook(&self, mut fields: Value) -> Receiver {
         let receiver = Receiver::start().await;
         fields["address"] = json!(receiver.address);
@@ -46,18 +46,18 @@ impl ManagementWorld {
 #[tokio::test]
 async fn notices_are_signed_come_from_one_gateway_and_reach_only_the_teams_concerned() {
     pause_time();
-    let office = with_one_upstream().await;
+    let api = with_one_upstream().await;
     for seed in [1, 2] {
-        office.pull_after_a_night_with(&image(seed)).await;
+        api.pull_after_a_night_with(&image(seed)).await;
     }
-    let _second = office.world.second_gateway().await;
-    let shop = office.add_webhook(json!({ "name": "a", "teams": ["token:rst_reader"] })).await;
-    let data = office.add_webhook(json!({ "name": "b", "teams": ["token:rst_maintainer"] })).await;
-    office.add_rule("deny corp.example/app from 1970-01-08").await;
-    office.add_rule("deny corp.example/unused from 1970-01-08").await;
-    office.recall(image(2).digest()).await;
+    let _second = api.gateway.second_gateway().await;
+    let shop = api.add_webhook(json!({ "name": "a", "teams": ["token:rst_reader"] })).await;
+    let data = api.add_webhook(json!({ "name": "b", "teams": ["token:rst_maintainer"] })).await;
+    api.add_rule("deny corp.example/app from 1970-01-08").await;
+    api.add_rule("deny corp.example/unused from 1970-01-08").await;
+    api.recall(image(2).digest()).await;
 
-    let notices = office.next_notices(&shop, 2).await;
+    let notices = api.next_notices(&shop, 2).await;
     let recalled = &notices[0];
     assert_eq!([&recalled["image"], &recalled["digest"]], ["corp.example/app", image(2).digest()]);
     assert_eq!(recalled["teams"], json!(["token:rst_reader"]));
@@ -73,27 +73,27 @@ async fn notices_are_signed_come_from_one_gateway_and_reach_only_the_teams_conce
 #[tokio::test]
 async fn a_receiver_that_hangs_redirects_or_is_down_for_an_hour_gets_its_notice_once_it_is_back() {
     pause_time();
-    let mut office = with_one_upstream().await;
+    let mut api = with_one_upstream().await;
     for seed in [1, 2] {
-        office.pull_after_a_night_with(&image(seed)).await;
+        api.pull_after_a_night_with(&image(seed)).await;
     }
-    let (receiver, elsewhere) = (office.add_webhook(json!({ "name": "chat" })).await, Receiver::start().await);
+    let (receiver, elsewhere) = (api.add_webhook(json!({ "name": "chat" })).await, Receiver::start().await);
 
-    office.recall(image(2).digest()).await;
-    office.until_first_webhook("pending", |pending| pending == 1).await;
+    api.recall(image(2).digest()).await;
+    api.until_first_webhook("pending", |pending| pending == 1).await;
     let redirect = Fault::RedirectTo(elsewhere.address.clone());
     for (fault, said) in [(Fault::Hang, "did not respond"), (redirect, "a redirect"), (Fault::Unavailable, "503")] {
         receiver.inbox().fault = Some(fault);
         let before = receiver.inbox().attempts.len();
-        office.wait(20 * MINUTE).await;
+        api.wait(20 * MINUTE).await;
         eventually("it is tried", async || receiver.inbox().attempts.len() > before).await;
-        office.pull_as(SHOP, "app:1").await;
-        office.until_first_webhook("error", |error| error.to_string().contains(said)).await;
+        api.pull_as(SHOP, "app:1").await;
+        api.until_first_webhook("error", |error| error.to_string().contains(said)).await;
     }
 
-    office.world.restart().await;
+    api.gateway.restart().await;
     receiver.inbox().fault = None;
-    assert_eq!(office.next_notices(&receiver, 1).await[0]["kind"], "recalled");
+    assert_eq!(api.next_notices(&receiver, 1).await[0]["kind"], "recalled");
     let inbox = receiver.inbox();
     assert!(inbox.attempts.iter().all(|headers| headers["webhook-id"] == inbox.attempts[0]["webhook-id"]));
     assert_eq!((inbox.accepted.len(), elsewhere.inbox().attempts.len()), (1, 0));
@@ -102,60 +102,60 @@ async fn a_receiver_that_hangs_redirects_or_is_down_for_an_hour_gets_its_notice_
 #[tokio::test]
 async fn a_failed_check_and_a_new_finding_are_each_told_once() {
     pause_time();
-    let office = with_one_upstream().await;
-    let worker = with_a_passed_image(&office).await;
-    let receiver = office.add_webhook(json!({ "name": "chat" })).await;
-    fail_a_new_image(&office, &worker).await;
-    office.wait(MINUTE).await;
+    let api = with_one_upstream().await;
+    let worker = with_a_passed_image(&api).await;
+    let receiver = api.add_webhook(json!({ "name": "chat" })).await;
+    fail_a_new_image(&api, &worker).await;
+    api.wait(MINUTE).await;
     worker.finish(&image(2), false, &[]).await;
-    let failed = office.next_notices(&receiver, 1).await.remove(0);
+    let failed = api.next_notices(&receiver, 1).await.remove(0);
     assert_eq!(
         [&failed["kind"], &failed["digest"], &failed["new_digest"]],
         ["failed", image(1).digest(), image(2).digest()]
     );
 
-    office.recall(image(2).digest()).await;
-    office.wait_days(1).await;
+    api.recall(image(2).digest()).await;
+    api.wait_days(1).await;
     worker.finish(&image(1), false, &["CVE-2027-1234"]).await;
-    assert!(office.next_notices(&receiver, 1).await[0]["text"].to_string().contains("CVE-2027-1234"));
+    assert!(api.next_notices(&receiver, 1).await[0]["text"].to_string().contains("CVE-2027-1234"));
     assert_eq!(receiver.notices().len(), 2);
 }
 
 #[tokio::test]
 async fn a_tag_in_use_is_followed_without_a_pull_when_it_moves_and_when_it_vanishes() {
     pause_time();
-    let office = with_one_upstream().await;
-    office.add_rule("cooldown corp.example/app 3d").await;
-    office.pull_after_a_night_with(&image(1)).await;
-    let pullers = async || office.maintainer().get("/api/v1/pullers").await.body["pullers"].clone();
+    let api = with_one_upstream().await;
+    api.add_rule("cooldown corp.example/app 3d").await;
+    api.pull_after_a_night_with(&image(1)).await;
+    let pullers = async || api.maintainer().get("/api/v1/pullers").await.body["pullers"].clone();
     eventually("the pull is counted", async || pullers().await != json!([])).await;
-    let receiver = office.add_webhook(json!({ "name": "chat", "reports_moves": true })).await;
+    let receiver = api.add_webhook(json!({ "name": "chat", "reports_moves": true })).await;
     let follow = async |days: u32| {
         let saved =
-            office.maintainer().put("/api/v1/registries/1/warm_up", json!({ "images": [], "pulled_days": days })).await;
+            api.maintainer().put("/api/v1/registries/1/warm_up", json!({ "images": [], "pulled_days": days })).await;
         assert_eq!(saved.status, 200, "{saved:?}");
     };
-    office.world.upstream().push("app", "1", &image(2));
+    api.gateway.upstream().push("app", "1", &image(2));
     follow(7).await;
-    let notices = office.next_notices(&receiver, 2).await;
+    let notices = api.next_notices(&receiver, 2).await;
     assert_eq!([&notices[0]["kind"], &notices[1]["kind"]], ["held", "moved"]);
 
-    office.world.upstream().set_faults([UpstreamFault::status(404, "MANIFEST_UNKNOWN")]);
+    api.gateway.upstream().set_faults([UpstreamFault::status(404, "MANIFEST_UNKNOWN")]);
     follow(8).await;
-    assert_eq!(office.next_notices(&receiver, 1).await[0]["kind"], "vanished");
+    assert_eq!(api.next_notices(&receiver, 1).await[0]["kind"], "vanished");
 }
 
 #[tokio::test]
 async fn an_address_is_a_secret_and_may_not_be_in_a_private_network() {
-    let office = with_one_upstream().await;
-    let receiver = office.add_webhook(json!({ "name": "chat" })).await;
-    assert_eq!(office.maintainer().post(&format!("{WEBHOOKS}/test"), json!({ "name": "chat" })).await.status, 204);
+    let api = with_one_upstream().await;
+    let receiver = api.add_webhook(json!({ "name": "chat" })).await;
+    assert_eq!(api.maintainer().post(&format!("{WEBHOOKS}/test"), json!({ "name": "chat" })).await.status, 204);
     assert!(receiver.inbox().accepted[0]["text"].to_string().contains("This is a test"));
-    let audited = office.audited("kind=change", "action").await;
-    let shown = [office.maintainer().get(WEBHOOKS).await.body, json!(audited)].map(|value| value.to_string());
+    let audited = api.audited("kind=change", "action").await;
+    let shown = [api.maintainer().get(WEBHOOKS).await.body, json!(audited)].map(|value| value.to_string());
     assert!(shown.iter().all(|text| text.contains("chat") && !text.contains("hunter2")), "{shown:?}");
     for address in ["http://169.254.169.254/latest", "http://10.0.0.1/", "file:///etc/passwd"] {
-        let refused = office.maintainer().put(WEBHOOKS, json!({ "name": "inner", "address": address })).await;
+        let refused = api.maintainer().put(WEBHOOKS, json!({ "name": "inner", "address": address })).await;
         assert!(refused.status == 400 && refused.body["message"]["address"].is_array(), "{refused:?}");
     }
 }
@@ -163,8 +163,8 @@ async fn an_address_is_a_secret_and_may_not_be_in_a_private_network() {
 #[tokio::test]
 async fn an_update_keeps_the_address_and_the_signing_secret_unless_it_replaces_them() {
     /// Has a test message sent, and checks that this receiver gets it, signed with this key.
-    async fn assert_signed(office: &ManagementWorld, receiver: &Receiver, key: &[u8]) {
-        let sent = office.maintainer().post(&format!("{WEBHOOKS}/test"), json!({ "name": "chat" })).await;
+    async fn assert_signed(api: &ApiFixture, receiver: &Receiver, key: &[u8]) {
+        let sent = api.maintainer().post(&format!("{WEBHOOKS}/test"), json!({ "name": "chat" })).await;
         assert_eq!(sent.status, 204);
 
         let mut inbox = receiver.inbox();
@@ -177,101 +177,101 @@ async fn an_update_keeps_the_address_and_the_signing_secret_unless_it_replaces_t
     }
 
     let secret = |key: &[u8]| format!("whsec_{}", STANDARD.encode(key));
-    let office = with_one_upstream().await;
+    let api = with_one_upstream().await;
     let update = async |mut fields: Value| {
         fields["name"] = json!("chat");
-        office.maintainer().patch(WEBHOOKS, fields).await.status
+        api.maintainer().patch(WEBHOOKS, fields).await.status
     };
-    let first = office.add_webhook(json!({ "name": "chat", "secret": secret(&[1; 32]) })).await;
+    let first = api.add_webhook(json!({ "name": "chat", "secret": secret(&[1; 32]) })).await;
 
     assert_eq!(update(json!({ "teams": ["shop"] })).await, 204);
-    assert_signed(&office, &first, &[1; 32]).await;
+    assert_signed(&api, &first, &[1; 32]).await;
 
     let second = Receiver::start().await;
     assert_eq!(update(json!({ "address": second.address })).await, 204);
-    assert_signed(&office, &second, &[1; 32]).await;
+    assert_signed(&api, &second, &[1; 32]).await;
 
     assert_eq!(update(json!({ "secret": secret(&[2; 32]) })).await, 204);
     assert_eq!(update(json!({ "secret": secret(&[3; 8]) })).await, 400);
     assert_eq!(update(json!({ "address": "http://10.0.0.1/" })).await, 400);
-    assert_signed(&office, &second, &[2; 32]).await;
-    assert_eq!(office.maintainer().get(WEBHOOKS).await.body[0]["teams"], json!(["shop"]));
+    assert_signed(&api, &second, &[2; 32]).await;
+    assert_eq!(api.maintainer().get(WEBHOOKS).await.body[0]["teams"], json!(["shop"]));
 }
 
 /// Several tags of `app` are in use, and a webhook has been added.
-async fn with_tags_in_use(tags: u64) -> (ManagementWorld, Receiver) {
-    let office = with_one_upstream().await;
+async fn with_tags_in_use(tags: u64) -> (ApiFixture, Receiver) {
+    let api = with_one_upstream().await;
     for seed in 1..=tags {
-        office.world.upstream().push("app", &seed.to_string(), &image(seed));
-        office.pull_as(SHOP, &format!("app:{seed}")).await;
+        api.gateway.upstream().push("app", &seed.to_string(), &image(seed));
+        api.pull_as(SHOP, &format!("app:{seed}")).await;
     }
 
-    let pullers = async || office.maintainer().get("/api/v1/pullers").await.body["pullers"].as_array().unwrap().len();
+    let pullers = async || api.maintainer().get("/api/v1/pullers").await.body["pullers"].as_array().unwrap().len();
     eventually("the pulls are counted", async || pullers().await as u64 == tags).await;
-    let receiver = office.add_webhook(json!({ "name": "chat", "teams": ["token:rst_reader"] })).await;
-    (office, receiver)
+    let receiver = api.add_webhook(json!({ "name": "chat", "teams": ["token:rst_reader"] })).await;
+    (api, receiver)
 }
 
 #[tokio::test]
 async fn a_warn_rule_notifies_its_teams_in_messages_that_are_short_enough() {
     pause_time();
-    let (office, receiver) = with_tags_in_use(5).await;
+    let (api, receiver) = with_tags_in_use(5).await;
     receiver.inbox().fault = Some(Fault::Refuse { status: StatusCode::BAD_REQUEST, lines_max: 2, word: "nothing" });
-    office.add_rule("warn corp.example/app").await;
+    api.add_rule("warn corp.example/app").await;
 
-    let notices = office.next_notices(&receiver, 5).await;
+    let notices = api.next_notices(&receiver, 5).await;
     assert!(notices.iter().all(|notice| notice["kind"] == "warning"), "{notices:?}");
 }
 
 #[tokio::test]
 async fn a_message_that_is_never_accepted_does_not_block_later_ones() {
     pause_time();
-    let (office, receiver) = with_tags_in_use(2).await;
+    let (api, receiver) = with_tags_in_use(2).await;
     let status = StatusCode::INTERNAL_SERVER_ERROR;
     receiver.inbox().fault = Some(Fault::Refuse { status, lines_max: usize::MAX, word: "discouraged" });
-    office.add_rule("warn corp.example/app:1").await;
-    office.until_first_webhook("pending", |pending| pending == 1).await;
-    office.wait(MINUTE).await;
-    office.until_first_webhook("error", |error| error.to_string().contains("500")).await;
+    api.add_rule("warn corp.example/app:1").await;
+    api.until_first_webhook("pending", |pending| pending == 1).await;
+    api.wait(MINUTE).await;
+    api.until_first_webhook("error", |error| error.to_string().contains("500")).await;
 
-    office.recall(image(2).digest()).await;
-    office.until_first_webhook("pending", |pending| pending == 2).await;
-    office.wait(MINUTE).await;
+    api.recall(image(2).digest()).await;
+    api.until_first_webhook("pending", |pending| pending == 2).await;
+    api.wait(MINUTE).await;
     eventually("the recall arrives", async || receiver.notices().len() == 1).await;
     assert_eq!(receiver.notices()[0]["kind"], "recalled");
-    eventually("the wait is measured", async || office.world.counted("roadstead_notice_wait_seconds", " 120").await)
+    eventually("the wait is measured", async || api.gateway.counted("roadstead_notice_wait_seconds", " 120").await)
         .await;
 }
 
 #[tokio::test]
 async fn a_rescan_that_fails_without_findings_alarms_no_team() {
     pause_time();
-    let office = with_one_upstream().await;
-    let worker = with_a_passed_image(&office).await;
-    let receiver = office.add_webhook(json!({ "name": "chat" })).await;
+    let api = with_one_upstream().await;
+    let worker = with_a_passed_image(&api).await;
+    let receiver = api.add_webhook(json!({ "name": "chat" })).await;
     for _ in 0..3 {
-        office.wait_days(1).await;
+        api.wait_days(1).await;
         let task = worker.take(&image(1)).await;
         let report = json!({ "name": task["name"], "digest": task["digest"], "has_passed": false });
         assert_eq!(worker.api().post("/api/v1/checks/report", report).await.status, 204);
     }
 
     // The review that finds this rule has also seen the failures.
-    office.add_rule("warn corp.example/app").await;
-    assert_eq!(office.next_notices(&receiver, 1).await[0]["kind"], "warning");
+    api.add_rule("warn corp.example/app").await;
+    assert_eq!(api.next_notices(&receiver, 1).await[0]["kind"], "warning");
 }
 
 #[tokio::test]
 async fn the_recall_of_a_platform_is_announced_although_its_index_was_evicted() {
     pause_time();
-    let (office, receiver) = with_tags_in_use(1).await;
+    let (api, receiver) = with_tags_in_use(1).await;
     let platform = image(1).images()[0].digest().to_owned();
-    office.request_as(DATA, &format!("app/manifests/{platform}")).await;
-    office.by_digest(&platform).await;
-    let pullers = async || office.maintainer().get("/api/v1/pullers").await.body.to_string();
+    api.request_as(DATA, &format!("app/manifests/{platform}")).await;
+    api.by_digest(&platform).await;
+    let pullers = async || api.maintainer().get("/api/v1/pullers").await.body.to_string();
     eventually("the pulls are counted", async || pullers().await.contains(DATA)).await;
 
-    office.evict_all().await;
-    office.recall(&platform).await;
-    assert_eq!(office.next_notices(&receiver, 1).await[0]["kind"], "recalled");
+    api.evict_all().await;
+    api.recall(&platform).await;
+    assert_eq!(api.next_notices(&receiver, 1).await[0]["kind"], "recalled");
 }

@@ -7,12 +7,12 @@ use roadstead_proto::metadata::command::Command;
 use serde_json::{Value, json};
 
 use super::helpers::{DATA, DAY, SHOP, image, with_one_upstream};
-use crate::support::api::ManagementWorld;
+use crate::support::api::ApiFixture;
 use crate::support::gateway::eventually;
 
 const TEAMS: &str = "/api/v1/groups/1/teams";
 
-impl ManagementWorld {
+impl ApiFixture {
     /// Each client as `team principal tags pulls`.
     async fn who(&self, query: &str) -> Vec<String> {
         let answer = self.maintainer().get(&format!("/api/v1/pullers?{query}")).await.body;
@@ -25,90 +25,93 @@ impl ManagementWorld {
 
     async fn check_as(&self, token: &str, reference: &str) {
         let (url, authorization) =
-            (format!("{}/v2/app/manifests/{reference}", self.world.base()), format!("Bearer {token}"));
-        assert_eq!(self.world.request_url(Method::HEAD, &url, &[("authorization", &authorization)]).await.status, 200);
+            (format!("{}/v2/app/manifests/{reference}", self.gateway.base()), format!("Bearer {token}"));
+        assert_eq!(
+            self.gateway.request_url(Method::HEAD, &url, &[("authorization", &authorization)]).await.status,
+            200
+        );
     }
 }
 
 /// One client has pulled `app:1` twice. Another has only checked its copy of that digest.
-async fn with_two_clients() -> ManagementWorld {
-    let office = with_one_upstream().await;
-    office.pull_after_a_night_with(&image(1)).await;
-    office.pull_as(SHOP, "app:1").await;
-    office.check_as(DATA, image(1).digest()).await;
-    eventually("both are counted", async || office.who("").await.len() == 2).await;
-    office
+async fn with_two_clients() -> ApiFixture {
+    let api = with_one_upstream().await;
+    api.pull_after_a_night_with(&image(1)).await;
+    api.pull_as(SHOP, "app:1").await;
+    api.check_as(DATA, image(1).digest()).await;
+    eventually("both are counted", async || api.who("").await.len() == 2).await;
+    api
 }
 
 #[tokio::test]
 async fn a_digest_or_an_image_leads_to_its_clients_also_those_that_only_checked() {
-    let office = with_two_clients().await;
+    let api = with_two_clients().await;
     let [checked, pulled] =
         ["token:rst_maintainer token:rst_maintainer [] 1", "token:rst_reader token:rst_reader [1] 2"];
     for image in [image(1).digest(), "app", "corp.example/app", &format!("other@{}", image(1).digest())] {
-        assert_eq!(office.who(&format!("image={image}")).await, [checked, pulled], "{image}");
+        assert_eq!(api.who(&format!("image={image}")).await, [checked, pulled], "{image}");
     }
-    assert_eq!(office.who("image=app:1").await, [pulled]);
-    assert_eq!(office.who(&format!("image={}", image(1).images()[0].digest())).await, [checked, pulled]);
+    assert_eq!(api.who("image=app:1").await, [pulled]);
+    assert_eq!(api.who(&format!("image={}", image(1).images()[0].digest())).await, [checked, pulled]);
     for query in ["image=app:2", "image=quay.io/app", "to=1970-01-01", &format!("image={}", image(2).digest())] {
-        assert_eq!(office.who(query).await, [""; 0], "{query}");
+        assert_eq!(api.who(query).await, [""; 0], "{query}");
     }
-    let records = office.audited(&format!("image={}", image(1).digest()), "digest").await;
+    let records = api.audited(&format!("image={}", image(1).digest()), "digest").await;
     assert_eq!(records.len(), 3, "two answers for the tag, and the check");
 }
 
 #[tokio::test]
 async fn the_answer_is_for_maintainers_of_the_group() {
-    let office = with_two_clients().await;
-    office.reader().get("/api/v1/pullers").await.forbidden();
-    office.other_maintainer().get("/api/v1/pullers?group_id=1").await.not_found();
-    assert_eq!(office.other_maintainer().get("/api/v1/pullers").await.body["pullers"], json!([]));
-    let malformed = office.maintainer().get("/api/v1/pullers?image=sha256:12").await;
+    let api = with_two_clients().await;
+    api.reader().get("/api/v1/pullers").await.forbidden();
+    api.other_maintainer().get("/api/v1/pullers?group_id=1").await.not_found();
+    assert_eq!(api.other_maintainer().get("/api/v1/pullers").await.body["pullers"], json!([]));
+    let malformed = api.maintainer().get("/api/v1/pullers?image=sha256:12").await;
     malformed.refused("image", "is not a valid digest. Enter the full digest, or at least its first 12 digits");
 }
 
 #[tokio::test]
 async fn a_short_digest_is_expanded_only_within_the_group_that_knows_it() {
-    let office = with_two_clients().await;
+    let api = with_two_clients().await;
     let digest = image(1).digest().to_owned();
     for length in [12, 13] {
         let target = format!("/api/v1/pullers?image={}", &digest["sha256:".len()..][..length]);
-        let answer = office.maintainer().get(&target).await.body;
+        let answer = api.maintainer().get(&target).await.body;
         assert_eq!(answer["digest"], digest);
         assert_eq!(answer["pullers"].as_array().unwrap().len(), 2, "{answer}");
 
         let unknown =
             "matches no digest that is cached, recalled or was pulled in the last 90 days. Enter the full digest";
-        office.other_maintainer().get(&target).await.refused("image", unknown);
+        api.other_maintainer().get(&target).await.refused("image", unknown);
     }
 }
 
 #[tokio::test]
 async fn a_new_team_has_a_past_and_a_rule_can_name_it() {
-    let office = with_two_clients().await;
-    office.maintainer().patch(TEAMS, json!({ "teams": { "shop": ["token:*reader"], "gone": ["a"] } })).await;
-    let teams = office.maintainer().patch(TEAMS, json!({ "teams": { "gone": [] } })).await;
+    let api = with_two_clients().await;
+    api.maintainer().patch(TEAMS, json!({ "teams": { "shop": ["token:*reader"], "gone": ["a"] } })).await;
+    let teams = api.maintainer().patch(TEAMS, json!({ "teams": { "gone": [] } })).await;
     assert_eq!(teams.body, json!({ "teams": { "shop": ["token:*reader"] } }));
-    assert_eq!(office.who("team=shop").await, ["shop token:rst_reader [1] 2"]);
-    assert_eq!(office.audited("kind=pull&principal=team:shop", "image").await[0]["principal"]["name"], "rst_reader");
+    assert_eq!(api.who("team=shop").await, ["shop token:rst_reader [1] 2"]);
+    assert_eq!(api.audited("kind=pull&principal=team:shop", "image").await[0]["principal"]["name"], "rst_reader");
 
-    office.add_rule("deny corp.example/app for shop").await;
-    assert_eq!(office.request_as(SHOP, "app/manifests/1").await.status, 403);
-    assert_eq!(office.request_as(DATA, "app/manifests/1").await.status, 200);
-    let refused = office.maintainer().patch(TEAMS, json!({ "teams": { "a*": ["b"] } })).await;
+    api.add_rule("deny corp.example/app for shop").await;
+    assert_eq!(api.request_as(SHOP, "app/manifests/1").await.status, 403);
+    assert_eq!(api.request_as(DATA, "app/manifests/1").await.status, 200);
+    let refused = api.maintainer().patch(TEAMS, json!({ "teams": { "a*": ["b"] } })).await;
     refused.refused("teams", "must not have names that contain `*`, `:` or `,`");
 }
 
 #[tokio::test]
 async fn a_pull_is_forgotten_after_90_days_and_an_older_period_is_called_incomplete() {
-    let office = with_two_clients().await;
-    office.world.clock.advance(89 * DAY);
-    office.wait_days(1).await;
-    office.check_as(DATA, image(1).digest()).await;
-    eventually("the check is counted", async || office.who("").await[0].ends_with('2')).await;
-    office.wait_days(2).await;
-    office.world.meta.propose(Command::Sweep(office.world.clock.now())).await.unwrap();
-    assert_eq!(office.who("").await, ["token:rst_maintainer token:rst_maintainer [] 2"]);
-    let answer = office.maintainer().get("/api/v1/pullers?from=1970-01-02").await.body;
+    let api = with_two_clients().await;
+    api.gateway.clock.advance(89 * DAY);
+    api.wait_days(1).await;
+    api.check_as(DATA, image(1).digest()).await;
+    eventually("the check is counted", async || api.who("").await[0].ends_with('2')).await;
+    api.wait_days(2).await;
+    api.gateway.meta.propose(Command::Sweep(api.gateway.clock.now())).await.unwrap();
+    assert_eq!(api.who("").await, ["token:rst_maintainer token:rst_maintainer [] 2"]);
+    let answer = api.maintainer().get("/api/v1/pullers?from=1970-01-02").await.body;
     assert_eq!(answer["missing"], json!(["Pull records are kept for only 90 days."]));
 }

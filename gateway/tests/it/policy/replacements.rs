@@ -15,49 +15,49 @@ const REPLACE: &str = "replace docker.io/library/python:3.9 with dhi.io/python:3
 async fn a_team_gets_the_replacement_under_every_form_of_the_name_and_others_keep_the_original() {
     for name in ["library/python:3.9", "library/python:3.9?ns=docker.io", "all/docker.io/python:3.9", "all/python:3.9"]
     {
-        let office = with_python().await;
-        office.add_rule(&format!("{REPLACE} for token:rst_reader")).await;
+        let api = with_python().await;
+        api.add_rule(&format!("{REPLACE} for token:rst_reader")).await;
         for _cold_and_warm in 0..2 {
-            assert_eq!(office.pull_as(SHOP, name).await.digest(), image(2).digest(), "{name}");
-            assert_eq!(office.pull_as(DATA, name).await.digest(), image(1).digest(), "{name}");
+            assert_eq!(api.pull_as(SHOP, name).await.digest(), image(2).digest(), "{name}");
+            assert_eq!(api.pull_as(DATA, name).await.digest(), image(1).digest(), "{name}");
         }
     }
 }
 
 #[tokio::test]
 async fn the_original_is_still_served_by_its_digest_until_a_rule_denies_it() {
-    let office = with_python().await;
-    office.add_rule(REPLACE).await;
+    let api = with_python().await;
+    api.add_rule(REPLACE).await;
     let original = format!("library/python/manifests/{}", image(1).digest());
-    assert_eq!(office.request_as(SHOP, &original).await.digest(), image(1).digest());
+    assert_eq!(api.request_as(SHOP, &original).await.digest(), image(1).digest());
 
-    office.add_rule("deny docker.io/library/python").await;
-    assert_eq!(office.request_as(SHOP, &original).await.status, 403);
-    assert_eq!(office.request_as(SHOP, "library/python/tags/list").await.status, 403);
-    assert_eq!(office.pull_as(SHOP, "library/python:3.9").await.digest(), image(2).digest());
+    api.add_rule("deny docker.io/library/python").await;
+    assert_eq!(api.request_as(SHOP, &original).await.status, 403);
+    assert_eq!(api.request_as(SHOP, "library/python/tags/list").await.status, 403);
+    assert_eq!(api.pull_as(SHOP, "library/python:3.9").await.digest(), image(2).digest());
 }
 
 #[tokio::test]
 async fn a_name_that_its_upstream_filters_out_is_not_replaced() {
-    let office = with_python().await;
-    office.add_rule(REPLACE).await;
-    office.admin().patch("/api/v1/upstreams/1", json!({ "filters": [rule("deny python")] })).await;
-    let refused = office.request_as(SHOP, "library/python/manifests/3.9").await;
+    let api = with_python().await;
+    api.add_rule(REPLACE).await;
+    api.admin().patch("/api/v1/upstreams/1", json!({ "filters": [rule("deny python")] })).await;
+    let refused = api.request_as(SHOP, "library/python/manifests/3.9").await;
     assert!(refused.status == 403 && refused.message().contains("filter 1 of upstream `first`"), "{refused:?}");
 }
 
 #[tokio::test]
 async fn layers_and_signatures_follow_through_another_gateway_while_the_original_upstream_is_down() {
-    let office = with_python().await;
-    let (index, other) = (image(2), office.world.second_gateway().await);
+    let api = with_python().await;
+    let (index, other) = (image(2), api.gateway.second_gateway().await);
     let signature = Image::artifact(7, "application/vnd.example.signature", index.manifest(), 10);
     let signature_tag = format!("{}.sig", index.digest().replace(':', "-"));
-    office.world.upstreams[HARDENED].push("python", &signature_tag, &signature);
-    office.world.upstreams[HUB].set_faults([Fault::status(503, "UNAVAILABLE")]);
-    office.add_rule(REPLACE).await;
-    let at_other = async |path: String| office.request_at(other.base(), SHOP, &format!("library/python/{path}")).await;
+    api.gateway.upstreams[HARDENED].push("python", &signature_tag, &signature);
+    api.gateway.upstreams[HUB].set_faults([Fault::status(503, "UNAVAILABLE")]);
+    api.add_rule(REPLACE).await;
+    let at_other = async |path: String| api.request_at(other.base(), SHOP, &format!("library/python/{path}")).await;
 
-    assert_eq!(office.request_as(SHOP, "library/python/manifests/3.9").await.digest(), index.digest());
+    assert_eq!(api.request_as(SHOP, "library/python/manifests/3.9").await.digest(), index.digest());
     let platform = &index.images()[1];
     eventually("the other gateway has the rule", async || {
         at_other(format!("manifests/{}", platform.digest())).await.status == 200
@@ -72,16 +72,16 @@ async fn layers_and_signatures_follow_through_another_gateway_while_the_original
 
 #[tokio::test]
 async fn a_wildcard_keeps_the_rest_of_the_name_and_the_tag() {
-    let office = with_python().await;
-    office.world.upstreams[HUB].push("bitnamilegacy/redis", "7", &image(3));
-    office.add_rule("replace docker.io/bitnami/** with docker.io/bitnamilegacy/**").await;
-    assert_eq!(office.pull_as(SHOP, "bitnami/redis:7?ns=docker.io").await.digest(), image(3).digest());
+    let api = with_python().await;
+    api.gateway.upstreams[HUB].push("bitnamilegacy/redis", "7", &image(3));
+    api.add_rule("replace docker.io/bitnami/** with docker.io/bitnamilegacy/**").await;
+    assert_eq!(api.pull_as(SHOP, "bitnami/redis:7?ns=docker.io").await.digest(), image(3).digest());
 }
 
 #[tokio::test]
 async fn the_rules_of_the_replacement_hold_and_a_missing_one_is_not_made_up_for() {
-    let office = with_python().await;
-    let refusal = async || office.request_as(SHOP, "library/python/manifests/3.9").await.message();
+    let api = with_python().await;
+    let refusal = async || api.request_as(SHOP, "library/python/manifests/3.9").await.message();
 
     for (rules, expected) in [
         (
@@ -102,50 +102,49 @@ async fn the_rules_of_the_replacement_hold_and_a_missing_one_is_not_made_up_for(
             "an image that none of the registry's upstreams serves",
         ),
     ] {
-        office.admin().patch(RULES, json!({ "rules": rules })).await;
+        api.admin().patch(RULES, json!({ "rules": rules })).await;
         assert!(refusal().await.contains(expected), "{}", refusal().await);
     }
 
-    office.admin().patch(RULES, json!({ "rules": [rule(REPLACE)] })).await;
-    office.admin().patch("/api/v1/upstreams/2", json!({ "filters": [rule("deny python")] })).await;
+    api.admin().patch(RULES, json!({ "rules": [rule(REPLACE)] })).await;
+    api.admin().patch("/api/v1/upstreams/2", json!({ "filters": [rule("deny python")] })).await;
     let expected = "dhi.io/python:3.13, which cannot be served: the image is blocked by filter 1 of upstream `second`";
     assert!(refusal().await.contains(expected), "{}", refusal().await);
 }
 
 #[tokio::test]
 async fn explain_why_and_the_audit_log_show_both_names() {
-    let office = with_python().await;
-    office.add_rule(REPLACE).await;
-    office.pull_as(SHOP, "library/python:3.9").await;
-    let explained = office.explained("library/python:3.9").await;
+    let api = with_python().await;
+    api.add_rule(REPLACE).await;
+    api.pull_as(SHOP, "library/python:3.9").await;
+    let explained = api.explained("library/python:3.9").await;
     let names = ["replaces", "name", "repository", "reference", "digest"].map(|field| explained[field].clone());
     assert_eq!(names, ["docker.io/library/python:3.9", "dhi.io/python", "python", "3.13", image(2).digest()]);
-    let record = &office.audited("kind=pull&image=library/python:3.9", "requested").await[0];
+    let record = &api.audited("kind=pull&image=library/python:3.9", "requested").await[0];
     assert_eq!(
         [&record["requested"], &record["image"], &record["reference"]],
         ["docker.io/library/python:3.9", "python", "3.13"]
     );
 
-    office.add_rule("replace docker.io/library/python:3.9 with dhi.io/python:4").await;
-    assert_eq!(office.request_as(SHOP, "library/python/manifests/3.9").await.status, 404);
+    api.add_rule("replace docker.io/library/python:3.9 with dhi.io/python:4").await;
+    assert_eq!(api.request_as(SHOP, "library/python/manifests/3.9").await.status, 404);
     let step = "Rule 1 replaces docker.io/library/python with dhi.io/python:4.";
-    let why = async || office.admin().get("/api/v1/why?text=library/python:3.9").await.body;
+    let why = async || api.admin().get("/api/v1/why?text=library/python:3.9").await.body;
     eventually("the story names both", async || why().await["stories"][0]["steps"][0]["text"] == step).await;
 }
 
 #[tokio::test]
 async fn the_report_shows_the_date_of_a_team_and_then_counts_its_pulls_as_hardened() {
-    let office = with_python().await;
-    office
-        .maintainer()
+    let api = with_python().await;
+    api.maintainer()
         .patch(RULES, json!({ "add": [rule(&format!("{REPLACE} from 1970-01-09 for token:rst_reader"))] }))
         .await;
 
     let report_after_pulls = async || {
-        office.pull_as(SHOP, "library/python:3.9").await;
-        office.pull_as(DATA, "library/python:3.9").await;
-        let report = async || office.reader().get("/api/v1/adoption?weeks=1").await.body;
-        let today = json!(Day::of(office.world.clock.now()).to_string());
+        api.pull_as(SHOP, "library/python:3.9").await;
+        api.pull_as(DATA, "library/python:3.9").await;
+        let report = async || api.reader().get("/api/v1/adoption?weeks=1").await.body;
+        let today = json!(Day::of(api.gateway.clock.now()).to_string());
         eventually("both are counted", async || {
             let report = report().await;
             report["weeks"][0]["to"] == today && report["total"]["pulls"] == 2 && report["unchecked_images"] == 0
@@ -159,7 +158,7 @@ async fn the_report_shows_the_date_of_a_team_and_then_counts_its_pulls_as_harden
     let announced = json!({ "effect": "replace", "from": "1970-01-09T00:00:00.000Z", "instead": "dhi.io/python:3.13" });
     assert_eq!([&image["principals"][0]["rule"], &image["principals"][1]["rule"]], [&Value::Null, &announced]);
 
-    office.wait_days(8).await;
+    api.wait_days(8).await;
     let teams = report_after_pulls().await["teams"].take();
     assert_eq!((&teams[1]["name"], &teams[1]["total"]["hardened_pulls"]), (&json!("token:rst_reader"), &json!(1)));
     assert_eq!(teams[0]["total"]["hardened_pulls"], 0);
@@ -167,52 +166,52 @@ async fn the_report_shows_the_date_of_a_team_and_then_counts_its_pulls_as_harden
 
 #[tokio::test]
 async fn a_denied_name_of_one_word_is_not_answered_with_the_official_image() {
-    let office = with_python().await;
-    office.world.upstreams[HUB].push("library/python", "3.13", &image(3));
-    office.add_rule("deny **").await;
-    office.add_rule("allow docker.io/library/**").await;
-    assert_eq!(office.request_as(SHOP, "all/python/manifests/3.13").await.status, 403);
+    let api = with_python().await;
+    api.gateway.upstreams[HUB].push("library/python", "3.13", &image(3));
+    api.add_rule("deny **").await;
+    api.add_rule("allow docker.io/library/**").await;
+    assert_eq!(api.request_as(SHOP, "all/python/manifests/3.13").await.status, 403);
 
-    office.add_rule("allow dhi.io/python").await;
-    assert_eq!(office.pull_as(SHOP, "all/python:3.13").await.digest(), image(2).digest());
-    assert_eq!(office.pull_as(SHOP, "all/python:3.9").await.digest(), image(1).digest());
+    api.add_rule("allow dhi.io/python").await;
+    assert_eq!(api.pull_as(SHOP, "all/python:3.13").await.digest(), image(2).digest());
+    assert_eq!(api.pull_as(SHOP, "all/python:3.9").await.digest(), image(1).digest());
 }
 
 #[tokio::test]
 async fn a_replacement_leaves_the_same_path_at_another_host_alone() {
-    let office = with_python().await;
-    office.world.upstreams[HUB].push("old/app", "1", &image(3));
-    office.world.upstreams[HUB].push("new/app", "1", &image(5));
-    office.world.upstreams[HARDENED].push("new/app", "1", &image(4));
-    office.add_rule("replace dhi.io/old/** with dhi.io/new/**").await;
+    let api = with_python().await;
+    api.gateway.upstreams[HUB].push("old/app", "1", &image(3));
+    api.gateway.upstreams[HUB].push("new/app", "1", &image(5));
+    api.gateway.upstreams[HARDENED].push("new/app", "1", &image(4));
+    api.add_rule("replace dhi.io/old/** with dhi.io/new/**").await;
     for (name, seed) in [("all/dhi.io/old/app:1", 4), ("old/app:1?ns=dhi.io", 4), ("old/app:1", 3)] {
-        assert_eq!(office.pull_as(SHOP, name).await.digest(), image(seed).digest(), "{name}");
+        assert_eq!(api.pull_as(SHOP, name).await.digest(), image(seed).digest(), "{name}");
     }
 }
 
 #[tokio::test]
 async fn the_eighth_replacement_of_a_name_is_refused() {
-    let office = with_python().await;
+    let api = with_python().await;
     let replace = |number: u32| format!("replace docker.io/library/python:{number} with dhi.io/python{number}");
     for number in 1..=7 {
-        office.add_rule(&replace(number)).await;
+        api.add_rule(&replace(number)).await;
     }
-    let refused = office.maintainer().patch(RULES, json!({ "add": [rule(&replace(8))] })).await;
+    let refused = api.maintainer().patch(RULES, json!({ "add": [rule(&replace(8))] })).await;
     assert!(refused.status == 400 && refused.body.to_string().contains("more than 7 different"), "{refused:?}");
-    office.add_rule("replace docker.io/library/python:8 with dhi.io/python7:other-tag").await;
+    api.add_rule("replace docker.io/library/python:8 with dhi.io/python7:other-tag").await;
 }
 
 #[tokio::test]
 async fn a_replacement_of_all_names_of_another_host_leaves_the_official_images_alone() {
-    let office = with_python().await;
-    office.add_rule("replace dhi.io/** with dhi.io/moved/**").await;
-    assert_eq!(office.pull_as(SHOP, "all/python:3.9").await.digest(), image(1).digest());
+    let api = with_python().await;
+    api.add_rule("replace dhi.io/** with dhi.io/moved/**").await;
+    assert_eq!(api.pull_as(SHOP, "all/python:3.9").await.digest(), image(1).digest());
 }
 
 #[tokio::test]
 async fn a_replacement_of_all_tags_also_replaces_their_list() {
-    let office = with_python().await;
-    office.add_rule("replace docker.io/library/python with dhi.io/python").await;
-    let list = office.request_as(SHOP, "all/docker.io/library/python/tags/list").await;
+    let api = with_python().await;
+    api.add_rule("replace docker.io/library/python with dhi.io/python").await;
+    let list = api.request_as(SHOP, "all/docker.io/library/python/tags/list").await;
     assert_eq!(serde_json::from_slice::<Value>(&list.body).unwrap()["tags"], json!(["3.13"]));
 }

@@ -8,94 +8,94 @@ use crate::support::gateway::eventually;
 
 #[tokio::test]
 async fn a_rule_warns_its_team_until_its_date_and_refuses_it_from_then() {
-    let office = with_one_upstream().await;
-    office.world.upstream().push("app", "1", &image(1));
+    let api = with_one_upstream().await;
+    api.gateway.upstream().push("app", "1", &image(1));
     let deny = json!({ "effect": "deny", "image": "corp.example/app", "teams": ["token:rst_reader"], "from": "1970-01-03", "reason": "it is \"old\"" });
-    office.maintainer().patch(RULES, json!({ "add": [deny] })).await;
+    api.maintainer().patch(RULES, json!({ "add": [deny] })).await;
 
     let warning = "this image will be refused by rule 1 (deny corp.example/app from 1970-01-03 for token:rst_reader): it is 'old'";
-    assert_eq!(office.pull_as(SHOP, "app:1").await.header("warning"), format!("299 - \"{warning}\""));
-    assert_eq!(office.pull_as(DATA, "app:1").await.header("warning"), "");
-    assert_eq!(office.audited("kind=pull", "warning").await[0]["warning"], warning);
-    assert_eq!(office.explained("app:1&team=token:rst_reader").await["warning"], warning);
+    assert_eq!(api.pull_as(SHOP, "app:1").await.header("warning"), format!("299 - \"{warning}\""));
+    assert_eq!(api.pull_as(DATA, "app:1").await.header("warning"), "");
+    assert_eq!(api.audited("kind=pull", "warning").await[0]["warning"], warning);
+    assert_eq!(api.explained("app:1&team=token:rst_reader").await["warning"], warning);
 
-    office.wait_days(2).await;
-    let refused = office.request_as(SHOP, "app/manifests/1").await;
+    api.wait_days(2).await;
+    let refused = api.request_as(SHOP, "app/manifests/1").await;
     assert!(refused.status == 403 && refused.message().contains("blocked by rule 1 ("), "{refused:?}");
-    assert_eq!(office.request_as(SHOP, &format!("app/manifests/{}", image(1).digest())).await.status, 403);
-    office.pull_as(DATA, "app:1").await;
-    assert!(office.explained("app:1").await["refused"].is_null());
-    assert!(office.explained("app:1&team=token:rst_reader").await["refused"].is_string());
+    assert_eq!(api.request_as(SHOP, &format!("app/manifests/{}", image(1).digest())).await.status, 403);
+    api.pull_as(DATA, "app:1").await;
+    assert!(api.explained("app:1").await["refused"].is_null());
+    assert!(api.explained("app:1&team=token:rst_reader").await["refused"].is_string());
 }
 
 #[tokio::test]
 async fn an_explanation_for_a_team_applies_the_rules_for_its_token() {
-    let office = with_one_upstream().await;
-    office.add_rule("deny corp.example/app for token:rst_reader").await;
-    assert!(office.explained("app:1&team=rst_reader").await["refused"].is_string());
-    assert!(office.explained("app:1&team=shop").await["refused"].is_null());
+    let api = with_one_upstream().await;
+    api.add_rule("deny corp.example/app for token:rst_reader").await;
+    assert!(api.explained("app:1&team=rst_reader").await["refused"].is_string());
+    assert!(api.explained("app:1&team=shop").await["refused"].is_null());
 
-    office.maintainer().patch("/api/v1/groups/1/teams", json!({ "teams": { "shop": ["token:rst_reader"] } })).await;
-    assert!(office.explained("app:1&team=shop").await["refused"].is_string());
+    api.maintainer().patch("/api/v1/groups/1/teams", json!({ "teams": { "shop": ["token:rst_reader"] } })).await;
+    assert!(api.explained("app:1&team=shop").await["refused"].is_string());
 }
 
 #[tokio::test]
 async fn a_team_of_another_group_gets_no_exception_by_its_name() {
-    let office = with_one_upstream().await;
-    office.world.upstream().push("app", "1", &image(1));
-    office.add_rule("deny corp.example/app").await;
-    office.add_rule("allow corp.example/app for token:rst_*").await;
-    office.pull_as(SHOP, "app:1").await;
-    assert_eq!(office.request_as("rst_other_reader", "app/manifests/1").await.status, 403);
+    let api = with_one_upstream().await;
+    api.gateway.upstream().push("app", "1", &image(1));
+    api.add_rule("deny corp.example/app").await;
+    api.add_rule("allow corp.example/app for token:rst_*").await;
+    api.pull_as(SHOP, "app:1").await;
+    assert_eq!(api.request_as("rst_other_reader", "app/manifests/1").await.status, 403);
 }
 
 #[tokio::test]
 async fn a_rule_for_one_registry_follows_its_name_and_is_deleted_with_it() {
-    let office = with_one_upstream().await;
-    office.world.upstream().push("app", "1", &image(1));
-    let registry = v4(&format!("registries/{}", office.add_registry(&[1]).await));
-    office.add_rule("deny corp.example/app in ci").await;
-    let status = async |prefix: &str| office.request_as(SHOP, &format!("{prefix}/app/manifests/1")).await.status;
+    let api = with_one_upstream().await;
+    api.gateway.upstream().push("app", "1", &image(1));
+    let registry = v4(&format!("registries/{}", api.add_registry(&[1]).await));
+    api.add_rule("deny corp.example/app in ci").await;
+    let status = async |prefix: &str| api.request_as(SHOP, &format!("{prefix}/app/manifests/1")).await.status;
     assert_eq!([status("all").await, status("ci").await], [200, 403]);
 
-    office.maintainer().patch(&registry, json!({ "name": "qa" })).await;
-    assert_eq!(office.reader().get(RULES).await.body, json!([rule("deny corp.example/app in qa")]));
+    api.maintainer().patch(&registry, json!({ "name": "qa" })).await;
+    assert_eq!(api.reader().get(RULES).await.body, json!([rule("deny corp.example/app in qa")]));
     assert_eq!([status("all").await, status("qa").await], [200, 403]);
 
-    office.maintainer().delete(&registry).await;
-    assert_eq!(office.reader().get(RULES).await.body, json!([]));
+    api.maintainer().delete(&registry).await;
+    assert_eq!(api.reader().get(RULES).await.body, json!([]));
 }
 
 #[tokio::test]
 async fn a_trial_counts_the_pulls_that_the_rule_would_decide() {
-    let office = with_one_upstream().await;
-    office.world.upstream().push("app", "1", &image(1));
+    let api = with_one_upstream().await;
+    api.gateway.upstream().push("app", "1", &image(1));
     for token in [SHOP, SHOP, DATA] {
-        office.pull_as(token, "app:1").await;
+        api.pull_as(token, "app:1").await;
     }
-    let hit = async |text: &str| office.reader().get(&format!("{RULES}/trial?rule={text}")).await.body["pulls"].clone();
+    let hit = async |text: &str| api.reader().get(&format!("{RULES}/trial?rule={text}")).await.body["pulls"].clone();
     eventually("the pulls are counted", async || hit("warn app").await == 3).await;
     assert_eq!(hit("replace app with b from 1999-01-01 for token:rst_reader").await, 2);
-    office.add_rule("allow corp.example/app:1 for token:rst_reader").await;
+    api.add_rule("allow corp.example/app:1 for token:rst_reader").await;
     assert_eq!([hit("deny app").await, hit("cooldown ** 3d").await, hit("deny app:2").await], [1, 3, 0]);
 }
 
 #[tokio::test]
 async fn rules_that_are_added_at_the_same_time_all_stay() {
-    let office = with_one_upstream().await;
+    let api = with_one_upstream().await;
     let texts: Vec<_> = (0..20).map(|number| format!("warn corp.example/app{number}")).collect();
-    futures::future::join_all(texts.iter().map(|text| office.add_rule(text))).await;
-    assert_eq!(office.reader().get(RULES).await.each("image").len(), 20);
+    futures::future::join_all(texts.iter().map(|text| api.add_rule(text))).await;
+    assert_eq!(api.reader().get(RULES).await.each("image").len(), 20);
 }
 
 #[tokio::test]
 async fn a_new_rule_takes_the_place_of_one_with_its_subject_and_invalid_ones_are_refused() {
-    let office = with_one_upstream().await;
-    office.add_rule("deny corp.example/app for a").await;
-    office.add_rule("deny corp.example/app for b").await;
+    let api = with_one_upstream().await;
+    api.add_rule("deny corp.example/app for a").await;
+    api.add_rule("deny corp.example/app for b").await;
     let replace = rule("replace corp.example/app with corp.example/b for a");
     let change = json!({ "add": [replace], "remove": ["deny  corp.example/app for b"] });
-    assert_eq!(office.maintainer().patch(RULES, change).await.body, json!([replace]));
+    assert_eq!(api.maintainer().patch(RULES, change).await.body, json!([replace]));
 
     for (path, body, reason) in [
         (RULES, json!({ "remove": ["deny corp.example/app"] }), "the group has no rule `deny corp.example/app`"),
@@ -108,7 +108,7 @@ async fn a_new_rule_takes_the_place_of_one_with_its_subject_and_invalid_ones_are
         (RULES, json!({ "rules": vec![rule("deny **"); 129] }), "must have at most 128 entries"),
         ("/api/v1/upstreams/1", json!({ "filters": [rule("deny a for shop")] }), "add this rule to the group"),
     ] {
-        let refused = office.maintainer().patch(path, body).await;
+        let refused = api.maintainer().patch(path, body).await;
         assert!(refused.status == 400 && refused.body.to_string().contains(reason), "{reason}: {}", refused.body);
     }
 }

@@ -23,7 +23,7 @@ fn index_of(entries: &[(&Manifest, &str)]) -> Manifest {
 
 #[tokio::test]
 async fn a_nested_index_with_attestations_is_served() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let image = Image::builder(1).layers(&[1000]).build();
     let attestation = Image::builder(2).layers(&[500]).platform("unknown", "unknown").build();
     let inner = index_of(&[
@@ -35,50 +35,50 @@ async fn a_nested_index_with_attestations_is_served() {
     ]);
     let outer = index_of(&[(&inner, "")]);
     for pushed in [&image, &attestation] {
-        world.upstream().push("a", "parts", pushed);
+        gateway.upstream().push("a", "parts", pushed);
     }
-    world.upstream().push("a", "inner", &inner);
-    world.upstream().push("a", "outer", &outer);
+    gateway.upstream().push("a", "inner", &inner);
+    gateway.upstream().push("a", "outer", &outer);
 
-    let top = world.get(&manifest("a", "outer")).await;
+    let top = gateway.get(&manifest("a", "outer")).await;
     assert_eq!((&top.body, top.header("content-type")), (outer.bytes(), OCI_INDEX));
-    let middle = world.get(&manifest("a", inner.digest())).await;
+    let middle = gateway.get(&manifest("a", inner.digest())).await;
     assert_eq!((&middle.body, middle.header("content-type")), (inner.bytes(), OCI_INDEX));
     for pushed in [&image, &attestation] {
-        assert_eq!(&world.get(&manifest("a", pushed.digest())).await.body, pushed.manifest().bytes());
+        assert_eq!(&gateway.get(&manifest("a", pushed.digest())).await.body, pushed.manifest().bytes());
         for part in pushed.blobs() {
-            assert_eq!(world.get(&blob("a", part.digest())).await.digest(), part.digest());
+            assert_eq!(gateway.get(&blob("a", part.digest())).await.digest(), part.digest());
         }
     }
 }
 
 #[tokio::test]
 async fn signatures_and_artifacts_are_served() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let image = Image::builder(3).layers(&[10]).build();
     let signature = Image::builder(4).layers(&[20]).build();
     let artifact = Image::artifact(5, "application/vnd.example.config", image.manifest(), 0);
     let tag = format!("{}.sig", image.digest().replace(':', "-"));
-    world.upstream().push("a", &tag, &signature);
-    world.upstream().push("a", "artifact", &artifact);
-    assert_eq!(&world.get(&manifest("a", &tag)).await.body, signature.manifest().bytes());
-    let answer = world.get(&manifest("a", "artifact")).await;
+    gateway.upstream().push("a", &tag, &signature);
+    gateway.upstream().push("a", "artifact", &artifact);
+    assert_eq!(&gateway.get(&manifest("a", &tag)).await.body, signature.manifest().bytes());
+    let answer = gateway.get(&manifest("a", "artifact")).await;
     assert_eq!((&answer.body, answer.header("content-type")), (artifact.manifest().bytes(), OCI_MANIFEST));
     // An empty blob is served like any other.
-    let empty = world.get(&blob("a", artifact.layers()[0].digest())).await;
+    let empty = gateway.get(&blob("a", artifact.layers()[0].digest())).await;
     assert_eq!((empty.status, empty.header("content-length"), empty.body.len()), (StatusCode::OK, "0", 0));
 }
 
 #[tokio::test]
 async fn content_with_sha512_digests_is_served() {
-    let mut world = GatewayFixture::start().await;
+    let mut gateway = GatewayFixture::start().await;
     let image = Image::builder(6).layers(&[5_000_000, 10]).sha512().build();
     assert!(image.digest().starts_with("sha512:"));
-    world.upstream().push("a", "1", &image);
+    gateway.upstream().push("a", "1", &image);
 
     for round in ["cold", "warm", "after a restart"] {
         for reference in ["1", image.digest()] {
-            let answer = world.get(&manifest("a", reference)).await;
+            let answer = gateway.get(&manifest("a", reference)).await;
             assert_eq!(
                 (answer.status, &answer.body),
                 (StatusCode::OK, image.manifest().bytes()),
@@ -89,22 +89,22 @@ async fn content_with_sha512_digests_is_served() {
         }
 
         for part in image.blobs() {
-            let answer = world.get(&blob("a", part.digest())).await;
+            let answer = gateway.get(&blob("a", part.digest())).await;
             assert_eq!((answer.status, answer.header("docker-content-digest")), (StatusCode::OK, part.digest()));
             assert!(answer.body == part.content().bytes(), "{round}");
-            world.settle(part.digest()).await;
+            gateway.settle(part.digest()).await;
         }
 
         if round == "warm" {
-            world.restart().await;
+            gateway.restart().await;
         }
     }
 
-    let counters = world.upstream().counters();
+    let counters = gateway.upstream().counters();
     assert_eq!((counters.of(Kind::ManifestGet), counters.of(Kind::BlobGet)), (1, 3));
 
     // A revalidation compares the digest that the upstream uses.
-    world.clock.advance(std::time::Duration::from_secs(25 * 3600));
-    let answer = world.get(&manifest("a", "1")).await;
+    gateway.clock.advance(std::time::Duration::from_secs(25 * 3600));
+    let answer = gateway.get(&manifest("a", "1")).await;
     assert_eq!(answer.header("cache-status"), "roadstead; fwd=stale; fwd-status=200; detail=revalidated");
 }

@@ -14,7 +14,7 @@ use roadstead_synthetic::registry::{Config, Effect, Fault, Kind};
 use serde_json::Value;
 
 use crate::support::gateway::{Answer, GatewayFixture, blob, eventually, manifest};
-use crate::support::scripted_proxy::{Front, Reply, To};
+use crate::support::scripted_proxy::{Reply, ScriptedProxy, To};
 
 const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
 const ABSENT: &str = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
@@ -38,31 +38,31 @@ fn tag_numbers(count: usize) -> Vec<String> {
     tags
 }
 
-async fn with_tags(world: GatewayFixture, count: usize) -> GatewayFixture {
+async fn with_tags(gateway: GatewayFixture, count: usize) -> GatewayFixture {
     let image = Image::builder(1).build();
     for tag in tag_numbers(count) {
-        world.upstream().push("a/b", &tag, &image);
+        gateway.upstream().push("a/b", &tag, &image);
     }
-    world
+    gateway
 }
 
 #[tokio::test]
 async fn tags_of_all_upstream_pages_are_listed_in_order() {
     // One page has a thousand tags.
-    let world = with_tags(GatewayFixture::start().await, 2500).await;
-    let answer = world.get("a/b/tags/list").await;
+    let gateway = with_tags(GatewayFixture::start().await, 2500).await;
+    let answer = gateway.get("a/b/tags/list").await;
     assert_eq!((answer.status, answer.header("content-type")), (StatusCode::OK, "application/json"));
     assert_eq!(tags_of(&answer), tag_numbers(2500));
-    assert_eq!((answer.header("link"), world.upstream().counters().of(Kind::Tags)), ("", 3));
+    assert_eq!((answer.header("link"), gateway.upstream().counters().of(Kind::Tags)), ("", 3));
     let body: Value = serde_json::from_slice(&answer.body).unwrap();
     assert_eq!(body["name"], "a/b");
-    let head = world.head("a/b/tags/list").await;
+    let head = gateway.head("a/b/tags/list").await;
     assert_eq!(head.header("content-length"), answer.body.len().to_string());
 }
 
 #[tokio::test]
 async fn pages_are_linked_and_cause_no_further_upstream_requests() {
-    let world = with_tags(GatewayFixture::start().await, 25).await;
+    let gateway = with_tags(GatewayFixture::start().await, 25).await;
 
     let mut seen = Vec::new();
     let mut path = "/v2/a/b/tags/list?n=10&ns=first.example".to_owned();
@@ -70,7 +70,7 @@ async fn pages_are_linked_and_cause_no_further_upstream_requests() {
     // The link is followed unchanged, as a client does.
     path = path.replace("&ns=first.example", "");
     loop {
-        let answer = world.request_url(Method::GET, &format!("{}{path}", world.base()), &[]).await;
+        let answer = gateway.request_url(Method::GET, &format!("{}{path}", gateway.base()), &[]).await;
         parts.push(tags_of(&answer).len());
         seen.extend(tags_of(&answer));
         let Some(link) = answer.header("link").strip_prefix('<').map(str::to_owned) else { break };
@@ -80,63 +80,63 @@ async fn pages_are_linked_and_cause_no_further_upstream_requests() {
     }
 
     assert_eq!((seen, parts), (tag_numbers(25), vec![10, 10, 5]));
-    assert_eq!(world.upstream().counters().of(Kind::Tags), 1);
+    assert_eq!(gateway.upstream().counters().of(Kind::Tags), 1);
 
-    let rest = world.get("a/b/tags/list?last=v7").await;
+    let rest = gateway.get("a/b/tags/list?last=v7").await;
     assert_eq!(tags_of(&rest), ["v8", "v9"]);
-    let none = world.get("a/b/tags/list?n=0").await;
+    let none = gateway.get("a/b/tags/list?n=0").await;
     assert_eq!((tags_of(&none).len(), none.header("link")), (0, ""));
-    let bad = world.get("a/b/tags/list?n=-1").await;
+    let bad = gateway.get("a/b/tags/list?n=-1").await;
     assert_eq!((bad.status, bad.code().as_str()), (StatusCode::BAD_REQUEST, "PAGINATION_NUMBER_INVALID"));
 }
 
 #[tokio::test]
 async fn tag_lists_are_cached_for_a_minute_and_served_stale() {
-    let world = with_tags(GatewayFixture::start().await, 1).await;
-    assert_eq!(tags_of(&world.get("a/b/tags/list").await), ["v0"]);
-    world.upstream().push("a/b", "v1", &Image::builder(2).build());
-    assert_eq!(world.get("a/b/tags/list").await.header("cache-status"), "roadstead; hit");
-    world.clock.advance(MINUTE);
-    let answer = world.get("a/b/tags/list").await;
+    let gateway = with_tags(GatewayFixture::start().await, 1).await;
+    assert_eq!(tags_of(&gateway.get("a/b/tags/list").await), ["v0"]);
+    gateway.upstream().push("a/b", "v1", &Image::builder(2).build());
+    assert_eq!(gateway.get("a/b/tags/list").await.header("cache-status"), "roadstead; hit");
+    gateway.clock.advance(MINUTE);
+    let answer = gateway.get("a/b/tags/list").await;
     assert_eq!((tags_of(&answer).len(), answer.header("cache-status")), (2, "roadstead; fwd=uri-miss; fwd-status=200"));
-    world.clock.advance(MINUTE);
-    world.upstream().stop().await;
-    let answer = world.get("a/b/tags/list").await;
+    gateway.clock.advance(MINUTE);
+    gateway.upstream().stop().await;
+    let answer = gateway.get("a/b/tags/list").await;
     assert_eq!((answer.status, tags_of(&answer).len()), (StatusCode::OK, 2));
     assert!(answer.header("cache-status").contains("detail=connection"), "{}", answer.header("cache-status"));
-    world.clock.advance(Duration::from_secs(8 * 24 * 3600));
-    assert_eq!(world.get("a/b/tags/list").await.status, StatusCode::BAD_GATEWAY);
+    gateway.clock.advance(Duration::from_secs(8 * 24 * 3600));
+    assert_eq!(gateway.get("a/b/tags/list").await.status, StatusCode::BAD_GATEWAY);
 }
 
 #[tokio::test]
 async fn a_purge_of_another_upstream_does_not_invalidate_lists() {
-    let world = GatewayFixture::with(vec![Config::default(), Config::default()], |_| {}).await;
+    let gateway = GatewayFixture::with(vec![Config::default(), Config::default()], |_| {}).await;
     let image = Image::builder(1).build();
-    world.upstreams[0].push("a", "x", &image);
-    world.upstreams[1].push("b", "y", &image);
-    assert_eq!(tags_of(&world.get("a/tags/list").await), ["x"]);
-    assert_eq!(tags_of(&world.get("b/tags/list").await), ["y"]);
+    gateway.upstreams[0].push("a", "x", &image);
+    gateway.upstreams[1].push("b", "y", &image);
+    assert_eq!(tags_of(&gateway.get("a/tags/list").await), ["x"]);
+    assert_eq!(tags_of(&gateway.get("b/tags/list").await), ["y"]);
     let reference = Reference::Tag("y".parse().unwrap());
     let purged = EntryRef { upstream: UpstreamId(2), repository: "b".parse().unwrap(), reference };
-    world.meta.propose(Command::PurgeEntry(purged)).await.unwrap();
-    let is_asked_again = async || world.get("b/tags/list").await.header("cache-status") != "roadstead; hit";
+    gateway.meta.propose(Command::PurgeEntry(purged)).await.unwrap();
+    let is_asked_again = async || gateway.get("b/tags/list").await.header("cache-status") != "roadstead; hit";
     eventually("the cached lists of the upstream are invalid", is_asked_again).await;
-    assert_eq!(world.get("a/tags/list").await.header("cache-status"), "roadstead; hit");
+    assert_eq!(gateway.get("a/tags/list").await.header("cache-status"), "roadstead; hit");
 }
 
 #[tokio::test]
 async fn the_first_upstream_with_the_repository_provides_the_tags() {
-    let world = GatewayFixture::with(vec![Config::default(), Config::default()], |_| {}).await;
+    let gateway = GatewayFixture::with(vec![Config::default(), Config::default()], |_| {}).await;
     let image = Image::builder(1).build();
-    world.upstreams[0].push("both", "first", &image);
-    world.upstreams[1].push("both", "second", &image);
-    world.upstreams[1].push("only/second", "x", &image);
-    assert_eq!(tags_of(&world.get("both/tags/list").await), ["first"]);
-    assert_eq!(tags_of(&world.get("only/second/tags/list").await), ["x"]);
-    let none = world.get("none/tags/list").await;
+    gateway.upstreams[0].push("both", "first", &image);
+    gateway.upstreams[1].push("both", "second", &image);
+    gateway.upstreams[1].push("only/second", "x", &image);
+    assert_eq!(tags_of(&gateway.get("both/tags/list").await), ["first"]);
+    assert_eq!(tags_of(&gateway.get("only/second/tags/list").await), ["x"]);
+    let none = gateway.get("none/tags/list").await;
     assert_eq!((none.status, none.code().as_str()), (StatusCode::NOT_FOUND, "NAME_UNKNOWN"));
-    world.upstreams[0].set_faults([Fault::status(500, "UNKNOWN").on(Kind::Tags)]);
-    let fault = world.get("other/tags/list").await;
+    gateway.upstreams[0].set_faults([Fault::status(500, "UNKNOWN").on(Kind::Tags)]);
+    let fault = gateway.get("other/tags/list").await;
     assert_eq!(fault.status, StatusCode::BAD_GATEWAY, "a fault is no 'not here'");
 }
 
@@ -155,33 +155,36 @@ async fn a_tag_list_with_details_of_manifests_may_be_larger_than_the_memory_for_
         format!(r#"{{"child":[],"manifest":{{{manifests}}},"name":"a/b","tags":{}}}"#, Value::from(tags.clone()));
     assert!(list.len() > 32 * 1024 * 1024);
 
-    let world = GatewayFixture::start().await;
-    let (_, gateway) =
-        Front::start(&world, |to, _| if to == To::Repository { Reply::Text(200, LIST.wait()) } else { Reply::Pass })
-            .await;
+    let gateway = GatewayFixture::start().await;
+    let (_, proxied) =
+        ScriptedProxy::start(
+            &gateway,
+            |to, _| if to == To::Repository { Reply::Text(200, LIST.wait()) } else { Reply::Pass },
+        )
+        .await;
     LIST.set(list).unwrap();
-    assert_eq!(tags_of(&world.get_url(&gateway.url("a/b/tags/list")).await), tags);
+    assert_eq!(tags_of(&gateway.get_url(&proxied.url("a/b/tags/list")).await), tags);
 }
 
 #[tokio::test]
 async fn invalid_tag_lists_are_upstream_errors() {
-    let world = with_tags(GatewayFixture::start().await, 1).await;
+    let gateway = with_tags(GatewayFixture::start().await, 1).await;
     let link = |target: &str| Effect::Headers { headers: vec![("link".into(), format!("<{target}>; rel=\"next\""))] };
     for effect in [link("/v2/a/b/tags/list?n=1000"), link("/v2/a/b/tags/list"), Effect::Truncate { after: 3 }] {
-        world.upstream().set_faults([Fault::new(effect.clone()).on(Kind::Tags)]);
-        assert_eq!(world.get("a/b/tags/list").await.status, StatusCode::BAD_GATEWAY, "{effect:?}");
-        world.clock.advance(FAULT_TTL);
+        gateway.upstream().set_faults([Fault::new(effect.clone()).on(Kind::Tags)]);
+        assert_eq!(gateway.get("a/b/tags/list").await.status, StatusCode::BAD_GATEWAY, "{effect:?}");
+        gateway.clock.advance(FAULT_TTL);
     }
     // A link to the same page is a loop. An immediate retry does not follow it again.
-    world.upstream().reset_counters();
-    world.upstream().set_faults([Fault::new(link("/v2/a/b/tags/list?n=1")).on(Kind::Tags)]);
+    gateway.upstream().reset_counters();
+    gateway.upstream().set_faults([Fault::new(link("/v2/a/b/tags/list?n=1")).on(Kind::Tags)]);
     for _ in 0..3 {
-        assert_eq!(world.get("a/b/tags/list").await.status, StatusCode::BAD_GATEWAY);
+        assert_eq!(gateway.get("a/b/tags/list").await.status, StatusCode::BAD_GATEWAY);
     }
-    assert_eq!(world.upstream().counters().of(Kind::Tags), 2);
-    world.clock.advance(FAULT_TTL);
-    world.upstream().set_faults([]);
-    assert_eq!(tags_of(&world.get("a/b/tags/list").await), ["v0"]);
+    assert_eq!(gateway.upstream().counters().of(Kind::Tags), 2);
+    gateway.clock.advance(FAULT_TTL);
+    gateway.upstream().set_faults([]);
+    assert_eq!(tags_of(&gateway.get("a/b/tags/list").await), ["v0"]);
 }
 
 /// An image with a signature and an SBOM.
@@ -194,38 +197,38 @@ fn signed(seed: u64) -> (Image, Image, Image) {
 
 #[tokio::test]
 async fn referrers_are_listed_unchanged_and_can_be_pulled() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let (image, signature, materials) = signed(10);
     for (tag, pushed) in [("1", &image), ("sig", &signature), ("sbom", &materials)] {
-        world.upstream().push("a", tag, pushed);
+        gateway.upstream().push("a", tag, pushed);
     }
     let path = format!("a/referrers/{}", image.digest());
-    let direct = reqwest::get(format!("{}/v2/{path}", world.upstream().url())).await.unwrap().bytes().await.unwrap();
+    let direct = reqwest::get(format!("{}/v2/{path}", gateway.upstream().url())).await.unwrap().bytes().await.unwrap();
     for status in ["roadstead; fwd=uri-miss; fwd-status=200", "roadstead; hit"] {
-        let answer = world.get(&path).await;
+        let answer = gateway.get(&path).await;
         assert_eq!((answer.status, answer.header("content-type")), (StatusCode::OK, OCI_INDEX));
         assert_eq!((answer.header("cache-status"), &answer.body), (status, &direct));
     }
-    let head = world.head(&path).await;
+    let head = gateway.head(&path).await;
     assert_eq!((head.header("content-length"), head.header("content-type")), (&*direct.len().to_string(), OCI_INDEX));
 
-    let filtered = world.get(&format!("{path}?artifactType=application%2Fx-sbom")).await;
+    let filtered = gateway.get(&format!("{path}?artifactType=application%2Fx-sbom")).await;
     assert_eq!(digests_of(&filtered), [materials.digest()]);
     assert_eq!(filtered.header("oci-filters-applied"), "artifactType");
-    assert_eq!(world.upstream().counters().of(Kind::Referrers), 2, "ours, and the direct one");
+    assert_eq!(gateway.upstream().counters().of(Kind::Referrers), 2, "ours, and the direct one");
 
-    let pulled = world.get(&manifest("a", signature.digest())).await;
+    let pulled = gateway.get(&manifest("a", signature.digest())).await;
     assert_eq!(&pulled.body, signature.manifest().bytes());
     let payload = signature.layers()[0].digest();
-    assert_eq!(world.get(&blob("a", payload)).await.digest(), payload);
+    assert_eq!(gateway.get(&blob("a", payload)).await.digest(), payload);
 }
 
 #[tokio::test]
 async fn an_image_without_referrers_has_an_empty_index() {
-    let world = GatewayFixture::start().await;
-    world.upstream().push("a", "1", &Image::builder(1).build());
+    let gateway = GatewayFixture::start().await;
+    gateway.upstream().push("a", "1", &Image::builder(1).build());
     for path in [format!("a/referrers/{ABSENT}"), format!("unknown/referrers/{ABSENT}")] {
-        let answer = world.get(&path).await;
+        let answer = gateway.get(&path).await;
         assert_eq!((answer.status, answer.header("content-type")), (StatusCode::OK, OCI_INDEX), "{path}");
         assert!(digests_of(&answer).is_empty(), "{path}");
     }
@@ -249,97 +252,97 @@ async fn the_fallback_tag_is_used_without_the_referrers_api() {
         Fault::bare_status(400, "bad request"),
         Fault::new(Effect::Headers { headers: vec![("content-type".into(), "text/html".into())] }),
     ] {
-        let world = GatewayFixture::start().await;
+        let gateway = GatewayFixture::start().await;
         let (image, signature, _) = signed(20);
         let (tag, list) = fallback(&signature);
-        world.upstream().push("a", "1", &image);
-        world.upstream().push("a", &tag, &list);
-        world.upstream().set_faults([unsupported.clone().on(Kind::Referrers)]);
+        gateway.upstream().push("a", "1", &image);
+        gateway.upstream().push("a", &tag, &list);
+        gateway.upstream().set_faults([unsupported.clone().on(Kind::Referrers)]);
         let path = format!("a/referrers/{}", image.digest());
-        let answer = world.get(&path).await;
+        let answer = gateway.get(&path).await;
         assert_eq!((answer.status, &answer.body), (StatusCode::OK, list.bytes()), "{unsupported:?}");
     }
 }
 
 #[tokio::test]
 async fn referrers_under_the_fallback_tag_are_at_most_a_minute_old() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let (image, signature, other) = signed(30);
     let (tag, old) = fallback(&signature);
     let (_, new) = fallback(&other);
     let without_api = Fault::status(404, "UNSUPPORTED").on(Kind::Referrers);
-    world.upstream().set_faults([without_api.clone()]);
+    gateway.upstream().set_faults([without_api.clone()]);
 
-    world.upstream().push("a", &tag, &old);
-    world.get(&format!("a/referrers/{}", image.digest())).await;
-    world.settle(old.digest()).await;
+    gateway.upstream().push("a", &tag, &old);
+    gateway.get(&format!("a/referrers/{}", image.digest())).await;
+    gateway.settle(old.digest()).await;
 
-    world.upstream().push("a", &tag, &new);
+    gateway.upstream().push("a", &tag, &new);
     let listed_after = async |seconds| {
-        world.clock.advance(Duration::from_secs(seconds));
-        world.get(&format!("a/referrers/{}", image.digest())).await.body
+        gateway.clock.advance(Duration::from_secs(seconds));
+        gateway.get(&format!("a/referrers/{}", image.digest())).await.body
     };
     assert_eq!(&listed_after(50).await, old.bytes());
     assert_eq!(&listed_after(11).await, new.bytes());
-    world.settle(new.digest()).await;
+    gateway.settle(new.digest()).await;
 
-    world.upstream().set_faults([without_api, Fault::status(404, "MANIFEST_UNKNOWN").on_manifests()]);
+    gateway.upstream().set_faults([without_api, Fault::status(404, "MANIFEST_UNKNOWN").on_manifests()]);
     assert!(!String::from_utf8_lossy(&listed_after(61).await).contains("sha256"), "the tag was deleted");
 }
 
 #[tokio::test]
 async fn incomplete_referrers_are_not_cacheable() {
-    let world = GatewayFixture::with(vec![Config::default(), Config::default()], |_| {}).await;
+    let gateway = GatewayFixture::with(vec![Config::default(), Config::default()], |_| {}).await;
     let (image, signature, _) = signed(40);
-    world.upstreams[1].push("a", "1", &image);
-    world.upstreams[1].push("a", "sig", &signature);
-    world.get(&manifest("a", "1")).await;
-    world.settle(image.digest()).await;
+    gateway.upstreams[1].push("a", "1", &image);
+    gateway.upstreams[1].push("a", "sig", &signature);
+    gateway.get(&manifest("a", "1")).await;
+    gateway.settle(image.digest()).await;
     let path = format!("a/referrers/{}", image.digest());
 
-    world.upstreams[0].set_faults([Fault::status(500, "UNKNOWN").on(Kind::Referrers)]);
-    let part = world.get(&path).await;
+    gateway.upstreams[0].set_faults([Fault::status(500, "UNKNOWN").on(Kind::Referrers)]);
+    let part = gateway.get(&path).await;
     assert_eq!((part.status, digests_of(&part)), (StatusCode::OK, vec![signature.digest().to_owned()]));
     assert_eq!(part.header("cache-control"), "no-store");
 
-    world.upstreams[0].set_faults([]);
-    world.clock.advance(FAULT_TTL);
-    let whole = world.get(&path).await;
+    gateway.upstreams[0].set_faults([]);
+    gateway.clock.advance(FAULT_TTL);
+    let whole = gateway.get(&path).await;
     assert_eq!((whole.header("cache-control"), digests_of(&whole).len()), ("", 1));
 
-    world.clock.advance(MINUTE);
-    world.upstreams[1].set_faults([Fault::status(500, "UNKNOWN").on(Kind::Referrers)]);
-    let stale = world.get(&path).await;
+    gateway.clock.advance(MINUTE);
+    gateway.upstreams[1].set_faults([Fault::status(500, "UNKNOWN").on(Kind::Referrers)]);
+    let stale = gateway.get(&path).await;
     assert_eq!((stale.status, digests_of(&stale)), (StatusCode::OK, vec![signature.digest().to_owned()]));
     assert!(stale.header("cache-status").starts_with("roadstead; hit; ttl="), "{stale:?}");
 
-    world.get(&manifest("a", "sig")).await;
+    gateway.get(&manifest("a", "sig")).await;
     let other = format!("a/referrers/{}", signature.digest());
-    assert_eq!(world.get(&other).await.status, StatusCode::BAD_GATEWAY, "an empty list would be a lie");
+    assert_eq!(gateway.get(&other).await.status, StatusCode::BAD_GATEWAY, "an empty list would be a lie");
 }
 
 #[tokio::test]
 async fn referrers_of_a_lower_upstream_do_not_hide_those_of_a_higher_one() {
-    let world = GatewayFixture::with(vec![Config::default(), Config::default()], |_| {}).await;
+    let gateway = GatewayFixture::with(vec![Config::default(), Config::default()], |_| {}).await;
     let (image, signature, _) = signed(50);
-    world.upstreams[0].push("a", "sig", &signature);
+    gateway.upstreams[0].push("a", "sig", &signature);
     // The second upstream lists a manifest that it does not have.
     let (tag, list) = fallback(&signature);
-    world.upstreams[1].push("a", &tag, &list);
-    for upstream in &world.upstreams {
+    gateway.upstreams[1].push("a", &tag, &list);
+    for upstream in &gateway.upstreams {
         upstream.set_faults([Fault::status(404, "UNSUPPORTED").on(Kind::Referrers)]);
     }
 
-    let listed = world.get(&format!("a/referrers/{}", image.digest())).await;
+    let listed = gateway.get(&format!("a/referrers/{}", image.digest())).await;
     assert_eq!(digests_of(&listed), [signature.digest()]);
-    assert_eq!(&world.get(&manifest("a", signature.digest())).await.body, signature.manifest().bytes());
+    assert_eq!(&gateway.get(&manifest("a", signature.digest())).await.body, signature.manifest().bytes());
 
     // Content from the first upstream is also served for a blob that only a manifest of the second upstream refers to.
     let naming = Image::builder(51).layers(&[900]).build();
     let having = Image::builder(51).layers(&[900]).build();
-    world.upstreams[1].push("b", "named", naming.manifest());
-    world.upstreams[0].push("b", "had", &having);
-    assert_eq!(world.get(&manifest("b", "named")).await.status, StatusCode::OK);
+    gateway.upstreams[1].push("b", "named", naming.manifest());
+    gateway.upstreams[0].push("b", "had", &having);
+    assert_eq!(gateway.get(&manifest("b", "named")).await.status, StatusCode::OK);
     let layer = having.layers()[0].digest();
-    assert_eq!(world.get(&blob("b", layer)).await.digest(), layer);
+    assert_eq!(gateway.get(&blob("b", layer)).await.digest(), layer);
 }

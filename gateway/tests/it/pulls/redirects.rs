@@ -18,24 +18,24 @@ fn image() -> Image {
 
 /// A gateway over a store with presigned URLs, and an image that was pulled and stored.
 async fn stored(network: &str) -> (GatewayFixture, Image) {
-    let world = GatewayFixture::start().await.redirecting(Some(rules(network))).await;
+    let gateway = GatewayFixture::start().await.redirecting(Some(rules(network))).await;
     let image = image();
-    world.upstream().push("a", "x", &image);
+    gateway.upstream().push("a", "x", &image);
     for layer in image.layers() {
-        let first = world.get(&blob("a", layer.digest())).await;
+        let first = gateway.get(&blob("a", layer.digest())).await;
         assert_eq!((first.status, first.digest()), (StatusCode::OK, layer.digest().to_owned()), "a download is served");
-        world.settle(layer.digest()).await;
+        gateway.settle(layer.digest()).await;
     }
-    (world, image)
+    (gateway, image)
 }
 
 #[tokio::test]
 async fn a_large_stored_blob_is_redirected_to_the_store() {
-    let (world, image) = stored("127.0.0.0/8").await;
+    let (gateway, image) = stored("127.0.0.0/8").await;
     let digest = image.layers()[0].digest();
     let hex = digest.trim_start_matches("sha256:");
     for headers in [&[][..], &[("range", "bytes=10-20")][..]] {
-        let answer = world.request(Method::GET, &blob("a", digest), headers).await;
+        let answer = gateway.request(Method::GET, &blob("a", digest), headers).await;
         assert_eq!(answer.status, StatusCode::TEMPORARY_REDIRECT, "{headers:?}");
         assert_eq!(answer.header("location"), format!("https://bucket.example/{hex}?expires=90&signature=0"));
         assert_eq!(answer.header("docker-content-digest"), digest);
@@ -47,33 +47,33 @@ async fn a_large_stored_blob_is_redirected_to_the_store() {
 
 #[tokio::test]
 async fn other_requests_are_not_redirected() {
-    let (world, image) = stored("127.0.0.0/8").await;
+    let (gateway, image) = stored("127.0.0.0/8").await;
     let large = image.layers()[0].digest();
     let small = image.layers()[1].digest();
-    let head = world.head(&blob("a", large)).await;
+    let head = gateway.head(&blob("a", large)).await;
     assert_eq!((head.status, head.header("content-length")), (StatusCode::OK, "5000"));
-    assert_eq!(world.get(&blob("a", small)).await.digest(), small);
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
+    assert_eq!(gateway.get(&blob("a", small)).await.digest(), small);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
     let headers = [("if-none-match", &*format!("\"{large}\""))];
-    let answer = world.request(Method::GET, &blob("a", large), &headers).await;
+    let answer = gateway.request(Method::GET, &blob("a", large), &headers).await;
     assert_eq!(answer.status, StatusCode::NOT_MODIFIED);
-    let beyond = world.request(Method::GET, &blob("a", large), &[("range", "bytes=9000-")]).await;
+    let beyond = gateway.request(Method::GET, &blob("a", large), &[("range", "bytes=9000-")]).await;
     assert_eq!(beyond.status, StatusCode::RANGE_NOT_SATISFIABLE);
 }
 
 #[tokio::test]
 async fn clients_of_other_networks_are_not_redirected() {
-    let (world, image) = stored("10.0.0.0/8").await;
+    let (gateway, image) = stored("10.0.0.0/8").await;
     let digest = image.layers()[0].digest();
     let claims = [("x-forwarded-for", "10.1.1.1"), ("forwarded", "for=10.1.1.1")];
-    assert_eq!(world.request(Method::GET, &blob("a", digest), &claims).await.digest(), digest);
+    assert_eq!(gateway.request(Method::GET, &blob("a", digest), &claims).await.digest(), digest);
 }
 
 /// The proxy's network may be redirected, but the network of its client decides.
 #[tokio::test]
 async fn the_client_address_behind_a_trusted_proxy_decides() {
-    let (world, image) = stored("10.0.0.0/8").await;
-    let world = world.behind(&["127.0.0.0/8"]).await;
+    let (gateway, image) = stored("10.0.0.0/8").await;
+    let gateway = gateway.behind(&["127.0.0.0/8"]).await;
     let layer = blob("a", image.layers()[0].digest());
     for (forwarded_for, expected) in [
         ("10.1.1.1", StatusCode::TEMPORARY_REDIRECT),
@@ -81,7 +81,7 @@ async fn the_client_address_behind_a_trusted_proxy_decides() {
         ("nobody", StatusCode::OK),
     ] {
         assert_eq!(
-            world.request(Method::GET, &layer, &[("x-forwarded-for", forwarded_for)]).await.status,
+            gateway.request(Method::GET, &layer, &[("x-forwarded-for", forwarded_for)]).await.status,
             expected,
             "{forwarded_for}"
         );
@@ -90,37 +90,37 @@ async fn the_client_address_behind_a_trusted_proxy_decides() {
 
 #[tokio::test]
 async fn redirects_are_disabled_by_default() {
-    let (world, image) = stored("127.0.0.0/8").await;
-    let world = world.redirecting(None).await;
+    let (gateway, image) = stored("127.0.0.0/8").await;
+    let gateway = gateway.redirecting(None).await;
     let digest = image.layers()[0].digest();
-    assert_eq!(world.get(&blob("a", digest)).await.digest(), digest);
+    assert_eq!(gateway.get(&blob("a", digest)).await.digest(), digest);
 }
 
 /// A redirect would lead to a missing object. The gateway downloads the blob again instead.
 #[tokio::test]
 async fn a_missing_object_is_not_redirected_to() {
-    let (world, image) = stored("127.0.0.0/8").await;
+    let (gateway, image) = stored("127.0.0.0/8").await;
     let digest = image.layers()[0].digest();
-    let folder = world.folder.path().join("blobs/sha256");
+    let folder = gateway.folder.path().join("blobs/sha256");
     for entry in std::fs::read_dir(folder).unwrap() {
         std::fs::remove_file(entry.unwrap().path()).unwrap();
     }
-    assert_eq!(world.get(&blob("a", digest)).await.digest(), digest);
+    assert_eq!(gateway.get(&blob("a", digest)).await.digest(), digest);
 }
 
 #[tokio::test]
 async fn without_content_access_there_is_no_redirect() {
-    let world = GatewayFixture::closed().await.redirecting(Some(rules("127.0.0.0/8"))).await;
+    let gateway = GatewayFixture::closed().await.redirecting(Some(rules("127.0.0.0/8"))).await;
     let image = image();
-    world.upstream().push("a", "x", &image);
-    let answer = world.get(&blob("a", image.layers()[0].digest())).await;
+    gateway.upstream().push("a", "x", &image);
+    let answer = gateway.get(&blob("a", image.layers()[0].digest())).await;
     assert_eq!((answer.status, answer.header("location")), (StatusCode::UNAUTHORIZED, ""));
 }
 
 #[tokio::test]
 async fn a_directory_store_does_not_redirect() {
-    let (world, image) = stored("127.0.0.0/8").await;
-    let world = world.unsigned().await;
+    let (gateway, image) = stored("127.0.0.0/8").await;
+    let gateway = gateway.unsigned().await;
     let digest = image.layers()[0].digest();
-    assert_eq!(world.get(&blob("a", digest)).await.digest(), digest);
+    assert_eq!(gateway.get(&blob("a", digest)).await.digest(), digest);
 }

@@ -20,36 +20,36 @@ fn idle_client() -> reqwest::Client {
 
 #[tokio::test]
 async fn unread_lists_make_room_for_others() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let idle = idle_client();
     let image = Image::builder(1).build();
-    world.upstream().push("few", "x", &image);
-    world.upstream().push("many", "x", &image);
+    gateway.upstream().push("few", "x", &image);
+    gateway.upstream().push("many", "x", &image);
     for number in 0..50_000 {
-        world.upstream().retag("many", &format!("{number:06}{}", "x".repeat(110)), image.digest());
+        gateway.upstream().retag("many", &format!("{number:06}{}", "x".repeat(110)), image.digest());
     }
     let mut unread = Vec::new();
     for _ in 0..12 {
-        let response = idle.get(world.url("many/tags/list")).send().await.unwrap();
+        let response = idle.get(gateway.url("many/tags/list")).send().await.unwrap();
         assert_eq!(response.status().as_u16(), 200);
         unread.push(response);
     }
-    assert_eq!(world.get("few/tags/list").await.status.as_u16(), 200);
+    assert_eq!(gateway.get("few/tags/list").await.status.as_u16(), 200);
     assert!(read(unread.pop().unwrap()).await.is_ok());
     assert!(read(unread.swap_remove(0)).await.is_err(), "it was unread for longest");
 }
 
 #[tokio::test]
 async fn unread_manifests_make_room_for_others() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let idle = idle_client();
     let mut unread = Vec::new();
     for number in 0..20 {
         let text =
             format!(r#"{{"schemaVersion":2,"manifests":[],"annotations":{{"{number}":"{}"}}}}"#, "x".repeat(4_000_000));
-        world.upstream().push("a", "x", &Manifest::raw(OCI_INDEX, text.clone()));
+        gateway.upstream().push("a", "x", &Manifest::raw(OCI_INDEX, text.clone()));
         let path = manifest("a", &digest_of(text.as_bytes()));
-        let response = idle.get(world.url(&path)).send().await.unwrap();
+        let response = idle.get(gateway.url(&path)).send().await.unwrap();
         assert_eq!(response.status().as_u16(), 200);
         unread.push((text, response));
     }
@@ -60,7 +60,7 @@ async fn unread_manifests_make_room_for_others() {
 
 #[tokio::test]
 async fn clients_that_read_nothing_keep_no_objects() {
-    let world = GatewayFixture::with_budget(4_000_000).await;
+    let gateway = GatewayFixture::with_budget(4_000_000).await;
     let idle = idle_client();
     let images: Vec<Image> = (0..40).map(|seed| Image::builder(seed).layers(&[300_000]).build()).collect();
 
@@ -68,18 +68,18 @@ async fn clients_that_read_nothing_keep_no_objects() {
     for (number, image) in images.iter().enumerate() {
         let tag = number.to_string();
         let path = blob("a", image.layers()[0].digest());
-        world.upstream().push("a", &tag, image);
-        world.get(&manifest("a", &tag)).await;
-        world.get(&path).await;
-        unread.push(idle.get(world.url(&path)).send().await.unwrap());
-        world.clock.advance(std::time::Duration::from_secs(3600));
+        gateway.upstream().push("a", &tag, image);
+        gateway.get(&manifest("a", &tag)).await;
+        gateway.get(&path).await;
+        unread.push(idle.get(gateway.url(&path)).send().await.unwrap());
+        gateway.clock.advance(std::time::Duration::from_secs(3600));
     }
 
     let last = images.last().unwrap().layers()[0].digest();
-    let requests = || world.upstream().counters().of(Kind::BlobGet);
+    let requests = || gateway.upstream().counters().of(Kind::BlobGet);
     eventually("new layers are stored", async || {
         let before = requests();
-        world.get(&blob("a", last)).await;
+        gateway.get(&blob("a", last)).await;
         requests() == before
     })
     .await;

@@ -9,48 +9,48 @@ use roadstead_storage::testing::faulty::{FaultKind, FaultyStore, Op, When};
 use roadstead_synthetic::image::Image;
 use tokio::time::{sleep, timeout};
 
-use crate::support::api::ManagementWorld;
+use crate::support::api::ApiFixture;
 use crate::support::gateway::{GatewayFixture, StoreKind, eventually, pause_time};
 
 /// Longer than the time between two checks of the store.
 const NEXT_CHECK: Duration = Duration::from_secs(90);
 
-async fn start_over(bucket: &Arc<FaultyStore>) -> ManagementWorld {
-    let world = GatewayFixture::start().await.with_store(StoreKind::WholeBucket(Arc::clone(bucket))).await;
-    ManagementWorld::over(world).await
+async fn start_over(bucket: &Arc<FaultyStore>) -> ApiFixture {
+    let gateway = GatewayFixture::start().await.with_store(StoreKind::WholeBucket(Arc::clone(bucket))).await;
+    ApiFixture::over(gateway).await
 }
 
 /// A flag of this gateway's region in the cluster report.
-async fn reports(office: &ManagementWorld, flag: &str) -> bool {
-    office.admin().get("/api/v1/cluster").await.body["regions"][0][flag].as_bool().unwrap()
+async fn reports(api: &ApiFixture, flag: &str) -> bool {
+    api.admin().get("/api/v1/cluster").await.body["regions"][0][flag].as_bool().unwrap()
 }
 
-async fn until_reported(office: &ManagementWorld, flag: &str, expected: bool) {
+async fn until_reported(api: &ApiFixture, flag: &str, expected: bool) {
     let reported = async {
-        while reports(office, flag).await != expected {
+        while reports(api, flag).await != expected {
             sleep(Duration::from_secs(1)).await;
         }
     };
     assert!(timeout(NEXT_CHECK, reported).await.is_ok(), "{flag} does not become {expected}");
 }
 
-async fn readiness(world: &GatewayFixture) -> String {
-    let response = world.get_url(&format!("{}/readyz", world.base())).await;
+async fn readiness(gateway: &GatewayFixture) -> String {
+    let response = gateway.get_url(&format!("{}/readyz", gateway.base())).await;
     assert_eq!(response.status, 200);
     String::from_utf8(response.body.to_vec()).unwrap()
 }
 
-async fn pull_new_image(world: &GatewayFixture, seed: u64) {
+async fn pull_new_image(gateway: &GatewayFixture, seed: u64) {
     let image = Image::builder(seed).layers(&[300_000]).build();
     let tag = seed.to_string();
-    world.upstream().push("a", &tag, &image);
-    world.pull_image(&tag, &image).await;
+    gateway.upstream().push("a", &tag, &image);
+    gateway.pull_image(&tag, &image).await;
 }
 
 /// Lets a probe and an upload of the audit log become due.
-async fn pass_time(world: &GatewayFixture) {
+async fn pass_time(gateway: &GatewayFixture) {
     for _ in 0..3 {
-        world.clock.advance(limits::AUDIT_SEGMENT_AGE);
+        gateway.clock.advance(limits::AUDIT_SEGMENT_AGE);
         sleep(NEXT_CHECK / 3).await;
     }
 }
@@ -67,13 +67,13 @@ async fn an_idle_gateway_behind_a_load_balancer_sends_a_few_requests_a_minute() 
     const MINUTES: usize = 10;
     pause_time();
     let bucket = FaultyStore::in_memory_bucket();
-    let office = start_over(&bucket).await;
+    let api = start_over(&bucket).await;
     // The work that follows a start is not counted.
     sleep(NEXT_CHECK).await;
     bucket.take_requests();
 
     for _ in 0..MINUTES * 30 {
-        assert!(!readiness(&office.world).await.contains("object store"));
+        assert!(!readiness(&api.gateway).await.contains("object store"));
         sleep(Duration::from_secs(2)).await;
     }
 
@@ -86,8 +86,8 @@ async fn an_idle_gateway_behind_a_load_balancer_sends_a_few_requests_a_minute() 
 async fn an_idle_gateway_reports_a_failing_bucket_and_its_recovery() {
     pause_time();
     let bucket = FaultyStore::in_memory_bucket();
-    let office = start_over(&bucket).await;
-    assert!(!reports(&office, "is_failing").await);
+    let api = start_over(&bucket).await;
+    assert!(!reports(&api, "is_failing").await);
 
     let hang = FaultKind::Latency(Duration::from_secs(3600));
     for (op, fault) in [(Op::Put, FaultKind::Refused), (Op::Head, FaultKind::Unavailable), (Op::Head, hang)] {
@@ -97,11 +97,11 @@ async fn an_idle_gateway_reports_a_failing_bucket_and_its_recovery() {
             // This bucket has no time limits of its own, so the whole check has to time out.
             sleep(Duration::from_mins(1)).await;
         }
-        until_reported(&office, "is_failing", true).await;
-        assert!(readiness(&office.world).await.contains("the object store is not usable"));
+        until_reported(&api, "is_failing", true).await;
+        assert!(readiness(&api.gateway).await.contains("the object store is not usable"));
 
         bucket.heal();
-        until_reported(&office, "is_failing", false).await;
+        until_reported(&api, "is_failing", false).await;
     }
 }
 
@@ -111,25 +111,25 @@ async fn nothing_is_written_until_the_owner_is_read_and_is_this_cluster() {
     let bucket = FaultyStore::in_memory_bucket();
     bucket.cluster_objects().set_owner("another cluster").await.unwrap();
     bucket.fail_at(Op::Get, "roadstead-owner", When::Always, FaultKind::Refused);
-    let office = start_over(&bucket).await;
+    let api = start_over(&bucket).await;
     assert_eq!(take_writes(&bucket), [(Op::Put, 2)].into(), "only this test has written: the owner and the marker");
 
-    pull_new_image(&office.world, 1).await;
-    pass_time(&office.world).await;
-    assert!(reports(&office, "is_failing").await);
+    pull_new_image(&api.gateway, 1).await;
+    pass_time(&api.gateway).await;
+    assert!(reports(&api, "is_failing").await);
     assert_eq!(take_writes(&bucket), [].into());
 
     bucket.heal();
-    until_reported(&office, "has_other_owner", true).await;
-    pull_new_image(&office.world, 2).await;
-    pass_time(&office.world).await;
+    until_reported(&api, "has_other_owner", true).await;
+    pull_new_image(&api.gateway, 2).await;
+    pass_time(&api.gateway).await;
     assert_eq!(take_writes(&bucket), [].into());
 
-    office.admin().put("/api/v1/storage/owner", serde_json::json!({})).await;
-    until_reported(&office, "is_failing", false).await;
-    pull_new_image(&office.world, 3).await;
+    api.admin().put("/api/v1/storage/owner", serde_json::json!({})).await;
+    until_reported(&api, "is_failing", false).await;
+    pull_new_image(&api.gateway, 3).await;
     eventually("the image is stored", async || bucket.objects().await.len() >= 3).await;
-    let has_audit_log = async || !office.world.segments.as_ref().unwrap().days().await.unwrap().is_empty();
+    let has_audit_log = async || !api.gateway.segments.as_ref().unwrap().days().await.unwrap().is_empty();
     sleep(limits::WORK_RETRY_PAUSE_MAX).await;
     eventually("the audit records that have waited are uploaded", has_audit_log).await;
 }

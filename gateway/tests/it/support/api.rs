@@ -12,14 +12,14 @@ use serde_json::{Value, json};
 use crate::support::gateway::{GatewayFixture, eventually};
 
 /// A gateway with two groups and their tokens: `default` has registry 1 and upstream 1, `other` has registry 2.
-pub(crate) struct ManagementWorld {
-    pub(crate) world: GatewayFixture,
+pub(crate) struct ApiFixture {
+    pub(crate) gateway: GatewayFixture,
 }
 
 /// An API client with a token.
 #[derive(Clone, Copy)]
 pub(crate) struct ApiClient<'a> {
-    world: &'a GatewayFixture,
+    gateway: &'a GatewayFixture,
     token: Option<&'static str>,
 }
 
@@ -40,7 +40,7 @@ pub(crate) const TOKENS: [(&str, u64, Role); 5] = [
     ("rst_other_reader", 2, Role::Reader),
 ];
 
-impl ManagementWorld {
+impl ApiFixture {
     pub(crate) async fn open() -> Self {
         Self::over(GatewayFixture::start().await).await
     }
@@ -50,7 +50,7 @@ impl ManagementWorld {
         Self::over(GatewayFixture::with(vec![config], |_| {}).await).await
     }
 
-    pub(crate) async fn over(world: GatewayFixture) -> Self {
+    pub(crate) async fn over(gateway: GatewayFixture) -> Self {
         let registry = CreateRegistry {
             group: GroupRef::Path("other".parse().unwrap()),
             create_group: true,
@@ -58,23 +58,23 @@ impl ManagementWorld {
             description: None,
             at_most: 10,
         };
-        world.meta.propose(Command::CreateRegistry(registry)).await.unwrap();
+        gateway.meta.propose(Command::CreateRegistry(registry)).await.unwrap();
         for (text, group, role) in TOKENS {
             let group = GroupId(group);
             let put = PutToken { name: text.into(), hash: TokenHash::of(text), group, role, expires_at: None };
-            world.meta.propose(Command::PutToken(put)).await.unwrap();
+            gateway.meta.propose(Command::PutToken(put)).await.unwrap();
         }
         // The gateway also does this, shortly after its start.
-        let office = Self { world };
+        let api = Self { gateway };
         // Changes arrive in order, so the last token arrives last.
-        let last = office.client(Some("rst_other_reader"));
+        let last = api.client(Some("rst_other_reader"));
         eventually("the gateway has received the tokens", async || last.get("/api/v1/whoami").await.status == 200)
             .await;
-        office
+        api
     }
 
     pub(crate) fn client(&self, token: Option<&'static str>) -> ApiClient<'_> {
-        ApiClient { world: &self.world, token }
+        ApiClient { gateway: &self.gateway, token }
     }
 
     pub(crate) fn admin(&self) -> ApiClient<'_> {
@@ -127,13 +127,13 @@ impl ApiClient<'_> {
 
     /// Sends a request with a body of any type.
     pub(crate) async fn send(self, method: Method, path: &str, body: Option<(&str, String)>) -> Reply {
-        let url = format!("{}{path}", self.world.base());
+        let url = format!("{}{path}", self.gateway.base());
         // Hazards have their own tests. On `/api/v4`, the header has no effect.
         let mut headers = vec![("x-accept-hazards", "all")];
         headers.extend(self.token.map(|token| ("private-token", token)));
         let (content_type, body) = body.unzip();
         headers.extend(content_type.map(|content_type| ("content-type", content_type)));
-        let response = self.world.send_body(method, &url, &headers, body.unwrap_or_default()).await.unwrap();
+        let response = self.gateway.send_body(method, &url, &headers, body.unwrap_or_default()).await.unwrap();
         Reply::of(response).await
     }
 

@@ -44,7 +44,7 @@ use tokio_util::sync::CancellationToken;
 use crate::pulls::docker_hub::RedirectToUpstream;
 pub(crate) use crate::support::answer::{Answer, blob, manifest, read};
 use crate::support::lease_connection::LeaseConnection;
-use crate::tags::clocks::RightTime;
+use crate::tags::clocks::CorrectDate;
 
 pub(crate) const KEY: &str = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
 
@@ -122,17 +122,17 @@ impl GatewayFixture {
 
     /// Starts a gateway with one upstream, whose object store may hold at most `bytes`.
     pub(crate) async fn with_budget(bytes: u64) -> Self {
-        let mut world = Self::start().await;
-        world.storage.limit = StorageLimit::Budget(bytes);
-        world.restart().await;
-        world
+        let mut gateway = Self::start().await;
+        gateway.storage.limit = StorageLimit::Budget(bytes);
+        gateway.restart().await;
+        gateway
     }
 
     /// Several upstreams in order; `adjust` can change their settings.
     pub(crate) async fn with(configs: Vec<registry::Config>, adjust: impl FnOnce(&mut [UpstreamSettings])) -> Self {
-        let mut world = Self::prepare(configs).await;
-        adjust(&mut world.settings);
-        world.bootstrapped().await
+        let mut gateway = Self::prepare(configs).await;
+        adjust(&mut gateway.settings);
+        gateway.bootstrapped().await
     }
 
     async fn prepare(configs: Vec<registry::Config>) -> Self {
@@ -183,26 +183,26 @@ impl GatewayFixture {
         timeouts: Timeouts,
         adjust: impl FnOnce(&mut [UpstreamSettings]),
     ) -> Self {
-        let mut world = Self::prepare(configs).await;
-        world.timeouts = timeouts;
-        world.transport.idle_timeout = timeouts.answer;
-        adjust(&mut world.settings);
-        world.bootstrapped().await
+        let mut gateway = Self::prepare(configs).await;
+        gateway.timeouts = timeouts;
+        gateway.transport.idle_timeout = timeouts.answer;
+        adjust(&mut gateway.settings);
+        gateway.bootstrapped().await
     }
 
     /// One upstream with the name of Docker Hub.
     pub(crate) async fn as_docker_hub() -> Self {
-        let mut world = Self::prepare(vec![registry::Config::default()]).await;
-        world.settings = vec![UpstreamSettings::new("hub", "https://docker.io".parse().unwrap())];
-        world.as_hub = true;
-        world.bootstrapped().await
+        let mut gateway = Self::prepare(vec![registry::Config::default()]).await;
+        gateway.settings = vec![UpstreamSettings::new("hub", "https://docker.io".parse().unwrap())];
+        gateway.as_hub = true;
+        gateway.bootstrapped().await
     }
 
     /// Starts a gateway with one upstream. Pulls require a token.
     pub(crate) async fn closed() -> Self {
-        let mut world = Self::prepare(vec![registry::Config::default()]).await;
-        world.anonymous = false;
-        world.bootstrapped().await
+        let mut gateway = Self::prepare(vec![registry::Config::default()]).await;
+        gateway.anonymous = false;
+        gateway.bootstrapped().await
     }
 
     /// Restarts the gateway with these timeouts for upstreams and idle clients.
@@ -268,18 +268,18 @@ impl GatewayFixture {
         config: registry::Config,
         transport: impl FnOnce(&Upstream) -> Transport,
     ) -> Self {
-        let mut world = Self::prepare(vec![config]).await;
-        world.transport = transport(&world.upstreams[0]);
-        world.bootstrapped().await
+        let mut gateway = Self::prepare(vec![config]).await;
+        gateway.transport = transport(&gateway.upstreams[0]);
+        gateway.bootstrapped().await
     }
 
     /// One upstream on this machine with this host name.
     pub(crate) async fn with_host_name(name: &str, transport: Transport) -> Self {
-        let mut world = Self::prepare(vec![registry::Config::default()]).await;
-        let url = format!("http://{name}:{}", world.upstreams[0].addr().port());
-        world.settings[0].url = url.parse().unwrap();
-        world.transport = transport;
-        world.bootstrapped().await
+        let mut gateway = Self::prepare(vec![registry::Config::default()]).await;
+        let url = format!("http://{name}:{}", gateway.upstreams[0].addr().port());
+        gateway.settings[0].url = url.parse().unwrap();
+        gateway.transport = transport;
+        gateway.bootstrapped().await
     }
 
     async fn bootstrapped(mut self) -> Self {
@@ -336,17 +336,17 @@ impl GatewayFixture {
 
     /// Starts a second gateway in the same cluster.
     pub(crate) async fn second_gateway(&self) -> OtherGateway {
-        self.gateway_named("second").await
+        self.peer_named("second").await
     }
 
     /// Starts another gateway in the same cluster. It has its own runtime, so that a test can kill it.
-    pub(crate) async fn gateway_named(&self, name: &str) -> OtherGateway {
+    pub(crate) async fn peer_named(&self, name: &str) -> OtherGateway {
         let (config, components) = self.parts(name, Telemetry::new().unwrap());
         OtherGateway::start(name, config, components).await
     }
 
     /// Starts another gateway in the same cluster, whose connection to the leases the test controls.
-    pub(crate) async fn gateway_over(&self, line: &Arc<LeaseConnection>, name: &str) -> OtherGateway {
+    pub(crate) async fn peer_over(&self, line: &Arc<LeaseConnection>, name: &str) -> OtherGateway {
         let (config, mut components) = self.parts(name, Telemetry::new().unwrap());
         components.leases = Arc::clone(line) as Arc<_>;
         OtherGateway::start(name, config, components).await
@@ -361,7 +361,7 @@ impl GatewayFixture {
     }
 
     /// Starts a gateway in another region with its own bucket. It reads the bucket of this region through `reading`.
-    pub(crate) async fn gateway_in(
+    pub(crate) async fn peer_in(
         &self,
         region: &str,
         reading: impl FnOnce(Arc<dyn BlobStore>) -> Arc<dyn BlobStore>,
@@ -396,7 +396,7 @@ impl GatewayFixture {
             segments,
             cluster_objects: self.cluster_objects.clone().unwrap(),
             regions: HashMap::new(),
-            exchange: Arc::new(RightTime(exchange, Arc::clone(&self.clock))),
+            exchange: Arc::new(CorrectDate(exchange, Arc::clone(&self.clock))),
             identities: Arc::new(ReqwestExchange::new(&Transport::default().to_any_address()).unwrap()),
             clock: Arc::clone(&self.clock) as Arc<_>,
             keyring: Arc::new(Keyring::from_hex(&self.keys).unwrap()),
@@ -601,10 +601,10 @@ impl OtherGateway {
     }
 
     /// Kills the gateway, and ends its session in the metadata.
-    pub(crate) async fn kill_and_end_session(self, world: &GatewayFixture) {
+    pub(crate) async fn kill_and_end_session(self, gateway: &GatewayFixture) {
         let name = self.name.clone();
         self.kill();
-        world.meta.lose(&name).await.unwrap();
+        gateway.meta.lose(&name).await.unwrap();
     }
 
     /// See [`has_sample`].

@@ -24,11 +24,11 @@ pub(crate) struct LeaseConnection {
 }
 
 impl LeaseConnection {
-    pub(crate) fn of(world: &GatewayFixture) -> Arc<Self> {
+    pub(crate) fn of(gateway: &GatewayFixture) -> Arc<Self> {
         let granted = Mutex::default();
         let completed = Mutex::default();
         let is_silent = watch::Sender::new(false);
-        Arc::new(Self { meta: Arc::clone(&world.meta), is_silent, granted, completed, writes: AtomicUsize::new(0) })
+        Arc::new(Self { meta: Arc::clone(&gateway.meta), is_silent, granted, completed, writes: AtomicUsize::new(0) })
     }
 
     /// While it is silent, heartbeats are held, so the gateway does not learn that its session has ended.

@@ -46,20 +46,20 @@ pub(crate) enum Reply {
 /// Chooses the reply by the target and the `Authorization` header, which is empty if there is none.
 pub(crate) type Script = fn(To, &str) -> Reply;
 
-pub(crate) struct Front {
+pub(crate) struct ScriptedProxy {
     inner: Arc<dyn HttpExchange>,
     port: u16,
     script: Mutex<Script>,
 }
 
-impl Front {
+impl ScriptedProxy {
     /// Starts a gateway that reaches the first upstream through a script.
-    pub(crate) async fn start(world: &GatewayFixture, script: Script) -> (Arc<Self>, OtherGateway) {
-        let (config, mut components) = world.parts("behind", Telemetry::new().unwrap());
-        let port = world.upstream().addr().port();
-        let front = Arc::new(Self { inner: components.exchange, port, script: Mutex::new(script) });
-        components.exchange = Arc::clone(&front) as _;
-        (front, OtherGateway::start("behind", config, components).await)
+    pub(crate) async fn start(gateway: &GatewayFixture, script: Script) -> (Arc<Self>, OtherGateway) {
+        let (config, mut components) = gateway.parts("behind", Telemetry::new().unwrap());
+        let port = gateway.upstream().addr().port();
+        let proxy = Arc::new(Self { inner: components.exchange, port, script: Mutex::new(script) });
+        components.exchange = Arc::clone(&proxy) as _;
+        (proxy, OtherGateway::start("behind", config, components).await)
     }
 
     pub(crate) fn set(&self, script: Script) {
@@ -68,7 +68,7 @@ impl Front {
 }
 
 #[async_trait]
-impl HttpExchange for Front {
+impl HttpExchange for ScriptedProxy {
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, ExchangeError> {
         let url = &request.url;
         let port = self.port;

@@ -15,10 +15,10 @@ fn image(seed: u64) -> Image {
     Image::builder(seed).layers(&[100_000]).build()
 }
 
-async fn pulled(world: &GatewayFixture, tag: &str, image: &Image) {
-    world.upstream().push("a", tag, image);
-    assert_eq!(world.get(&manifest("a", tag)).await.digest(), image.digest());
-    world.tag_recorded("a", tag).await;
+async fn pulled(gateway: &GatewayFixture, tag: &str, image: &Image) {
+    gateway.upstream().push("a", tag, image);
+    assert_eq!(gateway.get(&manifest("a", tag)).await.digest(), image.digest());
+    gateway.tag_recorded("a", tag).await;
 }
 
 /// Docker Hub's rate limit headers.
@@ -37,77 +37,77 @@ fn limited(retry_after: &str) -> Vec<Fault> {
 
 #[tokio::test]
 async fn a_tag_of_a_cached_manifest_costs_a_head_request_only() {
-    let mut world = GatewayFixture::start().await;
+    let mut gateway = GatewayFixture::start().await;
     let one = image(1);
     let two = image(2);
-    pulled(&world, "1.0", &one).await;
-    pulled(&world, "2.0", &two).await;
-    let gets = |world: &GatewayFixture| world.upstream().counters().of(Kind::ManifestGet);
-    assert_eq!(gets(&world), 2);
+    pulled(&gateway, "1.0", &one).await;
+    pulled(&gateway, "2.0", &two).await;
+    let gets = |gateway: &GatewayFixture| gateway.upstream().counters().of(Kind::ManifestGet);
+    assert_eq!(gets(&gateway), 2);
 
     // A tag that is not cached.
-    world.upstream().retag("a", "latest", one.digest());
-    let answer = world.get(&manifest("a", "latest")).await;
+    gateway.upstream().retag("a", "latest", one.digest());
+    let answer = gateway.get(&manifest("a", "latest")).await;
     assert_eq!((answer.header("docker-content-digest"), answer.digest().as_str()), (one.digest(), one.digest()));
     assert_eq!(answer.header("cache-status"), "roadstead; fwd=uri-miss; fwd-status=200; detail=known_digest");
-    world.tag_recorded("a", "latest").await;
+    gateway.tag_recorded("a", "latest").await;
 
     // The tag has moved to another cached manifest.
-    world.upstream().retag("a", "latest", two.digest());
-    world.clock.advance(VALIDITY);
-    assert_eq!(world.get(&manifest("a", "latest")).await.digest(), two.digest());
-    world.tag_recorded("a", "latest").await;
+    gateway.upstream().retag("a", "latest", two.digest());
+    gateway.clock.advance(VALIDITY);
+    assert_eq!(gateway.get(&manifest("a", "latest")).await.digest(), two.digest());
+    gateway.tag_recorded("a", "latest").await;
 
     // The tag is recorded like any other.
-    world.restart().await;
-    let again = world.get(&manifest("a", "latest")).await;
+    gateway.restart().await;
+    let again = gateway.get(&manifest("a", "latest")).await;
     assert_eq!((again.header("cache-status"), again.digest().as_str()), ("roadstead; hit", two.digest()));
-    assert_eq!(gets(&world), 2);
+    assert_eq!(gets(&gateway), 2);
 }
 
 #[tokio::test]
 async fn validity_is_extended_when_the_rate_budget_is_low() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let image = image(3);
-    pulled(&world, "x", &image).await;
+    pulled(&gateway, "x", &image).await;
 
     // Another pull reports the remaining budget: with 5 of 100 left, a day becomes 3.4 days.
-    world.clock.advance(VALIDITY * 3);
-    world.upstream().set_faults(left(5));
-    world.upstream().push("b", "cold", &Image::builder(4).build());
-    world.get(&manifest("b", "cold")).await;
+    gateway.clock.advance(VALIDITY * 3);
+    gateway.upstream().set_faults(left(5));
+    gateway.upstream().push("b", "cold", &Image::builder(4).build());
+    gateway.get(&manifest("b", "cold")).await;
 
-    let answer = world.get(&manifest("a", "x")).await;
+    let answer = gateway.get(&manifest("a", "x")).await;
     assert_eq!(
         (answer.header("cache-status"), answer.digest().as_str()),
         ("roadstead; hit; detail=rate_budget", image.digest())
     );
     assert_eq!(answer.header("age"), (VALIDITY * 3).as_secs().to_string());
-    assert_eq!(world.upstream().counters().of(Kind::ManifestHead), 0);
+    assert_eq!(gateway.upstream().counters().of(Kind::ManifestHead), 0);
     for gauge in ["roadstead_upstream_rate_limit", "roadstead_upstream_rate_remaining"] {
-        assert!(world.counted(gauge, "group=\"default\",upstream=").await, "{gauge}");
+        assert!(gateway.counted(gauge, "group=\"default\",upstream=").await, "{gauge}");
     }
 
     // The window of that budget ends.
-    world.clock.advance(Duration::from_secs(6 * 3600));
+    gateway.clock.advance(Duration::from_secs(6 * 3600));
     assert_eq!(
-        world.get(&manifest("a", "x")).await.header("cache-status"),
+        gateway.get(&manifest("a", "x")).await.header("cache-status"),
         "roadstead; fwd=stale; fwd-status=200; detail=revalidated"
     );
 }
 
 #[tokio::test]
 async fn an_exhausted_budget_extends_validity_until_its_window_ends() {
-    let world = GatewayFixture::start().await;
-    pulled(&world, "x", &image(5)).await;
-    world.clock.advance(VALIDITY * 6);
-    world.upstream().set_faults(left(0));
-    world.get(&manifest("b", "cold")).await;
-    world.clock.advance(Duration::from_secs(6 * 3600 - 1));
-    assert_eq!(world.get(&manifest("a", "x")).await.header("cache-status"), "roadstead; hit; detail=rate_budget");
-    world.clock.advance(Duration::from_secs(1));
+    let gateway = GatewayFixture::start().await;
+    pulled(&gateway, "x", &image(5)).await;
+    gateway.clock.advance(VALIDITY * 6);
+    gateway.upstream().set_faults(left(0));
+    gateway.get(&manifest("b", "cold")).await;
+    gateway.clock.advance(Duration::from_secs(6 * 3600 - 1));
+    assert_eq!(gateway.get(&manifest("a", "x")).await.header("cache-status"), "roadstead; hit; detail=rate_budget");
+    gateway.clock.advance(Duration::from_secs(1));
     assert_eq!(
-        world.get(&manifest("a", "x")).await.header("cache-status"),
+        gateway.get(&manifest("a", "x")).await.header("cache-status"),
         "roadstead; fwd=stale; fwd-status=200; detail=revalidated"
     );
 }
@@ -116,147 +116,147 @@ async fn an_exhausted_budget_extends_validity_until_its_window_ends() {
 async fn after_a_429_no_requests_are_sent_until_retry_after() {
     // In seconds, and as a date (the clock is at 00:16:40).
     for retry_after in ["30", "Thu, 01 Jan 1970 00:17:10 GMT"] {
-        let world = GatewayFixture::start().await;
+        let gateway = GatewayFixture::start().await;
         let image = image(6);
-        world.upstream().push("a", "x", &image);
-        world.upstream().set_faults(limited(retry_after));
+        gateway.upstream().push("a", "x", &image);
+        gateway.upstream().set_faults(limited(retry_after));
 
         for path in [manifest("a", "x"), manifest("a", "y"), manifest("a", image.digest())] {
-            let refused = world.get(&path).await;
+            let refused = gateway.get(&path).await;
             assert_eq!((refused.status.as_u16(), refused.header("retry-after")), (429, "30"), "{path}");
             assert_eq!(refused.code(), "TOOMANYREQUESTS");
         }
 
-        world.clock.advance(Duration::from_secs(12));
-        assert_eq!(world.get(&manifest("a", "z")).await.header("retry-after"), "18");
-        assert_eq!(world.upstream().counters().total(), 1, "one question, and no more");
-        assert!(world.counted("roadstead_upstream_left_alone_total", "reason=\"breaker_rate_limited\"").await);
+        gateway.clock.advance(Duration::from_secs(12));
+        assert_eq!(gateway.get(&manifest("a", "z")).await.header("retry-after"), "18");
+        assert_eq!(gateway.upstream().counters().total(), 1, "one question, and no more");
+        assert!(gateway.counted("roadstead_upstream_left_alone_total", "reason=\"breaker_rate_limited\"").await);
 
-        world.upstream().set_faults([]);
-        world.clock.advance(Duration::from_secs(18));
-        assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
+        gateway.upstream().set_faults([]);
+        gateway.clock.advance(Duration::from_secs(18));
+        assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
     }
 }
 
 #[tokio::test]
 async fn stale_copies_are_served_while_their_namespace_is_paused() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let cold = image(8);
     let image = image(7);
-    pulled(&world, "x", &image).await;
-    world.upstream().push("a", "cold", &cold);
-    world.clock.advance(VALIDITY);
-    world.upstream().set_faults(limited("60"));
-    assert_eq!(world.get(&manifest("a", "cold")).await.status.as_u16(), 429);
-    let requests = world.upstream().counters().total();
-    let answer = world.get(&manifest("a", "x")).await;
+    pulled(&gateway, "x", &image).await;
+    gateway.upstream().push("a", "cold", &cold);
+    gateway.clock.advance(VALIDITY);
+    gateway.upstream().set_faults(limited("60"));
+    assert_eq!(gateway.get(&manifest("a", "cold")).await.status.as_u16(), 429);
+    let requests = gateway.upstream().counters().total();
+    let answer = gateway.get(&manifest("a", "x")).await;
     assert_eq!((answer.status.as_u16(), answer.digest().as_str()), (200, image.digest()));
     assert_eq!(answer.header("cache-status"), "roadstead; hit; ttl=0; detail=breaker_rate_limited");
-    assert_eq!(world.upstream().counters().total(), requests);
-    assert!(world.counted("roadstead_stale_answers_total", "reason=\"breaker_rate_limited\"").await);
+    assert_eq!(gateway.upstream().counters().total(), requests);
+    assert!(gateway.counted("roadstead_stale_answers_total", "reason=\"breaker_rate_limited\"").await);
 }
 
 #[tokio::test]
 async fn consecutive_faults_open_the_circuit_breaker_and_one_probe_closes_it() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let image = image(9);
-    world.upstream().push("a", "x", &image);
-    world.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
+    gateway.upstream().push("a", "x", &image);
+    gateway.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
     for number in 0..5 {
-        assert_eq!(world.get(&manifest("a", &format!("v{number}"))).await.status.as_u16(), 502);
+        assert_eq!(gateway.get(&manifest("a", &format!("v{number}"))).await.status.as_u16(), 502);
     }
-    let refused = world.get(&manifest("a", "x")).await;
+    let refused = gateway.get(&manifest("a", "x")).await;
     assert_eq!((refused.status.as_u16(), refused.header("retry-after")), (502, "5"));
-    assert_eq!(world.upstream().counters().total(), 7, "only the first request is repeated");
+    assert_eq!(gateway.upstream().counters().total(), 7, "only the first request is repeated");
 
-    world.clock.advance(Duration::from_secs(5));
-    world.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::ManifestGet)]);
+    gateway.clock.advance(Duration::from_secs(5));
+    gateway.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::ManifestGet)]);
     let path = manifest("a", "x");
     let others = async {
-        world.upstream().wait_for(|counters| counters.total() == 8).await;
+        gateway.upstream().wait_for(|counters| counters.total() == 8).await;
         for number in 0..5 {
-            let refused = world.get(&manifest("a", &format!("v{number}"))).await;
+            let refused = gateway.get(&manifest("a", &format!("v{number}"))).await;
             assert_eq!((refused.status.as_u16(), refused.header("retry-after")), (502, "1"), "one asks for all");
         }
-        world.upstream().set_faults([]);
-        world.upstream().release();
+        gateway.upstream().set_faults([]);
+        gateway.upstream().release();
     };
-    let (probe, ()) = tokio::join!(world.get(&path), others);
+    let (probe, ()) = tokio::join!(gateway.get(&path), others);
     assert_eq!(probe.digest(), image.digest());
-    assert_eq!(world.get(&manifest("a", "v0")).await.status.as_u16(), 404, "closed again");
+    assert_eq!(gateway.get(&manifest("a", "v0")).await.status.as_u16(), 404, "closed again");
 }
 
 #[tokio::test]
 async fn missing_content_and_slow_blobs_do_not_open_the_circuit_breaker() {
     pause_time();
     let timeouts = Timeouts { answer: Duration::from_secs(2), ..Timeouts::default() };
-    let world = GatewayFixture::with_timeouts_and_settings(vec![Config::default()], timeouts, |_| {}).await;
+    let gateway = GatewayFixture::with_timeouts_and_settings(vec![Config::default()], timeouts, |_| {}).await;
     let slow = image(11);
     let image = image(10);
-    world.upstream().push("a", "x", &image);
-    world.upstream().push("a", "slow", &slow);
+    gateway.upstream().push("a", "x", &image);
+    gateway.upstream().push("a", "slow", &slow);
 
     for number in 0..20 {
-        assert_eq!(world.get(&manifest("a", &format!("v{number}"))).await.status.as_u16(), 404);
+        assert_eq!(gateway.get(&manifest("a", &format!("v{number}"))).await.status.as_u16(), 404);
     }
 
     let layer = slow.layers()[0].digest();
-    world.upstream().set_faults([Fault::new(Effect::Hold).of(layer)]);
+    gateway.upstream().set_faults([Fault::new(Effect::Hold).of(layer)]);
     for _ in 0..limits::BREAKER_FAULTS {
-        assert_eq!(world.get(&blob("a", layer)).await.status.as_u16(), 504);
+        assert_eq!(gateway.get(&blob("a", layer)).await.status.as_u16(), 504);
     }
 
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
     let other = image.layers()[0].digest();
-    assert_eq!(world.get(&blob("a", other)).await.digest(), other, "nor for other blobs");
-    assert!(!world.counted("roadstead_upstream_left_alone_total", "").await);
+    assert_eq!(gateway.get(&blob("a", other)).await.digest(), other, "nor for other blobs");
+    assert!(!gateway.counted("roadstead_upstream_left_alone_total", "").await);
 }
 
 #[tokio::test]
 async fn manifests_and_blobs_have_separate_circuit_breakers() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let images: Vec<Image> = (20..27).map(image).collect();
     for (number, image) in images.iter().enumerate() {
-        world.upstream().push("a", &format!("v{number}"), image);
+        gateway.upstream().push("a", &format!("v{number}"), image);
     }
-    world.upstream().set_faults([Fault::status(503, "UNAVAILABLE").on(Kind::BlobGet)]);
+    gateway.upstream().set_faults([Fault::status(503, "UNAVAILABLE").on(Kind::BlobGet)]);
     for image in &images {
-        assert_eq!(world.get(&blob("a", image.layers()[0].digest())).await.status.as_u16(), 502);
+        assert_eq!(gateway.get(&blob("a", image.layers()[0].digest())).await.status.as_u16(), 502);
     }
-    assert_eq!(world.upstream().counters().of(Kind::BlobGet), 7, "left alone after five faults and two repeats");
-    assert_eq!(world.get(&manifest("a", "v0")).await.digest(), images[0].digest());
+    assert_eq!(gateway.upstream().counters().of(Kind::BlobGet), 7, "left alone after five faults and two repeats");
+    assert_eq!(gateway.get(&manifest("a", "v0")).await.digest(), images[0].digest());
 
-    world.clock.advance(Duration::from_secs(60));
-    world.upstream().set_faults([Fault::status(429, "TOOMANYREQUESTS").on_manifests()]);
-    assert_eq!(world.get(&manifest("a", "v1")).await.status.as_u16(), 429);
+    gateway.clock.advance(Duration::from_secs(60));
+    gateway.upstream().set_faults([Fault::status(429, "TOOMANYREQUESTS").on_manifests()]);
+    assert_eq!(gateway.get(&manifest("a", "v1")).await.status.as_u16(), 429);
     let layer = images[0].layers()[0].digest();
-    assert_eq!(world.get(&blob("a", layer)).await.digest(), layer);
+    assert_eq!(gateway.get(&blob("a", layer)).await.digest(), layer);
 }
 
 #[tokio::test]
 async fn a_running_download_continues_while_its_namespace_is_paused() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let large = Image::builder(30).layers(&[2_000_000]).build();
     let small = image(31);
-    world.upstream().push("a", "large", &large);
-    world.upstream().push("a", "small", &small);
+    gateway.upstream().push("a", "large", &large);
+    gateway.upstream().push("a", "small", &small);
     let running = large.layers()[0].digest();
     let refused = small.layers()[0].digest();
     let hang = Fault::new(Effect::Hang { after: 1_000_000 }).of(running).times(1);
-    world.upstream().set_faults([hang, Fault::status(429, "TOOMANYREQUESTS").of(refused)]);
+    gateway.upstream().set_faults([hang, Fault::status(429, "TOOMANYREQUESTS").of(refused)]);
 
-    let body = world.begin(&blob("a", running)).await;
-    assert_eq!(world.get(&blob("a", refused)).await.status.as_u16(), 429);
-    assert_eq!(world.get(&blob("a", refused)).await.status.as_u16(), 429);
-    assert_eq!(world.upstream().counters().blob_gets(refused), 5, "left alone after four repeats");
+    let body = gateway.begin(&blob("a", running)).await;
+    assert_eq!(gateway.get(&blob("a", refused)).await.status.as_u16(), 429);
+    assert_eq!(gateway.get(&blob("a", refused)).await.status.as_u16(), 429);
+    assert_eq!(gateway.upstream().counters().blob_gets(refused), 5, "left alone after four repeats");
 
     // The connection of the running download breaks, and the gateway requests the rest.
-    world.upstream().stop().await;
-    world.upstream().resume().await.unwrap();
+    gateway.upstream().stop().await;
+    gateway.upstream().resume().await.unwrap();
     assert_eq!(roadstead_synthetic::content::digest_of(&read(body).await.unwrap()), running);
 
-    world.upstream().set_faults([]);
-    let open = async || world.get(&blob("a", refused)).await.status.as_u16() == 200;
+    gateway.upstream().set_faults([]);
+    let open = async || gateway.get(&blob("a", refused)).await.status.as_u16() == 200;
     eventually("the pause has ended", open).await;
 }
 
@@ -264,14 +264,14 @@ async fn a_running_download_continues_while_its_namespace_is_paused() {
 async fn stalled_manifest_bodies_open_the_circuit_breaker() {
     pause_time();
     let timeouts = Timeouts { answer: Duration::from_millis(300), ..Timeouts::default() };
-    let world = GatewayFixture::with_timeouts_and_settings(vec![Config::default()], timeouts, |_| {}).await;
+    let gateway = GatewayFixture::with_timeouts_and_settings(vec![Config::default()], timeouts, |_| {}).await;
     for n in 0..12 {
-        world.upstream().push("a", &format!("t{n}"), &Image::builder(200 + n).layers(&[10]).build());
+        gateway.upstream().push("a", &format!("t{n}"), &Image::builder(200 + n).layers(&[10]).build());
     }
-    world.upstream().set_faults([Fault::new(Effect::Hang { after: 10 }).on(Kind::ManifestGet)]);
+    gateway.upstream().set_faults([Fault::new(Effect::Hang { after: 10 }).on(Kind::ManifestGet)]);
     for n in 0..12 {
-        assert!(!world.get(&manifest("a", &format!("t{n}"))).await.status.is_success());
+        assert!(!gateway.get(&manifest("a", &format!("t{n}"))).await.status.is_success());
     }
-    let gets = world.upstream().counters().of(Kind::ManifestGet);
+    let gets = gateway.upstream().counters().of(Kind::ManifestGet);
     assert!(gets <= 6, "asked {gets} times");
 }

@@ -14,17 +14,17 @@ use roadstead_proto::time::Timestamp;
 use roadstead_synthetic::image::Image;
 use serde_json::json;
 
-use crate::support::api::{ManagementWorld, is_time, v4};
+use crate::support::api::{ApiFixture, is_time, v4};
 use crate::support::gateway::{GatewayFixture, eventually, manifest};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const POLICY: &str = "/api/v4/groups/1/-/virtual_registries/cleanup/policy";
 
 /// Gives the responses of upstreams the date of the test.
-pub(crate) struct RightTime(pub(crate) Arc<dyn HttpExchange>, pub(crate) Arc<ManualClock>);
+pub(crate) struct CorrectDate(pub(crate) Arc<dyn HttpExchange>, pub(crate) Arc<ManualClock>);
 
 #[async_trait]
-impl HttpExchange for RightTime {
+impl HttpExchange for CorrectDate {
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, ExchangeError> {
         let mut response = self.0.send(request).await?;
         let date = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(self.1.right_time().0));
@@ -69,84 +69,85 @@ impl GatewayFixture {
 
 #[tokio::test]
 async fn a_tag_that_was_checked_in_the_future_is_checked_again() {
-    let mut world = GatewayFixture::start().await;
-    world.set_clock_ahead(300 * DAY);
-    assert_eq!(world.move_tag(1), world.pull_tag().await);
-    world.set_clock_ahead(Duration::ZERO);
-    assert_eq!(world.move_tag(2), world.pull_tag().await, "by the gateway that has it in memory");
-    world.restart().await;
-    world.clock.advance(DAY);
-    assert_eq!(world.move_tag(3), world.pull_tag().await, "by one that reads it from the metadata");
+    let mut gateway = GatewayFixture::start().await;
+    gateway.set_clock_ahead(300 * DAY);
+    assert_eq!(gateway.move_tag(1), gateway.pull_tag().await);
+    gateway.set_clock_ahead(Duration::ZERO);
+    assert_eq!(gateway.move_tag(2), gateway.pull_tag().await, "by the gateway that has it in memory");
+    gateway.restart().await;
+    gateway.clock.advance(DAY);
+    assert_eq!(gateway.move_tag(3), gateway.pull_tag().await, "by one that reads it from the metadata");
 }
 
 #[tokio::test]
 async fn a_tag_from_the_future_is_served_while_its_upstream_is_down() {
-    let mut world = GatewayFixture::start().await;
-    world.set_clock_ahead(300 * DAY);
-    let digest = world.move_tag(1);
-    world.pull_tag().await;
-    world.upstream().stop().await;
-    world.set_clock_ahead(Duration::ZERO);
-    world.restart().await;
-    assert_eq!(world.pull_tag().await, digest);
+    let mut gateway = GatewayFixture::start().await;
+    gateway.set_clock_ahead(300 * DAY);
+    let digest = gateway.move_tag(1);
+    gateway.pull_tag().await;
+    gateway.upstream().stop().await;
+    gateway.set_clock_ahead(Duration::ZERO);
+    gateway.restart().await;
+    assert_eq!(gateway.pull_tag().await, digest);
 }
 
 #[tokio::test]
 async fn tags_are_still_cached_while_the_clock_is_behind() {
-    let world = GatewayFixture::start().await;
-    world.clock.advance(10 * DAY);
-    world.move_tag(1);
-    world.pull_tag().await;
-    world.clock.set(Timestamp(0));
-    assert_eq!(world.move_tag(2), world.pull_tag().await);
-    assert_eq!(world.get(&manifest("a", "x")).await.header("cache-status"), "roadstead; hit");
+    let gateway = GatewayFixture::start().await;
+    gateway.clock.advance(10 * DAY);
+    gateway.move_tag(1);
+    gateway.pull_tag().await;
+    gateway.clock.set(Timestamp(0));
+    assert_eq!(gateway.move_tag(2), gateway.pull_tag().await);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.header("cache-status"), "roadstead; hit");
 }
 
 #[tokio::test]
 async fn a_remembered_answer_ends_in_time_although_the_clock_is_set_back() {
-    let world = GatewayFixture::start().await;
-    world.clock.advance(DAY);
-    assert_eq!(world.get(&manifest("a", "x")).await.status, 404);
-    world.clock.set(Timestamp(0));
-    let digest = world.move_tag(1);
-    world.clock.advance(Duration::from_secs(11));
-    assert_eq!(world.pull_tag().await, digest);
+    let gateway = GatewayFixture::start().await;
+    gateway.clock.advance(DAY);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.status, 404);
+    gateway.clock.set(Timestamp(0));
+    let digest = gateway.move_tag(1);
+    gateway.clock.advance(Duration::from_secs(11));
+    assert_eq!(gateway.pull_tag().await, digest);
 }
 
 #[tokio::test]
 async fn a_wrong_clock_is_reported_until_it_is_right() {
-    let world = GatewayFixture::start().await;
-    world.move_tag(1);
-    world.pull_tag().await;
-    let readyz = format!("{}/readyz", world.base());
-    let is_reported = async || String::from_utf8_lossy(&world.get_url(&readyz).await.body).contains("a clock differs");
-    world.set_clock_ahead(DAY);
+    let gateway = GatewayFixture::start().await;
+    gateway.move_tag(1);
+    gateway.pull_tag().await;
+    let readyz = format!("{}/readyz", gateway.base());
+    let is_reported =
+        async || String::from_utf8_lossy(&gateway.get_url(&readyz).await.body).contains("a clock differs");
+    gateway.set_clock_ahead(DAY);
     assert!(is_reported().await);
-    eventually("the metric says so", async || world.counted("roadstead_wrong_clocks", " 1").await).await;
-    world.set_clock_ahead(Duration::ZERO);
+    eventually("the metric says so", async || gateway.counted("roadstead_wrong_clocks", " 1").await).await;
+    gateway.set_clock_ahead(Duration::ZERO);
     assert!(!is_reported().await);
 }
 
 #[tokio::test]
 async fn a_cleanup_waits_while_the_clock_disagrees_with_the_upstream() {
-    let mut office = ManagementWorld::open().await;
-    office.world.move_tag(1);
-    office.world.pull_tag().await;
-    office.maintainer().post(POLICY, json!({ "enabled": true, "cadence": 1, "keep_n_days_after_download": 30 })).await;
-    office.world.clock.advance(2 * DAY);
-    office.world.set_clock_ahead(300 * DAY);
-    office.world.restart().await;
+    let mut api = ApiFixture::open().await;
+    api.gateway.move_tag(1);
+    api.gateway.pull_tag().await;
+    api.maintainer().post(POLICY, json!({ "enabled": true, "cadence": 1, "keep_n_days_after_download": 30 })).await;
+    api.gateway.clock.advance(2 * DAY);
+    api.gateway.set_clock_ahead(300 * DAY);
+    api.gateway.restart().await;
     // The gateway knows the time of the upstream only because the cleanup has asked for it.
     eventually("the cleanup has compared the clocks", async || {
-        office.world.counted("roadstead_wrong_clocks", " 1").await
+        api.gateway.counted("roadstead_wrong_clocks", " 1").await
     })
     .await;
-    assert!(!is_time(&office.reader().get(POLICY).await.body["last_run_at"]));
+    assert!(!is_time(&api.reader().get(POLICY).await.body["last_run_at"]));
 
-    office.world.set_clock_ahead(Duration::ZERO);
-    office.world.restart().await;
-    let next_run = async || office.reader().get(POLICY).await.body["next_run_at"].clone();
+    api.gateway.set_clock_ahead(Duration::ZERO);
+    api.gateway.restart().await;
+    let next_run = async || api.reader().get(POLICY).await.body["next_run_at"].clone();
     eventually("the cleanup has run", async || next_run().await == "1970-01-04T00:16:40.000Z").await;
-    let entries = office.reader().get(&v4("upstreams/1/cache_entries")).await;
+    let entries = api.reader().get(&v4("upstreams/1/cache_entries")).await;
     assert_eq!(entries.each("id").len(), 2, "the tag and its manifest");
 }

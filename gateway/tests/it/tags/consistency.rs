@@ -14,7 +14,7 @@ use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind, TokenAuth};
 use serde_json::json;
 
-use crate::support::api::{ManagementWorld, v4};
+use crate::support::api::{ApiFixture, v4};
 use crate::support::gateway::{GatewayFixture, OtherGateway, StoreKind, blob, eventually, manifest};
 
 const VALIDITY: Duration = Duration::from_secs(24 * 3600);
@@ -28,23 +28,23 @@ async fn two_upstreams() -> GatewayFixture {
 }
 
 /// A second gateway that has served `a:x` from this upstream, like the first one.
-async fn both_have_served(world: &GatewayFixture, upstream: usize, image: &Image) -> OtherGateway {
-    world.upstreams[upstream].push("a", "x", image);
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
-    world.tag_recorded_at(UpstreamId(upstream as u64 + 1), "a", "x").await;
-    let other = world.second_gateway().await;
-    assert_eq!(world.get_url(&other.url(&manifest("a", "x"))).await.digest(), image.digest());
+async fn both_have_served(gateway: &GatewayFixture, upstream: usize, image: &Image) -> OtherGateway {
+    gateway.upstreams[upstream].push("a", "x", image);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
+    gateway.tag_recorded_at(UpstreamId(upstream as u64 + 1), "a", "x").await;
+    let other = gateway.second_gateway().await;
+    assert_eq!(gateway.get_url(&other.url(&manifest("a", "x"))).await.digest(), image.digest());
     other
 }
 
 /// What the second gateway serves first, after the first one has found a new image at the first upstream.
-async fn first_answer_after_push(world: &GatewayFixture, other: &OtherGateway, new: &Image) -> String {
-    world.upstream().push("a", "x", new);
+async fn first_answer_after_push(gateway: &GatewayFixture, other: &OtherGateway, new: &Image) -> String {
+    gateway.upstream().push("a", "x", new);
     eventually("the first gateway has the new image", async || {
-        world.get(&manifest("a", "x")).await.digest() == new.digest()
+        gateway.get(&manifest("a", "x")).await.digest() == new.digest()
     })
     .await;
-    world.tag_recorded("a", "x").await;
+    gateway.tag_recorded("a", "x").await;
     // Gateways receive changes in order.
     let registry = CreateRegistry {
         group: GroupRef::Id(GroupId(1)),
@@ -53,90 +53,90 @@ async fn first_answer_after_push(world: &GatewayFixture, other: &OtherGateway, n
         description: None,
         at_most: 10,
     };
-    world.meta.propose(Command::CreateRegistry(registry)).await.unwrap();
+    gateway.meta.propose(Command::CreateRegistry(registry)).await.unwrap();
     let link = Command::Link { registry: RegistryId(2), upstream: UpstreamId(1), at_most: 10, across_groups: false };
-    world.meta.propose(link).await.unwrap();
+    gateway.meta.propose(link).await.unwrap();
     let list = format!("{}/v2/virtual_registries/container/2/a/tags/list", other.base());
-    eventually("the second gateway has received a later change", async || world.get_url(&list).await.status == 200)
+    eventually("the second gateway has received a later change", async || gateway.get_url(&list).await.status == 200)
         .await;
-    world.get_url(&other.url(&manifest("a", "x"))).await.digest()
+    gateway.get_url(&other.url(&manifest("a", "x"))).await.digest()
 }
 
 #[tokio::test]
 async fn no_gateway_goes_back_to_the_image_of_a_lower_upstream() {
-    let world = two_upstreams().await;
-    let other = both_have_served(&world, 1, &image(1)).await;
-    world.clock.advance(Duration::from_secs(5));
-    assert_eq!(first_answer_after_push(&world, &other, &image(2)).await, image(2).digest());
+    let gateway = two_upstreams().await;
+    let other = both_have_served(&gateway, 1, &image(1)).await;
+    gateway.clock.advance(Duration::from_secs(5));
+    assert_eq!(first_answer_after_push(&gateway, &other, &image(2)).await, image(2).digest());
 }
 
 #[tokio::test]
 async fn no_gateway_goes_back_to_the_previous_image_of_a_tag() {
-    let world = GatewayFixture::start().await;
-    let other = both_have_served(&world, 0, &image(1)).await;
-    world.clock.advance(VALIDITY - Duration::from_secs(60));
-    assert_eq!(first_answer_after_push(&world, &other, &image(2)).await, image(2).digest());
+    let gateway = GatewayFixture::start().await;
+    let other = both_have_served(&gateway, 0, &image(1)).await;
+    gateway.clock.advance(VALIDITY - Duration::from_secs(60));
+    assert_eq!(first_answer_after_push(&gateway, &other, &image(2)).await, image(2).digest());
 }
 
 #[tokio::test]
 async fn no_gateway_goes_back_while_the_store_takes_no_manifests() {
     let store = FaultyStore::in_memory();
-    let world = GatewayFixture::start().await.with_store(StoreKind::Bucket(Arc::clone(&store))).await;
-    let other = both_have_served(&world, 0, &image(1)).await;
+    let gateway = GatewayFixture::start().await.with_store(StoreKind::Bucket(Arc::clone(&store))).await;
+    let other = both_have_served(&gateway, 0, &image(1)).await;
     store.fail_everything();
-    world.clock.advance(VALIDITY - Duration::from_secs(60));
-    assert_eq!(first_answer_after_push(&world, &other, &image(2)).await, image(2).digest());
+    gateway.clock.advance(VALIDITY - Duration::from_secs(60));
+    assert_eq!(first_answer_after_push(&gateway, &other, &image(2)).await, image(2).digest());
 }
 
 #[tokio::test]
 async fn a_tag_that_one_gateway_has_found_is_no_longer_missing_at_the_others() {
     let validity = Duration::from_secs(2);
-    let world = GatewayFixture::with(vec![Config::default()], |settings| settings[0].validity = validity).await;
-    let other = world.second_gateway().await;
-    let pull = async || world.get_url(&other.url(&manifest("a", "x"))).await;
+    let gateway = GatewayFixture::with(vec![Config::default()], |settings| settings[0].validity = validity).await;
+    let other = gateway.second_gateway().await;
+    let pull = async || gateway.get_url(&other.url(&manifest("a", "x"))).await;
     assert_eq!(pull().await.status, 404);
-    assert_eq!(first_answer_after_push(&world, &other, &image(2)).await, image(2).digest());
-    world.upstream().push("a", "x", &image(3));
-    world.clock.advance(validity);
+    assert_eq!(first_answer_after_push(&gateway, &other, &image(2)).await, image(2).digest());
+    gateway.upstream().push("a", "x", &image(3));
+    gateway.clock.advance(validity);
     assert_eq!(pull().await.digest(), image(3).digest());
 }
 
 #[tokio::test]
 async fn a_layer_is_no_longer_missing_once_a_manifest_names_it() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let image = image(1);
     let layer = image.layers()[0].digest();
-    assert_eq!(world.get(&blob("a", layer)).await.status, 404);
-    world.upstream().push("a", "x", &image);
-    world.get(&manifest("a", "x")).await;
-    assert_eq!(world.get(&blob("a", layer)).await.digest(), layer);
+    assert_eq!(gateway.get(&blob("a", layer)).await.status, 404);
+    gateway.upstream().push("a", "x", &image);
+    gateway.get(&manifest("a", "x")).await;
+    assert_eq!(gateway.get(&blob("a", layer)).await.digest(), layer);
 }
 
 #[tokio::test]
 async fn during_an_outage_the_present_order_selects_the_copy() {
-    let mut world = two_upstreams().await;
+    let mut gateway = two_upstreams().await;
     for (upstream, position) in [(1, 2), (2, 1)] {
-        world.upstreams[upstream as usize - 1].push("a", "x", &image(upstream));
-        assert_eq!(world.get(&manifest("a", "x")).await.digest(), image(upstream).digest());
-        world.meta.propose(Command::MoveLink { id: LinkId(1), position }).await.unwrap();
-        world.restart().await;
+        gateway.upstreams[upstream as usize - 1].push("a", "x", &image(upstream));
+        assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image(upstream).digest());
+        gateway.meta.propose(Command::MoveLink { id: LinkId(1), position }).await.unwrap();
+        gateway.restart().await;
     }
-    world.clock.advance(VALIDITY);
-    world.upstream().stop().await;
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image(1).digest());
+    gateway.clock.advance(VALIDITY);
+    gateway.upstream().stop().await;
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image(1).digest());
 }
 
 /// Other gateways fall back only to what the route shows that the registry has served.
 #[tokio::test]
 async fn the_route_is_recorded_again_when_an_earlier_upstream_serves_a_tag_again() {
-    let world = two_upstreams().await;
+    let gateway = two_upstreams().await;
     let key = TagKey { registry: RegistryId(1), repository: "a".parse().unwrap(), tag: "x".parse().unwrap() };
     for upstream in [1, 2, 1] {
-        world.upstreams[upstream as usize - 1].push("a", "x", &image(upstream));
-        world.meta.propose(Command::MoveLink { id: LinkId(upstream), position: 1 }).await.unwrap();
+        gateway.upstreams[upstream as usize - 1].push("a", "x", &image(upstream));
+        gateway.meta.propose(Command::MoveLink { id: LinkId(upstream), position: 1 }).await.unwrap();
         eventually("the route names the first upstream", async || {
-            world.get(&manifest("a", "x")).await;
-            let route = world.meta.query(&RouteQuery(key.clone()), Consistency::Local).await.unwrap();
+            gateway.get(&manifest("a", "x")).await;
+            let route = gateway.meta.query(&RouteQuery(key.clone()), Consistency::Local).await.unwrap();
             route.is_some_and(|route| route.served.upstream == UpstreamId(upstream))
         })
         .await;
@@ -147,110 +147,110 @@ async fn the_route_is_recorded_again_when_an_earlier_upstream_serves_a_tag_again
 async fn a_new_password_keeps_the_cache_and_another_user_does_not() {
     let credentials = Some(Credentials::new("robot", "right"));
     let auth = Auth::Token(TokenAuth { credentials, anonymous: false, ..TokenAuth::default() });
-    let office = ManagementWorld::with(Config { auth, ..Config::default() }).await;
-    let world = &office.world;
+    let api = ApiFixture::with(Config { auth, ..Config::default() }).await;
+    let gateway = &api.gateway;
     let image = image(1);
     let sign_in_as = async |username: &str, password: &str| {
-        world.clock.advance(Duration::from_secs(1));
+        gateway.clock.advance(Duration::from_secs(1));
         let changed =
-            office.admin().patch("/api/v1/upstreams/1", json!({ "username": username, "password": password })).await;
+            api.admin().patch("/api/v1/upstreams/1", json!({ "username": username, "password": password })).await;
         assert_eq!(changed.status, 200, "{changed:?}");
     };
     sign_in_as("robot", "right").await;
-    world.upstream().push("a", "x", &image);
+    gateway.upstream().push("a", "x", &image);
     let layer = image.layers()[0].digest();
     for (path, digest) in [(manifest("a", "x"), image.digest()), (blob("a", layer), layer)] {
-        world.get(&path).await;
-        world.settle(digest).await;
+        gateway.get(&path).await;
+        gateway.settle(digest).await;
     }
 
     sign_in_as("robot", "typo").await;
-    let stale = world.get(&manifest("a", "x")).await;
+    let stale = gateway.get(&manifest("a", "x")).await;
     assert_eq!(stale.header("cache-status"), "roadstead; hit; ttl=0; detail=credentials_refused");
-    assert_eq!(world.get(&blob("a", layer)).await.digest(), layer);
+    assert_eq!(gateway.get(&blob("a", layer)).await.digest(), layer);
 
     sign_in_as("robot", "right").await;
-    assert!(world.get(&manifest("a", "x")).await.header("cache-status").ends_with("revalidated"));
+    assert!(gateway.get(&manifest("a", "x")).await.header("cache-status").ends_with("revalidated"));
 
     sign_in_as("stranger", "right").await;
     for path in [manifest("a", "x"), blob("a", layer)] {
-        assert_eq!(world.get(&path).await.status, 502, "{path}");
+        assert_eq!(gateway.get(&path).await.status, 502, "{path}");
     }
 }
 
 #[tokio::test]
 async fn a_reserved_tag_is_listed_explained_and_deleted() {
-    let office = ManagementWorld::over(two_upstreams().await).await;
-    let world = &office.world;
-    let admin = office.admin();
-    world.upstream().push("a", "x", &image(1));
-    world.get(&manifest("a", "x")).await;
-    world.tag_recorded("a", "x").await;
+    let api = ApiFixture::over(two_upstreams().await).await;
+    let gateway = &api.gateway;
+    let admin = api.admin();
+    gateway.upstream().push("a", "x", &image(1));
+    gateway.get(&manifest("a", "x")).await;
+    gateway.tag_recorded("a", "x").await;
     let reserved = async || admin.get(&v4("upstreams/1/cache_entries?reserved=true")).await;
     assert_eq!(reserved().await.body, json!([]));
 
-    world.upstream().set_faults([Fault::status(404, "MANIFEST_UNKNOWN")]);
-    world.upstreams[1].push("a", "x", &image(2));
+    gateway.upstream().set_faults([Fault::status(404, "MANIFEST_UNKNOWN")]);
+    gateway.upstreams[1].push("a", "x", &image(2));
     admin.delete(&v4("upstreams/1/cache")).await;
-    assert_eq!(world.get(&manifest("a", "x")).await.status, 404);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.status, 404);
     assert_eq!(reserved().await.each("relative_path"), [json!("a/manifests/x")]);
     assert_eq!(admin.get("/api/v1/explain?registry_id=1&image=a:x").await.body["upstreams"][0]["reserved"], true);
 
     let entry = format!("cache_entries/{}", reserved().await.body[0]["id"].as_str().unwrap());
     assert_eq!(admin.delete(&v4(&entry)).await.status, 204);
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image(2).digest());
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image(2).digest());
 }
 
 #[tokio::test]
 async fn an_image_keeps_a_layer_that_another_upstream_delivered_first() {
-    let office = ManagementWorld::over(two_upstreams().await).await;
-    let world = &office.world;
+    let api = ApiFixture::over(two_upstreams().await).await;
+    let gateway = &api.gateway;
     let image = image(1);
     let layer = image.layers()[0].digest();
     for (upstream, tag) in [(0, "x"), (1, "y")] {
-        world.upstreams[upstream].push("a", tag, &image);
-        world.get(&manifest("a", tag)).await;
-        world.get(&blob("a", layer)).await;
-        world.settle(layer).await;
+        gateway.upstreams[upstream].push("a", tag, &image);
+        gateway.get(&manifest("a", tag)).await;
+        gateway.get(&blob("a", layer)).await;
+        gateway.settle(layer).await;
     }
     let blobs = v4("upstreams/2/cache_entries?search=blobs");
-    eventually("the second upstream has the layer", async || office.admin().get(&blobs).await.body != json!([])).await;
-    office.admin().delete(&v4("upstreams/1/cache")).await;
-    for upstream in &world.upstreams {
+    eventually("the second upstream has the layer", async || api.admin().get(&blobs).await.body != json!([])).await;
+    api.admin().delete(&v4("upstreams/1/cache")).await;
+    for upstream in &gateway.upstreams {
         upstream.stop().await;
     }
-    assert_eq!(world.get(&blob("a", layer)).await.digest(), layer);
+    assert_eq!(gateway.get(&blob("a", layer)).await.digest(), layer);
 }
 
 #[tokio::test]
 async fn a_lower_copy_replaces_no_answer_until_the_registry_has_served_it() {
-    let mut world = two_upstreams().await;
-    world.upstreams[1].push("a", "x", &image(1));
-    let named = format!("{}?ns={}", manifest("a", "x"), world.upstreams[1].url().trim_start_matches("http://"));
-    assert_eq!(world.get(&named).await.digest(), image(1).digest());
-    world.tag_recorded_at(UpstreamId(2), "a", "x").await;
-    world.upstream().set_faults([Fault::status(503, "UNAVAILABLE")]);
-    assert_eq!(world.get(&manifest("a", "x")).await.status, 502, "the first upstream may have another image");
+    let mut gateway = two_upstreams().await;
+    gateway.upstreams[1].push("a", "x", &image(1));
+    let named = format!("{}?ns={}", manifest("a", "x"), gateway.upstreams[1].url().trim_start_matches("http://"));
+    assert_eq!(gateway.get(&named).await.digest(), image(1).digest());
+    gateway.tag_recorded_at(UpstreamId(2), "a", "x").await;
+    gateway.upstream().set_faults([Fault::status(503, "UNAVAILABLE")]);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.status, 502, "the first upstream may have another image");
 
-    world.upstream().set_faults([]);
-    world.clock.advance(Duration::from_secs(5));
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image(1).digest());
-    world.restart().await;
-    world.clock.advance(VALIDITY);
-    world.upstream().stop().await;
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image(1).digest());
+    gateway.upstream().set_faults([]);
+    gateway.clock.advance(Duration::from_secs(5));
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image(1).digest());
+    gateway.restart().await;
+    gateway.clock.advance(VALIDITY);
+    gateway.upstream().stop().await;
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image(1).digest());
 }
 
 #[tokio::test]
 async fn after_a_download_with_wrong_bytes_the_next_upstream_delivers_the_layer() {
-    let world = two_upstreams().await;
+    let gateway = two_upstreams().await;
     let image = Image::builder(1).layers(&[3_000_000]).build();
-    for upstream in &world.upstreams {
+    for upstream in &gateway.upstreams {
         upstream.push("a", "x", &image);
     }
-    world.upstream().set_faults([Fault::new(Effect::Corrupt { at: 1 }).on(Kind::BlobGet)]);
-    let url = world.url(&blob("a", image.layers()[0].digest()));
-    let is_complete = async || match world.send(reqwest::Method::GET, &url, &[]).await {
+    gateway.upstream().set_faults([Fault::new(Effect::Corrupt { at: 1 }).on(Kind::BlobGet)]);
+    let url = gateway.url(&blob("a", image.layers()[0].digest()));
+    let is_complete = async || match gateway.send(reqwest::Method::GET, &url, &[]).await {
         Ok(response) => response.bytes().await.is_ok_and(|bytes| bytes.len() == 3_000_000),
         Err(_) => false,
     };
@@ -259,51 +259,51 @@ async fn after_a_download_with_wrong_bytes_the_next_upstream_delivers_the_layer(
 
 #[tokio::test]
 async fn a_deleted_image_is_noticed_while_another_upstream_fails() {
-    let world = two_upstreams().await;
-    world.upstream().push("a", "x", &image(1));
-    world.get(&manifest("a", "x")).await;
-    world.tag_recorded("a", "x").await;
-    world.upstream().push("a", "x", &image(2));
-    world.upstream().set_faults([Fault::status(404, "BLOB_UNKNOWN").on(Kind::BlobGet)]);
-    world.upstreams[1].stop().await;
-    world.clock.advance(Duration::from_secs(60));
-    assert_eq!(world.get(&blob("a", image(1).layers()[0].digest())).await.status, 502);
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image(2).digest());
+    let gateway = two_upstreams().await;
+    gateway.upstream().push("a", "x", &image(1));
+    gateway.get(&manifest("a", "x")).await;
+    gateway.tag_recorded("a", "x").await;
+    gateway.upstream().push("a", "x", &image(2));
+    gateway.upstream().set_faults([Fault::status(404, "BLOB_UNKNOWN").on(Kind::BlobGet)]);
+    gateway.upstreams[1].stop().await;
+    gateway.clock.advance(Duration::from_secs(60));
+    assert_eq!(gateway.get(&blob("a", image(1).layers()[0].digest())).await.status, 502);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image(2).digest());
 }
 
 #[tokio::test]
 async fn a_loop_does_not_end_the_copy() {
-    let world = GatewayFixture::start().await;
-    world.upstream().push("a", "x", &image(1));
+    let gateway = GatewayFixture::start().await;
+    gateway.upstream().push("a", "x", &image(1));
     for (fault, status) in [(None, 200), (Some(508), 508), (Some(503), 200)] {
-        world.upstream().set_faults(fault.map(|status| Fault::status(status, "UNKNOWN")));
-        assert_eq!(world.get(&manifest("a", "x")).await.status, status);
-        world.settle(image(1).digest()).await;
-        world.clock.advance(VALIDITY);
+        gateway.upstream().set_faults(fault.map(|status| Fault::status(status, "UNKNOWN")));
+        assert_eq!(gateway.get(&manifest("a", "x")).await.status, status);
+        gateway.settle(image(1).digest()).await;
+        gateway.clock.advance(VALIDITY);
     }
 }
 
 #[tokio::test]
 async fn a_new_tag_ends_a_missing_list_although_its_manifest_is_not_stored() {
     let store = FaultyStore::in_memory();
-    let world = GatewayFixture::start().await.with_store(StoreKind::Bucket(Arc::clone(&store))).await;
+    let gateway = GatewayFixture::start().await.with_store(StoreKind::Bucket(Arc::clone(&store))).await;
     store.fail_everything();
-    assert_eq!(world.get("a/tags/list").await.status, 404);
-    world.upstream().push("a", "x", &image(1));
-    world.get(&manifest("a", "x")).await;
-    eventually("the tag is announced", async || world.get("a/tags/list").await.status == 200).await;
+    assert_eq!(gateway.get("a/tags/list").await.status, 404);
+    gateway.upstream().push("a", "x", &image(1));
+    gateway.get(&manifest("a", "x")).await;
+    eventually("the tag is announced", async || gateway.get("a/tags/list").await.status == 200).await;
 }
 
 #[tokio::test]
 async fn a_shared_manifest_is_fetched_for_both_upstreams_without_its_layers() {
-    let mut world = two_upstreams().await;
+    let mut gateway = two_upstreams().await;
     let index = Index::of_platforms(1, &[("linux", "amd64")], &[1000]);
     for (upstream, tag) in [(0, "x"), (1, "y")] {
-        world.upstreams[upstream].push("a", tag, &index);
-        world.get(&manifest("a", tag)).await;
+        gateway.upstreams[upstream].push("a", tag, &index);
+        gateway.get(&manifest("a", tag)).await;
     }
-    world.get(&manifest("a", index.images()[0].digest())).await;
-    world.upstreams[1].wait_for(|counters| counters.of(Kind::ManifestGet) == 2).await;
-    world.restart().await;
-    assert_eq!(world.upstreams[1].counters().of(Kind::BlobGet), 0);
+    gateway.get(&manifest("a", index.images()[0].digest())).await;
+    gateway.upstreams[1].wait_for(|counters| counters.of(Kind::ManifestGet) == 2).await;
+    gateway.restart().await;
+    assert_eq!(gateway.upstreams[1].counters().of(Kind::BlobGet), 0);
 }

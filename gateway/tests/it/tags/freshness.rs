@@ -14,134 +14,134 @@ use crate::support::gateway::{GatewayFixture, blob, eventually, manifest, pause_
 
 const VALIDITY: Duration = Duration::from_secs(24 * 3600);
 
-async fn pulled(world: &GatewayFixture, image: &Image) {
-    world.upstream().push("a", "x", image);
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
-    world.tag_recorded("a", "x").await;
+async fn pulled(gateway: &GatewayFixture, image: &Image) {
+    gateway.upstream().push("a", "x", image);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
+    gateway.tag_recorded("a", "x").await;
 }
 
 #[tokio::test]
 async fn row_digest_addressed_content_is_never_stale_and_never_revalidated() {
-    let mut world = GatewayFixture::start().await;
+    let mut gateway = GatewayFixture::start().await;
     let image = Image::builder(20).layers(&[10]).build();
-    pulled(&world, &image).await;
+    pulled(&gateway, &image).await;
     let layer = image.layers()[0].digest();
-    world.get(&blob("a", layer)).await;
-    world.settle(layer).await;
-    let requests = world.upstream().counters().total();
+    gateway.get(&blob("a", layer)).await;
+    gateway.settle(layer).await;
+    let requests = gateway.upstream().counters().total();
     for _ in 0..2 {
-        world.clock.advance(VALIDITY * 500);
+        gateway.clock.advance(VALIDITY * 500);
         for path in [manifest("a", image.digest()), blob("a", layer)] {
-            let answer = world.get(&path).await;
+            let answer = gateway.get(&path).await;
             assert_eq!((answer.header("cache-status"), answer.header("age")), ("roadstead; hit", ""), "{path}");
         }
-        world.restart().await;
+        gateway.restart().await;
     }
-    assert_eq!(world.upstream().counters().total(), requests);
+    assert_eq!(gateway.upstream().counters().total(), requests);
 }
 
 #[tokio::test]
 async fn row_tag_fresh_makes_no_upstream_contact() {
-    let mut world = GatewayFixture::start().await;
+    let mut gateway = GatewayFixture::start().await;
     let image = Image::builder(21).layers(&[10]).build();
-    pulled(&world, &image).await;
-    world.clock.advance(Duration::from_secs(100));
-    let requests = world.upstream().counters().total();
+    pulled(&gateway, &image).await;
+    gateway.clock.advance(Duration::from_secs(100));
+    let requests = gateway.upstream().counters().total();
     for _ in 0..2 {
-        let answer = world.get(&manifest("a", "x")).await;
+        let answer = gateway.get(&manifest("a", "x")).await;
         assert_eq!((answer.header("cache-status"), answer.digest().as_str()), ("roadstead; hit", image.digest()));
         assert_eq!(answer.header("age"), "100", "seconds since the upstream confirmed it");
-        world.restart().await;
+        gateway.restart().await;
     }
-    assert_eq!(world.upstream().counters().total(), requests);
+    assert_eq!(gateway.upstream().counters().total(), requests);
 }
 
 #[tokio::test]
 async fn row_tag_fresh_is_checked_again_if_its_image_was_deleted_upstream() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let [old, new] = [1, 2].map(|seed| Index::of_platforms(seed, &[("linux", "amd64")], &[1000]));
     let manifest_of = |index: &Index| index.images()[0].digest().to_owned();
 
     for is_layer_deleted in [false, true] {
         let repository = if is_layer_deleted { "layer" } else { "manifest" };
         let deleted = if is_layer_deleted { old.images()[0].layers()[0].digest() } else { old.images()[0].digest() };
-        world.upstream().push(repository, "x", &old);
-        assert_eq!(world.get(&manifest(repository, "x")).await.digest(), old.digest());
+        gateway.upstream().push(repository, "x", &old);
+        assert_eq!(gateway.get(&manifest(repository, "x")).await.digest(), old.digest());
         if is_layer_deleted {
-            assert_eq!(world.get(&manifest(repository, &manifest_of(&old))).await.status.as_u16(), 200);
+            assert_eq!(gateway.get(&manifest(repository, &manifest_of(&old))).await.status.as_u16(), 200);
         }
-        world.tag_recorded(repository, "x").await;
+        gateway.tag_recorded(repository, "x").await;
 
-        world.upstream().push(repository, "x", &new);
-        world.upstream().remove(repository, deleted);
-        world.clock.advance(Duration::from_secs(60));
-        assert_eq!(world.get(&manifest(repository, "x")).await.digest(), old.digest());
+        gateway.upstream().push(repository, "x", &new);
+        gateway.upstream().remove(repository, deleted);
+        gateway.clock.advance(Duration::from_secs(60));
+        assert_eq!(gateway.get(&manifest(repository, "x")).await.digest(), old.digest());
 
         let path = if is_layer_deleted { blob(repository, deleted) } else { manifest(repository, deleted) };
-        assert_eq!(world.get(&path).await.status.as_u16(), 404);
-        assert_eq!(world.get(&manifest(repository, "x")).await.digest(), new.digest(), "{repository}");
+        assert_eq!(gateway.get(&path).await.status.as_u16(), 404);
+        assert_eq!(gateway.get(&manifest(repository, "x")).await.digest(), new.digest(), "{repository}");
     }
 }
 
 #[tokio::test]
 async fn all_gateways_check_a_tag_whose_image_was_deleted_although_the_rate_budget_is_low() {
-    let world = GatewayFixture::start().await;
-    let second = world.second_gateway().await;
+    let gateway = GatewayFixture::start().await;
+    let second = gateway.second_gateway().await;
     let budget = [("ratelimit-limit", "100;w=21600"), ("ratelimit-remaining", "5;w=21600")];
-    world.upstream().set_faults(budget.map(|(name, value)| Fault::header(name, value)));
+    gateway.upstream().set_faults(budget.map(|(name, value)| Fault::header(name, value)));
     let [old, new] = [1, 2].map(|seed| Index::of_platforms(seed, &[("linux", "amd64")], &[1000]));
-    world.upstream().push("a", "x", &old);
-    world.get(&manifest("a", "x")).await;
-    world.tag_recorded("a", "x").await;
-    world.upstream().push("a", "x", &new);
-    world.upstream().remove("a", old.images()[0].digest());
-    world.clock.advance(Duration::from_secs(60));
-    assert_eq!(world.get(&manifest("a", old.images()[0].digest())).await.status, 404);
-    let has_moved = async || world.get_url(&second.url(&manifest("a", "x"))).await.digest() == new.digest();
+    gateway.upstream().push("a", "x", &old);
+    gateway.get(&manifest("a", "x")).await;
+    gateway.tag_recorded("a", "x").await;
+    gateway.upstream().push("a", "x", &new);
+    gateway.upstream().remove("a", old.images()[0].digest());
+    gateway.clock.advance(Duration::from_secs(60));
+    assert_eq!(gateway.get(&manifest("a", old.images()[0].digest())).await.status, 404);
+    let has_moved = async || gateway.get_url(&second.url(&manifest("a", "x"))).await.digest() == new.digest();
     eventually("the second gateway serves the new image", has_moved).await;
 }
 
 #[tokio::test]
 async fn row_tag_expired_with_the_same_digest_is_extended_by_head_alone() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let image = Image::builder(1).layers(&[10]).build();
-    world.upstream().push("a", "x", &image);
-    let first = world.get(&manifest("a", "x")).await;
+    gateway.upstream().push("a", "x", &image);
+    let first = gateway.get(&manifest("a", "x")).await;
     assert_eq!(first.header("age"), "", "what has just come has no age");
-    world.tag_recorded("a", "x").await;
-    world.clock.advance(VALIDITY);
-    let answer = world.get(&manifest("a", "x")).await;
+    gateway.tag_recorded("a", "x").await;
+    gateway.clock.advance(VALIDITY);
+    let answer = gateway.get(&manifest("a", "x")).await;
     assert_eq!(answer.header("cache-status"), "roadstead; fwd=stale; fwd-status=200; detail=revalidated");
     assert_eq!((answer.digest().as_str(), answer.header("age")), (image.digest(), "0"));
-    let counters = world.upstream().counters();
+    let counters = gateway.upstream().counters();
     assert_eq!((counters.of(Kind::ManifestGet), counters.of(Kind::ManifestHead)), (1, 1));
-    assert_eq!(world.get(&manifest("a", "x")).await.header("cache-status"), "roadstead; hit", "validity is extended");
-    assert_eq!(world.upstream().counters().of(Kind::ManifestHead), 1);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.header("cache-status"), "roadstead; hit", "validity is extended");
+    assert_eq!(gateway.upstream().counters().of(Kind::ManifestHead), 1);
 }
 
 #[tokio::test]
 async fn row_tag_expired_with_a_new_digest_is_swapped_in_one_step() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let old = Image::builder(2).layers(&[10]).build();
     let new = Image::builder(3).layers(&[10]).build();
-    pulled(&world, &old).await;
-    world.upstream().push("a", "x", &new);
-    world.clock.advance(VALIDITY);
+    pulled(&gateway, &old).await;
+    gateway.upstream().push("a", "x", &new);
+    gateway.clock.advance(VALIDITY);
 
     // Many clients pull while the new manifest is being downloaded. All of them receive the new one.
-    world.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::ManifestGet)]);
+    gateway.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::ManifestGet)]);
     let path = manifest("a", "x");
-    let pulls = futures::future::join_all((0..20).map(|_| world.get(&path)));
+    let pulls = futures::future::join_all((0..20).map(|_| gateway.get(&path)));
     let release = async {
-        world.upstream().wait_for(|counters| counters.of(Kind::ManifestGet) == 2).await;
-        world.upstream().set_faults([]);
-        world.upstream().release();
+        gateway.upstream().wait_for(|counters| counters.of(Kind::ManifestGet) == 2).await;
+        gateway.upstream().set_faults([]);
+        gateway.upstream().release();
     };
 
     for answer in tokio::join!(pulls, release).0 {
         assert_eq!((answer.header("docker-content-digest"), answer.digest().as_str()), (new.digest(), new.digest()));
     }
-    let counters = world.upstream().counters();
+    let counters = gateway.upstream().counters();
     assert_eq!((counters.of(Kind::ManifestGet), counters.of(Kind::ManifestHead)), (2, 1));
 }
 
@@ -150,14 +150,14 @@ async fn row_tag_expired_and_the_upstream_fails_is_the_stale_copy_for_seven_days
     pause_time();
     // The last fault is an upstream that does not answer, which takes this long.
     let timeouts = Timeouts { stale: Duration::from_secs(8), ..Timeouts::default() };
-    let world = GatewayFixture::with_timeouts_and_settings(vec![registry::Config::default()], timeouts, |_| {}).await;
+    let gateway = GatewayFixture::with_timeouts_and_settings(vec![registry::Config::default()], timeouts, |_| {}).await;
     let image = Image::builder(4).layers(&[10]).build();
-    pulled(&world, &image).await;
-    world.get(&blob("a", image.layers()[0].digest())).await;
-    world.settle(image.layers()[0].digest()).await;
+    pulled(&gateway, &image).await;
+    gateway.get(&blob("a", image.layers()[0].digest())).await;
+    gateway.settle(image.layers()[0].digest()).await;
 
     let mut age = VALIDITY;
-    world.clock.advance(VALIDITY);
+    gateway.clock.advance(VALIDITY);
 
     for (fault, reason) in [
         (Fault::status(500, "UNKNOWN"), "server_error"),
@@ -167,8 +167,8 @@ async fn row_tag_expired_and_the_upstream_fails_is_the_stale_copy_for_seven_days
         (Fault::new(Effect::Disconnect), "connection"),
         (Fault::new(Effect::Hold), "timeout"),
     ] {
-        world.upstream().set_faults([fault]);
-        let answer = world.get(&manifest("a", "x")).await;
+        gateway.upstream().set_faults([fault]);
+        let answer = gateway.get(&manifest("a", "x")).await;
         assert_eq!(
             (answer.digest().as_str(), answer.header("age")),
             (image.digest(), &*age.as_secs().to_string()),
@@ -177,17 +177,17 @@ async fn row_tag_expired_and_the_upstream_fails_is_the_stale_copy_for_seven_days
         let past = (age - VALIDITY).as_secs();
         let sign = if past == 0 { "" } else { "-" };
         assert_eq!(answer.header("cache-status"), format!("roadstead; hit; ttl={sign}{past}; detail={reason}"));
-        assert!(world.counted("roadstead_stale_answers_total", &format!("reason=\"{reason}\"")).await, "{reason}");
+        assert!(gateway.counted("roadstead_stale_answers_total", &format!("reason=\"{reason}\"")).await, "{reason}");
 
-        world.clock.advance(Duration::from_secs(60));
+        gateway.clock.advance(Duration::from_secs(60));
         age += Duration::from_secs(60);
     }
 
-    world.upstream().stop().await;
-    world.clock.advance(Duration::from_secs(7 * 24 * 3600));
-    assert_eq!(world.get(&manifest("a", "x")).await.status.as_u16(), 502, "stale for a week, not for ever");
-    assert_eq!(world.get(&manifest("a", image.digest())).await.digest(), image.digest());
-    assert_eq!(world.get(&blob("a", image.layers()[0].digest())).await.status.as_u16(), 200);
+    gateway.upstream().stop().await;
+    gateway.clock.advance(Duration::from_secs(7 * 24 * 3600));
+    assert_eq!(gateway.get(&manifest("a", "x")).await.status.as_u16(), 502, "stale for a week, not for ever");
+    assert_eq!(gateway.get(&manifest("a", image.digest())).await.digest(), image.digest());
+    assert_eq!(gateway.get(&blob("a", image.layers()[0].digest())).await.status.as_u16(), 200);
 }
 
 /// The first upstream answers late, and the token endpoint of the second one hangs. One deadline applies to both
@@ -203,19 +203,19 @@ async fn row_tag_expired_and_the_upstream_slow_has_one_deadline_for_the_whole_lo
     let timeouts = Timeouts { stale: DEADLINE, ..Timeouts::default() };
     let mut configs = vec![registry::Config::default(); 3];
     configs[1].auth = registry::Auth::Token(registry::TokenAuth { expires_in: Some(60), ..Default::default() });
-    let world = GatewayFixture::with_timeouts_and_settings(configs, timeouts, |_| {}).await;
+    let gateway = GatewayFixture::with_timeouts_and_settings(configs, timeouts, |_| {}).await;
 
     let image = Image::builder(22).layers(&[10]).build();
-    world.upstreams[1].push("a", "x", &image);
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
-    world.tag_recorded_at(UpstreamId(2), "a", "x").await;
+    gateway.upstreams[1].push("a", "x", &image);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
+    gateway.tag_recorded_at(UpstreamId(2), "a", "x").await;
 
-    world.clock.advance(VALIDITY);
-    world.upstreams[0].set_faults([Fault::latency(LATE)]);
-    world.upstreams[1].set_faults([Fault::new(Effect::Hold).on(Kind::Token)]);
+    gateway.clock.advance(VALIDITY);
+    gateway.upstreams[0].set_faults([Fault::latency(LATE)]);
+    gateway.upstreams[1].set_faults([Fault::new(Effect::Hold).on(Kind::Token)]);
     let pull = async || {
         let began = tokio::time::Instant::now();
-        let answer = world.get(&manifest("a", "x")).await;
+        let answer = gateway.get(&manifest("a", "x")).await;
         assert_eq!(answer.header("cache-status"), "roadstead; hit; ttl=0; detail=timeout");
         assert_eq!(answer.digest(), image.digest());
         began.elapsed()
@@ -226,126 +226,126 @@ async fn row_tag_expired_and_the_upstream_slow_has_one_deadline_for_the_whole_lo
     assert!(pull().await < DEADLINE, "the next one does not wait for the same");
 
     // The lookup continued in the background, so the late answers are still used.
-    world.upstreams[1].wait_for(|counters| counters.of(Kind::Token) == 2).await;
-    world.upstreams[1].set_faults([]);
-    world.upstreams[1].release();
-    world.tag_recorded_at(UpstreamId(2), "a", "x").await;
+    gateway.upstreams[1].wait_for(|counters| counters.of(Kind::Token) == 2).await;
+    gateway.upstreams[1].set_faults([]);
+    gateway.upstreams[1].release();
+    gateway.tag_recorded_at(UpstreamId(2), "a", "x").await;
     eventually("the tag is fresh again", async || {
-        world.get(&manifest("a", "x")).await.header("cache-status") == "roadstead; hit"
+        gateway.get(&manifest("a", "x")).await.header("cache-status") == "roadstead; hit"
     })
     .await;
-    assert_eq!(world.upstreams[2].counters().total(), 0);
+    assert_eq!(gateway.upstreams[2].counters().total(), 0);
 }
 
 #[tokio::test]
 async fn a_failed_revalidation_is_not_repeated_for_each_pull() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let image = Image::builder(5).layers(&[10]).build();
-    pulled(&world, &image).await;
-    world.clock.advance(VALIDITY);
-    world.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
+    pulled(&gateway, &image).await;
+    gateway.clock.advance(VALIDITY);
+    gateway.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
     for _ in 0..5 {
-        assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
+        assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
     }
-    assert_eq!(world.upstream().counters().of(Kind::ManifestHead), 3, "one request and its two repeats");
+    assert_eq!(gateway.upstream().counters().of(Kind::ManifestHead), 3, "one request and its two repeats");
 }
 
 #[tokio::test]
 async fn row_tag_expired_and_the_upstream_says_404_is_stale_for_a_day() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let image = Image::builder(6).layers(&[10]).build();
-    pulled(&world, &image).await;
-    world.upstream().remove("a", "x");
-    world.clock.advance(VALIDITY);
+    pulled(&gateway, &image).await;
+    gateway.upstream().remove("a", "x");
+    gateway.clock.advance(VALIDITY);
 
-    let answer = world.get(&manifest("a", "x")).await;
+    let answer = gateway.get(&manifest("a", "x")).await;
     assert_eq!(
         (answer.digest().as_str(), answer.header("cache-status")),
         (image.digest(), "roadstead; hit; ttl=0; detail=not-found")
     );
 
     // The event is counted, and a burst of pulls causes one request.
-    assert!(world.counted("roadstead_stale_answers_total", "reason=\"not-found\"").await);
+    assert!(gateway.counted("roadstead_stale_answers_total", "reason=\"not-found\"").await);
     for _ in 0..5 {
-        assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
+        assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
     }
-    assert_eq!(world.upstream().counters().of(Kind::ManifestHead), 1);
+    assert_eq!(gateway.upstream().counters().of(Kind::ManifestHead), 1);
 
-    world.clock.advance(Duration::from_secs(23 * 3600));
-    assert_eq!(world.get(&manifest("a", "x")).await.status.as_u16(), 200);
-    world.clock.advance(Duration::from_secs(2 * 3600));
-    assert_eq!(world.get(&manifest("a", "x")).await.status.as_u16(), 404);
+    gateway.clock.advance(Duration::from_secs(23 * 3600));
+    assert_eq!(gateway.get(&manifest("a", "x")).await.status.as_u16(), 200);
+    gateway.clock.advance(Duration::from_secs(2 * 3600));
+    assert_eq!(gateway.get(&manifest("a", "x")).await.status.as_u16(), 404);
 }
 
 #[tokio::test]
 async fn row_tag_expired_and_the_upstream_says_404_can_be_404_at_once() {
-    let world =
+    let gateway =
         GatewayFixture::with(vec![registry::Config::default()], |settings| settings[0].on_not_found = OnNotFound::Gone)
             .await;
     let image = Image::builder(7).layers(&[10]).build();
-    pulled(&world, &image).await;
-    world.upstream().remove("a", "x");
-    world.clock.advance(VALIDITY);
-    assert_eq!(world.get(&manifest("a", "x")).await.status.as_u16(), 404);
+    pulled(&gateway, &image).await;
+    gateway.upstream().remove("a", "x");
+    gateway.clock.advance(VALIDITY);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.status.as_u16(), 404);
 }
 
 #[tokio::test]
 async fn a_tag_that_was_restored_is_served_again() {
-    let mut world = GatewayFixture::start().await;
+    let mut gateway = GatewayFixture::start().await;
     let image = Image::builder(23).layers(&[10]).build();
-    pulled(&world, &image).await;
-    world.upstream().remove("a", "x");
-    world.clock.advance(VALIDITY);
-    world.get(&manifest("a", "x")).await;
-    world.tag_recorded("a", "x").await;
-    world.restart().await;
-    world.upstream().push("a", "x", &image);
+    pulled(&gateway, &image).await;
+    gateway.upstream().remove("a", "x");
+    gateway.clock.advance(VALIDITY);
+    gateway.get(&manifest("a", "x")).await;
+    gateway.tag_recorded("a", "x").await;
+    gateway.restart().await;
+    gateway.upstream().push("a", "x", &image);
     assert_eq!(
-        world.get(&manifest("a", "x")).await.header("cache-status"),
+        gateway.get(&manifest("a", "x")).await.header("cache-status"),
         "roadstead; fwd=stale; fwd-status=200; detail=revalidated"
     );
-    assert_eq!(world.get(&manifest("a", "x")).await.header("cache-status"), "roadstead; hit");
+    assert_eq!(gateway.get(&manifest("a", "x")).await.header("cache-status"), "roadstead; hit");
 }
 
 #[tokio::test]
 async fn validity_zero_means_no_revalidation() {
-    let world =
+    let gateway =
         GatewayFixture::with(vec![registry::Config::default()], |settings| settings[0].validity = Duration::ZERO).await;
     let image = Image::builder(8).layers(&[10]).build();
-    pulled(&world, &image).await;
-    world.clock.advance(Duration::from_secs(400 * 24 * 3600));
-    assert_eq!(world.get(&manifest("a", "x")).await.header("cache-status"), "roadstead; hit");
+    pulled(&gateway, &image).await;
+    gateway.clock.advance(Duration::from_secs(400 * 24 * 3600));
+    assert_eq!(gateway.get(&manifest("a", "x")).await.header("cache-status"), "roadstead; hit");
 }
 
 #[tokio::test]
 async fn revalidation_works_without_head_and_without_digest_headers() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let image = Image::builder(9).layers(&[10]).build();
-    pulled(&world, &image).await;
-    world.clock.advance(VALIDITY);
-    world.upstream().set_faults([Fault::refuse_head()]);
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
-    world.tag_recorded("a", "x").await;
-    world.clock.advance(VALIDITY);
-    world.upstream().set_faults([Fault::new(Effect::OmitDigest)]);
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
-    assert_eq!(world.upstream().counters().of(Kind::ManifestGet), 3);
+    pulled(&gateway, &image).await;
+    gateway.clock.advance(VALIDITY);
+    gateway.upstream().set_faults([Fault::refuse_head()]);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
+    gateway.tag_recorded("a", "x").await;
+    gateway.clock.advance(VALIDITY);
+    gateway.upstream().set_faults([Fault::new(Effect::OmitDigest)]);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
+    assert_eq!(gateway.upstream().counters().of(Kind::ManifestGet), 3);
 }
 
 #[tokio::test]
 async fn a_deleted_tag_is_not_served_during_an_outage() {
-    let world =
+    let gateway =
         GatewayFixture::with(vec![registry::Config::default()], |settings| settings[0].on_not_found = OnNotFound::Gone)
             .await;
     let image = Image::builder(61).layers(&[10]).build();
-    world.upstream().push("a", "x", &image);
-    world.get(&manifest("a", "x")).await;
-    world.tag_recorded("a", "x").await;
-    world.upstream().remove("a", "x");
-    world.clock.advance(Duration::from_secs(25 * 3600));
-    assert_eq!(world.get(&manifest("a", "x")).await.status.as_u16(), 404);
-    world.tag_recorded("a", "x").await;
-    world.clock.advance(Duration::from_secs(60));
-    world.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
-    assert_eq!(world.get(&manifest("a", "x")).await.status.as_u16(), 502);
+    gateway.upstream().push("a", "x", &image);
+    gateway.get(&manifest("a", "x")).await;
+    gateway.tag_recorded("a", "x").await;
+    gateway.upstream().remove("a", "x");
+    gateway.clock.advance(Duration::from_secs(25 * 3600));
+    assert_eq!(gateway.get(&manifest("a", "x")).await.status.as_u16(), 404);
+    gateway.tag_recorded("a", "x").await;
+    gateway.clock.advance(Duration::from_secs(60));
+    gateway.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.status.as_u16(), 502);
 }

@@ -32,99 +32,99 @@ fn image(seed: u64) -> Image {
 
 #[tokio::test]
 async fn the_first_upstream_with_the_image_serves_it() {
-    let world = two_upstreams().await;
+    let gateway = two_upstreams().await;
     let here = image(1);
     let both = image(2);
-    world.upstreams[1].push("a", "below", &here);
-    world.upstreams[0].push("a", "both", &both);
-    world.upstreams[1].push("a", "both", &here);
-    assert_eq!(world.get(&manifest("a", "below")).await.digest(), here.digest());
-    assert_eq!(world.get(&manifest("a", "both")).await.digest(), both.digest());
+    gateway.upstreams[1].push("a", "below", &here);
+    gateway.upstreams[0].push("a", "both", &both);
+    gateway.upstreams[1].push("a", "both", &here);
+    assert_eq!(gateway.get(&manifest("a", "below")).await.digest(), here.digest());
+    assert_eq!(gateway.get(&manifest("a", "both")).await.digest(), both.digest());
     let layer = here.layers()[0].digest();
-    assert_eq!(world.get(&blob("a", layer)).await.digest(), layer);
-    assert_eq!(world.upstreams[0].counters().of(Kind::BlobGet), 0, "blobs go where the manifest came from");
+    assert_eq!(gateway.get(&blob("a", layer)).await.digest(), layer);
+    assert_eq!(gateway.upstreams[0].counters().of(Kind::BlobGet), 0, "blobs go where the manifest came from");
 }
 
 #[tokio::test]
 async fn the_recorded_route_survives_a_restart_and_an_outage() {
-    let mut world = two_upstreams().await;
+    let mut gateway = two_upstreams().await;
     let here = image(3);
-    world.upstreams[1].push("a", "x", &here);
-    world.get(&manifest("a", "x")).await;
-    world.restart().await;
-    for upstream in &world.upstreams {
+    gateway.upstreams[1].push("a", "x", &here);
+    gateway.get(&manifest("a", "x")).await;
+    gateway.restart().await;
+    for upstream in &gateway.upstreams {
         upstream.stop().await;
     }
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), here.digest());
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), here.digest());
 }
 
 #[tokio::test]
 async fn a_failing_upstream_can_be_skipped() {
     let configs = vec![registry::Config::default(), registry::Config::default()];
-    let world = GatewayFixture::with(configs, |settings| settings[0].on_error = OnError::Next).await;
+    let gateway = GatewayFixture::with(configs, |settings| settings[0].on_error = OnError::Next).await;
     let other = image(5);
-    world.upstreams[1].push("a", "x", &other);
-    world.upstreams[0].set_faults([Fault::status(500, "UNKNOWN")]);
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), other.digest());
-    assert_eq!(world.get(&manifest("a", "missing")).await.status.as_u16(), 502, "no upstream has it, and one failed");
+    gateway.upstreams[1].push("a", "x", &other);
+    gateway.upstreams[0].set_faults([Fault::status(500, "UNKNOWN")]);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), other.digest());
+    assert_eq!(gateway.get(&manifest("a", "missing")).await.status.as_u16(), 502, "no upstream has it, and one failed");
 }
 
 #[tokio::test]
 async fn at_expiry_the_lookup_restarts_at_the_first_upstream() {
-    let world = two_upstreams().await;
+    let gateway = two_upstreams().await;
     let above = image(20);
     let below = image(21);
-    world.upstreams[1].push("a", "x", &below);
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), below.digest());
+    gateway.upstreams[1].push("a", "x", &below);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), below.digest());
     let key = tag_key("a", "x");
-    let route = async |world: &GatewayFixture, key: &TagKey| {
-        world.meta.query(&RouteQuery(key.clone()), Consistency::Local).await.unwrap()
+    let route = async |gateway: &GatewayFixture, key: &TagKey| {
+        gateway.meta.query(&RouteQuery(key.clone()), Consistency::Local).await.unwrap()
     };
-    eventually("the route is recorded", async || route(&world, &key).await.is_some()).await;
-    let recorded = route(&world, &key).await.unwrap();
+    eventually("the route is recorded", async || route(&gateway, &key).await.is_some()).await;
+    let recorded = route(&gateway, &key).await.unwrap();
     assert_eq!((recorded.served.upstream, recorded.not_here[0].upstream), (UpstreamId(2), UpstreamId(1)));
 
-    world.upstreams[0].push("a", "x", &above);
-    world.upstreams[0].set_faults([Fault::status(500, "UNKNOWN")]);
-    world.clock.advance(VALIDITY);
-    let requests = world.upstreams[1].counters().total();
-    let stale = world.get(&manifest("a", "x")).await;
+    gateway.upstreams[0].push("a", "x", &above);
+    gateway.upstreams[0].set_faults([Fault::status(500, "UNKNOWN")]);
+    gateway.clock.advance(VALIDITY);
+    let requests = gateway.upstreams[1].counters().total();
+    let stale = gateway.get(&manifest("a", "x")).await;
     assert_eq!(
         (stale.digest().as_str(), stale.header("cache-status")),
         (below.digest(), "roadstead; hit; ttl=0; detail=server_error")
     );
-    assert_eq!(world.upstreams[1].counters().total(), requests, "no upstream after a failed one is asked");
+    assert_eq!(gateway.upstreams[1].counters().total(), requests, "no upstream after a failed one is asked");
 
-    world.upstreams[0].set_faults([]);
-    world.clock.advance(Duration::from_secs(5));
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), above.digest());
+    gateway.upstreams[0].set_faults([]);
+    gateway.clock.advance(Duration::from_secs(5));
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), above.digest());
 }
 
 #[tokio::test]
 async fn a_changed_address_of_a_higher_upstream_invalidates_the_route() {
-    let world = two_upstreams().await;
+    let gateway = two_upstreams().await;
     let moved_image = image(22);
     let below = image(23);
-    world.upstreams[1].push("a", "x", &below);
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), below.digest());
-    world.tag_recorded_at(UpstreamId(2), "a", "x").await;
+    gateway.upstreams[1].push("a", "x", &below);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), below.digest());
+    gateway.tag_recorded_at(UpstreamId(2), "a", "x").await;
     let other = registry::Upstream::start(registry::Config::default()).await.unwrap();
     other.push("a", "x", &moved_image);
     let settings = UpstreamSettings::new("first", other.url().parse().unwrap());
-    world
+    gateway
         .meta
         .propose(Command::UpdateUpstream { id: UpstreamId(1), settings: settings.clone(), if_updated_at: None })
         .await
         .unwrap();
-    let moved = async || world.get(&manifest("a", "x")).await.digest() == moved_image.digest();
+    let moved = async || gateway.get(&manifest("a", "x")).await.digest() == moved_image.digest();
     eventually("the lookup restarts at the first upstream although the tag is fresh", moved).await;
 
     // Settings other than URL and credentials do not invalidate routes.
     let gets = other.counters().total();
     let settings = UpstreamSettings { validity: VALIDITY * 2, ..settings };
-    world.meta.propose(Command::UpdateUpstream { id: UpstreamId(1), settings, if_updated_at: None }).await.unwrap();
-    world.clock.advance(VALIDITY);
-    let hit = async || world.get(&manifest("a", "x")).await.header("cache-status") == "roadstead; hit";
+    gateway.meta.propose(Command::UpdateUpstream { id: UpstreamId(1), settings, if_updated_at: None }).await.unwrap();
+    gateway.clock.advance(VALIDITY);
+    let hit = async || gateway.get(&manifest("a", "x")).await.header("cache-status") == "roadstead; hit";
     eventually("the new validity is applied", hit).await;
     assert!(other.counters().total() <= gets + 1, "at most while the change was on its way");
 }
@@ -132,110 +132,110 @@ async fn a_changed_address_of_a_higher_upstream_invalidates_the_route() {
 #[tokio::test]
 async fn a_copy_of_a_lower_upstream_is_refreshed_while_the_higher_one_fails() {
     let configs = vec![registry::Config::default(), registry::Config::default()];
-    let world = GatewayFixture::with(configs, |settings| settings[0].on_error = OnError::Next).await;
+    let gateway = GatewayFixture::with(configs, |settings| settings[0].on_error = OnError::Next).await;
     let old = image(31);
     let new = image(32);
-    world.upstreams[0].set_faults([Fault::status(500, "UNKNOWN")]);
-    world.upstreams[1].push("a", "x", &old);
+    gateway.upstreams[0].set_faults([Fault::status(500, "UNKNOWN")]);
+    gateway.upstreams[1].push("a", "x", &old);
 
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), old.digest());
-    world.tag_recorded_at(UpstreamId(2), "a", "x").await;
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), old.digest());
+    gateway.tag_recorded_at(UpstreamId(2), "a", "x").await;
 
-    world.upstreams[1].push("a", "x", &new);
-    world.clock.advance(Duration::from_secs(25 * 3600));
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), new.digest(), "its own upstream was heard");
+    gateway.upstreams[1].push("a", "x", &new);
+    gateway.clock.advance(Duration::from_secs(25 * 3600));
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), new.digest(), "its own upstream was heard");
 
     // If no upstream has a definite answer, the cached copy is served.
-    world.upstreams[1].set_faults([Fault::status(500, "UNKNOWN")]);
-    world.tag_recorded_at(UpstreamId(2), "a", "x").await;
-    world.clock.advance(Duration::from_secs(25 * 3600));
-    let stale = world.get(&manifest("a", "x")).await;
+    gateway.upstreams[1].set_faults([Fault::status(500, "UNKNOWN")]);
+    gateway.tag_recorded_at(UpstreamId(2), "a", "x").await;
+    gateway.clock.advance(Duration::from_secs(25 * 3600));
+    let stale = gateway.get(&manifest("a", "x")).await;
     assert_eq!(stale.digest(), new.digest());
     assert!(stale.header("cache-status").contains("ttl=-"), "{}", stale.header("cache-status"));
 }
 
 #[tokio::test]
 async fn an_upstream_without_the_tag_is_asked_again_at_growing_intervals() {
-    let world = two_upstreams().await;
+    let gateway = two_upstreams().await;
     let private = image(40);
     let public = image(41);
-    world.upstreams[1].push("a", "x", &public);
-    let pulled = async || world.get(&manifest("a", "x")).await.digest();
+    gateway.upstreams[1].push("a", "x", &public);
+    let pulled = async || gateway.get(&manifest("a", "x")).await.digest();
     assert_eq!(pulled().await, public.digest());
-    world.tag_recorded_at(UpstreamId(2), "a", "x").await;
+    gateway.tag_recorded_at(UpstreamId(2), "a", "x").await;
 
-    let requests = || world.upstreams[0].counters().of(Kind::ManifestGet);
+    let requests = || gateway.upstreams[0].counters().of(Kind::ManifestGet);
     assert_eq!(pulled().await, public.digest());
     assert_eq!(requests(), 1, "not within 5 s");
 
     for (pause, times) in [(5, 2), (10, 3), (20, 4)] {
-        world.clock.advance(Duration::from_secs(pause - 1));
+        gateway.clock.advance(Duration::from_secs(pause - 1));
         pulled().await;
         assert_eq!(requests(), times - 1, "not yet after {pause} s");
-        world.clock.advance(Duration::from_secs(1));
+        gateway.clock.advance(Duration::from_secs(1));
         assert_eq!(pulled().await, public.digest(), "no pull waits for it");
         eventually("the upstream has received another request", async || requests() == times).await;
         let recorded = async || {
-            let route = world.meta.query(&RouteQuery(tag_key("a", "x")), Consistency::Local).await.unwrap().unwrap();
+            let route = gateway.meta.query(&RouteQuery(tag_key("a", "x")), Consistency::Local).await.unwrap().unwrap();
             u64::from(route.not_here[0].times) == times
         };
         eventually("the result is recorded", recorded).await;
     }
 
-    world.upstreams[0].push("a", "x", &private);
-    world.clock.advance(Duration::from_secs(40));
+    gateway.upstreams[0].push("a", "x", &private);
+    gateway.clock.advance(Duration::from_secs(40));
     pulled().await;
     eventually("the image of the upstream is served", async || pulled().await == private.digest()).await;
 }
 
 #[tokio::test]
 async fn a_repository_of_one_upstream_is_not_served_by_a_lower_one() {
-    let world = two_upstreams().await;
+    let gateway = two_upstreams().await;
     let private = image(42);
     let public = image(43);
-    world.upstreams[0].push("a", "x", &private);
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), private.digest());
-    world.tag_recorded_at(UpstreamId(1), "a", "x").await;
+    gateway.upstreams[0].push("a", "x", &private);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), private.digest());
+    gateway.tag_recorded_at(UpstreamId(1), "a", "x").await;
 
     for tag in ["x", "new"] {
-        world.upstreams[1].push("a", tag, &public);
+        gateway.upstreams[1].push("a", tag, &public);
     }
-    world.upstreams[0].set_faults([Fault::status(404, "MANIFEST_UNKNOWN")]);
+    gateway.upstreams[0].set_faults([Fault::status(404, "MANIFEST_UNKNOWN")]);
 
     // After the validity and the longest time that a stale copy is served.
-    world.clock.advance(VALIDITY * 60);
-    let refused = world.get(&manifest("a", "x")).await;
+    gateway.clock.advance(VALIDITY * 60);
+    let refused = gateway.get(&manifest("a", "x")).await;
     assert_eq!(refused.status.as_u16(), 404);
     assert!(refused.message().contains("served it before"), "{}", refused.message());
-    assert_eq!(world.get(&manifest("a", "new")).await.digest(), public.digest(), "other tags do");
+    assert_eq!(gateway.get(&manifest("a", "new")).await.digest(), public.digest(), "other tags do");
 
     let entry = EntryRef {
         upstream: UpstreamId(1),
         repository: "a".parse().unwrap(),
         reference: Reference::Tag("x".parse().unwrap()),
     };
-    world.meta.propose(Command::PurgeEntry(entry)).await.unwrap();
-    let moved = async || world.get(&manifest("a", "x")).await.status.as_u16() == 200;
+    gateway.meta.propose(Command::PurgeEntry(entry)).await.unwrap();
+    let moved = async || gateway.get(&manifest("a", "x")).await.status.as_u16() == 200;
     eventually("the lower upstream serves the tag after its entry was deleted", moved).await;
 }
 
 #[tokio::test]
 async fn tag_lists_and_other_registries_do_not_use_the_lower_upstream_either() {
-    let world = two_upstreams().await;
+    let gateway = two_upstreams().await;
     let private = image(44);
     let public = image(45);
-    world.upstreams[0].push("a", "x", &private);
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), private.digest());
-    world.tag_recorded_at(UpstreamId(1), "a", "x").await;
+    gateway.upstreams[0].push("a", "x", &private);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), private.digest());
+    gateway.tag_recorded_at(UpstreamId(1), "a", "x").await;
     for tag in ["x", "v99"] {
-        world.upstreams[1].push("a", tag, &public);
+        gateway.upstreams[1].push("a", tag, &public);
     }
-    world.upstreams[0].set_faults([Fault::status(404, "NAME_UNKNOWN")]);
+    gateway.upstreams[0].set_faults([Fault::status(404, "NAME_UNKNOWN")]);
     let query =
         EntryQuery { upstream: UpstreamId(1), repository: None, search: None, reserved: false, page: 1, per_page: 1 };
-    let is_listed = async || world.meta.query(&query, Consistency::Local).await.unwrap().total == Some(2);
+    let is_listed = async || gateway.meta.query(&query, Consistency::Local).await.unwrap().total == Some(2);
     eventually("its entries are listed", is_listed).await;
-    let list = world.get("a/tags/list").await;
+    let list = gateway.get("a/tags/list").await;
     assert!(list.status.as_u16() == 404 && list.message().contains("served it before"), "{}", list.message());
 
     let other = CreateRegistry {
@@ -245,9 +245,9 @@ async fn tag_lists_and_other_registries_do_not_use_the_lower_upstream_either() {
         description: None,
         at_most: 10,
     };
-    world.meta.propose(Command::CreateRegistry(other)).await.unwrap();
+    gateway.meta.propose(Command::CreateRegistry(other)).await.unwrap();
     for upstream in [UpstreamId(1), UpstreamId(2)] {
-        world
+        gateway
             .meta
             .propose(Command::Link { registry: RegistryId(2), upstream, at_most: 10, across_groups: false })
             .await
@@ -255,67 +255,67 @@ async fn tag_lists_and_other_registries_do_not_use_the_lower_upstream_either() {
     }
 
     // The purge invalidates the cache of this upstream.
-    world.meta.propose(Command::PurgeUpstream(UpstreamId(1))).await.unwrap();
+    gateway.meta.propose(Command::PurgeUpstream(UpstreamId(1))).await.unwrap();
     let through = async |tag: &str| {
-        world.get_url(&format!("{}/v2/virtual_registries/container/2/a/manifests/{tag}", world.base())).await
+        gateway.get_url(&format!("{}/v2/virtual_registries/container/2/a/manifests/{tag}", gateway.base())).await
     };
     eventually("the gateway has received the new registry", async || through("v99").await.status.as_u16() == 200).await;
 
     assert_eq!(through("x").await.status.as_u16(), 404);
-    let list = world.get("a/tags/list").await;
+    let list = gateway.get("a/tags/list").await;
     assert!(list.message().contains("served it before"), "also before the purge: {}", list.message());
 }
 
 #[tokio::test]
 async fn no_lower_upstream_is_used_while_the_metadata_is_unavailable() {
-    let world = two_upstreams().await;
+    let gateway = two_upstreams().await;
     let private = image(46);
     let public = image(47);
-    world.upstreams[0].push("a", "x", &private);
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), private.digest());
-    world.tag_recorded_at(UpstreamId(1), "a", "x").await;
-    let other = world.second_gateway().await;
-    world.upstreams[1].push("a", "x", &public);
-    world.upstreams[0].set_faults([Fault::status(404, "MANIFEST_UNKNOWN")]);
-    world.meta.set_outage(true);
+    gateway.upstreams[0].push("a", "x", &private);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), private.digest());
+    gateway.tag_recorded_at(UpstreamId(1), "a", "x").await;
+    let other = gateway.second_gateway().await;
+    gateway.upstreams[1].push("a", "x", &public);
+    gateway.upstreams[0].set_faults([Fault::status(404, "MANIFEST_UNKNOWN")]);
+    gateway.meta.set_outage(true);
     for path in [manifest("a", "x"), "a/tags/list".to_owned()] {
-        let refused = world.get_url(&other.url(&path)).await;
+        let refused = gateway.get_url(&other.url(&path)).await;
         assert_eq!(refused.status.as_u16(), 503, "{path}");
     }
 }
 
 #[tokio::test]
 async fn a_cached_copy_is_served_while_the_metadata_is_unavailable() {
-    let world = two_upstreams().await;
+    let gateway = two_upstreams().await;
     let public = image(50);
-    world.upstreams[1].push("a", "x", &public);
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), public.digest());
-    world.tag_recorded_at(UpstreamId(2), "a", "x").await;
-    world.clock.advance(VALIDITY + Duration::from_secs(1));
-    world.meta.set_outage(true);
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), public.digest());
+    gateway.upstreams[1].push("a", "x", &public);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), public.digest());
+    gateway.tag_recorded_at(UpstreamId(2), "a", "x").await;
+    gateway.clock.advance(VALIDITY + Duration::from_secs(1));
+    gateway.meta.set_outage(true);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), public.digest());
 }
 
 #[tokio::test]
 async fn a_skipped_upstream_is_asked_again() {
     let configs = vec![registry::Config::default(), registry::Config::default()];
-    let world = GatewayFixture::with(configs, |settings| settings[0].on_error = OnError::Next).await;
+    let gateway = GatewayFixture::with(configs, |settings| settings[0].on_error = OnError::Next).await;
     let above = image(48);
     let below = image(49);
-    world.upstreams[0].push("a", "x", &above);
-    world.upstreams[1].push("a", "x", &below);
+    gateway.upstreams[0].push("a", "x", &above);
+    gateway.upstreams[1].push("a", "x", &below);
 
-    world.upstreams[0].set_faults([Fault::status(500, "UNKNOWN")]);
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), below.digest());
-    world.tag_recorded_at(UpstreamId(2), "a", "x").await;
+    gateway.upstreams[0].set_faults([Fault::status(500, "UNKNOWN")]);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), below.digest());
+    gateway.tag_recorded_at(UpstreamId(2), "a", "x").await;
 
-    world.upstreams[0].set_faults([]);
-    let began = world.clock.now();
+    gateway.upstreams[0].set_faults([]);
+    let began = gateway.clock.now();
     let wait_for_recovery = async || {
         // The circuit breaker of the upstream waits too.
-        world.clock.advance(Duration::from_secs(5));
-        assert!(world.clock.now().since(began) < VALIDITY, "not only when the validity ends");
-        world.get(&manifest("a", "x")).await.digest() == above.digest()
+        gateway.clock.advance(Duration::from_secs(5));
+        assert!(gateway.clock.now().since(began) < VALIDITY, "not only when the validity ends");
+        gateway.get(&manifest("a", "x")).await.digest() == above.digest()
     };
     eventually("the image of the upstream is served", wait_for_recovery).await;
 }
@@ -323,82 +323,82 @@ async fn a_skipped_upstream_is_asked_again() {
 #[tokio::test]
 async fn an_upstream_that_owns_names_is_asked_for_no_others() {
     let owns = OwnedImages::parse(&["platform/**"]).unwrap();
-    let world = GatewayFixture::with(vec![registry::Config::default(); 2], |settings| settings[0].owns = owns).await;
-    world.upstreams[0].set_faults([Fault::status(503, "UNAVAILABLE")]);
-    world.upstreams[1].push("library/nginx", "1", &image(46));
-    assert_eq!(world.get(&manifest("library/nginx", "1")).await.digest(), image(46).digest());
-    let missing = world.get(&manifest("team/app", "1")).await;
+    let gateway = GatewayFixture::with(vec![registry::Config::default(); 2], |settings| settings[0].owns = owns).await;
+    gateway.upstreams[0].set_faults([Fault::status(503, "UNAVAILABLE")]);
+    gateway.upstreams[1].push("library/nginx", "1", &image(46));
+    assert_eq!(gateway.get(&manifest("library/nginx", "1")).await.digest(), image(46).digest());
+    let missing = gateway.get(&manifest("team/app", "1")).await;
     assert_eq!(missing.status.as_u16(), 404);
     assert!(missing.message().contains("upstream `first` was skipped"), "{}", missing.message());
-    assert_eq!(world.upstreams[0].counters().total(), 0);
+    assert_eq!(gateway.upstreams[0].counters().total(), 0);
 }
 
 #[tokio::test]
 async fn a_named_registry_is_served_by_its_next_upstream_if_the_first_owns_other_names() {
-    let world = GatewayFixture::with(vec![registry::Config::default(); 2], |settings| {
+    let gateway = GatewayFixture::with(vec![registry::Config::default(); 2], |settings| {
         settings[0].owns = OwnedImages::parse(&["platform/**"]).unwrap();
         settings[1].url = settings[0].url.clone();
     })
     .await;
-    world.upstream().push("library/nginx", "1", &image(47));
-    let path = format!("library/nginx/manifests/1?ns={}", world.upstream().addr());
-    assert_eq!(world.get(&path).await.digest(), image(47).digest());
-    world.tag_recorded_at(UpstreamId(2), "library/nginx", "1").await;
+    gateway.upstream().push("library/nginx", "1", &image(47));
+    let path = format!("library/nginx/manifests/1?ns={}", gateway.upstream().addr());
+    assert_eq!(gateway.get(&path).await.digest(), image(47).digest());
+    gateway.tag_recorded_at(UpstreamId(2), "library/nginx", "1").await;
 }
 
 #[tokio::test]
 async fn only_the_owning_upstream_is_asked_for_owned_names() {
     let configs = vec![registry::Config::default(), registry::Config::default()];
-    let world = GatewayFixture::with(configs, |settings| {
+    let gateway = GatewayFixture::with(configs, |settings| {
         settings[1].owns = OwnedImages::parse(&["platform/**"]).unwrap();
     })
     .await;
     let owned = image(44);
     let other = image(45);
     for repository in ["platform/app", "platform", "library/x"] {
-        world.upstreams[0].push(repository, "1", &other);
+        gateway.upstreams[0].push(repository, "1", &other);
     }
 
-    let missing = world.get(&manifest("platform/app", "1")).await;
+    let missing = gateway.get(&manifest("platform/app", "1")).await;
     assert_eq!(missing.status.as_u16(), 404);
     assert!(missing.message().contains("owns this name"), "{}", missing.message());
-    assert_eq!(world.upstreams[0].counters().total(), 0);
+    assert_eq!(gateway.upstreams[0].counters().total(), 0);
 
-    world.upstreams[1].push("platform/app", "2", &owned);
-    assert_eq!(world.get(&manifest("platform/app", "2")).await.digest(), owned.digest());
+    gateway.upstreams[1].push("platform/app", "2", &owned);
+    assert_eq!(gateway.get(&manifest("platform/app", "2")).await.digest(), owned.digest());
     for repository in ["platform", "library/x"] {
-        assert_eq!(world.get(&manifest(repository, "1")).await.digest(), other.digest());
+        assert_eq!(gateway.get(&manifest(repository, "1")).await.digest(), other.digest());
     }
 }
 
 #[tokio::test]
 async fn an_image_that_is_requested_all_the_time_is_found_once_it_is_pushed() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let path = manifest("a", "x");
-    assert_eq!(world.get(&path).await.status.as_u16(), 404);
-    world.upstream().push("a", "x", &image(60));
+    assert_eq!(gateway.get(&path).await.status.as_u16(), 404);
+    gateway.upstream().push("a", "x", &image(60));
     for _ in 0..2 {
-        world.clock.advance(Duration::from_secs(4));
-        assert_eq!(world.get(&path).await.status.as_u16(), 404, "it is remembered");
+        gateway.clock.advance(Duration::from_secs(4));
+        assert_eq!(gateway.get(&path).await.status.as_u16(), 404, "it is remembered");
     }
-    world.clock.advance(Duration::from_secs(4));
-    assert_eq!(world.get(&path).await.digest(), image(60).digest());
+    gateway.clock.advance(Duration::from_secs(4));
+    assert_eq!(gateway.get(&path).await.digest(), image(60).digest());
 }
 
 #[tokio::test]
 async fn a_copy_is_served_during_an_outage_although_the_rules_have_changed() {
-    let mut world = two_upstreams().await;
-    world.upstreams[1].push("a", "x", &image(61));
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image(61).digest());
-    world.tag_recorded_at(UpstreamId(2), "a", "x").await;
-    world.clock.advance(VALIDITY + Duration::from_secs(1));
-    for upstream in &world.upstreams {
+    let mut gateway = two_upstreams().await;
+    gateway.upstreams[1].push("a", "x", &image(61));
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image(61).digest());
+    gateway.tag_recorded_at(UpstreamId(2), "a", "x").await;
+    gateway.clock.advance(VALIDITY + Duration::from_secs(1));
+    for upstream in &gateway.upstreams {
         upstream.stop().await;
     }
-    let mut settings = world.configuration().await.upstreams[0].settings.clone();
+    let mut settings = gateway.configuration().await.upstreams[0].settings.clone();
     settings.rules = Rules::new(vec![crate::access::rules::deny("other/**", None, None)]).unwrap();
-    world.meta.propose(Command::UpdateUpstream { id: UpstreamId(1), settings, if_updated_at: None }).await.unwrap();
+    gateway.meta.propose(Command::UpdateUpstream { id: UpstreamId(1), settings, if_updated_at: None }).await.unwrap();
     // The restart loses what was in memory.
-    world.restart().await;
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image(61).digest());
+    gateway.restart().await;
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image(61).digest());
 }

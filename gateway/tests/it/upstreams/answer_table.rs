@@ -9,7 +9,7 @@ use crate::support::scripted_proxy::Reply::{
     self, AskForPassword, AskForToken, Code, Disconnect, Issue, Page, Pass, Redirect, Silence, Text,
 };
 use crate::support::scripted_proxy::To::{self, Login, RedirectTarget, Repository, Root, Token};
-use crate::support::scripted_proxy::{Front, Script};
+use crate::support::scripted_proxy::{Script, ScriptedProxy};
 
 const PAGE: &str = include_str!("../../../../docs/reference/cache.md");
 const SCHEMA_1: &str = r#"{"schemaVersion":1,"name":"a","tag":"x","fsLayers":[],"signatures":[{"protected":"e30"}]}"#;
@@ -104,25 +104,25 @@ fn rows() -> Vec<Vec<&'static str>> {
 /// What the gateway does, if the row says something else. Only the second upstream has the image.
 async fn deviation(row: &[&str], has_credentials: bool, script: Script, path: &str) -> Option<String> {
     let credentials = has_credentials.then(|| GatewayFixture::credentials("robot", "secret"));
-    let world =
+    let gateway =
         GatewayFixture::with(vec![Config::default(); 2], |settings| settings[0].credentials = credentials).await;
-    world.upstreams[1].push("a", "x", &Image::builder(1).layers(&[10]).build());
-    let (_front, gateway) = Front::start(&world, script).await;
-    let answer = world.get_url(&gateway.url(path)).await;
+    gateway.upstreams[1].push("a", "x", &Image::builder(1).layers(&[10]).build());
+    let (_proxy, proxied) = ScriptedProxy::start(&gateway, script).await;
+    let answer = gateway.get_url(&proxied.url(path)).await;
     for other in ["b", "c", "d", "e", "f"] {
-        world.get_url(&gateway.url(&manifest(other, "x"))).await;
+        gateway.get_url(&proxied.url(&manifest(other, "x"))).await;
     }
-    let means = match world.upstreams[1].counters().total() {
+    let means = match gateway.upstreams[1].counters().total() {
         1.. => "not here",
         _ if answer.header("retry-after").is_empty() => "refused",
-        _ if gateway.counted("roadstead_upstream_credentials_refused", "} 1").await => "a fault of the account",
-        _ if gateway.counted("roadstead_upstream_breaker", "} 2").await => "a fault of the upstream",
+        _ if proxied.counted("roadstead_upstream_credentials_refused", "} 1").await => "a fault of the account",
+        _ if proxied.counted("roadstead_upstream_breaker", "} 2").await => "a fault of the upstream",
         _ if answer.status == 429 => "a fault of the namespace",
         _ => "a fault of the image",
     };
     let mut is_counted = false;
     for outcome in row[2].split('`').skip(1).step_by(2) {
-        is_counted |= gateway.counted("roadstead_upstream_requests_total", &format!("outcome=\"{outcome}\"")).await;
+        is_counted |= proxied.counted("roadstead_upstream_requests_total", &format!("outcome=\"{outcome}\"")).await;
     }
     let gets = if answer.status.is_success() { "the next upstream's" } else { answer.status.as_str() };
     let is_same = row[1].starts_with(means) && is_counted && row[3].starts_with(gets);
@@ -148,25 +148,25 @@ async fn every_answer_means_what_the_table_says() {
 
 #[tokio::test]
 async fn a_page_is_no_blob_and_no_list_of_referrers() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let image = Image::builder(1).layers(&[10]).build();
-    let (_front, gateway) = Front::start(&world, |_, _| Page(200)).await;
+    let (_proxy, proxied) = ScriptedProxy::start(&gateway, |_, _| Page(200)).await;
     for path in [blob("a", image.layers()[0].digest()), format!("a/referrers/{}", image.digest())] {
         for method in [Method::HEAD, Method::GET] {
-            assert_eq!(world.request_url(method, &gateway.url(&path), &[]).await.status.as_u16(), 502, "{path}");
+            assert_eq!(gateway.request_url(method, &proxied.url(&path), &[]).await.status.as_u16(), 502, "{path}");
         }
     }
 }
 
 #[tokio::test]
 async fn the_404_page_of_the_last_upstream_is_passed_on_and_not_remembered() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let image = Image::builder(1).layers(&[10]).build();
-    world.upstream().push("a", "x", &image);
-    let (front, gateway) = Front::start(&world, |_, _| Page(404)).await;
-    let answer = world.get_url(&gateway.url(&manifest("a", "x"))).await;
+    gateway.upstream().push("a", "x", &image);
+    let (proxy, proxied) = ScriptedProxy::start(&gateway, |_, _| Page(404)).await;
+    let answer = gateway.get_url(&proxied.url(&manifest("a", "x"))).await;
     assert_eq!((answer.status.as_u16(), answer.header("retry-after")), (404, "5"));
     assert!(answer.message().contains("may exist"), "{}", answer.message());
-    front.set(|_, _| Pass);
-    assert_eq!(world.get_url(&gateway.url(&manifest("a", "x"))).await.digest(), image.digest());
+    proxy.set(|_, _| Pass);
+    assert_eq!(gateway.get_url(&proxied.url(&manifest("a", "x"))).await.digest(), image.digest());
 }

@@ -60,24 +60,24 @@ fn with_tokens(name: &'static str, faults: fn(&GatewayFixture) -> Vec<Fault>) ->
 }
 
 /// A registry that answers 401 with this error, whatever credentials it receives.
-fn always_unauthorized(world: &GatewayFixture, error: &str) -> Vec<Fault> {
-    let realm = format!("{}/token", world.upstreams[0].url());
+fn always_unauthorized(gateway: &GatewayFixture, error: &str) -> Vec<Fault> {
+    let realm = format!("{}/token", gateway.upstreams[0].url());
     let challenge = format!("Bearer realm=\"{realm}\",service=\"synthetic\",error=\"{error}\"");
     vec![Fault::status(401, "UNAUTHORIZED").on_content(), Fault::header("www-authenticate", &challenge).on_content()]
 }
 
-async fn world(case: &Case, on_error: OnError) -> GatewayFixture {
+async fn start_gateway(case: &Case, on_error: OnError) -> GatewayFixture {
     let first = Config { auth: case.auth.clone(), ..Config::default() };
     let credentials = case.credentials.map(|(user, password)| GatewayFixture::credentials(user, password));
-    let world =
+    let gateway =
         GatewayFixture::with_timeouts_and_settings(vec![first, Config::default()], timeouts_for(case), |settings| {
             settings[0].credentials = credentials;
             settings[0].on_error = on_error;
         })
         .await;
-    world.upstreams[1].push("a", "x", &image());
-    world.upstreams[0].set_faults((case.faults)(&world));
-    world
+    gateway.upstreams[1].push("a", "x", &image());
+    gateway.upstreams[0].set_faults((case.faults)(&gateway));
+    gateway
 }
 
 /// A fault, with the expected status, the outcome in the metrics, and `Retry-After` if it is passed on from the
@@ -164,7 +164,9 @@ fn faults() -> Vec<Expected> {
             "",
         ),
         (
-            with_tokens("a fresh token that is no token to it", |world| always_unauthorized(world, "invalid_token")),
+            with_tokens("a fresh token that is no token to it", |gateway| {
+                always_unauthorized(gateway, "invalid_token")
+            }),
             502,
             "unauthorized",
             "",
@@ -198,8 +200,8 @@ fn is_oci(answer: &Answer) -> bool {
 
 async fn assert_error(expected: &Expected, (operation, method, path): Operation) {
     let (case, status, outcome, retry_after) = expected;
-    let world = world(case, OnError::Stop).await;
-    let answer = world.request(method.clone(), &path, &[]).await;
+    let gateway = start_gateway(case, OnError::Stop).await;
+    let answer = gateway.request(method.clone(), &path, &[]).await;
     let what = format!("{} × {operation}", case.name);
 
     if ["digest", "blob", "head of a blob"].contains(&operation) {
@@ -212,21 +214,21 @@ async fn assert_error(expected: &Expected, (operation, method, path): Operation)
         "" => assert!(!answer.header("retry-after").is_empty(), "{what}"),
         named => assert_eq!(answer.header("retry-after"), named, "{what}"),
     }
-    assert_eq!(world.upstreams[1].counters().total(), 0, "{what}: the lower upstream was asked");
+    assert_eq!(gateway.upstreams[1].counters().total(), 0, "{what}: the lower upstream was asked");
 
     let outcome = format!("outcome=\"{outcome}\"");
     // The timeouts of the client and of the upstream request may expire in either order.
-    let counted = async || world.counted("roadstead_upstream_requests_total", &outcome).await;
+    let counted = async || gateway.counted("roadstead_upstream_requests_total", &outcome).await;
     eventually(&format!("{what}: {outcome} is counted"), counted).await;
 
     // The failure is not cached as "not found": once it is over, the image is served.
-    world.upstreams[0].set_faults([]);
+    gateway.upstreams[0].set_faults([]);
     if outcome.contains("credentials") {
-        world.upstreams[0].set_auth(Auth::None);
+        gateway.upstreams[0].set_auth(Auth::None);
     }
-    world.upstreams[0].release();
-    world.clock.advance(AFTER_CACHED_FAILURES);
-    let after = world.request(method, &path, &[]).await;
+    gateway.upstreams[0].release();
+    gateway.clock.advance(AFTER_CACHED_FAILURES);
+    let after = gateway.request(method, &path, &[]).await;
     assert_eq!(after.status, StatusCode::OK, "{what}: the first now says that it is not there");
 }
 
@@ -240,8 +242,8 @@ async fn row_nothing_cached_and_the_upstream_fails_is_an_error_and_no_other_upst
 }
 
 async fn assert_skipped(case: &Case, (operation, method, path): Operation) {
-    let world = world(case, OnError::Next).await;
-    let answer = world.request(method, &path, &[]).await;
+    let gateway = start_gateway(case, OnError::Next).await;
+    let answer = gateway.request(method, &path, &[]).await;
     assert_eq!(answer.status, StatusCode::OK, "{} × {operation}", case.name);
 }
 
@@ -262,8 +264,8 @@ async fn row_nothing_cached_and_not_here_asks_the_next_upstream() {
         case("404, bare", |_| vec![Fault::bare_status(404, "not found").on_content()]),
         case("403 DENIED", |_| vec![Fault::status(403, "DENIED").on_content()]),
         with_tokens("403 DENIED to accepted credentials", |_| vec![Fault::status(403, "DENIED").on_content()]),
-        with_tokens("401 insufficient_scope to accepted credentials", |world| {
-            always_unauthorized(world, "insufficient_scope")
+        with_tokens("401 insufficient_scope to accepted credentials", |gateway| {
+            always_unauthorized(gateway, "insufficient_scope")
         }),
         Case { auth: private(TokenRefusal::Later), ..case("401 insufficient_scope for every token", |_| vec![]) },
         Case {
@@ -278,8 +280,8 @@ async fn row_nothing_cached_and_not_here_asks_the_next_upstream() {
 
     for case in cases {
         for (operation, method, path) in operations() {
-            let world = world(&case, OnError::Stop).await;
-            let answer = world.request(method, &path, &[]).await;
+            let gateway = start_gateway(&case, OnError::Stop).await;
+            let answer = gateway.request(method, &path, &[]).await;
             assert_eq!(answer.status, StatusCode::OK, "{} × {operation}", case.name);
         }
     }
@@ -287,40 +289,40 @@ async fn row_nothing_cached_and_not_here_asks_the_next_upstream() {
 
 #[tokio::test]
 async fn row_nothing_cached_and_no_upstream_has_it_is_404_and_cached_briefly() {
-    let world = GatewayFixture::with(vec![Config::default(), Config::default()], |_| {}).await;
+    let gateway = GatewayFixture::with(vec![Config::default(), Config::default()], |_| {}).await;
 
     for (path, code, named) in [
         (manifest("a/b", "missing"), "MANIFEST_UNKNOWN", "a/b:missing"),
         (blob("a/b", image().digest()), "BLOB_UNKNOWN", image().digest()),
         ("a/b/tags/list".to_owned(), "NAME_UNKNOWN", "a/b"),
     ] {
-        world.clock.advance(AFTER_CACHED_FAILURES);
-        let mut requests = world.upstream().counters().total();
+        gateway.clock.advance(AFTER_CACHED_FAILURES);
+        let mut requests = gateway.upstream().counters().total();
         for round in 0..3 {
-            let answer = world.get(&path).await;
+            let answer = gateway.get(&path).await;
             assert_eq!((answer.status, answer.code().as_str()), (StatusCode::NOT_FOUND, code), "{path}");
             assert!(answer.message().contains(named), "{path}: {}", answer.message());
             assert_eq!(answer.header("retry-after"), "", "{path}: it is no fault");
-            let now = world.upstream().counters().total();
+            let now = gateway.upstream().counters().total();
             assert!(round == 0 || now == requests, "{path}: asked again at once");
             requests = now;
         }
 
-        world.clock.advance(Duration::from_secs(10));
-        world.get(&path).await;
-        assert!(world.upstream().counters().total() > requests, "{path}: remembered for too long");
+        gateway.clock.advance(Duration::from_secs(10));
+        gateway.get(&path).await;
+        assert!(gateway.upstream().counters().total() > requests, "{path}: remembered for too long");
     }
 }
 
 #[tokio::test]
 async fn row_nothing_cached_a_name_without_library_at_docker_hub_gets_a_hint() {
-    let world = GatewayFixture::as_docker_hub().await;
-    world.upstream().push("library/alpine", "3", &image());
-    let answer = world.get(&manifest("alpine", "3")).await;
+    let gateway = GatewayFixture::as_docker_hub().await;
+    gateway.upstream().push("library/alpine", "3", &image());
+    let answer = gateway.get(&manifest("alpine", "3")).await;
     assert_eq!((answer.status, answer.code().as_str()), (StatusCode::NOT_FOUND, "MANIFEST_UNKNOWN"));
     assert!(answer.message().contains("library/alpine"), "{}", answer.message());
-    assert_eq!(world.get(&manifest("library/alpine", "3")).await.digest(), image().digest());
-    assert!(!world.get(&manifest("other/alpine", "3")).await.message().contains("library/"));
+    assert_eq!(gateway.get(&manifest("library/alpine", "3")).await.digest(), image().digest());
+    assert!(!gateway.get(&manifest("other/alpine", "3")).await.message().contains("library/"));
 }
 
 #[tokio::test]
@@ -332,20 +334,20 @@ async fn referrers_are_an_error_when_the_upstream_of_the_image_fails() {
             continue;
         }
 
-        let world = GatewayFixture::with_timeouts_and_settings(
+        let gateway = GatewayFixture::with_timeouts_and_settings(
             vec![Config::default(), Config::default()],
             timeouts_for(&case),
             |_| {},
         )
         .await;
         let signature = Image::artifact(2, "application/x-signature", image().manifest(), 50);
-        world.upstreams[0].push("a", "x", &image());
-        world.upstreams[1].push("a", "sig", &signature);
-        world.get(&manifest("a", "x")).await;
-        world.settle(image().digest()).await;
+        gateway.upstreams[0].push("a", "x", &image());
+        gateway.upstreams[1].push("a", "sig", &signature);
+        gateway.get(&manifest("a", "x")).await;
+        gateway.settle(image().digest()).await;
 
-        world.upstreams[0].set_faults((case.faults)(&world));
-        let answer = world.get(&format!("a/referrers/{}", image().digest())).await;
+        gateway.upstreams[0].set_faults((case.faults)(&gateway));
+        let answer = gateway.get(&format!("a/referrers/{}", image().digest())).await;
         // Some registries answer 4xx to the referrers API itself. The gateway then requests the fallback tag, which
         // fails.
         assert_eq!(answer.status.as_u16(), status, "{}", case.name);

@@ -17,7 +17,7 @@ use roadstead_upstream::transport::private_addresses::{NameResolver, NetworkPoli
 use serde_json::json;
 
 use crate::support::answer::Answer;
-use crate::support::api::{ManagementWorld, v4};
+use crate::support::api::{ApiFixture, v4};
 use crate::support::gateway::{GatewayFixture, blob, manifest, to_loopback};
 
 /// Host names whose owner can change their address at any time.
@@ -43,73 +43,73 @@ fn allowing(network: &str) -> Transport {
 }
 
 /// The number of requests that were not sent because their address is forbidden.
-async fn blocked_requests(world: &GatewayFixture) -> u64 {
-    let metrics = world.metrics().await;
+async fn blocked_requests(gateway: &GatewayFixture) -> u64 {
+    let metrics = gateway.metrics().await;
     let counts = metrics.lines().filter(|line| line.starts_with("roadstead_upstream_requests_total"));
     let counts = counts.filter(|line| line.contains("forbidden_address"));
     counts.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
 }
 
 /// Pulls a tag through a gateway that may only connect to this network.
-async fn pulled(world: &GatewayFixture) -> (u16, Answer) {
+async fn pulled(gateway: &GatewayFixture) -> (u16, Answer) {
     let image = Image::builder(1).build();
-    world.upstream().push("a", "x", &image);
-    let answer = world.get(&manifest("a", "x")).await;
+    gateway.upstream().push("a", "x", &image);
+    let answer = gateway.get(&manifest("a", "x")).await;
     (answer.status.as_u16(), answer)
 }
 
 #[tokio::test]
 async fn no_request_is_sent_to_a_forbidden_address() {
-    let world = GatewayFixture::with_transport(registry::Config::default(), |_| allowing("10.0.0.0/8")).await;
-    let (status, answer) = pulled(&world).await;
+    let gateway = GatewayFixture::with_transport(registry::Config::default(), |_| allowing("10.0.0.0/8")).await;
+    let (status, answer) = pulled(&gateway).await;
     assert_eq!(status, 502);
     assert!(!answer.message().contains("127.0.0.1"), "clients do not see internal addresses");
-    assert_eq!(world.upstream().counters().total(), 0);
-    assert!(blocked_requests(&world).await > 0);
+    assert_eq!(gateway.upstream().counters().total(), 0);
+    assert!(blocked_requests(&gateway).await > 0);
 }
 
 #[tokio::test]
 async fn no_request_is_sent_to_a_name_with_a_forbidden_address() {
-    let world = GatewayFixture::with_host_name("localhost", allowing("10.0.0.0/8")).await;
-    assert_eq!(pulled(&world).await.0, 502);
-    assert_eq!(world.upstream().counters().total(), 0);
-    let world = GatewayFixture::with_host_name("localhost", to_loopback()).await;
-    assert_eq!(pulled(&world).await.0, 200, "where it is open the name does");
+    let gateway = GatewayFixture::with_host_name("localhost", allowing("10.0.0.0/8")).await;
+    assert_eq!(pulled(&gateway).await.0, 502);
+    assert_eq!(gateway.upstream().counters().total(), 0);
+    let gateway = GatewayFixture::with_host_name("localhost", to_loopback()).await;
+    assert_eq!(pulled(&gateway).await.0, 200, "where it is open the name does");
 }
 
 /// DNS rebinding: the address of each connection is checked, not the address at the time of configuration.
 #[tokio::test]
 async fn a_name_that_changes_to_a_forbidden_address_is_blocked() {
     let closed = Transport { network: NetworkPolicy::default(), ..to_loopback() };
-    let world = GatewayFixture::with_transport(registry::Config::default(), |_| closed).await;
+    let gateway = GatewayFixture::with_transport(registry::Config::default(), |_| closed).await;
     let names = Arc::new(FakeDns::default());
-    let office = ManagementWorld::over(world.resolving(Arc::clone(&names) as Arc<_>).await).await;
-    let url = format!("http://rebinds.example:{}", office.world.upstream().addr().port());
+    let api = ApiFixture::over(gateway.resolving(Arc::clone(&names) as Arc<_>).await).await;
+    let url = format!("http://rebinds.example:{}", api.gateway.upstream().addr().port());
     let enter = async || {
         let body = json!({ "url": url, "name": "rebinds" });
-        office.other_maintainer().post(&v4("registries/2/upstreams"), body).await
+        api.other_maintainer().post(&v4("registries/2/upstreams"), body).await
     };
     names.set_address("rebinds.example", "8.8.8.8");
     assert_eq!(enter().await.status, 201);
 
     names.set_address("rebinds.example", "127.0.0.1");
-    office.world.upstream().push("a", "x", &Image::builder(1).build());
-    let pull = office.world.url(&manifest("a", "x")).replace("container/1/", "container/2/");
+    api.gateway.upstream().push("a", "x", &Image::builder(1).build());
+    let pull = api.gateway.url(&manifest("a", "x")).replace("container/1/", "container/2/");
     let headers = [("authorization", "Bearer rst_other_reader")];
-    let answer = office.world.request_url(Method::GET, &pull, &headers).await;
+    let answer = api.gateway.request_url(Method::GET, &pull, &headers).await;
     assert_eq!((answer.status.as_u16(), answer.code().as_str()), (502, "UNAVAILABLE"));
-    assert!(blocked_requests(&office.world).await > 0);
-    assert_eq!(office.world.upstream().counters().total(), 0, "it was there, and was not asked");
+    assert!(blocked_requests(&api.gateway).await > 0);
+    assert_eq!(api.gateway.upstream().counters().total(), 0, "it was there, and was not asked");
 }
 
 #[tokio::test]
 async fn a_redirect_to_a_forbidden_address_is_not_followed() {
     let names = Arc::new(FakeDns::default());
     names.set_address("inner.example", "127.0.0.2");
-    let world = GatewayFixture::with_transport(registry::Config::default(), |_| allowing("127.0.0.1/32")).await;
-    let world = world.resolving(names).await;
+    let gateway = GatewayFixture::with_transport(registry::Config::default(), |_| allowing("127.0.0.1/32")).await;
+    let gateway = gateway.resolving(names).await;
     let image = Image::builder(1).layers(&[100_000]).build();
-    world.upstream().push("a", "x", &image);
+    gateway.upstream().push("a", "x", &image);
     let digest = image.layers()[0].digest();
 
     for inner in [
@@ -119,16 +119,20 @@ async fn a_redirect_to_a_forbidden_address_is_not_followed() {
         "http://0x7f.2/",
         "http://inner.example/secret",
     ] {
-        let before = blocked_requests(&world).await;
-        world.upstream().set_faults([Fault::redirect_to(inner).on(Kind::BlobGet)]);
-        assert_eq!(world.get(&blob("a", digest)).await.status.as_u16(), 502, "{inner}");
-        assert!(blocked_requests(&world).await > before, "{inner}");
+        let before = blocked_requests(&gateway).await;
+        gateway.upstream().set_faults([Fault::redirect_to(inner).on(Kind::BlobGet)]);
+        assert_eq!(gateway.get(&blob("a", digest)).await.status.as_u16(), 502, "{inner}");
+        assert!(blocked_requests(&gateway).await > before, "{inner}");
     }
 
-    world.upstream().set_faults([]);
+    gateway.upstream().set_faults([]);
     // As after five redirects to an unknown host.
-    world.clock.advance(roadstead_proto::limits::RETRY_AFTER_DEFAULT);
-    assert_eq!(world.get(&blob("a", digest)).await.digest(), digest, "the upstream is used again after a short pause");
+    gateway.clock.advance(roadstead_proto::limits::RETRY_AFTER_DEFAULT);
+    assert_eq!(
+        gateway.get(&blob("a", digest)).await.digest(),
+        digest,
+        "the upstream is used again after a short pause"
+    );
 }
 
 #[tokio::test]
@@ -138,10 +142,10 @@ async fn no_credentials_are_sent_to_a_token_endpoint_at_a_forbidden_address() {
         names.set_address("inner.example", "127.0.0.2");
         let auth = TokenAuth { anonymous: true, realm_host: Some(realm.to_owned()), ..TokenAuth::default() };
         let config = registry::Config { auth: Auth::Token(auth), ..registry::Config::default() };
-        let world = GatewayFixture::with_transport(config, |_| allowing("127.0.0.1/32")).await.resolving(names).await;
-        assert_eq!(pulled(&world).await.0, 502, "{realm}");
-        assert!(blocked_requests(&world).await > 0, "{realm}");
-        assert_eq!(world.upstream().counters().of(Kind::Token), 0, "{realm}");
+        let gateway = GatewayFixture::with_transport(config, |_| allowing("127.0.0.1/32")).await.resolving(names).await;
+        assert_eq!(pulled(&gateway).await.0, 502, "{realm}");
+        assert!(blocked_requests(&gateway).await > 0, "{realm}");
+        assert_eq!(gateway.upstream().counters().of(Kind::Token), 0, "{realm}");
     }
 }
 
@@ -151,19 +155,19 @@ async fn only_an_internal_upstream_can_redirect_to_an_allowed_internal_network()
     let transport = || Transport { network: NetworkPolicy::opening(opened.into()), ..to_loopback() };
     let names = Arc::new(FakeDns::default());
     names.set_address("inner.example", "127.0.0.2");
-    let world =
+    let gateway =
         GatewayFixture::with_transport(registry::Config::default(), |_| transport()).await.resolving(names).await;
     let image = Image::builder(1).layers(&[100_000]).build();
-    world.upstream().push("a", "x", &image);
+    gateway.upstream().push("a", "x", &image);
     let digest = image.layers()[0].digest();
     for inner in ["http://127.0.0.2/secret", "http://inner.example/secret"] {
-        let before = blocked_requests(&world).await;
-        world.upstream().set_faults([Fault::redirect_to(inner).on(Kind::BlobGet)]);
-        assert_eq!(world.get(&blob("a", digest)).await.status.as_u16(), 502, "{inner}");
-        assert!(blocked_requests(&world).await > before, "{inner}");
+        let before = blocked_requests(&gateway).await;
+        gateway.upstream().set_faults([Fault::redirect_to(inner).on(Kind::BlobGet)]);
+        assert_eq!(gateway.get(&blob("a", digest)).await.status.as_u16(), 502, "{inner}");
+        assert!(blocked_requests(&gateway).await > before, "{inner}");
     }
-    world.upstream().set_faults([Fault::redirect_to("{registry}{target}").on(Kind::BlobGet).times(1)]);
-    assert_eq!(world.get(&blob("a", digest)).await.digest(), digest, "within its own network it may");
+    gateway.upstream().set_faults([Fault::redirect_to("{registry}{target}").on(Kind::BlobGet).times(1)]);
+    assert_eq!(gateway.get(&blob("a", digest)).await.digest(), digest, "within its own network it may");
 }
 
 /// A name that resolves to another address each time.
@@ -182,15 +186,15 @@ impl NameResolver for Rebinding {
 async fn a_rebinding_name_cannot_redirect_to_an_internal_network() {
     let opened = ["127.0.0.1/32", "127.0.0.2/32"].map(|network| network.parse().unwrap());
     let transport = || Transport { network: NetworkPolicy::opening(opened.into()), ..to_loopback() };
-    let world = GatewayFixture::with_transport(registry::Config::default(), |_| transport()).await;
-    let world = world.resolving(Arc::new(Rebinding::default())).await;
+    let gateway = GatewayFixture::with_transport(registry::Config::default(), |_| transport()).await;
+    let gateway = gateway.resolving(Arc::new(Rebinding::default())).await;
     let image = Image::builder(1).layers(&[100_000]).build();
-    world.upstream().push("a", "x", &image);
-    let port = world.upstream().url().rsplit(':').next().unwrap().to_owned();
+    gateway.upstream().push("a", "x", &image);
+    let port = gateway.upstream().url().rsplit(':').next().unwrap().to_owned();
     let rebinds = format!("http://rebinds.example:{port}{{target}}");
-    world.upstream().set_faults([Fault::redirect_to(&rebinds).on(Kind::BlobGet)]);
-    assert_eq!(world.get(&blob("a", image.layers()[0].digest())).await.status.as_u16(), 502);
-    assert!(blocked_requests(&world).await > 0);
+    gateway.upstream().set_faults([Fault::redirect_to(&rebinds).on(Kind::BlobGet)]);
+    assert_eq!(gateway.get(&blob("a", image.layers()[0].digest())).await.status.as_u16(), 502);
+    assert!(blocked_requests(&gateway).await > 0);
 }
 
 /// A registry name that now resolves to an internal address.
@@ -208,13 +212,13 @@ impl NameResolver for ResolvesToInternal {
 async fn the_address_that_answered_decides_and_not_the_current_one() {
     let opened = ["127.0.0.1/32", "127.0.0.2/32"].map(|network| network.parse().unwrap());
     let transport = Transport { network: NetworkPolicy::opening(opened.into()), ..to_loopback() };
-    let world =
+    let gateway =
         GatewayFixture::with_host_name("moves.example", transport).await.resolving(Arc::new(ResolvesToInternal)).await;
     let image = Image::builder(1).layers(&[100_000]).build();
-    world.upstream().push("a", "x", &image);
-    world.upstream().set_faults([Fault::redirect_to("http://127.0.0.2/secret").on(Kind::BlobGet)]);
-    assert_eq!(world.get(&blob("a", image.layers()[0].digest())).await.status.as_u16(), 502);
-    assert!(blocked_requests(&world).await > 0);
+    gateway.upstream().push("a", "x", &image);
+    gateway.upstream().set_faults([Fault::redirect_to("http://127.0.0.2/secret").on(Kind::BlobGet)]);
+    assert_eq!(gateway.get(&blob("a", image.layers()[0].digest())).await.status.as_u16(), 502);
+    assert!(blocked_requests(&gateway).await > 0);
 }
 
 /// The name of a public registry, whose owner changes its address between a response and the redirect in it.
@@ -233,17 +237,17 @@ impl NameResolver for MovesToInternal {
 async fn a_redirect_to_the_same_name_is_checked_too() {
     let opened = ["127.0.0.1/32", "127.0.0.2/32"].map(|network| network.parse().unwrap());
     let transport = Transport { network: NetworkPolicy::opening(opened.into()), ..to_loopback() };
-    let world = GatewayFixture::with_host_name("moves.example", transport)
+    let gateway = GatewayFixture::with_host_name("moves.example", transport)
         .await
         .resolving(Arc::new(MovesToInternal::default()))
         .await;
     let image = Image::builder(1).layers(&[100_000]).build();
-    world.upstream().push("a", "x", &image);
-    let port = world.upstream().addr().port();
+    gateway.upstream().push("a", "x", &image);
+    let port = gateway.upstream().addr().port();
     let itself = format!("http://moves.example:{port}/inner");
-    world.upstream().set_faults([Fault::redirect_to(&itself).on(Kind::BlobGet)]);
-    assert_eq!(world.get(&blob("a", image.layers()[0].digest())).await.status.as_u16(), 502);
-    assert!(blocked_requests(&world).await > 0);
+    gateway.upstream().set_faults([Fault::redirect_to(&itself).on(Kind::BlobGet)]);
+    assert_eq!(gateway.get(&blob("a", image.layers()[0].digest())).await.status.as_u16(), 502);
+    assert!(blocked_requests(&gateway).await > 0);
 }
 
 /// The end-to-end tests cover the downloads that the setting allows, because they can add a private address.

@@ -27,28 +27,28 @@ async fn exempt_namespaces_are_served_while_fifty_clients_retry_five_hundred_lim
     const NAMESPACES: u64 = 500;
     const CLIENTS: u64 = 50;
     const ROUNDS: u64 = 4;
-    let world = without_pulls_left().await;
+    let gateway = without_pulls_left().await;
     let exempt = format!("{}/app", Profile::EXEMPT_NAMESPACE);
     let limited: Vec<String> = (0..NAMESPACES).map(|number| format!("team{number}/app")).collect();
     let limited_image = image(0);
     for repository in &limited {
-        world.upstream().push(repository, "x", &limited_image);
+        gateway.upstream().push(repository, "x", &limited_image);
     }
-    let gets = || world.upstream().counters().of(Kind::ManifestGet);
+    let gets = || gateway.upstream().counters().of(Kind::ManifestGet);
 
     let mut gets_by_round = Vec::new();
     for round in 1..=ROUNDS {
         let before = gets();
         let retries = futures::stream::iter(&limited).for_each_concurrent(CLIENTS as usize, async |repository| {
-            assert_eq!(world.get(&manifest(repository, "x")).await.status, 429);
+            assert_eq!(gateway.get(&manifest(repository, "x")).await.status, 429);
         });
         retries.await;
         gets_by_round.push(gets() - before);
 
         let tag = round.to_string();
-        world.upstream().push(&exempt, &tag, &image(round));
-        assert_eq!(world.get(&manifest(&exempt, &tag)).await.digest(), image(round).digest());
-        world.clock.advance(Duration::from_secs(5));
+        gateway.upstream().push(&exempt, &tag, &image(round));
+        assert_eq!(gateway.get(&manifest(&exempt, &tag)).await.digest(), image(round).digest());
+        gateway.clock.advance(Duration::from_secs(5));
     }
 
     // Each namespace is asked once, and each client's first request may also get a challenge. Trials are rationed as
@@ -60,25 +60,25 @@ async fn exempt_namespaces_are_served_while_fifty_clients_retry_five_hundred_lim
 
 #[tokio::test]
 async fn a_known_limit_is_not_mistaken_for_an_overload_by_prefetches() {
-    let world = without_pulls_left().await.prefetching(4).await;
+    let gateway = without_pulls_left().await.prefetching(4).await;
     let exempt = format!("{}/app", Profile::EXEMPT_NAMESPACE);
-    world.upstream().push(&exempt, "x", &image(1));
-    world.upstream().push("library/a", "x", &image(2));
-    world.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::BlobGet)]);
-    assert_eq!(world.get(&manifest(&exempt, "x")).await.status, 200);
-    world.upstream().wait_for(|counters| counters.in_flight(Kind::BlobGet) > 0).await;
-    let gets = || world.upstream().counters().of(Kind::ManifestGet);
+    gateway.upstream().push(&exempt, "x", &image(1));
+    gateway.upstream().push("library/a", "x", &image(2));
+    gateway.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::BlobGet)]);
+    assert_eq!(gateway.get(&manifest(&exempt, "x")).await.status, 200);
+    gateway.upstream().wait_for(|counters| counters.in_flight(Kind::BlobGet) > 0).await;
+    let gets = || gateway.upstream().counters().of(Kind::ManifestGet);
 
     let before = gets();
-    assert_eq!(world.get(&manifest("library/a", "x")).await.status, 429);
+    assert_eq!(gateway.get(&manifest("library/a", "x")).await.status, 429);
     assert_eq!(gets() - before, 1, "the headers say that the limit is used up");
 
-    world.upstream().remove_rate_limit();
-    world.upstream().add_fault(too_many().on_manifests());
-    world.clock.advance(Duration::from_secs(1));
-    assert_eq!(world.get(&manifest("library/a", "x")).await.status, 429);
+    gateway.upstream().remove_rate_limit();
+    gateway.upstream().add_fault(too_many().on_manifests());
+    gateway.clock.advance(Duration::from_secs(1));
+    assert_eq!(gateway.get(&manifest("library/a", "x")).await.status, 429);
     assert_eq!(gets() - before, 2, "the namespace is known to be limited");
-    world.upstream().release();
+    gateway.upstream().release();
 }
 
 #[tokio::test]
@@ -86,64 +86,64 @@ async fn a_passing_refusal_does_not_reach_the_client() {
     let image = image(1);
     for fault in [too_many(), Fault::status(503, "UNAVAILABLE"), Fault::bare_status(502, "<html>")] {
         for kind in [Kind::Token, Kind::ManifestGet, Kind::BlobGet, Kind::CdnGet] {
-            let world = GatewayFixture::with(vec![Profile::Ghcr.config()], |_| {}).await;
-            world.upstream().push("a/b", "x", &image);
-            world.upstream().set_faults([fault.clone().on(kind).times(2)]);
+            let gateway = GatewayFixture::with(vec![Profile::Ghcr.config()], |_| {}).await;
+            gateway.upstream().push("a/b", "x", &image);
+            gateway.upstream().set_faults([fault.clone().on(kind).times(2)]);
 
-            assert_eq!(world.get(&manifest("a/b", "x")).await.status, 200, "{kind:?} {fault:?}");
-            assert_eq!(world.get(&blob("a/b", image.layers()[0].digest())).await.status, 200, "{kind:?} {fault:?}");
+            assert_eq!(gateway.get(&manifest("a/b", "x")).await.status, 200, "{kind:?} {fault:?}");
+            assert_eq!(gateway.get(&blob("a/b", image.layers()[0].digest())).await.status, 200, "{kind:?} {fault:?}");
         }
     }
 }
 
 #[tokio::test]
 async fn a_namespace_is_paused_only_at_one_gateway_and_for_one_kind_of_request() {
-    let world = GatewayFixture::start().await;
-    let second = world.second_gateway().await;
+    let gateway = GatewayFixture::start().await;
+    let second = gateway.second_gateway().await;
     for repository in ["limited/a", "limited/b", "listed/a"] {
-        world.upstream().push(repository, "x", &image(1));
+        gateway.upstream().push(repository, "x", &image(1));
     }
-    world.upstream().set_faults([too_many(), Fault::header("retry-after", "30")]);
-    assert_eq!(world.get(&manifest("limited/a", "x")).await.status, 429);
-    assert_eq!(world.get("listed/a/tags/list").await.status, 429);
-    world.upstream().set_faults([]);
+    gateway.upstream().set_faults([too_many(), Fault::header("retry-after", "30")]);
+    assert_eq!(gateway.get(&manifest("limited/a", "x")).await.status, 429);
+    assert_eq!(gateway.get("listed/a/tags/list").await.status, 429);
+    gateway.upstream().set_faults([]);
 
-    assert_eq!(world.get(&manifest("limited/b", "x")).await.status, 429);
-    assert_eq!(world.get("listed/a/tags/list").await.status, 429);
-    assert_eq!(world.get(&manifest("listed/a", "x")).await.status, 200);
-    assert_eq!(world.get_url(&second.url(&manifest("limited/b", "x"))).await.status, 200);
+    assert_eq!(gateway.get(&manifest("limited/b", "x")).await.status, 429);
+    assert_eq!(gateway.get("listed/a/tags/list").await.status, 429);
+    assert_eq!(gateway.get(&manifest("listed/a", "x")).await.status, 200);
+    assert_eq!(gateway.get_url(&second.url(&manifest("limited/b", "x"))).await.status, 200);
 }
 
 #[tokio::test]
 async fn trials_become_rare_and_send_no_optional_head_request() {
-    let world = GatewayFixture::start().await;
-    world.upstream().push("library/a", "cached", &image(1));
-    world.upstream().push("library/a", "new", &image(2));
-    assert_eq!(world.get(&manifest("library/a", "cached")).await.status, 200);
-    world.upstream().set_faults([too_many().on(Kind::ManifestGet)]);
-    assert_eq!(world.get(&manifest("library/a", "new")).await.status, 429);
-    world.upstream().reset_counters();
+    let gateway = GatewayFixture::start().await;
+    gateway.upstream().push("library/a", "cached", &image(1));
+    gateway.upstream().push("library/a", "new", &image(2));
+    assert_eq!(gateway.get(&manifest("library/a", "cached")).await.status, 200);
+    gateway.upstream().set_faults([too_many().on(Kind::ManifestGet)]);
+    assert_eq!(gateway.get(&manifest("library/a", "new")).await.status, 429);
+    gateway.upstream().reset_counters();
 
     for _ in 0..60 {
-        world.clock.advance(Duration::from_secs(1));
-        assert_eq!(world.get(&manifest("library/a", "new")).await.status, 429);
+        gateway.clock.advance(Duration::from_secs(1));
+        assert_eq!(gateway.get(&manifest("library/a", "new")).await.status, 429);
     }
 
-    let counters = world.upstream().counters();
+    let counters = gateway.upstream().counters();
     assert_eq!((counters.of(Kind::ManifestHead), counters.of(Kind::ManifestGet)), (0, 7));
 }
 
 #[tokio::test]
 async fn a_broken_repository_does_not_pause_the_others() {
-    let world = GatewayFixture::start().await;
-    world.upstream().push("a/healthy", "x", &image(1));
-    world.upstream().set_faults([Fault::status(500, "UNKNOWN").in_repository("a/broken")]);
+    let gateway = GatewayFixture::start().await;
+    gateway.upstream().push("a/healthy", "x", &image(1));
+    gateway.upstream().set_faults([Fault::status(500, "UNKNOWN").in_repository("a/broken")]);
 
     for tag in 0..10 {
-        assert_eq!(world.get(&manifest("a/broken", &tag.to_string())).await.status, 502);
+        assert_eq!(gateway.get(&manifest("a/broken", &tag.to_string())).await.status, 502);
     }
 
-    assert!(world.counted("roadstead_upstream_left_alone_total", "} 5").await);
-    world.upstream().add_fault(too_many().in_repository("a/healthy").times(1));
-    assert_eq!(world.get(&manifest("a/healthy", "x")).await.status, 200);
+    assert!(gateway.counted("roadstead_upstream_left_alone_total", "} 5").await);
+    gateway.upstream().add_fault(too_many().in_repository("a/healthy").times(1));
+    assert_eq!(gateway.get(&manifest("a/healthy", "x")).await.status, 200);
 }

@@ -11,88 +11,88 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind};
 
 use crate::support::gateway::{GatewayFixture, OtherGateway, eventually, manifest, pause_time};
-use crate::support::scripted_proxy::{Front, Reply, Script, To};
+use crate::support::scripted_proxy::{Reply, Script, ScriptedProxy, To};
 
 const SECOND: Duration = Duration::from_secs(1);
 const UPSTREAM: &str = "api/v4/virtual_registries/container/upstreams/1";
 
 /// An upstream with stored credentials that has `a:x` and `b:x`.
-async fn world() -> GatewayFixture {
+async fn start_gateway() -> GatewayFixture {
     let credentials = Some(GatewayFixture::credentials("robot", "secret"));
-    let world = GatewayFixture::with(vec![Config::default()], |settings| settings[0].credentials = credentials).await;
+    let gateway = GatewayFixture::with(vec![Config::default()], |settings| settings[0].credentials = credentials).await;
     for (seed, repository) in [(1, "a"), (2, "b")] {
-        world.upstream().push(repository, "x", &Image::builder(seed).layers(&[10]).build());
+        gateway.upstream().push(repository, "x", &Image::builder(seed).layers(&[10]).build());
     }
     let hash = TokenHash::of("rst_admin");
     let put = PutToken { name: "admin".into(), hash, group: GroupId(1), role: Role::Admin, expires_at: None };
-    world.meta.propose(Command::PutToken(put)).await.unwrap();
-    world
+    gateway.meta.propose(Command::PutToken(put)).await.unwrap();
+    gateway
 }
 
-async fn pull(world: &GatewayFixture, gateway: &OtherGateway, repository: &str) -> u16 {
-    world.get_url(&gateway.url(&manifest(repository, "x"))).await.status.as_u16()
+async fn pull(gateway: &GatewayFixture, proxied: &OtherGateway, repository: &str) -> u16 {
+    gateway.get_url(&proxied.url(&manifest(repository, "x"))).await.status.as_u16()
 }
 
-async fn manage(world: &GatewayFixture, method: Method, path: &str, body: &str) {
+async fn manage(gateway: &GatewayFixture, method: Method, path: &str, body: &str) {
     let headers = [("private-token", "rst_admin"), ("content-type", "application/json"), ("x-accept-hazards", "all")];
-    let url = format!("{}/{UPSTREAM}{path}", world.base());
-    world.send_body(method, &url, &headers, body.into()).await.unwrap().error_for_status().unwrap();
+    let url = format!("{}/{UPSTREAM}{path}", gateway.base());
+    gateway.send_body(method, &url, &headers, body.into()).await.unwrap().error_for_status().unwrap();
 }
 
 /// A second gateway that pauses because the registry refused the password a second ago.
 async fn paused() -> (GatewayFixture, OtherGateway) {
-    let world = world().await;
-    let second = world.second_gateway().await;
-    world.upstream().set_auth(Auth::Basic(Credentials::new("robot", "other")));
-    assert_eq!(pull(&world, &second, "a").await, 502);
-    world.upstream().set_auth(Auth::Basic(Credentials::new("robot", "secret")));
-    world.clock.advance(SECOND);
-    assert_eq!(pull(&world, &second, "a").await, 502);
-    (world, second)
+    let gateway = start_gateway().await;
+    let second = gateway.second_gateway().await;
+    gateway.upstream().set_auth(Auth::Basic(Credentials::new("robot", "other")));
+    assert_eq!(pull(&gateway, &second, "a").await, 502);
+    gateway.upstream().set_auth(Auth::Basic(Credentials::new("robot", "secret")));
+    gateway.clock.advance(SECOND);
+    assert_eq!(pull(&gateway, &second, "a").await, 502);
+    (gateway, second)
 }
 
-async fn until_pulled(world: &GatewayFixture, gateway: &OtherGateway) {
+async fn until_pulled(gateway: &GatewayFixture, proxied: &OtherGateway) {
     eventually("the pause ends", async || {
         tokio::time::sleep(SECOND / 20).await;
-        pull(world, gateway, "a").await == 200
+        pull(gateway, proxied, "a").await == 200
     })
     .await;
-    assert!(!gateway.counted("roadstead_upstream_credentials_refused", "} 1").await);
+    assert!(!proxied.counted("roadstead_upstream_credentials_refused", "} 1").await);
 }
 
 #[tokio::test]
 async fn a_sign_in_at_one_gateway_ends_the_pause_of_another() {
-    let (world, second) = paused().await;
-    assert_eq!(world.get(&manifest("b", "x")).await.status.as_u16(), 200);
-    until_pulled(&world, &second).await;
+    let (gateway, second) = paused().await;
+    assert_eq!(gateway.get(&manifest("b", "x")).await.status.as_u16(), 200);
+    until_pulled(&gateway, &second).await;
 }
 
 #[tokio::test]
 async fn a_connection_test_at_one_gateway_ends_the_pause_of_another() {
-    let (world, second) = paused().await;
-    manage(&world, Method::POST, "/test", "{}").await;
-    until_pulled(&world, &second).await;
+    let (gateway, second) = paused().await;
+    manage(&gateway, Method::POST, "/test", "{}").await;
+    until_pulled(&gateway, &second).await;
 }
 
 #[tokio::test]
 async fn saving_the_same_password_ends_the_pause() {
-    let (world, second) = paused().await;
-    manage(&world, Method::PATCH, "", r#"{"username":"robot","password":"secret"}"#).await;
-    until_pulled(&world, &second).await;
+    let (gateway, second) = paused().await;
+    manage(&gateway, Method::PATCH, "", r#"{"username":"robot","password":"secret"}"#).await;
+    until_pulled(&gateway, &second).await;
 }
 
 #[tokio::test]
 async fn a_connection_test_at_one_gateway_lets_the_open_breaker_of_another_probe() {
-    let world = world().await;
-    let (front, second) = Front::start(&world, |_, _| Reply::Disconnect).await;
+    let gateway = start_gateway().await;
+    let (proxy, second) = ScriptedProxy::start(&gateway, |_, _| Reply::Disconnect).await;
     for _ in 0..5 {
-        pull(&world, &second, "a").await;
+        pull(&gateway, &second, "a").await;
     }
-    front.set(|_, _| Reply::Pass);
-    world.clock.advance(SECOND);
-    assert_eq!(pull(&world, &second, "a").await, 502);
-    manage(&world, Method::POST, "/test", "{}").await;
-    until_pulled(&world, &second).await;
+    proxy.set(|_, _| Reply::Pass);
+    gateway.clock.advance(SECOND);
+    assert_eq!(pull(&gateway, &second, "a").await, 502);
+    manage(&gateway, Method::POST, "/test", "{}").await;
+    until_pulled(&gateway, &second).await;
 }
 
 #[tokio::test]
@@ -109,82 +109,84 @@ async fn an_earlier_token_does_not_hide_granted_access() {
     let scripts: [(Script, Script); 2] =
         [(registry::<403, false>, registry::<403, true>), (registry::<404, false>, registry::<404, true>)];
     for (before, after) in scripts {
-        let world = world().await;
-        let (front, gateway) = Front::start(&world, before).await;
-        assert_eq!(pull(&world, &gateway, "a").await, 404);
-        front.set(after);
-        world.clock.advance(11 * SECOND);
-        assert_eq!(pull(&world, &gateway, "a").await, 200);
+        let gateway = start_gateway().await;
+        let (proxy, proxied) = ScriptedProxy::start(&gateway, before).await;
+        assert_eq!(pull(&gateway, &proxied, "a").await, 404);
+        proxy.set(after);
+        gateway.clock.advance(11 * SECOND);
+        assert_eq!(pull(&gateway, &proxied, "a").await, 200);
     }
 }
 
 #[tokio::test]
 async fn a_registry_that_begins_to_hide_its_images_gets_the_password_at_once() {
-    let world = world().await;
-    let (front, gateway) = Front::start(&world, |_, _| Reply::Pass).await;
-    assert_eq!(pull(&world, &gateway, "missing").await, 404);
-    front.set(|to, sent| match (to, sent) {
+    let gateway = start_gateway().await;
+    let (proxy, proxied) = ScriptedProxy::start(&gateway, |_, _| Reply::Pass).await;
+    assert_eq!(pull(&gateway, &proxied, "missing").await, 404);
+    proxy.set(|to, sent| match (to, sent) {
         (To::Root, "") => Reply::AskForPassword,
         (_, "") => Reply::Code(404, "NAME_UNKNOWN"),
         _ => Reply::Pass,
     });
-    assert_eq!(pull(&world, &gateway, "a").await, 200);
+    assert_eq!(pull(&gateway, &proxied, "a").await, 200);
 }
 
 #[tokio::test]
 async fn a_remembered_challenge_does_not_turn_a_blocked_address_into_a_missing_image() {
-    let world = GatewayFixture::start().await;
-    let (front, gateway) =
-        Front::start(&world, |to, _| if to == To::Token { Reply::Issue("a") } else { Reply::AskForToken }).await;
-    assert_eq!(pull(&world, &gateway, "a").await, 404);
-    front.set(|_, _| Reply::Code(403, "DENIED"));
-    world.clock.advance(3600 * SECOND);
-    assert_eq!(pull(&world, &gateway, "a").await, 502);
+    let gateway = GatewayFixture::start().await;
+    let (proxy, proxied) =
+        ScriptedProxy::start(&gateway, |to, _| if to == To::Token { Reply::Issue("a") } else { Reply::AskForToken })
+            .await;
+    assert_eq!(pull(&gateway, &proxied, "a").await, 404);
+    proxy.set(|_, _| Reply::Code(403, "DENIED"));
+    gateway.clock.advance(3600 * SECOND);
+    assert_eq!(pull(&gateway, &proxied, "a").await, 502);
 }
 
 #[tokio::test]
 async fn a_remembered_token_does_not_turn_a_blocked_address_into_a_missing_image() {
-    let world = GatewayFixture::start().await;
-    let (front, gateway) =
-        Front::start(&world, |to, _| if to == To::Token { Reply::Issue("a") } else { Reply::AskForToken }).await;
-    assert_eq!(pull(&world, &gateway, "a").await, 404);
-    front.set(|_, _| Reply::Code(403, "DENIED"));
-    world.clock.advance(60 * SECOND);
-    assert_eq!(pull(&world, &gateway, "a").await, 502);
+    let gateway = GatewayFixture::start().await;
+    let (proxy, proxied) =
+        ScriptedProxy::start(&gateway, |to, _| if to == To::Token { Reply::Issue("a") } else { Reply::AskForToken })
+            .await;
+    assert_eq!(pull(&gateway, &proxied, "a").await, 404);
+    proxy.set(|_, _| Reply::Code(403, "DENIED"));
+    gateway.clock.advance(60 * SECOND);
+    assert_eq!(pull(&gateway, &proxied, "a").await, 502);
 }
 
 #[tokio::test]
 async fn a_list_is_requested_again_when_a_short_retry_after_is_over() {
-    let world = world().await;
-    world.upstream().set_faults([Fault::status(429, "TOOMANYREQUESTS"), Fault::header("retry-after", "2")]);
-    assert_eq!(world.get("a/tags/list").await.status.as_u16(), 429);
-    world.upstream().set_faults([]);
-    world.clock.advance(2 * SECOND);
-    assert_eq!(world.get("a/tags/list").await.status.as_u16(), 200);
+    let gateway = start_gateway().await;
+    gateway.upstream().set_faults([Fault::status(429, "TOOMANYREQUESTS"), Fault::header("retry-after", "2")]);
+    assert_eq!(gateway.get("a/tags/list").await.status.as_u16(), 429);
+    gateway.upstream().set_faults([]);
+    gateway.clock.advance(2 * SECOND);
+    assert_eq!(gateway.get("a/tags/list").await.status.as_u16(), 200);
 }
 
 #[tokio::test]
 async fn a_refusal_ends_the_cached_list() {
-    let world = world().await;
-    assert_eq!(world.get("a/tags/list").await.status.as_u16(), 200);
+    let gateway = start_gateway().await;
+    assert_eq!(gateway.get("a/tags/list").await.status.as_u16(), 200);
     for (status, expected) in [(451, 403), (503, 502)] {
-        world.upstream().set_faults([Fault::status(status, "DENIED").on(Kind::Tags)]);
-        world.clock.advance(60 * SECOND);
-        assert_eq!(world.get("a/tags/list").await.status.as_u16(), expected);
+        gateway.upstream().set_faults([Fault::status(status, "DENIED").on(Kind::Tags)]);
+        gateway.clock.advance(60 * SECOND);
+        assert_eq!(gateway.get("a/tags/list").await.status.as_u16(), expected);
     }
 }
 
 #[tokio::test]
 async fn a_slow_answer_replaces_the_stale_list() {
     pause_time();
-    let world = world().await;
-    let old = world.get("a/tags/list").await.body;
-    world.upstream().push("a", "y", &Image::builder(3).layers(&[10]).build());
-    world.upstream().set_faults([Fault::new(Effect::Hold)]);
-    world.clock.advance(60 * SECOND);
-    assert_eq!(world.get("a/tags/list").await.body, old);
-    world.upstream().release();
-    eventually("the new list is served", async || world.get("a/tags/list").await.body != old).await;
+    let gateway = start_gateway().await;
+    let old = gateway.get("a/tags/list").await.body;
+    gateway.upstream().push("a", "y", &Image::builder(3).layers(&[10]).build());
+    gateway.upstream().set_faults([Fault::new(Effect::Hold)]);
+    gateway.clock.advance(60 * SECOND);
+    assert_eq!(gateway.get("a/tags/list").await.body, old);
+    gateway.upstream().release();
+    eventually("the new list is served", async || gateway.get("a/tags/list").await.body != old).await;
 }
 
 #[tokio::test]
@@ -200,10 +202,10 @@ async fn an_invented_name_pauses_no_account_where_only_repositories_check_the_pa
         _ => Reply::Pass,
     };
     for script in [script, with_tokens] {
-        let world = world().await;
-        let (_front, gateway) = Front::start(&world, script).await;
+        let gateway = start_gateway().await;
+        let (_proxy, proxied) = ScriptedProxy::start(&gateway, script).await;
         for (repository, status) in [("a", 200), ("invented", 404), ("b", 200)] {
-            assert_eq!(pull(&world, &gateway, repository).await, status, "{repository}");
+            assert_eq!(pull(&gateway, &proxied, repository).await, status, "{repository}");
         }
     }
 }
@@ -226,92 +228,92 @@ fn gitea_without_access(to: To, sent: &str) -> Reply {
 
 #[tokio::test]
 async fn an_unreadable_repository_does_not_pause_the_upstream_but_a_wrong_password_does() {
-    let world = world().await;
-    let (front, gateway) = Front::start(&world, gitea_without_access).await;
+    let gateway = start_gateway().await;
+    let (proxy, proxied) = ScriptedProxy::start(&gateway, gitea_without_access).await;
 
     // The second request starts with the remembered challenge and the cached token.
     for tag in ["x", "y"] {
-        assert_eq!(world.get_url(&gateway.url(&manifest("private", tag))).await.status, 404, "{tag}");
+        assert_eq!(gateway.get_url(&proxied.url(&manifest("private", tag))).await.status, 404, "{tag}");
     }
-    front.set(gitea);
-    assert_eq!(pull(&world, &gateway, "a").await, 200);
+    proxy.set(gitea);
+    assert_eq!(pull(&gateway, &proxied, "a").await, 200);
 
-    front.set(|to, sent| match to {
+    proxy.set(|to, sent| match to {
         To::Token | To::Login => Reply::Text(401, "Failed to authenticate user"),
         _ => gitea_without_access(to, sent),
     });
-    assert_eq!(pull(&world, &gateway, "other").await, 502);
-    front.set(gitea);
-    assert_eq!(pull(&world, &gateway, "b").await, 502, "sign-ins are paused");
+    assert_eq!(pull(&gateway, &proxied, "other").await, 502);
+    proxy.set(gitea);
+    assert_eq!(pull(&gateway, &proxied, "b").await, 502, "sign-ins are paused");
 }
 
 #[tokio::test]
 async fn a_registry_that_switches_from_tokens_to_basic_authentication_gets_the_password_at_once() {
-    let world = world().await;
-    let (front, gateway) = Front::start(&world, gitea).await;
-    assert_eq!(pull(&world, &gateway, "a").await, 200);
+    let gateway = start_gateway().await;
+    let (proxy, proxied) = ScriptedProxy::start(&gateway, gitea).await;
+    assert_eq!(pull(&gateway, &proxied, "a").await, 200);
 
-    front.set(|to, sent| match to {
+    proxy.set(|to, sent| match to {
         To::Token => Reply::Issue("a"),
         _ if sent.starts_with("Basic ") => Reply::Pass,
         _ => Reply::AskForPassword,
     });
-    assert_eq!(world.get_url(&gateway.url("a/tags/list")).await.status, 200);
+    assert_eq!(gateway.get_url(&proxied.url("a/tags/list")).await.status, 200);
 }
 
 #[tokio::test]
 async fn a_refused_repository_does_not_renew_the_pause_of_the_password() {
-    let world = world().await;
-    let (front, gateway) = Front::start(&world, |_, _| Reply::AskForPassword).await;
-    assert_eq!(pull(&world, &gateway, "a").await, 502);
-    front.set(|to, sent| if to == To::Invented || sent.is_empty() { Reply::AskForPassword } else { Reply::Pass });
-    world.clock.advance(61 * SECOND);
+    let gateway = start_gateway().await;
+    let (proxy, proxied) = ScriptedProxy::start(&gateway, |_, _| Reply::AskForPassword).await;
+    assert_eq!(pull(&gateway, &proxied, "a").await, 502);
+    proxy.set(|to, sent| if to == To::Invented || sent.is_empty() { Reply::AskForPassword } else { Reply::Pass });
+    gateway.clock.advance(61 * SECOND);
     for (repository, status) in [("invented", 404), ("a", 200)] {
-        assert_eq!(pull(&world, &gateway, repository).await, status, "{repository}");
+        assert_eq!(pull(&gateway, &proxied, repository).await, status, "{repository}");
     }
 }
 
 #[tokio::test]
 async fn losing_the_last_repository_pauses_no_account_where_only_repositories_check_the_password() {
-    let world = world().await;
-    world.upstream().push("invented", "x", &Image::builder(3).layers(&[10]).build());
+    let gateway = start_gateway().await;
+    gateway.upstream().push("invented", "x", &Image::builder(3).layers(&[10]).build());
     let open_root: Script =
         |to, sent| if to != To::Root && sent.is_empty() { Reply::AskForPassword } else { Reply::Pass };
-    let (front, gateway) = Front::start(&world, open_root).await;
+    let (proxy, proxied) = ScriptedProxy::start(&gateway, open_root).await;
     for repository in ["a", "invented"] {
-        assert_eq!(pull(&world, &gateway, repository).await, 200, "{repository}");
+        assert_eq!(pull(&gateway, &proxied, repository).await, 200, "{repository}");
     }
-    front.set(|to, sent| match (to, sent) {
+    proxy.set(|to, sent| match (to, sent) {
         (To::Invented, _) | (To::Repository, "") => Reply::AskForPassword,
         _ => Reply::Pass,
     });
-    assert_eq!(world.get_url(&gateway.url(&manifest("invented", "y"))).await.status, 404);
-    assert_eq!(pull(&world, &gateway, "b").await, 200);
+    assert_eq!(gateway.get_url(&proxied.url(&manifest("invented", "y"))).await.status, 404);
+    assert_eq!(pull(&gateway, &proxied, "b").await, 200);
 }
 
 #[tokio::test]
 async fn a_page_of_a_proxy_is_not_remembered_as_a_missing_referrers_api() {
-    let world = world().await;
-    let (front, gateway) =
-        Front::start(&world, |to, _| if to == To::Root { Reply::Pass } else { Reply::Page(200) }).await;
-    let referrers = gateway.url(&format!("a/referrers/{}", Image::builder(1).layers(&[10]).build().digest()));
-    assert_eq!(world.get_url(&referrers).await.status, 502);
-    front.set(|_, _| Reply::Pass);
-    assert_eq!(world.get_url(&referrers).await.status, 200);
-    assert_eq!(world.upstream().counters().of(Kind::Referrers), 1);
+    let gateway = start_gateway().await;
+    let (proxy, proxied) =
+        ScriptedProxy::start(&gateway, |to, _| if to == To::Root { Reply::Pass } else { Reply::Page(200) }).await;
+    let referrers = proxied.url(&format!("a/referrers/{}", Image::builder(1).layers(&[10]).build().digest()));
+    assert_eq!(gateway.get_url(&referrers).await.status, 502);
+    proxy.set(|_, _| Reply::Pass);
+    assert_eq!(gateway.get_url(&referrers).await.status, 200);
+    assert_eq!(gateway.upstream().counters().of(Kind::Referrers), 1);
 }
 
 #[tokio::test]
 async fn an_invented_name_pauses_no_account_after_a_restart() {
-    let world = world().await;
-    world.get(&manifest("a", "x")).await;
-    world.tag_recorded("a", "x").await;
+    let gateway = start_gateway().await;
+    gateway.get(&manifest("a", "x")).await;
+    gateway.tag_recorded("a", "x").await;
     let script: Script = |to, sent| match (to, sent) {
         (To::Invented, _) | (To::Repository, "") => Reply::AskForPassword,
         _ => Reply::Pass,
     };
-    let (_front, gateway) = Front::start(&world, script).await;
+    let (_proxy, proxied) = ScriptedProxy::start(&gateway, script).await;
     for (repository, status) in [("invented", 404), ("b", 200)] {
-        assert_eq!(pull(&world, &gateway, repository).await, status, "{repository}");
+        assert_eq!(pull(&gateway, &proxied, repository).await, status, "{repository}");
     }
 }

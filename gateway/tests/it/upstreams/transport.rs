@@ -53,28 +53,28 @@ fn with_tls(tls: Tls) -> registry::Config {
     registry::Config { tls: Some(tls), ..registry::Config::default() }
 }
 
-fn pushed(world: &GatewayFixture) -> Image {
+fn pushed(gateway: &GatewayFixture) -> Image {
     let image = Image::builder(1).layers(&[300_000; LAYERS]).build();
-    world.upstream().push("a", "x", &image);
+    gateway.upstream().push("a", "x", &image);
     image
 }
 
 /// Pulls the whole image, with the layers in parallel.
-async fn pull(world: &GatewayFixture, image: &Image) {
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
+async fn pull(gateway: &GatewayFixture, image: &Image) {
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
     let paths: Vec<String> = image.layers().iter().map(|layer| blob("a", layer.digest())).collect();
-    for (answer, layer) in join_all(paths.iter().map(|path| world.get(path))).await.iter().zip(image.layers()) {
+    for (answer, layer) in join_all(paths.iter().map(|path| gateway.get(path))).await.iter().zip(image.layers()) {
         assert_eq!(answer.digest(), layer.digest());
     }
 }
 
 /// A pull that fails with a generic upstream error, without details for the client.
-async fn refused(world: &GatewayFixture) {
-    let answer = world.get(&manifest("a", "x")).await;
+async fn refused(gateway: &GatewayFixture) {
+    let answer = gateway.get(&manifest("a", "x")).await;
     assert_eq!((answer.status.as_u16(), answer.code().as_str()), (502, "UNAVAILABLE"), "{}", answer.message());
     assert!(!answer.message().contains("ertificate"), "{}", answer.message());
-    assert!(world.metrics().await.contains("outcome=\"connection\""));
-    let counters = world.upstream().counters();
+    assert!(gateway.metrics().await.contains("outcome=\"connection\""));
+    let counters = gateway.upstream().counters();
     assert_eq!(counters.total(), 0, "no request came through");
     assert!(counters.handshakes_failed() > 0);
 }
@@ -83,38 +83,38 @@ async fn refused(world: &GatewayFixture) {
 async fn an_authority_is_trusted_where_it_is_configured() {
     let authority = authority();
     let everywhere = Transport { authorities: trusting(&authority), ..to_loopback() };
-    let world = GatewayFixture::with_transport(with_tls(Tls::new(Arc::clone(&authority))), |_| everywhere).await;
-    let image = pushed(&world);
-    pull(&world, &image).await;
+    let gateway = GatewayFixture::with_transport(with_tls(Tls::new(Arc::clone(&authority))), |_| everywhere).await;
+    let image = pushed(&gateway);
+    pull(&gateway, &image).await;
 
     let here = |upstream: &Upstream| {
         only_for(upstream, ConnectionSettings { authorities: trusting(&authority), ..ConnectionSettings::default() })
     };
-    let world = GatewayFixture::with_transport(with_tls(Tls::new(Arc::clone(&authority))), here).await;
-    let image = pushed(&world);
-    pull(&world, &image).await;
+    let gateway = GatewayFixture::with_transport(with_tls(Tls::new(Arc::clone(&authority))), here).await;
+    let image = pushed(&gateway);
+    pull(&gateway, &image).await;
 }
 
 #[tokio::test]
 async fn an_upstream_can_have_an_authority_of_its_own() {
     let authority = authority();
-    let world = GatewayFixture::with_transport(with_tls(Tls::new(Arc::clone(&authority))), |_| to_loopback()).await;
-    let image = pushed(&world);
-    refused(&world).await;
-    let upstream = world.meta.configuration(Consistency::Local).await.unwrap().upstreams.remove(0);
+    let gateway = GatewayFixture::with_transport(with_tls(Tls::new(Arc::clone(&authority))), |_| to_loopback()).await;
+    let image = pushed(&gateway);
+    refused(&gateway).await;
+    let upstream = gateway.meta.configuration(Consistency::Local).await.unwrap().upstreams.remove(0);
     let settings = UpstreamSettings { ca: Some(authority.pem().into()), ..upstream.settings };
-    world.meta.propose(Command::UpdateUpstream { id: upstream.id, settings, if_updated_at: None }).await.unwrap();
-    eventually("the authority is used", async || world.get(&manifest("a", "x")).await.status == 200).await;
-    pull(&world, &image).await;
+    gateway.meta.propose(Command::UpdateUpstream { id: upstream.id, settings, if_updated_at: None }).await.unwrap();
+    eventually("the authority is used", async || gateway.get(&manifest("a", "x")).await.status == 200).await;
+    pull(&gateway, &image).await;
 }
 
 #[tokio::test]
 async fn a_certificate_of_another_authority_is_not_trusted() {
     for named in [None, trusting(&Authority::new("somebody else"))] {
         let transport = Transport { authorities: named, ..to_loopback() };
-        let world = GatewayFixture::with_transport(with_tls(Tls::new(authority())), |_| transport).await;
-        pushed(&world);
-        refused(&world).await;
+        let gateway = GatewayFixture::with_transport(with_tls(Tls::new(authority())), |_| transport).await;
+        pushed(&gateway);
+        refused(&gateway).await;
     }
 }
 
@@ -124,16 +124,16 @@ async fn blobs_use_separate_connections() {
     let auth = Auth::Token(TokenAuth::default());
     let config = registry::Config { auth, ..with_tls(Tls::new(Arc::clone(&authority))) };
     let transport = Transport { authorities: trusting(&authority), ..to_loopback() };
-    let world = GatewayFixture::with_transport(config, |_| transport).await;
-    let image = pushed(&world);
-    world.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::BlobGet)]);
+    let gateway = GatewayFixture::with_transport(config, |_| transport).await;
+    let image = pushed(&gateway);
+    gateway.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::BlobGet)]);
     let at_once = async {
-        world.upstream().wait_for(|counters| counters.in_flight(Kind::BlobGet) == LAYERS as u64).await;
-        world.upstream().release();
+        gateway.upstream().wait_for(|counters| counters.in_flight(Kind::BlobGet) == LAYERS as u64).await;
+        gateway.upstream().release();
     };
-    tokio::join!(pull(&world, &image), at_once);
+    tokio::join!(pull(&gateway, &image), at_once);
 
-    let counters = world.upstream().counters();
+    let counters = gateway.upstream().counters();
     assert_eq!(counters.of_protocol(Kind::BlobGet, Protocol::Http1), LAYERS as u64);
     assert_eq!(counters.connections_of(Protocol::Http1), LAYERS as u64);
     for kind in [Kind::ManifestGet, Kind::Token] {
@@ -150,15 +150,15 @@ async fn a_second_repository_needs_no_new_connection_to_the_registry_and_no_chal
     let redirect = Some(Redirect::default());
     let config = registry::Config { auth, redirect, ..with_tls(Tls::new(Arc::clone(&authority))) };
     let transport = Transport { authorities: trusting(&authority), ..to_loopback() };
-    let world = GatewayFixture::with_transport(config, |_| transport).await;
-    pull(&world, &pushed(&world)).await;
+    let gateway = GatewayFixture::with_transport(config, |_| transport).await;
+    pull(&gateway, &pushed(&gateway)).await;
     let other = Image::builder(99).layers(&[1000]).build();
-    world.upstream().push("other", "x", &other);
-    world.upstream().reset_counters();
+    gateway.upstream().push("other", "x", &other);
+    gateway.upstream().reset_counters();
 
-    assert_eq!(world.get(&manifest("other", "x")).await.status, 200);
-    assert_eq!(world.get(&blob("other", other.layers()[0].digest())).await.status, 200);
-    let counters = world.upstream().counters();
+    assert_eq!(gateway.get(&manifest("other", "x")).await.status, 200);
+    assert_eq!(gateway.get(&blob("other", other.layers()[0].digest())).await.status, 200);
+    let counters = gateway.upstream().counters();
     assert_eq!((counters.status(401), counters.connections()), (0, 0));
     assert_eq!(counters.of_protocol(Kind::BlobGet, Protocol::Http2), 1);
     assert_eq!(counters.of_protocol(Kind::CdnGet, Protocol::Http1), 1);
@@ -201,10 +201,10 @@ async fn requests_on_a_broken_http2_connection_are_repeated() {
     const WAITING: u64 = 8;
     let authority = authority();
     let transport = Transport { authorities: trusting(&authority), ..to_loopback() };
-    let world = GatewayFixture::with_transport(with_tls(Tls::new(authority)), |_| transport).await;
-    let upstream = world.upstream();
-    let image = pushed(&world);
-    pull(&world, &image).await;
+    let gateway = GatewayFixture::with_transport(with_tls(Tls::new(authority)), |_| transport).await;
+    let upstream = gateway.upstream();
+    let image = pushed(&gateway);
+    pull(&gateway, &image).await;
     let paths: Vec<String> = (0..WAITING).map(|number| manifest(&format!("held{number}"), "x")).collect();
     for number in 0..WAITING {
         upstream.push(&format!("held{number}"), "x", &image);
@@ -214,9 +214,9 @@ async fn requests_on_a_broken_http2_connection_are_repeated() {
     let reset = async {
         upstream.wait_for(|counters| counters.in_flight(Kind::ManifestGet) == WAITING).await;
         upstream.add_fault(Fault::new(Effect::Disconnect).on(Kind::Tags).times(1));
-        world.get("a/tags/list").await
+        gateway.get("a/tags/list").await
     };
-    let (answers, tags) = tokio::join!(join_all(paths.iter().map(|path| world.get(path))), reset);
+    let (answers, tags) = tokio::join!(join_all(paths.iter().map(|path| gateway.get(path))), reset);
 
     assert_eq!(tags.status, 200);
     assert!(answers.iter().all(|answer| answer.status == 200));
@@ -225,11 +225,11 @@ async fn requests_on_a_broken_http2_connection_are_repeated() {
 
 #[tokio::test]
 async fn a_manifest_whose_body_breaks_off_is_requested_again() {
-    let world = GatewayFixture::start().await;
-    let image = pushed(&world);
-    world.upstream().set_faults([Fault::new(Effect::Truncate { after: 10 }).on(Kind::ManifestGet).times(1)]);
+    let gateway = GatewayFixture::start().await;
+    let image = pushed(&gateway);
+    gateway.upstream().set_faults([Fault::new(Effect::Truncate { after: 10 }).on(Kind::ManifestGet).times(1)]);
 
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
 }
 
 #[tokio::test]
@@ -246,11 +246,11 @@ async fn the_configured_http_version_is_used() {
         let tls = Tls { protocols: offered, ..Tls::new(Arc::clone(&authority)) };
         let settings =
             ConnectionSettings { http: named, authorities: trusting(&authority), ..ConnectionSettings::default() };
-        let world = GatewayFixture::with_transport(with_tls(tls), |upstream| only_for(upstream, settings)).await;
-        let image = pushed(&world);
+        let gateway = GatewayFixture::with_transport(with_tls(tls), |upstream| only_for(upstream, settings)).await;
+        let image = pushed(&gateway);
 
-        pull(&world, &image).await;
-        let counters = world.upstream().counters();
+        pull(&gateway, &image).await;
+        let counters = gateway.upstream().counters();
         assert_eq!(counters.connections_of(used), counters.connections(), "{named:?}");
         if used == http2 {
             assert_eq!(counters.connections(), 1, "all blobs over one connection");
@@ -263,10 +263,10 @@ async fn a_server_without_the_configured_http_version_is_an_error() {
     let authority = authority();
     let tls = Tls { protocols: vec![Protocol::Http1], ..Tls::new(Arc::clone(&authority)) };
     let settings = ConnectionSettings { http: HttpVersion::Http2, ..ConnectionSettings::default() };
-    let world =
+    let gateway =
         GatewayFixture::with_transport(with_tls(tls), |upstream| among_trusted(&authority, upstream, settings)).await;
-    pushed(&world);
-    refused(&world).await;
+    pushed(&gateway);
+    refused(&gateway).await;
 }
 
 #[tokio::test]
@@ -277,12 +277,12 @@ async fn the_configured_client_certificate_is_presented() {
         let tls = Tls { protocols, clients: Some(Arc::clone(&clients)), ..Tls::new(Arc::clone(&authority)) };
         let identity = identity(&clients.client("roadstead"));
         let settings = ConnectionSettings { identity, ..ConnectionSettings::default() };
-        let world =
+        let gateway =
             GatewayFixture::with_transport(with_tls(tls), |upstream| among_trusted(&authority, upstream, settings))
                 .await;
-        let image = pushed(&world);
-        pull(&world, &image).await;
-        let counters = world.upstream().counters();
+        let image = pushed(&gateway);
+        pull(&gateway, &image).await;
+        let counters = gateway.upstream().counters();
         assert_eq!(counters.client_certificates(), counters.connections());
     }
 }
@@ -294,26 +294,26 @@ async fn another_group_cannot_use_the_client_certificate() {
     let tls = Tls { clients: Some(Arc::clone(&clients)), ..Tls::new(Arc::clone(&authority)) };
     let settings =
         ConnectionSettings { identity: identity(&clients.client("roadstead")), ..ConnectionSettings::default() };
-    let mut world =
+    let mut gateway =
         GatewayFixture::with_transport(with_tls(tls), |upstream| among_trusted(&authority, upstream, settings)).await;
-    let image = pushed(&world);
+    let image = pushed(&gateway);
 
     let group = "other".parse().unwrap();
     let name = "other".parse().unwrap();
     let create = CreateRegistry { group, create_group: true, name, description: None, at_most: 10 };
-    world.meta.propose(Command::CreateRegistry(create)).await.unwrap();
-    let settings = UpstreamSettings::new("same", world.upstream().url().parse().unwrap());
-    world.meta.propose(Command::CreateUpstream { registry: RegistryId(2), settings, at_most: 10 }).await.unwrap();
-    world.restart().await;
+    gateway.meta.propose(Command::CreateRegistry(create)).await.unwrap();
+    let settings = UpstreamSettings::new("same", gateway.upstream().url().parse().unwrap());
+    gateway.meta.propose(Command::CreateUpstream { registry: RegistryId(2), settings, at_most: 10 }).await.unwrap();
+    gateway.restart().await;
 
     let paths = [manifest("a", "x"), manifest("a", image.digest()), blob("a", image.layers()[0].digest())];
     for when in ["before it is cached", "when it is cached"] {
         // Often enough to open a circuit breaker.
         for path in paths.iter().cycle().take(18) {
-            let answer = world.get_url(&world.url(path).replace("container/1/", "container/2/")).await;
+            let answer = gateway.get_url(&gateway.url(path).replace("container/1/", "container/2/")).await;
             assert_eq!(answer.status.as_u16(), 502, "{path}, {when}");
         }
-        pull(&world, &image).await;
+        pull(&gateway, &image).await;
     }
 }
 
@@ -324,11 +324,11 @@ async fn pulls_fail_without_a_valid_client_certificate() {
     for identity in [None, identity(&Authority::new("clients").client("stranger"))] {
         let tls = Tls { clients: Some(Arc::clone(&clients)), ..Tls::new(Arc::clone(&authority)) };
         let settings = ConnectionSettings { identity, ..ConnectionSettings::default() };
-        let world =
+        let gateway =
             GatewayFixture::with_transport(with_tls(tls), |upstream| among_trusted(&authority, upstream, settings))
                 .await;
-        pushed(&world);
-        refused(&world).await;
+        pushed(&gateway);
+        refused(&gateway).await;
     }
 }
 
@@ -399,10 +399,11 @@ async fn the_client_certificate_is_not_presented_to_redirect_targets() {
     let config = registry::Config { redirect: Some(Redirect::default()), ..with_tls(tls) };
     let settings =
         ConnectionSettings { identity: identity(&clients.client("roadstead")), ..ConnectionSettings::default() };
-    let world = GatewayFixture::with_transport(config, |upstream| among_trusted(&authority, upstream, settings)).await;
-    let image = pushed(&world);
-    pull(&world, &image).await;
-    let counters = world.upstream().counters();
+    let gateway =
+        GatewayFixture::with_transport(config, |upstream| among_trusted(&authority, upstream, settings)).await;
+    let image = pushed(&gateway);
+    pull(&gateway, &image).await;
+    let counters = gateway.upstream().counters();
     assert_eq!(counters.of(Kind::CdnGet), LAYERS as u64);
     assert!(counters.client_certificates() > 0, "the registry has seen it");
     assert_eq!(counters.cdn_client_certificates(), 0, "the other origin has not, although it asked");

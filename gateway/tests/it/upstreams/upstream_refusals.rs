@@ -22,7 +22,7 @@ fn requiring_token() -> Config {
     Config { auth, ..Config::default() }
 }
 
-async fn world(config: Config, password: &str) -> GatewayFixture {
+async fn start_gateway(config: Config, password: &str) -> GatewayFixture {
     GatewayFixture::with(vec![config, Config::default()], |settings| {
         settings[0].credentials = Some(GatewayFixture::credentials("robot", password));
         settings[0].on_error = OnError::Next;
@@ -38,20 +38,20 @@ fn refusal(status: u16, code: &str, message: &str) -> Fault {
 
 #[tokio::test]
 async fn a_policy_refusal_is_passed_on_and_ends_the_lookup() {
-    let world = world(requiring_token(), "right").await;
+    let gateway = start_gateway(requiring_token(), "right").await;
     let image = Image::builder(1).layers(&[100]).build();
-    world.upstreams[1].push("a", "x", &image);
+    gateway.upstreams[1].push("a", "x", &image);
     for (status, code, message) in
         [(412, "PROJECTPOLICYVIOLATION", "12 vulnerabilities\nsee the report"), (451, "DENIED", "a court says no")]
     {
-        world.upstream().set_faults([refusal(status, code, message)]);
-        world.clock.advance(VALIDITY);
-        let answer = world.get(&manifest("a", "x")).await;
+        gateway.upstream().set_faults([refusal(status, code, message)]);
+        gateway.clock.advance(VALIDITY);
+        let answer = gateway.get(&manifest("a", "x")).await;
         assert_eq!((answer.status, answer.code().as_str()), (StatusCode::FORBIDDEN, code));
         assert!(answer.message().contains(&message.replace('\n', " ")), "{}", answer.message());
         assert_eq!(answer.header("retry-after"), "");
     }
-    assert_eq!(world.upstreams[1].counters().total(), 0);
+    assert_eq!(gateway.upstreams[1].counters().total(), 0);
 }
 
 #[tokio::test]
@@ -60,40 +60,40 @@ async fn a_forbidden_tag_is_not_served_stale() {
         (1, refusal(412, "PROJECTPOLICYVIOLATION", "no"), StatusCode::FORBIDDEN),
         (2, refusal(403, "DENIED", "no"), StatusCode::NOT_FOUND),
     ] {
-        let mut world = world(requiring_token(), "right").await;
+        let mut gateway = start_gateway(requiring_token(), "right").await;
         let image = Image::builder(seed).layers(&[100]).build();
-        world.upstream().push("a", "x", &image);
-        assert_eq!(world.get(&manifest("a", "x")).await.digest(), image.digest());
-        world.tag_recorded("a", "x").await;
+        gateway.upstream().push("a", "x", &image);
+        assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
+        gateway.tag_recorded("a", "x").await;
 
-        world.clock.advance(VALIDITY);
-        world.upstream().set_faults([refused]);
-        assert_eq!(world.get(&manifest("a", "x")).await.status, answered);
+        gateway.clock.advance(VALIDITY);
+        gateway.upstream().set_faults([refused]);
+        assert_eq!(gateway.get(&manifest("a", "x")).await.status, answered);
 
         // The refusal also applies while the upstream is down afterwards, and after a restart.
-        world.tag_recorded("a", "x").await;
-        world.clock.advance(VALIDITY);
-        world.upstream().set_faults([Fault::status(503, "UNAVAILABLE")]);
-        assert!(!world.get(&manifest("a", "x")).await.status.is_success());
+        gateway.tag_recorded("a", "x").await;
+        gateway.clock.advance(VALIDITY);
+        gateway.upstream().set_faults([Fault::status(503, "UNAVAILABLE")]);
+        assert!(!gateway.get(&manifest("a", "x")).await.status.is_success());
 
-        world.restart().await;
-        assert!(!world.get(&manifest("a", "x")).await.status.is_success());
+        gateway.restart().await;
+        assert!(!gateway.get(&manifest("a", "x")).await.status.is_success());
     }
 }
 
 #[tokio::test]
 async fn a_schema_1_manifest_is_refused_with_its_type() {
-    let world = GatewayFixture::start().await;
+    let gateway = GatewayFixture::start().await;
     let text = r#"{"schemaVersion":1,"name":"a","tag":"x","fsLayers":[],"signatures":[{"protected":"e30"}]}"#;
-    world.upstream().set_faults([Fault::bare_status(200, text).on(Kind::ManifestGet)]);
-    let answer = world.get(&manifest("a", "x")).await;
+    gateway.upstream().set_faults([Fault::bare_status(200, text).on(Kind::ManifestGet)]);
+    let answer = gateway.get(&manifest("a", "x")).await;
     assert_eq!((answer.status, answer.code().as_str()), (StatusCode::UNSUPPORTED_MEDIA_TYPE, "UNSUPPORTED"));
     assert!(answer.message().contains("schema 1"), "{}", answer.message());
 }
 
 #[tokio::test]
 async fn a_refused_password_is_paused_for_a_minute_and_reported() {
-    let world = world(requiring_token(), "wrong").await;
+    let gateway = start_gateway(requiring_token(), "wrong").await;
     let put = PutToken {
         name: "admin".into(),
         hash: TokenHash::of("rst_admin"),
@@ -101,25 +101,25 @@ async fn a_refused_password_is_paused_for_a_minute_and_reported() {
         role: Role::Admin,
         expires_at: None,
     };
-    world.meta.propose(Command::PutToken(put)).await.unwrap();
+    gateway.meta.propose(Command::PutToken(put)).await.unwrap();
 
     let names: Vec<String> = (0..20).map(|number| manifest(&format!("a{number}"), "x")).collect();
     let pull_all = async || {
-        let answers = futures::future::join_all(names.iter().map(|name| world.get(name))).await;
+        let answers = futures::future::join_all(names.iter().map(|name| gateway.get(name))).await;
         assert!(answers.iter().all(|answer| !answer.status.is_success()));
-        world.upstream().counters().of(Kind::Token)
+        gateway.upstream().counters().of(Kind::Token)
     };
     assert_eq!(pull_all().await, 2, "one sign-in for twenty repositories, and one without a repository");
 
-    world.clock.advance(Duration::from_secs(59));
+    gateway.clock.advance(Duration::from_secs(59));
     assert_eq!(pull_all().await, 2);
-    world.clock.advance(Duration::from_secs(2));
+    gateway.clock.advance(Duration::from_secs(2));
     assert_eq!(pull_all().await, 4, "the same after a minute");
 
-    assert!(world.counted("roadstead_upstream_credentials_refused", " 1").await);
-    let audit = format!("{}/api/v1/audit?kind=change", world.base());
+    assert!(gateway.counted("roadstead_upstream_credentials_refused", " 1").await);
+    let audit = format!("{}/api/v1/audit?kind=change", gateway.base());
     let recorded = async || {
-        let answer = world.request_url(Method::GET, &audit, &[("private-token", "rst_admin")]).await;
+        let answer = gateway.request_url(Method::GET, &audit, &[("private-token", "rst_admin")]).await;
         String::from_utf8_lossy(&answer.body).matches("refused its stored credentials").count() == 2
     };
     eventually("both refusals are in the audit log", recorded).await;
@@ -128,17 +128,17 @@ async fn a_refused_password_is_paused_for_a_minute_and_reported() {
 #[tokio::test]
 async fn a_refused_basic_password_is_paused_for_a_minute() {
     let auth = Auth::Basic(Credentials::new("robot", "right"));
-    let world = world(Config { auth, ..Config::default() }, "wrong").await;
+    let gateway = start_gateway(Config { auth, ..Config::default() }, "wrong").await;
     let names: Vec<String> = (0..20).map(|number| manifest(&format!("a{number}"), "x")).collect();
     let pull_all = async || {
-        let answers = futures::future::join_all(names.iter().map(|name| world.get(name))).await;
+        let answers = futures::future::join_all(names.iter().map(|name| gateway.get(name))).await;
         assert!(answers.iter().all(|answer| !answer.status.is_success()));
-        world.upstream().counters().total()
+        gateway.upstream().counters().total()
     };
     assert_eq!(pull_all().await, 22, "each repository asks without it; one of them and `/v2/` with it");
-    world.clock.advance(Duration::from_secs(59));
+    gateway.clock.advance(Duration::from_secs(59));
     assert_eq!(pull_all().await, 22);
-    world.clock.advance(Duration::from_secs(2));
+    gateway.clock.advance(Duration::from_secs(2));
     assert_eq!(pull_all().await, 24, "the same two after a minute");
 }
 
@@ -146,59 +146,59 @@ async fn a_refused_basic_password_is_paused_for_a_minute() {
 async fn an_expired_password_does_not_mean_not_found() {
     let auth = Auth::Basic(Credentials::new("robot", "right"));
     let configs = vec![Config { auth, ..Config::default() }, Config::default()];
-    let world = GatewayFixture::with(configs, |settings| {
+    let gateway = GatewayFixture::with(configs, |settings| {
         settings[0].credentials = Some(GatewayFixture::credentials("robot", "right"));
     })
     .await;
 
     let private = Image::builder(60).layers(&[100]).build();
     let public = Image::builder(61).layers(&[100]).build();
-    world.upstream().push("a", "x", &private);
-    world.upstreams[1].push("a", "new", &public);
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), private.digest());
+    gateway.upstream().push("a", "x", &private);
+    gateway.upstreams[1].push("a", "new", &public);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), private.digest());
 
-    world.clock.advance(VALIDITY);
+    gateway.clock.advance(VALIDITY);
     // ECR answers every request like this.
-    world.upstream().set_faults([Fault::status(403, "DENIED")]);
-    assert_eq!(world.get(&manifest("a", "x")).await.digest(), private.digest(), "the cached copy is served");
-    assert_eq!(world.get(&manifest("a", "new")).await.status, StatusCode::BAD_GATEWAY);
-    assert_eq!(world.upstreams[1].counters().total(), 0);
-    assert!(world.counted("roadstead_upstream_credentials_refused", " 1").await);
+    gateway.upstream().set_faults([Fault::status(403, "DENIED")]);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), private.digest(), "the cached copy is served");
+    assert_eq!(gateway.get(&manifest("a", "new")).await.status, StatusCode::BAD_GATEWAY);
+    assert_eq!(gateway.upstreams[1].counters().total(), 0);
+    assert!(gateway.counted("roadstead_upstream_credentials_refused", " 1").await);
 }
 
 #[tokio::test]
 async fn a_refused_layer_is_not_taken_from_the_next_upstream_on_a_retry() {
-    let world = world(Config::default(), "right").await;
+    let gateway = start_gateway(Config::default(), "right").await;
     let image = Image::builder(1).layers(&[100]).build();
-    for upstream in world.upstreams.iter() {
+    for upstream in gateway.upstreams.iter() {
         upstream.push("a", "x", &image);
     }
-    world.upstream().set_faults([Fault::status(451, "DENIED").on(Kind::BlobGet)]);
+    gateway.upstream().set_faults([Fault::status(451, "DENIED").on(Kind::BlobGet)]);
     for _ in 0..3 {
-        assert_eq!(world.get(&blob("a", image.layers()[0].digest())).await.status, StatusCode::FORBIDDEN);
+        assert_eq!(gateway.get(&blob("a", image.layers()[0].digest())).await.status, StatusCode::FORBIDDEN);
     }
 }
 
 #[tokio::test]
 async fn the_refusal_of_an_expired_copy_is_recorded() {
-    let world = GatewayFixture::start().await;
-    world.upstream().push("a", "x", &Image::builder(1).layers(&[100]).build());
-    world.get(&manifest("a", "x")).await;
-    world.tag_recorded("a", "x").await;
-    world.clock.advance(30 * VALIDITY);
-    world.upstream().set_faults([refusal(451, "DENIED", "no")]);
-    assert_eq!(world.get(&manifest("a", "x")).await.status, StatusCode::FORBIDDEN);
-    world.tag_recorded("a", "x").await;
+    let gateway = GatewayFixture::start().await;
+    gateway.upstream().push("a", "x", &Image::builder(1).layers(&[100]).build());
+    gateway.get(&manifest("a", "x")).await;
+    gateway.tag_recorded("a", "x").await;
+    gateway.clock.advance(30 * VALIDITY);
+    gateway.upstream().set_faults([refusal(451, "DENIED", "no")]);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.status, StatusCode::FORBIDDEN);
+    gateway.tag_recorded("a", "x").await;
 }
 
 #[tokio::test]
 async fn a_page_with_the_header_of_a_registry_is_a_fault_for_head_too() {
-    let world = GatewayFixture::with(vec![Config::default(), Config::default()], |_| ()).await;
-    world.upstream().push("a", "cached", &Image::builder(1).layers(&[100]).build());
-    world.get(&manifest("a", "cached")).await;
-    world.tag_recorded("a", "cached").await;
-    world.upstreams[1].push("a", "x", &Image::builder(2).layers(&[100]).build());
+    let gateway = GatewayFixture::with(vec![Config::default(), Config::default()], |_| ()).await;
+    gateway.upstream().push("a", "cached", &Image::builder(1).layers(&[100]).build());
+    gateway.get(&manifest("a", "cached")).await;
+    gateway.tag_recorded("a", "cached").await;
+    gateway.upstreams[1].push("a", "x", &Image::builder(2).layers(&[100]).build());
     let of_registry = Fault::header("docker-distribution-api-version", "registry/2.0");
-    world.upstream().set_faults([Fault::bare_status(404, "<html>maintenance</html>"), of_registry]);
-    assert_eq!(world.get(&manifest("a", "x")).await.status, StatusCode::BAD_GATEWAY);
+    gateway.upstream().set_faults([Fault::bare_status(404, "<html>maintenance</html>"), of_registry]);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.status, StatusCode::BAD_GATEWAY);
 }

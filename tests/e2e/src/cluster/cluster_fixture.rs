@@ -25,7 +25,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The size of a cluster.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Shape {
+pub(crate) struct Topology {
     pub(crate) nodes: usize,
     pub(crate) gateways: usize,
     /// An additional region for the last gateway, with its own bucket. The last node is its learner, and the only node
@@ -35,7 +35,7 @@ pub(crate) struct Shape {
     pub(crate) program: fn() -> PathBuf,
 }
 
-pub(crate) const THREE: Shape = Shape { nodes: 3, gateways: 3, region: None, program: roadstead_program };
+pub(crate) const THREE: Topology = Topology { nodes: 3, gateways: 3, region: None, program: roadstead_program };
 
 /// A node or a gateway, with everything that is needed to restart it.
 #[derive(Debug)]
@@ -97,11 +97,11 @@ pub(crate) struct ClusterFixture {
     pub(crate) balancer: SocketAddr,
     pub(crate) client: Client,
     pub(crate) node_client: NodeClient,
-    /// Stopped when the world is dropped.
+    /// Stopped when the cluster is dropped.
     _balancer_process: Process,
     pub(crate) s3: Process,
     has_learner: bool,
-    pub(crate) cluster: Cluster,
+    pub(crate) commands: Cluster,
     pub(crate) sandbox: Sandbox,
 }
 
@@ -129,42 +129,42 @@ impl ClusterFixture {
     }
 
     /// Starts all processes and waits until images can be pulled.
-    pub(crate) async fn start(shape: Shape) -> Self {
-        Self::start_on(Sandbox::new(), Network::relay(), shape).await
+    pub(crate) async fn start(topology: Topology) -> Self {
+        Self::start_on(Sandbox::new(), Network::relay(), topology).await
     }
 
     /// Like [`Self::start`], with the environment variables of `sandbox`.
-    pub(crate) async fn start_in(sandbox: Sandbox, shape: Shape) -> Self {
-        Self::start_on(sandbox, Network::relay(), shape).await
+    pub(crate) async fn start_in(sandbox: Sandbox, topology: Topology) -> Self {
+        Self::start_on(sandbox, Network::relay(), topology).await
     }
 
     /// Starts each process on a host (network namespace) of its own, and waits until images can be pulled.
-    pub(crate) async fn start_on_hosts(shape: Shape) -> Self {
-        Self::start_on(Sandbox::new(), Network::namespaces(), shape).await
+    pub(crate) async fn start_on_hosts(topology: Topology) -> Self {
+        Self::start_on(Sandbox::new(), Network::namespaces(), topology).await
     }
 
-    async fn start_on(sandbox: Sandbox, network: Network, shape: Shape) -> Self {
+    async fn start_on(sandbox: Sandbox, network: Network, topology: Topology) -> Self {
         let client = http_client();
-        let cluster = Cluster::new(sandbox.path(""));
-        let (s3, s3_address) = start_s3(&network, &sandbox, shape).await;
+        let commands = Cluster::new(sandbox.path(""));
+        let (s3, s3_address) = start_s3(&network, &sandbox, topology).await;
         let upstream = start_upstream(&network, &sandbox, client.clone()).await;
         let mut nodes = Vec::new();
-        for number in 1..=shape.nodes {
-            nodes.push(node(&network, &cluster, number).await);
+        for number in 1..=topology.nodes {
+            nodes.push(node(&network, &commands, number).await);
         }
         let mut gateways = Vec::new();
-        for number in 1..=shape.gateways {
-            let region = if number == shape.gateways { shape.region } else { None };
-            let nodes = if region.is_some() { &nodes[shape.nodes - 1..] } else { &nodes[..] };
-            let config = GatewayConfig { number, region, other_region: shape.region };
-            gateways.push(gateway(&network, &sandbox, &cluster, config, s3_address, &upstream, nodes).await);
+        for number in 1..=topology.gateways {
+            let region = if number == topology.gateways { topology.region } else { None };
+            let nodes = if region.is_some() { &nodes[topology.nodes - 1..] } else { &nodes[..] };
+            let config = GatewayConfig { number, region, other_region: topology.region };
+            gateways.push(gateway(&network, &sandbox, &commands, config, s3_address, &upstream, nodes).await);
         }
         for member in nodes.iter_mut().chain(&mut gateways) {
-            member.program = (shape.program)();
+            member.program = (topology.program)();
         }
         let (balancer_process, balancer) = start_balancer(&network, &sandbox, &gateways);
-        let node_client = NodeClient::new(cluster.authority());
-        let mut world = Self {
+        let node_client = NodeClient::new(commands.authority());
+        let mut cluster = Self {
             network,
             upstream,
             nodes,
@@ -174,12 +174,12 @@ impl ClusterFixture {
             node_client,
             _balancer_process: balancer_process,
             s3,
-            has_learner: shape.region.is_some(),
-            cluster,
+            has_learner: topology.region.is_some(),
+            commands,
             sandbox,
         };
-        world.form_cluster().await;
-        world
+        cluster.form_cluster().await;
+        cluster
     }
 
     /// Starts the nodes, forms the cluster, and starts the gateways.
@@ -211,12 +211,12 @@ impl ClusterFixture {
     pub(crate) fn administer(&mut self, args: &[&str]) -> String {
         let running = self.nodes.iter_mut().position(|node| node.is_running()).expect("a node runs");
         let node = self.nodes[running].address.to_string();
-        run(&mut self.cluster.command(&node, args))
+        run(&mut self.commands.command(&node, args))
     }
 
     /// Lets the sandbox's command lines run `roadstead cluster`.
     pub(crate) fn use_admin_certificate(&self) {
-        let [_, ca, _, certificate, _, key] = self.cluster.authority().issue("admin", "admin");
+        let [_, ca, _, certificate, _, key] = self.commands.authority().issue("admin", "admin");
         self.sandbox.set("ROADSTEAD_ADMIN_CA", ca);
         self.sandbox.set("ROADSTEAD_ADMIN_CERTIFICATE", certificate);
         self.sandbox.set("ROADSTEAD_ADMIN_KEY", key);
@@ -224,7 +224,7 @@ impl ClusterFixture {
 
     /// Starts another node, which waits to be added. Returns its address.
     pub(crate) async fn start_empty_node(&mut self, id: usize) -> String {
-        let mut member = node(&self.network, &self.cluster, id).await;
+        let mut member = node(&self.network, &self.commands, id).await;
         member.start(&self.sandbox, &self.network);
         let address = member.address.to_string();
         self.nodes.push(member);

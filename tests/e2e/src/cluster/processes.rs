@@ -8,7 +8,7 @@ use std::process::Command;
 
 use reqwest::Client;
 
-use crate::cluster::cluster_fixture::{Member, Shape, TIMEOUT, free_address};
+use crate::cluster::cluster_fixture::{Member, TIMEOUT, Topology, free_address};
 use crate::cluster::network::Network;
 use crate::cluster::upstream::TestUpstream;
 use roadstead_testkit::bucket::{self, SECRET_KEY};
@@ -24,10 +24,10 @@ fn arguments(command: &Command, options: &str) -> Vec<String> {
     usual.chain(options.split_whitespace().map(str::to_owned)).collect()
 }
 
-pub(crate) async fn start_s3(network: &Network, sandbox: &Sandbox, shape: Shape) -> (Process, SocketAddr) {
+pub(crate) async fn start_s3(network: &Network, sandbox: &Sandbox, topology: Topology) -> (Process, SocketAddr) {
     let location = network.location("s3");
     let address = free_address(&location);
-    for bucket in [BUCKET.to_owned()].into_iter().chain(shape.region.map(|region| format!("{BUCKET}-{region}"))) {
+    for bucket in [BUCKET.to_owned()].into_iter().chain(topology.region.map(|region| format!("{BUCKET}-{region}"))) {
         fs::create_dir_all(sandbox.path("s3").join(bucket)).unwrap();
     }
     let process = bucket::start_by(location.command(sandbox, &built("test-bucket")), sandbox, &address.to_string());

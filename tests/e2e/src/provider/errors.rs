@@ -6,9 +6,9 @@ use super::terraform_fixture::{TerraformFixture, assert_contains, fields};
 
 #[test]
 fn validate_names_each_invalid_attribute_without_a_server() {
-    let mut world = TerraformFixture::start();
-    world.server = None;
-    world.write(
+    let mut project = TerraformFixture::start();
+    project.server = None;
+    project.write(
         r#"
         resource "roadstead_upstream" "a" {
           group_id = 1
@@ -36,7 +36,7 @@ fn validate_names_each_invalid_attribute_without_a_server() {
         }"#,
     );
 
-    world.assert_errors(
+    project.assert_errors(
         "validate",
         &[
             (r#"url = "ftp://a.example""#, "http"),
@@ -54,13 +54,13 @@ fn validate_names_each_invalid_attribute_without_a_server() {
 
 #[test]
 fn refusals_of_the_server_name_the_attribute() {
-    let world = TerraformFixture::start();
-    world.api("PUT", "/api/v1/registries/1/warm_up", json!({ "images": ["by/hand:1"] }));
+    let project = TerraformFixture::start();
+    project.api("PUT", "/api/v1/registries/1/warm_up", json!({ "images": ["by/hand:1"] }));
     let token =
         json!({ "group_id": 1, "name": "b", "role": "reader", "token": "rst_0123456789abcdef0123456789abcdef" });
-    world.api("POST", "/api/v1/tokens", token);
+    project.api("POST", "/api/v1/tokens", token);
 
-    world.write(
+    project.write(
         r#"
         resource "roadstead_group" "taken" {
           path = "default"
@@ -86,7 +86,7 @@ fn refusals_of_the_server_name_the_attribute() {
         }"#,
     );
 
-    world.assert_errors(
+    project.assert_errors(
         "apply -auto-approve",
         &[
             (r#"path = "default""#, "has already been taken"),
@@ -96,14 +96,14 @@ fn refusals_of_the_server_name_the_attribute() {
             (r#"resource "roadstead_warm_up" "second" {"#, "import it with the ID 1"),
         ],
     );
-    assert_eq!(fields(&world.list("groups"), "path"), ["default"]);
-    assert_eq!(world.get("/api/v1/registries/1/warm_up")["images"], json!(["by/hand:1"]));
+    assert_eq!(fields(&project.list("groups"), "path"), ["default"]);
+    assert_eq!(project.get("/api/v1/registries/1/warm_up")["images"], json!(["by/hand:1"]));
 }
 
 #[test]
 fn a_new_address_needs_the_password_and_other_changes_keep_it() {
-    let world = TerraformFixture::start();
-    world.write(
+    let project = TerraformFixture::start();
+    project.write(
         r#"
         resource "roadstead_upstream" "a" {
           group_id = 1
@@ -113,18 +113,18 @@ fn a_new_address_needs_the_password_and_other_changes_keep_it() {
           password_wo = "p"
         }"#,
     );
-    world.apply();
-    world.edit(r#"password_wo = "p""#, r#"description = "renewed""#);
-    world.apply();
-    assert_eq!(world.named("upstreams", "a")["username"], "u");
-    world.edit("a.example", "b.example");
-    assert_contains(&world.terraform_ends_with(1, "plan"), "password_wo is missing");
+    project.apply();
+    project.edit(r#"password_wo = "p""#, r#"description = "renewed""#);
+    project.apply();
+    assert_eq!(project.named("upstreams", "a")["username"], "u");
+    project.edit("a.example", "b.example");
+    assert_contains(&project.terraform_ends_with(1, "plan"), "password_wo is missing");
 }
 
 #[test]
 fn a_registry_that_was_created_in_part_is_in_the_state() {
-    let world = TerraformFixture::start();
-    world.write(
+    let project = TerraformFixture::start();
+    project.write(
         r#"
         resource "roadstead_group" "a" {
           path = "a"
@@ -136,17 +136,17 @@ fn a_registry_that_was_created_in_part_is_in_the_state() {
           upstream_ids = [1]
         }"#,
     );
-    world.assert_errors("apply -auto-approve", &[("anonymous_pull = true", "open_shared_upstreams")]);
-    world.edit("upstream_ids", "open_shared_upstreams = true\nupstream_ids");
-    assert_contains(&world.apply(), "1 added, 0 changed, 1 destroyed");
-    assert_eq!(world.named("registries", "a")["anonymous_pull"], true);
+    project.assert_errors("apply -auto-approve", &[("anonymous_pull = true", "open_shared_upstreams")]);
+    project.edit("upstream_ids", "open_shared_upstreams = true\nupstream_ids");
+    assert_contains(&project.apply(), "1 added, 0 changed, 1 destroyed");
+    assert_eq!(project.named("registries", "a")["anonymous_pull"], true);
 }
 
 #[test]
 fn a_provider_block_may_depend_on_resources() {
-    let world = TerraformFixture::start();
-    world.sandbox.set("ROADSTEAD_TOKEN", "not-this-one");
-    world.write(
+    let project = TerraformFixture::start();
+    project.sandbox.set("ROADSTEAD_TOKEN", "not-this-one");
+    project.write(
         r#"
         resource "terraform_data" "cluster" {
           input = "http://127.0.0.1:8080"
@@ -160,16 +160,16 @@ fn a_provider_block_may_depend_on_resources() {
         }"#,
     );
 
-    world.apply();
-    world.edit(r#"file("roadstead-data/admin-token")"#, r#""rst_revoked""#);
-    assert_contains(&world.only_error("plan"), "the `token` in the provider block is unknown");
+    project.apply();
+    project.edit(r#"file("roadstead-data/admin-token")"#, r#""rst_revoked""#);
+    assert_contains(&project.only_error("plan"), "the `token` in the provider block is unknown");
 }
 
 #[test]
 fn a_server_that_is_down_is_not_taken_for_an_empty_one() {
-    let mut world = TerraformFixture::start();
-    world.write(r#"resource "roadstead_group" "a" { path = "a" }"#);
-    world.apply();
-    world.server = None;
-    assert_contains(&world.only_error("plan"), "http://127.0.0.1:8080 is unreachable");
+    let mut project = TerraformFixture::start();
+    project.write(r#"resource "roadstead_group" "a" { path = "a" }"#);
+    project.apply();
+    project.server = None;
+    assert_contains(&project.only_error("plan"), "http://127.0.0.1:8080 is unreachable");
 }

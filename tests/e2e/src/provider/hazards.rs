@@ -49,15 +49,15 @@ resource "roadstead_rules" "default" {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn terraform_needs_each_hazard_accepted() {
-    let world = TerraformFixture::start();
+    let project = TerraformFixture::start();
     let upstream = Upstream::start(Config::default()).await.unwrap();
     upstream.push("library/app", "1", &Image::builder(1).layers(&[10]).build());
     let url = upstream.url();
-    world.write(&CODE.replace("URL", &url));
-    world.apply();
+    project.write(&CODE.replace("URL", &url));
+    project.apply();
 
-    world.sandbox.run(&format!("curl -fsS -u admin:$ROADSTEAD_TOKEN http://{GATEWAY}/v2/ci/library/app/manifests/1"));
-    world.sandbox.until("roadstead rule try 'deny **' --output json | jq -e '.images > 0'");
+    project.sandbox.run(&format!("curl -fsS -u admin:$ROADSTEAD_TOKEN http://{GATEWAY}/v2/ci/library/app/manifests/1"));
+    project.sandbox.until("roadstead rule try 'deny **' --output json | jq -e '.images > 0'");
 
     let (warn, require) = (r#"effect = "warn""#, r#"effect = "require", check = "signed""#);
     for (kind, old, new) in [
@@ -73,14 +73,14 @@ async fn terraform_needs_each_hazard_accepted() {
         ("account_published", "anonymous_pull = false", "anonymous_pull = true"),
         ("pulls_refused", ", roadstead_upstream.other.id, roadstead_upstream.used.id", ""),
     ] {
-        world.edit(old, new);
-        assert_contains(&world.only_error("apply -auto-approve"), &format!("add {kind} to the provider's"));
+        project.edit(old, new);
+        assert_contains(&project.only_error("apply -auto-approve"), &format!("add {kind} to the provider's"));
 
         let accepting = format!(r#"accept_hazards = ["{kind}"]"#);
-        world.edit("accept_hazards = []", &accepting);
-        world.apply();
-        world.edit(&accepting, "accept_hazards = []");
+        project.edit("accept_hazards = []", &accepting);
+        project.apply();
+        project.edit(&accepting, "accept_hazards = []");
     }
 
-    world.terraform("destroy -auto-approve");
+    project.terraform("destroy -auto-approve");
 }

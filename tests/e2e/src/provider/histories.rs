@@ -52,7 +52,7 @@ struct Code {
 
 #[test]
 fn after_each_apply_the_server_has_what_the_code_says_and_no_plan_differs() {
-    let mut world = TerraformFixture::start();
+    let mut project = TerraformFixture::start();
 
     for seed in 0..in_short_and_long(1, 30) {
         println!("seed {seed}");
@@ -60,16 +60,17 @@ fn after_each_apply_the_server_has_what_the_code_says_and_no_plan_differs() {
         let mut code = Code::default();
         for _ in 0..STEPS {
             code.change(random);
-            world.sandbox.write("main.tf.json", &code.to_json().to_string());
-            world.apply();
-            assert_eq!(actual(&world), code.expected);
+            project.sandbox.write("main.tf.json", &code.to_json().to_string());
+            project.apply();
+            assert_eq!(actual(&project), code.expected);
             for _ in 0..random.random_range(0..4) {
-                change_by_hand(&world, random);
+                change_by_hand(&project, random);
             }
-            world.terraform_ends_with(if actual(&world) == code.expected { 0 } else { 2 }, "plan -detailed-exitcode");
+            project
+                .terraform_ends_with(if actual(&project) == code.expected { 0 } else { 2 }, "plan -detailed-exitcode");
         }
-        world.sandbox.run("rm terraform.tfstate*");
-        world.start_without_data();
+        project.sandbox.run("rm terraform.tfstate*");
+        project.start_without_data();
     }
 }
 
@@ -138,30 +139,30 @@ fn put(blocks: &mut ByName, expected: &mut ByName, name: &str, block: Option<(Va
     }
 }
 
-fn objects(world: &TerraformFixture, collection: &str, names: &[&str]) -> Vec<Value> {
-    world.list(collection).into_iter().filter(|object| names.iter().any(|name| object["name"] == *name)).collect()
+fn objects(project: &TerraformFixture, collection: &str, names: &[&str]) -> Vec<Value> {
+    project.list(collection).into_iter().filter(|object| names.iter().any(|name| object["name"] == *name)).collect()
 }
 
-fn actual(world: &TerraformFixture) -> ByName {
+fn actual(project: &TerraformFixture) -> ByName {
     let name = |object: &Value| object["name"].as_str().unwrap().to_owned();
     let attributes = |object: &Value, values: Value| -> Value {
         values.as_object().unwrap().keys().map(|key| (key, object[key].clone())).collect()
     };
     let mut found = ByName::new();
-    for upstream in objects(world, "upstreams", &UPSTREAMS) {
+    for upstream in objects(project, "upstreams", &UPSTREAMS) {
         let stored = found.entry(name(&upstream)).or_insert(attributes(&upstream, upstream_values()));
         stored["url"] = json!(upstream["url"].as_str().unwrap().trim_end_matches('/').to_lowercase());
     }
-    for registry in objects(world, "registries", &REGISTRIES) {
+    for registry in objects(project, "registries", &REGISTRIES) {
         let stored = found.entry(name(&registry)).or_insert(attributes(&registry, registry_values()));
-        stored["upstreams"] = json!(world.upstreams_of(&name(&registry)));
+        stored["upstreams"] = json!(project.upstreams_of(&name(&registry)));
     }
     found
 }
 
-fn change_by_hand(world: &TerraformFixture, random: &mut StdRng) {
+fn change_by_hand(project: &TerraformFixture, random: &mut StdRng) {
     let mut changes = Vec::new();
-    for upstream in objects(world, "upstreams", &UPSTREAMS) {
+    for upstream in objects(project, "upstreams", &UPSTREAMS) {
         let id = &upstream["id"];
         let edits = [
             json!({ "url": format!("https://{id}.by-hand.example") }),
@@ -172,7 +173,7 @@ fn change_by_hand(world: &TerraformFixture, random: &mut StdRng) {
         changes.extend(edits.map(|fields| ("PATCH", format!("/api/v1/upstreams/{id}"), fields)));
         changes.push(("DELETE", format!("{V4}/upstreams/{id}"), Value::Null));
     }
-    for registry in objects(world, "registries", &REGISTRIES) {
+    for registry in objects(project, "registries", &REGISTRIES) {
         let (id, links) = (&registry["id"], registry["registry_upstreams"].as_array().unwrap());
         changes.push(("PATCH", format!("/api/v1/registries/{id}"), json!({ "anonymous_pull": true })));
         changes.push(("DELETE", format!("{V4}/registries/{id}"), Value::Null));
@@ -188,6 +189,6 @@ fn change_by_hand(world: &TerraformFixture, random: &mut StdRng) {
         }
     }
     if let Some((method, path, body)) = changes.choose(random) {
-        world.api(method, path, body.clone());
+        project.api(method, path, body.clone());
     }
 }

@@ -29,82 +29,82 @@ resource "roadstead_token" "ci" {
 "#;
 
 fn applied() -> TerraformFixture {
-    let world = TerraformFixture::start();
-    world.write(CODE);
-    world.terraform("apply -auto-approve");
-    world
+    let project = TerraformFixture::start();
+    project.write(CODE);
+    project.terraform("apply -auto-approve");
+    project
 }
 
 #[test]
 fn an_apply_keeps_ignored_changes_and_hides_no_others() {
-    let world = applied();
-    let upstream = world.path_of("upstreams", "private");
-    world.api("PATCH", &upstream, json!({ "filters": [{ "effect": "deny", "image": "team/old" }] }));
-    world.edit("first", "second");
-    world.edit("2999-01-01", "2999-01-01T00:00:00Z");
-    assert_contains(&world.terraform("plan -out=saved.plan"), "0 to add, 1 to change, 0 to destroy");
-    world.api(
+    let project = applied();
+    let upstream = project.path_of("upstreams", "private");
+    project.api("PATCH", &upstream, json!({ "filters": [{ "effect": "deny", "image": "team/old" }] }));
+    project.edit("first", "second");
+    project.edit("2999-01-01", "2999-01-01T00:00:00Z");
+    assert_contains(&project.terraform("plan -out=saved.plan"), "0 to add, 1 to change, 0 to destroy");
+    project.api(
         "PATCH",
-        &world.path_of("registries", "ci"),
+        &project.path_of("registries", "ci"),
         json!({ "anonymous_pull": true, "open_shared_upstreams": true }),
     );
-    world.terraform("apply saved.plan");
-    assert_eq!(world.get(&upstream)["filters"][0]["image"], "team/old");
-    assert_contains(&world.terraform("plan"), "0 to add, 1 to change, 0 to destroy");
+    project.terraform("apply saved.plan");
+    assert_eq!(project.get(&upstream)["filters"][0]["image"], "team/old");
+    assert_contains(&project.terraform("plan"), "0 to add, 1 to change, 0 to destroy");
 }
 
 #[test]
 fn a_token_expires_by_default_without_showing_as_drift() {
-    let world = TerraformFixture::start();
+    let project = TerraformFixture::start();
     for (setting, expires) in [("", true), ("never_expires = true", false)] {
-        world.write(&CODE.replace(r#"expires_at = "2999-01-01""#, setting));
-        world.apply();
-        assert_eq!(world.named("tokens", "ci")["expires_at"].is_string(), expires);
+        project.write(&CODE.replace(r#"expires_at = "2999-01-01""#, setting));
+        project.apply();
+        assert_eq!(project.named("tokens", "ci")["expires_at"].is_string(), expires);
     }
 }
 
 #[test]
 fn what_would_break_pulls_is_refused() {
-    let world = applied();
-    world.edit(r#"path = "team""#, r#"path = "renamed""#);
-    assert_contains(&world.terraform_ends_with(1, "plan"), "path cannot be changed");
-    world.write(&CODE.replace("2999-01-01", "2020-01-01"));
-    assert_contains(&world.terraform_ends_with(1, "plan"), "expires_at must be in the future");
-    world.write(CODE);
-    assert_contains(&world.only_error("apply -auto-approve -replace=roadstead_upstream.private"), "still uses it");
-    assert_eq!(world.upstreams_of("ci"), ["private", "docker-hub"]);
+    let project = applied();
+    project.edit(r#"path = "team""#, r#"path = "renamed""#);
+    assert_contains(&project.terraform_ends_with(1, "plan"), "path cannot be changed");
+    project.write(&CODE.replace("2999-01-01", "2020-01-01"));
+    assert_contains(&project.terraform_ends_with(1, "plan"), "expires_at must be in the future");
+    project.write(CODE);
+    assert_contains(&project.only_error("apply -auto-approve -replace=roadstead_upstream.private"), "still uses it");
+    assert_eq!(project.upstreams_of("ci"), ["private", "docker-hub"]);
 }
 
 #[test]
 fn objects_of_another_server_with_the_same_ids_are_left_alone() {
-    let mut world = applied();
-    let ours = world.path_of("upstreams", "private");
-    world.start_without_data();
-    let theirs = world.api(
+    let mut project = applied();
+    let ours = project.path_of("upstreams", "private");
+    project.start_without_data();
+    let theirs = project.api(
         "POST",
         "/api/v1/upstreams",
         json!({ "group_id": 1, "name": "theirs", "url": "https://theirs.example" }),
     );
-    assert_eq!(world.path_of("upstreams", "theirs"), ours);
-    assert_contains(&world.terraform("apply -auto-approve"), "4 added, 0 changed, 0 destroyed");
-    assert_eq!(world.get(&ours), theirs);
+    assert_eq!(project.path_of("upstreams", "theirs"), ours);
+    assert_contains(&project.terraform("apply -auto-approve"), "4 added, 0 changed, 0 destroyed");
+    assert_eq!(project.get(&ours), theirs);
 }
 
 #[test]
 fn the_pull_prefix_follows_the_name_and_a_chosen_prefix() {
-    let world = TerraformFixture::start();
-    world.write(&format!("{CODE}output \"prefix\" {{ value = roadstead_registry.ci.pull_prefix }}\n"));
-    assert_contains(&world.apply(), "prefix = \"team_ci\"");
-    world.edit("\"ci\"\n  upstream_ids", "\"qa\"\n  upstream_ids");
-    assert_contains(&world.apply(), "prefix = \"team_qa\"");
-    world.edit("  upstream_ids", "  prefix = \"own\"\n  upstream_ids");
-    assert_contains(&world.apply(), "prefix = \"own\"");
+    let project = TerraformFixture::start();
+    project.write(&format!("{CODE}output \"prefix\" {{ value = roadstead_registry.ci.pull_prefix }}\n"));
+    assert_contains(&project.apply(), "prefix = \"team_ci\"");
+    project.edit("\"ci\"\n  upstream_ids", "\"qa\"\n  upstream_ids");
+    assert_contains(&project.apply(), "prefix = \"team_qa\"");
+    project.edit("  upstream_ids", "  prefix = \"own\"\n  upstream_ids");
+    assert_contains(&project.apply(), "prefix = \"own\"");
 }
 
 #[test]
 fn the_server_chooses_the_defaults_of_an_upstream_when_it_is_created_or_replaced() {
-    let world = TerraformFixture::start();
-    world.write(
+    let project = TerraformFixture::start();
+    project.write(
         r#"
 resource "roadstead_upstream" "own" {
   group_id = 1
@@ -125,22 +125,22 @@ resource "roadstead_upstream" "chosen" {
     );
 
     let settings = |name: &str| {
-        let upstream = world.named("upstreams", name);
+        let upstream = project.named("upstreams", name);
         json!([upstream["auth"], upstream["cache_validity_seconds"], upstream["host_only"]])
     };
 
-    world.apply();
+    project.apply();
     assert_eq!(settings("own"), json!(["aws", 1, true]));
     assert_eq!(settings("chosen"), json!(["password", 86_400, false]));
 
-    world.edit(r#"owns = ["team/**"]"#, "");
-    world.edit("cache_validity_seconds = 86400", "");
-    assert_contains(&world.apply(), "0 added, 1 changed, 0 destroyed");
+    project.edit(r#"owns = ["team/**"]"#, "");
+    project.edit("cache_validity_seconds = 86400", "");
+    assert_contains(&project.apply(), "0 added, 1 changed, 0 destroyed");
     assert_eq!(settings("own"), json!(["aws", 1, true]));
     assert_eq!(settings("chosen"), json!(["password", 86_400, false]));
 
-    world.terraform("apply -auto-approve -replace roadstead_upstream.own -replace roadstead_upstream.chosen");
-    world.terraform("plan -detailed-exitcode");
+    project.terraform("apply -auto-approve -replace roadstead_upstream.own -replace roadstead_upstream.chosen");
+    project.terraform("plan -detailed-exitcode");
     assert_eq!(settings("own"), json!(["aws", 86_400, true]));
     assert_eq!(settings("chosen"), json!(["password", 1, false]));
 }

@@ -33,41 +33,41 @@ impl TerraformFixture {
 
 #[test]
 fn rules_and_declared_pins_follow_the_code_and_a_roll_back_by_hand_is_left_alone() {
-    let world = TerraformFixture::start();
+    let project = TerraformFixture::start();
     // The server lists pins last, which is no difference either.
     let pin = format!(r#"{{ effect = "pin", image = "quay.io/team/declared", tag = "1", digest = "{DIGEST}" }}"#);
-    world.declare_rules(&[&pin, COOLDOWN]);
-    assert_contains(&world.apply(), "1 added, 0 changed, 0 destroyed");
-    assert_eq!(world.of_rules("image"), ["**", "quay.io/team/declared"]);
-    assert_eq!(world.of_rules("registry"), ["default", ""]);
+    project.declare_rules(&[&pin, COOLDOWN]);
+    assert_contains(&project.apply(), "1 added, 0 changed, 0 destroyed");
+    assert_eq!(project.of_rules("image"), ["**", "quay.io/team/declared"]);
+    assert_eq!(project.of_rules("registry"), ["default", ""]);
 
-    world.pin_by_hand("quay.io/team/manual");
-    world.terraform("plan -detailed-exitcode");
+    project.pin_by_hand("quay.io/team/manual");
+    project.terraform("plan -detailed-exitcode");
 
-    world.deny_by_hand("quay.io/team/denied");
-    world.terraform_ends_with(2, "plan -detailed-exitcode");
-    world.edit("72h", "48h");
-    assert_contains(&world.apply(), "0 added, 1 changed, 0 destroyed");
-    assert_eq!(world.of_rules("image"), ["**", "quay.io/team/declared", "quay.io/team/manual"]);
-    assert_eq!(world.of_rules("delay"), ["2d", "", ""]);
+    project.deny_by_hand("quay.io/team/denied");
+    project.terraform_ends_with(2, "plan -detailed-exitcode");
+    project.edit("72h", "48h");
+    assert_contains(&project.apply(), "0 added, 1 changed, 0 destroyed");
+    assert_eq!(project.of_rules("image"), ["**", "quay.io/team/declared", "quay.io/team/manual"]);
+    assert_eq!(project.of_rules("delay"), ["2d", "", ""]);
 
-    world.declare_rules(&[COOLDOWN]);
-    world.apply();
-    assert_eq!(world.of_rules("image"), ["**", "quay.io/team/manual"]);
+    project.declare_rules(&[COOLDOWN]);
+    project.apply();
+    assert_eq!(project.of_rules("image"), ["**", "quay.io/team/manual"]);
 
-    world.terraform("destroy -auto-approve");
-    assert_eq!(world.of_rules("image"), ["quay.io/team/manual"]);
+    project.terraform("destroy -auto-approve");
+    assert_eq!(project.of_rules("image"), ["quay.io/team/manual"]);
 }
 
 #[test]
 fn rules_that_were_made_by_hand_are_not_overwritten_before_an_import() {
-    let world = TerraformFixture::start();
-    world.deny_by_hand("quay.io/team/denied");
-    world.declare_rules(&[COOLDOWN]);
-    assert_contains(&world.only_error("apply -auto-approve"), "group 1 already has rules");
-    assert_eq!(world.of_rules("effect"), ["deny"]);
+    let project = TerraformFixture::start();
+    project.deny_by_hand("quay.io/team/denied");
+    project.declare_rules(&[COOLDOWN]);
+    assert_contains(&project.only_error("apply -auto-approve"), "group 1 already has rules");
+    assert_eq!(project.of_rules("effect"), ["deny"]);
 
-    world.terraform("import roadstead_rules.default 1");
-    world.apply();
-    assert_eq!(world.of_rules("effect"), ["cooldown"]);
+    project.terraform("import roadstead_rules.default 1");
+    project.apply();
+    assert_eq!(project.of_rules("effect"), ["cooldown"]);
 }

@@ -34,10 +34,10 @@ pub(super) fn sandbox_with_terraform() -> Sandbox {
 
 impl TerraformFixture {
     pub(super) fn start() -> Self {
-        let mut world = Self { server: None, sandbox: sandbox_with_terraform() };
-        world.sandbox.run("roadstead terraform-provider install");
-        world.start_without_data();
-        world
+        let mut project = Self { server: None, sandbox: sandbox_with_terraform() };
+        project.sandbox.run("roadstead terraform-provider install");
+        project.start_without_data();
+        project
     }
 
     pub(super) fn start_without_data(&mut self) {

@@ -23,7 +23,7 @@ use roadstead_storage::testing::faulty::FaultyStore;
 use tokio_util::sync::CancellationToken;
 
 use super::{ADMIN_PORT, GATEWAY_PORT, PEER_PORT, gateway_name, nodes_client, pause};
-use crate::context::World;
+use crate::context::SimContext;
 use crate::history::EventKind;
 use crate::net::{GatewayListener, Network, incoming};
 use crate::recording::Recording;
@@ -39,14 +39,14 @@ const UNKNOWN_AFTER: Duration = Duration::from_secs(30);
 const CHECKSUM_BYTES: u64 = 1 << 20;
 
 /// Runs a gateway until its host crashes.
-pub(crate) async fn run(world: World, number: u64) -> turmoil::Result {
+pub(crate) async fn run(context: SimContext, number: u64) -> turmoil::Result {
     let name = gateway_name(number);
-    let recorder = world.history.of(&name);
-    recorder.record(EventKind::Started(world.started(&name)));
+    let recorder = context.history.of(&name);
+    recorder.record(EventKind::Started(context.started(&name)));
     loop {
         // A gateway does not start without the nodes or the bucket. It is then started again, as by a supervisor.
-        if let Some(gateway) = start(&world, &name).await {
-            let corrupts = world.sabotage == Some(Sabotage::WrongBytes);
+        if let Some(gateway) = start(&context, &name).await {
+            let corrupts = context.sabotage == Some(Sabotage::WrongBytes);
             let public = GatewayListener::on(GATEWAY_PORT, corrupts).await?;
             let admin = GatewayListener::on(ADMIN_PORT, false).await?;
             let gateway = gateway.with_peers_through(incoming(PEER_PORT).await?);
@@ -57,16 +57,20 @@ pub(crate) async fn run(world: World, number: u64) -> turmoil::Result {
     }
 }
 
-async fn start(world: &World, name: &str) -> Option<Gateway> {
-    let recorder = world.history.of(name);
-    let meta =
-        Arc::new(Recording::new(nodes_client(world.nodes), recorder.clone(), world.calls.clone(), world.sabotage));
-    let exchange: Arc<dyn HttpExchange> = Arc::new(Exchange { upstream: Arc::clone(&world.upstream), recorder });
-    let clock = Arc::new(world.clock(name));
+async fn start(context: &SimContext, name: &str) -> Option<Gateway> {
+    let recorder = context.history.of(name);
+    let meta = Arc::new(Recording::new(
+        nodes_client(context.nodes),
+        recorder.clone(),
+        context.calls.clone(),
+        context.sabotage,
+    ));
+    let exchange: Arc<dyn HttpExchange> = Arc::new(Exchange { upstream: Arc::clone(&context.upstream), recorder });
+    let clock = Arc::new(context.clock(name));
     let dialer = Dialer::through(Arc::new(Network));
-    let components = components(name, &world.bucket, meta, exchange, clock, dialer).await?;
+    let components = components(name, &context.bucket, meta, exchange, clock, dialer).await?;
     let storage = SpaceSettings {
-        limit: world.budget.map_or(StorageLimit::Unlimited, StorageLimit::Budget),
+        limit: context.budget.map_or(StorageLimit::Unlimited, StorageLimit::Budget),
         // The remains of a crash are deleted before the end of a run.
         unknown_after: UNKNOWN_AFTER,
         ..SpaceSettings::default()

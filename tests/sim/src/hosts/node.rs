@@ -9,18 +9,18 @@ use roadstead_rpc::Dialer;
 use tokio_util::sync::CancellationToken;
 
 use super::{NODE_PORT, node_name};
-use crate::context::World;
+use crate::context::SimContext;
 use crate::history::EventKind;
 use crate::net::{Network, incoming};
 
 /// Runs a member until its host crashes.
-pub(crate) async fn run(world: World, id: u64) -> turmoil::Result {
+pub(crate) async fn run(context: SimContext, id: u64) -> turmoil::Result {
     let name = node_name(id);
-    let start = world.started(&name);
-    world.history.of(&name).record(EventKind::Started(start));
+    let start = context.started(&name);
+    context.history.of(&name).record(EventKind::Started(start));
     // Which unsynced writes survive a crash differs between starts. With an even seed all of them may be lost.
-    let power = Power::on(world.seed.wrapping_mul(31) + id * 7 + start);
-    world.powers.borrow_mut().insert(name.clone(), power.clone());
+    let power = Power::on(context.seed.wrapping_mul(31) + id * 7 + start);
+    context.powers.borrow_mut().insert(name.clone(), power.clone());
     let config = Config {
         data_dir: name.clone().into(),
         node_id: id,
@@ -31,13 +31,13 @@ pub(crate) async fn run(world: World, id: u64) -> turmoil::Result {
         compaction: Compaction::every(150, 40),
     };
     let components = Components {
-        clock: Arc::new(world.clock(&name)),
+        clock: Arc::new(context.clock(&name)),
         file_access: Arc::new(power),
         dialer: Dialer::through(Arc::new(Network)),
     };
     let node = Arc::new(Node::start(config, components).await?);
     let watched = Arc::downgrade(&node);
-    let leaders = Arc::clone(&world.leader);
+    let leaders = Arc::clone(&context.leader);
     tokio::spawn(async move {
         while let Some(node) = watched.upgrade() {
             let status = node.status();

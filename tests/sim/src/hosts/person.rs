@@ -20,7 +20,7 @@ use roadstead_rpc::{Dialer, ProcessRole as Peer};
 
 use super::{NODE_PORT, node_name, nodes_client, pause};
 use crate::content::REPOSITORY;
-use crate::context::World;
+use crate::context::SimContext;
 use crate::history::{EventKind, Recorder};
 use crate::net::Network;
 use crate::sabotage::Sabotage;
@@ -34,24 +34,24 @@ const MAX_ATTEMPTS: u64 = 120;
 const RESTORED_REVISIONS: u64 = 1 << 32;
 
 /// Forms the group and creates the first configuration.
-pub(crate) async fn found(world: World) -> turmoil::Result {
+pub(crate) async fn found(context: SimContext) -> turmoil::Result {
     let address = |id| format!("{}:{NODE_PORT}", node_name(id));
     let first = Dialer::through(Arc::new(Network)).channel(&address(1), Peer::Node)?;
     let mut admin = AdminClient::new(first);
     while admin.init(InitRequest {}).await.is_err() {
         pause(200).await;
     }
-    for node in 2..=world.nodes {
-        let new = AddNodeRequest { node, address: address(node), voter: node <= world.nodes - world.learners };
+    for node in 2..=context.nodes {
+        let new = AddNodeRequest { node, address: address(node), voter: node <= context.nodes - context.learners };
         while admin.add_node(new.clone()).await.is_err() {
             pause(200).await;
         }
     }
-    bootstrap(world).await
+    bootstrap(context).await
 }
 
-async fn bootstrap(world: World) -> turmoil::Result {
-    let meta = nodes_client(world.nodes);
+async fn bootstrap(context: SimContext) -> turmoil::Result {
+    let meta = nodes_client(context.nodes);
     let bootstrap = Bootstrap {
         group_path: "default".into(),
         registry_name: "default".into(),
@@ -68,10 +68,10 @@ async fn bootstrap(world: World) -> turmoil::Result {
 
 /// Replaces tokens under a few names, one change at a time, until `until`. After a restore, each change gets a name of
 /// its own, so that a later change cannot hide its loss.
-pub(crate) async fn change(world: World, number: u64, until: Duration) -> turmoil::Result {
-    let recorder = world.history.of(format!("person-{number}"));
-    let mut meta = nodes_client(world.nodes);
-    let draw = world.draw(recorder.host());
+pub(crate) async fn change(context: SimContext, number: u64, until: Duration) -> turmoil::Result {
+    let recorder = context.history.of(format!("person-{number}"));
+    let mut meta = nodes_client(context.nodes);
+    let draw = context.draw(recorder.host());
     let mut has_reached_restore = false;
     let mut value = 0;
     while turmoil::sim_elapsed().unwrap_or_default() < until {
@@ -79,12 +79,12 @@ pub(crate) async fn change(world: World, number: u64, until: Duration) -> turmoi
         let name = format!("token-{number}-{}", if has_reached_restore { value } else { value % 5 });
         put(&meta, &recorder, name, value).await;
 
-        if world.learners > 0 && !has_reached_restore && is_restored(&meta).await {
+        if context.learners > 0 && !has_reached_restore && is_restored(&meta).await {
             has_reached_restore = true;
             recorder.record(EventKind::RestoreReached);
         }
-        if world.sabotage == Some(Sabotage::ForgottenRestore) {
-            meta = nodes_client(world.nodes);
+        if context.sabotage == Some(Sabotage::ForgottenRestore) {
+            meta = nodes_client(context.nodes);
         }
         tokio::time::sleep(draw.millis(50, 400)).await;
     }
@@ -109,13 +109,13 @@ async fn put(meta: &Arc<GrpcMeta>, recorder: &Recorder, name: String, value: u64
 }
 
 /// Purges the upstream or single images until `until`, while they are pulled.
-pub(crate) async fn purge(world: World, until: Duration) -> turmoil::Result {
-    let recorder = world.history.of("purger");
-    let meta = nodes_client(world.nodes);
-    let draw = world.draw(recorder.host());
+pub(crate) async fn purge(context: SimContext, until: Duration) -> turmoil::Result {
+    let recorder = context.history.of("purger");
+    let meta = nodes_client(context.nodes);
+    let draw = context.draw(recorder.host());
     while turmoil::sim_elapsed().unwrap_or_default() < until {
         tokio::time::sleep(draw.millis(1_000, 6_000)).await;
-        let image = &world.images[usize::try_from(draw.any()).unwrap_or(0) % world.images.len()];
+        let image = &context.images[usize::try_from(draw.any()).unwrap_or(0) % context.images.len()];
         let repository: RepositoryName = REPOSITORY.parse().expect("a repository");
         let purge = if draw.percent(50) {
             Command::PurgeUpstream(UpstreamId(1))
@@ -131,15 +131,15 @@ pub(crate) async fn purge(world: World, until: Duration) -> turmoil::Result {
 }
 
 /// Compares the bucket with the metadata at the end. Gateways delete what is no longer needed within a minute or two.
-pub(crate) async fn compare(world: World) -> turmoil::Result {
-    let recorder = world.history.of("auditor");
-    let meta = nodes_client(world.nodes);
+pub(crate) async fn compare(context: SimContext) -> turmoil::Result {
+    let recorder = context.history.of("auditor");
+    let meta = nodes_client(context.nodes);
     // What the last purge removed is retired by then.
     pause(10_000).await;
     let mut difference = (Vec::new(), Vec::new());
     for _ in 0..MAX_ATTEMPTS * 2 {
         if let Ok(named) = named_objects(&meta).await {
-            let stored = world.bucket.objects().await;
+            let stored = context.bucket.objects().await;
             let only =
                 |these: &BTreeSet<String>, others: &BTreeSet<String>| these.difference(others).cloned().collect();
             difference = (only(&stored, &named), only(&named, &stored));
@@ -170,9 +170,9 @@ async fn named_objects(meta: &GrpcMeta) -> Result<BTreeSet<String>, MetaError> {
 }
 
 /// Reads the configuration at the end, after all faults are removed.
-pub(crate) async fn read(world: World) -> turmoil::Result {
-    let recorder = world.history.of("auditor");
-    let meta = nodes_client(world.nodes);
+pub(crate) async fn read(context: SimContext) -> turmoil::Result {
+    let recorder = context.history.of("auditor");
+    let meta = nodes_client(context.nodes);
     for _ in 0..MAX_ATTEMPTS {
         meta.find_newest_restore().await;
         if let Ok(configuration) = meta.configuration(Consistency::Linearizable).await {

@@ -13,7 +13,7 @@ use turmoil::net::TcpStream;
 
 use super::{GATEWAY_PORT, gateway_name, pause};
 use crate::content::REPOSITORY;
-use crate::context::World;
+use crate::context::SimContext;
 use crate::history::{EventKind, PullResult, Recorder};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -25,19 +25,20 @@ const READ_TIMEOUT: Duration = Duration::from_secs(15);
 const MAX_ATTEMPTS: u64 = 120;
 
 /// Pulls images in sequence, starting after `delay`.
-pub(crate) async fn run(world: World, number: u64, images: Vec<usize>, delay: Duration) -> turmoil::Result {
+pub(crate) async fn run(context: SimContext, number: u64, images: Vec<usize>, delay: Duration) -> turmoil::Result {
     tokio::time::sleep(delay).await;
     for image in images {
-        let puller = Puller { world: world.clone(), number, recorder: world.history.of(format!("puller-{number}")) };
-        puller.get(&format!("manifests/v{image}"), world.images[image].digest()).await;
-        let blobs = world.images[image].blobs().map(|blob| puller.blob(blob.digest()));
+        let puller =
+            Puller { context: context.clone(), number, recorder: context.history.of(format!("puller-{number}")) };
+        puller.get(&format!("manifests/v{image}"), context.images[image].digest()).await;
+        let blobs = context.images[image].blobs().map(|blob| puller.blob(blob.digest()));
         futures::future::join_all(blobs).await;
     }
     Ok(())
 }
 
 struct Puller {
-    world: World,
+    context: SimContext,
     number: u64,
     recorder: Recorder,
 }
@@ -50,8 +51,8 @@ impl Puller {
     async fn get(&self, path: &str, digest: &str) {
         let digest = digest.parse().expect("a digest");
         for attempt_number in 0..MAX_ATTEMPTS {
-            let gateway = gateway_name(1 + (self.number + attempt_number) % self.world.gateways);
-            let pull = self.world.calls.next();
+            let gateway = gateway_name(1 + (self.number + attempt_number) % self.context.gateways);
+            let pull = self.context.calls.next();
             let began = EventKind::PullStarted { pull, gateway: gateway.clone(), digest };
             self.recorder.record(began);
             let result = attempt(&gateway, path, &digest).await;

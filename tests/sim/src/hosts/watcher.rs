@@ -7,18 +7,18 @@ use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore};
 
 use super::{nodes_client, pause};
-use crate::context::World;
+use crate::context::SimContext;
 use crate::history::EventKind;
 use crate::recording::revision_of;
 
 /// The silence after which a watch is closed. Heartbeats arrive every half second.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(crate) async fn run(world: World, number: u64) -> turmoil::Result {
+pub(crate) async fn run(context: SimContext, number: u64) -> turmoil::Result {
     let watcher = format!("watcher-{number}");
-    let recorder = world.history.of(&watcher);
-    recorder.record(EventKind::Started(world.started(&watcher)));
-    let meta = nodes_client(world.nodes);
+    let recorder = context.history.of(&watcher);
+    recorder.record(EventKind::Started(context.started(&watcher)));
+    let meta = nodes_client(context.nodes);
     let mut last_revision = None;
     loop {
         let after = match last_revision {

@@ -11,27 +11,27 @@ use std::process::Command;
 use roadstead_testkit::{Roadstead, repository, run};
 
 use super::console::Console;
-use crate::test_env::{ServerFixture, TAG};
+use crate::test_env::{TAG, TestEnv};
 
 const RUNNER_TOKEN: &str = "rst_00000000000000000000000000000000000000000000000000000000000000f1";
 
-async fn unpacked() -> ServerFixture {
-    let world = record::small_world().await;
-    run(Command::new("tar").arg("-xzf").arg(repository("tests/formats/0.1.tar.gz")).current_dir(world.path("")));
-    world
+async fn unpacked() -> TestEnv {
+    let env = record::small_env().await;
+    run(Command::new("tar").arg("-xzf").arg(repository("tests/formats/0.1.tar.gz")).current_dir(env.path("")));
+    env
 }
 
 /// The upstream of the fixture no longer exists, so all that is pulled comes from the stored data.
-async fn serves_all_as_before(world: ServerFixture, options: &[&str]) {
-    let roadstead = Roadstead::start(world.serve(options));
-    world.pull(&roadstead, TAG).await;
-    let large = world.get(&roadstead, &format!("blobs/{}", record::large_layer().digest())).await;
+async fn serves_all_as_before(env: TestEnv, options: &[&str]) {
+    let roadstead = Roadstead::start(env.serve(options));
+    env.pull(&roadstead, TAG).await;
+    let large = env.get(&roadstead, &format!("blobs/{}", record::large_layer().digest())).await;
     assert!(large.bytes().await.unwrap() == record::large_layer().content().bytes());
-    let recalled = world.get(&roadstead, &format!("manifests/{}", record::recalled().digest())).await;
+    let recalled = env.get(&roadstead, &format!("manifests/{}", record::recalled().digest())).await;
     assert!(recalled.text().await.unwrap().contains("was recalled"));
 
-    let console = Console { world, roadstead };
-    console.world.write("runner.token", RUNNER_TOKEN);
+    let console = Console { env, roadstead };
+    console.env.write("runner.token", RUNNER_TOKEN);
     console.does(&["registry", "list", "--token-file", "runner.token"]);
     assert_eq!(console.does(&["apply", "--file", "exported.toml", "--prune"]), "Nothing to do.\n");
     for (command, expected) in [
@@ -57,9 +57,9 @@ async fn the_data_directory_is_opened() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_backup_is_restored() {
-    let world = unpacked().await;
-    std::fs::remove_dir_all(world.data("node")).unwrap();
-    serves_all_as_before(world, &["--restore"]).await;
+    let env = unpacked().await;
+    std::fs::remove_dir_all(env.data("node")).unwrap();
+    serves_all_as_before(env, &["--restore"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -67,11 +67,11 @@ async fn the_exported_configuration_is_applied_to_a_new_server() {
     let (old, console) = (unpacked().await, Console::new().await);
     let exported = std::fs::read_to_string(old.path("exported.toml")).unwrap();
     // An export has no passwords, and no addresses of webhooks.
-    let password = console.world.write("password", "secret");
+    let password = console.env.write("password", "secret");
     let with_password = exported.replace("username = ", &format!("password_file = {password:?}\nusername = "));
-    let address = console.world.write("address", "http://127.0.0.1:1/hook");
+    let address = console.env.write("address", "http://127.0.0.1:1/hook");
     let with_secrets = with_password.replace("[[webhook]]\n", &format!("[[webhook]]\naddress_file = {address:?}\n"));
-    let file = console.world.write("exported.toml", &with_secrets);
+    let file = console.env.write("exported.toml", &with_secrets);
     console.does(&["apply", "--file", &file]);
     assert_eq!(console.does(&["apply", "--file", &file]), "Nothing to do.\n");
     assert!(console.does(&["rule", "list"]).contains("require"));

@@ -26,27 +26,27 @@ use roadstead_testkit::{Process, repository, run};
 use serde_json::json;
 
 use super::{Console, RUNNER_TOKEN};
-use crate::test_env::{REPOSITORY, ServerFixture, TAG};
+use crate::test_env::{REPOSITORY, TAG, TestEnv};
 
 /// Large enough to have a file of checksums, and small in the archive.
 pub(super) fn large_layer() -> Blob {
     Blob::new("application/vnd.oci.image.layer.v1.tar", Content::literal(vec![0; 5 << 20]))
 }
 
-/// A world whose image keeps the archive small.
-pub(super) async fn small_world() -> ServerFixture {
-    let mut world = ServerFixture::new().await;
-    world.image = Image::builder(1).layers(&[1000]).build();
-    world.upstream.push(REPOSITORY, TAG, &world.image);
-    world
+/// An environment whose image keeps the archive small.
+pub(super) async fn small_env() -> TestEnv {
+    let mut env = TestEnv::new().await;
+    env.image = Image::builder(1).layers(&[1000]).build();
+    env.upstream.push(REPOSITORY, TAG, &env.image);
+    env
 }
 
 pub(super) fn recalled() -> Image {
     Image::builder(2).layers(&[100]).build()
 }
 
-pub(super) async fn openapi(Console { world, roadstead }: &Console) -> String {
-    world.client.get(format!("{}/api/openapi.json", roadstead.url)).send().await.unwrap().text().await.unwrap()
+pub(super) async fn openapi(Console { env, roadstead }: &Console) -> String {
+    env.client.get(format!("{}/api/openapi.json", roadstead.url)).send().await.unwrap().text().await.unwrap()
 }
 
 fn type_lines(console: &Console, lines: &str) {
@@ -58,8 +58,8 @@ fn type_lines(console: &Console, lines: &str) {
 }
 
 async fn configure(console: &Console) {
-    let Console { world, roadstead } = console;
-    world.write("password", "secret");
+    let Console { env, roadstead } = console;
+    env.write("password", "secret");
 
     type_lines(
         console,
@@ -82,22 +82,22 @@ async fn configure(console: &Console) {
 
     let token =
         json!({ "name": "runner", "group_id": 1, "role": "reader", "token": RUNNER_TOKEN, "never_expires": true });
-    let request = world.client.post(format!("{}/api/v1/tokens", roadstead.url)).bearer_auth(world.admin_token());
+    let request = env.client.post(format!("{}/api/v1/tokens", roadstead.url)).bearer_auth(env.admin_token());
     let created = request.header("content-type", "application/json").body(token.to_string()).send().await;
     assert_eq!(created.unwrap().status(), 201);
-    console.does(&["registry", "list", "--token-file", &world.write("runner.token", RUNNER_TOKEN)]);
+    console.does(&["registry", "list", "--token-file", &env.write("runner.token", RUNNER_TOKEN)]);
 }
 
 async fn pull(console: &Console) {
-    let Console { world, roadstead } = console;
-    world.upstream.push(REPOSITORY, "recalled", Bundle::from(&recalled()).with_blob(large_layer()));
+    let Console { env, roadstead } = console;
+    env.upstream.push(REPOSITORY, "recalled", Bundle::from(&recalled()).with_blob(large_layer()));
     let index = Index::of_platforms(3, &[("linux", "amd64"), ("linux", "arm64")], &[100]);
     for repository in ["app", "checked", "deleted"] {
-        world.upstream.push(repository, TAG, &index);
+        env.upstream.push(repository, TAG, &index);
     }
-    world.pull(roadstead, TAG).await;
+    env.pull(roadstead, TAG).await;
     for path in ["manifests/recalled", "manifests/missing", &format!("blobs/{}", large_layer().digest())] {
-        world.get(roadstead, path).await.bytes().await.unwrap();
+        env.get(roadstead, path).await.bytes().await.unwrap();
     }
 
     let created = console.json(&["token", "create", "worker", "--check", "scanned"]);
@@ -121,13 +121,13 @@ async fn pull(console: &Console) {
             recalled().digest()
         ),
     );
-    world.until_recorded(roadstead).await;
+    env.until_recorded(roadstead).await;
     console.until(|| console.json(&["webhook", "list"])[0]["pending"].as_u64() > Some(0)).await;
 }
 
 /// Adds the rows of a lost gateway, a running download, an object that waits for its deletion, a sign-out and a sweep.
-async fn add_passing_rows(world: &ServerFixture) {
-    let node = Node::start(Config::alone(world.data("node")), Components::default()).await.unwrap();
+async fn add_passing_rows(env: &TestEnv) {
+    let node = Node::start(Config::alone(env.data("node")), Components::default()).await.unwrap();
     node.ready().await.unwrap();
     let (meta, region, now) = (node.meta(), RegionId::default_region(), SystemClock.now());
     let open = async |name: &str| {
@@ -164,26 +164,26 @@ async fn record_the_fixture_of_this_release() {
     let release = concat!(env!("CARGO_PKG_VERSION_MAJOR"), ".", env!("CARGO_PKG_VERSION_MINOR"));
     let archive = repository(&format!("tests/formats/{release}.tar.gz"));
     assert!(!archive.exists(), "release {release} is frozen");
-    let world = small_world().await;
-    let console = Console { roadstead: world.start(), world };
+    let env = small_env().await;
+    let console = Console { roadstead: env.start(), env };
     configure(&console).await;
     pull(&console).await;
-    console.world.write("exported.toml", &console.does(&["export"]));
-    console.world.write("openapi.json", &openapi(&console).await);
+    console.env.write("exported.toml", &console.does(&["export"]));
+    console.env.write("openapi.json", &openapi(&console).await);
 
-    let Console { world, roadstead } = console;
+    let Console { env, roadstead } = console;
     roadstead.stop();
-    add_passing_rows(&world).await;
-    let console = Console { roadstead: world.start(), world };
+    add_passing_rows(&env).await;
+    let console = Console { roadstead: env.start(), env };
     console.does(&["backup"]);
-    let Console { world, roadstead } = console;
+    let Console { env, roadstead } = console;
     roadstead.stop();
-    add_passing_rows(&world).await;
+    add_passing_rows(&env).await;
 
-    let sizes = table_sizes(&world.data("node")).unwrap();
+    let sizes = table_sizes(&env.data("node")).unwrap();
     let empty: Vec<_> = TableId::ALL.into_iter().filter(|table| !sizes.contains_key(table)).collect();
     assert_eq!(empty, [], "the fixture needs a row in each table");
     let mut tar = Command::new("tar");
     tar.args(["--owner=0", "--group=0", "--numeric-owner", "-czf"]).arg(archive);
-    run(tar.args(["data", "exported.toml", "openapi.json"]).current_dir(world.path("")));
+    run(tar.args(["data", "exported.toml", "openapi.json"]).current_dir(env.path("")));
 }

@@ -9,7 +9,7 @@ use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Ki
 use serde_json::Value;
 
 use crate::support::answer::Answer;
-use crate::support::api::{ApiClient, ManagementWorld, v4};
+use crate::support::api::{ApiClient, ApiFixture, v4};
 use crate::support::gateway::{GatewayFixture, blob, eventually, manifest};
 
 const PASSWORD: &str = "correct horse";
@@ -20,13 +20,13 @@ fn error(status: u16, code: &str, message: &str) -> Fault {
 }
 
 /// A gateway whose upstream needs a token, and redirects downloads.
-async fn signed_in() -> ManagementWorld {
+async fn signed_in() -> ApiFixture {
     let credentials = Some(Credentials::new("robot", PASSWORD));
     let auth = Auth::Token(TokenAuth { credentials, anonymous: false, ..TokenAuth::default() });
     let config = Config { auth, redirect: Some(Redirect::default()), ..Config::default() };
 
     let stored = Some(GatewayFixture::credentials("robot", PASSWORD));
-    ManagementWorld::over(GatewayFixture::with(vec![config], |settings| settings[0].credentials = stored).await).await
+    ApiFixture::over(GatewayFixture::with(vec![config], |settings| settings[0].credentials = stored).await).await
 }
 
 async fn story_for(caller: ApiClient<'_>, answer: &Answer) -> String {
@@ -44,35 +44,35 @@ async fn every_fault_and_miss_has_its_explanation() {
         error(429, "TOOMANYREQUESTS", MESSAGE).on_manifests(),
         error(500, "UNKNOWN", MESSAGE).on_manifests(),
     ] {
-        let office = signed_in().await;
-        office.world.upstream().set_faults([fault.clone()]);
+        let api = signed_in().await;
+        api.gateway.upstream().set_faults([fault.clone()]);
 
         // The second pull gets a remembered answer, or meets a pause.
         for _ in 0..2 {
-            let answer = office.world.get(&manifest("a", "1")).await;
+            let answer = api.gateway.get(&manifest("a", "1")).await;
 
             assert!(!answer.message().contains(MESSAGE), "{fault:?}");
-            assert!(story_for(office.admin(), &answer).await.contains(MESSAGE), "{fault:?}");
-            assert!(story_for(office.maintainer(), &answer).await.contains(MESSAGE), "{fault:?}");
-            assert!(!story_for(office.reader(), &answer).await.contains(MESSAGE), "{fault:?}");
+            assert!(story_for(api.admin(), &answer).await.contains(MESSAGE), "{fault:?}");
+            assert!(story_for(api.maintainer(), &answer).await.contains(MESSAGE), "{fault:?}");
+            assert!(!story_for(api.reader(), &answer).await.contains(MESSAGE), "{fault:?}");
         }
     }
 }
 
 #[tokio::test]
 async fn a_group_that_only_uses_an_upstream_does_not_see_its_explanations() {
-    let office = signed_in().await;
-    let world = &office.world;
+    let api = signed_in().await;
+    let gateway = &api.gateway;
     let link = Command::Link { registry: RegistryId(2), upstream: UpstreamId(1), at_most: 10, across_groups: true };
-    world.meta.propose(link).await.unwrap();
-    world.upstream().set_faults([error(400, "BAD_REQUEST", MESSAGE).on(Kind::Token)]);
-    let url = format!("{}/v2/virtual_registries/container/2/{}", world.base(), manifest("a", "1"));
-    eventually("the upstream is shared", async || world.get_url(&url).await.status == 502).await;
+    gateway.meta.propose(link).await.unwrap();
+    gateway.upstream().set_faults([error(400, "BAD_REQUEST", MESSAGE).on(Kind::Token)]);
+    let url = format!("{}/v2/virtual_registries/container/2/{}", gateway.base(), manifest("a", "1"));
+    eventually("the upstream is shared", async || gateway.get_url(&url).await.status == 502).await;
 
-    let answer = world.get_url(&url).await;
+    let answer = gateway.get_url(&url).await;
 
-    assert!(story_for(office.admin(), &answer).await.contains(MESSAGE));
-    assert!(!story_for(office.other_maintainer(), &answer).await.contains(MESSAGE));
+    assert!(story_for(api.admin(), &answer).await.contains(MESSAGE));
+    assert!(!story_for(api.other_maintainer(), &answer).await.contains(MESSAGE));
 }
 
 #[tokio::test]
@@ -83,28 +83,28 @@ async fn nobody_sees_a_redirect_targets_message_or_one_that_quotes_the_password(
         error(451, "DENIED", MESSAGE).on(Kind::CdnGet),
         error(400, "BAD_REQUEST", &format!("{MESSAGE} with {PASSWORD}")).on(Kind::Token),
     ] {
-        let office = signed_in().await;
-        office.world.upstream().push("a", "1", &image);
-        office.world.upstream().set_faults([fault.clone()]);
+        let api = signed_in().await;
+        api.gateway.upstream().push("a", "1", &image);
+        api.gateway.upstream().set_faults([fault.clone()]);
 
-        let answer = office.world.get(&blob("a", image.layers()[0].digest())).await;
+        let answer = api.gateway.get(&blob("a", image.layers()[0].digest())).await;
 
-        assert!(!story_for(office.admin(), &answer).await.contains(MESSAGE), "{fault:?}");
+        assert!(!story_for(api.admin(), &answer).await.contains(MESSAGE), "{fault:?}");
     }
 }
 
 #[tokio::test]
 async fn a_connection_test_shows_the_explanation_outside_of_gitlabs_result() {
-    let office = signed_in().await;
-    office.world.upstream().set_faults([error(400, "BAD_REQUEST", MESSAGE).on(Kind::Token)]);
-    let url = format!("{}{}", office.world.base(), v4("upstreams/1/test"));
+    let api = signed_in().await;
+    api.gateway.upstream().set_faults([error(400, "BAD_REQUEST", MESSAGE).on(Kind::Token)]);
+    let url = format!("{}{}", api.gateway.base(), v4("upstreams/1/test"));
 
     for (token, reason) in [
         ("rst_maintainer", format!("400 - Bad Request; the upstream says: BAD_REQUEST: {MESSAGE}")),
         ("rst_reader", "400 - Bad Request".to_owned()),
     ] {
         let headers = [("private-token", token), ("x-error-codes", "true")];
-        let response = office.world.send(Method::POST, &url, &headers).await.unwrap();
+        let response = api.gateway.send(Method::POST, &url, &headers).await.unwrap();
         let test: Value = serde_json::from_slice(&response.bytes().await.unwrap()).unwrap();
 
         assert_eq!(test["failure"]["reason"], reason, "{test}");

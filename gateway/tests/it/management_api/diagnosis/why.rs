@@ -15,7 +15,7 @@ use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Ki
 use serde_json::{Value, json};
 
 use crate::support::answer::{Answer, read};
-use crate::support::api::{ApiClient, ManagementWorld};
+use crate::support::api::{ApiClient, ApiFixture};
 use crate::support::gateway::{GatewayFixture, OtherGateway, blob, eventually, manifest, pause_time};
 
 impl ApiClient<'_> {
@@ -41,26 +41,26 @@ fn texts(of: &Value) -> Vec<&str> {
     of["steps"].as_array().unwrap().iter().map(|step| step["text"].as_str().unwrap()).collect()
 }
 
-async fn with_image() -> (ManagementWorld, Image) {
-    let office = ManagementWorld::open().await;
+async fn with_image() -> (ApiFixture, Image) {
+    let api = ApiFixture::open().await;
     let image = Image::builder(1).layers(&[300_000]).build();
-    office.world.upstream().push("a", "1", &image);
-    (office, image)
+    api.gateway.upstream().push("a", "1", &image);
+    (api, image)
 }
 
 #[tokio::test]
 async fn a_story_continues_the_steps_that_were_explained() {
-    let world = GatewayFixture::with(vec![Config::default(), Config::default()], |settings| {
+    let gateway = GatewayFixture::with(vec![Config::default(), Config::default()], |settings| {
         settings[0].name = "first".to_owned();
         settings[1].name = "second".to_owned();
     })
     .await;
-    let office = ManagementWorld::over(world).await;
-    office.world.upstreams[1].set_faults([Fault::status(500, "UNKNOWN")]);
+    let api = ApiFixture::over(gateway).await;
+    api.gateway.upstreams[1].set_faults([Fault::status(500, "UNKNOWN")]);
 
-    let explained = office.reader().get("/api/v1/explain?registry_id=1&image=a/b:1").await.body;
-    let answer = office.world.get(&manifest("a/b", "1")).await;
-    let story = office.maintainer().story(id(&answer)).await;
+    let explained = api.reader().get("/api/v1/explain?registry_id=1&image=a/b:1").await.body;
+    let answer = api.gateway.get(&manifest("a/b", "1")).await;
+    let story = api.maintainer().story(id(&answer)).await;
 
     let expected = [
         "2 upstreams can serve this name: first `first`, then `second`.",
@@ -90,55 +90,55 @@ async fn a_story_continues_the_steps_that_were_explained() {
     assert_eq!(json!(stages), outline);
     assert_eq!(story["upstream"], "second");
 
-    let advice = office.reader().why(id(&answer)).await["advice"].to_string();
+    let advice = api.reader().why(id(&answer)).await["advice"].to_string();
     assert!(advice.contains("`roadstead upstream test second`"), "{advice}");
 }
 
 #[tokio::test]
 async fn a_recent_failure_at_the_mirror_explains_the_error_of_the_next_registry() {
-    let office = ManagementWorld::open().await;
-    office.reader().story(id(&office.world.get(&manifest("library/a", "1")).await)).await;
+    let api = ApiFixture::open().await;
+    api.reader().story(id(&api.gateway.get(&manifest("library/a", "1")).await)).await;
     let error = |image: &str| format!("failed to pull image {image}: Get https://next.example/v2/: no such host");
 
-    let why = office.reader().why(&error("a:1")).await;
+    let why = api.reader().why(&error("a:1")).await;
     assert_eq!((&why["cause"], &why["is_certain"]), (&"not_found".into(), &false.into()));
     for other in ["a:2", "cache.example/virtual_registries/container/1/library/a:1"] {
-        assert_eq!(office.reader().why(&error(other)).await["cause"], "client_connection", "{other}");
+        assert_eq!(api.reader().why(&error(other)).await["cause"], "client_connection", "{other}");
     }
-    office.world.clock.set(office.world.clock.right_time().after(Duration::from_secs(3601)));
-    assert_eq!(office.reader().why(&error("a:1")).await["cause"], "client_connection");
+    api.gateway.clock.set(api.gateway.clock.right_time().after(Duration::from_secs(3601)));
+    assert_eq!(api.reader().why(&error("a:1")).await["cause"], "client_connection");
 }
 
 #[tokio::test]
 async fn an_error_of_docker_hub_without_an_image_leads_to_the_last_anonymous_failure() {
-    let office = ManagementWorld::open().await;
-    office.reader().story(id(&office.world.get(&manifest("library/a", "1")).await)).await;
+    let api = ApiFixture::open().await;
+    api.reader().story(id(&api.gateway.get(&manifest("library/a", "1")).await)).await;
     let error = "Error response from daemon: Get https://registry-1.docker.io/v2/: no such host";
 
-    let why = office.admin().why(error).await;
+    let why = api.admin().why(error).await;
     assert_eq!((&why["cause"], &why["is_certain"]), (&"not_found".into(), &false.into()));
     // A reader finds the failures of other clients only by their image.
-    let why = office.reader().why(error).await;
+    let why = api.reader().why(error).await;
     assert_eq!((&why["stories"], &why["is_certain"]), (&json!([]), &false.into()));
     assert!(why["advice"].to_string().contains("Search for the image name"), "{why}");
 }
 
 #[tokio::test]
 async fn a_failure_at_the_mirror_is_no_cause_if_the_next_registry_has_served_the_image() {
-    let office = ManagementWorld::open().await;
-    office.reader().story(id(&office.world.get(&manifest("library/a", "1")).await)).await;
-    let why = office.admin().why("1: Pulling from library/a\nStatus: Downloaded newer image for a:1").await;
+    let api = ApiFixture::open().await;
+    api.reader().story(id(&api.gateway.get(&manifest("library/a", "1")).await)).await;
+    let why = api.admin().why("1: Pulling from library/a\nStatus: Downloaded newer image for a:1").await;
     assert_eq!((&why["cause"], &why["stories"]), (&Value::Null, &json!([])));
     assert_eq!(why["summary"], "The text does not contain a known error that stopped a pull.");
 }
 
 #[tokio::test]
 async fn a_mistyped_prefix_is_pointed_out() {
-    let office = ManagementWorld::open().await;
+    let api = ApiFixture::open().await;
     for (repository, is_suspected) in [("cii/library/a", true), ("team/project/a", false)] {
-        let answer = office.world.get(&manifest(repository, "1")).await;
-        office.reader().story(id(&answer)).await;
-        let advice = office.reader().why(id(&answer)).await["advice"].to_string();
+        let answer = api.gateway.get(&manifest(repository, "1")).await;
+        api.reader().story(id(&answer)).await;
+        let advice = api.reader().why(id(&answer)).await["advice"].to_string();
         assert_eq!(advice.contains("If you meant it as a registry prefix"), is_suspected, "{advice}");
     }
 }
@@ -147,28 +147,28 @@ async fn a_mistyped_prefix_is_pointed_out() {
 async fn the_story_of_a_joined_download_names_no_upstream_of_another_group() {
     pause_time();
     let timeouts = Timeouts { resume_pause_max: Duration::from_millis(2), ..Timeouts::default() };
-    let world = GatewayFixture::with_timeouts_and_settings(vec![Config::default()], timeouts, |settings| {
+    let gateway = GatewayFixture::with_timeouts_and_settings(vec![Config::default()], timeouts, |settings| {
         settings[0].name = "confidential".to_owned();
     });
-    let office = ManagementWorld::over(world.await).await;
-    let world = &office.world;
+    let api = ApiFixture::over(gateway.await).await;
+    let gateway = &api.gateway;
     let image = Image::builder(1).layers(&[300_000]).build();
-    world.upstream().push("a", "1", &image);
-    let own = json!({ "name": "ours", "url": world.upstream().url() });
-    assert_eq!(office.other_maintainer().post("/api/v1/registries/2/upstreams", own).await.status, 201);
+    gateway.upstream().push("a", "1", &image);
+    let own = json!({ "name": "ours", "url": gateway.upstream().url() });
+    assert_eq!(api.other_maintainer().post("/api/v1/registries/2/upstreams", own).await.status, 201);
 
-    world.upstream().set_faults([Fault::new(Effect::Hang { after: 200_000 }).on(Kind::BlobGet)]);
+    gateway.upstream().set_faults([Fault::new(Effect::Hang { after: 200_000 }).on(Kind::BlobGet)]);
     let layer = crate::support::gateway::blob("a", image.layers()[0].digest());
-    let _first = world.begin(&layer).await;
-    let url = format!("{}/v2/virtual_registries/container/2/{layer}", world.base());
-    let joined = world.send(Method::GET, &url, &[]).await.unwrap();
+    let _first = gateway.begin(&layer).await;
+    let url = format!("{}/v2/virtual_registries/container/2/{layer}", gateway.base());
+    let joined = gateway.send(Method::GET, &url, &[]).await.unwrap();
     assert_eq!(joined.status(), 200);
     let request = joined.headers()["x-request-id"].to_str().unwrap().to_owned();
 
-    world.upstream().stop().await;
+    gateway.upstream().stop().await;
     assert!(joined.bytes().await.is_err());
 
-    let story = office.other_maintainer().story(&request).await.to_string();
+    let story = api.other_maintainer().story(&request).await.to_string();
     assert!(story.contains("`ours`") && !story.contains("confidential"), "{story}");
 }
 
@@ -182,23 +182,23 @@ async fn each_answer_of_an_upstream_has_its_cause() {
         (Fault::status(404, "MANIFEST_UNKNOWN"), "not_found"),
         (Fault::new(Effect::Corrupt { at: 5 }), "damaged_content"),
     ] {
-        let (office, _) = with_image().await;
-        office.world.upstream().set_faults([fault.on_manifests()]);
+        let (api, _) = with_image().await;
+        api.gateway.upstream().set_faults([fault.on_manifests()]);
         // The second one gets an answer that is remembered, or meets a pause.
         for _ in 0..2 {
-            let answer = office.world.get(&manifest("a", "1")).await;
-            assert_eq!(office.reader().story(id(&answer)).await["cause"], cause);
+            let answer = api.gateway.get(&manifest("a", "1")).await;
+            assert_eq!(api.reader().story(id(&answer)).await["cause"], cause);
         }
     }
 }
 
 #[tokio::test]
 async fn the_status_line_of_a_refusal_has_its_reason_and_leads_to_its_story() {
-    let (office, image) = with_image().await;
+    let (api, image) = with_image().await;
     let recall = json!({ "digests": [image.digest()], "reason": "steals credentials" });
-    assert_eq!(office.admin().post("/api/v1/groups/1/verdicts/recall", recall).await.status, 200);
+    assert_eq!(api.admin().post("/api/v1/groups/1/verdicts/recall", recall).await.status, 200);
 
-    let response = office.world.begin(&manifest("a", "1")).await;
+    let response = api.gateway.begin(&manifest("a", "1")).await;
 
     let phrase = response.extensions().get::<hyper::ext::ReasonPhrase>().unwrap();
     let phrase = std::str::from_utf8(phrase.as_bytes()).unwrap();
@@ -206,85 +206,83 @@ async fn the_status_line_of_a_refusal_has_its_reason_and_leads_to_its_story() {
         phrase.starts_with("Forbidden from Roadstead: the image was recalled: steals credentials (request "),
         "{phrase}"
     );
-    assert_eq!(office.reader().story(&format!("403 {phrase}")).await["cause"], "rule");
+    assert_eq!(api.reader().story(&format!("403 {phrase}")).await["cause"], "rule");
 }
 
 #[tokio::test]
 async fn the_status_line_of_a_server_error_leads_to_its_story() {
-    let (office, _) = with_image().await;
-    office.world.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
-    let response = office.world.begin(&manifest("a", "1")).await;
+    let (api, _) = with_image().await;
+    api.gateway.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
+    let response = api.gateway.begin(&manifest("a", "1")).await;
     let phrase = response.extensions().get::<hyper::ext::ReasonPhrase>().unwrap();
     let printed = format!("received unexpected HTTP status: 502 {}", std::str::from_utf8(phrase.as_bytes()).unwrap());
-    office.world.get(&manifest("newer", "1")).await;
-    let why = office.reader().why(&printed).await;
-    let name = format!("{}/a", office.world.upstream().url().trim_start_matches("http://"));
+    api.gateway.get(&manifest("newer", "1")).await;
+    let why = api.reader().why(&printed).await;
+    let name = format!("{}/a", api.gateway.upstream().url().trim_start_matches("http://"));
     assert_eq!((&why["stories"][0]["name"], &why["is_certain"]), (&name.into(), &true.into()));
-    assert_eq!(office.maintainer().why("502 Bad Gateway").await["is_certain"], false);
+    assert_eq!(api.maintainer().why("502 Bad Gateway").await["is_certain"], false);
 }
 
 #[tokio::test]
 async fn a_pull_that_succeeds_has_no_story_and_neither_has_a_challenge() {
-    let office = ManagementWorld::over(GatewayFixture::closed().await).await;
+    let api = ApiFixture::over(GatewayFixture::closed().await).await;
     let image = Image::builder(1).layers(&[1000]).build();
-    office.world.upstream().push("a", "1", &image);
+    api.gateway.upstream().push("a", "1", &image);
     for path in [manifest("a", "1"), blob("a", image.layers()[0].digest())] {
-        assert_eq!(office.world.get(&path).await.status, 401);
-        let signed_in = office.world.request(Method::GET, &path, &[("authorization", "Bearer rst_reader")]).await;
+        assert_eq!(api.gateway.get(&path).await.status, 401);
+        let signed_in = api.gateway.request(Method::GET, &path, &[("authorization", "Bearer rst_reader")]).await;
         assert_eq!(signed_in.status, 200);
     }
-    assert_eq!(office.admin().why("").await["stories"], json!([]));
+    assert_eq!(api.admin().why("").await["stories"], json!([]));
 }
 
 #[tokio::test]
 async fn a_damaged_layer_is_found_by_what_docker_prints() {
-    let (office, image) = with_image().await;
-    office.world.upstream().set_faults([Fault::new(Effect::Corrupt { at: 5 })]);
-    let response = office.world.begin(&blob("a", image.layers()[0].digest())).await;
+    let (api, image) = with_image().await;
+    api.gateway.upstream().set_faults([Fault::new(Effect::Corrupt { at: 5 })]);
+    let response = api.gateway.begin(&blob("a", image.layers()[0].digest())).await;
     assert!(response.status() == 502 || read(response).await.is_err());
-    let story = office.reader().story("1: Pulling from virtual_registries/container/1/a\nunexpected EOF").await;
+    let story = api.reader().story("1: Pulling from virtual_registries/container/1/a\nunexpected EOF").await;
     assert_eq!((&story["cause"], &story["failed"]), (&"damaged_content".into(), &true.into()));
 }
 
 #[tokio::test]
 async fn a_layer_is_found_by_the_digest_that_skopeo_prints() {
-    let (office, image) = with_image().await;
+    let (api, image) = with_image().await;
     let layer = image.layers()[0].digest();
-    office.world.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
-    office.world.get(&blob("a", layer)).await;
-    let newer = office.world.get(&manifest("newer", "1")).await;
-    office.reader().story(id(&newer)).await;
-    let why = office
-        .reader()
-        .why(&format!("reading blob {layer}: invalid status code from registry 502 (Bad Gateway)"))
-        .await;
+    api.gateway.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
+    api.gateway.get(&blob("a", layer)).await;
+    let newer = api.gateway.get(&manifest("newer", "1")).await;
+    api.reader().story(id(&newer)).await;
+    let why =
+        api.reader().why(&format!("reading blob {layer}: invalid status code from registry 502 (Bad Gateway)")).await;
     assert_eq!((&why["stories"][0]["operation"], &why["is_certain"]), (&"blob".into(), &true.into()));
 }
 
 /// After the first request, the gateway sends the password without waiting for a challenge.
-async fn with_password() -> ManagementWorld {
+async fn with_password() -> ApiFixture {
     let config = Config { auth: Auth::Basic(Credentials::new("robot", "hunter2")), ..Config::default() };
     let credentials = Some(GatewayFixture::credentials("robot", "hunter2"));
-    let world = GatewayFixture::with(vec![config], |settings| settings[0].credentials = credentials).await;
-    assert_eq!(world.get(&manifest("first", "1")).await.status, 404);
-    ManagementWorld::over(world).await
+    let gateway = GatewayFixture::with(vec![config], |settings| settings[0].credentials = credentials).await;
+    assert_eq!(gateway.get(&manifest("first", "1")).await.status, 404);
+    ApiFixture::over(gateway).await
 }
 
 #[tokio::test]
 async fn a_story_distinguishes_denied_access_from_a_missing_tag() {
-    let office = with_password().await;
-    office.world.upstream().set_faults([Fault::status(403, "DENIED").on_manifests()]);
-    let story = office.reader().story(id(&office.world.get(&manifest("a", "1")).await)).await;
+    let api = with_password().await;
+    api.gateway.upstream().set_faults([Fault::status(403, "DENIED").on_manifests()]);
+    let story = api.reader().story(id(&api.gateway.get(&manifest("a", "1")).await)).await;
     assert!(texts(&story).iter().any(|text| text.contains("denies access")), "{story}");
 }
 
 #[tokio::test]
 async fn credentials_that_an_upstream_repeats_reach_neither_the_client_nor_the_story() {
     for secret in ["hunter2", "cm9ib3Q6aHVudGVyMg==", "cm9ib3Q6aHVudGVyMg%3D%3D"] {
-        let office = with_password().await;
-        office.world.upstream().set_faults([Fault::bare_status(451, &format!("blocked for {secret}")).on_manifests()]);
-        let answer = office.world.get(&manifest("a", "1")).await;
-        let story = office.admin().story(id(&answer)).await;
+        let api = with_password().await;
+        api.gateway.upstream().set_faults([Fault::bare_status(451, &format!("blocked for {secret}")).on_manifests()]);
+        let answer = api.gateway.get(&manifest("a", "1")).await;
+        let story = api.admin().story(id(&answer)).await;
         assert_eq!(story["cause"], "upstream_refusal");
         assert!(!answer.message().contains(secret) && !story.to_string().contains(secret), "{story}");
     }
@@ -292,43 +290,43 @@ async fn credentials_that_an_upstream_repeats_reach_neither_the_client_nor_the_s
 
 #[tokio::test]
 async fn a_download_that_is_resumed_leaves_a_story() {
-    let (office, image) = with_image().await;
-    office.world.upstream().set_faults([Fault::new(Effect::Reset { after: 100_000 }).on(Kind::BlobGet).times(1)]);
-    assert_eq!(office.world.get(&blob("a", image.layers()[0].digest())).await.status, 200);
-    let story = office.reader().story("a").await;
+    let (api, image) = with_image().await;
+    api.gateway.upstream().set_faults([Fault::new(Effect::Reset { after: 100_000 }).on(Kind::BlobGet).times(1)]);
+    assert_eq!(api.gateway.get(&blob("a", image.layers()[0].digest())).await.status, 200);
+    let story = api.reader().story("a").await;
     assert_eq!((&story["cause"], &story["failed"]), (&"upstream_unavailable".into(), &false.into()));
 }
 
 #[tokio::test]
 async fn a_full_disk_fails_no_pull_and_leaves_a_story() {
-    let office = ManagementWorld::over(GatewayFixture::start().await.with_full_disk().await).await;
+    let api = ApiFixture::over(GatewayFixture::start().await.with_full_disk().await).await;
     let image = Image::builder(1).layers(&[20_000_000]).build();
-    office.world.upstream().push("a", "1", &image);
-    assert_eq!(office.world.get(&blob("a", image.layers()[0].digest())).await.status, 200);
-    let story = office.reader().story("a").await;
+    api.gateway.upstream().push("a", "1", &image);
+    assert_eq!(api.gateway.get(&blob("a", image.layers()[0].digest())).await.status, 200);
+    let story = api.reader().story("a").await;
     assert_eq!((&story["cause"], &story["failed"]), (&"storage".into(), &false.into()));
-    let why = office.reader().why("1: Pulling from a\nwrite /var/lib/docker/tmp/1: no space left on device").await;
+    let why = api.reader().why("1: Pulling from a\nwrite /var/lib/docker/tmp/1: no space left on device").await;
     assert_eq!((&why["cause"], &why["stories"]), (&"client_disk_full".into(), &json!([])));
 }
 
 #[tokio::test]
 async fn the_story_of_a_download_that_a_drain_ended_outlasts_its_gateway() {
-    let (office, image) = with_image().await;
-    let (mut config, components) = office.world.parts("stopping", Telemetry::new().unwrap());
+    let (api, image) = with_image().await;
+    let (mut config, components) = api.gateway.parts("stopping", Telemetry::new().unwrap());
     config.drain_timeout = Duration::from_millis(50);
     let stopping = OtherGateway::start("stopping", config, components).await;
-    office.world.upstream().set_faults([Fault::new(Effect::Hang { after: 100_000 }).on(Kind::BlobGet)]);
+    api.gateway.upstream().set_faults([Fault::new(Effect::Hang { after: 100_000 }).on(Kind::BlobGet)]);
     let url = stopping.url(&blob("a", image.layers()[0].digest()));
     let response = crate::support::gateway::client().get(url).send().await.unwrap();
     stopping.stop().await;
     assert!(read(response).await.is_err());
-    let why = office.reader().why("a").await;
+    let why = api.reader().why("a").await;
     assert_eq!((&why["cause"], &why["stories"][0]["gateway"]), (&"gateway_stopped".into(), &"stopping".into()));
 }
 
 #[tokio::test]
 async fn only_the_group_of_an_expired_token_learns_that_it_has_expired() {
-    let office = ManagementWorld::over(GatewayFixture::closed().await).await;
+    let api = ApiFixture::over(GatewayFixture::closed().await).await;
     let hash = TokenHash::of("rst_old");
     let put = PutToken {
         name: "old".into(),
@@ -337,28 +335,28 @@ async fn only_the_group_of_an_expired_token_learns_that_it_has_expired() {
         role: Role::Reader,
         expires_at: Some(Timestamp(1_001_000)),
     };
-    office.world.meta.propose(Command::PutToken(put)).await.unwrap();
-    let old = office.client(Some("rst_old"));
+    api.gateway.meta.propose(Command::PutToken(put)).await.unwrap();
+    let old = api.client(Some("rst_old"));
     eventually("the gateway has the token", async || old.get("/api/v1/whoami").await.status == 200).await;
 
-    office.world.clock.advance(Duration::from_secs(2));
-    let url = format!("{}/jwt/auth?scope=repository:virtual_registries/container/1/a:pull", office.world.base());
-    let answer = office.world.request_url(Method::GET, &url, &[("authorization", "Bearer rst_old")]).await;
+    api.gateway.clock.advance(Duration::from_secs(2));
+    let url = format!("{}/jwt/auth?scope=repository:virtual_registries/container/1/a:pull", api.gateway.base());
+    let answer = api.gateway.request_url(Method::GET, &url, &[("authorization", "Bearer rst_old")]).await;
     assert!(answer.message().contains("unknown, revoked or expired"));
 
-    let story = office.other_maintainer().story(id(&answer)).await;
+    let story = api.other_maintainer().story(id(&answer)).await;
     assert_eq!(story["summary"], "The client's token expired at 1970-01-01T00:16:41.000Z.");
     assert_eq!(story["principal"], "token:old");
-    assert_eq!(office.maintainer().why(id(&answer)).await["cause"], Value::Null);
+    assert_eq!(api.maintainer().why(id(&answer)).await["cause"], Value::Null);
 }
 
 #[tokio::test]
 async fn each_role_reads_its_part_of_a_story() {
-    let (office, _) = with_image().await;
-    office.world.upstream().set_faults([Fault::new(Effect::Disconnect)]);
+    let (api, _) = with_image().await;
+    api.gateway.upstream().set_faults([Fault::new(Effect::Disconnect)]);
     let pull = async |token: &str| {
         let header = format!("Bearer {token}");
-        office.world.request(Method::GET, &manifest("a", "1"), &[("authorization", &header)]).await
+        api.gateway.request(Method::GET, &manifest("a", "1"), &[("authorization", &header)]).await
     };
 
     let of_colleague = pull("rst_maintainer").await;
@@ -370,33 +368,33 @@ async fn each_role_reads_its_part_of_a_story() {
     };
     let named = |name: &str| (json!(format!("token:{name}")), json!("127.0.0.1"), false);
 
-    assert!(seen(office.admin(), &of_colleague).await.2);
-    assert_eq!(seen(office.maintainer(), &of_colleague).await, named("rst_maintainer"));
-    assert_eq!(seen(office.reader(), &of_colleague).await, (Value::Null, Value::Null, false));
+    assert!(seen(api.admin(), &of_colleague).await.2);
+    assert_eq!(seen(api.maintainer(), &of_colleague).await, named("rst_maintainer"));
+    assert_eq!(seen(api.reader(), &of_colleague).await, (Value::Null, Value::Null, false));
     for text in ["", "502 Bad Gateway", "502 Bad Gateway (request invented)"] {
-        assert_eq!(office.reader().why(text).await["stories"], json!([]), "a reader lists only its own");
+        assert_eq!(api.reader().why(text).await["stories"], json!([]), "a reader lists only its own");
     }
-    for client in [office.other_maintainer(), office.client(None)] {
+    for client in [api.other_maintainer(), api.client(None)] {
         let why = client.why(id(&of_colleague)).await;
         assert_eq!((&why["stories"], &why["last_hour"]), (&json!([]), &json!([])));
     }
 
     let own = pull("rst_reader").await;
-    assert_eq!(seen(office.reader(), &own).await, named("rst_reader"));
+    assert_eq!(seen(api.reader(), &own).await, named("rst_reader"));
 
-    let anonymous = office.world.get(&manifest("a", "1")).await;
-    assert_eq!(office.client(None).story(id(&anonymous)).await["principal"], "anonymous");
-    office.client(None).get("/api/v1/why?text=502+Bad+Gateway").await.unauthorized();
+    let anonymous = api.gateway.get(&manifest("a", "1")).await;
+    assert_eq!(api.client(None).story(id(&anonymous)).await["principal"], "anonymous");
+    api.client(None).get("/api/v1/why?text=502+Bad+Gateway").await.unauthorized();
 }
 
 #[tokio::test]
 async fn without_a_token_the_stories_of_a_closed_registry_stay_hidden() {
-    let office = ManagementWorld::over(GatewayFixture::closed().await).await;
-    let url = format!("{}/jwt/auth?scope=repository:virtual_registries/container/1/a:pull", office.world.base());
-    let token: Value = serde_json::from_slice(&office.world.get_url(&url).await.body).unwrap();
+    let api = ApiFixture::over(GatewayFixture::closed().await).await;
+    let url = format!("{}/jwt/auth?scope=repository:virtual_registries/container/1/a:pull", api.gateway.base());
+    let token: Value = serde_json::from_slice(&api.gateway.get_url(&url).await.body).unwrap();
     let header = format!("Bearer {}", token["token"].as_str().unwrap());
-    let answer = office.world.request(Method::GET, &manifest("a", "1"), &[("authorization", &header)]).await;
-    assert_eq!(office.maintainer().story(id(&answer)).await["cause"], "sign_in");
-    assert_eq!(office.client(None).why(id(&answer)).await["stories"], json!([]));
-    assert_eq!(office.client(None).why("unauthorized: the password is not a valid token").await["cause"], "sign_in");
+    let answer = api.gateway.request(Method::GET, &manifest("a", "1"), &[("authorization", &header)]).await;
+    assert_eq!(api.maintainer().story(id(&answer)).await["cause"], "sign_in");
+    assert_eq!(api.client(None).why(id(&answer)).await["stories"], json!([]));
+    assert_eq!(api.client(None).why("unauthorized: the password is not a valid token").await["cause"], "sign_in");
 }

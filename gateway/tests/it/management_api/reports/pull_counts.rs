@@ -5,23 +5,23 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::index::Index;
 use serde_json::{Value, json};
 
-use crate::support::api::ManagementWorld;
+use crate::support::api::ApiFixture;
 use crate::support::gateway::{eventually, manifest};
 
 /// Repository `a` has an index of two platforms as `multi`, and one image as `single`.
-async fn with_images() -> (ManagementWorld, Index, Image) {
-    let office = ManagementWorld::open().await;
+async fn with_images() -> (ApiFixture, Index, Image) {
+    let api = ApiFixture::open().await;
     let index = Index::of_platforms(1, &[("linux", "amd64"), ("linux", "arm64")], &[10]);
     let image = Image::builder(9).layers(&[10]).build();
-    office.world.upstream().push("a", "multi", &index);
-    office.world.upstream().push("a", "single", &image);
-    (office, index, image)
+    api.gateway.upstream().push("a", "multi", &index);
+    api.gateway.upstream().push("a", "single", &image);
+    (api, index, image)
 }
 
-impl ManagementWorld {
+impl ApiFixture {
     async fn request_manifests(&self, requests: &[(Method, &str)]) {
         for (method, reference) in requests {
-            self.world.request(method.clone(), &manifest("a", reference), &[]).await;
+            self.gateway.request(method.clone(), &manifest("a", reference), &[]).await;
         }
     }
 
@@ -29,7 +29,7 @@ impl ManagementWorld {
     async fn counts_after_all_requests(&self) -> Value {
         let rules = json!({ "filters": [{ "effect": "deny", "image": "last" }] });
         assert_eq!(self.admin().patch("/api/v1/upstreams/1", rules).await.status, 200);
-        assert_eq!(self.world.get(&manifest("last", "x")).await.status, 403);
+        assert_eq!(self.gateway.get(&manifest("last", "x")).await.status, 403);
         let counts = async || self.admin().get("/api/v1/traffic?step=total").await.body["periods"][0].take();
         eventually("the last request is counted", async || counts().await["refused_pulls"] == 1).await;
         counts().await
@@ -55,7 +55,7 @@ impl ManagementWorld {
 
 #[tokio::test]
 async fn a_pull_counts_once_however_a_client_reaches_the_image() {
-    let (office, index, image) = with_images().await;
+    let (api, index, image) = with_images().await;
     let platform = index.images()[0].digest();
 
     for requests in [
@@ -67,53 +67,53 @@ async fn a_pull_counts_once_however_a_client_reaches_the_image() {
         &[(Method::GET, index.digest()), (Method::GET, platform)],
         &[(Method::GET, image.digest())],
     ] {
-        office.request_manifests(requests).await;
+        api.request_manifests(requests).await;
     }
 
-    let counts = office.counts_after_all_requests().await;
+    let counts = api.counts_after_all_requests().await;
     assert_eq!(counts["hits"], 5, "the first pull of each tag waited");
-    assert_eq!(office.pulls_by_tag(7).await, json!({ "multi": 3, "single": 2, "by digest": 2 }));
-    let metrics = office.world.metrics().await;
+    assert_eq!(api.pulls_by_tag(7).await, json!({ "multi": 3, "single": 2, "by digest": 2 }));
+    let metrics = api.gateway.metrics().await;
     assert!(metrics.lines().any(|line| line.starts_with("roadstead_registry_pulls_total") && line.ends_with(" 7")));
 }
 
 #[tokio::test]
 async fn a_pull_counts_once_and_for_its_tag_if_two_gateways_answer_its_requests() {
-    let (office, index, _) = with_images().await;
-    let second = office.world.second_gateway().await;
+    let (api, index, _) = with_images().await;
+    let second = api.gateway.second_gateway().await;
     for _ in 0..2 {
-        office.request_manifests(&[(Method::HEAD, "multi"), (Method::GET, index.digest())]).await;
-        assert_eq!(office.world.get_url(&second.url(&manifest("a", index.images()[0].digest()))).await.status, 200);
+        api.request_manifests(&[(Method::HEAD, "multi"), (Method::GET, index.digest())]).await;
+        assert_eq!(api.gateway.get_url(&second.url(&manifest("a", index.images()[0].digest()))).await.status, 200);
     }
     second.stop().await;
-    office.counts_after_all_requests().await;
-    assert_eq!(office.pulls_by_tag(2).await, json!({ "multi": 2 }));
+    api.counts_after_all_requests().await;
+    assert_eq!(api.pulls_by_tag(2).await, json!({ "multi": 2 }));
 }
 
 #[tokio::test]
 async fn signatures_and_warm_ups_are_no_pulls_and_a_missing_signature_is_no_failure() {
-    let (office, _, image) = with_images().await;
+    let (api, _, image) = with_images().await;
     let cosign = |end| format!("{}.{end}", image.digest().replace(':', "-"));
     let referrer = Image::artifact(2, "application/vnd.example.sbom", image.manifest(), 10);
-    office.world.upstream().push("a", &cosign("sig"), &Image::builder(3).layers(&[10]).build());
-    office.world.upstream().push("a", "sbom", &referrer);
-    office.maintainer().post("/api/v1/registries/1/warm_up", json!({ "images": ["a:multi"] })).await;
+    api.gateway.upstream().push("a", &cosign("sig"), &Image::builder(3).layers(&[10]).build());
+    api.gateway.upstream().push("a", "sbom", &referrer);
+    api.maintainer().post("/api/v1/registries/1/warm_up", json!({ "images": ["a:multi"] })).await;
     let references = ["single", &cosign("sig"), &cosign("att"), referrer.digest()];
-    office.request_manifests(&references.map(|reference| (Method::GET, reference))).await;
-    assert_eq!(office.counts_after_all_requests().await["failed_pulls"], 0);
-    assert_eq!(office.pulls_by_tag(1).await, json!({ "single": 1 }));
+    api.request_manifests(&references.map(|reference| (Method::GET, reference))).await;
+    assert_eq!(api.counts_after_all_requests().await["failed_pulls"], 0);
+    assert_eq!(api.pulls_by_tag(1).await, json!({ "single": 1 }));
 }
 
 #[tokio::test]
 async fn a_failed_head_and_the_get_that_repeats_it_are_one_failure() {
-    let (office, ..) = with_images().await;
-    office.request_manifests(&[(Method::HEAD, "absent"), (Method::GET, "absent"), (Method::GET, "absent")]).await;
-    assert_eq!(office.counts_after_all_requests().await["failed_pulls"], 2);
+    let (api, ..) = with_images().await;
+    api.request_manifests(&[(Method::HEAD, "absent"), (Method::GET, "absent"), (Method::GET, "absent")]).await;
+    assert_eq!(api.counts_after_all_requests().await["failed_pulls"], 2);
 }
 
 #[tokio::test]
 async fn all_reports_count_a_runner_that_only_revalidates_like_one_that_downloads() {
-    let (office, index, image) = with_images().await;
+    let (api, index, image) = with_images().await;
     let platform = index.images()[0].digest();
     for requests in [
         // containerd downloads a pinned image, and then finds that it has it.
@@ -127,15 +127,15 @@ async fn all_reports_count_a_runner_that_only_revalidates_like_one_that_download
         &[(Method::HEAD, "multi")],
         &[(Method::HEAD, "single")],
     ] {
-        office.request_manifests(requests).await;
+        api.request_manifests(requests).await;
     }
-    office.counts_after_all_requests().await;
-    assert_eq!(office.pulls_by_tag(8).await, json!({ "multi": 5, "single": 1, "by digest": 2 }));
+    api.counts_after_all_requests().await;
+    assert_eq!(api.pulls_by_tag(8).await, json!({ "multi": 5, "single": 1, "by digest": 2 }));
 
-    let metrics = office.world.metrics().await;
+    let metrics = api.gateway.metrics().await;
     assert!(metrics.lines().any(|line| line.starts_with("roadstead_registry_pulls_total") && line.ends_with(" 8")));
     eventually("the list of clients agrees", async || {
-        let answer = office.maintainer().get("/api/v1/pullers").await.body;
+        let answer = api.maintainer().get("/api/v1/pullers").await.body;
         answer["pullers"].as_array().unwrap().iter().filter_map(|puller| puller["pulls"].as_u64()).sum::<u64>() == 8
     })
     .await;

@@ -18,7 +18,7 @@ use super::invariants::{self, Pull};
 use super::ledger::{Check, Ledger, Publication, Quality, RULES, Repository, Team};
 use super::random::Random;
 use crate::policy::helpers::{self, image, rule};
-use crate::support::api::ManagementWorld;
+use crate::support::api::ApiFixture;
 use crate::support::gateway::{Answer, GatewayFixture, OtherGateway, eventually};
 use crate::support::webhook_receiver::Receiver;
 
@@ -51,7 +51,7 @@ struct Worker {
 }
 
 pub(super) struct Cluster {
-    pub(super) office: ManagementWorld,
+    pub(super) api: ApiFixture,
     pub(super) ledger: Ledger,
     pub(super) random: Random,
     second: OtherGateway,
@@ -62,13 +62,13 @@ pub(super) struct Cluster {
 /// Setup and bookkeeping.
 impl Cluster {
     pub(super) async fn start(seed: u64, random: Random) -> Self {
-        let world = GatewayFixture::with(vec![Config::default(); 2], |settings| {
+        let gateway = GatewayFixture::with(vec![Config::default(); 2], |settings| {
             settings[0].stands_for = "corp.example".parse().ok();
             settings[1].stands_for = "stranger.example".parse().ok();
         });
-        let office = ManagementWorld::over(world.await).await;
+        let api = ApiFixture::over(gateway.await).await;
         for rule in RULES {
-            office.add_rule(rule).await;
+            api.add_rule(rule).await;
         }
 
         let mut workers = Vec::new();
@@ -76,17 +76,17 @@ impl Cluster {
             // A history lasts longer than a token does by default.
             let name = check.name();
             let fields = json!({ "name": name, "group_id": 1, "role": "reader", "check": name, "never_expires": true });
-            let created = office.admin().post("/api/v1/tokens", fields).await;
+            let created = api.admin().post("/api/v1/tokens", fields).await;
             let token = created.body["token"].as_str().unwrap_or_else(|| panic!("{created:?}"));
             workers.push(Worker { check, token: token.to_owned().leak() });
         }
 
-        let second = office.world.second_gateway().await;
-        Self { office, ledger: Ledger { seed, ..Ledger::default() }, random, second, workers, images_built: 0 }
+        let second = api.gateway.second_gateway().await;
+        Self { api, ledger: Ledger { seed, ..Ledger::default() }, random, second, workers, images_built: 0 }
     }
 
     pub(super) fn now(&self) -> Timestamp {
-        self.office.world.clock.now()
+        self.api.gateway.clock.now()
     }
 
     pub(super) fn log(&mut self, step: &str) {
@@ -96,26 +96,26 @@ impl Cluster {
 
     fn base(&self, gateway: Gateway) -> String {
         match gateway {
-            Gateway::Main => self.office.world.base(),
+            Gateway::Main => self.api.gateway.base(),
             Gateway::Second => self.second.base().to_owned(),
         }
     }
 
     async fn api(&self, gateway: Gateway, path: &str) -> Answer {
         let url = format!("{}/api/v1/{path}", self.base(gateway));
-        self.office.world.request_url(Method::GET, &url, &[("private-token", "rst_admin")]).await
+        self.api.gateway.request_url(Method::GET, &url, &[("private-token", "rst_admin")]).await
     }
 
     /// The digest that the metadata has recorded for the tag.
     async fn recorded(&self, repository: Repository) -> Option<String> {
         let (name, tag) = (repository.name().parse().unwrap(), TAG.parse().unwrap());
         let query = TagEntryQuery::new(UpstreamId(1), &name, &tag);
-        let entry = self.office.world.meta.query(&query, Consistency::Local).await.unwrap();
+        let entry = self.api.gateway.meta.query(&query, Consistency::Local).await.unwrap();
         entry.map(|entry| entry.digest.to_string())
     }
 
     pub(super) async fn until_recorded(&self, repository: Repository, digest: &str) {
-        self.office.until_recorded_at(UpstreamId(1), &format!("{}:{TAG}", repository.name()), digest).await;
+        self.api.until_recorded_at(UpstreamId(1), &format!("{}:{TAG}", repository.name()), digest).await;
     }
 
     async fn is_cached(&self, repository: Repository, digest: &str) -> bool {
@@ -125,13 +125,13 @@ impl Cluster {
             digest: digest.parse().unwrap(),
             region: RegionId::default_region(),
         };
-        self.office.world.meta.query(&query, Consistency::Local).await.unwrap().location.is_some()
+        self.api.gateway.meta.query(&query, Consistency::Local).await.unwrap().location.is_some()
     }
 
     /// Waits until both gateways have written to the metadata what they have fetched or revalidated for clients.
     async fn until_all_recorded(&self) {
         eventually("both gateways have recorded their results", async || {
-            self.office.world.counted("roadstead_unrecorded", " 0").await
+            self.api.gateway.counted("roadstead_unrecorded", " 0").await
                 && self.second.counted("roadstead_unrecorded", " 0").await
         })
         .await;
@@ -149,11 +149,11 @@ impl Cluster {
     pub(super) async fn synchronize(&self) {
         let description = Some(format!("step {}", self.ledger.steps.len()).parse().ok());
         let update = UpdateRegistry { description, ..UpdateRegistry::of(RegistryId(2)) };
-        self.office.world.meta.propose(Command::UpdateRegistry(update)).await.unwrap();
+        self.api.gateway.meta.propose(Command::UpdateRegistry(update)).await.unwrap();
 
         for gateway in Gateway::ALL {
             eventually("the gateway is up to date", async || {
-                self.office.request_at(&self.base(gateway), Team::Shop.token(), "").await.status == 200
+                self.api.request_at(&self.base(gateway), Team::Shop.token(), "").await.status == 200
                     && self.api(gateway, "explain?registry_id=1&image=unused:1").await.status == 200
             })
             .await;
@@ -166,7 +166,7 @@ impl Cluster {
     /// Requests a manifest, and checks the guarantees that apply to every response.
     pub(super) async fn pull(&mut self, gateway: Gateway, team: Team, repository: Repository, reference: &str) -> Pull {
         let path = format!("{}/manifests/{reference}", repository.name());
-        let answer = self.office.request_at(&self.base(gateway), team.token(), &path).await;
+        let answer = self.api.request_at(&self.base(gateway), team.token(), &path).await;
         let status = answer.status.as_u16();
         let served = (status == 200).then(|| answer.digest());
 
@@ -264,7 +264,7 @@ impl Cluster {
         self.flush_usage().await;
         self.synchronize().await;
 
-        let page = self.office.reader().get("/api/v1/groups/1/held").await.body;
+        let page = self.api.reader().get("/api/v1/groups/1/held").await.body;
         let listed = page["tags"].as_array().unwrap().iter().find(|row| row["newest"] == newest.digest());
         invariants::the_list_matches_the_pull(&mut self.ledger, &pull, newest.digest(), listed);
         pull
@@ -275,12 +275,12 @@ impl Cluster {
         let pull = self.compare_list(repository, newest).await;
         let receiver = Receiver::start().await;
         let webhook = json!({ "name": format!("step-{}", self.ledger.steps.len()), "address": receiver.address });
-        assert!(self.office.maintainer().put("/api/v1/groups/1/webhooks", webhook).await.status < 300);
+        assert!(self.api.maintainer().put("/api/v1/groups/1/webhooks", webhook).await.status < 300);
 
         let is_about_it = |notice: &Value| notice["kind"] == "held" && notice["new_digest"] == newest.digest();
         eventually("the notice arrives", async || {
             // Notices are collected for some minutes before they are sent.
-            self.office.world.clock.advance(Duration::from_secs(20));
+            self.api.gateway.clock.advance(Duration::from_secs(20));
             receiver.notices().iter().any(is_about_it)
         })
         .await;
@@ -336,7 +336,7 @@ impl Cluster {
     /// Moves the tag at the upstream.
     pub(super) fn push(&mut self, repository: Repository, index: &Index, quality: Quality) {
         self.record_publication(repository, index, quality);
-        self.office.world.upstream().push(repository.name(), TAG, index);
+        self.api.gateway.upstream().push(repository.name(), TAG, index);
     }
 
     fn record_publication(&mut self, repository: Repository, index: &Index, quality: Quality) {
@@ -353,16 +353,16 @@ impl Cluster {
     /// the cache notice it.
     pub(super) async fn take_over(&mut self, repository: Repository, index: &Index) {
         self.record_publication(repository, index, Quality::Good);
-        self.office.world.upstreams[1].push(repository.name(), TAG, index);
+        self.api.gateway.upstreams[1].push(repository.name(), TAG, index);
         self.order_upstreams(&[2, 1]).await;
         self.wait(NIGHT).await;
 
         self.pull_tag(Gateway::Main, Team::Data, repository).await;
-        self.office.until_recorded_at(UpstreamId(2), &format!("{}:{TAG}", repository.name()), index.digest()).await;
+        self.api.until_recorded_at(UpstreamId(2), &format!("{}:{TAG}", repository.name()), index.digest()).await;
     }
 
     pub(super) async fn order_upstreams(&self, ids: &[u64]) {
-        let changed = self.office.admin().put("/api/v1/registries/1/upstreams", json!({ "upstream_ids": ids })).await;
+        let changed = self.api.admin().put("/api/v1/registries/1/upstreams", json!({ "upstream_ids": ids })).await;
         assert_eq!(changed.status, 200, "{changed:?}");
         self.synchronize().await;
     }
@@ -406,7 +406,7 @@ impl Cluster {
     /// Runs all checks that are due. Every rescan fails, as if a new vulnerability had been published.
     pub(super) async fn drain_queues(&mut self) {
         for Worker { check, token } in &self.workers {
-            let api = self.office.client(Some(*token));
+            let api = self.api.client(Some(*token));
             loop {
                 let claimed = api.post("/api/v1/checks/claim", json!({ "check": check.name() })).await;
                 assert!(claimed.status < 300, "{claimed:?}");
@@ -440,26 +440,26 @@ impl Cluster {
 
     async fn advance_clock(&mut self, time: Duration) {
         self.log(&format!("{} hours pass", time.as_secs() / 3600));
-        self.office.world.clock.advance(time);
+        self.api.gateway.clock.advance(time);
         self.synchronize().await;
     }
 
     pub(super) async fn restart_main(&mut self) {
         self.log("restart Main");
-        Box::pin(self.office.world.restart()).await;
+        Box::pin(self.api.gateway.restart()).await;
         self.synchronize().await;
     }
 
     pub(super) async fn replace_rule(&mut self, old: &str, new: &str) {
         self.log(&format!("replace `{old}` with `{new}`"));
         let change = json!({ "remove": [rule(old).to_string()], "add": [rule(new)] });
-        let changed = self.office.maintainer().patch(helpers::RULES, change).await;
+        let changed = self.api.maintainer().patch(helpers::RULES, change).await;
         assert_eq!(changed.status, 200, "{changed:?}");
         self.synchronize().await;
     }
 
     pub(super) async fn recall(&mut self, index: &Index) {
-        let effects = self.office.recall(index.digest()).await;
+        let effects = self.api.recall(index.digest()).await;
         let reported = effects["also_recalled"].as_array().unwrap().iter().map(|digest| digest.as_str().unwrap());
         for digest in reported.chain([index.digest()]) {
             self.ledger.recalled.insert(digest.to_owned());
@@ -474,7 +474,7 @@ impl Cluster {
         let label = self.ledger.label(index.digest());
         self.log(&format!("accept {label}"));
         let image = format!("corp.example/{}@{}", repository.name(), index.digest());
-        self.office.judge("accept", json!({ "images": [image] })).await;
+        self.api.judge("accept", json!({ "images": [image] })).await;
         self.ledger.unaccepted.remove(index.digest());
         self.synchronize().await;
     }
@@ -485,9 +485,9 @@ impl Cluster {
         let repository = Repository::Free.name();
         for gateway in Gateway::ALL {
             let tag = format!("after-step-{}-at-{gateway:?}", self.ledger.steps.len());
-            self.office.world.upstream().push(repository, &tag, &image(0));
+            self.api.gateway.upstream().push(repository, &tag, &image(0));
             let path = format!("{repository}/manifests/{tag}");
-            assert_eq!(self.office.request_at(&self.base(gateway), Team::Shop.token(), &path).await.status, 200);
+            assert_eq!(self.api.request_at(&self.base(gateway), Team::Shop.token(), &path).await.status, 200);
 
             eventually("the pulls are recorded", async || {
                 let answer = self.api(gateway, &format!("pullers?group_id=1&image={repository}")).await;
@@ -518,7 +518,7 @@ impl Cluster {
 
         self.log("evict everything");
         self.until_all_recorded().await;
-        self.office.evict_all().await;
+        self.api.evict_all().await;
         for (repository, digest) in fallbacks {
             let is_cached = self.is_cached(repository, &digest).await;
             invariants::eviction_spares_a_fallback(&mut self.ledger, &digest, is_cached);
@@ -545,7 +545,7 @@ impl Cluster {
 
     pub(super) async fn sweep(&mut self) {
         self.log("sweep");
-        let (meta, now) = (&self.office.world.meta, self.now());
+        let (meta, now) = (&self.api.gateway.meta, self.now());
         while matches!(meta.propose(Command::Sweep(now)).await.unwrap(), Outcome::Swept { is_complete: false, .. }) {}
         self.synchronize().await;
 
@@ -564,13 +564,13 @@ impl Cluster {
     pub(super) async fn begin_outage(&mut self) {
         self.until_all_recorded().await;
         self.log("the metadata fails");
-        self.office.world.meta.set_outage(true);
+        self.api.gateway.meta.set_outage(true);
     }
 
     /// Ends an outage, and waits until both gateways have noticed, and have recorded what they fetched during it.
     pub(super) async fn end_outage(&mut self) {
         self.log("the outage ends");
-        self.office.world.meta.set_outage(false);
+        self.api.gateway.meta.set_outage(false);
         // The records from the outage are written before or after the jump. They carry their age.
         self.advance_clock(NIGHT).await;
 

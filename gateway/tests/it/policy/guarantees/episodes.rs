@@ -98,7 +98,7 @@ async fn first_images(cluster: &mut Cluster) {
     // The first pull of `app` has nothing to fall back to and waits for the checks, so it runs beside the workers.
     let index = cluster.build_image();
     cluster.push(App, &index, Quality::Good);
-    let url = format!("{}/v2/app/manifests/{TAG}", cluster.office.world.base());
+    let url = format!("{}/v2/app/manifests/{TAG}", cluster.api.gateway.base());
     let request = client().get(url).bearer_auth(Team::Shop.token()).send();
     let (response, ()) = tokio::join!(request, cluster.until_checked(&index));
     response.unwrap();
@@ -208,7 +208,7 @@ async fn unusable_manifest(cluster: &mut Cluster) {
     cluster.random.shuffle(&mut bodies);
     for (body, time) in bodies.into_iter().zip([NIGHT, 10 * DAY]) {
         cluster.log(&format!("push {body} to {repository:?}"));
-        cluster.office.world.upstream().push(repository.name(), TAG, &Manifest::raw(OCI_MANIFEST, body));
+        cluster.api.gateway.upstream().push(repository.name(), TAG, &Manifest::raw(OCI_MANIFEST, body));
         cluster.wait(time).await;
 
         // There is no survey, because `explain` cannot know what the upstream will respond.
@@ -228,7 +228,7 @@ async fn withdrawal(cluster: &mut Cluster) {
 
     let label = cluster.ledger.label(withdrawn.digest());
     cluster.log(&format!("delete {label} at the upstream"));
-    cluster.office.world.upstream().remove(repository.name(), withdrawn.digest());
+    cluster.api.gateway.upstream().remove(repository.name(), withdrawn.digest());
     cluster.ledger.withdrawn.insert(withdrawn.digest().to_owned());
 
     cluster.wait(2 * DAY).await;
@@ -251,7 +251,7 @@ async fn disguise(cluster: &mut Cluster) {
     let publication =
         Publication { repository: Db, digest, platforms: Vec::new(), quality: Quality::Hostile, pushed_at };
     cluster.ledger.publications.push(publication);
-    cluster.office.world.upstream().push(Db.name(), &signature_tag, &disguised);
+    cluster.api.gateway.upstream().push(Db.name(), &signature_tag, &disguised);
 
     for reference in [signature_tag.as_str(), disguised.digest()] {
         for gateway in Gateway::ALL {
@@ -271,7 +271,7 @@ async fn recall(cluster: &mut Cluster) {
         cluster.pull_all_recalled().await;
         cluster.survey(repository).await;
 
-        cluster.office.world.upstream().push(Free.name(), "copy", &poisoned);
+        cluster.api.gateway.upstream().push(Free.name(), "copy", &poisoned);
         cluster.pull(Gateway::Second, Team::Data, Free, poisoned.digest()).await;
 
         let repackaged = borrow_platform(cluster, &poisoned);

@@ -9,55 +9,55 @@ use crate::cluster::writers::Writers;
 use roadstead_testkit::wait_until;
 
 /// The last entry that a node has applied.
-async fn applied(world: &ClusterFixture, index: usize) -> Option<u64> {
-    let status = world.node_client.status(&world.nodes[index].address.to_string()).await;
+async fn applied(cluster: &ClusterFixture, index: usize) -> Option<u64> {
+    let status = cluster.node_client.status(&cluster.nodes[index].address.to_string()).await;
     status.and_then(|status| status.nodes.first().and_then(|node| node.applied))
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_and_pulls_continue_when_the_disk_of_the_leader_is_full() {
-    let mut world = ClusterFixture::start(THREE).await;
-    let image = world.upstream.create_image("library/image:1", 15, &[500_000], false).await;
+    let mut cluster = ClusterFixture::start(THREE).await;
+    let image = cluster.upstream.create_image("library/image:1", 15, &[500_000], false).await;
     // Moves one node to a small disk.
-    world.nodes[1].stop().await;
-    world.sandbox.run("mv node-2 node-2.aside");
-    world.sandbox.add_disk("node-2", 64);
-    world.sandbox.run("cp -a node-2.aside/. node-2");
-    let ClusterFixture { nodes, network, sandbox, .. } = &mut world;
+    cluster.nodes[1].stop().await;
+    cluster.sandbox.run("mv node-2 node-2.aside");
+    cluster.sandbox.add_disk("node-2", 64);
+    cluster.sandbox.run("cp -a node-2.aside/. node-2");
+    let ClusterFixture { nodes, network, sandbox, .. } = &mut cluster;
     nodes[1].start(sandbox, network);
-    world.until_caught_up().await;
-    world.administer(&["transfer", "--to", "2"]);
-    wait_until("the node with the small disk leads", TIMEOUT, async || world.leader().await == Some(1)).await;
-    world.until_alerts_are(&[]).await;
+    cluster.until_caught_up().await;
+    cluster.administer(&["transfer", "--to", "2"]);
+    wait_until("the node with the small disk leads", TIMEOUT, async || cluster.leader().await == Some(1)).await;
+    cluster.until_alerts_are(&[]).await;
 
-    let writers = Writers::start(8, 11, || world.meta());
+    let writers = Writers::start(8, 11, || cluster.meta());
     wait_until("writes are acknowledged", TIMEOUT, async || writers.acknowledged() > 200).await;
-    world.sandbox.fill_disk("node-2");
+    cluster.sandbox.fill_disk("node-2");
     // The node may have had a little room left. What matters is that writes keep succeeding.
     let goal = writers.acknowledged() + in_short_and_long(1_000, 3_000);
     wait_until("writes continue with a full disk", TIMEOUT, async || writers.acknowledged() >= goal).await;
-    let has_successor = async || world.leader().await.is_some_and(|leader| leader != 1);
+    let has_successor = async || cluster.leader().await.is_some_and(|leader| leader != 1);
     let elected = wait_until("another node leads", TIMEOUT, has_successor).await;
     measured!(
         "another node leads after {elected:.2?}, and accepted a write after {:.2?}",
-        until_accepted(&world).await
+        until_accepted(&cluster).await
     );
-    world.pull_with_clients(&image, world.balancer, 6, TIMEOUT).await;
-    assert!(world.nodes[1].is_running(), "the node with the full disk has exited");
+    cluster.pull_with_clients(&image, cluster.balancer, 6, TIMEOUT).await;
+    assert!(cluster.nodes[1].is_running(), "the node with the full disk has exited");
     // Whether the node still hears from the new leader depends on whether it had room to store its vote.
     let is_reported = async || {
-        let firing = world.firing_alerts().await;
+        let firing = cluster.firing_alerts().await;
         firing == ["RoadsteadNodeMissing"] || firing == ["RoadsteadNoLeader"]
     };
     wait_until("one alert reports the node", TIMEOUT, is_reported).await;
 
-    let expected = applied(&world, 0).await;
-    assert!(applied(&world, 1).await < expected, "the node with the full disk records nothing");
-    world.sandbox.run("rm node-2/filler");
-    let caught_up = async || applied(&world, 1).await >= expected;
+    let expected = applied(&cluster, 0).await;
+    assert!(applied(&cluster, 1).await < expected, "the node with the full disk records nothing");
+    cluster.sandbox.run("rm node-2/filler");
+    let caught_up = async || applied(&cluster, 1).await >= expected;
     let duration = wait_until("the node catches up", TIMEOUT, caught_up).await;
     measured!("with free space the node caught up after {duration:.2?}, without a restart");
-    let meta = world.meta();
+    let meta = cluster.meta();
     let history = writers.history(&meta).await;
     check(&history).unwrap_or_else(|verdict| panic!("{verdict}"));
     measured!("{} writes acknowledged, none lost", history.acknowledged());

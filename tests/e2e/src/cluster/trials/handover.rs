@@ -13,25 +13,25 @@ const PIECES: u64 = 4 << 20;
 async fn a_download_continues_when_its_leading_gateway_is_killed() {
     let size = in_short_and_long(100_000_000, 1_000_000_000);
     // One connection, so that the upstream can hold the download at its middle.
-    let mut world = ClusterFixture::start(THREE).await;
-    world.restart_gateways_with("--parallel-ranges=false").await;
-    world.until_alerts_are(&[]).await;
-    let image = world.upstream.create_image("library/large:1", 2, &[size], false).await;
+    let mut cluster = ClusterFixture::start(THREE).await;
+    cluster.restart_gateways_with("--parallel-ranges=false").await;
+    cluster.until_alerts_are(&[]).await;
+    let image = cluster.upstream.create_image("library/large:1", 2, &[size], false).await;
     let blob = image.largest().clone();
     let half = size / 2;
-    world.upstream.hang(&blob, half).await;
+    cluster.upstream.hang(&blob, half).await;
 
     // The gateway with the first request leads the download.
-    let first = world.load(&[&image.at(world.gateways[0].pulls)]);
-    let upstream = &world.upstream;
+    let first = cluster.load(&[&image.at(cluster.gateways[0].pulls)]);
+    let upstream = &cluster.upstream;
     wait_until("the download begins", TIMEOUT, async || upstream.counters().await.bytes_of(&blob.digest) > 0).await;
-    let others: Vec<_> = [1, 2, 1, 2].map(|gateway| image.at(world.gateways[gateway].pulls)).to_vec();
-    let others: Vec<_> = others.iter().map(|name| world.load(&[name])).collect();
+    let others: Vec<_> = [1, 2, 1, 2].map(|gateway| image.at(cluster.gateways[gateway].pulls)).to_vec();
+    let others: Vec<_> = others.iter().map(|name| cluster.load(&[name])).collect();
     for gateway in [1, 2] {
-        let reading = world.read_blob(gateway, &image, &blob, half - PIECES);
+        let reading = cluster.read_blob(gateway, &image, &blob, half - PIECES);
         timeout(TIMEOUT, reading).await.expect("the other gateways follow the download");
     }
-    world.gateways[0].kill();
+    cluster.gateways[0].kill();
 
     let cut_off = first.report(TIMEOUT).await;
     measured!("client of the killed gateway: {:?}", cut_off.failures.keys());
@@ -41,7 +41,7 @@ async fn a_download_continues_when_its_leading_gateway_is_killed() {
         assert_eq!(report.resumed, 0, "the client's connection was interrupted");
         measured!("a client of another gateway pulled in {:.1?}", report.slowest);
     }
-    let counters = world.upstream.counters().await;
+    let counters = cluster.upstream.counters().await;
     let sent = counters.bytes_of(&blob.digest);
     let gets = counters.gets_of(&blob.digest);
     measured!(
@@ -51,20 +51,20 @@ async fn a_download_continues_when_its_leading_gateway_is_killed() {
     );
     // The upstream sends again what the killed gateway had not relayed.
     assert!(sent <= blob.size + 2 * PIECES, "{sent} bytes");
-    world.until_alerts_are(&["RoadsteadDown"]).await;
+    cluster.until_alerts_are(&["RoadsteadDown"]).await;
 
     // The download that the followers completed is stored, and no stale lease blocks it.
-    world.upstream.take_down().await;
-    let after = image.at(world.gateways[2].pulls);
-    world.load(&[&after]).report(TIMEOUT).await.assert_no_failure("a pull without the upstream");
+    cluster.upstream.take_down().await;
+    let after = image.at(cluster.gateways[2].pulls);
+    cluster.load(&[&after]).report(TIMEOUT).await.assert_no_failure("a pull without the upstream");
 
     // Failed requests for other images open the upstream's circuit breakers.
-    for gateway in &world.gateways[1..] {
+    for gateway in &cluster.gateways[1..] {
         for number in 0..10 {
             let path = format!("v2/virtual_registries/container/1/library/other{number}/manifests/1");
-            assert!(world.request(&format!("http://{}/{path}", gateway.pulls)).await.status().is_server_error());
+            assert!(cluster.request(&format!("http://{}/{path}", gateway.pulls)).await.status().is_server_error());
         }
     }
-    world.until_alert_fires("RoadsteadUpstreamFails").await;
-    assert_eq!(world.firing_alerts().await, ["RoadsteadDown", "RoadsteadUpstreamFails"]);
+    cluster.until_alert_fires("RoadsteadUpstreamFails").await;
+    assert_eq!(cluster.firing_alerts().await, ["RoadsteadDown", "RoadsteadUpstreamFails"]);
 }

@@ -11,21 +11,21 @@ const UPSTREAM: u64 = 2_000_000;
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_pulls_of_one_image_cause_one_download() {
     let clients = in_short_and_long(50, 300);
-    let mut world = ClusterFixture::start(THREE).await;
+    let mut cluster = ClusterFixture::start(THREE).await;
     let image =
-        world.upstream.create_image("library/herd:1", 1, &[8_000_000, 6_000_000, 4_000_000, 2_000_000], true).await;
-    let _engines = [start_docker(&world.sandbox, "{}"), start_containerd(&world.sandbox)];
-    world.upstream.bandwidth(Some(UPSTREAM)).await;
+        cluster.upstream.create_image("library/herd:1", 1, &[8_000_000, 6_000_000, 4_000_000, 2_000_000], true).await;
+    let _engines = [start_docker(&cluster.sandbox, "{}"), start_containerd(&cluster.sandbox)];
+    cluster.upstream.bandwidth(Some(UPSTREAM)).await;
 
-    let direct = world.load(&[&format!("http://{}/{}", world.upstream.address, image.name)]).report(TIMEOUT).await;
+    let direct = cluster.load(&[&format!("http://{}/{}", cluster.upstream.address, image.name)]).report(TIMEOUT).await;
     direct.assert_no_failure("the direct pull");
-    world.upstream.reset_counters().await;
+    cluster.upstream.reset_counters().await;
 
-    let load = world.load(&["--runners", &clients.to_string(), &image.at(world.balancer)]);
+    let load = cluster.load(&["--runners", &clients.to_string(), &image.at(cluster.balancer)]);
     let began = Instant::now();
-    let name = image.at(world.balancer).replace("http://", "");
+    let name = image.at(cluster.balancer).replace("http://", "");
     let commands = ["docker pull -q", "podman pull -q --tls-verify=false", "ctr images pull --plain-http"];
-    for pull in commands.map(|command| world.sandbox.start("engines", &format!("{command} {name}"))) {
+    for pull in commands.map(|command| cluster.sandbox.start("engines", &format!("{command} {name}"))) {
         assert_eq!(pull.ended_within(TIMEOUT).code, Some(0));
     }
     let mut slowest = began.elapsed();
@@ -43,7 +43,7 @@ async fn concurrent_pulls_of_one_image_cause_one_download() {
         report.slowest
     );
 
-    let counters = world.upstream.counters().await;
+    let counters = cluster.upstream.counters().await;
     measured!("the upstream answered {} GETs for {} blobs and a manifest", counters.gets().len(), image.blobs.len());
     // On a machine that is so slow that a gateway is silent for longer than a session lasts, another gateway takes its
     // downloads over.
@@ -60,13 +60,13 @@ async fn concurrent_pulls_of_one_image_cause_one_download() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_byte_is_downloaded_once_also_by_several_connections() {
-    let mut world = ClusterFixture::start(THREE).await;
+    let mut cluster = ClusterFixture::start(THREE).await;
     let size = in_short_and_long(16_000_000, 64_000_000);
-    let image = world.upstream.create_image("library/large:1", 1, &[size], false).await;
-    world.upstream.limit_each_connection(in_short_and_long(1_000_000, 10_000_000)).await;
-    let report = world.load(&["--runners", "64", &image.at(world.balancer)]).report(TIMEOUT).await;
+    let image = cluster.upstream.create_image("library/large:1", 1, &[size], false).await;
+    cluster.upstream.limit_each_connection(in_short_and_long(1_000_000, 10_000_000)).await;
+    let report = cluster.load(&["--runners", "64", &image.at(cluster.balancer)]).report(TIMEOUT).await;
     report.assert_no_failure("concurrent pulls");
-    let counters = world.upstream.counters().await;
+    let counters = cluster.upstream.counters().await;
     let sent = counters.bytes_of(&image.largest().digest);
     let gets = counters.gets_of(&image.largest().digest);
     measured!("the upstream sent {sent} bytes for a layer of {size}, in {gets} responses");

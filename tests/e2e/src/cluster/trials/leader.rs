@@ -8,14 +8,14 @@ use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Bootstrap, Command};
 
 use super::{in_short_and_long, measured};
-use crate::cluster::cluster_fixture::{ClusterFixture, Shape, THREE, TIMEOUT};
+use crate::cluster::cluster_fixture::{ClusterFixture, THREE, TIMEOUT, Topology};
 use crate::cluster::history::check;
 use crate::cluster::writers::{PROBE, Writers, put};
 use roadstead_testkit::wait_until;
 
 /// Returns how long it takes until a write is accepted again.
-pub(super) async fn until_accepted(world: &ClusterFixture) -> Duration {
-    let meta = world.meta();
+pub(super) async fn until_accepted(cluster: &ClusterFixture) -> Duration {
+    let meta = cluster.meta();
     let began = Instant::now();
     while meta.propose(put(PROBE, 0)).await.is_err() {
         assert!(began.elapsed() < TIMEOUT, "timeout: no write was accepted");
@@ -26,29 +26,29 @@ pub(super) async fn until_accepted(world: &ClusterFixture) -> Duration {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pulls_and_writes_continue_when_the_leader_is_killed() {
-    let mut world = ClusterFixture::start(THREE).await;
+    let mut cluster = ClusterFixture::start(THREE).await;
     let mut images = Vec::new();
     for number in 0..60 {
         images.push(
-            world
+            cluster
                 .upstream
                 .create_image(&format!("library/image{number}:1"), 100 + number, &[200_000, 50_000], false)
                 .await,
         );
     }
 
-    let names: Vec<String> = images.iter().map(|image| image.at(world.balancer)).collect();
+    let names: Vec<String> = images.iter().map(|image| image.at(cluster.balancer)).collect();
     let mut args = vec!["--runners", "8", "--time", "1h"];
     args.extend(names.iter().map(String::as_str));
-    let load = world.load(&args);
+    let load = cluster.load(&args);
     for _ in 0..3 {
         // Pulls of cached and uncached images run for a while.
         tokio::time::sleep(Duration::from_millis(1_500)).await;
-        let leader = world.until_leader_elected().await;
-        world.nodes[leader].kill();
-        let elapsed = until_accepted(&world).await;
-        measured!("the leader {} was killed; a write was accepted after {elapsed:.2?}", world.nodes[leader].name);
-        let ClusterFixture { nodes, network, sandbox, .. } = &mut world;
+        let leader = cluster.until_leader_elected().await;
+        cluster.nodes[leader].kill();
+        let elapsed = until_accepted(&cluster).await;
+        measured!("the leader {} was killed; a write was accepted after {elapsed:.2?}", cluster.nodes[leader].name);
+        let ClusterFixture { nodes, network, sandbox, .. } = &mut cluster;
         nodes[leader].start(sandbox, network);
     }
 
@@ -63,11 +63,11 @@ async fn no_acknowledged_write_is_lost_under_random_kills() {
     let seed = std::env::var("ROADSTEAD_TEST_SEED").map_or(5, |seed| seed.parse().expect("a number"));
     let kills = in_short_and_long(10, 200);
     let writes = in_short_and_long(3_000, 100_000);
-    let mut world = ClusterFixture::start(Shape { gateways: 0, ..THREE }).await;
+    let mut cluster = ClusterFixture::start(Topology { gateways: 0, ..THREE }).await;
     let bootstrap = Bootstrap { group_path: "trials".into(), registry_name: "trials".into(), upstreams: Vec::new() };
-    world.meta().propose(Command::Bootstrap(bootstrap)).await.unwrap();
+    cluster.meta().propose(Command::Bootstrap(bootstrap)).await.unwrap();
 
-    let writers = Writers::start(16, seed, || world.meta());
+    let writers = Writers::start(16, seed, || cluster.meta());
     let mut draw = StdRng::seed_from_u64(seed);
     let mut leaders = 0;
     let mut succeeded = 0;
@@ -78,24 +78,24 @@ async fn no_acknowledged_write_is_lost_under_random_kills() {
         let goal = writers.acknowledged() + writes / (2 * kills);
         wait_until("writes are acknowledged", TIMEOUT, async || writers.acknowledged() >= goal).await;
 
-        let leader = world.until_leader_elected().await;
+        let leader = cluster.until_leader_elected().await;
         let victim = if draw.random_bool(0.6) { leader } else { draw.random_range(0..3) };
         leaders += u64::from(victim == leader);
-        world.nodes[victim].kill();
+        cluster.nodes[victim].kill();
         // Every fifth time two nodes are down.
         let second = (kill % 5 == 0).then(|| (victim + 1) % 3);
         if let Some(second) = second {
-            world.nodes[second].kill();
+            cluster.nodes[second].kill();
         }
         // Some nodes restart at once, some after another node has become the leader.
         if second.is_none() && draw.random_bool(0.5) {
-            world.until_leader_elected().await;
+            cluster.until_leader_elected().await;
             succeeded += u64::from(victim == leader);
         } else {
             tokio::time::sleep(Duration::from_millis(draw.random_range(0..1_200))).await;
         }
 
-        let ClusterFixture { nodes, network, sandbox, .. } = &mut world;
+        let ClusterFixture { nodes, network, sandbox, .. } = &mut cluster;
         nodes[victim].start(sandbox, network);
         if let Some(second) = second {
             nodes[second].start(sandbox, network);
@@ -106,10 +106,10 @@ async fn no_acknowledged_write_is_lost_under_random_kills() {
         let goal = writes.min(writers.acknowledged() + 500);
         wait_until("writes are acknowledged", TIMEOUT, async || writers.acknowledged() >= goal).await;
     }
-    until_accepted(&world).await;
+    until_accepted(&cluster).await;
     let elapsed = began.elapsed();
 
-    let meta = world.meta();
+    let meta = cluster.meta();
     let history = writers.history(&meta).await;
     let acknowledged = history.acknowledged();
     let unknown = history.unknown();

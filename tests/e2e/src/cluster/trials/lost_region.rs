@@ -9,7 +9,7 @@ use roadstead_testkit::cluster::ADMIN_TOKEN;
 use roadstead_testkit::documentation::{Text, page};
 use roadstead_testkit::{Sandbox, eventually};
 
-use crate::cluster::cluster_fixture::{ClusterFixture, Member, Shape, THREE};
+use crate::cluster::cluster_fixture::{ClusterFixture, Member, THREE, Topology};
 use crate::cluster::upstream::{Image, REGISTRY};
 
 /// The index of a home gateway that lists all nodes, including the other region's learner.
@@ -42,11 +42,11 @@ async fn a_region_serves_for_a_week_without_the_home_region_and_then_replaces_it
         trial.create_image("library/signed:1", 300 + day).await;
     }
     trial.assert_only_diagnosis_works().await;
-    trial.world.until_alert_fires("RoadsteadNoLeader").await;
+    trial.cluster.until_alert_fires("RoadsteadNoLeader").await;
 
     trial.promote_far_region().await;
     let recall = format!("roadstead image recall {} --reason 'steals credentials'", poisoned.digest);
-    let refused = trial.world.sandbox.fails(&recall);
+    let refused = trial.cluster.sandbox.fails(&recall);
     assert!(refused.contains("have not confirmed it: gateway1, gateway2, gateway3."), "{refused}");
     trial.assert_recalled(FAR, poisoned);
 
@@ -54,18 +54,18 @@ async fn a_region_serves_for_a_week_without_the_home_region_and_then_replaces_it
     trial.start_home_region().await;
     trial.assert_recalled(HOME, poisoned);
     assert!(trial.pull(UNAWARE, &poisoned.name).is_ok(), "this is why the procedure keeps clients away");
-    let status = trial.world.sandbox.run("roadstead status");
+    let status = trial.cluster.sandbox.run("roadstead status");
     assert!(status.contains("belongs to the cluster from before the last restore"), "{status}");
-    trial.world.until_alert_fires("RoadsteadNeedsAttention/node_outdated").await;
+    trial.cluster.until_alert_fires("RoadsteadNeedsAttention/node_outdated").await;
 
     trial.rejoin_home_region().await;
     trial.assert_recalled(UNAWARE, poisoned);
     trial.run_documented("remove", &[("eu-1,eu-2", "gateway1,gateway3")]);
-    trial.world.sandbox.run("roadstead token revoke runners");
+    trial.cluster.sandbox.run("roadstead token revoke runners");
 }
 
 struct Trial {
-    world: ClusterFixture,
+    cluster: ClusterFixture,
     page: Text,
     /// The path of libfaketime. Only servers load it, because it fails now and then in a shell's subprocesses.
     faketime: String,
@@ -95,16 +95,16 @@ impl Trial {
             sandbox.set(variable, "1");
         }
 
-        let world = ClusterFixture::start_in(sandbox, Shape { region: Some("far"), ..THREE }).await;
-        world.sandbox.set("LD_PRELOAD", "");
-        world.sandbox.set("ROADSTEAD_URL", format!("http://{}", world.gateways[FAR].pulls));
-        world.sandbox.set("ROADSTEAD_TOKEN", ADMIN_TOKEN);
-        world.use_admin_certificate();
+        let cluster = ClusterFixture::start_in(sandbox, Topology { region: Some("far"), ..THREE }).await;
+        cluster.sandbox.set("LD_PRELOAD", "");
+        cluster.sandbox.set("ROADSTEAD_URL", format!("http://{}", cluster.gateways[FAR].pulls));
+        cluster.sandbox.set("ROADSTEAD_TOKEN", ADMIN_TOKEN);
+        cluster.use_admin_certificate();
 
-        let mut trial = Self { world, page: page("fixing/lost-region"), faketime };
-        let nodes = trial.world.node_addresses();
+        let mut trial = Self { cluster, page: page("fixing/lost-region"), faketime };
+        let nodes = trial.cluster.node_addresses();
         for (gateway, nodes) in [(UNAWARE, &nodes[..FAR]), (FAR, &nodes[..])] {
-            let member = &mut trial.world.gateways[gateway];
+            let member = &mut trial.cluster.gateways[gateway];
             member.stop().await;
             set_nodes(member, nodes);
             set_argument(member, "--anonymous-pull", "false");
@@ -115,51 +115,51 @@ impl Trial {
     }
 
     async fn start_gateway(&mut self, gateway: usize) {
-        let ClusterFixture { gateways, sandbox, network, .. } = &mut self.world;
+        let ClusterFixture { gateways, sandbox, network, .. } = &mut self.cluster;
         sandbox.set("LD_PRELOAD", &self.faketime);
         gateways[gateway].start(sandbox, network);
         sandbox.set("LD_PRELOAD", "");
-        self.world.until_ready(gateway).await;
+        self.cluster.until_ready(gateway).await;
     }
 
     /// Time limits use the monotonic clock, so at this gateway the days pass on that clock too.
     async fn start_far_gateway(&mut self) {
-        self.world.sandbox.set("FAKETIME_DONT_FAKE_MONOTONIC", "0");
+        self.cluster.sandbox.set("FAKETIME_DONT_FAKE_MONOTONIC", "0");
         self.start_gateway(FAR).await;
-        self.world.sandbox.set("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+        self.cluster.sandbox.set("FAKETIME_DONT_FAKE_MONOTONIC", "1");
     }
 
     fn start_node(&mut self, node: usize) {
-        let ClusterFixture { nodes, sandbox, network, .. } = &mut self.world;
+        let ClusterFixture { nodes, sandbox, network, .. } = &mut self.cluster;
         sandbox.set("LD_PRELOAD", &self.faketime);
         nodes[node].start(sandbox, network);
         sandbox.set("LD_PRELOAD", "");
     }
 
     async fn start_empty_node(&mut self, id: usize) -> String {
-        self.world.sandbox.set("LD_PRELOAD", &self.faketime);
-        let address = self.world.start_empty_node(id).await;
-        self.world.sandbox.set("LD_PRELOAD", "");
+        self.cluster.sandbox.set("LD_PRELOAD", &self.faketime);
+        let address = self.cluster.start_empty_node(id).await;
+        self.cluster.sandbox.set("LD_PRELOAD", "");
         address
     }
 
     /// Each day is a little longer than the TTL of a tag.
     fn set_day(&self, day: u64) {
-        let sandbox = &self.world.sandbox;
+        let sandbox = &self.cluster.sandbox;
         sandbox.write("time.new", &format!("+{}\n", day * 25 * 3600));
         fs::rename(sandbox.path("time.new"), sandbox.path("time")).unwrap();
     }
 
     async fn create_image(&self, name: &str, seed: u64) -> Image {
-        self.world.upstream.create_image(name, seed, &[20_000], false).await
+        self.cluster.upstream.create_image(name, seed, &[20_000], false).await
     }
 
     /// Pulls with the runners' token as containerd does: it resolves the tag, and then requests the digest. Returns the
     /// digest, or the client's error.
     fn pull(&self, gateway: usize, name: &str) -> Result<String, String> {
         let (repository, tag) = name.split_once(':').expect("the name has a tag");
-        let image = format!("docker://{}/{REGISTRY}/{repository}", self.world.gateways[gateway].pulls);
-        let pulled = self.world.sandbox.output(&format!(
+        let image = format!("docker://{}/{REGISTRY}/{repository}", self.cluster.gateways[gateway].pulls);
+        let pulled = self.cluster.sandbox.output(&format!(
             "account=ci:$(cat runners.token); rm -rf pulled
              digest=sha256:$(skopeo inspect --raw --tls-verify=false --creds $account {image}:{tag} | sha256sum | cut -c-64)
              skopeo copy --quiet --src-tls-verify=false --src-creds $account {image}@$digest dir:pulled
@@ -176,7 +176,7 @@ impl Trial {
 
     /// Caches an image without rules, one under a strict cooldown and one that has passed a check.
     async fn cache_images_under_rules(&mut self) -> [Image; 3] {
-        let sandbox = &self.world.sandbox;
+        let sandbox = &self.cluster.sandbox;
         sandbox.run(
             "roadstead token create runners --out runners.token
              roadstead token create worker --check signed --out worker.token
@@ -193,13 +193,13 @@ impl Trial {
         ];
         for image in &images {
             eventually("the image is admitted", async || self.pull(FAR, &image.name).is_ok()).await;
-            self.world.until_recorded_in("far".parse().unwrap(), image).await;
+            self.cluster.until_recorded_in("far".parse().unwrap(), image).await;
         }
         worker.kill();
 
         // The learner receives changes in order, so it has everything once it has this one.
         sandbox.run("roadstead token create last");
-        let learner = self.world.node_client.meta(vec![self.world.nodes[FAR].address.to_string()]);
+        let learner = self.cluster.node_client.meta(vec![self.cluster.nodes[FAR].address.to_string()]);
         eventually("the learner has caught up", async || {
             let configuration = learner.configuration(Consistency::Local).await;
             configuration.is_ok_and(|configuration| configuration.tokens.iter().any(|token| token.name == "last"))
@@ -210,30 +210,30 @@ impl Trial {
 
     fn lose_home_region(&mut self) {
         for home in [HOME, UNAWARE] {
-            self.world.nodes[home].kill();
-            self.world.gateways[home].kill();
+            self.cluster.nodes[home].kill();
+            self.cluster.gateways[home].kill();
         }
-        self.world.sandbox.run("mv s3/trials lost-bucket");
-        self.world.sandbox.until("roadstead status | grep 'not accepting writes'");
-        let far = self.world.gateways[FAR].process.as_ref().expect("it is running");
+        self.cluster.sandbox.run("mv s3/trials lost-bucket");
+        self.cluster.sandbox.until("roadstead status | grep 'not accepting writes'");
+        let far = self.cluster.gateways[FAR].process.as_ref().expect("it is running");
         far.logged("no reachable node has a quorum");
     }
 
     /// Kills the far gateway, and starts one that has another name and nothing on its disk.
     async fn replace_far_gateway(&mut self) {
-        let gateway = &mut self.world.gateways[FAR];
+        let gateway = &mut self.cluster.gateways[FAR];
         gateway.kill();
         set_argument(gateway, "--gateway-id", "replacement");
         set_argument(gateway, "--data-dir", "replacement-data");
         self.start_far_gateway().await;
 
-        let far = self.world.gateways[FAR].process.as_ref().expect("it is running");
+        let far = self.cluster.gateways[FAR].process.as_ref().expect("it is running");
         far.logged("no reachable node has a quorum");
     }
 
     async fn assert_only_diagnosis_works(&mut self) {
-        self.world.until_ready(FAR).await;
-        let sandbox = &self.world.sandbox;
+        self.cluster.until_ready(FAR).await;
+        let sandbox = &self.cluster.sandbox;
 
         let status = sandbox.run("roadstead status");
         assert!(status.contains("may not know of recent revocations"), "{status}");
@@ -245,29 +245,29 @@ impl Trial {
 
     /// Runs a block of the page, with the names of this trial.
     fn run_documented(&self, block: &str, names: &[(&str, &str)]) {
-        let learner = self.world.nodes[FAR].address.to_string();
+        let learner = self.cluster.nodes[FAR].address.to_string();
         let mut commands =
             self.page.block_after(&format!("<!-- commands: {block} -->")).with("10.2.0.1:7000", &learner);
         for (documented, actual) in names {
             commands = commands.with(documented, actual);
         }
-        self.world.sandbox.run(&commands.commands().join("\n"));
+        self.cluster.sandbox.run(&commands.commands().join("\n"));
     }
 
     async fn promote_far_region(&mut self) {
         self.run_documented("snapshot", &[]);
-        self.world.nodes[FAR].stop().await;
+        self.cluster.nodes[FAR].stop().await;
         self.run_documented("restore", &[("node-101", "node-3"), ("--node-id 101", "--node-id 3")]);
         self.start_node(FAR);
 
         let second = self.start_empty_node(102).await;
         let third = self.start_empty_node(103).await;
         self.run_documented("voters", &[("10.2.0.2:7000", &second), ("10.2.0.3:7000", &third)]);
-        self.world.sandbox.until("roadstead token list");
+        self.cluster.sandbox.until("roadstead token list");
     }
 
     async fn start_home_region(&mut self) {
-        self.world.sandbox.run("mv lost-bucket s3/trials");
+        self.cluster.sandbox.run("mv lost-bucket s3/trials");
         for home in [HOME, UNAWARE] {
             self.start_node(home);
         }
@@ -278,16 +278,16 @@ impl Trial {
 
     async fn rejoin_home_region(&mut self) {
         for home in [HOME, UNAWARE] {
-            self.world.gateways[home].stop().await;
+            self.cluster.gateways[home].stop().await;
         }
         for home in [HOME, UNAWARE] {
-            self.world.nodes[home].kill();
+            self.cluster.nodes[home].kill();
         }
 
         let learner = self.start_empty_node(104).await;
         self.run_documented("learner", &[("10.1.0.1:7000", &learner)]);
-        let nodes = self.world.node_addresses();
-        set_nodes(&mut self.world.gateways[UNAWARE], &nodes[FAR..]);
+        let nodes = self.cluster.node_addresses();
+        set_nodes(&mut self.cluster.gateways[UNAWARE], &nodes[FAR..]);
         self.start_gateway(UNAWARE).await;
     }
 }

@@ -14,50 +14,50 @@ const NODES: [&str; 3] = ["node1", "node2", "node3"];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gateway_without_any_node_serves_pulls() {
-    let mut world = ClusterFixture::start_on_hosts(THREE).await;
-    let warm = world.upstream.create_image("library/warm:1", 10, &[100_000], false).await;
-    let cut_off = world.gateways[0].pulls;
-    let other = world.gateways[1].pulls;
-    world.pull_with_clients(&warm, cut_off, 1, TIMEOUT).await;
-    world.network.partition(&["gateway1"], &NODES);
+    let mut cluster = ClusterFixture::start_on_hosts(THREE).await;
+    let warm = cluster.upstream.create_image("library/warm:1", 10, &[100_000], false).await;
+    let cut_off = cluster.gateways[0].pulls;
+    let other = cluster.gateways[1].pulls;
+    cluster.pull_with_clients(&warm, cut_off, 1, TIMEOUT).await;
+    cluster.network.partition(&["gateway1"], &NODES);
 
-    let report = world.load(&["--runners", "8", "--pulls", "2000", &warm.at(cut_off)]).report(TIMEOUT).await;
+    let report = cluster.load(&["--runners", "8", "--pulls", "2000", &warm.at(cut_off)]).report(TIMEOUT).await;
     report.assert_no_failure("warm pulls at a gateway without nodes");
     measured!("{} warm pulls, the slowest {:.2?}", report.pulls, report.slowest);
-    let cold = world.upstream.create_image("library/cold:1", 11, &[2_000_000, 100_000], false).await;
-    let report = world.load(&["--runners", "4", &cold.at(cut_off)]).report(TIMEOUT).await;
+    let cold = cluster.upstream.create_image("library/cold:1", 11, &[2_000_000, 100_000], false).await;
+    let report = cluster.load(&["--runners", "4", &cold.at(cut_off)]).report(TIMEOUT).await;
     report.assert_no_failure("cold pulls at a gateway without nodes");
     measured!("cold pulls, the slowest {:.2?}", report.slowest);
     // The other processes are not affected.
-    let another = world.upstream.create_image("library/another:1", 12, &[500_000], false).await;
-    world.pull_with_clients(&another, other, 4, TIMEOUT).await;
+    let another = cluster.upstream.create_image("library/another:1", 12, &[500_000], false).await;
+    cluster.pull_with_clients(&another, other, 4, TIMEOUT).await;
 
-    world.network.remove_faults();
-    measured!("everything was recorded {:.2?} after the partition ended", world.until_recorded(&cold).await);
-    world.upstream.take_down().await;
-    world.pull_with_clients(&cold, other, 1, TIMEOUT).await;
-    world.pull_with_clients(&another, cut_off, 1, TIMEOUT).await;
+    cluster.network.remove_faults();
+    measured!("everything was recorded {:.2?} after the partition ended", cluster.until_recorded(&cold).await);
+    cluster.upstream.take_down().await;
+    cluster.pull_with_clients(&cold, other, 1, TIMEOUT).await;
+    cluster.pull_with_clients(&another, cut_off, 1, TIMEOUT).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_gateway_that_cannot_reach_the_leader_of_a_download_serves_the_blob() {
-    let mut world = ClusterFixture::start_on_hosts(THREE).await;
-    let image = world.upstream.create_image("library/large:1", 13, &[40_000_000], false).await;
+    let mut cluster = ClusterFixture::start_on_hosts(THREE).await;
+    let image = cluster.upstream.create_image("library/large:1", 13, &[40_000_000], false).await;
     let digest = image.largest().digest.clone();
-    world.upstream.bandwidth(Some(8_000_000)).await;
+    cluster.upstream.bandwidth(Some(8_000_000)).await;
 
-    let leader = world.load(&[&image.at(world.gateways[0].pulls)]);
-    let upstream = &world.upstream;
+    let leader = cluster.load(&[&image.at(cluster.gateways[0].pulls)]);
+    let upstream = &cluster.upstream;
     wait_until("the download begins", TIMEOUT, async || upstream.counters().await.bytes_of(&digest) > 0).await;
-    let names: Vec<_> = [1, 2].map(|gateway| image.at(world.gateways[gateway].pulls)).to_vec();
-    let followers: Vec<_> = names.iter().map(|name| world.load(&["--runners", "2", name])).collect();
-    let upstream = &world.upstream;
+    let names: Vec<_> = [1, 2].map(|gateway| image.at(cluster.gateways[gateway].pulls)).to_vec();
+    let followers: Vec<_> = names.iter().map(|name| cluster.load(&["--runners", "2", name])).collect();
+    let upstream = &cluster.upstream;
     wait_until("a third of the blob was sent", TIMEOUT, async || {
         upstream.counters().await.bytes_of(&digest) > 13_000_000
     })
     .await;
 
-    world.network.partition(&["gateway1"], &["gateway2"]);
+    cluster.network.partition(&["gateway1"], &["gateway2"]);
     for load in followers {
         let report = load.report(TIMEOUT).await;
         report.assert_no_failure("clients of followers");
@@ -70,39 +70,39 @@ async fn a_gateway_that_cannot_reach_the_leader_of_a_download_serves_the_blob() 
     leader.report(TIMEOUT).await.assert_no_failure("the leader's client");
     measured!(
         "the upstream sent {:.2} times the blob",
-        world.upstream.counters().await.bytes_of(&digest) as f64 / 40e6
+        cluster.upstream.counters().await.bytes_of(&digest) as f64 / 40e6
     );
 }
 
 /// Isolates the leader in all possible ways while clients write and read, and then checks the history.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_write_is_lost_when_the_leader_is_partitioned() {
-    let mut world = ClusterFixture::start_on_hosts(THREE).await;
-    let writers = Writers::start(12, 7, || world.meta());
+    let mut cluster = ClusterFixture::start_on_hosts(THREE).await;
+    let writers = Writers::start(12, 7, || cluster.meta());
 
     for (fault, blocks_sending, blocks_receiving) in
         [("isolated", true, true), ("unable to send", true, false), ("unable to receive", false, true)]
     {
         let goal = writers.acknowledged() + 500;
         wait_until("writes are acknowledged", TIMEOUT, async || writers.acknowledged() >= goal).await;
-        let leader = world.until_leader_elected().await;
+        let leader = cluster.until_leader_elected().await;
         for other in NODES.iter().filter(|name| **name != NODES[leader]) {
             if blocks_sending {
-                world.network.block(NODES[leader], other);
+                cluster.network.block(NODES[leader], other);
             }
             if blocks_receiving {
-                world.network.block(other, NODES[leader]);
+                cluster.network.block(other, NODES[leader]);
             }
         }
-        measured!("leader {fault}: a write was accepted after {:.2?}", until_accepted(&world).await);
+        measured!("leader {fault}: a write was accepted after {:.2?}", until_accepted(&cluster).await);
         let goal = writers.acknowledged() + 500;
         wait_until("writes are acknowledged", TIMEOUT, async || writers.acknowledged() >= goal).await;
-        world.network.remove_faults();
+        cluster.network.remove_faults();
     }
 
-    until_accepted(&world).await;
-    world.until_caught_up().await;
-    let meta = world.meta();
+    until_accepted(&cluster).await;
+    cluster.until_caught_up().await;
+    let meta = cluster.meta();
     let history = writers.history(&meta).await;
     let checked = check(&history).unwrap_or_else(|verdict| panic!("{verdict}"));
     measured!(
@@ -124,9 +124,9 @@ async fn pulls_succeed_over_delayed_links() {
     pull_over_bad_links(ClusterFixture::start(THREE).await).await;
 }
 
-async fn pull_over_bad_links(mut world: ClusterFixture) {
-    let image = world.upstream.create_image("library/image:1", 14, &[3_000_000, 400_000], false).await;
-    let network = &world.network;
+async fn pull_over_bad_links(mut cluster: ClusterFixture) {
+    let image = cluster.upstream.create_image("library/image:1", 14, &[3_000_000, 400_000], false).await;
+    let network = &cluster.network;
     let lossy = NODES.iter().flat_map(|from| NODES.iter().map(move |to| (from, to))).filter(|(from, to)| from != to);
     let lossy: Vec<bool> = lossy.map(|(from, to)| network.lose(from, to, 5)).collect();
     let lossy = lossy.into_iter().all(|is_lossy| is_lossy);
@@ -137,15 +137,15 @@ async fn pull_over_bad_links(mut world: ClusterFixture) {
         "applied faults: 5 % packet loss between nodes ({lossy}), 2 MB/s for gateway1 ({slow}), 20 ms between gateway2 and node1 ({delayed})"
     );
 
-    measured!("a write was accepted after {:.2?}", until_accepted(&world).await);
-    let names: Vec<String> = world.gateways.iter().map(|gateway| image.at(gateway.pulls)).collect();
+    measured!("a write was accepted after {:.2?}", until_accepted(&cluster).await);
+    let names: Vec<String> = cluster.gateways.iter().map(|gateway| image.at(gateway.pulls)).collect();
     let pulls = in_short_and_long(18, 60).to_string();
     let mut args = vec!["--runners", "6", "--pulls", &pulls];
     args.extend(names.iter().map(String::as_str));
-    let report = world.load(&args).report(TIMEOUT).await;
+    let report = cluster.load(&args).report(TIMEOUT).await;
     report.assert_no_failure("pulls over slow and lossy links");
     measured!("{} pulls, the slowest {:.2?}", report.pulls, report.slowest);
 
     let digest = &image.largest().digest;
-    assert_eq!(world.upstream.counters().await.gets_of(digest), 1, "the blob was downloaded more than once");
+    assert_eq!(cluster.upstream.counters().await.gets_of(digest), 1, "the blob was downloaded more than once");
 }

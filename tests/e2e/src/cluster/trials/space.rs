@@ -18,7 +18,7 @@ use roadstead_proto::metadata::{MetaStore as _, MetaStoreExt as _};
 use tokio_util::sync::CancellationToken;
 
 use super::{in_short_and_long, measured};
-use crate::cluster::cluster_fixture::{ClusterFixture, Shape, THREE, TIMEOUT};
+use crate::cluster::cluster_fixture::{ClusterFixture, THREE, TIMEOUT, Topology};
 use crate::cluster::upstream::Image;
 use roadstead_testkit::wait_until;
 
@@ -63,18 +63,18 @@ impl ClusterFixture {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bucket_within_its_budget_serves_ten_times_as_much() {
-    let mut world = ClusterFixture::start(Shape { nodes: 1, gateways: 2, ..THREE }).await;
-    world.restart_gateways_with(&format!("--storage-budget={BUDGET}")).await;
+    let mut cluster = ClusterFixture::start(Topology { nodes: 1, gateways: 2, ..THREE }).await;
+    cluster.restart_gateways_with(&format!("--storage-budget={BUDGET}")).await;
     let mut images = Vec::new();
     for seed in 0..IMAGES {
         let name = format!("library/image{seed}:1");
-        images.push(world.upstream.create_image(&name, seed, &[2_000_000, 900_000, 100_000], false).await);
+        images.push(cluster.upstream.create_image(&name, seed, &[2_000_000, 900_000, 100_000], false).await);
     }
-    world.upstream.bandwidth(Some(UPSTREAM)).await;
+    cluster.upstream.bandwidth(Some(UPSTREAM)).await;
 
-    let world = &world;
+    let cluster = &cluster;
     let images = &images;
-    let bucket = world.sandbox.path("s3/trials");
+    let bucket = cluster.sandbox.path("s3/trials");
     let largest = AtomicU64::new(0);
     let done = CancellationToken::new();
     let watch = async {
@@ -97,10 +97,10 @@ async fn a_bucket_within_its_budget_serves_ten_times_as_much() {
                     let popularity: f64 = random.random();
                     let image = &images[(popularity.powi(3) * IMAGES as f64) as usize];
                     match random.random_range(0..40) {
-                        0 => drop(world.meta().propose(Command::PurgeUpstream(UpstreamId(1))).await),
+                        0 => drop(cluster.meta().propose(Command::PurgeUpstream(UpstreamId(1))).await),
                         1..=4 => harm(&bucket, &mut random),
                         _ => {
-                            world.pull_and_check(image).await;
+                            cluster.pull_and_check(image).await;
                             pulls.fetch_add(1, Ordering::Relaxed);
                         }
                     }
@@ -121,7 +121,7 @@ async fn a_bucket_within_its_budget_serves_ten_times_as_much() {
     );
     assert!(largest < BUDGET + CLIENTS * 3_000_000, "the budget is {BUDGET}, and the bucket had {largest} bytes");
 
-    let meta = world.meta();
+    let meta = cluster.meta();
     wait_until("bucket and metadata name the same objects", TIMEOUT, async || {
         let query = StorageQuery { region: RegionId::default_region(), after: Revision(0) };
         let retired = meta.query(&query, Consistency::Linearizable).await.unwrap().retired.len();
