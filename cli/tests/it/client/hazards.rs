@@ -308,3 +308,18 @@ async fn routine_changes_of_a_registry_in_use_ask_nothing() {
         console.does(command);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_rules_of_a_renamed_registry_do_not_count_as_new() {
+    let console = Console::new().await;
+    console.use_the_image().await;
+    console.does(&["rule", "create", "deny ** in default", "--yes"]);
+
+    // A rename alone is not examined.
+    let change = r#"{"name": "jobs", "anonymous_pull": true}"#;
+    let request = console.env.client.patch(format!("{}/api/v1/registries/1", console.roadstead.url));
+    let request = request.bearer_auth(console.env.admin_token()).header("content-type", "application/json");
+    let response = request.body(change).send().await.unwrap();
+
+    assert_eq!(response.status(), 200, "{}", response.text().await.unwrap());
+}

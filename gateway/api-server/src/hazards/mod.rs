@@ -53,8 +53,12 @@ impl Examiner {
         // Only admins may change or see who signs in.
         let mut found = if self.caller.role == Role::Admin { access::hazards(before, after) } else { Vec::new() };
         let (old_lineups, new_lineups) = (Lineup::all(before), Lineup::all(after));
+        let mut renamed = Vec::new();
         for (id, new) in &new_lineups {
             let Some(old) = old_lineups.get(id) else { continue };
+            if old.registry.name != new.registry.name {
+                renamed.push([old.registry, new.registry]);
+            }
             if old != new {
                 found.extend(self.published_accounts(old, new, open_shared_upstreams));
                 found.extend(lineup::lost_ownership(old, new));
@@ -67,9 +71,10 @@ impl Examiner {
         let old_groups: HashMap<_, _> = before.groups.iter().map(|group| (group.id, group)).collect();
         for new in &after.groups {
             let Some(old) = old_groups.get(&new.id) else { continue };
-            if rules::may_differ(old, new) {
+            let old = rules::with_new_registry_names(old, &renamed);
+            if rules::may_differ(&old, new) {
                 let usage = self.usage(new.id).await;
-                found.extend(rules::hazards(&self.common, after, old, new, &usage).await);
+                found.extend(rules::hazards(&self.common, after, &old, new, &usage).await);
             }
         }
 

@@ -2,6 +2,7 @@
 //!
 //! A `deny` without a wildcard names the one image that it refuses, and is no hazard.
 
+use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
 
 use futures::future::try_join_all;
@@ -36,6 +37,26 @@ fn restrictions(group: &Group) -> Vec<Rule> {
     let mut rules = group.rules.to_vec();
     rules.retain(|rule| !matches!(rule.effect, Effect::Warn | Effect::Pin) && !names_one_image(rule));
     rules
+}
+
+/// Applies renames to the rules of a group. `renamed` has each registry before and after the change.
+///
+/// A rule follows its registry to a new name, and would otherwise look like a new rule.
+pub(super) fn with_new_registry_names<'a>(group: &'a Group, renamed: &[[&Registry; 2]]) -> Cow<'a, Group> {
+    let mut group = Cow::Borrowed(group);
+    for [old, new] in renamed {
+        if old.group != group.id {
+            continue;
+        }
+
+        group.to_mut().rules = group.rules.filtered(|rule| {
+            if rule.registry.as_ref() == Some(&old.name) {
+                rule.registry = Some(new.name.clone());
+            }
+            true
+        });
+    }
+    group
 }
 
 /// Whether the change of a group can have a hazard, so that its images in use have to be read.
