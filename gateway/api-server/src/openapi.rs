@@ -180,7 +180,9 @@ fn responses(endpoint: &Operation, answers: &mut SchemaGenerator) -> Value {
     if endpoint.may_be_missing() {
         put(StatusCode::NOT_FOUND, message("The object does not exist, or belongs to another group"));
     }
-    if endpoint.can_be_previewed() && !is_gitlab(endpoint) {
+    // A new admin token is a hazard too, although its creation cannot be previewed.
+    let may_have_hazards = endpoint.can_be_previewed() || endpoint.id == api::v1::CREATE_TOKEN.operation.id;
+    if may_have_hazards && !is_gitlab(endpoint) {
         put(StatusCode::CONFLICT, message("The change has hazards that the header `X-Accept-Hazards` does not list"));
     }
     if endpoint.takes_body() {
@@ -282,6 +284,12 @@ mod tests {
             assert!(document["components"]["schemas"][name].is_object(), "{name}");
         }
         assert!(!text.contains("#/$defs"));
+    }
+
+    #[test]
+    fn the_hazard_of_an_admin_token_is_documented() {
+        let document = document(&endpoints());
+        assert!(document["paths"]["/api/v1/tokens"]["post"]["responses"]["409"].is_object());
     }
 
     #[test]
