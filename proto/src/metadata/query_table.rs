@@ -151,17 +151,44 @@ queries! {
 }
 
 impl AnyQuery {
-    /// Whether the query may read many rows.
+    /// Whether the query may read many rows, so that a node must not run it on an async thread.
+    ///
+    /// The match has no wildcard, so that a new query does not compile until it is classified.
     pub fn scans(&self) -> bool {
         match self {
+            Self::IsSignedOut(_)
+            | Self::Route(_)
+            | Self::TagEntry(_)
+            | Self::FetchedFrom(_)
+            | Self::Content(_)
+            | Self::Entry(_)
+            | Self::Usage(_)
+            | Self::FactsCount(_) => false,
+
             Self::Facts(query) => query.digests.len() > HISTORY_MAX,
-            Self::NewestTags(_) | Self::InUse(_) | Self::DryRun(_) => true,
             Self::Checks(query) => query.digests.len() > HISTORY_MAX,
             Self::CheckQueue(query) => query.limit > 1,
             Self::Outboxes(query) => query.webhook.is_none(),
-            Self::CheckList(_) | Self::Finding(_) | Self::Clients(_) => true,
-            Self::Entries(_) | Self::EntryCounts(_) | Self::Objects(_) | Self::Stories(_) | Self::Statistics(_) => true,
-            _ => false,
+
+            Self::Configuration(_)
+            | Self::DryRun(_)
+            | Self::Tokens(_)
+            | Self::Allowances(_)
+            | Self::NewestTags(_)
+            | Self::Images(_)
+            | Self::Entries(_)
+            | Self::EntryCounts(_)
+            | Self::Storage(_)
+            | Self::Objects(_)
+            | Self::UnknownObjects(_)
+            | Self::Statistics(_)
+            | Self::Pullers(_)
+            | Self::Clients(_)
+            | Self::Stories(_)
+            | Self::NewNotices(_)
+            | Self::InUse(_)
+            | Self::Finding(_)
+            | Self::CheckList(_) => true,
         }
     }
 }
