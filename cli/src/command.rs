@@ -9,12 +9,14 @@ use roadstead_client::{self, credential_helper};
 
 use crate::settings::{Overrides, PullOptions, without_empty_variables};
 use crate::startup::restore::BackupSelector;
-use crate::{cluster, corrections, gateway, healthcheck, help, kubernetes, node, serve, tls, verbs};
+use crate::{cluster, corrections, gateway, healthcheck, help, kubernetes, node, serve, verbs};
 
 const AFTER_HELP: &str = "\
 Without a command, `roadstead [OPTIONS]` runs `roadstead serve [OPTIONS]`. By default, it listens on 127.0.0.1:8080,
 stores its data in ./roadstead-data and pulls from Docker Hub and other public registries. Run `roadstead help
 COMMAND` for details about a command.
+
+Deployments also run `roadstead gateway`, `node`, `kubernetes` and `healthcheck`.
 
 Exit codes: 0 success; 1 failure; 64 invalid command line or configuration.";
 
@@ -57,12 +59,9 @@ pub(crate) enum Command {
     /// Run a node, which stores a cluster's metadata
     #[command(long_about = with_precedence(node::LONG_ABOUT), after_long_help = node::AFTER_LONG_HELP)]
     Node(Overrides<node::NodeOptions>),
-    /// Administer a cluster
+    /// Administer a cluster, and create its certificates
     #[command(long_about = cluster::LONG_ABOUT)]
     Cluster(Box<cluster::Flags>),
-    /// Create certificates for a cluster
-    #[command(long_about = tls::LONG_ABOUT)]
-    Tls(tls::Flags),
     #[command(flatten)]
     Client(Box<roadstead_client::Command>),
     /// Install the provider for Terraform and OpenTofu
@@ -119,7 +118,8 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Com
     }
 
     let definition = verbs::with_synonyms(CommandLine::command());
-    verbs::translate_gh_spellings(&definition, &mut arguments);
+    verbs::translate_command(&mut arguments);
+    verbs::translate_json_flag(&definition, &mut arguments);
 
     let matches =
         without_empty_variables(help::grouped(definition)).try_get_matches_from(&arguments).map_err(|error| {
@@ -213,6 +213,30 @@ mod tests {
     }
 
     #[test]
+    fn former_spellings_run_the_present_commands() {
+        let parsed = |line: &str| parse(format!("roadstead {line}").split(' ').map(OsString::from));
+        for (former, present) in [
+            ("tag history node:22", "image history node:22"),
+            ("tag show node:22", "image history node:22"),
+            ("tag view node:22", "image history node:22"),
+            ("tag list node:22", "image history node:22"),
+            ("tag --ca pin --json history node:22", "image history node:22 --ca pin --json"),
+            ("tag pin node:22 --reason broken", "image pin node:22 --reason broken"),
+            ("tag unpin node:22", "image unpin node:22"),
+            ("tag release node:22 --yes", "image release node:22 --yes"),
+            ("tag accept node:22 9afe", "image accept node:22 9afe"),
+            ("warm-up set --every 24h node:22", "cache warm-up update --every 24h node:22"),
+            ("cleanup-policy --output=json show", "cache cleanup-policy show --json"),
+            ("adoption --limit 5 --json", "usage adoption --limit 5 --json"),
+            ("tls issue --role node", "cluster tls issue --role node"),
+        ] {
+            assert_eq!(format!("{:?}", parsed(former).unwrap()), format!("{:?}", parsed(present).unwrap()));
+        }
+
+        assert!(parsed("tag delete node:22").is_err(), "`tag` is not a synonym of `image`");
+    }
+
+    #[test]
     fn json_is_passed_on_to_the_program_of_a_check() {
         let command = parse("roadstead check run signed -- scan --json".split(' ').map(OsString::from)).unwrap();
         assert!(format!("{command:?}").contains("\"--json\""), "{command:?}");
@@ -230,11 +254,16 @@ mod tests {
     }
 
     #[test]
-    fn every_command_is_in_one_group_of_the_help() {
+    fn the_help_names_every_command_once() {
         let program = CommandLine::command();
         let visible = program.get_subcommands().filter(|command| !command.is_hide_set());
         let mut visible: Vec<&str> = visible.map(clap::Command::get_name).collect();
         let mut grouped = help::GROUPS.map(|(_, names)| names).concat();
+        for name in ["gateway", "node", "kubernetes", "healthcheck"] {
+            assert!(AFTER_HELP.contains(&format!("{name}`")), "{name}");
+            grouped.push(name);
+        }
+
         visible.sort_unstable();
         grouped.sort_unstable();
         assert_eq!(grouped, visible);
@@ -264,8 +293,8 @@ mod tests {
             (&["serve"][..], "Roadstead creates a group named `default` and a virtual registry"),
             (&["gateway"], "A gateway's data directory holds nothing irreplaceable"),
             (&["node"], "A node with an empty data directory waits"),
-            (&["cluster"], "Each command connects to one node"),
-            (&["tls"], "identifies a role rather than a host"),
+            (&["cluster"], "Most commands connect to one node"),
+            (&["cluster", "tls"], "identifies a role rather than a host"),
             (&["registry"], "ROADSTEAD_TOKEN"),
             (&["upstream", "filter"], "the most specific one wins"),
             (&["upstream", "add"], "--password-stdin"),

@@ -6,6 +6,8 @@ use clap::Command;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use roadstead_proto::text::shell_word;
 
+use crate::verbs;
+
 const RULE_SYNTAX: &str = "\
 A rule is a single quoted argument: 'ACTION IMAGE [in REGISTRY] [from DATE] [until DATE] [for TEAM]'. For example:
 
@@ -99,15 +101,20 @@ impl<'a> Guess<'a> {
         separate.or_else(|| self.rest.iter().find_map(|word| word.strip_prefix(option)?.strip_prefix('=')))
     }
 
-    /// `None` for an unknown noun: there are too many to list, and a similar spelling is a good tip for those.
     fn unknown_subcommand(&self, verb: &str) -> Option<String> {
-        if self.path.is_empty() || !self.command.has_subcommands() {
+        if self.path.is_empty() {
+            return unknown_noun(self.command, verb);
+        }
+        if !self.command.has_subcommands() {
             return None;
         }
 
         let tip = match (self.path.as_str(), verb) {
             ("registry", "add-upstream" | "link") => self.change_link("link"),
             ("registry", "remove-upstream" | "unlink") => self.change_link("unlink"),
+            ("image", "rollback" | "roll-back") => self.change_image("roll a tag back", "pin --reason TEXT"),
+            ("image", "block") => self.change_image("block an image", "recall --reason TEXT"),
+            ("cache", "warm") => self.change_image("download an image now", "warm"),
             _ => String::new(),
         };
         let visible = self.command.get_subcommands().filter(|command| !command.is_hide_set());
@@ -127,6 +134,10 @@ impl<'a> Guess<'a> {
         format!("To {verb} an upstream, run:\n\n  roadstead upstream {verb} {upstream} --registry {registry}\n\n")
     }
 
+    fn change_image(&self, purpose: &str, command: &str) -> String {
+        format!("To {purpose}, run:\n\n  roadstead image {command} {}\n\n", word_or(self.operands().next(), "IMAGE"))
+    }
+
     fn change_member(&self, verb: &str, option: &str) -> String {
         let group = self.value_of("--group").map(|group| format!(" --group {}", shell_word(group)));
         format!(
@@ -136,6 +147,22 @@ impl<'a> Guess<'a> {
             group.unwrap_or_default()
         )
     }
+}
+
+/// Advice for a former noun, or for a verb whose noun is missing. For any other word, a similar spelling is a good tip.
+fn unknown_noun(program: &Command, word: &str) -> Option<String> {
+    let mut commands: Vec<String> = verbs::replacements(word).into_iter().map(str::to_owned).collect();
+    if commands.is_empty() {
+        let nouns = program.get_subcommands().filter(|noun| noun.find_subcommand(word).is_some());
+        commands = nouns.map(|noun| format!("{} {word}", noun.get_name())).collect();
+    }
+    if commands.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "unrecognized subcommand '{word}'\n\nDid you mean:\n\n  roadstead {}",
+        commands.join("\n  roadstead ")
+    ))
 }
 
 fn word_or(word: Option<&str>, placeholder: &str) -> String {
@@ -168,6 +195,11 @@ mod tests {
             ("team edit shop --add acme/*", "team add-member shop 'acme/*'"),
             ("team update shop --remove a --group b", "team remove-member shop a --group b"),
             ("image list --held", "image held"),
+            ("image rollback node:22", "image pin --reason TEXT node:22"),
+            ("cache warm node:22", "image warm node:22"),
+            ("recall node:22", "image recall"),
+            ("tag --help", "image history"),
+            ("help tls", "cluster tls"),
         ] {
             let message = error(guess);
             assert!(message.contains(&format!("\n  roadstead {command}\n")), "{guess}: {message}");

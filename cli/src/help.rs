@@ -5,20 +5,15 @@ use std::fmt::Write as _;
 
 use clap::Command;
 
-/// Every visible command, with the everyday ones first.
-pub(crate) const GROUPS: [(&str, &[&str]); 6] = [
-    ("Everyday commands", &["serve", "status", "ui", "image", "why", "doctor"]),
-    ("Set up clients", &["login", "logout", "whoami", "client-config"]),
-    (
-        "Configure",
-        &[
-            "registry", "upstream", "rule", "check", "tag", "verdict", "group", "team", "webhook", "token", "sign-in",
-            "apply", "export",
-        ],
-    ),
-    ("Reports", &["usage", "adoption", "audit"]),
-    ("Operate", &["backup", "cache", "warm-up", "cleanup-policy", "key", "gateway", "node", "cluster", "tls"]),
-    ("Integrate", &["terraform-provider", "kubernetes", "healthcheck", "completion"]),
+/// The commands that people type, with the everyday ones first. The end of the help names those that only machines run.
+pub(crate) const GROUPS: [(&str, &[&str]); 7] = [
+    ("Everyday commands", &["serve", "status", "ui", "image", "why"]),
+    ("Set up a machine", &["client-config", "doctor", "login", "logout", "whoami", "completion"]),
+    ("Choose what is served", &["registry", "upstream", "rule", "check"]),
+    ("Control access", &["token", "team", "sign-in", "group", "verdict"]),
+    ("Stay informed", &["usage", "audit", "webhook"]),
+    ("Configure as code", &["apply", "export", "terraform-provider"]),
+    ("Operate", &["cache", "backup", "key", "cluster"]),
 ];
 
 pub(crate) fn grouped(program: Command) -> Command {

@@ -18,7 +18,6 @@ mod random;
 mod serve;
 mod settings;
 mod startup;
-mod tls;
 mod verbs;
 
 use std::fmt::Display;
@@ -41,7 +40,7 @@ fn main() -> ExitCode {
     };
     let variable = |name: &str| std::env::var_os(name);
 
-    // The servers and the `cluster` and `tls` commands set a umask that makes new files private to this user by
+    // The servers and the `cluster` commands set a umask that makes new files private to this user by
     // default. The client commands keep the user's umask, because their child processes would inherit the change.
     if !matches!(command, Command::Client(_) | Command::CredentialHelper { .. } | Command::TerraformProvider(_)) {
         umask(Mode::RWXG | Mode::RWXO);
@@ -63,7 +62,6 @@ fn main() -> ExitCode {
         }
         Command::Node(options) => run_server(options, node::plan, node::run),
         Command::Cluster(flags) => run_command(cluster::plan(*flags, variable), cluster::run),
-        Command::Tls(flags) => run_command(tls::plan(flags), tls::run),
         Command::Kubernetes(command) => run_command(Ok(*command), kubernetes::run),
         Command::Healthcheck => run_command(healthcheck::plan(variable), |plan| Ok(healthcheck::run(plan)?)),
         Command::Client(command) => match roadstead_client::run(*command, variable) {

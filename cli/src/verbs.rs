@@ -1,4 +1,4 @@
-//! The verbs that all nouns share, their synonyms, and `--yes`.
+//! The verbs that all nouns share, their synonyms, other spellings of whole commands, and `--yes`.
 //!
 //! Commands declare only their own verb. Deriving the rest from the command tree keeps the nouns consistent.
 
@@ -18,6 +18,24 @@ const SYNONYMS: [(&str, &[&str]); 7] = [
     ("remove", &["delete", "rm"]),
 ];
 
+/// Spellings that cannot be declared as aliases, each with the documented command. No help text mentions them.
+const TRANSLATIONS: &[(&str, &str)] = &[
+    // As in `gh`.
+    ("auth status", "whoami"),
+    ("auth login", "login"),
+    ("auth logout", "logout"),
+    // Former names, which scripts may still use.
+    ("tag history|show|view|list", "image history"),
+    ("tag pin", "image pin"),
+    ("tag unpin", "image unpin"),
+    ("tag release", "image release"),
+    ("tag accept", "image accept"),
+    ("warm-up", "cache warm-up"),
+    ("cleanup-policy", "cache cleanup-policy"),
+    ("adoption", "usage adoption"),
+    ("tls", "cluster tls"),
+];
+
 /// The commands that run a server, and never ask anything.
 const SERVERS: [&str; 3] = ["serve", "gateway", "node"];
 
@@ -27,20 +45,43 @@ pub(crate) fn with_synonyms(program: Command) -> Command {
     program.mut_subcommands(|command| if SERVERS.contains(&command.get_name()) { command } else { extend(command) })
 }
 
-/// Translates the spellings of `gh` that cannot be declared as aliases: `auth status|login|logout` and `--json`.
-pub(crate) fn translate_gh_spellings(program: &Command, arguments: &mut Vec<OsString>) {
-    let word = |index: usize| arguments.get(index).and_then(|word| word.to_str());
-    let command = match (word(1), word(2)) {
-        (Some("auth"), Some("status")) => Some("whoami"),
-        (Some("auth"), Some("login")) => Some("login"),
-        (Some("auth"), Some("logout")) => Some("logout"),
-        _ => None,
-    };
-    if let Some(command) = command {
-        arguments.remove(1);
-        arguments[1] = command.into();
-    }
+/// Replaces a spelling from [`TRANSLATIONS`] with the documented command.
+pub(crate) fn translate_command(arguments: &mut Vec<OsString>) {
+    let Some(noun) = arguments.get(1).and_then(|word| word.to_str()) else { return };
+    let verb_position = verb_position(arguments);
+    let verb = arguments.get(verb_position).and_then(|word| word.to_str()).unwrap_or_default();
 
+    let translation = TRANSLATIONS.iter().find(|(spelling, _)| match spelling.split_once(' ') {
+        Some((known_noun, known_verbs)) => known_noun == noun && known_verbs.split('|').any(|known| known == verb),
+        None => *spelling == noun,
+    });
+    let Some((spelling, command)) = translation else { return };
+
+    if spelling.contains(' ') {
+        arguments.remove(verb_position);
+    }
+    arguments.splice(1..2, command.split(' ').map(OsString::from));
+}
+
+/// The documented commands that replace `noun`.
+pub(crate) fn replacements(noun: &str) -> Vec<&'static str> {
+    let translations = TRANSLATIONS.iter().filter(|(spelling, _)| spelling.split(' ').next() == Some(noun));
+    translations.map(|(_, command)| *command).collect()
+}
+
+/// Skips the options between the noun and the verb, such as `--url URL`. All of them take a value, except `--json`.
+fn verb_position(arguments: &[OsString]) -> usize {
+    let mut position = 2;
+    while let Some(word) = arguments.get(position).and_then(|word| word.to_str())
+        && word.starts_with('-')
+    {
+        position += if word == "--json" || word.contains('=') { 1 } else { 2 };
+    }
+    position
+}
+
+/// Translates `--json`, as in `gh`, to `--output json`.
+pub(crate) fn translate_json_flag(program: &Command, arguments: &mut [OsString]) {
     let noun = arguments.get(1).and_then(|name| program.find_subcommand(name));
     if !noun.is_some_and(|noun| noun.get_arguments().any(|argument| argument.get_long() == Some("output"))) {
         return;

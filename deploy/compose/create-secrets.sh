@@ -20,7 +20,7 @@ cd /secrets
 [ ! -e admin-token ] || exit 0
 
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 3650 -subj /CN=Roadstead -keyout /tmp/ca.key -out ca.pem
-# These DNS names identify roles rather than hosts, as in the certificates that `roadstead tls` creates.
+# These DNS names identify roles rather than hosts, as in the certificates that `roadstead cluster tls` creates.
 for role in node gateway admin; do
     printf 'basicConstraints = critical, CA:FALSE\nsubjectAltName = DNS:%s.roadstead.internal\n' $role >/tmp/extensions
     openssl req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj "/CN=$role" -keyout "$role.key" -out /tmp/request

@@ -21,8 +21,8 @@ use std::ffi::OsString;
 
 pub use commands::login::credential_helper;
 use commands::{
-    adoption, apply, audit, backup, cache, check, cleanup_policy, client_config, doctor, export, group, image, key,
-    login, registry, rule, sign_in, status, tag, team, token, upstream, usage, verdict, warm_up, webhook, whoami, why,
+    apply, audit, backup, cache, check, client_config, doctor, export, group, image, key, login, registry, rule,
+    sign_in, status, team, token, upstream, usage, verdict, webhook, whoami, why,
 };
 pub use error::exit_code;
 use output::CommandOutput;
@@ -52,7 +52,7 @@ pub enum Command {
     Status(WithFlags<NoFlags>),
     /// Print a sign-in link for the web interface
     Ui(WithFlags<NoFlags>),
-    /// List, explain, download, recall and delete images, and show who pulled them
+    /// Inspect images, see who pulled them, and recall, roll back or release them
     Image(WithSubcommand<image::Command>),
     /// Show the audit log of pulls and changes
     #[command(long_about = audit::LONG_ABOUT)]
@@ -73,13 +73,8 @@ pub enum Command {
     Check(WithSubcommand<check::Command>),
     /// Manage webhooks, which receive notices about images in use
     Webhook(WithSubcommand<webhook::Command>),
-    /// Show a tag's history, roll it back, or release a held digest
-    Tag(WithSubcommand<tag::Command>),
     /// List and undo recalls and releases
     Verdict(WithSubcommand<verdict::Command>),
-    /// Show how many pulls use hardened images, and who has yet to switch
-    #[command(long_about = adoption::LONG_ABOUT)]
-    Adoption(WithFlags<adoption::Flags>),
     /// Create, show, rotate and revoke tokens
     Token(WithSubcommand<token::Command>),
     /// Let CI jobs, pods and people sign in with their own identity
@@ -89,16 +84,12 @@ pub enum Command {
     Backup(WithFlags<backup::Flags>),
     /// Manage encryption keys and token signing keys
     Key(WithSubcommand<key::Command>),
-    /// Inspect, verify and clean up the cache
+    /// Inspect and verify the cache, and schedule warm-ups and cleanups
     Cache(WithSubcommand<cache::Command>),
-    /// Manage the images that a registry downloads on a schedule
-    WarmUp(WithSubcommand<warm_up::Command>),
-    /// Manage when unused images are deleted
-    CleanupPolicy(WithSubcommand<cleanup_policy::Command>),
     /// Find out why a pull failed or was slow
     #[command(long_about = why::LONG_ABOUT)]
     Why(WithFlags<why::Flags>),
-    /// Show cache savings, and who uses up an upstream's pull limit
+    /// Report on savings, pull limits and the adoption of hardened images
     Usage(WithSubcommand<usage::Command>),
     /// Apply a configuration file
     #[command(long_about = apply::LONG_ABOUT)]
@@ -157,16 +148,12 @@ impl Command {
             | Self::Rule(WithSubcommand { access, .. })
             | Self::Check(WithSubcommand { access, .. })
             | Self::Webhook(WithSubcommand { access, .. })
-            | Self::Tag(WithSubcommand { access, .. })
-            | Self::Adoption(WithFlags { access, .. })
             | Self::Token(WithSubcommand { access, .. })
             | Self::SignIn(WithSubcommand { access, .. })
             | Self::Backup(WithFlags { access, .. })
             | Self::Key(WithSubcommand { access, .. })
             | Self::Cache(WithSubcommand { access, .. })
             | Self::Verdict(WithSubcommand { access, .. })
-            | Self::CleanupPolicy(WithSubcommand { access, .. })
-            | Self::WarmUp(WithSubcommand { access, .. })
             | Self::Why(WithFlags { access, .. })
             | Self::Usage(WithSubcommand { access, .. })
             | Self::Apply(WithFlags { access, .. })
@@ -220,16 +207,12 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
             webhook::check_url_flag(&command, &access, &variable)?;
             say(webhook::run(&api()?, command).await?);
         }
-        Command::Tag(WithSubcommand { command, .. }) => say(tag::run(&api()?, command).await?),
-        Command::Adoption(WithFlags { flags, .. }) => say(adoption::run(&api()?, flags).await?),
         Command::Token(WithSubcommand { command, .. }) => token::run(&api()?, command, say).await?,
         Command::SignIn(WithSubcommand { command, .. }) => say(sign_in::run(&api()?, command).await?),
         Command::Backup(WithFlags { flags, .. }) => say(backup::run(&api()?, flags).await?),
         Command::Key(WithSubcommand { command, .. }) => say(key::run(&api()?, command).await?),
         Command::Cache(WithSubcommand { command, .. }) => cache::run(&api()?, command, say).await?,
         Command::Verdict(WithSubcommand { command, .. }) => verdict::run(&api()?, command, say).await?,
-        Command::CleanupPolicy(WithSubcommand { command, .. }) => say(cleanup_policy::run(&api()?, command).await?),
-        Command::WarmUp(WithSubcommand { command, .. }) => warm_up::run(&api()?, command, say).await?,
         Command::Why(WithFlags { flags, .. }) => why::run(&api()?, flags, say).await?,
         Command::Usage(WithSubcommand { command, .. }) => say(usage::run(&api()?, command).await?),
         Command::Apply(WithFlags { flags, .. }) => apply::run(&api()?, flags, &variable, say).await?,

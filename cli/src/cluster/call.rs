@@ -73,7 +73,7 @@ impl NodeAdmin {
         match status.code() {
             Code::PermissionDenied | Code::Unauthenticated => {
                 let advice = if self.has_identity {
-                    "use a certificate with the admin role: roadstead tls issue --role admin"
+                    "use a certificate with the admin role: roadstead cluster tls issue --role admin"
                 } else {
                     "provide a certificate with --cluster-ca, --cluster-certificate and --cluster-key"
                 };

@@ -5,15 +5,16 @@ use std::path::PathBuf;
 use roadstead_cli_common::arguments::Format;
 use roadstead_cli_common::text_forms::HostPort;
 
+use super::tls;
 use crate::settings::tls::ClusterTlsOptions;
 use crate::startup::restore::BackupSelector;
 
 /// The introduction that `roadstead cluster --help` prints. `command.rs` sets it on the subcommand. If it were set on
 /// the `Flags` struct, clap would overwrite it with the description of a flattened struct.
 pub(crate) const LONG_ABOUT: &str = "\
-Administer a cluster: initialize it, add and remove nodes, show its status, and save its metadata.
+Administer a cluster: create its certificates, initialize it, add and remove nodes, show its status, and save its metadata.
 
-Each command connects to one node. Any node will do, because nodes forward requests to the leader. If the nodes use
+Most commands connect to one node. Any node will do, because nodes forward requests to the leader. If the nodes use
 TLS, the command needs a certificate with the `admin` role: set --cluster-ca, --cluster-certificate and
 --cluster-key, or the environment variables below.";
 
@@ -47,6 +48,9 @@ pub(crate) enum Command {
     /// Discard the stored passwords, webhook secrets and signing keys after the secret key was lost; also for a single
     /// server
     DiscardSecrets(DiscardSecrets),
+    /// Create the certificates of nodes, gateways and administrators; works offline
+    #[command(long_about = tls::LONG_ABOUT)]
+    Tls(tls::Flags),
 }
 
 // The commands that call a running node. Not a doc comment: clap would print it.

@@ -10,6 +10,7 @@ mod flags;
 pub(crate) mod members;
 mod secrets;
 mod status;
+pub(crate) mod tls;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -46,6 +47,8 @@ pub(crate) enum Plan {
     Restore(Restore, Origin),
     /// Discards the stored secrets, or only lists them if it is not confirmed.
     DiscardSecrets { metadata: Metadata, is_confirmed: bool },
+    /// Creates certificates, without calling a node.
+    Tls(tls::Command),
 }
 
 /// Validates the command and reads the certificates.
@@ -66,6 +69,7 @@ pub(crate) fn plan(flags: Flags, variable: impl Fn(&str) -> Option<OsString>) ->
             };
             Ok(Plan::DiscardSecrets { metadata, is_confirmed: yes })
         }
+        Command::Tls(flags) => tls::plan(flags).map(Plan::Tls),
     }
 }
 
@@ -107,6 +111,7 @@ pub(crate) async fn run(plan: Plan) -> Result<()> {
         Plan::Call(admin, command) => perform(&admin, command).await?,
         Plan::Restore(restore, origin) => backup::restore(&restore, origin).await?,
         Plan::DiscardSecrets { metadata, is_confirmed } => secrets::discard(&metadata, is_confirmed).await?,
+        Plan::Tls(command) => tls::run(command)?,
     };
     Ok(roadstead_cli_common::exit::print(&output)?)
 }

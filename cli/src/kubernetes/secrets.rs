@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::api_server::{ApiServer, Resource};
 use super::flags::Setup;
-use crate::tls::authority::{Authority, Subject, Validity};
+use crate::cluster::tls::authority::{Authority, Subject, Validity};
 
 /// The validity of the generated certificates: ten years, because nothing renews them.
 const VALID: std::time::Duration = std::time::Duration::from_hours(3650 * 24);

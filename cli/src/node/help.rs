@@ -6,7 +6,7 @@ Run a node, which stores a cluster's metadata. Three nodes tolerate the loss of 
 A node with an empty data directory waits until you create a cluster with `roadstead cluster init`, or add it to one
 with `roadstead cluster add`. From then on, it rejoins that cluster on every start.
 
-Nodes, gateways and administrators authenticate to each other with certificates (`roadstead tls`). Without them, a
+Nodes, gateways and administrators authenticate to each other with certificates (`roadstead cluster tls`). Without them, a
 node listens on loopback addresses only.";
 
 pub(crate) const AFTER_LONG_HELP: &str = "\

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 /// Why an address of the cluster that other machines can reach is refused, and what to do about it.
 pub(crate) const NO_TLS: &str = "TLS is not configured, so any client that connects could read and change everything; \
-                                 set --cluster-ca, --cluster-certificate and --cluster-key (`roadstead tls` creates \
+                                 set --cluster-ca, --cluster-certificate and --cluster-key (`roadstead cluster tls` creates \
                                  the files), or use --insecure in an isolated network";
 
 // Certificates between nodes, gateways and administrators. Either all three files are named or none. `[cluster_tls]` in
@@ -26,11 +26,11 @@ pub(crate) const NO_TLS: &str = "TLS is not configured, so any client that conne
 #[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize, clap::Args)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct ClusterTlsOptions {
-    /// CA certificate (PEM) for nodes, gateways and administrators, as created by `roadstead tls init`
+    /// CA certificate (PEM) for nodes, gateways and administrators, as created by `roadstead cluster tls init`
     #[arg(id = "cluster-ca", long, value_name = "FILE")]
     pub(crate) ca: Option<PathBuf>,
 
-    /// This process's certificate (PEM), as created by `roadstead tls issue`
+    /// This process's certificate (PEM), as created by `roadstead cluster tls issue`
     #[arg(id = "cluster-certificate", long, value_name = "FILE")]
     pub(crate) certificate: Option<PathBuf>,
 
@@ -67,7 +67,7 @@ impl ClusterTlsOptions {
         check_certificates("--cluster-certificate", &certificate, &pem.certificate)?;
         verify(&pem.authority, &pem.certificate, role).map_err(|reason| {
             anyhow!(
-                "the certificate {} is not valid for the role {role}: {reason}; create one with: roadstead tls issue \
+                "the certificate {} is not valid for the role {role}: {reason}; create one with: roadstead cluster tls issue \
                  --role {role}",
                 certificate.display()
             )

@@ -1,4 +1,4 @@
-//! Tests `roadstead tls`: the files it writes, what it refuses, and that its certificates are accepted.
+//! Tests `roadstead cluster tls`: the files it writes, what it refuses, and that its certificates are accepted.
 
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
@@ -42,8 +42,8 @@ fn mode(path: &Path) -> u32 {
 #[test]
 fn an_authority_is_not_overwritten_and_its_key_is_private() {
     let directory = tempfile::tempdir().unwrap();
-    let told = said(directory.path(), &["tls", "init", "--dir", "ca"]);
-    for part in ["ca/ca.pem", "ca/ca.key", "roadstead tls issue --dir ca --role node --name node-1"] {
+    let told = said(directory.path(), &["cluster", "tls", "init", "--dir", "ca"]);
+    for part in ["ca/ca.pem", "ca/ca.key", "roadstead cluster tls issue --dir ca --role node --name node-1"] {
         assert!(told.contains(part), "{told}");
     }
     let certificate = directory.path().join("ca/ca.pem");
@@ -55,7 +55,7 @@ fn an_authority_is_not_overwritten_and_its_key_is_private() {
         if let Some(path) = lost {
             std::fs::remove_file(path).unwrap();
         }
-        let (code, told) = refused(command(directory.path(), &["tls", "init", "--dir", "ca"]));
+        let (code, told) = refused(command(directory.path(), &["cluster", "tls", "init", "--dir", "ca"]));
         assert_eq!(code, Some(1), "{told}");
         assert!(told.contains("ca/ca.key already exists and was not overwritten"), "{told}");
     }
@@ -66,10 +66,10 @@ fn an_authority_is_not_overwritten_and_its_key_is_private() {
 fn a_certificate_is_not_overwritten_and_its_use_is_printed() {
     let authority = Authority::new();
     let directory = authority.directory();
-    let told = said(directory, &["tls", "issue", "--role", "gateway", "--name", "gw-a", "--valid", "30d"]);
+    let told = said(directory, &["cluster", "tls", "issue", "--role", "gateway", "--name", "gw-a", "--valid", "30d"]);
     assert!(told.contains("roadstead gateway --cluster-ca ./roadstead-tls/ca.pem"), "{told}");
     assert_eq!((mode(&authority.file("gw-a.pem")), mode(&authority.file("gw-a.key"))), (0o644, 0o600));
-    let told = said(directory, &["tls", "issue", "--role", "admin"]);
+    let told = said(directory, &["cluster", "tls", "issue", "--role", "admin"]);
     assert!(told.contains("export ROADSTEAD_ADMIN_CA=./roadstead-tls/ca.pem"), "{told}");
 
     for (args, code, part) in [
@@ -81,7 +81,7 @@ fn a_certificate_is_not_overwritten_and_its_use_is_printed() {
         (&["--role", "node", "--valid", "1s"], 64, "--valid is 1s"),
         (&["--role", "node", "--valid", "36501d"], 64, "--valid is 876024h"),
     ] {
-        let mut command = command(directory, &["tls", "issue"]);
+        let mut command = command(directory, &["cluster", "tls", "issue"]);
         command.args(args);
         let (ended, told) = refused(command);
         assert_eq!(ended, Some(code), "{args:?}: {told}");
@@ -94,7 +94,7 @@ fn an_authority_key_must_match_its_certificate() {
     let authority = Authority::new();
     let other = Authority::new();
     std::fs::copy(other.file("ca.pem"), authority.file("ca.pem")).unwrap();
-    let (code, told) = refused(command(authority.directory(), &["tls", "issue", "--role", "node"]));
+    let (code, told) = refused(command(authority.directory(), &["cluster", "tls", "issue", "--role", "node"]));
     assert_eq!(code, Some(1), "{told}");
     assert!(told.contains("the two files belong to different CAs"), "{told}");
     assert!(!authority.file("node.pem").exists() && !authority.file("node.key").exists());

@@ -1,7 +1,7 @@
 //! Connections between nodes, gateways and the CLI.
 //!
 //! Which role may call which service is decided in `roadstead_node::grpc`. The durations of timeouts and pings are in
-//! `roadstead_proto::limits`. Certificates are created by `roadstead tls`, in `cli/src/tls`.
+//! `roadstead_proto::limits`. Certificates are created by `roadstead cluster tls`, in `cli/src/cluster/tls`.
 //!
 //! All connections use mutual TLS. A certificate proves a role, not an address: a client checks that the server is a
 //! node, and a node checks that the client is a gateway. Addresses may therefore change without a new certificate.

@@ -51,7 +51,7 @@ fn set_up_machines(sandbox: &Sandbox) {
     sandbox.write("/etc/roadstead/admin-token", cluster::ADMIN_TOKEN);
     sandbox.run(
         "chmod 600 /etc/roadstead/{secret-key,admin-token}
-         roadstead tls init; for role in node gateway admin; do roadstead tls issue --role $role; done
+         roadstead cluster tls init; for role in node gateway admin; do roadstead cluster tls issue --role $role; done
          cp roadstead-tls/{ca.pem,gateway.pem,gateway.key} /etc/roadstead
          roadstead gateway --config /etc/roadstead/gateway.toml --check-config
          openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=images.example.com \

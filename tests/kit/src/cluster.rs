@@ -16,7 +16,7 @@ pub const ADMIN_TOKEN: &str = "rst_0123456789abcdef0123456789abcdef";
 pub const NODE: &str = "127.0.0.1:7000";
 const FREE_PORT: &str = "127.0.0.1:0";
 
-/// The certificate authority of a cluster, made by `roadstead tls`.
+/// The certificate authority of a cluster, made by `roadstead cluster tls`.
 #[derive(Debug)]
 pub struct Authority(TempDir);
 
@@ -24,11 +24,11 @@ impl Authority {
     #[expect(clippy::new_without_default, reason = "it runs a program")]
     pub fn new() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        run(&mut command(directory.path(), &["tls", "init"]));
+        run(&mut command(directory.path(), &["cluster", "tls", "init"]));
         Self(directory)
     }
 
-    /// Where `roadstead tls` finds it without an option.
+    /// Where `roadstead cluster tls` finds it without an option.
     pub fn directory(&self) -> &Path {
         self.0.path()
     }
@@ -40,7 +40,7 @@ impl Authority {
     /// The three files of a certificate as arguments. The certificate is created if it does not exist.
     pub fn issue(&self, role: &str, name: &str) -> [String; 6] {
         if !self.file(&format!("{name}.pem")).exists() {
-            run(&mut command(self.directory(), &["tls", "issue", "--role", role, "--name", name]));
+            run(&mut command(self.directory(), &["cluster", "tls", "issue", "--role", role, "--name", name]));
         }
         let [ca, certificate, key] = ["ca.pem", &format!("{name}.pem"), &format!("{name}.key")]
             .map(|file| self.file(file).display().to_string());

@@ -32,7 +32,7 @@ Create a rule, and show which past pulls it would have applied to
   cooldown ** 3d                                   hold new digests of tags; `3d strict` holds new tags too
   require ghcr.io/acme/** passes signed            serve only digests that passed; see `roadstead check run`
   exempt ghcr.io/acme/docs from checks             make an exception to broader `require` rules
-  pin python:3.13 to sha256:…                      see `roadstead tag pin`
+  pin python:3.13 to sha256:…                      see `roadstead image pin`
 
 By default, a rule applies to all registries in the group. Narrow it with `in REGISTRY`, `from DATE`, `until DATE`
 and `for TEAM, …`:

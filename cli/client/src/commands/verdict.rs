@@ -27,7 +27,7 @@ pub enum Command {
 const AFTER_UNDO: &str = "\
 A digest that was recalled can be pulled again, also by its tags, unless a rule or another recall still blocks it.
 A digest that was released is subject to cooldowns and checks again.
-To see which digest a tag serves now, run `roadstead tag history IMAGE`.
+To see which digest a tag serves now, run `roadstead image history IMAGE`.
 ";
 
 const COLUMNS: [Column<DigestVerdict>; 4] = [

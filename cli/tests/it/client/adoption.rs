@@ -1,4 +1,4 @@
-//! `adoption` and `rule try`, after a real pull.
+//! `usage adoption` and `rule try`, after a real pull.
 
 use roadstead_synthetic::registry::{Config, Upstream};
 use serde_json::json;
@@ -9,7 +9,7 @@ use crate::test_env::TAG;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pulled_image_with_a_counterpart_is_reported_and_a_rule_is_tried_on_it() {
     let console = Console::new().await;
-    assert!(console.does(&["adoption"]).contains("`roadstead upstream update UPSTREAM --hardened`"));
+    assert!(console.does(&["usage", "adoption"]).contains("`roadstead upstream update UPSTREAM --hardened`"));
 
     let hardened = Upstream::start(Config::default()).await.unwrap();
     hardened.push("demo", "1-debian13", &console.env.image);
@@ -23,8 +23,8 @@ async fn a_pulled_image_with_a_counterpart_is_reported_and_a_rule_is_tried_on_it
     assert!(refused.contains("line 2 is not a valid mapping"), "{refused}");
 
     console.env.pull(&console.roadstead, TAG).await;
-    console.until(|| console.json(&["adoption"])["total"]["replaceable_pulls"] == 1).await;
-    let report = console.does(&["adoption"]);
+    console.until(|| console.json(&["usage", "adoption"])["total"]["replaceable_pulls"] == 1).await;
+    let report = console.does(&["usage", "adoption"]);
     let answer = "0 % of pulls use hardened images. Another 100 % could.\n\
                   1 image has a hardened counterpart and is still requested, by 1 of 1 team.\n";
     let row = format!("{}  {}/demo:1-debian13", console.env.full_name("library/demo:1"), &url["http://".len()..]);

@@ -59,7 +59,7 @@ async fn neither_a_file_nor_a_name_without_a_tag_deletes_unasked() {
     env.write("moved.toml", &format!("[[upstream]]\nname = 'local'\nurl = '{url}/other'"));
     env.write("rules.toml", "[[group]]\npath = 'default'\nrules = []");
     env.pull(&console.roadstead, TAG).await;
-    console.does(&words(&format!("tag pin library/demo:1 {} --reason broken", env.image.digest())));
+    console.does(&words(&format!("image pin library/demo:1 {} --reason broken", env.image.digest())));
     for (line, consequence) in [
         ("apply -f rules.toml --prune", "The pin `pin"),
         ("image delete library/demo", "All cached tags of library/demo"),

@@ -79,7 +79,7 @@ async fn invalid_arguments_are_refused_without_a_request() {
         (&["upstream", "add", "quay", "--url", "http://127.0.0.1:9"], "after its name"),
         (&["status", "--token-file", "absent"], "absent: there is no such file"),
         (&["image", "list", "--limit", "30d"], "expected a whole number"),
-        (&["adoption", "--from", "0s"], "it must be in the past"),
+        (&["usage", "adoption", "--from", "0s"], "it must be in the past"),
         (&["why", "--limit", "101"], "expected 1 to 100"),
         (&["apply", "-f", "absent.toml"], "cannot read absent.toml"),
         (&["token", "revoke"], "<TOKEN>"),

@@ -65,9 +65,9 @@ async fn a_warm_up_goes_on_after_what_it_cannot_read() {
     let told = console.types(&["image", "warm", "absent.yaml", "team/gone:1", "web:${TAG}", "nginx:1.27"]);
     assert!(told.out.contains(image.digest()) && told.err.contains("3 of 4 images could not be"), "{told:?}");
 
-    let told = console.types(&["warm-up", "update", "--every", "24h", "web:${TAG}", "nginx:1.27"]);
+    let told = console.types(&["cache", "warm-up", "update", "--every", "24h", "web:${TAG}", "nginx:1.27"]);
     assert!(told.code == Some(1) && told.err.contains("web:${TAG} is skipped"), "{told:?}");
-    assert_eq!(console.json(&["warm-up", "show"])["images"], serde_json::json!(["nginx:1.27"]));
+    assert_eq!(console.json(&["cache", "warm-up", "show"])["images"], serde_json::json!(["nginx:1.27"]));
 }
 
 #[tokio::test(flavor = "multi_thread")]

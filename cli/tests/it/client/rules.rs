@@ -1,4 +1,4 @@
-//! `rule` and `tag`, and the rules of a group in files.
+//! `rule`, the `image` commands that pin, release and recall, and the rules of a group in files.
 
 use roadstead_synthetic::image::Image;
 
@@ -14,7 +14,7 @@ async fn with_moved_tag() -> (Console, String) {
     let newer = Image::builder(77).layers(&[100]).build();
     console.env.upstream.push("library/demo", TAG, &newer);
     console.does(&["image", "warm", IMAGE]);
-    console.until(|| console.json(&["tag", "history", IMAGE])["history"][1].is_object()).await;
+    console.until(|| console.json(&["image", "history", IMAGE])["history"][1].is_object()).await;
     (console, newer.digest().to_owned())
 }
 
@@ -27,9 +27,9 @@ async fn served(console: &Console) -> String {
 async fn one_command_rolls_a_tag_back_and_the_next_apply_leaves_that_alone() {
     let (console, newer) = with_moved_tag().await;
     let older = console.env.image.digest();
-    let pinned = console.does(&["tag", "pin", IMAGE, "--reason", "it crashes"]);
+    let pinned = console.does(&["image", "pin", IMAGE, "--reason", "it crashes"]);
     assert!(pinned.lines().any(|line| line.starts_with(older) && line.ends_with("  served")), "{pinned}");
-    console.does(&["tag", "pin", IMAGE, "--reason", "a repeated command goes back no further"]);
+    console.does(&["image", "pin", IMAGE, "--reason", "a repeated command goes back no further"]);
     assert_eq!(served(&console).await, older);
 
     let file = "[[registry]]\nname = 'default'\nupstreams = ['local']\n[[group]]\npath = 'default'\n\
@@ -47,10 +47,10 @@ async fn one_command_rolls_a_tag_back_and_the_next_apply_leaves_that_alone() {
     assert!(console.does(&["apply", "--file", &exported]).contains(&format!("rule + {pin}")));
     assert_eq!(served(&console).await, older);
 
-    console.does(&["tag", "unpin", IMAGE]);
+    console.does(&["image", "unpin", IMAGE]);
     assert_eq!(served(&console).await, newer);
-    assert!(console.fails(1, &["tag", "unpin", IMAGE]).contains("is not pinned"));
-    assert!(console.fails(1, &["tag", "pin", IMAGE, "zz", "--reason", "x"]).contains("roadstead tag history"));
+    assert!(console.fails(1, &["image", "unpin", IMAGE]).contains("is not pinned"));
+    assert!(console.fails(1, &["image", "pin", IMAGE, "zz", "--reason", "x"]).contains("roadstead image history"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -60,7 +60,7 @@ async fn a_recall_overrules_a_pin_and_its_digest_is_left_out_of_the_pulled_image
     assert_eq!(served(&console).await, newer);
     let pulled = |digest| format!("{}@{digest}\n", console.env.full_name(IMAGE));
     console.until(|| console.does(&["image", "pulled"]).contains(&pulled(newer.as_str()))).await;
-    console.does(&["tag", "pin", IMAGE, &newer, "--reason", "it works"]);
+    console.does(&["image", "pin", IMAGE, &newer, "--reason", "it works"]);
     console.does(&["group", "create", "other"]);
 
     let file = console.env.write("advisory.txt", &format!("\u{feff}# From the advisory\r\napp@{newer}\r\n"));
@@ -71,8 +71,8 @@ async fn a_recall_overrules_a_pin_and_its_digest_is_left_out_of_the_pulled_image
     assert!(console.does(&["image", "who", &newer["sha256:".len()..]]).contains("(recalled)"));
     assert!(console.does(&["image", "who", &newer[7..19]]).contains("(recalled)"));
 
-    console.does(&["tag", "unpin", IMAGE]);
-    assert!(console.fails(1, &["tag", "pin", IMAGE, &newer, "--reason", "x"]).contains("is recalled"));
+    console.does(&["image", "unpin", IMAGE]);
+    assert!(console.fails(1, &["image", "pin", IMAGE, &newer, "--reason", "x"]).contains("is recalled"));
     console.does(&["verdict", "delete", &newer, older]);
     assert_eq!(served(&console).await, newer);
 }
@@ -81,18 +81,18 @@ async fn a_recall_overrules_a_pin_and_its_digest_is_left_out_of_the_pulled_image
 async fn the_image_after_a_recall_is_listed_and_served_once_it_is_accepted() {
     let (console, poisoned) = with_moved_tag().await;
     let recalled = console.does(&["image", "recall", &poisoned, "--reason", "it is poisoned"]);
-    assert!(recalled.contains("roadstead tag accept"), "{recalled}");
+    assert!(recalled.contains("roadstead image accept"), "{recalled}");
 
     let corrected = Image::builder(78).layers(&[100]).build();
     console.env.upstream.push("library/demo", TAG, &corrected);
     console.does(&["image", "warm", IMAGE]);
-    console.until(|| console.does(&["tag", "history", IMAGE]).contains("current, waiting for")).await;
+    console.until(|| console.does(&["image", "history", IMAGE]).contains("current, waiting for")).await;
     assert_eq!(served(&console).await, console.env.image.digest());
     console.until(|| console.does(&["image", "held"]).contains("recall of an earlier image: it is poisoned")).await;
-    assert!(console.fails(1, &["tag", "release", IMAGE]).contains("roadstead tag accept"));
-    assert!(console.fails(1, &["tag", "accept", IMAGE, &poisoned]).contains("is not waiting"));
+    assert!(console.fails(1, &["image", "release", IMAGE]).contains("roadstead image accept"));
+    assert!(console.fails(1, &["image", "accept", IMAGE, &poisoned]).contains("is not waiting"));
 
-    assert!(console.does(&["tag", "accept", IMAGE, corrected.digest()]).contains("current, served, accepted"));
+    assert!(console.does(&["image", "accept", IMAGE, corrected.digest()]).contains("current, served, accepted"));
     assert_eq!(served(&console).await, corrected.digest());
 }
 
@@ -101,7 +101,7 @@ async fn a_pin_holds_in_all_registries_of_the_group() {
     let (console, _) = with_moved_tag().await;
     console.does(&["registry", "create", "ci"]);
     console.does(&["upstream", "link", "local", "--registry", "ci"]);
-    console.does(&["tag", "pin", IMAGE, "--registry", "default", "--reason", "it crashes"]);
+    console.does(&["image", "pin", IMAGE, "--registry", "default", "--reason", "it crashes"]);
     let url = format!("{}/v2/ci/library/demo/manifests/{TAG}", console.roadstead.url);
     let response = console.env.client.get(url).send().await.unwrap();
     assert_eq!(response.headers()["docker-content-digest"], console.env.image.digest());
@@ -175,7 +175,7 @@ async fn a_cooldown_is_added_explained_released_and_removed() {
     assert_eq!(served(&console).await, console.env.image.digest());
     assert!(console.does(&["image", "explain", IMAGE]).contains(&format!("The newer image {newer} is held until")));
 
-    console.does(&["tag", "release", IMAGE]);
+    console.does(&["image", "release", IMAGE]);
     assert_eq!(served(&console).await, newer);
     assert!(console.does(&["rule", "remove", "1"]).starts_with("Removed: cooldown ** 3d\n"));
     assert!(console.fails(1, &["rule", "remove", "cooldown ** 3d"]).contains("has no rule"));
@@ -235,12 +235,12 @@ async fn a_release_does_not_skip_a_check_unasked() {
     console.does(&["rule", "add", "require ** passes signed", "--yes"]);
     let by_digest = format!("library/demo@{newer}");
     for (image, warning) in [(IMAGE, "has not passed the check `signed`"), (&by_digest, "fails a required check")] {
-        let refused = console.fails(1, &["tag", "release", image]).split_whitespace().collect::<Vec<_>>().join(" ");
+        let refused = console.fails(1, &["image", "release", image]).split_whitespace().collect::<Vec<_>>().join(" ");
         assert!(refused.contains(warning) && refused.contains(&newer), "{refused}");
     }
-    assert!(console.json(&["tag", "history", IMAGE])["history"][0]["verdict"].is_null());
+    assert!(console.json(&["image", "history", IMAGE])["history"][0]["verdict"].is_null());
 
-    console.does(&["tag", "release", IMAGE, "--yes"]);
+    console.does(&["image", "release", IMAGE, "--yes"]);
     assert_eq!(served(&console).await, newer);
 }
 
@@ -248,8 +248,8 @@ async fn a_release_does_not_skip_a_check_unasked() {
 async fn a_roll_back_selects_no_held_image() {
     let (console, _) = with_moved_tag().await;
     console.does(&["rule", "add", "cooldown ** 3d", "--yes"]);
-    console.does(&["tag", "release", IMAGE]);
-    assert!(console.fails(1, &["tag", "pin", IMAGE, "--reason", "it crashes"]).contains("a cooldown holds its"));
+    console.does(&["image", "release", IMAGE]);
+    assert!(console.fails(1, &["image", "pin", IMAGE, "--reason", "it crashes"]).contains("a cooldown holds its"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -269,7 +269,7 @@ async fn deleting_a_replaced_name_deletes_the_tag_of_the_replacement() {
     let (console, _) = with_moved_tag().await;
     console.does(&["rule", "add", &format!("replace old/app:7 with {IMAGE}")]);
     console.does(&["image", "delete", "old/app:7"]);
-    console.until(|| console.json(&["tag", "history", IMAGE])["history"][0].is_null()).await;
+    console.until(|| console.json(&["image", "history", IMAGE])["history"][0].is_null()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -327,7 +327,7 @@ async fn the_history_of_a_short_name_that_only_mirrors_pull_is_that_of_docker_hu
     let url = format!("{}/v2/library/demo/manifests/{TAG}", console.roadstead.url);
     assert_eq!(console.env.client.get(url).send().await.unwrap().status(), 200);
 
-    let history = |name| console.json(&["tag", "history", name]);
+    let history = |name| console.json(&["image", "history", name]);
     console.until(|| history("docker.io/library/demo:1")["history"][0].is_object()).await;
     let short = history(IMAGE);
     assert_eq!(
@@ -369,7 +369,7 @@ async fn a_recall_resolves_tags_and_short_digests() {
     console.does(&["verdict", "undo", short]);
     assert_eq!(served(&console).await, newer);
 
-    console.does(&["tag", "pin", IMAGE, "--reason", "it crashes"]);
+    console.does(&["image", "pin", IMAGE, "--reason", "it crashes"]);
     assert!(console.fails(1, &["image", "recall", IMAGE, "--reason", "poisoned"]).contains("is ambiguous"));
     console.until(|| console.does(&["image", "who", IMAGE]).contains(short)).await;
     assert!(console.types(&["image", "recall", short, "--reason", "poisoned"]).err.contains(&newer));
@@ -403,9 +403,9 @@ async fn a_pin_without_a_digest_announces_the_rollback() {
     let (console, newer) = with_moved_tag().await;
     let (current, previous) = (&newer[7..19], &console.env.image.digest()[7..19]);
 
-    let notice = console.types(&["tag", "pin", IMAGE, "--reason", "stable"]).err;
+    let notice = console.types(&["image", "pin", IMAGE, "--reason", "stable"]).err;
     assert!(notice.contains(&format!("back from {current} to {previous}")), "{notice}");
-    assert_eq!(console.types(&["tag", "pin", IMAGE, "--reason", "stable"]).err, "", "the tag is already pinned");
+    assert_eq!(console.types(&["image", "pin", IMAGE, "--reason", "stable"]).err, "", "the tag is already pinned");
 
     let (_, command) = notice.split_once("`roadstead ").unwrap();
     console.does(&command.trim_end().trim_end_matches("`.").split(' ').collect::<Vec<_>>());

@@ -1,4 +1,4 @@
-//! `roadstead sign-in`, and two commands for the upkeep of a server: `cleanup-policy` and `backup`.
+//! `roadstead sign-in`, and two commands for the upkeep of a server: `cache cleanup-policy` and `backup`.
 
 use super::console::Console;
 
@@ -59,7 +59,7 @@ async fn a_cleanup_is_set_changed_and_stopped() {
         ("show", "not been pulled for 10 days"),
         ("delete", "until the storage is full"),
     ] {
-        let printed = console.does(&words(&format!("cleanup-policy {options}")));
+        let printed = console.does(&words(&format!("cache cleanup-policy {options}")));
         assert!(printed.contains(expected), "{options}: {printed}");
     }
 }

@@ -191,7 +191,7 @@ async fn a_missing_tag_or_digest_is_answered_with_a_command_that_works() {
     let shown = console.does(&["image", "show", "library/demo"]);
     assert!(shown.contains("run `roadstead image show library/demo:1`"), "{shown}");
 
-    let refusal = console.fails(1, &["tag", "pin", "library/demo:1", "--reason", "stable"]);
+    let refusal = console.fails(1, &["image", "pin", "library/demo:1", "--reason", "stable"]);
     let (problem, command) = refusal.split_once("\n  roadstead ").unwrap();
     assert!(problem.contains("has no earlier digest"), "{refusal}");
     console.does(&command.split_whitespace().collect::<Vec<_>>());

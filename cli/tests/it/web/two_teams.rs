@@ -231,10 +231,10 @@ async fn an_upstream_that_is_added_with_a_refused_password_is_a_problem_of_its_g
 async fn a_failed_warm_up_is_shown_by_the_overview_the_registry_and_the_command() {
     let site = Installation::new().await;
     let reader = site.member("shop", "reader").await;
-    site.run("warm-up update library/demo:1 library/dmeo:1 --registry 2 --every 24h");
+    site.run("cache warm-up update library/demo:1 library/dmeo:1 --registry 2 --every 24h");
     until_it_shows(&reader, "/ui/", "The warm-up of registry <code>default</code> could not download 1 image.").await;
     let registry = reader.open("/ui/registries/2").await;
     assert_eq!(registry.headline(), "default Warm-up failed");
     assert!(registry.html.contains("<b>dmeo</b>:1"), "{}", registry.html);
-    assert!(site.run("warm-up show --registry 2").contains("1 of them failed:\n  library/dmeo:1: "));
+    assert!(site.run("cache warm-up show --registry 2").contains("1 of them failed:\n  library/dmeo:1: "));
 }

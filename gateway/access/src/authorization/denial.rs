@@ -17,7 +17,7 @@ const COUNTED_RULE_MAX: usize = 400;
 /// of the stored format.
 const GROUP_KEY_PREFIX: &str = "of the group: ";
 
-const RELEASE_HINT: &str = "; a maintainer can release it with `roadstead tag release`";
+const RELEASE_HINT: &str = "; a maintainer can release it with `roadstead image release`";
 
 /// The refusal of a pull. Its `Display` text is shown to the client.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -340,7 +340,7 @@ impl fmt::Display for Denial {
             Reason::Recalled(recall) => recall.fmt(f),
             Reason::Unaccepted(recall) => write!(
                 f,
-                "its new image waits for a maintainer to run `roadstead tag accept`, and no earlier image can be served; \
+                "its new image waits for a maintainer to run `roadstead image accept`, and no earlier image can be served; \
                  {recall}"
             ),
             Reason::Worker => f.write_str(

@@ -263,7 +263,7 @@ async fn a_purge_ends_no_cooldown_even_if_the_older_image_is_gone() {
     api.gateway.upstream().remove("app", image(1).digest());
     purge(&mut api).await;
     let refused = api.request_as(SHOP, "app/manifests/1").await;
-    assert!(refused.status == 403 && refused.message().contains("roadstead tag release"), "{refused:?}");
+    assert!(refused.status == 403 && refused.message().contains("roadstead image release"), "{refused:?}");
 }
 
 #[tokio::test]

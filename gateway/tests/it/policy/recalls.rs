@@ -341,7 +341,7 @@ async fn the_next_push_after_a_recall_waits_until_it_is_accepted() {
         assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
         assert_eq!(api.explained("app:1").await["history"][0]["awaits_acceptance"], true);
         eventually("it needs attention", async || {
-            api.maintainer().get("/api/v1/attention").await.body.to_string().contains("roadstead tag accept")
+            api.maintainer().get("/api/v1/attention").await.body.to_string().contains("roadstead image accept")
         })
         .await;
 

@@ -264,7 +264,7 @@ impl ImageUse<'_> {
         let mut events = Vec::new();
         if entry.gone_since.is_some() && self.rules.pin(tag).is_none() {
             let predicate =
-                "has been removed from its upstream; use `roadstead tag pin` to keep the cached image".to_owned();
+                "has been removed from its upstream; use `roadstead image pin` to keep the cached image".to_owned();
             events.push(self.event(EventKind::Vanished, format!("{tag} {}", entry.digest), predicate));
         }
 
@@ -285,7 +285,7 @@ impl ImageUse<'_> {
         if self.rules.pin(tag).is_none() && self.rules.awaited_acceptance(new, &entry.history).is_some() {
             let predicate = format!(
                 "has a new image ({short}), which has followed a recalled one and is held until a maintainer runs \
-                 `roadstead tag accept`"
+                 `roadstead image accept`"
             );
             events.push(about_new(EventKind::Held, format!("{tag} {} unaccepted", new.digest), predicate));
         } else if let Some(until) = self.rules.cooldown(tag).and_then(|rule| self.rules.held_until(rule, new)) {

@@ -73,7 +73,7 @@ async fn serve() -> anyhow::Result<()> {
     roll_back(&roadstead, &first_digests[&NODE.name()]).await?;
     fleet.run_failing_jobs().await;
     // This report looks up the hardened alternatives. The list of images only shows those that are already known.
-    roadstead.run("adoption").await?;
+    roadstead.run("usage adoption").await?;
 
     print_instructions(&roadstead).await?;
     tokio::select! {
@@ -99,8 +99,11 @@ async fn configure(roadstead: &LocalRoadstead, upstreams: &Upstreams, services: 
         roadstead.run(&format!("sign-in add {rule}")).await?;
     }
 
-    roadstead.run("cleanup-policy update --group=default --unused-for=30d").await?;
-    roadstead.run("warm-up update --registry=1 --every=24h library/nginx:1.29 library/alpine:3.20").await.map(drop)
+    roadstead.run("cache cleanup-policy update --group=default --unused-for=30d").await?;
+    roadstead
+        .run("cache warm-up update --registry=1 --every=24h library/nginx:1.29 library/alpine:3.20")
+        .await
+        .map(drop)
 }
 
 async fn start_worker(roadstead: &mut LocalRoadstead) -> anyhow::Result<()> {
@@ -125,7 +128,7 @@ async fn add_cooldown(roadstead: &LocalRoadstead, in_use: &str) -> anyhow::Resul
     roadstead.run(r#"rule create "cooldown docker.io/library/nginx 3d strict" --group=default --yes"#).await?;
 
     let reason = "already in use when the cooldown was added";
-    let release = format!(r#"tag release {} {in_use} --registry=1 --reason "{reason}" --yes"#, NGINX.name());
+    let release = format!(r#"image release {} {in_use} --registry=1 --reason "{reason}" --yes"#, NGINX.name());
     roadstead.run(&release).await.map(drop)
 }
 
@@ -146,7 +149,7 @@ async fn publish_updates(roadstead: &LocalRoadstead, upstreams: &Upstreams, flee
 /// Pins Node.js to its earlier digest.
 async fn roll_back(roadstead: &LocalRoadstead, earlier: &str) -> anyhow::Result<()> {
     let reason = "the latest build breaks the dashboard tests";
-    roadstead.run(&format!(r#"tag pin {} {earlier} --registry=1 --reason "{reason}""#, NODE.name())).await.map(drop)
+    roadstead.run(&format!(r#"image pin {} {earlier} --registry=1 --reason "{reason}""#, NODE.name())).await.map(drop)
 }
 
 async fn create_token(roadstead: &LocalRoadstead, arguments: &str) -> anyhow::Result<String> {

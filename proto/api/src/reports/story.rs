@@ -272,7 +272,7 @@ impl Cause {
             Self::ClientPlatform => {
                 "Pull a tag that supports this platform, or select another platform with `--platform`. If the \
                  publisher added the platform recently, a cooldown may still be serving the earlier index: check with \
-                 `roadstead tag history`, and end the cooldown with `roadstead tag release`."
+                 `roadstead image history`, and end the cooldown with `roadstead image release`."
             }
             Self::ClientUnpack => {
                 "See the client's error message for the reason. Check its storage driver and version, and for a \

@@ -62,7 +62,7 @@ impl Fleet {
                 Recipe { repository: REPOSITORY.into(), tag: (*tag).into(), seed, layers: vec![10 << 10], tar: true };
             digest = self.upstream.create_image(recipe).await.digest;
             self.sandbox.output(&format!("roadstead image warm docker.io/{REPOSITORY}:{tag}"));
-            self.sandbox.until(&format!("roadstead tag history docker.io/{REPOSITORY}:{tag} | grep {digest}"));
+            self.sandbox.until(&format!("roadstead image history docker.io/{REPOSITORY}:{tag} | grep {digest}"));
         }
         digest
     }
@@ -150,7 +150,7 @@ async fn a_recall_stops_the_poison_at_all_gateways_and_names_who_got_it() {
     fleet.sandbox.run("roadstead upstream test docker.io");
     let corrected = fleet.publish(3, &["latest"]).await;
     fleet.all_get(":latest", Some(&good));
-    fleet.sandbox.run(&format!("roadstead tag accept docker.io/{REPOSITORY}:latest {corrected}"));
+    fleet.sandbox.run(&format!("roadstead image accept docker.io/{REPOSITORY}:latest {corrected}"));
     fleet.all_get(":latest", Some(&corrected));
     assert_eq!(clients(&fleet.sandbox.json(&format!("roadstead image who {poison} --output json"))), expected);
 }
@@ -163,7 +163,7 @@ async fn with_a_cooldown(is_strict: bool) {
         COOLDOWN.as_secs(),
         if is_strict { "strict" } else { "" }
     ));
-    fleet.sandbox.output(&format!("roadstead tag release docker.io/{REPOSITORY}:latest"));
+    fleet.sandbox.output(&format!("roadstead image release docker.io/{REPOSITORY}:latest"));
     let poison = fleet.publish(2, &["latest", "1.1"]).await;
     fleet.all_get(":latest", Some(&good));
     fleet.all_get(":1.1", (!is_strict).then_some(&poison));

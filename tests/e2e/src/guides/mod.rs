@@ -99,7 +99,9 @@ async fn a_tag_is_rolled_back_held_and_released() {
     for seed in [30, 31] {
         let digest = installation.rebuild_python(seed).await;
         installation.sandbox.run("roadstead image warm python:3.13");
-        installation.sandbox.until(&format!("roadstead tag history library/python:3.13 --output json | grep {digest}"));
+        installation
+            .sandbox
+            .until(&format!("roadstead image history library/python:3.13 --output json | grep {digest}"));
         digests.push(digest);
     }
     let fixed = installation.rebuild_python(32).await;
@@ -234,14 +236,14 @@ fn on_a_terminal(sandbox: &Sandbox, command: &str, answer: &str) -> (Option<i32>
 
 #[tokio::test(flavor = "multi_thread")]
 async fn on_a_terminal_a_pin_without_a_digest_waits_for_a_yes() {
-    const PIN: &str = "roadstead tag pin library/python:3.13 --reason broken";
+    const PIN: &str = "roadstead image pin library/python:3.13 --reason broken";
     let installation = Installation::start().await;
     let sandbox = &installation.sandbox;
     let mut digests = Vec::new();
     for seed in [30, 31] {
         let digest = installation.rebuild_python(seed).await;
         sandbox.run("roadstead image warm python:3.13");
-        sandbox.until(&format!("roadstead tag history library/python:3.13 --output json | grep {digest}"));
+        sandbox.until(&format!("roadstead image history library/python:3.13 --output json | grep {digest}"));
         digests.push(digest);
     }
     let (previous, current) = (&digests[0], &digests[1]);
@@ -258,7 +260,7 @@ async fn on_a_terminal_a_pin_without_a_digest_waits_for_a_yes() {
         let (code, printed) = on_a_terminal(sandbox, command, answer);
         assert_eq!(code, Some(0), "{printed}");
         assert_eq!(rules()[0]["digest"], previous.as_str());
-        sandbox.run("roadstead tag unpin library/python:3.13");
+        sandbox.run("roadstead image unpin library/python:3.13");
     }
 }
 

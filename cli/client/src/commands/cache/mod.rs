@@ -1,7 +1,9 @@
 //! `roadstead cache`: lists, fills, verifies and deletes cached images.
 
+mod cleanup_policy;
 mod entries;
 mod maintenance;
+mod warm_up;
 
 use roadstead_api::{GroupName, STORAGE_USES_MAX, Storage, StorageGrouping, StorageQuery, StorageUse, v1};
 use roadstead_cli_common::api::Api;
@@ -26,6 +28,12 @@ pub enum Command {
         #[arg(long)]
         group: Option<GroupName>,
     },
+    /// Manage the images that a registry downloads on a schedule
+    #[command(subcommand)]
+    WarmUp(warm_up::Command),
+    /// Manage when unused images are deleted
+    #[command(subcommand)]
+    CleanupPolicy(cleanup_policy::Command),
     /// Delete unreferenced objects
     Gc {
         /// Show what would be deleted, without deleting anything
@@ -40,6 +48,8 @@ pub enum Command {
 
 pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Result<()> {
     let output = match command {
+        Command::WarmUp(command) => return warm_up::run(api, command, say).await,
+        Command::CleanupPolicy(command) => cleanup_policy::run(api, command).await?,
         Command::Gc { dry_run } => maintenance::collect_garbage(api, dry_run).await?,
         Command::Scrub => return maintenance::scrub(api, say).await,
         Command::TakeOver(consent) => {

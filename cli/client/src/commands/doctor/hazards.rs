@@ -63,7 +63,7 @@ pub(super) async fn endless_pins(api: &Api, group: u64) -> Option<Check> {
         return None;
     }
 
-    let text = format!("these tags get no security updates until you run `roadstead tag unpin`: {}", joined(&names));
+    let text = format!("these tags get no security updates until you run `roadstead image unpin`: {}", joined(&names));
     Some(warning("pins", text))
 }
 

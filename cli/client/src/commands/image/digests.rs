@@ -12,7 +12,7 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::split_tag;
 
 use super::discovery::text_file;
-use crate::commands::tag::{self, FoundTag};
+use super::tag::{self, FoundTag};
 use crate::error::{InputError, Result};
 use crate::find::{self, Named as _};
 use crate::output::cell;

@@ -1,4 +1,4 @@
-//! `roadstead image`: the subcommands that list, explain, pre-download, recall and delete cached images.
+//! `roadstead image`: inspects images, decides which of them clients get, and downloads or deletes them.
 
 mod delete;
 pub(super) mod digests;
@@ -7,6 +7,7 @@ mod explain;
 mod held;
 mod list;
 mod recall;
+mod tag;
 pub(super) mod warm;
 mod who;
 
@@ -45,6 +46,8 @@ pub enum Command {
     Pulled(who::PulledFlags),
     #[command(about = "Block digests, and show who has pulled them", long_about = recall::LONG_ABOUT)]
     Recall(recall::Flags),
+    #[command(flatten)]
+    Tag(tag::Command),
     /// Delete images from the cache, along with any layers that no other image uses
     Delete {
         /// Images such as alpine:3.20 (or alpine for all tags), or entry IDs from `cache list --output json`
@@ -65,6 +68,7 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
         Command::Explain { image, registry, team } => explain::run(api, image.join(" "), registry, team).await.map(say),
         Command::Who(flags) => who::run(api, flags).await.map(say),
         Command::Pulled(flags) => who::pulled(api, flags).await.map(say),
+        Command::Tag(command) => tag::run(api, command).await.map(say),
         Command::Recall(flags) => recall::run(api, flags, say).await,
         Command::Warm(flags) => warm::run(api, flags, say).await,
         Command::Delete { images, registry, consent } => {

@@ -18,14 +18,14 @@ pub(super) const LONG_ABOUT: &str = "\
 Block digests, and show who has pulled them
 
 A recalled digest and its platform images are blocked under every name, in all of the group's registries. Its tags
-fall back to the last good image, and get no new one until you run `roadstead tag accept`. You can recall a
+fall back to the last good image, and get no new one until you run `roadstead image accept`. You can recall a
 digest before Roadstead has seen it. The command fails if any gateway does not confirm the recall.
 
 If you pass a tag, its newest digest is recalled. Use `roadstead verdict list` to see all recalls, and `roadstead
 verdict delete` to undo one.";
 
 const NEXT_PUSH_NOTE: &str = "\
-If this was a tag's newest image, the next one is held until you run `roadstead tag accept`.
+If this was a tag's newest image, the next one is held until you run `roadstead image accept`.
 A tag that has no earlier image takes the next one at once.";
 
 #[derive(Debug, clap::Args)]

@@ -19,7 +19,7 @@ Download images before a client pulls them
 Each name is resolved in the same way as a pull from the registry, and each tag is revalidated with its upstream.
 You can also pass files: lists with one image per line, Compose files, Kubernetes manifests, GitLab CI and GitHub
 Actions pipelines, and Dockerfiles. Directories are searched for such files, and - reads standard input. To download
-images on a schedule, use `roadstead warm-up`.";
+images on a schedule, use `roadstead cache warm-up`.";
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {

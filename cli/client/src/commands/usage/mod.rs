@@ -1,5 +1,6 @@
-//! `roadstead usage`: reports on savings, traffic, pull limits, upstream faults and refused pulls.
+//! `roadstead usage`: reports on savings, pull limits and the adoption of hardened images.
 
+mod adoption;
 mod tables;
 
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -35,6 +36,9 @@ pub enum Command {
     },
     /// Show who has used an upstream's pull limit in the window that it reports, or else in the last hour
     PullLimit(FilterFlags),
+    /// Show how many pulls use hardened images, and who has yet to switch
+    #[command(long_about = adoption::LONG_ABOUT)]
+    Adoption(adoption::Flags),
 }
 
 #[derive(Debug, clap::Args)]
@@ -99,6 +103,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
             let filter = filter.resolve(api).await?;
             fetch_report(api, v1::SHOW_PULL_LIMIT_USE.fields(&filter), tables::pull_limit).await
         }
+        Command::Adoption(flags) => adoption::run(api, flags).await,
     }
 }
 

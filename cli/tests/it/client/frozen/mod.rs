@@ -40,7 +40,7 @@ async fn serves_all_as_before(env: TestEnv, options: &[&str]) {
         ("sign-in list", "repository=octo-org/*"),
         ("sign-in list", "project=shop/**"),
         ("webhook list", "chat"),
-        ("cleanup-policy show --group team", "30 days"),
+        ("cache cleanup-policy show --group team", "30 days"),
     ] {
         let printed = console.does(&command.split(' ').collect::<Vec<_>>());
         assert!(printed.contains(expected), "{command}: {printed}");

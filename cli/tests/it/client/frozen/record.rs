@@ -70,7 +70,7 @@ async fn configure(console: &Console) {
          team create shop shop/** token:runner
          sign-in add gitlab-job project=shop/** --issuer https://gitlab.example
          sign-in add github repository=octo-org/* --audience roadstead
-         cleanup-policy update --group team --unused-for 30d
+         cache cleanup-policy update --group team --unused-for 30d
          rule add require~old.example/checked~passes~scanned
          rule add cooldown~old.example/app~3d
          rule add deny~old.example/denied --reason old",
@@ -113,9 +113,9 @@ async fn pull(console: &Console) {
         console,
         &format!(
             "image warm app:1 deleted:1
-             warm-up update --every 24h app:1
+             cache warm-up update --every 24h app:1
              image delete deleted:1
-             tag pin app:1 {} --reason broken
+             image pin app:1 {} --reason broken
              image recall {} --reason poisoned",
             index.digest(),
             recalled().digest()

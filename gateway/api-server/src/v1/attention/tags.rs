@@ -47,7 +47,7 @@ fn cause(row: &TagRow, now: Timestamp) -> Option<&'static str> {
     match row.status.state {
         TagState::Recalled => Some("was recalled"),
         TagState::WaitingForAcceptance => {
-            Some("has followed a recalled one, and is waiting for `roadstead tag accept`")
+            Some("has followed a recalled one, and is waiting for `roadstead image accept`")
         }
         // A single failure is often a signature that arrives some seconds after its image.
         TagState::FailedCheck if row.status.has_failed_persistently || is_overdue => Some("has failed a check"),

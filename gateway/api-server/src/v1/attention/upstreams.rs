@@ -141,7 +141,7 @@ pub(super) fn failed_warm_ups(scope: &Scope<'_>, only: Option<RegistryId>) -> Ve
         let advice = "Pulls of the affected images will have to wait for the upstream, and may fail in the same way.";
         items.push(AttentionItem {
             subject: subject(Some(registry.group), Some(registry.id.0), &registry.name),
-            command: Some(format!("roadstead warm-up show --registry {}", registry.id)),
+            command: Some(format!("roadstead cache warm-up show --registry {}", registry.id)),
             ..item(WarmUpFailed, Warning, summary, advice)
         });
     }

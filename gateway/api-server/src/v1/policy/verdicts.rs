@@ -181,7 +181,7 @@ async fn refuse_blobs(call: &ReportCall, group: Option<GroupId>, digests: &[Dige
         WHOLE_OBJECT,
         format_args!(
             "{blob} is an image ID or a layer. A recall needs the digest of a manifest, which `docker image \
-             inspect` lists under RepoDigests and `roadstead tag history` shows for a tag"
+             inspect` lists under RepoDigests and `roadstead image history` shows for a tag"
         ),
     ))
 }

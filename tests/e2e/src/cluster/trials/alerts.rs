@@ -28,7 +28,7 @@ fn replace_certificate(cluster: &ClusterFixture, role: &str, name: &str, seconds
     let directory = cluster.commands.authority().file("");
     let valid = 3600 + seconds;
     cluster.sandbox.run(&format!(
-        "cd {}; {clock} roadstead tls issue --dir . --role {role} --name new --valid {valid}s; \
+        "cd {}; {clock} roadstead cluster tls issue --dir . --role {role} --name new --valid {valid}s; \
          mv new.key {name}.key; mv new.pem {name}.pem",
         directory.display()
     ));

@@ -202,7 +202,7 @@ fn describe(
         }
         (None, _) if awaits_acceptance => Some(Step::new(
             StepKind::Routing,
-            format!("The newer image {digest} has followed a recalled one, and waits for `roadstead tag accept`."),
+            format!("The newer image {digest} has followed a recalled one, and waits for `roadstead image accept`."),
         )),
         (None, Some(check)) => {
             Some(Step::new(StepKind::Routing, format!("The newer image {digest} has not passed the check `{check}`.")))

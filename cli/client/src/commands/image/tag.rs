@@ -1,5 +1,5 @@
-//! `roadstead tag`: shows the digests that a tag has pointed to, pins the tag to one of them, or lets clients pull a
-//! new digest that a cooldown, a check or a recall holds back.
+//! The `roadstead image` commands that act on a tag. They show the digests that it has pointed to, pin it to one of
+//! them, or let clients pull a new digest that a cooldown, a check or a recall holds back.
 
 use anyhow::{anyhow, bail};
 use roadstead_api::{
@@ -13,7 +13,7 @@ use roadstead_proto::image::namespace::HUB;
 use roadstead_proto::image_reference::with_reference;
 use roadstead_proto::text::{Note, shell_word, short_id};
 
-use super::rule;
+use crate::commands::rule;
 use crate::consent::{Consent, can_ask};
 use crate::error::Result;
 use crate::find::{ImageNames, Named as _};
@@ -22,12 +22,11 @@ use crate::output::{CommandOutput, cell, time};
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
     /// List the digests that a tag has pointed to, and show which one is served
-    #[command(aliases = ["show", "view", "list"])]
     History(Image),
     /// Roll a tag back to its previous digest, or pin it to the digest that you name
     ///
     /// Without a digest, this command rolls the tag back: clients get the image before the one that is served now. To
-    /// keep the current image instead, pass its digest from `roadstead tag history`. A pin applies to all of the
+    /// keep the current image instead, pass its digest from `roadstead image history`. A pin applies to all of the
     /// group's registries.
     Pin {
         #[command(flatten)]
@@ -65,7 +64,7 @@ pub enum Command {
     Accept {
         #[command(flatten)]
         image: Image,
-        /// The digest that you have verified, or its first digits, as shown by `roadstead tag history`
+        /// The digest that you have verified, or its first digits, as shown by `roadstead image history`
         digest: String,
         /// The reason, which is recorded in the audit log
         #[arg(long, value_name = "TEXT")]
@@ -107,7 +106,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
     } else if let Command::Accept { digest, reason, .. } = &command {
         let seen = find_by_prefix(&explained, digest)?;
         if !seen.awaits_acceptance && seen.verdict != Some(VerdictKind::Accepted) {
-            bail!("{} is not waiting for acceptance; see `roadstead tag history`", cell(&seen.digest));
+            bail!("{} is not waiting for acceptance; see `roadstead image history`", cell(&seen.digest));
         }
         let images = vec![format!("{}@{}", explained.name, seen.digest)];
         let accept = Release { images, reason: reason.as_ref().map(Note::to_string) };
@@ -130,15 +129,15 @@ pub async fn run(api: &Api, command: Command) -> Result {
     let explained = explain(api, &query).await?;
     let done = match command {
         Command::Pin { .. } if explained.digest != digest => bail!(
-            "the pin was added, but another rule or a verdict takes precedence for {}; see `roadstead tag history`",
+            "the pin was added, but another rule or a verdict takes precedence for {}; see `roadstead image history`",
             name(&explained)
         ),
         Command::Pin { .. } if explained.freshness == Freshness::Absent => {
             "The tag is pinned, but this digest is not in the cache, so pulls will fail if the upstream has deleted \
-             it. Run `roadstead image warm` to check, or `roadstead tag unpin` to remove the pin.\n\n"
+             it. Run `roadstead image warm` to check, or `roadstead image unpin` to remove the pin.\n\n"
         }
         Command::Pin { .. } => {
-            "The tag is pinned in all of the group's registries. To undo this, run `roadstead tag unpin`.\n\n"
+            "The tag is pinned in all of the group's registries. To undo this, run `roadstead image unpin`.\n\n"
         }
         Command::Unpin(_) => "The pin was removed.\n\n",
         Command::Accept { .. } => {
@@ -196,7 +195,7 @@ fn find_by_prefix<'a>(explained: &'a Explanation, start: &str) -> Result<&'a Tag
     match (found.next(), found.next()) {
         (Some(seen), None) => Ok(seen),
         _ => bail!(
-            "`{}` does not match exactly one digest of {}; see `roadstead tag history`",
+            "`{}` does not match exactly one digest of {}; see `roadstead image history`",
             cell(start),
             name(explained)
         ),
@@ -211,7 +210,7 @@ fn held_digest<'a>(explained: &'a Explanation, start: Option<&String>) -> Result
         None => history.first(),
     };
     if seen.is_some_and(|seen| seen.awaits_acceptance) {
-        bail!("this digest of {} has followed a recalled one; use `roadstead tag accept` first", name(explained));
+        bail!("this digest of {} has followed a recalled one; use `roadstead image accept` first", name(explained));
     }
     // A strict cooldown also holds a name without a tag, such as `alpine@sha256:…`, which has no history.
     let by_digest = Some(&explained.reference).filter(|text| text.contains(':') && explained.refused.is_some());
@@ -278,7 +277,7 @@ fn pin_change(command: &Command, explained: &Explanation) -> Result<Option<RuleC
     Ok(Some(RuleChange { add: vec![Rule::from(&rule)], ..RuleChange::default() }))
 }
 
-/// Announces that `tag pin` without a digest is about to roll the tag back to `target`, because users may expect it to
+/// Announces that `image pin` without a digest is about to roll the tag back to `target`, because users may expect it to
 /// keep the current image. A person at a terminal has to confirm. Scripts are not asked.
 fn confirm_rollback(command: &Command, explained: &Explanation, target: Option<&str>) -> Result<()> {
     let Command::Pin { image, digest: None, reason, until, consent } = command else { return Ok(()) };
@@ -291,7 +290,7 @@ fn confirm_rollback(command: &Command, explained: &Explanation, target: Option<&
     let current = cell(short_id(current));
     let notice = format!(
         "No digest was given, so this rolls {} back from {current} to {}. To pin the current image instead, run \
-         `roadstead tag pin {} {current} {}`.",
+         `roadstead image pin {} {current} {}`.",
         name(explained),
         cell(short_id(target)),
         shell_word(&image.image),
@@ -304,10 +303,10 @@ fn confirm_rollback(command: &Command, explained: &Explanation, target: Option<&
     Ok(())
 }
 
-/// Explains why `tag pin` found no digest to roll back to. `served` is the served digest's position in the history.
+/// Explains why `image pin` found no digest to roll back to. `served` is the served digest's position in the history.
 fn cannot_roll_back(explained: &Explanation, served: usize, options: &str, image: &str) -> String {
     let history = &explained.by_rules.history;
-    let problem = format!("without a digest, `tag pin` rolls back to an earlier one, but {}", name(explained));
+    let problem = format!("without a digest, `image pin` rolls back to an earlier one, but {}", name(explained));
     let Some(present) = history.get(served) else {
         return format!(
             "{problem} has not been pulled yet; pull it first, or pin any digest with `roadstead rule create`"
@@ -322,13 +321,13 @@ fn cannot_roll_back(explained: &Explanation, served: usize, options: &str, image
         Some(_) => "has no usable one: its previous digest has not passed a required check",
     };
     format!(
-        "{problem} {cause}. To pin the present digest, run:\n\n  roadstead tag pin {} {} {options}",
+        "{problem} {cause}. To pin the present digest, run:\n\n  roadstead image pin {} {} {options}",
         shell_word(image),
         cell(short_id(&present.digest))
     )
 }
 
-/// The options that were given to `tag pin`, for repeating the command.
+/// The options that were given to `image pin`, for repeating the command.
 fn pin_options(image: &Image, reason: &str, until: &str) -> String {
     let options = [
         ("--reason", Some(reason)),

@@ -1,6 +1,6 @@
-//! `roadstead tls`: creates the certificate authority of a cluster, and issues certificates signed by it.
+//! `roadstead cluster tls`: creates the certificate authority of a cluster, and issues certificates signed by it.
 //!
-//! This file validates the flags (`--valid`, `--name`), runs the subcommands and prints their result.
+//! This file validates the flags (`--valid`, `--name`) and runs the subcommands.
 
 pub(crate) mod authority;
 mod files;
@@ -11,14 +11,13 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use authority::{Authority, Subject, Validity};
 use files::{AUTHORITY, Files};
-use flags::Command;
 use roadstead_cli_common::text_forms::DurationText;
 use roadstead_proto::text::shell_word;
 use roadstead_rpc::ProcessRole;
 
 use crate::directory::is_plain_name;
 use crate::settings::tls::verify;
-pub(crate) use flags::{Flags, LONG_ABOUT};
+pub(crate) use flags::{Command, Flags, LONG_ABOUT};
 
 /// Minimum of `--valid`. With a shorter validity, a certificate could expire before a process uses it.
 const VALID_MIN: Duration = Duration::from_hours(1);
@@ -49,15 +48,14 @@ fn is_name(name: &str) -> bool {
     is_plain_name(name) && name.starts_with(|first: char| first.is_ascii_alphanumeric()) && name != AUTHORITY
 }
 
-/// Creates the files, and prints their paths and the next step.
-pub(crate) fn run(command: Command) -> Result<()> {
-    let output = match command {
-        Command::Init { dir, valid } => init(Files::new(dir), valid.0)?,
+/// Creates the files, and returns a text with their paths and the next step.
+pub(crate) fn run(command: Command) -> Result<String> {
+    match command {
+        Command::Init { dir, valid } => init(Files::new(dir), valid.0),
         Command::Issue { role, name, dir, valid } => {
-            issue(Files::new(dir), role, name.unwrap_or_else(|| role.name().to_owned()), valid.0)?
+            issue(Files::new(dir), role, name.unwrap_or_else(|| role.name().to_owned()), valid.0)
         }
-    };
-    Ok(roadstead_cli_common::exit::print(&output)?)
+    }
 }
 
 fn init(files: Files, valid: Duration) -> Result<String> {
@@ -72,9 +70,9 @@ fn init(files: Files, valid: Duration) -> Result<String> {
          {}  the certificate; copy it to every node, gateway and administrator\n  \
          {}  the private key that signs certificates; keep it secret\n\n\
          Next, issue a certificate for each node, gateway and administrator:\n\n  \
-         roadstead tls issue --dir {directory} --role node --name node-1\n  \
-         roadstead tls issue --dir {directory} --role gateway --name gateway-1\n  \
-         roadstead tls issue --dir {directory} --role admin --name admin\n",
+         roadstead cluster tls issue --dir {directory} --role node --name node-1\n  \
+         roadstead cluster tls issue --dir {directory} --role gateway --name gateway-1\n  \
+         roadstead cluster tls issue --dir {directory} --role admin --name admin\n",
         files.authority().display(),
         files.authority_key().display()
     ))

@@ -1,4 +1,4 @@
-//! `roadstead adoption`: reports the share of pulls that use hardened images, by week, team and image.
+//! `roadstead usage adoption`: reports the share of pulls that use hardened images, by week, team and image.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -8,13 +8,13 @@ use roadstead_cli_common::api::Api;
 use roadstead_cli_common::text_forms::aligned;
 use roadstead_proto::text::{count, counted, percent};
 
-use super::usage::days_since;
+use super::days_since;
 use crate::error::Result;
 use crate::find::number;
 use crate::names::Names;
 use crate::output::{CommandOutput, INCOMPLETE, cell, image, joined, table, time};
 
-pub(crate) const LONG_ABOUT: &str = "\
+pub(super) const LONG_ABOUT: &str = "\
 Show how many pulls use hardened images, and which teams and images have yet to switch.
 
 To count an upstream's images as hardened, run `roadstead upstream update UPSTREAM --hardened`. An image has a

@@ -1,4 +1,4 @@
-//! `roadstead warm-up`: manages the list of images that a registry downloads regularly.
+//! `roadstead cache warm-up`: manages the list of images that a registry downloads regularly.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use roadstead_cli_common::text_forms::DurationText;
 use roadstead_proto::text::counted;
 use serde_json::json;
 
-use super::image::warm::{FoundImages, Target};
+use crate::commands::image::warm::{FoundImages, Target};
 use crate::error::Result;
 use crate::find;
 use crate::output::{CommandOutput, cell, time};

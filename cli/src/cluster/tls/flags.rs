@@ -1,4 +1,4 @@
-//! Command-line flags of `roadstead tls`.
+//! Command-line flags of `roadstead cluster tls`.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use roadstead_rpc::ProcessRole;
 
 const DIRECTORY: &str = "./roadstead-tls";
 
-/// The introduction that `roadstead tls --help` prints. `command.rs` sets it on the subcommand. If it were set on the
+/// The introduction that `roadstead cluster tls --help` prints. It is set on the subcommand. If it were set on the
 /// `Flags` struct, clap would overwrite it with the description of a flattened struct.
 pub(crate) const LONG_ABOUT: &str = "\
 Create a certificate authority (CA) for a cluster, and issue certificates from it.
@@ -19,11 +19,11 @@ admin.roadstead.internal, and must be valid for both server and client authentic
 
 const AFTER_HELP: &str = "\
 Examples:
-  roadstead tls init
-  roadstead tls issue --role node --name node-1
-  roadstead tls issue --role admin --valid 30d";
+  roadstead cluster tls init
+  roadstead cluster tls issue --role node --name node-1
+  roadstead cluster tls issue --role admin --valid 30d";
 
-/// The flags of `roadstead tls`.
+/// The flags of `roadstead cluster tls`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub(crate) struct Flags {

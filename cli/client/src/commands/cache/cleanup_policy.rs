@@ -1,4 +1,4 @@
-//! `roadstead cleanup-policy`: manages the age at which the unused images of a group are deleted.
+//! `roadstead cache cleanup-policy`: manages the age at which the unused images of a group are deleted.
 
 use roadstead_api::{CleanupPolicy, CleanupPolicySpec, GroupName, v1};
 use roadstead_cli_common::api::{Api, Received};
@@ -11,7 +11,7 @@ use crate::error::Result;
 use crate::find;
 use crate::output::{CommandOutput, size, time};
 
-const OFF: &str = "Images are kept until the storage is full. To set an age limit, run `roadstead cleanup-policy \
+const OFF: &str = "Images are kept until the storage is full. To set an age limit, run `roadstead cache cleanup-policy \
                    update --unused-for 30d`.\n";
 
 #[derive(Debug, clap::Subcommand)]

@@ -75,7 +75,7 @@ impl Files {
             Ok(text) => Ok(text),
             Err(source) if source.kind() == io::ErrorKind::NotFound => {
                 bail!(
-                    "there is no CA in {}: {} is missing; create a CA with `roadstead tls init`, or set --dir",
+                    "there is no CA in {}: {} is missing; create a CA with `roadstead cluster tls init`, or set --dir",
                     self.0.display(),
                     path.display()
                 )
