@@ -256,7 +256,7 @@ impl Manifests {
         let mut lease = None;
         let mut stored = None;
         let mut unreadable = None;
-        let until = Instant::now() + self.takeover;
+        let mut takeover_at = None;
 
         while lease.is_none() && stored.is_none() && !self.session.is_unavailable() {
             match self.session.acquire(key.clone(), entry.clone(), view.upstream.epoch, unreadable).await {
@@ -281,6 +281,9 @@ impl Manifests {
                     return Err(FetchError::Elsewhere);
                 }
                 Ok(LeaseResponse::HeldElsewhere(holder)) => {
+                    // The wait begins only now. If the metadata was slow to respond, as it is during an election, the
+                    // holder may have only just got its lease.
+                    let until = *takeover_at.get_or_insert_with(|| Instant::now() + self.takeover);
                     let wait = until.saturating_duration_since(Instant::now()).min(deadline.remaining());
                     if !self.session.ended(&key, &holder, wait).await && Instant::now() >= until {
                         info!(repository = %entry.repository, holder = holder.address, "another gateway is slow to \

@@ -1,7 +1,7 @@
 //! A gateway holds a lease and has no line to the upstream. The other gateways have theirs.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use futures::StreamExt as _;
@@ -16,6 +16,7 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
 use crate::support::gateway::{GatewayFixture, OtherGateway, blob, eventually, manifest, read};
+use crate::support::lease_connection::LeaseConnection;
 
 const SIZE: u64 = 1_000_000;
 const TAKEOVER: Duration = Duration::from_millis(300);
@@ -181,6 +182,32 @@ async fn a_manifest_is_fetched_beside_a_gateway_that_gets_no_answer() {
         let (_, beside) = tokio::join!(gateway.get_url(&url), beside);
         assert_eq!(beside.digest(), image.digest());
     }
+}
+
+#[tokio::test]
+async fn a_slow_response_of_the_metadata_does_not_shorten_the_wait_for_a_manifest() {
+    let takeover = Duration::from_secs(1);
+    let election = takeover;
+    let (gateway, image) = start(takeover).await;
+    let gate = Gate::default();
+    let holder = gateway_on(&gateway, Line::Slow(gate.clone())).await;
+    let connection = LeaseConnection::of(&gateway);
+    let follower = gateway.peer_over(&connection, "follower").await;
+    connection.delay_next_request(election);
+
+    let path = manifest("a", "x");
+    let url = holder.url(&path);
+    let following = async {
+        gate.arrival().await;
+        let began = Instant::now();
+        let answer = in_time(gateway.get_url(&follower.url(&path))).await;
+        gate.open();
+        (answer, began.elapsed())
+    };
+    let (_, (answer, waited)) = tokio::join!(gateway.get_url(&url), following);
+
+    assert_eq!(answer.digest(), image.digest());
+    assert!(waited >= election + takeover, "the follower asked the upstream after only {waited:?}");
 }
 
 #[tokio::test]

@@ -21,6 +21,7 @@ pub(crate) struct LeaseConnection {
     granted: Mutex<Vec<FencingToken>>,
     completed: Mutex<Vec<FencingToken>>,
     writes: AtomicUsize,
+    next_delay: Mutex<Option<Duration>>,
 }
 
 impl LeaseConnection {
@@ -28,7 +29,19 @@ impl LeaseConnection {
         let granted = Mutex::default();
         let completed = Mutex::default();
         let is_silent = watch::Sender::new(false);
-        Arc::new(Self { meta: Arc::clone(&gateway.meta), is_silent, granted, completed, writes: AtomicUsize::new(0) })
+        Arc::new(Self {
+            meta: Arc::clone(&gateway.meta),
+            is_silent,
+            granted,
+            completed,
+            writes: AtomicUsize::new(0),
+            next_delay: Mutex::default(),
+        })
+    }
+
+    /// Delays the next request for a lease, as an election does.
+    pub(crate) fn delay_next_request(&self, delay: Duration) {
+        *self.next_delay.lock().unwrap() = Some(delay);
     }
 
     /// While it is silent, heartbeats are held, so the gateway does not learn that its session has ended.
@@ -68,6 +81,11 @@ impl Leases for LeaseConnection {
     }
 
     async fn acquire(&self, request: AcquireRequest) -> Result<Acquired, MetaError> {
+        let delay = self.next_delay.lock().unwrap().take();
+        if let Some(delay) = delay {
+            tokio::time::sleep(delay).await;
+        }
+
         self.writes.fetch_add(1, Ordering::SeqCst);
         let is_of_a_blob = matches!(request.key, LeaseKey::Blob { .. });
         let acquired = self.meta.acquire(request).await?;
