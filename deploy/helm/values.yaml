@@ -37,7 +37,7 @@ securityContext:
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}
 
-# Gateway settings. deploy/config/gateway.toml describes every key. The chart sets addresses, directories and
+# Gateway settings. The files in deploy/config describe every key. The chart sets addresses, directories and
 # certificates for you. You must configure a bucket, unless you set `sharedDirectoryClaim`. For example:
 #   storage:
 #     s3: {bucket: images, region: eu-central-1}

@@ -367,7 +367,7 @@ def test_every_object_of_the_schema_refuses_unknown_keys(_):
 
 
 def test_config_has_the_keys_of_gateway_toml(_):
-    text = (REPOSITORY / "deploy/config/gateway.toml").read_text()
+    text = "".join((REPOSITORY / "deploy/config" / name).read_text() for name in ("gateway.toml", "upstreams.toml"))
     # With the keys that are commented out.
     example = tomllib.loads(re.sub(r"(?m)^# (\[+[\w.-]+\]+$|\w+ = .+$)", r"\1", text))
     # The chart sets these, or has a Secret instead.
@@ -384,7 +384,7 @@ def test_config_has_the_keys_of_gateway_toml(_):
         chart.validate_schema({"config": without_excluded(example)})
     for definition in ("config", "s3", "gcs", "azure", "upstream"):
         for key in json.loads((CHART / "values.schema.json").read_text())["definitions"][definition]["properties"]:
-            assert re.search(rf"(?m)^(# )?({key} = |\[+([\w-]+\.)*{key}\b)", text), f"gateway.toml has no {key}"
+            assert re.search(rf"(?m)^(# )?({key} = |\[+([\w-]+\.)*{key}\b)", text), f"the examples have no {key}"
 
 
 # ------------------------------------------------------------------------------------------------ secrets and upgrades

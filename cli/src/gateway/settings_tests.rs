@@ -28,10 +28,7 @@ fn the_example_is_the_defaults() {
     let (defaults, default_cluster) = resolved(&MINIMUM, "").unwrap();
     assert_eq!(cluster.options, default_cluster.options);
     assert_eq!(example.upstreams, defaults.upstreams);
-    let mut options = example.options;
-    // The file lists the default upstreams, with their settings.
-    options.upstreams = defaults.options.upstreams.clone();
-    assert_eq!(options, defaults.options);
+    assert_eq!(example.options, defaults.options);
 }
 
 #[test]

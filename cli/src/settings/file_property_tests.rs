@@ -6,9 +6,12 @@ use toml::Value;
 use super::*;
 use crate::settings::PullOptions;
 
-/// The example file with every key uncommented.
+/// The example files with every key uncommented.
 fn example() -> Vec<String> {
-    let text = include_str!("../../../deploy/config/gateway.toml");
+    let text = concat!(
+        include_str!("../../../deploy/config/gateway.toml"),
+        include_str!("../../../deploy/config/upstreams.toml")
+    );
     let is_key = |key: &str| key.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_');
     let in_force = |line: &str| {
         let rest = line.strip_prefix("# ").unwrap_or(line);

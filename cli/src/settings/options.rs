@@ -18,7 +18,7 @@ use super::storage_options::{StorageOptions, is_default};
 use super::tls::{ClusterTlsOptions, ServerTlsFiles};
 use super::upstream_connections::ConnectionTable;
 
-// Flags, variables and keys of the configuration file. `deploy/config/serve.toml` and `gateway.toml` show every key.
+// Flags, variables and keys of the configuration file. The examples in `deploy/config` show every key.
 //
 // Not a doc comment: clap would print it instead of the description of the command.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, clap::Args)]

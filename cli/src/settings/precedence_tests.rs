@@ -12,6 +12,7 @@ use crate::settings::PullOptions;
 const SERVE: &str = include_str!("../../../deploy/config/serve.toml");
 const GATEWAY: &str = include_str!("../../../deploy/config/gateway.toml");
 const NODE: &str = include_str!("../../../deploy/config/node.toml");
+const UPSTREAMS: &str = include_str!("../../../deploy/config/upstreams.toml");
 
 /// Test helper: writes `text` to a configuration file, and merges it with the flags in `arguments`.
 pub(crate) fn merged<T: Args + DeserializeOwned>(arguments: &[&str], text: &str) -> Result<T, FileError> {
@@ -104,12 +105,12 @@ fn uncommented(example: &str) -> Table {
 
 #[test]
 fn the_examples_show_every_key_of_a_list() {
-    for example in [SERVE, GATEWAY] {
+    for (example, list, keys) in
+        [(UPSTREAMS, "upstream", 21), (SERVE, "upstream_connection", 7), (GATEWAY, "upstream_connection", 7)]
+    {
         let table = uncommented(example);
-        for (list, keys) in [("upstream", 21), ("upstream_connection", 7)] {
-            let first = table[list].as_array().unwrap()[0].as_table().unwrap();
-            assert_eq!(first.len(), keys, "{first:?}");
-        }
+        let first = table[list].as_array().unwrap()[0].as_table().unwrap();
+        assert_eq!(first.len(), keys, "{first:?}");
         assert!(toml::from_str::<PullOptions>(&table.to_string()).is_ok());
     }
 }
@@ -152,7 +153,7 @@ mod reference {
     use clap::{Args, Command};
     use roadstead_testkit::documentation::{assert_generated, row};
 
-    use super::{GATEWAY, NODE, SERVE, flatten, uncommented, variable};
+    use super::{GATEWAY, NODE, SERVE, UPSTREAMS, flatten, uncommented, variable};
     use crate::gateway::GatewayOptions;
     use crate::node::NodeOptions;
     use crate::settings::PullOptions;
@@ -254,13 +255,11 @@ When you run `roadstead sign-in create oidc`, pass the value of `oidc.issuer` as
 "#;
 
     const UPSTREAM: &str = "\
-Each `[[upstream]]` table defines one upstream. You can use these tables in two places:
+Each `[[upstream]]` table defines one upstream. Put these tables in a file for
+[`roadstead apply`](../guides/configuration-as-code.md), which creates or updates upstreams at any time.
 
-- **In a server's configuration file.** Roadstead creates the upstreams when it starts for the first time, and adds them
-  to the `default` registry. At that point, `default` is also the only group. If you edit the tables later, Roadstead
-  ignores your changes and prints a warning.
-- **In a file for [`roadstead apply`](../guides/configuration-as-code.md).** With this command, you can create or update
-  upstreams at any time, and in any group.";
+A server's configuration file also accepts the tables, in place of the built-in upstreams, but only the first start uses
+them. If you edit them later, Roadstead ignores your changes and prints a warning.";
 
     const UPSTREAM_DETAILS: &str = r#"
 ### Defaults of a new upstream
@@ -370,11 +369,12 @@ Before you set `private_blob_redirects`, read [Private endpoints for layers](con
         }
 
         // Lists of tables have no flags, and so no help texts.
-        for (table, end, about, details) in [
-            ("[[upstream]]", "\n[[upstream]]", UPSTREAM, UPSTREAM_DETAILS),
-            ("[[upstream_connection]]", "\n# Blobs are stored", CONNECTION, CONNECTION_DETAILS),
+        let up_to_storage = SERVE.split_once("\n# Blobs are stored").unwrap().0;
+        for (table, example, about, details) in [
+            ("[[upstream]]", UPSTREAMS, UPSTREAM, UPSTREAM_DETAILS),
+            ("[[upstream_connection]]", up_to_storage, CONNECTION, CONNECTION_DETAILS),
         ] {
-            let keys = SERVE.split_once(&format!("{table}\n")).unwrap().1.split_once(end).unwrap().0;
+            let keys = example.split_once(&format!("{table}\n")).unwrap().1;
             page += &format!("\n## `{table}`\n\n{about}\n\n```toml\n{table}\n{keys}```\n{details}");
         }
         assert_generated("reference/configuration", &page);

@@ -7,6 +7,7 @@ use crate::settings::anonymous_pull::anonymous_pull_at;
 use crate::settings::merged;
 
 const EXAMPLE: &str = include_str!("../../../deploy/config/serve.toml");
+const UPSTREAMS: &str = include_str!("../../../deploy/config/upstreams.toml");
 const KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
 
 const DEFAULTS: RoleDefaults = RoleDefaults { data_dir: "./roadstead-data", drain_delay: DurationText(Duration::ZERO) };
@@ -31,12 +32,12 @@ fn with_variable(name: &'static str, value: &'static str) -> Result<Settings> {
 
 #[test]
 fn the_example_is_the_defaults() {
-    let mut example = settings(&[], EXAMPLE).unwrap();
+    let example = settings(&[], EXAMPLE).unwrap();
     let defaults = settings(&[], "").unwrap();
-    // The file lists the default upstreams, with their settings.
-    assert_eq!(example.upstreams, defaults.upstreams);
-    example.options.upstreams = defaults.options.upstreams.clone();
-    assert_eq!(shown(&example), shown(&Settings { has_configured_upstreams: true, ..defaults }));
+    assert_eq!(shown(&example), shown(&defaults));
+
+    let docker_hub = settings(&[], UPSTREAMS).unwrap();
+    assert_eq!(docker_hub.upstreams[0], defaults.upstreams[0]);
 }
 
 #[test]

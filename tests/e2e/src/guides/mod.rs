@@ -36,6 +36,7 @@ async fn the_production_server_serves_only_clients_with_a_token() {
     sandbox.run("docker logout images.example.com");
     assert!(sandbox.fails("docker pull images.example.com/all/library/alpine:3.20").contains("unauthorized"));
     sandbox.run(&page("running/one-server").block_after("<!-- commands: pull -->").commands().join("\n"));
+    assert!(follow(sandbox, &page("running/one-server").chapter("5. Add your upstreams")).contains("public.ecr.aws"));
     installation.follow("reference/api");
     assert!(installation.follow("reference/audit").contains("laptop"));
 
