@@ -86,7 +86,8 @@ pub fn follow(sandbox: &Sandbox, text: &Text) -> String {
     printed
 }
 
-async fn push(upstream: &Upstream, repository: &str, tag: &str, seed: u64) -> String {
+/// Creates an image, and returns its digest.
+pub async fn push(upstream: &Upstream, repository: &str, tag: &str, seed: u64) -> String {
     let recipe = Recipe { repository: repository.into(), tag: tag.into(), seed, layers: vec![10 << 10], tar: true };
     upstream.create_image(recipe).await.digest
 }

@@ -13,7 +13,7 @@ use crate::support::public_registries::{self, CA_FILE};
 use crate::support::start_webhook_receiver;
 
 /// The digests that `docker pull` has printed.
-fn pulled(printed: &str) -> Vec<&str> {
+pub fn pulled(printed: &str) -> Vec<&str> {
     printed.lines().filter_map(|line| line.strip_prefix("Digest: ")).collect()
 }
 
@@ -73,24 +73,6 @@ async fn cloud_registries_get_the_sign_in_of_their_cloud() {
     for (name, cloud) in [("ecr", "aws"), ("gar", "google"), ("acr", "azure")] {
         assert_eq!(installation.sandbox.json(&format!("roadstead upstream show {name} --output json"))["auth"], cloud);
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn one_team_moves_to_a_hardened_image() {
-    let installation = Installation::start().await;
-    installation
-        .sandbox
-        .run(&page("guides/prefix-and-mirror").block_after("## Set up the prefix").commands().join("\n"));
-    let printed = installation.follow("guides/hardened-images");
-    let [before, hardened, after] = pulled(&printed)[..] else { panic!("the guide has three pulls") };
-    assert_ne!(before, hardened);
-    assert_eq!(after, hardened);
-
-    let of_another_team = installation.sandbox.run(
-        "docker login -u admin --password-stdin images.example.com <<<$ROADSTEAD_TOKEN
-         docker pull images.example.com/ci/library/python:3.13",
-    );
-    assert_eq!(pulled(&of_another_team), [before]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

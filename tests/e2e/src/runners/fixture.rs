@@ -144,7 +144,7 @@ fn start_cri(sandbox: &Sandbox) -> Process {
     engine
 }
 
-fn start_docker_28(sandbox: &Sandbox) -> Process {
+pub fn start_docker_28(sandbox: &Sandbox) -> Process {
     sandbox.run(
         "ln -s $TOOLS/docker/usr/{bin,sbin}/* bin/
          mkdir .docker; ln -s $TOOLS/docker/usr/libexec/docker/cli-plugins .docker/",

@@ -4,6 +4,7 @@ mod buildx;
 mod failures;
 mod fixture;
 mod gitlab_ci;
+mod hardened_images;
 
 use roadstead_testkit::Sandbox;
 use roadstead_testkit::documentation::page;
