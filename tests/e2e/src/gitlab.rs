@@ -13,6 +13,9 @@ use serde_json::{Value, json};
 use crate::support::engines::{remove_images, start_docker};
 use crate::support::public_registries::{self, CA_FILE};
 
+/// The address of the GitLab that [`start_gitlab`] imitates.
+pub const GITLAB_URL: &str = "http://gitlab.example:8929";
+
 const HOST: &str = "images.example:8080";
 /// The group that the script names.
 const GROUP: u64 = 785_414;
@@ -72,7 +75,7 @@ async fn a_script_sets_up_four_registries_and_jobs_pull_from_them() {
     start_gitlab().await;
     let rules = [("platform/**", GROUP), ("other/**", 1)]
         .map(|(project, group)| json!({ "project": project, "group_id": group, "role": "reader" }));
-    api("PUT", "v1/gitlab", json!({ "url": "http://gitlab.example:8929", "rules": rules }));
+    api("PUT", "v1/gitlab", json!({ "url": GITLAB_URL, "rules": rules }));
     let path = format!("virtual_registries/container/{id}");
     sandbox.run(&format!("docker logout {HOST}; {}", login("glcbt-64_platform", HOST)));
     for image in public_registries::images() {
@@ -111,13 +114,14 @@ async fn a_script_sets_up_four_registries_and_jobs_pull_from_them() {
     }
 }
 
-/// A GitLab with three jobs. Its responses are those in GitLab's documentation of `GET /api/v4/job`.
-async fn start_gitlab() {
+/// A GitLab with four jobs. Its responses are those in GitLab's documentation of `GET /api/v4/job`.
+pub async fn start_gitlab() {
     async fn job(headers: HeaderMap) -> (StatusCode, Json<Value>) {
         let (id, project, status) = match headers.get("job-token").and_then(|token| token.to_str().ok()) {
             Some("glcbt-64_platform") => (1, "platform/web", "running"),
             Some("glcbt-64_other") => (2, "other/app", "running"),
             Some("glcbt-64_ended") => (3, "platform/web", "success"),
+            Some("glcbt-64_billing") => (4, "platform/billing", "running"),
             _ => return (StatusCode::UNAUTHORIZED, Json(json!({ "message": "401 Unauthorized" }))),
         };
         let job = json!({
@@ -125,7 +129,7 @@ async fn start_gitlab() {
             "user": { "id": 1, "username": "alice" },
             "pipeline": { "id": 6, "project_id": 42, "ref": "main", "status": "running" },
             "project": { "ci_job_token_scope_enabled": false },
-            "web_url": format!("http://gitlab.example:8929/{project}/-/jobs/{id}"),
+            "web_url": format!("{GITLAB_URL}/{project}/-/jobs/{id}"),
         });
         (StatusCode::OK, Json(job))
     }

@@ -30,8 +30,10 @@ const STAND_INS: &str = r#"
     publish alpine:3.20
     publish nginx:1.29 --change 'EXPOSE 80' --change 'CMD ["sh", "-c", "echo welcome >index.html; exec httpd -f"]'
     touch root/base; publish debian:12
-    touch root/denied; publish denied:1
+    touch root/denied; publish denied:1"#;
 
+/// Publishes `docker:28` and `docker:28-dind`, which contain the real programs.
+pub const DOCKER_IMAGES: &str = r#"
     start_image; add_programs $TOOLS/docker/usr/bin/docker
     install -D {$TOOLS/docker,root}/usr/libexec/docker/cli-plugins/docker-buildx
     publish docker:28
@@ -41,7 +43,7 @@ const STAND_INS: &str = r#"
         --change 'CMD dockerd --host tcp://0.0.0.0:2375 --tls=false --bridge=none --iptables=false --ip6tables=false'"#;
 
 /// Builds gitlab-ci-local's own images. One prepares a job's volumes, and the other waits for a service's `HOST:PORT`.
-const HELPERS: &str = r#"
+pub const HELPERS: &str = r#"
     start_image
     import helper:local
     echo 'for _ in $(seq 60); do nc ${1%:*} ${1#*:} </dev/null && exit; sleep 1; done; exit 1' >root/wait.sh
@@ -61,7 +63,7 @@ fn an_ordinary_pipeline_pulls_its_job_service_and_base_images_through_the_cache(
     let sandbox = Sandbox::new();
     let runner = RunnerFixture::start(&sandbox);
     sandbox.set("HUB", ADDRESS);
-    sandbox.run(&format!("{FUNCTIONS}; {STAND_INS}; {}; {HELPERS}", remove_images("docker")));
+    sandbox.run(&format!("{FUNCTIONS}; {STAND_INS}; {DOCKER_IMAGES}; {}; {HELPERS}", remove_images("docker")));
     runner.enforce();
     sandbox.run("roadstead rule create 'deny docker.io/library/denied'");
 

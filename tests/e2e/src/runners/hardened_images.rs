@@ -1,9 +1,11 @@
 //! Follows the guides that use Docker Hardened Images, with Docker 28 and stand-ins for four public registries.
 
-use roadstead_testkit::documentation::page;
+use roadstead_testkit::documentation::{Text, page};
 use roadstead_testkit::{Process, Roadstead, Sandbox};
 
 use super::fixture::{SERVER_ADDRESS, start_docker_28};
+use super::gitlab_ci::{DOCKER_IMAGES, FUNCTIONS, HELPERS};
+use crate::gitlab::{GITLAB_URL, start_gitlab};
 use crate::guides::installation::{follow, push, start_server};
 use crate::guides::pulled;
 use crate::support::public_registries::{self, CA_FILE};
@@ -40,4 +42,58 @@ async fn one_team_gets_a_hardened_image_under_the_usual_name() {
          docker pull python:3.13",
     );
     assert_eq!(pulled(&of_another_team), [&ordinary]);
+}
+
+/// Runs a pipeline with gitlab-ci-local, and returns the digests that its script has pulled.
+fn run_pipeline(sandbox: &Sandbox, pipeline: &Text, job_token: &str) -> Vec<String> {
+    sandbox.write("repository/.gitlab-ci.yml", &pipeline.0);
+    let log = sandbox.run(&format!(
+        "cp $ROADSTEAD_CA server.pem; cd repository; git init -q; git add .gitlab-ci.yml
+         node $TOOLS/node_modules/.bin/gitlab-ci-local --no-color --privileged \
+         --helper-image helper:local --wait-image wait:local --variable CI_JOB_TOKEN={job_token} \
+         --extra-host images.example.com:{SERVER_ADDRESS} --ca-file ../server.pem"
+    ));
+    println!("{log}");
+
+    log.lines().filter_map(|line| Some(line.split_once("> Digest: ")?.1.to_owned())).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_gitlab_tutorial_pulls_from_four_registries_and_finds_the_ordinary_python() {
+    let sandbox = Sandbox::new();
+    let upstreams = public_registries::start(&sandbox).await;
+    let [hub, dhi, mcr, quay] = &upstreams[..] else { panic!("there are four registries") };
+    let expected = [
+        push(hub, "library/alpine", "3.20", 10).await,
+        push(dhi, "python", "3.13", 11).await,
+        push(mcr, "dotnet/sdk", "8.0", 12).await,
+        push(quay, "prometheus/prometheus", "v3.0.0", 13).await,
+    ];
+    let ordinary_python = push(hub, "library/python", "3.13", 14).await;
+    // Docker Hub comes first in the lookup order, but must not serve a name that another upstream owns.
+    push(hub, "dotnet/sdk", "8.0", 15).await;
+
+    start_gitlab().await;
+    let _processes = start_server_and_runner(&sandbox);
+    // The runner already has the images that the job runs in.
+    sandbox.run(&format!(r#"{FUNCTIONS}; publish() {{ import "$@"; }}; {DOCKER_IMAGES}; {HELPERS}"#));
+
+    let tutorial = page("guides/gitlab-virtual-registry").with("https://gitlab.example.com", GITLAB_URL);
+    follow(&sandbox, &tutorial.chapter("1. Create the virtual registry"));
+    follow(&sandbox, &tutorial.chapter("2. Accept job tokens"));
+
+    let pipeline = tutorial.block_after("<!-- pipeline -->");
+    assert_eq!(run_pipeline(&sandbox, &pipeline, "glcbt-64_platform"), expected);
+    let not_yet_moved = pipeline.with("$IMAGES/python", "$IMAGES/library/python");
+    assert!(run_pipeline(&sandbox, &not_yet_moved, "glcbt-64_billing").contains(&ordinary_python));
+
+    sandbox.until("roadstead image who docker.io/library/python:3.13 | grep platform/billing");
+    follow(&sandbox, &tutorial.chapter("4. See who still uses the ordinary Python"));
+    let users = sandbox.run("roadstead image who docker.io/library/python:3.13");
+    assert!(!users.contains("platform/web"), "{users}");
+
+    follow(&sandbox, &tutorial.chapter("Keep your scripts"));
+    for refused in ["glcbt-64_other", "glcbt-64_ended"] {
+        sandbox.fails(&format!("docker login -u gitlab-ci-token --password-stdin images.example.com <<<{refused}"));
+    }
 }
