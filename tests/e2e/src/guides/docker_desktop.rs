@@ -54,7 +54,7 @@ fn for_docker_desktop(text: &Text) -> Text {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_readme_and_the_quick_start_work_with_docker_desktop() {
+async fn the_quick_start_works_with_docker_desktop() {
     let sandbox = Sandbox::new();
     let _upstreams = public_registries::start(&sandbox).await;
     let quick_start = page("start/quick-start");
@@ -63,9 +63,6 @@ async fn the_readme_and_the_quick_start_work_with_docker_desktop() {
 
     let refused = sandbox.fails(&format!("docker pull {GATEWAY}/all/library/alpine:3.20"));
     assert!(refused.contains("connection refused"), "{refused}");
-
-    let first_pull = page("../README").block_after("<!-- not run: in a test of its own -->");
-    sandbox.run(&first_pull.commands().join("\n"));
 
     let printed = follow(&sandbox, &for_docker_desktop(&quick_start));
     assert!(printed.split_once("The pull failed").unwrap().1.contains("end of life"));
