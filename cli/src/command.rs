@@ -290,7 +290,7 @@ mod tests {
     #[test]
     fn every_command_has_a_long_help_text() {
         for (words, part) in [
-            (&["serve"][..], "Roadstead creates a group named `default` and a virtual registry"),
+            (&["serve"][..], "Roadstead creates a virtual registry named `all`"),
             (&["gateway"], "A gateway's data directory holds nothing irreplaceable"),
             (&["node"], "A node with an empty data directory waits"),
             (&["cluster"], "Most commands connect to one node"),

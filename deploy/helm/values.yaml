@@ -52,8 +52,8 @@ config:
   log_format: text
 
 # Virtual registries, in the format that `roadstead apply` uses. They are applied on every install, upgrade and rollback,
-# together with the upstreams in `config.upstream`. Upstreams that no registry lists are added to `default`. For example:
-#   - {name: default, upstreams: [docker-hub, quay]}
+# together with the upstreams in `config.upstream`. Upstreams that no registry lists are added to `all`. For example:
+#   - {name: all, upstreams: [docker-hub, quay]}
 #   - {name: ci, upstreams: [docker-hub]}
 registries: []
 

@@ -25,7 +25,7 @@ EVERYTHING = {
         "upstream": [{"name": "quay", "url": "https://quay.io", "filters": [{"effect": "deny", "image": "test/**"}]}],
         "upstream_connection": [{"host": "quay.io", "http": "1.1", "client_certificate_groups": [2]}],
     },
-    "registries": [{"name": "default", "upstreams": ["quay"]}, {"name": "ci", "upstreams": ["quay"]}],
+    "registries": [{"name": "all", "upstreams": ["quay"]}, {"name": "ci", "upstreams": ["quay"]}],
     "groups": [{"path": "default", "rules": [{"effect": "cooldown", "image": "docker.io/**", "delay": "3d", "registry": "ci"}]}],
     "prune": True,
     "alwaysCheckStorage": True,
@@ -271,7 +271,7 @@ def test_wrong_values_are_refused_with_a_clear_message(_):
         ({"config": {"listen": "0.0.0.0:80"}}, "'listen' not allowed"),
         ({"config": {"blob_memory": 1024}}, "/config/blob_memory"),
         ({"config": {"drain_timeout": "1h 30m"}}, "/config/drain_timeout"),
-        (BUCKET | {"registries": [{"name": "ci", "upstreams": ["quay"]}]}, "of the registry `default` too"),
+        (BUCKET | {"registries": [{"name": "ci", "upstreams": ["quay"]}]}, "of the registry `all` too"),
         (BUCKET | {"registries": [{"name": "default", "rules": []}]}, "'rules' not allowed"),
         (BUCKET | {"groups": [{"rules": []}]}, "/groups/0"),
         ({}, "set exactly one storage location"),
@@ -320,7 +320,7 @@ def test_settings_reach_the_gateways(_):
 def test_the_default_registry_gets_the_upstreams_that_no_other_lists(_):
     objects = render(merged(BUCKET, documented("declared")))
     declared = tomllib.loads(objects["ConfigMap", "roadstead-declared"]["data"]["declared.toml"])
-    assert {registry["name"]: registry["upstreams"] for registry in declared["registry"]} == {"default": ["hub", "quay"], "team": ["private", "hub"]}
+    assert {registry["name"]: registry["upstreams"] for registry in declared["registry"]} == {"all": ["hub", "quay"], "team": ["private", "hub"]}
     assert declared["upstream"] == documented("declared")["config"]["upstream"]
     # The first start links all of these to the default registry.
     assert [upstream["name"] for upstream in gateway_toml(objects)["upstream"]] == ["hub", "quay"]

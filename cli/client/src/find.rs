@@ -9,6 +9,7 @@ use roadstead_proto::configuration::upstream::is_public_or_cloud;
 use roadstead_proto::image_reference::ImageReference;
 
 use crate::error::{ClientError, Result};
+use crate::first_registry;
 pub(super) use crate::names::Named;
 use crate::names::{self, Names};
 use roadstead_cli_common::text_forms::shown;
@@ -69,7 +70,7 @@ pub(super) async fn group(api: &Api, given: Option<GroupName>) -> Result<GroupNa
     }
 }
 
-/// Fetches the registry that `--registry` names. Without that flag, returns registry 1, which the server creates on its
+/// Fetches the registry that `--registry` names. Without that flag, returns the one that the server creates on its
 /// first start. If that is not available and the caller can see exactly one registry, returns that one.
 pub(super) async fn registry(api: &Api, name: Option<&str>) -> Result<Received<FullRegistry>> {
     if let Some(name) = name {
@@ -136,7 +137,7 @@ impl<'a> ImageNames<'a> {
 }
 
 fn default_position(all: &[FullRegistry], names: &Names) -> Result<usize> {
-    match (all.iter().position(|registry| registry.id() == 1), all.len()) {
+    match (all.iter().position(|registry| registry.id() == first_registry::ID), all.len()) {
         (Some(index), _) => Ok(index),
         (None, 0) => bail!("there is no registry yet; create one with `roadstead registry create NAME`"),
         (None, 1) => Ok(0),
@@ -145,7 +146,7 @@ fn default_position(all: &[FullRegistry], names: &Names) -> Result<usize> {
 }
 
 /// Returns the index in `all` of the object with this name. If none has it, tries names that are qualified with the
-/// group, such as `team-a/hub`.
+/// group, such as `team-a/hub`, and then aliases.
 fn position<T: Named>(all: &[T], name: &str, names: &Names) -> Result<usize> {
     let mut matches: Vec<usize> = (0..all.len()).filter(|index| all[*index].name() == name).collect();
     if matches.is_empty() {
@@ -155,6 +156,11 @@ fn position<T: Named>(all: &[T], name: &str, names: &Names) -> Result<usize> {
             label.name == name || label.with_group() == name
         };
         matches = (0..all.len()).filter(has_label).collect();
+    }
+    if matches.is_empty()
+        && let Some(id) = T::with_alias(all, name)
+    {
+        matches.extend(all.iter().position(|object| object.id() == id));
     }
 
     let kind = T::KIND;
@@ -206,6 +212,15 @@ mod tests {
         let several = position(&all, "ci", &names()).unwrap_err().to_string();
         assert!(several.contains("use one of `default/ci`, `team/ci`"), "{several}");
         assert_eq!(position(&all, "team/ci", &names()).unwrap(), 2);
+    }
+
+    #[test]
+    fn the_first_registry_is_found_under_both_of_its_names() {
+        assert_eq!(position(&[registry(1, "all", 1)], "default", &names()).unwrap(), 0);
+        assert_eq!(position(&[registry(1, "default", 1)], "all", &names()).unwrap(), 0);
+
+        assert_eq!(position(&[registry(1, "default", 1), registry(2, "all", 1)], "all", &names()).unwrap(), 1);
+        assert!(position(&[registry(1, "renamed", 1), registry(2, "default", 1)], "all", &names()).is_err());
     }
 
     #[test]

@@ -7,6 +7,7 @@ mod commands;
 mod consent;
 mod error;
 mod find;
+mod first_registry;
 mod machines;
 mod names;
 mod output;

@@ -3,7 +3,7 @@
 pub(crate) const LONG_ABOUT: &str = "\
 Run a standalone server, with the gateway, metadata and storage in one process.
 
-The first time it starts, Roadstead creates a group named `default` and a virtual registry, each with ID 1. The
+The first time it starts, Roadstead creates a virtual registry named `all`, which is also its prefix. The
 registry uses the upstreams that you set with --upstream or [[upstream]]. If you set none, it uses Docker Hub, MCR,
 Quay, GHCR and registry.k8s.io. From then on, Roadstead uses its stored configuration: if you restart it with
 different upstreams, it prints a warning and ignores them.

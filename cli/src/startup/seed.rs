@@ -4,21 +4,19 @@
 use roadstead_api::UpstreamDefaults;
 use roadstead_base::secrets::encryption::{Keyring, SealError};
 use roadstead_proto::cache::object::DEFAULT_GROUP;
-use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::Registry;
 use roadstead_proto::configuration::upstream::{Auth, Upstream, UpstreamSettings};
+use roadstead_proto::configuration::{Configuration, prefix};
 use roadstead_proto::metadata::command::Bootstrap;
 
 use crate::settings::Settings;
 use crate::settings::upstreams::InitialUpstream;
 
-const REGISTRY_NAME: &str = "default";
-
 /// Builds the initial configuration of a new server or cluster from the settings: the default group, one registry and
-/// its upstreams.
+/// its upstreams. The registry is named after its prefix.
 pub(crate) fn bootstrap(settings: &Settings, keyring: &Keyring) -> Result<Bootstrap, SealError> {
     let upstreams = settings.upstreams.iter().map(|upstream| sealed(upstream, keyring)).collect::<Result<_, _>>()?;
-    Ok(Bootstrap { group_path: DEFAULT_GROUP.to_owned(), registry_name: REGISTRY_NAME.to_owned(), upstreams })
+    Ok(Bootstrap { group_path: DEFAULT_GROUP.to_owned(), registry_name: prefix::FIRST.to_owned(), upstreams })
 }
 
 /// Encrypts the password of an upstream, so that the metadata never contains it in plain text.

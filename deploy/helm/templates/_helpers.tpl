@@ -258,13 +258,27 @@ affinity: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end }}
 
-{{- /* The file for `roadstead apply`. The registry `default` gets the upstreams that no registry lists. */}}
+{{- /*
+The name by which the values refer to the first registry: `all`, or `default` as in older installations. `roadstead apply`
+accepts either. If the values use neither, it is `default`, which older images understand too.
+*/}}
+{{- define "roadstead.firstRegistry" -}}
+{{- $names := list }}
+{{- range .Values.registries }}
+  {{- if eq (.group | default "default") "default" }}
+    {{- $names = append $names .name }}
+  {{- end }}
+{{- end }}
+{{- and (has "all" $names) (not (has "default" $names)) | ternary "all" "default" }}
+{{- end }}
+
+{{- /* The file for `roadstead apply`. The first registry gets the upstreams that no registry lists. */}}
 {{- define "roadstead.declared" -}}
 {{- $upstreams := deepCopy (.Values.config.upstream | default list) }}
 {{- $registries := deepCopy .Values.registries }}
 {{- $default := dict }}
 {{- range $registries }}
-  {{- if and (eq .name "default") (eq (.group | default "default") "default") }}
+  {{- if and (eq .name (include "roadstead.firstRegistry" $)) (eq (.group | default "default") "default") }}
     {{- $default = . }}
   {{- end }}
 {{- end }}
@@ -273,7 +287,7 @@ affinity: {{- toYaml . | nindent 2 }}
   {{- $listed = concat $listed (.upstreams | default list) }}
 {{- end }}
 {{- if and $listed (not (hasKey ($default | default dict) "upstreams")) }}
-  {{- fail "registries: list the upstreams of the registry `default` too, as in {name: default, upstreams: [docker-hub]}; otherwise it would lose any upstream that another registry lists" }}
+  {{- fail "registries: list the upstreams of the registry `all` too, as in {name: all, upstreams: [docker-hub]}; otherwise it would lose any upstream that another registry lists" }}
 {{- end }}
 {{- $unlisted := list }}
 {{- range $upstreams }}
@@ -287,7 +301,7 @@ affinity: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- if $unlisted }}
   {{- if not $default }}
-    {{- $default = dict "name" "default" }}
+    {{- $default = dict "name" (include "roadstead.firstRegistry" .) }}
     {{- $registries = prepend $registries $default }}
   {{- end }}
   {{- $_ := set $default "upstreams" (concat ($default.upstreams | default list) $unlisted) }}
@@ -297,10 +311,10 @@ affinity: {{- toYaml . | nindent 2 }}
 
 {{- define "roadstead.gatewayToml" -}}
 {{- $config := deepCopy .Values.config }}
-{{- /* The first start puts its upstreams into the registry `default`, so it must not get those of other registries. */}}
+{{- /* The first start puts its upstreams into the first registry, so it must not get those of other registries. */}}
 {{- $first := list }}
 {{- range (include "roadstead.declared" . | fromJson).registry }}
-  {{- if and (eq .name "default") (eq (.group | default "default") "default") }}
+  {{- if and (eq .name (include "roadstead.firstRegistry" $)) (eq (.group | default "default") "default") }}
     {{- range $name := .upstreams }}
       {{- range $config.upstream }}
         {{- if and (kindIs "string" $name) (eq .name (toString $name)) (eq (.group | default "default") "default") }}

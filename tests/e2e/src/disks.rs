@@ -119,7 +119,7 @@ async fn on_a_disk_that_other_programs_have_filled_pulls_succeed_and_changes_wai
     fill_until_changes_are_refused("first");
     pull_blob(&sandbox, stored);
     pull_blob(&sandbox, too_large);
-    assert!(has_registry("default"));
+    assert!(has_registry("all"));
     assert_ready(&sandbox, &roadstead);
     monitoring.until_alert_fires("RoadsteadWithoutMetadata").await;
 

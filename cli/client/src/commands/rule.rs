@@ -136,7 +136,7 @@ const PROPERTIES: [Column<Rule>; 7] = [
     ("REASON", |rule| optional(rule.reason.as_ref())),
     ("INSTEAD", |rule| optional(rule.instead.as_ref())),
     ("TEAMS", |rule| rule.teams.as_ref().map_or_else(|| "all".to_owned(), joined)),
-    ("REGISTRY", |rule| cell(rule.registry.as_deref().unwrap_or("all"))),
+    ("REGISTRY", |rule| cell(rule.registry.as_deref().unwrap_or("(any)"))),
     ("FROM", |rule| optional(rule.from.as_ref())),
     ("UNTIL", |rule| optional(rule.until.as_ref())),
 ];

@@ -20,7 +20,7 @@ owns = ['platform/**']
 filters = [{ effect = 'deny', image = 'secret/**' }]
 
 [[registry]]
-name = 'default'
+name = 'all'
 upstreams = ['second', 'local']
 
 [[registry]]
@@ -52,8 +52,8 @@ async fn apply_creates_the_declared_resources_once() {
     let expected = [
         "+ registry default/ci",
         "+ upstream default/second: ",
-        "+ registry default/default: upstream second",
-        "~ registry default/default: upstream second is number 1",
+        "+ registry default/all: upstream second",
+        "~ registry default/all: upstream second is number 1",
         "+ registry default/ci: upstream second",
     ];
     let planned = apply(&console, &["--dry-run"]);
@@ -100,7 +100,7 @@ async fn undeclared_resources_are_deleted_only_with_prune() {
 
     let refused = console.types(&["apply", "-f", "less.toml", "--prune"]);
     assert_eq!(refused.code, Some(1));
-    assert!(refused.out.contains("- registry default/default\n"), "{refused:?}");
+    assert!(refused.out.contains("- registry default/all\n"), "{refused:?}");
     assert!(
         refused.err.contains("nothing was changed. This plan deletes") && refused.err.contains("--yes"),
         "{refused:?}"

@@ -45,7 +45,7 @@ async fn a_deletion_names_all_that_goes_with_it() {
             "will fail. The upstream `private` will also be deleted, along with its password and cached images. To confirm",
         ),
         ("registry release-prefix ci", "get the images of its next owner"),
-        ("upstream delete local", "These registries will lose its images: default."),
+        ("upstream delete local", "These registries will lose its images: all."),
         ("cache take-over", "its images and backups will be deleted"),
     ] {
         needs_yes(&console, line, consequence);
@@ -74,7 +74,7 @@ async fn neither_a_file_nor_a_name_without_a_tag_deletes_unasked() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_account_is_not_opened_to_anonymous_clients_unasked() {
     let console = with_a_private_upstream().await;
-    console.does(&words("registry update default --anonymous-pull"));
+    console.does(&words("registry update all --anonymous-pull"));
     let account = "--username robot --password-file password";
     let file = "[[registry]]\nname = 'open'\nanonymous_pull = true\nupstreams = ['private']";
     console.env.write("open.toml", file);
@@ -83,10 +83,10 @@ async fn an_account_is_not_opened_to_anonymous_clients_unasked() {
 
     for (line, registry, upstream) in [
         ("registry update ci --anonymous-pull --open-shared-upstreams", "ci", "private"),
-        ("upstream link private", "default", "private"),
-        (&format!("upstream add paid https://paid.example --host-only --no-test {account}"), "default", "paid"),
-        (&format!("upstream update local {account}"), "default", "local"),
-        (&format!("upstream update paid --upstream-url https://other.example {account}"), "default", "paid"),
+        ("upstream link private", "all", "private"),
+        (&format!("upstream add paid https://paid.example --host-only --no-test {account}"), "all", "paid"),
+        (&format!("upstream update local {account}"), "all", "local"),
+        (&format!("upstream update paid --upstream-url https://other.example {account}"), "all", "paid"),
         ("apply -f open.toml", "open", "private"),
     ] {
         let sentence =
@@ -107,14 +107,14 @@ async fn an_account_is_not_opened_to_anonymous_clients_unasked() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_that_fails_halfway_leaves_no_account_public() {
     let console = with_a_private_upstream().await;
-    console.does(&words("registry update default --anonymous-pull"));
+    console.does(&words("registry update all --anonymous-pull"));
     let refused = "[[upstream]]\nname = 'refused'\nurl = 'http://10.0.0.1'";
     let url = console.env.upstream.url();
     let account =
         format!("[[upstream]]\nname = 'local'\nurl = '{url}'\nusername = 'robot'\npassword_file = 'password'");
     for change in [
         "[[registry]]\nname = 'ci'\nanonymous_pull = true\nupstreams = ['refused']",
-        &format!("{account}\n[[registry]]\nname = 'default'\nupstreams = ['refused']"),
+        &format!("{account}\n[[registry]]\nname = 'all'\nupstreams = ['refused']"),
     ] {
         console.env.write("change.toml", &format!("{refused}\n{change}"));
         let failure = console.fails(1, &words("apply -f change.toml --accept none"));
@@ -136,7 +136,7 @@ async fn a_new_list_of_rules_names_those_that_it_deletes() {
 async fn owned_names_are_not_left_to_other_upstreams_unasked() {
     let console = Console::new().await;
     let upstream = "[[upstream]]\nname = 'inner'\nurl = 'https://inner.example'\nowns = ['platform/**', 'tools/**']";
-    let registry = "[[registry]]\nname = 'default'\nupstreams = ['inner', 'local']";
+    let registry = "[[registry]]\nname = 'all'\nupstreams = ['inner', 'local']";
     console.env.write("owning.toml", &format!("{upstream}\n{registry}"));
     console.env.write("fewer.toml", &upstream.replace("'platform/**', ", ""));
     console.env.write("unlinked.toml", &registry.replace("'inner', ", ""));

@@ -77,7 +77,7 @@ async fn doctor_says_how_to_configure_a_client() {
     for part in [
         "ok  server",
         "ok  token",
-        "ok  registry  registry `default` has 1 upstream; anonymous pulls are allowed",
+        "ok  registry  registry `all` has 1 upstream; anonymous pulls are allowed",
         "--  docker",
         "run `roadstead client-config install docker`",
     ] {
@@ -213,7 +213,7 @@ async fn doctor_detects_a_mirror_without_a_matching_upstream() {
     let told = console.doctor(&[]);
     assert_eq!(told.code, Some(1), "{told:?}");
     assert!(
-        told.out.contains("NO  containerd  its `hosts.toml` sends pulls of docker.io to Roadstead, but registry `default` has no such upstream"),
+        told.out.contains("NO  containerd  its `hosts.toml` sends pulls of docker.io to Roadstead, but registry `all` has no such upstream"),
         "{told:?}"
     );
 
@@ -226,11 +226,11 @@ async fn doctor_detects_a_mirror_without_a_matching_upstream() {
         "1",
         "--yes",
     ]);
-    let told = console.doctor(&["--registry", "default"]);
+    let told = console.doctor(&["--registry", "all"]);
     assert!(told.out.contains("ok  containerd  configured to pull images of docker.io"), "{told:?}");
     console.does(&["registry", "create", "ci"]);
     let told = console.doctor(&["--registry", "ci"]);
-    assert!(told.out.contains("docker.io through registry `default`"), "{told:?}");
+    assert!(told.out.contains("docker.io through registry `all`"), "{told:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -276,9 +276,9 @@ async fn all_commands_say_that_an_upstream_refuses_its_password() {
 
     for args in [
         &["upstream", "list"][..],
-        &["upstream", "list", "--registry", "default"],
+        &["upstream", "list", "--registry", "all"],
         &["upstream", "show", "default/hub"],
-        &["registry", "show", "default"],
+        &["registry", "show", "all"],
         &["image", "explain", "never/pulled:1"],
     ] {
         let told = console.does(args);

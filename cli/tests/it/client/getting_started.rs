@@ -21,7 +21,7 @@ async fn a_pull_shows_in_the_status_and_in_lists_that_fit_the_terminal() {
         assert!(text.lines().all(|line| line.chars().count() <= 120), "{text}");
     }
     assert!(console.fails(1, &["image", "delete", REPOSITORY, "--registry", "empty", "--yes"]).contains("not cached"));
-    console.does(&["image", "delete", REPOSITORY, "--registry", "default", "--yes"]);
+    console.does(&["image", "delete", REPOSITORY, "--registry", "all", "--yes"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

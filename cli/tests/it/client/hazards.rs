@@ -42,17 +42,17 @@ fn case(kind: HazardKind) -> Case {
         HazardKind::AccountPublished => Case {
             kind,
             setup: &[&["upstream", "update", "local", "--username", "robot", "--password-file", "password"]],
-            command: &["registry", "update", "default", "--anonymous-pull"],
-            file: "[[registry]]\nname = 'default'\nanonymous_pull = true",
+            command: &["registry", "update", "all", "--anonymous-pull"],
+            file: "[[registry]]\nname = 'all'\nanonymous_pull = true",
             page: "/ui/registries/1/edit",
-            form: vec![("name", "default"), ("official_images", "true"), ("anonymous_pull", "true")],
+            form: vec![("name", "all"), ("official_images", "true"), ("anonymous_pull", "true")],
             message: "could then pull, without a token",
         },
         HazardKind::OwnershipLost => Case {
             kind,
             setup: &[&["upstream", "create", "inner", "http://127.0.0.1:1", "--owns", "platform/**"]],
             command: &["upstream", "unlink", "inner"],
-            file: "[[registry]]\nname = 'default'\nupstreams = ['local']",
+            file: "[[registry]]\nname = 'all'\nupstreams = ['local']",
             page: "/ui/upstreams/2/remove",
             form: vec![("registry", "1"), ("confirmed", "inner")],
             message: "could then serve the names platform/**",
@@ -61,7 +61,7 @@ fn case(kind: HazardKind) -> Case {
             kind,
             setup: &[&["upstream", "create", "second", "http://127.0.0.1:1"]],
             command: &["upstream", "move", "second", "1"],
-            file: "[[registry]]\nname = 'default'\nupstreams = ['second', 'local']",
+            file: "[[registry]]\nname = 'all'\nupstreams = ['second', 'local']",
             page: "/ui/registries/1/move",
             form: vec![("link", "2"), ("position", "1")],
             message: "could serve different images under the same names",
@@ -113,7 +113,7 @@ fn cases() -> impl Iterator<Item = Case> {
             kind: HazardKind::PullsRefused,
             setup: &[],
             command: &["upstream", "unlink", "local"],
-            file: "[[registry]]\nname = 'default'\nupstreams = []",
+            file: "[[registry]]\nname = 'all'\nupstreams = []",
             page: "/ui/upstreams/1/remove",
             form: vec![("registry", "1"), ("confirmed", "local")],
             message: "would fail without",
@@ -139,10 +139,10 @@ fn cases() -> impl Iterator<Item = Case> {
         Case {
             kind: HazardKind::PullsRefused,
             setup: &[],
-            command: &["registry", "update", "default", "--official-images=false"],
-            file: "[[registry]]\nname = 'default'\nofficial_images = false",
+            command: &["registry", "update", "all", "--official-images=false"],
+            file: "[[registry]]\nname = 'all'\nofficial_images = false",
             page: "/ui/registries/1/edit",
-            form: vec![("name", "default")],
+            form: vec![("name", "all")],
             message: "could no longer be pulled by their short names",
         },
     ];
@@ -301,7 +301,7 @@ async fn routine_changes_of_a_registry_in_use_ask_nothing() {
         &["upstream", "update", "inner", "--owns", "platform/**"],
         &["upstream", "move", "inner", "1"],
         &["upstream", "filter", "create", "local", "deny unused/**"],
-        &["registry", "update", "default", "--anonymous-pull"],
+        &["registry", "update", "all", "--anonymous-pull"],
         &["rule", "create", "deny library/demo"],
     ];
     for command in commands {
@@ -313,7 +313,7 @@ async fn routine_changes_of_a_registry_in_use_ask_nothing() {
 async fn the_rules_of_a_renamed_registry_do_not_count_as_new() {
     let console = Console::new().await;
     console.use_the_image().await;
-    console.does(&["rule", "create", "deny ** in default", "--yes"]);
+    console.does(&["rule", "create", "deny ** in all", "--yes"]);
 
     // A rename alone is not examined.
     let change = r#"{"name": "jobs", "anonymous_pull": true}"#;

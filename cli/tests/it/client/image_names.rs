@@ -75,7 +75,7 @@ async fn commands_act_on_the_image_that_a_pull_gets_and_name_it() {
     let (console, official) = with_nginx().await;
     let hardened = Upstream::start(Config::default()).await.unwrap();
     hardened.push("nginx", "1.27", &Image::builder(8).layers(&[1000]).build());
-    console.does(&["upstream", "add", "hardened", &hardened.url(), "--registry", "default", "--yes"]);
+    console.does(&["upstream", "add", "hardened", &hardened.url(), "--registry", "all", "--yes"]);
 
     let warmed = console.json(&["image", "warm", "library/nginx:1.27", "nginx:1.27"]);
     assert_eq!([&warmed[1]["repository"], &warmed[1]["upstream"]], ["nginx", "hardened"]);

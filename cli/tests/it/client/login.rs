@@ -61,7 +61,7 @@ async fn a_login_gives_docker_a_new_password_for_each_pull() {
     assert_eq!(ask_helper(&console, "list", "").out, json!({host: user}).to_string());
     // The commands use the login too.
     let listed = said(by_user(&console, &["registry", "list"]));
-    assert!(listed.out.contains("default"), "{listed:?}");
+    assert!(listed.out.contains("/all/"), "{listed:?}");
 
     assert_eq!(said(by_user(&console, &["logout"])).out, format!("Removed the login for {host}.\n"));
     let after = ask_helper(&console, "get", host);
@@ -107,7 +107,7 @@ async fn commands_remember_the_server_of_a_login_but_only_for_its_token() {
 
     let read = without_url(&["whoami"]);
     assert!(read.code == Some(0) && read.err.is_empty(), "{read:?}");
-    for change in [&["token", "create", "ci"][..], &["registry", "delete", "default"]] {
+    for change in [&["token", "create", "ci"][..], &["registry", "delete", "all"]] {
         let changed = without_url(change);
         assert!(changed.err.starts_with(&format!("Server: {url}\n")), "{changed:?}");
     }

@@ -57,7 +57,7 @@ async fn upstreams_are_added_ordered_and_linked() {
 
     assert_eq!(
         console.does(&["upstream", "move", "second", "1", "--registry", "1"]),
-        "Upstream `second` is now at position 1 in registry `default`.\n"
+        "Upstream `second` is now at position 1 in registry `all`.\n"
     );
     assert_eq!(names(), ["second", "local"]);
 

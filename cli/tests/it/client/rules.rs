@@ -32,7 +32,7 @@ async fn one_command_rolls_a_tag_back_and_the_next_apply_leaves_that_alone() {
     console.does(&["image", "pin", IMAGE, "--reason", "a repeated command goes back no further"]);
     assert_eq!(served(&console).await, older);
 
-    let file = "[[registry]]\nname = 'default'\nupstreams = ['local']\n[[group]]\npath = 'default'\n\
+    let file = "[[registry]]\nname = 'all'\nupstreams = ['local']\n[[group]]\npath = 'default'\n\
                 rules = [{ effect = 'warn', image = '**/a', teams = ['shop'], from = '2030-01-01T00:00:00Z' }]";
     let file = console.env.write("rules.toml", file);
     assert!(console.does(&["apply", "--file", &file]).contains("rule + warn **/a from 2030-01-01 for shop"));
@@ -101,7 +101,7 @@ async fn a_pin_holds_in_all_registries_of_the_group() {
     let (console, _) = with_moved_tag().await;
     console.does(&["registry", "create", "ci"]);
     console.does(&["upstream", "link", "local", "--registry", "ci"]);
-    console.does(&["image", "pin", IMAGE, "--registry", "default", "--reason", "it crashes"]);
+    console.does(&["image", "pin", IMAGE, "--registry", "all", "--reason", "it crashes"]);
     let url = format!("{}/v2/ci/library/demo/manifests/{TAG}", console.roadstead.url);
     let response = console.env.client.get(url).send().await.unwrap();
     assert_eq!(response.headers()["docker-content-digest"], console.env.image.digest());
@@ -112,10 +112,10 @@ async fn a_short_name_is_completed_unless_it_can_mean_several_images() {
     let console = Console::new().await;
     console.does(&["upstream", "update", "local", "--stands-for", "docker.io"]);
     assert!(console.does(&["rule", "try", "warn demo"]).ends_with("to add the rule: warn docker.io/library/demo\n"));
-    console.does(&["rule", "add", "deny demo:1", "--registry", "default"]);
+    console.does(&["rule", "add", "deny demo:1", "--registry", "all"]);
     assert_eq!(console.env.get(&console.roadstead, "manifests/1").await.status(), 403);
-    let removed = console.does(&["rule", "remove", "deny demo:1 in default"]);
-    assert!(removed.starts_with("Removed: deny docker.io/library/demo:1 in default\n"), "{removed}");
+    let removed = console.does(&["rule", "remove", "deny demo:1 in all"]);
+    assert!(removed.starts_with("Removed: deny docker.io/library/demo:1 in all\n"), "{removed}");
 
     console.does(&["upstream", "add", "own.example", "http://127.0.0.1:1", "--yes"]);
     let refused = console.fails(1, &["rule", "add", "deny team/app", "--yes"]);
@@ -295,9 +295,9 @@ async fn an_edited_rule_keeps_its_messages_only_for_the_same_image_and_names_wha
 async fn a_refused_rule_is_explained_in_a_plain_sentence() {
     let console = Console::new().await;
     console.does(&["registry", "create", "ci"]);
-    let refused = console.fails(64, &["rule", "add", "deny ** in ci", "--registry", "default"]);
-    assert!(refused.contains("the rule has `in ci`, but --registry is `default`"), "{refused}");
-    console.does(&["rule", "add", "deny ** in default", "--registry", "default"]);
+    let refused = console.fails(64, &["rule", "add", "deny ** in ci", "--registry", "all"]);
+    assert!(refused.contains("the rule has `in ci`, but --registry is `all`"), "{refused}");
+    console.does(&["rule", "add", "deny ** in all", "--registry", "all"]);
 
     let refused = console.fails(1, &["rule", "add", "deny ** until 2001-01-01"]);
     assert!(refused.contains(": until must be in the future"), "{refused}");
@@ -308,7 +308,7 @@ async fn apply_warns_of_a_doubtful_rule_unless_a_dry_run_would_try_it_without_it
     let console = Console::new().await;
     let rules = "[[group]]\npath = 'default'\nrules = [{ effect = 'deny', image = 'own.example/**' }]\n";
     let upstream = "[[upstream]]\nname = 'own.example'\nurl = 'http://127.0.0.1:1'\n\
-                    [[registry]]\nname = 'default'\nupstreams = ['local', 'own.example']";
+                    [[registry]]\nname = 'all'\nupstreams = ['local', 'own.example']";
     let warns = |text: &str, flags: &[&str]| {
         let file = console.env.write("rules.toml", text);
         let said = console.does(&[&["apply", "--file", &file], flags].concat());

@@ -44,9 +44,9 @@ async fn a_registry_is_created_like_another() {
     let console = Console::new().await;
     console.does(&["upstream", "add", "second", "http://127.0.0.1:1", "--yes"]);
     console.does(&["upstream", "move", "second", "1", "--yes"]);
-    console.does(&["registry", "update", "default", "--official-images"]);
+    console.does(&["registry", "update", "all", "--official-images"]);
 
-    let copy = console.json(&["registry", "create", "ci", "--from", "default"]);
+    let copy = console.json(&["registry", "create", "ci", "--from", "all"]);
     let upstreams = copy["registry_upstreams"].as_array().unwrap().iter().map(|link| link["upstream_id"].clone());
     assert_eq!(upstreams.collect::<Vec<_>>(), [json!(2), json!(1)]);
     assert_eq!(copy["official_images"], true);
@@ -175,7 +175,7 @@ async fn deleting_a_rule_prints_the_command_that_restores_it() {
 async fn implied_changes_are_reported() {
     let console = Console::new().await;
     let created = console.does(&["upstream", "create", "second", "http://127.0.0.1:1", "--yes"]);
-    assert!(created.contains("in the default registry, `default`. Use --registry"), "{created}");
+    assert!(created.contains("in the default registry, `all`. Use --registry"), "{created}");
 
     console.does(&["registry", "create", "k8s"]);
     let renamed = console.does(&["registry", "update", "k8s", "--name", "k9s"]);

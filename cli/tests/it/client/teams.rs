@@ -132,7 +132,7 @@ async fn the_doctor_of_an_admin_reports_the_upstreams_of_all_teams() {
     console.does(&["upstream", "add", "closed", "http://127.0.0.1:1", "--registry", "team-b"]);
     console.fails(1, &["upstream", "test", "closed"]);
     assert!(console.types(&["doctor"]).out.contains("Upstream `closed` in group `team-b` is failing."));
-    assert!(!console.types(&["doctor", "--registry", "default"]).out.contains("`closed`"));
+    assert!(!console.types(&["doctor", "--registry", "all"]).out.contains("`closed`"));
 
     console.does(&["upstream", "unlink", "closed", "--registry", "team-b"]);
     let report = console.types(&["doctor"]).out;

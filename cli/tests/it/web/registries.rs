@@ -19,9 +19,9 @@ async fn an_upstream_whose_test_fails_is_added_only_on_request() {
     };
 
     assert_eq!(add("save").await.headline(), "New upstream Unreachable");
-    assert_eq!(admin.open("/ui/registries/1").await.headline(), "default 1 upstream");
+    assert_eq!(admin.open("/ui/registries/1").await.headline(), "all 1 upstream");
     assert_eq!(add("force").await.location, "/ui/registries/1");
-    assert_eq!(admin.open("/ui/registries/1").await.headline(), "default 1 upstream failing");
+    assert_eq!(admin.open("/ui/registries/1").await.headline(), "all 1 upstream failing");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -85,8 +85,8 @@ async fn a_registry_is_deleted_only_after_its_name_was_typed() {
     let roadstead = env.start();
     let admin = Browser::admin(&env, &roadstead).await;
 
-    assert_eq!(admin.send("/ui/registries/1/delete", &[("confirmed", "yes")]).await.headline(), "Delete “default”?");
-    assert_eq!(admin.send("/ui/registries/1/delete", &[("confirmed", "default")]).await.status, 303);
+    assert_eq!(admin.send("/ui/registries/1/delete", &[("confirmed", "yes")]).await.headline(), "Delete “all”?");
+    assert_eq!(admin.send("/ui/registries/1/delete", &[("confirmed", "all")]).await.status, 303);
     assert!(admin.open("/ui/").await.html.contains("Nothing can be pulled yet."));
 }
 

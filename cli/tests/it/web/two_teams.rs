@@ -30,7 +30,7 @@ impl Installation {
         let admin = Browser::admin(&env, &roadstead).await;
         let site = Self { roadstead, env, hardened, admin };
         site.run(&format!("upstream add dhi {} --registry 1 --hardened true", site.hardened.url()));
-        let group = site.admin.send("/ui/settings/groups", &[("path", "shop"), ("registry", "default")]).await;
+        let group = site.admin.send("/ui/settings/groups", &[("path", "shop"), ("registry", "all")]).await;
         assert_eq!(group.location, "/ui/registries/2", "a new group has a registry");
         site.run("upstream link local --registry 2");
 
@@ -115,7 +115,7 @@ async fn each_role_can_open_all_its_links_and_reads_nothing_false() {
         }
     }
 
-    assert!(site.admin.open("/ui/registries/1").await.html.contains("default (shop"), "equal names are told apart");
+    assert!(site.admin.open("/ui/registries/1").await.html.contains("all (shop"), "equal names are told apart");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -232,9 +232,9 @@ async fn a_failed_warm_up_is_shown_by_the_overview_the_registry_and_the_command(
     let site = Installation::new().await;
     let reader = site.member("shop", "reader").await;
     site.run("cache warm-up update library/demo:1 library/dmeo:1 --registry 2 --every 24h");
-    until_it_shows(&reader, "/ui/", "The warm-up of registry <code>default</code> could not download 1 image.").await;
+    until_it_shows(&reader, "/ui/", "The warm-up of registry <code>all</code> could not download 1 image.").await;
     let registry = reader.open("/ui/registries/2").await;
-    assert_eq!(registry.headline(), "default Warm-up failed");
+    assert_eq!(registry.headline(), "all Warm-up failed");
     assert!(registry.html.contains("<b>dmeo</b>:1"), "{}", registry.html);
     assert!(site.run("cache warm-up show --registry 2").contains("1 of them failed:\n  library/dmeo:1: "));
 }

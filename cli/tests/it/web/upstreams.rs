@@ -106,7 +106,7 @@ async fn no_form_opens_an_account_to_anonymous_clients_unasked() {
     let roadstead = env.start();
     let admin = Browser::admin(&env, &roadstead).await;
     let (url, warning) = (env.upstream.url() + "/paid", "could then pull, without a token");
-    let open = [("name", "default"), ("official_images", "true"), ("anonymous_pull", "true")];
+    let open = [("name", "all"), ("official_images", "true"), ("anonymous_pull", "true")];
     assert_eq!(admin.send("/ui/registries/1/edit", &open).await.status, 303, "it has no account yet");
 
     let form = |username| {

@@ -53,7 +53,7 @@ async fn a_fleet_pulls_anonymously_through_the_mirror_and_by_name_with_the_prefi
     // The job `runners` follows the other chapters, which need a newer Docker.
     follow(sandbox, &page("guides/ci-fleet").chapter("Check the result"));
 
-    sandbox.until("roadstead audit --kind pull --registry default | grep anonymous");
+    sandbox.until("roadstead audit --kind pull --registry all | grep anonymous");
     sandbox.until("roadstead audit --kind pull --registry ci | grep runners");
 }
 

@@ -7,8 +7,7 @@ use super::terraform_fixture::{TerraformFixture, assert_contains, fields};
 const RULES: &str = "/api/v1/groups/1/rules";
 const DIGEST: &str = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 /// The server stores the delay as `3d`.
-const COOLDOWN: &str =
-    r#"{ effect = "cooldown", image = "**", delay = "72h", teams = ["shop"], registry = "default" }"#;
+const COOLDOWN: &str = r#"{ effect = "cooldown", image = "**", delay = "72h", teams = ["shop"], registry = "all" }"#;
 
 impl TerraformFixture {
     fn declare_rules(&self, rules: &[&str]) {
@@ -39,7 +38,7 @@ fn rules_and_declared_pins_follow_the_code_and_a_roll_back_by_hand_is_left_alone
     project.declare_rules(&[&pin, COOLDOWN]);
     assert_contains(&project.apply(), "1 added, 0 changed, 0 destroyed");
     assert_eq!(project.of_rules("image"), ["**", "quay.io/team/declared"]);
-    assert_eq!(project.of_rules("registry"), ["default", ""]);
+    assert_eq!(project.of_rules("registry"), ["all", ""]);
 
     project.pin_by_hand("quay.io/team/manual");
     project.terraform("plan -detailed-exitcode");

@@ -63,7 +63,7 @@ async fn pulls_from_emulated_clouds_go_on_over_ten_expiries() {
     let roadstead = sandbox.serve("--upstream-ca cloud.pem --auth-file-dir secrets");
     sandbox.set("ROADSTEAD_TOKEN", sandbox.read(ADMIN_TOKEN_FILE).trim());
     for (host, options) in REGISTRIES {
-        sandbox.run(&format!("roadstead upstream create {host} --registry default --host-only true {options}"));
+        sandbox.run(&format!("roadstead upstream create {host} --registry all --host-only true {options}"));
         sandbox.until(&format!("roadstead upstream test {host}"));
     }
 

@@ -24,7 +24,7 @@ use roadstead_cli_common::api::Api;
 use serde_json::json;
 
 use self::execute::{execute, hazards};
-use self::plan::plan;
+use self::plan::{plan, resolve_alias};
 use self::server_state::ServerState;
 use self::steps::{Permission, Plan};
 use crate::consent::Acceptance;
@@ -90,8 +90,10 @@ pub async fn run(
     say: impl Fn(CommandOutput),
 ) -> Result<()> {
     let Flags { file, dry_run, permission, acceptance } = flags;
-    let desired = file::read(&file, variable)?;
+    let mut desired = file::read(&file, variable)?;
     let actual = ServerState::fetch(api).await?;
+    resolve_alias(&mut desired, &actual);
+
     let plan = plan(&desired, &actual, permission)?;
     if plan.0.is_empty() {
         say(CommandOutput::new("Nothing to do.\n", json!({"changes": [], "applied": true})));

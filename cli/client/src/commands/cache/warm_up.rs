@@ -29,7 +29,7 @@ pub enum Command {
 
 #[derive(Debug, clap::Args)]
 pub struct Scope {
-    /// The registry, by ID or name [default: registry 1, or the token's only registry]
+    /// The registry, by ID or name [default: `all`, or the token's only registry]
     #[arg(long)]
     registry: Option<String>,
 }

@@ -34,7 +34,7 @@ pub struct Flags {
     /// The client to print the configuration for
     #[arg(value_enum, required = true)]
     client: Option<ConfiguredClient>,
-    /// The registry for the client to use, by ID or name [default: registry 1, or the token's only registry]
+    /// The registry for the client to use, by ID or name [default: `all`, or the token's only registry]
     #[arg(long, global = true)]
     registry: Option<String>,
 }

@@ -49,7 +49,7 @@ within 14 days, count as failures. Warnings, such as a recall, do not.";
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("test").multiple(true))]
 pub struct Flags {
-    /// The registry that clients should use, by ID or name [default: registry 1, or the token's only registry]
+    /// The registry that clients should use, by ID or name [default: `all`, or the token's only registry]
     #[arg(long)]
     registry: Option<String>,
     /// Pull this image, written as for `docker pull`, and verify that Roadstead served it

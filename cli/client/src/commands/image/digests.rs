@@ -31,7 +31,7 @@ pub struct DigestArguments {
     /// The group, by ID or path [default: the registry's group]
     #[arg(long)]
     group: Option<GroupName>,
-    /// The registry to look up tags in, by ID or name [default: registry 1, or the token's only registry]
+    /// The registry to look up tags in, by ID or name [default: `all`, or the token's only registry]
     #[arg(long)]
     registry: Option<String>,
     /// Apply to all groups (admins only)

@@ -30,7 +30,7 @@ pub enum Command {
         /// The image as written for `docker pull`, such as alpine:3.20, or the whole pull command
         #[arg(required = true)]
         image: Vec<String>,
-        /// The registry, by ID or name [default: the one in the image name, then registry 1, or the token's only
+        /// The registry, by ID or name [default: the one in the image name, then `all`, or the token's only
         /// registry]
         #[arg(long)]
         registry: Option<String>,

@@ -76,7 +76,7 @@ pub enum Command {
 pub struct Image {
     /// The image as written for `docker pull`, such as python:3.13
     image: String,
-    /// The registry, by ID or name [default: the one in the image name, then registry 1, or the token's only registry]
+    /// The registry, by ID or name [default: the one in the image name, then `all`, or the token's only registry]
     #[arg(long)]
     registry: Option<String>,
     /// The team or project whose rules to apply when resolving the name, such as shop

@@ -32,7 +32,7 @@ pub struct Flags {
 
 #[derive(Debug, clap::Args)]
 pub struct Target {
-    /// The registry, by ID or name [default: the one in the image name, then registry 1, or the token's only registry]
+    /// The registry, by ID or name [default: the one in the image name, then `all`, or the token's only registry]
     #[arg(long)]
     registry: Option<String>,
     /// The platform to download for multi-platform images; can be repeated [default: linux/amd64]

@@ -51,7 +51,7 @@ pub enum Command {
         // The field is not named `url`, because the global `--url` option is the address of the Roadstead server.
         #[arg(value_name = "URL")]
         upstream_url: Option<String>,
-        /// The registry, by ID or name [default: registry 1, or the token's only registry]
+        /// The registry, by ID or name [default: `all`, or the token's only registry]
         #[arg(long)]
         registry: Option<String>,
         /// A filter that allows or denies images, such as 'deny internal/**' or 'allow library/alpine:3.*'; can be repeated
@@ -117,7 +117,7 @@ pub enum Command {
     Link {
         /// The ID or name
         upstream: String,
-        /// The registry, by ID or name [default: registry 1, or the token's only registry]
+        /// The registry, by ID or name [default: `all`, or the token's only registry]
         #[arg(long)]
         registry: Option<String>,
         /// Share the upstream even though the registry allows anonymous pulls, so that clients without a token can pull
@@ -131,7 +131,7 @@ pub enum Command {
     Unlink {
         /// The ID or name
         upstream: String,
-        /// The registry, by ID or name [default: registry 1, or the token's only registry]
+        /// The registry, by ID or name [default: `all`, or the token's only registry]
         #[arg(long)]
         registry: Option<String>,
         #[command(flatten)]
@@ -145,7 +145,7 @@ pub enum Command {
         /// The new position; position 1 is tried first
         #[arg(value_parser = clap::value_parser!(i64).range(1..))]
         position: i64,
-        /// The registry, by ID or name [default: registry 1, or the token's only registry]
+        /// The registry, by ID or name [default: `all`, or the token's only registry]
         #[arg(long)]
         registry: Option<String>,
         #[command(flatten)]
