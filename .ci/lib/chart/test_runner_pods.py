@@ -176,7 +176,7 @@ def test_a_docker_in_docker_sidecar_runs_and_builds_unchanged_names(directory):
         job(r"printf 'FROM debian:12\nCOPY --from=ghcr.io/org/tool:1 /name /tool\n' | docker build --tag app -")
         assert job("docker run --rm app cat /name /tool").stdout == "library/debian:12\norg/tool:1\n"
         for image in ("library/docker:28-dind", "ghcr.io/actions/actions-runner:latest", "library/debian:12", "ghcr.io/org/tool:1"):
-            wait_until(lambda: "token:linux-pool" in node.as_admin(f"roadstead image who {image}"), f"the pull of {image} is recorded")
+            wait_until(lambda: "token:linux-runners" in node.as_admin(f"roadstead image who {image}"), f"the pull of {image} is recorded")
 
         # Neither the sidecar nor the kubelet gets a denied image.
         for script in ("docker run --rm hello-world true", "echo FROM hello-world | docker build -"):
@@ -200,7 +200,7 @@ def test_a_docker_in_docker_sidecar_runs_and_builds_unchanged_names(directory):
         assert job("docker pull alpine:3.20", check=False).returncode
         assert node.direct_requests() == []
 
-        node.shell("aws ssm put-parameter --name /roadstead/linux-pool/mode --type String --value fallback --overwrite")
+        node.shell("aws ssm put-parameter --name /roadstead/linux-runners/mode --type String --value fallback --overwrite")
         node.shell(new_machine)
         node.shell(commands("node"))
         job("docker run --rm hello-world true")

@@ -119,7 +119,7 @@ pub(crate) fn unused_token_warning(files: &[PathBuf], location: &str, token: &Se
         Credential::Helper(_) => format!("remove {key} from `credHelpers` in that file"),
     };
     Some(format!(
-        "podman does not use the pool's token, because the login in {} takes precedence. To use the pool's token, \
+        "podman does not use the runner's token, because the login in {} takes precedence. To use the runner's token, \
          {remedy}.",
         file.display()
     ))

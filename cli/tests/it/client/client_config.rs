@@ -262,7 +262,7 @@ async fn a_login_file_that_stops_podman_fails_the_check_with_a_remedy() {
     let installed = runner.client_config("install podman --mode enforce --token-file pool.token");
     assert_eq!(installed.code, Some(0), "{installed:?}");
 
-    // podman still gets the pool's token from the helper.
+    // podman still gets the runner's token from the helper.
     std::fs::create_dir_all(console.env.path("home/.docker")).unwrap();
     console.env.write("home/.docker/config.json", "{");
     let doctor = console.doctor(&[]);

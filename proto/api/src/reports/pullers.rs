@@ -72,7 +72,7 @@ pub struct Machines {
 pub struct Machine {
     /// The group of the registry.
     pub group_id: u64,
-    /// The token, such as `token:linux-pool`.
+    /// The token, such as `token:linux-runners`.
     pub principal: String,
     /// The IP address. Machines behind the same NAT gateway share one.
     pub address: String,

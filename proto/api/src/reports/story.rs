@@ -242,7 +242,7 @@ impl Cause {
                  whether workers are keeping up."
             }
             Self::SignIn => {
-                "On a runner, run `roadstead client-config install` with the pool's current token. Elsewhere, run \
+                "On a runner, run `roadstead client-config install` with the runner's current token. Elsewhere, run \
                  `docker login` with a valid token. An admin can create one."
             }
             Self::InvalidRequest => "Correct the image name. `roadstead registry list` shows the prefixes.",

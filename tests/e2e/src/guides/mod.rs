@@ -169,19 +169,19 @@ async fn the_file_of_the_company_plan_applies_completely_and_its_rules_take_effe
     follow(sandbox, &page("guides/company").with(r#"username = "acme""#, r#"username = "user""#));
     assert_eq!(sandbox.run("roadstead apply -f acme.toml"), "Nothing to do.");
 
-    let pull = |pool: &str, image: &str| {
+    let pull = |token: &str, image: &str| {
         format!(
-            "docker login -u ci --password-stdin images.example.com <{pool}.token
+            "docker login -u ci --password-stdin images.example.com <{token}.token
              docker pull images.example.com/all/{image}"
         )
     };
-    let hardened = sandbox.run(&pull("shop-pool", "dhi.io/python:3.13"));
-    let replaced = sandbox.run(&pull("shop-pool", "library/python:3.13"));
+    let hardened = sandbox.run(&pull("shop-runners", "dhi.io/python:3.13"));
+    let replaced = sandbox.run(&pull("shop-runners", "library/python:3.13"));
     // The guide has rotated this pool's token.
-    let original = sandbox.run(&pull("linux-pool", "library/python:3.13"));
+    let original = sandbox.run(&pull("linux-runners", "library/python:3.13"));
     assert_eq!(pulled(&replaced), pulled(&hardened));
     assert_ne!(pulled(&original), pulled(&hardened));
-    assert!(sandbox.fails(&pull("linux-pool", "library/centos:7")).contains("end of life"));
+    assert!(sandbox.fails(&pull("linux-runners", "library/centos:7")).contains("end of life"));
 
     sandbox.run("roadstead webhook test shop");
     assert!(!messages.lock().unwrap().is_empty());

@@ -97,14 +97,14 @@ impl<'a> RunnerFixture<'a> {
 
     /// Creates the token `pool`, and configures all engines with it.
     pub fn enforce(&self) {
-        self.sandbox.run("roadstead token create pool --output json | jq -r .token >pool.token");
+        self.sandbox.run("roadstead token create pool --output json | jq -r .token >runner.token");
         self.install("enforce");
     }
 
     pub fn install(&self, mode: &str) {
         for engine in ["docker", "containerd", "podman"] {
             self.sandbox
-                .run(&format!("roadstead client-config install {engine} --mode {mode} --token-file pool.token"));
+                .run(&format!("roadstead client-config install {engine} --mode {mode} --token-file runner.token"));
         }
     }
 

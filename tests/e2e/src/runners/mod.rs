@@ -36,8 +36,8 @@ fn run(engine: &str, image: &str) -> String {
 
 #[track_caller]
 fn assert_pool_token_stayed_secret(runner: &RunnerFixture<'_>) {
-    let token = runner.sandbox.read("pool.token");
-    let encoded = runner.sandbox.run("printf ci:%s $(cat pool.token) | base64 -w0");
+    let token = runner.sandbox.read("runner.token");
+    let encoded = runner.sandbox.run("printf ci:%s $(cat runner.token) | base64 -w0");
     let log = runner.sandbox.read("origins.log");
     assert!(![&*token, &*encoded, "Bearer"].iter().any(|secret| log.contains(secret)), "{log}");
 }
@@ -55,7 +55,7 @@ async fn pulls_and_builds_go_through_the_cache_and_pushes_to_the_origin() {
         for image in ["docker.io/library/app:1", "ghcr.io/org/tool:1"] {
             assert_eq!(sandbox.run(&run(engine, image)), GREETING, "{engine} {image}");
         }
-        sandbox.run(&format!("roadstead doctor --pull ghcr.io/org/tool:1 --with {engine} --token-file pool.token"));
+        sandbox.run(&format!("roadstead doctor --pull ghcr.io/org/tool:1 --with {engine} --token-file runner.token"));
     }
     sandbox.write("app/Dockerfile", "FROM docker.io/library/base:1\nCOPY --from=ghcr.io/org/base:1 /srv/many/1 /one\n");
     sandbox.run("docker build -t built app; podman build -t built app");
@@ -123,12 +123,12 @@ async fn refused_images_never_run_although_the_origin_has_them() {
                 assert!(printed.contains("403") || printed.contains("denied:"), "{engine} {host}/{image}: {printed}");
             }
         }
-        sandbox.run(&format!("roadstead doctor --refused library/denied:1 --with {engine} --token-file pool.token"));
+        sandbox.run(&format!("roadstead doctor --refused library/denied:1 --with {engine} --token-file runner.token"));
     }
     assert_eq!(runner.direct_requests(), [""; 0]);
 
     // With a fallback, the same engines run the recalled image, and both `doctor` and `who` say so.
-    sandbox.run("roadstead token create open-pool --output json | jq -r .token >pool.token");
+    sandbox.run("roadstead token create open-pool --output json | jq -r .token >runner.token");
     runner.install("fallback");
     for engine in ENGINES {
         assert_eq!(sandbox.run(&run(engine, &format!("docker.io/{recalled}"))), GREETING, "{engine}");
@@ -161,7 +161,7 @@ async fn rotating_the_token_under_load_fails_no_pull() {
 
     await_more_pulls();
     for _ in 0..2 {
-        sandbox.run("roadstead token rotate pool --out pool.token");
+        sandbox.run("roadstead token rotate pool --out runner.token");
         await_more_pulls();
         runner.install("enforce");
         await_more_pulls();
@@ -182,7 +182,7 @@ async fn the_transcript_of_the_readme_caches_an_image_under_its_usual_name() {
     runner.registry.push_image("library/alpine", &["amd64"]).await;
     let manifest = runner.registry.get_json("library/alpine/manifests/1").await;
     runner.registry.push_manifest("library/alpine", Some("3.20"), &manifest).await;
-    sandbox.run("roadstead token create linux-pool --output json | jq -r .token >pool.token");
+    sandbox.run("roadstead token create linux-runners --output json | jq -r .token >runner.token");
 
     follow(&sandbox, &page("../README").chapter("What it looks like"));
 }
@@ -203,7 +203,7 @@ async fn the_fleet_guide_leads_to_an_enforcing_runner_that_pulls_its_own_pushes(
         "Choose enforce or fallback",
         "Practise the way out",
         "Your own images",
-        "Rotate the pool's token",
+        "Rotate the token",
     ] {
         follow(&sandbox, &page("guides/ci-fleet").chapter(heading));
     }

@@ -102,7 +102,7 @@ impl ExistingSettings<'_> {
         setup.credential_helpers = settings.credential_helpers.clone();
         if let Some(file) = settings.helpers_file.as_ref().filter(|file| settings.is_read_after(file, drop_in)) {
             findings.warnings.push(format!(
-                "{} overrides `credential-helpers`. Add \"{}\" to that list, or podman will not find the pool's token.",
+                "{} overrides `credential-helpers`. Add \"{}\" to that list, or podman will not find the runner's token.",
                 file.display(),
                 podman::POOL_HELPER
             ));

@@ -38,7 +38,7 @@ Configure a container client on this machine to pull through Roadstead.
 Pulls from every host that the registry serves then go through Roadstead under their usual names. Pushes and logins
 still go to the origin. No restart is needed.
 
-The token that you run this command with is written to the configuration files, so use the runner pool's token,
+The token that you run this command with is written to the configuration files, so use the runner's token,
 which must have the reader role. Run it again after you rotate the token or add an upstream.
 
 The command never replaces a file that it did not write. If the new files would cancel one of the machine's settings
@@ -176,7 +176,9 @@ pub(super) async fn install(
     if let Some(config) = &docker_config {
         losses.extend(lost_login(config, &setup, installed.as_ref())?);
         warnings.extend(config.credential_store(&answer.address.host)?.map(|store| {
-            format!("Docker takes its logins from docker-credential-{store}. Run `docker login` with the pool's token.")
+            format!(
+                "Docker takes its logins from docker-credential-{store}. Run `docker login` with the runner's token."
+            )
         }));
     }
 
@@ -365,7 +367,7 @@ fn lost_login(config: &DockerConfig, setup: &Setup, installed: Option<&Setup>) -
         && setup.token().is_some()
         && login != setup.token()
         && login != installed.and_then(Setup::token);
-    Ok(is_lost.then(|| format!("The pool's token will replace this user's `docker login` for {host}.")))
+    Ok(is_lost.then(|| format!("The runner's token will replace this user's `docker login` for {host}.")))
 }
 
 /// Checks that the command's own token may be stored on a runner, where jobs may be able to read it.

@@ -226,7 +226,7 @@ fn buildx_files(setup: &Setup, folder: &Path, final_folder: &Path) -> Vec<Manage
     files
 }
 
-/// The script that gives podman the pool's token. `None` if the user can rely on the one that root has installed.
+/// The script that gives podman the runner's token. `None` if the user can rely on the one that root has installed.
 pub(super) fn podman_helper(machine: &Machine, is_for_user: bool) -> Result<Option<ManagedFile>> {
     let script = |folder: &Path| {
         let content = format!("#!/bin/sh\n# {MARKER}\n{}", pool_login::SCRIPT);

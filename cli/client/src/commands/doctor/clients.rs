@@ -258,7 +258,7 @@ impl ClientState {
 
 /// Asks the server about the token in the client's files.
 pub(super) async fn token_check(api: &Api, client: &str, token: &Secret) -> Check {
-    let renew = format!("run `roadstead client-config install {client}` with the pool's current token");
+    let renew = format!("run `roadstead client-config install {client}` with the runner's current token");
     let Some(api) = api.with_token(token.clone()) else {
         return Check::new(client, Failed, format!("its token is malformed; {renew}"));
     };

@@ -128,7 +128,7 @@ impl MissingRoute {
         format!(
             "{client} is not configured to pull from {host} through Roadstead.{token_hint} To configure it, run \
              `roadstead client-config install {client} --mode enforce --url {} --registry {registry} --token-file \
-             FILE` with the pool's token. The registry's prefix was tried instead, and {failure}",
+             FILE` with the runner's token. The registry's prefix was tried instead, and {failure}",
             shell_word(api.url())
         )
     }

@@ -53,10 +53,10 @@ async fn a_token_that_expires_while_it_is_in_use_fires_one_alert_and_is_listed_a
     let cluster = healthy_cluster().await;
     let url = format!("http://{}", cluster.gateways[0].pulls);
     cluster.sandbox.run(&format!(
-        "ROADSTEAD_TOKEN={ADMIN_TOKEN} roadstead token create pool --expires-in 5s --out pool.token --url {url}"
+        "ROADSTEAD_TOKEN={ADMIN_TOKEN} roadstead token create pool --expires-in 5s --out runner.token --url {url}"
     ));
 
-    let secret = cluster.sandbox.read("pool.token");
+    let secret = cluster.sandbox.read("runner.token");
     wait_until("the token is refused", TIMEOUT, async || {
         cluster.client.get(format!("{url}/v2/")).bearer_auth(&secret).send().await.unwrap().status() == 401
     })
