@@ -95,8 +95,9 @@ pub(crate) struct PullOptions {
     /// How long Roadstead serves a cached tag before it asks the upstream again, such as `30m` or `7d`; 0 means
     /// forever. Applies only to the upstreams that the server creates when it first starts [default: 24h, or 1s for an
     /// upstream that owns names]
-    #[arg(long, value_name = "DURATION")]
-    pub(crate) cache_validity: Option<DurationText>,
+    #[arg(long, value_name = "DURATION", alias = "cache-validity")]
+    #[serde(alias = "cache_validity")]
+    pub(crate) ttl: Option<DurationText>,
 
     /// How long the server keeps accepting connections after SIGTERM, while /readyz reports 503 [default: 0s, or 3s for
     /// a gateway]
@@ -221,7 +222,7 @@ impl Default for PullOptions {
             upstream_ca: None,
             auth_file_dir: None,
             allow_upstream_networks: Vec::new(),
-            cache_validity: None,
+            ttl: None,
             drain_delay: None,
             drain_timeout: DurationText(Duration::from_mins(1)),
             min_free_space: SizeText(limits::MIN_FREE_SPACE_DEFAULT),

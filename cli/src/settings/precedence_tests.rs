@@ -184,7 +184,7 @@ See [Concepts](../start/concepts.md) for terms such as upstream, virtual registr
         ("anonymous_pull", "[Anonymous pulls](#anonymous-pulls)"),
         ("auth_file_dir", "[Upstream credentials](#upstream-credentials)"),
         ("allow_upstream_networks", "[Private networks](connections.md#private-networks)"),
-        ("cache_validity", "[TTL and revalidation](cache.md#ttl-and-revalidation)"),
+        ("ttl", "[TTL and revalidation](cache.md#ttl-and-revalidation)"),
         ("storage_budget", "[Set a budget](../running/storage.md#set-a-budget)"),
         ("protected_images", "[Protected images](#protected-images)"),
         ("prefetch", "[Prefetch](cache.md#prefetch)"),
@@ -269,7 +269,7 @@ configuration file, the command line, the web interface, `roadstead apply`, Terr
 
 | Setting | Default |
 |---|---|
-| `cache_validity` | 1 second if the upstream `owns` names and `stands_for` names no other registry. Otherwise 24 hours. |
+| `ttl` | 1 second if the upstream `owns` names and `stands_for` names no other registry. Otherwise 24 hours. |
 | `auth` | `file` if `auth_file` is set. `aws` at a private ECR address, unless the user name is `AWS`. The cloud's method at a cloud's address, if `auth_as` is set or the upstream is named `gar` or `acr`. Otherwise `password`. |
 | `host_only` | On for the registries of the clouds, and for well-known public registries other than Docker Hub. Off in a server's configuration, whose list is the lookup order. |
 | `hardened` | On for `dhi.io`. |

@@ -58,7 +58,7 @@ fn mistakes_are_sentences_that_repeat_no_url() {
 #[test]
 fn a_file_may_say_more() {
     let upstream = in_file(
-        "username = 'me'\npassword_env = 'HUB_PASSWORD'\ncache_validity = '1h'\nstale_if_error = '0'\n\
+        "username = 'me'\npassword_env = 'HUB_PASSWORD'\nttl = '1h'\nstale_if_error = '0'\n\
          on_not_found = 'gone'\non_error = 'next'",
     )
     .unwrap();
@@ -72,7 +72,7 @@ fn a_file_may_say_more() {
     assert_eq!(in_file("").unwrap().settings.validity, DAY);
 
     let upstream = in_file(
-        "group = 'default'\ndescription = 'images of our teams'\ncache_validity = '2h'\n\
+        "group = 'default'\ndescription = 'images of our teams'\nttl = '2h'\n\
          filters = [{ effect = 'deny', image = 'internal/**' }]",
     )
     .unwrap();

@@ -113,7 +113,7 @@ pub(crate) fn resolve(mut options: PullOptions, role: RoleDefaults, variable: Va
     }
 
     let settings = Settings {
-        upstreams: upstreams::resolve(&options.upstreams, options.cache_validity.map(|validity| validity.0), variable)?,
+        upstreams: upstreams::resolve(&options.upstreams, options.ttl.map(|ttl| ttl.0), variable)?,
         has_configured_upstreams,
         public_url: options.public_url.clone().map(public_url).transpose()?,
         transport: read_transport(&options)?,

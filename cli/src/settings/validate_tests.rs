@@ -57,10 +57,10 @@ fn registry_0_is_no_mirror() {
 }
 
 #[test]
-fn cache_validity_is_for_upstreams_without_a_validity() {
+fn the_common_ttl_is_for_upstreams_without_their_own() {
     let text = "[[upstream]]\nname = 'a'\nurl = 'https://a.example'\nowns = ['a/**']\n[[upstream]]\nname = 'b'\n\
-                url = 'https://b.example'\ncache_validity = '2h'";
-    let upstreams = settings(&["--cache-validity", "0"], text).unwrap().upstreams;
+                url = 'https://b.example'\nttl = '2h'";
+    let upstreams = settings(&["--ttl", "0"], text).unwrap().upstreams;
     let validities: Vec<u64> = upstreams.iter().map(|upstream| upstream.settings.validity.as_secs()).collect();
     assert_eq!(validities, [0, 7200]);
 }

@@ -55,7 +55,7 @@ pub(crate) fn difference(configured: &[InitialUpstream], stored: &[&Upstream], k
     }
 
     Some(format!(
-        "the configured upstreams differ from the stored ones and are ignored: {}. --upstream, --cache-validity and \
+        "the configured upstreams differ from the stored ones and are ignored: {}. --upstream, --ttl and \
          [[upstream]] apply on the first start only. Use `roadstead export` to see the stored upstreams, and \
          `roadstead upstream` or `roadstead apply` to change them",
         differences.join("; ")
@@ -90,7 +90,7 @@ fn ignored_keys(upstream: &InitialUpstream, stored: &Upstream, keyring: &Keyring
         };
     }
     compare!(
-        description "description", auth "auth", token_host "token_host", validity "cache_validity",
+        description "description", auth "auth", token_host "token_host", validity "ttl",
         stale_if_error "stale_if_error", on_not_found "on_not_found", on_error "on_error", rules "filters", owns "owns",
         ca "ca", stands_for "stands_for", host_only "host_only", hardened "hardened", counterparts "counterparts"
     );

@@ -78,7 +78,7 @@ async fn upstreams_that_differ_from_the_stored_ones_cause_a_warning() {
     let env = TestEnv::new().await;
     env.start().stop();
 
-    let args = ["--upstream", "other=https://other.example", "--cache-validity", "1h"];
+    let args = ["--upstream", "other=https://other.example", "--ttl", "1h"];
     let second = Roadstead::start(env.serve(&args));
     let warning = second.printed_line("Warning: ");
     assert!(warning.contains("apply on the first start only"), "{warning}");

@@ -13,7 +13,7 @@ async fn invalid_flags_are_refused_with_an_explanation() {
         (&["--upstream", "https://quay.io"], "upstream number 1 has no valid name; write --upstream as NAME=URL"),
         (&["--upstream", "a=quay.io"], "the url of upstream `a` cannot be used"),
         (&["--upstream", "a=https://user:hunter2@quay.io"], "must not contain credentials"),
-        (&["--cache-validity", "soon"], "`soon` is not a duration"),
+        (&["--ttl", "soon"], "`soon` is not a duration"),
         (&["--upstream-ca", "absent.pem"], "cannot read the certificates of --upstream-ca from absent.pem"),
         (&["--config", "absent.toml"], "cannot read the configuration file absent.toml"),
         (&["--log-format", "xml"], "xml"),
@@ -89,6 +89,23 @@ async fn a_variable_is_between_flag_and_file() {
     let mut command = env.serve(&["--help"]);
     let said = String::from_utf8(command.env("ROADSTEAD_PUBLIC_URL", "hunter2").output().unwrap().stdout).unwrap();
     assert!(said.contains("[env: ROADSTEAD_PUBLIC_URL]") && !said.contains("hunter2"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_server_accepts_the_former_name_of_the_ttl() {
+    let env = TestEnv::new().await;
+    let file = env.write("serve.toml", "cache_validity = '5m'");
+
+    for (flags, variables) in [
+        (vec!["--config", file.as_str()], vec![]),
+        (vec!["--cache-validity", "5m"], vec![]),
+        (vec![], vec![("ROADSTEAD_CACHE_VALIDITY", "5m")]),
+        (vec![], vec![("ROADSTEAD_CACHE_VALIDITY", "1h"), ("ROADSTEAD_TTL", "5m")]),
+    ] {
+        let output = env.serve(&flags).arg("--check-config").envs(variables.clone()).output().unwrap();
+        let said = String::from_utf8(output.stdout).unwrap();
+        assert!(said.contains("\nttl = \"5m\"\n"), "{flags:?} {variables:?}: {said}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

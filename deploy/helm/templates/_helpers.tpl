@@ -294,9 +294,9 @@ accepts either. If the values use neither, it is `default`, which older images u
   {{- if and (eq (.group | default "default") "default") (not (has .name $listed)) }}
     {{- $unlisted = append $unlisted .name }}
   {{- end }}
-  {{- /* As at the first start. */}}
-  {{- if and $.Values.config.cache_validity (not .cache_validity) }}
-    {{- $_ := set . "cache_validity" $.Values.config.cache_validity }}
+  {{- /* As at the first start. The alias of `ttl` keeps its spelling, because an older image knows no other. */}}
+  {{- if not (or .ttl .cache_validity) }}
+    {{- $_ := merge . (pick $.Values.config "ttl" "cache_validity") }}
   {{- end }}
 {{- end }}
 {{- if $unlisted }}

@@ -152,7 +152,7 @@ pub fn availability(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> 
             " Pulls get the cached copy, which may be out of date.",
         ),
         _ if is_partial => ("is partly cached.".to_owned(), " The next pull will download the missing layers."),
-        (Freshness::Fresh, _, Some(until)) => (format!("is cached and fresh until {}.", time(until)), ""),
+        (Freshness::Fresh, _, Some(until)) => (format!("is cached, and its TTL lasts until {}.", time(until)), ""),
         (Freshness::Fresh, _, None) => ("is cached and does not expire.".to_owned(), ""),
         (Freshness::Stale, ..) => (
             "is cached, and the next pull will revalidate it.".to_owned(),
@@ -260,7 +260,7 @@ mod tests {
             (json!({}), json!({ "not_here": true }), "was not found at any upstream."),
             (json!({}), json!({ "failure": failure }), "is not cached, and “hub” is failing."),
             (json!({ "refused": "a rule" }), json!({ "verdict": "denied" }), "may not be pulled."),
-            (fresh, json!({}), "is cached and fresh until 08:02."),
+            (fresh, json!({}), "is cached, and its TTL lasts until 08:02."),
             (partial, json!({}), "is partly cached."),
             (stale.clone(), json!({}), "is cached, and the next pull will revalidate it."),
             (stale, json!({ "failure": failure }), "is cached, but “hub” is failing."),

@@ -12,7 +12,7 @@ url = 'URL'
 [[upstream]]
 name = 'second'
 url = 'URL/second'
-cache_validity = '90m'
+ttl = '90m'
 username = 'me'
 password_env = 'SECOND_PASSWORD'
 on_error = 'next'

@@ -296,7 +296,7 @@ async fn routine_changes_of_a_registry_in_use_ask_nothing() {
     let console = Console::new().await;
     console.use_the_image().await;
     let commands: [&[&str]; 7] = [
-        &["upstream", "update", "local", "--cache-validity", "5m"],
+        &["upstream", "update", "local", "--ttl", "5m"],
         &["upstream", "create", "inner", "http://127.0.0.1:1", "--owns", "platform/app/**"],
         &["upstream", "update", "inner", "--owns", "platform/**"],
         &["upstream", "move", "inner", "1"],

@@ -36,18 +36,7 @@ async fn upstreams_are_added_ordered_and_linked() {
     let url = console.env.upstream.url();
     let second = format!("{url}/second");
 
-    console.does(&[
-        "upstream",
-        "add",
-        "second",
-        &second,
-        "--registry",
-        "1",
-        "--cache-validity",
-        "90m",
-        "--on-error",
-        "next",
-    ]);
+    console.does(&["upstream", "add", "second", &second, "--registry", "1", "--ttl", "90m", "--on-error", "next"]);
 
     let names = || {
         let listed = console.json(&["upstream", "list", "--registry", "1"]);
@@ -242,13 +231,13 @@ async fn an_image_is_explained_before_and_after_its_pull() {
     assert!(explained.contains("is not cached."), "{explained}");
     console.env.pull(&console.roadstead, TAG).await;
     let explains = |part: &str| console.does(&["image", "explain", &image]).contains(part);
-    console.until(|| explains("fresh until") && explains("from “local”")).await;
+    console.until(|| explains("its TTL lasts until") && explains("from “local”")).await;
     assert!(explains("Pulls do not require a token."), "this server listens on this machine only");
 
     console.does(&["upstream", "filter", "create", "local", "deny never/pulled"]);
     let whole = format!("{}{image}", console.roadstead.prefix);
     let explained = console.does(&["image", "explain", &whole]);
-    assert!(explained.contains("fresh until") && explained.contains("from “local”"), "{explained}");
+    assert!(explained.contains("its TTL lasts until") && explained.contains("from “local”"), "{explained}");
     assert!(console.fails(1, &["image", "explain", "Not/An image"]).contains("such as library/alpine:3.20"));
 }
 

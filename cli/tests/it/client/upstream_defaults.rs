@@ -65,7 +65,7 @@ fn tables() -> String {
         lines.push("[[upstream]]".to_owned());
         for (name, value) in &given {
             lines.push(match name.as_str() {
-                "cache_validity_seconds" => format!("cache_validity = '{value}s'"),
+                "cache_validity_seconds" => format!("ttl = '{value}s'"),
                 "username" => format!("username = {value}\npassword_file = 'password'"),
                 _ => format!("{name} = {value}"),
             });
@@ -146,7 +146,7 @@ async fn through_the_command() {
         for (name, value) in &given {
             match name.as_str() {
                 "name" | "url" => {}
-                "cache_validity_seconds" => words.push(format!("--cache-validity {value}s")),
+                "cache_validity_seconds" => words.push(format!("--ttl {value}s")),
                 "username" => words.push(format!("--username {} --password-file password", typed(value))),
                 _ => words.push(format!("--{} {}", name.replace('_', "-"), typed(value))),
             }
@@ -202,7 +202,7 @@ async fn through_apply_and_export() {
     }
 
     // A key that the file omits keeps its value, whatever its default is.
-    console.does(&["upstream", "update", "own", "--cache-validity", "5m"]);
+    console.does(&["upstream", "update", "own", "--ttl", "5m"]);
     assert!(!console.does(&["apply", "-f", "declared.toml"]).contains("upstream default/"));
 }
 
@@ -216,10 +216,24 @@ async fn through_the_configuration_file() {
     }
 
     // The file does not set this TTL, so the change is no difference from the file.
-    console.does(&["upstream", "update", "own", "--cache-validity", "5m"]);
+    console.does(&["upstream", "update", "own", "--ttl", "5m"]);
     console.roadstead.stop();
     let console = start(console.env, &["--config", "serve.toml"]);
     assert_eq!(console.json(&["upstream", "show", "own"])["cache_validity_seconds"], 300);
     let printed = console.roadstead.printed_so_far();
     assert!(!printed.contains("differ from the stored ones"), "{printed}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_former_name_of_the_ttl_is_accepted_but_not_shown() {
+    let console = Console::new().await;
+    console.does(&["upstream", "update", "local", "--cache-validity", "5m"]);
+
+    let exported = console.does(&["export"]);
+    assert!(exported.contains("\nttl = \"5m\"\n"), "{exported}");
+    console.until(|| console.does(&["audit", "--kind", "change"]).contains("ttl_seconds: 86400 → 300")).await;
+
+    console.env.write("old.toml", &exported.replace("ttl = \"5m\"", "cache_validity = \"10m\""));
+    let applied = console.does(&["apply", "-f", "old.toml"]);
+    assert!(applied.contains("ttl 5m -> 10m"), "{applied}");
 }

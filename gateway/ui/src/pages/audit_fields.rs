@@ -22,7 +22,7 @@ fn label(field: &str) -> String {
         "auth_as" => "Authenticates as",
         "auth_file" => "Password file",
         "ca" => "CA certificates",
-        "cache_validity_seconds" => "Cache tags for",
+        "cache_validity_seconds" => "TTL",
         "cadence" => "Time between runs",
         "expires_at" => "Expiry",
         "host_only" => "Only for names that include its host",
@@ -86,7 +86,7 @@ mod tests {
         let clock = LocalClock::new(Timestamp(0), 60);
         for (field, recorded, expected) in [
             ("expires_at", "2027-04-01T21:38:00.000Z", "Expiry: 1 April 2027 at 22:38"),
-            ("cache_validity_seconds", "3600", "Cache tags for: 1 hour"),
+            ("cache_validity_seconds", "3600", "TTL: 1 hour"),
             ("on_error", "next", "If the upstream is down: try the next upstream"),
             ("anonymous_pull", "true", "Anonymous pull: yes"),
             ("description", "true", "Description: true"),

@@ -26,7 +26,7 @@ const HOUR_MS: u64 = 3_600_000;
 /// With these rates, a working day has about 3,000 pulls.
 const PULLS_PER_HOUR_AT_NIGHT: f64 = 25.0;
 const PULLS_PER_HOUR_AT_PEAK: f64 = 300.0;
-/// The `cache_validity` of the upstreams in `configuration.toml`.
+/// The `ttl` of the upstreams in `configuration.toml`.
 const TTL_HOURS: u64 = 4;
 /// The fleet is in the time zone that has this hour when the demo starts, so that the demo begins in working hours.
 const LOCAL_HOUR: u64 = 16;

@@ -57,7 +57,7 @@ pub struct UpstreamWithRegistries {
 pub struct FullUpstream {
     #[serde(flatten)]
     pub common: Upstream,
-    /// Seconds that a tag stays fresh; 0 means forever.
+    /// The TTL of cached tags, in seconds; 0 means forever.
     pub cache_validity_seconds: u64,
     /// How many seconds a stale tag is still served while the upstream is failing.
     pub stale_if_error_seconds: u64,

@@ -68,8 +68,8 @@ pub struct UpstreamSpec {
     pub common: UpstreamFields,
     #[serde(flatten)]
     pub auth: AuthFields,
-    /// The TTL: how long a tag stays fresh; 0 means forever. Default for a new upstream: 1 second if it `owns` names
-    /// and does not stand for another registry, otherwise 24 hours.
+    /// The TTL: how long a cached tag is served without asking the upstream; 0 means forever. Default for a new
+    /// upstream: 1 second if it `owns` names and does not stand for another registry, otherwise 24 hours.
     pub cache_validity_seconds: Option<i64>,
     /// How much longer a tag is served while the upstream fails. Default: 7 days.
     pub stale_if_error_seconds: Option<i64>,

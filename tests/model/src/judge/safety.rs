@@ -46,7 +46,7 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     },
     Promise {
         name: "used-up budget",
-        quote: "If the rate limit is exhausted, tags stay fresh until it resets.",
+        quote: "If the rate limit is exhausted, the TTL is extended until it resets.",
         check: used_up_budget,
     },
     Promise {

@@ -12,7 +12,7 @@ fn all_keys_are_read() {
         "[[upstream]]
         name = 'hub'
         url = 'https://registry-1.docker.io/v2/'
-        cache_validity = '90m'
+        ttl = '90m'
         username = 'me'
         password_env = 'HUB_PASSWORD'
         on_error = 'next'
@@ -71,7 +71,7 @@ fn invalid_files_are_rejected() {
         ),
         (format!("{upstream}url = 'https://a.example'\nusername = 'a:b'"), "username must not contain a colon"),
         (format!("[[registry]]\nname = 'ci'\ndescription = '{}'", "a".repeat(1025)), "registry `ci`: description"),
-        (format!("{upstream}url = 'https://a.example'\ncache_validity = '1500ms'"), "is not a whole number of seconds"),
+        (format!("{upstream}url = 'https://a.example'\nttl = '1500ms'"), "is not a whole number of seconds"),
         (format!("{upstream}url = 'https://a.example'\non_error = 'panic'"), "line 4: unknown variant `panic`"),
         (
             format!("{upstream}url = 'https://a.example'\nfilters = [{{effect = 'deny', image = 'Big'}}]"),

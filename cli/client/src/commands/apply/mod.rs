@@ -40,7 +40,7 @@ kept unless you pass --prune. Settings that the file omits are left unchanged.
   [[upstream]]
   name = \"hub\"
   url = \"https://registry-1.docker.io\"
-  cache_validity = \"24h\"
+  ttl = \"24h\"
   username = \"example\"
   password_env = \"HUB_PASSWORD\"
   filters = [{ effect = \"deny\", image = \"internal/**\" }]

@@ -69,7 +69,7 @@ fn an_unchanged_file_has_no_steps() {
         "[[registry]]\nname = 'ci'",
         "[[registry]]\nname = 'ci'\ngroup = '1'\nupstreams = ['hub', 'quay']",
         "[[registry]]\nname = 'ci'\ndescription = ''\nanonymous_pull = false",
-        "[[upstream]]\nname = 'hub'\nurl = 'https://hub.example/v2/'\ncache_validity = '24h'\non_error = 'stop'\nfilters = []",
+        "[[upstream]]\nname = 'hub'\nurl = 'https://hub.example/v2/'\nttl = '24h'\non_error = 'stop'\nfilters = []",
     ] {
         assert_eq!(lines(text, &actual()), [""; 0], "{text}");
     }
@@ -93,8 +93,8 @@ fn each_difference_is_a_line() {
             ],
         ),
         (
-            "[[upstream]]\nname = 'hub'\nurl = 'https://hub.example'\ncache_validity = '12h'\non_error = 'next'",
-            &["~ upstream default/hub: cache_validity 24h -> 12h", "~ upstream default/hub: on_error stop -> next"],
+            "[[upstream]]\nname = 'hub'\nurl = 'https://hub.example'\nttl = '12h'\non_error = 'next'",
+            &["~ upstream default/hub: ttl 24h -> 12h", "~ upstream default/hub: on_error stop -> next"],
         ),
         (
             "[[upstream]]\nname = 'hub'\nurl = 'https://hub.example'\nfilters = [{effect = 'deny', image = 'a/**'}]",

@@ -271,7 +271,7 @@ mod tests {
         contains(
             &text(&explained()),
             &[
-                "library/alpine:3.20 is cached and fresh until 2030-01-03 03:04:05.\n0 B for amd64, from “hub”.\n",
+                "library/alpine:3.20 is cached, and its TTL lasts until 2030-01-03 03:04:05.\n0 B for amd64, from “hub”.\n",
                 "digest      sha256:ab\n",
                 "manifest    application/vnd.oci.image.index.v1+json, 1.54 kB\n",
                 "bytes       stored here: the manifest, all 3 blobs of linux/amd64, 1 of 3 blobs of linux/arm64\n",

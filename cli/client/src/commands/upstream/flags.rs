@@ -33,10 +33,15 @@ pub struct PasswordArguments {
 #[derive(Debug)]
 pub struct Settings(Map<String, Value>);
 
+fn flag_name(key: &str) -> &'static str {
+    // clap needs a `'static` name. Leaking it is harmless, because the flag definitions live as long as the process.
+    key.replace('_', "-").leak()
+}
+
 fn flag(field: &'static Field) -> Arg {
     let text = |text: &str| Ok::<_, Infallible>(Value::from(text));
-    // clap needs a `'static` name. Leaking it is harmless, because the flag definitions live as long as the process.
-    let flag = Arg::new(field.key()).long(&*field.key().replace('_', "-").leak()).value_parser(text);
+    let flag =
+        Arg::new(field.key()).long(flag_name(field.key())).aliases(field.alias().map(flag_name)).value_parser(text);
     let (flag, hint) = match &field.kind {
         // The flag is named `--upstream-ca`, because `--ca` is already the certificate authority of the Roadstead
         // server.

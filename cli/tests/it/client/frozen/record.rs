@@ -63,7 +63,7 @@ async fn configure(console: &Console) {
 
     type_lines(
         console,
-        "upstream update local --name old --cache-validity 0s --stands-for old.example
+        "upstream update local --name old --ttl 0s --stands-for old.example
          group create team
          registry update team --prefix team-ci
          upstream add private http://127.0.0.1:1 --registry team --username robot --password-file password --no-test --owns team/**

@@ -343,14 +343,14 @@ impl ImagePage<'_> {
         Pager::first(TAGS_SHOWN, self.visit.uri.path(), &self.visit.query, "tags", self.details.tags.len())
     }
 
-    /// Says until when a cached tag is fresh, or since when it is stale. Staleness is not shown as a warning, because
+    /// Says when a cached tag's TTL expires, or when it did. An expired TTL is not shown as a warning, because
     /// it is normal for a tag that is rarely pulled.
     fn freshness(&self, tag: &ImageTag) -> String {
         let time = |until: &Time| forecast::near_time(&self.visit.clock, until);
         match &tag.fresh_until {
             None => "No expiry".to_owned(),
             Some(until) if timestamp(until) > self.visit.clock.now => time(until),
-            Some(until) => format!("Stale since {}", time(until)),
+            Some(until) => format!("Expired since {}", time(until)),
         }
     }
 

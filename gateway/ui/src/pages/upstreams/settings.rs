@@ -123,7 +123,7 @@ pub fn password_hint(is_stored: bool) -> &'static str {
     }
 }
 
-pub fn validity_hint(is_new: impl Borrow<bool>) -> &'static str {
+pub fn ttl_hint(is_new: impl Borrow<bool>) -> &'static str {
     if *is_new.borrow() {
         "After this time, Roadstead asks the upstream whether the tag has moved. Automatic is 1 second for an upstream \
          with reserved names, unless it is a mirror, and otherwise 24 hours."
