@@ -106,7 +106,7 @@ async fn a_gateway_that_refuses_all_tokens_says_so_in_its_metrics() {
 }
 
 #[tokio::test]
-async fn a_recall_is_listed_for_three_days_and_its_tag_for_as_long_as_it_is_stuck() {
+async fn a_recall_is_listed_for_three_days_and_its_tag_for_as_long_as_it_is_held() {
     let api = with_one_upstream().await;
     for seed in [1, 2] {
         api.pull_after_a_night_with(&image(seed)).await;
@@ -121,19 +121,22 @@ async fn a_recall_is_listed_for_three_days_and_its_tag_for_as_long_as_it_is_stuc
 
     api.wait_days(3).await;
     assert_eq!(find(api.reader(), "recent_recall").await, None);
-    assert_eq!(until_listed(api.reader(), "tags_stuck").await["summary"], "Tag `corp.example/app:1` is stuck.");
+    assert_eq!(
+        until_listed(api.reader(), "tags_stuck").await["summary"],
+        "Tag `corp.example/app:1` is held by a recall."
+    );
 }
 
 #[tokio::test]
-async fn a_tag_whose_new_image_fails_its_check_is_stuck() {
+async fn a_tag_whose_new_image_fails_its_check_is_held() {
     let api = with_one_upstream().await;
     let worker = with_a_passed_image(&api).await;
     fail_a_new_image(&api, &worker).await;
     api.wait(MINUTE).await;
     worker.finish(&image(2), false, &[]).await;
 
-    let stuck = until_listed(api.reader(), "tags_stuck").await;
-    assert!(stuck["advice"].as_str().unwrap().contains("has failed a check"), "{stuck}");
+    let held = until_listed(api.reader(), "tags_stuck").await;
+    assert!(held["advice"].as_str().unwrap().contains("has failed a check"), "{held}");
     assert_other_group_sees_nothing(&api).await;
 }
 

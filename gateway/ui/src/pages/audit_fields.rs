@@ -31,7 +31,7 @@ fn label(field: &str) -> String {
         "kind" => "Type",
         "notify_on_failure" => "Record failed runs",
         "notify_on_success" => "Record each run",
-        "official_images" => "Fall back to Docker Official Images",
+        "official_images" => "Also try Docker Official Images",
         "on_error" => "If the upstream is down",
         "on_not_found" => "If a cached tag is deleted",
         "owns" => "Reserved names",

@@ -64,7 +64,7 @@ pub struct Explanation {
 
 impl Explanation {
     /// The full name of the requested image, with its tag or digest. A name that may still mean the images of several
-    /// upstreams is returned as it was given. That includes a single word, which may fall back to an official image.
+    /// upstreams is returned as it was given. That includes a single word, which may stand for an official image.
     pub fn requested(&self) -> String {
         let is_cached = self.upstreams.iter().any(|upstream| upstream.cached && upstream.verdict == Verdict::Allowed);
         let is_certain =

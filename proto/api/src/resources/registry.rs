@@ -99,7 +99,7 @@ pub struct FullRegistryFields {
     #[schemars(length(max = limits::NAME_MAX))]
     pub prefix: Option<String>,
     /// Whether a one-word name such as `alpine` falls back to `library/alpine` at Docker Hub, if no upstream has it.
-    /// With this fallback, a missing hardened image goes unnoticed.
+    /// With this setting, a missing hardened image goes unnoticed.
     pub official_images: Option<bool>,
     /// Confirms that clients without a token may pull from upstreams of other groups, if the registry uses any. Only for admins.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -90,7 +90,7 @@ pub struct VerdictEffects {
     /// The given digests that are not cached. Their platforms and indexes are recalled when they are first seen.
     pub uncached: Vec<String>,
     /// The tags that would otherwise get a recalled digest.
-    pub tags: Vec<TagFallback>,
+    pub tags: Vec<RecalledTag>,
     /// The gateways that have not confirmed the change, and may still serve the digests.
     pub unconfirmed_gateways: Vec<String>,
     /// Who pulled the recalled digests.
@@ -99,7 +99,7 @@ pub struct VerdictEffects {
 
 /// What a tag resolves to after a recall.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-pub struct TagFallback {
+pub struct RecalledTag {
     /// The full name with the tag.
     pub image: String,
     /// The digest that the tag now resolves to; null if pulls are refused.

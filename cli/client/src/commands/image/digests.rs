@@ -131,7 +131,7 @@ async fn expand(api: &Api, digits: &str, group_id: Option<GroupName>) -> Result<
 }
 
 /// The newest digest of a tag. It is used even if it is recalled already, so that repeating a recall does not also
-/// recall the good image that the tag has fallen back to.
+/// recall the good image that the tag now serves.
 fn digest_of_tag(image: &str, explained: &Explanation) -> Result<String> {
     let image = cell(image);
     ensure!(

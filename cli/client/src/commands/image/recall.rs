@@ -18,7 +18,7 @@ pub(super) const LONG_ABOUT: &str = "\
 Block digests, and show who has pulled them
 
 A recalled digest and its platform images are blocked under every name, in all of the group's registries. Its tags
-fall back to the last good image, and get no new one until you run `roadstead image accept`. You can recall a
+serve the last good image, and get no new one until you run `roadstead image accept`. You can recall a
 digest before Roadstead has seen it. The command fails if any gateway does not confirm the recall.
 
 If you pass a tag, its newest digest is recalled. Use `roadstead verdict list` to see all recalls, and `roadstead

@@ -118,7 +118,7 @@ fn plural(kind: AttentionKind) -> &'static str {
         AttentionKind::RecentRecall => "groups with recent recalls",
         AttentionKind::WorkerSilent => "checks without a worker",
         AttentionKind::ChecksDelayed => "delayed checks",
-        AttentionKind::TagsStuck => "groups with stuck tags",
+        AttentionKind::TagsStuck => "groups with held tags",
         AttentionKind::WebhookFailing => "failing webhooks",
         AttentionKind::CertificateExpiring => "expiring certificates",
         AttentionKind::TokenExpiring => "expiring tokens",

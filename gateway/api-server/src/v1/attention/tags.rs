@@ -17,7 +17,7 @@ use crate::error::ApiError;
 use crate::report_cache::ReportCache;
 use crate::tag_statuses::{Recency, TagRow, TagStatuses};
 
-/// A tag that has waited for a check for this long is stuck.
+/// A tag that has waited for a check for this long needs attention.
 const WAIT_MAX: Duration = Duration::from_hours(1);
 
 pub(super) async fn read(
@@ -41,7 +41,7 @@ pub(super) async fn read(
     Ok(findings)
 }
 
-/// Why a tag is stuck, or `None` if it is not. Denials, cooldowns and pins are intended, so they need no attention.
+/// Why a held tag needs attention, or `None` if it does not. Denials, cooldowns and pins are intended.
 fn cause(row: &TagRow, now: Timestamp) -> Option<&'static str> {
     let is_overdue = row.status.since.is_some_and(|since| now.since(since) >= WAIT_MAX);
     match row.status.state {
@@ -57,21 +57,25 @@ fn cause(row: &TagRow, now: Timestamp) -> Option<&'static str> {
 }
 
 fn describe(scope: &Scope<'_>, group: GroupId, rows: &[TagRow]) -> Option<AttentionItem> {
-    let stuck: Vec<_> = rows.iter().filter_map(|row| Some((row, cause(row, scope.now)?))).collect();
-    let (worst, why) = *stuck.iter().min_by_key(|(row, _)| row.status.served.is_some())?;
+    let held: Vec<_> = rows.iter().filter_map(|row| Some((row, cause(row, scope.now)?))).collect();
+    let (worst, why) = *held.iter().min_by_key(|(row, _)| row.status.served.is_some())?;
     // A tag has several rows if its status differs between upstreams or registries.
-    let tags: HashSet<_> = stuck.iter().map(|(row, _)| (&row.name, &row.tag)).collect();
+    let tags: HashSet<_> = held.iter().map(|(row, _)| (&row.name, &row.tag)).collect();
 
     let image = format!("{}:{}", worst.name, worst.tag);
     let place = scope.in_group(group);
+    let obstacle = match worst.status.state {
+        TagState::Recalled | TagState::WaitingForAcceptance => "a recall",
+        _ => "a check",
+    };
     let summary = match tags.len() as u64 {
-        1 => format!("Tag `{image}`{place} is stuck."),
-        many => format!("{} tags{place} are stuck, including `{image}`.", count(many)),
+        1 => format!("Tag `{image}`{place} is held by {obstacle}."),
+        many => format!("{} tags{place} are held by recalls or checks, including `{image}`.", count(many)),
     };
     let effect = if worst.status.served.is_some() {
-        "so clients get an older image that may lack security updates"
+        "so the tag serves an earlier image that may lack security updates"
     } else {
-        "and no older image can be served instead, so pulls fail"
+        "and no earlier image can be served instead, so pulls fail"
     };
     let advice = format!("The tag's newest image {why}, {effect}.");
 

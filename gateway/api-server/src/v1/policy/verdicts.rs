@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use roadstead_api::spec::WHOLE_OBJECT;
 use roadstead_api::{
-    DigestVerdict, GroupName, Puller, Pullers, Recall, Release, TagFallback, UndoVerdicts, VerdictEffects, v1,
+    DigestVerdict, GroupName, Puller, Pullers, Recall, RecalledTag, Release, UndoVerdicts, VerdictEffects, v1,
 };
 use roadstead_cache::admission::facts::tag_evidence;
 use roadstead_metadata::snapshot::Snapshot;
@@ -216,7 +216,7 @@ async fn fallbacks(
     tags: &[TagView],
     recalled: &BTreeSet<Digest>,
     pulled: &Pullers,
-) -> Result<Vec<TagFallback>, ApiError> {
+) -> Result<Vec<RecalledTag>, ApiError> {
     let snapshot = call.snapshot();
     let mut fallbacks = BTreeSet::new();
     for registry in snapshot.registries.values().filter(|view| group.is_none_or(|group| view.registry.group == group)) {
@@ -240,7 +240,7 @@ async fn fallbacks(
             let skipped = history.iter().map(|seen| seen.digest).take_while(is_recalled);
             if skipped.chain(served(&old_rules)).any(|digest| recalled.contains(&digest) && is_recalled(&digest)) {
                 let digest = served(&rules).map(|digest| digest.to_string());
-                fallbacks.insert(TagFallback { image: format!("{name}:{tag}"), digest });
+                fallbacks.insert(RecalledTag { image: format!("{name}:{tag}"), digest });
             }
         }
     }

@@ -144,8 +144,8 @@ pub async fn void(visit: Visit) -> Result {
 
     let question = Question::new(
         format!("Void the results of “{worker}”?"),
-        "Every digest that this worker passed is checked again, and is not served until it passes. Tags fall back to \
-         an older image, or fail if they have none. If the token is compromised, revoke it first.",
+        "Every digest that this worker passed is checked again, and is not served until it passes. Tags serve \
+         an earlier image, or fail if they have none. If the token is compromised, revoke it first.",
         scope.link(CHECKS),
     );
     if let Some(page) = visit.ask(question)? {
