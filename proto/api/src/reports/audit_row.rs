@@ -130,7 +130,7 @@ impl AuditRow {
                 ["tried to pull a layer of".to_owned(), pull.shown_name().to_owned(), String::new()]
             }
             RecordBody::Pull(pull) => {
-                let done = if self.pulls().all(|pull| pull.method == "HEAD") { "checked" } else { "pulled" };
+                let done = if self.pulls().all(|pull| pull.method == "HEAD") { "revalidated" } else { "pulled" };
                 let verb = if pull.has_failed() { "tried to pull" } else { done };
                 [verb.to_owned(), with_reference(pull.shown_name(), &pull.reference), String::new()]
             }
@@ -272,7 +272,7 @@ mod tests {
         for (requests, expected) in [
             ("ci HEAD 1, ci GET d:index, ci GET d:image, ci GET d:layer", "pulled a:1"),
             ("ci GET 1, ci GET 1, ci GET d:image, ci GET d:image", "pulled a:1, pulled a:1"),
-            ("ci HEAD 1, ci HEAD 1", "checked a:1, checked a:1"),
+            ("ci HEAD 1, ci HEAD 1", "revalidated a:1, revalidated a:1"),
             ("ci HEAD gone, ci GET gone", "tried to pull a:gone"),
             ("ci GET 1, other GET d:image", "pulled a:1, pulled a@d:image"),
             ("ci GET 1, ci GET d:layer, ci GET d:other", "pulled a:1, pulled a@d:other"),

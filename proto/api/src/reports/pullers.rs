@@ -110,7 +110,7 @@ pub struct Puller {
     pub first_at: Time,
     /// When the client last pulled the digest.
     pub last_at: Time,
-    /// The number of pulls, including those in which the client only checked that its copy was current.
+    /// The number of pulls, including those in which the client only revalidated its copy.
     pub pulls: u64,
 }
 
