@@ -61,7 +61,7 @@ pub enum Command {
     /// Manage groups, which isolate tenants from each other
     #[command(long_about = group::LONG_ABOUT)]
     Group(WithSubcommand<group::Command>),
-    /// Manage teams, which group clients in reports and rules
+    /// Manage teams, the sets of projects and tokens that reports and rules use
     #[command(long_about = team::LONG_ABOUT)]
     Team(WithSubcommand<team::Command>),
     /// Manage virtual registries

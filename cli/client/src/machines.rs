@@ -6,7 +6,7 @@ use crate::output::{Column, cell, rows, time};
 
 const COLUMNS: [Column<Machine>; 3] = [
     ("ADDRESS", |machine| cell(&machine.address)),
-    ("CLIENT", |machine| cell(&machine.principal)),
+    ("TOKEN", |machine| cell(&machine.principal)),
     ("LAST (UTC)", |machine| time(&machine.last_at)),
 ];
 

@@ -29,7 +29,7 @@ names! {
         PullsRefused = "pulls_refused",
         /// Clients would get an image that a required check holds back.
         CheckSkipped = "check_skipped",
-        /// More clients could sign in, or could do more, than the change suggests.
+        /// More people or CI jobs could sign in, or could do more, than the change suggests.
         AccessWidened = "access_widened",
     }
 }

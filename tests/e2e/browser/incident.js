@@ -43,7 +43,7 @@ async function story({ newPage, inspect, step }) {
     await reloadUntil("alpine");
     await search(short);
     await headline(`Digest ${short}`);
-    await reloadUntil("Pulled by 2 clients in 2 teams");
+    await reloadUntil("Pulled by 2 teams");
     await inspect(page, "incident-found");
   });
 
@@ -75,7 +75,7 @@ async function story({ newPage, inspect, step }) {
     await inspect(page, "incident-image");
     await page.locator(".image-actions summary").click();
     await click("Show who pulled this image");
-    await page.getByRole("heading", { name: "Clients", exact: true }).waitFor();
+    await page.getByRole("heading", { name: "Who pulled", exact: true }).waitFor();
     await inspect(page, "incident-clients");
   });
 

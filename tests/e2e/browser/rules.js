@@ -57,7 +57,7 @@ async function story({ newPage, inspect, step }) {
 
   await step("a rule warns it", async () => {
     await click(/^Add a rule for/);
-    await text(/It would have added a warning to \d+.pulls? by 1.account in 1.team/); await addRule();
+    await text(/It would have added a warning to \d+.pulls? by 1.team/); await addRule();
     const headers = (team) => run(`curl -sfI -u ci:${tokens[team]} http://${HOST}/v2/library/python/manifests/3.13`);
     assert.match(headers("shop"), /^warning: 299 - ".*use dhi.io\/python:3.13 instead"/im);
     assert.doesNotMatch(headers("data"), /warning/i);
@@ -77,7 +77,7 @@ async function story({ newPage, inspect, step }) {
     await page.getByLabel(/^Replace/).check();
     await page.getByLabel("Start date").fill(new Date(Date.now() + 3 * 86_400_000).toISOString().slice(0, 10));
     await click("Preview impact");
-    await text(/It would have replaced the image in \d+.pulls? by 1.account/);
+    await text(/It would have replaced the image in \d+.pulls? by 1.team/);
     await inspect(page, "rule-replace");
     // A replacement that does not exist is questioned.
     await page.getByLabel("Alternative image", { exact: true }).fill("dhi.io/python:3.31");

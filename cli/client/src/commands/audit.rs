@@ -38,8 +38,8 @@ pub struct Flags {
     #[arg(long)]
     image: Option<String>,
     /// Show only this token, job or person (part of the name is enough), or a team as team:NAME
-    #[arg(long, value_name = "NAME")]
-    principal: Option<String>,
+    #[arg(long, value_name = "NAME", alias = "principal")]
+    who: Option<String>,
     #[command(flatten)]
     filter: FilterFlags,
     /// Maximum number of records to list
@@ -82,7 +82,7 @@ fn with_ttl_named(change: &FieldChange) -> FieldChange {
 }
 
 pub async fn run(api: &Api, flags: Flags) -> Result {
-    let Flags { kind, failed, image, principal, filter, limit } = flags;
+    let Flags { kind, failed, image, who: principal, filter, limit } = flags;
     let TrafficFilter { from, to, group_id, registry_id, upstream_id } = filter.resolve(api).await?;
     // The `error` filter is a substring match, so an empty string selects all records that have an error.
     let error = failed.then(String::new);

@@ -393,7 +393,7 @@ fn accounts(trial: &RuleTrial, limit: usize) -> String {
         let name = image(&refused.image, refused.tag.as_deref());
         vec![cell(&refused.by.principal), name, count(refused.by.pulls), time(&refused.by.last_pulled_at)]
     });
-    table(&["ACCOUNT", "IMAGE", "PULLS", "LAST"], lines, limit)
+    table(&["WHO", "IMAGE", "PULLS", "LAST"], lines, limit)
 }
 
 #[cfg(test)]
@@ -410,11 +410,7 @@ mod tests {
                 "warn a",
                 "It would have added a warning to no pulls in the last 7 days, out of 100,000 pulls in total.\n",
             ),
-            (
-                &harmful,
-                "deny a",
-                "It would have refused 91,240 pulls by 212 accounts in 1 team in the last 7 days.\nA client that",
-            ),
+            (&harmful, "deny a", "It would have refused 91,240 pulls by 1 team in the last 7 days.\nA client that"),
         ] {
             let text = summary(trial, &rule.parse().unwrap());
             assert!(text.starts_with(expected), "{text}");

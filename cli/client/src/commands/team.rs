@@ -16,13 +16,13 @@ use crate::find;
 use crate::output::{CommandOutput, cell, joined};
 
 pub(crate) const LONG_ABOUT: &str = "\
-Manage teams, which group clients in reports and rules
+Manage teams, the sets of projects and tokens that reports and rules use
 
   roadstead team create shop 'acme/shop-*' token:shop-deploy
 
 Reports group pulls by team, including pulls from before the team was created, and rules can be limited to a team.
-If several patterns match a client, the most specific one wins. Without a match, a GitLab project belongs to its
-parent group, a pod to its namespace, and any other client is its own team.";
+If several patterns match, the most specific one wins. Without a match, a GitLab project belongs to its
+parent group, a pod to its namespace, and a token or a person is their own team.";
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {

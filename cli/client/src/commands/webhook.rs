@@ -151,7 +151,7 @@ async fn unknown_teams(api: &Api, group: &GroupName, patterns: &[String]) -> Res
     Ok(unknown
         .map(|pattern| {
             format!(
-                "No known team or client matches `{}`, so the webhook would receive no notices for it.{hint}",
+                "No known team, project or token matches `{}`, so the webhook would receive no notices for it.{hint}",
                 pattern.as_str()
             )
         })

@@ -97,7 +97,7 @@ const COLUMNS: [Column<Story>; 6] = [
         _ => if story.failed { "interrupted" } else { "served" }.to_owned(),
     }),
     ("CAUSE", |story| cell(story.cause)),
-    ("PRINCIPAL", |story| optional(story.principal.as_ref())),
+    ("WHO", |story| optional(story.principal.as_ref())),
     ("IMAGE", image),
 ];
 

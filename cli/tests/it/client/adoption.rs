@@ -31,7 +31,7 @@ async fn a_pulled_image_with_a_counterpart_is_reported_and_a_rule_is_tried_on_it
     assert!(report.starts_with(answer) && report.contains(&row), "{report}");
 
     let trial = console.does(&["upstream", "filter", "try", "local", "deny library/demo"]);
-    assert!(trial.starts_with("It would have refused 1 pull by 1 account in 1 team in the last 28 days.\n"), "{trial}");
+    assert!(trial.starts_with("It would have refused 1 pull by 1 team in the last 28 days.\n"), "{trial}");
     assert_eq!(console.json(&["upstream", "filter", "try", "local", "deny library/other"])["pulls"], 0);
     assert!(console.fails(64, &["upstream", "filter", "try", "local", "library/demo"]).contains("is not a filter"));
 }

@@ -101,7 +101,7 @@ fn case(kind: HazardKind) -> Case {
                    audience = 'a'\nrules = [{ claims = { sub = '*' }, role = 'admin' }]",
             page: "/ui/settings/providers/1/rules",
             form: vec![("claims", "sub = *"), ("role", "admin")],
-            message: "Every account at the provider gets the role",
+            message: "Everyone at the provider gets the role",
         },
     }
 }
@@ -165,7 +165,7 @@ fn cases() -> impl Iterator<Item = Case> {
         file: "[gitlab]\nurl = 'https://g.example'\nrules = [{ project = 'a/**', role = 'maintainer' }]",
         page: "/ui/settings/gitlab/rules/delete",
         form: vec![("project", "a/fork"), ("confirmed", "yes")],
-        message: "its clients would get the role maintainer",
+        message: "those who match it would get the role maintainer",
     };
     HazardKind::ALL.iter().copied().map(case).chain(lost_sources).chain([lost_exception])
 }

@@ -39,7 +39,7 @@ async fn a_rule_that_strangers_could_meet_is_not_added() {
         ("github repository_owner=octo*", "must name your organisation"),
         ("gitlab ref=main --issuer https://gitlab.com", "must name your organisation"),
         ("gitlab-job project=*/app --issuer https://gitlab.com", "must name your organisation"),
-        ("oidc sub=** --issuer https://id.example", "Every account at the provider"),
+        ("oidc sub=** --issuer https://id.example", "Everyone at the provider"),
         ("oidc email=*@example.com --issuer https://id.example", "email_verified"),
         ("kubernetes sub=a --issuer https://k8s.example --role maintainer", "to other registries"),
     ] {

@@ -205,7 +205,7 @@ async fn a_short_digest_that_has_left_the_cache_leads_to_its_clients_and_their_c
     let address = admin.open(&found.location).await.location;
     assert_eq!(address, format!("/ui/who?image={digest}"));
     let html = admin.open(&address).await.html;
-    assert!(html.contains("Pulled by 1 client in 1 team") && html.contains("Recall digest"), "{html}");
+    assert!(html.contains("Pulled by 1 team") && html.contains("Recall digest"), "{html}");
 
     let csv = admin.open(&format!("{address}&csv=yes")).await.html;
     assert!(csv.lines().count() == 2 && csv.contains(digest), "{csv}");

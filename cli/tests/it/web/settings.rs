@@ -111,7 +111,7 @@ async fn a_rule_that_may_admit_strangers_is_saved_only_after_a_question() {
 
     for (page, field, consequence) in [
         (provider.as_str(), ("claims", "email = *@example.com"), "email_verified=true"),
-        ("/ui/settings/gitlab", ("project", "**"), "Every account at the provider"),
+        ("/ui/settings/gitlab", ("project", "**"), "Everyone at the provider"),
     ] {
         let rules = format!("{page}/rules");
         assert!(admin.send(&rules, &[field]).await.html.contains(consequence), "{page}");

@@ -82,7 +82,7 @@ fn promotion(former: &Grant<'_>, grants: &[Grant<'_>]) -> Option<String> {
 
     is_exception_lost.then(|| {
         format!(
-            "Without the sign-in rule `{}`, its clients would get the role {} from the rule `{}`.",
+            "Without the sign-in rule `{}`, those who match it would get the role {} from the rule `{}`.",
             former.text(),
             api::Role::from(successor.role),
             successor.text()
@@ -158,9 +158,9 @@ impl<'a> Grant<'a> {
 
         let mut risks = Vec::new();
         if !patterns.iter().any(names_someone) {
-            risks.push(format!("Every account at the provider gets the role {}", api::Role::from(self.role)));
+            risks.push(format!("Everyone at the provider gets the role {}", api::Role::from(self.role)));
         } else if self.role == Role::Admin && !patterns.iter().any(|pattern| pattern.is_exact()) {
-            risks.push("Every account that matches the wildcard gets the role admin".to_owned());
+            risks.push("Everyone who matches the wildcard gets the role admin".to_owned());
         }
 
         if self.role == Role::Admin && self.kind != ProviderKind::Generic {
@@ -228,8 +228,8 @@ mod tests {
             ("", "admin groups=operators", None),
             ("", "maintainer groups=shop-*", None),
             ("", "admin groups=ops-*", Some("matches the wildcard")),
-            ("", "reader sub=*", Some("Every account at the provider")),
-            ("", "reader aud=a email=*@* email_verified=true", Some("Every account at the provider")),
+            ("", "reader sub=*", Some("Everyone at the provider")),
+            ("", "reader aud=a email=*@* email_verified=true", Some("Everyone at the provider")),
             ("", "reader email=a@example.com", Some("email_verified=true")),
             ("reader sub=*", "maintainer sub=*", Some("gets the role maintainer")),
             ("admin sub=*", "reader sub=*", None),

@@ -20,7 +20,7 @@ pub struct AdoptionQuery {
     pub group_id: Option<GroupName>,
     /// Filter by registry.
     pub registry_id: Option<u64>,
-    /// The format of the response. CSV has one line for each pair of a replaceable image and a client that pulled it.
+    /// The format of the response. CSV has one line for each pair of a replaceable image and whoever pulled it.
     /// Default: JSON.
     pub format: Option<UsageFormat>,
 }
@@ -111,7 +111,7 @@ pub struct TeamAdoption {
     /// The group that owns the virtual registries that the team pulled from.
     pub group_id: u64,
     /// The name of the team. For CI jobs it is the first segment of the project path, such as `shop` for `shop/web`.
-    /// For other clients it is their identity, such as `token:ci`.
+    /// Anyone else is their own team, such as `token:ci`.
     pub name: String,
     /// The team's pulls over all weeks of the report. Its `replaceable_pulls` cover at most the last four weeks.
     pub total: AdoptionCounts,
@@ -159,7 +159,7 @@ pub struct ReplaceableImage {
     pub last_pulled_at: Time,
     /// The names of the teams that pulled the image in the last four weeks.
     pub teams: Vec<String>,
-    /// The clients (tokens, CI jobs or anonymous) that pulled the image in the last four weeks, the one with the most
+    /// Who pulled the image in the last four weeks, the one with the most
     /// pulls first.
     pub principals: Vec<PrincipalPulls>,
 }
@@ -187,20 +187,20 @@ impl Counterpart {
     }
 }
 
-/// The pulls of one image by one client identity (principal), such as a token or a CI job.
+/// The pulls of one image by one token, CI project or person.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PrincipalPulls {
-    /// The identity of the client, such as `token:ci`, `job:group/project` or `anonymous`.
+    /// Who pulled, such as `token:ci`, `job:group/project` or `anonymous`.
     pub principal: String,
-    /// The team that the client's pulls are counted for.
+    /// The team that these pulls are counted for.
     pub team: String,
-    /// How often the client pulled the image.
+    /// How often they pulled the image.
     pub pulls: u64,
-    /// How many of the client's requests for the image a rule refused.
+    /// How many of their requests for the image a rule refused.
     pub refused: u64,
-    /// When the client last requested the image.
+    /// When they last requested the image.
     pub last_pulled_at: Time,
-    /// The group rule that refuses or replaces the image for this client, or otherwise one that warns about it. Absent
+    /// The group rule that refuses or replaces the image for them, or otherwise one that warns about it. Absent
     /// if there is no such rule, and when a new rule is tested against past pulls.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rule: Option<AppliedRule>,
@@ -246,7 +246,7 @@ pub struct RuleTrial {
     pub upstream_pulls: u64,
     /// The number of pulls that the tested rule would have refused or applied to.
     pub pulls: u64,
-    /// How many clients (tokens, CI jobs or anonymous) the tested rule would have affected.
+    /// How many tokens, CI projects and people the tested rule would have affected.
     pub principals: u64,
     /// How many teams the tested rule would have affected.
     pub teams: u64,
@@ -254,7 +254,7 @@ pub struct RuleTrial {
     pub images: u64,
     /// The time of the last pull that the tested rule would have affected; null if there is none.
     pub last_pulled_at: Option<Time>,
-    /// The pulls that the tested rule would have affected, by client and image, the most frequent first.
+    /// The pulls that the tested rule would have affected, by image and by who pulled, the most frequent first.
     pub refused: Vec<DeniedImage>,
     /// Whether the upstream is also used by groups that the caller cannot see. The rule would apply to their pulls too,
     /// but those pulls are not counted here.
@@ -263,7 +263,7 @@ pub struct RuleTrial {
     pub is_complete: bool,
 }
 
-/// The pulls of one image by one client that a tested rule would have refused.
+/// The pulls of one image by one token, CI project or person that a tested rule would have refused.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DeniedImage {
     /// The group that owns the virtual registries that the image was pulled from.
@@ -301,7 +301,7 @@ impl RuleTrial {
         };
 
         let period = format!("in the last {}", counted(self.days, "day"));
-        let (accounts, teams) = (counted(self.principals, "account"), counted(self.teams, "team"));
+        let teams = counted(self.teams, "team");
 
         match (self.principals, self.pulls) {
             (0, _) => {
@@ -311,9 +311,9 @@ impl RuleTrial {
                 )
             }
             (_, 0) => format!(
-                "It would have applied to {accounts} that requested these images {period} without downloading them"
+                "It would have applied to {teams} that requested these images {period} without downloading them"
             ),
-            _ => format!("It would have {verb} {} by {accounts} in {teams} {period}", counted(self.pulls, "pull")),
+            _ => format!("It would have {verb} {} by {teams} {period}", counted(self.pulls, "pull")),
         }
     }
 }

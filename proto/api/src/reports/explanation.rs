@@ -216,7 +216,7 @@ pub struct DecidingRule {
     pub rule: Rule,
 }
 
-/// A principal that may pull.
+/// Who may pull.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PermittedPuller {
     /// `token`, `claim_rule` or `project_rule`.

@@ -25,13 +25,13 @@ pub struct PullersQuery {
     pub team: Option<String>,
     /// Filter by group.
     pub group_id: Option<GroupName>,
-    /// Excludes clients whose last pull was before this time or day. Default: 90 days ago.
+    /// Excludes anyone whose last pull was before this time or day. Default: 90 days ago.
     #[schemars(length(max = TIME_MAX))]
     pub from: Option<String>,
-    /// Excludes clients whose first pull was after this time or day.
+    /// Excludes anyone whose first pull was after this time or day.
     #[schemars(length(max = TIME_MAX))]
     pub to: Option<String>,
-    /// The format of the response. CSV lists only the clients, and sets the `X-Incomplete` header if any may be
+    /// The format of the response. CSV lists only who pulled, and sets the `X-Incomplete` header if any may be
     /// missing.
     pub format: Option<UsageFormat>,
 }
@@ -47,7 +47,7 @@ pub struct Pullers {
     pub verdict: Option<DigestVerdict>,
     /// How many images were searched, if the query names a finding.
     pub scans: Option<ScanCoverage>,
-    /// The clients, sorted by team.
+    /// Who pulled, sorted by team.
     pub pullers: Vec<Puller>,
     /// The clients that were refused, and that may have pulled the image from its origin instead. Their `digest` is
     /// empty if the request was refused before it was known.
@@ -89,26 +89,26 @@ pub struct ScanCoverage {
     pub unscanned: u64,
 }
 
-/// The pulls of one digest by one client.
+/// The pulls of one digest by one token, CI project, person or anonymous address.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Puller {
     /// The group of the registry.
     pub group_id: u64,
-    /// The client's team.
+    /// The team that these pulls are counted for.
     pub team: String,
     /// The project, token or address, such as `job:shop/web`, `token:ci` or `anonymous:10.0.0.7`.
     pub principal: String,
     /// The full name of the image.
     pub name: String,
-    /// The tags through which the client pulled the digest. Empty if it only pulled by digest.
+    /// The tags through which they pulled the digest. Empty if they only pulled by digest.
     pub tags: BTreeSet<String>,
     /// The digest of the index, or of the manifest if the client got no index.
     pub digest: String,
     /// Whether that digest is recalled in the group.
     pub is_recalled: bool,
-    /// When the client first pulled the digest.
+    /// When they first pulled the digest.
     pub first_at: Time,
-    /// When the client last pulled the digest.
+    /// When they last pulled the digest.
     pub last_at: Time,
     /// The number of pulls, including those in which the client only revalidated its copy.
     pub pulls: u64,
@@ -173,14 +173,10 @@ impl Puller {
 }
 
 impl Pullers {
-    /// The numbers of clients and teams, such as `3 clients in 2 teams`.
+    /// The number of teams that pulled, such as `2 teams`.
     pub fn summary(&self) -> String {
-        let distinct = |field: fn(&Puller) -> &str| {
-            BTreeSet::from_iter(self.pullers.iter().map(|puller| (puller.group_id, field(puller)))).len() as u64
-        };
-        let clients = distinct(|puller| &puller.principal);
-        let teams = distinct(|puller| &puller.team);
-        format!("{} in {}", counted(clients, "client"), counted(teams, "team"))
+        let teams: BTreeSet<_> = self.pullers.iter().map(|puller| (puller.group_id, &puller.team)).collect();
+        counted(teams.len() as u64, "team")
     }
 
     fn addresses_of(&self, puller: &Puller) -> Vec<&str> {

@@ -180,11 +180,11 @@ pub struct Saved {
 pub struct PullLimitUse {
     #[serde(flatten)]
     pub span: TrafficSpan,
-    /// The manifest downloads of each client account, highest count first.
+    /// The manifest downloads of each token or CI project, highest count first.
     pub accounts: Vec<ManifestDownloads>,
 }
 
-/// How many manifests were downloaded from an upstream on behalf of one client account.
+/// How many manifests were downloaded from an upstream on behalf of one token or CI project.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ManifestDownloads {
     /// The upstream that sent the manifests.
@@ -192,7 +192,7 @@ pub struct ManifestDownloads {
     /// The group of the registry; null for the sum of all other groups that share the upstream.
     pub group_id: Option<u64>,
     /// Who caused the downloads: `token:ci`, `job:group/project`, `anonymous`, or `background` for warm-ups and
-    /// refreshes. Null for other groups, and if too many accounts were active on one day to record each separately.
+    /// refreshes. Null for other groups, and if too many were active on one day to record each separately.
     pub principal: Option<String>,
     /// Manifests that the upstream sent, not counting indexes.
     pub manifest_downloads: u64,
@@ -201,7 +201,7 @@ pub struct ManifestDownloads {
 impl ManifestDownloads {
     /// The name of the account, or what the row sums up if it has none.
     pub fn account(&self) -> &str {
-        self.principal.as_deref().unwrap_or(if self.group_id.is_some() { "other accounts" } else { "other groups" })
+        self.principal.as_deref().unwrap_or(if self.group_id.is_some() { "others" } else { "other groups" })
     }
 }
 

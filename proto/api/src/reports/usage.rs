@@ -29,7 +29,7 @@ pub struct Usage {
     pub name: Option<String>,
     /// The tag. Null in a sum over all tags, and for pulls by digest.
     pub tag: Option<String>,
-    /// Who pulled, such as `token:ci`, `job:group/project` or `anonymous`. Null in a sum over all clients, and for the
+    /// Who pulled, such as `token:ci`, `job:group/project` or `anonymous`. Null in a sum over everyone, and for the
     /// pulls of an image that are more than 30 days old.
     pub principal: Option<String>,
     /// Pulls, including those of clients that already had the image.
@@ -61,7 +61,7 @@ pub struct AuditQuery {
     /// of the name. Any other value matches as a substring. Start with an upstream's host to select that host's images.
     #[schemars(length(max = limits::PATTERN_MAX))]
     pub image: Option<String>,
-    /// Filter by principal, such as `token:ci` (substring match), or by a whole team, such as `team:shop`.
+    /// Filter by who made the request, such as `token:ci` (substring match), or by a team, such as `team:shop`.
     #[schemars(length(max = limits::NAME_MAX))]
     pub principal: Option<String>,
     /// Filter by group.

@@ -33,7 +33,7 @@ pub fn check_owner<'a>(issuer: &str, claims: impl IntoIterator<Item = (&'a str, 
         return Ok(());
     }
 
-    Err(format!("must name your organisation, as in {example}, because any account at {issuer} can get such a token"))
+    Err(format!("must name your organisation, as in {example}, because anyone at {issuer} can get such a token"))
 }
 
 /// A rule that gives a group and a role to OpenID Connect ID tokens that have certain claims.

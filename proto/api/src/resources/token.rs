@@ -125,7 +125,7 @@ pub struct TokenSpec {
     pub token: Option<Secret>,
 }
 
-/// The authenticated client that sent the API request.
+/// The token, CI job or person that sent the API request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Who")]
 pub struct Caller {

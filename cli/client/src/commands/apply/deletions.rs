@@ -34,7 +34,9 @@ pub(super) fn of_plan(actual: &ServerState, plan: &Plan) -> Vec<String> {
     let ends_sign_ins =
         |step: &Step| matches!(step.action, Action::DeleteClaimRule { .. } | Action::DeleteIdentityProvider { .. });
     if plan.0.iter().any(ends_sign_ins) {
-        all.push("Clients that rely on the deleted sign-in rules will no longer be able to sign in.".to_owned());
+        all.push(
+            "People and CI jobs that rely on the deleted sign-in rules will no longer be able to sign in.".to_owned(),
+        );
     }
     if plan.deletions() > 0 {
         let number = counted(plan.deletions() as u64, "object");

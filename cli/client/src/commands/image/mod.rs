@@ -40,7 +40,7 @@ pub enum Command {
     },
     #[command(about = "Download images before a client pulls them", long_about = warm::LONG_ABOUT)]
     Warm(warm::Flags),
-    /// Show which teams and clients have pulled a digest, an image, or any image with a given CVE
+    /// Show who has pulled a digest, an image, or any image with a given CVE
     Who(who::Flags),
     /// List the images that clients have pulled, as NAME:TAG@DIGEST
     Pulled(who::PulledFlags),

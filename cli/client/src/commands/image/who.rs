@@ -80,7 +80,7 @@ impl Filter {
 const COLUMNS: [Column<Puller>; 8] = [
     ("GROUP", |puller| puller.group_id.to_string()),
     ("TEAM", |puller| cell(&puller.team)),
-    ("CLIENT", |puller| cell(&puller.principal)),
+    ("WHO", |puller| cell(&puller.principal)),
     ("IMAGE", |puller| joined(puller.tagged_names())),
     ("DIGEST", |puller| cell(short_id(&puller.digest)) + if puller.is_recalled { " (recalled)" } else { "" }),
     ("FIRST (UTC)", |puller| time(&puller.first_at)),

@@ -50,7 +50,7 @@ pub(crate) fn pull_limit(limit: &PullLimitUse, names: &Names) -> String {
         ("MANIFESTS", |account, _| cell(account.manifest_downloads)),
         ("UPSTREAM", |account, names| upstream(account.upstream_id, names)),
         ("GROUP", |account, names| account.group_id.map_or_else(|| UNKNOWN.to_owned(), |id| names.group(id))),
-        ("ACCOUNT", |account, _| cell(account.account())),
+        ("WHO", |account, _| cell(account.account())),
     ];
 
     let sentence = match limit.accounts.first() {

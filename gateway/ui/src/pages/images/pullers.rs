@@ -192,12 +192,12 @@ impl WhoPage<'_> {
             }
         }
 
-        let clients = answer.summary();
+        let teams = answer.summary();
         sentences.push(match (&answer.scans, answer.pullers.is_empty()) {
             (Some(_), true) => "No stored scan of a pulled image reports this finding.".to_owned(),
-            (Some(_), false) => format!("Images with this finding were pulled by {clients} in the last 90 days."),
+            (Some(_), false) => format!("Images with this finding were pulled by {teams} in the last 90 days."),
             (None, true) => "No pulls recorded in the last 90 days.".to_owned(),
-            (None, false) => format!("Pulled by {clients} in the last 90 days."),
+            (None, false) => format!("Pulled by {teams} in the last 90 days."),
         });
         if !answer.refused.is_empty() {
             sentences.push("Some clients were refused and may have pulled directly from the origin.".to_owned());

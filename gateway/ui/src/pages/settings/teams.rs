@@ -110,7 +110,7 @@ async fn render_form(visit: &Visit, scope: &Scope, mut form: Form, mut members: 
     let edited = visit.query.optional("name");
     let headline = Headline::new(
         edited.as_ref().map_or_else(|| "New team".to_owned(), |name| format!("Team “{name}”")),
-        "Reports also count the members’ earlier pulls under this team. If a client matches several teams, the most \
+        "Reports also count the members’ earlier pulls under this team. If a member matches several teams, the most \
          specific pattern wins.",
     );
     let page = TeamPage { headline, is_new: edited.is_none(), tokens, back: scope.link(TEAMS.path), form: &form };
