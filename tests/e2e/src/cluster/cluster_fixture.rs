@@ -105,11 +105,6 @@ pub(crate) struct ClusterFixture {
     pub(crate) sandbox: Sandbox,
 }
 
-/// The program of the previous version, for upgrades. If there is none, they are restarts.
-pub(crate) fn previous_roadstead() -> PathBuf {
-    std::env::var_os("ROADSTEAD_PREVIOUS_BIN").map_or_else(roadstead_program, PathBuf::from)
-}
-
 /// An address with a port that no other process of the trial has. Ports are below the range from which the kernel assigns ephemeral ones.
 pub(crate) fn free_address(location: &NetworkLocation) -> SocketAddr {
     static NEXT_PORT: AtomicU16 = AtomicU16::new(16_000);

@@ -30,6 +30,19 @@ impl NodeClient {
         response.ok()?.ok().map(tonic::Response::into_inner)
     }
 
+    /// A node's own rows, in the format of a snapshot file. The request is not forwarded to the leader.
+    pub(crate) async fn local_snapshot(&self, address: &str) -> Vec<u8> {
+        let channel = self.admin.channel(address, ProcessRole::Node).unwrap();
+        let mut client = admin::admin_client::AdminClient::new(channel);
+        let mut pieces = client.snapshot(admin::SnapshotRequest { local: true }).await.unwrap().into_inner();
+
+        let mut snapshot = Vec::new();
+        while let Some(piece) = pieces.message().await.unwrap() {
+            snapshot.extend(piece.data);
+        }
+        snapshot
+    }
+
     /// A metadata client, like that of an additional gateway.
     pub(crate) fn meta(&self, nodes: Vec<String>) -> GrpcMeta {
         GrpcMeta::new(nodes, self.gateway.clone())

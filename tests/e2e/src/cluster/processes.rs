@@ -44,7 +44,7 @@ pub(crate) async fn start_upstream(network: &Network, sandbox: &Sandbox, client:
     command.args(["--cdn-listen", &SocketAddr::new(location.ip, 0).to_string()]);
     let process = sandbox.spawn("upstream", command);
     network.started("upstream", process.id());
-    let mut upstream = TestUpstream::new(process, address, control, client);
+    let upstream = TestUpstream::new(process, address, control, client);
     wait_until("the upstream answers", TIMEOUT, async || upstream.is_ready().await).await;
     upstream
 }

@@ -1,7 +1,9 @@
 //! The upstream of a cluster: the synthetic registry, in its own process.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use reqwest::Client;
 use serde_json::{Value, json};
 
@@ -10,9 +12,9 @@ use roadstead_testkit::Process;
 /// The path of the first registry, which the trials pull from.
 pub(crate) const REGISTRY: &str = "virtual_registries/container/1";
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct TestUpstream {
-    process: Process,
+    process: Arc<Mutex<Process>>,
     /// The address of the registry.
     pub(crate) address: SocketAddr,
     /// The address of the control API, which is reachable while the registry is down.
@@ -59,11 +61,11 @@ impl Image {
 
 impl TestUpstream {
     pub(crate) fn new(process: Process, address: SocketAddr, control: SocketAddr, client: Client) -> Self {
-        Self { process, address, control, client }
+        Self { process: Arc::new(Mutex::new(process)), address, control, client }
     }
 
-    pub(crate) async fn is_ready(&mut self) -> bool {
-        self.process.assert_running();
+    pub(crate) async fn is_ready(&self) -> bool {
+        self.process.lock().assert_running();
         self.client.get(format!("http://{}/v2/", self.address)).send().await.is_ok_and(|answer| answer.status() == 200)
     }
 

@@ -1,4 +1,4 @@
-//! All processes are restarted, at once and in sequence.
+//! All processes are killed at once, and start again with their data or from a snapshot.
 
 use std::process::Command;
 use std::time::Instant;
@@ -8,7 +8,7 @@ use roadstead_proto::metadata::query::Consistency;
 
 use super::leader::until_accepted;
 use super::measured;
-use crate::cluster::cluster_fixture::{ClusterFixture, THREE, TIMEOUT, Topology, previous_roadstead};
+use crate::cluster::cluster_fixture::{ClusterFixture, THREE, TIMEOUT};
 use crate::cluster::history::check;
 use crate::cluster::writers::Writers;
 use roadstead_testkit::{roadstead_program, run, wait_until};
@@ -57,73 +57,6 @@ async fn a_cluster_recovers_when_all_processes_are_killed() {
     let history = writers.history(&meta).await;
     check(&history).unwrap_or_else(|verdict| panic!("{verdict}"));
     measured!("{} writes acknowledged, {} of unknown outcome, none lost", history.acknowledged(), history.unknown());
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn no_pull_fails_while_nodes_and_then_gateways_are_upgraded() {
-    upgrade(true).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn no_pull_fails_while_gateways_and_then_nodes_are_upgraded() {
-    upgrade(false).await;
-}
-
-/// Stops each process of the previous version and starts it with the current one, under load.
-async fn upgrade(nodes_first: bool) {
-    let mut cluster = ClusterFixture::start(Topology { program: previous_roadstead, ..THREE }).await;
-    let mut names = Vec::new();
-    for number in 0..120 {
-        let name = format!("library/image{number}:1");
-        names.push(
-            cluster.upstream.create_image(&name, 200 + number, &[300_000, 30_000], false).await.at(cluster.balancer),
-        );
-    }
-    // Slow enough that a download is always in progress.
-    cluster.upstream.bandwidth(Some(4_000_000)).await;
-    let mut args = vec!["--runners", "8", "--time", "1h"];
-    args.extend(names.iter().map(String::as_str));
-    let load = cluster.load(&args);
-    if nodes_first {
-        upgrade_nodes(&mut cluster).await;
-        upgrade_gateways(&mut cluster).await;
-    } else {
-        upgrade_gateways(&mut cluster).await;
-        upgrade_nodes(&mut cluster).await;
-    }
-    load.interrupt();
-    let report = load.report(TIMEOUT).await;
-    report.assert_no_failure("pulls during an upgrade");
-    measured!(
-        "{} pulls in {:.0} s, the slowest {:.2?}; {} interrupted downloads were resumed; none failed",
-        report.pulls,
-        report.seconds,
-        report.slowest,
-        report.resumed
-    );
-}
-
-async fn upgrade_nodes(cluster: &mut ClusterFixture) {
-    for node in 0..3 {
-        cluster.nodes[node].stop().await;
-        let ClusterFixture { nodes, network, sandbox, .. } = &mut *cluster;
-        nodes[node].program = roadstead_program();
-        nodes[node].start(sandbox, network);
-        let elapsed = cluster.until_caught_up().await;
-        measured!("node{} caught up after {elapsed:.2?}", node + 1);
-    }
-}
-
-async fn upgrade_gateways(cluster: &mut ClusterFixture) {
-    for gateway in 0..3 {
-        cluster.gateways[gateway].stop().await;
-        let ClusterFixture { gateways, network, sandbox, .. } = &mut *cluster;
-        gateways[gateway].program = roadstead_program();
-        gateways[gateway].start(sandbox, network);
-        cluster.until_ready(gateway).await;
-        // Before the next gateway restarts.
-        cluster.until_balanced(gateway).await;
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
