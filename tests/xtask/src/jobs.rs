@@ -41,10 +41,12 @@ macro_rules! long_e2e {
     };
 }
 
-/// Builds the last release before this commit. Until the first one, the upgrade is a restart.
+/// Builds the last release before this commit. Until the first one, it builds the commit that last froze the stored
+/// formats. The recorded schema identifies that commit, because the other fixtures also change for the API or a new test.
 const BUILD_PREVIOUS: &str = r#"rm -rf "$TARGET/previous"
-    tag=$(git describe --tags --abbrev=0 HEAD^ 2>/dev/null) || exec install -Dt "$TARGET/previous/target/release" "$TARGET/release/roadstead"
-    git clone -q --branch "$tag" . "$TARGET/previous"; cd "$TARGET/previous"; cargo build --release --locked --target-dir target"#;
+    previous=$(git describe --tags --abbrev=0 HEAD^ 2>/dev/null || git log -1 --format=%H -- 'tests/formats/*.binpb.gz')
+    git clone -q --no-checkout . "$TARGET/previous"; cd "$TARGET/previous"; git checkout --detach "$previous"
+    cargo build --release --locked --target-dir target"#;
 
 const fn job(name: &'static str, tier: Tier, about: &'static str, steps: &'static [&'static str]) -> Job {
     Job { name, tier, about, steps }
@@ -152,11 +154,11 @@ pub const JOBS: &[Job] = &[
         concat!("ROADSTEAD_TEST_SEED=${ROADSTEAD_TEST_SEED:-$RANDOM} ", long_e2e!("test(/^cluster::trials::/)")),
         "ROADSTEAD_TEST_LONG=1 cargo test --workspace --locked --test it -- revoked_at_one_gateway",
     ]),
-    job("long-upgrade", Long, "the upgrade from the last release", &[
+    job("long-upgrade", Long, "the upgrade from the last release, and the rollback", &[
         TOOLS,
         BUILD_RELEASE,
         BUILD_PREVIOUS,
-        concat!(r#"ROADSTEAD_PREVIOUS_BIN="$TARGET/previous/target/release/roadstead" "#, long_e2e!("test(upgraded)")),
+        concat!(r#"ROADSTEAD_PREVIOUS_BIN="$TARGET/previous/target/release/roadstead" "#, long_e2e!("test(/^cluster::trials::upgrade::/)")),
     ]),
     job("long-release", Long, "builds all that a release publishes, then installs and tries it", &[".ci/release"]),
     job("long-year", Long, "800 days of a simulated wall clock", &[TOOLS, BUILD_RELEASE, long_e2e!("test(/^year::/)")]),
