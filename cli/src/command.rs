@@ -179,6 +179,10 @@ fn with_precedence(about: &str) -> String {
 mod reference;
 
 #[cfg(test)]
+#[path = "vocabulary_tests.rs"]
+mod vocabulary;
+
+#[cfg(test)]
 mod tests {
     use super::*;
 
