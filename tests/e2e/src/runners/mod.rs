@@ -200,7 +200,7 @@ async fn the_fleet_guide_leads_to_an_enforcing_runner_that_pulls_its_own_pushes(
 
     for heading in [
         "Configure a runner",
-        "Choose enforce or fallback",
+        "Enforce a rule",
         "Practise the way out",
         "Your own images",
         "Rotate the token",
