@@ -2,6 +2,7 @@
 //! replace it, refuse it or delay it.
 
 use std::collections::BTreeSet;
+use std::fmt::Write as _;
 
 use anyhow::{Context as _, anyhow, bail};
 use roadstead_api::{
@@ -14,12 +15,11 @@ use roadstead_proto::text::{count, shell_word};
 use serde_json::json;
 
 use super::usage::days_since;
-use crate::consent::{Acceptance, can_ask};
+use crate::consent::Acceptance;
 use crate::error::{InputError, Result};
 use crate::find::{self, Named as _};
 use crate::output::{Column, CommandOutput, INCOMPLETE, cell, image, joined, optional, properties, table, time};
 use crate::shared_upstreams::own_upstream;
-use roadstead_cli_common::text_forms::aligned;
 
 const ADD_ABOUT: &str = "\
 Create a rule, and show which past pulls it would have applied to
@@ -45,6 +45,10 @@ match, the most specific one wins.";
 
 /// To preview the effect of a new rule, it is tried on the pulls of this many past days.
 const TRIAL_DAYS: u32 = 28;
+/// The most rules that an error message offers to choose from.
+const CHOICES_SHOWN: usize = 10;
+/// In a list, the message of a rule that is longer than this goes on the next line.
+const RULE_WIDTH_MAX: usize = 60;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -52,7 +56,7 @@ pub enum Command {
     List(Scope),
     /// Show a rule
     Show {
-        /// The rule's text, or its number in `rule list`
+        /// The rule's text as shown by `rule list`, such as 'deny quay.io/**'
         rule: String,
         #[command(flatten)]
         scope: Scope,
@@ -67,7 +71,7 @@ pub enum Command {
     },
     /// Change a rule, or turn a warning into a replacement
     Update {
-        /// The rule's text, or its number in `rule list`; use the text in scripts, because numbers can change
+        /// The rule's text as shown by `rule list`, such as 'deny quay.io/**'
         rule: String,
         /// The rule's new text [default: unchanged]
         new: Option<domain::Rule>,
@@ -79,7 +83,7 @@ pub enum Command {
     },
     /// Delete a rule
     Delete {
-        /// The rule's text, or its number in `rule list`; use the text in scripts, because numbers can change
+        /// The rule's text as shown by `rule list`, such as 'deny quay.io/**'
         rule: String,
         #[command(flatten)]
         scope: Scope,
@@ -185,29 +189,41 @@ impl<'a> Group<'a> {
         Ok((trial.completed(rule), trial))
     }
 
-    /// Finds a rule by its number, or by its text, which may have short names.
+    /// Finds a rule by its text, which may have short names.
     async fn find(&self, text: &str) -> Result<domain::Rule> {
-        let mut rules = self.rules.iter().filter_map(|rule| rule.to_domain().ok());
-        let found = match (text.parse::<usize>(), text.parse()) {
-            (Ok(number), _) => rules.nth(number.wrapping_sub(1)),
-            (_, Ok(rule)) => {
-                let (completed, _) = self.try_rule(rule, 1).await?;
-                let full = completed.to_string();
-                rules.find(|rule| [&*full, text].contains(&&*rule.to_string()))
-            }
-            _ => None,
+        // This needs no trial, which can fail for a rule that could not be created today.
+        if let Some(rule) = self.stored(text) {
+            return Ok(rule);
+        }
+
+        let Ok(rule) = text.parse() else {
+            let problem = format!("`{}` is not a rule; select a rule by its whole text, in quotes", cell(text));
+            bail!(InputError::Invalid(format!("{problem}. {}", self.choices())));
         };
-        found.ok_or_else(|| anyhow!("the group has no rule `{}`; see `roadstead rule list`", cell(text)))
+        let (completed, _) = self.try_rule(rule, 1).await?;
+        self.stored(&completed.to_string())
+            .ok_or_else(|| anyhow!("there is no rule `{}`. {}", cell(&completed), self.choices()))
     }
 
-    /// Adds a rule, in place of `edited` if that is given. `question` is confirmed together with any other doubts.
-    async fn add(
-        &self,
-        rule: domain::Rule,
-        edited: Option<&domain::Rule>,
-        question: Option<String>,
-        acceptance: &Acceptance,
-    ) -> Result {
+    /// The rule with exactly this text. With `--registry`, a rule for all registries does not count.
+    fn stored(&self, text: &str) -> Option<domain::Rule> {
+        let mut rules = self.rules.iter().filter_map(|rule| rule.to_domain().ok());
+        rules.find(|rule| rule.to_string() == text && (self.registry.is_none() || rule.registry == self.registry))
+    }
+
+    /// Says what can be typed to select a rule.
+    fn choices(&self) -> String {
+        let introduction = match self.rules.len() {
+            0 => return "No rules exist".to_owned(),
+            1..=CHOICES_SHOWN => "The rules are",
+            _ => "`roadstead rule list` shows all rules, such as",
+        };
+        let quoted: Vec<String> = self.rules.iter().take(CHOICES_SHOWN).map(|rule| shell_word(cell(rule))).collect();
+        format!("{introduction}:\n\n  {}", quoted.join("\n  "))
+    }
+
+    /// Adds a rule, in place of `edited` if that is given.
+    async fn add(&self, rule: domain::Rule, edited: Option<&domain::Rule>, acceptance: &Acceptance) -> Result {
         let (rule, trial) = self.try_rule(rule, TRIAL_DAYS).await?;
 
         let remove = Vec::from_iter(edited.map(ToString::to_string));
@@ -222,7 +238,7 @@ impl<'a> Group<'a> {
 
         let add = vec![Rule::from(&rule)];
         let request = change(self.name.clone(), &RuleChange { add, remove, ..RuleChange::default() });
-        let doubts = question.into_iter().chain(trial.doubts.iter().cloned()).collect();
+        let doubts = trial.doubts.clone();
         let rules = acceptance.ask_and_call(self.api, doubts, "change the rules", request).await?;
 
         let scope = if rule.registry.is_none() { " It applies to all registries in the group." } else { "" };
@@ -276,12 +292,11 @@ pub async fn run(api: &Api, command: Command) -> Result {
         }
         Command::Create { rule, fields: Fields { reason, instead, acceptance, scope } } => {
             let rule = domain::Rule { reason, instead: rule.instead.or(instead), ..rule };
-            Group::load(api, scope).await?.add(rule, None, None, &acceptance).await?
+            Group::load(api, scope).await?.add(rule, None, &acceptance).await?
         }
         Command::Update { rule, new, replace, fields: Fields { reason, instead, acceptance, scope } } => {
             let group = Group::load(api, scope).await?;
             let old = group.find(&rule).await?;
-            let question = number_question("changes", &rule, &old);
             let mut rule = new.clone().unwrap_or_else(|| old.clone());
             rule.instead = new.and_then(|new| new.instead).or(instead);
             rule.reason = reason;
@@ -297,20 +312,16 @@ pub async fn run(api: &Api, command: Command) -> Result {
                     .context("the rule does not recommend an image; specify the replacement with --instead")?;
                 rule.effect = domain::Effect::Replace;
             }
-            group.add(rule, Some(&old), question, &acceptance).await?
+            group.add(rule, Some(&old), &acceptance).await?
         }
         Command::Delete { rule, scope, acceptance } => {
             let group = Group::load(api, scope).await?;
             let found = group.find(&rule).await?;
             let restore = group.create_command(&found);
-            let mut removed = format!("Removed: {}\nTo restore it, run: {restore}\n", cell(&found));
-            if group.rules.last().is_some_and(|last| last.to_domain().is_ok_and(|last| last != found)) {
-                removed.push_str("The rules after it have been renumbered; see `roadstead rule list`.\n");
-            }
+            let removed = format!("Removed: {}\nTo restore it, run: {restore}\n", cell(&found));
 
-            let question = Vec::from_iter(number_question("deletes", &rule, &found));
             let request = change(group.name, &RuleChange { remove: vec![found.to_string()], ..RuleChange::default() });
-            let rules = acceptance.ask_and_call(api, question, "change the rules", request).await?;
+            let rules = acceptance.call(api, "change the rules", request).await?;
             CommandOutput::new(removed, rules.into_json())
         }
         Command::Try { rule, trial: TrialFlags { days, limit }, scope } => {
@@ -321,13 +332,6 @@ pub async fn run(api: &Api, command: Command) -> Result {
             CommandOutput::new(text + &end, trial.into_json())
         }
     })
-}
-
-/// Asks whether `found` is the intended rule, if `argument` selected it by its number. Numbers shift when a rule is
-/// deleted, so the user may have another rule in mind. Scripts are not asked.
-fn number_question(verb: &str, argument: &str, found: &domain::Rule) -> Option<String> {
-    let is_doubtful = argument.parse::<usize>().is_ok() && can_ask();
-    is_doubtful.then(|| format!("This {verb} rule {argument}: `{found}`."))
 }
 
 /// Shows which past pulls an additional filter of an upstream would have refused.
@@ -349,25 +353,36 @@ pub(super) fn change(group: GroupName, change: &RuleChange) -> Request<Vec<Rule>
     v1::CHANGE_GROUP_RULES.id(group).fields(change)
 }
 
-/// Lists all rules, or those that hold in `registry`.
+/// Lists all rules, or those that hold in `registry`. A rule is never wrapped, so that it can be copied into a command.
 fn list(rules: &[Rule], registry: Option<&str>) -> String {
     if rules.is_empty() {
         return "The group has no rules. To add one, see `roadstead rule create --help`.\n".to_owned();
     }
 
-    let holds = |(_, rule): &(usize, &Rule)| match (registry, &rule.registry) {
-        (Some(selected), Some(only)) => selected == only,
-        _ => true,
+    let holds = |rule: &&Rule| registry.is_none() || rule.registry.is_none() || rule.registry.as_deref() == registry;
+    let mut rows = vec![("RULE".to_owned(), "MESSAGE".to_owned())];
+    rows.extend(rules.iter().filter(holds).map(|rule| (cell(rule), message(rule))));
+    let width = rows.iter().map(|(rule, _)| rule.len()).max().unwrap_or(0).min(RULE_WIDTH_MAX);
+
+    let mut text = String::new();
+    for (rule, message) in rows {
+        if rule.len() <= width {
+            let _ = writeln!(text, "{rule:width$}  {message}");
+        } else {
+            let _ = writeln!(text, "{rule}\n{:width$}  {message}", "");
+        }
+    }
+    text
+}
+
+/// What a rule tells clients.
+fn message(rule: &Rule) -> String {
+    let instead = match &rule.instead {
+        Some(image) if rule.effect != Effect::Replace => Some(format!("use {image}")),
+        _ => None,
     };
-    let line = |(index, rule): (usize, &Rule)| {
-        let instead = match &rule.instead {
-            Some(image) if rule.effect != Effect::Replace => Some(format!("use {image}")),
-            _ => None,
-        };
-        let message: Vec<_> = rule.reason.clone().into_iter().chain(instead).collect();
-        vec![cell(index + 1), cell(rule), cell(message.join("; "))]
-    };
-    aligned(&["NUMBER", "RULE", "MESSAGE"], rules.iter().enumerate().filter(holds).map(line))
+    let parts: Vec<_> = rule.reason.clone().into_iter().chain(instead).collect();
+    cell(parts.join("; "))
 }
 
 fn summary(trial: &RuleTrial, rule: &domain::Rule) -> String {

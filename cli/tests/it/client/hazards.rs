@@ -87,7 +87,7 @@ fn case(kind: HazardKind) -> Case {
         HazardKind::CheckSkipped => Case {
             kind,
             setup: &[&["rule", "create", "require ** passes signed"]],
-            command: &["rule", "delete", "1"],
+            command: &["rule", "delete", "require ** passes signed"],
             file: "[[group]]\npath = 'default'\nrules = []",
             page: "/ui/policy/rule/delete",
             form: vec![("rule", "require ** passes signed"), ("confirmed", "yes")],

@@ -143,13 +143,13 @@ async fn a_doubtful_rule_is_added_only_with_yes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_edited_rule_keeps_its_number_and_a_warning_becomes_a_replacement() {
+async fn an_edited_rule_keeps_its_place_and_a_warning_becomes_a_replacement() {
     let console = Console::new().await;
     let hardened = Image::builder(79).layers(&[100]).build();
     console.env.upstream.push("hardened/demo", TAG, &hardened);
     console.does(&["rule", "add", "warn library/demo:2", "--reason", "it is old", "--instead", "hardened/demo:1"]);
     console.does(&["rule", "add", "warn library/other"]);
-    console.does(&["rule", "edit", "1", "warn library/demo:1"]);
+    console.does(&["rule", "edit", "warn library/demo:2", "warn library/demo:1"]);
     assert_eq!(served(&console).await, console.env.image.digest());
 
     let rules = console.json(&["rule", "edit", "warn library/demo:1", "--replace"]);
@@ -157,8 +157,12 @@ async fn an_edited_rule_keeps_its_number_and_a_warning_becomes_a_replacement() {
     assert_eq!([&rules[0]["effect"], &rules[0]["reason"]], ["replace", "it is old"]);
     assert_eq!(rules[0]["instead"], console.env.full_name("hardened/demo:1"));
     assert_eq!(served(&console).await, hardened.digest());
-    assert!(console.fails(1, &["rule", "edit", "2", "--replace"]).contains("specify the replacement with --instead"));
-    assert!(console.fails(1, &["rule", "edit", "3", "--reason", "x"]).contains("has no rule `3`"));
+    assert!(
+        console
+            .fails(1, &["rule", "edit", "warn library/other", "--replace"])
+            .contains("specify the replacement with --instead")
+    );
+    assert!(console.fails(1, &["rule", "edit", "warn library/demo:2", "--reason", "x"]).contains("is no rule"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -171,14 +175,14 @@ async fn a_cooldown_is_added_explained_released_and_removed() {
     );
     let again = console.does(&["rule", "add", "cooldown ** 3d", "--reason", "poisoned releases"]);
     assert!(again.contains("in place of `cooldown ** 3d`"), "{again}");
-    assert!(console.does(&["rule", "list"]).contains("1       cooldown ** 3d  poisoned releases"));
+    assert!(console.does(&["rule", "list"]).contains("\ncooldown ** 3d  poisoned releases"));
     assert_eq!(served(&console).await, console.env.image.digest());
     assert!(console.does(&["image", "explain", IMAGE]).contains(&format!("The newer image {newer} is held until")));
 
     console.does(&["image", "release", IMAGE]);
     assert_eq!(served(&console).await, newer);
-    assert!(console.does(&["rule", "remove", "1"]).starts_with("Removed: cooldown ** 3d\n"));
-    assert!(console.fails(1, &["rule", "remove", "cooldown ** 3d"]).contains("has no rule"));
+    assert!(console.does(&["rule", "remove", "cooldown ** 3d"]).starts_with("Removed: cooldown ** 3d\n"));
+    assert!(console.fails(1, &["rule", "remove", "cooldown ** 3d"]).contains("is no rule"));
     assert!(console.fails(64, &["rule", "add", "replace a b"]).contains("replace IMAGE[:TAG] with IMAGE[:TAG]"));
 }
 
@@ -280,11 +284,11 @@ async fn an_edited_rule_keeps_its_messages_only_for_the_same_image_and_names_wha
     console.does(&["rule", "add", "allow library/other"]);
     let before = console.json(&["rule", "list"]);
 
-    let rules = console.json(&["rule", "edit", "1", "deny library/demo"]);
+    let rules = console.json(&["rule", "edit", "warn library/demo", "deny library/demo"]);
     assert_eq!([&rules[0]["effect"], &rules[0]["reason"]], ["deny", "it is old"]);
     assert_eq!(rules[0]["instead"], before[0]["instead"]);
 
-    let edited = console.does(&["rule", "edit", "1", "deny library/other"]);
+    let edited = console.does(&["rule", "edit", "deny library/demo", "deny library/other"]);
     assert!(edited.contains(&format!("in place of `allow {other}` and `deny {demo}`")), "{edited}");
     let rules = console.json(&["rule", "list"]);
     assert_eq!(rules.as_array().unwrap().len(), 1, "{rules}");
@@ -344,7 +348,7 @@ async fn why_names_the_image_of_a_digest_that_was_pinned_under_a_replacement() {
     let url = |reference: &str| format!("{}/v2/all/library/old/manifests/{reference}", console.roadstead.url);
     console.does(&["rule", "add", &format!("replace {original} with {replacement}"), "--yes"]);
     assert_eq!(console.env.status(&url("1")).await, 200);
-    console.does(&["rule", "remove", "1"]);
+    console.does(&["rule", "remove", &format!("replace {original} with {replacement}")]);
 
     assert_eq!(console.env.status(&url(digest)).await, 404);
 
@@ -376,16 +380,54 @@ async fn a_recall_resolves_tags_and_short_digests() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_number_selects_no_rule_and_the_error_says_what_to_type() {
+    let console = Console::new().await;
+    console.does(&["rule", "create", "warn **"]);
+    let before = console.json(&["rule", "list"]);
+
+    for command in [&["rule", "delete", "1", "--yes"][..], &["rule", "update", "1", "--reason", "new"]] {
+        let refused = console.fails(64, command);
+        assert!(refused.contains("'warn **'"), "{refused}");
+    }
+
+    assert_eq!(console.json(&["rule", "list"]), before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_rule_can_be_copied_from_the_list() {
+    let console = Console::new().await;
+    let rule = format!("pin {} to {} until 2100-01-01", console.env.full_name(IMAGE), console.env.image.digest());
+    console.does(&["rule", "create", &rule, "--reason", "the new build crashes", "--yes"]);
+
+    let listed = console.does(&["rule", "list"]);
+    console.does(&["rule", "delete", listed.lines().nth(1).unwrap()]);
+
+    assert!(console.json(&["rule", "list"])[0].is_null());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deleting_the_rule_of_one_registry_keeps_the_rule_for_all() {
+    let console = Console::new().await;
+    console.does(&["registry", "create", "ci"]);
+    console.does(&["rule", "create", "warn **"]);
+    let before = console.json(&["rule", "list"]);
+    console.does(&["rule", "create", "warn **", "--registry", "ci", "--yes"]);
+
+    let delete = ["rule", "delete", "warn **", "--registry", "ci"];
+    console.does(&delete);
+    assert!(console.fails(1, &delete).contains("there is no rule `warn ** in ci`"));
+
+    assert_eq!(console.json(&["rule", "list"]), before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_change_of_the_wrong_rule_can_be_undone_with_the_printed_command() {
     let console = Console::new().await;
-    for rule in ["warn library/first", "warn library/second"] {
-        console.does(&["rule", "create", rule, "--reason", "old", "--yes"]);
-    }
-    assert!(console.does(&["rule", "delete", "1"]).contains("The rules after it have been renumbered"));
+    console.does(&["rule", "create", "warn library/second", "--reason", "old", "--yes"]);
     let before = console.json(&["rule", "list"]);
 
     for new in ["deny library/second", "deny library/third"] {
-        let printed = console.does(&["rule", "update", "1", new, "--reason", "new", "--yes"]);
+        let printed = console.does(&["rule", "update", "warn library/second", new, "--reason", "new", "--yes"]);
         assert_ne!(console.json(&["rule", "list"]), before);
 
         let undo = printed.lines().find_map(|line| line.strip_prefix("To undo this, run: ")).unwrap();

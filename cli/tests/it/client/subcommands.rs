@@ -78,7 +78,7 @@ async fn tokens_rules_and_groups_can_be_shown() {
 
     let token = console.json(&["token", "show", "ci"]);
     assert_eq!((&token["name"], &token["expires_at"]), (&json!("ci"), &json!(null)));
-    assert_eq!(console.json(&["rule", "view", "1"])["reason"], "a test");
+    assert_eq!(console.json(&["rule", "view", "warn **"])["reason"], "a test");
     assert_eq!(console.json(&["group", "show", "default"])["id"], 1);
 
     console.does(&["sign-in", "create", "gitlab-job", "project=shop/**", "--issuer", "https://gitlab.example.com"]);
@@ -166,7 +166,7 @@ async fn deleting_a_rule_prints_the_command_that_restores_it() {
     let console = Console::new().await;
     console.does(&["rule", "create", "warn **", "--reason", "a test", "--yes"]);
 
-    let printed = console.does(&["rule", "delete", "1"]);
+    let printed = console.does(&["rule", "delete", "warn **"]);
 
     assert_eq!(printed, "Removed: warn **\nTo restore it, run: roadstead rule create 'warn **' --reason 'a test'\n");
 }

@@ -51,7 +51,6 @@ pub struct AppliedReplacement {
     /// The full name that the rule has matched.
     pub original: FullName,
     pub(super) notice: Notice,
-    pub(super) rule: usize,
 }
 
 /// The candidates for a request, in the order in which they are tried. Never empty.
@@ -155,7 +154,7 @@ impl Candidate {
     pub fn steps(&self) -> Vec<Step> {
         let mut story = Vec::new();
         if let Some(replaced) = &self.replaced {
-            story.push(steps::replaced(&replaced.original, &self.tagged_name(), replaced.rule));
+            story.push(steps::replaced(&replaced.original, &self.tagged_name()));
         }
 
         let names = self.permit.registry().upstreams.iter().map(|view| view.upstream.settings.name.as_str());

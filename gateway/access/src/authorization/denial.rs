@@ -32,19 +32,19 @@ pub struct Denial {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Reason {
     /// A rule denies the image, replaces it with one that no upstream serves, or pins it to a missing digest.
-    Rule(NumberedRule),
+    Rule(DenyingRule),
     /// The named upstream has `allow` rules, and none of them matches.
     NotAllowed {
         upstream: String,
     },
     /// The rule denies the image except for some tags, and the digest has not been seen under any of them.
-    NoAllowedTag(NumberedRule),
+    NoAllowedTag(DenyingRule),
     Held {
-        rule: NumberedRule,
+        rule: DenyingRule,
         until: Timestamp,
     },
-    Unconfirmed(NumberedRule),
-    Unchecked(NumberedRule, Unchecked),
+    Unconfirmed(DenyingRule),
+    Unchecked(DenyingRule, Unchecked),
     Recalled(Verdict),
     /// The tag's image has followed this recall, and no person has accepted it.
     Unaccepted(Verdict),
@@ -53,9 +53,7 @@ enum Reason {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct NumberedRule {
-    /// The position in the list of rules, from 1.
-    number: usize,
+struct DenyingRule {
     rule: Box<Rule>,
     /// The name of the upstream that has the rule. `None` for a rule of the group.
     upstream: Option<String>,
@@ -94,9 +92,9 @@ pub struct RuleRefusal {
     pub may_fall_back: bool,
 }
 
-impl From<&GroupRule> for NumberedRule {
+impl From<&GroupRule> for DenyingRule {
     fn from(rule: &GroupRule) -> Self {
-        Self { number: rule.number, rule: Box::new(rule.rule.clone()), upstream: None }
+        Self { rule: Box::new(rule.rule.clone()), upstream: None }
     }
 }
 
@@ -109,10 +107,8 @@ impl Denial {
     pub(super) fn of_upstream(view: &UpstreamView, index: Option<usize>) -> Self {
         let settings = &view.upstream.settings;
         let upstream = settings.name.clone();
-        let reason = match index.and_then(|index| Some((index + 1, settings.rules.as_slice().get(index)?))) {
-            Some((number, rule)) => {
-                Reason::Rule(NumberedRule { number, rule: Box::new(rule.clone()), upstream: Some(upstream) })
-            }
+        let reason = match index.and_then(|index| settings.rules.as_slice().get(index)) {
+            Some(rule) => Reason::Rule(DenyingRule { rule: Box::new(rule.clone()), upstream: Some(upstream) }),
             None => Reason::NotAllowed { upstream },
         };
         Self::new(reason, Some(view.upstream.id))
@@ -234,7 +230,7 @@ impl Denial {
         if let Reason::Unchecked(_, unchecked) = &mut self.reason { Some(unchecked) } else { None }
     }
 
-    fn rule(&self) -> Option<&NumberedRule> {
+    fn rule(&self) -> Option<&DenyingRule> {
         match &self.reason {
             Reason::Rule(rule)
             | Reason::NoAllowedTag(rule)
@@ -256,8 +252,8 @@ impl RuleRefusal {
 impl From<&Denial> for RuleRefusal {
     fn from(denial: &Denial) -> Self {
         let rule = match (denial.rule(), &denial.reason) {
-            (Some(NumberedRule { rule, upstream: Some(_), .. }), _) => rule.to_string(),
-            (Some(NumberedRule { rule, .. }), _) => format!("{GROUP_KEY_PREFIX}{rule}"),
+            (Some(DenyingRule { rule, upstream: Some(_) }), _) => rule.to_string(),
+            (Some(DenyingRule { rule, .. }), _) => format!("{GROUP_KEY_PREFIX}{rule}"),
             (None, Reason::Recalled(_) | Reason::Unaccepted(_)) => format!("{GROUP_KEY_PREFIX}recalled digests"),
             (None, Reason::Worker) => format!("{GROUP_KEY_PREFIX}images that a worker need not check"),
             (None, _) => "no allow rule matches".to_owned(),
@@ -272,7 +268,7 @@ impl From<&Denial> for RuleRefusal {
     }
 }
 
-impl NumberedRule {
+impl DenyingRule {
     /// The rule's own reason and suggestion, to be appended to a sentence.
     fn advice(&self) -> String {
         let reason = self.rule.reason.as_ref().map(|reason| format!(": {reason}"));
@@ -281,12 +277,12 @@ impl NumberedRule {
     }
 }
 
-impl fmt::Display for NumberedRule {
+impl fmt::Display for DenyingRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { number, rule, upstream } = self;
+        let Self { rule, upstream } = self;
         match upstream {
-            Some(name) => write!(f, "filter {number} of upstream `{name}` ({rule})"),
-            None => write!(f, "rule {number} ({rule})"),
+            Some(name) => write!(f, "filter `{rule}` of upstream `{name}`"),
+            None => write!(f, "rule `{rule}`"),
         }
     }
 }

@@ -331,7 +331,7 @@ fn replacement(
     Some(Candidate {
         permit: Permit::new(Arc::clone(view), repository),
         reference: other_tag.or_else(|| original.reference.clone()),
-        replaced: Some(Arc::new(AppliedReplacement { original: name.clone(), notice, rule: rule.number })),
+        replaced: Some(Arc::new(AppliedReplacement { original: name.clone(), notice })),
         rules: Vec::new(),
     })
 }

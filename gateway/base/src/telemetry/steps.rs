@@ -24,8 +24,8 @@ pub fn redirected(upstream: &str) -> Step {
     Step::new(StepKind::Fetch, format!("Upstream `{upstream}` redirects to another host."))
 }
 
-pub fn replaced(requested: &str, replacement: &str, rule: usize) -> Step {
-    Step::new(StepKind::Routing, format!("Rule {rule} replaces {requested} with {replacement}."))
+pub fn replaced(requested: &str, replacement: &str) -> Step {
+    Step::new(StepKind::Routing, format!("A rule replaces {requested} with {replacement}."))
 }
 
 /// The sentence for a rule that chooses which digest is served for a tag.

@@ -41,8 +41,8 @@ async fn a_denied_image_is_not_requested_and_the_error_names_the_rule() {
     assert_eq!((denied.status.as_u16(), denied.code().as_str()), (403, "DENIED"));
     assert_eq!(
         denied.message(),
-        "library/python:3.11 may not be pulled: the image is blocked by filter 2 of upstream `first` (deny \
-         library/python): it is not hardened; use dhi.io/python:3.11 instead"
+        "library/python:3.11 may not be pulled: the image is blocked by filter `deny \
+         library/python` of upstream `first`: it is not hardened; use dhi.io/python:3.11 instead"
     );
     for part in image(1).blobs() {
         assert_eq!(gateway.get(&blob("library/python", part.digest())).await.status.as_u16(), 403);

@@ -122,7 +122,7 @@ async fn the_first_digest_of_a_tag_is_served_and_reported_although_another_tag_h
     let api = with_held_image().await;
     api.gateway.upstream().retag("app", "1.1", image(2).digest());
     let first = api.pull_as(SHOP, "app:1.1").await;
-    let warning = "this image was served during its cooldown because no older image is known; see rule 1";
+    let warning = "this image was served during its cooldown because no older image is known; see rule `cooldown ";
     assert!(first.header("warning").contains(warning), "{first:?}");
     assert_eq!(api.audited("kind=pull&image=app:1.1", "warning").await[0]["digest"], image(2).digest());
 }

@@ -24,7 +24,10 @@ async fn a_denial_does_not_hand_the_name_to_the_next_upstream() {
             "tags/list".to_owned(),
         ] {
             let refused = api.request_as(SHOP, &format!("all/team/app/{path}")).await;
-            assert!(refused.status == 403 && refused.message().contains("blocked by rule 1 ("), "{path}: {refused:?}");
+            assert!(
+                refused.status == 403 && refused.message().contains("blocked by rule `deny "),
+                "{path}: {refused:?}"
+            );
         }
 
         assert_eq!(api.pull_as(SHOP, "all/dhi.io/team/app:1").await.digest(), image(4).digest());

@@ -43,7 +43,10 @@ async fn a_name_that_its_upstream_filters_out_is_not_replaced() {
     api.add_rule(REPLACE).await;
     api.admin().patch("/api/v1/upstreams/1", json!({ "filters": [rule("deny python")] })).await;
     let refused = api.request_as(SHOP, "library/python/manifests/3.9").await;
-    assert!(refused.status == 403 && refused.message().contains("filter 1 of upstream `first`"), "{refused:?}");
+    assert!(
+        refused.status == 403 && refused.message().contains("filter `deny python` of upstream `first`"),
+        "{refused:?}"
+    );
 }
 
 #[tokio::test]
@@ -90,8 +93,8 @@ async fn the_rules_of_the_replacement_hold_and_a_missing_one_is_not_made_up_for(
         ),
         (
             json!([rule(REPLACE), rule("deny dhi.io/python")]),
-            "it is replaced by dhi.io/python:3.13, which cannot be served: the image is blocked by rule 2 (deny \
-             dhi.io/python)",
+            "it is replaced by dhi.io/python:3.13, which cannot be served: the image is blocked by rule `deny \
+             dhi.io/python`",
         ),
         (
             json!([rule(REPLACE), rule("cooldown dhi.io/python 1d strict")]),
@@ -108,7 +111,8 @@ async fn the_rules_of_the_replacement_hold_and_a_missing_one_is_not_made_up_for(
 
     api.admin().patch(RULES, json!({ "rules": [rule(REPLACE)] })).await;
     api.admin().patch("/api/v1/upstreams/2", json!({ "filters": [rule("deny python")] })).await;
-    let expected = "dhi.io/python:3.13, which cannot be served: the image is blocked by filter 1 of upstream `second`";
+    let expected =
+        "dhi.io/python:3.13, which cannot be served: the image is blocked by filter `deny python` of upstream `second`";
     assert!(refusal().await.contains(expected), "{}", refusal().await);
 }
 
@@ -128,7 +132,7 @@ async fn explain_why_and_the_audit_log_show_both_names() {
 
     api.add_rule("replace docker.io/library/python:3.9 with dhi.io/python:4").await;
     assert_eq!(api.request_as(SHOP, "library/python/manifests/3.9").await.status, 404);
-    let step = "Rule 1 replaces docker.io/library/python with dhi.io/python:4.";
+    let step = "A rule replaces docker.io/library/python with dhi.io/python:4.";
     let why = async || api.admin().get("/api/v1/why?text=library/python:3.9").await.body;
     eventually("the story names both", async || why().await["stories"][0]["steps"][0]["text"] == step).await;
 }

@@ -13,7 +13,8 @@ async fn a_rule_warns_its_team_until_its_date_and_refuses_it_from_then() {
     let deny = json!({ "effect": "deny", "image": "corp.example/app", "teams": ["token:rst_reader"], "from": "1970-01-03", "reason": "it is \"old\"" });
     api.maintainer().patch(RULES, json!({ "add": [deny] })).await;
 
-    let warning = "this image will be refused by rule 1 (deny corp.example/app from 1970-01-03 for token:rst_reader): it is 'old'";
+    let warning =
+        "this image will be refused by rule `deny corp.example/app from 1970-01-03 for token:rst_reader`: it is 'old'";
     assert_eq!(api.pull_as(SHOP, "app:1").await.header("warning"), format!("299 - \"{warning}\""));
     assert_eq!(api.pull_as(DATA, "app:1").await.header("warning"), "");
     assert_eq!(api.audited("kind=pull", "warning").await[0]["warning"], warning);
@@ -21,7 +22,7 @@ async fn a_rule_warns_its_team_until_its_date_and_refuses_it_from_then() {
 
     api.wait_days(2).await;
     let refused = api.request_as(SHOP, "app/manifests/1").await;
-    assert!(refused.status == 403 && refused.message().contains("blocked by rule 1 ("), "{refused:?}");
+    assert!(refused.status == 403 && refused.message().contains("blocked by rule `deny "), "{refused:?}");
     assert_eq!(api.request_as(SHOP, &format!("app/manifests/{}", image(1).digest())).await.status, 403);
     api.pull_as(DATA, "app:1").await;
     assert!(api.explained("app:1").await["refused"].is_null());

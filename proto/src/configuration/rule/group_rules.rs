@@ -52,8 +52,8 @@ pub struct Notice(Arc<str>);
 
 impl Notice {
     /// `what` ends with the preposition that leads to the rule, as in "this image is pinned by".
-    fn new(rule: &Rule, number: usize, what: &str) -> Self {
-        let mut text = format!("{what} rule {number} ({rule})");
+    fn new(rule: &Rule, what: &str) -> Self {
+        let mut text = format!("{what} rule `{rule}`");
         if let Some(reason) = &rule.reason {
             let _ = write!(text, ": {reason}");
         }
@@ -92,7 +92,7 @@ impl GroupRule {
             Effect::Warn | Effect::Allow => ("is discouraged by", "will be discouraged by"),
         };
 
-        let [notice, announcement] = [now, later].map(|what| Notice::new(&rule, number, &format!("this image {what}")));
+        let [notice, announcement] = [now, later].map(|what| Notice::new(&rule, &format!("this image {what}")));
         Self { rule, number, replacement, notice, announcement }
     }
 
@@ -108,10 +108,10 @@ impl GroupRule {
     }
 }
 
-/// Formats as `rule 2 (deny quay.io/**)`.
+/// Names the rule by its text, which is also how commands select it.
 impl fmt::Display for GroupRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "rule {} ({})", self.number, self.rule)
+        write!(f, "rule `{}`", self.rule)
     }
 }
 

@@ -246,29 +246,3 @@ async fn on_a_terminal_a_pin_without_a_digest_waits_for_a_yes() {
         sandbox.run("roadstead image unpin library/python:3.13");
     }
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn on_a_terminal_updating_a_rule_by_its_number_waits_for_a_yes() {
-    const RULE: &str = "deny docker.io/library/python:3.8";
-    const BY_NUMBER: &str = "roadstead rule update 1 --reason second";
-    let installation = Installation::start().await;
-    let sandbox = &installation.sandbox;
-    sandbox.run(&format!("roadstead rule create '{RULE}' --reason first"));
-    let reason = || sandbox.json("roadstead rule list --output json")[0]["reason"].clone();
-
-    let (code, printed) = on_a_terminal(sandbox, BY_NUMBER, "no");
-    assert_eq!(code, Some(1), "{printed}");
-    assert!(printed.contains(&format!("This changes rule 1: `{RULE}`. Continue? [y/N]")), "{printed}");
-    assert_eq!(reason(), "first");
-
-    let (code, printed) = on_a_terminal(sandbox, BY_NUMBER, "y");
-    assert_eq!(code, Some(0), "{printed}");
-    assert_eq!(reason(), "second");
-
-    // There is no question if the rule is selected by its text, or if there is no terminal.
-    let (code, printed) = on_a_terminal(sandbox, &format!(r#"roadstead rule update "{RULE}" --reason third"#), "no");
-    assert_eq!(code, Some(0), "{printed}");
-    assert_eq!(reason(), "third");
-    sandbox.run("roadstead rule update 1 --reason fourth");
-    assert_eq!(reason(), "fourth");
-}

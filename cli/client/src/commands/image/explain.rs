@@ -313,12 +313,9 @@ mod tests {
     #[test]
     fn a_refused_image_has_no_source() {
         let mut explained = explained();
-        explained["refused"] = "the image is blocked by filter 1 of upstream `hub` (deny library/**)".into();
+        explained["refused"] = "the image is blocked by filter `deny library/**` of upstream `hub`".into();
         let text = text(&explained);
-        contains(
-            &text,
-            &["may not be pulled.\nThe image is blocked by filter 1 of upstream `hub` (deny library/**).\n"],
-        );
+        contains(&text, &["may not be pulled.\nThe image is blocked by filter `deny library/**` of upstream `hub`.\n"]);
         for part in ["stored here", "token"] {
             assert!(!text.contains(part), "{part}\n{text}");
         }

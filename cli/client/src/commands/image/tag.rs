@@ -345,7 +345,7 @@ fn output(explained: Received<Explanation>, done: &str) -> CommandOutput {
         text.push_str(&format!(", which replaces {}", cell(requested)));
     }
     if let Some(selected) = &explained.by_rules.selected_by {
-        text.push_str(&format!("\nRule {}: {}", selected.index, cell(&selected.rule)));
+        text.push_str(&format!("\nRule: {}", cell(&selected.rule)));
     }
     if let Some(reason) = &explained.refused {
         text.push_str(&format!("\nRefused: {}", cell(reason)));

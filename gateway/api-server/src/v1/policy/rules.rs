@@ -100,7 +100,7 @@ fn apply_change(mut rules: Vec<domain::Rule>, change: &RuleChange, now: Timestam
     let is_manual = |rule: &domain::Rule| rule.effect == Effect::Pin;
     let parse = |field, rules| Rule::parse_for_group(rules).map_err(|error| ApiError::field(field, error));
 
-    // A rule that is removed and added in one change is edited, and keeps its number.
+    // A rule that is removed and added in one change is edited, and keeps its place in the list.
     let mut position = usize::MAX;
     for text in &change.remove {
         let normal = text.parse::<domain::Rule>().map(|rule| rule.to_string());

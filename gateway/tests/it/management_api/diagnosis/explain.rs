@@ -142,8 +142,8 @@ async fn a_denied_image_is_explained_with_the_error_of_the_pull() {
     }
     let explained = api.reader().get(&path("team/app:1")).await.body;
     let refused = explained["refused"].as_str().unwrap();
-    assert!(refused.contains("the image is blocked by filter 1"), "{refused}");
-    assert!(refused.ends_with("): old; use hard/app:2 instead"), "{refused}");
+    assert!(refused.contains("the image is blocked by filter `deny "), "{refused}");
+    assert!(refused.ends_with("`first`: old; use hard/app:2 instead"), "{refused}");
     assert_eq!((&explained["answered_by"], &explained["asked_first"]), (&json!(null), &json!(null)));
     assert_eq!(explained["upstreams"][1]["cached"], json!(true), "the copy is there all the same");
     let pull = api.gateway.get(&manifest("team/app", "1")).await;
