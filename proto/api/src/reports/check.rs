@@ -25,7 +25,7 @@ pub struct CheckResult {
     /// The tags that serve the digest despite the failed check, because it has no findings beyond those of their
     /// baseline.
     pub accepted_for: Vec<String>,
-    /// The names of the worker tokens that reported the results on which the pass or acceptance is based.
+    /// The names of the worker tokens that reported the results because of which the digest is served.
     pub passed_by: Vec<String>,
     /// When the last run finished, or when the check was requested if no run has finished.
     pub at: Time,
@@ -48,7 +48,7 @@ names! {
         Running = "running",
         /// The last run failed, and will be retried.
         Failed = "failed",
-        /// The scan failed, but the digest is served because it is not a regression.
+        /// The scan failed, but the digest is tolerated because it is not a regression. No person has reviewed it.
         Accepted = "accepted",
         /// The last run passed.
         Passed = "passed",
@@ -269,10 +269,10 @@ impl CheckResult {
     pub fn summary(&self) -> String {
         let state = match self.state {
             CheckState::Failed if self.has_passed => "failed after passing".to_owned(),
-            CheckState::Accepted if self.accepted_for.is_empty() => "accepted by digest (no new findings)".to_owned(),
+            CheckState::Accepted if self.accepted_for.is_empty() => "tolerated by digest (no new findings)".to_owned(),
             CheckState::Accepted => {
                 let noun = if self.accepted_for.len() == 1 { "tag" } else { "tags" };
-                format!("accepted for {noun} {} (no new findings)", list(&self.accepted_for))
+                format!("tolerated for {noun} {} (no new findings)", list(&self.accepted_for))
             }
             state => state.to_string(),
         };

@@ -174,7 +174,7 @@ async fn read_pullers(visit: &Visit, group: u64, name: &str) -> Option<Pullers> 
 /// The cell for one check of one digest. The API has a `result` only for the newest digests and the served one.
 fn check_cell(result: Option<&CheckResult>, has_passed: bool) -> State {
     let Some(result) = result else { return State::new(Sign::Dot, if has_passed { "Passed" } else { "No pass" }) };
-    // Accepted findings only count for a digest that has a pass.
+    // Tolerated findings only count for a digest that has a pass.
     let state = if result.state == CheckState::Accepted && !has_passed { CheckState::Failed } else { result.state };
     let sign = check_sign(state, has_passed);
     match state {

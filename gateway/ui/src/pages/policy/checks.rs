@@ -120,7 +120,7 @@ impl ResultRow {
 
         let mut details = Vec::new();
         if let Some(findings) = result.blocked_by() {
-            // An accepted digest is served under its own tags, so its findings matter only for other tags.
+            // A tolerated digest is served under its own tags, so its findings matter only for other tags.
             let label = if result.state == CheckState::Accepted { "Blocked under other tags by" } else { "Blocked by" };
             details.push(format!("{label} {findings}"));
         } else if result.state == CheckState::Failed && !result.output.is_empty() {
