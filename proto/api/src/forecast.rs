@@ -7,8 +7,8 @@
 use roadstead_proto::text::{self, account, list, sentence, short_id};
 
 use crate::{
-    Cause, CheckState, DigestVerdict, ExplainedUpstream, Explanation, Freshness, StoredImage, TagDigest, TagState,
-    Time, Verdict,
+    Cause, CheckState, DigestDecision, Eligibility, ExplainedUpstream, Explanation, Freshness, StoredImage, TagDigest,
+    TagState, Time,
 };
 
 /// The images whose blobs are all in the cache. Attestation manifests, which have the platform `unknown/unknown`, are
@@ -44,20 +44,20 @@ pub fn is_denied(explained: &Explanation) -> bool {
     }
 
     let Some(denying) = denying_upstream(explained) else { return false };
-    let mut allowed = explained.upstreams.iter().filter(|upstream| upstream.verdict == Verdict::Allowed);
+    let mut allowed = explained.upstreams.iter().filter(|upstream| upstream.eligibility == Eligibility::Allowed);
     has_delivered(denying) || allowed.all(|other| other.not_here)
 }
 
 /// The upstream whose rules deny the image, preferably one that has delivered the image before. `None` if a pull would
 /// be answered from the cache, or if an upstream that allows the image has delivered it.
 fn denying_upstream(explained: &Explanation) -> Option<&ExplainedUpstream> {
-    let with = |verdict| explained.upstreams.iter().filter(move |upstream| upstream.verdict == verdict);
-    if explained.answered_by.is_some() || with(Verdict::Allowed).any(has_delivered) {
+    let with = |eligibility| explained.upstreams.iter().filter(move |upstream| upstream.eligibility == eligibility);
+    if explained.answered_by.is_some() || with(Eligibility::Allowed).any(has_delivered) {
         return None;
     }
 
-    let source = with(Verdict::Denied).find(|upstream| has_delivered(upstream));
-    source.or_else(|| with(Verdict::Denied).find(|upstream| upstream.rule.is_some()))
+    let source = with(Eligibility::Denied).find(|upstream| has_delivered(upstream));
+    source.or_else(|| with(Eligibility::Denied).find(|upstream| upstream.rule.is_some()))
 }
 
 fn has_delivered(upstream: &ExplainedUpstream) -> bool {
@@ -109,7 +109,7 @@ pub fn obstacle(explained: &Explanation, seen: &TagDigest) -> Option<TagState> {
 }
 
 /// Says who recalled a digest, when and why. `when` is a phrase such as `4 minutes ago`.
-pub fn recall_sentence(recall: &DigestVerdict, when: &str) -> String {
+pub fn recall_sentence(recall: &DigestDecision, when: &str) -> String {
     let digest = short_id(&recall.digest);
     let by = match &recall.cause {
         Some(index) => format!("together with {}", short_id(index)),
@@ -168,7 +168,7 @@ pub fn availability(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> 
 }
 
 fn without_copy(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (String, String) {
-    let allowed = || explained.upstreams.iter().filter(|upstream| upstream.verdict == Verdict::Allowed);
+    let allowed = || explained.upstreams.iter().filter(|upstream| upstream.eligibility == Eligibility::Allowed);
     let pair = |answer: &str, detail: &str| (answer.to_owned(), detail.to_owned());
 
     if allowed().next().is_none() {
@@ -176,7 +176,8 @@ fn without_copy(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (Str
     }
 
     if allowed().all(|upstream| upstream.not_here) {
-        let Some(denying) = explained.upstreams.iter().find(|upstream| upstream.verdict == Verdict::Denied) else {
+        let Some(denying) = explained.upstreams.iter().find(|upstream| upstream.eligibility == Eligibility::Denied)
+        else {
             return pair("was not found at any upstream.", "Check the name and the tag.");
         };
         let answer = format!("is denied by a filter of “{}”, and no other upstream has it.", denying.name);
@@ -239,7 +240,7 @@ mod tests {
             "freshness": "absent",
             "asked_first": 1, "stored": false, "needs_token": true, "stored_elsewhere": false, "stored_images": [], "steps": [],
             "upstreams": [{
-                "id": 1, "name": "hub", "url": "", "position": 1, "verdict": "allowed", "cached": false, "not_here": false,
+                "id": 1, "name": "hub", "url": "", "position": 1, "eligibility": "allowed", "cached": false, "not_here": false,
                 "reserved": false, "evicted": false, "hidden": false,
             }],
         });
@@ -259,7 +260,7 @@ mod tests {
             (json!({}), json!({}), "is not cached."),
             (json!({}), json!({ "not_here": true }), "was not found at any upstream."),
             (json!({}), json!({ "failure": failure }), "is not cached, and “hub” is failing."),
-            (json!({ "refused": "a rule" }), json!({ "verdict": "denied" }), "may not be pulled."),
+            (json!({ "refused": "a rule" }), json!({ "eligibility": "denied" }), "may not be pulled."),
             (fresh, json!({}), "is cached, and its TTL lasts until 08:02."),
             (partial, json!({}), "is partly cached."),
             (stale.clone(), json!({}), "is cached, and the next pull will revalidate it."),

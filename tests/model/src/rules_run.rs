@@ -139,7 +139,7 @@ async fn play_rounds(
             let digest = |image: usize| env.state().catalog.objects[image].digest.clone();
             let rules: Vec<Value> = run.rules.iter().filter_map(|rule| rule.to_json(digest, time)).collect();
             for (action, fields) in verdict_change(&dropped, &run.rules, digest) {
-                run.call("POST", &format!("v1/groups/{}/verdicts/{action}", created["group_id"]), fields).await?;
+                run.call("POST", &format!("v1/groups/{}/decisions/{action}", created["group_id"]), fields).await?;
                 run.verdicts_at = env.now();
             }
             dropped.retain(|rule| !run.rules.contains(rule));

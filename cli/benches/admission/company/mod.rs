@@ -352,7 +352,7 @@ impl<'a> Company<'a> {
         }
         self.tally.recalls += digests.len();
         let change = json!({ "digests": digests, "reason": "compromised" });
-        self.server.client.admin(Method::POST, "groups/default/verdicts/recall", &change).await.map(drop)
+        self.server.client.admin(Method::POST, "groups/default/decisions/recall", &change).await.map(drop)
     }
 
     async fn next_day(&mut self) -> Result<(), Failure> {

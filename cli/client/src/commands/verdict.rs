@@ -1,7 +1,7 @@
 //! `roadstead verdict`: lists and undoes the recalls and releases of digests.
 
 use anyhow::ensure;
-use roadstead_api::{DigestVerdict, GroupName, UndoVerdicts, v1};
+use roadstead_api::{DigestDecision, GroupName, UndoDecisions, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_proto::limits;
 use roadstead_proto::text::{counted, short_id};
@@ -30,7 +30,7 @@ A digest that was released is subject to cooldowns and checks again.
 To see which digest a tag serves now, run `roadstead image history IMAGE`.
 ";
 
-const COLUMNS: [Column<DigestVerdict>; 4] = [
+const COLUMNS: [Column<DigestDecision>; 4] = [
     ("DIGEST", |verdict| cell(&verdict.digest)),
     ("VERDICT", |verdict| {
         let mut words = vec![verdict.kind.to_string()];
@@ -55,7 +55,7 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
     match command {
         Command::List { group } => {
             let group = find::group(api, group).await?;
-            let verdicts = api.list("list the verdicts", v1::LIST_VERDICTS.id(group)).await?;
+            let verdicts = api.list("list the verdicts", v1::LIST_DECISIONS.id(group)).await?;
             let text = if verdicts.is_empty() {
                 "No digests are recalled or released.\n".to_owned()
             } else {
@@ -68,9 +68,9 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
             let ResolvedDigests { digests, group, all_groups } = arguments.resolve(api).await?;
             let mut unconfirmed = Vec::new();
             for batch in digests.chunks(limits::DIGESTS_MAX) {
-                let undo = UndoVerdicts { digests: batch.to_vec(), all_groups };
+                let undo = UndoDecisions { digests: batch.to_vec(), all_groups };
                 let effects =
-                    api.call("delete the verdicts", v1::UNDO_VERDICTS.id(group.clone()).fields(&undo)).await?;
+                    api.call("delete the verdicts", v1::UNDO_DECISIONS.id(group.clone()).fields(&undo)).await?;
                 unconfirmed.clone_from(&effects.unconfirmed_gateways);
 
                 let text = format!("Deleted the verdicts on {}.\n{AFTER_UNDO}", counted(batch.len() as u64, "digest"));

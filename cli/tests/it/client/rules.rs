@@ -242,7 +242,7 @@ async fn a_release_does_not_skip_a_check_unasked() {
         let refused = console.fails(1, &["image", "release", image]).split_whitespace().collect::<Vec<_>>().join(" ");
         assert!(refused.contains(warning) && refused.contains(&newer), "{refused}");
     }
-    assert!(console.json(&["image", "history", IMAGE])["history"][0]["verdict"].is_null());
+    assert!(console.json(&["image", "history", IMAGE])["history"][0]["decision"].is_null());
 
     console.does(&["image", "release", IMAGE, "--yes"]);
     assert_eq!(served(&console).await, newer);

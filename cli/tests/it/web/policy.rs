@@ -109,7 +109,7 @@ async fn a_recall_is_listed_with_its_reason_and_undone() {
     env.pull(&roadstead, TAG).await;
     let digest = env.image.digest();
     let recall = json!({ "digests": [digest], "reason": "steals credentials" });
-    post(&env, &roadstead, &env.admin_token(), "groups/1/verdicts/recall", recall).await;
+    post(&env, &roadstead, &env.admin_token(), "groups/1/decisions/recall", recall).await;
 
     for (browser, may_act) in [(&admin, true), (&reader, false)] {
         let html = browser.open(RECALLS).await.html;

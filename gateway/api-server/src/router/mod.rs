@@ -158,7 +158,12 @@ pub(super) fn router(services: Arc<Services>, routes: Vec<Route>) -> Router {
         let not_allowed = move |Extension(origin): Extension<RequestOrigin>| async move {
             ApiError::Method(names.join(", ")).render(origin.error_format)
         };
-        router = router.route(path, methods.fallback(not_allowed));
+        let methods = methods.fallback(not_allowed);
+        // Decisions were called verdicts. An older command or script must still be able to recall an image.
+        if path.contains("/decisions") {
+            router = router.route(&path.replace("/decisions", "/verdicts"), methods.clone());
+        }
+        router = router.route(path, methods);
     }
     let not_found =
         |Extension(origin): Extension<RequestOrigin>| async move { ApiError::NotFound.render(origin.error_format) };

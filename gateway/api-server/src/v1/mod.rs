@@ -31,7 +31,7 @@ pub(super) fn routes() -> Vec<Route> {
         diagnosis::recent_activity::routes(),
         reports::pullers::routes(),
         reports::machines::routes(),
-        policy::verdicts::routes(),
+        policy::decisions::routes(),
         policy::checks::routes(),
         policy::held::routes(),
         settings::webhooks::routes(),

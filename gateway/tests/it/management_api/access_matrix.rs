@@ -142,7 +142,7 @@ impl ApiFixture {
         let address = json!({ "url": format!("http://127.0.0.1:1/{number}"), "name": format!("n{number}") });
         let name = json!({ "name": format!("n{number}") });
         match endpoint.id {
-            "listRegistriesV4" | "listUpstreamsV4" | "showGroup" | "listGroupRules" | "listTeams" | "listVerdicts"
+            "listRegistriesV4" | "listUpstreamsV4" | "showGroup" | "listGroupRules" | "listTeams" | "listDecisions"
             | "listChecks" | "listCheckQueues" | "listHeldTags" | "listWebhooks" => of(group, None),
             "claimCheck" => Case::new(Scope::Check, plain, Some(json!({ "check": "signed" }))),
             "reportCheck" => {
@@ -191,10 +191,10 @@ impl ApiFixture {
             "releaseImages" | "acceptImages" => {
                 of(group, Some(json!({ "images": [format!("a.example/b@sha256:{number:064x}")] })))
             }
-            "undoVerdicts" => {
+            "undoDecisions" => {
                 let digests = [format!("sha256:{number:064x}")];
                 let recall = json!({ "digests": digests, "reason": "a test" });
-                self.admin().post(&format!("/api/v1/groups/{group}/verdicts/recall"), recall).await;
+                self.admin().post(&format!("/api/v1/groups/{group}/decisions/recall"), recall).await;
                 of(group, Some(json!({ "digests": digests })))
             }
             "showAdoption" | "showPullers" => Case::new(Scope::Group, format!("{plain}?group_id={group}"), None),

@@ -19,7 +19,7 @@ use crate::support::gateway::{Answer, GatewayFixture, eventually};
 
 pub(super) const DAY: Duration = Duration::from_secs(24 * 3600);
 pub(super) const RULES: &str = "/api/v1/groups/1/rules";
-pub(super) const VERDICTS: &str = "/api/v1/groups/1/verdicts";
+pub(super) const DECISIONS: &str = "/api/v1/groups/1/decisions";
 /// Each token is a team of its own.
 pub(super) const SHOP: &str = "rst_reader";
 pub(super) const DATA: &str = "rst_maintainer";
@@ -63,9 +63,9 @@ impl ApiFixture {
         assert_eq!(added.status, 200, "{}", added.body);
     }
 
-    /// Changes the verdicts of the group, and returns the effects.
+    /// Changes the decisions of the group, and returns the effects.
     pub(super) async fn judge(&self, action: &str, change: Value) -> Value {
-        let changed = self.maintainer().post(&format!("{VERDICTS}/{action}"), change).await;
+        let changed = self.maintainer().post(&format!("{DECISIONS}/{action}"), change).await;
         assert_eq!(changed.status, 200, "{}", changed.body);
         changed.body
     }

@@ -6,7 +6,7 @@ use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::Fault;
 use serde_json::{Value, json};
 
-use super::helpers::{HARDENED, SHOP, VERDICTS, image, with_one_upstream, with_python};
+use super::helpers::{DECISIONS, HARDENED, SHOP, image, with_one_upstream, with_python};
 use crate::support::api::ApiFixture;
 use crate::support::gateway::eventually;
 
@@ -94,7 +94,7 @@ async fn a_digest_is_recalled_before_it_was_seen_and_the_recall_is_undone() {
 
     api.judge("undo", json!({ "digests": [image(2).digest()] })).await;
     assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(2).digest());
-    assert_eq!(api.reader().get(VERDICTS).await.body, json!([]));
+    assert_eq!(api.reader().get(DECISIONS).await.body, json!([]));
 }
 
 #[tokio::test]
@@ -130,7 +130,7 @@ async fn a_recalled_platform_takes_its_index_with_it() {
 async fn only_an_admins_recall_reaches_another_group_and_none_reveals_its_images() {
     let api = with_poison().await;
     let recall = json!({ "digests": [image(2).digest()], "reason": "a guess" });
-    let guessed = api.other_maintainer().post("/api/v1/groups/2/verdicts/recall", recall.clone()).await.body;
+    let guessed = api.other_maintainer().post("/api/v1/groups/2/decisions/recall", recall.clone()).await.body;
     assert_eq!(
         [&guessed["tags"], &guessed["also_recalled"], &guessed["spared"], &guessed["pulled"]["pullers"]],
         [&json!([]); 4]
@@ -138,11 +138,22 @@ async fn only_an_admins_recall_reaches_another_group_and_none_reveals_its_images
     assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(2).digest());
 
     let everywhere = json!({ "digests": [image(2).digest()], "reason": "a fact", "all_groups": true });
-    api.other_maintainer().post("/api/v1/groups/2/verdicts/recall", everywhere.clone()).await.forbidden();
-    api.admin().post("/api/v1/groups/2/verdicts/recall", everywhere).await;
+    api.other_maintainer().post("/api/v1/groups/2/decisions/recall", everywhere.clone()).await.forbidden();
+    api.admin().post("/api/v1/groups/2/decisions/recall", everywhere).await;
     assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
-    let undo = api.maintainer().post(&format!("{VERDICTS}/undo"), json!({ "digests": [image(2).digest()] })).await;
+    let undo = api.maintainer().post(&format!("{DECISIONS}/undo"), json!({ "digests": [image(2).digest()] })).await;
     undo.refused("base", &format!("{} was not recalled, released or accepted for this group alone", image(2).digest()));
+}
+
+#[tokio::test]
+async fn a_recall_works_at_its_former_path() {
+    let api = with_poison().await;
+    let recall = json!({ "digests": [image(2).digest()], "reason": "it is poisoned" });
+
+    api.reader().post("/api/v1/groups/1/verdicts/recall", recall.clone()).await.forbidden();
+    api.maintainer().post("/api/v1/groups/1/verdicts/recall", recall).await;
+
+    assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
 }
 
 #[tokio::test]
@@ -150,8 +161,8 @@ async fn bad_input_is_refused_and_changes_nothing() {
     let api = with_poison().await;
     let recall = json!({ "digests": [image(2).digest()], "reason": "why not" });
 
-    api.reader().post(&format!("{VERDICTS}/recall"), recall.clone()).await.forbidden();
-    api.other_maintainer().post(&format!("{VERDICTS}/recall"), recall).await.not_found();
+    api.reader().post(&format!("{DECISIONS}/recall"), recall.clone()).await.forbidden();
+    api.other_maintainer().post(&format!("{DECISIONS}/recall"), recall).await.not_found();
 
     for (action, change, field, reason) in [
         (
@@ -163,12 +174,12 @@ async fn bad_input_is_refused_and_changes_nothing() {
         ("release", json!({ "images": [image(2).digest()] }), "images", "must be full image names with a digest"),
         ("undo", json!({ "digests": [] }), "digests", "must have 1 to 1000 entries"),
     ] {
-        api.maintainer().post(&format!("{VERDICTS}/{action}"), change).await.refused(field, reason);
+        api.maintainer().post(&format!("{DECISIONS}/{action}"), change).await.refused(field, reason);
     }
 
     let unexplained = json!({ "digests": [image(2).digest()] });
-    api.maintainer().post(&format!("{VERDICTS}/recall"), unexplained).await.malformed("reason is missing");
-    assert_eq!(api.reader().get(VERDICTS).await.body, json!([]));
+    api.maintainer().post(&format!("{DECISIONS}/recall"), unexplained).await.malformed("reason is missing");
+    assert_eq!(api.reader().get(DECISIONS).await.body, json!([]));
 }
 
 #[tokio::test]
@@ -225,15 +236,15 @@ async fn a_recall_for_all_groups_does_not_reveal_the_repositories_of_one_to_anot
     assert_eq!(api.admin().patch("/api/v1/upstreams/1", private).await.status, 200);
     api.pull_after_a_night_with(&image(1)).await;
     let recall = json!({ "digests": [image(1).digest()], "reason": "a", "all_groups": true });
-    assert_eq!(api.admin().post(&format!("{VERDICTS}/recall"), recall).await.status, 200);
+    assert_eq!(api.admin().post(&format!("{DECISIONS}/recall"), recall).await.status, 200);
 
     let digest = platform(&image(1), 0);
     let who = format!("/api/v1/pullers?image={digest}");
-    assert_eq!(api.admin().get(&who).await.body["verdict"]["name"], "ghcr.io/app");
-    assert_eq!(api.maintainer().get(&who).await.body["verdict"]["name"], "ghcr.io/app");
+    assert_eq!(api.admin().get(&who).await.body["decision"]["name"], "ghcr.io/app");
+    assert_eq!(api.maintainer().get(&who).await.body["decision"]["name"], "ghcr.io/app");
 
     let stranger = api.other_maintainer();
-    for path in [who.as_str(), "/api/v1/groups/2/verdicts"] {
+    for path in [who.as_str(), "/api/v1/groups/2/decisions"] {
         let answer = stranger.get(path).await;
         assert!(answer.status == 200 && !answer.body.to_string().contains("ghcr.io/app"), "{answer:?}");
     }
@@ -244,7 +255,8 @@ async fn a_recall_for_all_groups_does_not_reveal_the_repositories_of_one_to_anot
 async fn the_recall_of_an_image_id_fails_with_an_explanation_unless_it_is_forced() {
     let api = with_poison().await;
     let id = image(2).images()[0].config().digest().to_owned();
-    let refused = api.maintainer().post(&format!("{VERDICTS}/recall"), json!({ "digests": [id], "reason": "a" })).await;
+    let refused =
+        api.maintainer().post(&format!("{DECISIONS}/recall"), json!({ "digests": [id], "reason": "a" })).await;
     assert!(refused.status >= 400 && refused.body.to_string().contains("an image ID or a layer"), "{refused:?}");
     api.judge("recall", json!({ "digests": [id], "reason": "a", "force": true })).await;
 }

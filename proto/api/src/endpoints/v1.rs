@@ -11,17 +11,17 @@ use crate::hazard::{Preview, PreviewFields};
 use crate::{
     Adoption, AdoptionQuery, Attention, AttentionQuery, AuditQuery, Backup, CacheEntry, CacheEntryQuery, Caller,
     CheckClaim, CheckFilter, CheckHeartbeat, CheckQueue, CheckReport, CheckResult, CheckTask, ClaimRule, ClaimRuleSpec,
-    CleanupPolicy, CleanupPolicySpec, Cluster, ConnectionTest, ConnectionTestFields, DigestVerdict, Expiry,
-    Explanation, ExplanationQuery, FilterList, FullRegistry, FullUpstream, Garbage, GarbageFields, GitLab,
+    CleanupPolicy, CleanupPolicySpec, Cluster, ConnectionTest, ConnectionTestFields, DecisionEffects, DigestDecision,
+    Expiry, Explanation, ExplanationQuery, FilterList, FullRegistry, FullUpstream, Garbage, GarbageFields, GitLab,
     GitLabChange, Group, GroupName, GroupQuery, GroupSpec, HeldQuery, HeldTags, IdentityProvider, IdentityProviderSpec,
     ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageQuery, Images, Link, LinkPosition, LoginToken, Machines,
     NewToken, PullLimitUse, Pulled, PulledQuery, Pullers, PullersQuery, PurgedImage, Recall, Record, Refusals,
     RegistryFields, RegistrySpec, Release, Resealed, Revocation, RotateToken, RotatedToken, Rule, RuleChange,
     RuleTrial, RuleTrialQuery, Savings, SavingsQuery, ScheduledWarmUp, Scrub, Secrets, SharedLinkFields, SigningKey,
     Storage, StorageQuery, StoredBackup, Teams, TeamsChange, Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery,
-    UndoVerdicts, UnlinkedUpstreamFields, UpstreamOrder, UpstreamSpec, Usage, UsageQuery, VerdictEffects, VoidChecks,
-    VoidedChecks, WarmUpFields, WarmUpSpec, WarmedImage, Webhook, WebhookChange, WebhookName, WebhookSecret,
-    WebhookSpec, Why, WhyQuery,
+    UndoDecisions, UnlinkedUpstreamFields, UpstreamOrder, UpstreamSpec, Usage, UsageQuery, VoidChecks, VoidedChecks,
+    WarmUpFields, WarmUpSpec, WarmedImage, Webhook, WebhookChange, WebhookName, WebhookSecret, WebhookSpec, Why,
+    WhyQuery,
 };
 
 // Groups, and the caller.
@@ -158,28 +158,30 @@ pub const CHANGE_TEAMS: Endpoint<GroupName, TeamsChange, Teams> =
 pub const LIST_HELD_TAGS: Endpoint<GroupName, HeldQuery, HeldTags> =
     Endpoint::get("listHeldTags", "/api/v1/groups/{id}/held", "List the tags in use whose newest digest is not served")
         .paginated();
-pub const LIST_VERDICTS: Endpoint<GroupName, (), Vec<DigestVerdict>> =
-    Endpoint::get("listVerdicts", "/api/v1/groups/{id}/verdicts", "List the recalled and released digests").paginated();
-pub const RECALL_DIGESTS: Endpoint<GroupName, Recall, VerdictEffects> = Endpoint::post(
+pub const LIST_DECISIONS: Endpoint<GroupName, (), Vec<DigestDecision>> =
+    Endpoint::get("listDecisions", "/api/v1/groups/{id}/decisions", "List the recalled and released digests")
+        .paginated();
+pub const RECALL_DIGESTS: Endpoint<GroupName, Recall, DecisionEffects> = Endpoint::post(
     "recallDigests",
-    "/api/v1/groups/{id}/verdicts/recall",
+    "/api/v1/groups/{id}/decisions/recall",
     "Recall digests, so that they are no longer served",
 )
 .success(StatusCode::OK);
-pub const RELEASE_IMAGES: Endpoint<GroupName, Release, VerdictEffects> = Endpoint::post(
+pub const RELEASE_IMAGES: Endpoint<GroupName, Release, DecisionEffects> = Endpoint::post(
     "releaseImages",
-    "/api/v1/groups/{id}/verdicts/release",
+    "/api/v1/groups/{id}/decisions/release",
     "Release images, so that they bypass cooldowns and checks",
 )
 .success(StatusCode::OK);
-pub const ACCEPT_IMAGES: Endpoint<GroupName, Release, VerdictEffects> = Endpoint::post(
+pub const ACCEPT_IMAGES: Endpoint<GroupName, Release, DecisionEffects> = Endpoint::post(
     "acceptImages",
-    "/api/v1/groups/{id}/verdicts/accept",
+    "/api/v1/groups/{id}/decisions/accept",
     "Accept images that have followed a recalled one, without skipping cooldowns or checks",
 )
 .success(StatusCode::OK);
-pub const UNDO_VERDICTS: Endpoint<GroupName, UndoVerdicts, VerdictEffects> =
-    Endpoint::post("undoVerdicts", "/api/v1/groups/{id}/verdicts/undo", "Undo verdicts").success(StatusCode::OK);
+pub const UNDO_DECISIONS: Endpoint<GroupName, UndoDecisions, DecisionEffects> =
+    Endpoint::post("undoDecisions", "/api/v1/groups/{id}/decisions/undo", "Undo recalls, releases or acceptances")
+        .success(StatusCode::OK);
 
 // Checks and webhooks.
 

@@ -202,7 +202,7 @@ fn change_phrase(change: &ChangeLine) -> [String; 3] {
         (_, "sign_out") => ("sign out", "signed out", ""),
         (_, "take_over") => ("take over", "took over", ""),
         (_, "update" | "*") => ("change", "changed", ""),
-        (_, "undo") => ("undo the verdict on", "undid the verdict on", ""),
+        (_, "undo") => ("undo the recall or release of", "undid the recall or release of", ""),
         (_, "put") => ("set", "set", ""),
         (_, "run") => ("run", "ran", ""),
         _ => (action, regular.as_str(), "in"),

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::story::{Step, Story};
-use crate::{CheckResult, DigestVerdict, Effect, Role, Rule, TagState, Time, UpstreamFailure, VerdictKind};
+use crate::{CheckResult, DecisionKind, DigestDecision, Effect, Role, Rule, TagState, Time, UpstreamFailure};
 
 /// The predicted outcome of a pull.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -66,7 +66,8 @@ impl Explanation {
     /// The full name of the requested image, with its tag or digest. A name that may still mean the images of several
     /// upstreams is returned as it was given. That includes a single word, which may stand for an official image.
     pub fn requested(&self) -> String {
-        let is_cached = self.upstreams.iter().any(|upstream| upstream.cached && upstream.verdict == Verdict::Allowed);
+        let is_cached =
+            self.upstreams.iter().any(|upstream| upstream.cached && upstream.eligibility == Eligibility::Allowed);
         let is_certain =
             (is_cached && self.refused.is_none()) || (self.upstreams.len() == 1 && self.repository.contains('/'));
         let name = if is_certain { with_reference(&self.name, &self.reference) } else { self.image.clone() };
@@ -96,7 +97,7 @@ pub struct RuleOutcome {
     /// The names of the checks that rules require for the tag.
     pub required_checks: Vec<String>,
     /// The recall that refuses the pull or keeps a newer digest from being served; null if there is none.
-    pub recall: Option<DigestVerdict>,
+    pub recall: Option<DigestDecision>,
     /// The kind of reason for which the pull is refused; null unless `refused` is set.
     pub refusal_state: Option<TagState>,
 }
@@ -110,8 +111,12 @@ pub struct TagDigest {
     pub first_seen_at: Time,
     /// When the cooldown for this new digest expires; null if no rule holds it back.
     pub held_until: Option<Time>,
-    /// The verdict on the digest; null if there is none.
-    pub verdict: Option<VerdictKind>,
+    /// Whether someone has recalled, released or accepted the digest; null if nobody has.
+    pub decision: Option<DecisionKind>,
+    /// `decision` under its former name, for commands that have not been upgraded yet. It is not part of v1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub verdict: Option<DecisionKind>,
     /// Whether the digest has followed a recalled one, so that the tag gets it only once a person has accepted it.
     #[serde(default)]
     pub awaits_acceptance: bool,
@@ -125,7 +130,7 @@ pub struct TagDigest {
 impl TagDigest {
     /// Whether the digest is recalled, or lists a manifest that is.
     pub fn is_recalled(&self) -> bool {
-        self.verdict == Some(VerdictKind::Recalled)
+        self.decision == Some(DecisionKind::Recalled)
     }
 }
 
@@ -179,7 +184,11 @@ pub struct ExplainedUpstream {
     pub position: usize,
     /// Whether the upstream's filters allow the image. `not_owner` means that the upstream is skipped: it is restricted
     /// to other image names, or this name is reserved for another upstream.
-    pub verdict: Verdict,
+    pub eligibility: Eligibility,
+    /// `eligibility` under its former name, for commands that have not been upgraded yet. It is not part of v1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub verdict: Option<Eligibility>,
     /// The filter that decided the outcome; null if none matched.
     pub rule: Option<DecidingRule>,
     /// Whether the cache has the image from this upstream.
@@ -199,8 +208,8 @@ pub struct ExplainedUpstream {
 }
 
 names! {
-    /// The outcome of an upstream's filters.
-    Verdict {
+    /// Whether an upstream may serve an image.
+    Eligibility {
         Allowed = "allowed",
         Denied = "denied",
         NotOwner = "not_owner",

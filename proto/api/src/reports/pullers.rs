@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::usage::TIME_MAX;
-use crate::{DigestVerdict, GroupName, Time, UsageFormat, csv};
+use crate::{DigestDecision, GroupName, Time, UsageFormat, csv};
 
 /// A request header with which a client declares that it never falls back to the origin. `roadstead client-config` sets
 /// it in the mode `enforce`. It only affects reports: the refusals of such a client are not listed as possible pulls.
@@ -44,7 +44,7 @@ pub struct Pullers {
     /// The full digest, if the query names a digest or its first digits.
     pub digest: Option<String>,
     /// The recall or release of the digest, if the query names a digest.
-    pub verdict: Option<DigestVerdict>,
+    pub decision: Option<DigestDecision>,
     /// How many images were searched, if the query names a finding.
     pub scans: Option<ScanCoverage>,
     /// Who pulled, sorted by team.

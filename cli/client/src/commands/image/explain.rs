@@ -3,8 +3,8 @@
 use std::fmt::Write as _;
 
 use roadstead_api::{
-    CheckState, ExplainedUpstream, Explanation, ExplanationQuery, Freshness, ImageDetailsQuery, PermittedPuller,
-    StoredImage, Verdict, forecast, v1,
+    CheckState, Eligibility, ExplainedUpstream, Explanation, ExplanationQuery, Freshness, ImageDetailsQuery,
+    PermittedPuller, StoredImage, forecast, v1,
 };
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::text_forms::{UNKNOWN, shown};
@@ -24,7 +24,7 @@ const TAGS_SHOWN_MAX: usize = 10;
 const UPSTREAMS: [NamedColumn<ExplainedUpstream>; 5] = [
     ("ORDER", |upstream, _| cell(upstream.position)),
     ("UPSTREAM", name),
-    ("FILTERS", |upstream, _| verdict(upstream)),
+    ("FILTERS", |upstream, _| eligibility(upstream)),
     ("CACHED", |upstream, _| if upstream.hidden { UNKNOWN.to_owned() } else { yes_or_no(upstream.cached) }),
     ("RETURNED 404", |upstream, _| if upstream.hidden { UNKNOWN.to_owned() } else { yes_or_no(upstream.not_here) }),
 ];
@@ -164,7 +164,7 @@ fn note(upstream: &ExplainedUpstream, names: &Names) -> Option<String> {
             "`{name}` served this tag in the past, but the image is no longer stored. The next pull will download it \
              again."
         ))
-    } else if upstream.hidden && upstream.verdict == Verdict::Allowed {
+    } else if upstream.hidden && upstream.eligibility == Eligibility::Allowed {
         Some(format!(
             "`{name}` belongs to another group. Its cache status is shown only for tags that your group has pulled, \
              starting about a minute after the pull."
@@ -203,20 +203,20 @@ fn storage_state(explained: &Explanation) -> String {
 
 /// The upstreams that a pull of this image is allowed to contact.
 fn allowed(explained: &Explanation) -> impl Iterator<Item = &ExplainedUpstream> {
-    explained.upstreams.iter().filter(|upstream| upstream.verdict == Verdict::Allowed)
+    explained.upstreams.iter().filter(|upstream| upstream.eligibility == Eligibility::Allowed)
 }
 
-fn verdict(upstream: &ExplainedUpstream) -> String {
-    if upstream.verdict == Verdict::NotOwner {
+fn eligibility(upstream: &ExplainedUpstream) -> String {
+    if upstream.eligibility == Eligibility::NotOwner {
         return "not asked: it owns other names, or another upstream owns this one".to_owned();
     }
 
-    let Some(deciding) = &upstream.rule else { return cell(upstream.verdict) };
+    let Some(deciding) = &upstream.rule else { return cell(upstream.eligibility) };
     let rule = &deciding.rule;
     let instead = rule.instead.as_ref().map(|instead| format!("use {instead} instead"));
     let notes: Vec<String> = rule.reason.clone().into_iter().chain(instead).collect();
     let notes = if notes.is_empty() { String::new() } else { format!(" ({})", notes.join("; ")) };
-    shown(&format!("{} by `{rule}`{notes}", upstream.verdict))
+    shown(&format!("{} by `{rule}`{notes}", upstream.eligibility))
 }
 
 fn who_may_pull_text(explained: &Explanation) -> String {
@@ -246,10 +246,10 @@ mod tests {
             ],
             "needs_token": true, "stored_elsewhere": false, "steps": [],
             "upstreams": [
-                {"id": 1, "name": "inner", "url": "https://inner.example", "position": 1, "verdict": "denied",
+                {"id": 1, "name": "inner", "url": "https://inner.example", "position": 1, "eligibility": "denied",
                  "rule": {"index": 1, "effect": "deny", "image": "library/**", "tag": null, "instead": "inner/alpine", "reason": "from the hub"},
                  "cached": false, "not_here": false, "reserved": false, "evicted": false, "hidden": false},
-                {"id": 2, "name": "hub", "url": "https://registry-1.docker.io", "position": 2, "verdict": "allowed",
+                {"id": 2, "name": "hub", "url": "https://registry-1.docker.io", "position": 2, "eligibility": "allowed",
                  "rule": null, "cached": true, "not_here": false, "reserved": false, "evicted": false, "hidden": false},
             ],
             "who_may_pull": [{"kind": "token", "name": "ci", "role": "reader"}],

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use anyhow::ensure;
-use roadstead_api::{GroupName, MIRROR_FALLBACK_WARNING, Recall, VerdictEffects, v1};
+use roadstead_api::{DecisionEffects, GroupName, MIRROR_FALLBACK_WARNING, Recall, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_proto::limits;
 use roadstead_proto::text::{Note, counted};
@@ -77,7 +77,7 @@ async fn describe_scope(api: &Api, group: &GroupName) -> Result<String> {
     Ok(format!("all registries of the group `{}`{others}", cell(path)))
 }
 
-fn report(effects: &VerdictEffects) -> String {
+fn report(effects: &DecisionEffects) -> String {
     let still_served = if effects.incomplete.is_empty() {
         "Platforms that are still served, because an earlier image also contains them"
     } else {

@@ -3,7 +3,7 @@
 
 use anyhow::{anyhow, bail};
 use roadstead_api::{
-    Effect, Explanation, ExplanationQuery, Freshness, GroupName, Release, Rule, RuleChange, TagDigest, VerdictKind, v1,
+    DecisionKind, Effect, Explanation, ExplanationQuery, Freshness, GroupName, Release, Rule, RuleChange, TagDigest, v1,
 };
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_cli_common::exit::progress;
@@ -105,7 +105,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
         api.call("release the digest", v1::RELEASE_IMAGES.id(group).fields(&release)).await?;
     } else if let Command::Accept { digest, reason, .. } = &command {
         let seen = find_by_prefix(&explained, digest)?;
-        if !seen.awaits_acceptance && seen.verdict != Some(VerdictKind::Accepted) {
+        if !seen.awaits_acceptance && seen.decision != Some(DecisionKind::Accepted) {
             bail!("{} is not waiting for acceptance; see `roadstead image history`", cell(&seen.digest));
         }
         let images = vec![format!("{}@{}", explained.name, seen.digest)];
@@ -129,7 +129,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
     let explained = explain(api, &query).await?;
     let done = match command {
         Command::Pin { .. } if explained.digest != digest => bail!(
-            "the pin was added, but another rule or a verdict takes precedence for {}; see `roadstead image history`",
+            "the pin was added, but another rule or a recall takes precedence for {}; see `roadstead image history`",
             name(&explained)
         ),
         Command::Pin { .. } if explained.freshness == Freshness::Absent => {
@@ -220,7 +220,7 @@ fn held_digest<'a>(explained: &'a Explanation, start: Option<&String>) -> Result
         let is_skipped = explained.refused.is_some() || explained.digest.as_ref() != Some(&seen.digest);
         let has_cooldown = explained.by_rules.selected_by.as_ref().is_some_and(|by| by.rule.effect == Effect::Cooldown);
         let may_be_held = has_cooldown && (history.len() == 1 || (is_skipped && start.is_some()));
-        matches!(seen.verdict, None | Some(VerdictKind::Accepted))
+        matches!(seen.decision, None | Some(DecisionKind::Accepted))
             && (seen.held_until.is_some() || seen.missing_check.is_some() || may_be_held)
     };
 
@@ -370,7 +370,7 @@ fn history(explained: &Explanation) -> String {
             is_served.then(|| "served".to_owned()),
             seen.awaits_acceptance.then(|| "waiting for acceptance".to_owned()),
             held,
-            seen.verdict.map(|kind| kind.to_string()),
+            seen.decision.map(|kind| kind.to_string()),
             seen.missing_check.as_ref().map(|check| format!("has not passed {}", cell(check))),
         ];
         vec![cell(&seen.digest), time(&seen.first_seen_at), states.into_iter().flatten().collect::<Vec<_>>().join(", ")]

@@ -103,12 +103,12 @@ pub(super) async fn run(api: &Api, Flags { image, filter, group, csv }: Flags) -
     if let Some(scans) = answer.scans.as_ref().filter(|scans| scans.unscanned == 0) {
         report += &format!("\nImages in use: {}. Without a current scan: 0.\n", count(scans.images_in_use));
     }
-    if let Some(verdict) = &answer.verdict {
-        let scope = match verdict.group_id {
+    if let Some(decision) = &answer.decision {
+        let scope = match decision.group_id {
             Some(id) => format!("group {id}"),
             None => "all groups".to_owned(),
         };
-        report += &format!("\nThe digest was {} in {scope} at {}.\n", verdict.kind, time(&verdict.at));
+        report += &format!("\nThe digest was {} in {scope} at {}.\n", decision.kind, time(&decision.at));
     }
     Ok(CommandOutput::new(report, json!(answer)))
 }

@@ -1,7 +1,7 @@
 //! The handlers that decide which images may be pulled: rules, recalls and checks.
 
 pub(crate) mod checks;
+pub(crate) mod decisions;
 pub(crate) mod held;
 pub(crate) mod rules;
 pub(crate) mod trials;
-pub(crate) mod verdicts;

@@ -83,7 +83,7 @@ async fn show(call: ReportCall, query: api::PullersQuery) -> Result<Reply<Puller
     let own_names: BTreeSet<&str> =
         answer.pullers.iter().chain(&answer.refused).map(|puller| puller.name.as_str()).collect();
     let has_own_name = |verdict: &Verdict| verdict.name.as_deref().is_some_and(|name| own_names.contains(name));
-    answer.verdict = verdicts
+    answer.decision = verdicts
         .filter(|verdict| call.may_see_verdict(verdict) || has_own_name(verdict))
         .min_by_key(|verdict| (verdict.kind != VerdictKind::Recalled, verdict.group, verdict.cause))
         .map(Into::into);
@@ -252,7 +252,7 @@ pub(crate) async fn pullers(
     let missing = reasons_for_gaps(call, &page, search.from, until);
     let (pullers, refused) =
         (sum(page.rows, &page.recalled, configuration), sum(page.refusals, &page.recalled, configuration));
-    Ok(Pullers { missing, digest: None, verdict: None, scans: None, pullers, refused, machines: None })
+    Ok(Pullers { missing, digest: None, decision: None, scans: None, pullers, refused, machines: None })
 }
 
 /// The reasons why pulls between the times `from` and `until` may be missing.

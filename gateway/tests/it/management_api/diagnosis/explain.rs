@@ -54,7 +54,7 @@ async fn a_cached_image_is_explained_without_upstream_requests() {
     assert_eq!((&explained["stored"], &explained["who_may_pull"]), (&json!(true), &json!(null)));
     let facts = |at: usize| {
         let upstream = &explained["upstreams"][at];
-        [&upstream["id"], &upstream["position"], &upstream["verdict"], &upstream["cached"], &upstream["not_here"]]
+        [&upstream["id"], &upstream["position"], &upstream["eligibility"], &upstream["cached"], &upstream["not_here"]]
             .map(ToString::to_string)
     };
     assert_eq!(facts(0), ["1", "1", "\"allowed\"", "false", "true"]);
@@ -80,7 +80,8 @@ async fn the_explanation_names_the_rule_and_shows_access_to_maintainers() {
     assert_eq!(api.maintainer().put("/api/v1/upstreams/2/filters", rules).await.status, 200);
     let explained = api.maintainer().get(&path("team/app:1")).await.body;
     let second = &explained["upstreams"][1];
-    assert_eq!((&second["verdict"], &second["rule"]["index"]), (&json!("denied"), &json!(2)));
+    assert_eq!((&second["eligibility"], &second["rule"]["index"]), (&json!("denied"), &json!(2)));
+    assert_eq!(second["verdict"], "denied", "the commands of the previous release need this field");
     assert_eq!(second["rule"]["instead"], json!("team/app:2"));
     let names: Vec<&str> =
         explained["who_may_pull"].as_array().unwrap().iter().map(|who| who["name"].as_str().unwrap()).collect();

@@ -196,7 +196,7 @@ async fn each_answer_of_an_upstream_has_its_cause() {
 async fn the_status_line_of_a_refusal_has_its_reason_and_leads_to_its_story() {
     let (api, image) = with_image().await;
     let recall = json!({ "digests": [image.digest()], "reason": "steals credentials" });
-    assert_eq!(api.admin().post("/api/v1/groups/1/verdicts/recall", recall).await.status, 200);
+    assert_eq!(api.admin().post("/api/v1/groups/1/decisions/recall", recall).await.status, 200);
 
     let response = api.gateway.begin(&manifest("a", "1")).await;
 

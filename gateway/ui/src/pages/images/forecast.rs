@@ -1,7 +1,7 @@
 //! Builds the section "Upstreams" of an image's page, which explains what each upstream would do in a pull.
 
 pub use roadstead_api::forecast::{complete_images, is_denied, size, size_and_platforms};
-use roadstead_api::{ExplainedUpstream, Explanation, Freshness, Time, Verdict};
+use roadstead_api::{Eligibility, ExplainedUpstream, Explanation, Freshness, Time};
 use roadstead_proto::time::DAY;
 
 use crate::components::Sign;
@@ -41,7 +41,9 @@ pub fn past_time(clock: &LocalClock, time: &Time) -> String {
 pub fn reasons(explained: &Explanation, clock: &LocalClock) -> Vec<Reason> {
     // There is nothing to list if the registry's own rule refuses the pull: no upstream is asked, and the page's
     // summary already names the rule.
-    if explained.refused.is_some() && explained.upstreams.iter().all(|upstream| upstream.verdict != Verdict::Denied) {
+    if explained.refused.is_some()
+        && explained.upstreams.iter().all(|upstream| upstream.eligibility != Eligibility::Denied)
+    {
         return Vec::new();
     }
 
@@ -65,12 +67,12 @@ pub fn reasons(explained: &Explanation, clock: &LocalClock) -> Vec<Reason> {
 fn reason(explained: &Explanation, upstream: &ExplainedUpstream, clock: &LocalClock) -> Reason {
     let is_fresh = explained.freshness == Freshness::Fresh;
     let plain = |sign, text: &str| (sign, text.to_owned());
-    let (sign, text) = match (upstream.verdict, &upstream.rule, &upstream.failure) {
-        (Verdict::Denied, Some(deciding), _) => {
+    let (sign, text) = match (upstream.eligibility, &upstream.rule, &upstream.failure) {
+        (Eligibility::Denied, Some(deciding), _) => {
             (Sign::No, format!("The filter “{}” denies this image.", deciding.rule))
         }
-        (Verdict::Denied, None, _) => plain(Sign::No, "No filter allows this image."),
-        (Verdict::NotOwner, ..) => {
+        (Eligibility::Denied, None, _) => plain(Sign::No, "No filter allows this image."),
+        (Eligibility::NotOwner, ..) => {
             plain(Sign::No, "Skipped, because it owns only other names or another upstream owns this name.")
         }
         (_, _, Some(failure)) if !is_fresh => {

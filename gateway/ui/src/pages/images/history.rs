@@ -6,8 +6,8 @@ use std::time::Duration;
 use askama::Template;
 use roadstead_api::forecast::obstacle;
 use roadstead_api::{
-    CheckResult, CheckState, Explanation, FullRegistry, GroupName, Pullers, PullersQuery, Rule, TagDigest, TagState,
-    VerdictKind, v1,
+    CheckResult, CheckState, DecisionKind, Explanation, FullRegistry, GroupName, Pullers, PullersQuery, Rule,
+    TagDigest, TagState, v1,
 };
 
 use super::status::{check_sign, served, state_badge};
@@ -93,7 +93,7 @@ impl<'a> History<'a> {
 
     /// The line below a digest's status: the end of its cooldown, or that it was released.
     fn status_note(&self, seen: &TagDigest) -> Option<String> {
-        if seen.verdict == Some(VerdictKind::Released) {
+        if seen.decision == Some(DecisionKind::Released) {
             return Some("Released".to_owned());
         }
 

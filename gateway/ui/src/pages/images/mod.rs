@@ -17,7 +17,7 @@ use roadstead_proto::image::name::{Tag, split_tag};
 
 pub use self::pullers::search_address;
 pub use self::shared::SharedImages;
-pub use self::status::{check_sign, verdict_badge, withheld_sign};
+pub use self::status::{check_sign, decision_badge, withheld_sign};
 use crate::error::Result;
 use crate::visit::Visit;
 

@@ -8,12 +8,12 @@ use axum::response::{IntoResponse as _, Redirect};
 use http::StatusCode;
 use roadstead_api::forecast::recall_sentence;
 use roadstead_api::{
-    DigestVerdict, GroupName, Machines, Puller, Pullers, PullersQuery, PullersSubject, UsageFormat, VerdictEffects,
-    VerdictKind, v1,
+    DecisionEffects, DecisionKind, DigestDecision, GroupName, Machines, Puller, Pullers, PullersQuery, PullersSubject,
+    UsageFormat, v1,
 };
 
 use super::forecast::past_time;
-use super::status::verdict_badge;
+use super::status::decision_badge;
 use crate::components::{Badge, Form, ImageName, Pager, Sign, State};
 use crate::error::Result;
 use crate::fields::Fields;
@@ -42,7 +42,7 @@ struct WhoPage<'a> {
     rows: Pager,
     machine_rows: Pager,
     form: Form,
-    effects: Option<VerdictEffects>,
+    effects: Option<DecisionEffects>,
 }
 
 /// Replaces the answer if the API cannot tell which digest or image is meant.
@@ -82,7 +82,7 @@ pub async fn show(visit: Visit) -> Result {
     page(&visit, Form::default(), None).await
 }
 
-pub(super) async fn page(visit: &Visit, form: Form, effects: Option<VerdictEffects>) -> Result {
+pub(super) async fn page(visit: &Visit, form: Form, effects: Option<DecisionEffects>) -> Result {
     let image = visit.query.text("image");
     // An admin's search covers all groups. Otherwise a digest that only other groups have pulled would look unused.
     let has_other_groups = visit.is_admin() && visit.groups().await?.len() > 1;
@@ -147,24 +147,24 @@ fn one_per_digest(pullers: &[Puller]) -> Vec<&Puller> {
 }
 
 impl WhoPage<'_> {
-    /// The verdict that applies in the whole of the searched scope.
-    fn verdict(&self) -> Option<&DigestVerdict> {
-        self.answer.verdict.as_ref().filter(|verdict| self.group.is_some() || verdict.group_id.is_none())
+    /// The decision that applies in the whole of the searched scope.
+    fn decision(&self) -> Option<&DigestDecision> {
+        self.answer.decision.as_ref().filter(|decision| self.group.is_some() || decision.group_id.is_none())
     }
 
-    fn recall(&self) -> Option<&DigestVerdict> {
-        self.verdict().filter(|verdict| verdict.kind == VerdictKind::Recalled)
+    fn recall(&self) -> Option<&DigestDecision> {
+        self.decision().filter(|decision| decision.kind == DecisionKind::Recalled)
     }
 
     /// If all groups were searched and only some have recalled the digest, the URL of the page in one of those.
     fn partial_recall(&self) -> Option<String> {
-        let verdict = self.answer.verdict.as_ref().filter(|verdict| verdict.kind == VerdictKind::Recalled)?;
-        let group = verdict.group_id.filter(|_| self.group.is_none())?;
-        Some(address(group, &verdict.digest))
+        let decision = self.answer.decision.as_ref().filter(|decision| decision.kind == DecisionKind::Recalled)?;
+        let group = decision.group_id.filter(|_| self.group.is_none())?;
+        Some(address(group, &decision.digest))
     }
 
     fn badges(&self) -> Vec<Badge> {
-        let mut badges = Vec::from_iter(self.verdict().map(|verdict| verdict_badge(verdict.kind)));
+        let mut badges = Vec::from_iter(self.decision().map(|decision| decision_badge(decision.kind)));
         if !self.answer.missing.is_empty() {
             badges.push(Badge::new(Sign::Warn, "Incomplete results"));
         }
@@ -174,20 +174,20 @@ impl WhoPage<'_> {
     fn summary(&self) -> String {
         let answer = self.answer;
         let mut sentences = Vec::new();
-        if let Some(verdict) = self.verdict() {
-            let when = past_time(&self.visit.clock, &verdict.at);
-            sentences.push(match verdict.kind {
-                VerdictKind::Recalled => recall_sentence(verdict, &when),
-                VerdictKind::Released | VerdictKind::Accepted => {
-                    let reason = verdict.reason.as_ref().map(|reason| format!(": “{reason}”")).unwrap_or_default();
+        if let Some(decision) = self.decision() {
+            let when = past_time(&self.visit.clock, &decision.at);
+            sentences.push(match decision.kind {
+                DecisionKind::Recalled => recall_sentence(decision, &when),
+                DecisionKind::Released | DecisionKind::Accepted => {
+                    let reason = decision.reason.as_ref().map(|reason| format!(": “{reason}”")).unwrap_or_default();
                     format::sentence(&format!(
                         "{} by {} {when}{reason}",
-                        verdict.kind,
-                        format::account(&verdict.author)
+                        decision.kind,
+                        format::account(&decision.author)
                     ))
                 }
             });
-            if self.has_other_groups && verdict.group_id.is_none() {
+            if self.has_other_groups && decision.group_id.is_none() {
                 sentences.push("This applies to all groups.".to_owned());
             }
         }

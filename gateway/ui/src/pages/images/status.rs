@@ -4,7 +4,7 @@
 //! This module also decides the colour of tags, digests and check results for all pages. Red means that pulls fail.
 
 use roadstead_api::forecast::{availability, complete_images, delay_sentence, is_denied, obstacle, recall_sentence};
-use roadstead_api::{CheckState, Explanation, Freshness, TagState, Time, Verdict, VerdictKind};
+use roadstead_api::{CheckState, DecisionKind, Eligibility, Explanation, Freshness, TagState, Time};
 
 use super::forecast::{near_time, past_time};
 use crate::components::{Badge, Sign};
@@ -29,11 +29,11 @@ pub fn state_badge(state: TagState) -> Badge {
     Badge::new(sign_of(state), state.label())
 }
 
-pub fn verdict_badge(kind: VerdictKind) -> Badge {
+pub fn decision_badge(kind: DecisionKind) -> Badge {
     match kind {
-        VerdictKind::Recalled => state_badge(TagState::Recalled),
-        VerdictKind::Released => Badge::new(Sign::Dot, "Released"),
-        VerdictKind::Accepted => Badge::new(Sign::Dot, "Accepted"),
+        DecisionKind::Recalled => state_badge(TagState::Recalled),
+        DecisionKind::Released => Badge::new(Sign::Dot, "Released"),
+        DecisionKind::Accepted => Badge::new(Sign::Dot, "Accepted"),
     }
 }
 
@@ -79,7 +79,7 @@ pub fn badge(explained: &Explanation) -> Badge {
         return Badge::new(if has_copy { Sign::Warn } else { Sign::Bad }, "Upstream failing");
     }
 
-    let allowed = || explained.upstreams.iter().filter(|upstream| upstream.verdict == Verdict::Allowed);
+    let allowed = || explained.upstreams.iter().filter(|upstream| upstream.eligibility == Eligibility::Allowed);
     if has_copy {
         state_badge(TagState::Serving)
     } else if allowed().any(|upstream| upstream.cached) {

@@ -2,7 +2,7 @@
 
 use askama::Template;
 use roadstead_api::endpoints::Endpoint;
-use roadstead_api::{GroupName, HeldQuery, HeldTag, HeldTags, Release, TagState, VerdictEffects, v1};
+use roadstead_api::{DecisionEffects, GroupName, HeldQuery, HeldTag, HeldTags, Release, TagState, v1};
 
 use super::scope::{CHECKS, HELD, RECALLS, RULES, Scope, Tab};
 use crate::components::{Badge, Form, ImageName, Pager, Sign, State};
@@ -21,7 +21,7 @@ struct Action {
     verb: &'static str,
     done: &'static str,
     effect: &'static str,
-    endpoint: Endpoint<GroupName, Release, VerdictEffects>,
+    endpoint: Endpoint<GroupName, Release, DecisionEffects>,
 }
 
 impl Action {

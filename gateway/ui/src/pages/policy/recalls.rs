@@ -1,7 +1,7 @@
 //! The tab that lists the recalled and released digests of a group, and undoes a recall or release.
 
 use askama::Template;
-use roadstead_api::{DigestVerdict, UndoVerdicts, VerdictKind, v1};
+use roadstead_api::{DecisionKind, DigestDecision, UndoDecisions, v1};
 
 use super::scope::{RECALLS, Scope};
 use crate::api::List;
@@ -9,7 +9,7 @@ use crate::components::{Badge, Pager, Question, Sign, State};
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::format::{self, short_id};
-use crate::pages::images::verdict_badge;
+use crate::pages::images::decision_badge;
 use crate::visit::Visit;
 
 pub const UNDO: &str = "/ui/policy/recalls/undo";
@@ -18,17 +18,17 @@ pub const UNDO: &str = "/ui/policy/recalls/undo";
 #[template(path = "policy/recalls.html")]
 struct RecallsTab<'a> {
     visit: &'a Visit,
-    rows: Vec<VerdictRow<'a>>,
+    rows: Vec<DecisionRow<'a>>,
     pager: Pager,
     is_complete: bool,
     undo: String,
 }
 
-struct VerdictRow<'a> {
-    verdict: &'a DigestVerdict,
+struct DecisionRow<'a> {
+    decision: &'a DigestDecision,
     short_digest: String,
     badge: Badge,
-    /// The names and groups to which the verdict applies.
+    /// The names and groups to which the decision applies.
     reach: String,
     author: String,
     /// The URL of the page that shows who pulled the digest. Readers may not open it.
@@ -38,35 +38,35 @@ struct VerdictRow<'a> {
 
 pub async fn show(visit: Visit) -> Result {
     let scope = Scope::of(&visit).await?;
-    let mut all = List::read(&visit.api, v1::LIST_VERDICTS.id(scope.id())).await?;
+    let mut all = List::read(&visit.api, v1::LIST_DECISIONS.id(scope.id())).await?;
     let is_complete = all.is_complete();
     // The platforms of a recalled index are recalled and restored together with it.
-    all.entries.retain(|verdict| verdict.cause.is_none());
+    all.entries.retain(|decision| decision.cause.is_none());
 
-    let pager = Pager::page(RECALLS, &visit.query, "verdicts", all.entries.len());
-    let rows = pager.of(&all.entries).iter().map(|verdict| VerdictRow::new(&visit, &scope, verdict)).collect();
+    let pager = Pager::page(RECALLS, &visit.query, "decisions", all.entries.len());
+    let rows = pager.of(&all.entries).iter().map(|decision| DecisionRow::new(&visit, &scope, decision)).collect();
     let tab = RecallsTab { visit: &visit, rows, pager, is_complete, undo: scope.link(UNDO) };
     scope.tab(&visit, RECALLS, &tab)
 }
 
-impl<'a> VerdictRow<'a> {
-    fn new(visit: &Visit, scope: &Scope, verdict: &'a DigestVerdict) -> Self {
-        let badge = verdict_badge(verdict.kind);
-        let reach = match (&verdict.name, verdict.group_id) {
+impl<'a> DecisionRow<'a> {
+    fn new(visit: &Visit, scope: &Scope, decision: &'a DigestDecision) -> Self {
+        let badge = decision_badge(decision.kind);
+        let reach = match (&decision.name, decision.group_id) {
             (Some(name), _) => name.clone(),
             (None, Some(_)) => "Under any name".to_owned(),
             (None, None) => "Under any name, in all groups".to_owned(),
         };
 
-        let pullers = Fields::of("group", scope.group.id).with("image", &verdict.digest).link("/ui/who");
+        let pullers = Fields::of("group", scope.group.id).with("image", &decision.digest).link("/ui/who");
         Self {
-            verdict,
-            short_digest: short_id(&verdict.digest),
+            decision,
+            short_digest: short_id(&decision.digest),
             badge,
             reach,
-            author: format::account(&verdict.author),
+            author: format::account(&decision.author),
             pullers: visit.is_maintainer().then_some(pullers),
-            may_undo: scope.may_change && (verdict.group_id.is_some() || visit.is_admin()),
+            may_undo: scope.may_change && (decision.group_id.is_some() || visit.is_admin()),
         }
     }
 }
@@ -77,11 +77,11 @@ pub async fn undo(visit: Visit) -> Result {
 
     let digest = visit.form.text("digest");
     let (action, consequence) = match visit.form.parsed("kind") {
-        Some(VerdictKind::Released) => (
+        Some(DecisionKind::Released) => (
             "release",
             "Cooldowns and checks will apply to this digest again. A recall of it in this group is undone too.",
         ),
-        Some(VerdictKind::Accepted) => {
+        Some(DecisionKind::Accepted) => {
             ("acceptance", "This digest and later ones will be held again. A recall of it in this group is undone too.")
         }
         _ => ("recall", "Clients will be able to pull this digest again, and its tags may return to it."),
@@ -92,7 +92,7 @@ pub async fn undo(visit: Visit) -> Result {
         return Ok(page);
     }
 
-    let undo = UndoVerdicts { digests: vec![digest.to_owned()], all_groups: visit.form.has("all_groups") };
-    let effects = visit.api.call(v1::UNDO_VERDICTS.id(scope.id()).fields(&undo)).await?;
+    let undo = UndoDecisions { digests: vec![digest.to_owned()], all_groups: visit.form.has("all_groups") };
+    let effects = visit.api.call(v1::UNDO_DECISIONS.id(scope.id()).fields(&undo)).await?;
     visit.done(&scope.link(RECALLS), format!("Undid {subject}.{}", format::unconfirmed(&effects.unconfirmed_gateways)))
 }

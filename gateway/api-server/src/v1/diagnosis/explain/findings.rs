@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use roadstead_access::authorization::{Denial, Permit};
-use roadstead_api::{self as api, DecidingRule, ExplainedUpstream, Explanation, Rule, RuleOutcome, Time, Verdict};
+use roadstead_api::{self as api, DecidingRule, Eligibility, ExplainedUpstream, Explanation, Rule, RuleOutcome, Time};
 use roadstead_base::telemetry::steps;
 use roadstead_cache::resolve::PullForecast;
 use roadstead_metadata::snapshot::{RegistryView, UpstreamView};
@@ -209,7 +209,13 @@ impl Findings<'_> {
 
     fn upstream(&self, position: usize, view: &UpstreamView) -> ExplainedUpstream {
         let Upstream { id, settings, .. } = &view.upstream;
-        let verdict = view.policy.decide(self.repository, self.reference.tag());
+        let filtered = view.policy.decide(self.repository, self.reference.tag());
+        let eligibility = match &self.permit {
+            _ if !filtered.allowed => Eligibility::Denied,
+            Ok(permit) if permit.allows(*id) => Eligibility::Allowed,
+            Err(denial) if denial.is_of_group() => Eligibility::Allowed,
+            _ => Eligibility::NotOwner,
+        };
         let rule =
             |at: usize| Some(DecidingRule { index: at + 1, rule: Rule::from(settings.rules.as_slice().get(at)?) });
         let has_access = self.content.upstreams.iter().any(|at| at.upstream == *id && at.access.is_some());
@@ -220,13 +226,9 @@ impl Findings<'_> {
             name: settings.name.clone(),
             url: settings.url.to_string(),
             position,
-            verdict: match &self.permit {
-                _ if !verdict.allowed => Verdict::Denied,
-                Ok(permit) if permit.allows(*id) => Verdict::Allowed,
-                Err(denial) if denial.is_of_group() => Verdict::Allowed,
-                _ => Verdict::NotOwner,
-            },
-            rule: verdict.rule.and_then(rule),
+            eligibility,
+            verdict: Some(eligibility),
+            rule: filtered.rule.and_then(rule),
             cached: (matches!(copy, Some(TagCopy::Cached(_))) && !self.is_older())
                 || (has_access && is_in_a_region(&self.content)),
             reserved: copy == Some(TagCopy::Reserved),

@@ -217,6 +217,7 @@ fn describe(
         digest: digest.to_string(),
         first_seen_at: seen.first_seen_at.into(),
         held_until: held_until.map(Into::into),
+        decision: verdict.map(|verdict| verdict.kind.into()),
         verdict: verdict.map(|verdict| verdict.kind.into()),
         awaits_acceptance,
         missing_check: missing_check.map(ToString::to_string),

@@ -1,10 +1,12 @@
-//! The handlers for verdicts on digests. A change waits for all gateways to confirm it, and then reports its effects.
+//! The handlers that recall, release and accept digests. These decisions are stored as [`Verdict`]s.
+//!
+//! A change waits for all gateways to confirm it, and then reports its effects.
 
 use std::collections::BTreeSet;
 
 use roadstead_api::spec::WHOLE_OBJECT;
 use roadstead_api::{
-    DigestVerdict, GroupName, Puller, Pullers, Recall, RecalledTag, Release, UndoVerdicts, VerdictEffects, v1,
+    DecisionEffects, DigestDecision, GroupName, Puller, Pullers, Recall, RecalledTag, Release, UndoDecisions, v1,
 };
 use roadstead_cache::admission::facts::tag_evidence;
 use roadstead_metadata::snapshot::Snapshot;
@@ -32,23 +34,23 @@ use crate::v1::reports::pullers::{parse_digest, pullers, verdicts};
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
-        Route::new(v1::LIST_VERDICTS, list),
+        Route::new(v1::LIST_DECISIONS, list),
         Route::new(v1::RECALL_DIGESTS, recall),
         Route::new(v1::RELEASE_IMAGES, release),
         Route::new(v1::ACCEPT_IMAGES, accept),
-        Route::new(v1::UNDO_VERDICTS, undo),
+        Route::new(v1::UNDO_DECISIONS, undo),
     ]
 }
 
-async fn list(call: Call, group_name: GroupName) -> Result<Reply<Vec<DigestVerdict>>, ApiError> {
+async fn list(call: Call, group_name: GroupName) -> Result<Reply<Vec<DigestDecision>>, ApiError> {
     let configuration = call.configuration().await?;
     let mut all: Vec<_> = verdicts(&configuration, Some(call.group(&configuration, &group_name)?.id)).collect();
     all.retain(|verdict| call.may_see_verdict(verdict));
     all.sort_by_key(|verdict| (std::cmp::Reverse(verdict.at), verdict.cause));
-    call.page_of(all, DigestVerdict::from)
+    call.page_of(all, DigestDecision::from)
 }
 
-async fn recall(call: ReportCall, group_name: GroupName, request: Recall) -> Result<VerdictEffects, ApiError> {
+async fn recall(call: ReportCall, group_name: GroupName, request: Recall) -> Result<DecisionEffects, ApiError> {
     let group = scope(&call, &call.configuration().await?, &group_name, request.all_groups)?;
     let digests = parse_list("digests", &request.digests, |text| parse_digest("digests", text))?;
     let reason = parse_reason(&request.reason)?;
@@ -60,11 +62,11 @@ async fn recall(call: ReportCall, group_name: GroupName, request: Recall) -> Res
     change(call, group, add, Vec::new()).await
 }
 
-async fn release(call: ReportCall, group_name: GroupName, request: Release) -> Result<VerdictEffects, ApiError> {
+async fn release(call: ReportCall, group_name: GroupName, request: Release) -> Result<DecisionEffects, ApiError> {
     add_under_names(call, &group_name, VerdictKind::Released, request).await
 }
 
-async fn accept(call: ReportCall, group_name: GroupName, request: Release) -> Result<VerdictEffects, ApiError> {
+async fn accept(call: ReportCall, group_name: GroupName, request: Release) -> Result<DecisionEffects, ApiError> {
     add_under_names(call, &group_name, VerdictKind::Accepted, request).await
 }
 
@@ -73,7 +75,7 @@ async fn add_under_names(
     group_name: &GroupName,
     kind: VerdictKind,
     request: Release,
-) -> Result<VerdictEffects, ApiError> {
+) -> Result<DecisionEffects, ApiError> {
     let group = call.load_group(group_name).await?.id;
     let reason = request.reason.as_deref().map(parse_reason).transpose()?;
     let add = parse_list("images", &request.images, |text| {
@@ -86,7 +88,7 @@ async fn add_under_names(
     change(call, Some(group), add, Vec::new()).await
 }
 
-async fn undo(call: ReportCall, group_name: GroupName, request: UndoVerdicts) -> Result<VerdictEffects, ApiError> {
+async fn undo(call: ReportCall, group_name: GroupName, request: UndoDecisions) -> Result<DecisionEffects, ApiError> {
     let configuration = call.configuration().await?;
     let group = scope(&call, &configuration, &group_name, request.all_groups)?;
     let digests = parse_list("digests", &request.digests, |text| parse_digest("digests", text))?;
@@ -126,7 +128,7 @@ async fn change(
     group: Option<GroupId>,
     add: Vec<Verdict>,
     remove: Vec<Digest>,
-) -> Result<VerdictEffects, ApiError> {
+) -> Result<DecisionEffects, ApiError> {
     let recalled: Vec<_> =
         add.iter().filter(|verdict| verdict.kind == VerdictKind::Recalled).map(|verdict| verdict.digest).collect();
 
@@ -156,13 +158,13 @@ async fn change(
 
     let incomplete =
         verdicts(&configuration, group).filter(|verdict| verdict.is_incomplete && roots.contains(&verdict.digest));
-    let mut effects = VerdictEffects {
+    let mut effects = DecisionEffects {
         incomplete: incomplete.map(|verdict| verdict.digest.to_string()).collect(),
         also_recalled: all.iter().filter(|digest| !roots.contains(digest)).map(Digest::to_string).collect(),
         spared: spared.iter().map(Digest::to_string).collect(),
         uncached: named.uncached.iter().map(Digest::to_string).collect(),
         unconfirmed_gateways,
-        ..VerdictEffects::default()
+        ..DecisionEffects::default()
     };
     if !recalled.is_empty() {
         let search = PullersQuery { group, to: Timestamp(u64::MAX), ..PullersQuery::default() };

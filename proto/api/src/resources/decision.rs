@@ -7,23 +7,23 @@ use crate::{Pullers, Time};
 
 /// A recall, release or acceptance of a digest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct DigestVerdict {
+pub struct DigestDecision {
     /// What was decided about the digest.
-    pub kind: VerdictKind,
+    pub kind: DecisionKind,
     /// The digest of a manifest.
     pub digest: String,
-    /// The group that the verdict applies to; null for all groups.
+    /// The group that the decision applies to; null for all groups.
     pub group_id: Option<u64>,
-    /// The full image name that the verdict applies to; null for a digest that a person has recalled, which is refused
+    /// The full image name that the decision applies to; null for a digest that a person has recalled, which is refused
     /// under all names.
     pub name: Option<String>,
     /// The digest that a person has recalled, if this is one of its platforms, or a tag's newest image that lists it.
     pub cause: Option<String>,
-    /// Who made the verdict; empty if it has a `cause`.
+    /// Who made the decision; empty if it has a `cause`.
     pub author: String,
-    /// The reason for the verdict.
+    /// The reason for the decision.
     pub reason: Option<String>,
-    /// When the verdict was made.
+    /// When the decision was made.
     pub at: Time,
     /// Whether some platforms of this recalled index are still served, because the configuration was too full to
     /// record them. Repeat the recall to complete it.
@@ -32,7 +32,7 @@ pub struct DigestVerdict {
 
 names! {
     /// What a person has decided about a digest.
-    VerdictKind from domain::VerdictKind {
+    DecisionKind from domain::VerdictKind {
         /// The digest is blocked.
         Recalled = "recalled",
         /// The digest bypasses cooldowns and checks.
@@ -70,17 +70,17 @@ pub struct Release {
 
 /// Undoes recalls, releases and acceptances.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-pub struct UndoVerdicts {
-    /// 1 to 1000 digests. Their verdicts are deleted, with the recalls that they have caused.
+pub struct UndoDecisions {
+    /// 1 to 1000 digests. Their decisions are deleted, with the recalls that they have caused.
     pub digests: Vec<String>,
     /// Whether to undo recalls that were made for all groups. Requires the admin role.
     #[serde(default)]
     pub all_groups: bool,
 }
 
-/// The result of a change of verdicts.
+/// The result of making or undoing decisions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct VerdictEffects {
+pub struct DecisionEffects {
     /// The platforms and indexes that were recalled with the given digests.
     pub also_recalled: Vec<String>,
     /// The platforms that are still served, because an earlier index also includes them.
@@ -106,18 +106,18 @@ pub struct RecalledTag {
     pub digest: Option<String>,
 }
 
-impl From<&domain::Verdict> for DigestVerdict {
-    fn from(verdict: &domain::Verdict) -> Self {
+impl From<&domain::Verdict> for DigestDecision {
+    fn from(decision: &domain::Verdict) -> Self {
         Self {
-            kind: verdict.kind.into(),
-            digest: verdict.digest.to_string(),
-            group_id: verdict.group.map(|group| group.0),
-            name: verdict.name.clone().map(String::from),
-            cause: verdict.cause.map(|digest| digest.to_string()),
-            author: verdict.author.clone(),
-            reason: verdict.reason.as_ref().map(ToString::to_string),
-            at: verdict.at.into(),
-            is_incomplete: verdict.is_incomplete,
+            kind: decision.kind.into(),
+            digest: decision.digest.to_string(),
+            group_id: decision.group.map(|group| group.0),
+            name: decision.name.clone().map(String::from),
+            cause: decision.cause.map(|digest| digest.to_string()),
+            author: decision.author.clone(),
+            reason: decision.reason.as_ref().map(ToString::to_string),
+            at: decision.at.into(),
+            is_incomplete: decision.is_incomplete,
         }
     }
 }
