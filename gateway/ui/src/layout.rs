@@ -10,6 +10,7 @@ use roadstead_api::{Caller, Role};
 use crate::assets;
 use crate::browser::{Browser, NOTICE, THEME};
 use crate::components::Sign;
+use crate::documentation::tour;
 use crate::error::Result;
 
 /// The menu entries. Each has a label and the sections that belong to it, such as `registries` for `/ui/registries`. An
@@ -44,6 +45,7 @@ struct Layout<'a> {
     section: &'a str,
     theme: &'a str,
     banner: Option<&'a str>,
+    tour_step: Option<&'a tour::Step>,
     notice: Option<&'a str>,
     content: &'a str,
 }
@@ -62,6 +64,7 @@ pub fn render(browser: &Browser, caller: Option<&Caller>, title: &str, content: 
         section: browser.uri.path().split('/').nth(2).unwrap_or_default(),
         theme: theme.as_deref().unwrap_or_default(),
         banner: browser.banner.as_deref(),
+        tour_step: caller.and_then(|_| tour::current_step(browser)),
         notice: notice.as_deref(),
         content: &content.dyn_render()?,
     };
@@ -69,6 +72,9 @@ pub fn render(browser: &Browser, caller: Option<&Caller>, title: &str, content: 
     let mut response = Html(layout.render()?).into_response();
     if notice.is_some() {
         response.headers_mut().append(SET_COOKIE, browser.set_cookie(NOTICE, "", Duration::ZERO));
+    }
+    if let Some(cookie) = tour::cookie(browser) {
+        response.headers_mut().append(SET_COOKIE, cookie);
     }
     Ok(response)
 }

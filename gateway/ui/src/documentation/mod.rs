@@ -2,6 +2,7 @@
 //! have no token. An address is the path of the Markdown file, so the links between the pages work as they are written.
 
 mod search;
+pub mod tour;
 
 use std::collections::HashMap;
 use std::path::Path;
