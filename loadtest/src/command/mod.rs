@@ -18,7 +18,7 @@ pub(crate) const BAD_USAGE: u8 = 64;
 #[derive(Debug, clap::Parser)]
 #[command(name = "roadstead-loadtest", version)]
 pub(crate) enum Command {
-    /// Start Roadstead, synthetic upstreams and a small CI fleet on this machine, with a guided tour in the browser.
+    /// Start Roadstead, synthetic upstreams and a company's CI fleet on this machine, with a guided tour in the browser.
     ///
     /// The demo runs the program in ROADSTEAD_BIN, or the `roadstead` next to this one. Press Ctrl-C to stop it and
     /// delete its data.

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use futures::FutureExt as _;
+use roadstead_testkit::documentation::{self, is_printed};
 use roadstead_testkit::{Process, Signal, eventually, http_client, refused, roadstead_program, run};
 use serde_json::Value;
 
@@ -21,36 +22,40 @@ fn is_empty(directory: &Path) -> bool {
 }
 
 /// The pages that the tour links to, each with text that the tour promises.
-const TOUR: [(&str, &str); 14] = [
-    ("/ui/", "was recalled"),
-    ("/ui/images/docker.io/library/golang:1.25", "contains a backdoor"),
-    ("/ui/policy/recalls", "already in use when the cooldown was added"),
-    ("/ui/policy", "dhi.io/python"),
+const TOUR: [(&str, &str); 16] = [
+    ("/ui/", "No issues"),
+    ("/ui/images/docker.io/library/golang:1.25", "181bf0be596f"),
+    ("/ui/who?image=181bf0be596f", "acme/platform/"),
+    ("/ui/who?image=docker.io/library/golang:1.25", "16725904b83f"),
+    ("/ui/images/docker.io/library/golang:1.25", "Digests"),
     ("/ui/policy/held", "nginx"),
-    ("/ui/images/docker.io/library/nginx:1.29", "cooldown"),
-    ("/ui/images/quay.io/prometheus/prometheus:v3.5.0", "Failed"),
-    ("/ui/policy/checks", "no signatures found"),
+    ("/ui/policy", "dhi.io/python"),
+    ("/ui/images/docker.io/library/nginx:1.29", "Cooldown ends"),
+    ("/ui/policy/checks", "prometheus"),
     ("/ui/images/docker.io/library/node:22", "Pinned"),
     ("/ui/why?q=library/node:16", "gets no security updates"),
     ("/ui/adoption?weeks=13", "Share of pulls by week"),
+    ("/ui/audit?kind=change", "already in use when the cooldown was added"),
+    ("/ui/images", "dotnet/"),
     ("/ui/settings/teams", "acme/analytics"),
-    ("/ui/audit", "payments"),
-    ("/ui/registries/2", "docker-hub"),
+    ("/ui/docs/start/demo.md#what-is-real-and-what-is-simulated", "a thousandth of their real size"),
 ];
 
-/// Opens the sign-in link, and then follows the tour.
-async fn take_tour(link: &str) {
+/// Opens the sign-in link, and then every page that the tour links to. `tests/e2e` takes the tour in a browser.
+async fn open_pages_of_tour(link: &str) {
     let client = http_client();
     let url = link.split_once("/ui/").unwrap().0;
     let signed_in = client.post(link).header("origin", url).send().await.unwrap();
     let session = signed_in.headers()["set-cookie"].to_str().unwrap().split(';').next().unwrap();
+    let get = |page: &str| client.get(format!("{url}{page}")).header("cookie", session).send();
     let open = async |page: &str| {
-        let response = client.get(format!("{url}{page}")).header("cookie", session).send().await.unwrap();
+        let mut response = get(page).await.unwrap();
+        // A short digest redirects to the full one.
+        if let Some(location) = response.headers().get("location").cloned() {
+            response = get(location.to_str().unwrap()).await.unwrap();
+        }
         response.text().await.unwrap()
     };
-
-    let overview = open("/ui/").await;
-    assert!(overview.contains("history is simulated. <a href=\"/ui/docs/start/demo.md\">"), "{overview}");
 
     let tour = open("/ui/docs/start/demo.md").await;
     let article = tour.split_once("<article").unwrap().1.split_once("</article>").unwrap().0;
@@ -61,12 +66,22 @@ async fn take_tour(link: &str) {
     for (page, text) in TOUR {
         eventually(&format!("{page} shows {text}"), async || open(page).await.contains(text)).await;
     }
-    let held = open("/ui/images/docker.io/library/nginx:1.29").await;
-    assert!(!held.contains("not held"), "{held}");
+}
+
+/// Runs the commands of the tour, and compares their output. `setup` has the commands that the demo has printed.
+fn handle_incident(setup: &str) {
+    for block in documentation::page("start/demo").blocks() {
+        let script = format!("exec 2>&1\n{setup}\n{}", block.content.commands().join("\n"));
+        let printed = run(Command::new("/bin/sh").env_clear().args(["-ec", &script]));
+
+        for shown in block.content.0.lines().filter(|line| !line.starts_with("$ ")) {
+            assert!(is_printed(shown, &printed), "`{shown}` is not in:\n{printed}");
+        }
+    }
 }
 
 #[tokio::test]
-async fn the_demo_fills_the_pages_and_leaves_nothing_behind() {
+async fn the_demo_matches_its_tour_and_leaves_nothing_behind() {
     let temporary = tempfile::tempdir().unwrap();
     let demo = Process::spawn(program(temporary.path(), "demo"));
     demo.printed_line("Press Ctrl-C to stop the demo");
@@ -74,12 +89,8 @@ async fn the_demo_fills_the_pages_and_leaves_nothing_behind() {
     let printed = demo.printed_so_far();
     let commands = printed.split("\n\n").find(|block| block.starts_with("  export")).unwrap();
     let visit = async {
-        take_tour(&link).await;
-        eventually("the printed commands explain a failed pull", async || {
-            let why = Command::new("/bin/sh").env_clear().args(["-c", commands]).output().unwrap();
-            String::from_utf8_lossy(&why.stdout).contains("gets no security updates")
-        })
-        .await;
+        open_pages_of_tour(&link).await;
+        handle_incident(commands);
     };
     // A panic would kill the demo, which then could not end its server.
     let visited = AssertUnwindSafe(visit).catch_unwind().await;

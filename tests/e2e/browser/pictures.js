@@ -9,26 +9,26 @@ const timezoneId = `Etc/GMT${hoursAhead > 0 ? "-" : "+"}${Math.abs(hoursAhead)}`
 async function pictures({ newPage, step }) {
   const page = await newPage({ timezoneId, reducedMotion: "reduce" });
   const headline = (name) => page.getByRole("heading", { level: 1, name }).waitFor();
-  async function take(name, colorScheme) {
+  async function take(name, colorScheme, fullPage = true) {
     await page.waitForLoadState();
     await page.emulateMedia({ colorScheme });
     // The pages use the font of the system. This one is closer to those of desktops than that of a server.
     await page.evaluate(() => document.documentElement.style.setProperty("--sans", "Inter, system-ui"));
     await page.mouse.move(0, 0);
-    await page.screenshot({ path: `${directory || "."}/${name}.png`, fullPage: true, caret: "initial" });
+    await page.screenshot({ path: `${directory || "."}/${name}.png`, fullPage, caret: "initial" });
   }
 
   await step("the overview", async () => {
     await page.goto("/ui/");
     await page.getByLabel("Token").fill(token);
     await page.keyboard.press("Enter");
-    await headline(/^Overview/);
+    await headline("Overview No issues");
     await take("overview", "light");
   });
 
   await step("the images", async () => {
     await page.goto("/ui/images");
-    await take("images", "dark");
+    await take("images", "dark", false);
   });
 
   await step("the policy", async () => {

@@ -1,77 +1,99 @@
 //! Runs the demo's CI jobs, which really pull their images through the gateway.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
-use std::iter::repeat_n;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use roadstead_loadtest::puller::{Access, ClientKind, Options, Session, SharedTally};
-use roadstead_proto::clock::{Clock as _, SystemClock};
 
-use super::history::Workload;
-use super::jobs::{JOBS, Job};
+use super::catalogue::Published;
+use super::company::Job;
 use super::stand_ins::job_token;
 
 /// CI jobs whose pulls are meant to fail. A rule denies the first image, and the tag of the second is mistyped.
 const FAILING_JOBS: [(&str, &str); 2] =
-    [("acme/data/reports", "all/library/node:16"), ("acme/shop/search", "all/library/golang:1.52")];
+    [("acme/data/reports", "library/node:16"), ("acme/search/api", "library/ruby:4.3")];
+
+const JOBS_AT_ONCE: usize = 16;
+const PAUSE_BETWEEN_JOBS: Duration = Duration::from_secs(2);
 
 pub(super) struct Fleet {
     url: String,
     access: Access,
-    last_job: usize,
+    jobs: Vec<Job>,
+    next_job_id: AtomicUsize,
 }
 
 impl Fleet {
-    pub(super) fn new(url: String, access: Access) -> Self {
-        Self { url, access, last_job: 1000 }
+    pub(super) fn new(url: String, access: Access, jobs: Vec<Job>) -> Self {
+        Self { url, access, jobs, next_job_id: AtomicUsize::new(1000) }
     }
 
-    pub(super) async fn run_each_job(&mut self) -> anyhow::Result<()> {
-        for job in &JOBS {
-            self.run_job(job).await?;
-        }
-        Ok(())
+    pub(super) async fn run_each_job(&self) -> anyhow::Result<()> {
+        self.run_all(self.jobs.iter().collect()).await
     }
 
-    pub(super) async fn run_failing_jobs(&mut self) {
+    pub(super) async fn run_jobs_using(&self, image: &Published) -> anyhow::Result<()> {
+        self.run_all(self.jobs_using(image)).await
+    }
+
+    pub(super) async fn run_failing_jobs(&self) {
         for (project, image) in FAILING_JOBS {
-            let _ = self.pull(project, image).await;
+            let _ = self.pull(project, image, ClientKind::Docker).await;
         }
     }
 
-    /// Continues the simulated history with real pulls, at the same rate and with the same mix of jobs.
-    pub(super) async fn keep_running(&mut self, workload: Workload) -> Infallible {
+    /// Keeps running random jobs. Every other one uses `watched`, so that the visitor soon sees the effect of a recall.
+    pub(super) async fn keep_running(&self, watched: &Published) -> Infallible {
         let mut random = StdRng::seed_from_u64(1);
-        let by_share: Vec<&Job> = JOBS.iter().flat_map(|job| repeat_n(job, job.share as usize)).collect();
+        let choices = [self.jobs_using(watched), self.jobs.iter().collect()];
         loop {
-            let mean_seconds = 3600.0 / workload.pulls_per_hour(SystemClock.now());
-            tokio::time::sleep(Duration::from_secs_f64(mean_seconds * random.random_range(0.0..2.0))).await;
-            // The error is ignored. Any job can fail once the user changes the demo's settings, and the web interface
-            // shows such failures.
-            let _ = self.run_job(by_share[random.random_range(0..by_share.len())]).await;
+            for jobs in &choices {
+                tokio::time::sleep(PAUSE_BETWEEN_JOBS).await;
+                // The error is ignored. Any job can fail once the visitor changes the demo's settings, and the web
+                // interface shows such failures.
+                let _ = self.run_job(jobs[random.random_range(0..jobs.len())], ClientKind::Docker).await;
+            }
         }
     }
 
-    async fn run_job(&mut self, job: &Job) -> anyhow::Result<()> {
-        self.pull(job.project, &format!("{}/{}", job.registry().prefix, job.requested().name())).await
+    fn jobs_using(&self, image: &Published) -> Vec<&Job> {
+        self.jobs.iter().filter(|job| job.served(0) == image).collect()
     }
 
-    async fn pull(&mut self, project: &str, image: &str) -> anyhow::Result<()> {
-        self.last_job += 1;
+    /// Only the first job of each image downloads its layers. The others act like runners that already have them.
+    async fn run_all(&self, jobs: Vec<&Job>) -> anyhow::Result<()> {
+        let mut downloaded = BTreeSet::new();
+        let mut runs = Vec::new();
+        for job in jobs {
+            let is_first = downloaded.insert(job.served(0).name());
+            runs.push(self.run_job(job, if is_first { ClientKind::Containerd } else { ClientKind::Manifests }));
+        }
+        stream::iter(runs).buffer_unordered(JOBS_AT_ONCE).try_collect().await
+    }
+
+    async fn run_job(&self, job: &Job, client: ClientKind) -> anyhow::Result<()> {
+        self.pull(&job.project, &job.requested().name(), client).await
+    }
+
+    async fn pull(&self, project: &str, image: &str, client: ClientKind) -> anyhow::Result<()> {
+        let token = job_token(project, self.next_job_id.fetch_add(1, Ordering::Relaxed));
         let options = Options {
-            access: Arc::new(self.access.with_login("gitlab-ci-token", &job_token(project, self.last_job))),
+            access: Arc::new(self.access.with_login("gitlab-ci-token", &token)),
             tally: SharedTally::default(),
-            client: ClientKind::Docker,
+            client,
             verify: true,
             bandwidth: None,
             latency: Duration::ZERO,
         };
 
-        let name = format!("{}/{image}", self.url).parse()?;
+        let name = format!("{}/all/{image}", self.url).parse()?;
         Session::new(options, 0).pull(&[name]).await.with_context(|| format!("a job of {project} cannot pull {image}"))
     }
 }

@@ -1,11 +1,12 @@
-//! `roadstead-loadtest demo`: Roadstead, its upstreams and a small CI fleet on the loopback address.
+//! `roadstead-loadtest demo`: Roadstead, its upstreams and a company's CI fleet on the loopback address.
 //!
-//! The servers are an ordinary node and gateway, which know nothing about the demo and are set up with the command
-//! line. Only the [usage history](history) is simulated. The tour is a page of the manual, `docs/start/demo.md`.
+//! The servers are an ordinary node and gateway, which are set up with the command line. Only the
+//! [usage history](history) is simulated. The web interface takes the steps of the tour from `docs/start/demo.md`.
 
+mod catalogue;
+mod company;
 mod fleet;
 mod history;
-mod jobs;
 mod stand_ins;
 mod upstreams;
 
@@ -14,27 +15,22 @@ use std::fs;
 
 use anyhow::{Context as _, bail};
 use roadstead_loadtest::puller::Access;
-use roadstead_proto::clock::{Clock as _, SystemClock};
+use roadstead_proto::text::shell_word;
 use roadstead_synthetic::registry::Profile;
 use serde::Deserialize;
 use serde_json::Value;
 
+use self::catalogue::{GOLANG, NGINX, NODE};
+use self::company::Job;
 use self::fleet::Fleet;
-use self::history::Workload;
-use self::upstreams::{GOLANG, NGINX, NODE, PROMETHEUS, Upstreams};
+use self::upstreams::{Upstreams, build};
 use super::local_roadstead::{LocalRoadstead, terminated};
 
-const BANNER: &str = "**This is a demo.** Its images are small and synthetic, and its usage history is simulated. \
-                      [Take the tour](/ui/docs/start/demo.md)";
+const BANNER: &str = "**This is a demo.** Its traffic is simulated, and it stores images at 1/1000 of their size. \
+                      [Take the tour](/ui/?tour=1)";
 
-/// A stand-in for cosign, which verifies nothing. It fails the digests for which a file exists.
-const VERIFIER: &str = r#"
-if [ -e "${1##*@}" ]; then
-    echo "no signatures found (reported by the demo's stand-in for cosign)"
-    exit 1
-fi
-echo "passed by the demo's stand-in for cosign, which verifies nothing"
-"#;
+/// A stand-in for cosign.
+const VERIFIER: &str = r#"echo "passed by the demo's stand-in for cosign, which verifies nothing""#;
 
 pub(super) async fn run() -> anyhow::Result<()> {
     tokio::select! {
@@ -50,8 +46,10 @@ pub(super) async fn run() -> anyhow::Result<()> {
 }
 
 async fn serve() -> anyhow::Result<()> {
-    eprintln!("Starting Roadstead and four synthetic upstreams");
-    let (upstreams, first_digests) = Upstreams::start().await?;
+    eprintln!("Starting Roadstead and six synthetic upstreams");
+    let jobs = company::jobs();
+    let upstreams = Upstreams::start().await?;
+    publish_first_builds(&upstreams, &jobs);
     let hub = upstreams.fill_in("--upstream=docker-hub={docker-hub}");
     let options = format!(r#"{hub} --anonymous-pull=false --ui-banner "{BANNER}""#);
     let (mut roadstead, node) = LocalRoadstead::start_cluster(&options).await?;
@@ -59,51 +57,54 @@ async fn serve() -> anyhow::Result<()> {
     start_worker(&mut roadstead).await?;
 
     eprintln!("Simulating 12 weeks of usage");
-    let workload = Workload::starting_at(SystemClock.now());
-    history::record(node, workload, &upstream_ids(&roadstead).await?).await?;
+    history::record(node, &jobs, &upstream_ids(&roadstead).await?).await?;
 
-    eprintln!("Running the first CI jobs");
+    eprintln!("Running {} CI jobs", jobs.len());
     let access = Access::new(None, None, "linux/amd64".parse().expect("it is a platform"))?;
-    let mut fleet = Fleet::new(roadstead.url.clone(), access);
+    let fleet = Fleet::new(roadstead.url.clone(), access, jobs);
     fleet.run_each_job().await?;
 
     eprintln!("Publishing new images for the policy to act on");
-    add_cooldown(&roadstead, &first_digests[&NGINX.name()]).await?;
-    publish_updates(&roadstead, &upstreams, &mut fleet).await?;
-    roll_back(&roadstead, &first_digests[&NODE.name()]).await?;
+    add_cooldown(&roadstead).await?;
+    publish_updates(&roadstead, &upstreams, &fleet).await?;
+    roll_back(&roadstead).await?;
     fleet.run_failing_jobs().await;
     // This report looks up the hardened alternatives. The list of images only shows those that are already known.
     roadstead.run("usage adoption").await?;
 
     print_instructions(&roadstead).await?;
+    let compromised = GOLANG.most_popular();
     tokio::select! {
-        never = fleet.keep_running(workload) => match never {},
+        never = fleet.keep_running(&compromised) => match never {},
         message = roadstead.ended() => bail!(message),
     }
 }
 
+fn publish_first_builds(upstreams: &Upstreams, jobs: &[Job]) {
+    let images: BTreeMap<_, _> = jobs.iter().map(|job| (job.served(0).name(), job.served(0))).collect();
+    for image in images.into_values() {
+        upstreams.publish(image, 0);
+    }
+    upstreams.publish(&NODE.image("16"), 0);
+}
+
 /// `services` is the URL of the [stand-ins](stand_ins) for GitLab and the chat server.
 async fn configure(roadstead: &LocalRoadstead, upstreams: &Upstreams, services: &str) -> anyhow::Result<()> {
+    let mut configuration = upstreams.fill_in(include_str!("configuration.toml"));
+    configuration.extend(company::teams().map(|team| format!("teams.{team} = [\"acme/{team}\"]\n")));
+
     let directory = roadstead.directory();
-    fs::write(directory.join("configuration.toml"), upstreams.fill_in(include_str!("configuration.toml")))?;
+    fs::write(directory.join("configuration.toml"), configuration)?;
     fs::write(directory.join("password"), Profile::credentials().password)?;
-    for team in ["shop", "data", "payments"] {
+    for team in ["security", "checkout", "platform"] {
         fs::write(directory.join(format!("{team}.url")), format!("{services}{}{team}", stand_ins::CHAT))?;
     }
 
-    roadstead.run("group create payments").await?;
     roadstead.run("apply -f configuration.toml").await?;
-    for (path, group) in [("shop", "default"), ("data", "default"), ("analytics", "default"), ("payments", "payments")]
-    {
-        let rule = format!("gitlab-job project=acme/{path}/** --issuer={services} --group={group}");
-        roadstead.run(&format!("sign-in add {rule}")).await?;
-    }
-
+    roadstead.run(&format!("sign-in add gitlab-job project=acme/** --issuer={services} --group=default")).await?;
     roadstead.run("cache cleanup-policy update --group=default --unused-for=30d").await?;
-    roadstead
-        .run("cache warm-up update --registry=1 --every=24h library/nginx:1.29 library/alpine:3.20")
-        .await
-        .map(drop)
+    roadstead.run("cache warm-up update --registry=1 --every=24h library/docker:28-dind library/alpine:3.22").await?;
+    Ok(())
 }
 
 async fn start_worker(roadstead: &mut LocalRoadstead) -> anyhow::Result<()> {
@@ -124,32 +125,36 @@ async fn upstream_ids(roadstead: &LocalRoadstead) -> anyhow::Result<BTreeMap<Str
 }
 
 /// Adds a cooldown for nginx. The digest in use was first seen only seconds ago, so it has to be released.
-async fn add_cooldown(roadstead: &LocalRoadstead, in_use: &str) -> anyhow::Result<()> {
-    roadstead.run(r#"rule create "cooldown docker.io/library/nginx 3d strict" --group=default --yes"#).await?;
+async fn add_cooldown(roadstead: &LocalRoadstead) -> anyhow::Result<()> {
+    roadstead.run(r#"rule create "cooldown docker.io/library/nginx 3d strict" --yes"#).await?;
 
+    let nginx = NGINX.most_popular();
     let reason = "already in use when the cooldown was added";
-    let release = format!(r#"image release {} {in_use} --registry=1 --reason "{reason}" --yes"#, NGINX.name());
+    let release = format!(r#"image release {} {} --reason "{reason}" --yes"#, nginx.name(), build(&nginx, 0).digest());
     roadstead.run(&release).await.map(drop)
 }
 
-/// Moves four tags to new images. The cooldown holds one, and one fails its check. The jobs pull the other two, of
-/// which one is then recalled.
-async fn publish_updates(roadstead: &LocalRoadstead, upstreams: &Upstreams, fleet: &mut Fleet) -> anyhow::Result<()> {
-    let tags = [NGINX, NODE, PROMETHEUS, GOLANG];
-    let [_, _, unsigned, compromised] = tags.map(|tag| upstreams.publish(&tag, 1));
-    fs::write(roadstead.directory().join(unsigned), "")?;
+/// Moves three tags to new images. The cooldown holds that of nginx, and the jobs pull the other two. The one of golang
+/// is the compromised image of the tour.
+async fn publish_updates(roadstead: &LocalRoadstead, upstreams: &Upstreams, fleet: &Fleet) -> anyhow::Result<()> {
+    for repository in [NGINX, NODE, GOLANG] {
+        let image = repository.most_popular();
+        upstreams.publish(&image, 1);
+        roadstead.run(&format!("image warm {}", image.name())).await?;
+        fleet.run_jobs_using(&image).await?;
+    }
 
-    roadstead.run(&format!("image warm --registry=1 {}", tags.map(|tag| tag.name()).join(" "))).await?;
-    fleet.run_each_job().await?;
-
-    let reason = "this build contains a backdoor (a fictional incident)";
-    roadstead.run(&format!(r#"image recall {compromised} --all-groups --reason "{reason}""#)).await.map(drop)
+    // This is the corrected image. Within the TTL, Roadstead sees it only once a recall makes it look for a fix.
+    upstreams.publish(&GOLANG.most_popular(), 2);
+    Ok(())
 }
 
 /// Pins Node.js to its earlier digest.
-async fn roll_back(roadstead: &LocalRoadstead, earlier: &str) -> anyhow::Result<()> {
-    let reason = "the latest build breaks the dashboard tests";
-    roadstead.run(&format!(r#"image pin {} {earlier} --registry=1 --reason "{reason}""#, NODE.name())).await.map(drop)
+async fn roll_back(roadstead: &LocalRoadstead) -> anyhow::Result<()> {
+    let node = NODE.most_popular();
+    let reason = "the latest build breaks the storefront's tests";
+    let pin = format!(r#"image pin {} {} --reason "{reason}""#, node.name(), build(&node, 0).digest());
+    roadstead.run(&pin).await.map(drop)
 }
 
 async fn create_token(roadstead: &LocalRoadstead, arguments: &str) -> anyhow::Result<String> {
@@ -166,26 +171,27 @@ The demo is ready. Open this single-use link to sign in as admin, then select \"
 
   {link}
 
-The usage history is simulated. From now on, three teams' CI jobs really pull small synthetic images.
+The usage history is simulated. From now on, the CI jobs of 40 teams really pull small synthetic images.
 
 To sign in again or try another role, go to {url}/ui/ and paste one of these tokens:
 
   admin       {admin}
-  maintainer  {maintainer}  (group payments)
-  reader      {reader}  (group default)
+  maintainer  {maintainer}
+  reader      {reader}
 
 To try the command line, run this in another terminal:
 
   export ROADSTEAD_URL={url} ROADSTEAD_TOKEN={admin}
-  {program} why library/node:16
+  alias roadstead={program}
+  roadstead image held
 
 Press Ctrl-C to stop the demo and delete its data in {directory}.",
         link = link.split_whitespace().find(|word| word.starts_with("http")).unwrap_or_default(),
         url = roadstead.url,
         admin = roadstead.admin_token,
-        maintainer = create_token(roadstead, "payments-lead --group payments --role maintainer").await?,
-        reader = create_token(roadstead, "developer --group default --role reader").await?,
-        program = roadstead.program().display(),
+        maintainer = create_token(roadstead, "team-lead --role maintainer").await?,
+        reader = create_token(roadstead, "developer --role reader").await?,
+        program = shell_word(roadstead.program().display()),
         directory = roadstead.directory().display(),
     );
     Ok(())

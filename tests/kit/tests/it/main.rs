@@ -136,7 +136,9 @@ fn the_time_limits_have_the_values_of_their_constants() {
 /// Tests take either the marked blocks of a page, or all of them. So an unmarked block beside a marked one is forgotten.
 #[test]
 fn commands_are_on_a_page_that_a_test_reads_or_say_why_they_are_not_run() {
-    let is_test = |name: &str| [".ci/", "cli/tests/", "tests/e2e/"].iter().any(|folder| name.starts_with(folder));
+    let is_test = |name: &str| {
+        [".ci/", "cli/tests/", "loadtest/tests/", "tests/e2e/"].iter().any(|folder| name.starts_with(folder))
+    };
     let tests: String = sources().into_iter().filter(|(name, _)| is_test(name)).map(|(_, text)| text).collect();
     for (name, text) in manual() {
         let page = name.trim_start_matches("docs/").trim_end_matches(".md");
