@@ -16,7 +16,7 @@ use roadstead_records::audit::record::{AuditedPull, PullOutcome};
 use super::request::RequestHead;
 use super::response::PullResponse;
 use super::route::{Operation, Pull};
-use super::{PullHandler, respond};
+use super::{PullHandler, may_fall_back, respond};
 
 impl PullHandler {
     /// The audit record of a request. `None` for lists, which are not audited.
@@ -29,6 +29,7 @@ impl PullHandler {
         started: Instant,
         is_authorized: bool,
     ) -> Option<AuditedPull> {
+        let may_fall_back = may_fall_back(&pull, &request.head.headers);
         let operation = pull.operation.label();
         let reference = match pull.operation {
             Operation::Manifest(reference) => reference,
@@ -49,6 +50,7 @@ impl PullHandler {
             operation,
             method: request.head.method.clone(),
             client: request.client,
+            may_fall_back,
             began: started,
         })
     }

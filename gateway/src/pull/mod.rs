@@ -162,9 +162,6 @@ impl PullHandler {
                 PullResponse { other_image, ..Box::pin(self.refuse(&error, request)).await }
             }
         };
-        if let Some(refusal) = &mut response.refusal {
-            refusal.may_fall_back = may_fall_back(&pull, &request.head.headers);
-        }
         if is_authorized
             && let Some(namespace) = &pull.namespace
             && let Ok(host) = HeaderValue::from_str(namespace.as_str())

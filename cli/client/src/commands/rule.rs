@@ -387,7 +387,7 @@ fn message(rule: &Rule) -> String {
 
 fn summary(trial: &RuleTrial, rule: &domain::Rule) -> String {
     let mut text = format!("{}.\n", trial.summary(rule.effect.into()));
-    if rule.may_refuse() {
+    if rule.may_refuse() && !trial.appears_enforced {
         text.push_str(MIRROR_FALLBACK_WARNING);
         text.push('\n');
     }

@@ -88,8 +88,6 @@ pub struct RuleRefusal {
     pub rule: String,
     /// The digest that was refused, if the denial is about one.
     pub digest: Option<Digest>,
-    /// Whether the client may answer the refusal by pulling from the origin, as clients of a mirror do by default.
-    pub may_fall_back: bool,
 }
 
 impl From<&GroupRule> for DenyingRule {
@@ -264,7 +262,7 @@ impl From<&Denial> for RuleRefusal {
             _ => None,
         };
         let rule = rule.chars().take(COUNTED_RULE_MAX).collect();
-        Self { upstream: denial.source, rule, digest, may_fall_back: false }
+        Self { upstream: denial.source, rule, digest }
     }
 }
 

@@ -161,6 +161,7 @@ pub(super) fn audited_pull(image: &str, method: Method) -> AuditedPull {
         operation: "manifest",
         method,
         client: "10.0.0.7".parse().unwrap(),
+        may_fall_back: false,
         began: Instant::now(),
     }
 }

@@ -33,6 +33,8 @@ pub struct AuditedPull {
     pub operation: &'static str,
     pub method: Method,
     pub client: IpAddr,
+    /// Whether the client may answer a refusal by pulling from the origin, as clients of a mirror do by default.
+    pub may_fall_back: bool,
     pub began: Instant,
 }
 

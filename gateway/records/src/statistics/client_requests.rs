@@ -38,6 +38,7 @@ struct RequestLabels<'a> {
     /// The two parts of an account such as `token:ci` or `job:shop/checkout`.
     account: (&'a str, &'a str),
     rule: Option<&'a str>,
+    may_fall_back: bool,
 }
 
 impl<'a> RequestLabels<'a> {
@@ -53,6 +54,7 @@ impl<'a> RequestLabels<'a> {
             tag: request.tag.as_ref(),
             account: (principal.kind.label(), principal.account),
             rule: refusal.map(|refusal| refusal.rule.as_str()),
+            may_fall_back: pull.may_fall_back,
         }
     }
 }
@@ -86,7 +88,7 @@ impl<'a> DigestLabels<'a> {
         }
 
         let (upstream, outcome) = match outcome.refusal.as_deref() {
-            Some(refusal) if refusal.may_fall_back => {
+            Some(refusal) if pull.may_fall_back => {
                 let digest = pull.reference.digest().or(refusal.digest.as_ref());
                 (refusal.upstream, DigestOutcome::Refused { rule: &refusal.rule, digest })
             }
@@ -157,6 +159,23 @@ impl ClientRequestCounter {
         }
     }
 
+    /// Notes whether the client has a fallback. Failed requests are ignored, because anyone can send them.
+    fn add_fallback(&self, labels: &RequestLabels<'_>, snapshot: &Snapshot) {
+        if labels.upstream.is_none() && labels.rule.is_none() {
+            return;
+        }
+        let Some(view) = snapshot.registries.get(&labels.registry) else { return };
+
+        let (kind, name) = labels.account;
+        let account = account_label(kind, name);
+        self.statistics.fallbacks().observe(
+            view.registry.group,
+            account,
+            labels.half_hour.start(),
+            labels.may_fall_back,
+        );
+    }
+
     fn add_rows(&self, labels: &RequestLabels<'_>, counts: Counts) {
         let row = |series: Series, counts| StatisticsRow {
             start: labels.half_hour.start(),
@@ -206,6 +225,7 @@ impl RequestObserver for ClientRequestCounter {
 
         for (labels, counts) in sums {
             self.metrics.served(labels.registry, counts.pulls, counts.hits, counts.served_bytes);
+            self.add_fallback(&labels, snapshot);
             self.add_rows(&labels, counts);
         }
         self.add_digests(&requests);

@@ -159,7 +159,7 @@ async fn render_form(
         {
             notes.push(State::new(Sign::Warn, format!("This replaces the existing rule “{}”.", short(&former))));
         }
-        if rule.may_refuse() {
+        if rule.may_refuse() && !trial.appears_enforced {
             notes.push(State::new(Sign::Warn, MIRROR_FALLBACK_WARNING));
         }
     }

@@ -76,6 +76,10 @@ async fn consequence(visit: &Visit, upstream: &FullUpstream, rule: &Rule) -> Str
         Ok(trial) if trial.has_other_groups => "This counts only your group, but other groups also use this upstream. ",
         _ => "",
     };
+    let warning = match &trial {
+        Ok(trial) if trial.appears_enforced => String::new(),
+        _ => format!(" {MIRROR_FALLBACK_WARNING}"),
+    };
     let past = match trial {
         Ok(trial) if trial.principals == 0 => {
             "This filter would not have refused any pulls in the last 7 days. ".to_owned()
@@ -89,7 +93,7 @@ async fn consequence(visit: &Visit, upstream: &FullUpstream, rule: &Rule) -> Str
 
     format!(
         "{past}{scope}The filter takes effect immediately in every registry that uses “{}”, even for cached \
-         images.{others} {MIRROR_FALLBACK_WARNING}",
+         images.{others}{warning}",
         upstream.common.name
     )
 }
