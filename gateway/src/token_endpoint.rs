@@ -137,6 +137,8 @@ impl TokenEndpoint {
                 repository: address.repository.clone(),
                 reference: None,
             }),
+            // A token request does not show how the client is configured.
+            may_fall_back: false,
         }
     }
 

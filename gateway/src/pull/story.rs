@@ -14,6 +14,7 @@ use roadstead_proto::trace::Trace;
 use roadstead_records::story::{RunningStory, StoryLog, StoryRequest, trace_parent};
 
 use super::error::PullError;
+use super::may_fall_back;
 use super::request::{RequestHead, has_jwt};
 use super::route::Pull;
 
@@ -46,6 +47,7 @@ impl<'a> PullStory<'a> {
             operation: self.pull.operation.label(),
             registry: self.registry,
             image: Some(ImageRequest { reference: self.pull.operation.reference(), ..self.pull.image_request() }),
+            may_fall_back: may_fall_back(self.pull, &self.request.head.headers),
         };
         RunningStory::new(self.log, trace, request, self.request.head)
     }

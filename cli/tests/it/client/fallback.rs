@@ -119,3 +119,18 @@ async fn every_rule_that_refuses_pulls_warns_once_a_client_may_fall_back() {
         assert_eq!(console.does(&["rule", "try", rule]).contains(WARNING), is_warned, "{rule}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn why_mentions_a_fallback_only_for_a_client_that_may_have_one() {
+    for (prefix, header, is_mentioned) in
+        [("all/", None, false), ("", Some(NO_FALLBACK_HEADER), false), ("", None, true)]
+    {
+        let console = Console::new().await;
+        console.does(&["rule", "create", &format!("deny {REPOSITORY}"), "--yes"]);
+        console.is_refused("runner", prefix, header).await;
+
+        let answer = console.does(&["why", &format!("{REPOSITORY}:{TAG}")]);
+
+        assert_eq!(answer.contains("as a mirror"), is_mentioned, "{answer}");
+    }
+}

@@ -34,6 +34,7 @@ const SLOW_BODY: Duration = Duration::from_secs(30);
 const SLOW_BYTES_PER_SECOND: u64 = 1_000_000;
 /// Maximum length, in bytes, of the URL path that is recorded in a tracing span.
 const PATH_MAX: usize = 600;
+const MAY_FALL_BACK: &str = "If it uses Roadstead as a mirror, it may fall back to the origin registry.";
 
 /// Identifies a request, and the content that it asks for, in the diagnostic record of a failed or slow pull.
 pub struct StoryRequest {
@@ -42,6 +43,8 @@ pub struct StoryRequest {
     pub operation: &'static str,
     pub registry: Option<RegistryId>,
     pub image: Option<ImageRequest>,
+    /// Whether the client may answer a refusal by pulling from the origin, as clients of a mirror do by default.
+    pub may_fall_back: bool,
 }
 
 /// Tracks a running request, and stores a diagnostic record of it if it fails or is slow. The record is written when
@@ -218,6 +221,9 @@ impl RunningStory {
         all.sort_by_key(|step| step.after);
 
         let last = match self.response {
+            Some((status, ..)) if status.is_client_error() && self.request.may_fall_back => {
+                Some(format!("The client gets {status}. {MAY_FALL_BACK}"))
+            }
             Some((status, ..)) if !status.is_success() => Some(format!("The client gets {status}.")),
             Some(_) if !self.is_complete => Some(format!("The response is interrupted after {} bytes.", self.sent)),
             Some(_) if self.sent > 0 => Some(format!("The response is complete ({} bytes).", self.sent)),

@@ -101,9 +101,6 @@ fn usual_reason(story: &Story, step: &Step) -> Option<&'static str> {
 
     match (Topic::of(step), story.status) {
         (Topic::Response, 429 | 500..) => Some("This is not a 404, because the image may exist."),
-        (Topic::Response, 400..) => {
-            Some("A client that uses Roadstead as a mirror then falls back to its next registry.")
-        }
         _ => None,
     }
 }
