@@ -25,3 +25,4 @@ mod teams;
 mod tokens;
 mod upstream_defaults;
 mod usage;
+mod why;

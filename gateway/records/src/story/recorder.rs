@@ -198,6 +198,15 @@ impl RunningStory {
         }
     }
 
+    /// Whether a failure is a normal part of a check. Verifiers look for a signature in several places, and the check's
+    /// result reports if there is none.
+    fn is_expected(&self, failure: &Step) -> bool {
+        let is_worker = self.principal.as_ref().is_some_and(Principal::is_worker);
+        let tag = self.request.image.as_ref().and_then(|image| image.reference.as_ref()?.tag());
+        let is_signature = self.request.operation == "referrers" || tag.is_some_and(|tag| tag.subject().is_some());
+        is_worker && is_signature && failure.cause == Some(Cause::NotFound)
+    }
+
     /// The timeline of the request for its diagnostic record: the authorisation decision, the events in `traced`, and
     /// the outcome.
     fn all_steps(&self, traced: Vec<Step>, explanation: Option<&Step>, duration: Duration) -> Vec<Step> {
@@ -320,7 +329,7 @@ impl Drop for RunningStory {
     fn drop(&mut self) {
         let duration = self.trace.elapsed();
         let traced = self.trace.take_steps();
-        let explanation = self.explanation(&traced, duration);
+        let explanation = self.explanation(&traced, duration).filter(|step| !self.is_expected(step));
 
         let export = if explanation.is_some() { ExportWhen::Always } else { ExportWhen::Sampled };
         let span = self.trace.end(export, || format!("{} {}", self.method, self.route()));
