@@ -65,7 +65,7 @@ async fn the_quick_start_works_with_docker_desktop() {
     assert!(refused.contains("connection refused"), "{refused}");
 
     let printed = follow(&sandbox, &for_docker_desktop(&quick_start));
-    assert!(printed.split_once("The pull failed").unwrap().1.contains("end of life"));
+    assert!(printed.split_once("The pull is denied").unwrap().1.contains("end of life"));
 
     let report = sandbox.run("roadstead doctor --pull library/alpine:3.20 --with docker");
     assert!(report.contains(&format!("{DESKTOP_HOST}/all/library/alpine:3.20` was served by Roadstead")), "{report}");

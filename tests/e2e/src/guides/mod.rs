@@ -26,7 +26,7 @@ async fn the_readme_and_the_quick_start_lead_to_a_pull_and_an_explained_failure(
     // The job `runners` follows the README's transcript, which needs a newer Docker.
     follow(&sandbox, &page("../README").chapter("Try it"));
     let printed = follow(&sandbox, &page("start/quick-start"));
-    assert!(printed.split_once("The pull failed").unwrap().1.contains("end of life"));
+    assert!(printed.split_once("The pull is denied").unwrap().1.contains("end of life"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
