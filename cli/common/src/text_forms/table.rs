@@ -11,12 +11,9 @@ pub const UNKNOWN: &str = "-";
 /// table is still too wide, the second stops at 10, which fits a date or a size in bytes. Timestamps are never wrapped.
 const LEAST_WIDTHS: [usize; 2] = [19, 10];
 const GAP: &str = "  ";
-/// If wrapping at spaces is not enough, a long name is wrapped after one of these characters. Digests contain none of
-/// them, so they stay whole.
-const NAME_SEPARATORS: [char; 2] = ['/', '-'];
 
 /// Aligns columns to their widest cell. If the table is wider than [`LINE_WIDTH`], its widest cells continue on further
-/// lines.
+/// lines. They are wrapped only at spaces, so that names can be copied and searched for, even if the table stays too wide.
 pub fn aligned(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     aligned_rows(head, rows).concat()
 }
@@ -30,7 +27,7 @@ pub fn aligned_rows(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> V
     let mut texts = Vec::new();
     for row in &rows {
         let mut text = String::new();
-        let cells: Vec<Vec<String>> = row.iter().zip(&widths).map(|(cell, width)| wrap_cell(cell, *width)).collect();
+        let cells: Vec<Vec<String>> = row.iter().zip(&widths).map(|(cell, width)| wrapped(cell, *width)).collect();
         for number in 0..cells.iter().map(Vec::len).max().unwrap_or(0) {
             let mut line = String::new();
             for (cell, width) in cells.iter().zip(&widths) {
@@ -41,21 +38,6 @@ pub fn aligned_rows(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> V
         texts.push(text);
     }
     texts
-}
-
-fn wrap_cell(cell: &str, width: usize) -> Vec<String> {
-    let mut lines = Vec::new();
-    for line in wrapped(cell, width) {
-        let mut current = String::new();
-        for part in line.split_inclusive(NAME_SEPARATORS) {
-            if !current.is_empty() && columns(&current) + columns(part) > width {
-                lines.push(std::mem::take(&mut current));
-            }
-            current += part;
-        }
-        lines.push(current);
-    }
-    lines
 }
 
 /// Whether a cell has the form `2027-01-15 08:00:00`.
@@ -75,15 +57,11 @@ fn column_widths(rows: &[Vec<String>]) -> Vec<usize> {
 
     let mut widths = longest_parts(&['\n']);
     let words = longest_parts(&['\n', ' ']);
-    // The width that each column needs if long names may also be wrapped after `/` or `-`: its longest unbreakable
-    // part, plus one character for the separator.
-    let parts = longest_parts(&[&['\n', ' '][..], &NAME_SEPARATORS].concat()).iter().map(|width| width + 1).collect();
 
-    let [wide, narrow] = LEAST_WIDTHS;
-    for (least, unbroken) in [(wide, &words), (narrow, &words), (wide, &parts)] {
+    for least in LEAST_WIDTHS {
         while widths.iter().sum::<usize>() + GAP.len() * count.saturating_sub(1) > LINE_WIDTH
             && let Some(widest) = (0..count)
-                .filter(|column| widths[*column] > unbroken[*column].max(least))
+                .filter(|column| widths[*column] > words[*column].max(least))
                 .max_by_key(|column| widths[*column])
         {
             widths[widest] -= 1;
@@ -118,10 +96,10 @@ mod tests {
     }
 
     #[test]
-    fn a_long_name_breaks_after_a_slash_and_a_digest_stays_whole() {
+    fn names_and_digests_stay_whole() {
         let digest = format!("sha256:{}", "0".repeat(64));
         let [owner, name] = ["a", "b"].map(|letter| letter.repeat(30));
         let table = aligned(&["DIGEST", "IMAGE"], [vec![digest.clone(), format!("{owner}/{name}")]].into_iter());
-        assert!(table.ends_with(&format!("{digest}  {owner}/\n{:73}{name}\n", "")), "{table}");
+        assert!(table.ends_with(&format!("{digest}  {owner}/{name}\n")), "{table}");
     }
 }
