@@ -56,3 +56,14 @@ async fn a_token_expires_unless_it_is_to_last() {
     assert!(usual.contains("EXPIRES  2") && usual.contains("docker login --username ci 127.0.0.1:"), "{usual}");
     assert!(console.json(&["token", "create", "lasting", "--expires-in", "never"])["expires_at"].is_null());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn status_wraps_its_advice() {
+    let console = Console::new().await;
+    console.does(&["image", "recall", console.env.image.digest(), "--reason", "malware"]);
+
+    let status = console.does(&["status"]);
+
+    assert!(status.contains("malware"), "{status}");
+    assert!(status.lines().all(|line| line.chars().count() <= 120), "{status}");
+}
