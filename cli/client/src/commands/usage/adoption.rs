@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use roadstead_api::{Adoption, AdoptionCounts, AdoptionQuery, Effect, FullRegistry, GroupName, ReplaceableImage, v1};
 use roadstead_cli_common::api::Api;
-use roadstead_cli_common::text_forms::aligned;
+use roadstead_cli_common::text_forms::{UNKNOWN, aligned};
 use roadstead_proto::text::{count, counted, percent};
 
 use super::days_since;
@@ -64,12 +64,11 @@ fn adoption_text(adoption: &Adoption, names: &Names, limit: usize) -> String {
     let has_groups = adoption.teams.windows(2).any(|pair| pair[0].group_id != pair[1].group_id);
     let of_group = |name: String, group| if has_groups { format!("{name} ({})", names.group(group)) } else { name };
     let teams = adoption.teams.iter().map(|team| {
-        let trend = team.weeks.iter().map(|week| percent(week.hardened_pulls, week.pulls).replace(" %", ""));
         let mut line = share_row(of_group(cell(&team.name), team.group_id), team.total, team.recent());
-        line.push(trend.collect::<Vec<_>>().join(" "));
+        line.push(trend(&team.weeks));
         line
     });
-    text.push_str(&table(&["TEAM", "PULLS", "HARDENED", "COULD BE", "% HARDENED BY WEEK"], teams, limit));
+    text.push_str(&table(&["TEAM", "PULLS", "HARDENED", "COULD BE", "TREND"], teams, limit));
 
     let has_registries = adoption.images.windows(2).any(|pair| pair[0].registry_id != pair[1].registry_id);
     let in_registry = |name, id| if has_registries { format!("{name} in {}", names.registry(id)) } else { name };
@@ -89,6 +88,16 @@ fn adoption_text(adoption: &Adoption, names: &Names, limit: usize) -> String {
         ]
     });
     text + &table(&["IMAGE", "COUNTERPART", "PULLS", "REFUSED", "LAST", "TEAMS", "RULE"], images, limit)
+}
+
+/// Compares the share of hardened images in the first and the last week that have pulls.
+fn trend(weeks: &[AdoptionCounts]) -> String {
+    let mut shares = weeks.iter().filter(|week| week.pulls > 0).map(|week| percent(week.hardened_pulls, week.pulls));
+    match (shares.next(), shares.next_back()) {
+        (Some(first), Some(last)) if first == last => "unchanged".to_owned(),
+        (Some(first), Some(last)) => format!("from {first} to {last}"),
+        _ => UNKNOWN.to_owned(),
+    }
 }
 
 /// Formats the table cell that shows the effect of the group's rules on this image, such as `warn` or `deny`. Rules
@@ -161,6 +170,16 @@ fn share_row(name: String, counts: AdoptionCounts, recent: AdoptionCounts) -> Ve
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_trend_compares_the_first_and_the_last_week_with_pulls() {
+        let week = |hardened_pulls| AdoptionCounts { pulls: 100, hardened_pulls, replaceable_pulls: 0 };
+        let idle = AdoptionCounts::default();
+
+        assert_eq!(trend(&[idle, week(0), week(9), week(16), idle]), "from 0 % to 16 %");
+        assert_eq!(trend(&[week(9), week(9)]), "unchanged");
+        assert_eq!(trend(&[idle, week(9)]), "-");
+    }
 
     #[test]
     fn the_summary_says_what_is_missing() {
