@@ -45,6 +45,8 @@ async fn each_empty_tab_explains_itself_and_offers_changes_only_to_maintainers()
             assert_eq!(page.headline(), "Policy");
             assert!(page.html.contains(text), "{}", page.html);
             assert_eq!(page.html.contains(">Require a check</a>"), may_change, "{tab}");
+            let main_button = r#"class="button main" href="/ui/policy/rule?effect=warn">Add a rule<"#;
+            assert_eq!(page.html.contains(main_button), may_change, "{tab}");
         }
     }
     assert_eq!(maintainer.open("/ui/policy?group=2").await.status, 404);
