@@ -21,5 +21,10 @@ async fn each_question_is_answered_in_a_sentence() {
         let text = console.does(&[&["usage"][..], arguments].concat());
         assert!(text.starts_with(start), "{arguments:?}: {text}");
     }
+
+    assert!(console.does(&["usage", "savings", "--price-per-gb", "0.09"]).contains("MONEY"));
+    let without_price = console.does(&["usage", "savings"]);
+    assert!(!without_price.contains('$') && !without_price.contains("MONEY"), "{without_price}");
+
     assert!(console.fails(64, &["usage", "savings", "--from", "yesterday"]).contains("expected a date"));
 }

@@ -5,9 +5,6 @@ use serde::{Deserialize, Serialize};
 use super::usage::TIME_MAX;
 use crate::{GroupName, Time};
 
-/// The default price of one GB of downloads, in US dollars: about what a NAT gateway of a public cloud charges.
-pub const DEFAULT_PRICE_PER_GB: f64 = 0.05;
-
 /// The time range and the filters of a traffic report.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct TrafficFilter {
@@ -44,7 +41,7 @@ pub struct SavingsQuery {
     pub filter: TrafficFilter,
     /// List the savings by this field.
     pub group_by: Option<TrafficGrouping>,
-    /// The cost of downloading 1 GB (10⁹ bytes) from an upstream, in any currency. Default: 0.05.
+    /// The cost of downloading 1 GB (10⁹ bytes) from an upstream, in any currency. Without it, no money is reported.
     #[schemars(range(min = 0, max = 1_000_000))]
     pub price_per_gb: Option<f64>,
 }
@@ -138,8 +135,8 @@ pub struct TrafficPeriod {
 pub struct Savings {
     #[serde(flatten)]
     pub span: TrafficSpan,
-    /// The price per GB from which `saved_money` is calculated.
-    pub price_per_gb: f64,
+    /// The price per GB from which `saved_money` is calculated; null if the request has none.
+    pub price_per_gb: Option<f64>,
     /// The total savings.
     pub total: Saved,
     /// The savings, split by the query's `group_by` field, largest first. Empty if the query has no `group_by`.
@@ -168,8 +165,8 @@ pub struct Saved {
     pub downloaded_bytes: u64,
     /// Served minus downloaded bytes.
     pub saved_bytes: i64,
-    /// The cost of the saved bytes.
-    pub saved_money: f64,
+    /// The cost of the saved bytes; null if the request has no price.
+    pub saved_money: Option<f64>,
     /// How long it would have taken to download the saved bytes, at each upstream's speed in the reported period.
     /// Upstreams that sent nothing in that period are left out; null if none sent anything.
     pub saved_seconds: Option<f64>,

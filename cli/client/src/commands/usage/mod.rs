@@ -6,8 +6,7 @@ mod tables;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use roadstead_api::{
-    DEFAULT_PRICE_PER_GB, FullRegistry, FullUpstream, GroupName, Request, SavingsQuery, Time, TrafficFilter,
-    TrafficGrouping, v1,
+    FullRegistry, FullUpstream, GroupName, Request, SavingsQuery, Time, TrafficFilter, TrafficGrouping, v1,
 };
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::named;
@@ -23,14 +22,14 @@ use crate::output::CommandOutput;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// Show the bytes, money and waiting time that the cache has saved in the last 30 days
+    /// Show the bytes and waiting time that the cache has saved in the last 30 days
     Savings {
         /// How to group the savings
         #[arg(long, value_name = "OBJECT", default_value = "upstream", value_parser = named(TrafficGrouping::ALL, TrafficGrouping::name))]
         by: TrafficGrouping,
-        /// The cost of downloading 1 GB from an upstream, in dollars
-        #[arg(long, value_name = "PRICE", default_value_t = DEFAULT_PRICE_PER_GB)]
-        price_per_gb: f64,
+        /// Also show the money saved, if downloading 1 GB from an upstream costs this many dollars
+        #[arg(long, value_name = "PRICE")]
+        price_per_gb: Option<f64>,
         #[command(flatten)]
         filter: FilterFlags,
     },
@@ -95,7 +94,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
     match command {
         Command::Savings { by, price_per_gb, filter } => {
             let filter = filter.resolve(api).await?;
-            let query = SavingsQuery { filter, group_by: Some(by), price_per_gb: Some(price_per_gb) };
+            let query = SavingsQuery { filter, group_by: Some(by), price_per_gb };
             fetch_report(api, v1::SHOW_SAVINGS.fields(&query), |savings, names| tables::savings(savings, by, names))
                 .await
         }

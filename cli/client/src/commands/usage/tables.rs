@@ -20,27 +20,34 @@ pub(crate) fn savings(savings: &Savings, by: TrafficGrouping, names: &Names) -> 
     } else {
         let waiting = saved_seconds.filter(|seconds| *seconds > 0.0);
         let waiting = waiting.map(|seconds| format!(" and {} of waiting", duration(seconds))).unwrap_or_default();
+        let cost = match (saved_money, savings.price_per_gb) {
+            (Some(saved), Some(price)) => format!(" ({} at ${price} per GB)", money(saved)),
+            _ => String::new(),
+        };
         format!(
-            "The cache saved {} of downloads ({} at ${} per GB){waiting}: it served {served} and downloaded {downloaded}",
+            "The cache saved {} of downloads{cost}{waiting}: it served {served} and downloaded {downloaded}",
             signed_size(saved_bytes),
-            money(saved_money),
-            savings.price_per_gb
         )
     };
 
     let by_name = by.name().to_uppercase();
-    let head = [by_name.as_str(), "PULLS", "SERVED", "DOWNLOADED", "SAVED", "MONEY", "WAITING"];
+    let mut head = vec![by_name.as_str(), "PULLS", "SERVED", "DOWNLOADED", "SAVED", "WAITING"];
+    if savings.price_per_gb.is_some() {
+        head.push("MONEY");
+    }
+
     let lines = savings.parts.iter().map(|part| {
         let saved = &part.saved;
-        vec![
+        let mut line = vec![
             owner(&part.owner, by, names),
             cell(saved.pulls),
             size(saved.served_bytes),
             size(saved.downloaded_bytes),
             signed_size(saved.saved_bytes),
-            money(saved.saved_money),
             saved.saved_seconds.map_or_else(|| UNKNOWN.to_owned(), duration),
-        ]
+        ];
+        line.extend(saved.saved_money.map(money));
+        line
     });
     report_text(&sentence, &savings.span, &aligned(&head, lines))
 }
@@ -137,7 +144,7 @@ mod tests {
     #[test]
     fn savings_name_the_waiting_time_only_if_it_is_known() {
         let text = |total| {
-            let savings = Savings { span: span(), price_per_gb: 0.05, total, parts: Vec::new() };
+            let savings = Savings { span: span(), price_per_gb: Some(0.05), total, parts: Vec::new() };
             let text = super::savings(&savings, TrafficGrouping::Upstream, &Names::default());
             text.strip_suffix(" between 1970-01-01 00:00 and 1970-01-01 01:00 UTC.\n").unwrap().to_owned()
         };
@@ -145,7 +152,7 @@ mod tests {
             served_bytes: 3 << 30,
             downloaded_bytes: 1 << 30,
             saved_bytes: 2 << 30,
-            saved_money: 0.107,
+            saved_money: Some(0.107),
             ..Saved::default()
         };
 

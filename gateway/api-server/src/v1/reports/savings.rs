@@ -17,7 +17,7 @@ const MEASURED_BYTES_MIN: u64 = 50_000_000;
 pub(super) fn calculate(
     sums: &[StatisticsRow],
     by: Option<TrafficGrouping>,
-    price_per_gb: f64,
+    price_per_gb: Option<f64>,
 ) -> (Saved, Vec<SavingsPart>) {
     let mut upstreams = BTreeMap::<Option<UpstreamId>, Counts>::new();
     let mut parts = BTreeMap::<TrafficOwner, Vec<&StatisticsRow>>::new();
@@ -40,7 +40,7 @@ pub(super) fn calculate(
             served_bytes: counts.served_bytes,
             downloaded_bytes: counts.downloaded_bytes,
             saved_bytes: counts.saved_bytes(),
-            saved_money: counts.saved_bytes() as f64 / GB * price_per_gb,
+            saved_money: price_per_gb.map(|price| counts.saved_bytes() as f64 / GB * price),
             saved_seconds: sums.into_iter().filter_map(seconds).reduce(|sum, seconds| sum + seconds),
         }
     };
@@ -92,16 +92,22 @@ mod tests {
     #[test]
     fn saved_bytes_count_at_the_speed_of_their_upstream() {
         let sums = [sum(1, 1, 5, 1, 10), sum(1, 2, 3, 1, 100), sum(2, 1, 8, 0, 0), sum(3, 3, 2, 0, 0)];
-        let (total, parts) = calculate(&sums, Some(TrafficGrouping::Group), 0.5);
-        assert_eq!((total.saved_bytes, total.saved_money, total.saved_seconds), (16_000_000_000, 8.0, Some(320.0)));
+        let (total, parts) = calculate(&sums, Some(TrafficGrouping::Group), Some(0.5));
+        assert_eq!(
+            (total.saved_bytes, total.saved_money, total.saved_seconds),
+            (16_000_000_000, Some(8.0), Some(320.0))
+        );
         let parts: Vec<_> = parts.iter().map(|part| (part.owner.group_id, part.saved.saved_seconds)).collect();
         assert_eq!(parts, [(Some(2), Some(80.0)), (Some(1), Some(240.0)), (Some(3), None)]);
     }
 
     #[test]
     fn downloads_without_pulls_are_a_loss() {
-        let (total, parts) = calculate(&[sum(1, 1, 0, 2, 10)], None, 1.0);
-        assert_eq!((total.saved_bytes, total.saved_money, total.saved_seconds), (-2_000_000_000, -2.0, Some(-10.0)));
+        let (total, parts) = calculate(&[sum(1, 1, 0, 2, 10)], None, Some(1.0));
+        assert_eq!(
+            (total.saved_bytes, total.saved_money, total.saved_seconds),
+            (-2_000_000_000, Some(-2.0), Some(-10.0))
+        );
         assert_eq!(parts, []);
     }
 }

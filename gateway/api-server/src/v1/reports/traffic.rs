@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use roadstead_access::authorization::RuleRefusal;
 use roadstead_api::{
-    DEFAULT_PRICE_PER_GB, ManifestDownloads, PullLimitUse, Refusals, RefusedPulls, Savings, SavingsQuery, Traffic,
-    TrafficFilter, TrafficGrouping, TrafficPeriod, TrafficQuery, TrafficSpan, TrafficStep, v1,
+    ManifestDownloads, PullLimitUse, Refusals, RefusedPulls, Savings, SavingsQuery, Traffic, TrafficFilter,
+    TrafficGrouping, TrafficPeriod, TrafficQuery, TrafficSpan, TrafficStep, v1,
 };
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
@@ -53,7 +53,7 @@ async fn saved(call: ReportCall, query: SavingsQuery) -> Result<Savings, ApiErro
     let configuration = call.configuration().await?;
     let selected = totals_query(&call, &configuration, &query.filter).await?;
     let (span, sums) = read_statistics(&call, &selected).await?;
-    let price_per_gb = query.price_per_gb.unwrap_or(DEFAULT_PRICE_PER_GB);
+    let price_per_gb = query.price_per_gb;
     let (total, parts) = savings::calculate(&sums, query.group_by, price_per_gb);
     Ok(Savings { span, price_per_gb, total, parts })
 }

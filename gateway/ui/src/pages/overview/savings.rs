@@ -4,9 +4,7 @@
 use askama::Template;
 use axum::response::{IntoResponse as _, Redirect};
 use http::header::SET_COOKIE;
-use roadstead_api::{
-    DEFAULT_PRICE_PER_GB, Saved, SavingsQuery, Time, TrafficFilter, TrafficPeriod, TrafficQuery, TrafficStep, v1,
-};
+use roadstead_api::{Saved, SavingsQuery, Time, TrafficFilter, TrafficPeriod, TrafficQuery, TrafficStep, v1};
 use roadstead_proto::time::{DAY, Timestamp};
 
 use crate::browser::PREFERENCE_LIFETIME;
@@ -37,7 +35,7 @@ impl SavingsSection {
     pub async fn read(visit: &Visit) -> Result<Option<Self>> {
         let price = match visit.cookie(PRICE).map(|text| Fields::parse(text.as_bytes())) {
             Some(stored) if price_of(&stored).is_some() => stored,
-            _ => Fields::of("price", DEFAULT_PRICE_PER_GB).with("currency", "$"),
+            _ => Fields::of("currency", "$"),
         };
 
         let saved_since = async |from: Time| {
@@ -62,8 +60,8 @@ impl SavingsSection {
         Ok(Some(Self { chart, today, month, price: Form::new(price) }))
     }
 
-    fn money(&self, saved: &Saved) -> String {
-        format::money(saved.saved_money, self.price.values.text("currency"))
+    fn money(&self, saved: &Saved) -> Option<String> {
+        Some(format::money(saved.saved_money?, self.price.values.text("currency")))
     }
 
     fn rows(&self) -> [(&'static str, &Saved); 2] {

@@ -1,0 +1,23 @@
+//! The savings on the overview page.
+
+use reqwest::header::SET_COOKIE;
+use roadstead_testkit::eventually;
+
+use super::browser::Browser;
+use crate::test_env::{TAG, TestEnv};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn money_is_shown_once_the_visitor_has_set_a_price() {
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let mut browser = Browser::admin(&env, &roadstead).await;
+    env.pull(&roadstead, TAG).await;
+    eventually("the pull is counted", async || browser.open("/ui/").await.html.contains("Downloads saved")).await;
+    assert!(!browser.open("/ui/").await.html.contains("Money saved"));
+
+    let response = browser.form("/ui/price", &[("price", "0.09"), ("currency", "$")]).send().await.unwrap();
+    let (price, _attributes) = response.headers()[SET_COOKIE].to_str().unwrap().split_once(';').unwrap();
+    browser.cookie = format!("{}; {price}", browser.cookie);
+
+    assert!(browser.open("/ui/").await.html.contains("Money saved"));
+}
