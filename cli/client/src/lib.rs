@@ -15,6 +15,7 @@ mod password;
 mod runtimes;
 mod shared_upstreams;
 mod upstream_failure;
+mod upstream_password;
 mod url_flag;
 
 use std::cell::Cell;

@@ -19,6 +19,7 @@ async fn a_change_shows_only_the_values_that_differ_and_no_password() {
             "me",
             "--password-file",
             &file,
+            "--no-test",
             "--hardened",
             hardened,
         ]);

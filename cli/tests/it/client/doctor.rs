@@ -264,7 +264,8 @@ async fn all_commands_say_that_an_upstream_refuses_its_password() {
     let console = Console::new().await;
     console.env.upstream.set_auth(Auth::Basic(Credentials::new("robot", "right")));
     let password = console.env.write("password", "wrong");
-    console.does(&["upstream", "update", "1", "--name", "hub", "--username", "robot", "--password-file", &password]);
+    console.does(&["upstream", "update", "1", "--name", "hub"]);
+    console.does(&["upstream", "update", "hub", "--username", "robot", "--password-file", &password, "--no-test"]);
     console.does(&["registry", "create", "ci", "--group", "team-a"]);
     console.does(&["upstream", "add", "hub", "http://127.0.0.1:1", "--registry", "ci"]);
     assert_eq!(reqwest::get(console.manifest()).await.unwrap().status(), 502);

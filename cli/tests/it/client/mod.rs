@@ -24,5 +24,6 @@ mod subcommands;
 mod teams;
 mod tokens;
 mod upstream_defaults;
+mod upstream_passwords;
 mod usage;
 mod why;

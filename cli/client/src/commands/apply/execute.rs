@@ -6,8 +6,8 @@ use std::collections::HashMap;
 
 use roadstead_api::hazard::{AcceptedHazards, Hazard, PreviewFields, PreviewStep};
 use roadstead_api::{
-    ConnectionFields, FullRegistryFields, GitLabChange, GroupName, GroupSpec, LinkFields, LinkPosition, RegistryFields,
-    RegistrySpec, Request, SharedLinkFields, UnlinkedUpstreamFields, UpstreamSpec, WebhookName, v1,
+    FullRegistryFields, GitLabChange, GroupName, GroupSpec, LinkFields, LinkPosition, RegistryFields, RegistrySpec,
+    Request, SharedLinkFields, UnlinkedUpstreamFields, UpstreamSpec, WebhookName, v1,
 };
 use roadstead_cli_common::api::{Api, ApiError, Received};
 use roadstead_cli_common::exit::progress;
@@ -178,11 +178,10 @@ async fn execute_step(
             numbers.upstreams.insert(*index, created.map_or_else(|| api.previewed_upstream(), |created| created.id()));
         }
         Action::UpdateUpstream { id, fields, credentials_of } => {
-            let mut fields = UpstreamSpec::clone(fields);
-            if let Some(index) = credentials_of {
-                let url = fields.common.connection.url.take();
-                fields.common.connection = ConnectionFields { url, ..desired.upstreams[*index].credentials() };
-            }
+            let fields = match credentials_of {
+                Some(index) => desired.upstreams[*index].with_credentials(fields),
+                None => UpstreamSpec::clone(fields),
+            };
 
             // All fields are sent in one request, so that the upstream's new URL is never used with its old allow and
             // deny filters.

@@ -137,6 +137,13 @@ impl Upstream {
         ConnectionFields { url: None, username: self.username.clone(), password: Some(password) }
     }
 
+    /// Adds this upstream's user name and password to an update.
+    pub(super) fn with_credentials(&self, update: &UpstreamSpec) -> UpstreamSpec {
+        let mut fields = update.clone();
+        fields.common.connection = ConnectionFields { url: update.common.connection.url.clone(), ..self.credentials() };
+        fields
+    }
+
     /// The fields of the request that creates this upstream.
     pub(super) fn all_fields(&self) -> UpstreamSpec {
         let mut fields = self.settings.clone();

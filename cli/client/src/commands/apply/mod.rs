@@ -5,7 +5,8 @@ mod deletions;
 mod diff;
 mod execute;
 mod file;
-pub(crate) mod plan;
+pub(crate) mod passwords;
+mod plan;
 mod prune;
 pub(crate) mod render;
 mod rules;
@@ -132,6 +133,7 @@ pub async fn run(
     }
     let accepted = acceptance.confirm(consequences, &hazards)?;
 
+    passwords::test(api, &desired, &actual, &plan).await?;
     execute(&api.accepting(accepted), &desired, &actual, &plan).await?;
 
     let every_rule = |_: &Rule, _: bool| true;

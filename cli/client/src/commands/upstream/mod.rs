@@ -27,6 +27,7 @@ use crate::names::Names;
 use crate::output::{CommandOutput, cell, rows, table};
 use crate::shared_upstreams::own_upstream;
 use crate::upstream_failure;
+use crate::upstream_password::PasswordTest;
 use crate::url_flag::{self, OwnAddress};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_cli_common::connection::ServerAccess;
@@ -82,6 +83,9 @@ pub enum Command {
         /// The new URL
         #[arg(long, value_name = "URL")]
         upstream_url: Option<String>,
+        /// Store the new password without testing it
+        #[arg(long)]
+        no_test: bool,
         #[command(flatten)]
         sign_in: PasswordArguments,
         #[command(flatten)]
@@ -235,32 +239,9 @@ pub async fn run(
             let (created, note) = add::run(api, registry.as_deref(), &fields, no_test, &acceptance).await?;
             shown(api, created).await?.and(&note)
         }
-        Command::Update { upstream, name, upstream_url, sign_in, settings, acceptance } => {
-            let mut fields = settings.fields(name, connection_update(upstream_url, sign_in, variable)?)?;
-            if fields == UpstreamSpec::default() {
-                bail!(InputError::NoChange("upstream update"));
-            }
-
-            let upstream = own_upstream(api, &upstream).await?;
-            let stored: Received<FullUpstream> = find(api, &upstream.id.to_string()).await?;
-            let credentials = &mut fields.common.connection;
-            if credentials.password.is_some() && credentials.username.is_none() {
-                let Some(username) = &stored.common.username else {
-                    bail!("upstream {upstream} has no user name to go with the password; set one with --username");
-                };
-                credentials.username = Some(username.clone());
-            }
-
-            let request = v1::UPDATE_UPSTREAM.id(upstream.id).fields(&fields);
-            let changed = acceptance.call(api, format!("change upstream {upstream}"), request).await?;
-
-            let reason = match (&changed.failure, &fields.common.connection.password) {
-                (Some(_), _) => "The failure was recorded before this change.",
-                (None, Some(_)) => "The new credentials were not tested.",
-                (None, None) => "",
-            };
-            let next = format!("{reason} Next: roadstead upstream test {}\n", shell_word(&changed.common.name));
-            shown(api, changed).await?.and(if reason.is_empty() { "" } else { &next })
+        Command::Update { upstream, name, upstream_url, no_test, sign_in, settings, acceptance } => {
+            let fields = settings.fields(name, connection_update(upstream_url, sign_in, variable)?)?;
+            update(api, &upstream, fields, no_test, &acceptance).await?
         }
         Command::Test { upstream, upstream_url, sign_in } => {
             let connection = connection(upstream_url, sign_in, variable)?;
@@ -271,6 +252,45 @@ pub async fn run(
 
     say(output);
     Ok(())
+}
+
+async fn update(api: &Api, upstream: &str, mut fields: UpstreamSpec, no_test: bool, acceptance: &Acceptance) -> Result {
+    if fields == UpstreamSpec::default() {
+        bail!(InputError::NoChange("upstream update"));
+    }
+
+    let upstream = own_upstream(api, upstream).await?;
+    let stored: Received<FullUpstream> = find(api, &upstream.id.to_string()).await?;
+    let credentials = &mut fields.common.connection;
+    if credentials.password.is_some() && credentials.username.is_none() {
+        let Some(username) = &stored.common.username else {
+            bail!("upstream {upstream} has no user name to go with the password; set one with --username");
+        };
+        credentials.username = Some(username.clone());
+    }
+
+    let test = if no_test { None } else { PasswordTest::run(api, &stored, &fields).await? };
+    if let Some(PasswordTest::Rejected(reason)) = &test {
+        bail!(
+            "nothing was changed, because upstream {upstream} rejected the new credentials ({reason}); correct them, \
+             or store them anyway with --no-test"
+        );
+    }
+
+    let request = v1::UPDATE_UPSTREAM.id(upstream.id).fields(&fields);
+    let changed = acceptance.call(api, format!("change upstream {upstream}"), request).await?;
+
+    let next = format!("Next: roadstead upstream test {}", shell_word(&changed.common.name));
+    let note = match test {
+        Some(PasswordTest::Inconclusive(reason)) => {
+            format!("\nThe new credentials could not be tested: {reason}.\n{next}\n")
+        }
+        _ if changed.failure.is_some() => format!("The failure was recorded before this change. {next}\n"),
+        Some(_) => "\nThe upstream accepted the new credentials.\n".to_owned(),
+        None if fields.has_account() => format!("\nThe new credentials were not tested. {next}\n"),
+        None => String::new(),
+    };
+    Ok(shown(api, changed).await?.and(&note))
 }
 
 async fn test_connection(
