@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 
 use anyhow::{Context as _, anyhow, bail};
 use roadstead_api::{
-    Effect, GroupName, MIRROR_FALLBACK_WARNING, Request, Rule, RuleChange, RuleTrial, RuleTrialQuery, v1,
+    Effect, FullRegistry, GroupName, MIRROR_FALLBACK_WARNING, Request, Rule, RuleChange, RuleTrial, RuleTrialQuery, v1,
 };
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_proto::configuration::rule as domain;
@@ -18,6 +18,7 @@ use super::usage::days_since;
 use crate::consent::Acceptance;
 use crate::error::{InputError, Result};
 use crate::find::{self, Named as _};
+use crate::names;
 use crate::output::{Column, CommandOutput, INCOMPLETE, cell, image, joined, optional, properties, table, time};
 use crate::shared_upstreams::own_upstream;
 
@@ -225,6 +226,7 @@ impl<'a> Group<'a> {
     /// Adds a rule, in place of `edited` if that is given.
     async fn add(&self, rule: domain::Rule, edited: Option<&domain::Rule>, acceptance: &Acceptance) -> Result {
         let (rule, trial) = self.try_rule(rule, TRIAL_DAYS).await?;
+        let has_several_registries = names::all::<FullRegistry>(self.api).await?.len() > 1;
 
         let remove = Vec::from_iter(edited.map(ToString::to_string));
         let displaced = Rule::displaced(&self.rules, &rule).and_then(|displaced| displaced.to_domain().ok());
@@ -241,7 +243,11 @@ impl<'a> Group<'a> {
         let doubts = trial.doubts.clone();
         let rules = acceptance.ask_and_call(self.api, doubts, "change the rules", request).await?;
 
-        let scope = if rule.registry.is_none() { " It applies to all registries in the group." } else { "" };
+        let scope = if rule.registry.is_none() && has_several_registries {
+            " It applies to all registries in the group."
+        } else {
+            ""
+        };
         let text =
             format!("{}\nThe rule was added{former}.{scope}\n{undo}{}", list(&rules, None), summary(&trial, &rule));
         Ok(CommandOutput::new(text, rules.into_json()))

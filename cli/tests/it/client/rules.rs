@@ -171,7 +171,7 @@ async fn a_cooldown_is_added_explained_released_and_removed() {
     assert!(
         console
             .does(&["rule", "add", "cooldown ** 72h", "--reason", "poisoned releases", "--yes"])
-            .contains("The rule was added. It applies to all registries in the group.")
+            .contains("The rule was added.\n")
     );
     let again = console.does(&["rule", "add", "cooldown ** 3d", "--reason", "poisoned releases"]);
     assert!(again.contains("in place of `cooldown ** 3d`"), "{again}");

@@ -175,9 +175,13 @@ async fn deleting_a_rule_prints_the_command_that_restores_it() {
 async fn implied_changes_are_reported() {
     let console = Console::new().await;
     let created = console.does(&["upstream", "create", "second", "http://127.0.0.1:1", "--yes"]);
-    assert!(created.contains("in the default registry, `all`. Use --registry"), "{created}");
+    assert!(!created.contains("--registry"), "there is no other registry: {created}");
 
     console.does(&["registry", "create", "k8s"]);
+    let created = console.does(&["upstream", "create", "third", "http://127.0.0.1:2", "--yes"]);
+    assert!(created.contains("in the default registry, `all`. Use --registry"), "{created}");
+    assert!(console.does(&["rule", "create", "warn **", "--yes"]).contains("It applies to all registries"));
+
     let renamed = console.does(&["registry", "update", "k8s", "--name", "k9s"]);
     assert!(renamed.contains("The pull prefix changed from k8s/ to k9s/."), "{renamed}");
     assert!(!console.does(&["registry", "update", "k9s", "--description", "a"]).contains("prefix changed"));

@@ -5,7 +5,8 @@ use anyhow::{Context as _, bail};
 use roadstead_api::error::ApiErrorCode;
 use roadstead_api::hazard::AcceptedHazards;
 use roadstead_api::{
-    ConnectionFailureCode, ConnectionTest, FullUpstream, KNOWN_REGISTRIES, KnownRegistry, UpstreamSpec, v1,
+    ConnectionFailureCode, ConnectionTest, FullRegistry, FullUpstream, KNOWN_REGISTRIES, KnownRegistry, UpstreamSpec,
+    v1,
 };
 use roadstead_cli_common::api::{Api, ApiError, Received};
 use roadstead_proto::configuration::upstream::AuthMethod;
@@ -16,6 +17,7 @@ use super::lookup_order;
 use crate::consent::Acceptance;
 use crate::error::{InputError, Result};
 use crate::find::{Named as _, find, identify};
+use crate::names;
 use crate::output::cell;
 
 pub(super) fn long_about() -> String {
@@ -76,9 +78,9 @@ pub(super) async fn run(
     no_test: bool,
     acceptance: &Acceptance,
 ) -> Result<(Received<FullUpstream>, String)> {
-    let is_default = registry.is_none();
+    let is_choice_implied = registry.is_none() && names::all::<FullRegistry>(api).await?.len() > 1;
     let registry = crate::find::registry(api, registry).await?;
-    let joined = if is_default {
+    let joined = if is_choice_implied {
         format!(
             "\nThe upstream is in the default registry, `{}`. Use --registry to choose another one.\n",
             cell(registry.name())

@@ -43,7 +43,8 @@ pub(super) async fn add(
     // Warns if the registry allows anonymous pulls. They can be enabled for this registry or for the whole server.
     // `needs_token` covers both cases, whereas the registry's `anonymous_pull` field covers only the first.
     if !before.needs_token {
-        notes += "Clients without a token can now pull its images through this registry, using the stored password.\n";
+        let with_account = if upstream.account().is_some() { ", using its credentials" } else { "" };
+        notes += &format!("Clients without a token can now pull its images through this registry{with_account}.\n");
     }
     Ok(if before.group() == upstream.group() { output } else { output.and(&notes) })
 }
