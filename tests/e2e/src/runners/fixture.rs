@@ -51,7 +51,8 @@ pub struct RunnerFixture<'a> {
     /// The registry behind both origins.
     pub registry: Distribution<'a>,
     _roadstead: Roadstead,
-    _processes: [Process; 3],
+    _processes: [Process; 2],
+    docker: Process,
 }
 
 impl<'a> RunnerFixture<'a> {
@@ -92,7 +93,12 @@ impl<'a> RunnerFixture<'a> {
 
         let containerd = start_containerd(sandbox);
         let docker = start_docker_28(sandbox);
-        Self { sandbox, registry, _roadstead: roadstead, _processes: [origins, containerd, docker] }
+        Self { sandbox, registry, _roadstead: roadstead, _processes: [origins, containerd], docker }
+    }
+
+    pub fn with_docker_restarted(self) -> Self {
+        self.docker.stop();
+        Self { docker: start_dockerd(self.sandbox), ..self }
     }
 
     /// Creates the token `pool`, and configures all engines with it.
@@ -150,6 +156,10 @@ pub fn start_docker_28(sandbox: &Sandbox) -> Process {
          mkdir .docker; ln -s $TOOLS/docker/usr/libexec/docker/cli-plugins .docker/",
     );
     sandbox.write(DOCKER_SETTINGS, CONTAINERD_STORE);
+    start_dockerd(sandbox)
+}
+
+fn start_dockerd(sandbox: &Sandbox) -> Process {
     let engine = sandbox.start("dockerd", "dockerd");
     sandbox.until("docker version");
     engine

@@ -198,13 +198,9 @@ async fn the_fleet_guide_leads_to_an_enforcing_runner_that_pulls_its_own_pushes(
     }
     sandbox.write("ghcr.password", PASSWORD);
 
-    for heading in [
-        "Configure a runner",
-        "Enforce a rule",
-        "Practise the way out",
-        "Your own images",
-        "Rotate the token",
-    ] {
+    for heading in
+        ["Configure a runner", "Enforce a rule", "Practise the way out", "Your own images", "Rotate the token"]
+    {
         follow(&sandbox, &page("guides/ci-fleet").chapter(heading));
     }
 
@@ -217,4 +213,25 @@ async fn the_fleet_guide_leads_to_an_enforcing_runner_that_pulls_its_own_pushes(
 
     sandbox
         .run(&format!("roadstead client-config remove docker; {}; docker pull hello-world", remove_images("docker")));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn docker_pulls_a_prefixed_name_once_the_system_trusts_the_private_ca() {
+    let sandbox = Sandbox::new();
+    let runner = RunnerFixture::start(&sandbox);
+    runner.registry.push_image("library/app", &["amd64"]).await;
+    let pull = pull("docker", "images.example.com/all/library/app:1");
+
+    // If this pull works with a later Docker, the guide can recommend certs.d again.
+    sandbox.write("/etc/docker/certs.d/images.example.com/ca.crt", &sandbox.read("server.pem"));
+    sandbox.run("docker login --username ci --password-stdin images.example.com <<<$ROADSTEAD_TOKEN");
+    let printed = sandbox.fails(&pull);
+    assert!(printed.contains("token") && printed.contains("certificate signed by unknown authority"), "{printed}");
+
+    sandbox.run("mv /etc/docker/certs.d/images.example.com/ca.crt .");
+    sandbox.run("mount -t tmpfs authorities /usr/local/share/ca-certificates");
+    follow(&sandbox, &page("guides/clients").chapter("A private CA"));
+    let _runner = runner.with_docker_restarted();
+
+    sandbox.run(&pull);
 }

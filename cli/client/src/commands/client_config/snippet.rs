@@ -104,11 +104,12 @@ impl ConfiguredClient {
 
         if has_private_authority {
             advice.push(match self {
-                Self::DockerMirror => format!("Copy the CA certificate to /etc/docker/certs.d/{host}/ca.crt"),
-                Self::Podman => format!("Copy the CA certificate to /etc/containers/certs.d/{host}/ca.crt"),
-                Self::Docker | Self::Containerd => {
-                    "Add the CA certificate under [host.…]: ca = \"/path/to/ca.pem\"".to_owned()
+                // With the containerd image store, Docker ignores certs.d when it requests a token (moby#52361).
+                Self::Docker | Self::DockerMirror => {
+                    "Add the CA certificate to the system's trust store, and restart Docker".to_owned()
                 }
+                Self::Podman => format!("Copy the CA certificate to /etc/containers/certs.d/{host}/ca.crt"),
+                Self::Containerd => "Add the CA certificate under [host.…]: ca = \"/path/to/ca.pem\"".to_owned(),
                 Self::Buildkit => {
                     format!("Add the CA certificate: [registry.\"{host}\"] with ca = [\"/path/to/ca.pem\"]")
                 }
