@@ -68,7 +68,7 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
             let ResolvedDigests { digests, group, all_groups } = arguments.resolve(api).await?;
             let mut unconfirmed = Vec::new();
             for batch in digests.chunks(limits::DIGESTS_MAX) {
-                let undo = UndoDecisions { digests: batch.to_vec(), all_groups };
+                let undo = UndoDecisions { digests: batch.to_vec(), kind: None, all_groups };
                 let effects =
                     api.call("delete the verdicts", v1::UNDO_DECISIONS.id(group.clone()).fields(&undo)).await?;
                 unconfirmed.clone_from(&effects.unconfirmed_gateways);

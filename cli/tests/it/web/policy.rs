@@ -121,6 +121,11 @@ async fn a_recall_is_listed_with_its_reason_and_undone() {
 
     let undo = [("kind", "recalled"), ("digest", digest), ("confirmed", "yes")];
     let target = format!("{RECALLS}/undo");
+
+    // A page from before the recall may still offer to undo a release.
+    admin.send(&target, &[("kind", "released"), ("digest", digest), ("confirmed", "yes")]).await;
+    assert!(admin.open(RECALLS).await.html.contains("steals credentials"));
+
     assert!(admin.send(&target, &undo[..2]).await.headline().starts_with("Undo the recall of"));
     assert_eq!(admin.send(&target, &undo).await.location, RECALLS);
     env.pull(&roadstead, TAG).await;

@@ -142,7 +142,31 @@ async fn only_an_admins_recall_reaches_another_group_and_none_reveals_its_images
     api.admin().post("/api/v1/groups/2/decisions/recall", everywhere).await;
     assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
     let undo = api.maintainer().post(&format!("{DECISIONS}/undo"), json!({ "digests": [image(2).digest()] })).await;
-    undo.refused("base", &format!("{} was not recalled, released or accepted for this group alone", image(2).digest()));
+    undo.refused(
+        "base",
+        &format!("{} is recalled for all groups, which only an admin can undo, with --all-groups", image(2).digest()),
+    );
+}
+
+#[tokio::test]
+async fn undoing_a_release_never_lifts_a_recall() {
+    let api = with_poison().await;
+    let (good, poisoned) = (image(1), image(2));
+    api.release(&good).await;
+    api.release(&poisoned).await;
+    api.recall(poisoned.digest()).await;
+    let before = api.reader().get(DECISIONS).await.body;
+
+    for (kind, recalled) in [("released", poisoned.digest().to_owned()), ("accepted", platform(&poisoned, 0))] {
+        let undo = json!({ "digests": [good.digest(), recalled], "kind": kind });
+        let answer = api.maintainer().post(&format!("{DECISIONS}/undo"), undo).await;
+        answer.refused("base", &format!("{recalled} is recalled, which already overrules any release"));
+    }
+    assert_eq!(api.reader().get(DECISIONS).await.body, before);
+
+    api.judge("undo", json!({ "digests": [good.digest(), poisoned.digest()], "kind": "recalled" })).await;
+    let left = api.reader().get(DECISIONS).await.body;
+    assert!(left[0]["digest"] == good.digest() && left[1].is_null(), "{left}");
 }
 
 #[tokio::test]

@@ -73,6 +73,10 @@ pub struct Release {
 pub struct UndoDecisions {
     /// 1 to 1000 digests. Their decisions are deleted, with the recalls that they have caused.
     pub digests: Vec<String>,
+    /// What to undo; null for everything. `recalled` skips the digests that are not recalled, and also removes the
+    /// releases of the others. `released` and `accepted` each undo both, and fail if that would lift a recall.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<DecisionKind>,
     /// Whether to undo recalls that were made for all groups. Requires the admin role.
     #[serde(default)]
     pub all_groups: bool,

@@ -3,10 +3,12 @@
 //! A change waits for all gateways to confirm it, and then reports its effects.
 
 use std::collections::BTreeSet;
+use std::future::ready;
 
 use roadstead_api::spec::WHOLE_OBJECT;
 use roadstead_api::{
-    DecisionEffects, DigestDecision, GroupName, Puller, Pullers, Recall, RecalledTag, Release, UndoDecisions, v1,
+    DecisionEffects, DecisionKind, DigestDecision, GroupName, Puller, Pullers, Recall, RecalledTag, Release,
+    UndoDecisions, v1,
 };
 use roadstead_cache::admission::facts::tag_evidence;
 use roadstead_metadata::snapshot::Snapshot;
@@ -25,7 +27,7 @@ use roadstead_proto::records::statistics::PullersQuery;
 use roadstead_proto::text::Note;
 use roadstead_proto::time::Timestamp;
 
-use crate::call::{Call, ReportCall};
+use crate::call::{Call, ChangeOptions, ReportCall};
 use crate::confirmation::unconfirmed_gateways;
 use crate::error::ApiError;
 use crate::reply::Reply;
@@ -59,7 +61,7 @@ async fn recall(call: ReportCall, group_name: GroupName, request: Recall) -> Res
     }
 
     let add = digests.into_iter().map(|digest| verdict(&call, VerdictKind::Recalled, digest, Some(&reason))).collect();
-    change(call, group, add, Vec::new()).await
+    store(call, group, add).await
 }
 
 async fn release(call: ReportCall, group_name: GroupName, request: Release) -> Result<DecisionEffects, ApiError> {
@@ -85,27 +87,68 @@ async fn add_under_names(
         let unnamed = verdict(&call, kind, parse_digest("images", digest)?, reason.as_ref());
         Ok(Verdict { name: Some(FullName::from_stored(name)), ..unnamed })
     })?;
-    change(call, Some(group), add, Vec::new()).await
+    store(call, Some(group), add).await
 }
 
 async fn undo(call: ReportCall, group_name: GroupName, request: UndoDecisions) -> Result<DecisionEffects, ApiError> {
-    let configuration = call.configuration().await?;
-    let group = scope(&call, &configuration, &group_name, request.all_groups)?;
+    let configuration =
+        call.edit(|configuration| ready(undo_command(&call, &configuration, &group_name, &request))).await?;
+
+    let unconfirmed_gateways = unconfirmed_gateways(&call, configuration.revision).await;
+    Ok(DecisionEffects { unconfirmed_gateways, ..DecisionEffects::default() })
+}
+
+/// The command removes every kind of verdict on its digests. It must therefore be applied only to this `configuration`,
+/// or it could lift a recall that someone has just made.
+fn undo_command(
+    call: &Call,
+    configuration: &Configuration,
+    group_name: &GroupName,
+    request: &UndoDecisions,
+) -> Result<(Command, ChangeOptions), ApiError> {
+    let group = scope(call, configuration, group_name, request.all_groups)?;
     let digests = parse_list("digests", &request.digests, |text| parse_digest("digests", text))?;
 
-    let has_verdict = |digest: &Digest| {
-        verdicts(&configuration, None).any(|verdict| (&verdict.digest, verdict.group) == (digest, group))
+    let named = BTreeSet::from_iter(&digests);
+    let mut undone: Vec<&Verdict> = verdicts(configuration, None).collect();
+    undone.retain(|verdict| verdict.group == group && named.contains(&verdict.digest));
+
+    let missing = match request.kind {
+        None => "recalled, released or accepted",
+        Some(DecisionKind::Recalled) => {
+            undone.retain(|verdict| verdict.kind == VerdictKind::Recalled);
+            "recalled"
+        }
+        Some(DecisionKind::Released | DecisionKind::Accepted) => {
+            if let Some(recall) = undone.iter().find(|verdict| verdict.kind == VerdictKind::Recalled) {
+                let reason = format!("{} is recalled, which already overrules any release", recall.digest);
+                return Err(ApiError::field(WHOLE_OBJECT, reason));
+            }
+            "released or accepted"
+        }
     };
-    if let Some(digest) = digests.first()
-        && !digests.iter().any(has_verdict)
-    {
-        let scope = if request.all_groups { "for all groups" } else { "for this group alone" };
-        return Err(ApiError::field(
-            WHOLE_OBJECT,
-            format_args!("{digest} was not recalled, released or accepted {scope}"),
-        ));
+    if undone.is_empty() {
+        return Err(nothing_to_undo(configuration, group, digests[0], missing));
     }
-    change(call, group, Vec::new(), digests).await
+
+    let found: BTreeSet<Digest> = undone.iter().map(|verdict| verdict.digest).collect();
+    let remove = digests.into_iter().filter(|digest| found.contains(digest)).collect();
+    Ok((Command::ChangeVerdicts { group, add: Vec::new(), remove }, ChangeOptions::default()))
+}
+
+/// The error for a digest without a decision in `group`. `missing` names the decisions that were looked for.
+fn nothing_to_undo(configuration: &Configuration, group: Option<GroupId>, digest: Digest, missing: &str) -> ApiError {
+    let is_recalled_everywhere = verdicts(configuration, None)
+        .any(|verdict| verdict.digest == digest && verdict.group.is_none() && verdict.name.is_none());
+
+    let reason = match group {
+        None => format!("{digest} is not {missing} for all groups"),
+        Some(_) if is_recalled_everywhere => {
+            format!("{digest} is recalled for all groups, which only an admin can undo, with --all-groups")
+        }
+        Some(_) => format!("{digest} is not {missing}"),
+    };
+    ApiError::field(WHOLE_OBJECT, reason)
 }
 
 /// The group in the path, or `None` if an admin acts on all groups.
@@ -122,18 +165,13 @@ fn scope(
     Ok((!all_groups).then_some(group))
 }
 
-/// Adds and removes verdicts, waits for the gateways, and reports the effects.
-async fn change(
-    call: ReportCall,
-    group: Option<GroupId>,
-    add: Vec<Verdict>,
-    remove: Vec<Digest>,
-) -> Result<DecisionEffects, ApiError> {
+/// Stores verdicts, waits for the gateways, and reports the effects.
+async fn store(call: ReportCall, group: Option<GroupId>, add: Vec<Verdict>) -> Result<DecisionEffects, ApiError> {
     let recalled: Vec<_> =
         add.iter().filter(|verdict| verdict.kind == VerdictKind::Recalled).map(|verdict| verdict.digest).collect();
 
     let before = call.snapshot();
-    let (_, configuration) = call.change(Command::ChangeVerdicts { group, add, remove }).await?;
+    let (_, configuration) = call.change(Command::ChangeVerdicts { group, add, remove: Vec::new() }).await?;
     let unconfirmed_gateways = unconfirmed_gateways(&call, configuration.revision).await;
 
     let roots = BTreeSet::from_iter(&recalled);

@@ -76,14 +76,10 @@ pub async fn undo(visit: Visit) -> Result {
     visit.check_may_change(scope.group.id)?;
 
     let digest = visit.form.text("digest");
-    let (action, consequence) = match visit.form.parsed("kind") {
-        Some(DecisionKind::Released) => (
-            "release",
-            "Cooldowns and checks will apply to this digest again. A recall of it in this group is undone too.",
-        ),
-        Some(DecisionKind::Accepted) => {
-            ("acceptance", "This digest and later ones will be held again. A recall of it in this group is undone too.")
-        }
+    let kind = visit.form.parsed("kind");
+    let (action, consequence) = match kind {
+        Some(DecisionKind::Released) => ("release", "Cooldowns and checks will apply to this digest again."),
+        Some(DecisionKind::Accepted) => ("acceptance", "This digest and later ones will be held again."),
         _ => ("recall", "Clients will be able to pull this digest again, and its tags may return to it."),
     };
     let subject = format!("the {action} of {}", short_id(digest));
@@ -92,7 +88,7 @@ pub async fn undo(visit: Visit) -> Result {
         return Ok(page);
     }
 
-    let undo = UndoDecisions { digests: vec![digest.to_owned()], all_groups: visit.form.has("all_groups") };
+    let undo = UndoDecisions { digests: vec![digest.to_owned()], kind, all_groups: visit.form.has("all_groups") };
     let effects = visit.api.call(v1::UNDO_DECISIONS.id(scope.id()).fields(&undo)).await?;
     visit.done(&scope.link(RECALLS), format!("Undid {subject}.{}", format::unconfirmed(&effects.unconfirmed_gateways)))
 }
