@@ -114,6 +114,7 @@ impl<'a> Guess<'a> {
             ("registry", "remove-upstream" | "unlink") => self.change_link("unlink"),
             ("image", "rollback" | "roll-back") => self.change_image("roll a tag back", "pin --reason TEXT"),
             ("image", "block") => self.change_image("block an image", "recall --reason TEXT"),
+            ("image", "unrecall" | "unblock") => self.change_image("undo a recall", "recall --undo"),
             ("cache", "warm") => self.change_image("download an image now", "warm"),
             _ => String::new(),
         };
@@ -196,6 +197,7 @@ mod tests {
             ("team update shop --remove a --group b", "team remove-member shop a --group b"),
             ("image list --held", "image held"),
             ("image rollback node:22", "image pin --reason TEXT node:22"),
+            ("image unblock node:22", "image recall --undo node:22"),
             ("cache warm node:22", "image warm node:22"),
             ("recall node:22", "image recall"),
             ("tag --help", "image history"),

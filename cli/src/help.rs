@@ -10,7 +10,7 @@ pub(crate) const GROUPS: [(&str, &[&str]); 7] = [
     ("Everyday commands", &["serve", "status", "ui", "image", "why"]),
     ("Set up a machine", &["client-config", "doctor", "login", "logout", "whoami", "completion"]),
     ("Choose what is served", &["registry", "upstream", "rule", "check"]),
-    ("Control access", &["token", "team", "sign-in", "group", "verdict"]),
+    ("Control access", &["token", "team", "sign-in", "group"]),
     ("Stay informed", &["usage", "audit", "webhook"]),
     ("Configure as code", &["apply", "export", "terraform-provider"]),
     ("Operate", &["cache", "backup", "key", "cluster"]),

@@ -30,6 +30,8 @@ const TRANSLATIONS: &[(&str, &str)] = &[
     ("tag unpin", "image unpin"),
     ("tag release", "image release"),
     ("tag accept", "image accept"),
+    ("verdict list|ls", "image recall --list --with-releases"),
+    ("verdict delete|undo|remove|rm", "image recall --undo --with-releases"),
     ("warm-up", "cache warm-up"),
     ("cleanup-policy", "cache cleanup-policy"),
     ("adoption", "usage adoption"),

@@ -182,7 +182,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The platform images of {{ $value }} recalled indexes are still being served"
-          description: The configuration size limit prevented them from being recalled. Run `roadstead verdict list` to find the incomplete recalls, and repeat them.
+          description: The configuration size limit prevented them from being recalled. Run `roadstead image recall --list` to find the incomplete recalls, and repeat them.
           runbook: docs/fixing/runbook.md#roadsteadincompleterecall
       - alert: RoadsteadCertificateExpires
         expr: min by (cluster, namespace, certificate) (roadstead_certificate_days_left) < 21

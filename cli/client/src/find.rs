@@ -7,6 +7,7 @@ use roadstead_api::{FullRegistry, GroupName, v1};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_proto::configuration::upstream::is_public_or_cloud;
 use roadstead_proto::image_reference::ImageReference;
+use roadstead_proto::text::shell_word;
 
 use crate::error::{ClientError, Result};
 use crate::first_registry;
@@ -68,6 +69,12 @@ pub(super) async fn group(api: &Api, given: Option<GroupName>) -> Result<GroupNa
         Some(group) => Ok(group),
         None => Ok(GroupName::Id(registry(api, None).await?.group())),
     }
+}
+
+/// The option that a suggested command needs to act on the group `name`, with a leading space. Empty if it needs none.
+pub(super) async fn group_option(api: &Api, name: &GroupName) -> String {
+    let is_default = group(api, None).await.is_ok_and(|default| default == *name);
+    if is_default { String::new() } else { format!(" --group {}", shell_word(name)) }
 }
 
 /// Fetches the registry that `--registry` names. Without that flag, returns the one that the server creates on its

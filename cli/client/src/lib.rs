@@ -4,6 +4,7 @@
 //! input. Results go to standard output, progress to standard error.
 
 mod commands;
+mod confirmation;
 mod consent;
 mod error;
 mod find;
@@ -24,7 +25,7 @@ use std::ffi::OsString;
 pub use commands::login::credential_helper;
 use commands::{
     apply, audit, backup, cache, check, client_config, doctor, export, group, image, key, login, registry, rule,
-    sign_in, status, team, token, upstream, usage, verdict, webhook, whoami, why,
+    sign_in, status, team, token, upstream, usage, webhook, whoami, why,
 };
 pub use error::exit_code;
 use output::CommandOutput;
@@ -75,8 +76,6 @@ pub enum Command {
     Check(WithSubcommand<check::Command>),
     /// Manage webhooks, which receive notices about images in use
     Webhook(WithSubcommand<webhook::Command>),
-    /// List and undo recalls and releases
-    Verdict(WithSubcommand<verdict::Command>),
     /// Create, show, rotate and revoke tokens
     Token(WithSubcommand<token::Command>),
     /// Let CI jobs, pods and people sign in with their own identity
@@ -155,7 +154,6 @@ impl Command {
             | Self::Backup(WithFlags { access, .. })
             | Self::Key(WithSubcommand { access, .. })
             | Self::Cache(WithSubcommand { access, .. })
-            | Self::Verdict(WithSubcommand { access, .. })
             | Self::Why(WithFlags { access, .. })
             | Self::Usage(WithSubcommand { access, .. })
             | Self::Apply(WithFlags { access, .. })
@@ -214,7 +212,6 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
         Command::Backup(WithFlags { flags, .. }) => say(backup::run(&api()?, flags).await?),
         Command::Key(WithSubcommand { command, .. }) => say(key::run(&api()?, command).await?),
         Command::Cache(WithSubcommand { command, .. }) => cache::run(&api()?, command, say).await?,
-        Command::Verdict(WithSubcommand { command, .. }) => verdict::run(&api()?, command, say).await?,
         Command::Why(WithFlags { flags, .. }) => why::run(&api()?, flags, say).await?,
         Command::Usage(WithSubcommand { command, .. }) => say(usage::run(&api()?, command).await?),
         Command::Apply(WithFlags { flags, .. }) => apply::run(&api()?, flags, &variable, say).await?,

@@ -21,7 +21,6 @@ pub(crate) mod team;
 pub(crate) mod token;
 pub(crate) mod upstream;
 pub(crate) mod usage;
-pub(crate) mod verdict;
 pub(crate) mod webhook;
 pub(crate) mod whoami;
 pub(crate) mod why;

@@ -16,7 +16,7 @@ use roadstead_proto::configuration::token::ADMIN_TOKEN_NAME;
 use roadstead_proto::text::shell_word;
 use serde_json::json;
 
-use super::verdict::ensure_confirmed;
+use crate::confirmation::ensure_confirmed;
 use crate::consent::Acceptance;
 use crate::error::{InputError, Result};
 use crate::find::{Named, identify};

@@ -73,7 +73,7 @@ async fn a_recall_overrules_a_pin_and_its_digest_is_left_out_of_the_pulled_image
 
     console.does(&["image", "unpin", IMAGE]);
     assert!(console.fails(1, &["image", "pin", IMAGE, &newer, "--reason", "x"]).contains("is recalled"));
-    console.does(&["verdict", "delete", &newer, older]);
+    console.does(&["image", "recall", "--undo", &newer, older]);
     assert_eq!(served(&console).await, newer);
 }
 
@@ -94,6 +94,37 @@ async fn the_image_after_a_recall_is_listed_and_served_once_it_is_accepted() {
 
     assert!(console.does(&["image", "accept", IMAGE, corrected.digest()]).contains("current, served, accepted"));
     assert_eq!(served(&console).await, corrected.digest());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recalls_and_releases_are_listed_apart_and_undone_with_the_printed_command() {
+    let (console, newer) = with_moved_tag().await;
+    console.does(&["rule", "create", "cooldown ** 3d", "--yes"]);
+
+    for (verb, other) in [("recall", "release"), ("release", "recall")] {
+        let image = if verb == "recall" { newer.as_str() } else { IMAGE };
+        let printed = console.does(&["image", verb, image, "--reason", "a test"]);
+        console.fails(1, &["image", other, "--undo", &newer]);
+        assert!(console.does(&["image", verb, "--list"]).contains(&newer));
+        assert!(console.does(&["verdict", "list"]).contains(&newer));
+        assert!(console.does(&["image", other, "--list"]).starts_with("No digests"));
+
+        let undo = printed.lines().find_map(|line| line.strip_prefix("To undo this, run: roadstead ")).unwrap();
+        console.does(&undo.split(' ').collect::<Vec<_>>());
+        assert!(console.does(&["image", verb, "--list"]).starts_with("No digests"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn undoing_by_tag_selects_its_only_recalled_digest() {
+    let (console, newer) = with_moved_tag().await;
+    console.does(&["image", "recall", console.env.image.digest(), &newer, "--reason", "a mistake"]);
+    assert!(console.fails(1, &["image", "recall", "--undo", IMAGE]).contains("several digests"));
+
+    console.does(&["image", "recall", "--undo", &newer]);
+    console.does(&["image", "recall", "--undo", IMAGE]);
+
+    assert_eq!(console.does(&["image", "recall", "--list"]), "No digests are recalled.\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -367,10 +398,10 @@ async fn a_recall_resolves_tags_and_short_digests() {
         assert!(recalled.code == Some(0) && recalled.err.contains(&newer), "{recalled:?}");
         assert_eq!(served(&console).await, console.env.image.digest());
     }
-    assert!(console.does(&["verdict", "list"]).contains("poisoned"));
+    assert!(console.does(&["image", "recall", "--list"]).contains("poisoned"));
 
     let short = &newer[7..19];
-    console.does(&["verdict", "undo", short]);
+    console.does(&["image", "recall", "--undo", short]);
     assert_eq!(served(&console).await, newer);
 
     console.does(&["image", "pin", IMAGE, "--reason", "it crashes"]);

@@ -116,7 +116,7 @@ async fn a_recall_is_listed_for_three_days_and_its_tag_for_as_long_as_it_is_held
     let recall = find(api.maintainer(), "recent_recall").await.unwrap();
     assert_eq!(recall["severity"], "warning");
     assert_eq!(recall["command"], format!("roadstead image who {}", image(2).digest()));
-    assert_eq!(find(api.reader(), "recent_recall").await.unwrap()["command"], "roadstead verdict list");
+    assert_eq!(find(api.reader(), "recent_recall").await.unwrap()["command"], "roadstead image recall --list");
     assert_other_group_sees_nothing(&api).await;
 
     api.wait_days(3).await;

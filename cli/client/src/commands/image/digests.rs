@@ -1,11 +1,11 @@
-//! Resolves the arguments of `image recall` and `verdict delete` to full digests.
+//! Resolves the arguments of `image recall` and `image release --undo` to full digests.
 //!
-//! A verdict on the wrong digest would look like a success, so an argument with more than one meaning is an error.
+//! A recall of the wrong digest would look like a success, so an argument with more than one meaning is an error.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
-use roadstead_api::{Explanation, GroupName, PullersQuery, PullersSubject, v1};
+use roadstead_api::{DecisionKind, Explanation, GroupName, PullersQuery, PullersSubject, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::exit::progress;
 use roadstead_proto::image::digest::Digest;
@@ -20,23 +20,23 @@ use crate::output::cell;
 const SHORT_DIGITS: usize = PullersSubject::SHORT_DIGITS;
 
 // Not a doc comment: clap would print it instead of the description of the command that flattens this struct.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub struct DigestArguments {
     /// Digests (at least their first 12 digits), or images with a tag such as node:22
-    #[arg(value_name = "DIGEST|IMAGE:TAG", required_unless_present = "file")]
-    images: Vec<String>,
+    #[arg(value_name = "DIGEST|IMAGE:TAG", required_unless_present_any = ["file", "list"])]
+    pub(super) images: Vec<String>,
     /// Read more digests or tags from this file, one per line; # starts a comment, and - reads standard input
     #[arg(short, long)]
-    file: Option<PathBuf>,
+    pub(super) file: Option<PathBuf>,
     /// The group, by ID or path [default: the registry's group]
     #[arg(long)]
-    group: Option<GroupName>,
+    pub(super) group: Option<GroupName>,
     /// The registry to look up tags in, by ID or name [default: `all`, or the token's only registry]
     #[arg(long)]
-    registry: Option<String>,
+    pub(super) registry: Option<String>,
     /// Apply to all groups (admins only)
     #[arg(long, conflicts_with = "group")]
-    all_groups: bool,
+    pub(super) all_groups: bool,
 }
 
 /// The digests that a command acts on, and where.
@@ -44,6 +44,33 @@ pub struct ResolvedDigests {
     pub digests: Vec<String>,
     pub group: GroupName,
     pub all_groups: bool,
+}
+
+/// The decisions that a command lists or undoes.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Decisions {
+    Recalls,
+    /// Includes acceptances.
+    Releases,
+    All,
+}
+
+impl Decisions {
+    pub(super) fn include(self, kind: DecisionKind) -> bool {
+        match self {
+            Self::Recalls => kind == DecisionKind::Recalled,
+            Self::Releases => kind != DecisionKind::Recalled,
+            Self::All => true,
+        }
+    }
+
+    pub(super) fn adjective(self) -> &'static str {
+        match self {
+            Self::Recalls => "recalled",
+            Self::Releases => "released or accepted",
+            Self::All => "recalled or released",
+        }
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -75,7 +102,8 @@ impl Argument {
 
 impl DigestArguments {
     /// Resolves all arguments before anything changes, and prints the digest that each tag or short digest stands for.
-    pub async fn resolve(self, api: &Api) -> Result<ResolvedDigests> {
+    /// A tag stands for its newest digest, or for the one whose decision is to be `undone`.
+    pub(super) async fn resolve(self, api: &Api, undone: Option<Decisions>) -> Result<ResolvedDigests> {
         let Self { images: mut texts, file, group, registry, all_groups } = self;
         if let Some(path) = file {
             let text = if path == Path::new("-") { text_file::read(std::io::stdin()) } else { text_file::open(&path) };
@@ -88,10 +116,7 @@ impl DigestArguments {
             bail!(InputError::Invalid("the file contains no digests".to_owned()));
         }
 
-        let group = match group {
-            Some(group) => group,
-            None => GroupName::Id(find::registry(api, registry.as_deref()).await?.group()),
-        };
+        let group = group_of(api, group, registry.as_deref()).await?;
 
         let mut digests = Vec::new();
         for argument in arguments {
@@ -112,13 +137,25 @@ impl DigestArguments {
                         "{} was looked up in a registry of another group; select one with --registry",
                         cell(&image)
                     );
-                    (cell(format!("{}:{}", explained.name, explained.reference)), digest_of_tag(&image, &explained)?)
+                    let digest = match undone {
+                        Some(decisions) => decided_digest(&image, &explained, decisions)?,
+                        None => digest_of_tag(&image, &explained)?,
+                    };
+                    (cell(format!("{}:{}", explained.name, explained.reference)), digest)
                 }
             };
             progress(format_args!("Resolved {text} to {}.", cell(&digest)));
             digests.push(digest);
         }
         Ok(ResolvedDigests { digests, group, all_groups })
+    }
+}
+
+/// The group that `--group` names, or else that of the registry.
+pub(super) async fn group_of(api: &Api, group: Option<GroupName>, registry: Option<&str>) -> Result<GroupName> {
+    match group {
+        Some(group) => Ok(group),
+        None => Ok(GroupName::Id(find::registry(api, registry).await?.group())),
     }
 }
 
@@ -157,6 +194,22 @@ fn digest_of_tag(image: &str, explained: &Explanation) -> Result<String> {
         );
     }
     Ok(newest.digest.clone())
+}
+
+/// The only digest of a tag that has one of the `decisions`. The tag may have moved on since then.
+fn decided_digest(image: &str, explained: &Explanation, decisions: Decisions) -> Result<String> {
+    let (image, adjective) = (cell(image), decisions.adjective());
+    let history = &explained.by_rules.history;
+
+    let mut decided = history.iter().filter(|seen| seen.decision.is_some_and(|kind| decisions.include(kind)));
+    let Some(first) = decided.next() else {
+        bail!("no digest of {image} is {adjective}; see `roadstead image history {image}`")
+    };
+    ensure!(
+        decided.next().is_none(),
+        "several digests of {image} are {adjective}; specify one from `roadstead image history {image}`"
+    );
+    Ok(first.digest.clone())
 }
 
 #[cfg(test)]

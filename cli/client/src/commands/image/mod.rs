@@ -1,12 +1,14 @@
 //! `roadstead image`: inspects images, decides which of them clients get, and downloads or deletes them.
 
+mod decisions;
 mod delete;
-pub(super) mod digests;
+mod digests;
 mod discovery;
 mod explain;
 mod held;
 mod list;
 mod recall;
+mod release;
 mod tag;
 pub(super) mod warm;
 mod who;
@@ -22,8 +24,6 @@ use crate::output::CommandOutput;
 pub enum Command {
     /// List cached images with their sizes and their pulls in the last 30 days
     List(list::ListFlags),
-    /// List the tags in use whose newest image is not served, and why
-    Held(held::HeldFlags),
     /// Explain where an image would come from, whether it is fresh, and who may pull it
     #[command(aliases = ["show", "view", "get", "describe", "inspect"])]
     Explain {
@@ -38,16 +38,33 @@ pub enum Command {
         #[arg(long)]
         team: Option<String>,
     },
-    #[command(about = "Download images before a client pulls them", long_about = warm::LONG_ABOUT)]
-    Warm(warm::Flags),
+    /// List the digests that a tag has pointed to, and show which one is served
+    History(tag::Image),
     /// Show who has pulled a digest, an image, or any image with a given CVE
     Who(who::Flags),
     /// List the images that clients have pulled, as NAME:TAG@DIGEST
     Pulled(who::PulledFlags),
-    #[command(about = "Block digests, and show who has pulled them", long_about = recall::LONG_ABOUT)]
+    #[command(about = "Block a compromised image; also lists and undoes recalls", long_about = recall::LONG_ABOUT)]
     Recall(recall::Flags),
-    #[command(flatten)]
-    Tag(tag::Command),
+    /// Accept a tag's new image after a recall
+    ///
+    /// After a tag's newest image was recalled, its later images are held, because the attacker may still control the
+    /// publisher's account. Accepting one of them also lets future images through. Cooldowns and checks still apply.
+    Accept(release::AcceptFlags),
+    /// Roll a tag back to its previous digest, or pin it to the digest that you name
+    ///
+    /// Without a digest, this command rolls the tag back: clients get the image before the one that is served now. To
+    /// keep the current image instead, pass its digest from `roadstead image history`. A pin applies to all of the
+    /// group's registries.
+    Pin(tag::PinFlags),
+    /// Remove a tag's pin
+    Unpin(tag::Image),
+    /// List the tags in use whose newest image is not served, and why
+    Held(held::HeldFlags),
+    /// Serve an image that a cooldown or check holds; also lists and undoes releases
+    Release(release::Flags),
+    #[command(about = "Download images before a client pulls them", long_about = warm::LONG_ABOUT)]
+    Warm(warm::Flags),
     /// Delete images from the cache, along with any layers that no other image uses
     Delete {
         /// Images such as alpine:3.20 (or alpine for all tags), or entry IDs from `cache list --output json`
@@ -68,7 +85,11 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
         Command::Explain { image, registry, team } => explain::run(api, image.join(" "), registry, team).await.map(say),
         Command::Who(flags) => who::run(api, flags).await.map(say),
         Command::Pulled(flags) => who::pulled(api, flags).await.map(say),
-        Command::Tag(command) => tag::run(api, command).await.map(say),
+        Command::History(image) => tag::history(api, image).await.map(say),
+        Command::Pin(flags) => tag::pin(api, flags).await.map(say),
+        Command::Unpin(image) => tag::unpin(api, image).await.map(say),
+        Command::Release(flags) => release::run(api, flags, say).await,
+        Command::Accept(flags) => release::accept(api, flags).await.map(say),
         Command::Recall(flags) => recall::run(api, flags, say).await,
         Command::Warm(flags) => warm::run(api, flags, say).await,
         Command::Delete { images, registry, consent } => {

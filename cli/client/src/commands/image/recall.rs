@@ -6,12 +6,13 @@ use anyhow::ensure;
 use roadstead_api::{DecisionEffects, GroupName, MIRROR_FALLBACK_WARNING, Recall, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_proto::limits;
-use roadstead_proto::text::{Note, counted};
+use roadstead_proto::text::{Note, counted, short_id};
 
-use super::digests::{DigestArguments, ResolvedDigests};
-use super::who;
-use crate::commands::verdict::ensure_confirmed;
+use super::digests::{Decisions, DigestArguments, ResolvedDigests, group_of};
+use super::{decisions, who};
+use crate::confirmation::ensure_confirmed;
 use crate::error::Result;
+use crate::find;
 use crate::output::{CommandOutput, cell, joined};
 
 pub(super) const LONG_ABOUT: &str = "\
@@ -21,8 +22,12 @@ A recalled digest and its platform images are blocked under every name, in all o
 serve the last good image, and get no new one until you run `roadstead image accept`. You can recall a
 digest before Roadstead has seen it. The command fails if any gateway does not confirm the recall.
 
-If you pass a tag, its newest digest is recalled. Use `roadstead verdict list` to see all recalls, and `roadstead
-verdict delete` to undo one.";
+If you pass a tag, its newest digest is recalled.
+
+Examples:
+  roadstead image recall node:22 --reason 'steals credentials'
+  roadstead image recall --list
+  roadstead image recall --undo 9afe8af6ac7f";
 
 const NEXT_PUSH_NOTE: &str = "\
 If this was a tag's newest image, the next one is held until you run `roadstead image accept`.
@@ -33,15 +38,47 @@ pub struct Flags {
     #[command(flatten)]
     digests: DigestArguments,
     /// The reason, which is shown to clients and recorded in the audit log
-    #[arg(long, value_name = "TEXT")]
-    reason: Note,
+    #[arg(long, value_name = "TEXT", required_unless_present_any = ["list", "undo"])]
+    reason: Option<Note>,
+    /// List the recalled digests
+    #[arg(long, conflicts_with_all = ["images", "file", "all_groups", "reason", "undo", "force"])]
+    list: bool,
+    /// Undo the recall of these digests
+    #[arg(long, conflicts_with_all = ["reason", "force"])]
+    undo: bool,
+    /// List or undo releases too, for scripts that use a former spelling
+    #[arg(long, hide = true, conflicts_with = "reason")]
+    with_releases: bool,
     /// Recall a digest even if the cache knows it only as an image ID or a layer
     #[arg(long)]
     force: bool,
 }
 
-pub(super) async fn run(api: &Api, Flags { digests, reason, force }: Flags, say: impl Fn(CommandOutput)) -> Result<()> {
-    let ResolvedDigests { digests, group, all_groups } = digests.resolve(api).await?;
+pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result<()> {
+    let Flags { digests, reason, list, undo, with_releases, force } = flags;
+    let wanted = if with_releases { Decisions::All } else { Decisions::Recalls };
+
+    if list {
+        let group = group_of(api, digests.group, digests.registry.as_deref()).await?;
+        return decisions::list(api, group, wanted).await.map(say);
+    }
+    if undo {
+        return decisions::undo(api, digests, wanted, say).await;
+    }
+
+    let reason = reason.expect("clap requires a reason for a recall");
+    recall(api, digests.resolve(api, None).await?, &reason, force, say).await
+}
+
+async fn recall(
+    api: &Api,
+    resolved: ResolvedDigests,
+    reason: &Note,
+    force: bool,
+    say: impl Fn(CommandOutput),
+) -> Result<()> {
+    let undo = undo_advice(api, &resolved).await;
+    let ResolvedDigests { digests, group, all_groups } = resolved;
 
     let scope = if all_groups { "all groups".to_owned() } else { describe_scope(api, &group).await? };
     let mut unconfirmed = Vec::new();
@@ -50,11 +87,8 @@ pub(super) async fn run(api: &Api, Flags { digests, reason, force }: Flags, say:
         let recall = Recall { digests: batch.to_vec(), reason: reason.to_string(), all_groups, force };
         let effects = api.call("recall the digests", v1::RECALL_DIGESTS.id(group.clone()).fields(&recall)).await?;
 
-        let text = format!(
-            "Recalled {} in {scope}.\n{}\n`roadstead verdict list` shows all recalls, and `roadstead verdict delete` undoes one.\n",
-            counted(batch.len() as u64, "digest"),
-            report(&effects)
-        );
+        let text =
+            format!("Recalled {} in {scope}.\n{}\n{undo}\n", counted(batch.len() as u64, "digest"), report(&effects));
         incomplete.extend(effects.incomplete.iter().cloned());
         unconfirmed.clone_from(&effects.unconfirmed_gateways);
         say(CommandOutput::new(text, effects.into_json()));
@@ -75,6 +109,16 @@ async fn describe_scope(api: &Api, group: &GroupName) -> Result<String> {
     let has_others = api.list("list the groups", v1::LIST_GROUPS).await?.len() > 1;
     let others = if has_others { ", but not in other groups (an admin can add --all-groups)" } else { "" };
     Ok(format!("all registries of the group `{}`{others}", cell(path)))
+}
+
+async fn undo_advice(api: &Api, recalled: &ResolvedDigests) -> String {
+    let [digest] = &recalled.digests[..] else {
+        return "To undo this, repeat the command with --undo instead of --reason.".to_owned();
+    };
+
+    let scope =
+        if recalled.all_groups { " --all-groups".to_owned() } else { find::group_option(api, &recalled.group).await };
+    format!("To undo this, run: roadstead image recall --undo {}{scope}", cell(short_id(digest)))
 }
 
 fn report(effects: &DecisionEffects) -> String {

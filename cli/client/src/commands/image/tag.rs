@@ -1,10 +1,7 @@
-//! The `roadstead image` commands that act on a tag. They show the digests that it has pointed to, pin it to one of
-//! them, or let clients pull a new digest that a cooldown, a check or a recall holds back.
+//! `roadstead image history`, `pin` and `unpin`: show the digests that a tag has pointed to, and pin it to one of them.
 
-use anyhow::{anyhow, bail};
-use roadstead_api::{
-    DecisionKind, Effect, Explanation, ExplanationQuery, Freshness, GroupName, Release, Rule, RuleChange, TagDigest, v1,
-};
+use anyhow::{bail, ensure};
+use roadstead_api::{Explanation, ExplanationQuery, Freshness, GroupName, Rule, RuleChange, TagDigest, v1};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_cli_common::exit::progress;
 use roadstead_cli_common::text_forms::aligned;
@@ -19,57 +16,21 @@ use crate::error::Result;
 use crate::find::{ImageNames, Named as _};
 use crate::output::{CommandOutput, cell, time};
 
-#[derive(Debug, clap::Subcommand)]
-pub enum Command {
-    /// List the digests that a tag has pointed to, and show which one is served
-    History(Image),
-    /// Roll a tag back to its previous digest, or pin it to the digest that you name
-    ///
-    /// Without a digest, this command rolls the tag back: clients get the image before the one that is served now. To
-    /// keep the current image instead, pass its digest from `roadstead image history`. A pin applies to all of the
-    /// group's registries.
-    Pin {
-        #[command(flatten)]
-        image: Image,
-        /// A digest from the tag history, or its first digits [default: roll back to the previous digest; a tag that is
-        /// already pinned keeps its digest]
-        digest: Option<String>,
-        /// The reason, which is shown to clients and recorded in the audit log
-        #[arg(long, value_name = "TEXT")]
-        reason: Note,
-        /// When the pin expires: a date such as 2027-01-15, or a time in UTC [default: never]
-        #[arg(long, value_name = "DATE")]
-        until: Option<String>,
-        #[command(flatten)]
-        consent: Consent,
-    },
-    /// Remove a tag's pin
-    Unpin(Image),
-    /// Start serving a digest that a cooldown or check is holding back
-    Release {
-        #[command(flatten)]
-        image: Image,
-        /// A digest from the tag history, or its first digits [default: the newest]
-        digest: Option<String>,
-        /// The reason, which is recorded in the audit log
-        #[arg(long, value_name = "TEXT")]
-        reason: Option<Note>,
-        #[command(flatten)]
-        consent: Consent,
-    },
-    /// Accept a tag's new image after a recall
-    ///
-    /// After a tag's newest image was recalled, its later images are held, because the attacker may still control the
-    /// publisher's account. Accepting one of them also lets future images through. Cooldowns and checks still apply.
-    Accept {
-        #[command(flatten)]
-        image: Image,
-        /// The digest that you have verified, or its first digits, as shown by `roadstead image history`
-        digest: String,
-        /// The reason, which is recorded in the audit log
-        #[arg(long, value_name = "TEXT")]
-        reason: Option<Note>,
-    },
+#[derive(Debug, clap::Args)]
+pub struct PinFlags {
+    #[command(flatten)]
+    image: Image,
+    /// A digest from the tag history, or its first digits [default: roll back to the previous digest; a tag that is
+    /// already pinned keeps its digest]
+    digest: Option<String>,
+    /// The reason, which is shown to clients and recorded in the audit log
+    #[arg(long, value_name = "TEXT")]
+    reason: Note,
+    /// When the pin expires: a date such as 2027-01-15, or a time in UTC [default: never]
+    #[arg(long, value_name = "DATE")]
+    until: Option<String>,
+    #[command(flatten)]
+    consent: Consent,
 }
 
 #[derive(Debug, clap::Args)]
@@ -84,74 +45,57 @@ pub struct Image {
     team: Option<String>,
 }
 
-pub async fn run(api: &Api, command: Command) -> Result {
-    let (Command::History(image)
-    | Command::Unpin(image)
-    | Command::Pin { image, .. }
-    | Command::Release { image, .. }
-    | Command::Accept { image, .. }) = &command;
-    let FoundTag { query, group, explained } =
-        look_up(api, &image.image, image.registry.clone(), image.team.clone()).await?;
-
-    let group = GroupName::Id(group);
-    let mut digest = None;
-    if let Command::Release { digest, reason, consent, .. } = &command {
-        let digest = held_digest(&explained, digest.as_ref())?;
-        consent.ask(skipped_checks(&explained, digest))?;
-        let release = Release {
-            images: vec![format!("{}@{digest}", explained.name)],
-            reason: reason.as_ref().map(Note::to_string),
-        };
-        api.call("release the digest", v1::RELEASE_IMAGES.id(group).fields(&release)).await?;
-    } else if let Command::Accept { digest, reason, .. } = &command {
-        let seen = find_by_prefix(&explained, digest)?;
-        if !seen.awaits_acceptance && seen.decision != Some(DecisionKind::Accepted) {
-            bail!("{} is not waiting for acceptance; see `roadstead image history`", cell(&seen.digest));
-        }
-        let images = vec![format!("{}@{}", explained.name, seen.digest)];
-        let accept = Release { images, reason: reason.as_ref().map(Note::to_string) };
-        api.call("accept the digest", v1::ACCEPT_IMAGES.id(group).fields(&accept)).await?;
-    } else if let Command::Unpin(_) = &command {
-        // The explanation lacks a pin whose digest is recalled.
-        let rules = api.call("list the rules", v1::LIST_GROUP_RULES.id(group.clone())).await?;
-        let is_of_tag = |rule: &&Rule| rule.image == explained.name && rule.tag.as_ref() == Some(&explained.reference);
-        let pin = rules.iter().filter(is_of_tag).find(|rule| rule.digest.is_some());
-        let Some(pin) = pin else { bail!("{} is not pinned; see `roadstead rule list`", name(&explained)) };
-        let remove = vec![pin.to_string()];
-        api.call("change the rules", rule::change(group, &RuleChange { remove, ..RuleChange::default() })).await?;
-    } else {
-        let Some(change) = pin_change(&command, &explained)? else { return Ok(output(explained, "")) };
-        digest = change.add.first().and_then(|rule| rule.digest.clone());
-        confirm_rollback(&command, &explained, digest.as_deref())?;
-        api.call("change the rules", rule::change(group, &change)).await?;
+impl Image {
+    pub(super) async fn look_up(&self, api: &Api) -> Result<FoundTag> {
+        look_up(api, &self.image, self.registry.clone(), self.team.clone()).await
     }
+}
+
+pub(super) async fn history(api: &Api, image: Image) -> Result {
+    Ok(output(image.look_up(api).await?.explained, ""))
+}
+
+pub(super) async fn pin(api: &Api, flags: PinFlags) -> Result {
+    let FoundTag { query, group, explained } = flags.image.look_up(api).await?;
+    let pin = pin_rule(&flags, &explained)?;
+    confirm_rollback(&flags, &explained, pin.digest.as_deref())?;
+
+    let change = RuleChange { add: vec![pin.clone()], ..RuleChange::default() };
+    api.call("change the rules", rule::change(GroupName::Id(group), &change)).await?;
 
     let explained = explain(api, &query).await?;
-    let done = match command {
-        Command::Pin { .. } if explained.digest != digest => bail!(
-            "the pin was added, but another rule or a recall takes precedence for {}; see `roadstead image history`",
-            name(&explained)
-        ),
-        Command::Pin { .. } if explained.freshness == Freshness::Absent => {
-            "The tag is pinned, but this digest is not in the cache, so pulls will fail if the upstream has deleted \
-             it. Run `roadstead image warm` to check, or `roadstead image unpin` to remove the pin.\n\n"
-        }
-        Command::Pin { .. } => {
-            "The tag is pinned in all of the group's registries. To undo this, run `roadstead image unpin`.\n\n"
-        }
-        Command::Unpin(_) => "The pin was removed.\n\n",
-        Command::Accept { .. } => {
-            "The digest is accepted. Cooldowns and checks still apply. To undo this, run `roadstead verdict delete`.\n\n"
-        }
-        _ => "The digest is released. To undo this, run `roadstead verdict delete`.\n\n",
+    ensure!(
+        explained.digest == pin.digest,
+        "the pin was added, but another rule or a recall takes precedence for {}; see `roadstead image history`",
+        name(&explained)
+    );
+    let done = if explained.freshness == Freshness::Absent {
+        "The tag is pinned, but this digest is not in the cache, so pulls will fail if the upstream has deleted it. \
+         Run `roadstead image warm` to check, or `roadstead image unpin` to remove the pin.\n\n"
+    } else {
+        "The tag is pinned in all of the group's registries. To undo this, run `roadstead image unpin`.\n\n"
     };
     Ok(output(explained, done))
+}
+
+pub(super) async fn unpin(api: &Api, image: Image) -> Result {
+    let FoundTag { query, group, explained } = image.look_up(api).await?;
+
+    // The explanation lacks a pin whose digest is recalled.
+    let rules = api.call("list the rules", v1::LIST_GROUP_RULES.id(GroupName::Id(group))).await?;
+    let is_of_tag = |rule: &&Rule| rule.image == explained.name && rule.tag.as_ref() == Some(&explained.reference);
+    let pin = rules.iter().filter(is_of_tag).find(|rule| rule.digest.is_some());
+    let Some(pin) = pin else { bail!("{} is not pinned; see `roadstead rule list`", name(&explained)) };
+
+    let change = RuleChange { remove: vec![pin.to_string()], ..RuleChange::default() };
+    api.call("change the rules", rule::change(GroupName::Id(group), &change)).await?;
+    Ok(output(explain(api, &query).await?, "The pin was removed.\n\n"))
 }
 
 /// What the server knows about a tag.
 pub(super) struct FoundTag {
     /// The query that has found the tag.
-    query: ExplanationQuery,
+    pub(super) query: ExplanationQuery,
     /// The group of the registry in which it was looked up.
     pub(super) group: u64,
     pub(super) explained: Received<Explanation>,
@@ -179,16 +123,16 @@ pub(super) async fn look_up(
     Ok(FoundTag { query, group, explained })
 }
 
-async fn explain(api: &Api, query: &ExplanationQuery) -> Result<Received<Explanation>> {
+pub(super) async fn explain(api: &Api, query: &ExplanationQuery) -> Result<Received<Explanation>> {
     Ok(api.call(format!("look up {}", query.image), v1::EXPLAIN.fields(query)).await?)
 }
 
-fn name(explained: &Explanation) -> String {
+pub(super) fn name(explained: &Explanation) -> String {
     cell(with_reference(&explained.name, &explained.reference))
 }
 
 /// The digest in the tag's history that begins with `start`.
-fn find_by_prefix<'a>(explained: &'a Explanation, start: &str) -> Result<&'a TagDigest> {
+pub(super) fn find_by_prefix<'a>(explained: &'a Explanation, start: &str) -> Result<&'a TagDigest> {
     let mut found = explained.by_rules.history.iter().filter(|seen| {
         seen.digest.starts_with(start) || seen.digest.split_once(':').is_some_and(|(_, hex)| hex.starts_with(start))
     });
@@ -202,50 +146,8 @@ fn find_by_prefix<'a>(explained: &'a Explanation, start: &str) -> Result<&'a Tag
     }
 }
 
-/// The digest to release: the one that begins with `start`, else the newest.
-fn held_digest<'a>(explained: &'a Explanation, start: Option<&String>) -> Result<&'a String> {
-    let history = &explained.by_rules.history;
-    let seen = match start {
-        Some(start) => Some(find_by_prefix(explained, start)?),
-        None => history.first(),
-    };
-    if seen.is_some_and(|seen| seen.awaits_acceptance) {
-        bail!("this digest of {} has followed a recalled one; use `roadstead image accept` first", name(explained));
-    }
-    // A strict cooldown also holds a name without a tag, such as `alpine@sha256:…`, which has no history.
-    let by_digest = Some(&explained.reference).filter(|text| text.contains(':') && explained.refused.is_some());
-    // The first digest at a host is served, but held for a name that another upstream has had before.
-    let is_held = |seen: &&TagDigest| {
-        // A digest that the tag skips without a visible reason has not been confirmed by its upstream.
-        let is_skipped = explained.refused.is_some() || explained.digest.as_ref() != Some(&seen.digest);
-        let has_cooldown = explained.by_rules.selected_by.as_ref().is_some_and(|by| by.rule.effect == Effect::Cooldown);
-        let may_be_held = has_cooldown && (history.len() == 1 || (is_skipped && start.is_some()));
-        matches!(seen.decision, None | Some(DecisionKind::Accepted))
-            && (seen.held_until.is_some() || seen.missing_check.is_some() || may_be_held)
-    };
-
-    seen.filter(is_held).map(|seen| &seen.digest).or(by_digest).ok_or_else(|| {
-        anyhow!(
-            "no cooldown or check holds this digest of {}; run `roadstead image warm` to look for a newer digest, or \
-             use --team to apply a team's rules",
-            name(explained)
-        )
-    })
-}
-
-/// The sentence for a release that does more than end a cooldown.
-fn skipped_checks(explained: &Explanation, digest: &str) -> Option<String> {
-    // Only the history of a tag tells which checks a digest has passed.
-    let Some(seen) = explained.by_rules.history.iter().find(|seen| seen.digest == digest) else {
-        return Some(format!("Clients will get {digest}, even if it fails a required check."));
-    };
-    let check = seen.missing_check.as_ref()?;
-    Some(format!("Clients will get {digest}, although it has not passed the check `{check}`."))
-}
-
-/// The pin that a subcommand adds, if any.
-fn pin_change(command: &Command, explained: &Explanation) -> Result<Option<RuleChange>> {
-    let Command::Pin { image, digest, reason, until, .. } = command else { return Ok(None) };
+fn pin_rule(flags: &PinFlags, explained: &Explanation) -> Result<Rule> {
+    let PinFlags { image, digest, reason, until, .. } = flags;
     let (reason, until) = (reason.as_str(), until.as_deref().unwrap_or_default());
 
     let history = &explained.by_rules.history;
@@ -262,7 +164,7 @@ fn pin_change(command: &Command, explained: &Explanation) -> Result<Option<RuleC
     };
 
     if history.iter().any(|seen| seen.digest == *digest && seen.is_recalled()) {
-        bail!("{} is recalled, and a pin cannot override a recall; see `roadstead verdict list`", cell(digest));
+        bail!("{} is recalled, and a pin cannot override a recall; see `roadstead image recall --list`", cell(digest));
     }
 
     let fields = RuleFields {
@@ -274,13 +176,13 @@ fn pin_change(command: &Command, explained: &Explanation) -> Result<Option<RuleC
         ..RuleFields::default()
     };
     let rule = domain::Rule::parse(domain::Effect::Pin, &fields).map_err(anyhow::Error::msg)?;
-    Ok(Some(RuleChange { add: vec![Rule::from(&rule)], ..RuleChange::default() }))
+    Ok(Rule::from(&rule))
 }
 
 /// Announces that `image pin` without a digest is about to roll the tag back to `target`, because users may expect it to
 /// keep the current image. A person at a terminal has to confirm. Scripts are not asked.
-fn confirm_rollback(command: &Command, explained: &Explanation, target: Option<&str>) -> Result<()> {
-    let Command::Pin { image, digest: None, reason, until, consent } = command else { return Ok(()) };
+fn confirm_rollback(flags: &PinFlags, explained: &Explanation, target: Option<&str>) -> Result<()> {
+    let PinFlags { image, digest: None, reason, until, consent } = flags else { return Ok(()) };
     let newest = explained.by_rules.history.first().map(|seen| seen.digest.as_str());
     let (Some(current), Some(target)) = (explained.digest.as_deref().or(newest), target) else { return Ok(()) };
     if explained.pin().is_some() {
@@ -339,7 +241,7 @@ fn pin_options(image: &Image, reason: &str, until: &str) -> String {
     given.collect::<Vec<_>>().join(" ")
 }
 
-fn output(explained: Received<Explanation>, done: &str) -> CommandOutput {
+pub(super) fn output(explained: Received<Explanation>, done: &str) -> CommandOutput {
     let mut text = format!("{done}{}", name(&explained));
     if let Some(requested) = &explained.by_rules.replaces {
         text.push_str(&format!(", which replaces {}", cell(requested)));
@@ -355,13 +257,13 @@ fn output(explained: Received<Explanation>, done: &str) -> CommandOutput {
     if explained.by_rules.history.is_empty() {
         text.push_str("No history yet. A tag's history starts with its first pull.\n");
     } else {
-        text.push_str(&history(&explained));
+        text.push_str(&history_table(&explained));
     }
     CommandOutput::new(text, explained.into_json())
 }
 
 /// Renders a table of the digests that the tag has pointed to. The currently served digest is marked.
-fn history(explained: &Explanation) -> String {
+fn history_table(explained: &Explanation) -> String {
     let line = |(position, seen): (usize, &TagDigest)| {
         let is_served = Some(&seen.digest) == explained.digest.as_ref() && explained.refused.is_none();
         let held = seen.held_until.as_ref().map(|until| format!("held until {}", time(until)));

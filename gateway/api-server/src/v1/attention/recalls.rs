@@ -50,7 +50,7 @@ fn describe(scope: &Scope<'_>, recalls: &[&Verdict]) -> Option<AttentionItem> {
     let command = if scope.is_maintainer && recalls.len() == 1 {
         format!("roadstead image who {digest}{flag}")
     } else {
-        format!("roadstead verdict list{flag}")
+        format!("roadstead image recall --list{flag}")
     };
     Some(AttentionItem {
         subject: subject(newest.group, None, digest),

@@ -1,0 +1,78 @@
+//! The options `--list` and `--undo` of `image recall` and `image release`.
+
+use roadstead_api::{DecisionKind, DigestDecision, GroupName, UndoDecisions, v1};
+use roadstead_cli_common::api::Api;
+use roadstead_proto::limits;
+use roadstead_proto::text::short_id;
+use serde_json::json;
+
+use super::digests::{Decisions, DigestArguments, ResolvedDigests};
+use crate::confirmation::ensure_confirmed;
+use crate::error::Result;
+use crate::output::{Column, CommandOutput, cell, rows_with_reasons, time};
+
+const RECALL_UNDONE: &str = "\
+Undid the recall. The image can be pulled again, unless a rule or another recall blocks it.
+If it had been released, cooldowns and checks apply to it again.";
+
+const COLUMNS: [Column<DigestDecision>; 4] = [
+    ("DIGEST", |decision| cell(&decision.digest)),
+    ("STATE", |decision| {
+        let mut words = vec![decision.kind.to_string()];
+        if let Some(name) = &decision.name {
+            words.push(format!("as {name}"));
+        } else if decision.group_id.is_none() {
+            words.push("in all groups".to_owned());
+        }
+        if let Some(cause) = &decision.cause {
+            words.push(format!("with {}", short_id(cause)));
+        }
+        if decision.is_incomplete {
+            words.push("(incomplete: repeat the recall)".to_owned());
+        }
+        cell(words.join(" "))
+    }),
+    ("AT", |decision| time(&decision.at)),
+    ("BY", |decision| cell(&decision.author)),
+];
+
+pub(super) async fn list(api: &Api, group: GroupName, wanted: Decisions) -> Result {
+    let mut decisions = api.list("list the recalls and releases", v1::LIST_DECISIONS.id(group)).await?.into_value();
+    decisions.retain(|decision| wanted.include(decision.kind));
+
+    let text = if decisions.is_empty() {
+        format!("No digests are {}.\n", wanted.adjective())
+    } else {
+        rows_with_reasons(&COLUMNS, &decisions, |decision| decision.reason.clone())
+    };
+    Ok(CommandOutput::new(text, json!(decisions)))
+}
+
+pub(super) async fn undo(
+    api: &Api,
+    arguments: DigestArguments,
+    undone: Decisions,
+    say: impl Fn(CommandOutput),
+) -> Result<()> {
+    let ResolvedDigests { digests, group, all_groups } = arguments.resolve(api, Some(undone)).await?;
+    let (kind, action, done) = match undone {
+        Decisions::Recalls => (Some(DecisionKind::Recalled), "undo the recall", RECALL_UNDONE),
+        Decisions::Releases => (
+            Some(DecisionKind::Released),
+            "undo the release",
+            "The image is no longer released or accepted, so it can be held again.",
+        ),
+        Decisions::All => (None, "undo the recall or release", "Undid the recall or release."),
+    };
+
+    let mut unconfirmed = Vec::new();
+    for batch in digests.chunks(limits::DIGESTS_MAX) {
+        let undo = UndoDecisions { digests: batch.to_vec(), kind, all_groups };
+        let effects = api.call(action, v1::UNDO_DECISIONS.id(group.clone()).fields(&undo)).await?;
+        unconfirmed.clone_from(&effects.unconfirmed_gateways);
+
+        let text = format!("{done}\nTo see which digest a tag serves now, run `roadstead image history IMAGE`.\n");
+        say(CommandOutput::new(text, effects.into_json()));
+    }
+    ensure_confirmed(&unconfirmed)
+}
