@@ -31,6 +31,8 @@ pub(super) enum ApiError {
     /// The object does not exist, or belongs to another group. Both cases get the same response, so that callers learn
     /// nothing about other groups.
     NotFound,
+    /// `/api/v1` has no such path.
+    UnknownEndpoint,
     /// The path exists, but not for this method. Holds the allowed methods.
     Method(String),
     /// The body cannot be read, or the parameters do not fit together.
@@ -201,6 +203,10 @@ impl ApiError {
             Self::Unauthorized => ErrorBody::new(ApiErrorCode::Unauthorized, "Unauthorized"),
             Self::Forbidden => ErrorBody::new(ApiErrorCode::Forbidden, "Forbidden"),
             Self::NotFound => ErrorBody::new(ApiErrorCode::NotFound, "Not found"),
+            Self::UnknownEndpoint => ErrorBody::new(
+                ApiErrorCode::UnknownEndpoint,
+                "Unknown endpoint: check the path, and that the client is not newer than the server",
+            ),
             Self::Method(_) => ErrorBody::new(ApiErrorCode::MethodNotAllowed, "Method Not Allowed"),
             Self::Malformed(text) => ErrorBody::new(ApiErrorCode::MalformedRequest, text),
             Self::Parameter { code, name, reason } => {

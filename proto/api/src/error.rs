@@ -21,6 +21,8 @@ names! {
         Forbidden = "forbidden",
         /// The object does not exist, or belongs to another group.
         NotFound = "not_found",
+        /// This version of `/api/v1` has no such path. Whether the object exists is unknown.
+        UnknownEndpoint = "unknown_endpoint",
         /// The path does not support this method.
         MethodNotAllowed = "method_not_allowed",
         /// The body cannot be parsed, or the parameters conflict with each other.
@@ -66,7 +68,7 @@ impl ApiErrorCode {
         match self {
             Self::Unauthorized => StatusCode::UNAUTHORIZED,
             Self::Forbidden => StatusCode::FORBIDDEN,
-            Self::NotFound => StatusCode::NOT_FOUND,
+            Self::NotFound | Self::UnknownEndpoint => StatusCode::NOT_FOUND,
             Self::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
             Self::MalformedRequest
             | Self::MissingParameter

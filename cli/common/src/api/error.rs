@@ -36,6 +36,12 @@ pub enum ApiError {
     Forbidden { action: String },
     #[error("cannot {action}: {missing}")]
     NotFound { action: String, missing: String },
+    /// The server does not have the endpoint. This says nothing about the requested object.
+    #[error(
+        "cannot {action}: {url} does not support this request, probably because it runs an older version of \
+         Roadstead than this program; finish upgrading the server, or use the same version as the server"
+    )]
+    Unsupported { action: String, url: String },
     /// The request was rejected, and nothing was changed. `body` is set if the server responded with an error code.
     #[error("cannot {action}: {reason}")]
     Refused { action: String, reason: String, body: Option<Box<ErrorBody>> },
@@ -95,6 +101,7 @@ impl ApiError {
         let status = body.code.status();
         match body.code {
             ApiErrorCode::NotFound => Self::NotFound { action, missing },
+            ApiErrorCode::UnknownEndpoint | ApiErrorCode::MethodNotAllowed => Self::Unsupported { action, url },
             _ if is_refusal(status) => Self::Refused { action, reason, body: Some(body) },
             _ => Self::of_status(action, url, status, Some(reason), origin),
         }

@@ -39,10 +39,7 @@ pub(super) fn describe(path: &str, arguments: &Arguments) -> String {
     }
 
     if objects.is_empty() {
-        return format!(
-            "the server has nothing at {}; check that it runs the same version as this program",
-            shown(path)
-        );
+        return format!("the server has nothing at {}", shown(path));
     }
 
     format!("{} does not exist, or the token has no access to it; see {}", objects.join(" or "), lists.join(" and "))

@@ -2,6 +2,9 @@
 
 use std::net::TcpListener;
 
+use axum::Router;
+use axum::http::StatusCode;
+
 use super::console::{Console, said};
 use crate::test_env::TestEnv;
 use roadstead_testkit::command;
@@ -109,4 +112,18 @@ async fn a_failed_write_to_stdout_is_an_error() {
     command.stdout(writer);
     let output = command.stderr(std::process::Stdio::piped()).spawn().unwrap().wait_with_output().unwrap();
     assert_eq!((output.status.code(), output.stderr), (Some(0), Vec::new()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_endpoint_is_not_taken_for_a_deleted_object() {
+    let env = TestEnv::new().await;
+    let body = r#"{"code": "unknown_endpoint", "reason": "in any words"}"#;
+    let without_endpoints: Router = Router::new().fallback((StatusCode::NOT_FOUND, body));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(async { axum::serve(listener, without_endpoints).await });
+
+    let said = said(command(&env.path(""), &["cache", "cleanup-policy", "delete", "--group", "1", "--url", &url]));
+    assert_eq!(said.code, Some(1), "{said:?}");
+    assert!(said.err.contains("runs an older version"), "{said:?}");
 }

@@ -165,9 +165,13 @@ pub(super) fn router(services: Arc<Services>, routes: Vec<Route>) -> Router {
         }
         router = router.route(path, methods);
     }
-    let not_found =
-        |Extension(origin): Extension<RequestOrigin>| async move { ApiError::NotFound.render(origin.error_format) };
-    router.fallback(not_found).with_state(services)
+    router.fallback(unknown_path).with_state(services)
+}
+
+/// Clients take `not_found` to mean that an object is gone, so v1 has a separate code. v4 responds as GitLab does.
+async fn unknown_path(Extension(origin): Extension<RequestOrigin>, uri: Uri) -> Response {
+    let error = if uri.path().starts_with("/api/v1/") { ApiError::UnknownEndpoint } else { ApiError::NotFound };
+    error.render(origin.error_format)
 }
 
 /// Returns the URI without the trailing slash of its path, or `None` if the path has no trailing slash.

@@ -128,7 +128,7 @@ async fn errors_of_v1_have_a_code() {
         (api.with_headers("/api/v1/groups", &[]).await, "unauthorized", None),
         (api.reader().post("/api/v1/groups", json!({ "path": "a" })).await, "forbidden", None),
         (admin.get("/api/v1/groups/absent").await, "not_found", None),
-        (admin.get("/api/v1/absent").await, "not_found", None),
+        (admin.get("/api/v1/absent").await, "unknown_endpoint", None),
         (admin.delete("/api/v1/groups").await, "method_not_allowed", None),
         (admin.post("/api/v1/groups", json!({})).await, "missing_parameter", Some("path")),
         (admin.get("/api/v1/groups?colour=red").await, "unknown_parameter", Some("colour")),
