@@ -1,6 +1,7 @@
 //! Stores the initial configuration in the metadata, at the start of `serve` or `gateway`.
 
 use roadstead_api::embedded_secrets::any_part;
+use roadstead_base::config::{RegistryName, RegistryRef};
 use roadstead_base::secrets::encryption::{Keyring, SealError};
 use roadstead_cli_common::text_forms::ProtectedImages;
 use roadstead_proto::cache::object::DEFAULT_GROUP;
@@ -76,11 +77,12 @@ pub(crate) async fn configure(
 pub(crate) fn settings_without_effect(settings: &Settings, configuration: &Configuration) -> Vec<String> {
     let Configuration { groups, upstreams, .. } = configuration;
     let mut warnings = Vec::new();
-    if let Some(id) = settings.mirror_registry()
-        && configuration.registry(id).is_none()
+    if let Some(registry) = settings.mirror_registry()
+        && !exists(&registry, configuration)
     {
         warnings.push(format!(
-            "mirror_registry is {id}, which does not exist, so pulls of image names without a prefix will fail"
+            "mirror_registry is {}, which does not exist, so pulls of image names without a prefix will fail",
+            settings.options.mirror_registry
         ));
     }
 
@@ -97,4 +99,11 @@ pub(crate) fn settings_without_effect(settings: &Settings, configuration: &Confi
     }
 
     warnings
+}
+
+fn exists(registry: &RegistryRef, configuration: &Configuration) -> bool {
+    match registry {
+        RegistryRef::Id(id) => configuration.registry(*id).is_some(),
+        RegistryRef::Name(name) => RegistryName::index(configuration).contains_key(name),
+    }
 }

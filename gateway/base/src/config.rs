@@ -1,5 +1,6 @@
 //! Settings of one gateway. The caller parses and validates them.
 
+use std::collections::HashMap;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use roadstead_proto::cache::object::ProtectedImages;
 use roadstead_proto::configuration::identity_provider::{ProviderSettings, WebUrl};
 use roadstead_proto::configuration::registry::{RegionId, RegistryId};
 use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::configuration::{Configuration, prefix};
 use roadstead_proto::limits;
 
 use crate::headers::loop_detection::passed_clusters;
@@ -73,7 +75,7 @@ pub struct Config {
     pub auth_file_dir: Option<PathBuf>,
     /// The virtual registry that serves pulls whose path selects no registry. Docker and containerd send such paths to
     /// a mirror.
-    pub mirror_registry: Option<RegistryId>,
+    pub mirror_registry: Option<RegistryRef>,
     /// The directory for temporary files. A download is buffered in such a file if it is too large for memory. The
     /// files are unlinked, so they do not appear in the directory.
     pub spool_dir: PathBuf,
@@ -270,4 +272,36 @@ pub struct Redirects {
     pub networks: Vec<IpNet>,
     /// How long a presigned URL is valid.
     pub expiry: Duration,
+}
+
+/// How a setting refers to a virtual registry. A name is looked up on use, because the registry may be created later.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RegistryRef {
+    Id(RegistryId),
+    Name(RegistryName),
+}
+
+/// The name of a virtual registry. It includes the group, so that no other tenant can claim it.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct RegistryName {
+    pub group_path: String,
+    pub name: String,
+}
+
+impl RegistryName {
+    /// The names by which a setting can refer to the registries. Older installations have named the first registry
+    /// `default`. It then also goes by `all`, unless another registry has that name.
+    pub fn index(configuration: &Configuration) -> HashMap<Self, RegistryId> {
+        let paths: HashMap<_, _> = configuration.groups.iter().map(|group| (group.id, &group.path)).collect();
+
+        let mut index = HashMap::new();
+        for registry in &configuration.registries {
+            let Some(&path) = paths.get(&registry.group) else { continue };
+            index.insert(Self { group_path: path.clone(), name: registry.name.clone() }, registry.id);
+            if registry.id == RegistryId(1) && registry.name == "default" {
+                index.entry(Self { group_path: path.clone(), name: prefix::FIRST.to_owned() }).or_insert(registry.id);
+            }
+        }
+        index
+    }
 }

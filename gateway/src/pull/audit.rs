@@ -30,13 +30,13 @@ impl PullHandler {
         is_authorized: bool,
     ) -> Option<AuditedPull> {
         let may_fall_back = may_fall_back(&pull, &request.head.headers);
+        let registry = self.authorizer.registry_of(&pull)?;
         let operation = pull.operation.label();
         let reference = match pull.operation {
             Operation::Manifest(reference) => reference,
             Operation::Blob(digest) => Reference::Digest(digest),
             Operation::Tags(_) | Operation::Referrers { .. } => return None,
         };
-        let registry = pull.registry.or(self.authorizer.mirror_registry)?;
 
         Some(AuditedPull {
             request: request.id.clone(),

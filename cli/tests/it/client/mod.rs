@@ -16,6 +16,7 @@ mod hazards;
 mod image_names;
 mod login;
 mod machines;
+mod mirror_registry;
 mod resources;
 mod round_trip;
 mod rules;
