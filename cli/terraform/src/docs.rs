@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::provider_block;
-use crate::resources::{DATA_SOURCES, RESOURCES};
+use crate::resources::{DATA_SOURCES, RESOURCES, named_by};
 use crate::schema::{Attribute, Schema, Source, Type};
 
 const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../clients/terraform");
@@ -96,11 +96,14 @@ fn pages() -> BTreeMap<String, String> {
     let title = "Roadstead Provider";
     let index = page(title, title, &provider_block::schema(), &example(&["terraform ", "provider "]));
     let mut pages = BTreeMap::from([("index.md".to_owned(), index)]);
-    for schema in RESOURCES.map(|resource| resource.schema()) {
-        let is_named = schema.attributes.iter().any(|one| one.name == "id" && matches!(one.value_type, Type::Text));
-        let id = if is_named { "1/example" } else { "1" };
+    for resource in RESOURCES {
+        let schema = resource.schema();
+        let (or_name, id) = match named_by(resource) {
+            Some(named) => (format!(", or by the name of the {}", named.schema().noun()), "example"),
+            None => (String::new(), "1"),
+        };
         let import = format!(
-            "\n## Import\n\nBy its `id`:\n\n```terraform\nimport {{\n  to = {}.example\n  id = \"{id}\"\n}}\n```\n",
+            "\n## Import\n\nBy its `id`{or_name}:\n\n```terraform\nimport {{\n  to = {}.example\n  id = \"{id}\"\n}}\n```\n",
             schema.type_name()
         );
         pages.insert(format!("resources/{}.md", schema.name), page_of("Resource", "resource", &schema) + &import);

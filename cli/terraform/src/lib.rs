@@ -9,6 +9,7 @@ mod docs;
 pub mod export;
 mod failure;
 mod hcl;
+mod import_id;
 mod install;
 mod lifecycle;
 mod messages;

@@ -7,6 +7,7 @@ use roadstead_cli_common::api::Api;
 use roadstead_cli_common::text_forms::shown;
 
 use crate::failure::Failure;
+use crate::import_id;
 use crate::lifecycle::{Resource, Server, existing, missing};
 use crate::messages::{
     ApplyResponse, AttributePath, ChangeRequest, ConfigRequest, ConfigureRequest, Diagnostic, Diagnostics,
@@ -119,7 +120,8 @@ impl Provider {
             let resource = resources::find(&request.type_name)?;
             let schema = resource.schema();
             let server = self.server("import", &schema)?;
-            let object = resource.find(&server, &request.id).await?.ok_or_else(|| missing(resource, &request.id))?;
+            let id = import_id::resolve(resource, &server, &request.id).await?;
+            let object = resource.find(&server, &id).await?.ok_or_else(|| missing(resource, &request.id))?;
             Ok(select(&schema.attributes, &object))
         };
 

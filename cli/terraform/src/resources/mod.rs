@@ -50,6 +50,17 @@ pub(super) fn find(type_name: &str) -> Result<&'static dyn Resource, Failure> {
     RESOURCES.into_iter().find(|resource| resource.schema().type_name() == type_name).ok_or_else(|| unknown(type_name))
 }
 
+/// The resource whose names identify the objects of `resource`: itself, or the owner whose ID they share. `None` if they
+/// have only an ID.
+pub(super) fn named_by(resource: &'static dyn Resource) -> Option<&'static dyn Resource> {
+    match resource.schema().name {
+        "claim_rule" | "gitlab" => None,
+        "cleanup_policy" | "rules" => Some(&group::Group),
+        "warm_up" => Some(&registry::Registry),
+        _ => Some(resource),
+    }
+}
+
 pub(super) fn find_data_source(type_name: &str) -> Result<DataSource, Failure> {
     DATA_SOURCES.into_iter().find(|source| (source.schema)().type_name() == type_name).ok_or_else(|| unknown(type_name))
 }

@@ -130,7 +130,7 @@ fn import_what_was_made_by_hand(project: &TerraformFixture) {
     project.sandbox.run("roadstead registry create release --group payments");
     let block = "resource \"roadstead_registry\" \"release\" {\ngroup_id = roadstead_group.payments.id\nname = \"release\"\nupstream_ids = []\n}";
     project.edit("output \"", &format!("{block}\noutput \""));
-    project.terraform(&format!("import roadstead_registry.release {}", project.named("registries", "release")["id"]));
+    project.terraform("import roadstead_registry.release release");
     project.terraform("plan -detailed-exitcode");
 }
 

@@ -66,7 +66,7 @@ fn rules_that_were_made_by_hand_are_not_overwritten_before_an_import() {
     assert_contains(&project.only_error("apply -auto-approve"), "group 1 already has rules");
     assert_eq!(project.of_rules("effect"), ["deny"]);
 
-    project.terraform("import roadstead_rules.default 1");
+    project.terraform("import roadstead_rules.default default");
     project.apply();
     assert_eq!(project.of_rules("effect"), ["cooldown"]);
 }

@@ -82,6 +82,6 @@ fn existing_objects_are_not_overwritten_before_an_import() {
     assert_contains(&refused, "import it with the ID 1/chat");
 
     project.terraform("import roadstead_team.shop 1/shop");
-    project.terraform("import roadstead_webhook.chat 1/chat");
+    project.terraform("import roadstead_webhook.chat default/chat");
     project.terraform("plan -detailed-exitcode");
 }
