@@ -376,6 +376,11 @@ impl Snapshot {
         }
     }
 
+    /// Whether the installation has a single group. Messages and pages then do not mention groups.
+    pub fn has_one_group(&self) -> bool {
+        self.groups.len() == 1
+    }
+
     /// The path of a group, for logs and metrics.
     pub fn group_path(&self, id: GroupId) -> String {
         match self.groups.get(&id) {

@@ -206,7 +206,9 @@ impl PullAuthorizer {
 
         authorization::candidates(&access, pull.image_request(), self.clock.now()).map_err(|error| match error {
             NoCandidate::Denied(denial) => PullError::Denied { name: pull.name(&pull.repository), denial },
-            NoCandidate::UnknownHost(host) if pull.with_host.is_some() => PullError::UnknownHost(host, registry),
+            NoCandidate::UnknownHost(host) if pull.with_host.is_some() => {
+                PullError::UnknownHost(host, snapshot.registry_argument(registry))
+            }
             NoCandidate::UnknownHost(namespace) => PullError::UnknownNamespace {
                 registry_id: registry,
                 registry: Arc::clone(&access.registry.label),

@@ -46,8 +46,9 @@ pub(super) enum PullError {
     /// have missed a revocation.
     Disconnected,
     UnknownRegistry,
-    /// The image name begins with a host, such as `quay.io/`, that no upstream serves.
-    UnknownHost(Namespace, RegistryId),
+    /// The image name begins with a host, such as `quay.io/`, that no upstream serves. The text identifies the registry
+    /// in the suggested command.
+    UnknownHost(Namespace, String),
     /// No upstream serves the host in the `ns` query parameter, which containerd sends to mirrors.
     UnknownNamespace {
         registry_id: RegistryId,
@@ -267,7 +268,7 @@ fn describe(error: &PullError) -> ErrorResponse {
             "the virtual registry does not exist, or is not in the token's group: check its prefix with `roadstead \
              registry list`, or check the mirror_registry setting if the name has no prefix",
         ),
-        PullError::UnknownHost(host, registry) => name_unknown(&unknown_host(host, registry.0)),
+        PullError::UnknownHost(host, registry) => name_unknown(&unknown_host(host, registry)),
         PullError::UnknownNamespace { namespace, .. } => name_unknown(&format!(
             "the registry has no upstream for {namespace} (parameter ns): add an upstream with its address, \
              or mark a mirror of it with `--stands-for {}`",

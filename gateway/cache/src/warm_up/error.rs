@@ -20,8 +20,8 @@ pub enum WarmUpError {
     NoReference(#[from] ImageReferenceError),
     #[error("its name starts with the prefix of another registry (ID {0})")]
     OtherRegistry(RegistryId),
-    #[error("{}", unknown_host(.0, .1.0))]
-    NoUpstream(Namespace, RegistryId),
+    #[error("{}", unknown_host(.0, .1))]
+    NoUpstream(Namespace, String),
     #[error("no upstream has this image; for the official Docker Hub image, use {0}")]
     OneWord(RepositoryName),
     #[error("the registry does not exist, or you do not have access to it")]

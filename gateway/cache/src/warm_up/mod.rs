@@ -265,7 +265,9 @@ impl WarmUp {
 
         authorization::candidates(&access, image, self.clock.now()).map_err(|error| match error {
             NoCandidate::Denied(denial) => WarmUpError::Denied(denial),
-            NoCandidate::UnknownHost(host) => WarmUpError::NoUpstream(host, request.registry),
+            NoCandidate::UnknownHost(host) => {
+                WarmUpError::NoUpstream(host, snapshot.registry_argument(request.registry))
+            }
         })
     }
 

@@ -187,7 +187,7 @@ names! {
 
 impl Cause {
     /// What the user can do about this cause, with a command for the affected upstream or registry if one is known.
-    pub fn advice(self, upstream: Option<&str>, registry: Option<u64>) -> String {
+    pub fn advice(self, upstream: Option<&str>, registry: Option<&str>) -> String {
         let advice = self.general_advice();
         match self.suggested_command(upstream, registry) {
             Some(command) => format!("{advice} {command}"),
@@ -196,7 +196,7 @@ impl Cause {
     }
 
     /// A sentence with the command that checks or repairs the affected upstream or registry, if there is one.
-    fn suggested_command(self, upstream: Option<&str>, registry: Option<u64>) -> Option<String> {
+    fn suggested_command(self, upstream: Option<&str>, registry: Option<&str>) -> Option<String> {
         match (self, upstream.map(shell_word)) {
             (Self::UpstreamUnavailable | Self::UpstreamTimeout, Some(name)) => {
                 Some(format!("The group that owns the upstream can check it with `roadstead upstream test {name}`."))
@@ -205,7 +205,9 @@ impl Cause {
                 Some(format!("To do that, run `roadstead upstream update {name} --password-stdin`."))
             }
             (Self::Rule, Some(name)) => Some(format!("`roadstead upstream filter list {name}` shows its filters.")),
-            (Self::Rule, None) => registry.map(|id| format!("`roadstead rule list --registry {id}` shows the rules.")),
+            (Self::Rule, None) => {
+                registry.map(|name| format!("`roadstead rule list --registry {name}` shows the rules."))
+            }
             _ => None,
         }
     }

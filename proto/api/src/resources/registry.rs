@@ -115,6 +115,14 @@ impl FullRegistryFields {
 }
 
 impl FullRegistry {
+    /// The value for `--registry` in a suggested command. It is the ID if the name could be taken for an ID or an
+    /// option, or is likely to exist in several groups.
+    pub fn argument(&self) -> String {
+        let Registry { id, name, group_id, .. } = &self.common;
+        let is_in_first_group = *group_id == 1;
+        if is_in_first_group && name.starts_with(char::is_alphabetic) { shell_word(name) } else { id.to_string() }
+    }
+
     /// Finds the link between this registry and an upstream. `None` if the registry does not use the upstream.
     pub fn link_to(&self, upstream_id: u64) -> Option<&RegistryUpstream> {
         self.registry_upstreams.iter().find(|link| link.upstream_id == upstream_id)
@@ -199,7 +207,8 @@ impl RegistryUpstream {
 }
 
 /// The error message for an image name with a registry host, if no upstream of the virtual registry serves that host.
-pub fn unknown_host(host: &Namespace, registry: u64) -> String {
+/// `registry` is the value for `--registry`.
+pub fn unknown_host(host: &Namespace, registry: &str) -> String {
     let word = shell_word(host);
     // An upstream that is not public joins the search for names without a host, unless it is `--host-only`.
     let option = if host.is_public() { "" } else { " --host-only true" };

@@ -171,7 +171,8 @@ impl TestPull {
         let mut in_name = path.clone();
         if let Some(host) = image.namespace.as_ref().filter(|host| !host.is_docker_hub()) {
             if selected.is_none_or(|registry| !registry.mirrors.iter().any(|served| served == host.as_str())) {
-                bail!(roadstead_api::unknown_host(host, address.registry));
+                let registry = selected.map_or_else(|| address.registry.to_string(), FullRegistry::argument);
+                bail!(roadstead_api::unknown_host(host, &registry));
             }
             // A host with a port is left out, because a repository path cannot contain a colon.
             if !host.as_str().contains(':') {

@@ -40,13 +40,18 @@ pub(super) async fn run(api: &Api, image: String, registry: Option<String>, team
     let query = ExplanationQuery { registry_id: registry.id(), image: images[0].clone(), team };
     let explained = api.call(format!("explain {}", query.image), v1::EXPLAIN.fields(&query)).await?;
     let names = Names::load(api).await?;
-    let tags = cached_tags_hint(api, &query, &explained).await.unwrap_or_default();
+    let tags = cached_tags_hint(api, &query, &explained, &names).await.unwrap_or_default();
     Ok(CommandOutput::new(tags + &explanation_text(&explained, &names), explained.into_json()))
 }
 
 /// Names the cached tags if the user has given no tag and `latest` is not cached. This is only a hint, so it is left
 /// out if the tags cannot be read.
-async fn cached_tags_hint(api: &Api, query: &ExplanationQuery, explained: &Explanation) -> Option<String> {
+async fn cached_tags_hint(
+    api: &Api,
+    query: &ExplanationQuery,
+    explained: &Explanation,
+    names: &Names,
+) -> Option<String> {
     let image = query.image.parse::<ImageReference>().ok()?;
     if image.reference.is_some() || explained.freshness != Freshness::Absent {
         return None;
@@ -65,7 +70,11 @@ async fn cached_tags_hint(api: &Api, query: &ExplanationQuery, explained: &Expla
     }
 
     let example = shell_word(format!("{image}:{}", tags.first()?));
-    let registry = if query.registry_id == 1 { String::new() } else { format!(" --registry {}", query.registry_id) };
+    let registry = if query.registry_id == 1 {
+        String::new()
+    } else {
+        format!(" --registry {}", shell_word(names.registry(query.registry_id)))
+    };
     let more = if tags.len() > TAGS_SHOWN_MAX { " and more" } else { "" };
     Some(format!(
         "No tag was given, so `latest` is shown below. Other tags are cached: {}{more}.\n\

@@ -54,11 +54,14 @@ fn describe(scope: &Scope<'_>, ids: &TokenIds<'_>, expiring: &Expiring, days_lef
         },
         Expiring::UpstreamCa { id, group, .. } => AttentionItem {
             subject: subject(Some(*group), Some(id.0), &name),
-            command: scope.is_maintainer.then(|| format!("roadstead upstream update {id} --upstream-ca FILE")),
+            command: scope.is_maintainer.then(|| {
+                format!("roadstead upstream update {} --upstream-ca FILE", scope.snapshot.upstream_argument(*id))
+            }),
             ..certificate("Requests to the upstream fail with an expired CA. A maintainer can store a new one.")
         },
         Expiring::Token { group, .. } => {
-            let id = ids.get(&(*group, name.as_str())).map(|id| id.0);
+            let id = ids.get(&(*group, name.as_str()));
+            let rotate = id.map(|id| format!("roadstead token rotate {}", scope.snapshot.token_argument(*id)));
             let summary = format!("Token `{name}`{} {when}.", scope.in_group(*group));
             let advice = if scope.is_admin {
                 "Rotate it and give its clients the new secret, or revoke it if it is no longer needed."
@@ -66,8 +69,8 @@ fn describe(scope: &Scope<'_>, ids: &TokenIds<'_>, expiring: &Expiring, days_lef
                 "Ask an admin to rotate it, and give its clients the new secret."
             };
             AttentionItem {
-                subject: subject(Some(*group), id, &name),
-                command: if scope.is_admin { id.map(|id| format!("roadstead token rotate {id}")) } else { None },
+                subject: subject(Some(*group), id.map(|id| id.0), &name),
+                command: if scope.is_admin { rotate } else { None },
                 ..item(AttentionKind::TokenExpiring, severity, summary, advice)
             }
         }

@@ -37,11 +37,11 @@ fn refused(scope: &Scope<'_>, used: &OutdatedSecretUse) -> AttentionItem {
 
     let (summary, remedy) = match current {
         Some(token) if token.id == used.token && token.generation() == used.generation => {
-            command = Some(format!("roadstead token rotate {}", token.id));
+            command = Some(format!("roadstead token rotate {}", scope.snapshot.token_argument(token.id)));
             (format!("Clients are being refused because {title} has expired."), "Give them a new secret.")
         }
         Some(token) => {
-            command = Some(list_machines(token.id));
+            command = Some(list_machines(scope, token.id));
             (
                 format!("Clients are being refused because they present a previous secret of {title}."),
                 "Give them the current secret.",
@@ -72,13 +72,13 @@ fn still_in_use(scope: &Scope<'_>, used: &OutdatedSecretUse) -> Option<Attention
         ago(used.age)
     );
     let subject = subject(Some(used.group), Some(used.token.0), &used.name);
-    let command = Some(list_machines(used.token));
+    let command = Some(list_machines(scope, used.token));
     Some(AttentionItem { subject, command, ..item(PreviousSecretInUse, Error, summary, advice) })
 }
 
 /// The command that lists the machines that still use a previous secret.
-fn list_machines(token: TokenId) -> String {
-    format!("roadstead token show {token}")
+fn list_machines(scope: &Scope<'_>, token: TokenId) -> String {
+    format!("roadstead token show {}", scope.snapshot.token_argument(token))
 }
 
 /// The token that now has this name. It is not found by ID, because the admin token gets a new ID with each secret.

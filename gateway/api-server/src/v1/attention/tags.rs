@@ -79,7 +79,7 @@ fn describe(scope: &Scope<'_>, group: GroupId, rows: &[TagRow]) -> Option<Attent
     };
     let advice = format!("The tag's newest image {why}, {effect}.");
 
-    let registry = worst.registries.first()?;
+    let registry = scope.snapshot.registry_argument(*worst.registries.first()?);
     Some(AttentionItem {
         subject: subject(Some(group), None, &image),
         command: Some(format!("roadstead image explain {} --registry {registry}", shell_word(&image))),

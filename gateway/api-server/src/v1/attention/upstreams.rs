@@ -84,11 +84,11 @@ fn title(scope: &Scope<'_>, upstream: &Upstream) -> String {
 }
 
 fn failure_item(scope: &Scope<'_>, upstream: &Upstream, failure: &SourceFailure) -> AttentionItem {
-    let id = upstream.id;
+    let argument = scope.snapshot.upstream_argument(upstream.id);
     let is_own = scope.can_see(upstream.group);
-    let test = format!("roadstead upstream test {id}");
+    let test = format!("roadstead upstream test {argument}");
     let (kind, state, remedy, command) = if failure.refuses_credentials {
-        let update = format!("roadstead upstream update {id} --password-file FILE");
+        let update = format!("roadstead upstream update {argument} --password-file FILE");
         (CredentialsRefused, "refuses its credentials", "Store a new password.", update)
     } else if failure.renewal_failed {
         (UpstreamFailing, "cannot renew its password", "Check its keys, its role or its password file.", test)
@@ -141,7 +141,10 @@ pub(super) fn failed_warm_ups(scope: &Scope<'_>, only: Option<RegistryId>) -> Ve
         let advice = "Pulls of the affected images will have to wait for the upstream, and may fail in the same way.";
         items.push(AttentionItem {
             subject: subject(Some(registry.group), Some(registry.id.0), &registry.name),
-            command: Some(format!("roadstead cache warm-up show --registry {}", registry.id)),
+            command: Some(format!(
+                "roadstead cache warm-up show --registry {}",
+                scope.snapshot.registry_argument(registry.id)
+            )),
             ..item(WarmUpFailed, Warning, summary, advice)
         });
     }

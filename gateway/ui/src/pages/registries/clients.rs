@@ -32,10 +32,10 @@ impl Clients {
         let pull = format!("docker pull {word}/{path}/library/alpine:3.20");
         let login = |client| registry.needs_token.then(|| format!("{client} login {word} --username ci"));
         let install = |client| {
-            let id = registry.common.id;
             format!(
-                "sudo roadstead client-config install {client} --mode enforce --url {} --registry {id} --token-file token",
-                shell_word(base_url)
+                "sudo roadstead client-config install {client} --mode enforce --url {} --registry {} --token-file token",
+                shell_word(base_url),
+                registry.argument()
             )
         };
 

@@ -100,7 +100,7 @@ async fn explain_name(
     let candidates = match authorization::candidates(&access.with_account(account), request.clone(), call.now()) {
         Ok(candidates) => candidates,
         Err(NoCandidate::UnknownHost(host)) => {
-            let reason = api::unknown_host(&host, view.registry.id.0);
+            let reason = api::unknown_host(&host, &snapshot.registry_argument(view.registry.id));
             return Err(ApiError::field("image", format!("cannot be pulled: {reason}")));
         }
         Err(NoCandidate::Denied(denial)) => {
