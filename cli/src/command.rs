@@ -121,8 +121,9 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Com
     verbs::translate_command(&mut arguments);
     verbs::translate_json_flag(&definition, &mut arguments);
 
-    let matches =
-        without_empty_variables(help::grouped(definition)).try_get_matches_from(&arguments).map_err(|error| {
+    let matches = without_empty_variables(help::grouped(help::without_group_options(definition)))
+        .try_get_matches_from(&arguments)
+        .map_err(|error| {
             corrections::corrected(in_plain_words(error), &verbs::with_synonyms(CommandLine::command()), &arguments)
         })?;
     Ok(CommandLine::from_arg_matches(&matches)?.command)

@@ -33,3 +33,13 @@ pub(crate) fn grouped(program: Command) -> Command {
     let _ = write!(template, "\n{header}Options:{header:#}\n{{options}}{{after-help}}");
     program.help_template(template)
 }
+
+/// Leaves the options that only matter with several groups out of `-h`. `--help` still lists them.
+pub(crate) fn without_group_options(command: Command) -> Command {
+    command
+        .mut_args(|argument| match argument.get_long() {
+            Some("group" | "all-groups" | "open-shared-upstreams") => argument.hide_short_help(true),
+            _ => argument,
+        })
+        .mut_subcommands(without_group_options)
+}

@@ -105,7 +105,7 @@ pub enum Command {
     Login(WithFlags<NoFlags>),
     /// Remove the saved login for the server
     Logout(WithFlags<NoFlags>),
-    /// Show who you are signed in as, with your group and role
+    /// Show who you are signed in as, and your role
     Whoami(WithFlags<NoFlags>),
     /// Check a server, and whether this machine's docker, containerd and podman pull through it
     #[command(long_about = doctor::LONG_ABOUT)]

@@ -71,6 +71,9 @@ impl Named for FullUpstream {
     }
 }
 
+/// The heading of the column that is left out if the installation has only one group.
+pub(super) const GROUP: &str = "GROUP";
+
 /// A table column: its heading, and a function that renders a cell. The function gets `Names` to turn IDs into names.
 pub(super) type NamedColumn<T> = (&'static str, fn(&T, &Names) -> String);
 
@@ -81,6 +84,7 @@ pub(super) struct Names {
     /// The host of the server, with its port.
     host: String,
     groups: HashMap<u64, String>,
+    is_only_group: bool,
     registries: HashMap<u64, Label>,
     upstreams: HashMap<u64, Label>,
 }
@@ -96,8 +100,19 @@ impl Names {
     }
 
     pub(super) async fn of_groups(api: &Api) -> Result<Self, ApiError> {
-        let groups = api.list("list groups", v1::LIST_GROUPS).await?;
-        Ok(Self { host: api.host(), ..Self::new(&groups) })
+        let groups = api.list("look up names", v1::LIST_GROUPS).await?;
+        let is_only_group = !has_groups(api).await?;
+        Ok(Self { host: api.host(), is_only_group, ..Self::new(&groups) })
+    }
+
+    /// See [`has_groups`].
+    pub(super) fn has_groups(&self) -> bool {
+        !self.is_only_group
+    }
+
+    /// Whether tables have the column with this heading.
+    pub(super) fn shows_column(&self, heading: &str) -> bool {
+        heading != GROUP || self.has_groups()
     }
 
     pub(super) async fn with_registries(self, api: &Api) -> Result<Self, ApiError> {
@@ -145,8 +160,20 @@ impl Names {
     /// Converts columns that need a `Names` argument into plain columns, by capturing `self`. The table renderers take
     /// only plain columns.
     pub(super) fn columns<T>(&self, columns: &[NamedColumn<T>]) -> Vec<(&'static str, impl Fn(&T) -> String)> {
-        columns.iter().map(|&(head, text)| (head, move |item: &T| text(item, self))).collect()
+        let shown = columns.iter().filter(|(head, _)| self.shows_column(head));
+        shown.map(|&(head, text)| (head, move |item: &T| text(item, self))).collect()
     }
+}
+
+/// Whether the output should mention groups, because the installation has several. The caller may see only its own.
+pub(super) async fn has_groups(api: &Api) -> Result<bool, ApiError> {
+    Ok(!api.call("identify the caller", v1::WHOAMI).await?.is_only_group)
+}
+
+/// The words for the registries that a rule or a pin applies to.
+pub(super) async fn all_registries(api: &Api) -> &'static str {
+    // This follows a change that has succeeded, so a failure only selects the wording that is always true.
+    if has_groups(api).await.unwrap_or(true) { "all registries in the group" } else { "all registries" }
 }
 
 /// Fetches all registries, or all upstreams, that the caller's API token may see.

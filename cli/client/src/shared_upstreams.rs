@@ -12,7 +12,7 @@ use crate::names::{self, Names};
 /// Lists the upstreams that other groups share with the caller's group. Each item is the upstream's ID, its name and
 /// the path of its group. Empty for an admin, because admins have full access to all upstreams.
 pub(super) async fn of_other_groups(api: &Api) -> Result<Vec<(u64, String, String)>> {
-    let caller = api.call("find the token's group", v1::WHOAMI).await?;
+    let caller = api.call("identify the caller", v1::WHOAMI).await?;
     if caller.role == Role::Admin {
         return Ok(Vec::new());
     }

@@ -11,7 +11,7 @@ fn describe(name: &str, failure: &UpstreamFailure) -> String {
     let UpstreamFailure { at, gateway, cause, refuses_credentials, renewal_failed } = failure;
     let remedy = if *refuses_credentials {
         format!(
-            "A maintainer of its group can store new credentials with `roadstead upstream update {} --password-file \
+            "Its maintainers can store new credentials with `roadstead upstream update {} --password-file \
              FILE`.",
             shell_word(name)
         )

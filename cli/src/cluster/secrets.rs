@@ -106,17 +106,22 @@ fn what_to_set_again(stored: &Configuration) -> String {
 
 /// `None` for a signing key, which the first gateway replaces by itself.
 fn entry(stored: &Configuration, secret: StoredSecret<'_>) -> Option<String> {
+    let has_groups = stored.groups.len() > 1;
+    let in_group = |path: &str| if has_groups { format!(" in group `{path}`") } else { String::new() };
+
     let (subject, command) = match secret {
         StoredSecret::Password(upstream, credentials) => {
             let group = stored.groups.iter().find(|group| group.id == upstream.group);
-            let group = group.map_or("", |group| &group.path);
-            let subject =
-                format!("Upstream `{}` in group `{group}`, user `{}`", upstream.settings.name, credentials.username);
+            let group = in_group(group.map_or("", |group| &group.path));
+            let subject = format!("Upstream `{}`{group}, user `{}`", upstream.settings.name, credentials.username);
             (subject, format!("roadstead upstream update {} --password-file FILE", upstream.id))
         }
         StoredSecret::Webhook(group, webhook) => {
-            let subject = format!("Webhook `{}` in group `{}`, at {}", webhook.name, group.path, webhook.host);
-            let mut command = format!("roadstead webhook create {} --group {}", shell_word(&webhook.name), group.id);
+            let subject = format!("Webhook `{}`{}, at {}", webhook.name, in_group(&group.path), webhook.host);
+            let mut command = format!("roadstead webhook create {}", shell_word(&webhook.name));
+            if has_groups {
+                let _ = write!(command, " --group {}", group.id);
+            }
             for team in &webhook.teams {
                 let _ = write!(command, " --team {}", shell_word(team.as_str()));
             }

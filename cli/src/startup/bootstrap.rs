@@ -4,7 +4,6 @@ use roadstead_api::embedded_secrets::any_part;
 use roadstead_base::config::{RegistryName, RegistryRef};
 use roadstead_base::secrets::encryption::{Keyring, SealError};
 use roadstead_cli_common::text_forms::ProtectedImages;
-use roadstead_proto::cache::object::DEFAULT_GROUP;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::upstream::Upstream;
@@ -92,9 +91,7 @@ pub(crate) fn settings_without_effect(settings: &Settings, configuration: &Confi
     };
     for images in &settings.options.protected_images {
         if !has_owner(images) {
-            warnings.push(format!(
-                "protected_images has `{images}`, which protects nothing: no upstream belongs to this group, or has this name in the group `{DEFAULT_GROUP}`"
-            ));
+            warnings.push(format!("protected_images has `{images}`, which protects nothing: it matches no upstream"));
         }
     }
 

@@ -265,7 +265,7 @@ fn describe(error: &PullError) -> ErrorResponse {
              that upstream, or change its URL",
         ),
         PullError::UnknownRegistry => name_unknown(
-            "the virtual registry does not exist, or is not in the token's group: check its prefix with `roadstead \
+            "the virtual registry does not exist, or the token has no access to it: check its prefix with `roadstead \
              registry list`, or check the mirror_registry setting if the name has no prefix",
         ),
         PullError::UnknownHost(host, registry) => name_unknown(&unknown_host(host, registry)),

@@ -45,6 +45,10 @@ impl PageError {
 
     fn of_api(body: Box<ErrorBody>) -> Self {
         let status = body.code.status();
+        if body.code == ApiErrorCode::DuplicateUpstream {
+            return Self { status, field: None, message: body.message(), api: Some(body) };
+        }
+
         let message = match status.as_u16() {
             // The error page explains these statuses itself.
             401 | 403 | 404 | 405 => String::new(),

@@ -59,6 +59,16 @@ impl Visit {
         self.caller.role == Role::Admin
     }
 
+    /// Whether pages should mention groups, because the installation has several. The visitor may see only its own.
+    pub fn has_groups(&self) -> bool {
+        !self.caller.is_only_group
+    }
+
+    /// Whether there are groups whose objects and pulls the visitor cannot see.
+    pub fn is_confined(&self) -> bool {
+        self.has_groups() && !self.is_admin()
+    }
+
     /// Whether the visitor may change the objects of its own group. This only decides what a page offers; the API
     /// enforces the role.
     pub fn is_maintainer(&self) -> bool {

@@ -135,6 +135,11 @@ impl ErrorBody {
 
     /// The reason together with its subject, as in `name has already been taken`.
     pub fn message(&self) -> String {
+        // The API words this error as GitLab does, with the group as its subject.
+        if self.code == ApiErrorCode::DuplicateUpstream {
+            return "another upstream has the same URL and credentials".to_owned();
+        }
+
         match &self.field {
             // The reason for an invalid rule begins with its own subject: `rule 2: image can't be blank`.
             Some(field) if self.rule.is_none() => format!("{field} {}", self.reason),

@@ -14,6 +14,7 @@ use serde_json::json;
 
 use super::usage::FilterFlags;
 use crate::error::Result;
+use crate::names::has_groups;
 use crate::output::{Column, CommandOutput, cell, rows, seconds, short_image};
 
 pub(crate) const LONG_ABOUT: &str = "\
@@ -89,14 +90,21 @@ pub async fn run(api: &Api, flags: Flags) -> Result {
     let query =
         AuditQuery { from, to, kind, registry_id, upstream_id, image, principal, group_id, error, unknown_host: None };
 
-    let (found, unread_before) = read_newest_rows(api, query, limit.into()).await?;
+    let (mut found, unread_before) = read_newest_rows(api, query, limit.into()).await?;
     if let Some(time) = unread_before {
         progress(format_args!("These are the newest records. Use `--to {}` to see older ones.", cell(time)));
     }
 
-    let text = if found.is_empty() { "No matching records.\n".to_owned() } else { rows(&COLUMNS, &found) };
     let records: Vec<&Record> = found.iter().flat_map(|row| row.records().iter().rev()).collect();
-    Ok(CommandOutput::new(text, json!(records)))
+    let json = json!(records);
+
+    if !has_groups(api).await? {
+        for row in &mut found {
+            row.omit_default_group();
+        }
+    }
+    let text = if found.is_empty() { "No matching records.\n".to_owned() } else { rows(&COLUMNS, &found) };
+    Ok(CommandOutput::new(text, json))
 }
 
 /// Reads the newest `limit` rows of the audit log. If older records may exist, also returns the time to pass as `--to`

@@ -14,12 +14,12 @@ use super::upstream::in_lookup_order;
 use crate::consent::{Acceptance, Consent};
 use crate::error::{InputError, Result};
 use crate::find::{Named as _, ResolvedObject, find, identify};
-use crate::names::{self, NamedColumn, Names};
+use crate::names::{self, GROUP, NamedColumn, Names};
 use crate::output::{CommandOutput, cell, optional, time};
 
 const WHY_ANOTHER_PREFIX: &str = "
 Pull with the prefix above, not with the registry's name. The name alone could be confused with a Docker Hub account
-or another group's registry. An admin can choose another prefix with `roadstead registry update --prefix`.
+or another registry. An admin can choose another prefix with `roadstead registry update --prefix`.
 ";
 
 #[derive(Debug, clap::Subcommand)]
@@ -32,13 +32,15 @@ pub enum Command {
     },
     /// Create a virtual registry
     Create {
-        /// The name, which must be unique within the group
+        /// The name, which must not be in use
         name: String,
         /// The group, by ID or path; an admin token creates it if necessary [default: the token's group]
         #[arg(long)]
         group: Option<GroupName>,
-        /// Copy the group, upstreams and --official-images setting from this registry, but not anonymous pulls, rules
+        /// Copy the upstreams and --official-images setting from this registry, but not anonymous pulls, rules
         /// or the warm-up
+        ///
+        /// The new registry is created in the same group, unless --group is set.
         #[arg(long, value_name = "REGISTRY", conflicts_with = "anonymous_pull")]
         from: Option<String>,
         #[command(flatten)]
@@ -72,7 +74,7 @@ pub enum Command {
     },
     /// Release the former prefix of a renamed or deleted registry (admins only)
     ReleasePrefix {
-        /// The prefix to release. Pulls that use it will no longer reach the registry, and another group can claim it
+        /// The prefix to release. Pulls that use it will no longer reach the registry, and anyone can claim it
         prefix: String,
         #[command(flatten)]
         consent: Consent,
@@ -93,7 +95,6 @@ pub struct Settings {
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
     /// The pull prefix, such as ci in cache.example/ci/library/python (admins only). Pass '' to derive it from the name
-    /// and group
     #[arg(long, value_name = "NAME")]
     prefix: Option<String>,
     /// Whether a one-word name that no upstream has resolves to Docker Hub's library/NAME
@@ -192,7 +193,7 @@ async fn create(
     let group = match (group, &model) {
         (Some(group), _) => group,
         (None, Some(model)) => GroupName::Id(model.group()),
-        (None, None) => GroupName::Id(api.call("find the token's group", v1::WHOAMI).await?.group_id),
+        (None, None) => GroupName::Id(api.call("identify the caller", v1::WHOAMI).await?.group_id),
     };
     let fields = RegistryFields { name: Some(name), description: settings.description.clone() };
     let created = api.call("create the registry", v1::CREATE_REGISTRY.id(group).fields(&fields)).await?;
@@ -281,7 +282,7 @@ pub(super) const LIST_COLUMNS: &[NamedColumn<FullRegistry>] = COLUMNS.split_at(C
 
 const COLUMNS: [NamedColumn<FullRegistry>; 8] = [
     ("ID", |registry, _| cell(registry.common.id)),
-    ("GROUP", |registry, names| names.group(registry.common.group_id)),
+    (GROUP, |registry, names| names.group(registry.common.group_id)),
     ("NAME", |registry, _| cell(&registry.common.name)),
     ("UPSTREAMS", |registry, _| cell(registry.registry_upstreams.len())),
     ("ACCESS", |registry, _| cell(if registry.needs_token { "token required" } else { "anonymous" })),

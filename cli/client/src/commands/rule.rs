@@ -19,6 +19,7 @@ use crate::consent::Acceptance;
 use crate::error::{InputError, Result};
 use crate::find::{self, Named as _};
 use crate::names;
+use crate::names::{all_registries, has_groups};
 use crate::output::{Column, CommandOutput, INCOMPLETE, cell, image, joined, optional, properties, table, time};
 use crate::shared_upstreams::own_upstream;
 
@@ -159,7 +160,7 @@ struct Group<'a> {
 
 impl<'a> Group<'a> {
     async fn load(api: &'a Api, scope: Scope) -> Result<Self> {
-        let is_default = scope.group.is_none() && scope.registry.is_none();
+        let is_default = (scope.group.is_none() && scope.registry.is_none()) || !has_groups(api).await?;
         let (name, registry) = match scope.group {
             Some(group) => (group, None),
             None => {
@@ -244,9 +245,9 @@ impl<'a> Group<'a> {
         let rules = acceptance.ask_and_call(self.api, doubts, "change the rules", request).await?;
 
         let scope = if rule.registry.is_none() && has_several_registries {
-            " It applies to all registries in the group."
+            format!(" It applies to {}.", all_registries(self.api).await)
         } else {
-            ""
+            String::new()
         };
         let text =
             format!("{}\nThe rule was added{former}.{scope}\n{undo}{}", list(&rules, None), summary(&trial, &rule));
@@ -362,7 +363,7 @@ pub(super) fn change(group: GroupName, change: &RuleChange) -> Request<Vec<Rule>
 /// Lists all rules, or those that hold in `registry`. A rule is never wrapped, so that it can be copied into a command.
 fn list(rules: &[Rule], registry: Option<&str>) -> String {
     if rules.is_empty() {
-        return "The group has no rules. To add one, see `roadstead rule create --help`.\n".to_owned();
+        return "There are no rules. To add one, see `roadstead rule create --help`.\n".to_owned();
     }
 
     let holds = |rule: &&Rule| registry.is_none() || rule.registry.is_none() || rule.registry.as_deref() == registry;

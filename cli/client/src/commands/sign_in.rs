@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 
 use crate::consent::Acceptance;
 use crate::error::{InputError, Result};
-use crate::names::Names;
+use crate::names::{GROUP, Names};
 use crate::output::{CommandOutput, cell, joined};
 
 const ADD_ABOUT: &str = "\
@@ -120,10 +120,11 @@ async fn gitlab(api: &Api) -> Result<Option<GitLab>> {
     }
 }
 
-const HEADINGS: [&str; 5] = ["RULE", "TOKEN", "CLAIMS", "GROUP", "ROLE"];
+const HEADINGS: [&str; 5] = ["RULE", "TOKEN", "CLAIMS", GROUP, "ROLE"];
 
 /// The sign-in rules of both kinds.
 struct Listing {
+    headings: Vec<&'static str>,
     /// The cells of each rule, and the rule as JSON.
     rules: Vec<(Vec<String>, Value)>,
     /// The API's responses.
@@ -131,21 +132,22 @@ struct Listing {
 }
 
 async fn list(api: &Api) -> Result {
-    let Listing { rules, json } = load(api).await?;
+    let Listing { headings, rules, json } = load(api).await?;
     let text = if rules.is_empty() {
         "Only Roadstead tokens are accepted. To add a sign-in rule, see `roadstead sign-in create --help`.\n".to_owned()
     } else {
-        aligned(&HEADINGS, rules.into_iter().map(|(cells, _)| cells))
+        aligned(&headings, rules.into_iter().map(|(cells, _)| cells))
     };
     Ok(CommandOutput::new(text, json))
 }
 
 async fn show(api: &Api, rule: &str) -> Result {
     let rule = cell(rule);
-    let found = load(api).await?.rules.into_iter().find(|(cells, _)| cells[0] == rule);
+    let Listing { headings, rules, .. } = load(api).await?;
+    let found = rules.into_iter().find(|(cells, _)| cells[0] == rule);
     let (cells, json) = found.with_context(|| format!("there is no rule `{rule}`; see `roadstead sign-in list`"))?;
 
-    let lines = HEADINGS.iter().zip(cells).map(|(heading, value)| format!("{heading:<6}  {value}\n"));
+    let lines = headings.iter().zip(cells).map(|(heading, value)| format!("{heading:<6}  {value}\n"));
     Ok(CommandOutput::new(lines.collect::<String>(), json))
 }
 
@@ -174,9 +176,17 @@ async fn load(api: &Api) -> Result<Listing> {
         }));
     }
 
+    let mut headings = HEADINGS.to_vec();
+    if let Some(hidden) = headings.iter().position(|heading| !names.shows_column(heading)) {
+        headings.remove(hidden);
+        for (cells, _) in &mut lines {
+            cells.remove(hidden);
+        }
+    }
+
     let (providers, rules) = (providers.into_json(), rules.into_json());
     let json = json!({ "identity_providers": providers, "claim_rules": rules, "gitlab": gitlab });
-    Ok(Listing { rules: lines, json })
+    Ok(Listing { headings, rules: lines, json })
 }
 
 async fn add(api: &Api, flags: Flags) -> Result<()> {

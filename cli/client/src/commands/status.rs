@@ -74,7 +74,8 @@ pub async fn run(api: &Api, say: impl Fn(CommandOutput)) -> Result<()> {
     };
 
     let traffic = last_day.as_ref().map_or_else(|| "no pulls".to_owned(), pulls);
-    let mut text = format!("{server}{token}, group {})\n24 hours  {traffic}\n\n{list}", names.group(group));
+    let group = if names.has_groups() { format!(", group {}", names.group(group)) } else { String::new() };
+    let mut text = format!("{server}{token}{group})\n24 hours  {traffic}\n\n{list}");
     if !registries.is_empty() {
         text += &format!("\n{}", rows(&names.columns(registry::LIST_COLUMNS), &registries));
     }

@@ -53,7 +53,7 @@ pub enum Command {
 
 #[derive(Debug, Clone, clap::Args)]
 pub struct Target {
-    /// The name, which must be unique within the group
+    /// The team's name
     name: String,
     /// The group, by ID or path [default: the default registry's group]
     #[arg(long)]
@@ -219,7 +219,7 @@ async fn store(api: &Api, group: GroupName, change: &TeamsChange, acceptance: &A
 
 fn output(teams: Members) -> CommandOutput {
     let text = if teams.is_empty() {
-        "The group has no named teams; create one with `roadstead team create NAME PATTERN`.\n".to_owned()
+        "There are no named teams; create one with `roadstead team create NAME PATTERN`.\n".to_owned()
     } else {
         aligned(&["TEAM", "MEMBERS"], teams.iter().map(|(name, members)| vec![cell(name), joined(members)]))
     };

@@ -21,7 +21,7 @@ use crate::consent::Acceptance;
 use crate::error::{InputError, Result};
 use crate::find::{Named, identify};
 use crate::machines;
-use crate::names::{NamedColumn, Names};
+use crate::names::{GROUP, NamedColumn, Names};
 use crate::output::{CommandOutput, cell, joined, properties, time, time_or};
 
 impl Named for Token {
@@ -57,7 +57,7 @@ pub enum Command {
     },
     /// Create a token; its secret is shown only once
     Create {
-        /// The name, which must be unique within the group
+        /// The name, which must not be in use
         name: String,
         /// The token's group, by ID or path
         #[arg(long, default_value = "default")]
@@ -148,7 +148,7 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
         Command::Show { token } => show(api, &token).await?,
         Command::Update { .. } => bail!(InputError::Invalid(
             "a token cannot be updated. To change when it expires, run `roadstead token rotate NAME --expires-in \
-             DURATION`. To change its name, role or group, create a new token and revoke the old one"
+             DURATION`. To change anything else, create a new token and revoke the old one"
                 .to_owned()
         )),
         Command::Create { name, group, role, check, expires_in, out, acceptance } => {
@@ -312,7 +312,7 @@ fn overwrite(mut file: File, token: &str) -> io::Result<()> {
 
 const COLUMNS: [NamedColumn<Token>; 7] = [
     ("ID", |token, _| cell(token.id)),
-    ("GROUP", |token, names| names.group(token.group_id)),
+    (GROUP, |token, names| names.group(token.group_id)),
     ("NAME", |token, _| cell(&token.name)),
     ("ROLE", |token, _| cell(token.permissions())),
     ("CREATED", |token, _| time(&token.created_at)),

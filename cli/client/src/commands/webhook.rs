@@ -21,7 +21,7 @@ use crate::url_flag::{self, OwnAddress};
 
 #[derive(Debug, clap::Args)]
 pub struct Target {
-    /// The name, which must be unique within the group
+    /// The webhook's name
     name: String,
     /// The group, by ID or path [default: the default registry's group]
     #[arg(long)]

@@ -31,7 +31,7 @@ pub enum ApiError {
     Unauthorized { action: String, url: String, advice: String },
     #[error(
         "cannot {action}: the token's role is too low; changes and the audit log require the maintainer role, and \
-         tokens, keys, groups and the object store require the admin role"
+         tokens, keys and other server-wide settings require the admin role"
     )]
     Forbidden { action: String },
     #[error("cannot {action}: {missing}")]

@@ -50,11 +50,11 @@ async fn declared() -> Console {
 async fn apply_creates_the_declared_resources_once() {
     let console = declared().await;
     let expected = [
-        "+ registry default/ci",
-        "+ upstream default/second: ",
-        "+ registry default/all: upstream second",
-        "~ registry default/all: upstream second is number 1",
-        "+ registry default/ci: upstream second",
+        "+ registry ci",
+        "+ upstream second: ",
+        "+ registry all: upstream second",
+        "~ registry all: upstream second is number 1",
+        "+ registry ci: upstream second",
     ];
     let planned = apply(&console, &["--dry-run"]);
     assert!(planned.lines().zip(expected).all(|(line, expected)| line.starts_with(expected)), "{planned}");
@@ -157,7 +157,7 @@ async fn upstreams_with_the_same_name_are_not_exported() {
     let refused = console.types(&["export"]);
     assert_eq!((refused.code, &*refused.out), (Some(1), ""));
     assert!(
-        refused.err.contains("upstream default/local is ambiguous, because upstreams 1 and 2 both have this name"),
+        refused.err.contains("upstream local is ambiguous, because upstreams 1 and 2 both have this name"),
         "{refused:?}"
     );
 }

@@ -17,6 +17,7 @@ mod image_names;
 mod login;
 mod machines;
 mod mirror_registry;
+mod one_group;
 mod resources;
 mod round_trip;
 mod rules;

@@ -90,7 +90,7 @@ async fn a_wrong_guess_is_answered_with_advice() {
     let console = Console::new().await;
     assert!(console.fails(64, &["token", "update", "ci", "--role", "admin"]).contains("token rotate"));
     assert!(console.fails(1, &["webhook", "show", "chat"]).contains("roadstead webhook list"));
-    assert!(console.fails(1, &["webhook", "delete", "chat"]).contains("the group has no webhook named `chat`"));
+    assert!(console.fails(1, &["webhook", "delete", "chat"]).contains("there is no webhook named `chat`"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -119,7 +119,7 @@ async fn members_are_added_and_removed_without_touching_the_others() {
 async fn whoami_shows_the_caller() {
     let console = Console::new().await;
     assert_eq!(console.json(&["whoami"])["role"], "admin");
-    assert!(console.does(&["auth", "status"]).contains("GROUP    default\n"));
+    assert!(console.does(&["auth", "status"]).contains("ROLE     admin\n"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

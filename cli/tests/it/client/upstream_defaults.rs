@@ -157,7 +157,7 @@ async fn through_the_command() {
 
     // The same command finds the upstream again, although only the server has chosen its sign-in.
     let url = typed(&console.json(&["upstream", "show", "machine"])["url"]);
-    assert!(console.does(&["upstream", "create", "machine", &url]).contains("already has this upstream"));
+    assert!(console.does(&["upstream", "create", "machine", &url]).contains("upstream already exists"));
 
     console.does(&["upstream", "update", "plain", "--owns", "plain/**", "--yes"]);
     console.does(&["upstream", "update", "own", "--owns", "", "--yes"]);
@@ -196,14 +196,14 @@ async fn through_apply_and_export() {
 
     console.env.write("exported.toml", &console.does(&["export"]));
     console.does(&["upstream", "update", "plain", "--description", "changed"]);
-    assert!(console.does(&["apply", "-f", "exported.toml"]).starts_with("~ upstream default/plain: description"));
+    assert!(console.does(&["apply", "-f", "exported.toml"]).starts_with("~ upstream plain: description"));
     for file in ["declared.toml", "exported.toml"] {
-        assert!(!console.does(&["apply", "-f", file]).contains("upstream default/"), "{file}");
+        assert!(!console.does(&["apply", "-f", file]).contains("~ upstream "), "{file}");
     }
 
     // A key that the file omits keeps its value, whatever its default is.
     console.does(&["upstream", "update", "own", "--ttl", "5m"]);
-    assert!(!console.does(&["apply", "-f", "declared.toml"]).contains("upstream default/"));
+    assert!(!console.does(&["apply", "-f", "declared.toml"]).contains("~ upstream "));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,5 +1,7 @@
 //! A browser without JavaScript, which signs in, opens pages and submits forms.
 
+use std::collections::HashSet;
+
 use reqwest::header::{COOKIE, LOCATION, ORIGIN, SET_COOKIE};
 use reqwest::{Client, Method, RequestBuilder};
 
@@ -80,4 +82,21 @@ impl Page {
         let texts = inner.split('<').filter_map(|part| part.split_once('>')).map(|(_, text)| text);
         texts.collect::<String>().replace('\u{a0}', " ").trim().to_owned()
     }
+}
+
+/// Every page that links lead to from the overview, with its address. Of the addresses with one path, only the first is opened.
+pub(super) async fn linked_pages(browser: &Browser) -> Vec<(String, Page)> {
+    let mut targets = vec!["/ui/".to_owned()];
+    let mut paths = HashSet::new();
+    let mut pages = Vec::new();
+    while let Some(target) = targets.pop() {
+        let path = target.split(['?', '#']).next().unwrap();
+        if path.starts_with("/ui/") && paths.insert(path.to_owned()) {
+            let page = browser.open(&target).await;
+            let links = page.html.split("href=\"").skip(1).filter_map(|rest| rest.split('"').next());
+            targets.extend(links.map(|link| link.replace("&#38;", "&")).chain([page.location.clone()]));
+            pages.push((target, page));
+        }
+    }
+    pages
 }

@@ -143,7 +143,6 @@ async fn the_page_and_the_list_show_a_recall_and_the_digest_that_is_served_inste
     let recall = [("change", "recall"), ("reason", "steals credentials")];
     let recalled = alice.send(&format!("/ui/who?image={}", newer.digest()), &recall).await;
     assert_eq!(recalled.headline(), format!("Digest {} Recalled", short(newer.digest())));
-    assert!(recalled.html.contains("These results cover only your group."), "{}", recalled.html);
 
     let page = alice.open(PAGE).await;
     assert_eq!(page.headline(), format!("{}:1 Newest image recalled", env.full_name("library/demo")));

@@ -9,6 +9,7 @@ mod diagnosis;
 mod documentation;
 mod images;
 mod issuer;
+mod one_group;
 mod overview;
 mod policy;
 mod protection;

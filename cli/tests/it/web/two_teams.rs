@@ -1,14 +1,12 @@
 //! What the pages say to each role in an installation with two registries, a shared upstream, a rule and a second team.
 
-use std::collections::HashSet;
-
 use roadstead_synthetic::image::Form;
 use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::{Auth, Config, Credentials, Upstream};
 use roadstead_testkit::{Roadstead, command, eventually};
 use serde_json::Value;
 
-use super::browser::{Browser, Page};
+use super::browser::{Browser, linked_pages};
 use crate::test_env::{REPOSITORY, TAG, TestEnv};
 
 /// Registry 1 asks `local` and the hardened `dhi`. Registry 2 belongs to the group `shop`, and asks `local` too. Both have pulled
@@ -75,23 +73,6 @@ impl Installation {
 
 async fn until_it_shows(browser: &Browser, target: &str, text: &str) {
     eventually(&format!("{target} shows {text}"), async || browser.open(target).await.html.contains(text)).await;
-}
-
-/// Every page that links lead to from the overview, with its address. Of the addresses with one path, only the first is opened.
-async fn linked_pages(browser: &Browser) -> Vec<(String, Page)> {
-    let mut targets = vec!["/ui/".to_owned()];
-    let mut paths = HashSet::new();
-    let mut pages = Vec::new();
-    while let Some(target) = targets.pop() {
-        let path = target.split(['?', '#']).next().unwrap();
-        if path.starts_with("/ui/") && paths.insert(path.to_owned()) {
-            let page = browser.open(&target).await;
-            let links = page.html.split("href=\"").skip(1).filter_map(|rest| rest.split('"').next());
-            targets.extend(links.map(|link| link.replace("&#38;", "&")).chain([page.location.clone()]));
-            pages.push((target, page));
-        }
-    }
-    pages
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -218,7 +199,7 @@ async fn an_upstream_that_is_added_with_a_refused_password_is_a_problem_of_its_g
     }
 
     add(&maintainer, "force").await;
-    for (browser, advice) in [(&maintainer, "Replace the password"), (&reader, "Tell a maintainer of your group.")] {
+    for (browser, advice) in [(&maintainer, "Replace the password"), (&reader, "Tell a maintainer.")] {
         let overview = browser.open("/ui/").await;
         assert_eq!(overview.headline(), "Overview Needs attention");
         assert!(overview.html.contains("Upstream <code>own</code> refuses its credentials."), "{}", overview.html);

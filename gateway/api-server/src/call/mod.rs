@@ -46,7 +46,7 @@ use crate::services::{
 /// The key under which admins take turns. No group has this ID.
 const ADMINS: GroupId = GroupId(0);
 
-const NO_ROOM_FOR_RECORDS: &str = "the group has made too many changes today, and the audit log has no room for more: ask an admin, or try again after midnight UTC";
+const NO_ROOM_FOR_RECORDS: &str = "too many changes were made today, and the audit log has no room for more: ask an admin, or try again after midnight UTC";
 
 /// A call of the management API with verified credentials and parsed parameters.
 #[derive(Clone)]

@@ -164,8 +164,10 @@ impl<'a> Grant<'a> {
         }
 
         if self.role == Role::Admin && self.kind != ProviderKind::Generic {
-            risks
-                .push("Jobs would get full control of all groups; a team needs at most the maintainer role".to_owned());
+            risks.push(
+                "Jobs would get full control of the whole installation; a team needs at most the maintainer role"
+                    .to_owned(),
+            );
         }
         if self.kind == ProviderKind::Kubernetes && self.role != Role::Reader {
             let risk = "containerd may send these tokens to other registries, which could then use them to change \

@@ -63,7 +63,7 @@ pub(crate) async fn update(
 
 fn check_prefix(call: &SettingsCall, prefix: Option<&Prefix>) -> Result<(), ApiError> {
     let reason = if !call.is_admin() {
-        "can only be set by an admin, because all groups share these names"
+        "can only be set by an admin, because prefixes apply to the whole installation"
     } else if call.services.mirror_registry.is_some() && prefix.is_some_and(Prefix::may_be_hub_account) {
         "could be a Docker Hub account, and would intercept requests for that account from clients that use Roadstead \
          as a mirror; choose a prefix that contains `-` or has at most 3 letters, or set mirror_registry to 0"

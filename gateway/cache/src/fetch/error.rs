@@ -46,7 +46,7 @@ pub enum FetchError {
     FactsUnavailable,
     /// A new digest cannot be checked, because its group has reached this limit.
     #[error(
-        "it needs a check, but the group has reached its limit of {0} digests in use; an operator must raise `entries_per_group`"
+        "it needs a check, but the limit of {0} digests in use has been reached; an operator must raise `entries_per_group`"
     )]
     TooManyDigests(u64),
     /// An upstream failed to answer.

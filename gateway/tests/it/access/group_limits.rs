@@ -91,7 +91,7 @@ async fn a_group_that_has_used_its_part_of_the_log_is_refused_and_others_are_not
         assert!(round < 60, "the changes are not limited");
     }
     let refused = api.maintainer().patch(RULES, long_rules("deny", round)).await;
-    assert!(refused.body.to_string().contains("too many changes today"), "{refused:?}");
+    assert!(refused.body.to_string().contains("too many changes were made today"), "{refused:?}");
     assert_eq!(api.maintainer().patch(REGISTRY, json!({ "anonymous_pull": true })).await.status, 200);
     assert_eq!(api.admin().patch(RULES, long_rules("deny", round)).await.status, 200);
     assert_eq!(api.other_maintainer().patch("/api/v1/groups/2/rules", long_rules("deny", 0)).await.status, 200);

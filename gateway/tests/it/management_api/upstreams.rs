@@ -451,7 +451,7 @@ async fn a_new_token_host_of_a_maintainer_removes_the_stored_credentials() {
 
 #[tokio::test]
 async fn only_the_gitlab_api_accepts_a_name_twice_in_a_group() {
-    const TAKEN: &str = "is already used by an upstream of this group; choose another name, or update that upstream";
+    const TAKEN: &str = "is already used by another upstream; choose another name, or update that upstream";
     let api = ApiFixture::open().await;
     let admin = api.admin();
     api.upstream("taken").await;

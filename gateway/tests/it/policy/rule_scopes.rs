@@ -99,11 +99,11 @@ async fn a_new_rule_takes_the_place_of_one_with_its_subject_and_invalid_ones_are
     assert_eq!(api.maintainer().patch(RULES, change).await.body, json!([replace]));
 
     for (path, body, reason) in [
-        (RULES, json!({ "remove": ["deny corp.example/app"] }), "the group has no rule `deny corp.example/app`"),
+        (RULES, json!({ "remove": ["deny corp.example/app"] }), "there is no rule `deny corp.example/app`"),
         (RULES, json!({ "add": [rule("deny app")] }), "image must be a full name"),
         (RULES, json!({ "add": [rule("deny docker.io/app")] }), "must be written as docker.io/library/app"),
         (RULES, json!({ "add": [rule("replace ** with b")] }), "instead must be a full name"),
-        (RULES, json!({ "add": [rule("deny ** in theirs")] }), "`theirs` does not exist in the group"),
+        (RULES, json!({ "add": [rule("deny ** in theirs")] }), "`theirs` is not one of the registries"),
         (RULES, json!({ "add": [rule("deny ** until 1970-01-01")] }), "must be in the future"),
         (RULES, json!({ "add": [{ "effect": "cooldown", "image": "a" }] }), "delay is required"),
         (RULES, json!({ "rules": vec![rule("deny **"); 129] }), "must have at most 128 entries"),

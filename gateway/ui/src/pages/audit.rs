@@ -61,7 +61,7 @@ async fn show(visit: Visit) -> Result {
     let csv = shown.clone().with("to", query.text("to")).link("/ui/audit/csv");
     let (form, rows) = match records {
         Err(error) if error.status == StatusCode::BAD_REQUEST => (Form::refused(&shown, error)?, Ok(Vec::new())),
-        records => (Form::new(shown.with("days", days(query))), records.map(|page| AuditRow::all(&page.entries))),
+        records => (Form::new(shown.with("days", days(query))), records.map(|page| shown_rows(&visit, &page.entries))),
     };
 
     let filters = [
@@ -82,6 +82,16 @@ async fn show(visit: Visit) -> Result {
 /// begins with `person:` denotes a single person, and is returned unchanged.
 pub fn of_team(team: &str) -> String {
     if team.starts_with("person:") { team.to_owned() } else { format!("team:{team}") }
+}
+
+fn shown_rows(visit: &Visit, records: &[Record]) -> Vec<AuditRow> {
+    let mut rows = AuditRow::all(records);
+    if !visit.has_groups() {
+        for row in &mut rows {
+            row.omit_default_group();
+        }
+    }
+    rows
 }
 
 fn days(query: &Fields) -> u32 {

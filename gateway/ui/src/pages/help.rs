@@ -20,6 +20,5 @@ struct Help {
 }
 
 async fn show(visit: Visit) -> Result {
-    let has_groups = visit.groups().await.is_ok_and(|groups| groups.len() > 1);
-    visit.page("Help", &Help { has_groups })
+    visit.page("Help", &Help { has_groups: visit.has_groups() })
 }

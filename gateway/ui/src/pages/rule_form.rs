@@ -258,7 +258,7 @@ impl RulePage<'_> {
         match self.effect {
             "require" if !self.scope.may_change => "A tag serves the newest image that has passed the check.",
             "pin" => {
-                "A pinned tag serves the same digest in all of the group’s registries, even if its upstream moves it."
+                "A pinned tag serves the same digest in all registries that this policy covers, even if its upstream moves it."
             }
             "cooldown" => {
                 "A cooldown delays updates: a tag keeps serving its previous image until the new one is old enough."

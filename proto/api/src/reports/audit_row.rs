@@ -1,6 +1,7 @@
 //! Turns audit records into readable rows, one for each pull or configuration change. The web interface, its CSV export
 //! and `roadstead audit` show the same rows.
 
+use roadstead_proto::cache::object::DEFAULT_GROUP;
 use roadstead_proto::image_reference::with_reference;
 use roadstead_proto::limits;
 
@@ -170,6 +171,16 @@ impl AuditRow {
         }
     }
 
+    /// Rewords the row for an installation with one group. A group that has since been deleted is still named. The
+    /// row's records then differ from the stored ones, so they are only for display.
+    pub fn omit_default_group(&mut self) {
+        for record in &mut self.records {
+            if let RecordBody::Change(change) = &mut record.body {
+                omit_default_group(change);
+            }
+        }
+    }
+
     pub fn is_unverified(&self) -> bool {
         self.records.iter().any(|record| record.is_unverified)
     }
@@ -188,6 +199,33 @@ impl AuditRow {
                 (_, None) => "from the cache".to_owned(),
             },
         }
+    }
+}
+
+fn omit_default_group(change: &mut ChangeLine) {
+    change.changes.retain(|FieldChange { field, old, new }| {
+        field != "group" || old.iter().chain(new).any(|path| path != DEFAULT_GROUP)
+    });
+
+    if let Some(rules) = &mut change.rules
+        && change.object.kind == "gitlab"
+    {
+        let suffix = format!(" in group {DEFAULT_GROUP}");
+        for rule in rules.added.iter_mut().chain(&mut rules.removed) {
+            *rule = rule.trim_end_matches(&suffix).to_owned();
+        }
+    }
+
+    if change.object.name.as_deref() != Some(DEFAULT_GROUP) {
+        return;
+    }
+    if change.action == "group.update" {
+        let is_about_teams = change.fields.iter().any(|field| field == "teams");
+        change.action = if is_about_teams { "teams.update" } else { "rules.update" }.to_owned();
+        change.object.id = None;
+        change.object.name = None;
+    } else if change.object.kind == "cleanup_policy" {
+        change.object.name = None;
     }
 }
 

@@ -199,7 +199,7 @@ impl Cause {
     fn suggested_command(self, upstream: Option<&str>, registry: Option<&str>) -> Option<String> {
         match (self, upstream.map(shell_word)) {
             (Self::UpstreamUnavailable | Self::UpstreamTimeout, Some(name)) => {
-                Some(format!("The group that owns the upstream can check it with `roadstead upstream test {name}`."))
+                Some(format!("The upstream's maintainers can check it with `roadstead upstream test {name}`."))
             }
             (Self::UpstreamCredentials, Some(name)) => {
                 Some(format!("To do that, run `roadstead upstream update {name} --password-stdin`."))
@@ -223,7 +223,7 @@ impl Cause {
                 "Nothing is wrong with the client or its token. Retry the pull later."
             }
             Self::UpstreamCredentials => {
-                "Nothing is wrong with the client or its token. An admin, or a maintainer of the group that owns the upstream, has to replace its password."
+                "Nothing is wrong with the client or its token. An admin, or a maintainer of the upstream, has to replace its password."
             }
             Self::UpstreamRefusal => {
                 "A retry is unlikely to help. Contact a maintainer of the upstream or its operator, or use a different \
@@ -238,7 +238,7 @@ impl Cause {
                 "Check the registry's prefix, the name and the tag. A private image is also reported as not found if \
                  the upstream's account cannot read it."
             }
-            Self::Rule => "Use a different image, or contact a maintainer of the group that owns the rule.",
+            Self::Rule => "Use a different image, or contact whoever maintains the rule.",
             Self::CheckPending => {
                 "Retry the pull: the image is served as soon as it passes the check. `roadstead check status` shows \
                  whether workers are keeping up."

@@ -140,6 +140,9 @@ pub struct Caller {
     pub token_id: Option<u64>,
     /// The caller's group; an admin has access to all.
     pub group_id: u64,
+    /// Whether the installation has no other group. The commands and the web interface then do not mention groups.
+    #[serde(default)]
+    pub is_only_group: bool,
     /// The caller's role.
     pub role: Role,
     /// When the token expires; null if never, and for a job.

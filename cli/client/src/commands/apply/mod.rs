@@ -92,7 +92,9 @@ pub async fn run(
 ) -> Result<()> {
     let Flags { file, dry_run, permission, acceptance } = flags;
     let mut desired = file::read(&file, variable)?;
-    let actual = ServerState::fetch(api).await?;
+    let mut actual = ServerState::fetch(api).await?;
+    // The file may create the second group.
+    actual.is_only_group &= desired.all_groups().all(|group| actual.normalized(group) == tables::default_group());
     resolve_alias(&mut desired, &actual);
 
     let plan = plan(&desired, &actual, permission)?;

@@ -41,8 +41,8 @@ pub fn plan(desired: &DesiredState, actual: &ServerState, permission: Permission
     for (index, upstream) in desired.upstreams.iter().enumerate() {
         if planner.current_upstream(&upstream.group, &upstream.name)?.is_none() && !created.contains(&index) {
             let object = actual.object("upstream", &upstream.group, &upstream.name);
-            let lines =
-                vec![planner.new_upstream_line(index)?, format!("+ {object}: not used by any registry in its group")];
+            let place = if actual.is_only_group { "" } else { " in its group" };
+            let lines = vec![planner.new_upstream_line(index)?, format!("+ {object}: not used by any registry{place}")];
             steps.push(Step { action: Action::CreateUnlinkedUpstream { index }, lines });
         }
     }
@@ -384,9 +384,13 @@ impl Planner<'_> {
                 None => self.new_upstream(group, name).map(ObjectRef::New),
             };
             let unknown = || {
+                let advice = if self.actual.is_only_group {
+                    "add an `[[upstream]]` table for it"
+                } else {
+                    "write `{ group = \"GROUP\", name = \"NAME\" }` for an upstream of another group"
+                };
                 anyhow!(
-                    "{object} lists upstream `{}`, which is neither in the file nor on the server; write `{{ \
-                     group = \"GROUP\", name = \"NAME\" }}` for an upstream of another group",
+                    "{object} lists upstream `{}`, which is neither in the file nor on the server; {advice}",
                     shown(name)
                 )
             };

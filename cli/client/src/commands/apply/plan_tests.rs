@@ -401,7 +401,7 @@ fn the_file_of_the_documentation_does_what_it_says() {
     let between = |from: &str, to: &str| page.split_once(from).unwrap().1.split_once(to).unwrap().0;
     let file = between("`roadstead.toml`:\n\n```toml\n", "```");
     let desired = parse(file, &|name| (name == "HUB_PASSWORD").then(|| "hunter2".into())).unwrap();
-    let empty = ServerState { registries: Vec::new(), upstreams: Vec::new(), ..actual() };
+    let empty = ServerState { registries: Vec::new(), upstreams: Vec::new(), is_only_group: true, ..actual() };
     let plan = plan(&desired, &empty, Permission::default()).unwrap();
     assert_eq!(plan.to_string(), between("--dry-run\n", "\nNothing was changed"));
 }

@@ -34,7 +34,7 @@ pub(crate) fn file(actual: &ServerState, group: Option<u64>) -> Result<String> {
             let object = actual.object("upstream", &current.group().to_string(), current.name());
             bail!(ClientError::Ambiguous { object, first: first.id(), second: current.id() });
         }
-        upstream(&mut text, current, &actual.path(current.group()));
+        upstream(&mut text, current, group_key(actual, current.group()).as_deref());
     }
 
     for current in actual.registries.iter().filter(|current| of_group(current.group())) {
@@ -45,7 +45,7 @@ pub(crate) fn file(actual: &ServerState, group: Option<u64>) -> Result<String> {
                 name => format!("{{ group = {}, name = {name} }}", quoted(&actual.path(upstream.group()))),
             })
             .collect();
-        registry(&mut text, current, &names, &actual.path(current.group()));
+        registry(&mut text, current, &names, group_key(actual, current.group()).as_deref());
         if let Some(warm_up) = actual.warm_ups.get(&current.id()) {
             dotted_keys(&mut text, "warm_up", &json!(warm_up));
         }
@@ -63,7 +63,7 @@ pub(crate) fn file(actual: &ServerState, group: Option<u64>) -> Result<String> {
 
     for (id, webhooks) in actual.webhooks.iter().flatten().filter(|(id, _)| of_group(**id)) {
         for current in webhooks {
-            webhook(&mut text, current, &actual.path(*id));
+            webhook(&mut text, current, group_key(actual, *id).as_deref());
         }
     }
 
@@ -76,6 +76,19 @@ pub(crate) fn file(actual: &ServerState, group: Option<u64>) -> Result<String> {
     Ok(text)
 }
 
+/// The value of a table's key `group`. `None` if there is only one group, which is then the key's default.
+fn group_key(actual: &ServerState, group: u64) -> Option<String> {
+    if actual.is_only_group { None } else { Some(actual.path(group)) }
+}
+
+/// The key `group` in the inline table of a sign-in rule, after a comma.
+fn inline_group_key(actual: &ServerState, group: &GroupName) -> String {
+    if actual.is_only_group {
+        return String::new();
+    }
+    format!(", group = {}", quoted(&actual.normalized(&group.to_string())))
+}
+
 /// Writes each field of a JSON object as `table.field = value`.
 fn dotted_keys(text: &mut String, table: &str, object: &Value) {
     for (key, value) in object.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null()) {
@@ -83,9 +96,11 @@ fn dotted_keys(text: &mut String, table: &str, object: &Value) {
     }
 }
 
-fn webhook(text: &mut String, webhook: &Webhook, group: &str) {
+fn webhook(text: &mut String, webhook: &Webhook, group: Option<&str>) {
     text.push_str("\n[[webhook]]\n");
-    line(text, "group", group);
+    if let Some(group) = group {
+        line(text, "group", group);
+    }
     line(text, "name", &webhook.name);
     let _ = writeln!(text, "# address_env = \"…\" # at {}", quoted(&webhook.host));
     let _ = writeln!(text, "teams = {}", inline(&json!(webhook.teams)));
@@ -93,8 +108,6 @@ fn webhook(text: &mut String, webhook: &Webhook, group: &str) {
 }
 
 fn sign_in(text: &mut String, stored: &SignIn, actual: &ServerState) {
-    let path = |group: &GroupName| quoted(&actual.normalized(&group.to_string()));
-
     for provider in &stored.providers {
         let settings = &provider.settings;
         text.push_str("\n[[identity_provider]]\n");
@@ -109,7 +122,11 @@ fn sign_in(text: &mut String, stored: &SignIn, actual: &ServerState) {
             let claims: Vec<_> =
                 rule.claims.iter().map(|(name, pattern)| format!("{} = {}", quoted(name), quoted(pattern))).collect();
             let claims = claims.join(", ");
-            format!("{{ claims = {{ {claims} }}, group = {}, role = \"{}\" }}", path(&rule.group_id), rule.role)
+            format!(
+                "{{ claims = {{ {claims} }}{}, role = \"{}\" }}",
+                inline_group_key(actual, &rule.group_id),
+                rule.role
+            )
         });
         let _ = writeln!(text, "rules = {}", list(rules));
     }
@@ -120,19 +137,21 @@ fn sign_in(text: &mut String, stored: &SignIn, actual: &ServerState) {
 
         let rules = gitlab.rules.iter().map(|rule| {
             let project = quoted(&rule.project);
-            format!("{{ project = {project}, group = {}, role = \"{}\" }}", path(&rule.group_id), rule.role)
+            format!("{{ project = {project}{}, role = \"{}\" }}", inline_group_key(actual, &rule.group_id), rule.role)
         });
         let _ = writeln!(text, "rules = {}", list(rules));
     }
 }
 
-fn upstream(text: &mut String, upstream: &FullUpstream, group: &str) {
+fn upstream(text: &mut String, upstream: &FullUpstream, group: Option<&str>) {
     if upstream.registry_upstreams.is_empty() {
         text.push_str("\n# No registry uses this upstream.");
     }
 
     text.push_str("\n[[upstream]]\n");
-    line(text, "group", group);
+    if let Some(group) = group {
+        line(text, "group", group);
+    }
     line(text, "name", upstream.name());
     line(text, "url", &upstream.common.url);
     if let Some(username) = &upstream.common.username {
@@ -160,9 +179,11 @@ fn inline(value: &Value) -> String {
     }
 }
 
-fn registry(text: &mut String, registry: &FullRegistry, upstreams: &[String], group: &str) {
+fn registry(text: &mut String, registry: &FullRegistry, upstreams: &[String], group: Option<&str>) {
     text.push_str("\n[[registry]]\n");
-    line(text, "group", group);
+    if let Some(group) = group {
+        line(text, "group", group);
+    }
     line(text, "name", registry.name());
     line(text, "description", registry.common.description.as_deref().unwrap_or_default());
     let _ = writeln!(text, "anonymous_pull = {}", registry.anonymous_pull);

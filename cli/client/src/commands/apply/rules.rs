@@ -17,7 +17,7 @@ pub(super) fn step(group: &Group, actual: &ServerState, prune: bool) -> Option<S
     let remove = manual.map(Rule::to_string).collect();
     let managed: Vec<_> = current.iter().filter(|rule| prune || !rule.is_manual_beside(declared)).cloned().collect();
 
-    let mut difference = ObjectDiff::new(format!("group {}", shown(&actual.normalized(&group.path))));
+    let mut difference = ObjectDiff::new(actual.group_or("policy", &group.path));
     difference.rules("rule", &managed, declared);
     let change = RuleChange { declared: RulesSpec { rules: Some(declared.clone()) }, add: Vec::new(), remove };
     difference.step(Action::ChangeRules { group: group.path.clone(), change })
@@ -31,7 +31,7 @@ pub(super) fn teams_step(group: &Group, actual: &ServerState) -> Option<Step> {
         teams.entry(name.clone()).or_default();
     }
 
-    let mut difference = ObjectDiff::new(format!("group {}", shown(&actual.normalized(&group.path))));
+    let mut difference = ObjectDiff::new(actual.group_or("settings", &group.path));
     for (name, members) in &teams {
         let before = current.get(name).map(|members| members.join(" ")).unwrap_or_default();
         difference.field(&format!("team {}", shown(name)), &before, Some(&members.join(" ")));

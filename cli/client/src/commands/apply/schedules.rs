@@ -1,7 +1,6 @@
 //! Plans the changes of what runs regularly: the cleanup policies of groups and the warm-ups of registries.
 
 use roadstead_api::{CleanupPolicySpec, WarmUpSpec};
-use roadstead_cli_common::text_forms::shown;
 use serde_json::json;
 
 use super::diff::ObjectDiff;
@@ -19,7 +18,7 @@ pub(super) fn steps(desired: &DesiredState, actual: &ServerState) -> Vec<Step> {
 
 fn cleanup_policy_step(group: &Group, actual: &ServerState) -> Option<Step> {
     let declared = group.cleanup_policy?;
-    let mut difference = ObjectDiff::new(format!("group {}", shown(&actual.normalized(&group.path))));
+    let mut difference = ObjectDiff::new(actual.group_or("settings", &group.path));
 
     let Some(current) = actual.group(&group.path).and_then(|id| actual.cleanup_policies.get(&id)) else {
         // The API, like GitLab's, creates a policy disabled. Whoever declares one wants it to run.

@@ -18,6 +18,8 @@ pub(crate) struct ServerState {
     /// The ID of the only group that the caller's API token may change. `None` if the token may change all groups.
     pub(super) confined_to: Option<u64>,
     pub(crate) groups: Vec<Group>,
+    /// Whether plans and exports leave the group out, because there is no other.
+    pub(super) is_only_group: bool,
     /// The rules and pins of each group that the token may change, by its ID.
     pub(super) rules: BTreeMap<u64, Vec<Rule>>,
     pub(super) teams: BTreeMap<u64, Teams>,
@@ -59,10 +61,10 @@ fn if_found<T>(response: Result<Received<T>, ApiError>) -> Result<Option<T>> {
 
 impl ServerState {
     pub(crate) async fn fetch(api: &Api) -> Result<Self> {
-        let groups = api.list("list groups", v1::LIST_GROUPS).await?;
+        let groups = api.list("read the configuration", v1::LIST_GROUPS).await?;
         let registries = api.list("list registries", v1::LIST_REGISTRIES.unfiltered()).await?;
         let upstreams = api.list("list upstreams", v1::LIST_UPSTREAMS.unfiltered()).await?;
-        let caller = api.call("find the token's group", v1::WHOAMI).await?;
+        let caller = api.call("identify the caller", v1::WHOAMI).await?;
         let confined_to = (caller.role != Role::Admin).then_some(caller.group_id);
 
         let mut rules = BTreeMap::new();
@@ -99,6 +101,7 @@ impl ServerState {
 
         Ok(Self {
             confined_to,
+            is_only_group: caller.is_only_group,
             rules,
             teams,
             cleanup_policies,
@@ -125,9 +128,17 @@ impl ServerState {
         self.group(group).map_or_else(|| group.to_owned(), |group| self.path(group))
     }
 
-    /// Names an object in messages, such as `upstream default/hub`.
+    /// Names an object in messages, such as `upstream hub`, or `upstream default/hub` with several groups.
     pub(super) fn object(&self, kind: &str, group: &str, name: &str) -> String {
+        if self.is_only_group {
+            return format!("{kind} {}", shown(name));
+        }
         format!("{kind} {}/{}", shown(&self.normalized(group)), shown(name))
+    }
+
+    /// Names the subject of a change to a `[[group]]` table: the group, or `topic` if there is only one.
+    pub(super) fn group_or(&self, topic: &str, group: &str) -> String {
+        if self.is_only_group { topic.to_owned() } else { format!("group {}", shown(&self.normalized(group))) }
     }
 
     pub(super) fn current_registry(&self, group: &str, name: &str) -> Option<&FullRegistry> {

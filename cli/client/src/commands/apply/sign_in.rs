@@ -9,6 +9,7 @@ use super::diff::ObjectDiff;
 use super::file::DesiredState;
 use super::server_state::{ServerState, SignIn};
 use super::steps::{Action, ObjectRef, Step};
+use super::tables::default_group;
 use super::tables::sign_in::Provider;
 
 /// Deletions come last, because they may end the access of the job that runs `apply`.
@@ -147,6 +148,9 @@ impl SignInPlanner<'_> {
 
     /// Describes a rule in the plan, as in `shop/** as reader in group shop`.
     fn grant_text(&self, subject: &str, group: &GroupName, role: Role) -> String {
+        if self.actual.is_only_group && self.actual.normalized(&group.to_string()) == default_group() {
+            return shown(&format!("{subject} as {role}"));
+        }
         shown(&format!("{subject} as {role} in group {}", self.actual.normalized(&group.to_string())))
     }
 }

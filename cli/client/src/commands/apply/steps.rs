@@ -13,7 +13,9 @@ use super::tables::sign_in::ClaimRuleEntry;
 // The kinds of change that `apply` makes only if the user sets a flag. Not a doc comment: clap would print it.
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
 pub(crate) struct Permission {
-    /// Delete objects that are not in the file, within the groups that the file mentions
+    /// Delete objects that are not in the file
+    ///
+    /// Only the groups that the file mentions are affected.
     #[arg(long)]
     pub(crate) prune: bool,
     /// Resend all passwords, webhook addresses and webhook secrets that the file refers to

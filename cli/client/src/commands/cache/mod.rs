@@ -21,7 +21,7 @@ pub enum Command {
     List(entries::ListFlags),
     /// Show the storage that images use, largest first
     Du {
-        /// How to group the totals: image, upstream, registry or group
+        /// What to show totals for
         #[arg(long, value_name = "OBJECT", default_value = "image", value_parser = named(StorageGrouping::ALL, StorageGrouping::name))]
         by: StorageGrouping,
         /// Only include this group, by ID or path
@@ -84,6 +84,7 @@ fn storage_text(storage: &Storage, names: &Names) -> String {
         ("OBJECTS", |usage, _| cell(usage.objects)),
         ("LAST USED", |usage, _| time(&usage.last_used_at)),
         ("OF", |usage, names| match (usage.registry_id, usage.upstream_id) {
+            (Some(id), _) if !names.has_groups() => format!("registry {}", names.registry(id)),
             (Some(id), _) => format!("registry {}, upstreams of {}", names.registry(id), names.group(usage.group_id)),
             (None, Some(id)) => format!("upstream {}", names.upstream(id)),
             (None, None) => format!("group {}", names.group(usage.group_id)),

@@ -75,7 +75,7 @@ pub(crate) async fn delete(
     if note.is_empty() {
         bail!("not cached: {missing}; run `roadstead image list` to see the cached images");
     }
-    bail!("not cached from any upstream of the token's group: {missing}")
+    bail!("not cached from any upstream that the token may manage: {missing}")
 }
 
 /// Deletes an image or a single cache entry. `name` is an image name or the ID of an entry.

@@ -56,7 +56,7 @@ pub(super) async fn list(api: &Api, HeldFlags { text, group, state, limit }: Hel
             notes = format!("\nShowing {limit} of {} tags. Use --limit to list more.\n", page.total);
         }
         if !page.is_complete {
-            notes.push_str("This list is incomplete, because the group has too many held tags.\n");
+            notes.push_str("This list is incomplete, because there are too many held tags.\n");
         }
         break;
     }

@@ -13,6 +13,7 @@ use super::{decisions, who};
 use crate::confirmation::ensure_confirmed;
 use crate::error::Result;
 use crate::find;
+use crate::names::has_groups;
 use crate::output::{CommandOutput, cell, joined};
 
 pub(super) const LONG_ABOUT: &str = "\
@@ -103,8 +104,12 @@ async fn recall(
     ensure_confirmed(&unconfirmed)
 }
 
-/// Names the group, and says if the caller knows of others, which a recall does not reach.
+/// Names the group if there are several, and says if the caller knows of others, which a recall does not reach.
 async fn describe_scope(api: &Api, group: &GroupName) -> Result<String> {
+    if !has_groups(api).await? {
+        return Ok("all registries".to_owned());
+    }
+
     let path = api.call("find the group", v1::SHOW_GROUP.id(group.clone())).await?.into_value().path;
     let has_others = api.list("list the groups", v1::LIST_GROUPS).await?.len() > 1;
     let others = if has_others { ", but not in other groups (an admin can add --all-groups)" } else { "" };

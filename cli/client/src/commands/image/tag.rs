@@ -14,6 +14,7 @@ use crate::commands::rule;
 use crate::consent::{Consent, can_ask};
 use crate::error::Result;
 use crate::find::{ImageNames, Named as _};
+use crate::names::all_registries;
 use crate::output::{CommandOutput, cell, time};
 
 #[derive(Debug, clap::Args)]
@@ -73,7 +74,7 @@ pub(super) async fn pin(api: &Api, flags: PinFlags) -> Result {
         "The tag is pinned, but this digest is not in the cache, so pulls will fail if the upstream has deleted it. \
          Run `roadstead image warm` to check, or `roadstead image unpin` to remove the pin.\n\n"
     } else {
-        "The tag is pinned in all of the group's registries. To undo this, run `roadstead image unpin`.\n\n"
+        &format!("The tag is pinned in {}. To undo this, run `roadstead image unpin`.\n\n", all_registries(api).await)
     };
     Ok(output(explained, done))
 }

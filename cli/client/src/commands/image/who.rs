@@ -11,6 +11,7 @@ use crate::commands::usage;
 use crate::error::Result;
 use crate::find::ImageNames;
 use crate::machines;
+use crate::names::Names;
 use crate::output::{Column, CommandOutput, cell, joined, rows, time};
 
 // Not a doc comment: clap would print it.
@@ -104,11 +105,13 @@ pub(super) async fn run(api: &Api, Flags { image, filter, group, csv }: Flags) -
         report += &format!("\nImages in use: {}. Without a current scan: 0.\n", count(scans.images_in_use));
     }
     if let Some(decision) = &answer.decision {
+        let names = Names::of_groups(api).await?;
         let scope = match decision.group_id {
-            Some(id) => format!("group {id}"),
-            None => "all groups".to_owned(),
+            Some(id) if names.has_groups() => format!(" in group `{}`", names.group(id)),
+            Some(_) => String::new(),
+            None => " in all groups".to_owned(),
         };
-        report += &format!("\nThe digest was {} in {scope} at {}.\n", decision.kind, time(&decision.at));
+        report += &format!("\nThe digest was {}{scope} at {}.\n", decision.kind, time(&decision.at));
     }
     Ok(CommandOutput::new(report, json!(answer)))
 }

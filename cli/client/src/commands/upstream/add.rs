@@ -26,7 +26,7 @@ pub(super) fn long_about() -> String {
         format!("\n  {:<12}{}", format!("{}{url}", known.name), known.label)
     };
     format!(
-        "Create an upstream at the end of a registry's lookup order, or reuse the group's identical upstream\n\nIf \
+        "Create an upstream at the end of a registry's lookup order, or reuse an identical upstream\n\nIf \
          you provide a password, it is tested, and the upstream is kept only if the test succeeds.\n\nIf the name is \
          a host, such as public.ecr.aws, you can omit the URL. Well-known public registries other than Docker Hub \
          are used only for image names that include their host, unless --host-only is false. These names are \
@@ -124,7 +124,7 @@ pub(super) async fn run(
     let differences = fields.differences(existing);
     if !differences.is_empty() {
         bail!(
-            "the group already has this upstream as `{name}`, with different settings ({}); change them with \
+            "this upstream already exists as `{name}`, with different settings ({}); change them with \
              `roadstead upstream update`, or use it as it is with `roadstead upstream link {}`",
             differences.join(", "),
             shell_word(&name)
@@ -137,7 +137,7 @@ pub(super) async fn run(
 
     let reused = find(api, &id).await?;
     let note = format!(
-        "\nThe group already has this upstream as `{name}`. The registry now shares that upstream and its \
+        "\nThis upstream already exists as `{name}`. The registry now shares that upstream and its \
          cache.\n{joined}"
     );
     Ok((reused, note))

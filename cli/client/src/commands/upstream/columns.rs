@@ -6,13 +6,13 @@ use roadstead_api::FullUpstream;
 use roadstead_cli_common::text_forms::DurationText;
 
 use super::flags;
-use crate::names::{NamedColumn, Names};
+use crate::names::{GROUP, NamedColumn, Names};
 use crate::output::{cell, joined, optional, yes_or_no};
 use roadstead_proto::text::counted;
 
 pub(super) const COLUMNS: [NamedColumn<FullUpstream>; 14] = [
     ("ID", |upstream, _| cell(upstream.common.id)),
-    ("GROUP", |upstream, names| names.group(upstream.common.group_id)),
+    (GROUP, |upstream, names| names.group(upstream.common.group_id)),
     ("NAME", |upstream, _| cell(&upstream.common.name)),
     ("FAILING", |upstream, _| yes_or_no(upstream.failure.is_some())),
     ("URL", |upstream, _| cell(&upstream.common.url)),
@@ -34,7 +34,7 @@ pub(super) const COLUMNS: [NamedColumn<FullUpstream>; 14] = [
 
 pub(super) const LIST_COLUMNS: [NamedColumn<FullUpstream>; 6] = [
     ("ID", |upstream, _| cell(upstream.common.id)),
-    ("GROUP", |upstream, names| names.group(upstream.common.group_id)),
+    (GROUP, |upstream, names| names.group(upstream.common.group_id)),
     ("NAME", |upstream, _| cell(&upstream.common.name)),
     ("URL", |upstream, _| cell(&upstream.common.url)),
     ("REGISTRIES", registries),

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::consent::Acceptance;
 use crate::error::{ClientError, Result};
 use crate::find::{Named as _, ResolvedObject, find, identify};
-use crate::names::{self, NamedColumn, Names};
+use crate::names::{self, GROUP, NamedColumn, Names};
 use crate::output::{CommandOutput, cell, optional, rows};
 use crate::upstream_failure;
 
@@ -110,7 +110,7 @@ pub(crate) async fn in_lookup_order(api: &Api, registry: u64) -> Result<(String,
     const COLUMNS: [NamedColumn<UpstreamOfRegistry>; 6] = [
         ("ORDER", |upstream, _| cell(upstream.registry_upstream.position)),
         ("ID", |upstream, _| cell(upstream.common.id)),
-        ("GROUP", |upstream, names| names.group(upstream.common.group_id)),
+        (GROUP, |upstream, names| names.group(upstream.common.group_id)),
         ("NAME", |upstream, _| cell(&upstream.common.name)),
         ("URL", |upstream, _| cell(&upstream.common.url)),
         ("USER", |upstream, _| optional(upstream.common.username.as_deref().map(abbreviated).as_ref())),

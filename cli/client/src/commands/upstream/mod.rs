@@ -117,7 +117,9 @@ pub enum Command {
         #[command(flatten)]
         sign_in: PasswordArguments,
     },
-    /// Add an upstream to the end of another registry's lookup order; admins can use this to share it with other groups
+    /// Add an upstream to the end of another registry's lookup order
+    ///
+    /// Admins can use this to share it with other groups.
     Link {
         /// The ID or name
         upstream: String,

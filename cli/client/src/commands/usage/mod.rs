@@ -24,7 +24,7 @@ use crate::output::CommandOutput;
 pub enum Command {
     /// Show the bytes and waiting time that the cache has saved in the last 30 days
     Savings {
-        /// How to group the savings
+        /// What to show the savings for
         #[arg(long, value_name = "OBJECT", default_value = "upstream", value_parser = named(TrafficGrouping::ALL, TrafficGrouping::name))]
         by: TrafficGrouping,
         /// Also show the money saved, if downloading 1 GB from an upstream costs this many dollars

@@ -6,7 +6,7 @@ use roadstead_api::{
 use roadstead_cli_common::text_forms::{UNKNOWN, aligned};
 use roadstead_proto::text::counted;
 
-use crate::names::{NamedColumn, Names};
+use crate::names::{GROUP, NamedColumn, Names};
 use crate::output::{cell, rows, size, time};
 
 pub(crate) fn savings(savings: &Savings, by: TrafficGrouping, names: &Names) -> String {
@@ -56,7 +56,7 @@ pub(crate) fn pull_limit(limit: &PullLimitUse, names: &Names) -> String {
     let columns: [NamedColumn<ManifestDownloads>; 4] = [
         ("MANIFESTS", |account, _| cell(account.manifest_downloads)),
         ("UPSTREAM", |account, names| upstream(account.upstream_id, names)),
-        ("GROUP", |account, names| account.group_id.map_or_else(|| UNKNOWN.to_owned(), |id| names.group(id))),
+        (GROUP, |account, names| account.group_id.map_or_else(|| UNKNOWN.to_owned(), |id| names.group(id))),
         ("WHO", |account, _| cell(account.account())),
     ];
 

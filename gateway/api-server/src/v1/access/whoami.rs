@@ -30,6 +30,7 @@ async fn show(call: Call) -> Result<Caller, ApiError> {
         subject: who.subject(),
         token_id: who.token.map(|id| id.0),
         group_id: call.caller.group.0,
+        is_only_group: call.snapshot().has_one_group(),
         role: call.caller.role.into(),
         expires_at: expires_at.map(Time::from),
         has_previous_secret,

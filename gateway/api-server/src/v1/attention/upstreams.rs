@@ -98,7 +98,7 @@ fn failure_item(scope: &Scope<'_>, upstream: &Upstream, failure: &SourceFailure)
 
     let remedy = match (is_own, scope.is_maintainer) {
         (true, true) => remedy,
-        (true, false) => "Tell a maintainer of your group.",
+        (true, false) => "Tell a maintainer.",
         (false, _) => "Another group manages this upstream, so tell an admin.",
     };
     let summary = format!("{} {state}.", title(scope, upstream));

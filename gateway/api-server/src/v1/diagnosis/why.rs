@@ -42,8 +42,8 @@ const WENT_ON: &str = " The client printed a different error: when a mirror fail
                        registry and reports only that registry's error.";
 const NAME_THE_IMAGE: &str =
     " The error comes from Docker Hub and does not name an image. Search for the image name to be sure.";
-const NO_STORY: &str = "The pull may have succeeded, bypassed Roadstead, or used another group's registry. Failed \
-                        pulls are kept for at most 7 days. Maintainers see those of their whole group, and admins see \
+const NO_STORY: &str = "The pull may have succeeded, bypassed Roadstead, or used a registry that you cannot see. Failed \
+                        pulls are kept for at most 7 days. Maintainers see those of their registries, and admins see \
                         all of them.";
 const SURVIVED: &str = "Clients carry on if a build cache or a signature is missing, or if a retry or fallback \
                         succeeds. To see the failed requests for an image, search for its name.";

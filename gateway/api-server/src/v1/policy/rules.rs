@@ -89,7 +89,10 @@ async fn change(call: Call, group_name: GroupName, change: RuleChange) -> Result
 pub(crate) fn check_registry(all: &Configuration, group: GroupId, rule: &domain::Rule) -> Result<(), ApiError> {
     match &rule.registry {
         Some(name) if !all.registries.iter().any(|registry| registry.group == group && registry.name == *name) => {
-            Err(ApiError::field("registry", format_args!("`{name}` does not exist in the group")))
+            Err(ApiError::field(
+                "registry",
+                format_args!("`{name}` is not one of the registries that these rules apply to"),
+            ))
         }
         _ => Ok(()),
     }
@@ -105,7 +108,7 @@ fn apply_change(mut rules: Vec<domain::Rule>, change: &RuleChange, now: Timestam
     for text in &change.remove {
         let normal = text.parse::<domain::Rule>().map(|rule| rule.to_string());
         let normal = normal.map_err(|error| ApiError::field("base", format_args!("the rule to remove {error}")))?;
-        let absent = || ApiError::field("base", format_args!("the group has no rule `{normal}`"));
+        let absent = || ApiError::field("base", format_args!("there is no rule `{normal}`"));
         position = rules.iter().position(|rule| [text, &normal].contains(&&rule.to_string())).ok_or_else(absent)?;
         rules.remove(position);
     }

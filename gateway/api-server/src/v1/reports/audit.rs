@@ -61,9 +61,7 @@ async fn list(call: ReportCall, query: AuditQuery) -> Result<Reply<Vec<Record>>,
 
 pub(crate) fn read_error(error: AuditError) -> ApiError {
     match error {
-        AuditError::Busy => {
-            ApiError::Unavailable("your group is running too many audit log queries; try again in a moment")
-        }
+        AuditError::Busy => ApiError::Unavailable("too many audit log queries are running; try again in a moment"),
         error => {
             warn!(error = &error as &dyn std::error::Error, "the audit log cannot be read");
             ApiError::Unavailable("the object store that holds the audit log is unreachable; try again later")

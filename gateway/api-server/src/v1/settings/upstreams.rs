@@ -193,7 +193,7 @@ fn check_name(configuration: &Configuration, group: GroupId, name: &str) -> Resu
     if configuration.upstreams.iter().any(|other| other.group == group && other.settings.name == name) {
         return Err(ApiError::field(
             "name",
-            "is already used by an upstream of this group; choose another name, or update that upstream",
+            "is already used by another upstream; choose another name, or update that upstream",
         ));
     }
     Ok(())

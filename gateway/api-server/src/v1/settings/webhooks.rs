@@ -80,7 +80,7 @@ fn put_command(
         }
         Some(former) => webhook.created_at = former.created_at,
         None if group.webhooks.len() >= WEBHOOKS_MAX => {
-            let reason = format!("the group has reached the limit of {WEBHOOKS_MAX} webhooks");
+            let reason = format!("the limit of {WEBHOOKS_MAX} webhooks has been reached");
             return Err(ApiError::field("base", reason));
         }
         None => {}
@@ -131,7 +131,7 @@ fn find_webhook(
 ) -> Result<(GroupId, Webhook), ApiError> {
     let group = call.group(configuration, group_name)?;
     let webhook = group.webhooks.into_iter().find(|hook| hook.name == name);
-    let missing = || ApiError::field(WHOLE_OBJECT, format_args!("the group has no webhook named `{name}`"));
+    let missing = || ApiError::field(WHOLE_OBJECT, format_args!("there is no webhook named `{name}`"));
     Ok((group.id, webhook.ok_or_else(missing)?))
 }
 

@@ -49,7 +49,8 @@ async fn show(visit: Visit, space: Option<Space>) -> Result {
     let mut badge = problems.badge();
     let details = match &cluster {
         None => {
-            "You can see the certificates and your group’s storage use. Only admins can see the servers.".to_owned()
+            "You can see the certificates and the storage that your upstreams use. Only admins can see the servers."
+                .to_owned()
         }
         Some(cluster) if problems.is_empty() => {
             badge = Some(Badge::new(Sign::Well, "Healthy"));

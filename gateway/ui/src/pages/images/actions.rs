@@ -170,12 +170,7 @@ pub async fn download_one(visit: Visit, Path(name): Path<String>) -> Result {
 }
 
 async fn download(visit: &Visit, by_registry: BTreeMap<u64, Vec<String>>, next: &str) -> Result {
-    let busy = |_| {
-        PageError::new(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "too many downloads are running for your group. Try again later",
-        )
-    };
+    let busy = |_| PageError::new(StatusCode::SERVICE_UNAVAILABLE, "too many downloads are running. Try again later");
     let permit = download_slots(visit.caller.group_id).try_acquire_owned().map_err(busy)?;
 
     let api = visit.api.clone();

@@ -85,7 +85,7 @@ pub async fn show(visit: Visit) -> Result {
 pub(super) async fn page(visit: &Visit, form: Form, effects: Option<DecisionEffects>) -> Result {
     let image = visit.query.text("image");
     // An admin's search covers all groups. Otherwise a digest that only other groups have pulled would look unused.
-    let has_other_groups = visit.is_admin() && visit.groups().await?.len() > 1;
+    let has_other_groups = visit.is_admin() && visit.has_groups();
     let searched = if has_other_groups && !visit.query.has("group") { None } else { Some(group(visit)) };
     let query = PullersQuery {
         image: Some(image.to_owned()),

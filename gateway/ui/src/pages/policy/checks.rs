@@ -91,10 +91,9 @@ pub fn worker_command(visit: &Visit, check: &str) -> Command {
 impl QueueRow {
     fn new(visit: &Visit, scope: &Scope, queue: CheckQueue) -> Self {
         let check = shell_word(&queue.check);
-        let create_token = format!(
-            "roadstead token create {check}-worker --check {check} --group {} --out worker.token",
-            shell_word(&scope.group.path)
-        );
+        let group =
+            if visit.has_groups() { format!(" --group {}", shell_word(&scope.group.path)) } else { String::new() };
+        let create_token = format!("roadstead token create {check}-worker --check {check}{group} --out worker.token");
 
         Self {
             needs_worker: queue.worker_active_at.is_none(),
