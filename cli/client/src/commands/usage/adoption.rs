@@ -73,21 +73,25 @@ fn adoption_text(adoption: &Adoption, names: &Names, limit: usize) -> String {
     let has_registries = adoption.images.windows(2).any(|pair| pair[0].registry_id != pair[1].registry_id);
     let in_registry = |name, id| if has_registries { format!("{name} in {}", names.registry(id)) } else { name };
     let images = adoption.images.iter().map(|entry| {
-        let mut teams: Vec<String> = entry.teams.iter().take(3).map(cell).collect();
-        if entry.teams.len() > 3 {
-            teams.push(format!("and {} more", entry.teams.len() - 3));
-        }
         vec![
             in_registry(image(&entry.name, entry.tag.as_deref()), entry.registry_id),
             cell(entry.counterpart.tagged()) + if entry.counterpart.is_newer { " (newer)" } else { "" },
             count(entry.pulls),
             count(entry.refused),
             time(&entry.last_pulled_at),
-            teams.join(", "),
+            teams_cell(&entry.teams),
             rule_cell(entry),
         ]
     });
     text + &table(&["IMAGE", "COUNTERPART", "PULLS", "REFUSED", "LAST", "TEAMS", "RULE"], images, limit)
+}
+
+/// Names a few teams, and counts more than that. Their names would wrap over many lines of a narrow column.
+fn teams_cell(teams: &[String]) -> String {
+    if teams.len() > 3 {
+        return counted(teams.len() as u64, "team");
+    }
+    teams.iter().map(cell).collect::<Vec<_>>().join(", ")
 }
 
 /// Compares the share of hardened images in the first and the last week that have pulls.
@@ -170,6 +174,14 @@ fn share_row(name: String, counts: AdoptionCounts, recent: AdoptionCounts) -> Ve
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_few_teams_are_named_and_many_are_counted() {
+        let teams = ["ads", "data", "shop", "tax"].map(str::to_owned);
+
+        assert_eq!(teams_cell(&teams[..3]), "ads, data, shop");
+        assert_eq!(teams_cell(&teams), "4 teams");
+    }
 
     #[test]
     fn a_trend_compares_the_first_and_the_last_week_with_pulls() {
