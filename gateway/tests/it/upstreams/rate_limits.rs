@@ -84,7 +84,8 @@ async fn a_known_limit_is_not_mistaken_for_an_overload_by_prefetches() {
 #[tokio::test]
 async fn a_passing_refusal_does_not_reach_the_client() {
     let image = image(1);
-    for fault in [too_many(), Fault::status(503, "UNAVAILABLE"), Fault::bare_status(502, "<html>")] {
+    let timeout = Fault::bare_status(408, "timeout");
+    for fault in [too_many(), timeout, Fault::status(503, "UNAVAILABLE"), Fault::bare_status(502, "<html>")] {
         for kind in [Kind::Token, Kind::ManifestGet, Kind::BlobGet, Kind::CdnGet] {
             let gateway = GatewayFixture::with(vec![Profile::Ghcr.config()], |_| {}).await;
             gateway.upstream().push("a/b", "x", &image);

@@ -295,7 +295,8 @@ fn is_policy_denial(status: StatusCode) -> bool {
 /// Whether this status from a redirect's target means only that the link is broken or expired, and says nothing about
 /// the content.
 pub(crate) fn is_broken_link(status: StatusCode) -> bool {
-    status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS && !is_policy_denial(status)
+    let is_transient = matches!(status, StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS);
+    status.is_client_error() && !is_transient && !is_policy_denial(status)
 }
 
 /// The body of an error response. Registries send the JSON of the distribution API:
