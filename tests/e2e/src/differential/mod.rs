@@ -57,6 +57,10 @@ fn compare(client: Client, cases: &[Case]) {
     let trials = trials.into_inner().unwrap();
     let mut problems: Vec<String> = trials.iter().flat_map(|(case, trial)| problems(case, trial)).collect();
     problems.sort();
+    // The message of a panic comes after the long logs of the processes, where a shortened report loses it.
+    for problem in &problems {
+        println!("{problem}");
+    }
     assert!(problems.is_empty(), "{} problems in {} cases:\n{}", problems.len(), cases.len(), problems.join("\n"));
 
     // A client that gives up at every fault would pass every comparison.
