@@ -118,12 +118,18 @@ struct ErrorResponse {
     status: StatusCode,
     code: OciCode,
     message: String,
+    /// A shorter message for the status line, which has little room. Clients print the image's name themselves.
+    summary: Option<String>,
     header: Option<(HeaderName, String)>,
 }
 
 impl ErrorResponse {
     fn plain(status: StatusCode, code: OciCode, message: impl Into<String>) -> Self {
-        Self { status, code, message: message.into(), header: None }
+        Self { status, code, message: message.into(), summary: None, header: None }
+    }
+
+    fn with_summary(self, summary: impl Into<String>) -> Self {
+        Self { summary: Some(summary.into()), ..self }
     }
 
     fn with_header(self, name: HeaderName, value: impl Into<String>) -> Self {
@@ -192,18 +198,14 @@ impl PullError {
 
 /// The response to a failed pull. The message includes the request id, because most clients show no headers.
 pub(super) fn render(error: &PullError, id: &HeaderValue) -> Response {
-    let ErrorResponse { status, code, message, header } = describe(error);
+    let ErrorResponse { status, code, message, summary, header } = describe(error);
     let id = id.to_str().unwrap_or("-");
     let body = OciErrorBody { errors: [OciError { code, message: &format!("{message} (request {id})") }] };
     let body = serde_json::to_vec(&body).unwrap_or_default();
 
     let mut response = Response::new(Body::from(body));
     *response.status_mut() = status;
-
-    match error {
-        PullError::Denied { denial, .. } => status_line::explain(&mut response, &denial.summary(), id),
-        _ => status_line::explain(&mut response, &message, id),
-    }
+    status_line::explain(&mut response, &summary.unwrap_or(message), id);
 
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     if let Some((name, value)) = header
@@ -289,9 +291,11 @@ fn describe(error: &PullError) -> ErrorResponse {
             OciCode::Toomanyrequests,
             format!("{name} is not available yet: {denial}"),
         )
+        .with_summary(denial.summary())
         .retry_after(Some(Duration::from_secs(1))),
         PullError::Denied { name, denial } => {
             ErrorResponse::plain(StatusCode::FORBIDDEN, OciCode::Denied, format!("{name} may not be pulled: {denial}"))
+                .with_summary(denial.summary())
         }
         PullError::UnprovenNotFound { content, name, error } => {
             let message = format!(
@@ -393,7 +397,9 @@ fn describe_fetch_error(
 ) -> ErrorResponse {
     let label = content.label();
     let failed = |status, code, reason: &str| {
-        ErrorResponse::plain(status, code, format!("{label} {name}: {reason}")).retry_after(error.retry_after())
+        ErrorResponse::plain(status, code, format!("{label} {name}: {reason}"))
+            .with_summary(reason)
+            .retry_after(error.retry_after())
     };
 
     if let Some(UpstreamDenial { status, code, message }) = error.denial() {
@@ -403,8 +409,9 @@ fn describe_fetch_error(
             }
             _ => "its upstream registry".to_owned(),
         };
-        let message = format!("{label} {name} was refused by {upstream}: {message}");
-        return ErrorResponse::plain(*status, OciCode::Upstream(code.clone()), message);
+        let refusal = format!("was refused by {upstream}: {message}");
+        return ErrorResponse::plain(*status, OciCode::Upstream(code.clone()), format!("{label} {name} {refusal}"))
+            .with_summary(format!("the image {refusal}"));
     }
 
     if let FetchError::Upstream { upstream, fault: UpstreamFault::QueueFull } = error {

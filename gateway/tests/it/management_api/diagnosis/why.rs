@@ -210,6 +210,20 @@ async fn the_status_line_of_a_refusal_has_its_reason_and_leads_to_its_story() {
 }
 
 #[tokio::test]
+async fn a_long_image_name_does_not_push_the_reason_out_of_the_status_line() {
+    for (status, end_of_reason) in [(500, "shows the cause for this request id"), (451, "its upstream registry")] {
+        let (api, image) = with_image().await;
+        api.gateway.upstream().set_faults([Fault::status(status, "UNKNOWN")]);
+
+        let response = api.gateway.begin(&manifest(&"a".repeat(60), image.digest())).await;
+
+        let phrase = response.extensions().get::<hyper::ext::ReasonPhrase>().unwrap();
+        let phrase = std::str::from_utf8(phrase.as_bytes()).unwrap();
+        assert!(phrase.contains(end_of_reason), "{phrase}");
+    }
+}
+
+#[tokio::test]
 async fn the_status_line_of_a_server_error_leads_to_its_story() {
     let (api, _) = with_image().await;
     api.gateway.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
