@@ -198,9 +198,10 @@ impl Cause {
     /// A sentence with the command that checks or repairs the affected upstream or registry, if there is one.
     fn suggested_command(self, upstream: Option<&str>, registry: Option<&str>) -> Option<String> {
         match (self, upstream.map(shell_word)) {
-            (Self::UpstreamUnavailable | Self::UpstreamTimeout, Some(name)) => {
-                Some(format!("The upstream's maintainers can check it with `roadstead upstream test {name}`."))
-            }
+            (Self::UpstreamUnavailable | Self::UpstreamTimeout, Some(name)) => Some(format!(
+                "If it keeps failing, the upstream may be misconfigured or blocked. Its maintainers can find out with \
+                 `roadstead upstream test {name}`."
+            )),
             (Self::UpstreamCredentials, Some(name)) => {
                 Some(format!("To do that, run `roadstead upstream update {name} --password-stdin`."))
             }
