@@ -2,6 +2,7 @@
 
 use askama::Template;
 
+use super::Prose;
 use crate::error::PageError;
 
 /// A status icon. The variants are ordered by urgency. Screen readers skip the icon, so the text next to it must carry
@@ -27,9 +28,9 @@ pub enum Sign {
 #[template(
     ext = "html",
     source = r#"{% match sign %}
-        {%- when Sign::Bad %}<span class="state bad">{{ sign }}{{ text }}</span>
-        {%- when Sign::Warn %}<span class="state warn">{{ sign }}{{ text }}</span>
-        {%- else %}<span class="dim">{{ text }}</span>
+        {%- when Sign::Bad %}<span class="state bad">{{ sign }}<span>{{ Prose::verbatim(text.as_str()) }}</span></span>
+        {%- when Sign::Warn %}<span class="state warn">{{ sign }}<span>{{ Prose::verbatim(text.as_str()) }}</span></span>
+        {%- else %}<span class="dim">{{ Prose::verbatim(text.as_str()) }}</span>
         {%- endmatch %}"#
 )]
 pub struct State {
@@ -75,3 +76,14 @@ impl Badge {
 pub struct Unavailable<'a>(pub &'a PageError);
 
 html_safe!(Badge, Sign, State, Unavailable<'_>);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_in_a_warning_is_shown_as_code() {
+        let html = State::new(Sign::Warn, "Run `a <b>` first.").to_string();
+        assert!(html.contains("Run <code>a &#60;b&#62;</code> first."), "{html}");
+    }
+}

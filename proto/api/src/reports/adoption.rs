@@ -326,4 +326,4 @@ impl RuleTrial {
 /// recall always shows it, because no gateway can be sure of every client.
 pub const MIRROR_FALLBACK_WARNING: &str = "\
     A client that uses Roadstead as a mirror can bypass this: if refused, it may fall back to the origin registry.\n\
-    To prevent that, configure the client with `roadstead client-config install --mode enforce`.";
+    To prevent that, configure the client with `roadstead client-config install CLIENT --mode enforce`.";
