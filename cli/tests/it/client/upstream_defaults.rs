@@ -138,6 +138,18 @@ async fn through_the_api() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn host_only_is_not_shown_while_owned_names_override_it() {
+    let console = Console::new().await;
+    let shown = || console.does(&["upstream", "show", "local"]) + &console.does(&["upstream", "list"]);
+
+    console.does(&["upstream", "update", "local", "--host-only", "--yes"]);
+    assert!(shown().contains("(by host)") && shown().contains("host only"), "{}", shown());
+
+    console.does(&["upstream", "update", "local", "--owns", "platform/**", "--yes"]);
+    assert!(!shown().contains("(by host)") && !shown().contains("host only"), "{}", shown());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn through_the_command() {
     let console = empty_server().await;
     for (given, _) in cases() {

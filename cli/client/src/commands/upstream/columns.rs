@@ -26,9 +26,7 @@ pub(super) const COLUMNS: [NamedColumn<FullUpstream>; 14] = [
     ("ON ERROR", |upstream, _| cell(upstream.on_error)),
     ("ON 404", |upstream, _| cell(upstream.on_not_found)),
     ("HARDENED", |upstream, _| yes_or_no(upstream.hardened)),
-    ("OWNS", |upstream, _| {
-        joined(upstream.owns.iter().map(String::as_str).chain(upstream.host_only.then_some("(by host)")))
-    }),
+    ("OWNS", |upstream, _| if needs_host(upstream) { "(by host)".to_owned() } else { joined(&upstream.owns) }),
     ("FILTERS", |upstream, _| upstream.filters.len().to_string()),
 ];
 
@@ -46,13 +44,18 @@ fn registries(upstream: &FullUpstream, names: &Names) -> String {
     joined(upstream.registry_upstreams.iter().map(|link| name(link.registry_id)))
 }
 
+/// `host_only` has no effect on an upstream that owns names.
+fn needs_host(upstream: &FullUpstream) -> bool {
+    upstream.host_only && upstream.owns.is_empty()
+}
+
 fn notes(upstream: &FullUpstream, _: &Names) -> String {
     let notes = [
         upstream.failure.as_ref().map(|_| "FAILS".to_owned()),
         upstream.hardened.then(|| "hardened".to_owned()),
         upstream.account().map(|_| format!("logs in as {}", flags::account(upstream))),
         upstream.stands_for.as_ref().map(|host| format!("stands for {host}")),
-        upstream.host_only.then(|| "host only".to_owned()),
+        needs_host(upstream).then(|| "host only".to_owned()),
         (!upstream.owns.is_empty()).then(|| format!("owns {}", upstream.owns.join(" "))),
         (!upstream.filters.is_empty()).then(|| counted(upstream.filters.len() as u64, "filter")),
     ];
