@@ -43,6 +43,9 @@ async fn doctor_knows_whether_an_engine_pulls_through_roadstead() {
         says(&sandbox, &pull_with(engine), 0, "ok  pull ", &by_prefix);
     }
 
+    let only_docker = sandbox.run(&format!("roadstead doctor {}", pull_with("docker")));
+    assert!(!only_docker.contains("podman"), "{only_docker}");
+
     for client in ["docker-mirror", "podman", "containerd"] {
         let file = sandbox.json(&format!("roadstead client-config {client} --output json"));
         sandbox.write(file["path"].as_str().unwrap(), file["content"].as_str().unwrap());

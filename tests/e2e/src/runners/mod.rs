@@ -123,7 +123,10 @@ async fn refused_images_never_run_although_the_origin_has_them() {
                 assert!(printed.contains("403") || printed.contains("denied:"), "{engine} {host}/{image}: {printed}");
             }
         }
-        sandbox.run(&format!("roadstead doctor --refused library/denied:1 --with {engine} --token-file runner.token"));
+
+        let doctor = format!("roadstead doctor --refused library/denied:1 --with {engine} --token-file runner.token");
+        let report = sandbox.run(&doctor);
+        assert!(!report.contains("`--refused IMAGE`") && !report.contains("not tested"), "{report}");
     }
     assert_eq!(runner.direct_requests(), [""; 0]);
 

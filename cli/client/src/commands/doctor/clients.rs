@@ -223,7 +223,7 @@ impl ClientState {
 
         let with_fallback: Vec<_> = routes.iter().filter(|route| route.mode == Mode::Fallback).collect();
         if with_fallback.is_empty() {
-            return Some(self.check(Info, "is configured without a fallback; `--refused IMAGE` tests that"));
+            return Some(self.check(Info, "is configured without a fallback"));
         }
         let says = format!(
             "warning: refusals are not enforced for {}, because it falls back to another registry",

@@ -58,7 +58,7 @@ pub struct Flags {
     /// Try to pull an image that a rule refuses, and verify that the client cannot get it elsewhere
     #[arg(long, value_name = "IMAGE", group = "test")]
     refused: Option<String>,
-    /// The client to pull with [default: the first one that uses Roadstead, or the first one that is installed]
+    /// Check only this client, and pull with it [default: check all, and prefer one that uses Roadstead for the pull]
     #[arg(long, value_enum, value_name = "CLIENT", requires = "test")]
     with: Option<Runtime>,
 }
@@ -110,8 +110,9 @@ pub async fn run(api: &Api, flags: Flags, machine: &Machine, say: impl Fn(Comman
         }
     };
 
-    let clients = Runtime::ALL.into_iter().filter_map(|runtime| InstalledClient::find(runtime, machine));
-    let installed: Vec<ClientState> = clients
+    let selected = Runtime::ALL.into_iter().filter(|runtime| flags.with.is_none_or(|with| with == *runtime));
+    let installed: Vec<ClientState> = selected
+        .filter_map(|runtime| InstalledClient::find(runtime, machine))
         .map(|client| {
             let address = client.address(api.address(), &address);
             ClientState::read(client, machine, address)
@@ -150,16 +151,16 @@ pub async fn run(api: &Api, flags: Flags, machine: &Machine, say: impl Fn(Comman
         checks.push(clients::token_check(api, client, &token).await);
     }
     checks.extend(hazards::slow_unpacking(machine, &installed));
-    if installed.is_empty() {
+    if installed.is_empty() && flags.with.is_none() {
         checks.push(Check::new("clients", Info, "docker, podman and ctr are not installed"));
     }
 
-    let candidates = installed.iter().filter(|state| flags.with.is_none_or(|with| with == state.client.runtime));
-    let chosen = candidates.min_by_key(|state| !state.is_configured());
+    let chosen = installed.iter().min_by_key(|state| !state.is_configured());
     let test_pull =
         async |name: &str, client| TestPull::new(api.without_own_host(name), client, machine, &registries).await;
+    let is_test = flags.pull.is_some() || flags.refused.is_some();
     match chosen {
-        None if flags.pull.is_none() && flags.refused.is_none() => {}
+        None if !is_test => {}
         None if flags.with.is_none() => {
             checks.push(Check::new("pull", Failed, "there is no client to pull with; install docker, podman or ctr"));
         }
@@ -167,11 +168,14 @@ pub async fn run(api: &Api, flags: Flags, machine: &Machine, say: impl Fn(Comman
         Some(_) if registry.is_none() => {
             checks.push(Check::new("pull", Info, "not tested; fix the failed check above first"));
         }
+        Some(_) if !is_test => {
+            let says = "not tested; add `--pull IMAGE` to test a pull, or `--refused IMAGE` to test enforcement";
+            checks.push(Check::new("pull", Info, says));
+        }
         Some(client) => {
-            checks.push(match &flags.pull {
-                Some(name) => test_pull(name, client).await?.expect_success(api).await,
-                None => Check::new("pull", Info, "not tested; add `--pull IMAGE` to check that a client can pull"),
-            });
+            if let Some(name) = &flags.pull {
+                checks.push(test_pull(name, client).await?.expect_success(api).await);
+            }
             if let Some(name) = &flags.refused {
                 checks.push(test_pull(name, client).await?.expect_refusal(api).await);
             }
