@@ -97,8 +97,12 @@ impl CandidateLoop {
             };
 
             match &result {
-                Err(ServeError::Fetch(_)) if digest.is_some() => {
-                    first_failure.get_or_insert((candidate, result));
+                // A candidate that could not be asked may have the digest, so an earlier "not found" is not the answer.
+                Err(ServeError::Fetch(error)) if digest.is_some() => {
+                    let was_missing = matches!(first_failure, Some((_, Err(ServeError::Fetch(FetchError::NotFound)))));
+                    if first_failure.is_none() || (was_missing && is_outage(error)) {
+                        first_failure = Some((candidate, result));
+                    }
                 }
                 // The client may have got the digest from a later candidate, whose rules differ. A refusal says more than
                 // an earlier failure to fetch.

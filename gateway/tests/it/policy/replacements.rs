@@ -74,6 +74,19 @@ async fn layers_and_signatures_follow_through_another_gateway_while_the_original
 }
 
 #[tokio::test]
+async fn a_digest_is_not_reported_as_missing_while_the_upstream_that_has_it_is_down() {
+    for (upstream, image) in [(HUB, image(1)), (HARDENED, image(2))] {
+        let api = with_python().await;
+        api.add_rule(REPLACE).await;
+        api.gateway.upstreams[upstream].set_faults([Fault::status(503, "UNAVAILABLE")]);
+
+        let answer = api.request_as(SHOP, &format!("library/python/manifests/{}?ns=docker.io", image.digest())).await;
+
+        assert_eq!(answer.status, 502, "upstream {upstream}: {answer:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_wildcard_keeps_the_rest_of_the_name_and_the_tag() {
     let api = with_python().await;
     api.gateway.upstreams[HUB].push("bitnamilegacy/redis", "7", &image(3));
