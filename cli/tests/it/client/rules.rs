@@ -411,6 +411,24 @@ async fn a_recall_resolves_tags_and_short_digests() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_recall_does_not_guess_if_a_name_means_different_images_in_two_registries() {
+    let (console, _) = with_moved_tag().await;
+    let url = format!("{}/v2/hardened", console.env.upstream.url());
+    console.env.upstream.push("hardened/library/demo", TAG, &Image::builder(78).layers(&[100]).build());
+    console.does(&["registry", "create", "empty"]);
+    console.does(&["registry", "create", "ci"]);
+    console.does(&["upstream", "create", "hardened", &url, "--registry", "ci"]);
+    console.does(&["image", "warm", IMAGE, "--registry", "ci"]);
+    console.until(|| console.json(&["image", "history", IMAGE, "--registry", "ci"])["history"][0].is_object()).await;
+
+    let refused = console.fails(1, &["image", "recall", IMAGE, "--reason", "poisoned"]);
+    assert!(refused.contains("hardened/library/demo in registry `ci`"), "{refused}");
+
+    console.does(&["image", "recall", IMAGE, "--registry", "all", "--reason", "poisoned"]);
+    console.does(&["image", "recall", &format!("ci/{IMAGE}"), "--reason", "poisoned"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_number_selects_no_rule_and_the_error_says_what_to_type() {
     let console = Console::new().await;
     console.does(&["rule", "create", "warn **"]);
