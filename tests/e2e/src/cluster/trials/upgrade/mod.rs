@@ -117,11 +117,14 @@ async fn a_single_server_is_upgraded_and_rolled_back_with_and_without_a_restore(
     }
 
     let backup = take_backup(&sandbox);
+    sandbox.run(&format!("cp -a roadstead-data/blobs/backups/{backup} kept-backup"));
     server.stop();
     let server = serve(&sandbox, &current, "");
     let recalled = policy.recall_image(&sandbox, "library/late:1").await;
     server.stop();
 
+    // After a week, the backup has been deleted, and only the operator's copy is left.
+    sandbox.run(&format!("cd roadstead-data/blobs/backups; rm -r {backup}; cp -a ../../../kept-backup {backup}"));
     sandbox.run("mv roadstead-data/node roadstead-data/node.old");
     let _server = serve(&sandbox, &previous, &format!("--restore {backup}"));
     policy.repeat_lost_recall(&sandbox, &recalled).await;
