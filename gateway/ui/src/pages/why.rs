@@ -259,7 +259,7 @@ fn reason_and_advice(cause: Cause, upstream: &str) -> (String, Option<&'static s
         Cause::RateLimit => ("the pull limit of UPSTREAM was reached", later),
         Cause::DamagedContent => ("UPSTREAM sent corrupt content", None),
         Cause::NotFound => ("no upstream has this image", None),
-        Cause::Rule => ("a rule denies this image", None),
+        Cause::Rule => ("this image is blocked", None),
         Cause::CheckPending => ("the image was waiting for a check", None),
         Cause::SignIn => ("the client has no valid token", None),
         Cause::InvalidRequest => (

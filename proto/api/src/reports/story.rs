@@ -206,9 +206,9 @@ impl Cause {
                 Some(format!("To do that, run `roadstead upstream update {name} --password-stdin`."))
             }
             (Self::Rule, Some(name)) => Some(format!("`roadstead upstream filter list {name}` shows its filters.")),
-            (Self::Rule, None) => {
-                registry.map(|name| format!("`roadstead rule list --registry {name}` shows the rules."))
-            }
+            (Self::Rule, None) => registry.map(|name| {
+                format!("`roadstead image explain IMAGE --registry {name}` shows the rule or recall that applies.")
+            }),
             _ => None,
         }
     }
@@ -239,7 +239,7 @@ impl Cause {
                 "Check the registry's prefix, the name and the tag. A private image is also reported as not found if \
                  the upstream's account cannot read it."
             }
-            Self::Rule => "Use a different image, or contact whoever maintains the rule.",
+            Self::Rule => "Use a different image, or contact whoever has blocked this one.",
             Self::CheckPending => {
                 "Retry the pull: the image is served as soon as it passes the check. `roadstead check status` shows \
                  whether workers are keeping up."
