@@ -1,8 +1,10 @@
 //! Finds the gateways at which a change may not be in force yet. Recalls, revocations and rotations report them.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
+use roadstead_proto::cache::lease::GatewayId;
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::metadata::MetaError;
 use roadstead_proto::metadata::fleet::{Fleet, FleetMember};
@@ -22,8 +24,8 @@ const POLL_EVERY: Duration = Duration::from_millis(100);
 /// replaced under another name looks the same, and must not fail changes for long.
 const LOST_GATEWAY_SERVES: Duration = Duration::from_hours(1);
 
-/// Stands for the gateways that have lost contact, if their list cannot be read.
-const UNKNOWN_GATEWAYS: &str = "any that have lost contact";
+/// Stands for the gateways that may be missing from the answer, if no current list of them can be read.
+const UNKNOWN_GATEWAYS: &str = "any that have just connected or lost contact";
 
 /// Waits until all gateways have applied the metadata up to `revision`, and have recorded their earlier pulls. Returns
 /// the sorted names of those that have not applied it, including gateways without contact that may still be serving.
@@ -37,15 +39,16 @@ pub(crate) async fn unconfirmed_gateways(call: &ReportCall, revision: Revision) 
 
     // The list is read on both sides of the wait, because a gateway may return or lose contact during it.
     let before = lost_gateways(call).await;
-    wait_for_gateways(call, revision, !before.as_ref().is_ok_and(Vec::is_empty)).await;
+    let fleet = wait_for_gateways(call, revision).await;
     let stale_nodes = stale_nodes(call, revision).await;
     let after = lost_gateways(call).await;
-    let is_incomplete = after.is_err() || stale_nodes.is_none();
+
+    let own = call.services.session.gateway();
+    let is_incomplete =
+        before.is_err() || after.is_err() || stale_nodes.is_none() || !is_newer_than(&fleet, revision, own);
     let stale_nodes = stale_nodes.unwrap_or_default();
     let lost = before.into_iter().chain(after).flatten();
 
-    let fleet = call.services.session.fleet();
-    let own = call.services.session.gateway();
     let mut unconfirmed: BTreeSet<String> =
         lost.filter(|lost| may_serve(call, &fleet, lost, !stale_nodes.is_empty())).map(|lost| lost.gateway).collect();
     for member in &fleet.gateways {
@@ -98,26 +101,32 @@ fn has_applied(member: &FleetMember, revision: Revision) -> bool {
     member.report.as_ref().is_some_and(|report| report.configuration >= revision)
 }
 
+/// Whether the leader listed these gateways after `revision`, as the report of the gateway `own` among them proves. An
+/// older list may lack a gateway that has connected with the previous configuration.
+fn is_newer_than(fleet: &Fleet, revision: Revision, own: &GatewayId) -> bool {
+    fleet.gateways.iter().any(|member| member.registration.gateway == *own && has_applied(member, revision))
+}
+
 /// Waits until the gateways have confirmed `revision`, or for [`CONFIRMATION_WAIT`].
 ///
-/// If `gateways_may_return`, it also waits for this gateway's own report. The list of gateways is then known to be newer
-/// than the change, so it includes any that has just returned with an old configuration.
-async fn wait_for_gateways(call: &ReportCall, revision: Revision, gateways_may_return: bool) {
+/// Returns the list of gateways that ended the wait. A later list can lack their reports, for example after an election.
+async fn wait_for_gateways(call: &ReportCall, revision: Revision) -> Arc<Fleet> {
     let session = &call.services.session;
+    let own = session.gateway();
     let changed_at = call.now();
     let end = Instant::now() + CONFIRMATION_WAIT;
+    let has_confirmed = |member: &FleetMember| {
+        let unsent_since = member.report.as_ref().and_then(|report| report.unsent_since);
+        has_applied(member, revision) && unsent_since.is_none_or(|since| since > changed_at)
+    };
 
-    while Instant::now() < end {
+    session.refresh_fleet_soon();
+    loop {
         let fleet = session.fleet();
-        let has_confirmed = |member: &FleetMember| {
-            if member.registration.gateway == *session.gateway() {
-                return !gateways_may_return || has_applied(member, revision);
-            }
-            let unsent_since = member.report.as_ref().and_then(|report| report.unsent_since);
-            has_applied(member, revision) && unsent_since.is_none_or(|since| since > changed_at)
-        };
-        if !fleet.gateways.is_empty() && fleet.gateways.iter().all(has_confirmed) {
-            return;
+        let mut others = fleet.gateways.iter().filter(|member| member.registration.gateway != *own);
+        let is_confirmed = is_newer_than(&fleet, revision, own) && others.all(has_confirmed);
+        if is_confirmed || Instant::now() >= end {
+            return fleet;
         }
         sleep(POLL_EVERY).await;
     }

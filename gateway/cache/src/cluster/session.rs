@@ -29,6 +29,8 @@ pub struct Session {
     registration: Registration,
     /// The gateways of the cluster and their reports, as of the last keep-alive.
     fleet: ArcSwap<Fleet>,
+    /// Ends the pause before the next keep-alive.
+    keep_alive_due: Notify,
     /// Set while the metadata store is unavailable. Pulls then do not ask it for a download lease, so only the first
     /// pull of an outage has to wait for that request to fail.
     is_unavailable: AtomicBool,
@@ -70,6 +72,7 @@ impl Session {
             leases,
             registration,
             fleet: ArcSwap::default(),
+            keep_alive_due: Notify::new(),
             is_unavailable: AtomicBool::new(false),
             random,
             recovered: Notify::new(),
@@ -211,6 +214,11 @@ impl Session {
         self.fleet.load_full()
     }
 
+    /// Sends the next keep-alive without the usual pause. Its response updates [`Self::fleet`].
+    pub fn refresh_fleet_soon(&self) {
+        self.keep_alive_due.notify_one();
+    }
+
     /// Waits for the response to the first keep-alive.
     pub async fn until_fleet_is_known(&self) {
         while self.fleet().gateways.is_empty() {
@@ -299,7 +307,7 @@ impl Session {
 
                 // Retries sooner while the metadata is unavailable.
                 let pause = if self.is_unavailable() { KEEP_ALIVE_EVERY / 4 } else { KEEP_ALIVE_EVERY };
-                tokio::time::sleep(pause).await;
+                let _ = tokio::time::timeout(pause, self.keep_alive_due.notified()).await;
             }
         };
 

@@ -1,5 +1,6 @@
 //! Several gateways, and the metadata between them.
 
+mod confirmation;
 mod drain;
 mod fleet;
 mod outage;
