@@ -335,6 +335,23 @@ async fn doctor_finds_the_server_and_the_token_in_the_installed_files() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn doctor_names_the_way_out_only_while_an_enforced_runner_has_no_server() {
+    const WAY_OUT: &str = "`roadstead client-config mode fallback`";
+    let runner = RunnerFixture::new().await;
+    runner.install("");
+    let doctor = || runner.without_server(&["doctor"]).out;
+    assert!(!doctor().contains(WAY_OUT));
+
+    runner.console.roadstead.signal(Signal::KILL);
+    let report = doctor();
+    assert!(report.contains(WAY_OUT), "{report}");
+    assert!(!report.contains("does not exist"), "the registries are unknown, not missing: {report}");
+
+    runner.without_server(&["client-config", "mode", "fallback"]);
+    assert!(!doctor().contains(WAY_OUT));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn only_the_machines_own_settings_turn_off_tls_for_an_origin() {
     let runner = RunnerFixture::new().await;
     for (name, url) in [("plain", "http://plain.example"), ("own", "https://own.example")] {

@@ -76,9 +76,9 @@ impl ClientState {
         format!("`roadstead client-config install {}`", self.client.runtime.name())
     }
 
-    /// Checks the client. `registries` are those that the caller can see. A client that does not use Roadstead fails no
-    /// check, because that may be intended.
-    pub(super) async fn checks(&self, api: &Api, registries: &[FullRegistry], names: &Names) -> Vec<Check> {
+    /// Checks the client. `registries` are those that the caller can see, or `None` if they could not be listed. A client
+    /// that does not use Roadstead fails no check, because that may be intended.
+    pub(super) async fn checks(&self, api: &Api, registries: Option<&[FullRegistry]>, names: &Names) -> Vec<Check> {
         let mut checks = Vec::new();
         if let Some(engine) = &self.client.engine {
             checks.push(self.check(Info, engine.description()));
@@ -92,7 +92,35 @@ impl ClientState {
             }
         };
         checks.extend(self.support_check(routes));
+        if let Some(registries) = registries {
+            checks.extend(self.route_checks(routes, registries, names));
+        }
+        checks.extend(self.refusal_check(routes));
+        checks.extend(self.login_checks(routes));
+        let mut tokens: Vec<&Secret> = Vec::new();
+        for token in routes.iter().filter_map(|route| route.token.as_ref()) {
+            if !tokens.contains(&token) {
+                tokens.push(token);
+                checks.push(token_check(api, self.client.runtime.name(), token).await);
+            }
+        }
+        checks
+    }
 
+    /// Tells a client that cannot fall back how to pull while the server is down.
+    pub(super) fn outage_advice(&self) -> Option<Check> {
+        let routes = self.routes.as_ref().ok()?;
+        if routes.iter().all(|route| route.mode == Mode::Fallback) {
+            return None;
+        }
+
+        let says = "cannot pull while the server is down. To pull from the origins until it is back, without rules or \
+                    recalls, run `roadstead client-config mode fallback`";
+        Some(self.check(Info, says))
+    }
+
+    /// Checks the routes against the virtual registries that they lead to.
+    fn route_checks(&self, routes: &[HostRoute], registries: &[FullRegistry], names: &Names) -> Vec<Check> {
         let mut groups: Vec<(Option<&FullRegistry>, Vec<&HostRoute>)> = Vec::new();
         for route in routes {
             let registry = route.registry(registries);
@@ -102,6 +130,8 @@ impl ClientState {
                 None => groups.push((registry, vec![route])),
             }
         }
+
+        let mut checks = Vec::new();
         for (registry, routes) in groups {
             match registry {
                 Some(registry) => checks.extend(self.registry_checks(registry, &routes, names)),
@@ -112,16 +142,6 @@ impl ClientState {
                     );
                     checks.push(self.check(Info, says));
                 }
-            }
-        }
-
-        checks.extend(self.refusal_check(routes));
-        checks.extend(self.login_checks(routes));
-        let mut tokens: Vec<&Secret> = Vec::new();
-        for token in routes.iter().filter_map(|route| route.token.as_ref()) {
-            if !tokens.contains(&token) {
-                tokens.push(token);
-                checks.push(token_check(api, self.client.runtime.name(), token).await);
             }
         }
         checks

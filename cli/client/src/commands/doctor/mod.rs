@@ -90,8 +90,11 @@ impl Check {
 }
 
 pub async fn run(api: &Api, flags: Flags, machine: &Machine, say: impl Fn(CommandOutput)) -> Result<()> {
+    let readiness = api.readiness("check the server").await.map_err(|error| Check::failed("server", &error));
+    let is_serving = readiness.as_ref().is_ok_and(|readiness| readiness.status.is_success());
+
     let mut checks = Vec::new();
-    let (registry, names) = match server(api, flags.registry.as_deref(), &mut checks).await {
+    let (registry, names) = match server(api, readiness, flags.registry.as_deref(), &mut checks).await {
         Ok((registry, names)) => (Some(registry), names),
         Err(failed) => {
             checks.push(failed);
@@ -145,7 +148,11 @@ pub async fn run(api: &Api, flags: Flags, machine: &Machine, say: impl Fn(Comman
     }
 
     for client in &installed {
-        checks.extend(client.checks(api, &registries, &names).await);
+        let registries = registry.is_some().then_some(registries.as_slice());
+        checks.extend(client.checks(api, registries, &names).await);
+        if !is_serving {
+            checks.extend(client.outage_advice());
+        }
     }
     for (client, token) in container_tokens(machine) {
         checks.push(clients::token_check(api, client, &token).await);
@@ -213,9 +220,13 @@ fn readiness_checks(url: &str, readiness: &Readiness, now: Timestamp) -> Vec<Che
 
 /// Checks the server and the selected registry, and appends the results to `checks`. A failed check that the later ones
 /// depend on is returned as the error.
-async fn server(api: &Api, name: Option<&str>, checks: &mut Vec<Check>) -> Result<(FullRegistry, Names), Check> {
-    let readiness = api.readiness("check the server").await.map_err(|error| Check::failed("server", &error))?;
-    checks.extend(readiness_checks(api.url(), &readiness, SystemClock.now()));
+async fn server(
+    api: &Api,
+    readiness: Result<Readiness, Check>,
+    name: Option<&str>,
+    checks: &mut Vec<Check>,
+) -> Result<(FullRegistry, Names), Check> {
+    checks.extend(readiness_checks(api.url(), &readiness?, SystemClock.now()));
 
     let caller = api.call("check the token", v1::WHOAMI).await.map_err(|error| Check::failed("token", &error))?;
     checks.push(Check::new(
