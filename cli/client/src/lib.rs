@@ -212,7 +212,15 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
         Command::Backup(WithFlags { flags, .. }) => say(backup::run(&api()?, flags).await?),
         Command::Key(WithSubcommand { command, .. }) => say(key::run(&api()?, command).await?),
         Command::Cache(WithSubcommand { command, .. }) => cache::run(&api()?, command, say).await?,
-        Command::Why(WithFlags { flags, .. }) => why::run(&api()?, flags, say).await?,
+        Command::Why(WithFlags { flags, .. }) => {
+            // A failed pull's error suggests this command, often on a runner that has no token but the installed one.
+            let mut connection = Connection::find(server.clone(), &variable)?;
+            if connection.token.is_none() && server.is_unset(&variable) {
+                let machine = Machine::from_environment(&variable);
+                connection = client_config::installed_connection(&machine)?.unwrap_or(connection);
+            }
+            why::run(&Api::new(connection)?, flags, say).await?;
+        }
         Command::Usage(WithSubcommand { command, .. }) => say(usage::run(&api()?, command).await?),
         Command::Apply(WithFlags { flags, .. }) => apply::run(&api()?, flags, &variable, say).await?,
         Command::Export(WithFlags { flags, .. }) => say(export::run(&api()?, &flags).await?),

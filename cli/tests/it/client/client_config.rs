@@ -335,6 +335,18 @@ async fn doctor_finds_the_server_and_the_token_in_the_installed_files() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn why_finds_the_server_and_the_token_in_the_installed_files() {
+    let runner = RunnerFixture::new().await;
+    runner.install("");
+    runner.console.env.get(&runner.console.roadstead, "manifests/missing").await;
+
+    let why = || runner.without_server(&["why", "library/demo:missing"]);
+
+    assert_eq!(why().code, Some(0), "{:?}", why());
+    runner.console.until(|| why().out.contains("The pull failed")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn doctor_names_the_way_out_only_while_an_enforced_runner_has_no_server() {
     const WAY_OUT: &str = "`roadstead client-config mode fallback`";
     let runner = RunnerFixture::new().await;
