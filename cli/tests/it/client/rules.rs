@@ -411,7 +411,7 @@ async fn a_recall_resolves_tags_and_short_digests() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_recall_does_not_guess_if_a_name_means_different_images_in_two_registries() {
+async fn a_recall_or_rollback_does_not_guess_if_a_name_means_different_images_in_two_registries() {
     let (console, _) = with_moved_tag().await;
     let url = format!("{}/v2/hardened", console.env.upstream.url());
     console.env.upstream.push("hardened/library/demo", TAG, &Image::builder(78).layers(&[100]).build());
@@ -421,11 +421,39 @@ async fn a_recall_does_not_guess_if_a_name_means_different_images_in_two_registr
     console.does(&["image", "warm", IMAGE, "--registry", "ci"]);
     console.until(|| console.json(&["image", "history", IMAGE, "--registry", "ci"])["history"][0].is_object()).await;
 
-    let refused = console.fails(1, &["image", "recall", IMAGE, "--reason", "poisoned"]);
-    assert!(refused.contains("hardened/library/demo in registry `ci`"), "{refused}");
+    for verb in ["recall", "pin"] {
+        let refused = console.fails(1, &["image", verb, IMAGE, "--reason", "poisoned"]);
+        assert!(refused.contains("hardened/library/demo (") && refused.contains("in registry `ci`"), "{refused}");
+    }
 
     console.does(&["image", "recall", IMAGE, "--registry", "all", "--reason", "poisoned"]);
     console.does(&["image", "recall", &format!("ci/{IMAGE}"), "--reason", "poisoned"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_name_is_ambiguous_only_while_two_upstreams_for_its_host_differ() {
+    const FULL_NAME: &str = "docker.io/library/demo:1";
+    let console = Console::new().await;
+    let url = format!("{}/v2/mirror", console.env.upstream.url());
+    console.does(&["upstream", "update", "local", "--stands-for", "docker.io"]);
+    console.does(&["registry", "create", "empty"]);
+    console.does(&["registry", "create", "ci"]);
+    console.does(&["upstream", "create", "mirror", &url, "--registry", "ci", "--stands-for", "docker.io", "--yes"]);
+    let cache = async |registry: &str, repository: &str, image: &Image| {
+        console.env.upstream.push(repository, TAG, image);
+        console.does(&["image", "warm", FULL_NAME, "--registry", registry]);
+        let history = || console.json(&["image", "history", FULL_NAME, "--registry", registry]);
+        console.until(|| history()["history"][0]["digest"] == image.digest()).await;
+    };
+    let poisoned = Image::builder(78).layers(&[100]).build();
+
+    cache("all", "library/demo", &console.env.image).await;
+    cache("ci", "mirror/library/demo", &poisoned).await;
+    let refused = console.fails(1, &["image", "recall", FULL_NAME, "--reason", "poisoned"]);
+    assert!(refused.contains("is ambiguous"), "{refused}");
+
+    cache("all", "library/demo", &poisoned).await;
+    console.does(&["image", "recall", FULL_NAME, "--reason", "poisoned"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

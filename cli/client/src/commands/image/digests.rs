@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
-use roadstead_api::{DecisionKind, Explanation, ExplanationQuery, GroupName, PullersQuery, PullersSubject, v1};
+use roadstead_api::{DecisionKind, Explanation, GroupName, PullersQuery, PullersSubject, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::exit::progress;
 use roadstead_proto::image::digest::Digest;
@@ -14,7 +14,7 @@ use roadstead_proto::image::name::split_tag;
 use super::discovery::text_file;
 use super::tag::{self, FoundTag};
 use crate::error::{InputError, Result};
-use crate::find::{self, ImageNames, Named as _};
+use crate::find::{self, Named as _};
 use crate::output::cell;
 
 const SHORT_DIGITS: usize = PullersSubject::SHORT_DIGITS;
@@ -131,7 +131,7 @@ impl DigestArguments {
                 Argument::Tag(image) => {
                     let found = tag::look_up(api, &image, registry.clone(), None).await?;
                     if registry.is_none() {
-                        ensure_one_meaning(api, &image, &found).await?;
+                        tag::ensure_one_meaning(api, &image, &found).await?;
                     }
 
                     let FoundTag { group: found_in, explained, .. } = found;
@@ -169,35 +169,6 @@ async fn expand(api: &Api, digits: &str, group_id: Option<GroupName>) -> Result<
     let action = format!("look up the digest {digits}");
     let answer = api.call(action, v1::SHOW_PULLERS.fields(&query)).await?.into_value();
     answer.digest.with_context(|| format!("the server does not recognise {digits} as a digest"))
-}
-
-/// Fails if another registry of the group has a different image under this name. For example, `python:3.13` may be
-/// Docker Hub's image in one registry, and a hardened image in another.
-async fn ensure_one_meaning(api: &Api, image: &str, found: &FoundTag) -> Result<()> {
-    let names = ImageNames::load(api).await?;
-    let is_qualified = names.parse(image).is_some_and(|image| image.registry.is_some() || image.namespace.is_some());
-    if is_qualified {
-        return Ok(());
-    }
-
-    for registry in &names.registries {
-        if registry.group() != found.group || registry.id() == found.query.registry_id {
-            continue;
-        }
-
-        let query =
-            ExplanationQuery { registry_id: registry.id(), image: api.without_own_host(image).to_owned(), team: None };
-        let other = tag::explain(api, &query).await?;
-        ensure!(
-            other.name == found.explained.name || other.by_rules.history.is_empty(),
-            "{} is ambiguous: it can mean {}, or {} in registry `{}`; specify a digest or --registry",
-            cell(image),
-            cell(&found.explained.name),
-            cell(&other.name),
-            cell(registry.name())
-        );
-    }
-    Ok(())
 }
 
 /// The newest digest of a tag. It is used even if it is recalled already, so that repeating a recall does not also

@@ -57,7 +57,12 @@ pub(super) async fn history(api: &Api, image: Image) -> Result {
 }
 
 pub(super) async fn pin(api: &Api, flags: PinFlags) -> Result {
-    let FoundTag { query, group, explained } = flags.image.look_up(api).await?;
+    let found = flags.image.look_up(api).await?;
+    if flags.digest.is_none() && flags.image.registry.is_none() {
+        ensure_one_meaning(api, &flags.image.image, &found).await?;
+    }
+
+    let FoundTag { query, group, explained } = found;
     let pin = pin_rule(&flags, &explained)?;
     confirm_rollback(&flags, &explained, pin.digest.as_deref())?;
 
@@ -124,6 +129,51 @@ pub(super) async fn look_up(
     Ok(FoundTag { query, group, explained })
 }
 
+/// Fails if another registry of the group has a different image under this name. For example, `python:3.13` may be
+/// Docker Hub's image in one registry, and a hardened image in another. Two upstreams for one host can differ too.
+pub(super) async fn ensure_one_meaning(api: &Api, image: &str, found: &FoundTag) -> Result<()> {
+    let names = ImageNames::load(api).await?;
+    let parsed = names.parse(image);
+    if parsed.as_ref().is_some_and(|image| image.registry.is_some()) {
+        return Ok(());
+    }
+    let host = parsed.and_then(|image| image.namespace).map(|host| host.to_string());
+
+    for registry in &names.registries {
+        let serves_name = host.as_ref().is_none_or(|host| registry.mirrors.contains(host));
+        if !serves_name || registry.group() != found.group || registry.id() == found.query.registry_id {
+            continue;
+        }
+
+        let query =
+            ExplanationQuery { registry_id: registry.id(), image: api.without_own_host(image).to_owned(), team: None };
+        let other = explain(api, &query).await?;
+        if host.is_some() && other.name != found.explained.name {
+            continue;
+        }
+
+        ensure!(
+            newest_digest(&other).is_none() || newest_digest(&other) == newest_digest(&found.explained),
+            "{} is ambiguous: it can mean {}, or {} in registry `{}`; specify a digest or --registry",
+            cell(image),
+            newest_image(&found.explained),
+            newest_image(&other),
+            cell(registry.name())
+        );
+    }
+    Ok(())
+}
+
+fn newest_digest(explained: &Explanation) -> Option<&str> {
+    explained.by_rules.history.first().map(|seen| seen.digest.as_str())
+}
+
+/// The full name with the newest digest, such as `dhi.io/python (2fab5dd4e55d)`.
+fn newest_image(explained: &Explanation) -> String {
+    let digest = newest_digest(explained).map_or_else(|| "never pulled".to_owned(), short_id);
+    format!("{} ({})", cell(&explained.name), cell(digest))
+}
+
 pub(super) async fn explain(api: &Api, query: &ExplanationQuery) -> Result<Received<Explanation>> {
     Ok(api.call(format!("look up {}", query.image), v1::EXPLAIN.fields(query)).await?)
 }
@@ -184,7 +234,7 @@ fn pin_rule(flags: &PinFlags, explained: &Explanation) -> Result<Rule> {
 /// keep the current image. A person at a terminal has to confirm. Scripts are not asked.
 fn confirm_rollback(flags: &PinFlags, explained: &Explanation, target: Option<&str>) -> Result<()> {
     let PinFlags { image, digest: None, reason, until, consent } = flags else { return Ok(()) };
-    let newest = explained.by_rules.history.first().map(|seen| seen.digest.as_str());
+    let newest = newest_digest(explained);
     let (Some(current), Some(target)) = (explained.digest.as_deref().or(newest), target) else { return Ok(()) };
     if explained.pin().is_some() {
         return Ok(());
