@@ -432,7 +432,7 @@ mod tests {
                 "warn a",
                 "It would have added a warning to no pulls in the last 7 days, out of 100,000 pulls in total.\n",
             ),
-            (&harmful, "deny a", "It would have refused 91,240 pulls by 1 team in the last 7 days.\nA client that"),
+            (&harmful, "deny a", "It would have refused 91,240 pulls by 1 team in the last 7 days.\nA mirror"),
         ] {
             let text = summary(trial, &rule.parse().unwrap());
             assert!(text.starts_with(expected), "{text}");

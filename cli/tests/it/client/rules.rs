@@ -90,7 +90,8 @@ async fn the_image_after_a_recall_is_listed_and_served_once_it_is_accepted() {
     assert_eq!(served(&console).await, console.env.image.digest());
     console.until(|| console.does(&["image", "held"]).contains("recall of an earlier image: it is poisoned")).await;
     assert!(console.fails(1, &["image", "release", IMAGE]).contains("roadstead image accept"));
-    assert!(console.fails(1, &["image", "accept", IMAGE, &poisoned]).contains("is not waiting"));
+    assert!(console.fails(1, &["image", "accept", IMAGE, &poisoned]).contains("is recalled"));
+    assert!(console.fails(1, &["image", "accept", IMAGE, console.env.image.digest()]).contains("is not waiting"));
 
     assert!(console.does(&["image", "accept", IMAGE, corrected.digest()]).contains("current, served, accepted"));
     assert_eq!(served(&console).await, corrected.digest());

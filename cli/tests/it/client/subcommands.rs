@@ -193,7 +193,7 @@ async fn a_missing_tag_or_digest_is_answered_with_a_command_that_works() {
     console.use_the_image().await;
 
     let shown = console.does(&["image", "show", "library/demo"]);
-    assert!(shown.contains("run `roadstead image show library/demo:1`"), "{shown}");
+    assert!(shown.contains("run `roadstead image explain library/demo:1`"), "{shown}");
 
     let refusal = console.fails(1, &["image", "pin", "library/demo:1", "--reason", "stable"]);
     let (problem, command) = refusal.split_once("\n  roadstead ").unwrap();

@@ -325,5 +325,5 @@ impl RuleTrial {
 /// The warning for a change that makes Roadstead refuse pulls. A rule omits it if [`RuleTrial::appears_enforced`]. A
 /// recall always shows it, because no gateway can be sure of every client.
 pub const MIRROR_FALLBACK_WARNING: &str = "\
-    A client that uses Roadstead as a mirror can bypass this: if refused, it may fall back to the origin registry.\n\
+    A mirror client without `enforce` mode can bypass this: if refused, it may fall back to the origin registry.\n\
     To prevent that, configure the client with `roadstead client-config install CLIENT --mode enforce`.";

@@ -78,7 +78,7 @@ async fn cached_tags_hint(
     let more = if tags.len() > TAGS_SHOWN_MAX { " and more" } else { "" };
     Some(format!(
         "No tag was given, so `latest` is shown below. Other tags are cached: {}{more}.\n\
-         To show one, run `roadstead image show {example}{registry}`.\n\n",
+         To show one, run `roadstead image explain {example}{registry}`.\n\n",
         joined(tags.iter().take(TAGS_SHOWN_MAX))
     ))
 }

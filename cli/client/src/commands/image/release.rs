@@ -80,6 +80,9 @@ pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) ->
 pub(super) async fn accept(api: &Api, AcceptFlags { image, digest, reason }: AcceptFlags) -> Result {
     let found = image.look_up(api).await?;
     let seen = find_by_prefix(&found.explained, &digest)?;
+    if seen.is_recalled() {
+        bail!("{} is recalled; `roadstead image history` lists the other digests", cell(&seen.digest));
+    }
     if !seen.awaits_acceptance && seen.decision != Some(DecisionKind::Accepted) {
         bail!("{} is not waiting for acceptance; see `roadstead image history`", cell(&seen.digest));
     }

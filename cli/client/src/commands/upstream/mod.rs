@@ -321,8 +321,8 @@ async fn test_connection(
         bail!("the connection test failed: {error}");
     }
     bail!(
-        "the connection test failed: {error}; use `roadstead upstream update` to correct the URL, the credentials or \
-         the CA"
+        "the connection test failed: {error}; unless the upstream is down, use `roadstead upstream update` to correct \
+         the URL, the credentials or the CA"
     )
 }
 

@@ -79,7 +79,8 @@ fn reason(explained: &Explanation, upstream: &ExplainedUpstream, clock: &LocalCl
             (Sign::Warn, format!("Requests are failing. {}", sentence(&failure.cause)))
         }
         _ if Some(upstream.id) == explained.answered_by => {
-            let checked = explained.checked_at.as_ref().map(|at| format!(" Last checked: {}.", near_time(clock, at)));
+            let checked =
+                explained.checked_at.as_ref().map(|at| format!(" Last revalidated: {}.", near_time(clock, at)));
             (Sign::Dot, format!("The cached copy came from this upstream.{}", checked.unwrap_or_default()))
         }
         _ if upstream.not_here => plain(Sign::No, "Does not have this image."),
