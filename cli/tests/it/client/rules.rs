@@ -432,6 +432,28 @@ async fn a_recall_or_rollback_does_not_guess_if_a_name_means_different_images_in
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_copy_under_another_name_is_ambiguous_for_a_rollback_but_not_for_a_recall() {
+    let console = Console::new().await;
+    let url = format!("{}/v2/copies", console.env.upstream.url());
+    console.does(&["registry", "create", "ci"]);
+    console.does(&["upstream", "create", "copies", &url, "--registry", "ci"]);
+    console.env.pull(&console.roadstead, TAG).await;
+
+    let newer = Image::builder(77).layers(&[100]).build();
+    for (registry, repository) in [("all", "library/demo"), ("ci", "copies/library/demo")] {
+        console.env.upstream.push(repository, TAG, &newer);
+        console.does(&["image", "warm", IMAGE, "--registry", registry]);
+        let history = || console.json(&["image", "history", IMAGE, "--registry", registry]);
+        console.until(|| history()["history"][0]["digest"] == newer.digest()).await;
+    }
+
+    let refused = console.fails(1, &["image", "pin", IMAGE, "--reason", "it crashes"]);
+    assert!(refused.contains("copies/library/demo (") && refused.contains("in registry `ci`"), "{refused}");
+
+    console.does(&["image", "recall", IMAGE, "--reason", "poisoned"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_full_name_is_ambiguous_only_while_two_upstreams_for_its_host_differ() {
     const FULL_NAME: &str = "docker.io/library/demo:1";
     let console = Console::new().await;

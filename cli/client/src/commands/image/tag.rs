@@ -59,7 +59,7 @@ pub(super) async fn history(api: &Api, image: Image) -> Result {
 pub(super) async fn pin(api: &Api, flags: PinFlags) -> Result {
     let found = flags.image.look_up(api).await?;
     if flags.digest.is_none() && flags.image.registry.is_none() {
-        ensure_one_meaning(api, &flags.image.image, &found).await?;
+        ensure_one_meaning(api, &flags.image.image, &found, ActsOn::FullName).await?;
     }
 
     let FoundTag { query, group, explained } = found;
@@ -129,9 +129,18 @@ pub(super) async fn look_up(
     Ok(FoundTag { query, group, explained })
 }
 
+/// What a command changes once it has looked up a tag.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ActsOn {
+    /// The digest under all of its names, as a recall does.
+    Digest,
+    /// One full name, as a pin does. It misses a copy of the same digest under another name.
+    FullName,
+}
+
 /// Fails if another registry of the group has a different image under this name. For example, `python:3.13` may be
 /// Docker Hub's image in one registry, and a hardened image in another. Two upstreams for one host can differ too.
-pub(super) async fn ensure_one_meaning(api: &Api, image: &str, found: &FoundTag) -> Result<()> {
+pub(super) async fn ensure_one_meaning(api: &Api, image: &str, found: &FoundTag, acts_on: ActsOn) -> Result<()> {
     let names = ImageNames::load(api).await?;
     let parsed = names.parse(image);
     if parsed.as_ref().is_some_and(|image| image.registry.is_some()) {
@@ -148,12 +157,14 @@ pub(super) async fn ensure_one_meaning(api: &Api, image: &str, found: &FoundTag)
         let query =
             ExplanationQuery { registry_id: registry.id(), image: api.without_own_host(image).to_owned(), team: None };
         let other = explain(api, &query).await?;
-        if host.is_some() && other.name != found.explained.name {
+        let has_same_name = other.name == found.explained.name;
+        if newest_digest(&other).is_none() || (host.is_some() && !has_same_name) {
             continue;
         }
 
+        let has_same_digest = newest_digest(&other) == newest_digest(&found.explained);
         ensure!(
-            newest_digest(&other).is_none() || newest_digest(&other) == newest_digest(&found.explained),
+            has_same_digest && (has_same_name || acts_on == ActsOn::Digest),
             "{} is ambiguous: it can mean {}, or {} in registry `{}`; specify a digest or --registry",
             cell(image),
             newest_image(&found.explained),
