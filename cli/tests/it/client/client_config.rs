@@ -6,7 +6,8 @@ use std::process::Command;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use roadstead_testkit::{Signal, files};
+use roadstead_synthetic::registry::Authority;
+use roadstead_testkit::{Roadstead, Signal, files};
 use serde_json::json;
 
 use super::console::{CommandOutput, Console, run_with_input, said};
@@ -14,6 +15,7 @@ use super::console::{CommandOutput, Console, run_with_input, said};
 const HUB_FILE: &str = "etc/docker/certs.d/docker.io/hosts.toml";
 const GHCR_FILE: &str = "etc/docker/certs.d/ghcr.io/hosts.toml";
 const SETUP_FILE: &str = "_roadstead.json";
+const WAY_OUT: &str = "`roadstead client-config mode fallback`";
 const CONTAINERD_STORE: &str = r#"[["driver-type", "io.containerd.snapshotter.v1"]]"#;
 
 /// A machine with Docker 28 and the token `pool`, and a server with upstreams for Docker Hub and ghcr.io.
@@ -348,7 +350,6 @@ async fn why_finds_the_server_and_the_token_in_the_installed_files() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn doctor_names_the_way_out_only_while_an_enforced_runner_has_no_server() {
-    const WAY_OUT: &str = "`roadstead client-config mode fallback`";
     let runner = RunnerFixture::new().await;
     runner.install("");
     let doctor = || runner.without_server(&["doctor"]).out;
@@ -361,6 +362,28 @@ async fn doctor_names_the_way_out_only_while_an_enforced_runner_has_no_server() 
 
     runner.without_server(&["client-config", "mode", "fallback"]);
     assert!(!doctor().contains(WAY_OUT));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_does_not_take_an_unknown_authority_for_an_outage() {
+    let Console { env, roadstead } = RunnerFixture::new().await.console;
+    roadstead.stop();
+
+    let authority = Authority::new("authority");
+    let signed = authority.server(&[]).unwrap();
+    env.write("ca.pem", &authority.pem());
+    env.write("server.pem", &signed.certificate);
+    env.write("server.key", &signed.key);
+    let roadstead = Roadstead::start(env.serve(&["--tls-certificate", "server.pem", "--tls-key", "server.key"]));
+    let runner = RunnerFixture { console: Console { env, roadstead } };
+    runner.install("--ca ca.pem");
+    let doctor_without_ca = || runner.without_server(&["doctor", "--url", &runner.console.roadstead.url]).out;
+
+    let report = doctor_without_ca();
+    assert!(report.contains("ROADSTEAD_CA") && !report.contains(WAY_OUT), "{report}");
+
+    runner.console.roadstead.signal(Signal::KILL);
+    runner.console.until(|| doctor_without_ca().contains(WAY_OUT)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

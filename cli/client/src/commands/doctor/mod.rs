@@ -7,7 +7,7 @@ mod pull;
 
 use anyhow::ensure;
 use roadstead_api::{AttentionQuery, AttentionSeverity, Backups, FullRegistry, FullUpstream, Region, Role, v1};
-use roadstead_cli_common::api::{Api, Readiness, Received};
+use roadstead_cli_common::api::{Api, ApiError, Readiness, Received};
 use roadstead_cli_common::dependency_confusion::{self, OrderedUpstream};
 use roadstead_cli_common::exit::sentence;
 use roadstead_cli_common::text_forms::{shown, wrapped};
@@ -90,8 +90,14 @@ impl Check {
 }
 
 pub async fn run(api: &Api, flags: Flags, machine: &Machine, say: impl Fn(CommandOutput)) -> Result<()> {
-    let readiness = api.readiness("check the server").await.map_err(|error| Check::failed("server", &error));
-    let is_serving = readiness.as_ref().is_ok_and(|readiness| readiness.status.is_success());
+    let readiness = api.readiness("check the server").await;
+    let is_down = match &readiness {
+        Ok(readiness) => !readiness.status.is_success(),
+        // The remedy is the right CA certificate, not pulling without rules.
+        Err(ApiError::UnknownAuthority { .. }) => false,
+        Err(_) => true,
+    };
+    let readiness = readiness.map_err(|error| Check::failed("server", &error));
 
     let mut checks = Vec::new();
     let (registry, names) = match server(api, readiness, flags.registry.as_deref(), &mut checks).await {
@@ -150,7 +156,7 @@ pub async fn run(api: &Api, flags: Flags, machine: &Machine, say: impl Fn(Comman
     for client in &installed {
         let registries = registry.is_some().then_some(registries.as_slice());
         checks.extend(client.checks(api, registries, &names).await);
-        if !is_serving {
+        if is_down {
             checks.extend(client.outage_advice());
         }
     }
