@@ -432,7 +432,7 @@ async fn a_recall_or_rollback_does_not_guess_if_a_name_means_different_images_in
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_copy_under_another_name_is_ambiguous_for_a_rollback_but_not_for_a_recall() {
+async fn a_copy_under_another_name_is_ambiguous_for_a_pin_but_not_for_a_recall() {
     let console = Console::new().await;
     let url = format!("{}/v2/copies", console.env.upstream.url());
     console.does(&["registry", "create", "ci"]);
@@ -447,8 +447,18 @@ async fn a_copy_under_another_name_is_ambiguous_for_a_rollback_but_not_for_a_rec
         console.until(|| history()["history"][0]["digest"] == newer.digest()).await;
     }
 
-    let refused = console.fails(1, &["image", "pin", IMAGE, "--reason", "it crashes"]);
-    assert!(refused.contains("copies/library/demo (") && refused.contains("in registry `ci`"), "{refused}");
+    for digest in [&[][..], &[newer.digest()]] {
+        let refused = console.fails(1, &[&["image", "pin", IMAGE, "--reason", "it crashes"], digest].concat());
+        assert!(refused.contains("copies/library/demo (") && refused.contains("in registry `ci`"), "{refused}");
+    }
+
+    let pin_in_ci = ["image", "pin", IMAGE, newer.digest(), "--registry", "ci", "--reason", "it works"];
+    assert!(console.does(&pin_in_ci).contains("copies/library/demo:1 is pinned"));
+    console.does(&["image", "unpin", IMAGE, "--registry", "ci"]);
+
+    let only_in_all = console.env.image.digest();
+    console.does(&["image", "pin", IMAGE, only_in_all, "--reason", "it works"]);
+    console.does(&["image", "unpin", IMAGE]);
 
     console.does(&["image", "recall", IMAGE, "--reason", "poisoned"]);
 }

@@ -131,7 +131,7 @@ impl DigestArguments {
                 Argument::Tag(image) => {
                     let found = tag::look_up(api, &image, registry.clone(), None).await?;
                     if registry.is_none() {
-                        tag::ensure_one_meaning(api, &image, &found, tag::ActsOn::Digest).await?;
+                        tag::ensure_one_meaning(api, &image, &found, tag::Change::Decision).await?;
                     }
 
                     let FoundTag { group: found_in, explained, .. } = found;

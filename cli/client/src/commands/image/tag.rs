@@ -58,8 +58,9 @@ pub(super) async fn history(api: &Api, image: Image) -> Result {
 
 pub(super) async fn pin(api: &Api, flags: PinFlags) -> Result {
     let found = flags.image.look_up(api).await?;
-    if flags.digest.is_none() && flags.image.registry.is_none() {
-        ensure_one_meaning(api, &flags.image.image, &found, ActsOn::FullName).await?;
+    if flags.image.registry.is_none() {
+        let change = flags.digest.as_deref().map_or(Change::Rollback, Change::PinTo);
+        ensure_one_meaning(api, &flags.image.image, &found, change).await?;
     }
 
     let FoundTag { query, group, explained } = found;
@@ -79,7 +80,11 @@ pub(super) async fn pin(api: &Api, flags: PinFlags) -> Result {
         "The tag is pinned, but this digest is not in the cache, so pulls will fail if the upstream has deleted it. \
          Run `roadstead image warm` to check, or `roadstead image unpin` to remove the pin.\n\n"
     } else {
-        &format!("The tag is pinned in {}. To undo this, run `roadstead image unpin`.\n\n", all_registries(api).await)
+        &format!(
+            "{} is pinned in {}. To undo this, run `roadstead image unpin`.\n\n",
+            name(&explained),
+            all_registries(api).await
+        )
     };
     Ok(output(explained, done))
 }
@@ -129,18 +134,20 @@ pub(super) async fn look_up(
     Ok(FoundTag { query, group, explained })
 }
 
-/// What a command changes once it has looked up a tag.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ActsOn {
-    /// The digest under all of its names, as a recall does.
-    Digest,
-    /// One full name, as a pin does. It misses a copy of the same digest under another name.
-    FullName,
+/// The change for which a tag was looked up.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Change<'a> {
+    /// A recall, release or acceptance. It applies to a digest under all of its names.
+    Decision,
+    /// A pin to the previous digest. A pin applies to one full name, so it misses a copy under another name.
+    Rollback,
+    /// A pin to the digest that begins with this text.
+    PinTo(&'a str),
 }
 
 /// Fails if another registry of the group has a different image under this name. For example, `python:3.13` may be
 /// Docker Hub's image in one registry, and a hardened image in another. Two upstreams for one host can differ too.
-pub(super) async fn ensure_one_meaning(api: &Api, image: &str, found: &FoundTag, acts_on: ActsOn) -> Result<()> {
+pub(super) async fn ensure_one_meaning(api: &Api, image: &str, found: &FoundTag, change: Change<'_>) -> Result<()> {
     let names = ImageNames::load(api).await?;
     let parsed = names.parse(image);
     if parsed.as_ref().is_some_and(|image| image.registry.is_some()) {
@@ -163,9 +170,18 @@ pub(super) async fn ensure_one_meaning(api: &Api, image: &str, found: &FoundTag,
         }
 
         let has_same_digest = newest_digest(&other) == newest_digest(&found.explained);
+        let is_clear = match change {
+            Change::Decision => has_same_digest,
+            Change::Rollback => has_same_digest && has_same_name,
+            Change::PinTo(digest) => has_same_name || find_by_prefix(&other, digest).is_err(),
+        };
+        let advice = match change {
+            Change::Decision => "specify a digest or --registry",
+            Change::Rollback | Change::PinTo(_) => "run the command with --registry for each one that you want to pin",
+        };
         ensure!(
-            has_same_digest && (has_same_name || acts_on == ActsOn::Digest),
-            "{} is ambiguous: it can mean {}, or {} in registry `{}`; specify a digest or --registry",
+            is_clear,
+            "{} is ambiguous: it can mean {}, or {} in registry `{}`; {advice}",
             cell(image),
             newest_image(&found.explained),
             newest_image(&other),
