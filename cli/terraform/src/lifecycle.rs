@@ -145,7 +145,7 @@ async fn with_retries<T, F: Future<Output = Result<T, ApiError>>>(
 ) -> Result<T, ApiError> {
     for pause in RETRY_PAUSES {
         match attempt().await {
-            Err(ApiError::Unreachable { .. } | ApiError::UnknownAuthority { .. }) => {}
+            Err(ApiError::Unreachable { .. } | ApiError::Certificate { .. }) => {}
             Err(ApiError::ConnectionLost { .. } | ApiError::Failed { .. }) if is_repeatable => {}
             result => return result,
         }

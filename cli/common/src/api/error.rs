@@ -20,9 +20,9 @@ pub enum ApiError {
     Proxy(#[from] roadstead_https::ProxyError),
     #[error("cannot {action}: {url} is unreachable: {reason}; {advice}")]
     Unreachable { action: String, url: String, reason: String, advice: String },
-    /// The server has answered, but with a certificate from an authority that this command does not trust.
-    #[error("cannot {action}: {url} is unreachable: {reason}; set --ca or ROADSTEAD_CA to the server's CA certificate")]
-    UnknownAuthority { action: String, url: String, reason: String },
+    /// The server has answered, but with a certificate that this command does not accept.
+    #[error("cannot {action}: {url} is unreachable: {reason}; {advice}")]
+    Certificate { action: String, url: String, reason: String, advice: String },
     /// The connection failed after it was established, so the server may have executed the request.
     #[error(
         "cannot {action}: the connection to {url} was lost: {reason}; the server may have processed the request, so \
@@ -88,7 +88,7 @@ impl ApiError {
         matches!(
             self,
             Self::Unreachable { .. }
-                | Self::UnknownAuthority { .. }
+                | Self::Certificate { .. }
                 | Self::ConnectionLost { .. }
                 | Self::Failed { .. }
                 | Self::NotRoadstead { .. }
@@ -153,12 +153,11 @@ impl ApiError {
         if !error.is_connect() {
             return Self::ConnectionLost { action, url, reason };
         }
-        if cause.contains("UnknownIssuer") {
-            return Self::UnknownAuthority { action, url, reason };
-        }
 
         let mut io_errors = causes().filter_map(|cause| cause.downcast_ref::<io::Error>());
-        let advice = if let Some(advice) = roadstead_https::advice(&cause) {
+        let advice = if cause.contains("UnknownIssuer") {
+            "set --ca or ROADSTEAD_CA to the server's CA certificate".to_owned()
+        } else if let Some(advice) = roadstead_https::advice(&cause) {
             advice.to_owned()
         } else if io_errors.any(|error| error.kind() == io::ErrorKind::ConnectionRefused) {
             format!(
@@ -167,7 +166,12 @@ impl ApiError {
         } else {
             format!("check the network, and the address in --url or {URL_VARIABLE}")
         };
-        Self::Unreachable { action, url, reason, advice }
+
+        if cause.contains("invalid peer certificate") {
+            Self::Certificate { action, url, reason, advice }
+        } else {
+            Self::Unreachable { action, url, reason, advice }
+        }
     }
 }
 

@@ -365,7 +365,7 @@ async fn doctor_names_the_way_out_only_while_an_enforced_runner_has_no_server() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn doctor_does_not_take_an_unknown_authority_for_an_outage() {
+async fn doctor_does_not_take_a_rejected_certificate_for_an_outage() {
     let Console { env, roadstead } = RunnerFixture::new().await.console;
     roadstead.stop();
 
@@ -381,6 +381,10 @@ async fn doctor_does_not_take_an_unknown_authority_for_an_outage() {
 
     let report = doctor_without_ca();
     assert!(report.contains("ROADSTEAD_CA") && !report.contains(WAY_OUT), "{report}");
+
+    runner.write("namesake.pem", &Authority::new("authority").pem());
+    let report = runner.without_server(&["doctor", "--url", &runner.console.roadstead.url, "--ca", "namesake.pem"]).out;
+    assert!(report.contains("again with --ca") && !report.contains(WAY_OUT), "{report}");
 
     runner.console.roadstead.signal(Signal::KILL);
     runner.console.until(|| doctor_without_ca().contains(WAY_OUT)).await;

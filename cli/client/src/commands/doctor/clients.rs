@@ -119,6 +119,14 @@ impl ClientState {
         Some(self.check(Info, says))
     }
 
+    /// Tells a client how to trust a server whose certificate this command has rejected.
+    pub(super) fn certificate_advice(&self) -> Option<Check> {
+        let install = self.install_command();
+        let says =
+            format!("may reject this certificate too. If the server has a new CA, run {install} again with --ca");
+        self.is_configured().then(|| self.check(Info, says))
+    }
+
     /// Checks the routes against the virtual registries that they lead to.
     fn route_checks(&self, routes: &[HostRoute], registries: &[FullRegistry], names: &Names) -> Vec<Check> {
         let mut groups: Vec<(Option<&FullRegistry>, Vec<&HostRoute>)> = Vec::new();

@@ -91,12 +91,8 @@ impl Check {
 
 pub async fn run(api: &Api, flags: Flags, machine: &Machine, say: impl Fn(CommandOutput)) -> Result<()> {
     let readiness = api.readiness("check the server").await;
-    let is_down = match &readiness {
-        Ok(readiness) => !readiness.status.is_success(),
-        // The remedy is the right CA certificate, not pulling without rules.
-        Err(ApiError::UnknownAuthority { .. }) => false,
-        Err(_) => true,
-    };
+    let is_serving = readiness.as_ref().is_ok_and(|readiness| readiness.status.is_success());
+    let has_bad_certificate = matches!(readiness, Err(ApiError::Certificate { .. }));
     let readiness = readiness.map_err(|error| Check::failed("server", &error));
 
     let mut checks = Vec::new();
@@ -156,7 +152,9 @@ pub async fn run(api: &Api, flags: Flags, machine: &Machine, say: impl Fn(Comman
     for client in &installed {
         let registries = registry.is_some().then_some(registries.as_slice());
         checks.extend(client.checks(api, registries, &names).await);
-        if is_down {
+        if has_bad_certificate {
+            checks.extend(client.certificate_advice());
+        } else if !is_serving {
             checks.extend(client.outage_advice());
         }
     }
