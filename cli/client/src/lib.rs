@@ -178,8 +178,25 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
     }
 
     let api = || -> anyhow::Result<Api> { Ok(Api::new(Connection::find(server.clone(), &variable)?)?) };
-    let authorities =
-        server.ca.clone().or_else(|| variable(CA_VARIABLE).filter(|path| !path.is_empty()).map(Into::into));
+    let ca_of = |access: &ServerAccess| {
+        access.ca.clone().or_else(|| variable(CA_VARIABLE).filter(|path| !path.is_empty()).map(Into::into))
+    };
+    let authorities = ca_of(server);
+
+    // What `client-config install` has stored, unless the flags or the environment name a server or a token.
+    let installed = || {
+        if !access.is_unset(&variable) {
+            return Ok(None);
+        }
+        client_config::installed_connection(&Machine::from_environment(&variable), ca_of(&access).as_deref())
+    };
+    // A failed pull leads to `why` and then to `image explain`, often on a runner that has only the installed token.
+    let own_or_installed_api = || -> anyhow::Result<Api> {
+        let own = Connection::find(server.clone(), &variable)?;
+        let installed = if own.token.is_none() && remembered.is_none() { installed()? } else { None };
+        Ok(Api::new(installed.unwrap_or(own))?)
+    };
+
     let unprinted = Cell::new(None);
     let say = |output: CommandOutput| {
         if let Err(error) = print(&output.shown(access.output)) {
@@ -190,7 +207,7 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
     match command {
         Command::Status(_) => status::run(&api()?, say).await?,
         Command::Ui(_) => say(login::ui::run(&api()?).await?),
-        Command::Image(WithSubcommand { command, .. }) => image::run(&api()?, command, say).await?,
+        Command::Image(WithSubcommand { command, .. }) => image::run(&own_or_installed_api()?, command, say).await?,
         Command::Audit(WithFlags { flags, .. }) => say(audit::run(&api()?, flags).await?),
         Command::Group(WithSubcommand { command, .. }) => say(group::run(&api()?, command).await?),
         Command::Team(WithSubcommand { command, .. }) => say(team::run(&api()?, command).await?),
@@ -212,15 +229,7 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
         Command::Backup(WithFlags { flags, .. }) => say(backup::run(&api()?, flags).await?),
         Command::Key(WithSubcommand { command, .. }) => say(key::run(&api()?, command).await?),
         Command::Cache(WithSubcommand { command, .. }) => cache::run(&api()?, command, say).await?,
-        Command::Why(WithFlags { flags, .. }) => {
-            // A failed pull's error suggests this command, often on a runner that has no token but the installed one.
-            let mut connection = Connection::find(server.clone(), &variable)?;
-            if connection.token.is_none() && server.is_unset(&variable) {
-                let machine = Machine::from_environment(&variable);
-                connection = client_config::installed_connection(&machine)?.unwrap_or(connection);
-            }
-            why::run(&Api::new(connection)?, flags, say).await?;
-        }
+        Command::Why(WithFlags { flags, .. }) => why::run(&own_or_installed_api()?, flags, say).await?,
         Command::Usage(WithSubcommand { command, .. }) => say(usage::run(&api()?, command).await?),
         Command::Apply(WithFlags { flags, .. }) => apply::run(&api()?, flags, &variable, say).await?,
         Command::Export(WithFlags { flags, .. }) => say(export::run(&api()?, &flags).await?),
@@ -231,14 +240,12 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
         Command::Logout(_) => say(login::logout(server, &variable)?),
         Command::Whoami(_) => say(whoami::run(&api()?).await?),
         Command::Doctor(WithFlags { flags, .. }) => {
-            let machine = Machine::from_environment(&variable);
-            let installed =
-                if access.is_unset(&variable) { client_config::installed_connection(&machine)? } else { None };
-            let api = match installed {
+            // `doctor` checks this machine, so it prefers the installed token to a saved login.
+            let api = match installed()? {
                 Some(connection) => Api::new(connection)?,
                 None => api()?,
             };
-            doctor::run(&api, flags, &machine, say).await?;
+            doctor::run(&api, flags, &Machine::from_environment(&variable), say).await?;
         }
     }
 

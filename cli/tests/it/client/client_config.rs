@@ -337,7 +337,7 @@ async fn doctor_finds_the_server_and_the_token_in_the_installed_files() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn why_finds_the_server_and_the_token_in_the_installed_files() {
+async fn why_and_image_find_the_server_and_the_token_in_the_installed_files() {
     let runner = RunnerFixture::new().await;
     runner.install("");
     runner.console.env.get(&runner.console.roadstead, "manifests/missing").await;
@@ -346,6 +346,20 @@ async fn why_finds_the_server_and_the_token_in_the_installed_files() {
 
     assert_eq!(why().code, Some(0), "{:?}", why());
     runner.console.until(|| why().out.contains("The pull failed")).await;
+
+    let history = runner.without_server(&["image", "history", "library/demo:missing"]);
+    assert_eq!(history.code, Some(0), "{history:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_ca_option_applies_to_the_installed_server() {
+    let runner = RunnerFixture::new().await;
+    runner.install("");
+
+    for command in ["why", "doctor"] {
+        let result = runner.without_server(&[command, "--ca", "absent.pem"]);
+        assert!(result.err.contains("cannot read the CA certificates from absent.pem"), "{result:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -335,12 +335,15 @@ pub(super) fn remove(RemoveFlags { client, target }: &RemoveFlags, host: Machine
     Ok(CommandOutput::new(plan.describe(target.dry_run) + &paragraphs(warning.as_slice()), json!({"files": plan})))
 }
 
-/// The server and the token of the first client that is configured on this machine.
-pub(crate) fn installed_connection(machine: &Machine) -> Result<Option<Connection>> {
+/// The server and the token of the first client that is configured on this machine. The file `ca` replaces the
+/// installed CA certificates.
+pub(crate) fn installed_connection(machine: &Machine, ca: Option<&Path>) -> Result<Option<Connection>> {
+    const UNREADABLE: &str = "cannot read the installed server and token (use sudo, or set --url and --token-file)";
+
     for layout in Client::value_variants().iter().filter_map(|client| Layout::of(*client, machine).ok()) {
         let path = layout.setup_file();
-        if let Some(setup) = Setup::read(&path).context(CANNOT_READ)? {
-            return setup.connection(path).map(Some);
+        if let Some(setup) = Setup::read(&path).context(UNREADABLE)? {
+            return setup.connection(path, ca).map(Some);
         }
     }
     Ok(None)

@@ -82,11 +82,12 @@ impl Setup {
         self.hosts.iter().map(|host| host.name.as_str()).collect()
     }
 
-    /// Connects to the server as the client does. `path` is the stored file, which errors name.
-    pub(super) fn connection(&self, path: PathBuf) -> Result<Connection> {
+    /// Connects to the server as the client does. `path` is the stored file, which errors name. The file `ca`
+    /// replaces the installed CA certificates.
+    pub(super) fn connection(&self, path: PathBuf, ca: Option<&Path>) -> Result<Connection> {
         let Options { url, authorities, .. } = &self.options;
-        let connection = Connection::new(url.clone(), self.token(), TokenSource::File(path), None)?;
-        match authorities {
+        let connection = Connection::new(url.clone(), self.token(), TokenSource::File(path), ca)?;
+        match authorities.as_ref().filter(|_| ca.is_none()) {
             Some(pem) => connection.trusting(pem).context("cannot read the installed CA certificates"),
             None => Ok(connection),
         }
