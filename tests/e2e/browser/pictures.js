@@ -39,7 +39,7 @@ async function pictures({ newPage, step }) {
 
   await step("a pull that a rule has refused", async () => {
     await page.goto("/ui/why?q=library/node:16");
-    await page.getByText("because a rule denies").waitFor();
+    await headline("Pull diagnosis Failed");
     await take("why", "light");
   });
 }
