@@ -4,6 +4,7 @@
 //! of those affects readiness. Otherwise all gateways would leave the load balancer at once when one of them fails.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
 use axum::Router;
@@ -21,10 +22,11 @@ use tokio_util::sync::CancellationToken;
 
 /// The health of this gateway.
 ///
-/// The gateway is ready until it drains, or until it has been without any node for so long that it refuses tokens. The
-/// response text lists the dependencies that are unavailable.
+/// The gateway is ready until it is about to close its port, or until it has been without any node for so long that it
+/// refuses tokens. The response text lists the dependencies that are unavailable.
 pub struct Health {
     draining: CancellationToken,
+    is_closing: AtomicBool,
     objects: Arc<StoredObjects>,
     session: Arc<Session>,
     telemetry: Telemetry,
@@ -40,10 +42,23 @@ impl Health {
         snapshots: Arc<Snapshots>,
         clock_check: Arc<ClockCheck>,
     ) -> Self {
-        Self { draining: CancellationToken::new(), objects, session, telemetry, snapshots, clock_check }
+        Self {
+            draining: CancellationToken::new(),
+            is_closing: AtomicBool::new(false),
+            objects,
+            session,
+            telemetry,
+            snapshots,
+            clock_check,
+        }
     }
 
     /// Makes `/readyz` fail, so that load balancers choose another gateway.
+    pub fn announce_closing(&self) {
+        self.is_closing.store(true, Ordering::Relaxed);
+    }
+
+    /// Announces the graceful shutdown, which ends long-running API calls.
     pub fn drain(&self) {
         self.draining.cancel();
     }
@@ -79,7 +94,7 @@ async fn livez() -> &'static str {
 }
 
 async fn readyz(State(health): State<Arc<Health>>) -> Result<String, (StatusCode, &'static str)> {
-    if health.draining.is_cancelled() {
+    if health.is_closing.load(Ordering::Relaxed) {
         return Err((StatusCode::SERVICE_UNAVAILABLE, "not ready: draining\n"));
     }
     if !health.snapshots.contact().accepts_tokens_for_pulls() {

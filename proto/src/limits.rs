@@ -364,8 +364,9 @@ pub const BUCKET_RETRY_PAUSE: Duration = Duration::from_secs(10);
 pub const WARNING_EVERY: Duration = Duration::from_mins(10);
 /// Time between two warnings about a fault that lasts until an operator acts.
 pub const OUTAGE_WARNING_EVERY: Duration = Duration::from_mins(1);
-/// At shutdown, how long the listeners for health probes and for other gateways wait for their open requests to finish.
+/// How long each of the last steps of a shutdown waits for open requests, such as health probes or the export of spans.
+/// It is short, because a single server refuses connections meanwhile.
 pub const LAST_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a stopping process waits for the export of its last spans, and for the upload of its last audit records.
-/// Audit records that remain stay on the disk until the next start.
+/// How long a stopping gateway of a cluster waits for the upload of its last audit records. Records that remain stay on
+/// the disk until the next start.
 pub const LAST_EXPORT_TIMEOUT: Duration = Duration::from_secs(5);

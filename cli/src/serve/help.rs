@@ -31,8 +31,8 @@ Files in the data directory:
   lock         locked while a process uses the directory
 
 Signals:
-  The first SIGTERM or SIGINT starts a graceful shutdown: new pulls are refused, running pulls may
-  finish (drain_timeout), and the exit code is 0. A second signal exits immediately.
+  The first SIGTERM or SIGINT starts a graceful shutdown: the server keeps serving until no pull is
+  running (at most drain_timeout), and the exit code is 0. A second signal exits immediately.
 
 Examples:
   roadstead serve

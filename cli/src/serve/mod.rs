@@ -26,8 +26,7 @@ pub(crate) use help::{AFTER_LONG_HELP, LONG_ABOUT};
 pub(crate) use start::Plan;
 use start::Started;
 
-// `serve` stops accepting connections immediately on shutdown (no drain delay). It is a single server, so no load
-// balancer needs time to notice.
+// `serve` has no drain delay. It is a single server, so no load balancer needs time to choose another one.
 const DEFAULTS: RoleDefaults = RoleDefaults { data_dir: "./roadstead-data", drain_delay: DurationText(Duration::ZERO) };
 
 impl fmt::Display for Plan {

@@ -143,7 +143,7 @@ pub(crate) async fn start(plan: Plan, listeners: &Listeners, stop: &Cancellation
         certificate: settings.certificate.clone(),
     };
 
-    let gateway = Gateway::start(config, components).await.context(GATEWAY_FAILED)?;
+    let gateway = Gateway::start(config, components).await.context(GATEWAY_FAILED)?.with_no_other_gateway();
     let ui_banner = settings.options.ui_banner.as_deref();
     let gateway = gateway.with_web_interface(|backend| WebInterface::with_link(backend, link).with_banner(ui_banner));
     banner.warnings.extend(restore_warning.into_iter().chain(afresh_warning).chain(gateway.store_warning()));

@@ -100,12 +100,12 @@ pub(crate) struct PullOptions {
     #[serde(alias = "cache_validity")]
     pub(crate) ttl: Option<DurationText>,
 
-    /// How long the server keeps accepting connections after SIGTERM, while /readyz reports 503 [default: 0s, or 3s for
-    /// a gateway]
+    /// How long the server keeps accepting connections during a shutdown while /readyz reports 503 [default: 0s, or 3s
+    /// for a gateway]
     #[arg(long, value_name = "DURATION", hide_short_help = true)]
     pub(crate) drain_delay: Option<DurationText>,
 
-    /// How long the server then waits for running pulls to finish [default: 60s]
+    /// How long a shutdown waits for running pulls to finish; `serve` accepts new ones meanwhile [default: 60s]
     #[arg(long, value_name = "DURATION", hide_short_help = true)]
     pub(crate) drain_timeout: DurationText,
 

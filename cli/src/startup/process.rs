@@ -11,7 +11,8 @@ use super::signals;
 use crate::settings::log_format::LogFormat;
 
 /// How long the runtime waits at shutdown for background tasks that are still running, before the process exits anyway.
-const LAST_WORK: Duration = Duration::from_secs(2);
+/// Everything has been saved by then, and a DNS lookup that hangs must not delay a restart.
+const LAST_WORK: Duration = Duration::from_millis(200);
 
 /// Raises the soft limit on open files to the hard limit, because each connection needs a file descriptor. The usual
 /// soft limit of 1,024 only protects programs that use `select`.

@@ -17,7 +17,7 @@ pub(crate) fn watch(shutdown: CancellationToken) -> io::Result<()> {
         let (name, _) = signals.next().await;
         tracing::info!(
             signal = name,
-            "shutting down: refusing new pulls and waiting for running ones; send a second signal to exit immediately"
+            "shutting down: waiting for running requests; send a second signal to exit immediately"
         );
         shutdown.cancel();
 

@@ -1,11 +1,14 @@
 //! Shutdown: graceful after one signal, immediate after two.
 
+use std::io::Write as _;
+use std::net::TcpStream;
+
 use reqwest::Response;
 use roadstead_synthetic::content::digest_of;
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
 use crate::test_env::{LAYER_SIZE, TAG, TestEnv};
-use roadstead_testkit::{Roadstead, Signal};
+use roadstead_testkit::{Roadstead, Signal, http_client};
 
 /// How much of the layer arrives before the upstream stops sending.
 const ARRIVED: u64 = LAYER_SIZE / 2;
@@ -24,7 +27,7 @@ async fn slow_pull(env: &TestEnv, roadstead: &Roadstead) -> (Response, Vec<u8>) 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_process_exits_after_running_pulls() {
+async fn the_server_accepts_pulls_until_the_running_ones_have_ended() {
     let env = TestEnv::new().await;
     let roadstead = env.start();
     let (mut response, mut received) = slow_pull(&env, &roadstead).await;
@@ -32,8 +35,13 @@ async fn the_process_exits_after_running_pulls() {
     roadstead.signal(Signal::TERM);
     roadstead.logged("shutting down");
     roadstead.logged("draining");
-    assert_eq!(env.status(&format!("{}/readyz", roadstead.admin_url)).await, 503);
-    assert_eq!(env.status(&format!("{}/livez", roadstead.admin_url)).await, 200);
+    // Each new client opens a connection of its own.
+    for path in ["readyz", "livez", "v2/"] {
+        let response = http_client().get(format!("{}/{path}", roadstead.url)).send().await.unwrap();
+        assert_eq!(response.status(), 200, "{path}");
+    }
+    assert_eq!(env.get(&roadstead, &format!("manifests/{TAG}")).await.status(), 200);
+
     env.upstream.release();
     while let Some(chunk) = response.chunk().await.unwrap() {
         received.extend_from_slice(&chunk);
@@ -83,4 +91,23 @@ async fn the_drain_has_a_timeout() {
     roadstead.signal(Signal::TERM);
     let ended = roadstead.ended();
     assert_eq!(ended.code, Some(0), "{}", ended.logged);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn connections_without_a_request_do_not_hold_up_the_shutdown() {
+    let env = TestEnv::new().await;
+    // If the shutdown waited for these connections, it would not end.
+    let roadstead = Roadstead::start(env.serve(&["--upstream", &env.upstream_arg(), "--drain-timeout", "24h"]));
+    let mut connections = Vec::new();
+    for url in [&roadstead.url, &roadstead.admin_url] {
+        for sent in ["", "GET /livez HTTP/1.1\r\n", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"] {
+            let mut connection = TcpStream::connect(url.strip_prefix("http://").unwrap()).unwrap();
+            connection.write_all(sent.as_bytes()).unwrap();
+            connections.push(connection);
+        }
+        // This leaves an idle connection, and shows that the earlier ones have been accepted.
+        assert_eq!(env.status(&format!("{url}/livez")).await, 200);
+    }
+
+    roadstead.stop();
 }

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
@@ -30,9 +31,13 @@ use roadstead_access::authentication::challenge::PublicUrl;
 use roadstead_api_server::{Api, services as api};
 use roadstead_base::config::Config;
 use roadstead_base::headers::client_address::TrustedProxies;
-use roadstead_base::http_server::{self, Listener, ListenerTransport, RequestHandler, ServerCertificate};
+use roadstead_base::http_server::{self, HttpServer, Listener, ListenerTransport, RequestHandler, ServerCertificate};
 use roadstead_base::metrics::Running;
 use roadstead_cache::fetch::peer_service::PeerService;
+
+/// How long the admin listener waits for its connections at the end of a shutdown. The public port is closed by then, so
+/// a stalled scraper must not delay the restart.
+const LAST_PROBE_TIMEOUT: Duration = Duration::from_millis(100);
 
 pub struct Gateway {
     services: Services,
@@ -43,6 +48,7 @@ pub struct Gateway {
     /// The peer listener. Other gateways connect to it to stream this gateway's running blob downloads.
     peers: Option<Incoming>,
     store_warning: Option<String>,
+    is_single_server: bool,
 }
 
 type Incoming = BoxStream<'static, io::Result<Box<dyn Connection>>>;
@@ -57,13 +63,35 @@ impl Gateway {
             let store_warning = task_inputs.store_check.at_start().await;
             let api = Arc::new(api_services(&services));
             let public = PublicHandler::new(&services, Api::new(Arc::clone(&api)));
-            Ok(Self { services, api, task_inputs, public, certificate, peers: None, store_warning })
+            Ok(Self {
+                services,
+                api,
+                task_inputs,
+                public,
+                certificate,
+                peers: None,
+                store_warning,
+                is_single_server: false,
+            })
         })
     }
 
     /// Why nothing could be stored at the start: the object store was failing, or belonged to another cluster.
     pub fn store_warning(&self) -> Option<String> {
         self.store_warning.clone()
+    }
+
+    /// Declares that clients have no other gateway to turn to, so that they cannot pull from the moment that this one
+    /// closes its port until the next process opens it. The shutdown then does its waiting before it closes the port.
+    ///
+    /// Cutting the running pulls short instead would fail them: containerd, and Docker with its image store, reconnect
+    /// only once and immediately.
+    #[must_use]
+    pub fn with_no_other_gateway(mut self) -> Self {
+        self.is_single_server = true;
+        // The next process uploads the remaining records from the same directory.
+        self.task_inputs.audit_tasks.limit_last_upload(limits::LAST_REQUEST_TIMEOUT);
+        self
     }
 
     /// Serves a web interface below `/ui` of the public listener.
@@ -100,6 +128,8 @@ impl Gateway {
     /// Serves the public and the admin listener until `stop` is cancelled, and then shuts down gracefully. `/readyz`
     /// fails first, and after the drain delay no new connections are accepted. Running responses and downloads may
     /// finish within the drain timeout. Finally the gateway deregisters from the cluster.
+    ///
+    /// A [single server](Self::with_no_other_gateway) spends the drain timeout first, while it is still ready.
     pub fn serve(
         self,
         listener: impl Listener,
@@ -110,7 +140,7 @@ impl Gateway {
     }
 
     async fn serve_all(self, listener: Box<dyn Listener>, admin: Box<dyn Listener>, stop: CancellationToken) {
-        let Self { services, api, task_inputs, public, certificate, peers, .. } = self;
+        let Self { services, api, task_inputs, public, certificate, peers, is_single_server, .. } = self;
         let Services { config, fetch, health, blobs, .. } = &services;
 
         // Start the background tasks, the peer listener and the admin listener. They keep running after the public
@@ -134,34 +164,37 @@ impl Gateway {
             Arc::new(health::AdminHandler::new(health)),
             Running::default(),
             admin_stop.clone(),
-            limits::CONNECTION_IDLE,
+            LAST_PROBE_TIMEOUT,
         ));
 
-        // Serve clients until `stop` is cancelled and the graceful shutdown has ended.
-        let closed = CancellationToken::new();
+        // Serve clients until `stop` is cancelled.
         let prefetcher = public.pull_handler.manifests.prefetcher.clone();
-        let drain = async {
-            stop.cancelled().await;
-            info!(delay = ?config.drain_delay, timeout = ?config.drain_timeout, "draining");
-            health.drain();
-            // Prefetching stops first: a drain must not begin downloads that no client has requested.
-            if let Some(prefetcher) = &prefetcher {
-                prefetcher.stop();
-            }
-
-            tokio::time::sleep(config.drain_delay).await;
-            let deadline = Instant::now() + config.drain_timeout;
-            services.stories.connections_close_at(deadline);
-            closed.cancel();
-            blobs.downloads.drain();
-            deadline
-        };
-
         let transport = ListenerTransport { certificate, proxies: TrustedProxies::of(&config.trusted_proxies) };
-        let requests = fetch.metrics.requests.clone();
-        let served =
-            http_server::serve(listener, transport, Arc::new(public), requests, closed.clone(), config.drain_timeout);
-        let ((), deadline) = tokio::join!(served, drain);
+        let mut server = HttpServer::new(listener, transport, Arc::new(public), fetch.metrics.requests.clone());
+        server.accept_until(Box::pin(stop.cancelled())).await;
+
+        info!(delay = ?config.drain_delay, timeout = ?config.drain_timeout, "draining");
+        health.drain();
+        // Prefetching stops first: a drain must not begin downloads that no client has requested.
+        if let Some(prefetcher) = &prefetcher {
+            prefetcher.stop();
+        }
+
+        // How long running work may continue once the port is closed.
+        let mut timeout = config.drain_timeout;
+        if is_single_server {
+            blobs.downloads.drain();
+            server.accept_until_quiet(&fetch.tasks, timeout).await;
+            timeout = timeout.min(limits::LAST_REQUEST_TIMEOUT);
+        }
+
+        health.announce_closing();
+        server.accept_until(Box::pin(tokio::time::sleep(config.drain_delay))).await;
+
+        let deadline = Instant::now() + timeout;
+        services.stories.connections_close_at(deadline);
+        blobs.downloads.drain();
+        server.close(timeout).await;
 
         // Wait for the running downloads to end, and only then close the listener for other gateways. Those gateways
         // stream the downloads through that listener, and are also told through it when they should take a download

@@ -260,3 +260,30 @@ async fn no_header_repeats_a_long_address() {
     let answers = unread_answers(&["/redirect?short", &format!("/redirect?{}", "x".repeat(10_000))]).await;
     assert_eq!([answers[0].status(), answers[1].status()], [200, 414]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_server_is_not_quiet_until_a_slow_client_has_been_sent_the_end_of_its_response() {
+    // The pipe is smaller than the response, which therefore stays in the server's buffer after the request has ended.
+    let (mut client_end, server_end) = duplex(64);
+    let listener = Box::new(Waiting(vec![server_end]));
+    let mut server = HttpServer::new(listener, ListenerTransport::default(), Arc::new(Slow), Running::default());
+    client_end.write_all(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n").await.unwrap();
+    server.accept_until(Box::pin(sleep(SLOW - Duration::from_secs(1)))).await;
+
+    let began = Instant::now();
+    let unread_for = Duration::from_secs(10);
+    let client = async {
+        sleep(unread_for).await;
+        let mut received = String::new();
+        client_end.read_to_string(&mut received).await.unwrap();
+        received
+    };
+    let quiet = async {
+        server.accept_until_quiet(&TaskTracker::new(), SLOW).await;
+        began.elapsed()
+    };
+    let (received, waited) = tokio::join!(client, quiet);
+
+    assert!(received.ends_with("at last"), "{received}");
+    assert!((unread_for..=unread_for + 2 * QUIET_CHECK_INTERVAL).contains(&waited), "{waited:?}");
+}

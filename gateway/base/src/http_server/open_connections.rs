@@ -97,11 +97,30 @@ impl OpenConnections {
         self.all.is_empty()
     }
 
+    /// Removes the connections that have ended. This list holds the only remaining reference to those.
+    fn remove_ended(&mut self) {
+        self.all.retain(|open| Arc::strong_count(&open.connection) > 1);
+    }
+
+    /// Makes each connection with a running request close after its response. A request ends as soon as its last bytes
+    /// are buffered, so only the end of the connection shows that a slow client has been sent all of them.
+    pub(super) fn close_busy(&mut self) {
+        self.remove_ended();
+
+        for open in self.all.iter().filter(|open| !open.connection.is_idle()) {
+            open.connection.close(CloseMode::Gracefully);
+        }
+    }
+
+    /// Whether any connection has been asked to close, and has not been removed yet.
+    pub(super) fn has_closing(&self) -> bool {
+        self.all.iter().any(|open| open.connection.is_closing())
+    }
+
     /// Closes connections that have been idle for too long. A client that ignores the graceful close is cut off at the
     /// next check.
     pub(super) fn close_idle(&mut self, now: Instant) {
-        // Removes the connections that have ended. This list holds the only remaining reference to those.
-        self.all.retain(|open| Arc::strong_count(&open.connection) > 1);
+        self.remove_ended();
 
         for open in &mut self.all {
             let quiet = now.duration_since(open.check_progress(now));

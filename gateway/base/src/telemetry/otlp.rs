@@ -139,7 +139,7 @@ impl TraceExport {
     /// Exports the remaining spans and shuts the exporter down. This blocks the calling thread, and the tokio runtime
     /// must keep running meanwhile.
     pub fn end(&self) {
-        let _ = self.processor.shutdown_with_timeout(limits::LAST_EXPORT_TIMEOUT);
+        let _ = self.processor.shutdown_with_timeout(limits::LAST_REQUEST_TIMEOUT);
     }
 }
 

@@ -36,6 +36,8 @@ pub(super) struct Uploader {
     pub(super) metrics: RecordMetrics,
     /// Notified when a local audit log file is finished and ready for upload.
     pub(super) segment_closed: Arc<Notify>,
+    /// How long uploads may continue after the stop.
+    pub(super) last_upload_timeout: Duration,
 }
 
 impl Uploader {
@@ -89,6 +91,20 @@ impl Uploader {
     /// Uploads finished audit log files until `stop` is cancelled, and then one last time. Files that an earlier
     /// process left behind are uploaded too.
     pub(super) async fn run(self, stop: CancellationToken) {
+        // The time limit also covers an upload that was already hanging at the stop.
+        let expired = async {
+            stop.cancelled().await;
+            tokio::time::sleep(self.last_upload_timeout).await;
+        };
+        tokio::select! {
+            () = self.upload_until(&stop) => {}
+            () = expired => {
+                warn!("audit records could not be uploaded in time: they stay on this machine until the next start");
+            }
+        }
+    }
+
+    async fn upload_until(&self, stop: &CancellationToken) {
         let mut pause = limits::WORK_RETRY_PAUSE;
         loop {
             let wait = match self.upload_closed_files().await {
@@ -115,17 +131,11 @@ impl Uploader {
             }
         }
 
-        match tokio::time::timeout(limits::LAST_EXPORT_TIMEOUT, self.upload_closed_files()).await {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => {
-                warn!(
-                    error = &error as &dyn Error,
-                    "audit records could not be uploaded: they stay on this machine until the next start"
-                )
-            }
-            Err(_) => {
-                warn!("audit records could not be uploaded in time: they stay on this machine until the next start")
-            }
+        if let Err(error) = self.upload_closed_files().await {
+            warn!(
+                error = &error as &dyn Error,
+                "audit records could not be uploaded: they stay on this machine until the next start"
+            );
         }
     }
 }

@@ -9,6 +9,7 @@ use roadstead_base::telemetry::log_limit::LogLimit;
 use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::clock::Clock;
+use roadstead_proto::limits;
 use roadstead_proto::offload::offload;
 use roadstead_storage::local_files::free_space::FreeSpaceFloor;
 use roadstead_storage::object::Segments;
@@ -114,6 +115,7 @@ pub fn open(
         space: Arc::clone(&space),
         metrics: metrics.clone(),
         segment_closed: Arc::clone(&segment_closed),
+        last_upload_timeout: limits::LAST_EXPORT_TIMEOUT,
     };
 
     let spool = Some(spool);
@@ -125,6 +127,11 @@ pub fn open(
 }
 
 impl AuditTasks {
+    /// Sets how long uploads may continue after the stop. Records that remain are uploaded after the next start.
+    pub fn limit_last_upload(&mut self, timeout: Duration) {
+        self.uploader.last_upload_timeout = timeout;
+    }
+
     /// Writes and uploads audit records until `stop` is cancelled, and then processes what is left. Cancels `written`
     /// once the last record has been written and passed to the `RequestObserver`.
     pub async fn run(self, stop: CancellationToken, written: CancellationToken) {

@@ -5,6 +5,7 @@ mod failures;
 mod fixture;
 mod gitlab_ci;
 mod hardened_images;
+mod restart;
 
 use roadstead_testkit::Sandbox;
 use roadstead_testkit::documentation::page;
