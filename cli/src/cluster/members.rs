@@ -86,7 +86,12 @@ pub(crate) async fn add(admin: &NodeAdmin, node: u64, address: &HostPort, voter:
         }
     }
 
-    Ok(if voter { format!("Node {node} is now a voter.\n") } else { format!("Node {node} is now a learner.\n") })
+    let (role, gateways) = if voter { ("voter", "all gateways") } else { ("learner", "its region's gateways") };
+    Ok(format!(
+        "Node {node} is now a {role}.\n\n\
+         Gateways do not discover nodes. Check that `cluster.nodes` (--node) of {gateways} leads to this node.\n\
+         If not, add {address}, drop any removed nodes, and restart the gateways one at a time.\n"
+    ))
 }
 
 /// Describes how far `node` has got in joining the raft cluster, such as `learner, catching up: 10 of 90 entries`.

@@ -86,7 +86,7 @@ async fn a_member_with_empty_files_is_removed_and_added_again() {
     cluster.ask(&first, &advised[0]);
     fs::remove_dir_all(cluster.env.path("node-3")).unwrap();
     let third = cluster.start_node_at(3, &address);
-    assert_eq!(cluster.ask(&first, &advised[1]), "Node 3 is now a voter.\n");
+    assert!(cluster.ask(&first, &advised[1]).starts_with("Node 3 is now a voter.\n"));
 
     cluster.status_once(&third, |status| status["nodes"][2]["voter"] == true && status["nodes"][2]["lag"] == 0);
 }

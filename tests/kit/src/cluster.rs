@@ -163,7 +163,7 @@ impl Cluster {
     #[track_caller]
     pub fn add(&self, by: &NodeProcess, id: u64, new: &NodeProcess) {
         let said = self.ask(by, &["add", "--id", &id.to_string(), "--address", &new.address]);
-        assert_eq!(said, format!("Node {id} is now a voter.\n"));
+        assert!(said.starts_with(&format!("Node {id} is now a voter.\n")), "{said}");
     }
 
     /// Waits until the JSON status satisfies the condition, and returns it.

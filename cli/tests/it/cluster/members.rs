@@ -2,9 +2,11 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 
+use roadstead_testkit::cluster::ADMIN_TOKEN;
+
 use super::cluster_fixture::Cluster;
 use crate::test_env::TAG;
-use roadstead_testkit::{Roadstead, command, refused};
+use roadstead_testkit::{Roadstead, command, eventually, refused};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_node_is_replaced() {
@@ -25,7 +27,7 @@ async fn a_dead_node_is_replaced() {
     let fourth = cluster.start_node(4);
     let output = cluster.command(&first.address, &["add", "--id", "4", "--address", &fourth.address]).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    assert_eq!(output.stdout, b"Node 4 is now a voter.\n");
+    assert!(output.stdout.starts_with(b"Node 4 is now a voter.\n"));
     assert!(String::from_utf8_lossy(&output.stderr).starts_with("adding node 4 at "));
     let members = |status: &serde_json::Value| {
         let nodes = status["nodes"].as_array().unwrap();
@@ -52,12 +54,44 @@ async fn a_dead_node_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_gateway_warns_until_its_addresses_lead_to_a_new_voter() {
+    const WARNING: &str = "No node address of gateway `gw-a` leads to the voter";
+    let cluster = Cluster::new().await;
+    let start_gateway = |nodes: &[&str]| {
+        let mut gateway = cluster.bare_gateway("gw-a", nodes);
+        gateway.args(["--drain-delay", "0s"]).env("ROADSTEAD_ADMIN_TOKEN", ADMIN_TOKEN);
+        Roadstead::start(gateway)
+    };
+    let get = async |gateway: &Roadstead, path: &str| {
+        let request = cluster.env.client.get(format!("{}/api/v1/{path}", gateway.url)).bearer_auth(ADMIN_TOKEN);
+        request.send().await.unwrap().text().await.unwrap()
+    };
+    let first = cluster.create();
+    let gateway = start_gateway(&[&first.address]);
+
+    let second = cluster.start_node(2);
+    let said = cluster.ask(&first, &["add", "--id", "2", "--address", &second.address]);
+
+    assert!(said.contains(&format!("add {}, drop any removed nodes, and restart", second.address)), "{said}");
+    let warning = format!("{WARNING} `{}`.", second.address);
+    eventually("the gateway warns", async || get(&gateway, "attention").await.contains(&warning)).await;
+
+    // Any name of the node will do.
+    gateway.stop();
+    let gateway = start_gateway(&[&first.address, &second.address.replace("127.0.0.1", "localhost")]);
+
+    let is_complete = async || get(&gateway, "cluster").await.matches(r#""is_unconfigured":false"#).count() >= 2;
+    eventually("the gateway lists both nodes", is_complete).await;
+    eventually("the warning is gone", async || !get(&gateway, "attention").await.contains(WARNING)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_learner_has_no_vote() {
     let cluster = Cluster::new().await;
     let first = cluster.create();
     let second = cluster.start_node(2);
     let said = cluster.ask(&first, &["add", "--id", "2", "--address", &second.address, "--learner"]);
-    assert_eq!(said, "Node 2 is now a learner.\n");
+    assert!(said.starts_with("Node 2 is now a learner.\n") && said.contains("its region's gateways"), "{said}");
     let status = cluster.status_once(&second, |status| status["nodes"][1]["role"] == "learner");
     assert_eq!((&status["nodes"][0]["voter"], &status["nodes"][1]["voter"]), (&true.into(), &false.into()));
     second.process.stop();

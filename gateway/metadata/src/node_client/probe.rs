@@ -1,6 +1,6 @@
 //! Calls every node, to show its state to an admin or to find the newest restore.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -49,6 +49,8 @@ pub struct NodeProbes {
     pub configured: BTreeMap<String, Result<NodeProbe, String>>,
     /// The configured nodes that belong to the cluster from before the last restore. They are not in `configured`.
     pub outdated: Vec<String>,
+    /// The IDs of the nodes that answer at the configured addresses, which may differ from those in `group`.
+    pub reached: BTreeSet<u64>,
     /// All members of the raft group, as one node reports them. Empty if that report does not arrive in time.
     pub group: Vec<NodeStatus>,
 }
@@ -75,7 +77,10 @@ pub(super) async fn all(members: &Members, query: &AnyQuery) -> NodeProbes {
         }
     }
 
-    let answers = join_all(names.keys().map(|address| probe(members, address, query))).await;
+    let (answers, ids) = tokio::join!(
+        join_all(names.keys().map(|address| probe(members, address, query))),
+        join_all(names.keys().map(|address| node_id(members, address))),
+    );
     let answering = names.keys().zip(&answers).filter_map(|(address, answer)| Some((address, *answer.as_ref().ok()?)));
     let best_informed = answering.max_by_key(|(_, probe)| (probe.is_leader, probe.revision.0));
     let group = match best_informed {
@@ -91,7 +96,14 @@ pub(super) async fn all(members: &Members, query: &AnyQuery) -> NodeProbes {
             Err(ProbeFailure::Outdated) => outdated.push(name),
         }
     }
-    NodeProbes { configured: probes, outdated, group }
+    NodeProbes { configured: probes, outdated, reached: ids.into_iter().flatten().collect(), group }
+}
+
+/// The ID of the node at `address`. `None` if it does not respond, or belongs to the cluster from before the last restore.
+async fn node_id(members: &Members, address: &str) -> Option<u64> {
+    let mut client = AdminClient::new(members.channel(address).ok()?);
+    let answer = timeout(PROBE_TIMEOUT, client.status(StatusRequest { local: true })).await.ok()?.ok()?;
+    answer.get_ref().nodes.first().map(|status| status.node)
 }
 
 /// The status of every member of the raft group, as the leader reports it. `None` if it does not respond.

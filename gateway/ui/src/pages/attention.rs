@@ -76,6 +76,7 @@ fn action(visit: &Visit, item: &AttentionItem) -> Option<Action> {
         | AttentionKind::GatewayCutOff
         | AttentionKind::NodeUnhealthy
         | AttentionKind::NodeOutdated
+        | AttentionKind::VoterNotConfigured
         | AttentionKind::ClockSkew
         | AttentionKind::StorageUnavailable
         | AttentionKind::StoreOfOtherCluster

@@ -76,6 +76,8 @@ names! {
         NodeUnhealthy = "node_unhealthy",
         /// A node belongs to the cluster from before the last restore. Only admins see it.
         NodeOutdated = "node_outdated",
+        /// None of the addresses in the gateway's settings leads to one of the voters. Only admins see it.
+        VoterNotConfigured = "voter_not_configured",
         /// A clock differs from the others in the cluster. Only admins see it.
         ClockSkew = "clock_skew",
         /// The object store is failing or full. Only admins see it.
@@ -137,6 +139,7 @@ impl AttentionKind {
             | Self::TokenRefused
             | Self::PreviousSecretInUse => true,
             Self::NodeUnhealthy
+            | Self::VoterNotConfigured
             | Self::MixedVersions
             | Self::PullLimitLow
             | Self::WarmUpFailed
@@ -157,6 +160,7 @@ impl AttentionKind {
                 | Self::GatewayCutOff
                 | Self::NodeUnhealthy
                 | Self::NodeOutdated
+                | Self::VoterNotConfigured
                 | Self::ClockSkew
                 | Self::StorageUnavailable
                 | Self::StoreOfOtherCluster

@@ -2,7 +2,7 @@
 
 use roadstead_api::AttentionKind::{
     BackupOverdue, CertificateExpiring, ClockSkew, GatewayCutOff, MetadataUnavailable, MixedVersions, NodeOutdated,
-    NodeUnhealthy, StorageUnavailable, StoreOfOtherCluster,
+    NodeUnhealthy, StorageUnavailable, StoreOfOtherCluster, VoterNotConfigured,
 };
 use roadstead_api::AttentionSeverity::{Error, Info, Warning};
 use roadstead_api::{AttentionItem, Cluster, ClusterNode, NODE_LAG_MAX, Region, Time};
@@ -38,6 +38,7 @@ pub(super) fn gateway_cut_off() -> AttentionItem {
 
 pub(super) fn findings(cluster: &Cluster, now: Timestamp) -> Findings {
     let mut items: Vec<_> = cluster.nodes.iter().filter_map(|node| unhealthy_node(cluster, node)).collect();
+    items.extend(unconfigured_voters(cluster));
     for clock in &cluster.wrong_clocks {
         items.push(item(ClockSkew, Error, sentence(clock), "Check the time synchronisation (NTP) of both machines."));
     }
@@ -64,6 +65,11 @@ fn unhealthy_node(cluster: &Cluster, node: &ClusterNode) -> Option<AttentionItem
             "It is a learner. Without it, its region cannot serve for long if it is cut off from the voters.".to_owned()
         }
         None => "Check that it is running and that the gateways can reach it.".to_owned(),
+        Some(_) if node.is_voter.is_none() => {
+            "No member of the cluster has this address. If the node was removed, take it out of the gateways' \
+             `cluster.nodes` setting."
+                .to_owned()
+        }
         Some(0) => "If another voter fails, configuration changes will be refused.".to_owned(),
         Some(spare) => format!("The cluster can tolerate the loss of {}.", counted(spare as u64, "more voter")),
     };
@@ -78,6 +84,25 @@ fn unhealthy_node(cluster: &Cluster, node: &ClusterNode) -> Option<AttentionItem
         (format!("Node `{address}` is {} changes behind the other nodes.", count(lag)), advice.to_owned())
     };
     Some(AttentionItem { subject: subject(None, None, address), ..item(NodeUnhealthy, Warning, summary, advice) })
+}
+
+/// Gateways do not discover nodes, so replacing all voters one by one would leave them without any. Learners do not
+/// count, because a gateway has no use for those of other regions.
+fn unconfigured_voters(cluster: &Cluster) -> Option<AttentionItem> {
+    let missing = cluster.nodes.iter().filter(|node| node.is_voter == Some(true) && node.is_unconfigured);
+    let addresses: Vec<_> = missing.map(|node| format!("`{}`", node.address)).collect();
+    let voters = match addresses.len() {
+        0 => return None,
+        1 => "voter",
+        _ => "voters",
+    };
+
+    let gateway = &cluster.gateway;
+    let summary = format!("No node address of gateway `{gateway}` leads to the {voters} {}.", list(&addresses));
+    let advice = "A gateway uses only the nodes in its `cluster.nodes` setting (`--node`), and is cut off once those \
+                  are gone. List all voters there, at every gateway, and restart the gateways one at a time. If the \
+                  setting is already complete, check DNS and the network.";
+    Some(AttentionItem { subject: subject(None, None, gateway), ..item(VoterNotConfigured, Warning, summary, advice) })
 }
 
 fn outdated_node(address: &str) -> AttentionItem {
@@ -246,6 +271,20 @@ mod tests {
             attention(Vec::new(), [found], Timestamp(0)).summary(),
             "Nothing needs attention. Could not check the storage and backups of other regions (`us`)."
         );
+    }
+
+    #[test]
+    fn a_gateway_needs_the_addresses_of_voters_but_not_of_learners() {
+        let unconfigured = |address: &str, is_voter| ClusterNode {
+            address: address.to_owned(),
+            is_voter: Some(is_voter),
+            is_unconfigured: true,
+            ..ClusterNode::default()
+        };
+        let nodes = vec![unconfigured("a:1", true), unconfigured("b:1", true), unconfigured("far:1", false)];
+        let cluster = Cluster { gateway: "own".to_owned(), nodes, ..Cluster::default() };
+
+        assert_eq!(summaries(&cluster), ["No node address of gateway `own` leads to the voters `a:1` and `b:1`."]);
     }
 
     #[test]

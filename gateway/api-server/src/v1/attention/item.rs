@@ -107,6 +107,7 @@ fn plural(kind: AttentionKind) -> &'static str {
             "problems with nodes"
         }
         AttentionKind::NodeOutdated => "nodes from before the last restore",
+        AttentionKind::VoterNotConfigured => "voters that this gateway does not use",
         AttentionKind::ClockSkew => "clocks that are out of sync",
         AttentionKind::StorageUnavailable | AttentionKind::StoreOfOtherCluster => "problems with storage",
         AttentionKind::BackupOverdue => "overdue backups",

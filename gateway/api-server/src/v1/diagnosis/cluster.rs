@@ -125,13 +125,18 @@ fn gateway(member: &FleetMember) -> ClusterGateway {
 
 /// Lists the members of the raft group first. Then lists each configured node address that does not belong to a member,
 /// and the nodes from before the last restore.
-fn merge_probes(NodeProbes { mut configured, outdated, group }: NodeProbes) -> Vec<ClusterNode> {
+fn merge_probes(NodeProbes { mut configured, outdated, reached, group }: NodeProbes) -> Vec<ClusterNode> {
     // Avoids listing a node twice. This gateway's settings and the raft group may use different addresses for the same
     // node. If a raft member is down, an unreachable address from the settings may be that same node.
     let may_be_member = group.iter().any(|status| is_silent(status) && !configured.contains_key(&status.address));
     let newest = group.iter().filter_map(|status| status.applied).max().unwrap_or_default();
-    let mut nodes: Vec<ClusterNode> =
-        group.iter().map(|status| member_node(status, configured.remove(&status.address), newest)).collect();
+    let mut nodes = Vec::new();
+    for status in &group {
+        let probe = configured.remove(&status.address);
+        // A node that is down cannot say under which of the configured addresses it would answer.
+        let is_unconfigured = probe.is_none() && !is_silent(status) && !reached.contains(&status.node);
+        nodes.push(ClusterNode { is_unconfigured, ..member_node(status, probe, newest) });
+    }
     configured.retain(|_, probe| group.is_empty() || (probe.is_err() && !may_be_member));
 
     let newest = configured.values().flatten().map(|probe| probe.revision.0).max().unwrap_or_default();
@@ -210,9 +215,33 @@ mod tests {
                 [("a:1", Some(true)), ("b:1", Some(true))],
             ),
         ] {
-            let nodes = merge_probes(NodeProbes { configured: configured.clone().into(), outdated: Vec::new(), group });
+            let nodes =
+                merge_probes(NodeProbes { configured: configured.clone().into(), group, ..NodeProbes::default() });
             assert_eq!(nodes.iter().map(|node| (&*node.address, node.is_voter)).collect::<Vec<_>>(), expected);
             assert!(nodes[0].is_leader && nodes[1].error.is_some(), "{nodes:?}");
         }
+    }
+
+    #[test]
+    fn a_member_is_unconfigured_only_if_it_runs_and_no_address_leads_to_it() {
+        let member = |node: u64, role: NodeRole| NodeStatus {
+            node,
+            address: format!("node-{node}:1"),
+            role: role.into(),
+            ..NodeStatus::default()
+        };
+        let reached_under_another_name = member(1, NodeRole::Leader);
+        let down = member(2, NodeRole::Unknown);
+        let cut_off_from_this_gateway = member(3, NodeRole::Follower);
+        let added_later = member(4, NodeRole::Follower);
+
+        let nodes = merge_probes(NodeProbes {
+            configured: [("node-3:1".to_owned(), Err("no response".to_owned()))].into(),
+            outdated: Vec::new(),
+            reached: [1].into(),
+            group: vec![reached_under_another_name, down, cut_off_from_this_gateway, added_later],
+        });
+
+        assert_eq!(nodes.iter().map(|node| node.is_unconfigured).collect::<Vec<_>>(), [false, false, false, true]);
     }
 }
