@@ -2,6 +2,7 @@
 //! balancer in front of two gateways with a bucket. Each machine of the pages is a host of its own.
 
 use std::collections::BTreeSet;
+use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use roadstead_synthetic::image::Image;
@@ -46,6 +47,7 @@ fn set_up_machines(sandbox: &Sandbox) {
         add_host(name, address);
     }
     sandbox.hosts("10.0.0.1 node-a.example node-b.example node-c.example\n10.0.0.11 gw-a.example\n10.0.0.12 gw-b.example\n10.0.1.10 images.example.com");
+    start_name_server(sandbox);
     sandbox.write("/etc/roadstead/gateway.toml", &documented("cluster", "gateway"));
     sandbox.write("/etc/roadstead/secret-key", cluster::SECRET_KEY);
     sandbox.write("/etc/roadstead/admin-token", cluster::ADMIN_TOKEN);
@@ -60,6 +62,56 @@ fn set_up_machines(sandbox: &Sandbox) {
          for kind in pem key; do cp server.$kind /etc/nginx/images.example.com.$kind; done
          mkdir -p s3/images",
     );
+}
+
+/// Serves `/etc/hosts` over DNS, because a running HAProxy does not read that file again.
+fn start_name_server(sandbox: &Sandbox) {
+    sandbox.write("/etc/resolv.conf", "nameserver 10.0.0.1\n");
+    let socket = UdpSocket::bind("10.0.0.1:53").unwrap();
+    std::thread::spawn(move || {
+        let mut query = [0; 512];
+        while let Ok((length, client)) = socket.recv_from(&mut query) {
+            let _ = socket.send_to(&dns_response(&query[..length]), client);
+        }
+    });
+}
+
+/// The response to a DNS query with one question (RFC 1035 §4.1). Only IPv4 addresses are answered.
+fn dns_response(query: &[u8]) -> Vec<u8> {
+    const HEADER_BYTES: usize = 12;
+    const TYPE_A: [u8; 2] = [0, 1];
+
+    let mut labels = Vec::new();
+    let mut at = HEADER_BYTES;
+    while query[at] != 0 {
+        let end = at + 1 + usize::from(query[at]);
+        labels.push(String::from_utf8_lossy(&query[at + 1..end]));
+        at = end;
+    }
+    let question = &query[HEADER_BYTES..at + 5];
+
+    let hosts = std::fs::read_to_string("/etc/hosts").unwrap();
+    let name = labels.join(".");
+    let entry = hosts.lines().find(|line| line.split(' ').any(|word| word == name));
+    let mut record = Vec::new();
+    if let Some(entry) = entry
+        && query[at + 1..at + 3] == TYPE_A
+    {
+        let address: Ipv4Addr = entry.split(' ').next().unwrap().parse().unwrap();
+        // A pointer to the question's name, the type, the class, a TTL of one second, and the address's length.
+        record.extend([0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 1, 0, 4]);
+        record.extend(address.octets());
+    }
+
+    // The query's ID, the flags of a successful response, and the number of records in each section.
+    let header = [query[0], query[1], 0x81, 0x80, 0, 1, 0, u8::from(!record.is_empty()), 0, 0, 0, 0];
+    [&header, question, &record].concat()
+}
+
+/// Gives `gw-b` another address, as when its machine is replaced.
+fn move_second_gateway(sandbox: &Sandbox) {
+    sandbox.run("ip -n gw-b address del 10.0.0.12/16 dev eth0; ip -n gw-b address add 10.0.0.13/16 dev eth0");
+    sandbox.write("/etc/hosts", &sandbox.read("/etc/hosts").replace("10.0.0.12", "10.0.0.13"));
 }
 
 /// The variables replace what differs between gateways, and Amazon's bucket.
@@ -99,7 +151,7 @@ async fn pull_through(marker: &str, (file, command): (&str, &str), options: &str
     let _s3 = bucket::start(&sandbox, "10.0.0.1:9000");
     let (_upstream, image) =
         upstream_with(Config { listen: ([10, 0, 0, 1], 5000).into(), ..Config::default() }, &[100_000, 2 << 20]).await;
-    let [first, _second] = ["gw-a", "gw-b"].map(|name| start_gateway(&sandbox, name, options));
+    let [first, second] = ["gw-a", "gw-b"].map(|name| start_gateway(&sandbox, name, options));
     sandbox.write(file, &documented("load-balancers", marker));
     let _balancer = sandbox.start("balancer", &format!("ip netns exec balancer {command}"));
 
@@ -112,7 +164,7 @@ async fn pull_through(marker: &str, (file, command): (&str, &str), options: &str
 
     // No pull fails while a gateway restarts.
     let is_restarted = AtomicBool::new(false);
-    let _first = std::thread::scope(|threads| {
+    let first = std::thread::scope(|threads| {
         for _ in 0..2 {
             threads.spawn(|| {
                 while !is_restarted.load(Ordering::Relaxed) {
@@ -142,4 +194,15 @@ async fn pull_through(marker: &str, (file, command): (&str, &str), options: &str
         spooled.lines().filter_map(|line| line.parse::<Value>().ok()).filter(|record| record["kind"] == "pull");
     let clients: BTreeSet<_> = records.map(|record| record["client"].as_str().unwrap().to_owned()).collect();
     assert_eq!(clients, BTreeSet::from(["10.0.2.7".to_owned()]), "the audit log has the address of the client");
+
+    // HAProxy follows a gateway to a new address. nginx has to be reloaded for that.
+    if (file, command) == HAPROXY {
+        first.process.kill();
+        second.process.kill();
+        move_second_gateway(&sandbox);
+        let _moved = start_gateway(&sandbox, "gw-b", options);
+
+        sandbox.until(&format!("{CURL} -f https://images.example.com/readyz"));
+        pull(&sandbox, &image);
+    }
 }
