@@ -204,7 +204,8 @@ mod tests {
         let parsed = |line: &str| format!("{:?}", parse(line.split(' ').map(OsString::from)).unwrap());
         for (guessed, documented) in [
             ("roadstead webhook remove chat", "roadstead webhook delete chat"),
-            ("roadstead token rm ci --yes", "roadstead token revoke ci"),
+            ("roadstead token rm ci", "roadstead token revoke ci"),
+            ("roadstead token ls --yes", "roadstead token list"),
             ("roadstead team add shop acme/shop -y", "roadstead team create shop acme/shop --yes"),
             ("roadstead auth status --json", "roadstead whoami --output json"),
             ("roadstead auth logout", "roadstead logout"),

@@ -4,25 +4,31 @@ use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use roadstead_api::endpoints::Endpoint;
-use roadstead_api::{GroupName, GroupQuery, Role, RotateToken, RotatedToken, Token, TokenSpec, v1};
+use roadstead_api::{GroupName, GroupQuery, Role, RotateToken, RotatedToken, Time, Token, TokenSpec, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::{named, seconds};
 use roadstead_cli_common::exit::progress;
 use roadstead_cli_common::text_forms::DurationText;
+use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::configuration::token::ADMIN_TOKEN_NAME;
 use roadstead_proto::text::shell_word;
+use roadstead_proto::time::Timestamp;
 use serde_json::json;
 
 use crate::confirmation::ensure_confirmed;
-use crate::consent::Acceptance;
+use crate::consent::{Acceptance, Consent, can_ask};
 use crate::error::{InputError, Result};
 use crate::find::{Named, identify};
 use crate::machines;
 use crate::names::{GROUP, NamedColumn, Names};
 use crate::output::{CommandOutput, cell, joined, properties, time, time_or};
+
+/// How long after its last use a token counts as in use, so that revoking it at a terminal needs a confirmation.
+const TOKEN_IN_USE_FOR: Duration = Duration::from_hours(1);
 
 impl Named for Token {
     const KIND: &'static str = "token";
@@ -85,10 +91,14 @@ pub enum Command {
     },
     /// Revoke a token
     ///
-    /// The command fails if a gateway has not confirmed the revocation, and may still accept the token.
+    /// At a terminal, the command asks first if the token was used in the last hour. It fails if a gateway has not
+    /// confirmed the revocation, and may still accept the token.
     Revoke {
         /// The ID or name
         token: String,
+        /// Do not ask, even at a terminal
+        #[arg(short, long)]
+        yes: bool,
     },
     /// Give a token a new secret; it keeps its name, role, rules and team
     ///
@@ -191,7 +201,7 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
             );
             CommandOutput::new(properties(&names.columns(&COLUMNS), &created.common), created.into_json()).and(&text)
         }
-        Command::Revoke { token } => return revoke(api, &token, say).await,
+        Command::Revoke { token, yes } => return revoke(api, &token, Consent { yes }, say).await,
         Command::Rotate(flags) => return rotate(api, flags, say).await,
     });
     Ok(())
@@ -209,8 +219,30 @@ async fn show(api: &Api, token: &str) -> Result {
     Ok(CommandOutput::new(text, json))
 }
 
-async fn revoke(api: &Api, token: &str, say: impl Fn(CommandOutput)) -> Result<()> {
+/// Describes what revoking the token would break. `None` unless it is in use.
+fn recent_use(token: &Token, now: Timestamp) -> Option<String> {
+    let used_at = token.last_used_at.as_ref()?;
+    if now.since(Time::parse(used_at.as_str())?) > TOKEN_IN_USE_FOR {
+        return None;
+    }
+
+    Some(format!(
+        "Token `{}` was last used at {} UTC. Pulls and API requests that use it will fail, and you cannot undo this. \
+         To replace its secret without failing them, use `roadstead token rotate`.",
+        token.name,
+        time(used_at)
+    ))
+}
+
+async fn revoke(api: &Api, token: &str, consent: Consent, say: impl Fn(CommandOutput)) -> Result<()> {
     let token = identify::<Token>(api, token).await?;
+
+    // A script is never refused, because a leaked token is always in use.
+    if can_ask() && !consent.yes {
+        let found = api.call(format!("show token {token}"), v1::SHOW_TOKEN.id(token.id)).await?;
+        consent.ask(recent_use(&found, SystemClock.now()))?;
+    }
+
     let revoked = api.call(format!("revoke token {token}"), v1::REVOKE_TOKEN.id(token.id)).await?;
 
     let json = json!({"revoked": token.id, "unconfirmed_gateways": revoked.unconfirmed_gateways});

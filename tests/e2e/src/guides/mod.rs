@@ -217,6 +217,28 @@ fn on_a_terminal(sandbox: &Sandbox, command: &str, answer: &str) -> (Option<i32>
     (ended.code, ended.printed.split_whitespace().collect::<Vec<_>>().join(" "))
 }
 
+#[test]
+fn only_on_a_terminal_revoking_a_token_in_use_waits_for_a_yes() {
+    let sandbox = Sandbox::new();
+    let _roadstead = sandbox.serve("--upstream unused=http://127.0.0.1:9");
+    sandbox.set("ROADSTEAD_TOKEN", sandbox.read("roadstead-data/admin-token"));
+    sandbox.run("roadstead token create unused");
+    for name in ["asked", "confirmed", "scripted"] {
+        sandbox.run(&format!("roadstead token create {name} --out {name}.token"));
+        sandbox.run(&format!("curl -u ci:$(cat {name}.token) http://127.0.0.1:8080/v2/all/app/manifests/1"));
+    }
+    sandbox.until("roadstead token show scripted --output json | jq -e .last_used_at");
+
+    let (code, question) = on_a_terminal(&sandbox, "roadstead token revoke asked", "no");
+    assert!(code == Some(1) && question.contains("Token `asked` was last used at 2"), "{question}");
+
+    for (arguments, answer) in [("asked", "y"), ("unused", "no"), ("confirmed --yes", "no")] {
+        let (code, printed) = on_a_terminal(&sandbox, &format!("roadstead token revoke {arguments}"), answer);
+        assert!(code == Some(0) && printed.contains("Revoked token"), "{arguments}: {printed}");
+    }
+    sandbox.run("roadstead token revoke scripted");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn on_a_terminal_a_pin_without_a_digest_waits_for_a_yes() {
     const PIN: &str = "roadstead image pin library/python:3.13 --reason broken";
