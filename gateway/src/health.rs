@@ -1,7 +1,8 @@
 //! `/livez`: the process responds. `/readyz`: the gateway accepts traffic. `/metrics`: Prometheus metrics.
 //!
-//! A gateway is ready exactly when it serves pulls. It does so without a quorum, an object store or an upstream, so none
-//! of those affects readiness. Otherwise all gateways would leave the load balancer at once when one of them fails.
+//! A gateway is ready exactly when it serves pulls. It does so without a quorum, an object store, a disk or an
+//! upstream, so none of those affects readiness. Otherwise all gateways would leave the load balancer at once when one
+//! of them fails.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -75,6 +76,12 @@ impl Health {
             problems.push(
                 "the object store is not usable (see the log for the cause): new content is served, but not cached",
             );
+        }
+        if self.objects.is_slow() {
+            problems.push("the object store is too slow: pulls are served from the upstreams where possible");
+        }
+        if self.objects.disk().is_stalled() {
+            problems.push("the disk has stalled: pulls are served without it");
         }
         if self.objects.has_other_owner() {
             problems.push(roadstead_api::OTHER_OWNER);

@@ -43,13 +43,14 @@ pub trait BlobStore: fmt::Debug + Send + Sync + 'static {
     ///
     /// `size` is the size in the metadata ([`BlobLocation::size`]). An object of another size is reported as damaged.
     /// The first item is read before this returns, so that an error is known before any response header is sent. An
-    /// empty range only checks that the object exists.
+    /// empty range only checks that the object exists. The read fails if a bucket is [far too
+    /// slow](StorageError::is_too_slow).
     ///
     /// [`BlobLocation::size`]: roadstead_proto::cache::entry::BlobLocation::size
     async fn get(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream>;
 
-    /// Like [`BlobStore::get`], but always reads from the directory or bucket, and leaves the caches unchanged. Used to
-    /// find damaged objects.
+    /// Like [`BlobStore::get`], but always reads from the directory or bucket, however slow it is, and leaves the
+    /// caches unchanged. Used to find damaged objects, and as the last resort of a pull.
     async fn get_uncached(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream> {
         self.get(key, size, range).await
     }

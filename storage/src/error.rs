@@ -200,6 +200,14 @@ impl StorageError {
         matches!(self.kind(), StorageErrorKind::NotFound | StorageErrorKind::Corrupt)
     }
 
+    /// Whether a read was given up because the bucket is far too slow. [`BlobStore::get_uncached`] can still read the
+    /// object.
+    ///
+    /// [`BlobStore::get_uncached`]: crate::blob::BlobStore::get_uncached
+    pub fn is_too_slow(&self) -> bool {
+        matches!(self, Self::Unavailable { source, .. } if source.is::<TooSlow>())
+    }
+
     pub(crate) fn wrong_size(key: &ObjectKey, expected: u64, actual: u64) -> Self {
         Self::corrupt(key, Damage::Size { expected, actual })
     }
@@ -246,6 +254,13 @@ fn find_mismatch(error: &(dyn Error + 'static)) -> Option<Box<DigestMismatch>> {
         Some(mismatch) => Some(Box::new(*mismatch)),
         None => error.downcast_ref::<Box<DigestMismatch>>().cloned(),
     })
+}
+
+/// The cause of a read that was given up.
+#[derive(Debug, thiserror::Error)]
+#[error("the bucket is too slow: it sends this gateway {} KiB/s in total", bytes_per_second / 1024)]
+pub(crate) struct TooSlow {
+    pub(crate) bytes_per_second: u64,
 }
 
 /// The error for callers that wait for a storage task, if that task is aborted or panics. It is reported as

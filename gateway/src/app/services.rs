@@ -37,6 +37,7 @@ use roadstead_records::audit::segment::SegmentFormat;
 use roadstead_records::audit::{self, AuditRetention, AuditSpace, AuditStorage, AuditTasks};
 use roadstead_records::statistics::{ClientRequestCounter, Statistics, UsageLog};
 use roadstead_records::story::StoryLog;
+use roadstead_storage::local_files::disk::LocalDisk;
 use roadstead_storage::local_files::free_space::FreeSpaceFloor;
 use roadstead_storage::object::Segments;
 use roadstead_upkeep::backups::Backups;
@@ -119,7 +120,7 @@ impl Services {
             components;
 
         let resolver = Arc::new(fetch.resolver(ManifestMemory::new(config.limits.manifest_memory)));
-        let space = spool_space(&config)?;
+        let space = spool_space(&config, fetch.objects.disk())?;
         let ranges = config.limits.smallest_range.map(ParallelRanges::new);
         let blobs = Arc::new(fetch.blobs(Arc::clone(&meta), space, ranges));
 
@@ -242,7 +243,12 @@ async fn fetch_services(
     let snapshots = Arc::new(snapshots.with_grace_period(config.token_grace_period));
     let metadata =
         Arc::new(MetadataCache::new(Arc::clone(&components.meta), config.region.clone(), Arc::clone(&clock)));
-    let objects = Arc::new(StoredObjects::new(Arc::clone(&metadata)));
+    // The disk cache, the spool and the audit log are all in the data directory, so they stall together.
+    let disk = match &components.disk {
+        Some(tier) => tier.disk().clone(),
+        None => LocalDisk::new(&config.spool_dir),
+    };
+    let objects = Arc::new(StoredObjects::new(Arc::clone(&metadata), disk));
 
     let registration = Registration {
         gateway: config.gateway.clone(),
@@ -329,10 +335,10 @@ async fn load_snapshots(
     }))
 }
 
-fn spool_space(config: &Config) -> Result<SpoolSpace, StartError> {
+fn spool_space(config: &Config, disk: &LocalDisk) -> Result<SpoolSpace, StartError> {
     let path = &config.spool_dir;
     std::fs::create_dir_all(path).map_err(|source| StartError::Spool { path: path.clone(), source })?;
-    Ok(SpoolSpace::new(path.clone(), FreeSpaceFloor(config.min_free_bytes), SPOOL_MEMORY_TOTAL))
+    Ok(SpoolSpace::new(path.clone(), disk.clone(), FreeSpaceFloor(config.min_free_bytes), SPOOL_MEMORY_TOTAL))
 }
 
 fn open_audit(
@@ -346,6 +352,7 @@ fn open_audit(
     let space = Arc::new(AuditSpace::default());
     let storage = AuditStorage {
         dir: config.audit_dir.clone(),
+        disk: fetch.objects.disk().clone(),
         gateway: config.gateway.0.clone(),
         segments: segments.clone(),
         format: SegmentFormat::new(keyring),

@@ -35,7 +35,8 @@ pub(super) const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(30);
 const PART_LIST_BYTES_PER_SECOND: u64 = 1024;
 
 /// A response body must deliver this many bytes in each timeout period, or it counts as stalled. With the read timeout
-/// of 5 s, that is a minimum speed of 3 KiB/s.
+/// of 5 s, that is a minimum speed of 3 KiB/s. Pulls leave a slow bucket long before that, and come back to it only if
+/// the upstream fails too.
 const PROGRESS_MIN: usize = 16 * 1024;
 
 /// How long the store may send nothing, before or within its response to `request`.

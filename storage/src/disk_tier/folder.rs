@@ -21,6 +21,7 @@ use super::eviction_order::Index;
 use super::file::{self, BlockTags};
 use crate::checksums::{BLOCK_BYTES, ChecksumKey};
 use crate::config::DiskConfig;
+use crate::local_files::disk::LocalDisk;
 use crate::local_files::free_space::{FreeSpaceFloor, volume_of};
 use crate::local_files::verified_files::VerifiedFiles;
 use crate::memory_use::buffer_pool::BufferPool;
@@ -38,6 +39,7 @@ const MOST_PERCENT: u64 = 80;
 #[derive(Debug)]
 pub(super) struct Folder {
     pub(super) config: DiskConfig,
+    pub(super) disk: LocalDisk,
     pub(super) metrics: DiskMetrics,
     pub(super) verified: Arc<VerifiedFiles>,
     floor: FreeSpaceFloor,
@@ -63,6 +65,7 @@ fn open(path: &Path, flags: OFlags) -> io::Result<File> {
 impl Folder {
     pub(super) fn new(config: DiskConfig, floor: FreeSpaceFloor, key: ChecksumKey, metrics: DiskMetrics) -> Self {
         Self {
+            disk: LocalDisk::new(&config.path),
             config,
             metrics,
             verified: Arc::default(),
@@ -102,6 +105,7 @@ impl Folder {
         let tags = self.tags(object.digest, range.start);
         let pool = Arc::clone(&self.pool);
         let verified = Arc::clone(&self.verified);
+        let disk = self.disk.clone();
         let offsets = range.step_by(BLOCK_BYTES as usize);
         // The buffers are allocated here and not on the blocking thread. Allocators keep freed memory in per-thread
         // caches, so allocating on many blocking threads would waste memory.
@@ -109,7 +113,7 @@ impl Folder {
 
         move || {
             let file = open(&path, OFlags::RDONLY)?;
-            let entry = verified.entry(object, size, path, &file);
+            let entry = verified.entry(object, size, path, &file, &disk);
             tags.read(&file, size, &mut blocks)?;
             if let Some(entry) = entry {
                 for at in offsets {

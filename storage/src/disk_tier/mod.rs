@@ -32,6 +32,7 @@ use self::folder::Folder;
 use crate::checksums::{BLOCK_BYTES, ChecksumKeys};
 use crate::config::DiskConfig;
 use crate::error::Result;
+use crate::local_files::disk::{DiskFile, LocalDisk};
 use crate::local_files::free_space::FreeSpaceFloor;
 use crate::local_files::verified_files::{SLOW_READ, VerifiedFiles};
 use crate::memory_use::caches::{Chunk, ChunkKey, into_blocks};
@@ -104,6 +105,11 @@ impl DiskTier {
         self.folder.usage()
     }
 
+    /// The disk that holds the cache.
+    pub fn disk(&self) -> &LocalDisk {
+        &self.folder.disk
+    }
+
     pub(crate) fn verified_files(&self) -> Arc<VerifiedFiles> {
         Arc::clone(&self.folder.verified)
     }
@@ -132,7 +138,7 @@ impl DiskTier {
     }
 
     fn is_paused(&self) -> bool {
-        Instant::now() < *self.paused_until.lock()
+        Instant::now() < *self.paused_until.lock() || self.disk().check_reads().is_err()
     }
 
     /// Reads a block-aligned `range` within one chunk of an object from the disk cache. Falls back to `from_bucket` if
@@ -183,7 +189,7 @@ impl DiskTier {
             let _slot = slot;
             read()
         };
-        let blocks = offload(read_in_slot).await.ok()?;
+        let blocks = self.disk().read(read_in_slot).await.ok()?;
 
         match blocks {
             Ok(blocks) => {
@@ -249,7 +255,7 @@ impl DiskTier {
 
     /// Adds the unnamed temporary file of a verified download to the disk cache, without copying it. The file has to be
     /// on the same file system as the cache.
-    pub fn keep_file(&self, object: ObjectKey, file: Arc<File>, tags: BlockTags) {
+    pub fn keep_file(&self, object: ObjectKey, file: Arc<DiskFile>, tags: BlockTags) {
         self.queue(move |folder| folder.link(object, &file, tags));
     }
 

@@ -10,8 +10,8 @@ use std::path::Path;
 pub struct FreeSpaceFloor(pub u64);
 
 impl FreeSpaceFloor {
-    /// Whether `bytes` more may be written to the file system that contains `file`. Cheap: one system call without disk
-    /// access.
+    /// Whether `bytes` more may be written to the file system that contains `file`. One system call, which blocks on
+    /// a network file system.
     ///
     /// # Errors
     /// [`ErrorKind::StorageFull`] if less than the floor would stay free. Any other error means that the free space is
@@ -40,7 +40,7 @@ pub struct Volume {
     pub free: u64,
 }
 
-/// The file system that contains `path`. One system call without disk access.
+/// The file system that contains `path`. One system call, which blocks on a network file system.
 ///
 /// # Errors
 /// If the path cannot be accessed.

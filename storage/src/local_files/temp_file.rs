@@ -11,6 +11,7 @@ use std::{fmt, io};
 use parking_lot::Mutex;
 use roadstead_proto::cache::entry::ObjectKey;
 
+use super::disk::{DiskFile, LocalDisk};
 use super::free_space::FreeSpaceFloor;
 use crate::checksums::ChecksumBuilder;
 
@@ -22,11 +23,16 @@ const READ_BLOCK_BYTES: usize = 16 * 1024;
 /// file, so reads are verified.
 #[derive(Debug)]
 pub struct TempFileReader {
-    inner: File,
+    inner: DiskFile,
     checksums: Mutex<ChecksumBuilder>,
 }
 
 impl TempFileReader {
+    /// The disk of the store.
+    pub fn disk(&self) -> &LocalDisk {
+        self.inner.disk()
+    }
+
     /// Fills `buffer` with the bytes from `offset` on. Blocks.
     ///
     /// # Errors
@@ -51,8 +57,8 @@ impl TempFileReader {
     }
 }
 
-/// The file into which a body is written before it is committed as an object. It is removed if this value is dropped
-/// without a commit. The next start removes files that a killed process left.
+/// The file into which a body is written before it is committed as an object. It is removed in the background if
+/// this value is dropped without a commit. The next start removes files that a killed process left.
 pub struct TempFile {
     key: ObjectKey,
     file: Arc<TempFileReader>,
@@ -74,6 +80,7 @@ impl TempFile {
         path: PathBuf,
         checksum_builder: ChecksumBuilder,
         floor: FreeSpaceFloor,
+        disk: &LocalDisk,
         guard: Box<dyn Any + Send>,
     ) -> io::Result<Self> {
         // No other writer is active while `guard` is held, so a file at `path` is a leftover. It is removed rather than
@@ -87,7 +94,7 @@ impl TempFile {
         let checksums = Mutex::new(checksum_builder.with_blocks_of(READ_BLOCK_BYTES as u64));
         Ok(Self {
             key,
-            file: Arc::new(TempFileReader { inner: file, checksums }),
+            file: Arc::new(TempFileReader { inner: DiskFile::new(file, disk), checksums }),
             path: Some(path),
             checksum_builder,
             floor,
@@ -127,7 +134,7 @@ impl TempFile {
             return Err(io::ErrorKind::StorageFull.into());
         }
 
-        self.floor.admit(&self.file.inner, bytes.len() as u64)?;
+        self.floor.admit(&*self.file.inner, bytes.len() as u64)?;
         self.file.inner.write_all_at(bytes, self.len())?;
         self.file.checksums.lock().update(bytes);
         self.checksum_builder.update(bytes);
@@ -157,6 +164,17 @@ impl TempFile {
         }
     }
 
+    /// Removes the file, and waits for that unless the disk has stalled.
+    pub async fn remove(mut self) {
+        let disk = self.file.disk().clone();
+        // After an error, the file is removed as soon as the disk responds.
+        let _ = disk.sync(0, move || drop(self.take_leftover())).await;
+    }
+
+    fn take_leftover(&mut self) -> Option<Leftover> {
+        Some(Leftover { key: self.key, path: self.path.take()?, _guard: self.guard.take() })
+    }
+
     /// Takes the lock guard that excludes other writers of this object's key. The caller keeps it for as long as it may
     /// have to undo the commit.
     pub(crate) fn take_guard(&mut self) -> Option<Box<dyn Any + Send>> {
@@ -166,9 +184,22 @@ impl TempFile {
 
 impl Drop for TempFile {
     fn drop(&mut self) {
-        if let Some(path) = self.path.take()
-            && let Err(error) = fs::remove_file(&path)
-        {
+        if let Some(leftover) = self.take_leftover() {
+            self.file.disk().discard(leftover);
+        }
+    }
+}
+
+/// A file that was not committed. Dropping this value removes the file, and only then admits other writers of its key.
+struct Leftover {
+    key: ObjectKey,
+    path: PathBuf,
+    _guard: Option<Box<dyn Any + Send>>,
+}
+
+impl Drop for Leftover {
+    fn drop(&mut self) {
+        if let Err(error) = fs::remove_file(&self.path) {
             tracing::warn!(key = %self.key, %error, "failed to remove a temporary file; the next start removes it");
         }
     }
@@ -192,7 +223,8 @@ mod tests {
         let body: Vec<u8> = (0..40_000).map(|at| (at % 251) as u8).collect();
         let mut checksums = ChecksumBuilder::new(&checksum_keys()).with_blocks_of(READ_BLOCK_BYTES as u64);
         checksums.update(&body);
-        let file = TempFileReader { inner: tempfile::tempfile().unwrap(), checksums: Mutex::new(checksums) };
+        let inner = DiskFile::new(tempfile::tempfile().unwrap(), &LocalDisk::new(Path::new("temporary")));
+        let file = TempFileReader { inner, checksums: Mutex::new(checksums) };
         file.inner.write_all_at(&body, 0).unwrap();
         let read = |from: usize, to: usize| {
             let mut buffer = vec![0; to - from];

@@ -21,10 +21,10 @@ use std::time::{Duration, UNIX_EPOCH};
 use bytes::Bytes;
 use quick_cache::sync::Cache;
 use roadstead_proto::cache::entry::ObjectKey;
-use roadstead_proto::offload::offload;
 use rustix::fs::{Mode, OFlags};
 use tokio::time::{Instant, timeout};
 
+use super::disk::LocalDisk;
 use crate::checksums::BLOCK_BYTES;
 use crate::memory_use::buffer_pool::BufferPool;
 
@@ -77,6 +77,7 @@ impl Version {
 pub(crate) struct VerifiedFile {
     path: PathBuf,
     version: Version,
+    disk: LocalDisk,
     since: Instant,
     /// Whether each block was verified.
     blocks: Box<[AtomicBool]>,
@@ -114,7 +115,14 @@ impl VerifiedFiles {
 
     /// Returns the record of the verified blocks of `file`, for the caller to update. Call this before reading the
     /// blocks. `None` if a later change of the file might go undetected.
-    pub(crate) fn entry(&self, object: ObjectKey, size: u64, path: PathBuf, file: &File) -> Option<Arc<VerifiedFile>> {
+    pub(crate) fn entry(
+        &self,
+        object: ObjectKey,
+        size: u64,
+        path: PathBuf,
+        file: &File,
+        disk: &LocalDisk,
+    ) -> Option<Arc<VerifiedFile>> {
         let version = Version::of(file).filter(Version::is_reliable)?;
         if let Some(known) = self.get(&(object, size))
             && known.version == version
@@ -123,7 +131,7 @@ impl VerifiedFiles {
         }
 
         let blocks = (0..size.div_ceil(BLOCK_BYTES)).map(|_| AtomicBool::new(false)).collect();
-        let new = Arc::new(VerifiedFile { path, version, since: Instant::now(), blocks });
+        let new = Arc::new(VerifiedFile { path, version, disk: disk.clone(), since: Instant::now(), blocks });
         self.files.insert((object, size), Arc::clone(&new));
         Some(new)
     }
@@ -139,7 +147,7 @@ impl VerifiedFiles {
         let open = move || {
             rustix::fs::open(path, flags, Mode::empty()).and_then(|file| Ok((rustix::fs::fstatfs(&file)?, file)))
         };
-        let Ok(Ok(Ok((file_system, file)))) = timeout(SLOW_READ, offload(open)).await else {
+        let Ok(Ok(Ok((file_system, file)))) = timeout(SLOW_READ, verified.disk.read(open)).await else {
             self.files.remove(&key);
             return None;
         };

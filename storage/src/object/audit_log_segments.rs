@@ -61,7 +61,7 @@ impl Segments {
     /// repeated because its response was lost, and then the content is the same.
     pub async fn put(&self, name: &SegmentName, bytes: Bytes) -> Result<()> {
         self.0.ensure_writable(Operation::Put)?;
-        self.0.admit(bytes.len() as u64)?;
+        self.0.admit(bytes.len() as u64).await?;
         let result = self.0.store.put(&paths::segment_path(name), bytes.into()).await;
         result.map(drop).map_err(failed_to(Operation::Put))
     }

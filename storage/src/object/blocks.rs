@@ -12,15 +12,17 @@ use std::sync::Arc;
 use bytes::{Buf as _, Bytes};
 use futures::TryStreamExt as _;
 use futures::stream::BoxStream;
-use object_store::{GetOptions, GetRange, GetResultPayload, ObjectStoreExt as _};
+use object_store::{GetOptions, GetRange, GetResult, GetResultPayload, ObjectStoreExt as _};
 use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::image::digest::Verifier;
-use roadstead_proto::offload::offload;
+use tokio::time::Instant;
 
 use super::error::translate;
 use super::handle::ObjectStoreState;
+use super::read_speed::{IfSlow, SpeedCheck};
 use crate::checksums::{BLOCK_BYTES, ChecksumBuilder, ChecksumKeys, Checksums};
-use crate::error::{Damage, Operation, Result, StorageError, TaskAborted};
+use crate::error::{Damage, Operation, Result, StorageError};
+use crate::local_files::disk::LocalDisk;
 use crate::local_files::verified_files::VerifiedFile;
 use crate::memory_use::buffer_pool::BufferPool;
 use crate::paths;
@@ -48,17 +50,32 @@ pub(super) struct Blocks {
 }
 
 enum ObjectSource {
-    File(Arc<File>),
-    Stream(BoxStream<'static, object_store::Result<Bytes>>, Bytes),
+    File(Arc<File>, LocalDisk),
+    Body(ResponseBody),
+}
+
+struct ResponseBody {
+    stream: BoxStream<'static, object_store::Result<Bytes>>,
+    /// The bytes that have arrived after the end of the last block.
+    buffered: Bytes,
+    speed: SpeedCheck,
 }
 
 impl Blocks {
-    pub(super) async fn open(inner: &ObjectStoreState, key: &ObjectKey, size: u64, span: Range<u64>) -> Result<Self> {
+    pub(super) async fn open(
+        inner: &ObjectStoreState,
+        key: &ObjectKey,
+        size: u64,
+        span: Range<u64>,
+        if_slow: IfSlow,
+    ) -> Result<Self> {
         // Another user of a shared directory may have replaced the file with a named pipe, on which a read would wait for ever.
-        if let Some(local) = &inner.local
-            && tokio::fs::metadata(local.object(key)).await.is_ok_and(|metadata| !metadata.is_file())
-        {
-            return Err(StorageError::wrong_size(key, size, 0));
+        if let Some(local) = &inner.local {
+            let path = local.object(key);
+            let metadata = local.disk.read(move || std::fs::metadata(path)).await.map_err(unavailable)?;
+            if metadata.is_ok_and(|metadata| !metadata.is_file()) {
+                return Err(StorageError::wrong_size(key, size, 0));
+            }
         }
 
         let path = paths::object_path(key);
@@ -82,11 +99,16 @@ impl Blocks {
             return Err(StorageError::wrong_size(key, size, response.meta.size));
         }
 
-        let (verified, source) = match response.payload {
-            GetResultPayload::File(file, path) => {
-                (inner.verified_files.entry(*key, size, path, &file), ObjectSource::File(Arc::new(file)))
+        let (verified, source) = match (response.payload, &inner.local) {
+            (GetResultPayload::File(file, path), Some(local)) => {
+                let verified = inner.verified_files.entry(*key, size, path, &file, &local.disk);
+                (verified, ObjectSource::File(Arc::new(file), local.disk.clone()))
             }
-            GetResultPayload::Stream(stream) => (None, ObjectSource::Stream(stream, Bytes::new())),
+            (payload, _) => {
+                let stream = GetResult { payload, ..response }.into_stream();
+                let speed = SpeedCheck::new(&inner.speed, if_slow);
+                (None, ObjectSource::Body(ResponseBody { stream, buffered: Bytes::new(), speed }))
+            }
         };
         let Range { start: at, end } = span;
         let pool = Arc::clone(&inner.pool);
@@ -157,7 +179,7 @@ impl Blocks {
 
         let requested = remaining.min(BLOCK_BYTES * BLOCKS_PER_CALL as u64);
         match &mut self.source {
-            ObjectSource::File(file) => {
+            ObjectSource::File(file, disk) => {
                 let file = Arc::clone(file);
                 let pool = Arc::clone(&self.pool);
                 let from = self.read;
@@ -165,13 +187,12 @@ impl Blocks {
                 // per-thread caches, so allocating on hundreds of blocking threads would waste memory.
                 let lengths = (0..requested).step_by(BLOCK_BYTES as usize).map(|at| (requested - at).min(BLOCK_BYTES));
                 let buffers = lengths.map(|len| (len, pool.take(len as usize))).collect();
-                let read = offload(move || read_file(&file, &pool, from, buffers)).await;
-                let read = read.map_err(|_| StorageError::unavailable(Operation::Get, TaskAborted))?;
-                self.ready = read.map_err(|error| StorageError::unavailable(Operation::Get, error))?;
+                let read = disk.read(move || read_file(&file, &pool, from, buffers)).await;
+                self.ready = read.flatten().map_err(unavailable)?;
             }
-            ObjectSource::Stream(stream, buffered) => {
-                let block = read_stream(stream, buffered, &self.pool, requested.min(BLOCK_BYTES) as usize).await;
-                self.ready.push_back(block.map_err(|error| translate(Operation::Get, &self.key, error))?);
+            ObjectSource::Body(body) => {
+                let block = body.read(&self.key, &self.pool, requested.min(BLOCK_BYTES) as usize).await?;
+                self.ready.push_back(block);
             }
         }
 
@@ -205,24 +226,29 @@ fn read_file(
     Ok(blocks)
 }
 
-async fn read_stream(
-    stream: &mut BoxStream<'static, object_store::Result<Bytes>>,
-    buffered: &mut Bytes,
-    pool: &Arc<BufferPool>,
-    requested: usize,
-) -> object_store::Result<Bytes> {
-    let mut block = pool.take(requested);
-    while block.len() < requested {
-        if buffered.is_empty() {
-            match stream.try_next().await? {
-                Some(piece) => *buffered = piece,
-                None => break,
-            }
-        }
+fn unavailable(error: impl std::error::Error + Send + Sync + 'static) -> StorageError {
+    StorageError::unavailable(Operation::Get, error)
+}
 
-        let take = buffered.len().min(requested - block.len());
-        block.extend_from_slice(&buffered[..take]);
-        buffered.advance(take);
+impl ResponseBody {
+    /// Reads the next `requested` bytes of the object `key`, or fewer if the body ends.
+    async fn read(&mut self, key: &ObjectKey, pool: &Arc<BufferPool>, requested: usize) -> Result<Bytes> {
+        let mut block = pool.take(requested);
+        while block.len() < requested {
+            if self.buffered.is_empty() {
+                self.speed.judge().map_err(unavailable)?;
+
+                let began = Instant::now();
+                let piece = self.stream.try_next().await.map_err(|error| translate(Operation::Get, key, error))?;
+                let Some(piece) = piece else { break };
+                self.speed.count(piece.len() as u64, began.elapsed());
+                self.buffered = piece;
+            }
+
+            let take = self.buffered.len().min(requested - block.len());
+            block.extend_from_slice(&self.buffered[..take]);
+            self.buffered.advance(take);
+        }
+        Ok(pool.share(block))
     }
-    Ok(pool.share(block))
 }

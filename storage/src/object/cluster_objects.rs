@@ -115,7 +115,7 @@ impl ClusterObjects {
 
     pub async fn put_part(&self, part: BackupPart, bytes: Bytes) -> Result<()> {
         self.inner.ensure_writable(Operation::Put)?;
-        self.inner.admit(bytes.len() as u64)?;
+        self.inner.admit(bytes.len() as u64).await?;
         let written = self.inner.store.put(&part.to_string().into(), bytes.into()).await;
         written.map(drop).map_err(failed_to(Operation::Put))
     }

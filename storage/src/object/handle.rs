@@ -14,6 +14,7 @@ use super::error::{from_file_error, ignore_missing, translate};
 use super::format_marker::check_present;
 use super::key_lock::Writers;
 use super::local::LocalDirectory;
+use super::read_speed::ReadSpeed;
 use super::upload_concurrency::ObjectTierOptions;
 use crate::checksums::ChecksumKeys;
 use crate::error::{Operation, Result, StorageError};
@@ -41,6 +42,7 @@ pub(super) struct ObjectStoreState {
     pub(super) checksums: ChecksumMemory,
     pub(super) verified_files: Arc<VerifiedFiles>,
     pub(super) pool: Arc<BufferPool>,
+    pub(super) speed: Arc<ReadSpeed>,
     /// Limits the memory of all uploads. One permit stands for `options.part_bytes`, the size of the smallest part.
     pub(super) upload_budget: Arc<Semaphore>,
     pub(super) writers: Arc<Writers>,
@@ -68,6 +70,7 @@ impl ObjectStoreState {
             checksums: ChecksumMemory::new(options.checksum_bytes),
             verified_files: Arc::default(),
             pool: Arc::default(),
+            speed: Arc::default(),
             upload_budget: Arc::new(Semaphore::new(options.upload_permits() as usize)),
             writers: Arc::default(),
         }
@@ -97,13 +100,18 @@ impl ObjectStoreState {
         if self.is_write_protected.load(Ordering::Relaxed) {
             return Err(StorageError::unavailable(operation, WriteProtected));
         }
+
+        // Checked this early, because an overdue operation may hold the lock of a key.
+        if let Some(local) = &self.local {
+            local.disk.check_writes().map_err(|error| StorageError::unavailable(operation, error))?;
+        }
         Ok(())
     }
 
     /// Checks the free disk space for `bytes` more. Always succeeds for cloud stores.
-    pub(super) fn admit(&self, bytes: u64) -> Result<()> {
+    pub(super) async fn admit(&self, bytes: u64) -> Result<()> {
         let Some(local) = &self.local else { return Ok(()) };
-        local.admit(bytes).map_err(from_file_error)
+        local.admit(bytes).await.map_err(from_file_error)
     }
 
     /// Deletes the object first and its checksums last, so that a visible object always has its checksums.

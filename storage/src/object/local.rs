@@ -18,7 +18,9 @@ use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::image::digest::{Algorithm, Digest};
 use roadstead_proto::offload::offload;
 
+use super::local_store::LocalStore;
 use crate::checksums::ChecksumBuilder;
+use crate::local_files::disk::LocalDisk;
 use crate::local_files::free_space::FreeSpaceFloor;
 use crate::local_files::temp_file::TempFile;
 use crate::paths;
@@ -37,6 +39,7 @@ pub struct LocalError {
 #[derive(Debug)]
 pub(super) struct LocalDirectory {
     root: PathBuf,
+    pub(super) disk: LocalDisk,
     /// The open lock file. Also used to query the free disk space.
     lock: File,
     floor: FreeSpaceFloor,
@@ -53,7 +56,7 @@ pub(super) struct StartupCleanup {
 
 impl LocalDirectory {
     /// Creates the directory if missing, locks it, and removes leftovers of a killed process.
-    pub(super) fn open(root: &Path, floor: FreeSpaceFloor) -> Result<(Self, LocalFileSystem), LocalError> {
+    pub(super) fn open(root: &Path, floor: FreeSpaceFloor) -> Result<(Self, LocalStore), LocalError> {
         let failed = |action| move |source| LocalError { path: root.to_owned(), action, source };
         create_folders(root).map_err(failed("creating its folders"))?;
         let lock = File::options().create(true).truncate(false).write(true).open(root.join(paths::LOCK));
@@ -82,7 +85,9 @@ impl LocalDirectory {
 
         let store =
             LocalFileSystem::new_with_prefix(root).map_err(|error| failed("opening it")(io::Error::other(error)))?;
-        Ok((Self { root: root.to_owned(), lock, floor }, store.with_fsync(true)))
+        let disk = LocalDisk::new(root);
+        let store = LocalStore { files: Arc::new(store.with_fsync(true)), disk: disk.clone() };
+        Ok((Self { root: root.to_owned(), disk, lock, floor }, store))
     }
 
     pub(super) fn root(&self) -> &Path {
@@ -90,8 +95,9 @@ impl LocalDirectory {
     }
 
     /// Checks that writing `bytes` more leaves the configured minimum of free disk space.
-    pub(super) fn admit(&self, bytes: u64) -> io::Result<()> {
-        self.floor.admit(&self.lock, bytes)
+    pub(super) async fn admit(self: &Arc<Self>, bytes: u64) -> io::Result<()> {
+        let this = Arc::clone(self);
+        self.disk.write(move || this.floor.admit(&this.lock, bytes)).await?
     }
 
     /// Creates the temporary file `<name>#0` for the content of `key`. Does blocking I/O.
@@ -104,10 +110,10 @@ impl LocalDirectory {
         checksum_builder: ChecksumBuilder,
         guard: Box<dyn Any + Send>,
     ) -> io::Result<TempFile> {
-        self.admit(0)?;
+        self.floor.admit(&self.lock, 0)?;
         let mut name = self.object(&key).into_os_string();
         name.push("#0");
-        TempFile::create(key, name.into(), checksum_builder, self.floor, guard)
+        TempFile::create(key, name.into(), checksum_builder, self.floor, &self.disk, guard)
     }
 
     /// The path of an object's content.
@@ -118,7 +124,7 @@ impl LocalDirectory {
     /// Removes the temporary files of one key. Only the writer of that key may call this, after its commit failed.
     pub(super) async fn clear_temp_files(self: &Arc<Self>, key: ObjectKey) {
         let paths = [paths::object_path(&key), paths::checksums_path(&key)].map(|path| self.root.join(path.as_ref()));
-        let cleared = offload(move || {
+        let cleared = self.disk.write(move || {
             for path in paths {
                 // `LocalFileSystem` numbers temporary files from 1. A key has only one writer at a time, so the numbers
                 // have no gaps, and the loop can stop at the first missing file.
@@ -143,6 +149,7 @@ impl LocalDirectory {
     /// Returns the paths of all files that belong to `digest`. This reads the directory itself, because a listing by
     /// `LocalFileSystem` would call `stat` on every file in it.
     pub(super) async fn names_of(self: &Arc<Self>, digest: Digest) -> io::Result<Vec<object_store::path::Path>> {
+        self.disk.check_reads()?;
         let this = Arc::clone(self);
         let paths = offload(move || {
             let prefix = paths::file_prefix(&digest);

@@ -18,6 +18,7 @@ use roadstead_proto::limits::CHUNK_BYTES;
 
 use super::blocks::Blocks;
 use super::handle::ObjectStoreState;
+use super::read_speed::IfSlow;
 use super::stored_checksums;
 use crate::blob::{BlobStream, check_range};
 use crate::checksums::BLOCK_BYTES;
@@ -29,6 +30,7 @@ pub(super) async fn get(
     key: &ObjectKey,
     size: u64,
     range: Range<u64>,
+    if_slow: IfSlow,
 ) -> Result<BlobStream> {
     check_range(size, &range)?;
     if range.is_empty() {
@@ -37,9 +39,9 @@ pub(super) async fn get(
 
     let span = range.start - range.start % BLOCK_BYTES..range.end.next_multiple_of(BLOCK_BYTES).min(size);
     let mut blocks = if size <= CHUNK_BYTES {
-        open_small(inner, key, size, span).await?
+        open_small(inner, key, size, span, if_slow).await?
     } else {
-        open_large(inner, key, size, span).await?
+        open_large(inner, key, size, span, if_slow).await?
     };
 
     let Some(first) = blocks.next_within(&range).await? else { return Ok(stream::empty().boxed()) };
@@ -60,15 +62,21 @@ async fn read_nothing(inner: &ObjectStoreState, key: &ObjectKey, size: u64) -> R
 
 /// Reads an object of at most one chunk (4 MiB). It is verified as a whole against its digest, or block by block
 /// against checksums from an earlier read.
-async fn open_small(inner: &Arc<ObjectStoreState>, key: &ObjectKey, size: u64, span: Range<u64>) -> Result<Blocks> {
+async fn open_small(
+    inner: &Arc<ObjectStoreState>,
+    key: &ObjectKey,
+    size: u64,
+    span: Range<u64>,
+    if_slow: IfSlow,
+) -> Result<Blocks> {
     let in_parts = span != (0..size);
     if in_parts && let Some(checksums) = inner.checksums.get(key, size).await {
-        let mut blocks = Blocks::open(inner, key, size, span).await?;
+        let mut blocks = Blocks::open(inner, key, size, span, if_slow).await?;
         blocks.checksums = Some(checksums);
         return Ok(blocks);
     }
 
-    let mut blocks = Blocks::open(inner, key, size, 0..size).await?;
+    let mut blocks = Blocks::open(inner, key, size, 0..size, if_slow).await?;
     let mut ready = VecDeque::new();
     let checksums = blocks.verify_object(&inner.checksum_keys, |block| ready.push_back(block)).await?;
     if in_parts {
@@ -81,17 +89,23 @@ async fn open_small(inner: &Arc<ObjectStoreState>, key: &ObjectKey, size: u64, s
 }
 
 /// Reads a large object, which is verified by block.
-async fn open_large(inner: &Arc<ObjectStoreState>, key: &ObjectKey, size: u64, span: Range<u64>) -> Result<Blocks> {
+async fn open_large(
+    inner: &Arc<ObjectStoreState>,
+    key: &ObjectKey,
+    size: u64,
+    span: Range<u64>,
+    if_slow: IfSlow,
+) -> Result<Blocks> {
     // The object and its checksums are requested concurrently. The object's error takes precedence: if the object is
     // missing, the error for its checksums is misleading.
-    let opened = Blocks::open(inner, key, size, span.clone());
+    let opened = Blocks::open(inner, key, size, span.clone(), if_slow);
     let (blocks, checksums) = futures::join!(opened, stored_checksums::load(inner, key, size));
     let (mut blocks, checksums) = match (blocks?, checksums) {
         (_, Err(StorageError::Corrupt { source: Damage::Checksums(cause), .. })) if !inner.is_read_only => {
             let checksums = stored_checksums::recreate(inner, key, size, cause).await?;
             // The object is opened again, because the first response may have timed out while the checksums were
             // recreated.
-            (Blocks::open(inner, key, size, span).await?, checksums)
+            (Blocks::open(inner, key, size, span, if_slow).await?, checksums)
         }
         (blocks, checksums) => (blocks, checksums?),
     };

@@ -8,6 +8,7 @@ use roadstead_proto::cache::entry::ObjectKey;
 use super::blocks::Blocks;
 use super::error::translate;
 use super::handle::ObjectStoreState;
+use super::read_speed::IfSlow;
 use crate::checksums::{Checksums, ChecksumsError, encoded_len};
 use crate::error::{Damage, Operation, Result, StorageError, TaskAborted};
 use crate::paths;
@@ -68,7 +69,7 @@ pub(super) async fn recreate(
         }
 
         tracing::info!(object = %key, %cause, "the checksums of an object cannot be used: verifying the whole object");
-        let mut blocks = Blocks::open(&inner, &key, size, 0..size).await?;
+        let mut blocks = Blocks::open(&inner, &key, size, 0..size, IfSlow::Wait).await?;
         let checksums = Arc::new(blocks.verify_object(&inner.checksum_keys, drop).await?);
 
         if let Err(error) = store(&inner, &key, &checksums).await {

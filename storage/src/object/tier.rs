@@ -19,6 +19,7 @@ use super::error::failed_to;
 use super::format_marker::{BackendError, check_marker, check_marker_text, check_present, marker_text};
 use super::handle::ObjectStoreState;
 use super::local::LocalDirectory;
+use super::read_speed::IfSlow;
 use super::upload_concurrency::ObjectTierOptions;
 use super::{list, multipart_upload, read, write};
 use crate::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl};
@@ -110,7 +111,13 @@ impl BlobStore for ObjectTier {
     }
 
     async fn get(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream> {
-        read::get(&self.inner, key, size, range).await
+        // The link to another region may always be slow. Copies from there have their own time limits.
+        let if_slow = if self.inner.is_read_only { IfSlow::Wait } else { IfSlow::Fail };
+        read::get(&self.inner, key, size, range, if_slow).await
+    }
+
+    async fn get_uncached(&self, key: &ObjectKey, size: u64, range: Range<u64>) -> Result<BlobStream> {
+        read::get(&self.inner, key, size, range, IfSlow::Wait).await
     }
 
     async fn put(&self, key: &ObjectKey, body: PutBody) -> Result<ObjectStat> {
@@ -152,7 +159,8 @@ impl BlobStore for ObjectTier {
 
     async fn presign(&self, key: &ObjectKey, ttl: Duration) -> Result<Option<SignedUrl>> {
         let Some(signer) = &self.inner.signer else { return Ok(None) };
-        if !self.inner.signs_urls.load(Ordering::Relaxed) {
+        // A redirected client could not turn to the upstream.
+        if !self.inner.signs_urls.load(Ordering::Relaxed) || self.inner.speed.is_slow() {
             return Ok(None);
         }
 

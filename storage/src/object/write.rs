@@ -23,7 +23,6 @@ use futures::StreamExt as _;
 use object_store::{MultipartUpload, ObjectStoreExt as _, PutPayload};
 use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::limits::CHUNK_BYTES;
-use roadstead_proto::offload::offload;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
 use tracing::{debug, warn};
@@ -49,7 +48,7 @@ pub(super) async fn put(inner: &Arc<ObjectStoreState>, key: &ObjectKey, body: Pu
     let mut body = body.into_stream();
     loop {
         let written = match body.next().await {
-            Some(Ok(piece)) => match inner.admit(piece.len() as u64) {
+            Some(Ok(piece)) => match inner.admit(piece.len() as u64).await {
                 Ok(()) => object.write(piece).await,
                 Err(error) => Err(error),
             },
@@ -77,11 +76,9 @@ pub(super) async fn create_temp_file(inner: &Arc<ObjectStoreState>, key: &Object
     let guard = inner.writers.lock(key).await;
     let checksum_builder = ChecksumBuilder::new(&inner.checksum_keys);
 
-    let temp_file = offload(move || local.create_temp_file(key, checksum_builder, Box::new(guard))).await;
-    match temp_file {
-        Ok(temp_file) => temp_file.map(Some).map_err(from_file_error),
-        Err(_) => Err(StorageError::unavailable(Operation::Put, TaskAborted)),
-    }
+    let disk = local.disk.clone();
+    let temp_file = disk.write(move || local.create_temp_file(key, checksum_builder, Box::new(guard))).await;
+    temp_file.flatten().map(Some).map_err(from_file_error)
 }
 
 /// Commits a temporary file in a separate task. If the caller is dropped, the commit is undone.
@@ -347,9 +344,8 @@ impl ObjectStoreState {
             if size > CHUNK_BYTES {
                 stored_checksums::store(self, key, &checksum_builder.finish()).await?;
             }
-            let renamed = offload(move || temp_file.rename(&target)).await;
-            let renamed = renamed.map_err(|_| StorageError::unavailable(Operation::Put, TaskAborted))?;
-            renamed.map_err(from_file_error)
+            let renamed = local.disk.sync(size, move || temp_file.rename(&target)).await;
+            renamed.flatten().map_err(from_file_error)
         };
 
         match committed.await {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
-use futures::{FutureExt as _, StreamExt as _};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
 use object_store::{
@@ -83,6 +83,8 @@ pub enum FaultKind {
     Short(usize),
     /// The byte at this offset of the body is changed.
     WrongByte(usize),
+    /// The body arrives at this many bytes per second.
+    Speed(usize),
 }
 
 /// An object store with injected faults. Works normally otherwise.
@@ -262,6 +264,7 @@ fn apply_to_body(
             });
             return changed.boxed();
         }
+        Some(FaultKind::Speed(bytes_per_second)) => return throttled(body, bytes_per_second),
         _ => return body,
     };
     let truncated = body.scan(limit, |remaining, piece| {
@@ -271,6 +274,19 @@ fn apply_to_body(
     });
     let end = futures::stream::iter(reset.then(|| Err(timed_out())));
     truncated.chain(end).boxed()
+}
+
+/// Delivers a body in ten pieces a second.
+fn throttled(body: BoxStream<'static, Result<Bytes>>, bytes_per_second: usize) -> BoxStream<'static, Result<Bytes>> {
+    let pieces = body.map_ok(move |whole| {
+        let pieces = whole.chunks(bytes_per_second / 10).map(|piece| Ok(whole.slice_ref(piece)));
+        futures::stream::iter(pieces.collect::<Vec<_>>())
+    });
+    let delayed = pieces.try_flatten().then(async |piece| {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        piece
+    });
+    delayed.boxed()
 }
 
 impl fmt::Debug for Uploads {

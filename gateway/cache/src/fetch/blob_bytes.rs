@@ -47,6 +47,11 @@ impl BodyFailure {
         error_chain(error).find_map(|cause| cause.downcast_ref::<std::io::Error>()?.get_ref()?.downcast_ref())
     }
 
+    /// Whether the disk that buffers the download has stalled.
+    pub(super) fn is_disk_stall(&self) -> bool {
+        matches!(self, Self::Download(FetchError::Spool(error)) if error.is_stall())
+    }
+
     /// Describes the failure as a step in the trace of a pull.
     pub fn step(&self) -> Step {
         match self {
@@ -114,6 +119,13 @@ impl DownloadRead {
             Some((item, (bytes, read)))
         });
         items.boxed()
+    }
+
+    /// Whether the bytes that were sent before `failure` are as trustworthy as those of a resumed download, so that
+    /// another source may send the rest.
+    pub(super) fn can_be_continued_after(&self, failure: &BodyFailure) -> bool {
+        let is_damage = matches!(failure, BodyFailure::Download(error) if error.is_damage());
+        !is_damage && self.download.damage().is_none() && !self.download.is_foreign_to(&self.target)
     }
 
     /// Whether the client's own repository may still deliver the blob after `failure`.

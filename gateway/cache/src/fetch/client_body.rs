@@ -6,6 +6,9 @@
 //! source if the registry no longer uses the upstream that the bytes came from, or if the source was closed because the
 //! client stalled. Closing it ensures that a stalled client does not keep a deleted object or a temporary file alive.
 //!
+//! If the bucket is far too slow, a body continues from the upstream, and returns to the bucket only if that fails. If
+//! the disk that buffers its download stalls, it continues from a new download.
+//!
 //! Finally, a body leaves another repository's download if that is too slow or fails. The bytes that it has sent were
 //! never verified, so it continues only if the new source has the same bytes.
 
@@ -31,7 +34,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::blob_bytes::{BlobBytes, BlobSource, BodyFailure, ByteOrigin, DownloadRead};
-use super::blobs::Blobs;
+use super::blobs::{Blobs, BucketUse, ReadFailure};
 use super::error::FetchError;
 use crate::stored_objects::{ClientRead, SlowClientLimit};
 
@@ -56,6 +59,7 @@ pub struct ClientBody {
     upstream: UpstreamId,
     /// The objects that could not be read to their end.
     unreadable: Vec<ObjectKey>,
+    bucket: BucketUse,
 }
 
 impl ClientBody {
@@ -91,8 +95,17 @@ impl ClientBody {
         let ranges = VecDeque::from(ranges);
         let blobs = Arc::clone(blobs);
         let releasable = Arc::new(ReleasableSource::new());
-        let mut body =
-            Self { blobs, permit, digest, ranges, source: releasable, sent: None, upstream, unreadable: Vec::new() };
+        let mut body = Self {
+            blobs,
+            permit,
+            digest,
+            ranges,
+            source: releasable,
+            sent: None,
+            upstream,
+            unreadable: Vec::new(),
+            bucket: BucketUse::Preferred,
+        };
 
         let source = body.continue_from(Some(source), None).await?;
         body.blobs.objects.add_client(Arc::downgrade(&body.source) as _);
@@ -159,19 +172,30 @@ impl ClientBody {
             && source.take_if(|source| source.is_stored_meanwhile()).is_none()
         {
             let Some(failed) = source.take() else { return Err(failure.clone()) };
-            if let ByteOrigin::Download(read) = &failed.origin
-                && read.can_be_replaced_after(failure)
-            {
-                // Boxed, because the future is large and few bodies need it.
-                let is_replaced = Box::pin(self.replace(read, failed.size)).await;
-                return if is_replaced { Ok(()) } else { Err(failure.clone()) };
-            }
+            match (&failed.origin, failure) {
+                (ByteOrigin::Download(read), _) => {
+                    let was_bucket_avoided = self.return_to_bucket();
+                    if read.can_be_replaced_after(failure) {
+                        // Boxed, because the future is large and few bodies need it.
+                        let is_replaced = Box::pin(self.replace(read, failed.size)).await;
+                        return if is_replaced { Ok(()) } else { Err(failure.clone()) };
+                    }
 
-            let Some(object) = failed.object() else { return Err(failure.clone()) };
-            warn!(%object, error = %failure, "failed to read a stored object completely; continuing from another \
-                 source");
-            trace::step(|| steps::unreadable(failure));
-            unreadable = Some(object);
+                    let has_other_source = was_bucket_avoided || failure.is_disk_stall();
+                    if !has_other_source || !read.can_be_continued_after(failure) {
+                        return Err(failure.clone());
+                    }
+                }
+                (ByteOrigin::Stored(location, _), BodyFailure::Storage(error)) if error.is_too_slow() => {
+                    unreadable = Some(self.blobs.reader.too_slow(location.key, error));
+                }
+                (ByteOrigin::Stored(location, _), _) => {
+                    warn!(object = %location.key, error = %failure, "failed to read a stored object completely; \
+                         continuing from another source");
+                    trace::step(|| steps::unreadable(failure));
+                    unreadable = Some(ReadFailure::Unreadable(location.key));
+                }
+            }
         }
 
         match self.continue_from(source, unreadable).await {
@@ -194,7 +218,9 @@ impl ClientBody {
             }
         }
         if let Some(sent) = self.sent.clone() {
-            let Ok(bytes) = self.blobs.reader.read(source.clone(), sent.clone()).await else { return false };
+            let Ok(bytes) = self.blobs.reader.read(source.clone(), sent.clone(), self.bucket).await else {
+                return false;
+            };
             if !begin_alike(left.bytes(sent.clone()), bytes, sent.end - sent.start).await {
                 return false;
             }
@@ -208,10 +234,14 @@ impl ClientBody {
     async fn continue_from(
         &mut self,
         mut source: Option<BlobSource>,
-        mut unreadable: Option<ObjectKey>,
+        mut unreadable: Option<ReadFailure>,
     ) -> Result<BlobSource, FetchError> {
         loop {
-            self.unreadable.extend(unreadable);
+            match unreadable {
+                Some(ReadFailure::Unreadable(object)) => self.unreadable.push(object),
+                Some(ReadFailure::TooSlow(object)) => self.bucket = BucketUse::Avoided(object),
+                None => {}
+            }
             if self.unreadable.len() >= UNREADABLE_MAX {
                 return Err(FetchError::Abandoned);
             }
@@ -220,21 +250,43 @@ impl ClientBody {
                 Some(source) => source,
                 None => {
                     self.sent = None;
-                    let permit = self.permit.current().ok_or(FetchError::Abandoned)?;
-                    let unreadable = if unreadable.is_some() { &self.unreadable[..] } else { &[] };
-                    // Boxed, because the future of `find` is large and few bodies need it.
-                    Box::pin(self.blobs.find(permit, &self.digest, unreadable)).await?
+                    // Boxed, because the future is large and few bodies need it.
+                    Box::pin(self.find(unreadable)).await?
                 }
             };
-            match OpenSource::open(&self.blobs, found.clone(), &self.ranges).await {
+            match OpenSource::open(&self.blobs, found.clone(), &self.ranges, self.bucket).await {
                 Ok(opened) => {
                     self.upstream = found.upstream;
                     self.source.set(opened);
                     return Ok(found);
                 }
-                Err(object) => unreadable = Some(object),
+                Err(failure) => unreadable = Some(failure),
             }
         }
+    }
+
+    /// Looks for a source of the remaining bytes. `last` says why the previous source was left, if that was a stored
+    /// object.
+    async fn find(&mut self, last: Option<ReadFailure>) -> Result<BlobSource, FetchError> {
+        let permit = self.permit.current().ok_or(FetchError::Abandoned)?;
+        if let BucketUse::Avoided(object) = self.bucket {
+            match self.blobs.bypass(permit, &object).await {
+                Ok(source) => return Ok(source),
+                Err(_) => self.bucket = BucketUse::LastResort,
+            }
+        }
+
+        let unreadable = if matches!(last, Some(ReadFailure::Unreadable(_))) { &self.unreadable[..] } else { &[] };
+        self.blobs.find(permit, &self.digest, unreadable).await
+    }
+
+    /// Makes a slow bucket the last resort after a download has failed. Returns false if no bucket was being avoided.
+    fn return_to_bucket(&mut self) -> bool {
+        let is_avoided = matches!(self.bucket, BucketUse::Avoided(_));
+        if is_avoided {
+            self.bucket = BucketUse::LastResort;
+        }
+        is_avoided
     }
 }
 
@@ -272,9 +324,14 @@ struct OpenSource {
 impl OpenSource {
     /// Opens one byte stream that covers the first of `ranges`, and any following ranges that are separated by small
     /// gaps.
-    async fn open(blobs: &Blobs, source: BlobSource, ranges: &VecDeque<Range<u64>>) -> Result<Self, ObjectKey> {
+    async fn open(
+        blobs: &Blobs,
+        source: BlobSource,
+        ranges: &VecDeque<Range<u64>>,
+        bucket: BucketUse,
+    ) -> Result<Self, ReadFailure> {
         let Range { start, end } = first_run(ranges);
-        let bytes = blobs.reader.read(source.clone(), start..end).await?;
+        let bytes = blobs.reader.read(source.clone(), start..end, bucket).await?;
         Ok(Self { source, bytes, at: start, piece: Bytes::new(), end })
     }
 

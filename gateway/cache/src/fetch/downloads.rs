@@ -31,7 +31,7 @@ pub(super) enum SharedBy {
     /// The clients of all gateways in the region share the download.
     Region,
     /// Only the clients of this gateway share the download, which takes no lease and is not stored. Used when the
-    /// object store fails to read the stored blob.
+    /// object store fails to read the stored blob, or is too slow.
     Gateway,
     /// Only the region's clients of one repository share the download. Used when the blob is already being downloaded
     /// for another repository, and this repository may not read that download or has left it.

@@ -165,8 +165,13 @@ impl Manifests {
 
         let began = Instant::now();
         let read = async {
-            let whole = self.store.get(&location.key, location.size, 0..location.size).await?;
-            whole.try_collect::<BytesMut>().await
+            let range = 0..location.size;
+            let whole = match self.store.get(&location.key, location.size, range.clone()).await {
+                // A manifest is small enough to wait for, and the upstream would count it against its rate limit.
+                Err(error) if error.is_too_slow() => self.store.get_uncached(&location.key, location.size, range).await,
+                opened => opened,
+            };
+            whole?.try_collect::<BytesMut>().await
         };
 
         let error = match read.await {

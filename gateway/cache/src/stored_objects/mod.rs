@@ -20,6 +20,8 @@ use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::cache::object::Retired;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::epoch::Revision;
+use roadstead_storage::local_files::disk::LocalDisk;
+use roadstead_storage::object::SLOW_BUCKET_REMEMBERED;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -55,6 +57,8 @@ const FAILED_WRITE_COUNTS_FOR: Duration = Duration::from_mins(5);
 /// Tracks which stored objects this gateway reads, which are due for deletion, and how much space the store has left.
 pub struct StoredObjects {
     metadata: Arc<MetadataCache>,
+    /// The disk of this gateway's data directory, on which objects are buffered and cached.
+    disk: LocalDisk,
     reads: Mutex<Reads>,
     /// Bytes in use in the store: the last measured value, plus what this gateway has stored since.
     used: AtomicU64,
@@ -66,6 +70,8 @@ pub struct StoredObjects {
     limit: AtomicU64,
     /// When this gateway's last write to the store failed. `None` if it succeeded.
     write_failed_at: Mutex<Option<Instant>>,
+    /// When a pull last left the store because it was too slow.
+    slow_at: Mutex<Option<Instant>>,
     /// Whether this gateway's last periodic check of the store has failed.
     has_failed_check: AtomicBool,
     /// Whether the store belongs to another cluster or region.
@@ -168,6 +174,21 @@ impl StoredObjects {
             || self.write_failed_at.lock().is_some_and(|at| at.elapsed() < FAILED_WRITE_COUNTS_FOR)
     }
 
+    /// Notes that a pull has left the store because it was too slow.
+    pub(crate) fn note_slow_read(&self) {
+        *self.slow_at.lock() = Some(Instant::now());
+    }
+
+    /// Whether a pull has recently left the store because it was too slow.
+    pub fn is_slow(&self) -> bool {
+        self.slow_at.lock().is_some_and(|at| at.elapsed() < SLOW_BUCKET_REMEMBERED)
+    }
+
+    /// The disk of this gateway's data directory.
+    pub fn disk(&self) -> &LocalDisk {
+        &self.disk
+    }
+
     /// Whether the store belongs to another cluster or region. Nothing is stored or deleted there.
     pub fn has_other_owner(&self) -> bool {
         self.has_other_owner.load(Ordering::Relaxed)
@@ -178,9 +199,11 @@ impl StoredObjects {
         self.has_other_owner.swap(has_other_owner, Ordering::Relaxed) != has_other_owner
     }
 
-    pub fn new(metadata: Arc<MetadataCache>) -> Self {
+    pub fn new(metadata: Arc<MetadataCache>, disk: LocalDisk) -> Self {
         Self {
             metadata,
+            disk,
+            slow_at: Mutex::default(),
             reads: Mutex::default(),
             used: AtomicU64::new(0),
             unchecked: AtomicU64::new(0),
@@ -335,7 +358,7 @@ mod tests {
         let clock = Arc::new(ManualClock::at(Timestamp(0)));
         let meta = Arc::new(InMemoryMeta::new(Arc::clone(&clock) as _));
         let metadata = MetadataCache::new(meta, RegionId::default_region(), clock);
-        let objects = Arc::new(StoredObjects::new(Arc::new(metadata)));
+        let objects = Arc::new(StoredObjects::new(Arc::new(metadata), LocalDisk::new("data".as_ref())));
         objects.set_limit(Some(limit), 0);
         objects
     }

@@ -28,6 +28,7 @@ use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Bootstrap, Command};
 use roadstead_proto::time::Timestamp;
 use roadstead_state::memory::InMemoryMeta;
+use roadstead_storage::local_files::disk::LocalDisk;
 use roadstead_storage::local_files::free_space::FreeSpaceFloor;
 use roadstead_storage::object::{ObjectTier, ObjectTierOptions, SegmentName, Segments};
 use roadstead_storage::testing::faulty::{FaultKind, FaultyStore, Op, When};
@@ -109,6 +110,7 @@ async fn fixture_with(
     let space = Arc::new(AuditSpace::default());
     let storage = AuditStorage {
         dir: spool,
+        disk: LocalDisk::new(dir.path()),
         gateway: gateway.to_owned(),
         segments: segments.clone(),
         format: SegmentFormat::new(&Keyring::from_hex(KEY).unwrap()),

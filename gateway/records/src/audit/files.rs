@@ -15,6 +15,7 @@ use roadstead_proto::limits;
 use roadstead_proto::offload::offload;
 use roadstead_proto::time::Timestamp;
 use roadstead_storage::error::StorageError;
+use roadstead_storage::local_files::disk::LocalDisk;
 use roadstead_storage::object::{SegmentError, SegmentName, Segments};
 use tracing::{debug, warn};
 
@@ -78,6 +79,7 @@ impl SegmentSource {
 
 pub(super) struct AuditFiles {
     dir: PathBuf,
+    disk: LocalDisk,
     segments: Segments,
     format: SegmentFormat,
     metrics: RecordMetrics,
@@ -85,10 +87,16 @@ pub(super) struct AuditFiles {
 }
 
 impl AuditFiles {
-    pub(super) fn new(dir: PathBuf, segments: Segments, format: SegmentFormat, metrics: RecordMetrics) -> Self {
+    pub(super) fn new(
+        dir: PathBuf,
+        disk: LocalDisk,
+        segments: Segments,
+        format: SegmentFormat,
+        metrics: RecordMetrics,
+    ) -> Self {
         let weigh =
             |_: &TailKey, tail: &Arc<SegmentTail>| u32::try_from(TAIL_OVERHEAD + tail.lines.len()).unwrap_or(u32::MAX);
-        Self { dir, segments, format, metrics, tails: Cache::weighed(TAILS_MEMORY, weigh) }
+        Self { dir, disk, segments, format, metrics, tails: Cache::weighed(TAILS_MEMORY, weigh) }
     }
 
     /// The days within a time range that have records, newest first.
@@ -110,7 +118,7 @@ impl AuditFiles {
 
     async fn local_files(&self) -> Result<Vec<spool::SpoolFile>, AuditError> {
         let dir = self.dir.clone();
-        Ok(offload(move || spool::files(&dir)).await??)
+        Ok(self.disk.read(move || spool::files(&dir)).await??)
     }
 
     /// The audit log files of a day that may contain records between `from` and `to`, newest first.
@@ -189,7 +197,7 @@ impl AuditFiles {
 
         if let Some(path) = source.path.clone() {
             let cache_tail = cache_tail.clone();
-            match offload(move || read_remainder(&path, cached).map(cache_tail)).await? {
+            match self.disk.read(move || read_remainder(&path, cached).map(cache_tail)).await? {
                 Ok(tail) => return Ok(Some(tail)),
                 // The file may have been uploaded and removed since it was listed.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}

@@ -17,6 +17,7 @@ use roadstead_proto::image::filter::ImageFilter;
 use roadstead_proto::limits;
 use roadstead_proto::offload::offload;
 use roadstead_proto::time::Timestamp;
+use roadstead_storage::local_files::disk::LocalDisk;
 use roadstead_storage::object::Segments;
 use tokio::time::timeout;
 
@@ -323,9 +324,15 @@ enum ScanEnd {
 }
 
 impl AuditReader {
-    pub(super) fn new(dir: PathBuf, segments: Segments, format: SegmentFormat, metrics: RecordMetrics) -> Self {
+    pub(super) fn new(
+        dir: PathBuf,
+        disk: LocalDisk,
+        segments: Segments,
+        format: SegmentFormat,
+        metrics: RecordMetrics,
+    ) -> Self {
         let slots = ConcurrencyLimits::new(AUDIT_QUERIES_MAX, AUDIT_QUERIES_PER_GROUP_MAX);
-        Self { files: AuditFiles::new(dir, segments, format, metrics), slots }
+        Self { files: AuditFiles::new(dir, disk, segments, format, metrics), slots }
     }
 
     /// Returns a page of the records that match `query`. `group` is the caller's tenant, whose concurrent queries are

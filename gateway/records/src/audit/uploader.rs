@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use roadstead_proto::limits;
 use roadstead_proto::offload::offload;
+use roadstead_storage::local_files::disk::LocalDisk;
 use roadstead_storage::local_files::free_space::volume_of;
 use roadstead_storage::object::Segments;
 use tokio::sync::Notify;
@@ -29,6 +30,7 @@ const AUDIT_SPOOL_PART: u64 = 20;
 
 pub(super) struct Uploader {
     pub(super) dir: PathBuf,
+    pub(super) disk: LocalDisk,
     pub(super) active: ActiveSegment,
     pub(super) segments: Segments,
     pub(super) format: SegmentFormat,
@@ -49,7 +51,7 @@ impl Uploader {
         let dir = self.dir.clone();
         let active = self.active.clone();
         let space = self.space.limit();
-        let limited = offload(move || {
+        let limited = self.disk.sync(0, move || {
             let files = spool::closed_files(&dir, &active).unwrap_or_default();
             let volume = volume_of(&dir).map_or(u64::MAX, |volume| volume.total);
             spool::limit_size(&files, AUDIT_SPOOL_MAX.min(volume / AUDIT_SPOOL_PART).min(space))
@@ -67,13 +69,15 @@ impl Uploader {
     async fn ship_all(&self) -> Result<(), AuditError> {
         let dir = self.dir.clone();
         let active = self.active.clone();
-        let files = offload(move || spool::closed_files(&dir, &active)).await??;
+        // This counts as a write, so that no file is uploaded that could not be removed afterwards.
+        let files = self.disk.write(move || spool::closed_files(&dir, &active)).await??;
 
         for file in files {
             let path = file.path.clone();
             let name = file.name.clone();
             let format = self.format.clone();
-            let encoded = offload(move || format.encode(&name, &std::fs::read(path)?));
+            let lines = self.disk.read(move || std::fs::read(path)).await??;
+            let encoded = offload(move || format.encode(&name, &lines));
             let bytes = Bytes::from(encoded.await??);
             let size = stored_size(bytes.len() as u64);
 
@@ -83,7 +87,7 @@ impl Uploader {
             put?;
 
             self.space.add_stored(size);
-            offload(move || std::fs::remove_file(file.path)).await??;
+            self.disk.write(move || std::fs::remove_file(file.path)).await??;
         }
         Ok(())
     }

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use roadstead_base::telemetry::log_limit::LogLimit;
 use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::limits;
-use roadstead_proto::offload::offload;
+use roadstead_storage::local_files::disk::LocalDisk;
 use roadstead_storage::local_files::free_space::FreeSpaceFloor;
 use roadstead_storage::object::Segments;
 use tokio::sync::{Notify, mpsc};
@@ -18,7 +19,7 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::queue::{AuditEvent, AuditLog};
+use super::queue::{AUDIT_QUEUE, AuditEvent, AuditLog};
 use super::read::AuditReader;
 use super::record::{PullRecord, ResolvedNames};
 use super::repeated_events::EventMerger;
@@ -41,6 +42,8 @@ const BATCH: usize = 1024;
 pub struct AuditStorage {
     /// The directory for audit log files that are not uploaded yet. No other gateway may use it.
     pub dir: PathBuf,
+    /// The disk that holds `dir`.
+    pub disk: LocalDisk,
     /// The name of this gateway in records and file names.
     pub gateway: String,
     pub segments: Segments,
@@ -77,8 +80,11 @@ static UNWRITTEN: LogLimit = LogLimit::new();
 
 /// Encodes audit records and appends them to the local log files.
 pub(super) struct AuditWriter {
-    /// The local log files. `None` only while a blocking task has taken them to write.
-    spool: Option<AuditSpool>,
+    /// The local log files. Locked for as long as a write takes, so async code must not wait for the lock.
+    spool: Arc<Mutex<AuditSpool>>,
+    /// The lines that no write has taken yet. They accumulate only while the disk is stalled.
+    unwritten: Arc<Mutex<Vec<SpoolLine>>>,
+    disk: LocalDisk,
     merger: EventMerger,
     space: Arc<AuditSpace>,
     gateway: String,
@@ -101,14 +107,15 @@ pub fn open(
     clock: Arc<dyn Clock>,
     metrics: RecordMetrics,
 ) -> std::io::Result<(Arc<AuditLog>, AuditTasks, AuditReader)> {
-    let AuditStorage { dir, gateway, segments, format, space, sequence, floor } = storage;
+    let AuditStorage { dir, disk, gateway, segments, format, space, sequence, floor } = storage;
     let spool = AuditSpool::open(dir.clone(), &gateway, sequence, floor)?;
     let (log, events) = AuditLog::new(Arc::clone(&space), Arc::clone(&clock), metrics.clone());
 
     let segment_closed = Arc::new(Notify::new());
-    let reader = AuditReader::new(dir.clone(), segments.clone(), format.clone(), metrics.clone());
+    let reader = AuditReader::new(dir.clone(), disk.clone(), segments.clone(), format.clone(), metrics.clone());
     let uploader = Uploader {
         dir,
+        disk: disk.clone(),
         active: spool.active(),
         segments,
         format,
@@ -118,11 +125,24 @@ pub fn open(
         last_upload_timeout: limits::LAST_EXPORT_TIMEOUT,
     };
 
-    let spool = Some(spool);
+    let spool = Arc::new(Mutex::new(spool));
+    let unwritten = Arc::default();
     let merger = EventMerger::default();
     let has_dropped = Arc::clone(&log.has_dropped);
-    let writer =
-        AuditWriter { spool, merger, space, gateway, observer, has_dropped, snapshots, clock, metrics, segment_closed };
+    let writer = AuditWriter {
+        spool,
+        unwritten,
+        disk,
+        merger,
+        space,
+        gateway,
+        observer,
+        has_dropped,
+        snapshots,
+        clock,
+        metrics,
+        segment_closed,
+    };
     Ok((Arc::new(log), AuditTasks { writer, events, uploader }, reader))
 }
 
@@ -210,22 +230,37 @@ impl AuditWriter {
         self.append(lines).await;
     }
 
-    async fn append(&mut self, lines: Vec<SpoolLine>) {
-        if lines.is_empty() {
+    async fn append(&mut self, mut lines: Vec<SpoolLine>) {
+        let room = AUDIT_QUEUE.saturating_sub(self.unwritten.lock().len());
+        if lines.len() > room && self.disk.is_stalled() {
+            self.metrics.audit_dropped.add("disk", (lines.len() - room) as u64);
+            lines.truncate(room);
+        }
+
+        self.unwritten.lock().append(&mut lines);
+        self.write_unwritten().await;
+    }
+
+    async fn write_unwritten(&mut self) {
+        if self.unwritten.lock().is_empty() {
             return;
         }
 
-        let count = lines.len() as u64;
-        let written = self.with_spool(move |spool| spool.append(&lines)).await;
-        let (written, error) = written.unwrap_or_default();
+        let unwritten = Arc::clone(&self.unwritten);
+        let metrics = self.metrics.clone();
+        let write = self.with_spool(move |spool| {
+            let lines = std::mem::take(&mut *unwritten.lock());
+            let (written, error) = spool.append(&lines);
+            if written < lines.len() {
+                metrics.audit_dropped.add("disk", (lines.len() - written) as u64);
+            }
+            error
+        });
 
-        if let Some(error) = error
+        if let Some(error) = write.await.flatten()
             && UNWRITTEN.allows()
         {
             warn!(%error, "audit records could not be written to the spool");
-        }
-        if (written as u64) < count {
-            self.metrics.audit_dropped.add("disk", count - written as u64);
         }
     }
 
@@ -236,8 +271,10 @@ impl AuditWriter {
             self.write_merged().await;
         }
 
+        self.write_unwritten().await;
+
         // Returns early if there is nothing to do. Otherwise an idle gateway would start a blocking task every second.
-        if self.spool.as_ref().is_some_and(|spool| spool.is_idle(now)) {
+        if self.spool.try_lock().is_none_or(|spool| spool.is_idle(now)) {
             return;
         }
 
@@ -265,20 +302,14 @@ impl AuditWriter {
         self.segment_closed.notify_one();
     }
 
+    /// Returns `None` if the disk has stalled. The writer then carries on, because the usage statistics and changes of
+    /// the configuration depend on it.
     async fn with_spool<T: Send + 'static>(
         &mut self,
         operation: impl FnOnce(&mut AuditSpool) -> T + Send + 'static,
     ) -> Option<T> {
-        let mut spool = self.spool.take()?;
-        let task = offload(move || {
-            let result = operation(&mut spool);
-            (spool, result)
-        });
-
-        // The task fails only if the runtime is shutting down.
-        let (spool, result) = task.await.ok()?;
-        self.spool = Some(spool);
-        Some(result)
+        let spool = Arc::clone(&self.spool);
+        self.disk.sync(0, move || operation(&mut spool.lock())).await.ok()
     }
 }
 

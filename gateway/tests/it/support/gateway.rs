@@ -80,7 +80,7 @@ pub(crate) struct GatewayFixture {
     store: Option<Arc<dyn BlobStore>>,
     /// Separate from the store, and without faults.
     pub(crate) segments: Option<Segments>,
-    disk: Option<Arc<roadstead_storage::disk_tier::DiskTier>>,
+    pub(crate) disk: Option<Arc<roadstead_storage::disk_tier::DiskTier>>,
     cluster_objects: Option<roadstead_storage::object::ClusterObjects>,
     min_free_bytes: u64,
     pub(crate) storage: SpaceSettings,

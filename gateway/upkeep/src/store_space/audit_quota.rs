@@ -4,12 +4,11 @@ use roadstead_base::config::StorageLimit;
 use roadstead_proto::day::Day;
 use roadstead_proto::limits;
 use roadstead_records::audit::{AUDIT_MAX_BYTES, StoredDays};
-use roadstead_storage::local_files::free_space::volume_of;
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 
-use super::SpaceManager;
 use super::eviction_thresholds::{VOLUME_IN_USE, percent};
+use super::{SpaceManager, measure_volume};
 
 /// The audit log's share of the store, in percent. Images cannot take this space, because no layers are stored once the
 /// store is 95 % full.
@@ -21,7 +20,7 @@ impl SpaceManager {
         let mut days = StoredDays::default();
         loop {
             let members = self.session.region_members();
-            self.audit.space.set_limit(self.audit_limit(), members.len());
+            self.audit.space.set_limit(self.audit_limit().await, members.len());
             if self.session.has_oldest_session(&members)
                 && self.scrubber.owner.check().await.is_ok()
                 && let Err(error) = self.audit.apply(&mut days).await
@@ -48,10 +47,12 @@ impl SpaceManager {
 
     /// The size limit of the audit log. On a volume, it is based on the total size and not on the free space, so audit
     /// records are not deleted when other files fill the volume.
-    fn audit_limit(&self) -> u64 {
+    async fn audit_limit(&self) -> u64 {
         let budget = match &self.settings.limit {
             StorageLimit::Budget(bytes) => Some(*bytes),
-            StorageLimit::Volume(path) => volume_of(path).ok().map(|volume| percent(volume.total, VOLUME_IN_USE)),
+            StorageLimit::Volume(path) => {
+                measure_volume(path).await.ok().map(|volume| percent(volume.total, VOLUME_IN_USE))
+            }
             StorageLimit::Unlimited => None,
         };
         budget.map_or(AUDIT_MAX_BYTES, |budget| percent(budget, AUDIT_PART))

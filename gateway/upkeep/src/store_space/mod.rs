@@ -35,10 +35,11 @@ use roadstead_proto::metadata::fleet::{FleetMember, Report};
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
+use roadstead_proto::offload::offload;
 use roadstead_records::audit::AuditRetention;
 use roadstead_storage::blob::BlobStore;
 use roadstead_storage::disk_tier::DiskTier;
-use roadstead_storage::local_files::free_space::volume_of;
+use roadstead_storage::local_files::free_space::{Volume, volume_of};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info, warn};
 
@@ -144,6 +145,13 @@ impl KeeperProgress {
     }
 }
 
+/// Measures a volume off the async threads, because a network file system may not respond. Only the calling loop waits
+/// for it then.
+async fn measure_volume(path: &std::path::Path) -> std::io::Result<Volume> {
+    let path = path.to_owned();
+    offload(move || volume_of(&path)).await?
+}
+
 impl SpaceManager {
     /// Checks the space in use, evicts, verifies objects and limits the audit log, for ever.
     pub async fn run(self) {
@@ -220,7 +228,7 @@ impl SpaceManager {
     /// If the metadata is unavailable. The next check continues.
     async fn manage_space(&self, progress: &mut KeeperProgress) -> Result<bool, MetaError> {
         let usage = self.close_retired().await?;
-        let thresholds = self.eviction_thresholds(usage);
+        let thresholds = self.eviction_thresholds(usage).await;
         let limit = thresholds.map(|thresholds| thresholds.limit);
         self.report_usage(usage, limit);
 
@@ -316,10 +324,10 @@ impl SpaceManager {
         }
     }
 
-    fn eviction_thresholds(&self, usage: StoreUsage) -> Option<EvictionThresholds> {
+    async fn eviction_thresholds(&self, usage: StoreUsage) -> Option<EvictionThresholds> {
         match &self.settings.limit {
             StorageLimit::Budget(bytes) => Some(EvictionThresholds::of_budget(*bytes)),
-            StorageLimit::Volume(path) => match volume_of(path) {
+            StorageLimit::Volume(path) => match measure_volume(path).await {
                 Ok(volume) => Some(EvictionThresholds::of_volume(volume, usage.bytes() + self.audit.space.stored())),
                 Err(error) => {
                     debug!(path = %path.display(), %error, "the free space of the volume is unknown");

@@ -6,6 +6,7 @@ use roadstead_api::AttentionKind::{
 };
 use roadstead_api::AttentionSeverity::{Error, Info, Warning};
 use roadstead_api::{AttentionItem, Cluster, ClusterNode, NODE_LAG_MAX, Region, Time};
+use roadstead_cache::stored_objects::StoredObjects;
 use roadstead_proto::limits::EXPIRY_WARNING_DAYS;
 use roadstead_proto::text::{count, counted, list, sentence, shell_word};
 use roadstead_proto::time::Timestamp;
@@ -64,6 +65,8 @@ fn unhealthy_node(cluster: &Cluster, node: &ClusterNode) -> Option<AttentionItem
         _ if node.is_voter == Some(false) => {
             "It is a learner. Without it, its region cannot serve for long if it is cut off from the voters.".to_owned()
         }
+        // Without a leader, the node's own report says more than a count of the voters would.
+        None if node.problem.is_some() => "Configuration changes may fail until then.".to_owned(),
         None => "Check that it is running and that the gateways can reach it.".to_owned(),
         Some(_) if node.is_voter.is_none() => {
             "No member of the cluster has this address. If the node was removed, take it out of the gateways' \
@@ -133,6 +136,31 @@ fn unavailable_storage(region: &Region) -> Option<AttentionItem> {
     let advice = format!("Pulls still work, but new layers are not cached. {remedy}");
     let subject = subject(None, None, &region.name);
     Some(AttentionItem { subject, ..item(kind, severity, summary, advice) })
+}
+
+/// The problems of this gateway's own access to storage, which other gateways need not share.
+pub(super) fn slow_storage(objects: &StoredObjects, gateway: &str) -> Vec<AttentionItem> {
+    let about_gateway = |summary: String, advice| AttentionItem {
+        subject: subject(None, None, gateway),
+        ..item(StorageUnavailable, Error, summary, advice)
+    };
+
+    let mut items = Vec::new();
+    if objects.disk().is_stalled() {
+        items.push(about_gateway(
+            format!("The disk of gateway `{gateway}` has stalled."),
+            "Pulls still work, but large layers may not be cached, and audit records may be lost. Repair the volume of \
+             its data directory, or replace the gateway. It recovers without a restart.",
+        ));
+    }
+    if objects.is_slow() {
+        items.push(about_gateway(
+            format!("The object store is too slow for gateway `{gateway}`."),
+            "Pulls still work, but cached layers are downloaded from the upstreams again. Check the bucket and the \
+             network between it and the gateway. The gateway's log has the measured speed.",
+        ));
+    }
+    items
 }
 
 fn overdue_backup(region: &Region) -> Option<AttentionItem> {

@@ -102,6 +102,7 @@ fn urgent_items(services: &Services, scope: &Scope<'_>, registry: Option<Registr
     items.extend(upstreams::failures(&services.diagnosis.failures.sources(), scope, registry));
     items.extend(expiries::items(scope, visible_expiries(&services.access, scope.snapshot, scope.caller)));
     if scope.is_admin {
+        items.extend(cluster::slow_storage(&services.diagnosis.objects, &services.diagnosis.session.gateway().0));
         items.extend(secrets::items(scope, &services.access.outdated_secrets.uses()));
     }
     items

@@ -17,6 +17,7 @@ use tracing::{debug, warn};
 
 pub use self::far_ranges::FarRanges;
 pub use self::reader::BlobReader;
+pub(super) use self::reader::{BucketUse, ReadFailure};
 use self::upstream_order::BlobCandidates;
 use super::blob_bytes::BlobSource;
 use super::blob_target::BlobTarget;
@@ -82,13 +83,30 @@ impl Blobs {
         digest: &Digest,
         unreadable: &[ObjectKey],
     ) -> Result<BlobSource, FetchError> {
+        let shared_by = if unreadable.len() > 1 { SharedBy::Gateway } else { SharedBy::Region };
+        self.find_other_than(permit, digest, unreadable.last(), shared_by).await
+    }
+
+    /// Downloads a blob whose stored `object` is intact, but arrives too slowly. The download is not stored, because a
+    /// new object would be as slow, and would displace the old one from the caches of other gateways.
+    pub(super) async fn bypass(&self, permit: &Permit, object: &ObjectKey) -> Result<BlobSource, FetchError> {
+        self.find_other_than(permit, &object.digest, Some(object), SharedBy::Gateway).await
+    }
+
+    async fn find_other_than(
+        &self,
+        permit: &Permit,
+        digest: &Digest,
+        unreadable: Option<&ObjectKey>,
+        shared_by: SharedBy,
+    ) -> Result<BlobSource, FetchError> {
         let metadata = &self.metadata;
         let repository = permit.repository();
         let in_memory = |view: &Arc<UpstreamView>| {
             let content = metadata.cached(view, repository, digest).filter(is_blob)?;
             BlobSource::stored(&self.objects, view, &content)
         };
-        if unreadable.is_empty()
+        if unreadable.is_none()
             && let Some(source) = permit.registry().upstreams.iter().find_map(in_memory)
         {
             return Ok(source);
@@ -99,12 +117,11 @@ impl Blobs {
             warn!(%error, %digest, "cannot look up a blob in the metadata; downloading it");
             DigestLookup::default()
         });
-        if let Some(object) = unreadable.last() {
+        if let Some(object) = unreadable {
             looked_up.unreadable = Some(object.token);
         }
         let looked_up = &looked_up;
 
-        let shared_by = if unreadable.len() > 1 { SharedBy::Gateway } else { SharedBy::Region };
         let candidates = self.candidates(permit, digest, looked_up);
         if looked_up.unreadable.is_none()
             && let Some((view, content)) = candidates.stored()

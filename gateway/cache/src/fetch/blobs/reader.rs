@@ -6,16 +6,37 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
+use roadstead_base::telemetry::log_limit::LogLimit;
 use roadstead_base::telemetry::steps;
-use roadstead_proto::cache::entry::ObjectKey;
+use roadstead_proto::cache::entry::{BlobLocation, ObjectKey};
 use roadstead_proto::trace;
 use roadstead_storage::blob::{BlobStore, BlobStream, SignedUrl};
-use roadstead_storage::error::StorageError;
+use roadstead_storage::error::{StorageError, with_causes};
 use tracing::warn;
 
 use crate::fetch::blob_bytes::{BlobBytes, BlobSource, BodyFailure, ByteOrigin};
 use crate::metadata_cache::MetadataCache;
 use crate::stored_objects::{StoredObjects, StoredRead};
+
+static TOO_SLOW: LogLimit = LogLimit::new();
+
+/// Where a response gets a stored blob from, depending on the speed of the bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum BucketUse {
+    /// From the bucket, unless that is too slow.
+    Preferred,
+    /// From the upstream, because the bucket was too slow in sending this object.
+    Avoided(ObjectKey),
+    /// From the bucket at any speed, because the upstream has failed too.
+    LastResort,
+}
+
+/// Why a stored object was not read to its end.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum ReadFailure {
+    Unreadable(ObjectKey),
+    TooSlow(ObjectKey),
+}
 
 pub struct BlobReader {
     pub store: Arc<dyn BlobStore>,
@@ -24,25 +45,49 @@ pub struct BlobReader {
 }
 
 impl BlobReader {
-    /// Opens the bytes of `range` from `source`, without falling back to another copy. The error is the key of the
-    /// stored object that could not be read.
-    pub(crate) async fn read(&self, source: BlobSource, range: Range<u64>) -> Result<BlobBytes, ObjectKey> {
-        let began = tokio::time::Instant::now();
-        match source.origin {
-            ByteOrigin::Stored(location, _) if self.metadata.failures.is_silent(&location.key) => Err(location.key),
-            ByteOrigin::Download(read) => Ok(read.bytes_unless_too_slow(range)),
-            ByteOrigin::Stored(location, read) => match self.store.get(&location.key, location.size, range).await {
-                Ok(bytes) => Ok(self.watched(location.key, bytes, read)),
-                Err(error) => {
-                    let cause = &error as &dyn std::error::Error;
-                    warn!(object = %location.key, error = cause, "a recorded object cannot be read");
-                    trace::step(|| steps::unreadable(&error));
-                    mark_unreadable(&self.metadata, location.key, &error);
-                    self.metadata.failures.read_failed(location.key, began.elapsed());
-                    Err(location.key)
-                }
-            },
+    /// Opens the bytes of `range` from `source`, without falling back to another copy.
+    pub(crate) async fn read(
+        &self,
+        source: BlobSource,
+        range: Range<u64>,
+        bucket: BucketUse,
+    ) -> Result<BlobBytes, ReadFailure> {
+        let (BlobLocation { key, size, .. }, read) = match source.origin {
+            ByteOrigin::Download(read) => return Ok(read.bytes_unless_too_slow(range)),
+            ByteOrigin::Stored(location, read) => (location, read),
+        };
+        if self.metadata.failures.is_silent(&key) {
+            return Err(ReadFailure::Unreadable(key));
         }
+
+        let began = tokio::time::Instant::now();
+        let opened = match bucket {
+            BucketUse::Preferred | BucketUse::Avoided(_) => self.store.get(&key, size, range).await,
+            BucketUse::LastResort => self.store.get_uncached(&key, size, range).await,
+        };
+        match opened {
+            Ok(bytes) => Ok(self.watched(key, bytes, read)),
+            Err(error) if error.is_too_slow() => Err(self.too_slow(key, &error)),
+            Err(error) => {
+                let cause = &error as &dyn std::error::Error;
+                warn!(object = %key, error = cause, "a recorded object cannot be read");
+                trace::step(|| steps::unreadable(&error));
+                mark_unreadable(&self.metadata, key, &error);
+                self.metadata.failures.read_failed(key, began.elapsed());
+                Err(ReadFailure::Unreadable(key))
+            }
+        }
+    }
+
+    /// Tells the operator that a read of `object` was given up.
+    pub(crate) fn too_slow(&self, object: ObjectKey, error: &StorageError) -> ReadFailure {
+        let cause = with_causes(error);
+        if TOO_SLOW.allows() {
+            warn!(%object, cause, "the bucket is too slow: pulls are served from the upstreams where possible");
+        }
+        trace::step(|| steps::unreadable(&cause));
+        self.objects.note_slow_read();
+        ReadFailure::TooSlow(object)
     }
 
     /// Wraps the byte stream of a stored object, and marks the object as unreadable if the stream finds damage. `read`

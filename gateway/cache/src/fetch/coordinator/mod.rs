@@ -104,7 +104,7 @@ impl Coordinator {
                     let Leader { store, access, .. } = &self.leader;
                     read_from_store(&**store, access, download, *content, &mut writer).await
                 }
-                CoordinatorState::Ended => return writer.keep_on_disk(),
+                CoordinatorState::Ended => return writer.close().await,
             };
         }
     }

@@ -17,6 +17,7 @@
 //! ```
 
 mod admitted_readers;
+mod file_writer;
 pub(crate) mod priority;
 mod progress;
 pub(crate) mod retry_budget;

@@ -5,11 +5,8 @@
 //!
 //! ```text
 //!   piece ──► spool in memory ──► readers
-//!     └─────► batch ──► one job at a time: hash, and write what does not fit in memory
+//!     └─────► batch ──► one job at a time: hash, and write to a file what does not fit in memory
 //! ```
-//!
-//! Serving readers has priority over storing. If the store accepts no more bytes, the spool continues in an unnamed
-//! temporary file. If that fails too, nothing is kept and the download runs at the pace of its readers.
 //!
 //! A writer outlives the source of its bytes: when another gateway or the upstream takes over, it continues at
 //! [`VerifyingWriter::received_bytes`].
@@ -24,29 +21,21 @@
 //! let content = writer.take_verified();
 //! ```
 
-use std::fs::File;
-use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use roadstead_base::telemetry::log_limit::LogLimit;
-use roadstead_base::telemetry::steps;
 use roadstead_proto::image::digest::Verifier;
 use roadstead_proto::offload::offload;
-use roadstead_proto::trace;
 use roadstead_storage::disk_tier::{BlockTags, DiskTier};
+use roadstead_storage::local_files::disk::DiskFile;
 use roadstead_storage::local_files::temp_file::TempFile;
-use tokio::task::JoinHandle;
-use tracing::warn;
+use tokio::task::{JoinError, JoinHandle};
 
 use super::Download;
+use super::file_writer::{FileTarget, FileWriter, UnnamedTarget};
 use crate::fetch::error::FetchError;
-use crate::fetch::spool::file::{SpoolFile, UnnamedFile};
-use crate::fetch::spool::{Spool, SpoolError, failed};
-
-static REFUSED: LogLimit = LogLimit::new();
-static NO_ROOM: LogLimit = LogLimit::new();
+use crate::fetch::spool::{SpoolError, failed};
 
 /// Received bytes are hashed on another thread, in batches of this size. A batch is large enough to make the cost of
 /// the handover negligible, and small enough that two batches use little memory.
@@ -67,27 +56,11 @@ pub(crate) struct VerifiedContent {
     pub(crate) is_whole: bool,
 }
 
-/// The destination for the bytes of a download that do not fit in memory.
-enum SpoolTarget {
-    /// An unnamed file, created by the first write.
-    Unnamed(Option<Arc<UnnamedFile>>),
-    /// The store's temporary file.
-    Store(Box<TempFile>),
-    /// The bytes are not written to disk, because every available file has failed.
-    Nowhere,
-}
-
-/// The state needed to hash a blob and write it to disk. It is moved into the blocking task that processes a batch of
-/// bytes, and returned when that task ends.
+/// The state needed to hash a blob and write it to disk. It is moved into the task that processes a batch of bytes, and
+/// returned when that task ends.
 struct HashWorker {
     verifier: Verifier,
-    target: SpoolTarget,
-    /// Number of bytes of the blob that have been written to disk.
-    written: u64,
-    /// Checksums of the blocks written so far, which the local disk cache needs to keep the file. `None` without a disk
-    /// cache.
-    tags: Option<BlockTags>,
-    disk: Option<Arc<DiskTier>>,
+    files: FileWriter,
 }
 
 /// Hashes and buffers the bytes of a blob as they arrive. It is kept when the source of the bytes changes between the
@@ -103,7 +76,7 @@ pub(crate) struct VerifyingWriter<'a> {
     batch: Vec<Bytes>,
     batch_bytes: usize,
     worker: Option<HashWorker>,
-    job: Option<JoinHandle<HashWorker>>,
+    job: Option<JoinHandle<Result<HashWorker, JoinError>>>,
     has_temp_file: bool,
     verified: Option<VerifiedContent>,
     /// How long the download waits for a stalled reader if its bytes cannot be written to a file.
@@ -115,19 +88,13 @@ pub(crate) struct VerifyingWriter<'a> {
 
 enum LocalCopy {
     Memory(Vec<Bytes>),
-    File(Arc<File>, BlockTags),
+    File(Arc<DiskFile>, BlockTags),
 }
 
 impl<'a> VerifyingWriter<'a> {
     pub(crate) fn new(download: &'a Download, disk: Option<&'a Arc<DiskTier>>, standstill: Duration) -> Self {
-        let tags = disk.map(|disk| disk.tags_for(download.digest()));
-        let worker = HashWorker {
-            verifier: Verifier::new(download.digest()),
-            target: SpoolTarget::Unnamed(None),
-            written: 0,
-            tags,
-            disk: disk.cloned(),
-        };
+        let files = FileWriter::new(download.digest(), &download.spool, disk);
+        let worker = HashWorker { verifier: Verifier::new(download.digest()), files };
         Self {
             download,
             is_open: false,
@@ -153,7 +120,7 @@ impl<'a> VerifyingWriter<'a> {
         self.size = size;
         self.has_temp_file = temp_file.is_some();
         if let (Some(worker), Some(temp_file)) = (&mut self.worker, temp_file) {
-            worker.target = SpoolTarget::Store(Box::new(temp_file));
+            worker.files.target = Some(FileTarget::Store(Box::new(temp_file)));
         }
     }
 
@@ -232,26 +199,25 @@ impl<'a> VerifyingWriter<'a> {
             self.submit_batch().await?;
         }
 
-        let mut worker = self.take_idle_worker().await?;
-        worker.hash(&self.batch);
-        let HashWorker { verifier, target, written, tags, .. } = worker;
-        verifier.finish().map_err(FetchError::Corrupt)?;
+        let HashWorker { mut verifier, files } = self.take_idle_worker().await?;
+        hash(&mut verifier, &self.batch);
+        if let Err(mismatch) = verifier.finish() {
+            files.remove_temp_file().await;
+            return Err(FetchError::Corrupt(mismatch));
+        }
 
-        self.copy = tags.and_then(|tags| match &target {
-            SpoolTarget::Unnamed(Some(unnamed)) if written == self.received_bytes => {
-                Some(LocalCopy::File(Arc::clone(&unnamed.file), tags))
+        // A file is used only if it holds the whole blob. It is still empty if the blob fitted in memory.
+        let is_in_file = files.written == self.received_bytes && self.received_bytes > 0;
+        let mut temp_file = None;
+        match files.target {
+            Some(FileTarget::Store(file)) if is_in_file => temp_file = Some(*file),
+            Some(FileTarget::Unnamed(UnnamedTarget { file: Some(unnamed), tags: Some(tags), .. })) if is_in_file => {
+                self.copy = Some(LocalCopy::File(Arc::clone(&unnamed.file), tags));
             }
-            _ => self.download.spool.in_memory().map(LocalCopy::Memory),
-        });
+            _ if self.disk.is_some() => self.copy = self.download.spool.in_memory().map(LocalCopy::Memory),
+            _ => {}
+        }
 
-        let temp_file = match target {
-            // The temporary file is used only if it holds the whole blob. It is still empty if the blob fitted in
-            // memory.
-            SpoolTarget::Store(temp_file) if temp_file.len() == self.received_bytes && self.received_bytes > 0 => {
-                Some(*temp_file)
-            }
-            _ => None,
-        };
         self.verified = Some(VerifiedContent {
             size: self.received_bytes,
             temp_file,
@@ -260,9 +226,13 @@ impl<'a> VerifyingWriter<'a> {
         Ok(())
     }
 
-    /// Hands the blob to the local disk cache. Does nothing unless the blob was verified and written to the object
-    /// store.
-    pub(crate) fn keep_on_disk(self) {
+    /// Removes the temporary file of an incomplete blob. Hands the blob to the local disk cache if it was verified and
+    /// written to the object store.
+    pub(crate) async fn close(mut self) {
+        if let Ok(unfinished) = self.take_idle_worker().await {
+            unfinished.files.remove_temp_file().await;
+        }
+
         let (Some(disk), Some(copy), Some(object)) = (self.disk, self.copy, self.download.spool.kept_object()) else {
             return;
         };
@@ -277,19 +247,23 @@ impl<'a> VerifyingWriter<'a> {
     }
 
     async fn submit_batch(&mut self) -> Result<(), FetchError> {
-        let mut worker = self.take_idle_worker().await?;
+        let HashWorker { mut verifier, mut files } = self.take_idle_worker().await?;
         self.batch_bytes = 0;
         let batch = std::mem::take(&mut self.batch);
         let unwritten = self.download.spool.unwritten();
         let spool = Arc::clone(&self.download.spool);
         let size = self.size.unwrap_or(self.received_bytes);
 
-        self.job = Some(offload(move || {
-            worker.hash(&batch);
+        // Hashing has a thread of its own, so that the digest can be verified even if a write never returns.
+        let hashing = offload(move || {
+            hash(&mut verifier, &batch);
+            verifier
+        });
+        self.job = Some(tokio::spawn(async move {
             if let Some(pieces) = unwritten {
-                worker.write(&spool, &pieces, size);
+                files.write(&spool, pieces, size).await;
             }
-            worker
+            Ok(HashWorker { verifier: hashing.await?, files })
         }));
         Ok(())
     }
@@ -299,7 +273,7 @@ impl<'a> VerifyingWriter<'a> {
         if let Some(job) = &mut self.job {
             // Await the job by reference instead of taking it out of `self`, so that it is not lost if this future is
             // dropped.
-            let done = job.await.map_err(|error| failed("writing the download's file")(error.into()));
+            let done = job.await.flatten().map_err(|error| failed("writing the download's file")(error.into()));
             self.job = None;
             self.worker = Some(done.map_err(FetchError::Spool)?);
         }
@@ -307,84 +281,8 @@ impl<'a> VerifyingWriter<'a> {
     }
 }
 
-impl HashWorker {
-    fn hash(&mut self, pieces: &[Bytes]) {
-        for piece in pieces {
-            self.verifier.update(piece);
-        }
-    }
-
-    /// Writes `pieces` of the blob to disk. If a file fails, falls back from the store's temporary file to an unnamed
-    /// file, and then to no file at all. `size` is the size of the blob, as far as it is known.
-    fn write(&mut self, spool: &Spool, pieces: &[Bytes], size: u64) {
-        while !matches!(self.target, SpoolTarget::Nowhere) {
-            match self.write_to_target(spool, pieces) {
-                Ok(file) => {
-                    if let Some(tags) = &mut self.tags {
-                        for piece in pieces {
-                            tags.update(piece);
-                        }
-                    }
-                    self.written += pieces.iter().map(|piece| piece.len() as u64).sum::<u64>();
-                    return spool.written(file, self.written);
-                }
-                Err(error) if self.takes_room_of_disk_tier(&error, size) => {}
-                Err(error) => self.target = self.next_target(&error),
-            }
-        }
-
-        spool.unback();
-    }
-
-    /// If the disk is full, evicts files from the local disk cache to make room for this download, which has priority.
-    /// Returns whether the write should be retried. A download needs free space of twice its size, see
-    /// [`UnnamedFile::write`].
-    fn takes_room_of_disk_tier(&self, error: &SpoolError, size: u64) -> bool {
-        let (Some(disk), SpoolTarget::Unnamed(Some(unnamed))) = (&self.disk, &self.target) else { return false };
-        matches!(error, SpoolError::File { cause, .. } if cause.kind() == ErrorKind::StorageFull)
-            && disk.make_room_for(&unnamed.file, size.saturating_sub(self.written).saturating_mul(2))
-    }
-
-    fn write_to_target(&mut self, spool: &Spool, pieces: &[Bytes]) -> Result<Arc<dyn SpoolFile>, SpoolError> {
-        match &mut self.target {
-            SpoolTarget::Store(temp_file) => {
-                for piece in pieces {
-                    temp_file.write(piece).map_err(failed("writing the store's file"))?;
-                }
-                Ok(temp_file.file() as _)
-            }
-            SpoolTarget::Unnamed(file) => {
-                let file = match file {
-                    Some(file) => file,
-                    None => file.insert(spool.unnamed_file()?),
-                };
-                spool.write(file, pieces, self.written)?;
-                Ok(Arc::clone(file) as _)
-            }
-            SpoolTarget::Nowhere => Err(SpoolError::Unread),
-        }
-    }
-
-    /// Chooses where to write the rest of the blob after a write has failed. The bytes written so far stay readable in
-    /// the old file.
-    fn next_target(&self, error: &SpoolError) -> SpoolTarget {
-        trace::step(|| steps::not_stored(error));
-        match &self.target {
-            SpoolTarget::Store(temp_file) => {
-                let object = temp_file.key();
-                if REFUSED.allows() {
-                    warn!(%object, %error, written = self.written, "the store stopped accepting a download, so it will \
-                         not be cached");
-                }
-                SpoolTarget::Unnamed(None)
-            }
-            SpoolTarget::Unnamed(_) | SpoolTarget::Nowhere => {
-                if NO_ROOM.allows() {
-                    warn!(%error, written = self.written, "there is no room to buffer a download; streaming it \
-                         directly to its clients");
-                }
-                SpoolTarget::Nowhere
-            }
-        }
+fn hash(verifier: &mut Verifier, pieces: &[Bytes]) {
+    for piece in pieces {
+        verifier.update(piece);
     }
 }

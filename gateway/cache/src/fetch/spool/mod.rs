@@ -9,8 +9,8 @@
 //!
 //! Memory is bounded by [`limits::SPOOL_MEMORY_PER_DOWNLOAD`] per spool, and by a common budget over all spools.
 //!
-//! Serving clients has priority over storing: if a disk is full or a bucket fails, the blob is not cached, but no pull
-//! fails.
+//! Serving clients has priority over storing: if a disk is full or has stalled, or a bucket fails, the blob is not
+//! cached, but no pull fails.
 
 pub(crate) mod file;
 mod state;
@@ -24,12 +24,12 @@ use parking_lot::Mutex;
 use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::limits;
-use roadstead_proto::offload::offload;
+use roadstead_storage::local_files::disk::LocalDisk;
 use roadstead_storage::local_files::free_space::FreeSpaceFloor;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-use self::file::{SpoolFile, SpoolFolder, UnnamedFile};
+use self::file::{SpoolFile, SpoolFolder};
 use self::state::{KEPT_BYTES, ReaderPosition, SHARE_BYTES, SpoolState};
 use crate::stored_objects::StoredRead;
 
@@ -56,6 +56,13 @@ pub enum SpoolError {
     /// The downloaded bytes can neither be written to a file nor sent to a reader, so continuing is useless.
     #[error("there is no room to store a download, and this one has no readers")]
     Unread,
+}
+
+impl SpoolError {
+    /// Whether the disk has stalled.
+    pub(crate) fn is_stall(&self) -> bool {
+        matches!(self, Self::File { cause, .. } if cause.kind() == std::io::ErrorKind::TimedOut)
+    }
 }
 
 pub(super) fn failed(action: &'static str) -> impl FnOnce(std::io::Error) -> SpoolError {
@@ -87,11 +94,15 @@ impl AsRef<[u8]> for UnreadBytes {
 
 impl SpoolSpace {
     /// `folder` receives the temporary files of downloads and must exist. `floor` is the free space to leave on its
-    /// disk. `memory` is the budget in bytes for all download buffers together.
-    pub fn new(folder: PathBuf, floor: FreeSpaceFloor, memory: u64) -> Self {
+    /// `disk`. `memory` is the budget in bytes for all download buffers together.
+    pub fn new(folder: PathBuf, disk: LocalDisk, floor: FreeSpaceFloor, memory: u64) -> Self {
         let permits = usize::try_from(memory / 1024).unwrap_or(Semaphore::MAX_PERMITS).min(Semaphore::MAX_PERMITS);
         let unread = Arc::new(Semaphore::new(UNREAD_BYTES_MAX));
-        Self { folder: Arc::new(SpoolFolder::new(folder, floor)), memory: Arc::new(Semaphore::new(permits)), unread }
+        Self {
+            folder: Arc::new(SpoolFolder::new(folder, disk, floor)),
+            memory: Arc::new(Semaphore::new(permits)),
+            unread,
+        }
     }
 
     /// Creates an empty buffer for a download of `group`.
@@ -182,24 +193,14 @@ impl Spool {
         Some(state.recent.iter().map(|(_, piece)| piece.clone()).collect())
     }
 
-    /// Creates an unnamed file to buffer this download. Blocks.
-    ///
-    /// # Errors
-    /// If the file cannot be created, or the disk is too full.
-    pub fn unnamed_file(&self) -> Result<Arc<UnnamedFile>, SpoolError> {
-        self.space.folder.create(self.group).map(Arc::new).map_err(failed("creating the spool file"))
+    /// The folder for this download's unnamed file.
+    pub(crate) fn folder(&self) -> &Arc<SpoolFolder> {
+        &self.space.folder
     }
 
-    /// Writes `pieces` into a file from [`Spool::unnamed_file`], starting at offset `at`. Blocks.
-    ///
-    /// # Errors
-    /// If writing fails, or the disk has no room.
-    pub fn write(&self, file: &UnnamedFile, pieces: &[Bytes], mut at: u64) -> Result<(), SpoolError> {
-        for piece in pieces {
-            file.write(piece, at).map_err(failed("writing the spool file"))?;
-            at += piece.len() as u64;
-        }
-        Ok(())
+    /// The group whose share of the disk this download uses.
+    pub(crate) fn group(&self) -> GroupId {
+        self.group
     }
 
     /// Notes that the first `in_file` bytes of the blob are now on disk, and that the latest of them went to `file`.
@@ -362,11 +363,12 @@ impl SpoolReader {
         // The buffer is allocated here and not on the blocking thread, because allocators cache memory per thread and
         // there may be hundreds of blocking threads.
         let mut buffer = vec![0; usize::try_from((end - offset).min(most)).unwrap_or_default()];
-        let read = offload(move || {
-            file.read(&mut buffer, offset).map_err(failed("reading the spool file"))?;
-            Ok(Bytes::from(buffer))
-        });
-        let bytes: Bytes = read.await.map_err(|error| failed("reading the spool file")(error.into()))??;
+        let disk = file.disk().clone();
+        let read = disk.read(move || file.read(&mut buffer, offset).map(|()| Bytes::from(buffer))).await;
+        if read.is_err() {
+            self.spool.state.lock().has_read_stalled = true;
+        }
+        let bytes = read.flatten().map_err(failed("reading the spool file"))?;
 
         self.skip_to(offset + bytes.len() as u64);
         Ok(bytes)

@@ -1,3 +1,4 @@
+use super::file::UnnamedFile;
 use super::*;
 use crate::fetch::spool::state::WINDOW_BYTES;
 
@@ -6,7 +7,11 @@ fn body(len: usize) -> Vec<u8> {
 }
 
 fn space(folder: &tempfile::TempDir, memory: u64) -> SpoolSpace {
-    SpoolSpace::new(folder.path().into(), FreeSpaceFloor(0), memory)
+    SpoolSpace::new(folder.path().into(), LocalDisk::new(folder.path()), FreeSpaceFloor(0), memory)
+}
+
+fn unnamed_file(spool: &Spool) -> Arc<UnnamedFile> {
+    Arc::new(spool.folder().create(spool.group()).unwrap())
 }
 
 async fn read_all(spool: &Arc<Spool>, mut offset: u64) -> Vec<u8> {
@@ -28,9 +33,9 @@ fn download(spool: &Spool, body: &[u8], piece: usize) {
     for piece in body.chunks(piece) {
         spool.push(Bytes::copy_from_slice(piece));
         let Some(pieces) = spool.unwritten() else { continue };
-        let file = file.get_or_insert_with(|| spool.unnamed_file().unwrap());
+        let file = file.get_or_insert_with(|| unnamed_file(spool));
         let at = spool.state.lock().in_file;
-        spool.write(file, &pieces, at).unwrap();
+        file.write_pieces(&pieces, at).unwrap();
         spool.written(Arc::clone(file) as _, at + pieces.iter().map(|piece| piece.len() as u64).sum::<u64>());
     }
 }
@@ -77,16 +82,15 @@ async fn without_budget_a_small_one_goes_to_a_file() {
 #[test]
 fn a_missing_folder_is_an_error() {
     let folder = tempfile::tempdir().unwrap();
-    let spool = SpoolSpace::new(folder.path().join("gone"), FreeSpaceFloor(0), 0).spool(GroupId(1));
-    let error = spool.unnamed_file().unwrap_err();
-    assert!(error.to_string().contains("creating the spool file"), "{error}");
+    let gone = SpoolFolder::new(folder.path().join("gone"), LocalDisk::new(folder.path()), FreeSpaceFloor(0));
+    assert_eq!(gone.create(GroupId(1)).unwrap_err().kind(), std::io::ErrorKind::NotFound);
 }
 
 #[test]
 fn a_disk_without_room_takes_no_file() {
     let folder = tempfile::tempdir().unwrap();
-    let full = SpoolSpace::new(folder.path().into(), FreeSpaceFloor(u64::MAX), 0).spool(GroupId(1));
-    let error = full.unnamed_file().unwrap_err();
+    let full = SpoolFolder::new(folder.path().into(), LocalDisk::new(folder.path()), FreeSpaceFloor(u64::MAX));
+    let error = full.create(GroupId(1)).unwrap_err();
     assert!(error.to_string().contains("min_free_space"), "{error}");
 }
 
@@ -97,8 +101,8 @@ async fn a_second_file_goes_on_where_the_first_takes_no_more() {
     let whole = body(300_000);
     for third in [0..100_000, 100_000..200_000, 200_000..300_000] {
         spool.push(Bytes::copy_from_slice(&whole[third.clone()]));
-        let file = spool.unnamed_file().unwrap();
-        spool.write(&file, &spool.unwritten().unwrap(), third.start as u64).unwrap();
+        let file = unnamed_file(&spool);
+        file.write_pieces(&spool.unwritten().unwrap(), third.start as u64).unwrap();
         spool.written(file, third.end as u64);
     }
     assert_eq!(spool.state.lock().files.len(), 3);

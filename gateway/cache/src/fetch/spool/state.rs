@@ -43,6 +43,8 @@ pub(super) struct SpoolState {
     pub(super) outgrown: bool,
     /// Set once writing to disk has failed for good. Only the latest bytes are then kept, in memory.
     pub(super) unbacked: bool,
+    /// Set once a read of the files has found their disk stalled. New readers are then better served by a new download.
+    pub(super) has_read_stalled: bool,
     pub(super) readers: HashMap<u64, ReaderPosition>,
     pub(super) last_reader: u64,
     pub(super) memory: Vec<OwnedSemaphorePermit>,
@@ -60,7 +62,7 @@ pub(super) struct ReaderPosition {
 
 impl SpoolState {
     pub(super) fn has_beginning(&self) -> bool {
-        !self.unbacked || self.recent_from() <= self.in_file
+        !self.has_read_stalled && (!self.unbacked || self.recent_from() <= self.in_file)
     }
 
     pub(super) fn recent_from(&self) -> u64 {
