@@ -232,6 +232,16 @@ impl Node {
             std::future::ready(())
         });
 
+        let mut was_stalled = false;
+        self.spawn_periodic(timing.heartbeat, &self.meta.disk, move |disk| {
+            let is_stalled = disk.is_stalled();
+            if is_stalled && !was_stalled {
+                error!("the disk has stalled: this node accepts no changes to the metadata until it responds again");
+            }
+            was_stalled = is_stalled;
+            std::future::ready(())
+        });
+
         self.spawn_periodic(timing.greet_interval, &self.greeter, |greeter| async move { greeter.greet().await });
 
         self.spawn_periodic(timing.checkpoint, &self.meta.state, |state| async move {
@@ -357,6 +367,7 @@ impl Node {
             unsynced: self.meta.state.unsynced(),
             snapshot: metrics.snapshot.index(),
             is_disk_full: self.meta.disk.is_full(),
+            is_disk_stalled: self.meta.disk.is_stalled(),
             slow_voters: self.slow_members.among(metrics.membership_config.voter_ids()),
             log_entries,
             log_bytes: size(LOG_FILE),

@@ -169,14 +169,19 @@ impl LocalMeta {
         self.group.voter_ids().eq([id])
     }
 
-    /// Fails if the disk of this member is full. In a group with other voters the error is `NotLeader`, so that the
-    /// client tries another member.
+    /// Fails if the disk of this member is full or has stalled. In a group with other voters the error is `NotLeader`,
+    /// so that the client tries another member.
     fn check_disk(&self) -> Result<(), MetaError> {
-        if !self.disk.is_full() {
+        let error = if self.disk.is_full() {
+            disk_full()
+        } else if self.disk.is_stalled() {
+            unavailable("the metadata disk has stalled; repair its volume to allow changes again")
+        } else {
             return Ok(());
-        }
+        };
+
         if self.is_only_voter() {
-            return Err(disk_full());
+            return Err(error);
         }
         Err(MetaError::NotLeader { leader: None })
     }
@@ -210,9 +215,9 @@ impl LocalMeta {
     /// # Errors
     /// Returns an error if the sessions could not be read or ended. The job's next run tries again.
     pub async fn end_expired_sessions(&self) -> Result<Vec<SessionId>, MetaError> {
-        // This member rejects keep-alives while it has no quorum or its disk is full. It must not end sessions then,
-        // because even healthy gateways would appear silent.
-        let accepts_keep_alives = !self.disk.is_full() && self.has_quorum_contact();
+        // This member rejects keep-alives while it has no quorum or cannot write to its disk. It must not end sessions
+        // then, because even healthy gateways would appear silent.
+        let accepts_keep_alives = self.check_disk().is_ok() && self.has_quorum_contact();
         let term = if accepts_keep_alives { self.leader_term() } else { None };
         let Some(term) = term else {
             self.sessions.clear();

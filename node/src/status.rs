@@ -30,6 +30,8 @@ pub struct Status {
     pub snapshot: Option<u64>,
     /// Whether the member's disk is full. It then stores no changes until there is space.
     pub is_disk_full: bool,
+    /// Whether a write to the member's disk has not returned for seconds. It stores no changes until it does.
+    pub is_disk_stalled: bool,
     /// The voters whose responses reach this member too late to count for the quorum, with their round-trip times.
     pub slow_voters: Vec<(u64, std::time::Duration)>,
     /// Number of entries in its log.

@@ -49,6 +49,9 @@ impl Probes {
         if status.is_disk_full {
             return Err("the disk is full");
         }
+        if status.is_disk_stalled {
+            return Err("the disk has stalled");
+        }
         if status.leader.is_none() {
             return Err("no leader is known");
         }

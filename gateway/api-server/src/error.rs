@@ -55,6 +55,8 @@ pub(super) enum ApiError {
     /// The body is neither JSON nor a form.
     MediaType,
     Meta(MetaError),
+    /// The metadata is unavailable, and nodes report the problems that this text names. Only admins may see it.
+    NodeProblems(String),
     /// A service that the call needs is unreachable or busy. The text is for the caller.
     Unavailable(&'static str),
     /// An internal error. The text is for the log.
@@ -241,10 +243,17 @@ impl ApiError {
                 warn!(%error, "a management request failed: the metadata nodes did not respond");
                 match error.code() {
                     ErrorCode::Unavailable | ErrorCode::NotLeader => unavailable(
-                        "the metadata nodes are unavailable or have a full disk; a change may or may not have been made",
+                        "the metadata nodes are unavailable, or have a full or stalled disk; a change may or may not have been \
+                         made. An admin can find the cause with `roadstead status`",
                     ),
                     _ => internal(),
                 }
+            }
+            Self::NodeProblems(problems) => {
+                warn!(problems, "a management request failed: the metadata nodes did not respond");
+                unavailable(&format!(
+                    "the metadata is unavailable, and a change may or may not have been made. {problems}"
+                ))
             }
             Self::Internal(error) => {
                 warn!(%error, "a management request failed");

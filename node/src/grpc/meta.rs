@@ -85,7 +85,7 @@ impl Meta for Service {
             // The error says "behind" and not `Unavailable`. On `Unavailable`, a gateway would consider this member
             // unreachable, and would stop using it for reads too.
             return Err(behind_because(
-                "this node is not receiving changes: it cannot reach a quorum, or its disk is full",
+                "this node is not receiving changes: it cannot reach a quorum, or its disk is full or has stalled",
             ));
         }
 

@@ -89,10 +89,11 @@ impl Leadership {
         *self.leader_contact_at.lock() = Some(Instant::now());
     }
 
-    /// Whether this member receives new commits. A partitioned member, or one with a full disk, does not. Such a member
-    /// still serves reads, but must not report "no changes" to watching gateways.
+    /// Whether this member receives new commits. A partitioned member, or one with a full or stalled disk, does not.
+    /// Such a member still serves reads, but must not report "no changes" to watching gateways.
     pub(crate) fn is_current(&self) -> bool {
-        self.is_only_voter() || (!self.disk.is_full() && self.has_contact_within(limits::WATCH_SILENCE_MAX / 2))
+        let can_write = !self.disk.is_full() && !self.disk.is_stalled();
+        self.is_only_voter() || (can_write && self.has_contact_within(limits::WATCH_SILENCE_MAX / 2))
     }
 
     /// Whether the leader that raft's metrics name is still at work. They keep naming it after the quorum is lost,

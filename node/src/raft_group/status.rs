@@ -10,7 +10,7 @@ use roadstead_rpc::pb::admin::v1::admin_client::AdminClient;
 use tokio::time::timeout;
 
 use crate::membership::remote_error;
-use crate::{Node, Status};
+use crate::{Node, Role, Status};
 
 impl Node {
     /// The status of this raft member. On the leader, it also includes the status of all gateways.
@@ -41,10 +41,21 @@ impl Node {
         }
     }
 
-    /// A message for the operator if this member has a full disk or slow connections to other voters. Empty otherwise.
+    /// A message for the operator if this member has a full or stalled disk, or slow connections to other voters. Empty
+    /// otherwise.
     fn describe_problem(&self, status: &Status) -> String {
         if status.is_disk_full {
             return "its disk is full: free some space".to_owned();
+        }
+        if status.is_disk_stalled {
+            let advice = if status.voters == [status.node] {
+                "repair its volume, because no change can be saved until then"
+            } else if status.role == Role::Leader {
+                "stop this node, with SIGKILL if it does not exit, so that another one takes over as the leader"
+            } else {
+                "repair its volume, or replace this node"
+            };
+            return format!("its disk has stalled: {advice}");
         }
         if status.slow_voters.is_empty() {
             return String::new();

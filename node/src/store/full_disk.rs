@@ -11,6 +11,9 @@
 //! While the disk is full, the member refuses new writes and keep-alives at once, so that gateways do not wait for leases, and a
 //! leader transfers the leadership. The member cannot save its vote for the new leader, so its raft instance may stand still. When
 //! there is space again, it catches up like a member that was partitioned.
+//!
+//! A disk can also *stall*, so that a write or a sync does not return. The member then refuses writes and keep-alives too,
+//! and reports the problem. A leader keeps its role until an operator stops it.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -25,12 +28,17 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 use redb::{BackendError, Builder, Database, DatabaseError, StorageBackend};
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::file_access::{FileAccess, PlainFiles};
 use super::layout::STATE_CACHE_BYTES;
 
 /// Pause between two attempts to write to a full disk.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// The disk counts as stalled while a write or a sync has been running for this long. It is shorter than the time for
+/// which a gateway waits for a change, so that the cause is known when the change fails.
+const NODE_DISK_STALL: Duration = Duration::from_secs(4);
 
 /// The maximum number of bytes that one database file buffers in memory while the disk is full. Further writes wait for
 /// space, and may block reads of that file.
@@ -44,11 +52,13 @@ pub(crate) fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
-/// Opens the databases of a data directory, and knows whether its disk is full.
+/// Opens the databases of a data directory, and knows whether its disk is full or has stalled.
 pub(crate) struct Disk {
     file_access: Arc<dyn FileAccess>,
     /// Number of files with changes that do not fit on the disk.
     full_files: watch::Sender<usize>,
+    /// When each of the running writes and syncs began.
+    running: Mutex<Vec<Instant>>,
     may_wait: Mutex<bool>,
     /// Notified when waiting for disk space is no longer allowed, so that blocked syncs fail instead.
     waits_ended: Condvar,
@@ -67,7 +77,13 @@ impl Drop for WaitPermit {
 impl Disk {
     pub(crate) fn new(file_access: Arc<dyn FileAccess>) -> Arc<Self> {
         let may_wait = Mutex::new(false);
-        Arc::new(Self { file_access, full_files: watch::Sender::new(0), may_wait, waits_ended: Condvar::new() })
+        Arc::new(Self {
+            file_access,
+            full_files: watch::Sender::new(0),
+            running: Mutex::default(),
+            may_wait,
+            waits_ended: Condvar::new(),
+        })
     }
 
     /// A disk with direct file access, for databases that are opened outside a running member, as in a restore.
@@ -101,6 +117,24 @@ impl Disk {
     /// Whether the disk is full: a database has changes that do not fit on it.
     pub(crate) fn is_full(&self) -> bool {
         *self.full_files.borrow() > 0
+    }
+
+    /// Whether a write or a sync is taking far too long.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.running.lock().first().is_some_and(|began| began.elapsed() >= NODE_DISK_STALL)
+    }
+
+    /// Runs a write or a sync, and keeps track of how long it takes.
+    fn timed<T>(&self, operation: impl FnOnce() -> T) -> T {
+        let began = Instant::now();
+        self.running.lock().push(began);
+        let result = operation();
+
+        let mut running = self.running.lock();
+        if let Some(position) = running.iter().position(|other| *other == began) {
+            running.remove(position);
+        }
+        result
     }
 
     /// Waits until the disk is full, so that a database has changes that do not fit on it.
@@ -246,7 +280,7 @@ impl DatabaseFile {
         change: impl FnOnce() -> Change,
     ) -> io::Result<()> {
         if !self.has_delayed.load(Ordering::Acquire) {
-            match write(&*self.file) {
+            match self.disk.timed(|| write(&*self.file)) {
                 Err(error) if is_disk_full(&error) => {}
                 result => return result,
             }
@@ -325,7 +359,7 @@ impl StorageBackend for DatabaseFile {
 
         // A failed sync is never repeated, even if it failed for lack of space: the kernel may have dropped the pages
         // that it could not write.
-        self.file.sync_data()
+        self.disk.timed(|| self.file.sync_data())
     }
 
     fn close(&self) -> io::Result<()> {

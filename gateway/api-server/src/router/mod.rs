@@ -23,6 +23,7 @@ use roadstead_api::hazard::{ACCEPT_HAZARDS, AcceptedHazards, PreviewStep};
 use roadstead_base::http_server::{Authentication, Authorized, IncomingRequest, request_body};
 use roadstead_base::limits::buffer_memory::{Buffer, BufferOwner};
 use roadstead_proto::configuration::token::Role;
+use roadstead_rpc::pb::admin::v1::{NodeRole, NodeStatus};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -32,7 +33,7 @@ use crate::call::Call;
 use crate::error::{ApiError, ErrorFormat};
 use crate::pagination::PageParams;
 use crate::reply::EncodedReply;
-use crate::services::{CommonServices, DiagnosisServices, Services};
+use crate::services::{CommonServices, DiagnosisServices, Services, usage_query};
 use crate::{openapi, params, presented_token};
 
 /// A handler whose types have been checked against its endpoint, and then erased.
@@ -239,6 +240,7 @@ async fn answer(
     let arguments = JsonArguments::new(parameters);
     let [page, per_page] = ["page", "per_page"].map(|name| arguments.fields.get(name).and_then(Value::as_i64));
     let accepted = accepted_hazards(&head, origin.error_format)?;
+    let is_admin = caller.role == Role::Admin;
     let call = Call {
         base: services.router.public_url.of(&head),
         common: Arc::clone(&services.common),
@@ -255,7 +257,26 @@ async fn answer(
         accepted,
         preview: None,
     };
-    (route.handler)(call, services, arguments)?.await
+
+    match (route.handler)(call, services, arguments)?.await {
+        // A node with a problem can hold up all the others, so an admin is told which one it is.
+        Err(ApiError::Meta(error)) if is_admin => match node_problems(services).await {
+            Some(problems) => Err(ApiError::NodeProblems(problems)),
+            None => Err(ApiError::Meta(error)),
+        },
+        result => result,
+    }
+}
+
+/// A sentence for each node that responds and reports a problem, such as a stalled disk. `None` if there is none.
+async fn node_problems(services: &Services) -> Option<String> {
+    let client = services.diagnosis.nodes.as_ref()?;
+    let mut nodes = client.probe_nodes(usage_query(services.common.region.clone())).await.group;
+    nodes.retain(|node| node.role() != NodeRole::Unknown && !node.error.is_empty());
+
+    let describe = |node: &NodeStatus| format!("Node {} at `{}`: {}.", node.node, node.address, node.error);
+    let problems: Vec<String> = nodes.iter().map(describe).collect();
+    (!problems.is_empty()).then(|| problems.join(" "))
 }
 
 /// The hazards that a request accepts. GitLab's API knows no hazards, so its clients accept all.
