@@ -11,6 +11,7 @@ mod quorum;
 mod regions;
 mod restarts;
 mod space;
+mod stalls;
 mod upgrade;
 
 use crate::support::in_short_and_long;
