@@ -48,6 +48,8 @@ pub(super) fn api_services(services: &Services) -> api::Services {
             snapshots,
             audit: Arc::clone(&services.audit),
             statistics: Arc::clone(&services.statistics),
+            client: Arc::clone(&client),
+            keyring: Arc::clone(&services.keyring),
             clock: Arc::clone(&clock),
             limits: config.limits,
             region: config.region.clone(),

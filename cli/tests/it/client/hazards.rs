@@ -145,6 +145,15 @@ fn cases() -> impl Iterator<Item = Case> {
             form: vec![("name", "all")],
             message: "could no longer be pulled by their short names",
         },
+        Case {
+            kind: HazardKind::PullsRefused,
+            setup: &[&["upstream", "update", "local", "--stands-for", "docker.io"]],
+            command: &["upstream", "update", "local", "--stands-for", ""],
+            file: "[[upstream]]\nname = 'local'\nurl = 'URL'\nstands_for = ''",
+            page: "/ui/upstreams/1",
+            form: upstream_form(&[("name", "local"), ("url", "URL"), ("stands_for", "")]),
+            message: "could no longer be pulled from docker.io",
+        },
     ];
     let lost_exception = Case {
         kind: HazardKind::AccessWidened,
@@ -322,4 +331,20 @@ async fn the_rules_of_a_renamed_registry_do_not_count_as_new() {
     let response = request.body(change).send().await.unwrap();
 
     assert_eq!(response.status(), 200, "{}", response.text().await.unwrap());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_replacement_needs_acceptance_in_a_command_and_in_a_file() {
+    let file = "[[group]]\npath = 'default'\nrules = [{ effect = 'replace', image = 'docker.io/library/demo', instead = \
+                'docker.io/library/absent' }]";
+
+    for command in [&["rule", "create", "replace library/demo with library/absent"][..], &["apply", "-f", "rules.toml"]]
+    {
+        let console = Console::new().await;
+        console.does(&["upstream", "update", "local", "--stands-for", "docker.io"]);
+        console.use_the_image().await;
+        console.env.write("rules.toml", file);
+
+        needs_acceptance(&console, command, HazardKind::PullsRefused, "does not exist");
+    }
 }

@@ -8,6 +8,7 @@ use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{Registry, RegistryId, UpstreamId};
 use roadstead_proto::configuration::rule::{Effect, ImagePattern, Rule};
 use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings};
+use roadstead_proto::image::namespace::Namespace;
 
 use crate::adoption::weeks::PulledImage;
 
@@ -137,6 +138,11 @@ pub(super) fn moved_images(old: &Lineup<'_>, new: &Lineup<'_>, pulled: &[&Pulled
                     && lifted.any(|filter| filter.image.matches_name(image.repository.as_str()))
             };
             add(HazardKind::SourceChanged, &is_unblocked, format!("would be looked up at `{name}` first"));
+
+            if let Some(host) = lost_host(old, new, former) {
+                let effect = format!("could no longer be pulled from {host}, because no upstream would stand for it");
+                add(HazardKind::PullsRefused, &|image| image.upstream == former.id, effect);
+            }
             continue;
         }
 
@@ -163,6 +169,15 @@ pub(super) fn moved_images(old: &Lineup<'_>, new: &Lineup<'_>, pulled: &[&Pulled
         add(HazardKind::PullsRefused, &is_official, "could no longer be pulled by their short names".to_owned());
     }
     hazards
+}
+
+/// A host that `former` stands for, and that no upstream does after the change. The address of a private upstream does
+/// not count, because a change of that has its own hazard.
+pub(super) fn lost_host(old: &Lineup<'_>, new: &Lineup<'_>, former: &Upstream) -> Option<Namespace> {
+    let naming = old.naming(former);
+    let private_address = naming.url.namespace().filter(|host| !host.is_public());
+    let is_served = |host: &Namespace| new.upstreams.iter().any(|upstream| new.naming(upstream).serves(host));
+    naming.namespaces().find(|host| Some(host) != private_address.as_ref() && !is_served(host))
 }
 
 /// The `deny` filters that an upstream loses.

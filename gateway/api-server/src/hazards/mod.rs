@@ -7,6 +7,7 @@
 mod access;
 pub(crate) mod admission;
 mod lineup;
+mod replacements;
 mod rules;
 mod usage;
 
@@ -27,6 +28,7 @@ use roadstead_proto::metadata::query::{Consistency, EntryCountsQuery};
 use roadstead_proto::metadata::{MetaError, MetaStoreExt as _};
 
 use self::lineup::Lineup;
+use self::replacements::Lookups;
 use self::usage::Usage;
 use crate::services::CommonServices;
 
@@ -35,11 +37,12 @@ pub(crate) struct Examiner {
     common: Arc<CommonServices>,
     caller: AuthenticatedPrincipal,
     usage: HashMap<GroupId, Arc<Usage>>,
+    lookups: Lookups,
 }
 
 impl Examiner {
     pub(crate) fn new(common: Arc<CommonServices>, caller: AuthenticatedPrincipal) -> Self {
-        Self { common, caller, usage: HashMap::new() }
+        Self { common, caller, usage: HashMap::new(), lookups: Lookups::default() }
     }
 
     /// `open_shared_upstreams` is the request's parameter, with which an admin has already confirmed that the upstreams
@@ -75,6 +78,7 @@ impl Examiner {
             if rules::may_differ(&old, new) {
                 let usage = self.usage(new.id).await;
                 found.extend(rules::hazards(&self.common, after, &old, new, &usage).await);
+                found.extend(replacements::hazard(&self.common, after, &old, new, &usage, &mut self.lookups).await);
             }
         }
 
@@ -125,6 +129,7 @@ impl Examiner {
         let filters = lineup::changed_filters(old, new);
 
         let has_lost_source = old.upstreams.iter().any(|former| new.upstream(former.id).is_none())
+            || old.upstreams.iter().any(|former| lineup::lost_host(old, new, former).is_some())
             || old.registry.official_images != registry.official_images;
 
         // The pulls of another group are not the caller's to know.

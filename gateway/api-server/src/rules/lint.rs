@@ -78,7 +78,8 @@ impl RuleCheck<'_> {
         join_all(doubts).await.into_iter().flatten().collect()
     }
 
-    /// Asks the upstreams for a manifest of an image, or for its list of tags. `None` if it exists or has a wildcard.
+    /// Asks the upstreams for a manifest of an image, or for its list of tags. `None` if it exists or has a wildcard,
+    /// and also if an upstream fails or is slow, because an outage must not block a change.
     async fn why_missing(&self, registry: &RegistryView, name: &str, reference: Option<Reference>) -> Option<String> {
         let caller = Principal::Authenticated(self.call.caller.clone());
         let access = authorization::registry_access(self.snapshot, &caller, registry.registry.id, false).ok()?;
@@ -95,20 +96,21 @@ impl RuleCheck<'_> {
         let repository = candidate.permit.repository();
         let deadline = Deadline::of_one(candidate.permit.requester(), limits::LIST_TIMEOUT);
 
-        let mut reason = "does not exist".to_owned();
-        for view in &candidate.permit.registry().upstreams {
-            let answer = match &candidate.reference {
-                Some(reference) => manifest_requests::head(client, view, repository, reference, &deadline)
-                    .await
-                    .map(|found| found.map(drop)),
-                None => list_requests::tags(client, view, repository, &deadline).await.map(|found| found.map(drop)),
-            };
-            match answer {
-                Ok(UpstreamAnswer::Here(())) => return None,
-                Ok(UpstreamAnswer::NotHere(_)) => {}
-                Err(fault) => reason = format!("could not be looked up: {fault}"),
+        let is_missing = async {
+            for view in &candidate.permit.registry().upstreams {
+                let answer = match &candidate.reference {
+                    Some(reference) => manifest_requests::head(client, view, repository, reference, &deadline)
+                        .await
+                        .map(|found| found.map(drop)),
+                    None => list_requests::tags(client, view, repository, &deadline).await.map(|found| found.map(drop)),
+                };
+                if !matches!(answer, Ok(UpstreamAnswer::NotHere(_))) {
+                    return false;
+                }
             }
-        }
-        Some(reason)
+            true
+        };
+        let is_missing = tokio::time::timeout(limits::SMALL_REQUEST_TIMEOUT, is_missing).await.unwrap_or(false);
+        is_missing.then(|| "does not exist".to_owned())
     }
 }

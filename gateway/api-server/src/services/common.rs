@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicU64;
 
 use roadstead_base::config::{AnonymousPull, Limits};
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
+use roadstead_base::secrets::encryption::Keyring;
 use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_proto::cache::object::{StorageQuery, StoreUsage};
 use roadstead_proto::clock::Clock;
@@ -15,6 +16,7 @@ use roadstead_proto::metadata::query::{ConfigurationQuery, Consistency};
 use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _, Query};
 use roadstead_records::audit::queue::AuditLog;
 use roadstead_records::statistics::Statistics;
+use roadstead_upstream::UpstreamClient;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
@@ -25,6 +27,9 @@ pub struct CommonServices {
     pub audit: Arc<AuditLog>,
     /// The pulls that this gateway has served. They are flushed before the images in use are read.
     pub statistics: Arc<Statistics>,
+    /// With the keyring, this lets the examination of a change look up the replacements that its rules name.
+    pub client: Arc<UpstreamClient>,
+    pub keyring: Arc<Keyring>,
     pub clock: Arc<dyn Clock>,
     pub limits: Limits,
     /// The region whose object store is used.

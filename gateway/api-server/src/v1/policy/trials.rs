@@ -63,14 +63,22 @@ async fn try_group_rule(call: ReportCall, group_name: GroupName, query: RuleTria
     }
 
     let mut trial = finish(&call, report, Some(group.id), days);
-    trial.doubts.extend(check.doubts(&rule, &trial.refused).await);
 
     let mut after = configuration.clone();
     if let Some(changed) = after.groups.iter_mut().find(|other| other.id == group.id) {
         changed.rules = with_rule(&group.rules, &rule)?;
     }
-    let _slot = call.services.usage_reports.take(&call.caller.group).await;
-    trial.hazards = call.examiner().hazards(&configuration, &after, false).await?;
+    let examination = async {
+        let _slot = call.services.usage_reports.take(&call.caller.group).await;
+        call.examiner().hazards(&configuration, &after, false).await
+    };
+    let (hazards, doubts) = tokio::join!(examination, check.doubts(&rule, &trial.refused));
+    trial.hazards = hazards?;
+
+    // The hazard of a replacement says all that a doubt about it would.
+    if rule.replacement_name().is_none() || trial.hazards.is_empty() {
+        trial.doubts.extend(doubts);
+    }
     Ok(trial)
 }
 

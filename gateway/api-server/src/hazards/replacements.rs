@@ -1,0 +1,260 @@
+//! Finds the images in use that a change of rules or teams replaces with an image that cannot be served.
+//!
+//! Only certain failures count: the registry has no upstream for the replacement or denies it, or its upstreams respond
+//! with 404. An upstream that fails or is slow must not block a change.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use futures::{StreamExt as _, stream};
+use roadstead_access::authentication::Principal;
+use roadstead_access::authorization::{self, Candidate, ImageRequest, NoCandidate};
+use roadstead_api::hazard::{Hazard, HazardKind};
+use roadstead_base::limits::concurrency::Requester;
+use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
+use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::registry::{Group, RegistryId, UpstreamId};
+use roadstead_proto::configuration::rule::{Effect, Rule};
+use roadstead_proto::image::full_name::FullName;
+use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
+use roadstead_proto::limits;
+use roadstead_proto::policy::ClientRules;
+use roadstead_proto::text::counted;
+use roadstead_proto::time::Timestamp;
+use roadstead_upstream::error::{MissKind, UpstreamAnswer};
+use roadstead_upstream::protocol::deadline::Deadline;
+use roadstead_upstream::requests::manifest_requests;
+
+use super::usage::{Clients, Usage};
+use crate::adoption::work_limit::WorkLimit;
+use crate::services::CommonServices;
+
+/// The most requests that one examination sends to upstreams. A mistake in a wildcard rule shows in the first few.
+const LOOKUPS_MAX: usize = 100;
+const LOOKUPS_AT_ONCE: usize = 8;
+
+/// A pull that another `replace` rule than before would decide.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ReplacedPull {
+    name: FullName,
+    tag: Tag,
+    /// The full name of the replacement.
+    target: String,
+    registry: RegistryId,
+    account: String,
+}
+
+/// What the gateway would do with a [`ReplacedPull`].
+enum Route {
+    /// It refuses the pull, for this reason.
+    Refused(String),
+    Asks(Candidate),
+}
+
+pub(super) async fn hazard(
+    common: &CommonServices,
+    after: &Configuration,
+    old: &Group,
+    new: &Group,
+    usage: &Usage,
+    lookups: &mut Lookups,
+) -> Option<Hazard> {
+    let pulls = replaced_pulls(common, after, old, new, usage).await;
+    if pulls.is_empty() {
+        return None;
+    }
+
+    // The gateway's own snapshot lacks the new rules, and in a preview also the upstreams of earlier steps.
+    let snapshot = Snapshot::build(after.clone(), &common.keyring);
+    let mut work = WorkLimit::default();
+    let mut failures = Vec::new();
+    let mut asked = Vec::new();
+    for pull in &pulls {
+        match work.run(|| route(&snapshot, pull, common.clock.now())).await.flatten() {
+            Some(Route::Refused(reason)) => failures.push((pull, reason)),
+            Some(Route::Asks(candidate)) => asked.push((pull, candidate)),
+            None => {}
+        }
+    }
+
+    lookups.ask(common, asked.iter().map(|(_, candidate)| candidate).collect()).await;
+    for (pull, candidate) in &asked {
+        if lookups.is_missing(candidate) {
+            failures.push((pull, format!("The replacement {} does not exist", candidate.tagged_name())));
+        }
+    }
+
+    let (ReplacedPull { name, tag, .. }, reason) = failures.first()?;
+    let images: BTreeSet<_> = failures.iter().map(|(pull, _)| (&pull.name, &pull.tag)).collect();
+    let images = counted(images.len() as u64, "image");
+    let message = format!("{reason}. Pulls of {images} in use would fail, such as {name}:{tag}.");
+    Some(Hazard { kind: HazardKind::PullsRefused, message })
+}
+
+fn replace_rules(group: &Group) -> Vec<Rule> {
+    let mut rules = group.rules.to_vec();
+    rules.retain(|rule| rule.effect == Effect::Replace);
+    rules
+}
+
+async fn replaced_pulls(
+    common: &CommonServices,
+    after: &Configuration,
+    old: &Group,
+    new: &Group,
+    usage: &Usage,
+) -> BTreeSet<ReplacedPull> {
+    let (old_rules, new_rules) = (replace_rules(old), replace_rules(new));
+    let now = common.clock.now();
+    let of_all_clients = ClientRules::of_all_clients(&new.rules, now);
+    let registries: Vec<_> = after.registries.iter().filter(|registry| registry.group == new.id).collect();
+
+    let mut pulls = BTreeSet::new();
+    let mut client_rules = HashMap::new();
+    let mut work = WorkLimit::default();
+    for image in &usage.images {
+        let Some(upstream) = after.upstream(image.upstream) else { continue };
+        let Some(tag) = &image.tag else { continue };
+        let served = upstream.full_name(image.group, &image.repository);
+
+        let requested = work.run(|| requested_names(&served, tag, &old_rules, &new_rules)).await;
+        for (name, tag) in requested.unwrap_or_default() {
+            let mut accounts = None;
+            if of_all_clients.of_image(&name).depends_on_team() {
+                let clients = Clients::read(common, image.group, &image.repository).await;
+                accounts = clients.unwrap_or_default().accounts.remove(&image.tag);
+            }
+
+            for account in accounts.unwrap_or_else(|| BTreeSet::from([String::new()])) {
+                for registry in &registries {
+                    let rules = client_rules.entry((registry.id, account.clone())).or_insert_with(|| {
+                        [old, new].map(|group| {
+                            ClientRules::new(&group.rules, &group.teams, &registry.name, || account.clone(), now)
+                        })
+                    });
+                    if let Some(target) = work.run(|| new_target(rules, &name, &tag)).await.flatten() {
+                        let (name, tag, account) = (name.clone(), tag.clone(), account.clone());
+                        pulls.insert(ReplacedPull { name, tag, target, registry: registry.id, account });
+                    }
+                }
+            }
+        }
+    }
+    pulls
+}
+
+/// The names under which clients may have requested an image that was served, as far as `new_rules` may replace them.
+/// A pull counts as a use of the image that it gets, so the names that `old_rules` replace are not in use themselves.
+fn requested_names(served: &FullName, tag: &Tag, old_rules: &[Rule], new_rules: &[Rule]) -> Vec<(FullName, Tag)> {
+    let mut names = vec![(served.clone(), tag.clone())];
+    for rule in old_rules {
+        let Some(name) = original_name(rule, served) else { continue };
+        let named_tag = rule.tag.as_ref().and_then(|pattern| pattern.as_str().parse().ok());
+        names.push((FullName::from_stored(name), named_tag.unwrap_or_else(|| tag.clone())));
+    }
+
+    names.retain(|(name, _)| new_rules.iter().any(|rule| rule.image.matches_name(name)));
+    names
+}
+
+/// The name for which a `replace` rule serves `replacement`, if there is one.
+fn original_name(rule: &Rule, replacement: &str) -> Option<String> {
+    let rest = replacement.strip_prefix(rule.replacement_name()?.trim_end_matches('*'))?;
+    let name = format!("{}{rest}", rule.image.as_str().trim_end_matches('*'));
+    (rule.image.matches_name(&name) && rule.replacement_of(&name)? == replacement).then_some(name)
+}
+
+/// The replacement that a client gets for a tag after the change, unless the same rule or a denial decides today.
+fn new_target(rules: &[ClientRules; 2], name: &FullName, tag: &Tag) -> Option<String> {
+    let [before, after] = rules.each_ref().map(|rules| rules.of_image(name));
+    let deciding = after.denying_or_replacing(Some(tag))?;
+    let former = before.denying_or_replacing(Some(tag));
+    if former.is_some_and(|former| former.rule == deciding.rule || former.rule.effect == Effect::Deny) {
+        return None;
+    }
+    deciding.replacement(name)
+}
+
+/// `None` if the registry does not serve the original name.
+fn route(snapshot: &Snapshot, pull: &ReplacedPull, now: Timestamp) -> Option<Route> {
+    let access = authorization::registry_access(snapshot, &Principal::Anonymous, pull.registry, true).ok()?;
+    let registry = access.registry;
+    let request = serving(registry, &pull.name)?;
+    let request = ImageRequest { reference: Some(Reference::Tag(pull.tag.clone())), ..request };
+    if authorization::before_rules(registry, &request).is_empty() {
+        return None;
+    }
+
+    let (name, target) = (&registry.registry.name, &pull.target);
+    if serving(registry, target).is_none() {
+        return Some(Route::Refused(format!("Registry `{name}` has no upstream for the replacement {target}")));
+    }
+    match authorization::candidates(&access.with_account(Some(&pull.account)), request, now) {
+        Ok(candidates) => candidates.all().iter().find(|found| found.replaced.is_some()).cloned().map(Route::Asks),
+        Err(NoCandidate::Denied(denial)) => Some(Route::Refused(format!("The replacement is refused: {denial}"))),
+        Err(NoCandidate::UnknownHost(_)) => None,
+    }
+}
+
+/// A request for a full name. `None` if no upstream of the registry stands for its host.
+fn serving(registry: &RegistryView, name: &str) -> Option<ImageRequest> {
+    let (host, path) = name.split_once('/')?;
+    let repository = path.parse().ok()?;
+    registry.for_host(host, &repository)?;
+    Some(ImageRequest { host: Some(host.parse().ok()?), is_to_mirror: false, repository, reference: None })
+}
+
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Manifest {
+    upstream: UpstreamId,
+    repository: RepositoryName,
+    reference: Reference,
+}
+
+/// The manifests that a candidate leads to, one at each of its upstreams.
+fn manifests(candidate: &Candidate) -> Vec<(Manifest, Arc<UpstreamView>)> {
+    let Some(reference) = candidate.manifest() else { return Vec::new() };
+    let at = |view: &Arc<UpstreamView>| {
+        let repository = candidate.permit.repository().clone();
+        (Manifest { upstream: view.upstream.id, repository, reference: reference.clone() }, Arc::clone(view))
+    };
+    candidate.permit.registry().upstreams.iter().map(at).collect()
+}
+
+/// The manifests that were requested, each with whether the response was 404. None is requested twice, because a change
+/// is examined again after each concurrent one, and would wait for a silent upstream every time.
+#[derive(Default)]
+pub(super) struct Lookups(HashMap<Manifest, bool>);
+
+impl Lookups {
+    async fn ask(&mut self, common: &CommonServices, candidates: Vec<&Candidate>) {
+        let snapshot = common.snapshots.current();
+        let mut requests = Vec::new();
+        for (manifest, view) in candidates.into_iter().flat_map(manifests) {
+            // A preview leaves no audit record, so it must not send requests to addresses that were never saved.
+            let is_saved = snapshot.upstream(manifest.upstream).is_some_and(|saved| {
+                saved.source == view.source && saved.upstream.settings.token_host == view.upstream.settings.token_host
+            });
+            if is_saved && self.0.len() < LOOKUPS_MAX && !self.0.contains_key(&manifest) {
+                self.0.insert(manifest.clone(), false);
+                requests.push(look_up(common, view, manifest));
+            }
+        }
+
+        // The requests are dropped instead of getting a short deadline, which would count as the upstream's failure.
+        let time_is_up = tokio::time::sleep(limits::SMALL_REQUEST_TIMEOUT);
+        let answers = stream::iter(requests).buffer_unordered(LOOKUPS_AT_ONCE).take_until(time_is_up);
+        self.0.extend(answers.collect::<Vec<_>>().await);
+    }
+
+    fn is_missing(&self, candidate: &Candidate) -> bool {
+        manifests(candidate).iter().all(|(manifest, _)| self.0.get(manifest) == Some(&true))
+    }
+}
+
+async fn look_up(common: &CommonServices, view: Arc<UpstreamView>, manifest: Manifest) -> (Manifest, bool) {
+    let deadline = Deadline::of_one(Requester::background(view.pulling_group()), limits::LIST_TIMEOUT);
+    let answer =
+        manifest_requests::head(&common.client, &view, &manifest.repository, &manifest.reference, &deadline).await;
+    (manifest, matches!(answer, Ok(UpstreamAnswer::NotHere(miss)) if miss.kind == MissKind::NotFound))
+}
