@@ -4146,6 +4146,8 @@ pub struct SourceFailure {
     pub refuses_credentials: bool,
     #[prost(bool, tag = "5")]
     pub renewal_failed: bool,
+    #[prost(string, tag = "6")]
+    pub detail: ::prost::alloc::string::String,
 }
 /// A pause that an upstream registry has asked for.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -18,7 +18,7 @@ fn describe(name: &str, failure: &UpstreamFailure) -> String {
     } else if *renewal_failed {
         "Cached images are still served. Check its keys, role or password file, and the gateway will retry.".to_owned()
     } else {
-        format!("To find the cause, an admin can run `roadstead upstream test {}`.", shell_word(name))
+        format!("To check the connection, run `roadstead upstream test {}`.", shell_word(name))
     };
     format!(
         "The upstream `{name}` is failing: {}.\n\

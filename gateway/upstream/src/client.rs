@@ -263,6 +263,7 @@ impl UpstreamClient {
                 gateway: gateway.to_owned(),
                 age: now.since(at),
                 cause: fault.to_string(),
+                detail: fault.detail(),
                 refuses_credentials,
                 renewal_failed: matches!(fault, UpstreamFault::NotRenewed(_)),
             };

@@ -74,16 +74,17 @@ pub struct UpstreamDenial {
 ///
 /// `Display` is for clients and maintainers: it names no host and no address, and does not tell a closed port from an open one.
 /// Only [`detail`](Self::detail), for the log and for admins, has the cause and the upstream's [`Explanation`].
+/// `why`, `status`, connection tests and the audit log all take their wording from these two.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UpstreamFault {
     /// The connection failed or broke.
-    #[error("did not respond; {SEE_LOG}")]
+    #[error("did not respond; {ASK_ADMIN}")]
     Connection(ConnectionError),
     /// The network policy forbids the address of the upstream, or the address of its redirect or token realm.
-    #[error("did not respond; {SEE_LOG}")]
+    #[error("did not respond; {ASK_ADMIN}")]
     ForbiddenAddress(String),
     /// No response in time.
-    #[error("did not respond; {SEE_LOG}")]
+    #[error("did not respond; {ASK_ADMIN}")]
     Timeout(String),
     /// The upstream responded with 429 Too Many Requests.
     #[error("responded with 429 Too Many Requests")]
@@ -105,7 +106,7 @@ pub enum UpstreamFault {
     #[error("refused the stored credentials ({0})")]
     CredentialsRefused(StatusCode, Option<Box<Explanation>>),
     /// The stored credentials cannot be decrypted.
-    #[error("the stored credentials cannot be decrypted; {SEE_LOG}")]
+    #[error("the stored credentials cannot be decrypted; {ASK_ADMIN}")]
     CredentialsSealed(String),
     /// The password has expired, and no new one could be obtained from the cloud provider or the password file.
     #[error("its credentials cannot be renewed: {0}")]
@@ -118,13 +119,13 @@ pub enum UpstreamFault {
     #[error("the redirect target responded with {0}")]
     RedirectTarget(StatusCode, String),
     /// A redirect that the gateway does not follow.
-    #[error("its redirect was not followed; {SEE_LOG}")]
+    #[error("its redirect was not followed; {ASK_ADMIN}")]
     Redirect(String),
     /// The response violates the protocol.
-    #[error("sent an invalid response; {SEE_LOG}")]
+    #[error("sent an invalid response; {ASK_ADMIN}")]
     BadAnswer(String),
     /// The content does not match its digest or its size.
-    #[error("sent damaged content; {SEE_LOG}")]
+    #[error("sent damaged content; {ASK_ADMIN}")]
     Damaged(String),
     /// The response was not read to its end, because the memory for buffers is used up.
     #[error(transparent)]
@@ -158,7 +159,7 @@ pub enum LimitScope {
 /// The result of work that an upstream can make fail.
 pub type Result<T, E = UpstreamFault> = std::result::Result<T, E>;
 
-const SEE_LOG: &str = "see the gateway's log for the cause";
+const ASK_ADMIN: &str = "an admin can see the cause with `roadstead why` or `roadstead status`";
 const FOREIGN_REALM: &str = "is on another domain or lacks HTTPS, so the credentials were not sent; to allow a host \
                              on another domain, set the upstream's `token_host` (--token-host)";
 
@@ -290,7 +291,8 @@ impl UpstreamFault {
         }
     }
 
-    fn cause(&self) -> String {
+    /// Like [`detail`](Self::detail), without the upstream's explanation.
+    pub fn cause(&self) -> String {
         match self {
             Self::Connection(cause) => format!("connection failed: {cause}"),
             Self::ForbiddenAddress(cause) | Self::Timeout(cause) => cause.clone(),
@@ -302,7 +304,7 @@ impl UpstreamFault {
             Self::Damaged(cause) => format!("damaged content: {cause}"),
             Self::Paused { fault, retry_in } => {
                 let seconds = retry_in.as_millis().div_ceil(1000);
-                format!("requests are paused for {seconds} s after an earlier fault: {}", fault.cause())
+                format!("{}; requests are paused for {seconds} s", fault.cause())
             }
             Self::RateLimited { .. }
             | Self::Status { .. }
@@ -335,9 +337,7 @@ impl UpstreamFault {
                 (Cause::UpstreamCredentials, format!("refuses the stored credentials ({status})"))
             }
             Self::NotRenewed(_) => (Cause::UpstreamRenewal, format!("fails: {fault}")),
-            Self::CredentialsSealed(_) | Self::ForeignRealm(_) => {
-                (Cause::UpstreamCredentials, format!("fails: {fault}"))
-            }
+            Self::CredentialsSealed(_) => (Cause::UpstreamCredentials, format!("fails: {fault}")),
             Self::Denied(denial) => {
                 (Cause::UpstreamRefusal, format!("refuses it: {}: {}", denial.code, denial.message))
             }

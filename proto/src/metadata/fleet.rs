@@ -145,6 +145,8 @@ pub struct SourceFailure {
     pub age: Duration,
     /// The error message that a client gets. It contains no network address.
     pub cause: String,
+    /// The underlying error, which may name internal hosts and addresses.
+    pub detail: String,
     /// Whether the upstream registry refused the credentials. Such a refusal affects every group that uses these
     /// credentials.
     pub refuses_credentials: bool,
@@ -153,6 +155,11 @@ pub struct SourceFailure {
 }
 
 impl SourceFailure {
+    /// The cause as a caller may see it. Only admins may learn about the internal network.
+    pub fn explain(&self, is_admin: bool) -> &str {
+        if is_admin { &self.detail } else { &self.cause }
+    }
+
     /// Picks the failure to display: a refusal of the credentials if there is one, and otherwise the latest failure.
     pub fn most_relevant(failures: impl IntoIterator<Item = Self>) -> Option<Self> {
         failures.into_iter().min_by_key(|failure| (!failure.refuses_credentials, failure.age))

@@ -348,6 +348,16 @@ impl Call {
 
     /// Records in the audit log what the caller did or tried to do.
     pub(crate) async fn record(&self, what: AuditedChange, outcome: String) {
+        self.record_with_details(what, outcome, None).await;
+    }
+
+    /// Like [`Self::record`]. Admins see `admin_outcome` in place of `outcome`.
+    pub(crate) async fn record_with_details(
+        &self,
+        what: AuditedChange,
+        outcome: String,
+        admin_outcome: Option<String>,
+    ) {
         if self.preview.is_some() {
             return;
         }
@@ -372,12 +382,22 @@ impl Call {
         };
 
         let outcome = cut(&outcome);
+        let admin_outcome = admin_outcome.as_deref().map(cut);
         let record = ChangeRecord {
             at: self.now(),
             request: self.request.clone(),
             principal: self.caller.name().into(),
             group: group.or_else(|| self.about.get().copied()),
-            change: ChangeLine { action: action.to_owned(), object, related, fields, changes, rules, outcome },
+            change: ChangeLine {
+                action: action.to_owned(),
+                object,
+                related,
+                fields,
+                changes,
+                rules,
+                outcome,
+                admin_outcome,
+            },
         };
 
         if changes_access {

@@ -37,66 +37,73 @@ use crate::error::ApiError;
 /// clients give up.
 const CONNECTION_TEST_WAIT: Duration = Duration::from_secs(5);
 
-/// The result for an unknown host and for a host whose address the network policy forbids, also in redirects and token
-/// realms. Both get one text, so that callers cannot discover internal host names.
-const NOWHERE: &str = "the host is unknown, or its address is not allowed for upstreams; the gateway's operator can \
-                       allow its network with --allow-upstream-network";
+/// What non-admins learn about an unknown host and about a host whose address the network policy forbids, also in
+/// redirects and token realms. Both get one text, so that they cannot discover internal host names.
+const NOWHERE: &str =
+    "the host is unknown, or its address is not allowed for upstreams; an admin can see which in the audit log";
 
-/// Like [`NOWHERE`], for the host to which layers are redirected. Allowing its network would not help there.
-const LAYERS_NOWHERE: &str = "the host is unknown, or its address is not allowed for redirects; if it is a private \
-                              endpoint, the gateway's operator can set `private_blob_redirects = true` in an \
-                              [[upstream_connection]] for it";
-
-/// The result for every failure that is not an HTTP response, if the caller must not learn which ports are open. See
+/// The reason for every failure that is not an HTTP response, if the caller must not learn which ports are open. See
 /// [`is_answer`].
-const NO_REGISTRY: &str =
-    "Connection timeout: no registry responded at this address; see the gateway's log for the cause";
+const NO_REGISTRY: &str = "no registry responded at this address; an admin can see the cause in the audit log";
+
+const INTERNAL_HOST: &str = "an internal host";
 
 /// How many of the newest cached manifests are read to find a layer. Some are indexes and signatures.
 const MANIFESTS_FOR_A_LAYER: usize = 20;
 
-fn test_result<T>(tested: &Result<T, TestFailure>) -> ConnectionTest {
-    let Err(TestFailure { fault, at }) = tested else {
-        return ConnectionTest { success: true, result: None, details: None, failure: None };
-    };
+/// How much someone may learn about the network from a failed test.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Insight {
+    /// Everything. This is for admins.
+    Full,
+    /// Everything except whether a host name exists. This is for others, if the address is public.
+    Public,
+    /// Only what a web server has answered. This is for others, if the address may be internal.
+    Answers,
+}
 
-    let (code, cause) = (failure_code(fault), describe_fault(fault));
-    match at {
-        FailedHost::Layers(host) if is_unresolvable_or_forbidden(fault) => {
-            let reason = format!("the sign-in works, but layers cannot be downloaded from {host}: {LAYERS_NOWHERE}");
-            failed(Code::LayersUnreachable, &reason)
-        }
+impl Insight {
+    /// A token endpoint on another domain is no secret, because a registry has named it.
+    fn hides(self, fault: &UpstreamFault) -> bool {
+        self == Self::Answers && !is_answer(fault) && !matches!(fault, UpstreamFault::ForeignRealm(_))
+    }
+}
+
+/// Says why a test has failed. The caller and the audit log both get their texts from here.
+fn explain(TestFailure { fault, at }: &TestFailure, insight: Insight) -> ConnectionFailure {
+    if insight.hides(fault) {
+        return ConnectionFailure { code: Code::Timeout, reason: NO_REGISTRY.to_owned() };
+    }
+
+    let cause = describe_fault(fault, insight);
+    let (code, reason) = match at {
         FailedHost::Layers(host) => {
-            let reason = format!(
-                "the sign-in works, but layers cannot be downloaded from {host}, which the firewall or proxy must \
-                 allow: {}{cause}",
-                heading(code)
-            );
-            failed(Code::LayersUnreachable, &reason)
+            let host = if insight == Insight::Answers { INTERNAL_HOST } else { host };
+            let advice =
+                if is_unresolvable_or_forbidden(fault) { "" } else { ", which the firewall or proxy must allow" };
+            (
+                Code::LayersUnreachable,
+                format!("the sign-in works, but layers cannot be downloaded from {host}{advice}: {cause}"),
+            )
         }
-        FailedHost::SignIn(host) if !is_answer(fault) && !cause.contains(host) => {
-            failed(code, &format!("{cause} (host {host})"))
+        FailedHost::SignIn(host) if insight != Insight::Answers && !is_answer(fault) && !cause.contains(host) => {
+            (failure_code(fault), format!("{cause} (host {host})"))
         }
-        FailedHost::SignIn(_) | FailedHost::Registry => failed(code, &cause),
-    }
+        FailedHost::SignIn(_) | FailedHost::Registry => (failure_code(fault), cause),
+    };
+    ConnectionFailure { code, reason }
 }
 
-fn failed(code: Code, reason: &str) -> ConnectionTest {
-    ConnectionTest {
-        success: false,
-        result: Some(format!("Error: {}{reason}", heading(code))),
-        details: None,
-        failure: Some(ConnectionFailure { code, reason: reason.to_owned() }),
-    }
-}
-
-/// The words that precede the reason in `result`.
-fn heading(code: Code) -> &'static str {
-    match code {
-        Code::NotTested => "not tested: ",
-        Code::ConnectionFailed | Code::CertificateRejected => "Connection failed: ",
-        _ => "",
-    }
+/// The result of a failed test. `result` begins with the words that clients of GitLab's API expect.
+fn failed(failure: ConnectionFailure) -> ConnectionTest {
+    let reason = &failure.reason;
+    let result = match failure.code {
+        Code::NotTested => format!("Error: not tested: {reason}"),
+        Code::ConnectionFailed | Code::CertificateRejected => format!("Error: Connection failed: {reason}"),
+        Code::Timeout => "Error: Connection timeout".to_owned(),
+        _ => format!("Error: {reason}"),
+    };
+    ConnectionTest { success: false, result: Some(result), details: None, failure: Some(failure) }
 }
 
 fn failure_code(fault: &UpstreamFault) -> Code {
@@ -121,21 +128,21 @@ fn failure_code(fault: &UpstreamFault) -> Code {
     }
 }
 
-fn describe_fault(fault: &UpstreamFault) -> String {
+fn describe_fault(fault: &UpstreamFault, insight: Insight) -> String {
     match fault {
-        fault if is_unresolvable_or_forbidden(fault) => NOWHERE.to_owned(),
-        UpstreamFault::CredentialsSealed(why) => {
-            format!("the stored password cannot be decrypted ({why}); alternatively, set the upstream's password again")
-        }
+        // These have the wording of GitLab's API.
         UpstreamFault::Status { status, .. }
         | UpstreamFault::CredentialsRefused(status, _)
         | UpstreamFault::RedirectTarget(status, _) => status_text(*status),
         UpstreamFault::RateLimited { .. } => status_text(StatusCode::TOO_MANY_REQUESTS),
-        UpstreamFault::Timeout(_) => "Connection timeout".to_owned(),
+        UpstreamFault::CredentialsSealed(why) => {
+            format!("the stored password cannot be decrypted ({why}); alternatively, set the upstream's password again")
+        }
+
+        _ if insight == Insight::Answers => fault.to_string(),
+        _ if insight == Insight::Public && is_unresolvable_or_forbidden(fault) => NOWHERE.to_owned(),
         UpstreamFault::Connection(why) => why.to_string(),
-        // The detail is shown only if the address is public or the caller is an admin. Otherwise `connect` replaces the
-        // text.
-        other => other.detail(),
+        _ => fault.detail(),
     }
 }
 
@@ -266,21 +273,17 @@ async fn test_and_record(call: &SettingsCall, target: Target) -> ConnectionTest 
 
     let key = (call.caller.group, call.caller.role == Role::Reader);
     let turn = call.services.connection_tests.take(&key);
-    let (result, audience) = match tokio::time::timeout(CONNECTION_TEST_WAIT, turn).await {
+    let Report { result, outcome, admin_outcome } = match tokio::time::timeout(CONNECTION_TEST_WAIT, turn).await {
         Ok(_turn) => connect(call, &view, with_details).await,
         Err(_) => {
-            (failed(Code::NotTested, "too many connection tests are running; try again in a moment"), Audience::Group)
+            let reason = "too many connection tests are running; try again in a moment".to_owned();
+            let outcome = format!("Error: not tested: {reason}");
+            Report { result: failed(ConnectionFailure { code: Code::NotTested, reason }), outcome, admin_outcome: None }
         }
     };
 
-    // A cause that only admins may see is not recorded, because the group's maintainers can read the audit log.
-    let recorded = match audience {
-        Audience::Admins => failed(Code::Timeout, NO_REGISTRY).result,
-        Audience::Group => result.result.clone(),
-    };
-    let outcome = recorded.unwrap_or_else(|| "ok".to_owned());
     let stored = stored.map(|id| (id, &*saved.as_deref().unwrap_or(&view).upstream.settings.name));
-    call.record(tried(group, stored, &view.upstream.settings.url.origin()), outcome).await;
+    call.record_with_details(tried(group, stored, &view.upstream.settings.url.origin()), outcome, admin_outcome).await;
 
     result
 }
@@ -305,13 +308,15 @@ async fn known_layer(call: &SettingsCall, upstream: UpstreamId) -> Option<(Repos
     None
 }
 
-/// Who may read the result of a connection test.
-enum Audience {
-    Group,
-    Admins,
+/// What the caller and the audit log are told about a test.
+struct Report {
+    result: ConnectionTest,
+    /// The group's maintainers can read this in the audit log.
+    outcome: String,
+    admin_outcome: Option<String>,
 }
 
-async fn connect(call: &SettingsCall, view: &UpstreamView, with_details: bool) -> (ConnectionTest, Audience) {
+async fn connect(call: &SettingsCall, view: &UpstreamView, with_details: bool) -> Report {
     let client = &call.services.client;
     let hides_ports = !call.is_admin()
         && on_behalf_of(Some(call.caller.group), client.reveals_network(&view.upstream.settings.url)).await;
@@ -321,47 +326,46 @@ async fn connect(call: &SettingsCall, view: &UpstreamView, with_details: bool) -
 
     // The allowed networks are enforced during the test, because a name that was public a moment ago may now resolve to
     // an internal address.
-    let mut tested = reach.clone().limit(connection_test::run(client, view, layer.as_ref(), &deadline)).await;
-    if hides_ports && let Ok(Some(host)) | Err(TestFailure { at: FailedHost::Layers(host), .. }) = &mut tested {
-        *host = "an internal host".to_owned();
-    }
+    let tested = reach.clone().limit(connection_test::run(client, view, layer.as_ref(), &deadline)).await;
 
-    let mut result = test_result(&tested);
+    let mut details = None;
     if with_details && matches!(tested, Ok(_) | Err(TestFailure { fault: UpstreamFault::CredentialsRefused(..), .. })) {
         let probe = reach.limit(connection_test::probe(client, view, &deadline)).await;
-        result.details = probe.map(|probe| ConnectionDetails {
+        let layer_host = tested.as_ref().ok().cloned().flatten();
+        details = probe.map(|probe| ConnectionDetails {
             address: if hides_ports { None } else { probe.address.map(|address| address.to_string()) },
             response_ms: millis(probe.response_time),
             certificate_expires_at: probe.certificate_expires_at.map(Into::into),
-            layer_host: tested.as_ref().ok().cloned().flatten(),
+            layer_host: layer_host.map(|host| if hides_ports { INTERNAL_HOST.to_owned() } else { host }),
         });
     }
 
-    let Err(TestFailure { fault, .. }) = &tested else { return (result, Audience::Group) };
-    // The exact cause is logged for the operator, because the response may hide it from the caller.
+    let Err(failure) = tested else {
+        let result = ConnectionTest { success: true, result: None, details, failure: None };
+        return Report { result, outcome: "ok".to_owned(), admin_outcome: None };
+    };
+    let fault = &failure.fault;
     info!(request = ?call.request, at = view.source.base.as_str(), fault = fault.detail(), "a connection test failed");
 
-    if is_answer(fault) {
-        // The explanation stays out of `result`, which has GitLab's wording and is recorded in the audit log.
-        if let Some(explanation) = fault.explanation()
-            && call.caller.may_read(explanation)
-            && let Some(failure) = &mut result.failure
-        {
-            failure.reason = format!("{}; {explanation}", failure.reason);
-        }
-        return (result, Audience::Group);
-    }
-    if !hides_ports {
-        let audience = if call.is_admin() { Audience::Admins } else { Audience::Group };
-        return (result, audience);
-    }
-    if matches!(fault, UpstreamFault::ForeignRealm(_)) {
-        // A registry has answered. This text names the setting, but not the host.
-        return (failed(Code::TokenHostNotAllowed, &fault.to_string()), Audience::Group);
+    // An admin's test may have reached any address, so the group learns only of answers from its record.
+    let of_group = if hides_ports || call.is_admin() { Insight::Answers } else { Insight::Public };
+    let of_caller = if call.is_admin() { Insight::Full } else { of_group };
+    if of_caller.hides(fault) {
+        // The time until the failure would reveal it too.
+        tokio::time::sleep(deadline.remaining()).await;
     }
 
-    tokio::time::sleep(deadline.remaining()).await;
-    (failed(Code::Timeout, NO_REGISTRY), Audience::Group)
+    let mut result = ConnectionTest { details, ..failed(explain(&failure, of_caller)) };
+    // The upstream's own words stay out of `result`, which has GitLab's wording, and out of the audit log.
+    if let Some(explanation) = fault.explanation()
+        && call.caller.may_read(explanation)
+        && let Some(shown) = &mut result.failure
+    {
+        shown.reason = format!("{}; {explanation}", shown.reason);
+    }
+
+    let outcome = |insight| format!("Error: {}", explain(&failure, insight).reason);
+    Report { result, outcome: outcome(of_group), admin_outcome: Some(outcome(Insight::Full)) }
 }
 
 #[cfg(test)]
@@ -391,10 +395,8 @@ mod tests {
             (connection(ConnectionErrorKind::Unresolved), Code::ConnectionFailed, nowhere.as_str()),
             (UpstreamFault::ForbiddenAddress("10.0.0.1".to_owned()), Code::ConnectionFailed, nowhere.as_str()),
         ] {
-            let test = test_result::<()>(&Err(TestFailure { fault, at: FailedHost::Registry }));
+            let test = failed(explain(&TestFailure { fault, at: FailedHost::Registry }, Insight::Public));
             assert_eq!((test.failure.map(|failure| failure.code), test.result.as_deref()), (Some(code), Some(text)));
         }
-
-        assert_eq!(serde_json::to_string(&test_result(&Ok(()))).unwrap(), r#"{"success":true}"#);
     }
 }

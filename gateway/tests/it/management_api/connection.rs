@@ -107,17 +107,17 @@ async fn open_and_closed_ports_are_indistinguishable() {
     api.gateway.upstream().set_faults([Fault::new(Effect::Hold)]);
     let silent = api.gateway.upstream().url();
 
-    let expected = failure(
-        "Error: Connection timeout: no registry responded at this address; see the gateway's log for the cause",
-    );
+    let expected = failure("Error: Connection timeout");
     for url in ["http://127.0.0.1:1", "http://registry.invalid", &hangs_up, &silent] {
         let started = Instant::now();
         assert_eq!(api.tried(json!({ "url": url })).await, expected, "{url}");
         assert!(started.elapsed() >= Duration::from_millis(200), "{url} was answered sooner than a silent port");
     }
 
-    let audit = api.admin().get("/api/v1/audit?kind=change").await;
-    assert!(!audit.body.to_string().contains("Connection failed"), "maintainers read it: {audit:?}");
+    let outcomes = async || api.maintainer().get("/api/v1/audit?kind=change").await.each("outcome");
+    eventually("all tests are recorded", async || outcomes().await.len() == 4).await;
+    let outcomes = outcomes().await;
+    assert!(outcomes.iter().all(|outcome| *outcome == outcomes[0]), "{outcomes:?}");
     serving.abort();
 }
 
@@ -312,7 +312,44 @@ async fn the_audit_log_does_not_show_what_only_an_admin_learns_from_a_test() {
     let recorded = async || api.maintainer().get("/api/v1/audit?kind=change").await.body.to_string();
     crate::support::gateway::eventually("the test is in the audit log", async || recorded().await.contains("Error:"))
         .await;
-    assert!(!recorded().await.contains("Connection failed"));
+    assert!(!recorded().await.contains("refused"));
+}
+
+#[tokio::test]
+async fn an_admin_gets_the_same_cause_everywhere_and_others_get_it_nowhere() {
+    for (url, cause) in [
+        ("http://registry.invalid", "the host name does not resolve"),
+        ("http://127.0.0.1:1", "Connection refused"),
+        ("http://10.1.2.3", "10.1.2.3 is not an allowed upstream address"),
+    ] {
+        let gateway = GatewayFixture::with(vec![registry::Config::default()], |settings| {
+            settings[0].url = url.parse().unwrap();
+        });
+        let api = ApiFixture::over(gateway.await).await;
+        let pull = api.gateway.get(&manifest("app", "1")).await;
+        let why = format!("/api/v1/why?text={}", pull.header("x-request-id"));
+
+        let tested = api.admin().post("/api/v1/upstreams/1/test", json!({})).await.body;
+        assert!(tested["failure"]["reason"].as_str().unwrap().contains(cause), "{tested}");
+
+        for (path, pointer) in [
+            (why.as_str(), "/summary"),
+            ("/api/v1/attention", "/items"),
+            ("/api/v1/upstreams/1", "/failure/cause"),
+            ("/api/v1/audit?kind=change", "/0/outcome"),
+        ] {
+            let has_cause = async || {
+                api.admin().get(path).await.body.pointer(pointer).is_some_and(|text| text.to_string().contains(cause))
+            };
+            eventually(&format!("{path} says: {cause}"), has_cause).await;
+
+            let of_maintainer = api.maintainer().get(path).await;
+            assert!(
+                of_maintainer.status == 200 && !of_maintainer.body.to_string().contains(cause),
+                "{of_maintainer:?}"
+            );
+        }
+    }
 }
 
 #[tokio::test]

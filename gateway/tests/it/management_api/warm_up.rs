@@ -306,6 +306,6 @@ async fn a_failed_warm_up_tells_only_admins_about_the_network() {
 
     let (closed, cause) = errors("closed", "http://127.0.0.1:1").await;
     assert_eq!(closed, errors("open", &open).await.0);
-    assert_eq!(closed, "upstream inner: did not respond; see the gateway's log for the cause");
+    assert!(closed.starts_with("upstream inner: did not respond; an admin can see"), "{closed}");
     assert!(cause.contains("connection failed"), "{cause}");
 }

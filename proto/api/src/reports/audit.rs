@@ -137,6 +137,11 @@ pub struct ChangeLine {
     pub rules: Option<RuleChanges>,
     /// `ok`, or the reason for the failure.
     pub outcome: String,
+    /// The outcome with details of the internal network. This field is only stored: the API shows it to admins in
+    /// place of `outcome`, and to nobody else.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub admin_outcome: Option<String>,
 }
 
 /// Replaces the value of a password in audit records.

@@ -26,7 +26,7 @@ pub struct WhyQuery {
 pub struct Why {
     /// The cause of the failure or delay; null if none was found.
     pub cause: Option<Cause>,
-    /// Why the pull failed or was slow, in one sentence.
+    /// Why the pull failed or was slow, followed by the upstream's error if the caller may read it.
     pub summary: String,
     /// What to do next.
     pub advice: String,

@@ -119,9 +119,9 @@ pub struct PullLimit {
 pub struct UpstreamFailure {
     /// When the request or the sign-in failed.
     pub at: Time,
-    /// The gateway that sent the request. Its log has the details.
+    /// The gateway that sent the request.
     pub gateway: String,
-    /// Why the request to the upstream failed.
+    /// Why the request to the upstream failed. Only admins see the underlying error, which may name internal addresses.
     pub cause: String,
     /// Whether the upstream refuses the stored credentials.
     pub refuses_credentials: bool,

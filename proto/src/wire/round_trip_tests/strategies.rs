@@ -650,6 +650,7 @@ pub(super) fn source_status() -> impl Strategy<Value = SourceStatus> {
                 gateway: "a".into(),
                 age,
                 cause: origin.clone(),
+                detail: format!("{origin}!"),
                 refuses_credentials: blobs.is_some(),
                 renewal_failed: blobs.is_none(),
             }),

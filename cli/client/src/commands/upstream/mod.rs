@@ -317,13 +317,25 @@ async fn test_connection(
     say(CommandOutput::new(text, test.into_json()));
 
     let Some(error) = error else { return Ok(()) };
-    if code == Some(roadstead_api::ConnectionFailureCode::LayersUnreachable) {
-        bail!("the connection test failed: {error}");
+    bail!("the connection test failed: {error}{}", code.map_or("", advice))
+}
+
+/// What to do about a failed connection test. Empty if the server's reason says so already.
+fn advice(code: roadstead_api::ConnectionFailureCode) -> &'static str {
+    use roadstead_api::ConnectionFailureCode as Code;
+    match code {
+        Code::ConnectionFailed | Code::Timeout => {
+            "; unless the upstream is down, check its URL, and the gateway's DNS, firewall and proxy"
+        }
+        Code::UnexpectedStatus => "; unless the upstream is down, correct its URL with `roadstead upstream update`",
+        Code::CredentialsRefused => "; store new ones with `roadstead upstream update`",
+        Code::NotTested
+        | Code::CertificateRejected
+        | Code::TokenHostNotAllowed
+        | Code::RenewalFailed
+        | Code::LayersUnreachable
+        | Code::Other => "",
     }
-    bail!(
-        "the connection test failed: {error}; unless the upstream is down, use `roadstead upstream update` to correct \
-         the URL, the credentials or the CA"
-    )
 }
 
 async fn shown(api: &Api, upstream: Received<FullUpstream>) -> Result {

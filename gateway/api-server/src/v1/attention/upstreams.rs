@@ -102,7 +102,8 @@ fn failure_item(scope: &Scope<'_>, upstream: &Upstream, failure: &SourceFailure)
         (false, _) => "Another group manages this upstream, so tell an admin.",
     };
     let summary = format!("{} {state}.", title(scope, upstream));
-    let cause = sentence(&format!("the last error at gateway `{}` was: {}", failure.gateway, failure.cause));
+    let cause =
+        sentence(&format!("the last error at gateway `{}` was: {}", failure.gateway, failure.explain(scope.is_admin)));
     let advice = format!("{cause} Cached images are still served, but other pulls may fail. {remedy}");
     AttentionItem { command: (is_own && scope.is_maintainer).then_some(command), ..item(kind, Error, summary, advice) }
 }

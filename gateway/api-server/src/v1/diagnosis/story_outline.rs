@@ -88,7 +88,7 @@ fn stage(story: &Story, result: &Step, all: &[&Step]) -> Stage {
 
 /// Returns the `detail` text of a step, unless the step's main text already contains it. The first word of the detail
 /// is ignored in this comparison, because the main text often has it in another grammatical form.
-fn new_detail(step: &Step) -> Option<&str> {
+pub(super) fn new_detail(step: &Step) -> Option<&str> {
     let detail = step.detail.as_deref()?;
     let without_first_word = detail.split_once(' ').map_or(detail, |(_, rest)| rest);
     if step.text.contains(without_first_word) { None } else { Some(detail) }

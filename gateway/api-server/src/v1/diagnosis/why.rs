@@ -24,9 +24,10 @@ use roadstead_proto::metadata::query::{Consistency, ImagesQuery};
 use roadstead_proto::records::story::search::{FoundStories, STORIES_FOUND_MAX, StoryQuery};
 use roadstead_proto::records::story::search_terms::SearchTerms;
 use roadstead_proto::records::story::{self, Cause};
+use roadstead_proto::text::sentence;
 use roadstead_proto::time::millis;
 
-use super::story_outline::outline;
+use super::story_outline::{new_detail, outline};
 use crate::call::DiagnosisCall;
 use crate::error::ApiError;
 use crate::router::{AnonymousCall, Route};
@@ -248,7 +249,14 @@ fn build_answer(
         }
         (None, None) => (None, "No matching failed or slow request is visible to you."),
     };
-    let summary = summary.to_owned();
+    let detail = match (at_client, stories.first(), caller) {
+        (None, Some(story), Some(caller)) => upstream_error(story, caller),
+        _ => None,
+    };
+    let summary = match detail {
+        Some(detail) => format!("{summary} {detail}"),
+        None => summary.to_owned(),
+    };
     let cause = cause.map(api::Cause::from);
     let without_cause = if terms.shows_no_failure() { SURVIVED } else { NO_STORY };
 
@@ -283,6 +291,13 @@ fn build_answer(
         stories: stories.into_iter().map(|story| shown(story, caller)).collect(),
         last_hour: causes.into_iter().map(count).collect(),
     }
+}
+
+/// The underlying error of the upstream's failure that has decided a pull, as far as the caller may read it.
+fn upstream_error(story: &story::Story, caller: &AuthenticatedPrincipal) -> Option<String> {
+    let step = story.steps.iter().rfind(|step| step.upstream.is_some() && step.text == story.summary)?;
+    let visible = story::Step { detail: visible_detail(step, caller), ..step.clone() };
+    new_detail(&visible).map(sentence)
 }
 
 fn summary_at_client(cause: Cause) -> &'static str {

@@ -1,7 +1,7 @@
 //! The handler that searches the audit log.
 
 use http::{HeaderName, HeaderValue};
-use roadstead_api::{AuditQuery, Record, iso8601, v1};
+use roadstead_api::{AuditQuery, Record, RecordBody, iso8601, v1};
 use roadstead_proto::limits;
 use roadstead_records::audit::read::{AuditError, AuditFilter, AuditSearch};
 use tracing::warn;
@@ -38,7 +38,6 @@ async fn list(call: ReportCall, query: AuditQuery) -> Result<Reply<Vec<Record>>,
         principal: query.principal,
         teams: configuration.groups.iter().map(|group| (group.id.0, group.teams.clone())).collect(),
         error: query.error,
-        unknown_host: query.unknown_host,
         ..AuditFilter::default()
     };
 
@@ -52,7 +51,15 @@ async fn list(call: ReportCall, query: AuditQuery) -> Result<Reply<Vec<Record>>,
     }
 
     let search = AuditSearch { from, to, filter, skip, take: size, is_one_per_machine: false };
-    let found = call.services.audit_reader.read(call.caller.group, &search).await.map_err(read_error)?;
+    let mut found = call.services.audit_reader.read(call.caller.group, &search).await.map_err(read_error)?;
+    for record in &mut found.records {
+        if let RecordBody::Change(change) = &mut record.body
+            && let Some(outcome) = change.admin_outcome.take()
+            && call.is_admin()
+        {
+            change.outcome = outcome;
+        }
+    }
 
     let reply = call.paged(&found.records, ListExtent { has_next: found.has_next, total: None })?;
     let time = found.looked_back_to.and_then(|at| HeaderValue::from_str(&iso8601::format(at)).ok());

@@ -120,8 +120,10 @@ pub(crate) fn failure(
     upstream: &Upstream,
 ) -> Option<UpstreamFailure> {
     let uses_it = |group| group == upstream.group || used_by(configuration, group).contains(&upstream.id);
-    let SourceFailure { gateway, age, cause, refuses_credentials, renewal_failed } =
-        failing.of(upstream, |group| call.caller.can_see(group) && uses_it(group))?;
+    let failure = failing.of(upstream, |group| call.caller.can_see(group) && uses_it(group))?;
+
+    let cause = failure.explain(call.is_admin()).to_owned();
+    let SourceFailure { gateway, age, refuses_credentials, renewal_failed, .. } = failure;
     Some(UpstreamFailure { at: call.now().before(age).into(), gateway, cause, refuses_credentials, renewal_failed })
 }
 
