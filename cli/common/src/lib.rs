@@ -4,7 +4,6 @@
 pub mod api;
 pub mod arguments;
 pub mod connection;
-pub mod dependency_confusion;
 pub mod exit;
 pub mod implied_server;
 pub mod own_secrets;

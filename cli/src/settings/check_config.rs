@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use roadstead_cli_common::dependency_confusion::{self, OrderedUpstream};
+use roadstead_api::dependency_confusion::{self, OrderedUpstream};
 
 use super::anonymous_pull::is_loopback;
 use super::options::PullOptions;
@@ -69,13 +69,14 @@ fn deviations(settings: &Settings) -> Vec<String> {
         }
     }
 
-    deviations.extend(dependency_confusion::warnings(settings.upstreams.iter().map(|upstream| OrderedUpstream {
+    let warnings = dependency_confusion::warnings(settings.upstreams.iter().map(|upstream| OrderedUpstream {
         name: &upstream.settings.name,
         url: upstream.settings.url.clone(),
         has_credentials: upstream.credentials.is_some() || upstream.settings.has_account(),
         is_hardened: upstream.settings.hardened,
         owns_names: upstream.settings.host_only || !upstream.settings.owns.patterns().is_empty(),
-    })));
+    }));
+    deviations.extend(warnings.iter().map(|warning| format!("{}: {}", warning.risk, warning.remedy)));
 
     for network in settings.transport.network.opened().iter().filter(|network| network.prefix_len() < 8) {
         deviations.push(format!("allow_upstream_networks contains {network}, which is broader than registries need"));

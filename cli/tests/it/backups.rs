@@ -56,8 +56,6 @@ fn secret_in(output: &str) -> String {
 async fn with_lost_metadata(env: &TestEnv) -> String {
     let server = Roadstead::start(env.serve(&[&["--upstream", &env.upstream_arg()][..], &OFTEN].concat()));
     let token = fill(env, &server, &env.admin_token()).await;
-    let (_, doctor) = run(env, &server, &env.admin_token(), &["doctor"]);
-    assert!(doctor.lines().any(|line| line.starts_with("ok  backup")), "{doctor}");
     server.kill();
     std::fs::remove_dir_all(env.data("node")).unwrap();
     token

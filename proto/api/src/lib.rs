@@ -11,6 +11,7 @@ mod named_enum;
 
 pub mod client;
 pub mod csv;
+pub mod dependency_confusion;
 pub mod embedded_secrets;
 pub mod endpoints;
 pub mod entry_id;

@@ -87,8 +87,7 @@ pub async fn run(api: &Api, flags: Flags) -> Result {
     let TrafficFilter { from, to, group_id, registry_id, upstream_id } = filter.resolve(api).await?;
     // The `error` filter is a substring match, so an empty string selects all records that have an error.
     let error = failed.then(String::new);
-    let query =
-        AuditQuery { from, to, kind, registry_id, upstream_id, image, principal, group_id, error, unknown_host: None };
+    let query = AuditQuery { from, to, kind, registry_id, upstream_id, image, principal, group_id, error };
 
     let (mut found, unread_before) = read_newest_rows(api, query, limit.into()).await?;
     if let Some(time) = unread_before {

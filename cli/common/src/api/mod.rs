@@ -207,6 +207,12 @@ impl Api {
         Ok(Readiness { status: response.status(), text: String::from_utf8_lossy(&text).into(), certificate_expires_at })
     }
 
+    /// Sends a GET request without the token, as a container client does before it signs in. Redirects are not followed.
+    pub async fn probe(&self, action: impl Display, url: &str) -> Result<reqwest::Response, ApiError> {
+        let request = self.client.transport.client.get(url).timeout(QUERY_TIMEOUT);
+        request.send().await.map_err(|error| ApiError::of_transport(action.to_string(), url.to_owned(), &error))
+    }
+
     /// Returns the function that describes a failure of `request`. It is built before sending consumes the request.
     fn failure<T>(&self, action: String, request: &Request<T>) -> impl FnOnce(HttpError) -> ApiError + use<'_, T> {
         // The message for a 404, which names the objects that the request refers to.

@@ -99,7 +99,7 @@ async fn an_account_is_not_opened_to_anonymous_clients_unasked() {
 
     let doctor = console.types(&["doctor"]).out;
     assert!(
-        doctor.contains("registry `open` allows anonymous pulls, so its clients can pull any image that"),
+        doctor.contains("Registry `open` allows anonymous pulls, so its clients can pull any image that"),
         "{doctor}"
     );
 }

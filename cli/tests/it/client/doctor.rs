@@ -4,9 +4,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
 use roadstead_synthetic::registry::{Auth, Credentials};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
 
 use super::console::{CommandOutput, Console, said};
-use crate::test_env::{REPOSITORY, TAG};
+use crate::test_env::{REPOSITORY, TAG, TestEnv};
 use roadstead_testkit::{Roadstead, command};
 
 impl Console {
@@ -297,30 +299,78 @@ async fn all_commands_say_that_an_upstream_refuses_its_password() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn doctor_takes_no_command_from_the_name_of_an_upstream() {
+async fn a_pattern_that_is_meant_for_docker_hub_is_listed_but_needs_no_attention() {
     let console = Console::new().await;
-    let name = "the registry has no upstream for $(id)";
-    console.does(&["upstream", "add", name, "http://127.0.0.1:1", "--registry", "1"]);
-    assert_eq!(console.env.status(&format!("{}-absent", console.manifest())).await, 502);
-    assert_eq!(console.env.status(&format!("{}?ns=[::1]:1", console.manifest())).await, 404);
-    console.until(|| console.doctor(&[]).out.contains("pulls from [::1]:1 bypass")).await;
-    let told = console.doctor(&[]).out;
-    assert!(told.contains("--stands-for '[::1]:1'`") && told.matches("bypass the cache").count() == 1, "{told}");
+    console.does(&["upstream", "filter", "create", "local", "deny docker.io/library/redis"]);
+
+    for report in [console.doctor(&[]).out, console.does(&["status"])] {
+        assert!(
+            report.contains("matches no official image") && report.contains("Nothing needs attention."),
+            "{report}"
+        );
+    }
+
+    console.does(&["upstream", "update", "local", "--stands-for", "docker.io"]);
+    assert!(!console.doctor(&[]).out.contains("matches no official image"));
+}
+
+/// Starts a proxy, and returns its URL. Given its own address and the server's, `rewrite` returns a text to replace in
+/// each request, and its replacement.
+async fn rewriting_proxy(server: &str, rewrite: impl Fn(&str, &str) -> (String, String)) -> String {
+    let backend = server.trim_start_matches("http://").to_owned();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let own = listener.local_addr().unwrap().to_string();
+    let (from, to) = rewrite(&own, &backend);
+
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            let (mut requests, mut to_client) = client.into_split();
+            let (mut responses, mut to_server) = TcpStream::connect(&backend).await.unwrap().into_split();
+            let (from, to) = (from.clone(), to.clone());
+
+            tokio::spawn(async move { tokio::io::copy(&mut responses, &mut to_client).await });
+            tokio::spawn(async move {
+                let mut buffer = [0; 8192];
+                while let Ok(length @ 1..) = requests.read(&mut buffer).await {
+                    let request = String::from_utf8_lossy(&buffer[..length]).replace(&from, &to);
+                    to_server.write_all(request.as_bytes()).await.unwrap();
+                }
+            });
+        }
+    });
+    format!("http://{own}")
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn doctor_reports_mirror_requests_that_no_upstream_stands_for() {
-    let console = Console::new().await;
-    console.does(&["upstream", "add", "other", "http://127.0.0.1:1", "--registry", "1"]);
-    console.does(&["upstream", "filter", "create", "local", "deny docker.io/library/redis"]);
-    let url = format!("{}?ns=docker.io", console.manifest());
-    assert_eq!(console.env.status(&url).await, 404);
-    console.until(|| console.doctor(&[]).out.contains("pulls from docker.io bypass the cache")).await;
-    let told = console.doctor(&[]);
-    assert!(told.code == Some(1) && told.out.contains("matches no official image"), "{told:?}");
+async fn doctor_fails_if_container_clients_cannot_get_a_token() {
+    let env = TestEnv::new().await;
+    let start = |options: &[&str]| {
+        let upstream = env.upstream_arg();
+        Roadstead::start(env.serve(&[&["--upstream", &upstream, "--anonymous-pull", "false"], options].concat()))
+    };
+    let doctor = |url: &str| {
+        let mut doctor = command(&env.path(""), &["doctor", "--url", url, "--token-file", "data/admin-token"]);
+        doctor.env("PATH", "");
+        said(doctor)
+    };
+    let fails = |url: &str, advice: &str| {
+        let told = doctor(url);
+        assert!(told.code == Some(1) && told.out.contains("NO  login") && told.out.contains(advice), "{told:?}");
+    };
 
-    console.does(&["upstream", "update", "local", "--stands-for", "docker.io"]);
-    assert_eq!(console.env.status(&url).await, 200);
-    let told = console.doctor(&[]);
-    assert!(!told.out.contains("docker.io"), "{told:?}");
+    let server = start(&[]);
+    assert_eq!(doctor(&server.url).code, Some(0));
+    fails(
+        &rewriting_proxy(&server.url, |own, backend| (own.to_owned(), backend.to_owned())).await,
+        "`trusted_proxies`",
+    );
+    fails(
+        &rewriting_proxy(&server.url, |_, _| ("/jwt/auth".to_owned(), "/v2/x".to_owned())).await,
+        "the path /jwt/auth",
+    );
+    server.kill();
+
+    let server = start(&["--public-url", "http://127.0.0.1:1"]);
+    let address = server.field("Listens at");
+    fails(&format!("http://{}", address.split(' ').next().unwrap()), "set `public_url`");
 }

@@ -133,10 +133,6 @@ async fn the_doctor_of_an_admin_reports_the_upstreams_of_all_teams() {
     console.fails(1, &["upstream", "test", "closed"]);
     assert!(console.types(&["doctor"]).out.contains("Upstream `closed` in group `team-b` is failing."));
     assert!(!console.types(&["doctor", "--registry", "all"]).out.contains("`closed`"));
-
-    console.does(&["upstream", "unlink", "closed", "--registry", "team-b"]);
-    let report = console.types(&["doctor"]).out;
-    assert!(report.contains("is in none of your registries, and is failing"), "{report}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

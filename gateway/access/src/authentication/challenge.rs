@@ -23,6 +23,10 @@ impl PublicUrl {
         Self(url)
     }
 
+    pub fn is_configured(&self) -> bool {
+        self.0.is_some()
+    }
+
     /// The gateway's URL as the client of this request sees it, without a trailing slash.
     pub fn of(&self, head: &Parts) -> String {
         if let Some(url) = &self.0 {

@@ -121,6 +121,11 @@ impl StoredObjects {
         }
     }
 
+    /// The bytes in use at the last measurement.
+    pub fn used(&self) -> u64 {
+        self.used.load(Ordering::Relaxed)
+    }
+
     /// Sets the size limit of the store and the bytes in use, as just measured.
     pub fn set_limit(&self, limit: Option<u64>, used: u64) {
         self.limit.store(limit.unwrap_or(u64::MAX), Ordering::Relaxed);

@@ -87,8 +87,6 @@ pub struct AuditFilter {
     /// Matches only pulls whose error contains this text. If `kind` is `Change`, it matches refused changes whose
     /// outcome contains the text.
     pub error: Option<String>,
-    /// Matches only mirror requests that failed because no upstream stands for this host, or for any host if it is empty.
-    pub unknown_host: Option<String>,
     /// Matches only the records of this token.
     pub token: Option<u64>,
     /// Matches only successful pulls of these digests, and merged records that may include one.
@@ -132,7 +130,6 @@ impl AuditFilter {
             && matches(self.upstream, upstream)
             && self.image.as_ref().is_none_or(|image| matches_image(image, record))
             && self.error.as_ref().is_none_or(|text| has_error(record, self.kind, text))
-            && self.unknown_host.as_ref().is_none_or(|host| has_unknown_host(record, host))
             && matches(self.token, record.principal.id)
             && self.served.as_ref().is_none_or(|digests| may_have_served(record, digests))
             && self.principal.as_ref().is_none_or(|text| self.matches_principal(text, record))
@@ -166,11 +163,6 @@ fn may_have_served(record: &Record, digests: &BTreeSet<String>) -> bool {
     let RecordBody::Pull(pull) = &record.body else { return false };
     pull.reference == SEVERAL
         || (pull.status < 400 && pull.digest.as_ref().is_some_and(|digest| digests.contains(digest)))
-}
-
-fn has_unknown_host(record: &Record, wanted: &str) -> bool {
-    let RecordBody::Pull(pull) = &record.body else { return false };
-    pull.unknown_host.as_deref().is_some_and(|host| wanted.is_empty() || host == wanted)
 }
 
 fn matches_image(image: &ImageFilter, record: &Record) -> bool {

@@ -355,3 +355,18 @@ async fn a_limit_that_is_nearly_reached_is_shown_to_the_maintainers_of_its_group
     assert_eq!(find(api.reader(), "limit_near").await, None);
     assert_other_group_sees_nothing(&api).await;
 }
+
+#[tokio::test]
+async fn a_questionable_setting_is_only_information_and_only_for_its_group() {
+    let api = with_one_upstream().await;
+
+    api.add_rule("deny quay.io/**").await;
+    api.add_rule(&format!("pin corp.example/app:1 to {}", image(1).digest())).await;
+
+    let items = api.reader().get(ATTENTION).await.body["items"].clone();
+    let [pin, rule] = &items.as_array().unwrap()[..] else { panic!("{items}") };
+    assert!(pin["summary"].as_str().unwrap().contains("1 pin without an end date"), "{pin}");
+    assert!(rule["summary"].as_str().unwrap().contains("`deny quay.io/**` never applies"), "{rule}");
+    assert_eq!((&rule["kind"], &rule["severity"]), (&json!("questionable_setting"), &json!("info")));
+    assert_other_group_sees_nothing(&api).await;
+}

@@ -56,9 +56,9 @@ impl AttentionList {
         self.rows.is_empty()
     }
 
-    /// A badge in the colour of the most severe item. `None` if the list is empty.
+    /// A badge in the colour of the most severe item. `None` if the list has no errors and no warnings.
     pub fn badge(&self) -> Option<Badge> {
-        let worst = self.rows.iter().map(|row| row.sign).min()?;
+        let worst = self.rows.iter().map(|row| row.sign).filter(|sign| *sign != Sign::Dot).min()?;
         Some(Badge::new(worst, "Needs attention"))
     }
 }
@@ -104,6 +104,11 @@ fn action(visit: &Visit, item: &AttentionItem) -> Option<Action> {
         AttentionKind::TokenExpiring | AttentionKind::TokenRefused | AttentionKind::PreviousSecretInUse => {
             ("View tokens", "/ui/settings/tokens".to_owned())
         }
+        AttentionKind::QuestionableSetting => match (subject.id, subject.group_id) {
+            (Some(registry), _) => ("View registry", format!("/ui/registries/{registry}")),
+            (None, Some(group)) => ("View rules", format!("/ui/policy?group={group}")),
+            (None, None) => return None,
+        },
         AttentionKind::LimitNear => {
             ("Read about limits", "/ui/docs/reference/limits.md#limits-that-growth-can-reach".to_owned())
         }

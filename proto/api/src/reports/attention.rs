@@ -60,7 +60,7 @@ names! {
         Error = "error",
         /// Someone should look into it soon.
         Warning = "warning",
-        /// Nothing is wrong yet.
+        /// Nothing is wrong yet. Such items are listed, but do not count as needing attention.
         Info = "info",
     }
 }
@@ -117,6 +117,8 @@ names! {
         PreviousSecretInUse = "previous_secret_in_use",
         /// A limit is at least 80% used. Readers do not see it.
         LimitNear = "limit_near",
+        /// A setting works, but is risky or has no effect. It may be intended.
+        QuestionableSetting = "questionable_setting",
     }
 }
 
@@ -148,6 +150,7 @@ impl AttentionKind {
             | Self::ChecksDelayed
             | Self::TagsStuck
             | Self::WebhookFailing
+            | Self::QuestionableSetting
             | Self::LimitNear => false,
         }
     }
@@ -172,9 +175,14 @@ impl AttentionKind {
 }
 
 impl Attention {
+    /// The number of errors and warnings. Other items may describe an intended state, which never ends.
+    pub fn problems(&self) -> usize {
+        self.items.iter().filter(|item| item.severity != AttentionSeverity::Info).count()
+    }
+
     /// Sums up the list in one or two sentences. It says that nothing needs attention only if the list is complete.
     pub fn summary(&self) -> String {
-        let found = match self.items.len() as u64 {
+        let found = match self.problems() as u64 {
             0 if self.is_complete => "Nothing needs attention.".to_owned(),
             0 => "No problems were found, but the status is incomplete.".to_owned(),
             1 => "1 item needs attention.".to_owned(),

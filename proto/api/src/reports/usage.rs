@@ -70,9 +70,6 @@ pub struct AuditQuery {
     /// error contains it.
     #[schemars(length(max = limits::NAME_MAX))]
     pub error: Option<String>,
-    /// Only mirror requests that failed because no upstream stands for this host. An empty string selects any host.
-    #[schemars(length(max = limits::NAME_MAX))]
-    pub unknown_host: Option<String>,
 }
 
 /// Filters usage statistics.

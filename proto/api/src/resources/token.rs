@@ -150,6 +150,9 @@ pub struct Caller {
     /// Whether the token has been rotated, and the caller has presented a previous secret.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_previous_secret: bool,
+    /// Whether the server has the setting `public_url`. Otherwise it derives its address from each request.
+    #[serde(default)]
+    pub has_public_url: bool,
 }
 
 impl Caller {

@@ -1,14 +1,13 @@
 //! `roadstead doctor`: checks a server, and whether the container clients of this machine pull through it.
 
 mod clients;
-mod hazards;
-mod mirror_hosts;
+mod login;
 mod pull;
+mod unpacking;
 
 use anyhow::ensure;
-use roadstead_api::{AttentionQuery, AttentionSeverity, Backups, FullRegistry, FullUpstream, Region, Role, v1};
+use roadstead_api::{AttentionQuery, AttentionSeverity, FullRegistry, v1};
 use roadstead_cli_common::api::{Api, ApiError, Readiness, Received};
-use roadstead_cli_common::dependency_confusion::{self, OrderedUpstream};
 use roadstead_cli_common::exit::sentence;
 use roadstead_cli_common::text_forms::{shown, wrapped};
 use roadstead_proto::clock::{Clock as _, SystemClock};
@@ -25,15 +24,15 @@ use super::status::next_step;
 use crate::error::Result;
 use crate::find::{Named as _, registry};
 use crate::names::Names;
-use crate::output::{CommandOutput, cell, line_width, time};
+use crate::output::{CommandOutput, cell, line_width};
 use crate::runtimes::{Address, InstalledClient, Machine, Runtime};
 
 pub(crate) const LONG_ABOUT: &str = "\
 Check a server, and whether this machine pulls through it.
 
 On a machine that `client-config install` has configured, this command needs no options: it uses the installed server
-address and token. It changes no settings. It checks that the server responds, that the token is valid and that the
-registry has upstreams, and then lists what needs attention, as `roadstead status` does.
+address and token. It changes no settings. It checks that the server responds, that the token is valid, that container
+clients can sign in and that the registry has upstreams. It also lists what needs attention, as `roadstead status` does.
 
 For each installed client (docker, podman, containerd), it checks that the client reads its configuration and has a
 valid token. It also reports which hosts go through Roadstead, and whether a refused pull falls back to the origin.
@@ -130,25 +129,6 @@ pub async fn run(api: &Api, flags: Flags, machine: &Machine, say: impl Fn(Comman
         registries = api.list("list registries", v1::LIST_REGISTRIES.unfiltered()).await?.into_value();
     }
 
-    if let Some(registry) = &registry {
-        match api.list("list upstreams", v1::LIST_UPSTREAMS.unfiltered()).await {
-            Ok(all) => {
-                let linked = all.iter().filter(|upstream| registry.link_to(upstream.id()).is_some());
-                let upstreams: Vec<_> = linked.filter_map(FullUpstream::naming).collect();
-                checks.extend(order_warnings(&all, registry));
-                if flags.registry.is_none() {
-                    checks.extend(hazards::failing_unused_upstreams(&all));
-                }
-                checks.extend(hazards::published_accounts(api, &all).await);
-                checks.extend(hazards::endless_pins(api, registry.group()).await);
-                checks.extend(mirror_hosts::patterns(&upstreams));
-                checks.extend(mirror_hosts::rules_without_upstream(api, registry.group(), &all).await);
-            }
-            Err(error) => checks.push(Check::failed("upstreams", &error)),
-        }
-        checks.extend(mirror_hosts::refused_mirror_requests(api, registry).await);
-    }
-
     for client in &installed {
         let registries = registry.is_some().then_some(registries.as_slice());
         checks.extend(client.checks(api, registries, &names).await);
@@ -161,7 +141,7 @@ pub async fn run(api: &Api, flags: Flags, machine: &Machine, say: impl Fn(Comman
     for (client, token) in container_tokens(machine) {
         checks.push(clients::token_check(api, client, &token).await);
     }
-    checks.extend(hazards::slow_unpacking(machine, &installed));
+    checks.extend(unpacking::check(machine, &installed));
     if installed.is_empty() && flags.with.is_none() {
         checks.push(Check::new("clients", Info, "docker, podman and ctr are not installed"));
     }
@@ -238,16 +218,7 @@ async fn server(
         Passed,
         format!("`{}` is valid and has the {} role", cell(&caller.name), caller.role),
     ));
-    if caller.role == Role::Admin {
-        match api.call("check the backups", v1::SHOW_CLUSTER).await {
-            Ok(cluster) => {
-                let region = cluster.into_value().regions.into_iter().next().unwrap_or_default();
-                checks.extend(hazards::unlimited_store(&region));
-                checks.extend(backups(region));
-            }
-            Err(error) => checks.push(Check::failed("backup", &error)),
-        }
-    }
+    checks.extend(login::check(api, caller.has_public_url).await);
 
     // An error is ignored here. If groups and registries cannot be listed, the registry check below fails too and
     // reports it.
@@ -267,23 +238,6 @@ async fn server(
     Ok((found, names))
 }
 
-/// Shows when the metadata was last backed up in the responding server's region. `None` if backups are failing, because
-/// [`attention`] reports that.
-fn backups(region: Region) -> Option<Check> {
-    let Some(Backups { newest_at, is_overdue }) = region.backups else {
-        return Some(Check::new("backup", Info, "backups are turned off, because `backup_interval` is 0s"));
-    };
-    if is_overdue || region.has_other_owner {
-        return None;
-    }
-
-    let none_yet = "no backup yet; the first is written a minute after startup, or when you run `roadstead backup`";
-    Some(match newest_at {
-        Some(at) => Check::new("backup", Passed, format!("last backup: {} UTC", time(&at))),
-        None => Check::new("backup", Info, none_yet),
-    })
-}
-
 /// Lists what needs attention, according to the server. Only errors fail the check.
 async fn attention(api: &Api, query: &AttentionQuery) -> Vec<Check> {
     let attention = match api.call("list what needs attention", v1::SHOW_ATTENTION.fields(query)).await {
@@ -291,32 +245,13 @@ async fn attention(api: &Api, query: &AttentionQuery) -> Vec<Check> {
         Err(error) => return vec![Check::failed("status", &error)],
     };
 
-    let is_well = attention.items.is_empty() && attention.is_complete;
+    let is_well = attention.problems() == 0 && attention.is_complete;
     let mut checks = vec![Check::new("status", if is_well { Passed } else { Info }, attention.summary())];
     for item in &attention.items {
         let outcome = if item.severity == AttentionSeverity::Error { Failed } else { Info };
         checks.push(Check::new(item.severity.name(), outcome, format!("{} {}", item.summary, next_step(item))));
     }
     checks
-}
-
-/// Warns of dependency confusion. If a private upstream is tried before a public one, a pull of a private image can
-/// fall through to a public image of the same name. The private upstream's `owns` setting prevents that by reserving
-/// its image names. The warning does not fail the check, because the setup may be intended.
-fn order_warnings(all: &[FullUpstream], registry: &FullRegistry) -> Vec<Check> {
-    let mut links = registry.registry_upstreams.clone();
-    links.sort_by_key(|link| link.position);
-    let upstreams = links.iter().filter_map(|link| all.iter().find(|upstream| upstream.id() == link.upstream_id));
-
-    let ordered = upstreams.filter_map(|upstream @ FullUpstream { common, owns, host_only, .. }| {
-        let has_credentials = upstream.account().is_some();
-        let owns_names = *host_only || !owns.is_empty();
-        let url = common.url.parse().ok()?;
-        Some(OrderedUpstream { name: &common.name, url, has_credentials, owns_names, is_hardened: upstream.hardened })
-    });
-
-    let check = |warning| Check::new("order", Info, format!("warning: {warning}"));
-    dependency_confusion::warnings(ordered).into_iter().map(check).collect()
 }
 
 fn report(checks: &[Check], line_width: usize) -> CommandOutput {

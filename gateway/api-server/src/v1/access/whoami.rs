@@ -4,7 +4,7 @@ use roadstead_api::{Caller, Time, v1};
 use roadstead_proto::metadata::MetaStoreExt as _;
 use roadstead_proto::metadata::query::{Consistency, TokensQuery};
 
-use crate::call::Call;
+use crate::call::AllServicesCall;
 use crate::error::ApiError;
 use crate::router::Route;
 
@@ -12,7 +12,7 @@ pub(super) fn routes() -> Vec<Route> {
     vec![Route::new(v1::WHOAMI, show)]
 }
 
-async fn show(call: Call) -> Result<Caller, ApiError> {
+async fn show(call: AllServicesCall) -> Result<Caller, ApiError> {
     let who = call.caller.name();
     let expires_at = call.caller.token().and_then(|token| token.expires_at);
     let has_previous_secret = match call.caller.token() {
@@ -34,5 +34,6 @@ async fn show(call: Call) -> Result<Caller, ApiError> {
         role: call.caller.role.into(),
         expires_at: expires_at.map(Time::from),
         has_previous_secret,
+        has_public_url: call.services.router.public_url.is_configured(),
     })
 }

@@ -15,6 +15,7 @@ mod limits;
 pub(crate) mod metric;
 mod recalls;
 mod secrets;
+mod settings;
 mod tags;
 mod upstreams;
 mod webhooks;
@@ -84,6 +85,7 @@ async fn show(call: AllServicesCall, query: AttentionQuery) -> Result<Attention,
     items.extend(upstreams::low_pull_limits(&SettingsCall::from_call(Call::clone(&call), services), &scope, registry));
     items.extend(upstreams::failed_warm_ups(&scope, registry));
     items.extend(recalls::items(&scope));
+    items.extend(settings::items(services, &scope, registry));
 
     Ok(attention(items, [servers, checks, tags, webhooks, limits], scope.now))
 }

@@ -1,6 +1,6 @@
-//! Warns of dependency confusion, for `--check-config` and `doctor`. If a private upstream is tried before a public
-//! one, a pull that the private upstream cannot answer may get a public image of the same name. The `owns` setting
-//! prevents this by reserving image names for one upstream.
+//! Warns of dependency confusion, for `--check-config` and the list of what needs attention. If a private upstream is
+//! tried before a public one, a pull that the private upstream cannot answer may get a public image of the same name.
+//! The `owns` setting prevents this by reserving image names for one upstream.
 
 use roadstead_proto::configuration::upstream::UpstreamUrl;
 
@@ -29,9 +29,14 @@ impl OrderedUpstream<'_> {
     }
 }
 
+pub struct OrderWarning {
+    pub risk: String,
+    pub remedy: &'static str,
+}
+
 /// Returns the dependency confusion warnings for one registry. `upstreams` must be in the order in which a pull tries
 /// them.
-pub fn warnings<'a>(upstreams: impl Iterator<Item = OrderedUpstream<'a>>) -> Vec<String> {
+pub fn warnings<'a>(upstreams: impl Iterator<Item = OrderedUpstream<'a>>) -> Vec<OrderWarning> {
     let asked_for_all: Vec<_> = upstreams.filter(|upstream| !upstream.owns_names).collect();
 
     let mut warnings = Vec::new();
@@ -46,11 +51,12 @@ pub fn warnings<'a>(upstreams: impl Iterator<Item = OrderedUpstream<'a>>) -> Vec
         } else {
             "list its images in `owns`, for example with --owns 'my-team/**'"
         };
-        warnings.push(format!(
+        let risk = format!(
             "upstream `{}` looks private and is asked before `{public}` for every image, so an outage there can \
-             block public images, and public images can take over its names: {remedy}",
+             block public images, and public images can take over its names",
             private.name
-        ));
+        );
+        warnings.push(OrderWarning { risk, remedy });
     }
     warnings
 }

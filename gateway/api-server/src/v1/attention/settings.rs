@@ -1,0 +1,185 @@
+//! Items about settings that work, but are risky or have no effect. Each may be intended, so they are only information.
+
+use roadstead_access::authorization::is_open;
+use roadstead_api::dependency_confusion::{self, OrderedUpstream};
+use roadstead_api::{AttentionItem, AttentionKind, AttentionSeverity};
+use roadstead_base::config::AnonymousPull;
+use roadstead_metadata::snapshot::{RegistryView, UpstreamView};
+use roadstead_proto::configuration::registry::{Group, RegistryId};
+use roadstead_proto::configuration::rule::{Effect, ImagePattern, Rule};
+use roadstead_proto::image::namespace::Namespace;
+use roadstead_proto::text::{counted, list, sentence, size};
+
+use super::item::{Scope, item, subject};
+use crate::services::Services;
+
+/// A store without a limit is worth a mention only once it costs money.
+const LARGE_STORE_BYTES: u64 = 100_000_000_000;
+
+/// `only` narrows the items to one registry and the rules of its group.
+pub(super) fn items(services: &Services, scope: &Scope<'_>, only: Option<RegistryId>) -> Vec<AttentionItem> {
+    let mut registries = scope.registries.clone();
+    registries.retain(|view| only.is_none_or(|only| only == view.registry.id));
+    let is_all_open = services.common.anonymous_pull == AnonymousPull::On;
+
+    let mut items = Vec::new();
+    for view in &registries {
+        let mut found = risky_order(scope, view);
+        found.extend(published_accounts(scope, view, is_open(&view.registry, is_all_open)));
+        found.extend(view.upstreams.iter().filter_map(|upstream| unmatched_pattern(scope, view, upstream)));
+
+        let registry = &view.registry;
+        let subject = subject(Some(registry.group), Some(registry.id.0), &registry.name);
+        items.extend(found.into_iter().map(|item| AttentionItem { subject: subject.clone(), ..item }));
+    }
+
+    for group in &scope.groups {
+        if registries.iter().any(|view| view.registry.group == group.id) {
+            let found = endless_pins(scope, group).into_iter().chain(unmatched_rules(scope, group));
+            let subject = subject(Some(group.id), None, &group.path);
+            items.extend(found.map(|item| AttentionItem { subject: subject.clone(), ..item }));
+        }
+    }
+
+    if scope.is_admin {
+        let store = &services.diagnosis.objects;
+        items.extend(unlimited_store(store.limit(), store.used()));
+    }
+    items
+}
+
+fn note(summary: impl Into<String>, advice: impl Into<String>) -> AttentionItem {
+    item(AttentionKind::QuestionableSetting, AttentionSeverity::Info, summary, advice)
+}
+
+fn title(scope: &Scope<'_>, view: &RegistryView) -> String {
+    format!("registry `{}`{}", view.registry.name, scope.in_group(view.registry.group))
+}
+
+/// Whether the upstream has an account, as far as the caller may know.
+fn has_account(scope: &Scope<'_>, view: &UpstreamView) -> bool {
+    scope.can_see(view.upstream.group) && view.upstream.settings.has_account()
+}
+
+fn risky_order(scope: &Scope<'_>, view: &RegistryView) -> Vec<AttentionItem> {
+    let ordered = view.upstreams.iter().map(|upstream| {
+        let settings = &upstream.upstream.settings;
+        OrderedUpstream {
+            name: &settings.name,
+            url: settings.url.clone(),
+            has_credentials: has_account(scope, upstream),
+            owns_names: settings.host_only || !settings.owns.patterns().is_empty(),
+            is_hardened: settings.hardened,
+        }
+    });
+
+    let mut items = Vec::new();
+    for warning in dependency_confusion::warnings(ordered) {
+        let summary = format!("In {}, {}.", title(scope, view), warning.risk);
+        items.push(note(summary, format!("To prevent this, {}.", warning.remedy)));
+    }
+    items
+}
+
+/// Names the upstreams whose account is open to clients without a token, or to those of another group.
+fn published_accounts(scope: &Scope<'_>, view: &RegistryView, is_open: bool) -> Option<AttentionItem> {
+    let mut names = Vec::new();
+    for upstream in &view.upstreams {
+        if has_account(scope, upstream) && (is_open || upstream.other_group.is_some()) {
+            names.push(format!("`{}`", upstream.upstream.settings.name));
+        }
+    }
+    if names.is_empty() {
+        return None;
+    }
+
+    let exposure = if is_open { "allows anonymous pulls" } else { "uses another group's upstream" };
+    let summary = sentence(&format!(
+        "{} {exposure}, so its clients can pull any image that the credentials of {} can access",
+        title(scope, view),
+        list(&names)
+    ));
+    Some(note(summary, "Make sure that these credentials cannot read private images."))
+}
+
+/// Finds a filter or an owned name that looks like a name at Docker Hub, such as `docker.io/alpine`, at an upstream
+/// that is not marked as its mirror. Only at a mirror does that pattern match the real repository, `library/alpine`.
+fn unmatched_pattern(scope: &Scope<'_>, registry: &RegistryView, view: &UpstreamView) -> Option<AttentionItem> {
+    let settings = &view.upstream.settings;
+    if view.other_group.is_some() || settings.is_docker_hub() {
+        return None;
+    }
+
+    let is_meant_for_hub = |pattern: &&ImagePattern| {
+        let is_short = registry.upstreams.len() == 1 && pattern.at(&[Namespace::docker_hub()]).is_some();
+        is_short || pattern.as_str().starts_with("docker.io/")
+    };
+    let of_filters = settings.rules.as_slice().iter().map(|filter| &filter.image);
+    let pattern = of_filters.chain(settings.owns.patterns()).find(is_meant_for_hub)?;
+
+    let summary = format!(
+        "In {}, the pattern `{}` of upstream `{}` matches no official image.",
+        title(scope, registry),
+        pattern.as_str(),
+        settings.name
+    );
+    let argument = scope.snapshot.upstream_argument(view.upstream.id);
+    Some(AttentionItem {
+        command: scope.is_maintainer.then(|| format!("roadstead upstream update {argument} --stands-for docker.io")),
+        ..note(summary, "If the upstream is a mirror of Docker Hub, mark it as one.")
+    })
+}
+
+fn endless_pins(scope: &Scope<'_>, group: &Group) -> Option<AttentionItem> {
+    let mut pins = group.rules.to_vec();
+    pins.retain(|rule| rule.effect == Effect::Pin && rule.until.is_none());
+    let example = pins.first()?.image.as_str();
+
+    let pins = counted(pins.len() as u64, "pin");
+    let summary =
+        format!("The rules{} have {pins} without an end date, such as of {example}.", scope.in_group(group.id));
+    let advice = "A pinned tag gets no security updates until you run `roadstead image unpin`.";
+    Some(AttentionItem {
+        command: Some(format!("roadstead rule list{}", scope.group_flag(group.id))),
+        ..note(summary, advice)
+    })
+}
+
+/// Finds the rules that match no pull, as happens when an upstream is renamed or gets another `stands_for`.
+fn unmatched_rules(scope: &Scope<'_>, group: &Group) -> Vec<AttentionItem> {
+    let registries = scope.registries.iter().filter(|view| view.registry.group == group.id);
+    let mut hosts: Vec<&str> = registries.flat_map(|view| &view.upstreams).map(|upstream| &*upstream.host).collect();
+    hosts.sort_unstable();
+    hosts.dedup();
+
+    let mut rules = group.rules.to_vec();
+    rules.retain(|rule| !hosts.iter().any(|host| rule.image.may_be_at(host)));
+
+    let describe = |rule: &Rule| {
+        let place = scope.in_group(group.id);
+        let summary = format!("The rule `{rule}`{place} never applies, because no upstream serves its host.");
+        note(summary, "Correct the host in the rule, or the upstream's `stands_for`.")
+    };
+    rules.iter().map(describe).collect()
+}
+
+fn unlimited_store(limit: Option<u64>, used: u64) -> Option<AttentionItem> {
+    if limit.is_some() || used < LARGE_STORE_BYTES {
+        return None;
+    }
+
+    let summary = format!("The bucket has no size limit, and has grown to {}.", size(used));
+    Some(note(summary, "Set `storage_budget` so that unused images are evicted."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_large_store_without_a_limit_is_mentioned() {
+        assert!(unlimited_store(None, LARGE_STORE_BYTES).is_some());
+        assert!(unlimited_store(None, 1000).is_none());
+        assert!(unlimited_store(Some(2 * LARGE_STORE_BYTES), LARGE_STORE_BYTES).is_none());
+    }
+}
