@@ -73,7 +73,10 @@ impl BlobReader {
                 warn!(object = %key, error = cause, "a recorded object cannot be read");
                 trace::step(|| steps::unreadable(&error));
                 mark_unreadable(&self.metadata, key, &error);
-                self.metadata.failures.read_failed(key, began.elapsed());
+                // A stalled disk is avoided only until it responds, and its objects are then readable at once.
+                if !self.objects.disk().is_stalled() {
+                    self.metadata.failures.read_failed(key, began.elapsed());
+                }
                 Err(ReadFailure::Unreadable(key))
             }
         }
