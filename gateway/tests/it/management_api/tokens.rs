@@ -33,7 +33,7 @@ async fn a_token_is_created_used_and_revoked() {
     let who = client.get("/api/v1/whoami").await;
     let expected = json!({
         "kind": "token", "name": "ci", "token_id": created.id(), "group_id": 2, "role": "maintainer",
-        "expires_at": created.body["expires_at"], "is_only_group": false,
+        "expires_at": created.body["expires_at"], "is_only_group": false, "has_public_url": false,
     });
     assert_eq!((who.status, &who.body), (200, &expected));
 
