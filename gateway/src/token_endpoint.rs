@@ -160,10 +160,7 @@ impl TokenEndpoint {
                 Cause::SignIn,
                 "The client's password is not a valid token: it is unknown, revoked or expired.",
             ),
-            TokenRefusal::Credentials(AuthError::NoRule(job)) => {
-                Step::failure(Cause::SignIn, "The CI job's token is valid, but matches no sign-in rule.")
-                    .with_detail(job)
-            }
+            TokenRefusal::Credentials(AuthError::NoRule(job)) => return story.reject_job(job),
             _ => {
                 let (_, _, message) = describe(reason);
                 Step::failure(Cause::Gateway, format!("The sign-in fails: {message}."))

@@ -1332,6 +1332,8 @@ pub struct Story {
     pub trace_id: ::prost::alloc::vec::Vec<u8>,
     #[prost(string, optional, tag = "18")]
     pub name: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, tag = "19")]
+    pub is_failed_pull: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Step {
@@ -3358,6 +3360,8 @@ pub struct Configuration {
     pub last_recall: u64,
     #[prost(uint64, tag = "15")]
     pub last_revocation: u64,
+    #[prost(message, repeated, tag = "16")]
+    pub former_secrets: ::prost::alloc::vec::Vec<Token>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ImagesQuery {

@@ -51,7 +51,7 @@ roadstead_base::metrics_table!(CacheMetrics {
     region_bytes: CounterBy(
         "roadstead_region_bytes",
         "Bytes that this gateway has read from the buckets of other regions",
-        "region",
+        "source_region",
         &[]
     ),
     stale_answers: CounterBy(

@@ -58,7 +58,12 @@ impl Contact {
 
     /// Whether tokens are accepted for pulls, and for the requests that diagnose an outage.
     pub fn accepts_tokens_for_pulls(&self) -> bool {
-        self.elapsed(&self.last_answer) <= self.grace_period
+        self.without_node_for() <= self.grace_period
+    }
+
+    /// The time since any node last answered.
+    pub fn without_node_for(&self) -> Duration {
+        self.elapsed(&self.last_answer)
     }
 
     /// Whether tokens are accepted for the whole management API.

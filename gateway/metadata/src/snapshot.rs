@@ -63,6 +63,8 @@ pub struct Snapshot {
 pub struct TokenIndex {
     by_hash: HashMap<TokenHash, Arc<Token>>,
     by_id: HashMap<TokenId, Arc<Token>>,
+    /// Kept apart from `by_hash`, so that a wrong clock cannot make a revoked secret valid again.
+    former: HashMap<TokenHash, Arc<Token>>,
 }
 
 impl FromIterator<Token> for TokenIndex {
@@ -106,9 +108,10 @@ impl TokenIndex {
         self.by_id.values()
     }
 
-    /// Every current and previous secret, as [`Self::presented`] returns it.
-    pub fn secrets(&self) -> impl Iterator<Item = &Arc<Token>> {
-        self.by_hash.values()
+    /// Finds the token that a recently revoked or replaced secret belonged to. Its expiry time is when the secret
+    /// stopped working.
+    pub fn former(&self, hash: &TokenHash) -> Option<&Arc<Token>> {
+        self.former.get(hash)
     }
 }
 
@@ -338,12 +341,15 @@ impl Snapshot {
             registry_views.insert(id, Arc::new(RegistryView { teams, verdicts, ..view }));
         }
 
+        let former = configuration.former_secrets.into_iter().map(|secret| (secret.hash, Arc::new(secret)));
+        let tokens = TokenIndex { former: former.collect(), ..configuration.tokens.into_iter().collect() };
+
         Self {
             revision: configuration.revision,
             registry_names,
             registries: registry_views,
             prefixes: configuration.prefixes.into_iter().map(|claim| (claim.prefix, claim.registry)).collect(),
-            tokens: configuration.tokens.into_iter().collect(),
+            tokens,
             signing: SigningKeys::build(configuration.signing_keys, keyring),
             groups,
             identity_providers: configuration.identity_providers,

@@ -3,5 +3,6 @@
 
 pub mod audit;
 pub mod metrics;
+pub mod pull_health;
 pub mod statistics;
 pub mod story;

@@ -30,17 +30,22 @@ roadstead_base::metrics_table!(RecordMetrics {
         "Audit log files that failed their integrity check when Roadstead read them. Such files may have been \
          modified or forged"
     ),
-    stories: CounterBy(
-        "roadstead_stories",
-        "Client requests that failed, were slow, or succeeded despite an error, by cause. `roadstead why` \
-         explains individual requests",
+    failed_pulls: CounterBy(
+        "roadstead_failed_pulls",
+        "Pulls that failed, by cause. `roadstead why` explains individual pulls",
         "cause",
-        &causes()
+        &server_causes().map(Cause::name).collect::<Vec<_>>()
+    ),
+    recent_pulls: Gauge(
+        "roadstead_recent_pulls",
+        "Pulls in the last 5 minutes. `outcome` is `served`, or the cause of a failure. Failures that are no sign of \
+         an outage are left out, such as the retries of one image",
     ),
 });
 
-fn causes() -> Vec<&'static str> {
-    Cause::NAMES.iter().filter(|(cause, _)| *cause <= Cause::Slow).map(|(_, name)| *name).collect()
+/// The causes that a gateway can see. The others are only recognised in a client's error message.
+pub(crate) fn server_causes() -> impl Iterator<Item = Cause> {
+    Cause::NAMES.into_iter().map(|(cause, _)| cause).filter(|cause| *cause <= Cause::Slow)
 }
 
 // The following metrics are per registry, and have the labels `group` and `registry`.

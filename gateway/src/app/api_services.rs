@@ -100,6 +100,7 @@ pub(super) fn api_services(services: &Services) -> api::Services {
         }),
         diagnosis: Arc::new(api::DiagnosisServices {
             stories: Arc::clone(&services.stories),
+            pull_health: Arc::clone(&services.pull_health),
             story_searches: ConcurrencyLimits::new(STORY_SEARCHES_MAX, 1),
             audit_reader: Arc::clone(&services.audit_reader),
             objects: Arc::clone(&objects),

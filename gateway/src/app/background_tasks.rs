@@ -63,6 +63,7 @@ pub(super) fn start(
     // One-off tasks at start-up.
     spawn(until(stop, first_signing_key::run(Arc::clone(meta), Arc::clone(snapshots), Arc::clone(keyring))));
     spawn(until(stop, known_repositories::load(Arc::clone(meta), snapshots.current(), Arc::clone(client))));
+    spawn(until(stop, Arc::clone(&services.pull_health).load()));
 
     // Tasks that write the audit log, statistics and backups, and that warn about credentials, limits, clocks and
     // the object store.

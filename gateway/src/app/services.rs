@@ -35,6 +35,7 @@ use roadstead_records::audit::read::AuditReader;
 use roadstead_records::audit::refused_sign_ins::RefusedSignIns;
 use roadstead_records::audit::segment::SegmentFormat;
 use roadstead_records::audit::{self, AuditRetention, AuditSpace, AuditStorage, AuditTasks};
+use roadstead_records::pull_health::PullHealth;
 use roadstead_records::statistics::{ClientRequestCounter, Statistics, UsageLog};
 use roadstead_records::story::StoryLog;
 use roadstead_storage::local_files::disk::LocalDisk;
@@ -74,6 +75,7 @@ pub(super) struct Services {
     pub(super) audit: Arc<AuditLog>,
     pub(super) audit_reader: Arc<AuditReader>,
     pub(super) stories: Arc<StoryLog>,
+    pub(super) pull_health: Arc<PullHealth>,
     pub(super) failures: Arc<ClusterFailures>,
     pub(super) authenticator: Arc<Authenticator>,
     pub(super) outdated_secrets: Arc<OutdatedSecrets>,
@@ -107,15 +109,7 @@ impl Services {
         let metrics = Metrics::new(&components.telemetry.meter());
         let statistics = Arc::new(Statistics::new(Arc::clone(&components.meta), metrics.records.clone()));
         let outdated_secrets = Arc::new(OutdatedSecrets::new(Arc::clone(&components.clock)));
-        let (fetch, refusals) = fetch_services(
-            &config,
-            &components,
-            &clock,
-            metrics,
-            Arc::clone(&statistics),
-            Arc::clone(&outdated_secrets),
-        )
-        .await?;
+        let (fetch, refusals) = fetch_services(&config, &components, &clock, metrics, Arc::clone(&statistics)).await?;
         let Components { meta, nodes, segments, cluster_objects, exchange, identities, keyring, telemetry, .. } =
             components;
 
@@ -156,7 +150,9 @@ impl Services {
         });
 
         // Create the audit log, the records of failed pulls and the health checks.
-        let counter = ClientRequestCounter::new(Arc::clone(&statistics), fetch.metrics.registries.clone());
+        let Metrics { records, registries, .. } = fetch.metrics.clone();
+        let pull_health = Arc::new(PullHealth::new(Arc::clone(&statistics), Arc::clone(&fetch.clock), records));
+        let counter = ClientRequestCounter::new(Arc::clone(&statistics), Arc::clone(&pull_health), registries);
         let (audit_tasks, audit_reader, audit_retention) =
             open_audit(&config, &fetch, counter, segments, &keyring, &clock)?;
         let audit = Arc::clone(&audit_retention.log);
@@ -168,7 +164,7 @@ impl Services {
             Arc::clone(&meta),
             Arc::clone(&fetch.snapshots),
             Arc::clone(&fetch.clock),
-            fetch.metrics.records.clone(),
+            Arc::clone(&pull_health),
         ));
 
         let clock_check = Arc::new(clock_check(&fetch, Arc::clone(&clock)));
@@ -201,6 +197,7 @@ impl Services {
             audit,
             audit_reader: Arc::new(audit_reader),
             stories,
+            pull_health,
             failures: Arc::new(failures),
             authenticator: Arc::new(authenticator),
             outdated_secrets,
@@ -236,10 +233,9 @@ async fn fetch_services(
     reference_clock: &Arc<ReferenceClock>,
     metrics: Metrics,
     statistics: Arc<Statistics>,
-    outdated_secrets: Arc<OutdatedSecrets>,
 ) -> Result<(FetchServices, Refusals), StartError> {
     let clock = Arc::clone(&components.clock);
-    let snapshots = load_snapshots(components, &clock, &metrics, outdated_secrets).await?;
+    let snapshots = load_snapshots(components, &clock, &metrics).await?;
     let snapshots = Arc::new(snapshots.with_grace_period(config.token_grace_period));
     let metadata =
         Arc::new(MetadataCache::new(Arc::clone(&components.meta), config.region.clone(), Arc::clone(&clock)));
@@ -313,13 +309,11 @@ async fn fetch_services(
     Ok((context, refusals))
 }
 
-/// Loads the configuration, and keeps the metric labels of upstreams and registries, and the outdated secrets, in step
-/// with its changes.
+/// Loads the configuration, and keeps the metric labels of upstreams and registries in step with its changes.
 async fn load_snapshots(
     components: &Components,
     clock: &Arc<dyn Clock>,
     metrics: &Metrics,
-    outdated_secrets: Arc<OutdatedSecrets>,
 ) -> Result<Snapshots, StartError> {
     let snapshots =
         Snapshots::load(Arc::clone(&components.meta), Arc::clone(&components.keyring), Arc::clone(clock)).await?;
@@ -331,7 +325,6 @@ async fn load_snapshots(
     Ok(snapshots.observed_by(move |snapshot| {
         upstreams.set_upstreams(snapshot.upstreams().map(|view| (view.upstream.id, &view.label, &view.source)));
         registries.set_registries(snapshot.registries.iter().map(|(id, view)| (*id, &view.label)));
-        outdated_secrets.configuration_changed(&snapshot.tokens);
     }))
 }
 

@@ -149,7 +149,11 @@ impl PullAuthorizer {
             }
             Err(error) => {
                 debug!(%error, "credentials refused");
-                Err(self.challenge(ChallengeReason::Invalid, head))
+                let mut refusal = self.challenge(ChallengeReason::Invalid, head);
+                if let (PullError::SignIn { job_without_rule, .. }, AuthError::NoRule(job)) = (&mut refusal, error) {
+                    *job_without_rule = Some(job);
+                }
+                Err(refusal)
             }
         }
     }
@@ -166,7 +170,7 @@ impl PullAuthorizer {
         } else {
             challenge::bearer(&api, reason, address.as_ref())
         };
-        PullError::SignIn { reason, challenge, is_runner }
+        PullError::SignIn { reason, challenge, is_runner, job_without_rule: None }
     }
 
     /// The token whose outdated secret has caused `error`, if there is one.

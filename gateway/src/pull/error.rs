@@ -39,6 +39,8 @@ pub(super) enum PullError {
         challenge: String,
         /// Whether the client is an enforcing runner, whose token `docker login` cannot change.
         is_runner: bool,
+        /// The client's name, if it is a CI job that its provider confirms but no sign-in rule allows.
+        job_without_rule: Option<String>,
     },
     /// The identity provider is unreachable.
     IdentityUnavailable,
@@ -224,7 +226,7 @@ fn describe(error: &PullError) -> ErrorResponse {
 
     match error {
         PullError::Route(error) => describe_route_error(error),
-        PullError::SignIn { reason, challenge, is_runner: true } => ErrorResponse::plain(
+        PullError::SignIn { reason, challenge, is_runner: true, .. } => ErrorResponse::plain(
             StatusCode::UNAUTHORIZED,
             OciCode::Unauthorized,
             match reason {
@@ -236,7 +238,7 @@ fn describe(error: &PullError) -> ErrorResponse {
             },
         )
         .with_header(WWW_AUTHENTICATE, challenge),
-        PullError::SignIn { reason, challenge, is_runner: false } => ErrorResponse::plain(
+        PullError::SignIn { reason, challenge, is_runner: false, .. } => ErrorResponse::plain(
             StatusCode::UNAUTHORIZED,
             OciCode::Unauthorized,
             format!(

@@ -11,7 +11,6 @@ pub struct PullMetrics {
     pulls: Counter<u64>,
     pull_bytes: Counter<u64>,
     first_byte: Histogram<f64>,
-    broken_bodies: Counter<u64>,
     manifest_hits: HitMetrics,
     blob_hits: HitMetrics,
     hit_bytes: BoundCounter<u64>,
@@ -54,11 +53,6 @@ impl PullMetrics {
                 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 30.0,
             ])
             .build();
-        let broken_bodies = counter(
-            "roadstead_pull_bodies_broken",
-            "Responses to clients that were aborted because of an error while the body was being sent",
-        );
-        broken_bodies.add(0, &[]);
 
         let hits = |operation| HitMetrics {
             pulls: pulls.bind(&pull_labels(operation, 200, HIT)),
@@ -71,7 +65,6 @@ impl PullMetrics {
             pulls,
             pull_bytes,
             first_byte,
-            broken_bodies,
         }
     }
 
@@ -96,10 +89,5 @@ impl PullMetrics {
             HIT => self.hit_bytes.add(bytes),
             cache => self.pull_bytes.add(bytes, &[KeyValue::new("cache", cache)]),
         }
-    }
-
-    /// Counts a body that failed. The client's connection is aborted.
-    pub fn body_broke(&self) {
-        self.broken_bodies.add(1, &[]);
     }
 }

@@ -164,14 +164,10 @@ pub(super) fn stream(bytes: BlobBytes, expected: Option<u64>, label: &'static st
             }
             None if expected.is_none_or(|expected| sent == expected) => Ok(None),
             None => {
-                metrics.body_broke();
                 let missing = expected.unwrap_or_default().saturating_sub(sent);
                 Err(std::io::Error::other(format!("the body ended {missing} bytes early")))
             }
-            Some(Err(error)) => {
-                metrics.body_broke();
-                Err(std::io::Error::other(error))
-            }
+            Some(Err(error)) => Err(std::io::Error::other(error)),
         }
     });
     Body::from_stream(counted)

@@ -75,6 +75,10 @@ impl<'a> PullStory<'a> {
     }
 
     pub(super) fn fail(&mut self, error: &PullError) {
+        if let PullError::SignIn { job_without_rule: Some(job), .. } = error {
+            return self.running().reject_job(job);
+        }
+
         let head = self.request.head;
         // Two kinds of 401 are part of a normal pull, and are not recorded as failures: the challenge to a request
         // without credentials, and the refusal of a JWT, after which the client fetches a new one.

@@ -130,8 +130,7 @@ impl Backups {
         Some(Timestamp(millis))
     }
 
-    /// Whether the last two scheduled backups were both missed. The Prometheus alert `RoadsteadBackupOld` has the same
-    /// condition.
+    /// Whether the last two scheduled backups were both missed.
     pub fn is_overdue(&self) -> bool {
         self.interval
             .is_some_and(|interval| self.age() > interval.saturating_mul(2).saturating_add(FAILED_BACKUP_PAUSE))

@@ -59,6 +59,42 @@ impl StateFixture {
 }
 
 #[test]
+fn a_revoked_secret_is_remembered_for_a_week() {
+    let mut state = groups();
+    let former = |state: &StateFixture| {
+        let secrets = state.configuration().former_secrets.into_iter();
+        secrets.map(|secret| (secret.hash, secret.expires_at)).collect::<Vec<_>>()
+    };
+    let first = state.token(ONE, "first", "rst_a");
+    let second = state.token(ONE, "second", "rst_b");
+
+    state.propose(Command::RevokeToken(first)).unwrap();
+    assert_eq!(former(&state), [(TokenHash::of("rst_a"), Some(state.now))]);
+
+    // The second token has been expired for more than a week by then.
+    state.now = state.now.after(Duration::from_hours(8 * 24));
+    state.propose(Command::RevokeToken(second)).unwrap();
+    assert_eq!(former(&state), []);
+}
+
+#[test]
+fn tokens_for_single_jobs_do_not_displace_the_former_secret_of_a_fleet() {
+    let mut state = groups();
+    let fleet = state.token(ONE, "fleet", "rst_fleet");
+    state.now = state.now.after(Duration::from_secs(1));
+    state.propose(Command::RevokeToken(fleet)).unwrap();
+
+    for job in 0..1001 {
+        let token = state.token(ONE, "job", &format!("rst_{job}"));
+        state.propose(Command::RevokeToken(token)).unwrap();
+    }
+
+    let former = state.configuration().former_secrets;
+    assert_eq!(former.len(), 1000);
+    assert!(former.iter().any(|secret| secret.name == "fleet"));
+}
+
+#[test]
 fn a_created_token_has_the_requested_settings() {
     let mut state = groups();
     let applied = state.apply(create_token(TWO, "ci", "rst_a"));

@@ -52,6 +52,9 @@ pub struct Configuration {
     pub links: Vec<Link>,
     /// Sorted by id.
     pub tokens: Vec<Token>,
+    /// The secrets that were recently revoked or replaced, sorted by hash. Each is the token as it appeared to a client
+    /// with that secret, and `expires_at` is when it stopped working. They identify a client, but grant nothing.
+    pub former_secrets: Vec<Token>,
     /// Sorted by id.
     pub signing_keys: Vec<SigningKey>,
     /// Sorted by group.

@@ -1,5 +1,7 @@
 //! Access tokens, roles and signing keys.
 
+use std::time::Duration;
+
 use sha2::{Digest as _, Sha256};
 
 use super::check_name::CheckName;
@@ -12,6 +14,10 @@ pub const TOKEN_PREFIX: &str = "rst_";
 
 /// Name of the admin token, which belongs to the first group.
 pub const ADMIN_TOKEN_NAME: &str = "admin";
+
+/// How long a secret is recognised after it has expired, or was revoked or replaced. A client that presents it even
+/// later has been abandoned, or is not one of the operator's.
+pub const FORMER_SECRET_KEPT: Duration = Duration::from_hours(7 * 24);
 
 /// The SHA-256 hash of an access token. A slow password hash is not needed, because a generated token has 256 random
 /// bits. The hash is therefore cheap enough to compute on every pull.
@@ -93,6 +99,13 @@ impl Token {
     /// Whether `hash` belongs to the current secret or to a previous one.
     pub fn has_secret(&self, hash: &TokenHash) -> bool {
         self.hash == *hash || self.previous_secrets().iter().any(|secret| secret.hash == *hash)
+    }
+
+    /// The token as it appears to the clients of each of its secrets, including the current one.
+    pub fn with_each_secret(&self) -> impl Iterator<Item = Self> {
+        let current = self.rotation.clone().map(|rotation| TokenRotation { previous: Vec::new(), ..rotation });
+        let previous = self.previous_secrets().iter().map(|secret| self.with_secret(secret));
+        previous.chain([Self { rotation: current, ..self.clone() }])
     }
 
     /// The token as it appears to a client that presents a previous secret: the same identity, with that secret's

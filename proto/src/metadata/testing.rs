@@ -33,6 +33,7 @@ impl Story {
             client: IpAddr::from([10, 0, 0, 1]),
             status: 502,
             has_failed: true,
+            is_failed_pull: true,
             cause: Cause::UpstreamUnavailable,
             summary: failure.text.clone(),
             steps: vec![

@@ -65,7 +65,7 @@ pub struct Counts {
     pub pulls: u64,
     /// Pulls whose first request was served without asking an upstream.
     pub hits: u64,
-    /// Client requests that ended with an error, other than those in `refused_pulls`.
+    /// Failed pulls, other than those in `refused_pulls`.
     pub failed_pulls: u64,
     /// Client requests that a rule refused.
     pub refused_pulls: u64,

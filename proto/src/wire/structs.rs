@@ -89,7 +89,7 @@ field_by_field! {
     // Types of the configuration: groups, registries, upstreams, tokens and rules.
     Configuration {
         revision, groups, registries, upstreams, links, tokens, signing_keys, cleanup_policies, identity_providers,
-        claim_rules, gitlab, prefixes, verdicts, last_recall, last_revocation
+        claim_rules, gitlab, prefixes, verdicts, last_recall, last_revocation, former_secrets
     }
     ConfigurationQuota { per_group, total }
     Group { id, path, created_at, rules, teams, webhooks }
@@ -239,7 +239,7 @@ field_by_field! {
     // Records of failed and slow requests.
     Story {
         at, request_id, gateway, group, registry, repository, reference, operation, principal, account, client, status,
-        has_failed, cause, summary, steps, trace_id, name
+        has_failed, cause, summary, steps, trace_id, name, is_failed_pull
     }
     StoryQuery { group, account, client, cause, terms, now, limit, last_failures_since }
 }

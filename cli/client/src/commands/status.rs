@@ -18,7 +18,7 @@ use crate::names::{self, Names};
 use crate::output::{CommandOutput, cell, line_width, rows, size};
 
 pub(crate) const LONG_ABOUT: &str = "\
-Show what needs attention, the pulls of the last 24 hours, and the registries.
+Show whether pulls succeed, what needs attention, and the registries.
 
 The list of what needs attention is the same as on the overview page. The exit code is 0 whenever the status could be
 read, even if it lists problems. Use `roadstead doctor` in a script that should fail on errors.";
@@ -57,6 +57,7 @@ pub async fn run(api: &Api, say: impl Fn(CommandOutput)) -> Result<()> {
     let server = format!("Server    {}: {}\n", api.url(), state.join("; "));
     let token = format!("Token     {} (role {}", cell(&caller.name), caller.role);
     let group = caller.group_id;
+    let recent = format!("Pulls     {}\n", shown(&attention.pulls.summary()));
     let list = attention_text(&attention);
     let mut json = json!({
         "url": api.url(),
@@ -68,14 +69,14 @@ pub async fn run(api: &Api, say: impl Fn(CommandOutput)) -> Result<()> {
     let Details { names, registries, failing_upstreams, last_day } = match Details::read(api).await {
         Ok(details) => details,
         Err(error) => {
-            say(CommandOutput::new(format!("{server}{token})\n\n{list}"), json));
+            say(CommandOutput::new(format!("{server}{token})\n{recent}\n{list}"), json));
             return Err(error);
         }
     };
 
     let traffic = last_day.as_ref().map_or_else(|| "no pulls".to_owned(), pulls);
     let group = if names.has_groups() { format!(", group {}", names.group(group)) } else { String::new() };
-    let mut text = format!("{server}{token}{group})\n24 hours  {traffic}\n\n{list}");
+    let mut text = format!("{server}{token}{group})\n{recent}24 hours  {traffic}\n\n{list}");
     if !registries.is_empty() {
         text += &format!("\n{}", rows(&names.columns(registry::LIST_COLUMNS), &registries));
     }
@@ -118,8 +119,9 @@ fn pulls(day: &TrafficPeriod) -> String {
         size(day.downloaded_bytes)
     );
     if day.failed_pulls > 0 || day.refused_pulls > 0 {
-        let [failed, refused] = [day.failed_pulls, day.refused_pulls].map(count);
-        text += &format!("\n          {failed} failed, {refused} refused by rules; run `roadstead why` for the causes");
+        let [failed, refused] = [day.failed_pulls + day.refused_pulls, day.refused_pulls].map(count);
+        text +=
+            &format!("\n          {failed} failed ({refused} refused by rules); run `roadstead why` for the causes");
     }
     text
 }

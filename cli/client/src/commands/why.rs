@@ -110,7 +110,7 @@ fn list(why: &Why) -> String {
     let counts = if counts.is_empty() { "none".to_owned() } else { counts.join(", ") };
     let table = rows(&COLUMNS, &why.stories);
     format!(
-        "Failed requests in the last hour: {counts}.\n\n{table}\nRun `roadstead why REQUEST` to see what happened to \
+        "Failed pulls in the last hour: {counts}.\n\n{table}\nRun `roadstead why REQUEST` to see what happened to \
          a request.\n"
     )
 }
@@ -146,10 +146,8 @@ fn explanation(why: &Why, terms: &SearchTerms) -> String {
     if let Some(count) = same_cause {
         let since = time(&count.first_at);
         let CauseCount { requests, cause, .. } = count;
-        let _ = writeln!(
-            text,
-            "\nAcross all images, {requests} requests have failed with the cause `{cause}` since {since}."
-        );
+        let _ =
+            writeln!(text, "\nAcross all images, {requests} pulls have failed with the cause `{cause}` since {since}.");
     }
 
     // Several failed requests may match the user's query. The newest was printed above. An earlier one is listed only

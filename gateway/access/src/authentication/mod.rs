@@ -129,7 +129,7 @@ impl Authenticator {
         self.sign_in(token, snapshot, client, now).await
     }
 
-    /// The token that a refused password belongs to, if it is an outdated secret that this gateway remembers.
+    /// The token that a refused password belongs to, if it has stopped working recently.
     pub fn rejected_token(&self, password: &Secret, snapshot: &Snapshot) -> Option<RejectedToken> {
         self.outdated.identify(&TokenHash::of(password.expose()), &snapshot.tokens)
     }

@@ -2,9 +2,6 @@
 //!
 //! A secret is outdated if it is refused, or if it has been replaced and expires within a day. A request with any other
 //! valid secret records nothing. Neither does one with an unknown secret, so a stranger cannot raise an alert.
-//!
-//! The configuration drops a secret when its token is revoked, or rotated without an overlap. A gateway still recognises
-//! such a secret for a while, but only if it was running at that time, because it remembers the hash only in memory.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -12,30 +9,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_base::telemetry::log_limit::LogLimit;
 use roadstead_metadata::snapshot::TokenIndex;
 use roadstead_proto::clock::Clock;
-use roadstead_proto::configuration::token::{Token, TokenHash};
+use roadstead_proto::configuration::token::{FORMER_SECRET_KEPT, Token, TokenHash};
 use roadstead_proto::metadata::fleet::{OutdatedSecretUse, SECRET_USES_MAX};
 use roadstead_proto::time::{DAY, Monotonic, Timestamp};
 use tracing::warn;
-
-/// How long a secret is recognised after it has left the configuration. A client that presents it even later has been
-/// abandoned, or is not one of the operator's.
-const DROPPED_SECRET_KEPT: Duration = Duration::from_hours(7 * 24);
-/// The most such secrets that are remembered. A script may create and revoke a token for every CI job.
-const DROPPED_SECRETS_MAX: u64 = 10_000;
 
 static LOGGED: LogLimit = LogLimit::new();
 
 /// The recent uses of outdated secrets, at this gateway and at the others.
 pub struct OutdatedSecrets {
     clock: Arc<dyn Clock>,
-    /// The secrets of the current configuration, each as the token that it stands for.
-    configured: Mutex<Vec<Arc<Token>>>,
-    /// The secrets that have left the configuration, and when they did.
-    dropped: Cache<TokenHash, (Arc<Token>, Monotonic)>,
     /// The last use of each secret at this gateway, the latest first.
     own: Mutex<VecDeque<OwnUse>>,
     /// The uses at all gateways according to the last keep-alive, and the time that their ages are relative to.
@@ -80,24 +66,7 @@ impl OwnUse {
 
 impl OutdatedSecrets {
     pub fn new(clock: Arc<dyn Clock>) -> Self {
-        Self {
-            clock,
-            configured: Mutex::default(),
-            dropped: Cache::new(DROPPED_SECRETS_MAX),
-            own: Mutex::default(),
-            of_fleet: Mutex::default(),
-        }
-    }
-
-    /// Remembers the secrets that a new configuration has dropped.
-    pub fn configuration_changed(&self, tokens: &TokenIndex) {
-        let now = self.clock.monotonic();
-        let before = std::mem::replace(&mut *self.configured.lock(), tokens.secrets().cloned().collect());
-        for token in before {
-            if tokens.presented(&token.hash).is_none() {
-                self.dropped.insert(token.hash, (token, now));
-            }
-        }
+        Self { clock, own: Mutex::default(), of_fleet: Mutex::default() }
     }
 
     /// Notes that a secret was accepted. `token` has the expiry time and the generation of that secret.
@@ -117,23 +86,18 @@ impl OutdatedSecrets {
 
     /// The token that a refused secret belongs to or has belonged to. `None` for a stranger's secret.
     pub(super) fn identify(&self, hash: &TokenHash, tokens: &TokenIndex) -> Option<RejectedToken> {
-        let token = match tokens.presented(hash) {
-            Some(token) => Arc::clone(token),
-            None => {
-                let (token, dropped_at) = self.dropped.get(hash)?;
-                if self.clock.monotonic().since(dropped_at) >= DROPPED_SECRET_KEPT {
-                    return None;
-                }
-                token
-            }
-        };
+        let token = tokens.presented(hash).or_else(|| tokens.former(hash))?;
+        let ended_at = token.expires_at?;
+        if self.clock.now().since(ended_at) >= FORMER_SECRET_KEPT {
+            return None;
+        }
 
         let reason = match tokens.of(token.id) {
             None => Rejection::Revoked,
-            Some(current) if current.hash == *hash => Rejection::Expired(token.expires_at?),
+            Some(current) if current.hash == *hash => Rejection::Expired(ended_at),
             Some(_) => Rejection::Rotated,
         };
-        Some(RejectedToken { token, reason })
+        Some(RejectedToken { token: Arc::clone(token), reason })
     }
 
     fn record(&self, token: &Arc<Token>, was_refused: bool, client: IpAddr) {

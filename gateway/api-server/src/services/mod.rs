@@ -23,6 +23,7 @@ use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_records::audit::read::AuditReader;
 use roadstead_records::audit::refused_sign_ins::RefusedSignIns;
+use roadstead_records::pull_health::PullHealth;
 use roadstead_records::statistics::{Statistics, UsageLog};
 use roadstead_records::story::StoryLog;
 use roadstead_upkeep::backups::Backups;
@@ -112,6 +113,7 @@ pub struct ReportServices {
 /// The services for the handlers that show the state of the cluster and explain pulls.
 pub struct DiagnosisServices {
     pub stories: Arc<StoryLog>,
+    pub pull_health: Arc<PullHealth>,
     /// Limits concurrent searches for stories (the records of failed or slow pulls), by the caller's group. All
     /// anonymous callers share the key `None`.
     pub story_searches: ConcurrencyLimits<Option<GroupId>>,

@@ -18,11 +18,13 @@ use super::store::Statistics;
 use crate::audit::RequestObserver;
 use crate::audit::record::PullRecord;
 use crate::metrics::RegistryMetrics;
+use crate::pull_health::PullHealth;
 
 /// Adds the requests of clients to the statistics and to the metrics of registries.
 pub struct ClientRequestCounter {
     lookups: OpenLookups,
     statistics: Arc<Statistics>,
+    pull_health: Arc<PullHealth>,
     metrics: RegistryMetrics,
 }
 
@@ -135,8 +137,8 @@ fn digest_row(registry: RegistryId, counts: Counts) -> StatisticsRow {
 }
 
 impl ClientRequestCounter {
-    pub fn new(statistics: Arc<Statistics>, metrics: RegistryMetrics) -> Self {
-        Self { lookups: OpenLookups::default(), statistics, metrics }
+    pub fn new(statistics: Arc<Statistics>, pull_health: Arc<PullHealth>, metrics: RegistryMetrics) -> Self {
+        Self { lookups: OpenLookups::default(), statistics, pull_health, metrics }
     }
 
     /// Counts who has received which digest, and who may have pulled it from the origin after a refusal. Signatures are
@@ -174,6 +176,15 @@ impl ClientRequestCounter {
             labels.half_hour.start(),
             labels.may_fall_back,
         );
+    }
+
+    fn add_served(&self, labels: &RequestLabels<'_>, pulls: u64, snapshot: &Snapshot) {
+        if labels.upstream.is_some()
+            && labels.rule.is_none()
+            && let Some(view) = snapshot.registries.get(&labels.registry)
+        {
+            self.pull_health.add_served(view.registry.group, labels.repository, labels.tag, pulls);
+        }
     }
 
     fn add_rows(&self, labels: &RequestLabels<'_>, counts: Counts) {
@@ -225,6 +236,7 @@ impl RequestObserver for ClientRequestCounter {
 
         for (labels, counts) in sums {
             self.metrics.served(labels.registry, counts.pulls, counts.hits, counts.served_bytes);
+            self.add_served(&labels, counts.pulls, snapshot);
             self.add_fallback(&labels, snapshot);
             self.add_rows(&labels, counts);
         }

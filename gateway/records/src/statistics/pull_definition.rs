@@ -1,4 +1,5 @@
-//! Decides what a request counts as: a pull, a hit, a failure, or only bytes. Every report and page shows these counts.
+//! Decides what a request counts as: a pull, a hit, a refusal by a rule, or only bytes. Every report and page shows these
+//! counts. Other failures are counted by [`pull_health`](crate::pull_health).
 //!
 //! A pull has up to two parts that can be counted. In a *lookup*, the client asks what a name refers to: it requests a
 //! tag, or sends a HEAD for a digest. In a *download*, it gets the manifest of the image. A runner that has the image
@@ -10,7 +11,7 @@
 
 use std::collections::VecDeque;
 
-use http::Method;
+use http::{Method, StatusCode};
 use roadstead_proto::image::name::Tag;
 use roadstead_proto::limits;
 use roadstead_proto::records::statistics::Counts;
@@ -21,7 +22,7 @@ use crate::audit::record::PullRecord;
 /// pull. A small number suffices, because that download normally follows at once and removes the entry.
 const LOOKUPS_MAX: usize = 256;
 
-/// A request, with the amounts that it adds to the statistics (pulls, hits, failures, bytes).
+/// A request, with the amounts that it adds to the statistics (pulls, hits, refusals, bytes).
 pub(super) struct CountedRequest<'a> {
     pub(super) record: &'a PullRecord,
     /// `pulls` is 1 if this is the first request of a pull that this gateway has seen.
@@ -31,7 +32,7 @@ pub(super) struct CountedRequest<'a> {
     pub(super) tag: Option<Tag>,
 }
 
-/// Recent lookups and recent failed HEAD requests, oldest first. A client usually follows such a request
+/// Recent lookups and recent refused HEAD requests, oldest first. A client usually follows such a request
 /// with a GET for the same image. Matching the two lets the statistics count them as one pull.
 #[derive(Default)]
 pub(super) struct OpenLookups(VecDeque<PullRecord>);
@@ -50,7 +51,7 @@ fn has_failed(record: &PullRecord) -> bool {
 enum RequestKind {
     /// Only its bytes are counted.
     BytesOnly,
-    Failure,
+    Refusal,
     /// A request for a tag or a HEAD of a manifest. A download may follow.
     Lookup,
     /// The download of an image's manifest. If it names a tag, it can be the lookup as well.
@@ -61,12 +62,11 @@ fn classify(record: &PullRecord) -> RequestKind {
     let PullRecord { pull, outcome, .. } = record;
     let is_signature = pull.reference.tag().is_some_and(is_signature_tag);
 
-    // Interim records of a long download and requests for signatures count only as bytes. A 404 for a signature is
-    // not a failed pull.
-    if record.is_partial || (is_signature && (outcome.status == 404 || !has_failed(record))) {
+    // A 429 asks the client to wait for a check, and does not end the pull.
+    if outcome.refusal.is_some() && outcome.status != StatusCode::TOO_MANY_REQUESTS {
+        RequestKind::Refusal
+    } else if record.is_partial || is_signature || has_failed(record) {
         RequestKind::BytesOnly
-    } else if has_failed(record) {
-        RequestKind::Failure
     } else if pull.method == Method::GET && outcome.is_image && matches!(outcome.status, 200 | 304) {
         RequestKind::Download
     } else if pull.operation == "manifest" && is_lookup(record) {
@@ -116,7 +116,7 @@ impl OpenLookups {
 
         match classify(record) {
             RequestKind::BytesOnly => {}
-            RequestKind::Failure => self.count_failure(&mut request),
+            RequestKind::Refusal => self.count_refusal(&mut request),
             RequestKind::Lookup => {
                 // A HEAD that continues a lookup leaves it open for the download.
                 let lookup = self.join_or_start_pull(&mut request).filter(|_| record.pull.method == Method::HEAD);
@@ -130,12 +130,11 @@ impl OpenLookups {
         request
     }
 
-    /// Docker repeats a failed HEAD as a GET to get the text of the error. The two requests count as one failure.
-    fn count_failure(&mut self, request: &mut CountedRequest<'_>) {
+    /// Docker repeats a refused HEAD as a GET to get the text of the error. The two requests count as one refusal.
+    fn count_refusal(&mut self, request: &mut CountedRequest<'_>) {
         let record = request.record;
         if self.take_lookup(record).is_none() {
-            request.counts.refused_pulls = record.outcome.refusal.is_some().into();
-            request.counts.failed_pulls = record.outcome.refusal.is_none().into();
+            request.counts.refused_pulls = 1;
         }
         if record.pull.method == Method::HEAD {
             self.remember(record.clone());

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -26,6 +26,7 @@ use roadstead_proto::trace::{ExportWhen, Span, TRACEPARENT, Trace, TraceContext}
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::store::StoryLog;
+use crate::pull_health::definition::{CLIENT_LEFT_WAITING, Client, Ending};
 
 /// A response is slow if its headers take this long.
 const SLOW_HEADERS: Duration = Duration::from_secs(5);
@@ -62,6 +63,11 @@ pub struct RunningStory {
     /// The status of the response, its cache status, and the time from the request to the response headers.
     response: Option<(StatusCode, &'static str, Duration)>,
     failure: Option<Step>,
+    /// Whether the client was refused although it is no stranger.
+    is_locked_out: bool,
+    /// Since when the client has been waiting for the gateway to send content, counted from the request's arrival.
+    /// `None` while the gateway waits for the client.
+    waiting_since: Option<Duration>,
     sent: u64,
     is_complete: bool,
     _running: TaskTrackerToken,
@@ -94,6 +100,8 @@ impl RunningStory {
             candidates: None,
             response: None,
             failure: None,
+            is_locked_out: false,
+            waiting_since: Some(Duration::ZERO),
             sent: 0,
             is_complete: false,
             _running: log.running.token(),
@@ -120,7 +128,15 @@ impl RunningStory {
             Rejection::Revoked => "The client's token has been revoked.".to_owned(),
         };
         self.principal = Some(Principal::Authenticated(AuthenticatedPrincipal::of_token(token)));
+        self.is_locked_out = true;
         self.fail(Step::failure(Cause::SignIn, text));
+    }
+
+    /// Notes that the client is a CI job that its provider confirms, but that no sign-in rule allows.
+    pub fn reject_job(&mut self, job: &str) {
+        let text = "The CI job's token is valid, but matches no sign-in rule.";
+        self.is_locked_out = true;
+        self.fail(Step::failure(Cause::SignIn, text).with_detail(job));
     }
 
     /// Notes that the request was refused with `status`, and stops tracking it.
@@ -152,7 +168,12 @@ impl RunningStory {
     fn is_slow(&self, duration: Duration) -> bool {
         let headers_after = self.response.map_or(duration, |(_, _, after)| after);
         headers_after >= SLOW_HEADERS
+            || self.is_left_waiting(duration)
             || (duration >= SLOW_BODY && self.sent < duration.as_secs().saturating_mul(SLOW_BYTES_PER_SECOND))
+    }
+
+    fn is_left_waiting(&self, duration: Duration) -> bool {
+        self.waiting_since.is_some_and(|since| duration.saturating_sub(since) >= CLIENT_LEFT_WAITING)
     }
 
     /// Picks the event (`Step`) that best explains why the request failed or was slow. Returns `None` if the request
@@ -280,11 +301,35 @@ impl RunningStory {
             client: self.request.client,
             status: self.response.map_or(0, |(status, ..)| status.as_u16()),
             has_failed: self.failure.is_some() || !self.is_complete,
+            is_failed_pull: false,
             cause: explanation.cause.unwrap_or(Cause::Gateway),
             summary: explanation.text,
             steps,
             trace_id: self.trace.id(),
         }
+    }
+
+    fn ending(&self, duration: Duration) -> Ending {
+        let client = match &self.principal {
+            Some(principal) if principal.is_worker() => Client::Worker,
+            _ if self.is_locked_out => Client::LockedOut,
+            Some(_) => Client::Identified,
+            None => Client::Unidentified,
+        };
+
+        let is_at_fault = self.failure.is_some() || self.log.has_closed_connections() || self.is_left_waiting(duration);
+        Ending { client, method: self.method.clone(), is_cancelled: !self.is_complete && !is_at_fault }
+    }
+
+    /// Counts the request if it is a failed pull, and stores its record.
+    fn record(&self, mut story: Story, duration: Duration) {
+        // A client of another group must not be able to change a registry's statistics.
+        let snapshot = self.log.snapshots.current();
+        let registry = story.registry.and_then(|id| snapshot.registries.get(&id)).map(|view| &view.registry);
+        let registry = registry.filter(|registry| Some(registry.group) == story.group).map(|registry| registry.id);
+
+        story.is_failed_pull = self.log.pull_health.add_problem(&story, &self.ending(duration), registry);
+        self.log.add(story);
     }
 
     fn route(&self) -> &'static str {
@@ -340,7 +385,7 @@ impl Drop for RunningStory {
         let steps = self.all_steps(traced, explanation.as_ref(), duration);
         self.export_span(span, &steps, explanation.as_ref().and_then(|step| step.cause));
         if let Some(explanation) = explanation {
-            self.log.add(self.build_story(explanation, steps));
+            self.record(self.build_story(explanation, steps), duration);
         }
     }
 }
@@ -364,7 +409,12 @@ impl http_body::Body for StoryBody {
         let Self { body, story, length, explain } = &mut *self;
         // The body is polled inside the request's trace, so that events during streaming are recorded, such as a switch
         // from the store to the upstream.
-        let frame = ready!(story.trace().call(|| Pin::new(&mut *body).poll_frame(cx)));
+        let Poll::Ready(frame) = story.trace().call(|| Pin::new(&mut *body).poll_frame(cx)) else {
+            story.waiting_since = story.waiting_since.or_else(|| Some(story.trace.elapsed()));
+            return Poll::Pending;
+        };
+
+        story.waiting_since = None;
         match &frame {
             Some(Ok(frame)) => {
                 story.sent += frame.data_ref().map_or(0, |data| data.len() as u64);

@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::metrics::RecordMetrics;
+use crate::pull_health::PullHealth;
 use crate::statistics::{BatchSender, Buffer, FLUSH_TIMEOUT};
 
 /// Maximum number of diagnostic records in one write to the metadata. Each describes a failed or slow request. A
@@ -43,7 +43,7 @@ pub struct StoryLog {
     meta: Arc<dyn MetaStore>,
     pub(super) snapshots: Arc<Snapshots>,
     pub(super) clock: Arc<dyn Clock>,
-    metrics: RecordMetrics,
+    pub(super) pull_health: Arc<PullHealth>,
     sender: BatchSender<UnsentStories>,
     pub(super) running: TaskTracker,
     /// Set at shutdown: the time at which the gateway closes its remaining connections.
@@ -109,7 +109,7 @@ impl StoryLog {
         meta: Arc<dyn MetaStore>,
         snapshots: Arc<Snapshots>,
         clock: Arc<dyn Clock>,
-        metrics: RecordMetrics,
+        pull_health: Arc<PullHealth>,
     ) -> Self {
         Self {
             gateway,
@@ -117,7 +117,7 @@ impl StoryLog {
             meta,
             snapshots,
             clock,
-            metrics,
+            pull_health,
             running: TaskTracker::new(),
             closes_at: OnceLock::new(),
         }
@@ -134,7 +134,6 @@ impl StoryLog {
     }
 
     pub(super) fn add(&self, story: Story) {
-        self.metrics.stories.add(story.cause.name(), 1);
         self.sender.with_buffer(|unsent| unsent.add(story, self.clock.monotonic()));
     }
 

@@ -183,7 +183,7 @@ async fn a_region_copies_content_from_the_other_without_upstream_requests() {
         assert_eq!((copied.digest().as_str(), copied.header("cache-status")), expected);
     }
     assert_eq!(gateway.upstream().counters().total(), requests, "the upstream was not asked");
-    assert!(west.counted("roadstead_region_bytes", "region=\"default\"").await);
+    assert!(west.counted("roadstead_region_bytes", "source_region=\"default\"").await);
     assert!(!west.counted("roadstead_upstream_bytes", "").await, "and has sent nothing");
 
     // The region now has its own copies, with the existing content access.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use reqwest::Method;
+use roadstead_api::NO_FALLBACK_HEADER;
 use roadstead_proto::clock::Clock as _;
 use roadstead_synthetic::registry::{Auth, Config, Credentials, Fault};
 use serde_json::{Value, json};
@@ -62,6 +63,29 @@ async fn is_accepted(api: &ApiFixture, base: &str, secret: &str) -> bool {
 
 async fn assert_other_group_sees_nothing(api: &ApiFixture) {
     assert_eq!(api.other_maintainer().get(ATTENTION).await.body["items"], json!([]));
+}
+
+#[tokio::test]
+async fn failing_pulls_are_reported_to_their_group_until_five_minutes_have_passed() {
+    let api = with_one_upstream().await;
+    let (token, secret) = create_token(&api, DAY).await;
+    api.admin().delete(&token).await;
+
+    let authorization = format!("Bearer {secret}");
+    let headers = [("authorization", authorization.as_str()), (NO_FALLBACK_HEADER, "1")];
+    let url = format!("{}/v2/virtual_registries/container/1/library/app/manifests/1", api.gateway.base());
+    for _ in 0..10 {
+        assert_eq!(api.gateway.send_body(Method::GET, &url, &headers, String::new()).await.unwrap().status(), 401);
+    }
+
+    let item = find(api.reader(), "pulls_failing").await.unwrap();
+    assert_eq!(item["command"], "roadstead why --cause sign_in");
+    let pulls = json!({ "served": 0, "failed": 10, "is_failing": true, "gateway": null });
+    assert_eq!(api.reader().get(ATTENTION).await.body["pulls"], pulls);
+    assert_other_group_sees_nothing(&api).await;
+
+    api.wait(5 * MINUTE).await;
+    assert_eq!(find(api.reader(), "pulls_failing").await, None);
 }
 
 #[tokio::test]
@@ -323,7 +347,7 @@ async fn a_refused_token_is_reported_with_the_reason_but_an_unknown_secret_is_no
     assert!(!is_accepted(&api, base, &first).await);
     assert!(summary().await.unwrap().contains("token `pool` in group `default` has expired"));
 
-    // The configuration keeps no trace of the next two secrets.
+    // The next two secrets are no longer part of the token.
     let second = rotate(&api, &token, Duration::ZERO).await;
     let third = rotate(&api, &token, Duration::ZERO).await;
     api.wait(15 * MINUTE).await;
@@ -334,7 +358,7 @@ async fn a_refused_token_is_reported_with_the_reason_but_an_unknown_secret_is_no
     api.admin().delete(&token).await;
     api.wait(15 * MINUTE).await;
     assert!(!is_accepted(&api, base, &third).await);
-    assert!(summary().await.unwrap().contains("token `pool` in group `default` no longer exists"));
+    assert!(summary().await.unwrap().contains("token `pool` in group `default` was revoked"));
 
     api.wait_days(7).await;
     assert!(!is_accepted(&api, base, &third).await);

@@ -71,6 +71,7 @@ fn action(visit: &Visit, item: &AttentionItem) -> Option<Action> {
     let upstream = subject.id.map_or_else(|| "/ui/upstreams".to_owned(), |id| format!("/ui/upstreams/{id}"));
 
     let (label, address) = match item.kind {
+        AttentionKind::PullsFailing => ("View failed pulls", format!("/ui/why?cause={}", subject.name.as_ref()?)),
         AttentionKind::MetadataUnavailable if !visit.is_admin() => return None,
         AttentionKind::MetadataUnavailable
         | AttentionKind::GatewayCutOff

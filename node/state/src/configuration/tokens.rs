@@ -6,11 +6,12 @@
 //! A token's last use has a table of its own. If it were part of the configuration, every sign-in would make each
 //! gateway reload the configuration.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use roadstead_proto::configuration::registry::{Group, GroupId, TokenId};
 use roadstead_proto::configuration::token::{
-    ADMIN_TOKEN_NAME, PreviousSecret, Role, Token, TokenHash, TokenRotation, TokenUse,
+    ADMIN_TOKEN_NAME, FORMER_SECRET_KEPT, PreviousSecret, Role, Token, TokenHash, TokenRotation, TokenUse,
 };
 use roadstead_proto::metadata::command::{CreateToken, PutToken};
 use roadstead_proto::metadata::outcome::Outcome;
@@ -19,8 +20,12 @@ use roadstead_proto::metadata::row::LastUse;
 use roadstead_proto::time::Timestamp;
 
 use super::size_limit;
-use crate::table::{ADMIN_TOKENS, Empty, TOKEN_USES, TOKENS};
+use crate::table::{ADMIN_TOKENS, Empty, FORMER_SECRETS, TOKEN_USES, TOKENS};
 use crate::{ApplyError, Context};
+
+/// The most former secrets that are kept, about 100 bytes each. Gateways load them with the configuration, and a script
+/// may create and revoke a token for every CI job.
+const FORMER_SECRETS_MAX: usize = 1000;
 
 pub(crate) fn create(context: &mut Context<'_>, create: &CreateToken) -> Result<Outcome, ApplyError> {
     context.group(create.group)?;
@@ -90,6 +95,7 @@ pub(crate) fn rotate(
     let token = Token { hash, expires_at, rotation: Some(rotation), ..before.clone() };
     size_limit::check(context, None, Some(before), &token)?;
     context.store_change(&token)?;
+    remember_secrets(context, before.with_each_secret().filter(|secret| !token.has_secret(&secret.hash)))?;
     Ok(Outcome::Done)
 }
 
@@ -124,14 +130,37 @@ pub(crate) fn set_admin(context: &mut Context<'_>, hash: TokenHash) -> Result<Ou
 }
 
 pub(crate) fn revoke(context: &mut Context<'_>, id: TokenId) -> Result<Outcome, ApplyError> {
-    if !TOKENS.contains(context.rows, id)? {
-        return Err(Refusal::NoToken(id).into());
-    }
+    let token = TOKENS.get(context.rows, id)?.ok_or(Refusal::NoToken(id))?;
 
     TOKENS.delete(context.rows, id)?;
     TOKEN_USES.delete(context.rows, id)?;
+    remember_secrets(context, token.with_each_secret())?;
     context.configuration_changed();
     Ok(Outcome::Done)
+}
+
+/// Adds secrets that have just been removed from a token to the former secrets, and deletes the obsolete ones.
+fn remember_secrets(context: &mut Context<'_>, removed: impl Iterator<Item = Token>) -> Result<(), ApplyError> {
+    let now = context.counters.now;
+    let ended_at = |secret: &Token| secret.expires_at.map_or(now, |expiry| expiry.min(now));
+    for secret in removed {
+        let former = Token { expires_at: Some(ended_at(&secret)), ..secret };
+        FORMER_SECRETS.put(context.rows, former.hash, &former)?;
+    }
+
+    // The longest-lived tokens are kept, so that tokens for single jobs do not displace that of a fleet.
+    let mut all = FORMER_SECRETS.values(context.rows, ())?;
+    all.sort_by_key(|secret| Reverse(ended_at(secret).since(secret.created_at)));
+
+    let mut kept = 0;
+    for secret in all {
+        if kept < FORMER_SECRETS_MAX && now.since(ended_at(&secret)) < FORMER_SECRET_KEPT {
+            kept += 1;
+        } else {
+            FORMER_SECRETS.delete(context.rows, secret.hash)?;
+        }
+    }
+    Ok(())
 }
 
 pub(crate) fn record_uses(context: &mut Context<'_>, uses: &[TokenUse]) -> Result<Outcome, ApplyError> {

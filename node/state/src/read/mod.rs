@@ -23,8 +23,8 @@ pub use statistics::statistics;
 use crate::resource_tables::load_resources;
 use crate::rows::{Rows, RowsError};
 use crate::table::{
-    DESCRIPTORS, GITLAB, LEASES, MISSING_SIGNATURES, PINS, PREFIXES, PURGES, ROUTES, SESSIONS, TAGS, TOKEN_USES,
-    VERDICTS,
+    DESCRIPTORS, FORMER_SECRETS, GITLAB, LEASES, MISSING_SIGNATURES, PINS, PREFIXES, PURGES, ROUTES, SESSIONS, TAGS,
+    TOKEN_USES, VERDICTS,
 };
 use roadstead_proto::cache::entry::{EntryRef, Route, TagEntry, TagKey};
 use roadstead_proto::cache::lease::{LeaseKey, SessionId};
@@ -64,6 +64,7 @@ pub fn configuration(rows: &dyn Rows, revision: Revision) -> Result<Configuratio
         upstreams: load_resources(rows)?,
         links,
         tokens: load_resources(rows)?,
+        former_secrets: FORMER_SECRETS.values(rows, ())?,
         signing_keys: load_resources(rows)?,
         cleanup_policies: load_resources(rows)?,
         identity_providers: load_resources(rows)?,

@@ -257,6 +257,9 @@ tables! {
 
     /// The daily sums by image and by account, under the first day of their week. Also holds [`WEEK_ROW_COUNTS`].
     STATISTICS_BY_WEEK: Table<StatisticsKey, WeekCounts> = (56, StatisticsByWeek, "statistics by week");
+
+    /// The secrets that were recently revoked or replaced, so that their clients can be told from strangers.
+    FORMER_SECRETS: Table<TokenHash, Token> = (57, FormerSecrets, "former secrets");
 }
 
 /// The runs that wait for their due time. They share the table of [`CHECK_QUEUE`], in lanes of their own.

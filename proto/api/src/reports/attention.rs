@@ -1,4 +1,4 @@
-use roadstead_proto::text::{counted, list};
+use roadstead_proto::text::{count, counted, list};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +14,8 @@ pub struct AttentionQuery {
 /// What needs attention, as far as the caller's role and group may see it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Attention {
+    /// Whether pulls succeed.
+    pub pulls: RecentPulls,
     /// The items, the most severe first. If a kind has more than six, the sixth stands for all the remaining ones.
     pub items: Vec<AttentionItem>,
     /// Whether the gateway could check everything that it is able to. If not, an empty list does not mean that all is
@@ -23,6 +25,19 @@ pub struct Attention {
     pub unchecked: Vec<String>,
     /// When the list was computed.
     pub checked_at: Time,
+}
+
+/// The pulls of the last five minutes at the gateway that answers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RecentPulls {
+    /// Pulls that were served.
+    pub served: u64,
+    /// Pulls that failed.
+    pub failed: u64,
+    /// Whether so many have failed that someone must act. The list then has an item of the kind `pulls_failing`.
+    pub is_failing: bool,
+    /// The gateway that has counted them; null if the cluster has no other gateway.
+    pub gateway: Option<String>,
 }
 
 /// A problem or recent event that someone should look at.
@@ -68,9 +83,11 @@ names! {
 names! {
     /// The kind of an item that needs attention.
     AttentionKind {
+        /// So many pulls have failed in the last five minutes that someone must act. The subject is the most common cause.
+        PullsFailing = "pulls_failing",
         /// The metadata accepts no writes.
         MetadataUnavailable = "metadata_unavailable",
-        /// The gateway has reached no node for so long that it refuses all tokens. Only the gateway's metrics can show it.
+        /// The gateway reaches no node. It refuses all tokens once its grace period has ended.
         GatewayCutOff = "gateway_cut_off",
         /// A node does not respond, reports a problem or lags behind. Only admins see it.
         NodeUnhealthy = "node_unhealthy",
@@ -127,7 +144,8 @@ impl AttentionKind {
     /// in the runbook.
     pub fn can_be_error(self) -> bool {
         match self {
-            Self::MetadataUnavailable
+            Self::PullsFailing
+            | Self::MetadataUnavailable
             | Self::GatewayCutOff
             | Self::NodeOutdated
             | Self::ClockSkew
@@ -171,6 +189,21 @@ impl AttentionKind {
                 | Self::MixedVersions
                 | Self::CertificateExpiring
         )
+    }
+}
+
+impl RecentPulls {
+    /// Says in one sentence whether pulls succeed.
+    pub fn summary(&self) -> String {
+        let total = counted(self.served + self.failed, "pull");
+        let result = match (self.served, self.failed) {
+            (0, 0) => "No pulls".to_owned(),
+            (_, 0) => format!("{total} served and none failed"),
+            (_, failed) => format!("{} of {total} failed", count(failed)),
+        };
+
+        let place = self.gateway.as_ref().map(|name| format!(" at gateway `{name}`")).unwrap_or_default();
+        format!("{result} in the last 5 minutes{place}.")
     }
 }
 

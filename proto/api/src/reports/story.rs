@@ -38,12 +38,12 @@ pub struct Why {
     /// The records of the failed or slow requests that match the query, newest first. `cause` is taken from the first
     /// one.
     pub stories: Vec<Story>,
-    /// The number of failed requests in the last hour, for each cause. All records that the caller may read are
+    /// The number of failed pulls in the last hour, for each cause. All records that the caller may read are
     /// counted.
     pub last_hour: Vec<CauseCount>,
 }
 
-/// The failed requests with one cause.
+/// The failed pulls with one cause.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CauseCount {
     /// The cause of failure that the counted requests have in common.

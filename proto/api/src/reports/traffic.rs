@@ -108,7 +108,7 @@ pub struct TrafficPeriod {
     pub pulls: u64,
     /// Pulls served without contacting an upstream.
     pub hits: u64,
-    /// Client requests that failed, excluding those that a rule refused.
+    /// Pulls that failed, excluding those that a rule refused.
     pub failed_pulls: u64,
     /// Client requests that a rule refused.
     pub refused_pulls: u64,

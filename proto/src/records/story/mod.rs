@@ -211,6 +211,9 @@ pub struct Story {
     pub status: u16,
     /// Whether the client did not get what it requested.
     pub has_failed: bool,
+    /// Whether the request counts as a failed pull. Many requests fail in normal operation, such as those of strangers
+    /// and the search for a signature. `roadstead_records::pull_health` has the definition.
+    pub is_failed_pull: bool,
     pub cause: Cause,
     /// The sentence that explains the outcome of the request. It is the text of one of `steps`.
     pub summary: String,
@@ -233,7 +236,8 @@ impl Story {
     /// Whether the client had no permission to use the registry. Anyone can send such a request for any image, so
     /// searches rank the records of these requests last.
     fn is_unauthorized(&self) -> bool {
-        self.account.is_empty() || (!self.has_token() && self.cause == Cause::SignIn)
+        let is_unknown = self.account.is_empty() || (!self.has_token() && self.cause == Cause::SignIn);
+        is_unknown && !self.is_failed_pull
     }
 }
 

@@ -32,7 +32,7 @@ pub struct StoryQuery {
     pub limit: usize,
 }
 
-/// How many requests failed with one cause, and when the first of them did.
+/// How many pulls failed with one cause, and when the first of them did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CauseCount {
     pub requests: u64,
@@ -47,7 +47,7 @@ pub struct FoundStories {
     /// Recent requests of authenticated clients come first, and unauthorised requests come last. Requests of equal rank
     /// are sorted newest first.
     pub stories: Vec<Story>,
-    /// The number of failed requests by cause within the last [`limits::RECENT_FAILURE_AGE`], regardless of the search
+    /// The number of failed pulls by cause within the last [`limits::RECENT_FAILURE_AGE`], regardless of the search
     /// terms.
     pub causes: BTreeMap<Cause, CauseCount>,
 }
@@ -67,7 +67,7 @@ impl FoundStories {
 
     /// Counts the cause of a recent failure, and keeps the record if it matches the query.
     fn add(&mut self, query: &StoryQuery, story: Story) {
-        if story.has_failed && query.now.since(story.at) < limits::RECENT_FAILURE_AGE {
+        if story.is_failed_pull && query.now.since(story.at) < limits::RECENT_FAILURE_AGE {
             let count = self.causes.entry(story.cause).or_insert(CauseCount { requests: 0, first_at: story.at });
             count.requests += 1;
             count.first_at = count.first_at.min(story.at);

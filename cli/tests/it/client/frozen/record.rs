@@ -65,6 +65,8 @@ async fn configure(console: &Console) {
         console,
         "upstream update local --name old --ttl 0s --stands-for old.example
          group create team
+         token create leaked
+         token revoke leaked
          registry update team --prefix team-ci
          upstream add private http://127.0.0.1:1 --registry team --username robot --password-file password --no-test --owns team/**
          team create shop shop/** token:runner

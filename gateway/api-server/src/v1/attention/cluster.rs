@@ -1,5 +1,7 @@
 //! Items about the servers: nodes, clocks, storage, backups and versions.
 
+use std::time::Duration;
+
 use roadstead_api::AttentionKind::{
     BackupOverdue, CertificateExpiring, ClockSkew, GatewayCutOff, MetadataUnavailable, MixedVersions, NodeOutdated,
     NodeUnhealthy, StorageUnavailable, StoreOfOtherCluster, VoterNotConfigured,
@@ -7,13 +9,17 @@ use roadstead_api::AttentionKind::{
 use roadstead_api::AttentionSeverity::{Error, Info, Warning};
 use roadstead_api::{AttentionItem, Cluster, ClusterNode, NODE_LAG_MAX, Region, Time};
 use roadstead_cache::stored_objects::StoredObjects;
+use roadstead_metadata::contact::Contact;
 use roadstead_proto::limits::EXPIRY_WARNING_DAYS;
 use roadstead_proto::text::{count, counted, list, sentence, shell_word};
 use roadstead_proto::time::Timestamp;
 
 use super::Findings;
 use super::expiries::{expires, severity};
-use super::item::{item, subject};
+use super::item::{item, roughly, subject};
+
+/// How long no node must have answered before the gateway is reported as cut off. A node restarts in less.
+const CUT_OFF_AFTER: Duration = Duration::from_secs(15);
 
 /// Every role sees this item, because `/readyz` reports the same to anyone.
 pub(super) fn metadata_unavailable() -> AttentionItem {
@@ -27,14 +33,15 @@ pub(super) fn metadata_unavailable() -> AttentionItem {
     )
 }
 
-pub(super) fn gateway_cut_off() -> AttentionItem {
-    item(
-        GatewayCutOff,
-        Error,
-        "This gateway has reached no node for too long, and refuses all tokens.",
-        "Check the nodes, the network and the cluster certificate. Do not restart the gateway, because it cannot start \
-         without a node.",
-    )
+pub(super) fn gateway_cut_off(contact: &Contact) -> Option<AttentionItem> {
+    let summary = match contact.grace_period().checked_sub(contact.without_node_for()) {
+        None => "This gateway has reached no node for too long, and refuses all tokens.".to_owned(),
+        Some(_) if contact.without_node_for() < CUT_OFF_AFTER => return None,
+        Some(left) => format!("This gateway reaches no node, and will refuse all tokens in {}.", roughly(left)),
+    };
+    let advice = "Check the nodes, the network and the cluster certificate. Do not restart the gateway, because it \
+                  cannot start without a node.";
+    Some(item(GatewayCutOff, Error, summary, advice))
 }
 
 pub(super) fn findings(cluster: &Cluster, now: Timestamp) -> Findings {

@@ -1,11 +1,13 @@
 //! What all sources share: the caller's scope, and how items are built, sorted and collapsed.
 
+use std::time::Duration;
+
 use roadstead_access::authentication::AuthenticatedPrincipal;
 use roadstead_api::{AttentionItem, AttentionKind, AttentionSeverity, AttentionSubject};
 use roadstead_metadata::snapshot::{RegistryView, Snapshot};
 use roadstead_proto::configuration::registry::{Group, GroupId};
 use roadstead_proto::configuration::token::Role;
-use roadstead_proto::text::{count, shell_word};
+use roadstead_proto::text::{count, counted, shell_word};
 use roadstead_proto::time::Timestamp;
 
 /// The most items of one kind. If there are more, the last one stands for the rest.
@@ -78,6 +80,18 @@ pub(super) fn subject(group: Option<GroupId>, id: Option<u64>, name: impl Into<S
     AttentionSubject { group_id: group.map(|group| group.0), id, name: Some(name.into()) }
 }
 
+pub(super) fn ago(age: Duration) -> String {
+    format!("{} ago", roughly(age))
+}
+
+pub(super) fn roughly(duration: Duration) -> String {
+    match duration.as_secs() / 60 {
+        0 => "less than a minute".to_owned(),
+        minutes @ 1..120 => counted(minutes, "minute"),
+        minutes => counted(minutes / 60, "hour"),
+    }
+}
+
 /// Sorts items by severity and kind, and limits the number of each kind. The item that stands for the omitted ones
 /// has their highest severity, so that collapsing never hides an error.
 pub(super) fn sorted_and_collapsed(mut items: Vec<AttentionItem>) -> Vec<AttentionItem> {
@@ -103,6 +117,7 @@ pub(super) fn sorted_and_collapsed(mut items: Vec<AttentionItem>) -> Vec<Attenti
 /// What the items of a kind are called after a number.
 fn plural(kind: AttentionKind) -> &'static str {
     match kind {
+        AttentionKind::PullsFailing => "problems with pulls",
         AttentionKind::MetadataUnavailable | AttentionKind::GatewayCutOff | AttentionKind::NodeUnhealthy => {
             "problems with nodes"
         }

@@ -11,6 +11,7 @@ use roadstead_base::metrics::KeyValue;
 use tokio::time::{sleep, timeout};
 
 use super::item::Scope;
+use super::pulls::Pulls;
 use super::{SOURCE_TIMEOUT, cluster, urgent_items};
 use crate::metrics::AttentionMetrics;
 use crate::services::Services;
@@ -22,7 +23,7 @@ const ATTENTION_COUNTED_EVERY: Duration = Duration::from_secs(2);
 /// beside their hundred keep-alives.
 const COUNTS_PER_PROBE: usize = 5;
 
-/// Keeps `roadstead_attention_errors` up to date. Never returns.
+/// Keeps `roadstead_attention_errors` and `roadstead_recent_pulls` up to date. Never returns.
 pub async fn export_attention(services: Arc<Services>, metrics: AttentionMetrics) {
     let mut nodes = Vec::new();
     loop {
@@ -32,6 +33,7 @@ pub async fn export_attention(services: Arc<Services>, metrics: AttentionMetrics
 
         for _ in 0..COUNTS_PER_PROBE {
             export(&services, nodes.clone(), &metrics);
+            services.diagnosis.pull_health.export();
             sleep(ATTENTION_COUNTED_EVERY).await;
         }
     }
@@ -41,7 +43,7 @@ fn export(services: &Services, nodes: Vec<ClusterNode>, metrics: &AttentionMetri
     let snapshot = services.common.snapshots.current();
     let scope = Scope::new(None, &snapshot, services.common.clock.now());
 
-    let mut errors = urgent_items(services, &scope, None);
+    let mut errors = urgent_items(services, &scope, &Pulls::read(&services.diagnosis, &scope), None);
     errors.extend(cluster::findings(&ClusterReader::of(services).without_usage(nodes), scope.now).items);
     errors.retain(|item| item.severity == AttentionSeverity::Error);
 
@@ -93,8 +95,8 @@ mod tests {
     #[test]
     fn each_kind_of_error_has_either_its_own_alert_or_the_general_one() {
         let (_, rule) = ALERTS.split_once(&format!("- alert: {GENERAL_ALERT}")).unwrap();
-        let (_, matcher) = rule.split_once("kind!~\"").unwrap();
-        let excluded: Vec<_> = matcher.split('"').next().unwrap().split('|').collect();
+        let (_, matcher) = rule.split_once("kind!=\"").unwrap();
+        let excluded = matcher.split('"').next().unwrap();
 
         let mut with_own_alert = Vec::new();
         for Entry { kind, remedy, .. } in entries() {
@@ -105,6 +107,6 @@ mod tests {
                 assert!(RUNBOOK.contains(&format!("\n### {kind}\n")), "the runbook has no section for `{kind}`");
             }
         }
-        assert_eq!(excluded, with_own_alert);
+        assert_eq!(with_own_alert, [excluded]);
     }
 }

@@ -13,6 +13,7 @@ mod expiries;
 mod item;
 mod limits;
 pub(crate) mod metric;
+mod pulls;
 mod recalls;
 mod secrets;
 mod settings;
@@ -29,6 +30,7 @@ use roadstead_proto::time::Timestamp;
 use tracing::debug;
 
 use self::item::Scope;
+use self::pulls::Pulls;
 use crate::call::{AllServicesCall, Call, FromCall as _, SettingsCall};
 use crate::error::ApiError;
 use crate::router::Route;
@@ -81,24 +83,28 @@ async fn show(call: AllServicesCall, query: AttentionQuery) -> Result<Attention,
         read(&call, Role::Maintainer, "limits", limits::read(&call, &scope, readings)),
     );
 
-    let mut items = urgent_items(services, &scope, registry);
+    let pulls = Pulls::read(&services.diagnosis, &scope);
+    let mut items = urgent_items(services, &scope, &pulls, registry);
     items.extend(upstreams::low_pull_limits(&SettingsCall::from_call(Call::clone(&call), services), &scope, registry));
     items.extend(upstreams::failed_warm_ups(&scope, registry));
     items.extend(recalls::items(&scope));
     items.extend(settings::items(services, &scope, registry));
 
-    Ok(attention(items, [servers, checks, tags, webhooks, limits], scope.now))
+    Ok(Attention { pulls: pulls.report(), ..attention(items, [servers, checks, tags, webhooks, limits], scope.now) })
 }
 
 /// The items of all sources that can find an error, except for the state of the cluster. `registry` narrows the
 /// upstreams.
-fn urgent_items(services: &Services, scope: &Scope<'_>, registry: Option<RegistryId>) -> Vec<AttentionItem> {
-    let mut items = Vec::new();
+fn urgent_items(
+    services: &Services,
+    scope: &Scope<'_>,
+    pulls: &Pulls,
+    registry: Option<RegistryId>,
+) -> Vec<AttentionItem> {
+    let mut items = Vec::from_iter(pulls.item());
     if services.diagnosis.session.is_unavailable() {
         items.push(cluster::metadata_unavailable());
-    }
-    if !services.common.snapshots.contact().accepts_tokens_for_pulls() {
-        items.push(cluster::gateway_cut_off());
+        items.extend(cluster::gateway_cut_off(services.common.snapshots.contact()));
     }
 
     items.extend(upstreams::failures(&services.diagnosis.failures.sources(), scope, registry));
@@ -121,7 +127,8 @@ fn attention(mut items: Vec<AttentionItem>, sources: impl IntoIterator<Item = Fi
         unchecked.extend(findings.out_of_scope);
     }
 
-    Attention { items: item::sorted_and_collapsed(items), is_complete, unchecked, checked_at: now.into() }
+    let items = item::sorted_and_collapsed(items);
+    Attention { items, is_complete, unchecked, checked_at: now.into(), ..Attention::default() }
 }
 
 /// Reads a source if the caller has `role`. If it fails or takes too long, `name` is reported as unchecked.

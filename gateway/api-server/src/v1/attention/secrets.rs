@@ -1,7 +1,6 @@
 //! Items about clients that present an outdated secret of a token.
 
 use std::collections::HashSet;
-use std::time::Duration;
 
 use roadstead_api::AttentionItem;
 use roadstead_api::AttentionKind::{PreviousSecretInUse, TokenRefused};
@@ -9,9 +8,8 @@ use roadstead_api::AttentionSeverity::Error;
 use roadstead_proto::configuration::registry::TokenId;
 use roadstead_proto::configuration::token::Token;
 use roadstead_proto::metadata::fleet::OutdatedSecretUse;
-use roadstead_proto::text::counted;
 
-use super::item::{Scope, item, subject};
+use super::item::{Scope, ago, item, roughly, subject};
 
 const REFUSED: &str = "Their pulls fail, unless the registry allows anonymous pulls.";
 
@@ -48,8 +46,8 @@ fn refused(scope: &Scope<'_>, used: &OutdatedSecretUse) -> AttentionItem {
             )
         }
         None => (
-            format!("Clients are being refused because {title} no longer exists."),
-            "Give them another token, unless they are meant to be locked out.",
+            format!("Clients are being refused because {title} was revoked."),
+            "Unless they are meant to be locked out, run `roadstead token create` and give them the new secret.",
         ),
     };
 
@@ -89,16 +87,4 @@ fn current_token<'a>(scope: &Scope<'a>, used: &OutdatedSecretUse) -> Option<&'a 
 
 fn title(scope: &Scope<'_>, used: &OutdatedSecretUse) -> String {
     format!("token `{}`{}", used.name, scope.in_group(used.group))
-}
-
-fn ago(age: Duration) -> String {
-    format!("{} ago", roughly(age))
-}
-
-fn roughly(duration: Duration) -> String {
-    match duration.as_secs() / 60 {
-        0 => "less than a minute".to_owned(),
-        minutes @ 1..120 => counted(minutes, "minute"),
-        minutes => counted(minutes / 60, "hour"),
-    }
 }

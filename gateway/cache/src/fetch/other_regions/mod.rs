@@ -124,7 +124,7 @@ impl OtherRegion {
 }
 
 fn label(region: &RegionId) -> KeyValue {
-    KeyValue::new("region", region.to_string())
+    KeyValue::new("source_region", region.to_string())
 }
 
 impl Regions {

@@ -54,6 +54,8 @@ impl Overview<'_> {
 #[template(path = "overview/status.html")]
 struct Status {
     badge: Badge,
+    /// Whether pulls succeed. `None` if the status could not be read.
+    pulls: Option<Prose>,
     summary: Prose,
     /// Shown so that a page whose refreshes fail is recognisably out of date.
     updated_at: String,
@@ -65,6 +67,7 @@ html_safe!(Status);
 impl Status {
     async fn read(visit: &Visit) -> Self {
         let attention = visit.api.call(v1::SHOW_ATTENTION.fields(&AttentionQuery::default())).await;
+        let pulls = attention.as_ref().ok().map(|attention| attention.pulls.clone());
         let (items, is_complete, summary) = match attention {
             Ok(attention) => {
                 let summary = attention.summary();
@@ -75,12 +78,14 @@ impl Status {
 
         let list = AttentionList::new(visit, &items);
         let badge = match list.badge() {
+            _ if pulls.as_ref().is_some_and(|pulls| pulls.is_failing) => Badge::new(Sign::Bad, "Pulls are failing"),
             Some(badge) => badge,
             None if is_complete => Badge::new(Sign::Well, "No issues"),
             None => Badge::new(Sign::Waiting, "Status incomplete"),
         };
         let updated_at = visit.clock.format(visit.clock.now, "%H:%M");
-        Self { badge, summary: Prose::verbatim(summary), updated_at, list }
+        let pulls = pulls.map(|pulls| Prose::verbatim(pulls.summary()));
+        Self { badge, pulls, summary: Prose::verbatim(summary), updated_at, list }
     }
 }
 

@@ -1,0 +1,67 @@
+//! Whether pulls succeed, and the item that says so if they do not. The other items explain why.
+
+use roadstead_api::{AttentionItem, AttentionKind, AttentionSeverity, RecentPulls};
+use roadstead_proto::records::story::Cause;
+use roadstead_records::pull_health::Tally;
+
+use super::item::{Scope, ago, item, subject};
+use crate::services::DiagnosisServices;
+
+/// The recent pulls of the caller's group at this gateway. An admin sees those of all groups.
+pub(super) struct Pulls {
+    tally: Tally,
+    /// `None` if the cluster has no other gateway.
+    gateway: Option<String>,
+}
+
+impl Pulls {
+    pub(super) fn read(services: &DiagnosisServices, scope: &Scope<'_>) -> Self {
+        let group = if scope.is_admin { None } else { scope.caller.map(|caller| caller.group) };
+        let session = &services.session;
+        let gateway = (session.fleet().gateways.len() > 1).then(|| session.gateway().0.clone());
+        Self { tally: services.pull_health.tally(group), gateway }
+    }
+
+    pub(super) fn report(&self) -> RecentPulls {
+        let Tally { served, failed, .. } = self.tally;
+        RecentPulls { served, failed, is_failing: self.tally.is_failing(), gateway: self.gateway.clone() }
+    }
+
+    pub(super) fn item(&self) -> Option<AttentionItem> {
+        if !self.tally.is_failing() {
+            return None;
+        }
+
+        let cause = self.tally.most_common_cause()?;
+        let summary = format!("Pulls are failing, mostly because {}.", reason(cause));
+        let advice = format!(
+            "The last failure was {}. This item clears within 5 minutes of a fix.",
+            ago(self.tally.last_symptom_age)
+        );
+        Some(AttentionItem {
+            subject: subject(None, None, cause.name()),
+            command: Some(format!("roadstead why --cause {}", cause.name())),
+            ..item(AttentionKind::PullsFailing, AttentionSeverity::Error, summary, advice)
+        })
+    }
+}
+
+/// The words that follow "because".
+fn reason(cause: Cause) -> &'static str {
+    match cause {
+        Cause::Rule => "a rule or recall refuses them",
+        Cause::CheckPending => "their images are waiting for a check",
+        Cause::SignIn => "the clients' token or sign-in rule no longer works",
+        Cause::NotFound | Cause::InvalidRequest => "images that were served before are no longer found",
+        Cause::UpstreamUnavailable => "an upstream is unavailable",
+        Cause::UpstreamTimeout => "an upstream does not respond in time",
+        Cause::UpstreamCredentials | Cause::UpstreamRenewal => "an upstream's credentials do not work",
+        Cause::UpstreamRefusal => "an upstream refuses them",
+        Cause::RateLimit => "an upstream's rate limit has been reached",
+        Cause::DamagedContent => "their content arrives damaged",
+        Cause::Overload => "the gateway is overloaded",
+        Cause::Storage => "the gateway's disk or object store is failing",
+        Cause::Slow => "clients give up waiting",
+        _ => "of an error in the gateway, the metadata or an identity provider",
+    }
+}

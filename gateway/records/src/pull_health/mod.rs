@@ -1,0 +1,106 @@
+//! Whether pulls succeed.
+//!
+//! [`definition`] decides what a failed pull is, and [`window`] decides when so many have failed that someone must act.
+//! The overview, `status`, `doctor`, `why`, the statistics, the metrics and the alerts all get their numbers from here.
+//! Neither decision has a list of causes to watch for, so a cause that nobody has foreseen is reported like any other.
+//!
+//! A successful pull does no work for this module: it is counted later, by the task that writes the audit log.
+
+pub(crate) mod definition;
+mod served_images;
+mod window;
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use roadstead_base::metrics::KeyValue;
+use roadstead_proto::clock::Clock;
+use roadstead_proto::configuration::registry::{GroupId, RegistryId};
+use roadstead_proto::image::name::{RepositoryName, Tag};
+use roadstead_proto::records::statistics::{Counts, HalfHour, Series, StatisticsRow};
+use roadstead_proto::records::story::{Cause, Story};
+
+use self::definition::{Ending, FailedHeads};
+use self::served_images::ServedImages;
+pub use self::window::Tally;
+use self::window::{Failure, Window};
+use crate::metrics::{RecordMetrics, server_causes};
+use crate::statistics::Statistics;
+
+/// Counts the pulls that this gateway has served, and those that have failed.
+pub struct PullHealth {
+    window: Mutex<Window>,
+    failed_heads: Mutex<FailedHeads>,
+    served_images: ServedImages,
+    statistics: Arc<Statistics>,
+    clock: Arc<dyn Clock>,
+    metrics: RecordMetrics,
+}
+
+impl PullHealth {
+    pub fn new(statistics: Arc<Statistics>, clock: Arc<dyn Clock>, metrics: RecordMetrics) -> Self {
+        Self {
+            window: Mutex::default(),
+            failed_heads: Mutex::default(),
+            served_images: ServedImages::default(),
+            statistics,
+            clock,
+            metrics,
+        }
+    }
+
+    /// Learns from the statistics which images were served before this gateway started. A restart would otherwise hide
+    /// an outage in which those images are not found.
+    pub async fn load(self: Arc<Self>) {
+        self.served_images.load(&self.statistics, self.clock.now()).await;
+    }
+
+    /// Notes that an image was served. `pulls` is zero if the requests only continued a pull, as those for layers do.
+    pub(crate) fn add_served(&self, group: GroupId, repository: &RepositoryName, tag: Option<&Tag>, pulls: u64) {
+        self.served_images.insert(Some(group), repository, tag);
+        self.window.lock().add_served(self.clock.monotonic(), group, pulls);
+    }
+
+    /// Counts a request that has had a problem, if it is a failed pull. Returns whether it is one.
+    ///
+    /// `registry` is the registry whose statistics count the failure.
+    pub(crate) fn add_problem(&self, story: &Story, ending: &Ending, registry: Option<RegistryId>) -> bool {
+        let now = self.clock.monotonic();
+        if !definition::is_failed_pull(story, ending) || self.failed_heads.lock().is_repeat(story, ending, now) {
+            return false;
+        }
+
+        let failure = Failure::of(story, || self.served_images.contains(story));
+        self.window.lock().add_failure(now, story.group, failure);
+        self.metrics.failed_pulls.add(story.cause.name(), 1);
+
+        // The statistics count the refusals of rules from the audit records, which name the rule.
+        if registry.is_some() && !matches!(story.cause, Cause::Rule | Cause::CheckPending) {
+            self.statistics.add(StatisticsRow {
+                start: HalfHour::of(story.at).start(),
+                series: Series::Totals,
+                registry,
+                counts: Counts { failed_pulls: 1, ..Counts::default() },
+                ..StatisticsRow::default()
+            });
+        }
+        true
+    }
+
+    /// Sums up the last five minutes, for one group or for all.
+    pub fn tally(&self, group: Option<GroupId>) -> Tally {
+        self.window.lock().tally(self.clock.monotonic(), group)
+    }
+
+    /// Updates `roadstead_recent_pulls`. One gateway among many may see too few pulls to judge, so the alert applies
+    /// the thresholds of [`Tally::is_failing`] to the sums of a region too.
+    pub fn export(&self) {
+        let tally = self.tally(None);
+        let set = |outcome, pulls| self.metrics.recent_pulls.set_with(KeyValue::new("outcome", outcome), pulls);
+
+        set("served", tally.served);
+        for cause in server_causes() {
+            set(cause.name(), tally.symptoms.get(&cause).copied().unwrap_or(0));
+        }
+    }
+}
