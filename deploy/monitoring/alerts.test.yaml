@@ -3,10 +3,51 @@ rule_files: [alerts.yaml]
 evaluation_interval: 1m
 
 tests:
+  - name: RoadsteadPullsFailing
+    interval: 1m
+    input_series:
+      # No gateway has seen enough pulls to judge by itself.
+      - { series: 'roadstead_recent_pulls{region="eu", instance="g", outcome="served"}', values: 70x60 }
+      - { series: 'roadstead_recent_pulls{region="eu", instance="g", outcome="storage"}', values: 6x60 }
+      - { series: 'roadstead_recent_pulls{region="eu", instance="h", outcome="served"}', values: 70x60 }
+      - { series: 'roadstead_recent_pulls{region="eu", instance="h", outcome="rate_limit"}', values: 4x60 }
+      - { series: 'roadstead_recent_pulls{region="us", instance="i", outcome="served"}', values: 5000x60 }
+      - { series: 'roadstead_recent_pulls{region="us", instance="i", outcome="rule"}', values: 50x60 }
+    promql_expr_test:
+      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples: [{ labels: '{alertname="RoadsteadPullsFailing", severity="critical", region="eu"}', value: 1 }]
+    alert_rule_test:
+      - alertname: RoadsteadPullsFailing
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: { severity: critical, region: eu }
+            exp_annotations:
+              summary: Pulls are failing in region eu
+              description: The most common cause is `storage`. Run `roadstead why --cause storage` to see the failed pulls.
+              runbook: docs/fixing/runbook.md#roadsteadpullsfailing
+
+  - name: RoadsteadNoGateway
+    interval: 1m
+    input_series:
+      # The region's gateways vanish from service discovery, and its nodes stay.
+      - { series: 'up{job="roadstead-gateway", region="eu", instance="g"}', values: 1x9 stale }
+      - { series: 'up{job="roadstead-node", region="eu", instance="n1"}', values: 1x200 }
+      - { series: 'up{job="roadstead-metrics", endpoint="nodes", region="eu", instance="n2"}', values: 1x200 }
+      - { series: 'up{job="roadstead-gateway", region="us", instance="h"}', values: 1x200 }
+    promql_expr_test:
+      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
+        eval_time: 14m
+        exp_samples: [{ labels: '{alertname="RoadsteadNoGateway", severity="critical", region="eu"}', value: 1 }]
+      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
+        eval_time: 195m
+        exp_samples: []
+
   - name: RoadsteadDown
     interval: 1m
     input_series:
       - { series: 'up{job="roadstead", instance="g"}', values: 0x60 }
+      - { series: 'up{job="roadstead", instance="h"}', values: 1x60 }
     promql_expr_test:
       - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
         eval_time: 3m
@@ -19,7 +60,7 @@ tests:
     promql_expr_test:
       - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
         eval_time: 2m
-        exp_samples: [{ labels: '{alertname="RoadsteadNoLeader", severity="critical", instance="n1"}', value: 1 }]
+        exp_samples: [{ labels: '{alertname="RoadsteadNoLeader", severity="critical"}', value: 1 }]
 
   - name: RoadsteadNodeMissing
     interval: 1m
@@ -33,7 +74,7 @@ tests:
     promql_expr_test:
       - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
         eval_time: 6m
-        exp_samples: [{ labels: '{alertname="RoadsteadNodeMissing", severity="critical", job="roadstead"}', value: 1 }]
+        exp_samples: [{ labels: '{alertname="RoadsteadNodeMissing", severity="warning", job="roadstead"}', value: 1 }]
 
   - name: RoadsteadElections
     interval: 1m
@@ -44,17 +85,6 @@ tests:
         eval_time: 5m
         exp_samples: [{ labels: '{alertname="RoadsteadElections", severity="warning", instance="n1"}', value: 1 }]
 
-  - name: RoadsteadWithoutMetadata
-    interval: 1m
-    input_series:
-      - { series: 'roadstead_fleet_present{instance="g"}', values: 0x60 }
-      - { series: 'roadstead_fleet_present{instance="h"}', values: 0x60 }
-      - { series: 'roadstead_attention_errors{instance="g", kind="metadata_unavailable"}', values: 1x60 }
-    promql_expr_test:
-      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
-        eval_time: 3m
-        exp_samples: [{ labels: '{alertname="RoadsteadWithoutMetadata", severity="critical"}', value: 1 }]
-
   - name: RoadsteadBypassed
     interval: 1m
     input_series:
@@ -63,28 +93,6 @@ tests:
       - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
         eval_time: 20m
         exp_samples: [{ labels: '{alertname="RoadsteadBypassed", severity="warning", group="a", registry="ci"}', value: 1 }]
-
-  - name: RoadsteadPullsFail
-    interval: 1m
-    input_series:
-      # Neither kind of failure is enough by itself.
-      - { series: 'roadstead_pulls_total{status="200"}', values: 0+97x60 }
-      - { series: 'roadstead_pulls_total{status="502"}', values: 0+3x60 }
-      - { series: roadstead_pull_bodies_broken_total, values: 0+3x60 }
-    promql_expr_test:
-      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
-        eval_time: 15m
-        exp_samples: [{ labels: '{alertname="RoadsteadPullsFail", severity="critical"}', value: 1 }]
-
-  - name: RoadsteadUpstreamFails
-    interval: 1m
-    input_series:
-      - { series: 'roadstead_upstream_breaker{group="a", upstream="hub", circuit="blobs"}', values: 2x5 1 2x60 }
-      - { series: 'roadstead_upstream_requests_total{group="a", upstream="limited", outcome="rate_limited"}', values: 0+1x60 }
-    promql_expr_test:
-      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
-        eval_time: 11m
-        exp_samples: [{ labels: '{alertname="RoadsteadUpstreamFails", severity="warning", group="a", upstream="hub"}', value: 1 }, { labels: '{alertname="RoadsteadUpstreamFails", severity="warning", group="a", upstream="limited"}', value: 1 }]
 
   - name: RoadsteadUpstreamSlow
     interval: 1m
@@ -98,24 +106,6 @@ tests:
         eval_time: 20m
         exp_samples: [{ labels: '{alertname="RoadsteadUpstreamSlow", severity="warning", group="a", upstream="hub"}', value: 1 }]
 
-  - name: RoadsteadCredentialsRefused
-    interval: 1m
-    input_series:
-      - { series: 'roadstead_upstream_credentials_refused{group="a", upstream="hub", instance="g"}', values: 1x60 }
-    promql_expr_test:
-      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
-        eval_time: 1m
-        exp_samples: [{ labels: '{alertname="RoadsteadCredentialsRefused", severity="warning", group="a", upstream="hub"}', value: 1 }]
-
-  - name: RoadsteadCredentialsNotRenewed
-    interval: 1m
-    input_series:
-      - { series: 'roadstead_upstream_renewal_failing{group="a", upstream="hub", instance="g"}', values: 1x60 }
-    promql_expr_test:
-      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
-        eval_time: 6m
-        exp_samples: [{ labels: '{alertname="RoadsteadCredentialsNotRenewed", severity="warning", group="a", upstream="hub"}', value: 1 }]
-
   - name: RoadsteadRateLimit
     interval: 1m
     input_series:
@@ -125,16 +115,6 @@ tests:
       - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
         eval_time: 11m
         exp_samples: [{ labels: '{alertname="RoadsteadRateLimit", severity="warning", group="a", upstream="hub"}', value: 1 }]
-
-  - name: RoadsteadClockWrong
-    interval: 1m
-    input_series:
-      - { series: 'roadstead_wrong_clocks{instance="g"}', values: 1x60 }
-      - { series: 'roadstead_wrong_clocks{instance="h"}', values: 1x60 }
-    promql_expr_test:
-      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
-        eval_time: 6m
-        exp_samples: [{ labels: '{alertname="RoadsteadClockWrong", severity="warning"}', value: 1 }]
 
   - name: RoadsteadStorageFull
     interval: 1m
@@ -146,28 +126,6 @@ tests:
       - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
         eval_time: 16m
         exp_samples: [{ labels: '{alertname="RoadsteadStorageFull", severity="warning"}', value: 1 }]
-
-  - name: RoadsteadStoreOfOtherCluster
-    interval: 1m
-    input_series:
-      - { series: 'roadstead_store_other_owner{instance="g"}', values: 1x60 }
-      - { series: 'roadstead_store_other_owner{instance="h"}', values: 0x60 }
-    promql_expr_test:
-      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
-        eval_time: 2m
-        exp_samples: [{ labels: '{alertname="RoadsteadStoreOfOtherCluster", severity="critical"}', value: 1 }]
-
-  - name: RoadsteadBackupOld
-    interval: 1m
-    input_series:
-      - { series: 'roadstead_backup_age_seconds{instance="g"}', values: 29500+60x60 }
-      - { series: 'roadstead_backup_interval_seconds{instance="g"}', values: 14400x60 }
-      - { series: 'roadstead_backup_age_seconds{instance="h"}', values: 14400+60x60 }
-      - { series: 'roadstead_backup_interval_seconds{instance="h"}', values: 14400x60 }
-    promql_expr_test:
-      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
-        eval_time: 6m
-        exp_samples: [{ labels: '{alertname="RoadsteadBackupOld", severity="warning"}', value: 1 }]
 
   - name: RoadsteadOpenFiles
     interval: 1m
@@ -227,65 +185,7 @@ tests:
         eval_time: 1m
         exp_samples: [{ labels: '{alertname="RoadsteadIncompleteRecall", severity="critical"}', value: 1 }]
 
-  - name: RoadsteadCertificateExpires
-    interval: 1m
-    input_series:
-      - { series: 'roadstead_certificate_days_left{instance="g", certificate="server"}', values: 20x60 }
-    promql_expr_test:
-      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
-        eval_time: 1m
-        exp_samples: [{ labels: '{alertname="RoadsteadCertificateExpires", severity="warning", certificate="server"}', value: 1 }]
-
-  - name: RoadsteadTokenExpires
-    interval: 1m
-    input_series:
-      - { series: 'roadstead_token_days_left{instance="g", group="a", token="ci"}', values: 20x60 }
-    promql_expr_test:
-      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
-        eval_time: 1m
-        exp_samples: [{ labels: '{alertname="RoadsteadTokenExpires", severity="warning", group="a", token="ci"}', value: 1 }]
-
-  - name: RoadsteadNeedsAttention
-    interval: 1m
-    input_series:
-      - { series: 'roadstead_attention_errors{instance="g", kind="storage_unavailable"}', values: 1x60 }
-      - { series: 'roadstead_attention_errors{instance="h", kind="storage_unavailable"}', values: 1x60 }
-      - { series: 'roadstead_attention_errors{instance="g", kind="clock_skew"}', values: 1x60 }
-    promql_expr_test:
-      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
-        eval_time: 3m
-        exp_samples: [{ labels: '{alertname="RoadsteadNeedsAttention", severity="warning", kind="storage_unavailable"}', value: 1 }]
-
-  - name: a lost quorum is reported only by the nodes that have no leader
-    interval: 1m
-    input_series:
-      - { series: 'roadstead_node_has_leader{job="roadstead", instance="n1"}', values: 0x60 }
-      - { series: 'roadstead_node_ready{job="roadstead", instance="n1"}', values: 0x60 }
-      - { series: 'roadstead_node_is_voter{job="roadstead", instance="n1"}', values: 1x60 }
-      - { series: 'roadstead_node_voters{job="roadstead", instance="n1"}', values: 3x60 }
-      - { series: 'roadstead_fleet_present{instance="g"}', values: 0x60 }
-    promql_expr_test:
-      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
-        eval_time: 10m
-        exp_samples:
-          - { labels: '{alertname="RoadsteadNoLeader", severity="critical", job="roadstead", instance="n1"}', value: 1 }
-
-  - name: a gateway that begins to refuse tokens pages again, without a gap
-    interval: 1m
-    input_series:
-      - { series: 'roadstead_fleet_present{instance="g"}', values: 0x90 }
-      - { series: 'roadstead_attention_errors{instance="g", kind="gateway_cut_off"}', values: 0x59 1x30 }
-    promql_expr_test:
-      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
-        eval_time: 61m
-        exp_samples:
-          - { labels: '{alertname="RoadsteadWithoutMetadata", severity="critical"}', value: 1 }
-      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
-        eval_time: 63m
-        exp_samples:
-          - { labels: '{alertname="RoadsteadNeedsAttention", severity="critical", kind="gateway_cut_off"}', value: 1 }
-
-  - name: a certificate that has expired is critical
+  - name: RoadsteadCertificateExpired
     interval: 1m
     input_series:
       - { series: 'roadstead_certificate_days_left{instance="g", certificate="server"}', values: 0 -1 -1 }
@@ -293,23 +193,54 @@ tests:
     promql_expr_test:
       - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
         eval_time: 2m
-        exp_samples:
-          - { labels: '{alertname="RoadsteadCertificateExpires", severity="critical", certificate="server"}', value: 1 }
+        exp_samples: [{ labels: '{alertname="RoadsteadCertificateExpired", severity="critical"}', value: 1 }]
 
-  - name: an expired token is reported once, and as refused while it is in use
+  - name: RoadsteadNeedsAttention
     interval: 1m
     input_series:
-      - { series: 'roadstead_token_days_left{instance="g", group="a", token="ci"}', values: -1x60 }
-      - { series: 'roadstead_attention_errors{instance="g", kind="token_refused"}', values: 0x9 1x50 }
+      - { series: 'roadstead_attention_errors{instance="g", kind="storage_unavailable"}', values: 1x60 }
+      - { series: 'roadstead_attention_errors{instance="h", kind="storage_unavailable"}', values: 1x60 }
     promql_expr_test:
       - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
-        eval_time: 5m
-        exp_samples:
-          - { labels: '{alertname="RoadsteadTokenExpires", severity="warning", group="a", token="ci"}', value: 1 }
+        eval_time: 6m
+        exp_samples: [{ labels: '{alertname="RoadsteadNeedsAttention", severity="warning", kind="storage_unavailable"}', value: 1 }]
+
+  - name: a gateway's own judgement pages, and so do denials that only the region's sums reveal
+    interval: 1m
+    input_series:
+      - { series: 'roadstead_attention_errors{region="eu", instance="g", kind="pulls_failing"}', values: 1x60 }
+      - { series: 'roadstead_recent_pulls{region="us", instance="h", outcome="served"}', values: 9x60 }
+      - { series: 'roadstead_recent_pulls{region="us", instance="h", outcome="sign_in"}', values: 5x60 }
+      - { series: 'roadstead_recent_pulls{region="us", instance="i", outcome="rule"}', values: 5x60 }
+    promql_expr_test:
       - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
-        eval_time: 13m
+        eval_time: 8m
         exp_samples:
-          - { labels: '{alertname="RoadsteadNeedsAttention", severity="warning", kind="token_refused"}', value: 1 }
+          - { labels: '{alertname="RoadsteadPullsFailing", severity="critical", region="eu"}', value: 1 }
+          - { labels: '{alertname="RoadsteadPullsFailing", severity="critical", region="us"}', value: 1 }
+
+  - name: a lost quorum is reported once
+    interval: 1m
+    input_series:
+      - { series: 'roadstead_node_has_leader{job="roadstead", instance="n1"}', values: 0x60 }
+      - { series: 'roadstead_node_ready{job="roadstead", instance="n1"}', values: 0x60 }
+      - { series: 'roadstead_node_is_voter{job="roadstead", instance="n1"}', values: 1x60 }
+      - { series: 'roadstead_node_voters{job="roadstead", instance="n1"}', values: 3x60 }
+    promql_expr_test:
+      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="RoadsteadNoLeader", severity="critical"}', value: 1 }
+
+  - name: a gateway that reaches no node pages
+    interval: 1m
+    input_series:
+      - { series: 'roadstead_attention_errors{instance="g", kind="gateway_cut_off"}', values: 1x60 }
+    promql_expr_test:
+      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{alertname="RoadsteadNeedsAttention", severity="critical", kind="gateway_cut_off"}', value: 1 }
 
   # Values near the limits, faults that are too short, and faults of other programs.
   - name: healthy
@@ -317,9 +248,6 @@ tests:
     input_series:
       - { series: 'up{job="roadstead", instance="g"}', values: 1x9 0 1x50 }
       - { series: 'up{job="other", instance="g"}', values: 0x60 }
-      - { series: 'roadstead_store_other_owner{instance="g"}', values: 0x60 }
-      - { series: 'roadstead_backup_age_seconds{instance="g"}', values: 12600+60x30 0+60x29 }
-      - { series: 'roadstead_backup_interval_seconds{instance="g"}', values: 14400x60 }
       - { series: 'roadstead_node_has_leader{instance="n1"}', values: 1x9 0 1x50 }
       - { series: 'roadstead_node_ready{job="roadstead", instance="n1"}', values: 1x60 }
       - { series: 'roadstead_node_voters{job="roadstead", instance="n1"}', values: 3x60 }
@@ -329,16 +257,14 @@ tests:
       - { series: 'roadstead_node_voters{job="roadstead", instance="n3"}', values: 3x60 }
       - { series: 'roadstead_node_is_voter{job="roadstead", instance="n3"}', values: 1x60 }
       - { series: 'roadstead_attention_errors{instance="g", kind="storage_unavailable"}', values: 0x9 1 0x50 }
+      - { series: 'roadstead_attention_errors{instance="g", kind="pulls_failing"}', values: 0x9 1x5 0x50 }
+      - { series: 'roadstead_recent_pulls{instance="g", outcome="served"}', values: 500x60 }
+      - { series: 'roadstead_recent_pulls{instance="g", outcome="rule"}', values: 400x60 }
+      - { series: 'roadstead_recent_pulls{instance="g", outcome="upstream_unavailable"}', values: 45x60 }
+      - { series: 'roadstead_recent_pulls{region="asleep", instance="h", outcome="gateway"}', values: 9x60 }
       - { series: 'roadstead_node_term{instance="n1"}', values: 1x9 2 3 4x50 }
-      - { series: 'roadstead_fleet_present{instance="g"}', values: 1x9 0 1x50 }
       - { series: 'roadstead_mirror_requests_refused_total{group="a", registry="ci", ns="docker.io"}', values: 5x60 }
       - { series: 'roadstead_mirror_requests_refused_total{group="a", registry="ci", ns="other"}', values: 0+1x60 }
-      - { series: 'roadstead_pulls_total{status="200"}', values: 0+96x60 }
-      - { series: 'roadstead_pulls_total{status="502"}', values: 0+4x60 }
-      - { series: 'roadstead_pulls_total{status="404"}', values: 0+20x60 }
-      - { series: roadstead_pull_bodies_broken_total, values: 0+1x60 }
-      - { series: 'roadstead_upstream_breaker{group="a", upstream="hub", circuit="blobs"}', values: 0x9 2x5 0x50 }
-      - { series: 'roadstead_upstream_requests_total{group="a", upstream="hub", outcome="rate_limited"}', values: 0 1x60 }
       - { series: 'roadstead_upstream_headers_seconds_bucket{group="a", upstream="hub", le="5"}', values: 0+6x60 }
       - { series: 'roadstead_upstream_headers_seconds_bucket{group="a", upstream="hub", le="10"}', values: 0+10x60 }
       - { series: 'roadstead_upstream_headers_seconds_bucket{group="a", upstream="hub", le="+Inf"}', values: 0+10x60 }
@@ -347,11 +273,8 @@ tests:
       - { series: 'roadstead_upstream_headers_seconds_bucket{group="a", upstream="rare", le="10"}', values: 0+0.5x60 }
       - { series: 'roadstead_upstream_headers_seconds_bucket{group="a", upstream="rare", le="+Inf"}', values: 0+0.5x60 }
       - { series: 'roadstead_upstream_headers_seconds_count{group="a", upstream="rare"}', values: 0+0.5x60 }
-      - { series: 'roadstead_upstream_credentials_refused{group="a", upstream="hub"}', values: 0x60 }
-      - { series: 'roadstead_upstream_renewal_failing{group="a", upstream="hub"}', values: 0x9 1x2 0x50 }
       - { series: 'roadstead_upstream_rate_remaining{group="a", upstream="hub"}', values: 11x60 }
       - { series: 'roadstead_upstream_rate_limit{group="a", upstream="hub"}', values: 100x60 }
-      - { series: 'roadstead_wrong_clocks{instance="g"}', values: 0x9 1x2 0x50 }
       - { series: 'roadstead_store_bytes{instance="g", state="live"}', values: 90x60 }
       - { series: 'roadstead_store_bytes{instance="g", state="retired"}', values: 4x60 }
       - { series: 'roadstead_store_limit_bytes{instance="g"}', values: 100x60 }
@@ -365,8 +288,7 @@ tests:
       - { series: 'roadstead_notice_wait_seconds{instance="g"}', values: 600x60 }
       - { series: 'roadstead_limit_usage_percent{instance="g", limit="digests"}', values: 79x9 80x2 79x50 }
       - { series: 'roadstead_incomplete_recalls{instance="g"}', values: 0x60 }
-      - { series: 'roadstead_certificate_days_left{instance="g", certificate="server"}', values: 21x60 }
-      - { series: 'roadstead_token_days_left{instance="g", group="a", token="ci"}', values: 21x60 }
+      - { series: 'roadstead_certificate_days_left{instance="g", certificate="server"}', values: 0x60 }
     promql_expr_test:
       - expr: count_over_time(ALERTS{alertstate="firing"}[1h])
         eval_time: 59m

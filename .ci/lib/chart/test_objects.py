@@ -162,6 +162,13 @@ def test_tls_for_clients_applies_to_probes_and_metrics(_):
     assert gateway_toml(objects)["tls_certificate"].startswith(container["volumeMounts"][-2]["mountPath"])
 
 
+def test_targets_are_labelled_with_their_region(_):
+    for config, region in ({}, "default"), ({"cluster": {"region": "us"}}, "us"):
+        objects = render(BUCKET | {"serviceMonitor": {"enabled": True}, "config": BUCKET["config"] | config})
+        for endpoint in objects["ServiceMonitor", "roadstead-metrics"]["spec"]["endpoints"]:
+            assert endpoint["relabelings"] == [{"action": "replace", "targetLabel": "region", "replacement": region}]
+
+
 def test_alerts_and_dashboard_are_those_of_deploy_monitoring(_):
     rule, dashboard = ("PrometheusRule", "roadstead"), ("ConfigMap", "roadstead-dashboard")
     assert not render(BUCKET).keys() & {rule, dashboard}

@@ -31,6 +31,9 @@ spec:
     - port: {{ $port }}
       authorization:
         credentials: {name: {{ include "roadstead.secret" $ }}, key: metrics-token}
+      # The alerts judge each region separately.
+      relabelings:
+        - {action: replace, targetLabel: region, replacement: {{ dig "cluster" "region" "default" $.Values.config | quote }}}
       {{- if and $.Values.tlsSecret (eq $port "gateways") }}
       scheme: https
       # The certificate covers the host name that clients use, not the pod addresses.

@@ -121,7 +121,7 @@ async fn on_a_disk_that_other_programs_have_filled_pulls_succeed_and_changes_wai
     pull_blob(&sandbox, too_large);
     assert!(has_registry("all"));
     assert_ready(&sandbox, &roadstead);
-    monitoring.until_alert_fires("RoadsteadWithoutMetadata").await;
+    monitoring.until_alert_fires("RoadsteadNeedsAttention/metadata_unavailable").await;
 
     sandbox.run("rm disk/filler");
     eventually("changes succeed without a restart", async || create("recovered") == "201").await;

@@ -16,7 +16,7 @@ use crate::support::{GATEWAY, REGISTRY_URL, pull_blob, until_idle, upstream_with
 
 const S3: &str = "127.0.0.1:9000";
 /// Prometheus adds these labels, and renames those of a metric that have the same name.
-const TARGET_LABELS: [&str; 5] = ["job", "instance", "cluster", "namespace", "pod"];
+const TARGET_LABELS: [&str; 7] = ["job", "instance", "cluster", "namespace", "region", "endpoint", "pod"];
 
 const INTRODUCTION: &str = "# Metrics
 

@@ -122,8 +122,8 @@ pub const JOBS: &[Job] = &[
         "the documented HAProxy and nginx", &[TOOLS, BUILD, e2e!("test(/^load_balancers::/)")]),
     job("load-driver", Guards(&["loadtest/", "docs/running/load-tests.md", "gateway/ui/assets/style.css", "tests/e2e/src/load_driver.rs", "tests/e2e/browser/"]),
         "the load driver, its scenarios and its report", &[TOOLS, BUILD, e2e!("test(/^load_driver::/)")]),
-    job("monitoring", Guards(&["deploy/monitoring/", "docs/fixing/runbook.md", "tests/e2e/src/monitoring.rs"]),
-        "the alerts and the dashboard", &[TOOLS, BUILD, e2e!("test(/^monitoring::/)")]),
+    job("monitoring", Guards(&["deploy/monitoring/", "docs/fixing/runbook.md", "gateway/api-server/src/v1/attention/", "gateway/records/", "gateway/src/pull/", "gateway/src/token_endpoint.rs", "tests/e2e/src/monitoring/"]),
+        "the alerts and the dashboard, and which failures page someone", &[TOOLS, BUILD, e2e!("test(/^monitoring::|trials::paging::/)")]),
     job("schema", Guards(&["Cargo.lock", "proto/schema/", "proto/generate"]),
         "that the protobuf schema is compatible with each release, and its generated code current", &[
         ".ci/tools linters",

@@ -1,9 +1,12 @@
 //! Evaluates the alerts in `deploy/monitoring/alerts.yaml` with promtool, on the metrics of running processes.
 //!
-//! The alerts wait for minutes before they fire, so one scrape is repeated for longer than any of them waits. The
+//! The alerts wait for minutes before they fire, so the latest scrape is repeated for longer than any of them waits. The
 //! result is what would fire if the present state lasted. Counters stand still meanwhile, so an alert on a rate never
 //! fires here.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -13,50 +16,81 @@ use serde_json::{Value, json};
 
 use crate::cluster::cluster_fixture::{ClusterFixture, Member};
 
-/// For how many minutes a scrape is repeated.
-const MINUTES: usize = 30;
+/// For how many minutes the latest scrape is repeated to see all alerts.
+const ALL_FIRE_WITHIN: usize = 30;
+/// The minutes within which an outage must page someone.
+const PAGES_WITHIN: usize = 10;
 /// The default of Prometheus.
 const SCRAPE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Each evaluation starts promtool, which should not take the processor from the cluster.
 const EVALUATION_PAUSE: Duration = Duration::from_millis(250);
 
+/// The value of each series at one time.
+type Scrape = BTreeMap<String, String>;
+
 /// The processes that a Prometheus server would scrape.
-pub(crate) struct Monitoring<'a> {
-    sandbox: &'a Sandbox,
-    targets: Vec<Target>,
+pub(crate) struct Monitoring {
+    pub(crate) targets: Vec<Target>,
+    /// Earlier scrapes, one for each minute.
+    history: Vec<Scrape>,
+    /// The folder for promtool's input.
+    folder: PathBuf,
 }
 
-struct Target {
+pub(crate) struct Target {
     job: &'static str,
     instance: String,
+    /// Empty if the target has no such label.
+    pub(crate) region: String,
     admin_url: String,
 }
 
-impl<'a> Monitoring<'a> {
+impl Monitoring {
     /// Monitors a single `roadstead serve`.
-    pub(crate) fn of_server(sandbox: &'a Sandbox, admin_url: &str) -> Self {
-        let target = Target { job: "roadstead", instance: "server".to_owned(), admin_url: admin_url.to_owned() };
-        Self { sandbox, targets: vec![target] }
+    pub(crate) fn of_server(sandbox: &Sandbox, admin_url: &str) -> Self {
+        let instance = "server".to_owned();
+        let target = Target { job: "roadstead", instance, region: String::new(), admin_url: admin_url.to_owned() };
+        Self { targets: vec![target], history: Vec::new(), folder: sandbox.path("") }
+    }
+
+    /// Adds the present state to the history, as if it had lasted for this many minutes.
+    pub(crate) async fn observe(&mut self, minutes: usize) {
+        let scrape = self.scrape().await;
+        self.history.extend(vec![scrape; minutes]);
     }
 
     /// The sorted names of the alerts that fire. A name is repeated for each notification that the operator would get.
-    /// If an alert has a `kind` label, its value follows the name after a slash.
+    /// If an alert has a `kind` or `region` label, its value follows the name after a slash.
     pub(crate) async fn firing_alerts(&self) -> Vec<String> {
-        let path = repository("deploy/monitoring/alerts.yaml");
-        let rules = std::fs::read_to_string(&path).unwrap();
-        let series = join_all(self.targets.iter().map(|target| target.scrape(&rules))).await.concat();
+        self.evaluate("ALERTS{alertstate='firing'}", ALL_FIRE_WITHIN).await
+    }
+
+    /// The critical alerts that have fired in the history, or that will within ten minutes.
+    pub(crate) async fn pages(&self) -> Vec<String> {
+        self.evaluate("last_over_time(ALERTS{alertstate='firing', severity='critical'}[1d])", PAGES_WITHIN).await
+    }
+
+    async fn scrape(&self) -> Scrape {
+        let rules = std::fs::read_to_string(rules_file()).unwrap();
+        join_all(self.targets.iter().map(|target| target.scrape(&rules))).await.into_iter().flatten().collect()
+    }
+
+    /// The alerts that `query` selects after the present state has lasted for this many minutes.
+    async fn evaluate(&self, query: &str, minutes: usize) -> Vec<String> {
+        let latest = self.scrape().await;
+        let scrapes: Vec<&Scrape> = self.history.iter().chain(std::iter::repeat_n(&latest, minutes + 1)).collect();
 
         // promtool cannot list alerts, but it prints them if a test expects none.
-        let query =
-            json!({ "expr": "ALERTS{alertstate='firing'}", "eval_time": format!("{MINUTES}m"), "exp_samples": [] });
-        let test = json!({ "interval": "1m", "input_series": series, "promql_expr_test": [query] });
-        self.sandbox.write("alerts.test.json", &json!({ "rule_files": [path], "tests": [test] }).to_string());
-        let ended = self.sandbox.output("promtool test rules alerts.test.json");
-        if ended.code == Some(0) {
+        let query = json!({ "expr": query, "eval_time": format!("{}m", scrapes.len() - 1), "exp_samples": [] });
+        let test = json!({ "interval": "1m", "input_series": input_series(&scrapes), "promql_expr_test": [query] });
+        let file = self.folder.join("alerts.test.json");
+        std::fs::write(&file, json!({ "rule_files": [rules_file()], "tests": [test] }).to_string()).unwrap();
+        let ended = Command::new("promtool").args(["test", "rules"]).arg(file).output().unwrap();
+        if ended.status.success() {
             return Vec::new();
         }
 
-        let output = ended.output();
+        let output = String::from_utf8([ended.stdout, ended.stderr].concat()).unwrap();
         let (_, samples) = output.split_once("got:").unwrap_or_else(|| panic!("promtool failed:\n{output}"));
         let mut alerts: Vec<String> = samples.split('}').filter_map(alert_name).collect();
         assert!(!alerts.is_empty(), "promtool names no alert:\n{output}");
@@ -64,64 +98,85 @@ impl<'a> Monitoring<'a> {
         alerts
     }
 
+    /// Waits until exactly these alerts page someone, as [`Self::pages`] lists them.
+    pub(crate) async fn until_pages_are(&self, expected: &[&str]) {
+        until(&format!("exactly {expected:?}"), async || self.pages().await, |pages| pages == expected).await;
+    }
+
     /// Waits until this alert fires, whichever others do. `name` may include a kind.
     pub(crate) async fn until_alert_fires(&self, name: &str) {
         let is_named = |alert: &String| alert == name || alert.split('/').next() == Some(name);
-        self.until(name, |firing| firing.iter().any(is_named)).await;
+        until(name, async || self.firing_alerts().await, |firing| firing.iter().any(is_named)).await;
     }
 
     /// Waits until exactly these alerts fire, as [`Self::firing_alerts`] lists them.
     pub(crate) async fn until_alerts_are(&self, expected: &[&str]) {
-        self.until(&format!("exactly {expected:?}"), |firing| firing == expected).await;
+        until(&format!("exactly {expected:?}"), async || self.firing_alerts().await, |firing| firing == expected).await;
     }
+}
 
-    async fn until(&self, expected: &str, holds: impl Fn(&[String]) -> bool) {
-        let began = Instant::now();
-        loop {
-            let firing = self.firing_alerts().await;
-            if holds(&firing) {
-                return;
-            }
+fn rules_file() -> PathBuf {
+    repository("deploy/monitoring/alerts.yaml")
+}
 
-            assert!(began.elapsed() < TIMEOUT, "{expected} should fire, but the alerts are {firing:?}");
-            tokio::time::sleep(EVALUATION_PAUSE).await;
+async fn until(expected: &str, alerts: impl AsyncFn() -> Vec<String>, holds: impl Fn(&[String]) -> bool) {
+    let began = Instant::now();
+    loop {
+        let firing = alerts().await;
+        if holds(&firing) {
+            return;
         }
+
+        assert!(began.elapsed() < TIMEOUT, "{expected} should fire, but the alerts are {firing:?}");
+        tokio::time::sleep(EVALUATION_PAUSE).await;
     }
+}
+
+/// Turns scrapes into input for promtool. As in Prometheus, a series that a scrape lacks is marked as stale.
+fn input_series(scrapes: &[&Scrape]) -> Vec<Value> {
+    let names: BTreeSet<&String> = scrapes.iter().flat_map(|scrape| scrape.keys()).collect();
+    let mut all = Vec::new();
+    for name in names {
+        let values: Vec<_> = scrapes.iter().map(|scrape| scrape.get(name).map_or("stale", String::as_str)).collect();
+        all.push(json!({ "series": name, "values": values.join(" ") }));
+    }
+    all
 }
 
 impl Target {
     fn of(job: &'static str, member: &Member) -> Self {
-        Self { job, instance: member.name.clone(), admin_url: format!("http://{}", member.health) }
+        let admin_url = format!("http://{}", member.health);
+        Self { job, instance: member.name.clone(), region: String::new(), admin_url }
     }
 
-    /// Returns `up` and the series that `rules` mentions, as input for promtool.
-    async fn scrape(&self, rules: &str) -> Vec<Value> {
+    /// Returns `up` and the series that `rules` mentions.
+    async fn scrape(&self, rules: &str) -> Scrape {
         let request = http_client().get(format!("{}/metrics", self.admin_url)).timeout(SCRAPE_TIMEOUT);
         let response = async { request.send().await?.error_for_status()?.text().await };
-        let Ok(text) = response.await else { return vec![self.series("up", "", "0")] };
+        let Ok(text) = response.await else { return [(self.series("up", ""), "0".to_owned())].into() };
 
-        let mut all = vec![self.series("up", "", "1")];
+        let mut all = Scrape::from([(self.series("up", ""), "1".to_owned())]);
         for sample in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
             let (series, value) = sample.rsplit_once(' ').unwrap();
             let (name, labels) = series.trim_end_matches('}').split_once('{').unwrap_or((series, ""));
             if rules.contains(name) {
-                all.push(self.series(name, labels, value));
+                all.insert(self.series(name, labels), value.to_owned());
             }
         }
         all
     }
 
-    fn series(&self, name: &str, labels: &str, value: &str) -> Value {
-        let Self { job, instance, .. } = self;
-        let series = format!("{name}{{job=\"{job}\",instance=\"{instance}\",{labels}}}");
-        json!({ "series": series, "values": ([value; MINUTES + 1].join(" ")) })
+    fn series(&self, name: &str, labels: &str) -> String {
+        let Self { job, instance, region, .. } = self;
+        let region = if region.is_empty() { String::new() } else { format!("region=\"{region}\",") };
+        format!("{name}{{job=\"{job}\",instance=\"{instance}\",{region}{labels}}}")
     }
 }
 
-/// The name and kind of the alert with these labels.
+/// The name, kind and region of the alert with these labels.
 fn alert_name(labels: &str) -> Option<String> {
-    let name = label(labels, "alertname")?;
-    Some(label(labels, "kind").map_or_else(|| name.to_owned(), |kind| format!("{name}/{kind}")))
+    let parts = [Some(label(labels, "alertname")?), label(labels, "kind"), label(labels, "region")];
+    Some(parts.into_iter().flatten().collect::<Vec<_>>().join("/"))
 }
 
 fn label<'a>(labels: &'a str, name: &str) -> Option<&'a str> {
@@ -129,16 +184,11 @@ fn label<'a>(labels: &'a str, name: &str) -> Option<&'a str> {
 }
 
 impl ClusterFixture {
-    /// Monitors all members, including those that are not running.
-    fn monitoring(&self) -> Monitoring<'_> {
-        let nodes = self.nodes.iter().map(|node| Target::of("roadstead-node", node));
+    /// Monitors all gateways and then all nodes, including those that are not running.
+    pub(crate) fn monitoring(&self) -> Monitoring {
         let gateways = self.gateways.iter().map(|gateway| Target::of("roadstead-gateway", gateway));
-        Monitoring { sandbox: &self.sandbox, targets: nodes.chain(gateways).collect() }
-    }
-
-    /// See [`Monitoring::firing_alerts`].
-    pub(crate) async fn firing_alerts(&self) -> Vec<String> {
-        self.monitoring().firing_alerts().await
+        let nodes = self.nodes.iter().map(|node| Target::of("roadstead-node", node));
+        Monitoring { targets: gateways.chain(nodes).collect(), history: Vec::new(), folder: self.sandbox.path("") }
     }
 
     /// See [`Monitoring::until_alert_fires`].

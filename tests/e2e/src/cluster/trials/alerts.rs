@@ -49,7 +49,7 @@ async fn a_failing_bucket_fires_one_alert() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_that_expires_while_it_is_in_use_fires_one_alert_and_is_listed_at_every_gateway() {
+async fn a_token_that_expires_while_it_is_in_use_fires_alerts_and_is_listed_at_every_gateway() {
     let cluster = healthy_cluster().await;
     let url = format!("http://{}", cluster.gateways[0].pulls);
     cluster.sandbox.run(&format!(
@@ -61,7 +61,9 @@ async fn a_token_that_expires_while_it_is_in_use_fires_one_alert_and_is_listed_a
         cluster.client.get(format!("{url}/v2/")).bearer_auth(&secret).send().await.unwrap().status() == 401
     })
     .await;
-    cluster.until_alerts_are(&["RoadsteadNeedsAttention/token_refused"]).await;
+    cluster
+        .until_alerts_are(&["RoadsteadNeedsAttention/token_expiring", "RoadsteadNeedsAttention/token_refused"])
+        .await;
     cluster.until_status_has_error(1, "token `pool` has expired");
 }
 
@@ -77,7 +79,7 @@ async fn a_wrong_clock_fires_one_alert() {
     gateway.start(sandbox, network);
 
     cluster.until_status_has_error(0, "The clock of gateway gateway2 is");
-    cluster.until_alerts_are(&["RoadsteadClockWrong"]).await;
+    cluster.until_alerts_are(&["RoadsteadNeedsAttention/clock_skew"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -95,23 +97,23 @@ async fn expired_cluster_certificates_are_reported_also_after_they_have_cut_the_
     let node = format!("The cluster certificate of node `{}`", cluster.nodes[0].address);
     cluster.until_status_has_error(0, &format!("{node} expires within a day"));
     cluster.until_status_has_error(0, "The cluster certificate of gateway `gateway2` expires within a day");
-    cluster.until_alerts_are(&["RoadsteadCertificateExpires"]).await;
+    cluster.until_alerts_are(&["RoadsteadNeedsAttention/certificate_expiring"]).await;
 
-    cluster.until_alerts_are(&["RoadsteadCertificateExpires", "RoadsteadWithoutMetadata"]).await;
+    cluster.monitoring().until_pages_are(&["RoadsteadNeedsAttention/gateway_cut_off"]).await;
     cluster.until_status_has_error(1, "Certificate `cluster` has expired");
     cluster.until_status_has_error(0, "The metadata is not accepting writes");
     cluster.until_status_has_error(0, &format!("{node} has expired"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn gateways_without_any_node_fire_one_alert_and_are_not_ready_once_they_refuse_tokens() {
+async fn gateways_without_any_node_page_once_and_are_not_ready_once_they_refuse_tokens() {
     let mut cluster = healthy_cluster().await;
     cluster.restart_gateways_with("--token-grace-period=10s").await;
 
     cluster.nodes[0].kill();
-    cluster.until_alerts_are(&["RoadsteadDown", "RoadsteadNeedsAttention/gateway_cut_off"]).await;
-    let readiness = cluster.request(&format!("http://{}/readyz", cluster.gateways[0].health)).await;
-    assert_eq!(readiness.status(), 503);
+    cluster.monitoring().until_pages_are(&["RoadsteadNeedsAttention/gateway_cut_off"]).await;
+    let readiness = format!("http://{}/readyz", cluster.gateways[0].health);
+    wait_until("the gateway is not ready", TIMEOUT, async || cluster.request(&readiness).await.status() == 503).await;
 
     let ClusterFixture { nodes, sandbox, network, .. } = &mut cluster;
     nodes[0].start(sandbox, network);

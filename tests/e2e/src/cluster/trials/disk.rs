@@ -44,12 +44,8 @@ async fn writes_and_pulls_continue_when_the_disk_of_the_leader_is_full() {
     );
     cluster.pull_with_clients(&image, cluster.balancer, 6, TIMEOUT).await;
     assert!(cluster.nodes[1].is_running(), "the node with the full disk has exited");
-    // Whether the node still hears from the new leader depends on whether it had room to store its vote.
-    let is_reported = async || {
-        let firing = cluster.firing_alerts().await;
-        firing == ["RoadsteadNodeMissing"] || firing == ["RoadsteadNoLeader"]
-    };
-    wait_until("one alert reports the node", TIMEOUT, is_reported).await;
+    cluster.until_alerts_are(&["RoadsteadNodeMissing"]).await;
+    cluster.monitoring().until_pages_are(&[]).await;
 
     let expected = applied(&cluster, 0).await;
     assert!(applied(&cluster, 1).await < expected, "the node with the full disk records nothing");

@@ -58,13 +58,10 @@ async fn a_download_continues_when_its_leading_gateway_is_killed() {
     let after = image.at(cluster.gateways[2].pulls);
     cluster.load(&[&after]).report(TIMEOUT).await.assert_no_failure("a pull without the upstream");
 
-    // Failed requests for other images open the upstream's circuit breakers.
+    // Requests for other images fail.
     for gateway in &cluster.gateways[1..] {
-        for number in 0..10 {
-            let path = format!("v2/virtual_registries/container/1/library/other{number}/manifests/1");
-            assert!(cluster.request(&format!("http://{}/{path}", gateway.pulls)).await.status().is_server_error());
-        }
+        let path = "v2/virtual_registries/container/1/library/other/manifests/1";
+        assert!(cluster.request(&format!("http://{}/{path}", gateway.pulls)).await.status().is_server_error());
     }
-    cluster.until_alert_fires("RoadsteadUpstreamFails").await;
-    assert_eq!(cluster.firing_alerts().await, ["RoadsteadDown", "RoadsteadUpstreamFails"]);
+    cluster.until_alerts_are(&["RoadsteadDown", "RoadsteadNeedsAttention/upstream_failing"]).await;
 }

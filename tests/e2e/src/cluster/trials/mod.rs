@@ -6,6 +6,7 @@ mod handover;
 mod herd;
 mod leader;
 mod lost_region;
+mod paging;
 mod partitions;
 mod quorum;
 mod regions;

@@ -21,7 +21,7 @@ async fn warm_pulls(cluster: &mut ClusterFixture, names: &[String], when: &str) 
 /// Waits until the alerts, the last gateway and the surviving node all say that two of three nodes are gone.
 pub(super) async fn until_lost_quorum_is_reported(cluster: &ClusterFixture, survivor: usize) {
     cluster.until_status_has_error(cluster.gateways.len() - 1, "The metadata is not accepting writes");
-    cluster.until_alerts_are(&["RoadsteadDown", "RoadsteadDown", "RoadsteadNoLeader"]).await;
+    cluster.monitoring().until_pages_are(&["RoadsteadNoLeader"]).await;
 
     let readiness = cluster.request(&format!("http://{}/readyz", cluster.nodes[survivor].health)).await;
     assert_eq!(readiness.text().await.unwrap(), "not ready: no leader is known\n");
@@ -42,6 +42,7 @@ async fn pulls_succeed_without_a_quorum_and_without_any_node() {
     let leader = cluster.until_leader_elected().await;
     cluster.nodes[(leader + 1) % 3].kill();
     cluster.until_alerts_are(&["RoadsteadDown", "RoadsteadNodeMissing"]).await;
+    cluster.monitoring().until_pages_are(&[]).await;
     cluster.nodes[(leader + 2) % 3].kill();
     until_lost_quorum_is_reported(&cluster, leader).await;
     warm_pulls(&mut cluster, &names, "without a quorum").await;
@@ -71,7 +72,7 @@ async fn pulls_succeed_without_a_quorum_and_without_any_node() {
 
     cluster.nodes[leader].kill();
     warm_pulls(&mut cluster, &names, "without any node").await;
-    cluster.until_alerts_are(&["RoadsteadDown", "RoadsteadDown", "RoadsteadDown", "RoadsteadWithoutMetadata"]).await;
+    cluster.monitoring().until_pages_are(&["RoadsteadNeedsAttention/gateway_cut_off"]).await;
 
     let ClusterFixture { nodes, network, sandbox, .. } = &mut cluster;
     for node in nodes {

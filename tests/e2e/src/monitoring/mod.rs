@@ -1,5 +1,8 @@
 //! The files in `deploy/monitoring`, with promtool. `tests/e2e/src/metric_names.rs` checks that their metrics exist.
 
+pub(crate) mod fleet;
+mod paging;
+
 use std::collections::BTreeSet;
 
 use roadstead_testkit::{Sandbox, documentation, repository};
