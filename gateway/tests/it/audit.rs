@@ -174,6 +174,39 @@ async fn maintainers_read_the_records_of_their_group_and_readers_none() {
     }
 }
 
+/// A restore or a fresh start hands out the IDs of groups again, while the log stays in the store.
+#[tokio::test]
+async fn only_admins_see_the_records_of_a_former_group_with_the_same_id() {
+    const ID: GroupId = GroupId(7);
+    let (gateway, _) = with_image(GatewayFixture::start().await, &[1000]).await;
+    let create_group = async || {
+        let name = "theirs".parse().unwrap();
+        let create =
+            CreateRegistry { group: GroupRef::Id(ID), create_group: true, name, description: None, at_most: 10 };
+        let created = gateway.meta.propose(Command::CreateRegistry(create)).await.unwrap();
+        let Outcome::RegistryCreated { registry, .. } = created else { panic!("no registry: {created:?}") };
+        registry.0
+    };
+    let as_admin = async |method, path: &str| {
+        gateway.request_url(method, &format!("{}{path}", gateway.base()), &[("private-token", ADMIN)]).await.status
+    };
+
+    let registry = create_group().await;
+    assert_eq!(as_admin(Method::DELETE, &format!("/api/v1/registries/{registry}")).await, 204);
+    assert_eq!(as_admin(Method::DELETE, "/api/v1/groups/7").await, 204);
+    eventually("the deletion is recorded", async || !list(&gateway, "").await.is_empty()).await;
+
+    gateway.clock.advance(Duration::from_secs(1));
+    create_group().await;
+    token(&gateway, ID.0, Role::Maintainer, "rst_successor").await;
+
+    assert_ne!(list(&gateway, "group_id=7").await, Vec::<Value>::new());
+    for query in ["", "?from=1970-01-01T00:00:00Z"] {
+        let answer = api(&gateway, "rst_successor", &format!("/api/v1/audit{query}")).await;
+        assert_eq!(serde_json::from_slice::<Value>(&answer.body).unwrap(), json!([]), "{query}");
+    }
+}
+
 #[tokio::test]
 async fn only_admins_see_a_refused_pull_with_the_token_of_another_group() {
     let (gateway, _) = with_image(GatewayFixture::closed().await, &[1000]).await;

@@ -18,7 +18,7 @@ use super::why;
 use crate::call::DiagnosisCall;
 use crate::error::ApiError;
 use crate::router::Route;
-use crate::v1::reports::audit::read_error;
+use crate::v1::reports::audit::{read_error, read_visible};
 
 /// How long the search for a failed pull may take while the client waits.
 const LOOK_FOR: Duration = Duration::from_secs(2);
@@ -36,7 +36,7 @@ pub(crate) fn routes() -> Vec<Route> {
 async fn search(call: &DiagnosisCall, filter: AuditFilter, from: Timestamp) -> Result<Vec<Record>, AuditError> {
     let query =
         AuditSearch { from, to: Timestamp(call.now().0 + 1), filter, take: RECORDS_MAX, ..AuditSearch::default() };
-    Ok(call.services.audit_reader.read(call.caller.group, &query).await?.records)
+    Ok(read_visible(call, &call.services.audit_reader, query).await?.records)
 }
 
 async fn pulled(

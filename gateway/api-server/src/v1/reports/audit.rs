@@ -3,11 +3,11 @@
 use http::{HeaderName, HeaderValue};
 use roadstead_api::{AuditQuery, Record, RecordBody, iso8601, v1};
 use roadstead_proto::limits;
-use roadstead_records::audit::read::{AuditError, AuditFilter, AuditSearch};
+use roadstead_records::audit::read::{AuditError, AuditFilter, AuditPage, AuditReader, AuditSearch};
 use tracing::warn;
 
 use super::filters::{authorise, image, span};
-use crate::call::ReportCall;
+use crate::call::{Call, ReportCall};
 use crate::error::ApiError;
 use crate::pagination::ListExtent;
 use crate::reply::Reply;
@@ -51,7 +51,7 @@ async fn list(call: ReportCall, query: AuditQuery) -> Result<Reply<Vec<Record>>,
     }
 
     let search = AuditSearch { from, to, filter, skip, take: size, is_one_per_machine: false };
-    let mut found = call.services.audit_reader.read(call.caller.group, &search).await.map_err(read_error)?;
+    let mut found = read_visible(&call, &call.services.audit_reader, search).await.map_err(read_error)?;
     for record in &mut found.records {
         if let RecordBody::Change(change) = &mut record.body
             && let Some(outcome) = change.admin_outcome.take()
@@ -64,6 +64,25 @@ async fn list(call: ReportCall, query: AuditQuery) -> Result<Reply<Vec<Record>>,
     let reply = call.paged(&found.records, ListExtent { has_next: found.has_next, total: None })?;
     let time = found.looked_back_to.and_then(|at| HeaderValue::from_str(&iso8601::format(at)).ok());
     Ok(reply.with(time.into_iter().map(|time| (LOOKED_BACK_TO, time)).collect()))
+}
+
+/// Searches the records that the caller may see. Unless it is an admin, they are those of its group since the group was
+/// created. The log outlives the metadata, so after a restore or a fresh start, it may name other groups and registries by
+/// the same IDs.
+pub(crate) async fn read_visible(
+    call: &Call,
+    reader: &AuditReader,
+    mut search: AuditSearch,
+) -> Result<AuditPage, AuditError> {
+    let group = call.caller.group;
+    if !call.is_admin() {
+        let created_at = call.snapshot().groups.get(&group).map(|group| group.created_at);
+        let Some(created_at) = created_at.filter(|at| *at < search.to) else { return Ok(AuditPage::default()) };
+
+        search.from = search.from.max(created_at);
+        search.filter.group = Some(group.0);
+    }
+    reader.read(group, &search).await
 }
 
 pub(crate) fn read_error(error: AuditError) -> ApiError {

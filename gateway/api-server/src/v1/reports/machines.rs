@@ -17,6 +17,7 @@ use roadstead_proto::time::Timestamp;
 use roadstead_records::audit::read::{AuditFilter, AuditSearch};
 use tracing::warn;
 
+use super::audit::read_visible;
 use crate::call::ReportCall;
 use crate::error::ApiError;
 use crate::router::Route;
@@ -122,7 +123,7 @@ async fn last_pulls(
 ) -> (Vec<Record>, Vec<String>) {
     let filter = AuditFilter { kind: Some(RecordKind::Pull), ..filter };
     let search = AuditSearch { from, to, filter, skip: 0, take: limits::AUDIT_RECORDS_MAX, is_one_per_machine: true };
-    let page = match call.services.audit_reader.read(call.caller.group, &search).await {
+    let page = match read_visible(call, &call.services.audit_reader, search).await {
         Ok(page) => page,
         Err(error) => {
             warn!(error = &error as &dyn std::error::Error, "the audit log cannot be read");
