@@ -195,6 +195,11 @@ pub(crate) async fn test_stored(
     let keyring = &call.services.keyring;
 
     let other = fields.connection.parsed_url()?.filter(|url| !stored.url.is_same_address(url));
+    // Every CI job has a reader's token, and must not be able to send requests to hosts of its choice.
+    if other.is_some() && call.caller.role < Role::Maintainer {
+        return Err(ApiError::Forbidden);
+    }
+
     let url = other.clone().unwrap_or_else(|| stored.url.clone());
     let mut settings =
         UpstreamSettings { ca: stored.ca.clone(), auth: stored.auth.clone(), ..UpstreamSettings::new("", url) };
@@ -221,7 +226,7 @@ pub(crate) async fn test_stored(
 }
 
 /// Refuses an IP address that the network policy forbids. A host name is not resolved here: if a name with a forbidden
-/// address gave 400 and an unknown name did not, a reader could map the names of a network that it cannot reach. The
+/// address gave 400 and an unknown name did not, a maintainer could map the names of a network that it cannot reach. The
 /// test of such a name later fails like that of an unknown name, see [`describe_fault`].
 async fn permitted_address(call: &SettingsCall, url: &UpstreamUrl) -> Result<(), ApiError> {
     match url.api("").host() {

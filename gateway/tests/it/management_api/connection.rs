@@ -22,11 +22,11 @@ fn by_token() -> registry::Config {
 }
 
 impl ApiFixture {
-    /// The result of a connection test of the first upstream, as a reader sees it.
+    /// The result of a connection test of the first upstream, as a maintainer sees it.
     async fn tried(&self, more: Value) -> Value {
         let mut body = json!({ "url": self.gateway.upstream().url() });
         body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-        let reply = self.reader().post(&of_group("1", "upstreams/test"), body).await;
+        let reply = self.maintainer().post(&of_group("1", "upstreams/test"), body).await;
         assert_eq!(reply.status, 200, "{reply:?}");
         reply.body
     }
@@ -122,6 +122,23 @@ async fn open_and_closed_ports_are_indistinguishable() {
 }
 
 #[tokio::test]
+async fn a_reader_can_test_only_the_stored_address() {
+    let gateway = GatewayFixture::with(vec![registry::Config::default(), registry::Config::default()], |_| {}).await;
+    let api = ApiFixture::over(gateway).await;
+    let [own, other] = [0, 1].map(|index| json!({ "url": api.gateway.upstreams[index].url() }));
+
+    for path in ["/api/v1/groups/1/upstreams/test", &of_group("1", "upstreams/test")] {
+        api.reader().post(path, other.clone()).await.forbidden();
+    }
+    for path in ["/api/v1/upstreams/1/test", &v4("upstreams/1/test")] {
+        api.reader().post(path, other.clone()).await.forbidden();
+        assert_eq!(api.reader().post(path, own.clone()).await.body, success(), "{path}");
+    }
+
+    assert_eq!(api.gateway.upstreams[1].counters().total(), 0);
+}
+
+#[tokio::test]
 async fn stored_credentials_are_only_sent_to_their_upstream() {
     let gateway = GatewayFixture::with(vec![by_token(), by_token()], |settings| {
         settings[0].credentials = Some(GatewayFixture::credentials("robot", "pass:word"));
@@ -129,7 +146,7 @@ async fn stored_credentials_are_only_sent_to_their_upstream() {
     .await;
     let api = ApiFixture::over(gateway).await;
     let tried = async |id: u64, body: Value| {
-        let reply = api.reader().post(&v4(&format!("upstreams/{id}/test")), body).await;
+        let reply = api.maintainer().post(&v4(&format!("upstreams/{id}/test")), body).await;
         assert_eq!(reply.status, 200, "{reply:?}");
         reply.body
     };
@@ -200,7 +217,7 @@ async fn internal_and_unknown_names_are_indistinguishable() {
         "{result}"
     );
 
-    let other = async |url: &str| api.reader().post(&v4("upstreams/1/test"), json!({ "url": url })).await;
+    let other = async |url: &str| api.maintainer().post(&v4("upstreams/1/test"), json!({ "url": url })).await;
     for url in ["http://localhost:5000", "http://registry.invalid:5000"] {
         let reply = other(url).await;
         assert_eq!((reply.status, &reply.body), (200, &inside), "{url}");
@@ -235,7 +252,7 @@ async fn an_undecryptable_password_is_reported() {
 async fn a_connection_test_is_recorded_with_its_address() {
     let api = impatient().await;
     api.tried(json!({ "username": "robot", "password": "hunter2" })).await;
-    api.reader().post(&v4("upstreams/1/test"), json!({ "url": "http://127.0.0.1:1" })).await;
+    api.maintainer().post(&v4("upstreams/1/test"), json!({ "url": "http://127.0.0.1:1" })).await;
     let found = async || api.admin().get("/api/v1/audit?kind=change").await;
     eventually("both are recorded", async || found().await.body.as_array().unwrap().len() == 2).await;
     let records = found().await.body;
@@ -244,7 +261,7 @@ async fn a_connection_test_is_recorded_with_its_address() {
     let stored = of(json!(1));
     assert_eq!((&new["action"], &new["outcome"]), (&json!("upstream.test"), &json!("ok")));
     assert_eq!(new["object"], json!({ "type": "upstream", "id": null, "name": api.gateway.upstream().url() }));
-    assert_eq!((&new["principal"]["name"], &new["group_id"]), (&json!("rst_reader"), &json!(1)));
+    assert_eq!((&new["principal"]["name"], &new["group_id"]), (&json!("rst_maintainer"), &json!(1)));
     assert_eq!(stored["object"]["name"], api.admin().get(&v4("upstreams/1")).await.body["name"]);
     assert_eq!(stored["changes"][0]["new"], "http://127.0.0.1:1");
     assert!(stored["outcome"].as_str().unwrap().starts_with("Error: Connection "), "{stored}");
@@ -274,9 +291,9 @@ async fn connection_tests_of_readers_delay_neither_their_maintainers_nor_other_g
     let api = ApiFixture::over(gateway).await;
     api.gateway.upstreams[0].set_faults([Fault::new(Effect::Hold)]);
     let path = of_group("1", "upstreams/test");
-    let silent = json!({ "url": api.gateway.upstreams[0].url() });
+    let stored = v4("upstreams/1/test");
 
-    let hanging = (0..=limits::CONNECTION_TESTS_MAX).map(|_| api.reader().post(&path, silent.clone()));
+    let hanging = (0..=limits::CONNECTION_TESTS_MAX).map(|_| api.reader().post(&stored, json!({})));
     let other = async {
         let requests = || api.gateway.upstreams[0].counters().total();
         let all = limits::CONNECTION_TESTS_OF_A_GROUP_MAX as u64;
@@ -296,11 +313,11 @@ async fn connection_tests_of_readers_delay_neither_their_maintainers_nor_other_g
 async fn invalid_connection_tests_are_refused() {
     let api = ApiFixture::open().await;
     let path = of_group("1", "upstreams/test");
-    api.reader().post(&path, json!({})).await.malformed("url is missing");
+    api.maintainer().post(&path, json!({})).await.malformed("url is missing");
     let all_or_none = "username, password provide all or none of parameters";
     let half = json!({ "url": "http://127.0.0.1:1", "username": "u" });
-    api.reader().post(&path, half).await.malformed(all_or_none);
-    api.reader().post(&of_group("2", "upstreams/test"), json!({ "url": "http://127.0.0.1:1" })).await.not_found();
+    api.maintainer().post(&path, half).await.malformed(all_or_none);
+    api.maintainer().post(&of_group("2", "upstreams/test"), json!({ "url": "http://127.0.0.1:1" })).await.not_found();
 }
 
 #[tokio::test]
@@ -394,10 +411,10 @@ async fn v1_gives_the_code_of_a_failed_test() {
         |password: &str| json!({ "url": api.gateway.upstream().url(), "username": "robot", "password": password });
 
     for path in ["/api/v1/groups/1/upstreams/test", "/api/v1/upstreams/1/test"] {
-        let passed = api.reader().post(path, fields("pass:word")).await;
+        let passed = api.maintainer().post(path, fields("pass:word")).await;
         assert_eq!(passed.body, success(), "{path}");
 
-        let failed = api.reader().post(path, fields("wrong")).await;
+        let failed = api.maintainer().post(path, fields("wrong")).await;
         assert_eq!(failed.body["failure"]["code"], "credentials_refused", "{path}");
     }
 }

@@ -196,8 +196,8 @@ async fn forbidden_addresses_are_refused_when_configured() {
         for reply in [
             maintainer.post(&path, body.clone()).await,
             maintainer.patch(&v4(&format!("upstreams/{id}")), body.clone()).await,
-            api.reader().post(&of_group("1", "upstreams/test"), body.clone()).await,
-            api.reader().post(&v4(&format!("upstreams/{id}/test")), body.clone()).await,
+            maintainer.post(&of_group("1", "upstreams/test"), body.clone()).await,
+            maintainer.post(&v4(&format!("upstreams/{id}/test")), body.clone()).await,
         ] {
             let reason = reply.body["message"]["url"][0].as_str().unwrap_or_default();
             assert!(reply.status == 400 && reason.contains("--allow-upstream-network"), "{host}: {reply:?}");

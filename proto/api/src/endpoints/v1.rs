@@ -117,7 +117,7 @@ pub const DELETE_UPSTREAM: Endpoint<u64, (), ()> =
 pub const TEST_UPSTREAM: Endpoint<u64, ConnectionTestFields, ConnectionTest> = Endpoint::post(
     "testUpstream",
     "/api/v1/upstreams/{id}/test",
-    "Test the connection to an upstream, as it is or with other settings",
+    "Test the connection to an upstream, as it is or with other settings (only maintainers can test another URL)",
 )
 .role(Role::Reader)
 .success(StatusCode::OK);
@@ -126,7 +126,6 @@ pub const TEST_NEW_UPSTREAM: Endpoint<GroupName, ConnectionTestFields, Connectio
     "/api/v1/groups/{id}/upstreams/test",
     "Test the connection to an upstream before it is created",
 )
-.role(Role::Reader)
 .success(StatusCode::OK)
 .requires(&["url"]);
 pub const LIST_FILTERS: Endpoint<u64, (), Vec<Rule>> =

@@ -54,7 +54,6 @@ pub const TEST_NEW_UPSTREAM: Endpoint<GroupName, ConnectionTestFields, Connectio
     "/api/v4/groups/{id}/-/virtual_registries/container/upstreams/test",
     "Test the connection to an upstream before it is created",
 )
-.role(Role::Reader)
 .success(StatusCode::OK)
 .requires(&["url"]);
 pub const LIST_REGISTRY_UPSTREAMS: Endpoint<u64, (), Vec<UpstreamOfRegistry>> = Endpoint::get(
@@ -85,7 +84,7 @@ pub const PURGE_UPSTREAM: Endpoint<u64, (), ()> = Endpoint::delete(
 pub const TEST_UPSTREAM: Endpoint<u64, ConnectionTestFields, ConnectionTest> = Endpoint::post(
     "testUpstreamV4",
     "/api/v4/virtual_registries/container/upstreams/{id}/test",
-    "Test the connection to an upstream, as it is or with other settings",
+    "Test the connection to an upstream, as it is or with other settings (only maintainers can test another URL)",
 )
 .role(Role::Reader)
 .success(StatusCode::OK);
