@@ -19,9 +19,11 @@ pub(crate) struct DockerConfig {
 }
 
 impl DockerConfig {
+    pub(crate) const FILE_NAME: &str = "config.json";
+
     pub(crate) fn in_folder(folder: &Path) -> Self {
         // The file may be a symbolic link, even to a file that does not exist yet. The target is changed, not the link.
-        let file = folder.join("config.json");
+        let file = folder.join(Self::FILE_NAME);
         let target = std::fs::read_link(&file).map(|link| folder.join(link));
         Self { path: file.canonicalize().or(target).unwrap_or(file) }
     }

@@ -535,3 +535,39 @@ async fn no_file_is_written_through_a_link_to_another_host_or_out_of_the_image()
         assert!(files(&target).iter().all(|file| file.is_symlink()));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_login_of_buildx_is_not_written_through_a_link_out_of_the_image() {
+    let runner = RunnerFixture::new().await;
+    runner.write("outside/existing.json", "{}");
+    let link = runner.console.env.path("image/root/.docker/config.json");
+    std::fs::create_dir_all(link.parent().unwrap()).unwrap();
+    // Buildx refuses a loopback address, but this one reaches the same server.
+    let url = runner.console.roadstead.url.replace("127.0.0.1", "0.0.0.0");
+
+    for target in ["outside/existing.json", "outside/missing.json"] {
+        std::os::unix::fs::symlink(runner.console.env.path(target), &link).unwrap();
+
+        let stopped = runner.install_in_image("buildx", &format!("--url {url}"));
+
+        assert!(stopped.code == Some(1) && stopped.err.contains("a link"), "{stopped:?}");
+        assert_eq!(files(&runner.console.env.path("outside")).len(), 1);
+        assert_eq!(runner.read("outside/existing.json"), "{}");
+        std::fs::remove_file(&link).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_mode_is_not_switched_through_a_link_out_of_the_image() {
+    let runner = RunnerFixture::new().await;
+    assert_eq!(runner.install_in_image("docker", "").code, Some(0));
+    let [link, target] = ["image/etc", "outside"].map(|name| runner.console.env.path(name));
+    std::fs::rename(&link, &target).unwrap();
+    std::os::unix::fs::symlink(&target, &link).unwrap();
+    let before = runner.read("outside/docker/certs.d/docker.io/hosts.toml");
+
+    let stopped = runner.client_config("mode fallback --root image");
+
+    assert!(stopped.code == Some(1) && stopped.err.contains("a link"), "{stopped:?}");
+    assert_eq!(runner.read("outside/docker/certs.d/docker.io/hosts.toml"), before);
+}

@@ -19,7 +19,7 @@ use url::Url;
 
 use super::existing_settings::{ExistingSettings, Findings};
 use super::layout::{self, Client, DIND_DIR, Layout};
-use super::managed_files::FilePlan;
+use super::managed_files::{FilePlan, ensure_within};
 use super::setup::{CoveredHost, Options, Setup};
 use crate::consent::Consent;
 use crate::error::{InputError, Result};
@@ -135,7 +135,7 @@ pub(super) async fn install(
     };
     let answer = match ask_server(api, flags, registry).await {
         Ok(answer) => answer,
-        Err(error) => return switch_in_outage(error, installed, &options, flags, &layout),
+        Err(error) => return switch_in_outage(error, installed, &options, flags, &machine, &layout),
     };
 
     // This is no error, so that machines still boot after an upstream has been deleted.
@@ -169,10 +169,9 @@ pub(super) async fn install(
         files.extend(layout::podman_helper(&machine, is_for_user)?);
     }
     files.extend(layout.files(&setup)?);
-    let plan = FilePlan::new(files, layout.candidates()?)?;
-    plan.ensure_within(&machine.root)?;
+    let plan = FilePlan::new(&machine.root, files, layout.candidates()?)?;
 
-    let docker_config = docker_config(*client, &machine);
+    let docker_config = docker_config(*client, &machine)?;
     if let Some(config) = &docker_config {
         losses.extend(lost_login(config, &setup, installed.as_ref())?);
         warnings.extend(config.credential_store(&answer.address.host)?.map(|store| {
@@ -230,6 +229,7 @@ fn switch_in_outage(
     installed: Option<Setup>,
     options: &Options,
     flags: &InstallFlags,
+    machine: &Machine,
     layout: &Layout,
 ) -> Result {
     let Some(installed) = installed else { return Err(error) };
@@ -238,11 +238,11 @@ fn switch_in_outage(
         if (installed.mode, flags.mode) != (Mode::Enforce, Mode::Fallback) || flags.target.dry_run {
             return Err(error);
         }
-        set_mode(layout, installed, flags.mode, false)?;
+        set_mode(machine, layout, installed, flags.mode, false)?;
         return Err(error.context("the mode is now fallback, but nothing else was changed"));
     }
 
-    let plan = set_mode(layout, installed, flags.mode, flags.target.dry_run)?;
+    let plan = set_mode(machine, layout, installed, flags.mode, flags.target.dry_run)?;
     let warnings = [format!("Only the mode was set, and the list of hosts was not updated: {}", sentence(&*error))];
     let text = format!(
         "{}\nMode      {}\n{}",
@@ -266,7 +266,7 @@ pub(super) fn switch(flags: &ModeFlags, host: Machine, say: impl Fn(CommandOutpu
         let Ok(layout) = Layout::of(*client, &machine) else { continue };
         let result = match Setup::read(&layout.setup_file()).context(CANNOT_READ) {
             Ok(None) => continue,
-            Ok(Some(setup)) => set_mode(&layout, setup, *mode, target.dry_run),
+            Ok(Some(setup)) => set_mode(&machine, &layout, setup, *mode, target.dry_run),
             Err(error) => Err(error),
         };
         match result {
@@ -297,8 +297,8 @@ pub(super) fn switch(flags: &ModeFlags, host: Machine, say: impl Fn(CommandOutpu
     Ok(())
 }
 
-fn set_mode(layout: &Layout, installed: Setup, mode: Mode, is_dry_run: bool) -> Result<FilePlan> {
-    let plan = FilePlan::new(layout.files(&Setup { mode, ..installed })?, Vec::new())?;
+fn set_mode(machine: &Machine, layout: &Layout, installed: Setup, mode: Mode, is_dry_run: bool) -> Result<FilePlan> {
+    let plan = FilePlan::new(&machine.root, layout.files(&Setup { mode, ..installed })?, Vec::new())?;
     if !is_dry_run {
         plan.apply()?;
     }
@@ -312,11 +312,10 @@ pub(super) fn remove(RemoveFlags { client, target }: &RemoveFlags, host: Machine
     if *client == Client::Podman {
         candidates.extend(layout::removable_helpers(&machine));
     }
-    let plan = FilePlan::new(Vec::new(), candidates)?;
-    plan.ensure_within(&machine.root)?;
+    let plan = FilePlan::new(&machine.root, Vec::new(), candidates)?;
 
     if !target.dry_run {
-        if let Some(config) = docker_config(*client, &machine)
+        if let Some(config) = docker_config(*client, &machine)?
             && let Ok(Some(setup)) = Setup::read(&layout.setup_file())
             && config.login(&setup.address().host)? == setup.token()
         {
@@ -359,8 +358,11 @@ pub(crate) fn container_tokens(machine: &Machine) -> Vec<(&'static str, Secret)>
 }
 
 /// Buildx gives a builder the logins of the `docker` command.
-fn docker_config(client: Client, machine: &Machine) -> Option<DockerConfig> {
-    machine.docker_dir.as_deref().filter(|_| client == Client::Buildx).map(DockerConfig::in_folder)
+fn docker_config(client: Client, machine: &Machine) -> Result<Option<DockerConfig>> {
+    let (Client::Buildx, Some(folder)) = (client, &machine.docker_dir) else { return Ok(None) };
+
+    ensure_within(&machine.root, &folder.join(DockerConfig::FILE_NAME))?;
+    Ok(Some(DockerConfig::in_folder(folder)))
 }
 
 fn lost_login(config: &DockerConfig, setup: &Setup, installed: Option<&Setup>) -> Result<Option<String>> {

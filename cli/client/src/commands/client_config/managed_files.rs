@@ -129,8 +129,9 @@ impl FilePlan {
     /// Plans to write `desired`, and to remove the managed files among `candidates` that are no longer desired.
     ///
     /// # Errors
-    /// If a desired file exists but was written by someone else, or if a file cannot be read.
-    pub(super) fn new(desired: Vec<ManagedFile>, candidates: Vec<PathBuf>) -> Result<Self> {
+    /// If a desired file exists but was written by someone else, if a link leads a file out of `root`, or if a file cannot
+    /// be read.
+    pub(super) fn new(root: &Path, desired: Vec<ManagedFile>, candidates: Vec<PathBuf>) -> Result<Self> {
         let inspect = |path: &Path| Existing::at(path).context("cannot read the client's configuration");
         let mut changes = Vec::new();
         let mut foreign = Vec::new();
@@ -160,19 +161,11 @@ impl FilePlan {
                 changes.push(Change { action: Action::Remove, path, file: None });
             }
         }
-        Ok(Self(changes))
-    }
 
-    /// Fails if a link leads a file out of `root`. In a machine image, an absolute link points to the build machine.
-    pub(super) fn ensure_within(&self, root: &Path) -> Result<()> {
-        let Ok(real_root) = root.canonicalize() else { return Ok(()) };
-        for Change { path, .. } in self.0.iter().filter(|change| change.path.starts_with(root)) {
-            let existing = path.ancestors().find_map(|ancestor| ancestor.canonicalize().ok());
-            if existing.is_some_and(|real| !real.starts_with(&real_root)) {
-                bail!("nothing was changed: a link leads {} out of {}", path.display(), root.display());
-            }
+        for change in &changes {
+            ensure_within(root, &change.path)?;
         }
-        Ok(())
+        Ok(Self(changes))
     }
 
     pub(super) fn joined(plans: Vec<Self>) -> Self {
@@ -208,6 +201,21 @@ impl FilePlan {
 
         if text.is_empty() { "No files need to change.\n".to_owned() } else { text }
     }
+}
+
+/// Fails if a link leads `path` out of `root`. In a machine image, an absolute link points to the build machine. A link
+/// whose target is missing counts too, because writing could create that target.
+pub(super) fn ensure_within(root: &Path, path: &Path) -> Result<()> {
+    let Ok(real_root) = root.canonicalize() else { return Ok(()) };
+    if real_root == Path::new("/") || !path.starts_with(root) {
+        return Ok(());
+    }
+
+    let existing = path.ancestors().find(|ancestor| ancestor.symlink_metadata().is_ok()).unwrap_or(root);
+    if !existing.canonicalize().is_ok_and(|real| real.starts_with(&real_root)) {
+        bail!("nothing was changed: a link leads {} out of {}, or to nothing", path.display(), root.display());
+    }
+    Ok(())
 }
 
 fn remove_with_empty_folder(path: &Path) -> io::Result<()> {
