@@ -230,7 +230,7 @@ mod tests {
             ("tag pin node:22 --reason broken", "image pin node:22 --reason broken"),
             ("tag unpin node:22", "image unpin node:22"),
             ("tag release node:22 --yes", "image release node:22 --yes"),
-            ("tag accept node:22 9afe", "image accept node:22 9afe"),
+            ("tag accept node", "image accept node"),
             ("verdict list --group shop", "image recall --list --with-releases --group shop"),
             ("verdict delete node:22 --yes", "image recall --undo --with-releases node:22"),
             ("verdict undo -f digests.txt", "image recall --undo --with-releases -f digests.txt"),

@@ -148,8 +148,8 @@ groups:
         expr: max by (cluster, namespace) (roadstead_incomplete_recalls) > 0
         labels: { severity: critical }
         annotations:
-          summary: "The platform images of {{ $value }} recalled indexes are still being served"
-          description: The configuration size limit prevented them from being recalled. Run `roadstead image recall --list` to find the incomplete recalls, and repeat them.
+          summary: "{{ $value }} recalls are incomplete"
+          description: Because of the configuration size limit, their platform images are still served or their repositories are not held. Run `roadstead image recall --list` to find the incomplete recalls, and repeat them.
           runbook: docs/fixing/runbook.md#roadsteadincompleterecall
       - alert: RoadsteadCertificateExpired
         # Clients then refuse to connect, so no gateway sees a pull fail.

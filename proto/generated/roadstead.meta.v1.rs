@@ -673,6 +673,23 @@ pub struct Verdict {
     pub only_in: ::core::option::Option<u64>,
     #[prost(bool, tag = "10")]
     pub is_incomplete: bool,
+    #[prost(bool, tag = "11")]
+    pub starts_holds: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Hold {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, optional, tag = "2")]
+    pub group: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "3")]
+    pub only_in: ::core::option::Option<u64>,
+    #[prost(bytes = "vec", repeated, tag = "4")]
+    pub recalls: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    #[prost(uint64, tag = "5")]
+    pub since: u64,
+    #[prost(uint64, optional, tag = "6")]
+    pub ended_at: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Registry {
@@ -1121,6 +1138,10 @@ pub struct SeenDigest {
     pub first_seen_at: u64,
     #[prost(uint64, tag = "3")]
     pub last_seen_at: u64,
+    #[prost(uint64, optional, tag = "4")]
+    pub left_at: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "5")]
+    pub returned_at: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Reference {
@@ -1409,7 +1430,6 @@ pub struct Lease {
 pub enum VerdictKind {
     Recalled = 0,
     Released = 1,
-    Accepted = 2,
 }
 impl VerdictKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1420,7 +1440,6 @@ impl VerdictKind {
         match self {
             Self::Recalled => "VERDICT_KIND_RECALLED",
             Self::Released => "VERDICT_KIND_RELEASED",
-            Self::Accepted => "VERDICT_KIND_ACCEPTED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1428,7 +1447,6 @@ impl VerdictKind {
         match value {
             "VERDICT_KIND_RECALLED" => Some(Self::Recalled),
             "VERDICT_KIND_RELEASED" => Some(Self::Released),
-            "VERDICT_KIND_ACCEPTED" => Some(Self::Accepted),
             _ => None,
         }
     }
@@ -2100,7 +2118,7 @@ pub struct Proposal {
     pub if_unchanged_since: ::core::option::Option<u64>,
     #[prost(
         oneof = "proposal::Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 58, 59, 60, 61, 62, 63, 84, 64, 65, 66, 67, 69, 70, 80, 81, 82, 83"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 58, 59, 60, 61, 85, 62, 63, 84, 64, 65, 66, 67, 69, 70, 80, 81, 82, 83"
     )]
     pub command: ::core::option::Option<proposal::Command>,
 }
@@ -2222,6 +2240,8 @@ pub mod proposal {
         ChangeTeams(super::ChangeTeams),
         #[prost(message, tag = "61")]
         ChangeVerdicts(super::ChangeVerdicts),
+        #[prost(message, tag = "85")]
+        AcceptRepository(super::AcceptRepository),
         #[prost(message, tag = "62")]
         ConfirmDigest(super::ConfirmDigest),
         #[prost(message, tag = "63")]
@@ -2369,6 +2389,26 @@ pub struct ChangeVerdicts {
     pub add: ::prost::alloc::vec::Vec<Verdict>,
     #[prost(bytes = "vec", repeated, tag = "3")]
     pub remove: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    #[prost(message, repeated, tag = "4")]
+    pub hold: ::prost::alloc::vec::Vec<HoldRequest>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HoldRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, optional, tag = "2")]
+    pub only_in: ::core::option::Option<u64>,
+    #[prost(bytes = "vec", tag = "3")]
+    pub recall: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AcceptRepository {
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub all_groups: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfirmDigest {
@@ -2988,7 +3028,7 @@ pub struct DigestRecord {
     pub last_used_at: u64,
     #[prost(uint64, tag = "4")]
     pub platform_used_at: u64,
-    /// CHECK, CHECK:TAG for one tag, or CHECK@ for requests by digest
+    /// CHECK, CHECK:TAG for one tag, or CHECK@ for requests by digest. A space and the time of the first pass follow.
     #[prost(string, repeated, tag = "5")]
     pub passed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(bytes = "vec", repeated, tag = "6")]
@@ -3127,7 +3167,7 @@ pub struct ReadRequest {
     pub consistency: i32,
     #[prost(
         oneof = "read_request::Query",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 40"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 40"
     )]
     pub query: ::core::option::Option<read_request::Query>,
 }
@@ -3196,6 +3236,8 @@ pub mod read_request {
         NewNotices(super::NoticeKeys),
         #[prost(message, tag = "34")]
         Clients(super::ClientsQuery),
+        #[prost(message, tag = "35")]
+        MovedTags(super::MovedTagsQuery),
         #[prost(message, tag = "40")]
         DryRun(super::DryRunQuery),
     }
@@ -3257,7 +3299,7 @@ pub struct AllQuery {}
 pub struct QueryResponse {
     #[prost(
         oneof = "query_response::Response",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 30, 31, 32, 33, 40"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 17, 18, 19, 20, 21, 22, 23, 24, 25, 35, 26, 30, 31, 32, 33, 40"
     )]
     pub response: ::core::option::Option<query_response::Response>,
 }
@@ -3313,6 +3355,8 @@ pub mod query_response {
         FactsCount(super::FactsCount),
         #[prost(message, tag = "25")]
         NewestTags(super::TagViews),
+        #[prost(message, tag = "35")]
+        MovedTags(super::TagViews),
         #[prost(message, tag = "26")]
         Allowances(super::Allowances),
         #[prost(message, tag = "30")]
@@ -3362,6 +3406,8 @@ pub struct Configuration {
     pub last_revocation: u64,
     #[prost(message, repeated, tag = "16")]
     pub former_secrets: ::prost::alloc::vec::Vec<Token>,
+    #[prost(message, repeated, tag = "17")]
+    pub holds: ::prost::alloc::vec::Vec<Hold>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ImagesQuery {
@@ -3428,6 +3474,15 @@ pub struct NewestTagsQuery {
     pub upstream: u64,
     #[prost(string, tag = "2")]
     pub repository: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MovedTagsQuery {
+    #[prost(uint64, tag = "1")]
+    pub upstream: u64,
+    #[prost(string, tag = "2")]
+    pub repository: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub after: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TagViews {

@@ -101,11 +101,13 @@ pub(super) fn described(command: &Command, outcome: Option<&Outcome>, snapshot: 
         Command::ChangeRules { group, .. } | Command::ChangeTeams { group, .. } => {
             change("group.update", Some(group.0), None, Some(*group))
         }
-        Command::ChangeVerdicts { group, add, remove } => {
+        Command::AcceptRepository { group, name, all_groups } => {
+            change("repository.accept", None, Some(name), (!all_groups).then_some(*group))
+        }
+        Command::ChangeVerdicts { group, add, remove, .. } => {
             let action = match add.first().map(|verdict| verdict.kind) {
                 Some(VerdictKind::Recalled) => "digest.recall",
                 Some(VerdictKind::Released) => "digest.release",
-                Some(VerdictKind::Accepted) => "digest.accept",
                 None => "digest.undo",
             };
             let digests: Vec<_> = add.iter().map(|verdict| &verdict.digest).chain(remove).collect();
@@ -113,8 +115,16 @@ pub(super) fn described(command: &Command, outcome: Option<&Outcome>, snapshot: 
             let reason = add.first().and_then(|verdict| verdict.reason.as_ref());
             let reason =
                 reason.map(|text| FieldChange { field: "reason".to_owned(), old: None, new: Some(text.to_string()) });
+            let has_no_hold = add.iter().any(|verdict| verdict.kind == VerdictKind::Recalled && !verdict.starts_holds);
+            let no_hold = has_no_hold.then(|| FieldChange {
+                field: "no_hold".to_owned(),
+                old: None,
+                new: Some("true".to_owned()),
+            });
+
             let name = digests.first().map(|first| format!("{first}{more}"));
-            AuditedChange { values: Some(Vec::from_iter(reason)), ..change(action, None, name.as_deref(), *group) }
+            let values = reason.into_iter().chain(no_hold).collect();
+            AuditedChange { values: Some(values), ..change(action, None, name.as_deref(), *group) }
         }
         Command::VoidResults(void) => {
             let named = [("check", &void.check), ("worker", &void.worker)];

@@ -187,7 +187,13 @@ impl UpstreamCredentials {
 
 impl RegistryView {
     /// Builds a registry from its upstreams in lookup order.
-    pub fn new(registry: Registry, label: Arc<Label>, upstreams: Vec<Arc<UpstreamView>>, rules: GroupRules) -> Self {
+    pub fn new(
+        registry: Registry,
+        label: Arc<Label>,
+        upstreams: Vec<Arc<UpstreamView>>,
+        rules: GroupRules,
+        verdicts: Verdicts,
+    ) -> Self {
         let mut by_host = HashMap::<String, Vec<_>>::new();
         let (own, shared): (Vec<_>, Vec<_>) = upstreams.iter().partition(|view| view.other_group.is_none());
         for view in own.into_iter().chain(shared) {
@@ -208,7 +214,7 @@ impl RegistryView {
             has_rules,
             rules,
             teams: Teams::default(),
-            verdicts: Verdicts::default(),
+            verdicts,
             hosts: HashMap::default(),
             searches: None,
         };
@@ -285,7 +291,7 @@ impl RegistryView {
             upstreams,
             rules: GroupRules::default(),
             teams: Teams::default(),
-            verdicts: Verdicts::default(),
+            verdicts: self.verdicts.clone(),
             hosts: HashMap::default(),
             searches: None,
         }
@@ -331,14 +337,14 @@ impl Snapshot {
         }
 
         let incomplete_recalls = configuration.verdicts.iter().filter(|verdict| verdict.is_incomplete).count() as u64;
-        let verdicts_of = Verdicts::by_group(configuration.verdicts);
+        let verdicts_of = Verdicts::by_group(configuration.verdicts, configuration.holds);
         let mut registry_views: HashMap<RegistryId, Arc<RegistryView>, SeededHasher> = HashMap::default();
         for (id, (registry, linked)) in registries {
             let group = groups.get(&registry.group);
             let (rules, teams) = group.map(|group| (group.rules.clone(), group.teams.clone())).unwrap_or_default();
             let verdicts = verdicts_of(registry.group);
-            let view = RegistryView::new(registry, Arc::clone(&registry_labels[&id.0]), linked, rules);
-            registry_views.insert(id, Arc::new(RegistryView { teams, verdicts, ..view }));
+            let view = RegistryView::new(registry, Arc::clone(&registry_labels[&id.0]), linked, rules, verdicts);
+            registry_views.insert(id, Arc::new(RegistryView { teams, ..view }));
         }
 
         let former = configuration.former_secrets.into_iter().map(|secret| (secret.hash, Arc::new(secret)));

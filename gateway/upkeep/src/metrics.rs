@@ -37,9 +37,8 @@ roadstead_base::metrics_table!(UpkeepMetrics {
     ),
     incomplete_recalls: Gauge(
         "roadstead_incomplete_recalls",
-        "Number of multi-platform images that are only partly recalled. Clients can still pull their \
-         per-platform images by digest, because adding those digests to the recall would take up too much of \
-         the configuration's size limit",
+        "Number of recalls whose platform images or holds could not be stored, because of the configuration's size \
+         limit. Clients can still pull those platform images by digest, or get the repository's new images",
     ),
     check_wait: Gauge(
         "roadstead_check_wait_seconds",

@@ -44,7 +44,7 @@ use rows::{RowsError, RowsMut};
 use table::COUNTERS;
 
 use crate::configuration::{
-    cleanup_policies, first_start, groups, identity_providers, links, prefixes, registries, rules, signing_keys,
+    cleanup_policies, first_start, groups, holds, identity_providers, links, prefixes, registries, rules, signing_keys,
     tokens, upstreams, verdicts, webhooks,
 };
 use crate::records::checks;
@@ -185,7 +185,8 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
             rules::change(context, *group, rules, unpinned, if_rules)
         }
         Command::ChangeTeams { group, teams } => groups::change_teams(context, *group, teams),
-        Command::ChangeVerdicts { group, add, remove } => verdicts::change(context, *group, add, remove),
+        Command::ChangeVerdicts { group, add, remove, hold } => verdicts::change(context, *group, add, remove, hold),
+        Command::AcceptRepository { group, name, all_groups } => holds::accept(context, *group, name, *all_groups),
         Command::ConfirmDigest { group, entry, digest } => cache::tags::confirm_digest(context, *group, entry, *digest),
         Command::LimitFacts { group, limit, after } => {
             records::digests::limit(context, *group, *limit, after.as_deref())

@@ -175,7 +175,8 @@ fn an_index_is_recalled_even_if_there_is_no_room_for_its_platforms() {
 
     let mut recall_within = |per_group| {
         let add = vec![Verdict::new(VerdictKind::Recalled, Digest::sha256(b"index"))];
-        let command = Box::new(Command::ChangeVerdicts { group: Some(app.group), add, remove: Vec::new() });
+        let command =
+            Box::new(Command::ChangeVerdicts { group: Some(app.group), add, remove: Vec::new(), hold: Vec::new() });
         let quota = ConfigurationQuota { per_group, total: 1 << 20 };
         app.state
             .propose(Command::Within { quota, open_shared_upstreams: false, if_unchanged_since: None, command })
@@ -194,7 +195,9 @@ fn an_index_is_recalled_even_if_there_is_no_room_for_its_platforms() {
 impl Repository {
     fn recall(&mut self, content: &[u8]) {
         let add = vec![Verdict::new(VerdictKind::Recalled, Digest::sha256(content))];
-        self.state.propose(Command::ChangeVerdicts { group: Some(self.group), add, remove: Vec::new() }).unwrap();
+        self.state
+            .propose(Command::ChangeVerdicts { group: Some(self.group), add, remove: Vec::new(), hold: Vec::new() })
+            .unwrap();
     }
 
     fn is_recalled(&self, content: &[u8]) -> bool {
@@ -203,14 +206,12 @@ impl Repository {
 }
 
 #[test]
-fn a_recall_follows_an_inner_index_that_is_cached_later_and_marks_a_tag_with_the_same_platform() {
+fn a_recall_follows_an_inner_index_that_is_cached_later() {
     let mut app = Repository::new();
     app.state.pull_index(&tag(app.upstream, "app", "1"), b"outer", &[b"inner", b"shared"]);
-    app.state.now = app.state.now.after(DAY);
-    app.state.pull_index(&tag(app.upstream, "app", "latest"), b"twin", &[b"shared"]);
 
     app.recall(b"outer");
-    assert!(app.is_recalled(b"inner") && app.is_recalled(b"twin") && !app.is_recalled(b"deep"));
+    assert!(app.is_recalled(b"inner") && !app.is_recalled(b"deep"));
     app.state.pull_index(&by_digest(app.upstream, "app", b"inner"), b"inner", &[b"deep"]);
     assert!(app.is_recalled(b"deep"));
 }
@@ -224,7 +225,7 @@ fn the_recall_of_one_platform_never_spreads_to_the_others() {
 
     app.recall(b"amd64");
     app.state.pull_index(&entry, b"index", &[b"amd64", b"arm64"]);
-    assert!(app.is_recalled(b"index") && !app.is_recalled(b"arm64"));
+    assert!(app.is_recalled(b"amd64") && !app.is_recalled(b"arm64"));
 }
 
 #[test]

@@ -13,6 +13,7 @@ use roadstead_proto::cache::recheck_interval::Absence;
 use roadstead_proto::configuration::ConfigurationQuota;
 use roadstead_proto::configuration::cleanup_policy::{Cadence, CleanupPolicy, CleanupRun, CleanupSettings, KeepDays};
 use roadstead_proto::configuration::gitlab_project_rules::{ProjectRule, ProjectRules};
+use roadstead_proto::configuration::hold::{Hold, HoldRequest};
 use roadstead_proto::configuration::identity_provider::{
     Claim, ClaimRule, ClaimRuleSettings, Claims, GitLabInstance, IdentityProvider, Jwks, ProviderKind, ProviderSettings,
 };
@@ -301,9 +302,15 @@ fn rows() {
         upstream_etag: Some("e".into()),
         gone_since: Some(Timestamp(4)),
         upstream_epoch: Epoch(5),
-        history: [SeenDigest { digest: digest(), first_seen_at: Timestamp(6), last_seen_at: Timestamp(7) }]
-            .into_iter()
-            .collect(),
+        history: [SeenDigest {
+            digest: digest(),
+            first_seen_at: Timestamp(6),
+            last_seen_at: Timestamp(7),
+            left_at: Some(Timestamp(8)),
+            returned_at: Some(Timestamp(9)),
+        }]
+        .into_iter()
+        .collect(),
     };
     golden.add(&tag);
 
@@ -312,6 +319,14 @@ fn rows() {
     golden.add(&Route { served: tag_entry(), previous, not_here: vec![absence], routing: Revision(6) });
 
     golden.add(&verdict());
+    golden.add(&Hold {
+        name: FullName::from_stored("a.io/b"),
+        group: Some(GroupId(2)),
+        only_in: Some(GroupId(3)),
+        recalls: vec![digest()],
+        since: Timestamp(4),
+        ended_at: Some(Timestamp(5)),
+    });
     golden.add(&PullerCount { rows: 1, dropped_at: Some(Timestamp(2)) });
     golden.add(&LostGateway {
         gateway: "g".to_owned(),
@@ -491,6 +506,7 @@ fn verdict() -> Verdict {
         name,
         cause: Some(digest()),
         only_in: Some(GroupId(4)),
+        starts_holds: true,
         is_incomplete: true,
         author: "a".to_owned(),
         reason,
@@ -643,7 +659,17 @@ fn commands_of_the_management_api() {
             if_rules: group_rules(&["deny **"]),
         },
         Command::ChangeTeams { group: GroupId(2), teams: vec![team()] },
-        Command::ChangeVerdicts { group: Some(GroupId(2)), add: vec![verdict()], remove: vec![digest()] },
+        Command::ChangeVerdicts {
+            group: Some(GroupId(2)),
+            add: vec![verdict()],
+            remove: vec![digest()],
+            hold: vec![HoldRequest {
+                name: FullName::from_stored("a.io/b"),
+                only_in: Some(GroupId(3)),
+                recall: digest(),
+            }],
+        },
+        Command::AcceptRepository { group: GroupId(2), name: FullName::from_stored("a.io/b"), all_groups: true },
         Command::ConfirmDigest { group: GroupId(2), entry: tag_entry(), digest: digest() },
         Command::LimitFacts { group: GroupId(2), limit: 3, after: Some(vec![4]) },
         Command::ExpireSessions(vec![SessionId(1)]),

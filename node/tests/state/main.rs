@@ -12,6 +12,7 @@ mod entries;
 mod facts;
 mod golden;
 mod group_eviction;
+mod holds;
 mod image_statistics;
 mod meta;
 mod notices;

@@ -67,7 +67,10 @@ fn a_change_of_what_is_served_calls_for_a_backup() {
     state.propose(Command::UpdateRegistry(UpdateRegistry { anonymous_pull: Some(true), ..closed.clone() })).unwrap();
 
     for (command, expected) in [
-        (Command::ChangeVerdicts { group: None, add: vec![recall], remove: Vec::new() }, Some(Recall)),
+        (
+            Command::ChangeVerdicts { group: None, add: vec![recall], remove: Vec::new(), hold: Vec::new() },
+            Some(Recall),
+        ),
         (Command::ChangeTeams { group: GROUP, teams: vec![team] }, Some(Revocation)),
         (Command::UpdateRegistry(closed), Some(Revocation)),
         (Command::UpdateRegistry(described), None),

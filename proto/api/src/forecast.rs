@@ -124,7 +124,7 @@ pub fn delay_sentence(explained: &Explanation, time: &dyn Fn(&Time) -> String) -
     let newest = explained.by_rules.history.first()?;
     let check = newest.missing_check.as_deref().unwrap_or_default();
     let delay = match obstacle(explained, newest)? {
-        TagState::WaitingForAcceptance => "is held until a maintainer accepts it".to_owned(),
+        TagState::WaitingForAcceptance => "waits until a maintainer accepts the repository".to_owned(),
         TagState::FailedCheck => format!("failed the check “{check}”"),
         TagState::WaitingForCheck => format!("is waiting for the check “{check}”"),
         TagState::Held => format!("is in cooldown until {}", time(newest.held_until.as_ref()?)),

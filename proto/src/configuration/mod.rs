@@ -4,6 +4,7 @@ mod check_name;
 pub mod cleanup_policy;
 pub mod counterpart;
 pub mod gitlab_project_rules;
+pub mod hold;
 mod id;
 pub mod identity_provider;
 pub mod label;
@@ -19,6 +20,7 @@ pub mod verdict;
 pub mod webhook;
 
 use self::cleanup_policy::CleanupPolicy;
+use self::hold::Hold;
 use self::identity_provider::{ClaimRule, GitLabInstance, IdentityProvider};
 use self::registry::{Group, GroupId, Link, PrefixClaim, Registry, RegistryId, UpstreamId};
 use self::token::{ADMIN_TOKEN_NAME, SigningKey, Token};
@@ -67,6 +69,8 @@ pub struct Configuration {
     pub gitlab: Option<GitLabInstance>,
     /// Sorted by digest.
     pub verdicts: Vec<Verdict>,
+    /// Open and ended holds, sorted by group and name.
+    pub holds: Vec<Hold>,
     /// The revision of the last [`SecurityChange::Recall`](crate::metadata::security_change::SecurityChange).
     pub last_recall: Revision,
     /// The revision of the last [`SecurityChange::Revocation`](crate::metadata::security_change::SecurityChange).

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use foldhash::HashMap;
 
+use super::hold::Hold;
 use super::id::GroupId;
 use crate::image::digest::Digest;
 use crate::image::full_name::FullName;
@@ -19,8 +20,6 @@ pub enum VerdictKind {
     Recalled,
     /// The digest is exempt from cooldowns and checks.
     Released,
-    /// A tag may get the digest although it has followed a recalled image. Cooldowns and checks still apply.
-    Accepted,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,13 +31,14 @@ pub struct Verdict {
     /// The full name under which the verdict holds. `None` for a digest that a person has recalled, which is refused
     /// under every name.
     pub name: Option<FullName>,
-    /// The digest that a person has recalled, if this is one of its platforms, or a tag's newest image that lists it. See
-    /// also [`Verdict::is_marker`].
+    /// The digest that a person has recalled, if this is one of its platforms. See also [`Verdict::is_marker`].
     pub cause: Option<Digest>,
     /// For a platform of an index that is recalled in all groups: the only group in which `name` means the repository
     /// that has the index. Groups name their own upstreams, so such a name must not block the images of other groups.
     pub only_in: Option<GroupId>,
-    /// Whether this is a recalled index whose platforms could not all be recalled, because the configuration was full.
+    /// For a digest that a person has recalled: whether each repository in which it is seen gets a [`Hold`].
+    pub starts_holds: bool,
+    /// Whether some of this recall's holds or platforms could not be stored, because a limit was reached.
     pub is_incomplete: bool,
     /// The principal, such as `token:admin`. Empty if the verdict has a `cause`.
     pub author: String,
@@ -46,7 +46,7 @@ pub struct Verdict {
     pub at: Timestamp,
 }
 
-/// The verdicts that hold in one group, indexed for pulls. Clones share them.
+/// The verdicts and holds that apply in one group, indexed for pulls. Clones share them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Verdicts(Option<Arc<Index>>);
 
@@ -54,17 +54,24 @@ pub struct Verdicts(Option<Arc<Index>>);
 struct Index {
     recalls: HashMap<Digest, Verdict>,
     by_name: BTreeMap<FullName, Arc<NamedVerdicts>>,
+    /// When the most recent hold of any repository ended.
+    last_hold_end: Option<Timestamp>,
 }
 
-/// The verdicts that hold under one full name: releases, acceptances, and the recalls of platforms.
-pub(crate) type NamedVerdicts = HashMap<Digest, Verdict>;
+/// What applies under one full name.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct NamedVerdicts {
+    /// Releases, and the recalls of platforms.
+    pub by_digest: HashMap<Digest, Verdict>,
+    /// The earliest first.
+    pub holds: Vec<Hold>,
+}
 
 impl VerdictKind {
     pub fn name(self) -> &'static str {
         match self {
             Self::Recalled => "recalled",
             Self::Released => "released",
-            Self::Accepted => "accepted",
         }
     }
 }
@@ -79,6 +86,7 @@ impl Verdict {
             name: None,
             cause: None,
             only_in: None,
+            starts_holds: false,
             is_incomplete: false,
             author: String::new(),
             reason: None,
@@ -116,9 +124,16 @@ impl fmt::Display for Verdict {
     }
 }
 
+impl Index {
+    fn named(&mut self, name: &FullName) -> &mut NamedVerdicts {
+        Arc::make_mut(self.by_name.entry(name.clone()).or_default())
+    }
+}
+
 impl Verdicts {
-    /// Indexes all verdicts. The returned function selects those of a group.
-    pub fn by_group(mut all: Vec<Verdict>) -> impl Fn(GroupId) -> Self {
+    /// Indexes all verdicts and holds. The returned function selects those of a group.
+    pub fn by_group(mut all: Vec<Verdict>, mut holds: Vec<Hold>) -> impl Fn(GroupId) -> Self {
+        holds.sort_by_key(|hold| hold.since);
         all.retain(|verdict| !verdict.is_marker());
 
         // The reason of a recall is stored only with the digest that a person named.
@@ -133,28 +148,41 @@ impl Verdicts {
             lists.entry(verdict.group.or(verdict.only_in)).or_default().push(verdict);
         }
 
+        for hold in &holds {
+            lists.entry(hold.only_group()).or_default();
+        }
+
+        let holds_of =
+            |group| holds.iter().filter(move |hold| hold.only_group().is_none_or(|only| Some(only) == group));
         let common = lists.remove(&None).unwrap_or_default();
-        let own: BTreeMap<_, _> =
-            lists.iter().map(|(group, list)| (*group, Self::new(common.iter().chain(list)))).collect();
-        let common = Self::new(common.iter());
+        let own: BTreeMap<_, _> = lists
+            .iter()
+            .map(|(group, list)| (*group, Self::new(common.iter().chain(list), holds_of(*group))))
+            .collect();
+        let common = Self::new(common.iter(), holds_of(None));
         move |group| own.get(&Some(group)).unwrap_or(&common).clone()
     }
 
-    fn new<'a>(verdicts: impl Iterator<Item = &'a Verdict>) -> Self {
-        let mut index: Option<Index> = None;
+    fn new<'a>(verdicts: impl Iterator<Item = &'a Verdict>, holds: impl Iterator<Item = &'a Hold>) -> Self {
+        let mut index = Index::default();
         for verdict in verdicts {
-            let index = index.get_or_insert_default();
             let by_digest = match &verdict.name {
-                Some(name) => Arc::make_mut(index.by_name.entry(name.clone()).or_default()),
+                Some(name) => &mut index.named(name).by_digest,
                 None => &mut index.recalls,
             };
 
-            // A recall overrules the other kinds.
+            // A recall overrules a release.
             if verdict.kind == VerdictKind::Recalled || !by_digest.contains_key(&verdict.digest) {
                 by_digest.insert(verdict.digest, verdict.clone());
             }
         }
-        Self(index.map(Arc::new))
+        for hold in holds {
+            index.named(&hold.name).holds.push(hold.clone());
+            index.last_hold_end = index.last_hold_end.max(hold.ended_at);
+        }
+
+        let is_empty = index.recalls.is_empty() && index.by_name.is_empty();
+        Self((!is_empty).then(|| Arc::new(index)))
     }
 
     pub fn is_empty(&self) -> bool {
@@ -166,7 +194,7 @@ impl Verdicts {
         self.0.as_ref().is_some_and(|index| !index.recalls.is_empty())
     }
 
-    /// Whether any verdict holds only under one name.
+    /// Whether anything applies only under one name.
     pub(crate) fn has_names(&self) -> bool {
         self.0.as_ref().is_some_and(|index| !index.by_name.is_empty())
     }
@@ -176,8 +204,20 @@ impl Verdicts {
         self.0.iter().flat_map(|index| index.recalls.values())
     }
 
+    /// The holds that nobody has ended, sorted by name and then by their start.
+    pub fn open_holds(&self) -> impl Iterator<Item = &Hold> {
+        let names = self.0.iter().flat_map(|index| index.by_name.values());
+        names.flat_map(|named| &named.holds).filter(|hold| hold.is_open())
+    }
+
+    /// Whether a hold of a repository has ended after the time `at`. `name` is called only if some hold has.
+    pub fn has_hold_ended_after(&self, at: Timestamp, name: impl FnOnce() -> FullName) -> bool {
+        let Some(index) = self.0.as_ref().filter(|index| index.last_hold_end > Some(at)) else { return false };
+        index.by_name.get(&name()).is_some_and(|named| named.holds.iter().any(|hold| hold.ended_at > Some(at)))
+    }
+
     /// The recall of a digest that a person has named.
-    pub(crate) fn recall(&self, digest: &Digest) -> Option<&Verdict> {
+    pub fn recall(&self, digest: &Digest) -> Option<&Verdict> {
         self.0.as_ref()?.recalls.get(digest)
     }
 

@@ -21,11 +21,23 @@ pub struct SeenDigest {
     pub first_seen_at: Timestamp,
     /// When the upstream was last known to have the digest.
     pub last_seen_at: Timestamp,
+    /// When the tag was last seen to point to the digest before it first moved away. `None` while that is `last_seen_at`.
+    pub left_at: Option<Timestamp>,
+    /// When the tag last came back to the digest.
+    pub returned_at: Option<Timestamp>,
 }
 
 impl SeenDigest {
     pub fn new(digest: Digest, seen_at: Timestamp) -> Self {
-        Self { digest, first_seen_at: seen_at, last_seen_at: seen_at }
+        Self { digest, first_seen_at: seen_at, last_seen_at: seen_at, left_at: None, returned_at: None }
+    }
+
+    /// Adds the knowledge that the upstream had the digest at the time `at`. `is_current` says that the tag had not moved
+    /// away from it.
+    #[must_use]
+    pub fn confirmed(&self, at: Timestamp, is_current: bool) -> Self {
+        let left_at = self.left_at.or((!is_current).then_some(self.last_seen_at));
+        Self { last_seen_at: at, left_at, ..*self }
     }
 }
 
@@ -42,11 +54,15 @@ impl TagHistory {
     /// which digests the rules of all groups need. A gateway that cannot record the tag keeps at most twice as many.
     #[must_use]
     pub fn with(&self, current: SeenDigest) -> Self {
-        let known = self.iter().find(|seen| seen.digest == current.digest);
-        let first_seen_at = known.unwrap_or(&current).first_seen_at;
+        let at = current.last_seen_at;
+        let current = match self.iter().position(|seen| seen.digest == current.digest) {
+            None => current,
+            Some(0) => self[0].confirmed(at, true),
+            Some(position) => SeenDigest { returned_at: Some(at), ..self[position].confirmed(at, false) },
+        };
 
         let others = self.iter().filter(|seen| seen.digest != current.digest).copied();
-        let mut digests: Vec<_> = [SeenDigest { first_seen_at, ..current }].into_iter().chain(others).collect();
+        let mut digests: Vec<_> = [current].into_iter().chain(others).collect();
         if digests.len() > 2 * HISTORY_MAX {
             digests.remove(1);
         }
@@ -68,9 +84,10 @@ impl TagHistory {
     /// Returns the history with the knowledge that the upstream had `digest` at the time `at`.
     #[must_use]
     pub fn confirmed(&self, digest: Digest, at: Timestamp) -> Self {
-        self.iter()
-            .map(|seen| if seen.digest == digest { SeenDigest { last_seen_at: at, ..*seen } } else { *seen })
-            .collect()
+        let confirm = |(position, seen): (usize, &SeenDigest)| {
+            if seen.digest == digest { seen.confirmed(at, position == 0) } else { *seen }
+        };
+        self.iter().enumerate().map(confirm).collect()
     }
 }
 
@@ -125,12 +142,13 @@ mod tests {
     #[test]
     fn a_digest_that_returns_is_the_current_one_with_its_first_time() {
         let history = TagHistory::default().with(seen(1, 1)).with(seen(2, 2)).with(seen(2, 3)).with(seen(1, 4));
+        let hour = |hour| Timestamp(hour * HOUR);
         assert_eq!(
             *history,
-            [(1, 1, 4), (2, 2, 3)].map(|(number, first, last)| SeenDigest {
-                last_seen_at: Timestamp(last * HOUR),
-                ..seen(number, first)
-            })
+            [
+                SeenDigest { last_seen_at: hour(4), left_at: Some(hour(1)), returned_at: Some(hour(4)), ..seen(1, 1) },
+                SeenDigest { last_seen_at: hour(3), ..seen(2, 2) },
+            ]
         );
     }
 

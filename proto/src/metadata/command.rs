@@ -6,6 +6,7 @@ use crate::cache::object::{EvictObjects, ProtectedImages, SizedObject};
 use crate::configuration::ConfigurationQuota;
 use crate::configuration::cleanup_policy::{Cadence, CleanupSettings, KeepDays};
 use crate::configuration::gitlab_project_rules::ProjectRules;
+use crate::configuration::hold::HoldRequest;
 use crate::configuration::identity_provider::{ClaimRuleSettings, ProviderSettings, WebUrl};
 use crate::configuration::prefix::Prefix;
 use crate::configuration::registry::{
@@ -21,6 +22,7 @@ use crate::configuration::verdict::Verdict;
 use crate::configuration::webhook::Webhook;
 use crate::epoch::{FencingToken, Revision};
 use crate::image::digest::Digest;
+use crate::image::full_name::FullName;
 use crate::metadata::fleet::Registration;
 use crate::records::checks::{CheckClaim, CheckReport, CheckRequest, VoidResults};
 use crate::records::notices::{AddNotices, DeliveryStep};
@@ -80,6 +82,14 @@ pub enum Command {
         group: Option<GroupId>,
         add: Vec<Verdict>,
         remove: Vec<Digest>,
+        /// Repositories to hold for recalls in `add`, besides those in which the digests are cached.
+        hold: Vec<HoldRequest>,
+    },
+    /// Ends the group's own hold of a repository. With `all_groups`, also ends one that covers all groups.
+    AcceptRepository {
+        group: GroupId,
+        name: FullName,
+        all_groups: bool,
     },
     /// Records that the upstream still has a digest.
     ConfirmDigest {

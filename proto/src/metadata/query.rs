@@ -114,6 +114,15 @@ pub struct NewestTagsQuery {
     pub repository: RepositoryName,
 }
 
+/// Asks for the tags of a repository that have got a digest after a time, the most recent first. The answer has at most
+/// 100 tags, and no signature tags. All tags of the repository are read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MovedTagsQuery {
+    pub upstream: UpstreamId,
+    pub repository: RepositoryName,
+    pub after: Timestamp,
+}
+
 /// Asks whether an upstream ever delivered any content of a repository, even before its URL or credentials changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchedFromQuery {

@@ -3,8 +3,8 @@
 use super::query::{
     AllowancesQuery, CachedEntryQuery, ConfigurationQuery, ContentQuery, ContentView, DryRun, DryRunQuery, EntryCounts,
     EntryCountsQuery, EntryPage, EntryQuery, EntryUsageQuery, FactsCountQuery, FetchedFromQuery, ImagesQuery,
-    ImagesView, NewNoticesQuery, NewestTagsQuery, RouteQuery, SignOutQuery, TagEntryQuery, TagView, TokenView,
-    TokensQuery, UnknownObjectsQuery,
+    ImagesView, MovedTagsQuery, NewNoticesQuery, NewestTagsQuery, RouteQuery, SignOutQuery, TagEntryQuery, TagView,
+    TokenView, TokensQuery, UnknownObjectsQuery,
 };
 use crate::cache::entry::{CachedEntry, ObjectKey, Route, TagEntry, Usage};
 use crate::cache::object::{ObjectsPage, ObjectsQuery, StorageQuery, StorageView};
@@ -119,6 +119,7 @@ queries! {
     Route(RouteQuery) -> Option<Route>,
     TagEntry(TagEntryQuery) -> Option<TagEntry>,
     NewestTags(NewestTagsQuery) -> Vec<TagView>,
+    MovedTags(MovedTagsQuery) -> Vec<TagView>,
     FetchedFrom(FetchedFromQuery) -> bool,
     Content(ContentQuery) -> ContentView,
     Images(ImagesQuery) -> ImagesView,
@@ -175,6 +176,7 @@ impl AnyQuery {
             | Self::Tokens(_)
             | Self::Allowances(_)
             | Self::NewestTags(_)
+            | Self::MovedTags(_)
             | Self::Images(_)
             | Self::Entries(_)
             | Self::EntryCounts(_)

@@ -80,6 +80,7 @@ impl Command {
             | Self::CreateUnlinkedUpstream { .. }
             | Self::CreateToken(_)
             | Self::AddSigningKey { .. }
+            | Self::AcceptRepository { .. }
             | Self::ReleasePrefix(_)
             | Self::CreateCleanupPolicy { .. }
             | Self::UpdateCleanupPolicy(_)

@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use super::evidence::{Evidence, Lookup, ManifestKind};
 use super::matching_rules::ImageRules;
+use crate::configuration::hold::Hold;
 use crate::configuration::rule::{CheckName, Effect, GroupRule, Notice};
 use crate::configuration::verdict::Verdict;
 use crate::image::digest::Digest;
@@ -57,8 +58,14 @@ pub enum Basis<'a> {
 pub enum Obstacle<'a> {
     /// The digest is recalled, or lists a manifest that is.
     Recalled(&'a Verdict),
-    /// The digest has followed this recall of the tag's newest image, and no person has accepted it.
-    Unaccepted(&'a Verdict),
+    /// The repository is held, and the tag could not have served the digest when the hold began.
+    Unaccepted {
+        hold: &'a Hold,
+        /// The earliest recall behind the hold.
+        recall: Option<&'a Verdict>,
+    },
+    /// A hold has kept the digest waiting, and the upstream has not named it for the tag since the hold ended.
+    UnconfirmedSinceHold,
     /// This rule denies the image except for some tags, and the digest has not been seen under any of them.
     NoAllowedTag(&'a GroupRule),
     /// The digest has not passed the check that `rule` requires.
@@ -135,7 +142,7 @@ impl<'a> Basis<'a> {
 
     /// What has selected the digest, to follow "by" in a sentence.
     pub fn reason(&self) -> String {
-        self.rule().map_or_else(|| "a recall of its newer image".to_owned(), ToString::to_string)
+        self.rule().map_or_else(|| "a recall".to_owned(), ToString::to_string)
     }
 
     /// The warning for the client. Clients are not warned of a fallback, which is the normal work of a cooldown.
@@ -154,7 +161,7 @@ impl<'a> Obstacle<'a> {
             | Self::Unchecked { rule, .. }
             | Self::Held { rule, .. }
             | Self::Unconfirmed(rule) => Some(rule),
-            Self::Recalled(_) | Self::Unaccepted(_) | Self::Unavailable => None,
+            Self::Recalled(_) | Self::Unaccepted { .. } | Self::UnconfirmedSinceHold | Self::Unavailable => None,
         }
     }
 
@@ -162,8 +169,10 @@ impl<'a> Obstacle<'a> {
     fn rank(&self) -> (u8, Timestamp) {
         match self {
             Self::Held { until, .. } => (0, *until),
-            Self::Unchecked { .. } | Self::Unaccepted(_) => (1, Timestamp(0)),
-            Self::Recalled(_) | Self::NoAllowedTag(_) | Self::Unconfirmed(_) => (2, Timestamp(0)),
+            Self::Unchecked { .. } | Self::Unaccepted { .. } => (1, Timestamp(0)),
+            Self::Recalled(_) | Self::NoAllowedTag(_) | Self::Unconfirmed(_) | Self::UnconfirmedSinceHold => {
+                (2, Timestamp(0))
+            }
             Self::Unavailable => (3, Timestamp(0)),
         }
     }
@@ -196,11 +205,6 @@ impl ImageRules {
         }
 
         let cooldown = self.cooldown_of_name(tag, evidence)?;
-        // Whether the newest digest follows a recalled one cannot be told from a part of the history.
-        if self.has_recalls() && !evidence.has_whole_history() {
-            return Err(Lookup::History);
-        }
-
         let mut obstacles = Vec::new();
         for seen in evidence.history() {
             if let Some(obstacle) = self.obstacle(tag, seen, cooldown, evidence)? {
@@ -218,7 +222,7 @@ impl ImageRules {
         }
 
         let obstacle = obstacles.into_iter().min_by_key(Obstacle::rank).ok_or(Lookup::History)?;
-        if obstacle.rule().is_some() && !evidence.has_whole_history() {
+        if !evidence.has_whole_history() {
             return Err(Lookup::History);
         }
         Ok(Decision::Refuse(obstacle))
@@ -239,14 +243,14 @@ impl ImageRules {
         if evidence.is_unavailable(digest) {
             return Ok(Some(Obstacle::Unavailable));
         }
-        if self.is_released(digest) {
-            return self.obstacle_within(digest, evidence);
-        }
-        if let Some(recall) = self.awaited_acceptance(seen, evidence.history()) {
-            // People are shown the obstacle of the current digest, and must not be asked to accept a recalled image.
+        if let Some(obstacle) = self.obstacle_of_hold(tag, seen, evidence)? {
+            // People are shown the obstacle of the current digest, and a recall matters more to them than the hold.
             let is_current = evidence.history().first() == Some(seen);
             let within = if is_current { self.obstacle_within(digest, evidence)? } else { None };
-            return Ok(within.or(Some(Obstacle::Unaccepted(recall))));
+            return Ok(within.or(Some(obstacle)));
+        }
+        if self.is_released(digest) {
+            return self.obstacle_within(digest, evidence);
         }
 
         for (rule, check) in self.required(Some(tag), self.now()) {
@@ -492,7 +496,8 @@ impl ImageRules {
 
     /// Whether a tag of the image may be refused because of its digests.
     pub fn may_refuse_tags(&self) -> bool {
-        self.has_recalls() || self.has_checks() || self.in_force(Effect::Cooldown).any(|rule| rule.rule.strict)
+        let has_strict_cooldown = self.in_force(Effect::Cooldown).any(|rule| rule.rule.strict);
+        self.has_recalls() || !self.holds().is_empty() || self.has_checks() || has_strict_cooldown
     }
 }
 
@@ -503,7 +508,7 @@ pub(super) fn end_of_cooldown(cooldown: &GroupRule, first_seen_at: Timestamp) ->
 }
 
 /// Whether the name has had no image before this one, so that a default cooldown has nothing to serve in its place.
-fn is_first_image(digest: Digest, evidence: &dyn Evidence<'_>) -> Result<bool, Lookup> {
+pub(super) fn is_first_image(digest: Digest, evidence: &dyn Evidence<'_>) -> Result<bool, Lookup> {
     if first_image(evidence.history()).is_none_or(|first| first.digest != digest) {
         return Ok(false);
     }

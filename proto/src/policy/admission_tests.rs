@@ -5,7 +5,9 @@ use crate::configuration::team::Teams;
 use crate::configuration::verdict::{VerdictKind, Verdicts};
 use crate::day::Day;
 use crate::image::full_name::FullName;
+use crate::image::tag_history::TagHistory;
 use crate::policy::{ClientRules, ManifestKind, ManifestTraits, StoredDigest};
+use crate::records::facts::Pass;
 
 const TODAY: Day = Day(20_818);
 const SHOP: &str = "job:shop/web/cart";
@@ -20,34 +22,50 @@ fn client_rules(texts: &[&str]) -> ClientRules {
     ClientRules::new(&rules, &Teams::default(), "ci", || SHOP.to_owned(), TODAY.start())
 }
 
-/// The rules for an image. `texts` may also have verdicts on the digests of [`seen`], such as `recalled 2`
-/// or `3 days ago: accepted 4`, and the facts
-/// that [`Known`] reads.
+/// The rules for an image. `texts` may also have verdicts on the digests of [`seen`], such as `recalled 2` or
+/// `3 days ago: released 4`, holds such as `held from 9` and `held from 9 to 5` days ago, and the facts that [`Known`] reads.
 fn rules_of(texts: &[&str], name: &str) -> ImageRules {
+    let release = |digest, at| Verdict {
+        name: Some(FullName::from_stored("a.io/b")),
+        at,
+        ..Verdict::new(VerdictKind::Released, digest)
+    };
+
     let mut verdicts = Vec::new();
+    let mut holds = Vec::new();
     let mut rules = Vec::new();
     for text in texts {
         match statement(text) {
+            _ if let Some(period) = text.strip_prefix("held from ") => holds.push(hold(period)),
             Some(("recalled", digest)) => verdicts.push(recalled_today(digest)),
-            Some(("released", digest)) => {
-                verdicts.push(Verdict {
-                    name: Some(FullName::from_stored("a.io/b")),
-                    ..Verdict::new(VerdictKind::Released, digest)
-                });
-            }
-            Some((words, digest)) if let Some((days, kind)) = words.split_once(" days ago: ") => {
-                let at = TODAY.before(days.parse().unwrap()).start();
-                let (kind, name) = match kind {
-                    "recalled" => (VerdictKind::Recalled, None),
-                    _ => (VerdictKind::Accepted, Some(FullName::from_stored("a.io/b"))),
-                };
-                verdicts.push(Verdict { at, name, ..Verdict::new(kind, digest) });
+            Some(("released", digest)) => verdicts.push(release(digest, Timestamp(0))),
+            Some((words, digest)) if let Some(days) = words.strip_suffix(" days ago: released") => {
+                verdicts.push(release(digest, days_ago(days)));
             }
             Some(_) => {}
             None => rules.push(*text),
         }
     }
-    client_rules(&rules).with_verdicts(Verdicts::by_group(verdicts)(GroupId(1))).of_image(&FullName::from_stored(name))
+
+    let verdicts = Verdicts::by_group(verdicts, holds)(GroupId(1));
+    client_rules(&rules).with_verdicts(verdicts).of_image(&FullName::from_stored(name))
+}
+
+fn days_ago(days: &str) -> Timestamp {
+    TODAY.before(days.parse().unwrap()).start()
+}
+
+/// A hold for a period such as `9` or `9 to 5`.
+fn hold(period: &str) -> Hold {
+    let (since, end) = period.split_once(" to ").map_or((period, None), |(since, end)| (since, Some(end)));
+    Hold {
+        name: FullName::from_stored("a.io/b"),
+        group: None,
+        only_in: None,
+        recalls: Vec::new(),
+        since: days_ago(since),
+        ended_at: end.map(days_ago),
+    }
 }
 
 fn recalled_today(digest: Digest) -> Verdict {
@@ -60,7 +78,7 @@ fn statement(text: &str) -> Option<(&str, Digest)> {
     Some((words, seen(days.parse().ok()?).digest))
 }
 
-/// Evidence from statements about the digests of [`seen`]: `signed 2`, `scanned 2`, `deleted 2`, `evicted 2`, `attachment 2`,
+/// Evidence from statements about the digests of [`seen`]: `signed 2`, `3 days ago: signed 4`, `scanned 2`, `deleted 2`, `evicted 2`, `attachment 2`,
 /// `tag edge 2`, `resolved edge 2`, `unread 2`, `truncated 2`, and `9 lists 2`.
 struct Known<'t> {
     texts: &'t [&'t str],
@@ -83,10 +101,14 @@ impl<'t> Known<'t> {
 
     fn facts_of(&self, digest: Digest) -> DigestFacts {
         let all = || (0..100).map(seen);
-        let is_check = |words: &&str| ["signed", "scanned"].contains(words);
+        let pass = |words: &str| {
+            let (since, check) =
+                words.split_once(" days ago: ").map_or((Timestamp(0), words), |(days, check)| (days_ago(days), check));
+            ["signed", "scanned"].contains(&check).then(|| Pass { since, ..check.parse().unwrap() })
+        };
         DigestFacts {
             first_seen_at: all().find(|seen| seen.digest == digest).map(|seen| seen.first_seen_at),
-            passed: self.about(digest).filter(is_check).map(|check| check.parse().unwrap()).collect(),
+            passed: self.about(digest).filter_map(pass).collect(),
             tags: self.about(digest).filter_map(|words| words.strip_prefix("tag ")).map(tag).collect(),
             platforms: all().map(|seen| seen.digest).filter(|listed| self.indexes(*listed).contains(&digest)).collect(),
             indexes: self.indexes(digest),
@@ -136,6 +158,10 @@ impl<'a> Evidence<'a> for Known<'_> {
     fn is_unavailable(&self, _: Digest) -> bool {
         false
     }
+
+    fn is_preview(&self) -> bool {
+        self.texts.contains(&"preview 0")
+    }
 }
 
 /// A decision in words. A digest is named by its age in days.
@@ -149,8 +175,8 @@ fn outcome(decision: &Decision<'_>) -> String {
         Decision::Refuse(Obstacle::Unchecked { check, .. }) => format!("not {check}"),
         Decision::Refuse(Obstacle::Recalled(_)) => "recalled".to_owned(),
         Decision::Refuse(Obstacle::NoAllowedTag(_)) => "no allowed tag".to_owned(),
-        Decision::Refuse(Obstacle::Unaccepted(_)) => "unaccepted".to_owned(),
-        Decision::Refuse(Obstacle::Unconfirmed(_)) => "unconfirmed".to_owned(),
+        Decision::Refuse(Obstacle::Unaccepted { .. }) => "unaccepted".to_owned(),
+        Decision::Refuse(Obstacle::Unconfirmed(_) | Obstacle::UnconfirmedSinceHold) => "unconfirmed".to_owned(),
         Decision::Refuse(Obstacle::Unavailable) | Decision::Need(_) => "unknown".to_owned(),
     }
 }
@@ -336,7 +362,7 @@ fn the_digests_that_any_team_may_get_are_selectable() {
         let recalls = texts.iter().filter_map(|text| statement(text)).filter(|(words, _)| *words == "recalled");
         let recalls = recalls.map(|(_, digest)| recalled_today(digest)).collect();
         let rules = ClientRules::of_all_clients(&GroupRules::new(own).unwrap(), TODAY.start())
-            .with_verdicts(Verdicts::by_group(recalls)(GroupId(1)))
+            .with_verdicts(Verdicts::by_group(recalls, Vec::new())(GroupId(1)))
             .of_image(&FullName::from_stored("a.io/b"));
 
         let stored = |digest| {
@@ -356,6 +382,7 @@ fn workers_get_the_held_digests_and_the_newest_ones_up_to_a_pass() {
         (&[SIGNED, COOLDOWN, "signed 1", "signed 5"], &[0, 4]),
         (&["require ** passes signed from 2027-02-01", "signed 1"], &[0]),
         (&[SIGNED, "exempt a.io/b from checks"], &[]),
+        (&[SIGNED, "held from 3", "signed 5"], &[0]),
     ] {
         let rules = rules_of(texts, "a.io/b");
         let wanted = rules.to_check(&tag("1"), &Known::new(texts, &[0, 1, 4, 5, 6])).unwrap();
@@ -405,53 +432,90 @@ fn a_tag_does_not_move_to_an_index_that_may_hide_a_recalled_image() {
 }
 
 #[test]
-fn the_images_after_a_recall_wait_until_a_person_accepts_one() {
-    const RECALL: &str = "9 days ago: recalled 10";
+fn a_held_tag_gets_only_what_it_could_have_served_when_the_hold_began() {
+    const HELD: &str = "held from 9";
+    let pin = format!("pin a.io/b:1 to {}", seen(2).digest);
 
     for (texts, history, expected) in [
-        (&[RECALL][..], &[8, 10, 20][..], "20"),
-        (&[RECALL], &[2, 8, 10, 20], "20"),
-        (&[RECALL, "partial 0"], &[8], "unknown"),
-        // Moving the tag back and forth changes nothing.
-        (&[RECALL], &[10, 8, 20], "20"),
-        (&[RECALL], &[8, 20, 10], "20"),
-        // The tag has no earlier image, or had moved on before the recall.
-        (&[RECALL], &[8, 10], "8"),
-        (&[RECALL, "recalled 20"], &[8, 10, 20], "8"),
-        (&["7 days ago: recalled 10"], &[2, 8, 10, 20], "2"),
-        // The digest was recalled before it was first seen.
-        (&["15 days ago: recalled 10"], &[8, 10, 20], "20"),
-        // An acceptance lets new images through, but not those that were already waiting.
-        (&[RECALL, "5 days ago: accepted 7"], &[7, 8, 10, 20], "7"),
-        (&[RECALL, "5 days ago: accepted 7"], &[6, 7, 10, 20], "7"),
-        (&[RECALL, "5 days ago: accepted 7"], &[2, 7, 10, 20], "2"),
-        (&[RECALL, "5 days ago: accepted 20"], &[2, 10, 20], "20"),
-        (&[RECALL, "released 7"], &[7, 10, 20], "7"),
-        // Recalling an old image does not bring back the incident that it has ended.
-        (&[RECALL, "5 days ago: accepted 7", "recalled 7"], &[2, 7, 10, 20], "2"),
-        (&["7 days ago: recalled 10", "recalled 8"], &[2, 8, 10, 20], "2"),
-        // An acceptance skips neither checks nor cooldowns, and each client falls back under its own rules.
-        (&[RECALL, "5 days ago: accepted 7", SIGNED, "signed 8", "signed 30"], &[7, 8, 10, 20, 30], "30"),
-        (&[RECALL, "1 days ago: accepted 2", COOLDOWN], &[2, 10, 20], "20"),
-        (&[RECALL, SIGNED, "signed 8"], &[8, 10, 20], "unaccepted"),
+        (&[HELD][..], &[2, 8, 20][..], "20"),
+        (&[HELD], &[8], "unaccepted"),
+        (&[HELD, "partial 0"], &[8], "unknown"),
+        (&[HELD, "preview 0"], &[8, 20], "20"),
+        // Further recalls leave less to choose from, and never more.
+        (&[HELD, "recalled 10"], &[8, 10, 20], "20"),
+        (&[HELD, "recalled 10", "recalled 20"], &[8, 10, 20], "unaccepted"),
+        (&[HELD, "held from 5"], &[8, 20], "20"),
+        // An image that was waiting for a cooldown or check keeps waiting.
+        (&[HELD, COOLDOWN], &[10, 12, 20], "12"),
+        (&[HELD, COOLDOWN], &[10], "10"),
+        (&[HELD, STRICT], &[10], "unaccepted"),
+        (&[HELD, SIGNED, "8 days ago: signed 10", "9 days ago: signed 20"], &[10, 20], "20"),
+        // Only a release during the hold is a judgement about what has happened since.
+        (&[HELD, "5 days ago: released 8"], &[2, 8, 20], "8"),
+        (&[HELD, "30 days ago: released 8"], &[8, 20], "20"),
+        (&[HELD, COOLDOWN, "10 days ago: released 10"], &[10, 20], "10"),
+        (&[HELD, &pin], &[1, 2, 20], "2"),
     ] {
         let (rules, known) = (rules_of(texts, "a.io/b"), Known::new(texts, history));
         assert_eq!(outcome(&rules.decide(&Reference::Tag(tag("1")), &known)), expected, "{texts:?} {history:?}");
     }
 }
 
-#[test]
-fn no_number_of_pushes_ends_an_incident() {
-    let rules = rules_of(&["90 days ago: recalled 91"], "a.io/b");
-    let mut history: crate::image::tag_history::TagHistory = [91, 92, 99].into_iter().map(seen).collect();
-    for days in (0..90).rev() {
-        history = history.with(seen(days));
-        let stored = |digest| Ok::<_, ()>(StoredDigest { facts: DigestFacts::unseen(digest), is_cached: true });
-        let spared =
-            [rules.incident_digests(&history), rules.selectable(&tag("1"), &history, stored).unwrap()].concat();
-        history = history.trimmed(&spared, TODAY.start());
-    }
+/// The history of a tag for which the upstream has named each digest of [`seen`] so many days ago.
+fn history_of(answers: &[(u32, u32)]) -> TagHistory {
+    let answer = |&(digest, days): &(u32, u32)| SeenDigest::new(seen(digest).digest, TODAY.before(days).start());
+    answers.iter().map(answer).fold(TagHistory::default(), |history, seen| history.with(seen))
+}
 
-    let known = Known { texts: &[], history: history.to_vec() };
-    assert_eq!(outcome(&rules.decide(&Reference::Tag(tag("1")), &known)), "92");
+#[test]
+fn an_image_that_has_waited_is_served_only_once_the_upstream_has_named_it_after_the_hold() {
+    const ENDED: &str = "held from 19 to 10";
+
+    // The tag had the image 30 before the hold, and got the image 15 during it.
+    for (texts, later, expected) in [
+        (&[ENDED][..], &[][..], "30"),
+        (&[ENDED, "preview 0"], &[], "15"),
+        (&[ENDED], &[(15, 9)], "15"),
+        (&[ENDED], &[(9, 9)], "9"),
+        (&[ENDED], &[(12, 12), (15, 9)], "15"),
+        // It is no fallback while the corrected image is in its cooldown.
+        (&[ENDED, COOLDOWN], &[(1, 1)], "30"),
+        (&[ENDED, COOLDOWN], &[(15, 9), (1, 1)], "15"),
+        // It cannot come back during a second hold, however often the tag moves.
+        (&[ENDED, "held from 5"], &[(12, 12), (12, 9), (15, 4)], "12"),
+        (&[ENDED, "held from 5"], &[(12, 12), (12, 9), (15, 4), (3, 3), (15, 2)], "12"),
+        (&[ENDED, "held from 5 to 1"], &[(12, 12), (12, 9), (15, 4)], "12"),
+        (&[ENDED, "held from 5 to 1"], &[(12, 12), (12, 9), (15, 4), (15, 0)], "15"),
+        // Once it is confirmed, it is an earlier image like any other.
+        (&[ENDED, "held from 5"], &[(15, 9), (4, 4), (15, 3)], "15"),
+    ] {
+        let history = history_of(&[&[(30, 30), (15, 15)], later].concat());
+        let (rules, known) = (rules_of(texts, "a.io/b"), Known { texts, history: history.to_vec() });
+        assert_eq!(outcome(&rules.decide(&Reference::Tag(tag("1")), &known)), expected, "{texts:?} {later:?}");
+    }
+}
+
+#[test]
+fn the_confirmation_of_a_digest_for_another_groups_cooldown_does_not_confirm_it_for_the_tag() {
+    let texts = &["held from 19 to 10", "recalled 12"];
+    let history = history_of(&[(30, 30), (15, 15), (12, 12)]).confirmed(seen(15).digest, TODAY.start());
+
+    let known = Known { texts, history: history.to_vec() };
+    assert_eq!(outcome(&rules_of(texts, "a.io/b").decide(&Reference::Tag(tag("1")), &known)), "30");
+}
+
+#[test]
+fn no_number_of_pushes_displaces_the_image_that_a_held_tag_serves() {
+    for (texts, expected) in [(&["held from 90"][..], "91"), (&["held from 90", COOLDOWN], "93")] {
+        let rules = rules_of(texts, "a.io/b");
+        let mut history: TagHistory = [91, 92, 93, 99].into_iter().map(seen).collect();
+        for days in (0..90).rev() {
+            history = history.with(seen(days));
+            let stored = |digest| Ok::<_, ()>(StoredDigest { facts: DigestFacts::unseen(digest), is_cached: true });
+            history = history.trimmed(&rules.selectable(&tag("1"), &history, stored).unwrap(), TODAY.start());
+        }
+
+        let known = Known { texts: &[], history: history.to_vec() };
+        assert_eq!(outcome(&rules.decide(&Reference::Tag(tag("1")), &known)), expected, "{texts:?}");
+    }
 }

@@ -51,6 +51,9 @@ pub trait Evidence<'a> {
 
     /// Whether a lookup for the digest has failed. The decision then does without that digest.
     fn is_unavailable(&self, digest: Digest) -> bool;
+
+    /// Whether the decision only predicts a pull, so that the upstream is assumed to confirm the tag's current digest.
+    fn is_preview(&self) -> bool;
 }
 
 /// What a manifest's content says about the need for admission.
@@ -154,5 +157,9 @@ impl<'a> Evidence<'a> for StoredEvidence {
 
     fn is_unavailable(&self, _: Digest) -> bool {
         false
+    }
+
+    fn is_preview(&self) -> bool {
+        true
     }
 }

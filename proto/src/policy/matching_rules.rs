@@ -3,6 +3,7 @@
 use std::iter::repeat_with;
 use std::sync::Arc;
 
+use crate::configuration::hold::Hold;
 use crate::configuration::rule::{CheckName, Effect, GroupRule, GroupRules, Notice, precedence};
 use crate::configuration::team::Teams;
 use crate::configuration::verdict::{NamedVerdicts, Verdict, VerdictKind, Verdicts};
@@ -204,7 +205,7 @@ impl ImageRules {
 
     /// The verdict that decides about a digest. A recall comes first.
     pub fn verdict_on(&self, digest: Digest) -> Option<&Verdict> {
-        self.matching.verdicts.recall(&digest).or_else(|| self.verdicts.as_ref()?.get(&digest))
+        self.matching.verdicts.recall(&digest).or_else(|| self.verdicts.as_ref()?.by_digest.get(&digest))
     }
 
     /// The recall of this very digest. See also [`Self::recall_within`].
@@ -212,13 +213,17 @@ impl ImageRules {
         self.verdict_on(digest).filter(|verdict| verdict.kind == VerdictKind::Recalled)
     }
 
-    pub(super) fn is_released(&self, digest: Digest) -> bool {
-        self.verdict_on(digest).is_some_and(|verdict| verdict.kind == VerdictKind::Released)
+    pub(super) fn release(&self, digest: Digest) -> Option<&Verdict> {
+        self.verdict_on(digest).filter(|verdict| verdict.kind == VerdictKind::Released)
     }
 
-    /// The acceptance or release of a digest, whether or not it has been recalled since.
-    pub(super) fn acceptance(&self, digest: Digest) -> Option<&Verdict> {
-        self.verdicts.as_ref()?.get(&digest).filter(|verdict| verdict.kind != VerdictKind::Recalled)
+    pub(super) fn is_released(&self, digest: Digest) -> bool {
+        self.release(digest).is_some()
+    }
+
+    /// The repository's holds, including those that have ended. The earliest comes first.
+    pub(super) fn holds(&self) -> &[Hold] {
+        self.verdicts.as_ref().map_or(&[], |named| &named.holds)
     }
 
     pub(super) fn audience(&self) -> Audience {

@@ -5,7 +5,7 @@
 
 mod admission;
 mod evidence;
-mod incidents;
+mod holds;
 mod matching_rules;
 mod required_checks;
 mod retention;

@@ -79,7 +79,11 @@ impl ImageRules {
     ///
     /// # Errors
     /// If the facts about one of these digests have to be looked up first.
-    pub fn to_check(&self, tag: &Tag, evidence: &dyn Evidence<'_>) -> Result<Vec<(Digest, &CheckName)>, Lookup> {
+    pub fn to_check<'a>(
+        &'a self,
+        tag: &Tag,
+        evidence: &dyn Evidence<'a>,
+    ) -> Result<Vec<(Digest, &'a CheckName)>, Lookup> {
         let mut wanted = Vec::new();
         if tag.subject().is_some() {
             return Ok(wanted);
@@ -91,10 +95,10 @@ impl ImageRules {
                 continue;
             }
 
-            // An attacker can push any number of images. Only the current one is worth a check before it is accepted.
+            // An attacker can push any number of images. Only the current one is worth a check while it waits.
             let is_current = evidence.history().first() == Some(seen);
-            let is_unaccepted = self.awaited_acceptance(seen, evidence.history()).is_some();
-            if is_unaccepted && !is_current {
+            let is_waiting = self.obstacle_of_hold(tag, seen, evidence)?.is_some();
+            if is_waiting && !is_current {
                 continue;
             }
 
@@ -102,7 +106,7 @@ impl ImageRules {
             wanted.extend(missing.iter().map(|check| (seen.digest, *check)));
 
             let is_held = self.cooldown(tag).is_some_and(|rule| self.held_until(rule, seen).is_some());
-            if !is_held && !is_unaccepted {
+            if !is_held && !is_waiting {
                 fallbacks += 1;
                 if missing.is_empty() || fallbacks == FALLBACKS_MAX {
                     break;

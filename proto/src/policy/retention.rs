@@ -1,11 +1,13 @@
 //! Finds the digests of a tag that its rules may select, so that history trimming and eviction can spare them.
 //!
 //! Teams have different rules, and some rules begin later. Instead of deciding for every team and date, this module
-//! lists what any rule demands of a digest. A digest can be selected only if no newer one meets all the demands that it
+//! lists what any rule or hold demands of a digest. A digest can be selected only if no newer one meets all the demands that it
 //! meets, so those are the digests to keep.
 
 use super::admission::end_of_cooldown;
+use super::holds::was_in_cooldown;
 use super::matching_rules::{ImageRules, input};
+use crate::configuration::hold::Hold;
 use crate::configuration::rule::{Effect, GroupRule};
 use crate::image::digest::Digest;
 use crate::image::name::Tag;
@@ -23,7 +25,10 @@ pub struct StoredDigest {
 impl ImageRules {
     /// Whether a tag of the image may get another digest than its current one, now or later.
     pub fn may_select_older(&self) -> bool {
-        self.has_recalls() || self.pins().next().is_some() || self.demanding_rules().next().is_some()
+        self.has_recalls()
+            || !self.holds().is_empty()
+            || self.pins().next().is_some()
+            || self.demanding_rules().next().is_some()
     }
 
     pub fn pinned_digests(&self) -> impl Iterator<Item = Digest> {
@@ -47,7 +52,7 @@ impl ImageRules {
 
         let mut selectable: Vec<(Digest, Vec<bool>)> = Vec::new();
         for seen in history {
-            if self.recall(seen.digest).is_some() || self.awaited_acceptance(seen, history).is_some() {
+            if self.recall(seen.digest).is_some() {
                 continue;
             }
 
@@ -63,8 +68,17 @@ impl ImageRules {
             let is_first = first == Some(seen.digest);
             let mut met: Vec<bool> =
                 rules.iter().flat_map(|rule| self.demands_met(rule, tag, seen, &facts, is_first)).collect();
+            let is_current = seen.digest == history[0].digest;
+            for hold in self.holds() {
+                let is_confirmed = self.is_confirmed_after(hold, seen, is_current);
+                let is_exempt = if is_confirmed { Some(true) } else { self.is_exempt_under_any_rules(hold, seen) };
+                let was_met = |rule: &&GroupRule| was_met_at_start(hold, rule, tag, seen, &facts, is_first);
+
+                met.push(is_exempt != Some(false));
+                met.extend(rules.iter().map(|rule| is_exempt.unwrap_or_else(|| was_met(rule))));
+            }
             // An earlier digest that has been evicted may turn out to list a recalled manifest.
-            met.push(is_cached || !self.has_recalls() || seen.digest == history[0].digest);
+            met.push(is_cached || !self.has_recalls() || is_current);
 
             let meets_as_much = |newer: &[bool]| newer.iter().zip(&met).all(|(newer, own)| newer >= own);
             if selectable.iter().any(|(_, newer)| meets_as_much(newer)) {
@@ -120,5 +134,20 @@ impl ImageRules {
             Some(until) if rule.rule.strict || !is_first => [until <= self.now(), until <= seen.last_seen_at],
             _ => [true; 2],
         }
+    }
+}
+
+/// Whether a digest met a rule when `hold` began.
+fn was_met_at_start(
+    hold: &Hold,
+    rule: &GroupRule,
+    tag: &Tag,
+    seen: &SeenDigest,
+    facts: &DigestFacts,
+    is_first: bool,
+) -> bool {
+    match &rule.rule.check {
+        Some(check) => facts.had_passed(check, Some(tag), hold.since),
+        None => !was_in_cooldown(hold, rule, seen) || (is_first && !rule.rule.strict),
     }
 }

@@ -17,7 +17,7 @@ pub enum TagState {
     /// A rule or an upstream's filter denies the tag.
     Denied,
     Recalled,
-    /// The digest has followed a recalled one, and no person has accepted it.
+    /// The repository is held, and the tag could not have served the digest when the hold began.
     WaitingForAcceptance,
     /// The latest run of a required check has failed.
     FailedCheck,
@@ -119,8 +119,8 @@ impl ImageRules {
                 let reason = recall.reason.as_ref().map(ToString::to_string);
                 TagStatus { state: TagState::Recalled, since: Some(recall.at), reason, ..held }
             }
-            Obstacle::Unaccepted(recall) => {
-                let reason = recall.reason.as_ref().map(ToString::to_string);
+            Obstacle::Unaccepted { recall, .. } => {
+                let reason = recall.and_then(|recall| recall.reason.as_ref()).map(ToString::to_string);
                 TagStatus { state: TagState::WaitingForAcceptance, reason, ..held }
             }
             Obstacle::Unchecked { check, .. } => {
@@ -135,14 +135,19 @@ impl ImageRules {
                 }
             }
             Obstacle::Held { until, .. } => TagStatus { until: Some(until), ..held },
-            Obstacle::NoAllowedTag(_) | Obstacle::Unconfirmed(_) | Obstacle::Unavailable => held,
+            Obstacle::NoAllowedTag(_)
+            | Obstacle::Unconfirmed(_)
+            | Obstacle::UnconfirmedSinceHold
+            | Obstacle::Unavailable => held,
         })
     }
 
-    /// Whether a rule or pin could keep a tag of the image from serving its newest digest. Recalls are not considered.
+    /// Whether a rule, pin or hold could keep a tag of the image from serving its newest digest. Recalls are not considered.
     pub fn may_withhold(&self) -> bool {
         let withholds = |effect| matches!(effect, Effect::Deny | Effect::Cooldown | Effect::Require);
-        self.pins().next().is_some() || self.matching().any(|entry| withholds(entry.rule.effect))
+        self.open_hold().is_some()
+            || self.pins().next().is_some()
+            || self.matching().any(|entry| withholds(entry.rule.effect))
     }
 }
 
@@ -169,7 +174,7 @@ mod tests {
 
     fn rules(texts: &[&str], verdicts: Vec<Verdict>) -> ImageRules {
         let rules = GroupRules::new(texts.iter().map(|text| text.parse().unwrap()).collect()).unwrap();
-        let verdicts = Verdicts::by_group(verdicts)(GroupId(1));
+        let verdicts = Verdicts::by_group(verdicts, Vec::new())(GroupId(1));
         ClientRules::of_all_clients(&rules, TODAY.start())
             .with_verdicts(verdicts)
             .of_image(&FullName::from_stored("a.io/b"))

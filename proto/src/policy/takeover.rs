@@ -14,6 +14,7 @@ use crate::image::name::{Reference, Tag};
 use crate::image::tag_history::SeenDigest;
 use crate::records::checks::CheckRun;
 use crate::records::facts::DigestFacts;
+use crate::time::Timestamp;
 
 /// A tag at the upstream that has taken a name over.
 #[derive(Debug, Clone, Copy)]
@@ -31,10 +32,17 @@ struct AfterTakeover<'a> {
 }
 
 /// Whether a tag's predecessor still counts, because no digest of `history` has outlasted the longest cooldown of `rules`.
-/// These are the rules for the images that the name can mean.
+/// These are the rules for the images that the name can mean. A cooldown does not run out during a hold.
 pub fn is_on_probation<'a>(history: &[SeenDigest], rules: impl IntoIterator<Item = &'a ImageRules>) -> bool {
-    let Some(delay) = rules.into_iter().filter_map(ImageRules::longest_cooldown).max() else { return false };
-    !history.is_empty() && history.iter().all(|seen| seen.last_seen_at < seen.first_seen_at.after(delay))
+    let (mut delay, mut held_since) = (None, Timestamp(u64::MAX));
+    for rules in rules {
+        delay = delay.max(rules.longest_cooldown());
+        held_since = rules.open_hold().map_or(held_since, |hold| hold.since.min(held_since));
+    }
+
+    let Some(delay) = delay else { return false };
+    let is_young = |seen: &SeenDigest| seen.last_seen_at.min(held_since) < seen.first_seen_at.after(delay);
+    !history.is_empty() && history.iter().all(is_young)
 }
 
 impl ImageRules {
@@ -104,5 +112,9 @@ impl<'a> Evidence<'a> for AfterTakeover<'a> {
 
     fn is_unavailable(&self, digest: Digest) -> bool {
         self.stored.is_unavailable(digest)
+    }
+
+    fn is_preview(&self) -> bool {
+        self.stored.is_preview()
     }
 }

@@ -437,7 +437,7 @@ impl CheckRun {
             Some(acceptance) if acceptance.tags.is_empty() => vec![PassScope::Digest],
             Some(acceptance) => acceptance.tags.iter().cloned().map(PassScope::Tag).collect(),
         };
-        scopes.into_iter().map(|scope| Pass { check: self.check.clone(), scope }).collect()
+        scopes.into_iter().map(|scope| Pass { check: self.check.clone(), scope, since: Timestamp(0) }).collect()
     }
 
     /// Whether the digest meets the check for a request by `tag`, or by digest.

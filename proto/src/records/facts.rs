@@ -34,6 +34,8 @@ pub struct FactsKey {
 pub struct Pass {
     pub check: CheckName,
     pub scope: PassScope,
+    /// Since when the digest has had a pass for this check. The metadata sets it when it stores the pass.
+    pub since: Timestamp,
 }
 
 /// The requests for which a [`Pass`] holds. Every pass holds for requests by digest.
@@ -178,25 +180,28 @@ impl PassScope {
     }
 }
 
-/// Formats as `signed`, `scanned:3.13` or `scanned@`, which is also the stored form.
+/// The stored form: `signed`, `scanned:3.13` or `scanned@`, followed by a space and the time in milliseconds.
 impl fmt::Display for Pass {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.scope {
-            PassScope::All => self.check.fmt(f),
-            PassScope::Tag(tag) => write!(f, "{}:{tag}", self.check),
-            PassScope::Digest => write!(f, "{}@", self.check),
+            PassScope::All => write!(f, "{} {}", self.check, self.since.0),
+            PassScope::Tag(tag) => write!(f, "{}:{tag} {}", self.check, self.since.0),
+            PassScope::Digest => write!(f, "{}@ {}", self.check, self.since.0),
         }
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("must be CHECK, CHECK:TAG or CHECK@")]
+#[error("must be CHECK, CHECK:TAG or CHECK@, optionally followed by a time")]
 pub struct PassError;
 
 impl FromStr for Pass {
     type Err = PassError;
 
     fn from_str(text: &str) -> Result<Self, PassError> {
+        let (text, since) = text.split_once(' ').unwrap_or((text, "0"));
+        let since = Timestamp(since.parse().map_err(|_| PassError)?);
+
         let (check, scope) = if let Some((check, tag)) = text.split_once(':') {
             (check, PassScope::Tag(tag.parse().map_err(|_| PassError)?))
         } else if let Some(check) = text.strip_suffix('@') {
@@ -204,7 +209,7 @@ impl FromStr for Pass {
         } else {
             (text, PassScope::All)
         };
-        Ok(Self { check: check.parse().map_err(|_| PassError)?, scope })
+        Ok(Self { check: check.parse().map_err(|_| PassError)?, scope, since })
     }
 }
 
@@ -242,7 +247,12 @@ impl DigestRecord {
 impl DigestFacts {
     /// Whether the digest meets a check for a request by `tag`, or by digest.
     pub fn has_passed(&self, check: &CheckName, tag: Option<&Tag>) -> bool {
-        self.passed.iter().any(|pass| pass.check == *check && pass.scope.covers(tag))
+        self.had_passed(check, tag, Timestamp(u64::MAX))
+    }
+
+    /// Like [`Self::has_passed`], but only with a pass that the digest already had at the time `at`.
+    pub fn had_passed(&self, check: &CheckName, tag: Option<&Tag>, at: Timestamp) -> bool {
+        self.passed.iter().any(|pass| pass.check == *check && pass.scope.covers(tag) && pass.since <= at)
     }
 
     /// The facts about a digest that the metadata has never seen.

@@ -223,7 +223,7 @@ wire_enums! {
     Effect {
         Allow = Allow, Deny = Deny, Warn = Warn, Replace = Replace, Pin = Pin, Cooldown = Cooldown, Require = Require
     }
-    VerdictKind { Recalled = Recalled, Released = Released, Accepted = Accepted }
+    VerdictKind { Recalled = Recalled, Released = Released }
     OnError { Stop = Stop, Next = Next }
     OnNotFound { Stale = Stale, Gone = Gone }
     ProviderKind { Generic = Generic, GitLab = Gitlab, GitHub = Github, Kubernetes = Kubernetes }

@@ -3,8 +3,8 @@
 use super::codec::{DecodeError, Record};
 use super::field_types::WireField;
 use crate::metadata::query::{
-    Consistency, DryRun, DryRunQuery, FetchedFromQuery, ImagesQuery, NewestTagsQuery, SignOutQuery, TagEntryQuery,
-    TokensQuery, UnknownObjectsQuery,
+    Consistency, DryRun, DryRunQuery, FetchedFromQuery, ImagesQuery, MovedTagsQuery, NewestTagsQuery, SignOutQuery,
+    TagEntryQuery, TokensQuery, UnknownObjectsQuery,
 };
 use crate::metadata::{AnyAnswer, AnyQuery};
 use crate::pb::meta::v1 as pb;
@@ -23,6 +23,7 @@ field_by_field! {
     ReadRequest { query, consistency }
     TagEntryQuery { upstream, repository, tag }
     NewestTagsQuery { upstream, repository }
+    MovedTagsQuery { upstream, repository, after }
     FetchedFromQuery { upstream, repository }
     ImagesQuery { group, digests }
 }

@@ -10,6 +10,7 @@ use crate::cache::object::{
 use crate::cache::recheck_interval::Absence;
 use crate::configuration::cleanup_policy::{CleanupPolicy, CleanupRun};
 use crate::configuration::gitlab_project_rules::ProjectRule;
+use crate::configuration::hold::{Hold, HoldRequest};
 use crate::configuration::identity_provider::{Claim, ClaimRule, ClaimRuleSettings, GitLabInstance, IdentityProvider};
 use crate::configuration::registry::{Group, Link, PrefixClaim, Registry, WarmUp, WarmUpRun};
 use crate::configuration::rule::Rule;
@@ -89,13 +90,15 @@ field_by_field! {
     // Types of the configuration: groups, registries, upstreams, tokens and rules.
     Configuration {
         revision, groups, registries, upstreams, links, tokens, signing_keys, cleanup_policies, identity_providers,
-        claim_rules, gitlab, prefixes, verdicts, last_recall, last_revocation, former_secrets
+        claim_rules, gitlab, prefixes, verdicts, last_recall, last_revocation, former_secrets, holds
     }
     ConfigurationQuota { per_group, total }
     Group { id, path, created_at, rules, teams, webhooks }
     Webhook { name, host, sealed, teams, reports_moves, own_url, created_at }
     Team { name, members }
-    Verdict { kind, digest, group, name, cause, author, reason, at, only_in, is_incomplete }
+    Verdict { kind, digest, group, name, cause, author, reason, at, only_in, is_incomplete, starts_holds }
+    Hold { name, group, only_in, recalls, since, ended_at }
+    HoldRequest { name, only_in, recall }
     Registry {
         id, group, name, description, anonymous_pull, routing, created_at, updated_at, warm_up, prefix, chosen_prefix,
         official_images
@@ -135,7 +138,7 @@ field_by_field! {
     Absence { upstream, asked_at, times }
     ContentAccess { size, media_type, kind, created_at, create_revision, upstream_epoch }
     TagEntry { digest, checked_at, created_at, updated_at, upstream_etag, gone_since, upstream_epoch, history }
-    SeenDigest { digest, first_seen_at, last_seen_at }
+    SeenDigest { digest, first_seen_at, last_seen_at, left_at, returned_at }
     ImagesView { tags, platforms, lost_gateways, uncached, indexes, blobs }
     TagView { entry, history }
     Descriptor { digest, size, media_type, kind }

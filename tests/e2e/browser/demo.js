@@ -66,11 +66,14 @@ async function story({ newPage, inspect, step }) {
     await inspect(page, "demo-held");
   });
 
-  await step("pipelines get the corrected image once it is accepted", async () => {
+  await step("pipelines get the corrected image once the repository is accepted", async () => {
     await go("Next", "Close the incident");
     await row(corrected).getByRole("link", { name: /^Accept/ }).click();
-    await click("Accept image");
-    await content.getByText(`Accepted ${corrected}`).waitFor();
+    await headline(/^Accept .*golang$/);
+    await row(corrected).waitFor();
+    await inspect(page, "demo-accept");
+    await click("Accept repository");
+    await content.getByText("Accepted docker.io/library/golang").waitFor();
     assert.equal(await row("golang").count(), 0);
     await page.goto(pullHistory);
     await reloadUntilListedFirst(corrected);

@@ -53,6 +53,7 @@ async function story({ newPage, inspect, step }) {
     await click("Recall digest");
     await headline(`Digest ${short} Recalled`);
     await text("All gateways have confirmed the change.");
+    await text("docker.io/library/alpine is held after a recall.");
     await inspect(page, "incident-recalled");
     assert.equal(pull("shop").status, "403");
   });

@@ -76,8 +76,6 @@ pub(crate) struct RuledPull {
     pub has_warning: bool,
     pub is_in_outage: bool,
     pub rules: Vec<Rule>,
-    /// When the verdicts among `rules` were made. A change of one makes all of them anew.
-    pub verdicts_at: Seconds,
     /// When the upstream first named each image for the tag of a repository, the newest last.
     pub seen: Vec<(Repository, usize, Seconds)>,
     /// When the worker reported that an image has passed.
@@ -176,6 +174,8 @@ impl Rule {
 }
 
 /// The requests that lead from the verdicts in `before` to those in `after`, each with the name of its action.
+///
+/// The recalls hold no repository. Holds are left to the model of admission, which controls the order of events.
 pub(crate) fn verdict_change(
     before: &[Rule],
     after: &[Rule],
@@ -202,7 +202,7 @@ pub(crate) fn verdict_change(
 
     let requests = [
         (before.2.is_empty(), "undo", serde_json::json!({ "digests": before.2 })),
-        (after.0.is_empty(), "recall", serde_json::json!({ "digests": after.0, "reason": "a test" })),
+        (after.0.is_empty(), "recall", serde_json::json!({ "digests": after.0, "reason": "a test", "no_hold": true })),
         (after.1.is_empty(), "release", serde_json::json!({ "images": after.1 })),
     ];
     requests.into_iter().filter(|(is_empty, ..)| !is_empty).map(|(_, action, fields)| (action, fields)).collect()
@@ -229,18 +229,9 @@ impl RuledPull {
         self.rules.iter().any(|rule| rule.effect == Effect::Recall(image))
     }
 
-    /// Whether a tag holds the images that appear after `verdicts_at`. It does if its newest image was recalled then,
-    /// and it has an earlier one to serve instead.
-    fn holds_later_images(&self, repository: Repository, verdicts_at: Seconds) -> bool {
-        let of_tag = self.seen.iter().filter(|(name, _, seen_at)| *name == repository && *seen_at <= verdicts_at);
-        let mut newest_first = of_tag.map(|(_, image, _)| *image).rev();
-        newest_first.next().is_some_and(|image| self.is_recalled(image))
-            && newest_first.any(|image| !self.is_recalled(image))
-    }
-
     /// What the pull gets at a time, if the gateway knows the images that were seen until `known`. A cooldown that ends
     /// after `confirmed` goes on, because the upstream has not confirmed that it still has the image.
-    fn expected(&self, at: Seconds, known: Seconds, confirmed: Seconds, verdicts_at: Seconds) -> Option<Outcome> {
+    fn expected(&self, at: Seconds, known: Seconds, confirmed: Seconds) -> Option<Outcome> {
         if self.digest.is_some_and(|image| self.is_recalled(image)) {
             return Some(Outcome::Refused);
         }
@@ -262,8 +253,6 @@ impl RuledPull {
                 return Some(Outcome::Image(image));
             }
         }
-        let is_held = self.digest.is_none() && self.holds_later_images(repository, verdicts_at);
-        let known = if is_held { known.min(verdicts_at) } else { known };
         let history: Vec<_> =
             self.seen.iter().filter(|(name, _, seen_at)| *name == repository && *seen_at <= known).collect();
         let (delay, is_strict) =
@@ -302,18 +291,16 @@ impl RuledPull {
         let earlier =
             (0..=ROUNDS * 2).map(|step| self.began - step as Seconds * ROUND / 2.0).filter(|_| self.is_in_outage);
         let confirmed: Vec<_> = earlier.chain([Seconds::INFINITY]).collect();
-        // An image that appears together with a recall may be recorded just before or after it.
-        let verdict_times = [self.verdicts_at - tolerance, self.verdicts_at, self.verdicts_at + tolerance];
-        let is_expected = |at, verdicts_at| {
-            times.iter().any(|known| {
-                confirmed.iter().any(|until| self.expected(at, *known, *until, verdicts_at) == Some(self.outcome))
-            })
+        let is_expected = |at| {
+            times
+                .iter()
+                .any(|known| confirmed.iter().any(|until| self.expected(at, *known, *until) == Some(self.outcome)))
         };
         // An image that the gateway has not seen before an outage cannot be served.
         let may_fail = self.is_in_outage
             && matches!(self.outcome, Outcome::Failed(500..))
-            && self.expected(self.ended, self.began, self.ended, self.verdicts_at).is_none();
-        times.iter().any(|at| verdict_times.iter().any(|verdicts_at| is_expected(*at, *verdicts_at))) || may_fail
+            && self.expected(self.ended, self.began, self.ended).is_none();
+        times.iter().any(|at| is_expected(*at)) || may_fail
     }
 
     /// Whether a rule that will refuse or replace the image is announced.

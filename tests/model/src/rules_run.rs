@@ -25,7 +25,6 @@ struct Run<'a, C> {
     /// The number of the upstream registry.
     upstream: usize,
     rules: Vec<Rule>,
-    verdicts_at: Seconds,
     is_in_outage: bool,
     passes: &'a Passes,
 }
@@ -85,15 +84,8 @@ async fn play_rounds(
         state.registries.push(registry);
         found
     };
-    let mut run = Run {
-        env,
-        connections: Connections::new(cluster),
-        upstream,
-        rules: Vec::new(),
-        verdicts_at: 0.0,
-        is_in_outage: false,
-        passes,
-    };
+    let mut run =
+        Run { env, connections: Connections::new(cluster), upstream, rules: Vec::new(), is_in_outage: false, passes };
     let path = "v4/groups/default/-/virtual_registries/container/registries";
     let created = run.call("POST", path, json!({ "name": REGISTRIES[0] })).await?;
     // Rules have dates in whole seconds of the cluster's clock.
@@ -140,7 +132,6 @@ async fn play_rounds(
             let rules: Vec<Value> = run.rules.iter().filter_map(|rule| rule.to_json(digest, time)).collect();
             for (action, fields) in verdict_change(&dropped, &run.rules, digest) {
                 run.call("POST", &format!("v1/groups/{}/decisions/{action}", created["group_id"]), fields).await?;
-                run.verdicts_at = env.now();
             }
             dropped.retain(|rule| !run.rules.contains(rule));
             let remove: Vec<String> = dropped.iter().filter_map(|rule| rule.to_removal(digest, time)).collect();
@@ -228,7 +219,6 @@ impl<C: Cluster> Run<'_, C> {
             has_warning,
             is_in_outage,
             rules,
-            verdicts_at: self.verdicts_at,
             seen,
             passes: self.passes.lock().expect("no holder panics").clone(),
         })

@@ -13,6 +13,7 @@ mod fallback;
 mod frozen;
 mod getting_started;
 mod hazards;
+mod holds;
 mod image_names;
 mod login;
 mod machines;

@@ -5,10 +5,10 @@ use roadstead_synthetic::image::Image;
 use super::console::Console;
 use crate::test_env::TAG;
 
-const IMAGE: &str = "library/demo:1";
+pub(super) const IMAGE: &str = "library/demo:1";
 
 /// The tag has pointed to the image of the environment, and points to the returned digest now.
-async fn with_moved_tag() -> (Console, String) {
+pub(super) async fn with_moved_tag() -> (Console, String) {
     let console = Console::new().await;
     console.env.pull(&console.roadstead, TAG).await;
     let newer = Image::builder(77).layers(&[100]).build();
@@ -18,7 +18,7 @@ async fn with_moved_tag() -> (Console, String) {
     (console, newer.digest().to_owned())
 }
 
-async fn served(console: &Console) -> String {
+pub(super) async fn served(console: &Console) -> String {
     let response = console.env.get(&console.roadstead, &format!("manifests/{TAG}")).await;
     response.headers()["docker-content-digest"].to_str().unwrap().to_owned()
 }
@@ -78,33 +78,13 @@ async fn a_recall_overrules_a_pin_and_its_digest_is_left_out_of_the_pulled_image
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_image_after_a_recall_is_listed_and_served_once_it_is_accepted() {
-    let (console, poisoned) = with_moved_tag().await;
-    let recalled = console.does(&["image", "recall", &poisoned, "--reason", "it is poisoned"]);
-    assert!(recalled.contains("roadstead image accept"), "{recalled}");
-
-    let corrected = Image::builder(78).layers(&[100]).build();
-    console.env.upstream.push("library/demo", TAG, &corrected);
-    console.does(&["image", "warm", IMAGE]);
-    console.until(|| console.does(&["image", "history", IMAGE]).contains("current, waiting for")).await;
-    assert_eq!(served(&console).await, console.env.image.digest());
-    console.until(|| console.does(&["image", "held"]).contains("recall of an earlier image: it is poisoned")).await;
-    assert!(console.fails(1, &["image", "release", IMAGE]).contains("roadstead image accept"));
-    assert!(console.fails(1, &["image", "accept", IMAGE, &poisoned]).contains("is recalled"));
-    assert!(console.fails(1, &["image", "accept", IMAGE, console.env.image.digest()]).contains("is not waiting"));
-
-    assert!(console.does(&["image", "accept", IMAGE, corrected.digest()]).contains("current, served, accepted"));
-    assert_eq!(served(&console).await, corrected.digest());
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn recalls_and_releases_are_listed_apart_and_undone_with_the_printed_command() {
     let (console, newer) = with_moved_tag().await;
     console.does(&["rule", "create", "cooldown ** 3d", "--yes"]);
 
     for (verb, other) in [("recall", "release"), ("release", "recall")] {
         let image = if verb == "recall" { newer.as_str() } else { IMAGE };
-        let printed = console.does(&["image", verb, image, "--reason", "a test"]);
+        let printed = console.does(&["image", verb, image, "--reason", "a test", "--yes"]);
         console.fails(1, &["image", other, "--undo", &newer]);
         assert!(console.does(&["image", verb, "--list"]).contains(&newer));
         assert!(console.does(&["verdict", "list"]).contains(&newer));

@@ -80,17 +80,18 @@ async fn a_backup_on_request_has_the_newest_change() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_recall_survives_a_restore_and_who_says_what_the_restore_has_lost() {
+async fn a_recall_and_its_hold_survive_a_restore_and_who_says_what_the_restore_has_lost() {
     let console = Console::new().await;
     console.does(&["backup"]);
     let digest = console.env.image.digest().to_owned();
     console.env.pull(&console.roadstead, crate::test_env::TAG).await;
-    console.does(&["image", "recall", &digest, "--reason", "poisoned"]);
+    console.does(&["image", "recall", &format!("library/demo@{digest}"), "--reason", "poisoned"]);
     console.until(|| console.roadstead.logged_so_far().matches("wrote a backup").count() > 1).await;
     let Console { env, roadstead } = console;
     roadstead.kill();
     std::fs::remove_dir_all(env.data("node")).unwrap();
     let console = Console { roadstead: roadstead_testkit::Roadstead::start(env.serve(&["--restore"])), env };
+    assert!(console.fails(1, &["image", "accept", "library/demo"]).contains("has been held since"));
     let who = console.does(&["image", "who", &digest]);
     assert!(
         who.contains("was recalled") && who.contains("anonymous") && who.contains("A backup was restored"),

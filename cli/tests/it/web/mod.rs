@@ -7,6 +7,7 @@ pub(crate) mod browser;
 mod cluster;
 mod diagnosis;
 mod documentation;
+mod holds;
 mod images;
 mod issuer;
 mod one_group;

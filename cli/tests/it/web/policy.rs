@@ -11,13 +11,13 @@ const CHECKS: &str = "/ui/policy/checks";
 const RECALLS: &str = "/ui/policy/recalls";
 
 /// Sends a request to `/api/v1` with a token, and returns the response. It is null if there is no body.
-async fn post(env: &TestEnv, roadstead: &Roadstead, token: &str, path: &str, body: Value) -> Value {
+pub(super) async fn post(env: &TestEnv, roadstead: &Roadstead, token: &str, path: &str, body: Value) -> Value {
     let request = env.client.post(format!("{}/api/v1/{path}", roadstead.url)).bearer_auth(token);
     let response = request.header("content-type", "application/json").body(body.to_string()).send().await.unwrap();
     serde_json::from_str(&response.error_for_status().unwrap().text().await.unwrap()).unwrap_or_default()
 }
 
-async fn until_it_shows(browser: &Browser, target: &str, text: &str) {
+pub(super) async fn until_it_shows(browser: &Browser, target: &str, text: &str) {
     eventually(&format!("{target} shows {text}"), async || browser.open(target).await.html.contains(text)).await;
 }
 

@@ -46,8 +46,12 @@ enum Reason {
     Unconfirmed(DenyingRule),
     Unchecked(DenyingRule, Unchecked),
     Recalled(Verdict),
-    /// The tag's image has followed this recall, and no person has accepted it.
-    Unaccepted(Verdict),
+    Unaccepted {
+        way_out: String,
+        /// The earliest recall behind the hold.
+        recall: Option<Verdict>,
+    },
+    UnconfirmedSinceHold,
     /// The client is a worker, and has asked for something that it need not check.
     Worker,
 }
@@ -121,7 +125,10 @@ impl Denial {
     pub fn of_obstacle(obstacle: Obstacle<'_>, source: UpstreamId) -> Option<Self> {
         let reason = match obstacle {
             Obstacle::Recalled(recall) => Reason::Recalled(recall.clone()),
-            Obstacle::Unaccepted(recall) => Reason::Unaccepted(recall.clone()),
+            Obstacle::Unaccepted { hold, recall } => {
+                Reason::Unaccepted { way_out: hold.way_out(), recall: recall.cloned() }
+            }
+            Obstacle::UnconfirmedSinceHold => Reason::UnconfirmedSinceHold,
             Obstacle::NoAllowedTag(rule) => Reason::NoAllowedTag(rule.into()),
             Obstacle::Unchecked { rule, check, digest } => {
                 let unchecked = Unchecked { digest, check: check.clone(), progress: CheckProgress::Unattended };
@@ -143,10 +150,10 @@ impl Denial {
     pub fn state(&self) -> TagState {
         match &self.reason {
             Reason::Recalled(_) => TagState::Recalled,
-            Reason::Unaccepted(_) => TagState::WaitingForAcceptance,
+            Reason::Unaccepted { .. } => TagState::WaitingForAcceptance,
             Reason::Unchecked(_, Unchecked { progress: CheckProgress::Failed(_), .. }) => TagState::FailedCheck,
             Reason::Unchecked(..) => TagState::WaitingForCheck,
-            Reason::Held { .. } | Reason::Unconfirmed(_) => TagState::Held,
+            Reason::Held { .. } | Reason::Unconfirmed(_) | Reason::UnconfirmedSinceHold => TagState::Held,
             Reason::Rule(_) | Reason::NoAllowedTag(_) | Reason::NotAllowed { .. } | Reason::Worker => TagState::Denied,
         }
     }
@@ -176,10 +183,12 @@ impl Denial {
             }
             Reason::Recalled(Verdict { reason: Some(reason), .. }) => format!("{subject} was recalled: {reason}"),
             Reason::Recalled(_) => format!("{subject} was recalled"),
-            Reason::Unaccepted(_) => {
-                format!("{subject} follows a recalled one, and waits for a maintainer to accept it")
-            }
-            Reason::Rule(_) | Reason::NotAllowed { .. } | Reason::Unconfirmed(_) | Reason::Worker => self.to_string(),
+            Reason::Unaccepted { .. } => format!("{subject} waits until its repository is accepted after a recall"),
+            Reason::Rule(_)
+            | Reason::NotAllowed { .. }
+            | Reason::Unconfirmed(_)
+            | Reason::UnconfirmedSinceHold
+            | Reason::Worker => self.to_string(),
         }
     }
 
@@ -235,7 +244,11 @@ impl Denial {
             | Reason::Held { rule, .. }
             | Reason::Unconfirmed(rule)
             | Reason::Unchecked(rule, _) => Some(rule),
-            Reason::NotAllowed { .. } | Reason::Recalled(_) | Reason::Unaccepted(_) | Reason::Worker => None,
+            Reason::NotAllowed { .. }
+            | Reason::Recalled(_)
+            | Reason::Unaccepted { .. }
+            | Reason::UnconfirmedSinceHold
+            | Reason::Worker => None,
         }
     }
 }
@@ -252,7 +265,9 @@ impl From<&Denial> for RuleRefusal {
         let rule = match (denial.rule(), &denial.reason) {
             (Some(DenyingRule { rule, upstream: Some(_) }), _) => rule.to_string(),
             (Some(DenyingRule { rule, .. }), _) => format!("{GROUP_KEY_PREFIX}{rule}"),
-            (None, Reason::Recalled(_) | Reason::Unaccepted(_)) => format!("{GROUP_KEY_PREFIX}recalled digests"),
+            (None, Reason::Recalled(_) | Reason::Unaccepted { .. } | Reason::UnconfirmedSinceHold) => {
+                format!("{GROUP_KEY_PREFIX}recalled digests")
+            }
             (None, Reason::Worker) => format!("{GROUP_KEY_PREFIX}images that a worker need not check"),
             (None, _) => "no allow rule matches".to_owned(),
         };
@@ -332,10 +347,13 @@ impl fmt::Display for Denial {
                 ),
             },
             Reason::Recalled(recall) => recall.fmt(f),
-            Reason::Unaccepted(recall) => write!(
-                f,
-                "its new image waits for a maintainer to run `roadstead image accept`, and no earlier image can be served; \
-                 {recall}"
+            Reason::Unaccepted { way_out, recall } => {
+                write!(f, "its repository is held after a recall, and gets no new images until {way_out}")?;
+                recall.as_ref().map_or(Ok(()), |recall| write!(f, "; {recall}"))
+            }
+            Reason::UnconfirmedSinceHold => f.write_str(
+                "it has waited during a hold of its repository, and the upstream has not confirmed it for this tag since; \
+                 retry when the upstream answers",
             ),
             Reason::Worker => f.write_str(
                 "a worker may pull only the digests that need its check, and images that are exempt from checks; \

@@ -96,7 +96,7 @@ mod tests {
             anonymous_pull: open,
             ..Registry::new(RegistryId(1), GroupId(1), "default".into(), Revision(1), Timestamp(0))
         };
-        let view = RegistryView::new(registry, Arc::default(), vec![], Default::default());
+        let view = RegistryView::new(registry, Arc::default(), vec![], Default::default(), Default::default());
         Snapshot { registries: [(RegistryId(1), Arc::new(view))].into_iter().collect(), ..Snapshot::default() }
     }
 

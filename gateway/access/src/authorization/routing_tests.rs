@@ -25,7 +25,13 @@ fn snapshot(rules: &[&str]) -> Snapshot {
     let registry = Registry::new(RegistryId(1), GroupId(1), "ci".into(), Revision(1), Timestamp(0));
     let rules = GroupRules::new(rules.iter().map(|rule| rule.parse().unwrap()).collect()).unwrap();
     let upstreams = (1..).zip(hosts).map(view).collect();
-    let view = RegistryView::new(Registry { official_images: true, ..registry }, Arc::default(), upstreams, rules);
+    let view = RegistryView::new(
+        Registry { official_images: true, ..registry },
+        Arc::default(),
+        upstreams,
+        rules,
+        Default::default(),
+    );
     Snapshot { registries: [(RegistryId(1), Arc::new(view))].into_iter().collect(), ..Snapshot::default() }
 }
 

@@ -83,6 +83,7 @@ mod tests {
             Arc::default(),
             (1..).zip(upstreams).map(view).collect(),
             Default::default(),
+            Default::default(),
         ));
         let (allowed, denial) = apply(&registry, &"team/app".parse().unwrap(), None);
         assert_eq!(denial, None);

@@ -73,6 +73,7 @@ fn may_be_hazardous(command: &Command) -> bool {
 
         // Responses to an incident do exactly what they name, and must stay fast.
         Command::ChangeVerdicts { .. }
+        | Command::AcceptRepository { .. }
         | Command::VoidResults(_)
         | Command::RevokeToken(_)
         | Command::RotateToken { .. }

@@ -272,7 +272,10 @@ impl Call {
             // Reads the configuration before the change, for the audit record. A read without the raft leader is recent
             // enough: it cannot return an older state than the one that the handler has just read.
             let before = match command {
-                Command::PurgeEntry(_) | Command::ChangeVerdicts { .. } | Command::VoidResults(_) => None,
+                Command::PurgeEntry(_)
+                | Command::ChangeVerdicts { .. }
+                | Command::AcceptRepository { .. }
+                | Command::VoidResults(_) => None,
                 _ => self.common.meta.configuration(Consistency::Local).await.ok(),
             };
             (before, self.common.meta.propose(self.limited(&command, open_shared_upstreams, based_on)).await)

@@ -34,6 +34,7 @@ pub(super) fn routes() -> Vec<Route> {
         policy::decisions::routes(),
         policy::checks::routes(),
         policy::held::routes(),
+        policy::holds::routes(),
         settings::webhooks::routes(),
         settings::registries::routes(),
         policy::rules::routes(),

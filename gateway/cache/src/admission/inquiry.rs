@@ -267,7 +267,10 @@ impl<'a> Inquiry<'a> {
     /// The digest whose facts have led to a refusal, if any have.
     fn depends_on_facts_of(&self, obstacle: Obstacle<'_>) -> Option<Digest> {
         match obstacle {
-            Obstacle::Recalled(_) | Obstacle::Unaccepted(_) | Obstacle::Unavailable => None,
+            Obstacle::Recalled(_)
+            | Obstacle::Unaccepted { .. }
+            | Obstacle::UnconfirmedSinceHold
+            | Obstacle::Unavailable => None,
             Obstacle::Unchecked { digest, .. } => Some(digest),
             Obstacle::Held { .. } | Obstacle::Unconfirmed(_) if self.image_tag().is_some() => None,
             Obstacle::NoAllowedTag(_) | Obstacle::Held { .. } | Obstacle::Unconfirmed(_) => {
@@ -394,7 +397,7 @@ impl<'a> Inquiry<'a> {
             self.admission.resolved_tags.insert(self.facts_key(digest), tag.clone());
         }
 
-        if let Some(Obstacle::Recalled(_) | Obstacle::Unaccepted(_)) = basis.fallback() {
+        if let Some(Obstacle::Recalled(_) | Obstacle::Unaccepted { .. }) = basis.fallback() {
             drop(self.admission.revalidations.begin_if_due(self));
         }
     }
@@ -425,10 +428,6 @@ impl<'a> Inquiry<'a> {
         let permit = &self.candidate.permit;
         let name = self.full_name.get_or_init(|| self.view.full_name(permit.repository()));
         FactsKey { group: permit.group(), name: name.clone(), digest }
-    }
-
-    fn is_preview(&self) -> bool {
-        matches!(self.mode, Mode::Preview { .. })
     }
 }
 
@@ -483,5 +482,9 @@ impl<'a> Evidence<'a> for Inquiry<'a> {
 
     fn is_unavailable(&self, digest: Digest) -> bool {
         self.found.unavailable.contains(&digest)
+    }
+
+    fn is_preview(&self) -> bool {
+        matches!(self.mode, Mode::Preview { .. })
     }
 }

@@ -219,6 +219,7 @@ impl Admission {
 
         let is_protected = rules.cooldown(tag).is_some()
             || rules.required(Some(tag), rules.now()).next().is_some()
+            || rules.open_hold().is_some()
             || entry.history.iter().any(|seen| rules.recall(seen.digest).is_some());
         if !is_protected || tag.subject().is_some() {
             return None;

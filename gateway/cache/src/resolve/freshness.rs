@@ -17,7 +17,7 @@ use roadstead_proto::cache::entry::{Freshness, TagEntry};
 use roadstead_proto::cache::recheck_interval::Absence;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::upstream::OnNotFound;
-use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
+use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::time::Timestamp;
 use roadstead_upstream::UpstreamClient;
 
@@ -92,6 +92,12 @@ pub(super) fn absence(permit: &Permit, view: &UpstreamView, answers: &TagAnswers
     let (absence, revision) = answers.absence?;
     let is_skipped = |entry: &TagEntry| may_be_skipped(view) && entry.checked_at < absence.asked_at;
     (revision >= permit.routing() && answers.entry.as_ref().is_none_or(is_skipped)).then_some(absence)
+}
+
+/// Whether a hold of the repository has ended since the upstream answered for a tag at `checked_at`. The upstream must then
+/// be asked again, because an image that has waited is served only once it is confirmed.
+pub(super) fn predates_end_of_hold(permit: &Permit, view: &UpstreamView, checked_at: Timestamp) -> bool {
+    permit.registry().verdicts.has_hold_ended_after(checked_at, || view.full_name(permit.repository()))
 }
 
 /// A cached tag that can be served without a request to any upstream.
@@ -229,7 +235,7 @@ impl CachedCopies {
             }
 
             let entry = answers.entry?;
-            let status = self.fresh_status(view, permit.repository(), tag, &entry, now)?;
+            let status = self.fresh_status(permit, view, tag, &entry, now)?;
             // A fresh entry is not enough: the earlier upstreams in the lookup order must also have answered "not
             // found" recently. Another registry may share this upstream and keep the entry fresh, without ever asking
             // those earlier upstreams.
@@ -250,8 +256,8 @@ impl CachedCopies {
     /// be asked.
     pub(super) fn fresh_status(
         &self,
+        permit: &Permit,
         view: &UpstreamView,
-        repository: &RepositoryName,
         tag: &Tag,
         entry: &TagEntry,
         now: Timestamp,
@@ -261,10 +267,13 @@ impl CachedCopies {
         if entry.upstream_epoch != view.upstream.epoch || has_new_password {
             return None;
         }
+        if predates_end_of_hold(permit, view, entry.checked_at) {
+            return None;
+        }
 
         // If the upstream has deleted an image of this repository since the tag was checked, the tag may have moved. It
         // is then checked before its validity ends.
-        let deleted_at = self.metadata.failures.image_deleted_at(view, repository);
+        let deleted_at = self.metadata.failures.image_deleted_at(view, permit.repository());
         if deleted_at.is_some_and(|at| at >= entry.checked_at)
             && now.since(entry.checked_at) >= DELETED_IMAGE_CHECK_EVERY
             && !self.client.is_rate_budget_used_up(view)

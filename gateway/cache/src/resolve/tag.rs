@@ -177,7 +177,6 @@ impl TagResolver {
     /// request to an upstream.
     pub(super) async fn forecast(&self, permit: &Permit, tag: &Tag) -> PullForecast {
         let copies = &self.copies;
-        let repository = permit.repository();
         let state = copies.read(permit, tag).await;
 
         let mut forecast = PullForecast::default();
@@ -196,7 +195,7 @@ impl TagResolver {
 
         forecast.copy = match state.copy.clone() {
             Some(CachedCopy { view, entry, .. }) => {
-                match copies.fresh_status(&view, repository, tag, &entry, copies.clock.now()) {
+                match copies.fresh_status(permit, &view, tag, &entry, copies.clock.now()) {
                     Some(_) => forecast.asks.is_none().then_some((Freshness::Fresh, view.upstream.id, entry)),
                     None => Some((Freshness::Stale, view.upstream.id, entry)),
                 }

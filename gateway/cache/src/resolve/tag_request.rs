@@ -23,7 +23,7 @@ use roadstead_upstream::protocol::deadline::Deadline;
 use roadstead_upstream::requests::manifest_requests;
 use tracing::info;
 
-use super::freshness::{CachedCopies, CachedCopy, TagState, is_usable};
+use super::freshness::{CachedCopies, CachedCopy, TagState, is_usable, predates_end_of_hold};
 use super::result::Resolved;
 use crate::fetch::error::{FetchError, upstream_fault};
 use crate::fetch::manifests::ManifestRequest;
@@ -85,7 +85,7 @@ impl TagRequest<'_> {
             return None;
         }
 
-        let status = self.copies.fresh_status(view, self.permit.repository(), &self.state.tag, &entry, now)?;
+        let status = self.copies.fresh_status(self.permit, view, &self.state.tag, &entry, now)?;
         let copy = self.copies.load(self.permit, self.state, view, entry).await?;
         Some(copy.resolved(status, now))
     }
@@ -122,6 +122,7 @@ impl TagRequest<'_> {
         }
 
         match cached.shared_at() {
+            Some(shared_at) if predates_end_of_hold(self.permit, view, shared_at) => false,
             Some(shared_at) => self.copies.clock.now().age_of(shared_at).is_some_and(|age| age < interval),
             None => self.copies.metadata.failures.last_miss(view, &self.key()).is_some(),
         }

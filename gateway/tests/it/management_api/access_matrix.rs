@@ -143,7 +143,7 @@ impl ApiFixture {
         let name = json!({ "name": format!("n{number}") });
         match endpoint.id {
             "listRegistriesV4" | "listUpstreamsV4" | "showGroup" | "listGroupRules" | "listTeams" | "listDecisions"
-            | "listChecks" | "listCheckQueues" | "listHeldTags" | "listWebhooks" => of(group, None),
+            | "listChecks" | "listCheckQueues" | "listHeldTags" | "listHolds" | "listWebhooks" => of(group, None),
             "claimCheck" => Case::new(Scope::Check, plain, Some(json!({ "check": "signed" }))),
             "reportCheck" => {
                 Case::new(Scope::Check, plain, Some(json!({ "name": "a", "digest": "b", "has_passed": true })))
@@ -188,8 +188,12 @@ impl ApiFixture {
             "recallDigests" => {
                 of(group, Some(json!({ "digests": [format!("sha256:{number:064x}")], "reason": "a test" })))
             }
-            "releaseImages" | "acceptImages" => {
-                of(group, Some(json!({ "images": [format!("a.example/b@sha256:{number:064x}")] })))
+            "releaseImages" => of(group, Some(json!({ "images": [format!("a.example/b@sha256:{number:064x}")] }))),
+            "acceptRepository" => {
+                let repository = format!("a.example/held{number}");
+                let recall = json!({ "digests": [format!("{repository}@sha256:{number:064x}")], "reason": "a test" });
+                self.admin().post(&format!("/api/v1/groups/{group}/decisions/recall"), recall).await;
+                of(group, Some(json!({ "repository": repository })))
             }
             "undoDecisions" => {
                 let digests = [format!("sha256:{number:064x}")];

@@ -135,7 +135,7 @@ async fn a_recall_is_listed_for_three_days_and_its_tag_for_as_long_as_it_is_held
     for seed in [1, 2] {
         api.pull_after_a_night_with(&image(seed)).await;
     }
-    api.recall(image(2).digest()).await;
+    api.recall_without_hold(image(2).digest()).await;
 
     let recall = find(api.maintainer(), "recent_recall").await.unwrap();
     assert_eq!(recall["severity"], "warning");
@@ -227,7 +227,7 @@ async fn a_failing_webhook_is_hidden_from_readers() {
     receiver.inbox().fault = Some(ReceiverFault::Unavailable);
     let webhooks = "/api/v1/groups/1/webhooks";
     api.maintainer().put(webhooks, json!({ "name": "team chat", "address": receiver.address })).await;
-    api.recall(image(2).digest()).await;
+    api.recall_without_hold(image(2).digest()).await;
     eventually("a notice waits", async || api.maintainer().get(webhooks).await.body[0]["pending"] == 1).await;
     api.wait(20 * MINUTE).await;
 

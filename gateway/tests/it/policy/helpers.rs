@@ -20,6 +20,7 @@ use crate::support::gateway::{Answer, GatewayFixture, eventually};
 pub(super) const DAY: Duration = Duration::from_secs(24 * 3600);
 pub(super) const RULES: &str = "/api/v1/groups/1/rules";
 pub(super) const DECISIONS: &str = "/api/v1/groups/1/decisions";
+pub(super) const HOLDS: &str = "/api/v1/groups/1/holds";
 /// Each token is a team of its own.
 pub(super) const SHOP: &str = "rst_reader";
 pub(super) const DATA: &str = "rst_maintainer";
@@ -72,6 +73,16 @@ impl ApiFixture {
 
     pub(super) async fn recall(&self, digest: &str) -> Value {
         self.judge("recall", json!({ "digests": [digest], "reason": "it is poisoned" })).await
+    }
+
+    pub(super) async fn recall_without_hold(&self, digest: &str) -> Value {
+        self.judge("recall", json!({ "digests": [digest], "reason": "it is poisoned", "no_hold": true })).await
+    }
+
+    /// Ends the hold of a repository, given by its full name.
+    pub(super) async fn accept(&self, repository: &str) {
+        let accepted = self.maintainer().post(&format!("{HOLDS}/accept"), json!({ "repository": repository })).await;
+        assert_eq!(accepted.status, 200, "{}", accepted.body);
     }
 
     pub(super) async fn release(&self, image: &Index) {

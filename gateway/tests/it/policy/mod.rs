@@ -9,6 +9,7 @@ mod full_names;
 mod guarantees;
 mod held_images;
 mod helpers;
+mod holds;
 mod limits;
 mod notices;
 mod pins;

@@ -55,7 +55,7 @@ async fn notices_are_signed_come_from_one_gateway_and_reach_only_the_teams_conce
     let data = api.add_webhook(json!({ "name": "b", "teams": ["token:rst_maintainer"] })).await;
     api.add_rule("deny corp.example/app from 1970-01-08").await;
     api.add_rule("deny corp.example/unused from 1970-01-08").await;
-    api.recall(image(2).digest()).await;
+    api.recall_without_hold(image(2).digest()).await;
 
     let notices = api.next_notices(&shop, 2).await;
     let recalled = &notices[0];
@@ -79,7 +79,7 @@ async fn a_receiver_that_hangs_redirects_or_is_down_for_an_hour_gets_its_notice_
     }
     let (receiver, elsewhere) = (api.add_webhook(json!({ "name": "chat" })).await, Receiver::start().await);
 
-    api.recall(image(2).digest()).await;
+    api.recall_without_hold(image(2).digest()).await;
     api.until_first_webhook("pending", |pending| pending == 1).await;
     let redirect = Fault::RedirectTo(elsewhere.address.clone());
     for (fault, said) in [(Fault::Hang, "did not respond"), (redirect, "a redirect"), (Fault::Unavailable, "503")] {
@@ -114,7 +114,7 @@ async fn a_failed_check_and_a_new_finding_are_each_told_once() {
         ["failed", image(1).digest(), image(2).digest()]
     );
 
-    api.recall(image(2).digest()).await;
+    api.recall_without_hold(image(2).digest()).await;
     api.wait_days(1).await;
     worker.finish(&image(1), false, &["CVE-2027-1234"]).await;
     assert!(api.next_notices(&receiver, 1).await[0]["text"].to_string().contains("CVE-2027-1234"));
@@ -224,6 +224,19 @@ async fn a_warn_rule_notifies_its_teams_in_messages_that_are_short_enough() {
 }
 
 #[tokio::test]
+async fn a_hold_is_one_notice_however_many_tags_are_in_use() {
+    pause_time();
+    let (api, receiver) = with_tags_in_use(4).await;
+
+    api.recall(&format!("corp.example/app@{}", image(9).digest())).await;
+
+    let notice = api.next_notices(&receiver, 1).await.remove(0);
+    assert_eq!([&notice["kind"], &notice["image"]], ["held", "corp.example/app"]);
+    assert!(notice["tag"].is_null(), "{notice}");
+    assert!(notice["text"].to_string().contains("roadstead image accept corp.example/app"), "{notice}");
+}
+
+#[tokio::test]
 async fn a_message_that_is_never_accepted_does_not_block_later_ones() {
     pause_time();
     let (api, receiver) = with_tags_in_use(2).await;
@@ -234,7 +247,7 @@ async fn a_message_that_is_never_accepted_does_not_block_later_ones() {
     api.wait(MINUTE).await;
     api.until_first_webhook("error", |error| error.to_string().contains("500")).await;
 
-    api.recall(image(2).digest()).await;
+    api.recall_without_hold(image(2).digest()).await;
     api.until_first_webhook("pending", |pending| pending == 2).await;
     api.wait(MINUTE).await;
     eventually("the recall arrives", async || receiver.notices().len() == 1).await;
@@ -272,6 +285,6 @@ async fn the_recall_of_a_platform_is_announced_although_its_index_was_evicted() 
     eventually("the pulls are counted", async || pullers().await.contains(DATA)).await;
 
     api.evict_all().await;
-    api.recall(&platform).await;
+    api.recall_without_hold(&platform).await;
     assert_eq!(api.next_notices(&receiver, 1).await[0]["kind"], "recalled");
 }

@@ -11,7 +11,7 @@ use crate::support::api::ApiFixture;
 use crate::support::gateway::eventually;
 
 /// `app:1` had the good image 1, and has the poisoned image 2 now. A client has pulled both.
-async fn with_poison() -> ApiFixture {
+pub(super) async fn with_poison() -> ApiFixture {
     let api = with_one_upstream().await;
     for seed in [1, 2] {
         assert_eq!(api.pull_after_a_night_with(&image(seed)).await, image(seed).digest());
@@ -19,7 +19,7 @@ async fn with_poison() -> ApiFixture {
     api
 }
 
-fn platform(index: &Index, position: usize) -> String {
+pub(super) fn platform(index: &Index, position: usize) -> String {
     index.images()[position].digest().to_owned()
 }
 
@@ -106,7 +106,7 @@ async fn a_platform_of_an_earlier_image_is_spared_and_a_later_index_with_the_poi
     let (poisoned, disguised) = (with(2, 1), with(2, 3));
     api.pull_after_a_night_with(&image(1)).await;
     api.pull_after_a_night_with(&poisoned).await;
-    let effects = api.recall(poisoned.digest()).await;
+    let effects = api.recall_without_hold(poisoned.digest()).await;
     assert_eq!(
         [&effects["also_recalled"], &effects["spared"]],
         [&json!([platform(&poisoned, 0)]), &json!([platform(&image(1), 1)])]
@@ -157,8 +157,8 @@ async fn undoing_a_release_never_lifts_a_recall() {
     api.recall(poisoned.digest()).await;
     let before = api.reader().get(DECISIONS).await.body;
 
-    for (kind, recalled) in [("released", poisoned.digest().to_owned()), ("accepted", platform(&poisoned, 0))] {
-        let undo = json!({ "digests": [good.digest(), recalled], "kind": kind });
+    for recalled in [poisoned.digest().to_owned(), platform(&poisoned, 0)] {
+        let undo = json!({ "digests": [good.digest(), recalled], "kind": "released" });
         let answer = api.maintainer().post(&format!("{DECISIONS}/undo"), undo).await;
         answer.refused("base", &format!("{recalled} is recalled, which already overrules any release"));
     }
@@ -289,7 +289,7 @@ async fn the_recall_of_an_image_id_fails_with_an_explanation_unless_it_is_forced
 async fn a_tag_that_a_recall_leaves_without_an_image_gets_the_corrected_one_before_its_validity_ends() {
     let api = with_one_upstream().await;
     api.pull_after_a_night_with(&image(1)).await;
-    api.recall(image(1).digest()).await;
+    api.recall_without_hold(image(1).digest()).await;
     assert_eq!(api.by_digest("1").await.status, 403);
 
     api.gateway.upstream().push("app", "1", &image(2));
@@ -323,7 +323,7 @@ async fn a_tag_does_not_move_to_an_index_that_hides_a_recalled_platform() {
     api.pull_after_a_night_with(&image(1)).await;
     let poisoned = image(2);
     api.gateway.upstream().push("app", "donor", &poisoned);
-    api.recall(&platform(&poisoned, 0)).await;
+    api.recall_without_hold(&platform(&poisoned, 0)).await;
 
     let nested = index_of("manifests", &[poisoned.manifest()]);
     for hostile in
@@ -360,41 +360,4 @@ async fn a_recall_takes_the_images_of_inner_indexes_and_spares_those_of_other_ta
     assert_eq!(api.by_digest(&platform(&cached, 0)).await.status, 403);
     assert_eq!(api.by_digest(uncached.digest()).await.status, 403);
     eventually("the platform is recalled", async || api.by_digest(&platform(&uncached, 1)).await.status == 403).await;
-}
-
-#[tokio::test]
-async fn the_next_push_after_a_recall_waits_until_it_is_accepted() {
-    for recalled in [image(2).digest().to_owned(), platform(&image(2), 0)] {
-        let mut api = with_poison().await;
-        api.recall(&recalled).await;
-        api.gateway.upstream().push("app", "1", &image(3));
-        api.wait_days(1).await;
-        assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
-        api.until_recorded(&image(3)).await;
-
-        api.evict_all().await;
-        api.gateway.restart().await;
-        assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
-        assert_eq!(api.explained("app:1").await["history"][0]["awaits_acceptance"], true);
-        eventually("it needs attention", async || {
-            api.maintainer().get("/api/v1/attention").await.body.to_string().contains("roadstead image accept")
-        })
-        .await;
-
-        api.judge("accept", json!({ "images": [format!("corp.example/app@{}", image(3).digest())] })).await;
-        assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(3).digest());
-        assert_eq!(api.pull_after_a_night_with(&image(4)).await, image(4).digest());
-    }
-}
-
-#[tokio::test]
-async fn undoing_a_recall_ends_the_hold() {
-    let api = with_poison().await;
-    api.recall(image(2).digest()).await;
-    api.gateway.upstream().push("app", "1", &image(3));
-    api.wait_days(1).await;
-    assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
-
-    api.judge("undo", json!({ "digests": [image(2).digest()] })).await;
-    assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(3).digest());
 }

@@ -4,6 +4,7 @@ use askama::Template;
 use roadstead_api::{AttentionItem, AttentionKind, AttentionSeverity};
 
 use crate::components::{Badge, Prose, Sign};
+use crate::pages::policy::accept_address;
 use crate::visit::Visit;
 
 #[derive(Template)]
@@ -93,7 +94,13 @@ fn action(visit: &Visit, item: &AttentionItem) -> Option<Action> {
         AttentionKind::CredentialsRefused | AttentionKind::UpstreamFailing => ("View upstream", upstream),
         AttentionKind::PullLimitLow => ("View usage", format!("{upstream}#limit")),
         AttentionKind::WarmUpFailed => ("View failures", format!("/ui/registries/{}#warm", subject.id?)),
-        AttentionKind::RecentRecall => ("View recalls", format!("/ui/policy/recalls?group={group}")),
+        // The item has a command only if the visitor may end the hold.
+        AttentionKind::RepositoryHeld if item.command.is_some() => {
+            ("Review and accept", accept_address(group, subject.name.as_ref()?))
+        }
+        AttentionKind::RecentRecall | AttentionKind::RepositoryHeld => {
+            ("View recalls", format!("/ui/policy/recalls?group={group}"))
+        }
         AttentionKind::WorkerSilent | AttentionKind::ChecksDelayed => {
             ("View checks", format!("/ui/policy/checks?group={group}"))
         }

@@ -135,6 +135,7 @@ fn failed_check(run: &CheckRun) -> String {
 impl ImageUse<'_> {
     pub(super) fn events(&self) -> Vec<Event> {
         let mut events = [self.rule_events(), self.digest_events(), self.tag_events(), self.takeover_events()].concat();
+        events.extend(self.hold_event());
         events.retain(|event| event.at.is_none_or(|at| self.rules.now().since(at) <= event.kind.lifetime()));
         events
     }
@@ -241,6 +242,19 @@ impl ImageUse<'_> {
         events
     }
 
+    /// The hold of the repository. It is the same event for all of its images.
+    fn hold_event(&self) -> Option<Event> {
+        let hold = self.rules.open_hold()?;
+        let recalled = *hold.recalls.first()?;
+        let predicate = format!(
+            "is held after the recall of {}, so its tags get no new images until {}",
+            short_id(&recalled.to_string()),
+            hold.way_out()
+        );
+        let event = self.event(EventKind::Held, format!("since {}", hold.since.0), predicate);
+        Some(Event { tag: None, digest: recalled, ..event })
+    }
+
     fn takeover_events(&self) -> Vec<Event> {
         let event = |HeldTakeover { name, status, .. }: &HeldTakeover<'_>| {
             let until = status.until.map(|until| format!(" until {}", time_text(until))).unwrap_or_default();
@@ -282,13 +296,9 @@ impl ImageUse<'_> {
         };
         let short = short_id(&new.digest.to_string());
 
-        if self.rules.pin(tag).is_none() && self.rules.awaited_acceptance(new, &entry.history).is_some() {
-            let predicate = format!(
-                "has a new image ({short}), which has followed a recalled one and is held until a maintainer runs \
-                 `roadstead image accept`"
-            );
-            events.push(about_new(EventKind::Held, format!("{tag} {} unaccepted", new.digest), predicate));
-        } else if let Some(until) = self.rules.cooldown(tag).and_then(|rule| self.rules.held_until(rule, new)) {
+        if self.rules.open_hold().is_none()
+            && let Some(until) = self.rules.cooldown(tag).and_then(|rule| self.rules.held_until(rule, new))
+        {
             let predicate = format!("has a new image ({short}), which is held until {}", time_text(until));
             events.push(about_new(EventKind::Held, format!("{tag} {}", new.digest), predicate));
         }

@@ -14,7 +14,7 @@ use roadstead_proto::records::facts::IN_USE;
 
 use crate::read::facts::NamedRepository;
 use crate::rows::{Rows, RowsError};
-use crate::table::VERDICTS;
+use crate::table::{HOLDS, VERDICTS};
 use crate::{ApplyError, Context, read};
 
 /// For each upstream, the rules of the groups that use it, and the upstream's host for each of them.
@@ -32,7 +32,7 @@ pub(crate) struct RepositoryRules {
 impl KeepingRules {
     pub(crate) fn load(context: &Context<'_>, links: &[Link]) -> Result<Self, ApplyError> {
         let mut groups = read::groups(context.rows)?;
-        let verdicts_of = Verdicts::by_group(VERDICTS.values(context.rows, ())?);
+        let verdicts_of = Verdicts::by_group(VERDICTS.values(context.rows, ())?, HOLDS.values(context.rows, ())?);
         groups.retain(|group| !group.rules.is_empty() || !verdicts_of(group.id).is_empty());
         if groups.is_empty() {
             return Ok(Self(BTreeMap::new()));
@@ -66,20 +66,15 @@ impl KeepingRules {
 
 impl RepositoryRules {
     /// The digests of a history that some client of the group gets for the tag, now or under a scheduled rule.
-    fn selectable(&self, rows: &dyn Rows, tag: &Tag, history: &[SeenDigest]) -> Result<Vec<Digest>, RowsError> {
-        let Self { group, name, upstream, repository, rules } = self;
-        let place = NamedRepository { group: *group, name, repository };
-        rules.selectable(tag, history, |digest| read::facts::stored_digest(rows, &place, *upstream, digest))
-    }
-
-    /// The digests that must stay in a history that is trimmed.
-    pub(crate) fn kept_in_history(
+    pub(crate) fn selectable(
         &self,
         rows: &dyn Rows,
         tag: &Tag,
         history: &[SeenDigest],
     ) -> Result<Vec<Digest>, RowsError> {
-        Ok([self.selectable(rows, tag, history)?, self.rules.incident_digests(history)].concat())
+        let Self { group, name, upstream, repository, rules } = self;
+        let place = NamedRepository { group: *group, name, repository };
+        rules.selectable(tag, history, |digest| read::facts::stored_digest(rows, &place, *upstream, digest))
     }
 
     /// The digests that must stay in the cache: the pinned ones, and those of the tags that fall back. Such a tag keeps

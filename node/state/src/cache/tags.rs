@@ -150,7 +150,7 @@ fn within_limit(
     links.retain(|link| link.upstream == entry.upstream);
     let mut spared = Vec::new();
     for rules in KeepingRules::load(context, &links)?.of(entry.upstream, &entry.repository) {
-        spared.extend(rules.kept_in_history(context.rows, tag, &history)?);
+        spared.extend(rules.selectable(context.rows, tag, &history)?);
     }
     Ok(history.trimmed(&spared, context.counters.now))
 }

@@ -4,6 +4,7 @@
 pub(crate) mod cleanup_policies;
 pub(crate) mod first_start;
 pub(crate) mod groups;
+pub(crate) mod holds;
 pub(crate) mod identity_providers;
 pub(crate) mod links;
 pub(crate) mod prefixes;

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use roadstead_proto::configuration::hold::Hold;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::verdict::Verdict;
 use roadstead_proto::metadata::refusal::Refusal;
@@ -17,10 +18,11 @@ use crate::table::{Key as _, TableId};
 use crate::{ApplyError, Context};
 
 /// The tables that make up the configuration.
-const TABLES: [TableId; 13] = [
+const TABLES: [TableId; 14] = [
     TableId::Groups,
     TableId::Pins,
     TableId::Verdicts,
+    TableId::Holds,
     TableId::Registries,
     TableId::Prefixes,
     TableId::Upstreams,
@@ -43,7 +45,7 @@ const SCAN_SIZE: usize = 1000;
 /// The size of the configuration in bytes, when it is encoded as the message that gateways load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ConfigurationSize {
-    /// Size of the rules, pins, verdicts, registries and upstreams of the queried group.
+    /// Size of the rules, pins, verdicts, holds, registries and upstreams of the queried group.
     pub group: u64,
     /// Size of the whole configuration.
     pub total: u64,
@@ -78,6 +80,7 @@ impl ConfigurationSizes {
                         TableId::Groups | TableId::Pins => GroupId::read(&mut key.as_slice()),
                         TableId::Registries | TableId::Upstreams => Some(group_of_row(row)?),
                         TableId::Verdicts => Verdict::decode(row)?.group,
+                        TableId::Holds => Hold::decode(row)?.group,
                         _ => None,
                     };
                     if let Some(group) = group {

@@ -1,4 +1,5 @@
-//! Stores verdicts, and extends the recall of an index to its platforms, including those of its inner indexes.
+//! Stores verdicts, and extends the recall of an index to its platforms, including those of its inner indexes. A recall
+//! also [holds](super::holds) the repositories that have the digest that a person has named.
 //!
 //! The platforms are recalled only under the names at which the index has been seen, so that a crafted index cannot block
 //! the images of other repositories. A platform is spared if it is an earlier image of that repository, or part of one. This is
@@ -8,14 +9,15 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use roadstead_proto::cache::entry::EntryRef;
+use roadstead_proto::configuration::hold::HoldRequest;
 use roadstead_proto::configuration::registry::{GroupId, Link};
 use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::Outcome;
-use roadstead_proto::metadata::query::TagView;
 
+use super::holds::{self, NewHolds};
 use super::size_limit::{self, configuration_size};
 use crate::read::related_manifests::RelatedManifests;
 use crate::resource_tables::load_resources;
@@ -33,6 +35,7 @@ pub(crate) fn change(
     group: Option<GroupId>,
     add: &[Verdict],
     remove: &[Digest],
+    hold: &[HoldRequest],
 ) -> Result<Outcome, ApplyError> {
     if let Some(group) = group {
         context.group(group)?;
@@ -46,14 +49,18 @@ pub(crate) fn change(
     let mut new = Vec::new();
     for verdict in add {
         let verdict = Verdict { group, at: context.counters.now, ..verdict.clone() };
-        // A repeated verdict keeps its author and its time, unless it is a release. An acceptance does not undo one.
+        // A repeated recall keeps its author and its time, and does not give up its holds.
         let stored = VERDICTS.get(context.rows, VerdictKey::of(&verdict))?;
-        let stored = stored.filter(|stored| verdict.kind != VerdictKind::Released && !is_removed(stored));
-        new.push(stored.unwrap_or(verdict));
+        new.push(match stored.filter(|stored| verdict.kind == VerdictKind::Recalled && !is_removed(stored)) {
+            Some(stored) => Verdict { starts_holds: stored.starts_holds || verdict.starts_holds, ..stored },
+            None => verdict,
+        });
     }
 
     let recalls: Vec<_> = new.iter().filter(|verdict| verdict.kind == VerdictKind::Recalled).cloned().collect();
+    let holding: BTreeSet<_> = add.iter().filter(|verdict| verdict.starts_holds).map(|recall| recall.digest).collect();
     let finder = PlatformFinder::new(context.rows, group, recalls.iter().map(|recall| recall.digest).collect())?;
+    let mut requests: BTreeSet<_> = hold.iter().filter(|request| holding.contains(&request.recall)).cloned().collect();
     let mut platforms = Vec::new();
     let mut incomplete = BTreeSet::new();
     for recall in &recalls {
@@ -62,28 +69,35 @@ pub(crate) fn change(
             incomplete.insert(recall.digest);
         }
         places.retain(|place| finder.related.is_visible(place));
-        let taken = finder.platform_recalls(recall, places.clone(), remove.contains(&recall.digest))?;
-        platforms.extend(finder.newest_image_recalls(recall, &places, &taken)?);
-        platforms.extend(taken);
+
+        if holding.contains(&recall.digest) {
+            requests.extend(finder.hold_requests(recall, &places)?);
+        }
+        platforms.extend(finder.platform_recalls(recall, places, remove.contains(&recall.digest))?);
         if finder.is_cut.take() {
             incomplete.insert(recall.digest);
         }
     }
 
-    // A publisher decides how many platforms an index has, and must not be able to prevent the recall of the index.
-    let growth = growth(context.rows, &new)?;
+    // A publisher decides how many repositories and platforms an index has, and must not be able to prevent its recall.
+    let mut growth = growth(context.rows, &new)?;
     size_limit::check_growth(context, group, growth)?;
-    match size_limit::check_growth(context, group, growth + platforms.iter().map(size_limit::length).sum::<u64>()) {
-        Err(ApplyError::Refused(_)) => {
-            for platform in platforms.drain(..).filter(|platform| !platform.is_marker()) {
-                let is_named = recalls.iter().any(|recall| recall.digest == platform.digest)
-                    || of_digest(context.rows, &platform.digest)?.iter().any(|own| is_named_recall(own, group));
-                if !is_named {
-                    incomplete.extend(platform.cause);
-                }
+
+    let of_holds = NewHolds::plan(context, group, &requests)?.growth;
+    if has_room(context, group, growth + of_holds)? {
+        growth += of_holds;
+    } else {
+        incomplete.extend(std::mem::take(&mut requests).iter().map(|request| request.recall));
+    }
+
+    if !has_room(context, group, growth + platforms.iter().map(size_limit::length).sum::<u64>())? {
+        for platform in platforms.drain(..).filter(|platform| !platform.is_marker()) {
+            let is_named = recalls.iter().any(|recall| recall.digest == platform.digest)
+                || of_digest(context.rows, &platform.digest)?.iter().any(|own| is_named_recall(own, group));
+            if !is_named {
+                incomplete.extend(platform.cause);
             }
         }
-        fits => fits?,
     }
     for verdict in &mut new {
         verdict.is_incomplete = verdict.kind == VerdictKind::Recalled && incomplete.contains(&verdict.digest);
@@ -92,9 +106,19 @@ pub(crate) fn change(
 
     if !remove.is_empty() {
         remove_if(context, is_removed)?;
+        holds::undo(context, group, &remove)?;
     }
     store_all(context, &new)?;
+    NewHolds::plan(context, group, &requests)?.store(context)?;
     Ok(Outcome::Done)
+}
+
+/// Whether the configuration can grow by `growth` bytes.
+fn has_room(context: &Context<'_>, group: Option<GroupId>, growth: u64) -> Result<bool, ApplyError> {
+    match size_limit::check_growth(context, group, growth) {
+        Err(ApplyError::Refused(_)) => Ok(false),
+        result => result.map(|()| true),
+    }
 }
 
 /// The bytes that those of the verdicts which are not stored yet add to the configuration.
@@ -148,8 +172,8 @@ pub(crate) fn kind_under(
     Ok(verdicts.iter().map(|verdict| verdict.kind).min_by_key(|kind| *kind != VerdictKind::Recalled))
 }
 
-/// Recalls the platforms of an index that has just been cached, if the index was recalled before, by a person or with
-/// an outer index.
+/// Extends earlier recalls to a manifest that has just been cached. Its repository is held if a person has recalled it,
+/// and its platforms are recalled also if it was recalled with an outer index.
 ///
 /// Any publisher can cause this, so the new rows must fit into half of a group's configuration. Otherwise the recall is
 /// marked as incomplete, which raises an alert.
@@ -173,15 +197,30 @@ pub(crate) fn manifest_seen(context: &mut Context<'_>, manifest: &EntryRef, dige
             let is_renewed = false;
             finder.platform_recalls(&recall, vec![manifest.clone()], is_renewed)?
         };
-        if platforms.is_empty() {
+        let mut requests = BTreeSet::new();
+        if verdict.starts_holds {
+            for request in finder.hold_requests(&recall, std::slice::from_ref(manifest))? {
+                if !holds::has_been_held(context.rows, recall.group, &request)? {
+                    requests.insert(request);
+                }
+            }
+        }
+        if platforms.is_empty() && requests.is_empty() {
             continue;
         }
 
+        let new_holds = NewHolds::plan(context, recall.group, &requests)?;
         let size = configuration_size(context.rows, recall.group.unwrap_or(GroupId(0)))?;
         let used = size.group.max(size.total * limits::CONFIGURATION_PER_GROUP / limits::CONFIGURATION_MAX);
-        let fits = used + platforms.iter().map(size_limit::length).sum::<u64>() <= limits::CONFIGURATION_PER_GROUP / 2;
-        let is_complete = fits && !finder.is_cut.get();
-        if fits {
+        let fits = |growth: u64| used + growth <= limits::CONFIGURATION_PER_GROUP / 2;
+        let all_fit = fits(new_holds.growth + platforms.iter().map(size_limit::length).sum::<u64>());
+        let is_complete = all_fit && !finder.is_cut.get();
+        if !requests.is_empty() && fits(new_holds.growth) {
+            new_holds.store(context)?;
+            // A restore must not end the hold, so it is backed up as promptly as a recall.
+            context.counters.last_recall = context.revision;
+        }
+        if all_fit {
             store_all(context, &platforms)?;
         }
         if !is_complete && !recall.is_incomplete {
@@ -191,7 +230,7 @@ pub(crate) fn manifest_seen(context: &mut Context<'_>, manifest: &EntryRef, dige
     Ok(())
 }
 
-/// A full name under which platforms are recalled, and the only group for which it counts, if it does not for all.
+/// A full name to which a recall is extended, and the only group for which it counts, if it does not for all.
 type Scope = (FullName, Option<GroupId>);
 
 /// The recall of `digest` that follows from `recall` under one name.
@@ -252,35 +291,14 @@ impl<'a> PlatformFinder<'a> {
         Ok(new)
     }
 
-    /// The rows for the indexes that list the recalled digest, or one of the platforms `taken` with it, and are the newest
-    /// image of a tag. Admission refuses such an index anyway. With the row it also holds the tag's later images, without
-    /// reading the manifests of its history.
-    fn newest_image_recalls(
-        &self,
-        recall: &Verdict,
-        places: &[EntryRef],
-        taken: &[Verdict],
-    ) -> Result<Vec<Verdict>, RowsError> {
-        let digests: BTreeSet<_> = taken.iter().chain([recall]).map(|verdict| verdict.digest).collect();
-
-        let mut new = Vec::new();
+    /// The holds for the names of `places`, which are cache entries of the recalled digest.
+    fn hold_requests(&self, recall: &Verdict, places: &[EntryRef]) -> Result<Vec<HoldRequest>, RowsError> {
+        let mut requests = Vec::new();
         for place in places {
-            let mut indexes = BTreeSet::new();
-            for digest in &digests {
-                indexes.extend(self.related.outer_indexes(place, digest)?);
-            }
-
-            for &index in indexes.difference(&digests) {
-                let is_newest = |tag: &TagView| {
-                    let newest = tag.history.iter().rev().max_by_key(|seen| seen.first_seen_at);
-                    newest.is_some_and(|seen| seen.digest == index)
-                };
-                if self.related.tags(place, &index)?.iter().any(is_newest) && !self.is_recalled(recall, index)? {
-                    new.extend(self.scopes(recall, place)?.into_iter().map(|scope| caused_by(recall, scope, index)));
-                }
-            }
+            let scopes = self.scopes(recall, place)?.into_iter();
+            requests.extend(scopes.map(|(name, only_in)| HoldRequest { name, only_in, recall: recall.digest }));
         }
-        Ok(new)
+        Ok(requests)
     }
 
     /// The rows for the platforms of an inner index at `place`, which has the row `inner` because of `recall`.
@@ -290,7 +308,7 @@ impl<'a> PlatformFinder<'a> {
             return Ok(Vec::new());
         }
 
-        // An index with a recalled manifest in it has been decided before, or has its row only because it lists one.
+        // An index with a recalled manifest in it has been decided before.
         for listed in RelatedManifests::nested_platforms(self.rows, place, &inner.digest)? {
             let key = VerdictKey::of(&Verdict { digest: listed, ..inner.clone() });
             if listed == recall.digest || VERDICTS.contains(self.rows, key)? {

@@ -11,7 +11,7 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::image::tag_history::first_image;
-use roadstead_proto::metadata::query::TagView;
+use roadstead_proto::metadata::query::{MovedTagsQuery, TagView};
 use roadstead_proto::policy::StoredDigest;
 use roadstead_proto::records::facts::{
     DigestFacts, DigestRecord, FactsCount, FactsKey, FactsPage, FactsQuery, ImageInUse, InUsePage, InUseQuery, TagInUse,
@@ -23,7 +23,7 @@ use super::takeovers::TakeoverFinder;
 use crate::rows::{Rows, RowsError};
 use crate::table::{CONTENT_ACCESS, DIGEST_FACTS, FACTS_COUNTS, ReferenceKind, Row, TAGS};
 
-/// The most tags that are read for one digest, and the most that [`newest_tags`] returns.
+/// The most tags that are read for one digest, and the most that a list of tags has.
 const TAGS_MAX: usize = 100;
 /// The most indexes of a digest that are ranked.
 const RANKED_INDEXES_MAX: usize = 1000;
@@ -226,6 +226,28 @@ pub fn in_use(rows: &dyn Rows, query: &InUseQuery) -> Result<InUsePage, RowsErro
 
     let next = if batch.len() == IN_USE_PAGE { batch.pop().map(Row::into_cursor) } else { None };
     Ok(InUsePage { images, next })
+}
+
+/// The tags that have got a digest after the query's time, the most recent first.
+pub fn moved_tags(rows: &dyn Rows, query: &MovedTagsQuery) -> Result<Vec<TagView>, RowsError> {
+    const PAGE: usize = 1000;
+    let moved_at = |tag: &TagView| tag.history.iter().map(|seen| seen.first_seen_at).max();
+
+    let mut tags = Vec::new();
+    for page in TAGS.pages(rows, (query.upstream, &query.repository), None, PAGE) {
+        for row in page? {
+            let (upstream, repository, tag) = row.key()?;
+            if tag.subject().is_none() {
+                let entry = EntryRef { upstream, repository, reference: Reference::Tag(tag) };
+                tags.push(TagView { entry, history: row.value()?.history });
+            }
+        }
+
+        tags.retain(|tag| moved_at(tag) > Some(query.after));
+        tags.sort_by_cached_key(|tag| Reverse(moved_at(tag)));
+        tags.truncate(TAGS_MAX);
+    }
+    Ok(tags)
 }
 
 /// The tags that were first seen most recently. Tag lists leave such tags out while rules refuse them.

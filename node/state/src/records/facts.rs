@@ -82,8 +82,9 @@ pub(crate) fn replace_passes(
     passes: Vec<Pass>,
 ) -> Result<(), RowsError> {
     let mut row = record(context.rows, &key)?.ok_or(InvalidKey(DIGEST_FACTS.id()))?;
-    row.passed.retain(|pass| pass.check != *check);
-    row.passed.extend(passes);
+    let earlier = row.passed.extract_if(.., |pass| pass.check == *check);
+    let since = earlier.map(|pass| pass.since).min().unwrap_or(context.counters.now);
+    row.passed.extend(passes.into_iter().map(|pass| Pass { since, ..pass }));
 
     DIGEST_FACTS.put(context.rows, &key, &row)?;
     announce(context, key, row.passed);

@@ -8,6 +8,7 @@ use roadstead_proto::cache::entry::{
 use roadstead_proto::cache::lease::{LeaseKey, SessionId};
 use roadstead_proto::cache::object::{GroupUsage, RetiredObject, StoreUsage, StoredObject};
 use roadstead_proto::configuration::cleanup_policy::CleanupPolicy;
+use roadstead_proto::configuration::hold::Hold;
 use roadstead_proto::configuration::identity_provider::{ClaimRule, GitLabInstance, IdentityProvider};
 use roadstead_proto::configuration::prefix::Prefix;
 use roadstead_proto::configuration::registry::{
@@ -20,6 +21,7 @@ use roadstead_proto::configuration::upstream::{RegistryBaseUrl, Upstream};
 use roadstead_proto::configuration::verdict::Verdict;
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::metadata::row::{
     Children, Counters, EntryCount, EntryUse, Indexed, LastUse, Lease, Purge, Session, SweepProgress,
@@ -31,6 +33,7 @@ use roadstead_proto::records::statistics::{
     Counts, HalfHourCounts, LostGateway, PullerCount, PullerKey, RowCount, WeekCounts,
 };
 use roadstead_proto::records::story::{Story, StorySpace};
+use roadstead_proto::time::Timestamp;
 
 use super::cache_keys::{EvictionKey, IndexKey, ParentKey};
 use super::check_keys::{CheckListKey, QueuedPriority, ScheduleKey, TurnKey};
@@ -260,6 +263,9 @@ tables! {
 
     /// The secrets that were recently revoked or replaced, so that their clients can be told from strangers.
     FORMER_SECRETS: Table<TokenHash, Token> = (57, FormerSecrets, "former secrets");
+
+    /// The open and ended holds, by the group of their recalls, their name, the group they are limited to, and their start.
+    HOLDS: Table<(Option<GroupId>, FullName, Option<GroupId>, Timestamp), Hold> = (58, Holds, "holds");
 }
 
 /// The runs that wait for their due time. They share the table of [`CHECK_QUEUE`], in lanes of their own.

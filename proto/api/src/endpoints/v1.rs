@@ -9,19 +9,19 @@ use roadstead_proto::configuration::token::Role;
 use super::{Endpoint, Lines};
 use crate::hazard::{Preview, PreviewFields};
 use crate::{
-    Adoption, AdoptionQuery, Attention, AttentionQuery, AuditQuery, Backup, CacheEntry, CacheEntryQuery, Caller,
-    CheckClaim, CheckFilter, CheckHeartbeat, CheckQueue, CheckReport, CheckResult, CheckTask, ClaimRule, ClaimRuleSpec,
-    CleanupPolicy, CleanupPolicySpec, Cluster, ConnectionTest, ConnectionTestFields, DecisionEffects, DigestDecision,
-    Expiry, Explanation, ExplanationQuery, FilterList, FullRegistry, FullUpstream, Garbage, GarbageFields, GitLab,
-    GitLabChange, Group, GroupName, GroupQuery, GroupSpec, HeldQuery, HeldTags, IdentityProvider, IdentityProviderSpec,
-    ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageQuery, Images, Link, LinkPosition, LoginToken, Machines,
-    NewToken, PullLimitUse, Pulled, PulledQuery, Pullers, PullersQuery, PurgedImage, Recall, Record, Refusals,
-    RegistryFields, RegistrySpec, Release, Resealed, Revocation, RotateToken, RotatedToken, Rule, RuleChange,
-    RuleTrial, RuleTrialQuery, Savings, SavingsQuery, ScheduledWarmUp, Scrub, Secrets, SharedLinkFields, SigningKey,
-    Storage, StorageQuery, StoredBackup, Teams, TeamsChange, Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery,
-    UndoDecisions, UnlinkedUpstreamFields, UpstreamOrder, UpstreamSpec, Usage, UsageQuery, VoidChecks, VoidedChecks,
-    WarmUpFields, WarmUpSpec, WarmedImage, Webhook, WebhookChange, WebhookName, WebhookSecret, WebhookSpec, Why,
-    WhyQuery,
+    AcceptRepository, Adoption, AdoptionQuery, Attention, AttentionQuery, AuditQuery, Backup, CacheEntry,
+    CacheEntryQuery, Caller, CheckClaim, CheckFilter, CheckHeartbeat, CheckQueue, CheckReport, CheckResult, CheckTask,
+    ClaimRule, ClaimRuleSpec, CleanupPolicy, CleanupPolicySpec, Cluster, ConnectionTest, ConnectionTestFields,
+    DecisionEffects, DigestDecision, Expiry, Explanation, ExplanationQuery, FilterList, FullRegistry, FullUpstream,
+    Garbage, GarbageFields, GitLab, GitLabChange, Group, GroupName, GroupQuery, GroupSpec, HeldQuery, HeldTags,
+    HoldsQuery, IdentityProvider, IdentityProviderSpec, ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageQuery,
+    Images, Link, LinkPosition, LoginToken, Machines, NewToken, PullLimitUse, Pulled, PulledQuery, Pullers,
+    PullersQuery, PurgedImage, Recall, Record, Refusals, RegistryFields, RegistrySpec, Release, RepositoryHold,
+    Resealed, Revocation, RotateToken, RotatedToken, Rule, RuleChange, RuleTrial, RuleTrialQuery, Savings,
+    SavingsQuery, ScheduledWarmUp, Scrub, Secrets, SharedLinkFields, SigningKey, Storage, StorageQuery, StoredBackup,
+    Teams, TeamsChange, Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery, UndoDecisions, UnlinkedUpstreamFields,
+    UpstreamOrder, UpstreamSpec, Usage, UsageQuery, VoidChecks, VoidedChecks, WarmUpFields, WarmUpSpec, WarmedImage,
+    Webhook, WebhookChange, WebhookName, WebhookSecret, WebhookSpec, Why, WhyQuery,
 };
 
 // Groups, and the caller.
@@ -172,15 +172,18 @@ pub const RELEASE_IMAGES: Endpoint<GroupName, Release, DecisionEffects> = Endpoi
     "Release images, so that they bypass cooldowns and checks",
 )
 .success(StatusCode::OK);
-pub const ACCEPT_IMAGES: Endpoint<GroupName, Release, DecisionEffects> = Endpoint::post(
-    "acceptImages",
-    "/api/v1/groups/{id}/decisions/accept",
-    "Accept images that have followed a recalled one, without skipping cooldowns or checks",
+pub const UNDO_DECISIONS: Endpoint<GroupName, UndoDecisions, DecisionEffects> =
+    Endpoint::post("undoDecisions", "/api/v1/groups/{id}/decisions/undo", "Undo recalls or releases")
+        .success(StatusCode::OK);
+pub const LIST_HOLDS: Endpoint<GroupName, HoldsQuery, Vec<RepositoryHold>> =
+    Endpoint::get("listHolds", "/api/v1/groups/{id}/holds", "List the repositories that are held after a recall")
+        .paginated();
+pub const ACCEPT_REPOSITORY: Endpoint<GroupName, AcceptRepository, DecisionEffects> = Endpoint::post(
+    "acceptRepository",
+    "/api/v1/groups/{id}/holds/accept",
+    "End the hold of a repository, so that its tags get new images again",
 )
 .success(StatusCode::OK);
-pub const UNDO_DECISIONS: Endpoint<GroupName, UndoDecisions, DecisionEffects> =
-    Endpoint::post("undoDecisions", "/api/v1/groups/{id}/decisions/undo", "Undo recalls, releases or acceptances")
-        .success(StatusCode::OK);
 
 // Checks and webhooks.
 

@@ -115,6 +115,8 @@ names! {
         WarmUpFailed = "warm_up_failed",
         /// A digest was recalled within the last three days.
         RecentRecall = "recent_recall",
+        /// A repository gets no new images, because nobody has accepted it since a recall.
+        RepositoryHeld = "repository_held",
         /// No worker for a required check has been seen for five minutes.
         WorkerSilent = "worker_silent",
         /// Pulls have been waiting for a check for five minutes, although a worker is running.
@@ -164,6 +166,7 @@ impl AttentionKind {
             | Self::PullLimitLow
             | Self::WarmUpFailed
             | Self::RecentRecall
+            | Self::RepositoryHeld
             | Self::WorkerSilent
             | Self::ChecksDelayed
             | Self::TagsStuck

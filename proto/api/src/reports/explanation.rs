@@ -111,15 +111,18 @@ pub struct TagDigest {
     pub first_seen_at: Time,
     /// When the cooldown for this new digest expires; null if no rule holds it back.
     pub held_until: Option<Time>,
-    /// Whether someone has recalled, released or accepted the digest; null if nobody has.
+    /// Whether someone has recalled or released the digest; null if nobody has.
     pub decision: Option<DecisionKind>,
     /// `decision` under its former name, for commands that have not been upgraded yet. It is not part of v1.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(skip)]
     pub verdict: Option<DecisionKind>,
-    /// Whether the digest has followed a recalled one, so that the tag gets it only once a person has accepted it.
+    /// Whether a hold of the repository keeps the digest from the tag.
     #[serde(default)]
     pub awaits_acceptance: bool,
+    /// Whether the digest has waited during a hold, and the upstream has not named it for the tag since.
+    #[serde(default)]
+    pub awaits_confirmation: bool,
     /// A required check that the digest has not passed; null if there is none.
     pub missing_check: Option<String>,
     /// The required checks that the digest has passed.

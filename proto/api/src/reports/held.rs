@@ -106,7 +106,9 @@ impl HeldTag {
                 None => format!("{} rule", rule.effect),
             },
             (None, None) if self.state == TagState::Denied => "upstream filter".to_owned(),
-            (None, None) if self.state == TagState::WaitingForAcceptance => "recall of an earlier image".to_owned(),
+            (None, None) if self.state == TagState::WaitingForAcceptance => {
+                "hold of the repository after a recall".to_owned()
+            }
             (None, None) => "recall".to_owned(),
         };
         let teams = self.rule.as_ref().and_then(|rule| rule.teams.as_ref());

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Pullers, Time};
 
-/// A recall, release or acceptance of a digest.
+/// A recall or release of a digest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DigestDecision {
     /// What was decided about the digest.
@@ -17,7 +17,7 @@ pub struct DigestDecision {
     /// The full image name that the decision applies to; null for a digest that a person has recalled, which is refused
     /// under all names.
     pub name: Option<String>,
-    /// The digest that a person has recalled, if this is one of its platforms, or a tag's newest image that lists it.
+    /// The digest that a person has recalled, if this is one of its platforms.
     pub cause: Option<String>,
     /// Who made the decision; empty if it has a `cause`.
     pub author: String,
@@ -25,8 +25,8 @@ pub struct DigestDecision {
     pub reason: Option<String>,
     /// When the decision was made.
     pub at: Time,
-    /// Whether some platforms of this recalled index are still served, because the configuration was too full to
-    /// record them. Repeat the recall to complete it.
+    /// Whether some of this recall's platforms are still served, or some of its repositories are not held, because a
+    /// limit was reached. Repeat the recall to complete it.
     pub is_incomplete: bool,
 }
 
@@ -37,15 +37,14 @@ names! {
         Recalled = "recalled",
         /// The digest bypasses cooldowns and checks.
         Released = "released",
-        /// A tag may get the digest although it has followed a recalled image. Cooldowns and checks still apply.
-        Accepted = "accepted",
     }
 }
 
 /// Stops serving digests.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Recall {
-    /// 1 to 1000 digests. Roadstead does not need to have seen them yet.
+    /// 1 to 1000 digests. Roadstead does not need to have seen them yet. The form `FULL NAME@DIGEST` also holds that
+    /// repository.
     pub digests: Vec<String>,
     /// The reason for the recall, which is shown to clients.
     #[schemars(length(max = limits::RULE_NOTE_MAX))]
@@ -56,9 +55,68 @@ pub struct Recall {
     /// Whether to recall a digest even if the cache knows it only as an image ID or a layer.
     #[serde(default)]
     pub force: bool,
+    /// Whether to let the repositories of the digests keep getting new images, because their publisher is still trusted.
+    /// This ends no hold that already exists.
+    #[serde(default)]
+    pub no_hold: bool,
 }
 
-/// The images to release or to accept.
+/// A repository whose tags get no new images, because one of its images was recalled.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RepositoryHold {
+    /// The full name of the repository.
+    pub name: String,
+    /// The group that made the recalls; null for recalls in all groups, whose hold only an admin can end.
+    pub group_id: Option<u64>,
+    /// The recalled digests that have caused the hold, the earliest first.
+    pub recalls: Vec<String>,
+    /// The reason for the earliest recall.
+    pub reason: Option<String>,
+    /// When the hold began.
+    pub since: Time,
+    /// The images that tags have pointed to since then, and that pulls may get once the repository is accepted. Null
+    /// unless the request names the repository.
+    pub waiting: Option<NewImages>,
+}
+
+/// Filters the holds.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct HoldsQuery {
+    /// The full name of a repository. Without it, only admins see the holds of recalls in all groups.
+    pub repository: Option<String>,
+}
+
+/// The images that have appeared in a repository after some time.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NewImages {
+    /// Up to ten images, the newest first.
+    pub images: Vec<NewImage>,
+    /// Whether there are more, or may be more at an upstream of another group, whose cache is not shown.
+    pub has_more: bool,
+}
+
+/// An image that a tag has pointed to.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NewImage {
+    /// The full name with the tag.
+    pub image: String,
+    /// The digest of the manifest.
+    pub digest: String,
+    /// When Roadstead first saw the tag point to the digest.
+    pub first_seen_at: Time,
+}
+
+/// Ends the hold of a repository.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct AcceptRepository {
+    /// The full name of the repository.
+    pub repository: String,
+    /// Whether to end a hold that covers all groups. Requires the admin role.
+    #[serde(default)]
+    pub all_groups: bool,
+}
+
+/// The images to release.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Release {
     /// 1 to 1000 images, each as `FULL NAME@DIGEST`.
@@ -68,13 +126,13 @@ pub struct Release {
     pub reason: Option<String>,
 }
 
-/// Undoes recalls, releases and acceptances.
+/// Undoes recalls and releases. A hold ends when all of its recalls have been undone.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct UndoDecisions {
     /// 1 to 1000 digests. Their decisions are deleted, with the recalls that they have caused.
     pub digests: Vec<String>,
     /// What to undo; null for everything. `recalled` skips the digests that are not recalled, and also removes the
-    /// releases of the others. `released` and `accepted` each undo both, and fail if that would lift a recall.
+    /// releases of the others. `released` fails if it would lift a recall.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kind: Option<DecisionKind>,
     /// Whether to undo recalls that were made for all groups. Requires the admin role.
@@ -89,12 +147,17 @@ pub struct DecisionEffects {
     pub also_recalled: Vec<String>,
     /// The platforms that are still served, because an earlier index also includes them.
     pub spared: Vec<String>,
-    /// The given indexes whose platforms could not all be recalled with them. Recall those by their own digests.
+    /// The given digests whose platforms could not all be recalled, or whose repositories could not all be held.
     pub incomplete: Vec<String>,
     /// The given digests that are not cached. Their platforms and indexes are recalled when they are first seen.
     pub uncached: Vec<String>,
     /// The tags that would otherwise get a recalled digest.
     pub tags: Vec<RecalledTag>,
+    /// The repositories that are held because of the recalled digests.
+    pub holds: Vec<RepositoryHold>,
+    /// The images that appeared in those repositories after a recalled one, and before the hold. They are still served, and
+    /// may have to be recalled too.
+    pub later: NewImages,
     /// The gateways that have not confirmed the change, and may still serve the digests.
     pub unconfirmed_gateways: Vec<String>,
     /// Who pulled the recalled digests.

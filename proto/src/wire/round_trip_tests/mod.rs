@@ -193,7 +193,7 @@ proptest! {
 
         let checked_at = Timestamp(size);
         let upstream_etag = etag.clone();
-        let history = [SeenDigest { digest, first_seen_at: created_at, last_seen_at: checked_at }].into_iter().collect();
+        let history = [SeenDigest { digest, first_seen_at: created_at, last_seen_at: checked_at, left_at: Some(created_at), returned_at: Some(checked_at) }].into_iter().collect();
         let row = TagEntry { digest, checked_at, created_at, updated_at, upstream_etag, gone_since, upstream_epoch, history };
         assert_round_trip(&row);
         let tag = EntryRef { upstream: UpstreamId(1), repository: "a".parse().unwrap(), reference: "x".parse().unwrap() };

@@ -145,14 +145,41 @@ async fn a_recall_stops_the_poison_at_all_gateways_and_names_who_got_it() {
     fleet.sandbox.until(&format!("test -z \"$(find /var/lib/docker -name {})\"", &poison["sha256:".len()..]));
     fleet.all_get(&format!("@{poison}"), None);
 
+    // The attacker still has the account, and pushes twice more.
     fleet.upstream.set_faults([]);
-    fleet.remove(&poison);
     fleet.sandbox.run("roadstead upstream test docker.io");
-    let corrected = fleet.publish(3, &["latest"]).await;
+    let second = fleet.publish(3, &["latest"]).await;
+    let third = fleet.publish(4, &["1.2"]).await;
     fleet.all_get(":latest", Some(&good));
-    fleet.sandbox.run(&format!("roadstead image accept docker.io/{REPOSITORY}:latest {corrected}"));
+    fleet.all_get(":1.2", None);
+
+    let unconfirmed = fleet.sandbox.fails(&format!("roadstead image accept {REPOSITORY}"));
+    assert!(unconfirmed.contains(&second) && unconfirmed.contains(&third), "{unconfirmed}");
+
+    fleet.remove(&poison);
+    fleet.upstream.remove(REPOSITORY, "1.2");
+    let corrected = fleet.publish(5, &["latest"]).await;
+    fleet.all_get(":latest", Some(&good));
+
+    fleet.sandbox.run(&format!("roadstead image accept {REPOSITORY} --yes"));
+    fleet.all_get(":1.2", None);
     fleet.all_get(":latest", Some(&corrected));
     assert_eq!(clients(&fleet.sandbox.json(&format!("roadstead image who {poison} --output json"))), expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_fix_of_a_broken_build_is_pulled_at_once_after_a_recall_without_a_hold() {
+    let fleet = Fleet::start().await;
+    let good = fleet.publish(1, &["latest"]).await;
+    let broken = fleet.publish(2, &["latest", "41"]).await;
+    assert_eq!(fleet.pull("docker", true, ":41"), Some(broken));
+
+    fleet.sandbox.run(&format!("roadstead image recall docker.io/{REPOSITORY}:41 --reason 'it crashes' --no-hold"));
+    fleet.all_get(":latest", Some(&good));
+
+    let recipe = Recipe { repository: REPOSITORY.into(), tag: "42".into(), seed: 3, layers: vec![10 << 10], tar: true };
+    let fixed = fleet.upstream.create_image(recipe).await.digest;
+    fleet.all_get(":42", Some(&fixed));
 }
 
 async fn with_a_cooldown(is_strict: bool) {

@@ -13,7 +13,8 @@ use crate::output::{Column, CommandOutput, cell, rows_with_reasons, time};
 
 const RECALL_UNDONE: &str = "\
 Undid the recall. The image can be pulled again, unless a rule or another recall blocks it.
-If it had been released, cooldowns and checks apply to it again.";
+If it had been released, cooldowns and checks apply to it again.
+A repository that was held only because of this recall is no longer held.";
 
 const COLUMNS: [Column<DigestDecision>; 4] = [
     ("DIGEST", |decision| cell(&decision.digest)),
@@ -60,14 +61,15 @@ pub(super) async fn undo(
         Decisions::Releases => (
             Some(DecisionKind::Released),
             "undo the release",
-            "The image is no longer released or accepted, so it can be held again.",
+            "The image is no longer released, so it can be held again.",
         ),
         Decisions::All => (None, "undo the recall or release", "Undid the recall or release."),
     };
 
     let mut unconfirmed = Vec::new();
     for batch in digests.chunks(limits::DIGESTS_MAX) {
-        let undo = UndoDecisions { digests: batch.to_vec(), kind, all_groups };
+        let digests = batch.iter().map(|resolved| resolved.digest.clone()).collect();
+        let undo = UndoDecisions { digests, kind, all_groups };
         let effects = api.call(action, v1::UNDO_DECISIONS.id(group.clone()).fields(&undo)).await?;
         unconfirmed.clone_from(&effects.unconfirmed_gateways);
 

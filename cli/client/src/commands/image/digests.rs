@@ -9,7 +9,8 @@ use roadstead_api::{DecisionKind, Explanation, GroupName, PullersQuery, PullersS
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::exit::progress;
 use roadstead_proto::image::digest::Digest;
-use roadstead_proto::image::name::split_tag;
+use roadstead_proto::image::name::{split_host, split_tag};
+use roadstead_proto::image_reference::ImageReference;
 
 use super::discovery::text_file;
 use super::tag::{self, FoundTag};
@@ -41,16 +42,21 @@ pub struct DigestArguments {
 
 /// The digests that a command acts on, and where.
 pub struct ResolvedDigests {
-    pub digests: Vec<String>,
+    pub digests: Vec<ResolvedDigest>,
     pub group: GroupName,
     pub all_groups: bool,
+}
+
+pub struct ResolvedDigest {
+    pub digest: String,
+    /// The full name of the repository that the argument has named, if any.
+    pub repository: Option<String>,
 }
 
 /// The decisions that a command lists or undoes.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Decisions {
     Recalls,
-    /// Includes acceptances.
     Releases,
     All,
 }
@@ -59,7 +65,7 @@ impl Decisions {
     pub(super) fn include(self, kind: DecisionKind) -> bool {
         match self {
             Self::Recalls => kind == DecisionKind::Recalled,
-            Self::Releases => kind != DecisionKind::Recalled,
+            Self::Releases => kind == DecisionKind::Released,
             Self::All => true,
         }
     }
@@ -67,7 +73,7 @@ impl Decisions {
     pub(super) fn adjective(self) -> &'static str {
         match self {
             Self::Recalls => "recalled",
-            Self::Releases => "released or accepted",
+            Self::Releases => "released",
             Self::All => "recalled or released",
         }
     }
@@ -76,6 +82,8 @@ impl Decisions {
 #[derive(Debug, PartialEq, Eq)]
 enum Argument {
     Digest(Digest),
+    /// An image with a digest, such as `node@sha256:…`.
+    Image(String, Digest),
     /// The first digits of a digest, without the algorithm.
     Short(String),
     Tag(String),
@@ -84,6 +92,9 @@ enum Argument {
 impl Argument {
     fn parse(text: &str) -> Result<Self, InputError> {
         match PullersSubject::of(text) {
+            PullersSubject::Digest(digest) if text.find('@') > Some(0) => {
+                return Ok(Self::Image(text.to_owned(), digest));
+            }
             PullersSubject::Digest(digest) => return Ok(Self::Digest(digest)),
             PullersSubject::ShortDigest(digits) => return Ok(Self::Short(digits)),
             PullersSubject::InvalidDigest | PullersSubject::Finding | PullersSubject::Image => {}
@@ -120,13 +131,19 @@ impl DigestArguments {
 
         let mut digests = Vec::new();
         for argument in arguments {
-            let (text, digest) = match argument {
+            let (text, digest, repository) = match argument {
                 Argument::Digest(digest) => {
-                    digests.push(digest.to_string());
+                    digests.push(ResolvedDigest { digest: digest.to_string(), repository: None });
+                    continue;
+                }
+                Argument::Image(image, digest) => {
+                    let repository =
+                        if undone.is_none() { full_name(api, &image, registry.clone()).await } else { None };
+                    digests.push(ResolvedDigest { digest: digest.to_string(), repository });
                     continue;
                 }
                 Argument::Short(digits) => {
-                    (cell(&digits), expand(api, &digits, (!all_groups).then(|| group.clone())).await?)
+                    (cell(&digits), expand(api, &digits, (!all_groups).then(|| group.clone())).await?, None)
                 }
                 Argument::Tag(image) => {
                     let found = tag::look_up(api, &image, registry.clone(), None).await?;
@@ -145,11 +162,11 @@ impl DigestArguments {
                         Some(decisions) => decided_digest(&image, &explained, decisions)?,
                         None => digest_of_tag(&image, &explained)?,
                     };
-                    (cell(format!("{}:{}", explained.name, explained.reference)), digest)
+                    (cell(format!("{}:{}", explained.name, explained.reference)), digest, Some(explained.name.clone()))
                 }
             };
             progress(format_args!("Resolved {text} to {}.", cell(&digest)));
-            digests.push(digest);
+            digests.push(ResolvedDigest { digest, repository });
         }
         Ok(ResolvedDigests { digests, group, all_groups })
     }
@@ -161,6 +178,29 @@ pub(super) async fn group_of(api: &Api, group: Option<GroupName>, registry: Opti
         Some(group) => Ok(group),
         None => Ok(GroupName::Id(find::registry(api, registry).await?.group())),
     }
+}
+
+/// The full name of the repository in `NAME@DIGEST`. An unclear name must not delay the recall, which then holds only the
+/// repositories in which the digest is seen.
+async fn full_name(api: &Api, image: &str, registry: Option<String>) -> Option<String> {
+    let (given, _) = split_tag(image.split_once('@')?.0);
+    let name = match tag::look_up(api, image, registry, None).await.map(|found| found.explained.into_value()) {
+        Ok(explained)
+            if split_host(given).is_some() || explained.answered_by.is_some() || explained.upstreams.len() == 1 =>
+        {
+            explained.name
+        }
+        _ => given.to_owned(),
+    };
+
+    if split_host(&name).is_some() && name.parse::<ImageReference>().is_ok() {
+        return Some(name);
+    }
+    progress(format_args!(
+        "{} may mean several repositories. To hold one, give its full name with its host.",
+        cell(given)
+    ));
+    None
 }
 
 /// Asks the server for the only known digest that starts with `digits`, in one group or in all.
@@ -224,7 +264,7 @@ mod tests {
     fn an_argument_is_a_digest_its_first_digits_or_a_tag() {
         let digest = Digest::sha256(b"");
         for (text, expected) in [
-            (format!("node@{digest}"), Some(Argument::Digest(digest))),
+            (format!("node@{digest}"), Some(Argument::Image(format!("node@{digest}"), digest))),
             (digest.to_string().replace("sha256:", ""), Some(Argument::Digest(digest))),
             ("sha256:9afe8af6ac7f".to_owned(), Some(Argument::Short("9afe8af6ac7f".to_owned()))),
             ("node:22".to_owned(), Some(Argument::Tag("node:22".to_owned()))),

@@ -1,5 +1,6 @@
 //! `roadstead image`: inspects images, decides which of them clients get, and downloads or deletes them.
 
+mod accept;
 mod decisions;
 mod delete;
 mod digests;
@@ -46,11 +47,8 @@ pub enum Command {
     Pulled(who::PulledFlags),
     #[command(about = "Block a compromised image; also lists and undoes recalls", long_about = recall::LONG_ABOUT)]
     Recall(recall::Flags),
-    /// Accept a tag's new image after a recall
-    ///
-    /// After a tag's newest image was recalled, its later images are held, because the attacker may still control the
-    /// publisher's account. Accepting one of them also lets future images through. Cooldowns and checks still apply.
-    Accept(release::AcceptFlags),
+    #[command(about = "Let a repository get new images again after a recall", long_about = accept::LONG_ABOUT)]
+    Accept(accept::Flags),
     /// Roll a tag back to its previous digest, or pin it to the digest that you name
     ///
     /// Without a digest, this command rolls the tag back: clients get the image before the one that is served now. To
@@ -61,7 +59,7 @@ pub enum Command {
     Unpin(tag::Image),
     /// List the tags in use whose newest image is not served, and why
     Held(held::HeldFlags),
-    /// Serve an image that a cooldown or check holds; also lists and undoes releases
+    /// Serve an image that waits for a cooldown, check or acceptance; also lists and undoes releases
     Release(release::Flags),
     #[command(about = "Download images before a client pulls them", long_about = warm::LONG_ABOUT)]
     Warm(warm::Flags),
@@ -89,7 +87,7 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
         Command::Pin(flags) => tag::pin(api, flags).await.map(say),
         Command::Unpin(image) => tag::unpin(api, image).await.map(say),
         Command::Release(flags) => release::run(api, flags, say).await,
-        Command::Accept(flags) => release::accept(api, flags).await.map(say),
+        Command::Accept(flags) => accept::run(api, flags, say).await,
         Command::Recall(flags) => recall::run(api, flags, say).await,
         Command::Warm(flags) => warm::run(api, flags, say).await,
         Command::Delete { images, registry, consent } => {

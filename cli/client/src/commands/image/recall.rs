@@ -6,10 +6,10 @@ use anyhow::ensure;
 use roadstead_api::{DecisionEffects, GroupName, MIRROR_FALLBACK_WARNING, Recall, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_proto::limits;
-use roadstead_proto::text::{Note, counted, short_id};
+use roadstead_proto::text::{Note, counted, shell_word, short_id};
 
-use super::digests::{Decisions, DigestArguments, ResolvedDigests, group_of};
-use super::{decisions, who};
+use super::digests::{Decisions, DigestArguments, ResolvedDigest, ResolvedDigests, group_of};
+use super::{accept, decisions, who};
 use crate::confirmation::ensure_confirmed;
 use crate::error::Result;
 use crate::find;
@@ -19,20 +19,22 @@ use crate::output::{CommandOutput, cell, joined};
 pub(super) const LONG_ABOUT: &str = "\
 Block digests, and show who has pulled them
 
-A recalled digest and its platform images are blocked under every name, in all of the group's registries. Its tags
-serve the last good image, and get no new one until you run `roadstead image accept`. You can recall a
-digest before Roadstead has seen it. The command fails if any gateway does not confirm the recall.
+A recalled digest and its platform images are blocked under every name, in all of the group's registries. You can
+recall a digest before Roadstead has seen it. The command fails if any gateway does not confirm the recall.
+
+The digest's repository is held, because an attacker may still control it: its tags serve the images that they had
+before, and new tags are refused, until you run `roadstead image accept`. If you still trust the publisher, for example
+after a broken build of your own, add --no-hold.
 
 If you pass a tag, its newest digest is recalled.
 
 Examples:
   roadstead image recall node:22 --reason 'steals credentials'
+  roadstead image recall shop/web:41 --reason 'broken build' --no-hold
   roadstead image recall --list
   roadstead image recall --undo 9afe8af6ac7f";
 
-const NEXT_PUSH_NOTE: &str = "\
-If this was a tag's newest image, the next one is held until you run `roadstead image accept`.
-A tag that has no earlier image takes the next one at once.";
+const NOT_HELD: &str = "No repository is held, so the next image that is pushed will be served.\n";
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
@@ -41,6 +43,9 @@ pub struct Flags {
     /// The reason, which is shown to clients and recorded in the audit log
     #[arg(long, value_name = "TEXT", required_unless_present_any = ["list", "undo"])]
     reason: Option<Note>,
+    /// Let the repository keep getting new images, because you still trust its publisher
+    #[arg(long, conflicts_with_all = ["list", "undo"])]
+    no_hold: bool,
     /// List the recalled digests
     #[arg(long, conflicts_with_all = ["images", "file", "all_groups", "reason", "undo", "force"])]
     list: bool,
@@ -56,7 +61,7 @@ pub struct Flags {
 }
 
 pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result<()> {
-    let Flags { digests, reason, list, undo, with_releases, force } = flags;
+    let Flags { digests, reason, no_hold, list, undo, with_releases, force } = flags;
     let wanted = if with_releases { Decisions::All } else { Decisions::Recalls };
 
     if list {
@@ -67,29 +72,33 @@ pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) ->
         return decisions::undo(api, digests, wanted, say).await;
     }
 
-    let reason = reason.expect("clap requires a reason for a recall");
-    recall(api, digests.resolve(api, None).await?, &reason, force, say).await
+    let reason = reason.expect("clap requires a reason for a recall").to_string();
+    let resolved = digests.resolve(api, None).await?;
+    let request = Recall { digests: Vec::new(), reason, all_groups: resolved.all_groups, force, no_hold };
+    recall(api, resolved, &request, say).await
 }
 
-async fn recall(
-    api: &Api,
-    resolved: ResolvedDigests,
-    reason: &Note,
-    force: bool,
-    say: impl Fn(CommandOutput),
-) -> Result<()> {
-    let undo = undo_advice(api, &resolved).await;
+/// Sends `request` for each batch of the digests.
+async fn recall(api: &Api, resolved: ResolvedDigests, request: &Recall, say: impl Fn(CommandOutput)) -> Result<()> {
+    let options = scope_options(api, &resolved).await;
+    let undo = undo_advice(&resolved, &options);
     let ResolvedDigests { digests, group, all_groups } = resolved;
 
     let scope = if all_groups { "all groups".to_owned() } else { describe_scope(api, &group).await? };
     let mut unconfirmed = Vec::new();
     let mut incomplete = Vec::new();
     for batch in digests.chunks(limits::DIGESTS_MAX) {
-        let recall = Recall { digests: batch.to_vec(), reason: reason.to_string(), all_groups, force };
+        let recall = Recall { digests: batch.iter().map(with_repository).collect(), ..request.clone() };
         let effects = api.call("recall the digests", v1::RECALL_DIGESTS.id(group.clone()).fields(&recall)).await?;
 
-        let text =
-            format!("Recalled {} in {scope}.\n{}\n{undo}\n", counted(batch.len() as u64, "digest"), report(&effects));
+        let holds =
+            if request.no_hold && effects.holds.is_empty() { NOT_HELD.to_owned() } else { holds(&effects, &options) };
+        let text = format!(
+            "Recalled {} in {scope}.\n{}\n{}\n{MIRROR_FALLBACK_WARNING}\n\n{holds}\n{undo}\n",
+            counted(batch.len() as u64, "digest"),
+            report(&effects),
+            who::text(&effects.pulled)
+        );
         incomplete.extend(effects.incomplete.iter().cloned());
         unconfirmed.clone_from(&effects.unconfirmed_gateways);
         say(CommandOutput::new(text, effects.into_json()));
@@ -97,8 +106,9 @@ async fn recall(
 
     ensure!(
         incomplete.is_empty(),
-        "these indexes were recalled, but a limit was reached before all of their platforms could be recalled: {}. \
-         Recall the platforms that are still served by their own digests, and then run this command again",
+        "these digests were recalled, but a limit was reached before all of their platforms could be recalled and all of \
+         their repositories held: {}. Recall the platforms that are still served by their own digests, or make room in the \
+         configuration, and then run this command again",
         joined(incomplete)
     );
     ensure_confirmed(&unconfirmed)
@@ -116,14 +126,42 @@ async fn describe_scope(api: &Api, group: &GroupName) -> Result<String> {
     Ok(format!("all registries of the group `{}`{others}", cell(path)))
 }
 
-async fn undo_advice(api: &Api, recalled: &ResolvedDigests) -> String {
-    let [digest] = &recalled.digests[..] else {
+fn with_repository(ResolvedDigest { digest, repository }: &ResolvedDigest) -> String {
+    repository.as_ref().map_or_else(|| digest.clone(), |name| format!("{name}@{digest}"))
+}
+
+/// The options with which a further command applies to the same groups.
+async fn scope_options(api: &Api, recalled: &ResolvedDigests) -> String {
+    if recalled.all_groups { " --all-groups".to_owned() } else { find::group_option(api, &recalled.group).await }
+}
+
+fn undo_advice(recalled: &ResolvedDigests, options: &str) -> String {
+    let [only] = &recalled.digests[..] else {
         return "To undo this, repeat the command with --undo instead of --reason.".to_owned();
     };
+    format!("To undo this, run: roadstead image recall --undo {}{options}", cell(short_id(&only.digest)))
+}
 
-    let scope =
-        if recalled.all_groups { " --all-groups".to_owned() } else { find::group_option(api, &recalled.group).await };
-    format!("To undo this, run: roadstead image recall --undo {}{scope}", cell(short_id(digest)))
+/// Says which repositories are held, and which of their images are suspect but still served.
+fn holds(effects: &DecisionEffects, options: &str) -> String {
+    let mut text = String::new();
+    if !effects.later.images.is_empty() || effects.later.has_more {
+        text += "These images appeared after a recalled one, and are still served. Check them,\nand recall them too if needed:\n";
+        let _ = writeln!(text, "{}", accept::new_images(&effects.later));
+    }
+
+    if effects.holds.is_empty() {
+        return text
+            + "No repository is held yet. One will be as soon as a recalled digest is seen in\nit. To hold one now, recall HOST/REPOSITORY@DIGEST.\n";
+    }
+    for hold in &effects.holds {
+        let _ = writeln!(text, "Held: {}", cell(&hold.name));
+    }
+    text += "Its tags get no new images, and new tags are refused. When you trust the\npublisher again, or if this was only a broken build, run:\n";
+    for hold in &effects.holds {
+        let _ = writeln!(text, "  roadstead image accept {}{options}", cell(shell_word(&hold.name)));
+    }
+    text
 }
 
 fn report(effects: &DecisionEffects) -> String {
@@ -155,12 +193,9 @@ fn report(effects: &DecisionEffects) -> String {
     for tag in &effects.tags {
         let now = match &tag.digest {
             Some(digest) => format!("went back to {digest}"),
-            None => "is refused, because it has no acceptable image".to_owned(),
+            None => "is refused, because it has no earlier image to serve".to_owned(),
         };
         let _ = writeln!(text, "  {} {}", cell(&tag.image), cell(now));
     }
-    if !effects.tags.is_empty() {
-        let _ = writeln!(text, "\n{NEXT_PUSH_NOTE}");
-    }
-    format!("{text}\n{}\n{MIRROR_FALLBACK_WARNING}\n", who::text(&effects.pulled))
+    text
 }

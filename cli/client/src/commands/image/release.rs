@@ -1,13 +1,13 @@
-//! `roadstead image release` and `accept`: let clients pull a digest that a cooldown, a check or a recall holds back.
+//! `roadstead image release`: lets clients pull a digest that waits because of a cooldown, a check or a hold.
 
-use anyhow::{anyhow, bail, ensure};
-use roadstead_api::{DecisionKind, Effect, Explanation, GroupName, Release, TagDigest, v1};
+use anyhow::{anyhow, ensure};
+use roadstead_api::{Effect, Explanation, GroupName, Release, TagDigest, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_proto::text::{Note, short_id};
 
 use super::decisions;
 use super::digests::{Decisions, DigestArguments, group_of};
-use super::tag::{self, FoundTag, Image, find_by_prefix, name};
+use super::tag::{self, find_by_prefix, name};
 use crate::consent::Consent;
 use crate::error::{InputError, Result};
 use crate::find;
@@ -23,10 +23,10 @@ pub struct Flags {
     /// The reason, which is recorded in the audit log
     #[arg(long, value_name = "TEXT")]
     reason: Option<Note>,
-    /// List the released and accepted digests
+    /// List the released digests
     #[arg(long, conflicts_with_all = ["image", "reason", "undo", "team"])]
     list: bool,
-    /// Undo a release or an acceptance; this never lifts a recall
+    /// Undo a release; this never lifts a recall
     #[arg(long, conflicts_with_all = ["reason", "team"])]
     undo: bool,
     /// The registry, by ID or name [default: the one in the image name, then `all`, or the token's only registry]
@@ -40,17 +40,6 @@ pub struct Flags {
     group: Option<GroupName>,
     #[command(flatten)]
     consent: Consent,
-}
-
-#[derive(Debug, clap::Args)]
-pub struct AcceptFlags {
-    #[command(flatten)]
-    image: Image,
-    /// The digest that you have verified, or its first digits, as shown by `roadstead image history`
-    digest: String,
-    /// The reason, which is recorded in the audit log
-    #[arg(long, value_name = "TEXT")]
-    reason: Option<Note>,
 }
 
 pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result<()> {
@@ -70,39 +59,18 @@ pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) ->
 
     let found = tag::look_up(api, &image, registry, team).await?;
     let digest = held_digest(&found.explained, digest.as_ref())?;
-    consent.ask(skipped_checks(&found.explained, digest))?;
+    consent.ask(skipped_hold(&found.explained, digest).into_iter().chain(skipped_checks(&found.explained, digest)))?;
 
-    let fields = request_fields(&found, digest, reason.as_ref());
-    api.call("release the digest", v1::RELEASE_IMAGES.id(GroupName::Id(found.group)).fields(&fields)).await?;
-    report(api, &found, digest, "The digest is released.").await.map(say)
-}
+    let group = GroupName::Id(found.group);
+    let images = vec![format!("{}@{digest}", found.explained.name)];
+    let request = Release { images, reason: reason.as_ref().map(Note::to_string) };
+    api.call("release the digest", v1::RELEASE_IMAGES.id(group.clone()).fields(&request)).await?;
 
-pub(super) async fn accept(api: &Api, AcceptFlags { image, digest, reason }: AcceptFlags) -> Result {
-    let found = image.look_up(api).await?;
-    let seen = find_by_prefix(&found.explained, &digest)?;
-    if seen.is_recalled() {
-        bail!("{} is recalled; `roadstead image history` lists the other digests", cell(&seen.digest));
-    }
-    if !seen.awaits_acceptance && seen.decision != Some(DecisionKind::Accepted) {
-        bail!("{} is not waiting for acceptance; see `roadstead image history`", cell(&seen.digest));
-    }
-
-    let fields = request_fields(&found, &seen.digest, reason.as_ref());
-    api.call("accept the digest", v1::ACCEPT_IMAGES.id(GroupName::Id(found.group)).fields(&fields)).await?;
-    report(api, &found, &seen.digest, "The digest is accepted. Cooldowns and checks still apply.").await
-}
-
-fn request_fields(found: &FoundTag, digest: &str, reason: Option<&Note>) -> Release {
-    Release { images: vec![format!("{}@{digest}", found.explained.name)], reason: reason.map(Note::to_string) }
-}
-
-/// Says what was `done` and how to undo it, and shows what the tag serves now.
-async fn report(api: &Api, found: &FoundTag, digest: &str, done: &str) -> Result {
-    let group = find::group_option(api, &GroupName::Id(found.group)).await;
+    let group = find::group_option(api, &group).await;
     let undo = format!("roadstead image release --undo {}{group}", cell(short_id(digest)));
-
     let explained = tag::explain(api, &found.query).await?;
-    Ok(tag::output(explained, &format!("{done}\nTo undo this, run: {undo}\n\n")))
+    say(tag::output(explained, &format!("The digest is released.\nTo undo this, run: {undo}\n\n")));
+    Ok(())
 }
 
 /// The digest to release: the one that begins with `start`, else the newest.
@@ -112,9 +80,6 @@ fn held_digest<'a>(explained: &'a Explanation, start: Option<&String>) -> Result
         Some(start) => Some(find_by_prefix(explained, start)?),
         None => history.first(),
     };
-    if seen.is_some_and(|seen| seen.awaits_acceptance) {
-        bail!("this digest of {} has followed a recalled one; use `roadstead image accept` first", name(explained));
-    }
     // A strict cooldown also holds a name without a tag, such as `alpine@sha256:…`, which has no history.
     let by_digest = Some(&explained.reference).filter(|text| text.contains(':') && explained.refused.is_some());
     // The first digest at a host is served, but held for a name that another upstream has had before.
@@ -123,8 +88,8 @@ fn held_digest<'a>(explained: &'a Explanation, start: Option<&String>) -> Result
         let is_skipped = explained.refused.is_some() || explained.digest.as_ref() != Some(&seen.digest);
         let has_cooldown = explained.by_rules.selected_by.as_ref().is_some_and(|by| by.rule.effect == Effect::Cooldown);
         let may_be_held = has_cooldown && (history.len() == 1 || (is_skipped && start.is_some()));
-        matches!(seen.decision, None | Some(DecisionKind::Accepted))
-            && (seen.held_until.is_some() || seen.missing_check.is_some() || may_be_held)
+        let is_held_by_rule = seen.held_until.is_some() || seen.missing_check.is_some() || may_be_held;
+        seen.awaits_acceptance || seen.awaits_confirmation || (seen.decision.is_none() && is_held_by_rule)
     };
 
     seen.filter(is_held).map(|seen| &seen.digest).or(by_digest).ok_or_else(|| {
@@ -134,6 +99,13 @@ fn held_digest<'a>(explained: &'a Explanation, start: Option<&String>) -> Result
             name(explained)
         )
     })
+}
+
+/// The sentence for the release of an image that has appeared after a recall.
+fn skipped_hold(explained: &Explanation, digest: &str) -> Option<String> {
+    let seen = explained.by_rules.history.iter().find(|seen| seen.digest == digest)?;
+    (seen.awaits_acceptance || seen.awaits_confirmation)
+        .then(|| format!("Clients will get {digest}, which has waited because of a recall in its repository."))
 }
 
 /// The sentence for a release that does more than end a cooldown.

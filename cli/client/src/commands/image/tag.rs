@@ -231,7 +231,8 @@ fn pin_rule(flags: &PinFlags, explained: &Explanation) -> Result<Rule> {
     let history = &explained.by_rules.history;
     let served = history.iter().position(|seen| Some(&seen.digest) == explained.digest.as_ref()).unwrap_or(0);
     let before = history.iter().skip(served + 1).find(|seen| {
-        seen.held_until.is_none() && seen.missing_check.is_none() && !seen.is_recalled() && !seen.awaits_acceptance
+        let has_waited = seen.awaits_acceptance || seen.awaits_confirmation;
+        seen.held_until.is_none() && seen.missing_check.is_none() && !seen.is_recalled() && !has_waited
     });
     let digest = match (digest, explained.pin().and_then(|pin| pin.digest.as_ref())) {
         (Some(start), _) => &find_by_prefix(explained, start)?.digest,
@@ -296,7 +297,9 @@ fn cannot_roll_back(explained: &Explanation, served: usize, options: &str, image
     let cause = match history.get(served + 1) {
         None => "has no earlier digest",
         Some(earlier) if earlier.is_recalled() => "has no usable one: its previous digest is recalled",
-        Some(earlier) if earlier.awaits_acceptance => "has no usable one: its previous digest has not been accepted",
+        Some(earlier) if earlier.awaits_acceptance || earlier.awaits_confirmation => {
+            "has no usable one: a hold has kept its previous digest waiting"
+        }
         Some(earlier) if earlier.held_until.is_some() => "has no usable one: a cooldown holds its previous digest",
         Some(_) => "has no usable one: its previous digest has not passed a required check",
     };
@@ -349,6 +352,7 @@ fn history_table(explained: &Explanation) -> String {
             (position == 0).then(|| "current".to_owned()),
             is_served.then(|| "served".to_owned()),
             seen.awaits_acceptance.then(|| "waiting for acceptance".to_owned()),
+            seen.awaits_confirmation.then(|| "arrived during a hold, not confirmed since".to_owned()),
             held,
             seen.decision.map(|kind| kind.to_string()),
             seen.missing_check.as_ref().map(|check| format!("has not passed {}", cell(check))),

@@ -45,6 +45,8 @@ async fn serves_all_as_before(env: TestEnv, options: &[&str]) {
         let printed = console.does(&command.split(' ').collect::<Vec<_>>());
         assert!(printed.contains(expected), "{command}: {printed}");
     }
+    let unconfirmed = console.fails(1, &["image", "accept", "library/demo", "--group", "default"]);
+    assert!(unconfirmed.contains("old.example/library/demo has been held since"), "{unconfirmed}");
     for report in ["audit", "image list", "image who library/demo", "check list", "usage savings", "cache du"] {
         console.does(&report.split(' ').collect::<Vec<_>>());
     }

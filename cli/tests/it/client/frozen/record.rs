@@ -118,7 +118,7 @@ async fn pull(console: &Console) {
              cache warm-up update --every 24h app:1
              image delete deleted:1
              image pin app:1 {} --reason broken
-             image recall {} --reason poisoned",
+             image recall old.example/{REPOSITORY}@{} --reason poisoned",
             index.digest(),
             recalled().digest()
         ),

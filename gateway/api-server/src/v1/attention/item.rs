@@ -132,6 +132,7 @@ fn plural(kind: AttentionKind) -> &'static str {
         AttentionKind::PullLimitLow => "upstreams that are close to their rate limit",
         AttentionKind::WarmUpFailed => "failed warm-ups",
         AttentionKind::RecentRecall => "groups with recent recalls",
+        AttentionKind::RepositoryHeld => "held repositories",
         AttentionKind::WorkerSilent => "checks without a worker",
         AttentionKind::ChecksDelayed => "delayed checks",
         AttentionKind::TagsStuck => "groups with held tags",

@@ -10,6 +10,7 @@
 mod checks;
 mod cluster;
 mod expiries;
+mod holds;
 mod item;
 mod limits;
 pub(crate) mod metric;
@@ -88,6 +89,7 @@ async fn show(call: AllServicesCall, query: AttentionQuery) -> Result<Attention,
     items.extend(upstreams::low_pull_limits(&SettingsCall::from_call(Call::clone(&call), services), &scope, registry));
     items.extend(upstreams::failed_warm_ups(&scope, registry));
     items.extend(recalls::items(&scope));
+    items.extend(holds::items(&scope));
     items.extend(settings::items(services, &scope, registry));
 
     Ok(Attention { pulls: pulls.report(), ..attention(items, [servers, checks, tags, webhooks, limits], scope.now) })

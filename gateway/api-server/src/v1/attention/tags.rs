@@ -10,8 +10,8 @@ use roadstead_proto::policy::TagState;
 use roadstead_proto::text::{count, shell_word};
 use roadstead_proto::time::Timestamp;
 
-use super::Findings;
 use super::item::{Scope, item, subject};
+use super::{Findings, holds};
 use crate::call::Call;
 use crate::error::ApiError;
 use crate::report_cache::ReportCache;
@@ -46,9 +46,7 @@ fn cause(row: &TagRow, now: Timestamp) -> Option<&'static str> {
     let is_overdue = row.status.since.is_some_and(|since| now.since(since) >= WAIT_MAX);
     match row.status.state {
         TagState::Recalled => Some("was recalled"),
-        TagState::WaitingForAcceptance => {
-            Some("has followed a recalled one, and is waiting for `roadstead image accept`")
-        }
+        TagState::WaitingForAcceptance => Some("waits until an admin accepts the repository"),
         // A single failure is often a signature that arrives some seconds after its image.
         TagState::FailedCheck if row.status.has_failed_persistently || is_overdue => Some("has failed a check"),
         TagState::WaitingForCheck if is_overdue => Some("has been waiting for a check for over an hour"),
@@ -57,7 +55,13 @@ fn cause(row: &TagRow, now: Timestamp) -> Option<&'static str> {
 }
 
 fn describe(scope: &Scope<'_>, group: GroupId, rows: &[TagRow]) -> Option<AttentionItem> {
-    let held: Vec<_> = rows.iter().filter_map(|row| Some((row, cause(row, scope.now)?))).collect();
+    // A held repository has an item of its own.
+    let mut holds = holds::visible(scope);
+    holds.retain(|(covered, _)| *covered == group);
+    let has_item = |row: &&TagRow| holds.iter().any(|(_, hold)| hold.name == row.name);
+
+    let held: Vec<_> =
+        rows.iter().filter(|row| !has_item(row)).filter_map(|row| Some((row, cause(row, scope.now)?))).collect();
     let (worst, why) = *held.iter().min_by_key(|(row, _)| row.status.served.is_some())?;
     // A tag has several rows if its status differs between upstreams or registries.
     let tags: HashSet<_> = held.iter().map(|(row, _)| (&row.name, &row.tag)).collect();

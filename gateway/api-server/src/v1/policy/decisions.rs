@@ -1,4 +1,4 @@
-//! The handlers that recall, release and accept digests. These decisions are stored as [`Verdict`]s.
+//! The handlers that recall and release digests. These decisions are stored as [`Verdict`]s.
 //!
 //! A change waits for all gateways to confirm it, and then reports its effects.
 
@@ -7,17 +7,19 @@ use std::future::ready;
 
 use roadstead_api::spec::WHOLE_OBJECT;
 use roadstead_api::{
-    DecisionEffects, DecisionKind, DigestDecision, GroupName, Puller, Pullers, Recall, RecalledTag, Release,
+    DecisionEffects, DecisionKind, DigestDecision, GroupName, NewImages, Puller, Pullers, Recall, RecalledTag, Release,
     UndoDecisions, v1,
 };
 use roadstead_cache::admission::facts::tag_evidence;
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::hold::{Hold, HoldRequest};
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
-use roadstead_proto::image::name::split_host;
+use roadstead_proto::image::name::{split_host, split_tag};
+use roadstead_proto::image::tag_history::SeenDigest;
 use roadstead_proto::image_reference::ImageReference;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
@@ -27,6 +29,7 @@ use roadstead_proto::records::statistics::PullersQuery;
 use roadstead_proto::text::Note;
 use roadstead_proto::time::Timestamp;
 
+use super::holds::{self, NewImageSearch};
 use crate::call::{Call, ChangeOptions, ReportCall};
 use crate::confirmation::unconfirmed_gateways;
 use crate::error::ApiError;
@@ -34,12 +37,14 @@ use crate::reply::Reply;
 use crate::router::Route;
 use crate::v1::reports::pullers::{parse_digest, pullers, verdicts};
 
+/// The most repositories whose later images a recall lists, because all their tags have to be read.
+const SEARCHED_REPOSITORIES_MAX: usize = 10;
+
 pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::new(v1::LIST_DECISIONS, list),
         Route::new(v1::RECALL_DIGESTS, recall),
         Route::new(v1::RELEASE_IMAGES, release),
-        Route::new(v1::ACCEPT_IMAGES, accept),
         Route::new(v1::UNDO_DECISIONS, undo),
     ]
 }
@@ -54,40 +59,50 @@ async fn list(call: Call, group_name: GroupName) -> Result<Reply<Vec<DigestDecis
 
 async fn recall(call: ReportCall, group_name: GroupName, request: Recall) -> Result<DecisionEffects, ApiError> {
     let group = scope(&call, &call.configuration().await?, &group_name, request.all_groups)?;
-    let digests = parse_list("digests", &request.digests, |text| parse_digest("digests", text))?;
+    let named = parse_list("digests", &request.digests, |text| parse_image("digests", text))?;
     let reason = parse_reason(&request.reason)?;
+
+    let digests: Vec<_> = named.iter().map(|(_, digest)| *digest).collect();
     if !request.force {
         refuse_blobs(&call, group, &digests).await?;
     }
 
-    let add = digests.into_iter().map(|digest| verdict(&call, VerdictKind::Recalled, digest, Some(&reason))).collect();
-    store(call, group, add).await
+    let starts_holds = !request.no_hold;
+    let recall = |digest| Verdict { starts_holds, ..verdict(&call, VerdictKind::Recalled, digest, Some(&reason)) };
+    let add: Vec<_> = digests.iter().copied().map(recall).collect();
+    let hold = named.into_iter().filter_map(|(name, recall)| Some(HoldRequest { name: name?, only_in: None, recall }));
+    let effects = store(&call, group, add.clone(), hold.collect()).await?;
+
+    // These are known only from a report, for which the recall itself must not wait.
+    let evicted = holds_of_evicted(&effects, group, &digests);
+    if starts_holds && !evicted.is_empty() {
+        let repeated = store(&call, group, add, evicted).await?;
+        return Ok(DecisionEffects { tags: effects.tags, ..repeated });
+    }
+    Ok(effects)
+}
+
+/// The missing holds for the repositories from which clients have pulled one of `digests`, but where it is no longer cached.
+fn holds_of_evicted(effects: &DecisionEffects, group: Option<GroupId>, digests: &[Digest]) -> Vec<HoldRequest> {
+    let mut requests = BTreeSet::new();
+    for puller in &effects.pulled.pullers {
+        let Some(recall) = puller.digest.parse().ok().filter(|digest| digests.contains(digest)) else { continue };
+        if !effects.holds.iter().any(|hold| hold.name == puller.name) {
+            let only_in = group.is_none().then_some(GroupId(puller.group_id));
+            requests.insert(HoldRequest { name: FullName::from_stored(puller.name.as_str()), only_in, recall });
+        }
+    }
+    Vec::from_iter(requests)
 }
 
 async fn release(call: ReportCall, group_name: GroupName, request: Release) -> Result<DecisionEffects, ApiError> {
-    add_under_names(call, &group_name, VerdictKind::Released, request).await
-}
-
-async fn accept(call: ReportCall, group_name: GroupName, request: Release) -> Result<DecisionEffects, ApiError> {
-    add_under_names(call, &group_name, VerdictKind::Accepted, request).await
-}
-
-async fn add_under_names(
-    call: ReportCall,
-    group_name: &GroupName,
-    kind: VerdictKind,
-    request: Release,
-) -> Result<DecisionEffects, ApiError> {
-    let group = call.load_group(group_name).await?.id;
+    let group = call.load_group(&group_name).await?.id;
     let reason = request.reason.as_deref().map(parse_reason).transpose()?;
-    let add = parse_list("images", &request.images, |text| {
-        let is_full = |(name, _): &(&str, _)| split_host(name).is_some() && name.parse::<ImageReference>().is_ok();
-        let expected = || ApiError::field("images", "must be full image names with a digest");
-        let (name, digest) = text.split_once('@').filter(is_full).ok_or_else(expected)?;
-        let unnamed = verdict(&call, kind, parse_digest("images", digest)?, reason.as_ref());
-        Ok(Verdict { name: Some(FullName::from_stored(name)), ..unnamed })
+    let add = parse_list("images", &request.images, |text| match parse_image("images", text)? {
+        (None, _) => Err(ApiError::field("images", "must be full image names with a digest")),
+        (name, digest) => Ok(Verdict { name, ..verdict(&call, VerdictKind::Released, digest, reason.as_ref()) }),
     })?;
-    store(call, Some(group), add).await
+    store(&call, Some(group), add, Vec::new()).await
 }
 
 async fn undo(call: ReportCall, group_name: GroupName, request: UndoDecisions) -> Result<DecisionEffects, ApiError> {
@@ -114,17 +129,17 @@ fn undo_command(
     undone.retain(|verdict| verdict.group == group && named.contains(&verdict.digest));
 
     let missing = match request.kind {
-        None => "recalled, released or accepted",
+        None => "recalled or released",
         Some(DecisionKind::Recalled) => {
             undone.retain(|verdict| verdict.kind == VerdictKind::Recalled);
             "recalled"
         }
-        Some(DecisionKind::Released | DecisionKind::Accepted) => {
+        Some(DecisionKind::Released) => {
             if let Some(recall) = undone.iter().find(|verdict| verdict.kind == VerdictKind::Recalled) {
                 let reason = format!("{} is recalled, which already overrules any release", recall.digest);
                 return Err(ApiError::field(WHOLE_OBJECT, reason));
             }
-            "released or accepted"
+            "released"
         }
     };
     if undone.is_empty() {
@@ -133,7 +148,7 @@ fn undo_command(
 
     let found: BTreeSet<Digest> = undone.iter().map(|verdict| verdict.digest).collect();
     let remove = digests.into_iter().filter(|digest| found.contains(digest)).collect();
-    Ok((Command::ChangeVerdicts { group, add: Vec::new(), remove }, ChangeOptions::default()))
+    Ok((Command::ChangeVerdicts { group, add: Vec::new(), remove, hold: Vec::new() }, ChangeOptions::default()))
 }
 
 /// The error for a digest without a decision in `group`. `missing` names the decisions that were looked for.
@@ -166,13 +181,18 @@ fn scope(
 }
 
 /// Stores verdicts, waits for the gateways, and reports the effects.
-async fn store(call: ReportCall, group: Option<GroupId>, add: Vec<Verdict>) -> Result<DecisionEffects, ApiError> {
+async fn store(
+    call: &ReportCall,
+    group: Option<GroupId>,
+    add: Vec<Verdict>,
+    hold: Vec<HoldRequest>,
+) -> Result<DecisionEffects, ApiError> {
     let recalled: Vec<_> =
         add.iter().filter(|verdict| verdict.kind == VerdictKind::Recalled).map(|verdict| verdict.digest).collect();
 
     let before = call.snapshot();
-    let (_, configuration) = call.change(Command::ChangeVerdicts { group, add, remove: Vec::new() }).await?;
-    let unconfirmed_gateways = unconfirmed_gateways(&call, configuration.revision).await;
+    let (_, configuration) = call.change(Command::ChangeVerdicts { group, add, remove: Vec::new(), hold }).await?;
+    let unconfirmed_gateways = unconfirmed_gateways(call, configuration.revision).await;
 
     let roots = BTreeSet::from_iter(&recalled);
     let caused = configuration
@@ -206,10 +226,40 @@ async fn store(call: ReportCall, group: Option<GroupId>, add: Vec<Verdict>) -> R
     };
     if !recalled.is_empty() {
         let search = PullersQuery { group, to: Timestamp(u64::MAX), ..PullersQuery::default() };
-        effects.pulled = pullers(&call, &configuration, &recalled, search).await?;
+        effects.pulled = pullers(call, &configuration, &recalled, search).await?;
     }
-    effects.tags = fallbacks(&call, &before, group, &images.tags, &all, &effects.pulled).await?;
+    effects.tags = fallbacks(call, &before, group, &images.tags, &all, &effects.pulled).await?;
+
+    let is_caused = |hold: &&Hold| hold.group == group && hold.recalls.iter().any(|digest| roots.contains(digest));
+    let holds: Vec<_> = configuration.holds.iter().filter(|hold| hold.is_open()).filter(is_caused).collect();
+    effects.later = later_images(call, group, &holds, &images.tags, &all).await?;
+    effects.holds = holds.iter().map(|hold| holds::shown(&configuration, hold)).collect();
+    effects.holds.sort_by(|left, right| left.name.cmp(&right.name));
+    effects.holds.dedup_by(|left, right| left.name == right.name);
     Ok(effects)
+}
+
+/// The images that the repositories of `holds` got after one of the `recalled` digests, and before they were held. `tags`
+/// are those that have pointed to such a digest.
+async fn later_images(
+    call: &Call,
+    group: Option<GroupId>,
+    holds: &[&Hold],
+    tags: &[TagView],
+    recalled: &BTreeSet<Digest>,
+) -> Result<NewImages, ApiError> {
+    let mut search = NewImageSearch::new(call, group);
+    search.is_partial = holds.len() > SEARCHED_REPOSITORIES_MAX;
+
+    for hold in holds.iter().take(SEARCHED_REPOSITORIES_MAX) {
+        let own = tags.iter().filter(|tag| hold.name.ends_with(&format!("/{}", tag.entry.repository)));
+        let sightings = own.flat_map(|tag| tag.history.iter()).filter(|seen| recalled.contains(&seen.digest));
+        if let Some(first_seen_at) = sightings.map(|seen| seen.first_seen_at).min() {
+            let is_served = |seen: &SeenDigest| seen.first_seen_at <= hold.since && !recalled.contains(&seen.digest);
+            search.add(&hold.name, first_seen_at, is_served).await?;
+        }
+    }
+    Ok(search.finish())
 }
 
 /// Refuses to recall an image ID or a layer. Such a recall would look like a success, and stop nothing.
@@ -235,6 +285,17 @@ fn parse_list<T>(
         return Err(ApiError::field(field, format_args!("must have 1 to {} entries", limits::DIGESTS_MAX)));
     }
     texts.iter().map(String::as_str).map(parse).collect()
+}
+
+/// Parses `DIGEST` or `FULL NAME@DIGEST`.
+fn parse_image(field: &'static str, text: &str) -> Result<(Option<FullName>, Digest), ApiError> {
+    let Some((name, digest)) = text.split_once('@') else { return Ok((None, parse_digest(field, text)?)) };
+
+    let is_full = split_host(name).is_some() && split_tag(name).1.is_none() && name.parse::<ImageReference>().is_ok();
+    if !is_full {
+        return Err(ApiError::field(field, "must have full image names without a tag before a digest"));
+    }
+    Ok((Some(FullName::from_stored(name)), parse_digest(field, digest)?))
 }
 
 fn parse_reason(text: &str) -> Result<Note, ApiError> {

@@ -179,7 +179,8 @@ impl Cluster {
 
         let pull = Pull { team, repository, reference: reference.to_owned(), at: self.now(), status, served };
         invariants::a_recall_is_permanent(&mut self.ledger, &pull);
-        invariants::a_recall_holds_later_images(&self.ledger, &pull);
+        invariants::a_hold_admits_no_new_image(&self.ledger, &pull);
+        invariants::an_image_that_waited_needs_confirmation(&self.ledger, &pull);
         invariants::what_worked_keeps_working(&mut self.ledger, &pull);
         invariants::nothing_unchecked_or_held_is_served(&self.ledger, &pull);
         pull
@@ -265,7 +266,8 @@ impl Cluster {
         self.synchronize().await;
 
         let page = self.api.reader().get("/api/v1/groups/1/held").await.body;
-        let listed = page["tags"].as_array().unwrap().iter().find(|row| row["newest"] == newest.digest());
+        let listed =
+            page["tags"].as_array().unwrap().iter().find(|row| row["tag"] == TAG && row["newest"] == newest.digest());
         invariants::the_list_matches_the_pull(&mut self.ledger, &pull, newest.digest(), listed);
         pull
     }
@@ -336,7 +338,15 @@ impl Cluster {
     /// Moves the tag at the upstream.
     pub(super) fn push(&mut self, repository: Repository, index: &Index, quality: Quality) {
         self.record_publication(repository, index, quality);
-        self.api.gateway.upstream().push(repository.name(), TAG, index);
+        self.point(repository, TAG, index);
+    }
+
+    /// Points any tag to an image that has been published before.
+    pub(super) fn point(&mut self, repository: Repository, tag: &str, index: &Index) {
+        let label = self.ledger.label(index.digest());
+        self.log(&format!("{repository:?} {tag} points to {label}"));
+        self.ledger.record_push(repository, tag, index.digest());
+        self.api.gateway.upstream().push(repository.name(), tag, index);
     }
 
     fn record_publication(&mut self, repository: Repository, index: &Index, quality: Quality) {
@@ -459,7 +469,20 @@ impl Cluster {
     }
 
     pub(super) async fn recall(&mut self, index: &Index) {
+        let (repository, now) = (self.ledger.publication(index.digest()).unwrap().repository, self.now());
+        self.log(&format!("hold {repository:?}"));
+        self.ledger.record_hold(repository, index.digest(), now);
+
         let effects = self.api.recall(index.digest()).await;
+        self.record_recall(index, &effects).await;
+    }
+
+    pub(super) async fn recall_without_hold(&mut self, index: &Index) {
+        let effects = self.api.recall_without_hold(index.digest()).await;
+        self.record_recall(index, &effects).await;
+    }
+
+    async fn record_recall(&mut self, index: &Index, effects: &Value) {
         let reported = effects["also_recalled"].as_array().unwrap().iter().map(|digest| digest.as_str().unwrap());
         for digest in reported.chain([index.digest()]) {
             self.ledger.recalled.insert(digest.to_owned());
@@ -470,12 +493,18 @@ impl Cluster {
         self.synchronize().await;
     }
 
-    pub(super) async fn accept(&mut self, repository: Repository, index: &Index) {
+    pub(super) async fn undo_recall(&mut self, index: &Index) {
         let label = self.ledger.label(index.digest());
-        self.log(&format!("accept {label}"));
-        let image = format!("corp.example/{}@{}", repository.name(), index.digest());
-        self.api.judge("accept", json!({ "images": [image] })).await;
-        self.ledger.unaccepted.remove(index.digest());
+        self.log(&format!("undo the recall of {label}"));
+        self.api.judge("undo", json!({ "digests": [index.digest()] })).await;
+        self.ledger.record_undo(index.digest());
+        self.synchronize().await;
+    }
+
+    pub(super) async fn accept(&mut self, repository: Repository) {
+        self.log(&format!("accept {repository:?}"));
+        self.api.accept(&format!("corp.example/{}", repository.name())).await;
+        self.ledger.record_acceptance(repository);
         self.synchronize().await;
     }
 

@@ -9,13 +9,15 @@ use serde_json::{Value, json};
 
 use super::cluster::{Cluster, Gateway, NIGHT, TAG};
 use super::invariants;
-use super::ledger::Repository::{App, Db, Free, Taken, Web};
+use super::ledger::Repository::{App, Copies, Db, Free, Taken, Web};
 use super::ledger::{COOLDOWN, Publication, Quality, RULES, Repository, Team, WIDER_SCAN};
 use crate::policy::helpers::DAY;
 use crate::support::gateway::client;
 
 /// More pushes than a tag history holds.
 const BURST: usize = 55;
+/// A tag that first appears during a hold.
+const NEW_TAG: &str = "latest";
 const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const SCHEMA_1: &str = r#"{"schemaVersion":1,"name":"a","tag":"1","fsLayers":[],"signatures":[{"protected":"e30"}]}"#;
 
@@ -31,6 +33,8 @@ pub(super) enum Episode {
     Withdrawal,
     Disguise,
     Recall,
+    BrokenBuild,
+    FalseAlarm,
     Takeover,
     Outage,
     Dormancy,
@@ -39,7 +43,7 @@ pub(super) enum Episode {
 
 impl Episode {
     /// The episodes that every history has, in a random order, between its first and its last one.
-    pub(super) const ALL: [Self; 12] = [
+    pub(super) const ALL: [Self; 14] = [
         Self::Release,
         Self::FailedChecks,
         Self::WiderGate,
@@ -49,6 +53,8 @@ impl Episode {
         Self::Withdrawal,
         Self::Disguise,
         Self::Recall,
+        Self::BrokenBuild,
+        Self::FalseAlarm,
         Self::Takeover,
         Self::Outage,
         Self::Dormancy,
@@ -68,6 +74,8 @@ impl Episode {
             Self::Withdrawal => Box::pin(withdrawal(cluster)).await,
             Self::Disguise => Box::pin(disguise(cluster)).await,
             Self::Recall => Box::pin(recall(cluster)).await,
+            Self::BrokenBuild => Box::pin(broken_build(cluster)).await,
+            Self::FalseAlarm => Box::pin(false_alarm(cluster)).await,
             Self::Takeover => Box::pin(takeover(cluster)).await,
             Self::Outage => Box::pin(outage(cluster)).await,
             Self::Dormancy => Box::pin(dormancy(cluster)).await,
@@ -260,42 +268,77 @@ async fn disguise(cluster: &mut Cluster) {
     }
 }
 
-/// Images that clients have pulled are recalled, and the publisher tries to bring them back. In `web`, nothing but the
-/// recall keeps a platform from being served.
-async fn recall(cluster: &mut Cluster) {
-    for repository in [cluster.random.pick(&[App, Db]), Web] {
-        // A tag without an earlier image takes the next push.
-        roll_out(cluster, repository).await;
-        let poisoned = roll_out(cluster, repository).await;
-        cluster.recall(&poisoned).await;
-        cluster.pull_all_recalled().await;
-        cluster.survey(repository).await;
+/// Surveys a tag, which must have arrived at `expected`. The invariants alone would allow it to stay where it was.
+async fn expect_image(cluster: &mut Cluster, repository: Repository, expected: &Index) {
+    cluster.survey(repository).await;
+    let served = cluster.ledger.last_acceptable(repository, Team::Shop);
+    assert_eq!(served.as_deref(), Some(expected.digest()), "{}", cluster.ledger.steps.join("\n"));
+}
 
-        cluster.api.gateway.upstream().push(Free.name(), "copy", &poisoned);
-        cluster.pull(Gateway::Second, Team::Data, Free, poisoned.digest()).await;
+async fn pull_new_tag(cluster: &mut Cluster, repository: Repository) {
+    for (gateway, team) in Gateway::ALL.into_iter().zip(Team::ALL) {
+        cluster.pull(gateway, team, repository, NEW_TAG).await;
+    }
+}
 
-        let repackaged = borrow_platform(cluster, &poisoned);
-        cluster.introduce(repository, &repackaged, Quality::Hostile).await;
+/// An attacker controls a repository, and goes on pushing after its image is recalled.
+async fn attack(cluster: &mut Cluster, repository: Repository) {
+    let good = roll_out(cluster, repository).await;
+    let poisoned = roll_out(cluster, repository).await;
+    let in_cooldown = cluster.publish(repository, Quality::Good).await;
+    cluster.recall(&poisoned).await;
+    cluster.pull_all_recalled().await;
+    cluster.survey(repository).await;
+
+    cluster.api.gateway.upstream().push(Copies.name(), TAG, &poisoned);
+    cluster.pull(Gateway::Second, Team::Data, Copies, poisoned.digest()).await;
+
+    let repackaged = borrow_platform(cluster, &poisoned);
+    cluster.introduce(repository, &repackaged, Quality::Hostile).await;
+    cluster.wait(COOLDOWN).await;
+    cluster.survey(repository).await;
+
+    // These images would pass every rule.
+    let (second, third) = (cluster.build_image(), cluster.build_image());
+    for index in [&second, &third] {
+        cluster.introduce(repository, index, Quality::Good).await;
+        cluster.point(repository, NEW_TAG, index);
+        pull_new_tag(cluster, repository).await;
         cluster.wait(COOLDOWN).await;
         cluster.survey(repository).await;
+        pull_new_tag(cluster, repository).await;
+    }
 
-        // The attacker's next image would pass every rule. The publisher's correction follows it.
-        let (second_attack, correction) = (cluster.build_image(), cluster.build_image());
-        for index in [&second_attack, &correction] {
-            cluster.ledger.unaccepted.insert(index.digest().to_owned());
-            cluster.introduce(repository, index, Quality::Good).await;
-            cluster.wait(COOLDOWN).await;
-            cluster.survey(repository).await;
-        }
-
-        cluster.compare_list_and_notice(repository, &correction).await;
-        cluster.accept(repository, &correction).await;
-        if repository == App {
-            cluster.notice(App, &correction).await;
-            cluster.until_checked(&correction).await;
-        }
+    cluster.point(repository, TAG, &second);
+    cluster.wait(NIGHT).await;
+    cluster.notice(repository, &second).await;
+    for index in [&poisoned, &in_cooldown] {
+        cluster.recall(index).await;
         cluster.survey(repository).await;
-        assert_eq!(cluster.ledger.last_acceptable(repository, Team::Shop).as_deref(), Some(correction.digest()));
+    }
+
+    // The repository is accepted while the publisher's correction is in its cooldown.
+    let correction = cluster.build_image();
+    cluster.introduce(repository, &correction, Quality::Good).await;
+    cluster.point(repository, NEW_TAG, &correction);
+    cluster.compare_list(repository, &correction).await;
+    cluster.wait(NIGHT).await;
+    cluster.accept(repository).await;
+    if repository == App {
+        cluster.notice(App, &correction).await;
+        cluster.until_checked(&correction).await;
+    }
+    expect_image(cluster, repository, &good).await;
+    pull_new_tag(cluster, repository).await;
+
+    cluster.wait(COOLDOWN).await;
+    expect_image(cluster, repository, &correction).await;
+}
+
+/// The recalls of two attacks outlast eviction. In `web`, nothing but the recall keeps a platform from being served.
+async fn recall(cluster: &mut Cluster) {
+    for repository in [cluster.random.pick(&[App, Db]), Web] {
+        Box::pin(attack(cluster, repository)).await;
     }
 
     cluster.evict().await;
@@ -303,6 +346,41 @@ async fn recall(cluster: &mut Cluster) {
     cluster.sweep().await;
     cluster.pull_all_recalled().await;
     cluster.survey_all().await;
+}
+
+/// An image is recalled without a hold, so its successor needs no acceptance.
+async fn broken_build(cluster: &mut Cluster) {
+    let repository = cluster.random.pick(&Repository::PROTECTED);
+    roll_out(cluster, repository).await;
+    let broken = roll_out(cluster, repository).await;
+
+    cluster.recall_without_hold(&broken).await;
+    cluster.survey(repository).await;
+
+    let fixed = roll_out(cluster, repository).await;
+    expect_image(cluster, repository, &fixed).await;
+}
+
+/// Two recalls are undone one after the other. The tag has moved twice in the meantime.
+async fn false_alarm(cluster: &mut Cluster) {
+    let repository = cluster.random.pick(&[Web, Db]);
+    roll_out(cluster, repository).await;
+    let suspects = [roll_out(cluster, repository).await, roll_out(cluster, repository).await];
+    for suspect in &suspects {
+        cluster.recall(suspect).await;
+    }
+
+    roll_out(cluster, repository).await;
+    cluster.undo_recall(&suspects[0]).await;
+    expect_image(cluster, repository, &suspects[0]).await;
+
+    let newest = cluster.publish(repository, Quality::Good).await;
+    cluster.wait(NIGHT).await;
+    cluster.undo_recall(&suspects[1]).await;
+    expect_image(cluster, repository, &suspects[1]).await;
+
+    cluster.wait(COOLDOWN).await;
+    expect_image(cluster, repository, &newest).await;
 }
 
 /// A stranger publishes a name at an upstream that is asked first. No rule names that upstream.

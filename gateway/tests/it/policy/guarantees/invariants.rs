@@ -3,7 +3,7 @@
 use roadstead_proto::time::Timestamp;
 use serde_json::Value;
 
-use super::ledger::{COOLDOWN, Ledger, Publication, Repository, Team, Usage};
+use super::ledger::{COOLDOWN, Hold, Ledger, Publication, Repository, Team, Usage};
 
 /// Every history puts each guarantee at stake at least this often.
 const EXERCISED_MIN: usize = 20;
@@ -50,10 +50,24 @@ pub(super) fn a_recall_is_permanent(ledger: &mut Ledger, pull: &Pull) {
     }
 }
 
-/// Guarantee 1, for the images that follow a recalled one. They may be requested by digest.
-pub(super) fn a_recall_holds_later_images(ledger: &Ledger, pull: &Pull) {
+/// Guarantee 1, for a held repository: no push, further recall or passage of time gives a tag another image.
+pub(super) fn a_hold_admits_no_new_image(ledger: &Ledger, pull: &Pull) {
+    let is_broken = holds_against(ledger, pull).any(|hold| hold.is_open);
+    check(ledger, 1, !is_broken, "a tag served an image that it could not have served when the hold began");
+}
+
+/// Guarantee 1, for a repository whose hold has ended.
+pub(super) fn an_image_that_waited_needs_confirmation(ledger: &Ledger, pull: &Pull) {
+    let is_broken = holds_against(ledger, pull).any(|hold| !hold.is_open);
+    check(ledger, 1, !is_broken, "a tag served an image that waited, and that the upstream has not had there since");
+}
+
+/// The holds that keep the served image from the requested tag. They do not affect requests by digest.
+fn holds_against<'a>(ledger: &'a Ledger, pull: &'a Pull) -> impl Iterator<Item = &'a Hold> {
     let by_tag = pull.served.as_ref().filter(|served| **served != pull.reference);
-    check(ledger, 1, by_tag.is_none_or(|served| !ledger.unaccepted.contains(served)), "a tag got an unaccepted image");
+    let of_repository = ledger.holds.iter().filter(|hold| hold.repository == pull.repository);
+    of_repository
+        .filter(move |hold| by_tag.is_some_and(|served| hold.keeps_waiting(pull.team, &pull.reference, served)))
 }
 
 /// Guarantee 2. Only requests by digest can match a usage.

@@ -1,4 +1,4 @@
-//! What an observer outside the gateways knows: what was published, checked, recalled and served, and when.
+//! What an observer outside the gateways knows: what was published, checked, recalled, held and served, and when.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub(super) const COOLDOWN: Duration = Duration::from_hours(3 * 24);
 /// An image is in use for 90 days. The margin allows for uses being recorded only once in a while.
 const IN_USE: Duration = Duration::from_hours(89 * 24);
 
-/// Clients pull the tag `1` of each repository.
+/// Clients mostly pull the tag `1` of each repository.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Repository {
     /// Has a default cooldown and requires checks.
@@ -35,6 +35,8 @@ pub(super) enum Repository {
     /// Has a default cooldown. Another upstream takes its name over.
     Taken,
     Free,
+    /// Has only copies of recalled images.
+    Copies,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,6 +78,24 @@ pub(super) struct Usage {
     pub(super) digest: String,
 }
 
+#[derive(Debug, Clone)]
+pub(super) struct Push {
+    repository: Repository,
+    tag: String,
+    digest: String,
+}
+
+pub(super) struct Hold {
+    pub(super) repository: Repository,
+    pub(super) is_open: bool,
+    /// The recalls behind it that have not been undone.
+    recalls: BTreeSet<String>,
+    /// The images that a team's tags could have served when it began, as tags and digests.
+    servable_before: BTreeSet<(Team, String, String)>,
+    /// What the upstream has had under each tag since it ended, while the repository was not held.
+    offered_since: BTreeSet<(String, String)>,
+}
+
 #[derive(Default)]
 pub(super) struct Ledger {
     pub(super) seed: u64,
@@ -88,8 +108,10 @@ pub(super) struct Ledger {
     pub(super) withdrawn: BTreeSet<String>,
     /// The digests that were named in a recall, and those that its response reported.
     pub(super) recalled: BTreeSet<String>,
-    /// The digests that were pushed after their tag's newest image was recalled, and that nobody has accepted.
-    pub(super) unaccepted: BTreeSet<String>,
+    /// Every move of a tag at the upstream, the latest last.
+    pub(super) pushes: Vec<Push>,
+    /// The open and the ended holds.
+    pub(super) holds: Vec<Hold>,
     /// The first result of each check of a digest: whether it passed.
     pub(super) results: BTreeMap<(String, Check), bool>,
     pub(super) last_used: BTreeMap<Usage, Timestamp>,
@@ -107,6 +129,7 @@ impl Repository {
             Self::Db => "db",
             Self::Taken => "taken",
             Self::Free => "free",
+            Self::Copies => "copies",
         }
     }
 
@@ -151,6 +174,86 @@ impl Publication {
     /// The platforms, and then the index.
     pub(super) fn manifests(&self) -> impl Iterator<Item = &String> {
         self.platforms.iter().chain([&self.digest])
+    }
+}
+
+impl Hold {
+    pub(super) fn keeps_waiting(&self, team: Team, tag: &str, digest: &str) -> bool {
+        !self.servable_before.contains(&(team, tag.to_owned(), digest.to_owned()))
+            && !self.offered_since.contains(&(tag.to_owned(), digest.to_owned()))
+    }
+}
+
+/// The events that matter to holds. Their order counts, not the gateways' times or histories.
+impl Ledger {
+    pub(super) fn record_push(&mut self, repository: Repository, tag: &str, digest: &str) {
+        self.pushes.push(Push { repository, tag: tag.to_owned(), digest: digest.to_owned() });
+        self.record_offers(repository);
+    }
+
+    /// Records a recall that holds `repository`.
+    pub(super) fn record_hold(&mut self, repository: Repository, recalled: &str, now: Timestamp) {
+        if let Some(hold) = self.open_hold(repository) {
+            hold.recalls.insert(recalled.to_owned());
+            return;
+        }
+
+        let mut servable_before = BTreeSet::new();
+        for push in self.pushes.iter().filter(|push| push.repository == repository) {
+            for team in Team::ALL {
+                if self.meets_rules(team, repository, &push.digest, now) {
+                    servable_before.insert((team, push.tag.clone(), push.digest.clone()));
+                }
+            }
+        }
+
+        let recalls = BTreeSet::from([recalled.to_owned()]);
+        self.holds.push(Hold { repository, is_open: true, recalls, servable_before, offered_since: BTreeSet::new() });
+    }
+
+    pub(super) fn record_acceptance(&mut self, repository: Repository) {
+        self.open_hold(repository).expect("the repository is held").is_open = false;
+        self.record_offers(repository);
+    }
+
+    pub(super) fn record_undo(&mut self, digest: &str) {
+        let image = self.publication(digest).unwrap().clone();
+        for manifest in image.manifests() {
+            self.recalled.remove(manifest);
+        }
+
+        let Some(hold) = self.open_hold(image.repository) else { return };
+        hold.recalls.remove(digest);
+        if hold.recalls.is_empty() {
+            self.record_acceptance(image.repository);
+        }
+    }
+
+    fn open_hold(&mut self, repository: Repository) -> Option<&mut Hold> {
+        self.holds.iter_mut().find(|hold| hold.repository == repository && hold.is_open)
+    }
+
+    /// Unless the repository is held, the upstream can now confirm the images that its tags point to.
+    fn record_offers(&mut self, repository: Repository) {
+        if self.open_hold(repository).is_some() {
+            return;
+        }
+
+        let pushes = self.pushes.iter().filter(|push| push.repository == repository);
+        let current: BTreeMap<_, _> = pushes.map(|push| (push.tag.clone(), push.digest.clone())).collect();
+        for hold in self.holds.iter_mut().filter(|hold| hold.repository == repository) {
+            hold.offered_since.extend(current.clone());
+        }
+    }
+
+    /// Whether an image has passed the team's checks and has outlasted its cooldown, or needed none.
+    fn meets_rules(&self, team: Team, repository: Repository, digest: &str, now: Timestamp) -> bool {
+        let has_passed = |check: &Check| self.result(digest, *check) == Some(true);
+        let is_old_enough = self.publication(digest).is_some_and(|image| now.since(image.pushed_at) >= COOLDOWN);
+        let first = self.publications.iter().find(|image| image.repository == repository);
+        let is_exempt = repository != Repository::Db && first.is_some_and(|first| first.digest == digest);
+
+        repository.required_checks(team).iter().all(has_passed) && (is_old_enough || is_exempt)
     }
 }
 

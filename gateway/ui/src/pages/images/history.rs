@@ -14,6 +14,7 @@ use super::status::{check_sign, served, state_badge};
 use crate::components::{Badge, ImageName, Pager, Sign, State};
 use crate::fields::Fields;
 use crate::format::{counted, short_id};
+use crate::pages::policy::accept_address;
 use crate::pages::rule_form;
 use crate::visit::Visit;
 
@@ -91,13 +92,19 @@ impl<'a> History<'a> {
         obstacle(self.explained, seen).map_or_else(|| Badge::new(Sign::Dot, "Not served"), state_badge)
     }
 
-    /// The line below a digest's status: the end of its cooldown, or that it was released.
+    /// The line below a digest's status: what it still waits for, or that it was released.
     fn status_note(&self, seen: &TagDigest) -> Option<String> {
         if seen.decision == Some(DecisionKind::Released) {
             return Some("Released".to_owned());
         }
+        if self.is_superseded(seen) {
+            return None;
+        }
+        if seen.awaits_confirmation {
+            return Some("Not confirmed by the upstream since the hold".to_owned());
+        }
 
-        let until = seen.held_until.as_ref().filter(|_| !self.is_superseded(seen))?;
+        let until = seen.held_until.as_ref()?;
         Some(format!("Cooldown ends {}", super::forecast::near_time(&self.visit.clock, until)))
     }
 
@@ -142,17 +149,23 @@ impl<'a> History<'a> {
         ImageName::address(&format!("{}@{}", self.explained.name, seen.digest), Some(self.registry))
     }
 
-    /// The link next to a digest that makes the tag serve it: its label, and the URL of the form that it opens.
-    fn action(&self, seen: &TagDigest) -> Option<(&'static str, String)> {
+    /// The links next to a digest that make the tag serve it: their labels, and the URLs of the forms that they open.
+    fn actions(&self, seen: &TagDigest) -> Vec<(&'static str, String)> {
         if seen.is_recalled() || self.is_served(seen) {
-            return None;
+            return Vec::new();
+        }
+        if self.is_superseded(seen) && seen.missing_check.is_none() {
+            return vec![("Roll back", pin_address(self.registry, self.explained, &seen.digest, self.page))];
         }
 
-        let is_superseded = self.is_superseded(seen);
-        if seen.missing_check.is_some() || (seen.held_until.is_some() && !is_superseded) {
-            return Some(("Release", self.who(seen) + "&release=yes"));
+        let mut actions = Vec::new();
+        if seen.awaits_acceptance {
+            actions.push(("Accept", accept_address(self.group, &self.explained.name)));
         }
-        is_superseded.then(|| ("Roll back", pin_address(self.registry, self.explained, &seen.digest, self.page)))
+        if seen.awaits_confirmation || obstacle(self.explained, seen).is_some() {
+            actions.push(("Release", self.who(seen) + "&release=yes"));
+        }
+        actions
     }
 }
 

@@ -220,16 +220,24 @@ impl ImagePage<'_> {
         Some(pin_address(self.registry.common.id, self.explained, digest, self.name))
     }
 
-    /// The label and URL of the link to the recall. It is for the served digest, or else for the newest one.
+    /// The label and URL of the link to the recall. It is for the served digest, or else for the newest one. During an
+    /// incident, the served digest is the last good one, which a second responder must not recall by mistake.
     fn recall_link(&self) -> Option<(&'static str, String)> {
         let explained = self.explained;
         let recall = explained.by_rules.recall.as_ref();
         let (label, digest) = match (status::served(explained), recall) {
-            (Some(digest), _) => ("Recall…", digest),
-            (None, Some(recall)) => ("View recall", recall.digest.as_str()),
+            (Some(digest), _) if !self.is_fallback(digest) => ("Recall…", digest),
+            (_, Some(recall)) => ("View recall", recall.digest.as_str()),
+            (Some(_), None) => return None,
             (None, None) => ("Recall…", explained.digest.as_deref()?),
         };
         Some((label, self.who(Some(digest))))
+    }
+
+    /// Whether the tag gets `served` because a recall or a hold keeps a newer digest from it.
+    fn is_fallback(&self, served: &str) -> bool {
+        let mut newer = self.explained.by_rules.history.iter().take_while(|seen| seen.digest != served);
+        newer.any(|seen| seen.is_recalled() || seen.awaits_acceptance || seen.awaits_confirmation)
     }
 
     /// The check results that are shown in full. Those of a tag's digests are in its table, unless they have failed.

@@ -5,6 +5,7 @@ mod forecast;
 mod history;
 mod image;
 mod list;
+mod new_images;
 mod pullers;
 mod recall;
 mod shared;
@@ -15,6 +16,7 @@ use axum::routing::get;
 use roadstead_api::{ImageQuery, Images, v1};
 use roadstead_proto::image::name::{Tag, split_tag};
 
+pub use self::new_images::NewImageTable;
 pub use self::pullers::search_address;
 pub use self::shared::SharedImages;
 pub use self::status::{check_sign, decision_badge, withheld_sign};

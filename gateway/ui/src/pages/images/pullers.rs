@@ -11,13 +11,17 @@ use roadstead_api::{
     DecisionEffects, DecisionKind, DigestDecision, GroupName, Machines, Puller, Pullers, PullersQuery, PullersSubject,
     UsageFormat, v1,
 };
+use roadstead_proto::image::name::{split_host, split_tag};
+use roadstead_proto::image_reference::ImageReference;
 
 use super::forecast::past_time;
+use super::new_images::NewImageTable;
 use super::status::decision_badge;
 use crate::components::{Badge, Form, ImageName, Pager, Sign, State};
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::format::{self, counted, short_id};
+use crate::pages::policy::{accept_address, holds_of};
 use crate::visit::Visit;
 
 pub(super) const PATH: &str = "/ui/who";
@@ -43,6 +47,8 @@ struct WhoPage<'a> {
     machine_rows: Pager,
     form: Form,
     effects: Option<DecisionEffects>,
+    /// The full names of the held repositories that the page is about.
+    held: Vec<String>,
 }
 
 /// Replaces the answer if the API cannot tell which digest or image is meant.
@@ -76,6 +82,13 @@ pub(super) fn digest(visit: &Visit) -> Option<String> {
         PullersSubject::Digest(digest) => Some(digest.to_string()),
         _ => None,
     }
+}
+
+/// The repository in the page's URL, if that has a full name before a digest.
+pub(super) fn repository(visit: &Visit) -> Option<&str> {
+    let (image, _) = visit.query.text("image").split_once('@')?;
+    let (name, _) = split_tag(image);
+    (split_host(name).is_some() && name.parse::<ImageReference>().is_ok()).then_some(name)
 }
 
 pub async fn show(visit: Visit) -> Result {
@@ -131,9 +144,22 @@ pub(super) async fn page(visit: &Visit, form: Form, effects: Option<DecisionEffe
         rows: Pager::page(PATH, &visit.query, "clients", answer.pullers.len()),
         machine_rows: Pager::page(PATH, &visit.query, "machines", machines),
         form,
+        held: held_repositories(visit, effects.as_ref()).await,
         effects,
     };
     visit.page(&title, &page)
+}
+
+/// The repositories that a recall has just held, or else the one in the page's URL if it is held.
+async fn held_repositories(visit: &Visit, effects: Option<&DecisionEffects>) -> Vec<String> {
+    if let Some(effects) = effects.filter(|effects| !effects.holds.is_empty()) {
+        return effects.holds.iter().map(|hold| hold.name.clone()).collect();
+    }
+
+    // The page is still needed for a recall if the holds cannot be read.
+    let Some(name) = repository(visit) else { return Vec::new() };
+    let holds = holds_of(visit, group(visit), name).await.unwrap_or_default();
+    holds.into_iter().take(1).map(|hold| hold.name).collect()
 }
 
 /// Keeps the most recent row of each digest in each group, the most recently pulled digest first.
@@ -178,7 +204,7 @@ impl WhoPage<'_> {
             let when = past_time(&self.visit.clock, &decision.at);
             sentences.push(match decision.kind {
                 DecisionKind::Recalled => recall_sentence(decision, &when),
-                DecisionKind::Released | DecisionKind::Accepted => {
+                DecisionKind::Released => {
                     let reason = decision.reason.as_ref().map(|reason| format!(": “{reason}”")).unwrap_or_default();
                     format::sentence(&format!(
                         "{} by {} {when}{reason}",
@@ -244,6 +270,15 @@ impl WhoPage<'_> {
     /// `None` if there is nothing to say about machines.
     fn machines(&self) -> Option<&Machines> {
         self.answer.machines.as_ref().filter(|machines| **machines != Machines::default())
+    }
+
+    fn accept_link(&self, repository: &str) -> String {
+        accept_address(group(self.visit), repository)
+    }
+
+    /// The images that appeared after the one that has just been recalled.
+    fn later_images(&self) -> Option<NewImageTable<'_>> {
+        NewImageTable::new(self.visit, self.group, &self.effects.as_ref()?.later)
     }
 
     fn is_release(&self) -> bool {

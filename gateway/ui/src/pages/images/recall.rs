@@ -2,7 +2,7 @@
 
 use roadstead_api::{DecisionKind, GroupName, Recall, Release, UndoDecisions, v1};
 
-use super::pullers::{digest, group, page};
+use super::pullers::{digest, group, page, repository};
 use crate::components::Form;
 use crate::error::Result;
 use crate::visit::Visit;
@@ -14,7 +14,15 @@ pub async fn change(visit: Visit) -> Result {
         "undo" => v1::UNDO_DECISIONS.fields(&UndoDecisions { digests, kind: Some(DecisionKind::Recalled), all_groups }),
         "release" => v1::RELEASE_IMAGES.fields(&Release { images: vec![visit.query.text("image").to_owned()], reason }),
         _ => {
-            v1::RECALL_DIGESTS.fields(&Recall { digests, reason: reason.unwrap_or_default(), all_groups, force: false })
+            // With its name, the repository is held even if Roadstead has not seen the digest there.
+            let prefix = repository(&visit).map(|name| format!("{name}@")).unwrap_or_default();
+            v1::RECALL_DIGESTS.fields(&Recall {
+                digests: digests.iter().map(|digest| format!("{prefix}{digest}")).collect(),
+                reason: reason.unwrap_or_default(),
+                all_groups,
+                force: false,
+                no_hold: visit.form.has("no_hold"),
+            })
         }
     };
 

@@ -33,7 +33,6 @@ pub fn decision_badge(kind: DecisionKind) -> Badge {
     match kind {
         DecisionKind::Recalled => state_badge(TagState::Recalled),
         DecisionKind::Released => Badge::new(Sign::Dot, "Released"),
-        DecisionKind::Accepted => Badge::new(Sign::Dot, "Accepted"),
     }
 }
 

@@ -1,9 +1,9 @@
-//! The tab that lists the tags whose newest digest is not served, and the form that releases or accepts such a digest.
+//! The tab that lists the tags whose newest digest is not served, and the form that releases such a digest.
 
 use askama::Template;
-use roadstead_api::endpoints::Endpoint;
-use roadstead_api::{DecisionEffects, GroupName, HeldQuery, HeldTag, HeldTags, Release, TagState, v1};
+use roadstead_api::{HeldQuery, HeldTag, HeldTags, Release, TagState, v1};
 
+use super::accept::accept_address;
 use super::scope::{CHECKS, HELD, RECALLS, RULES, Scope, Tab};
 use crate::components::{Badge, Form, ImageName, Pager, Sign, State};
 use crate::error::Result;
@@ -13,38 +13,6 @@ use crate::pages::images::withheld_sign;
 use crate::visit::Visit;
 
 pub const RELEASE: &str = "/ui/policy/held/release";
-pub const ACCEPT: &str = "/ui/policy/held/accept";
-
-/// The two ways to let a held digest through. They share their form.
-struct Action {
-    path: &'static str,
-    verb: &'static str,
-    done: &'static str,
-    effect: &'static str,
-    endpoint: Endpoint<GroupName, Release, DecisionEffects>,
-}
-
-impl Action {
-    const RELEASE: Self = Self {
-        path: RELEASE,
-        verb: "Release",
-        done: "Released",
-        effect: "A released digest bypasses all cooldowns and checks, so clients get it on their next pull.",
-        endpoint: v1::RELEASE_IMAGES,
-    };
-    const ACCEPT: Self = Self {
-        path: ACCEPT,
-        verb: "Accept",
-        done: "Accepted",
-        effect: "This image has followed a recalled one, so confirm with its publisher that the digest is genuine. \
-                 Accepting it also lets the tag’s future images through. Cooldowns and checks still apply.",
-        endpoint: v1::ACCEPT_IMAGES,
-    };
-
-    fn of(visit: &Visit) -> Self {
-        if visit.uri.path() == ACCEPT { Self::ACCEPT } else { Self::RELEASE }
-    }
-}
 
 #[derive(Template)]
 #[template(path = "policy/held.html")]
@@ -67,14 +35,13 @@ struct HeldRow<'a> {
     cause: String,
     /// The page where the cause can be inspected or changed.
     cause_link: String,
-    /// The label and URL of the form that lets the digest through, if the visitor may use it and that would help.
-    release: Option<(&'static str, String)>,
+    /// The labels and URLs of the forms that let the digest through, if the visitor may use them and that would help.
+    actions: Vec<(&'static str, String)>,
 }
 
 #[derive(Template)]
 #[template(path = "policy/release.html")]
 struct ReleasePage {
-    action: Action,
     image: ImageName,
     back: String,
     form: Form,
@@ -120,12 +87,6 @@ impl<'a> HeldRow<'a> {
             _ => scope.link(RULES),
         };
 
-        let action = match held.state {
-            TagState::WaitingForAcceptance => Some(Action::ACCEPT),
-            TagState::Held | TagState::FailedCheck | TagState::WaitingForCheck => Some(Action::RELEASE),
-            TagState::Denied | TagState::Recalled | TagState::Pinned | TagState::Serving => None,
-        };
-        let release = Fields::of("image", format!("{}@{}", held.name, held.newest));
         Self {
             held,
             image: ImageName::new(format!("{}:{}", held.name, held.tag)).linked(held.registry_ids.first().copied()),
@@ -133,10 +94,18 @@ impl<'a> HeldRow<'a> {
             digests,
             cause: cause(held),
             cause_link,
-            release: action
-                .filter(|_| scope.may_change)
-                .map(|action| (action.verb, scope.link_with(action.path, release))),
+            actions: if scope.may_change { actions(scope, held) } else { Vec::new() },
         }
+    }
+}
+
+fn actions(scope: &Scope, held: &HeldTag) -> Vec<(&'static str, String)> {
+    let image = format!("{}@{}", held.name, held.newest);
+    let release = ("Release", scope.link_with(RELEASE, Fields::of("image", image)));
+    match held.state {
+        TagState::WaitingForAcceptance => vec![("Accept", accept_address(scope.group.id, &held.name)), release],
+        TagState::Held | TagState::FailedCheck | TagState::WaitingForCheck => vec![release],
+        TagState::Denied | TagState::Recalled | TagState::Pinned | TagState::Serving => Vec::new(),
     }
 }
 
@@ -159,10 +128,8 @@ pub async fn show_release(visit: Visit) -> Result {
 }
 
 fn release_page(visit: &Visit, scope: &Scope, form: Form) -> Result {
-    let action = Action::of(visit);
-    let title = format!("{} an image", action.verb);
-    let page = ReleasePage { action, image: ImageName::new(visit.query.text("image")), back: scope.link(HELD), form };
-    visit.page(&title, &page)
+    let page = ReleasePage { image: ImageName::new(visit.query.text("image")), back: scope.link(HELD), form };
+    visit.page("Release an image", &page)
 }
 
 pub async fn release(visit: Visit) -> Result {
@@ -170,11 +137,10 @@ pub async fn release(visit: Visit) -> Result {
     let image = visit.query.text("image");
     let release = Release { images: vec![image.to_owned()], reason: visit.form.optional("reason") };
 
-    let Action { done, endpoint, .. } = Action::of(&visit);
-    match visit.api.call(endpoint.id(scope.id()).fields(&release)).await {
+    match visit.api.call(v1::RELEASE_IMAGES.id(scope.id()).fields(&release)).await {
         Ok(effects) => visit.done(
             &scope.link(HELD),
-            format!("{done} {}.{}", short_id(image), format::unconfirmed(&effects.unconfirmed_gateways)),
+            format!("Released {}.{}", short_id(image), format::unconfirmed(&effects.unconfirmed_gateways)),
         ),
         Err(error) => release_page(&visit, &scope, Form::refused(&visit.form, error)?),
     }

@@ -1,5 +1,6 @@
 //! The Policy page of a group, with one tab each for rules, held images, checks and recalls.
 
+mod accept;
 mod checks;
 mod held;
 mod recalls;
@@ -9,16 +10,17 @@ pub(super) mod scope;
 use axum::Router;
 use axum::routing::{get, post};
 
+pub(super) use self::accept::{accept_address, holds_of};
 pub(super) use self::checks::worker_command;
 
 pub fn routes() -> Router {
     Router::new()
         .route(scope::RULES, get(rules::show))
         .route(scope::HELD, get(held::show))
-        .route(held::ACCEPT, get(held::show_release).post(held::release))
         .route(held::RELEASE, get(held::show_release).post(held::release))
         .route(scope::CHECKS, get(checks::show))
         .route(checks::VOID, post(checks::void))
         .route(scope::RECALLS, get(recalls::show))
+        .route(accept::PATH, get(accept::show).post(accept::accept))
         .route(recalls::UNDO, post(recalls::undo))
 }

@@ -1,11 +1,13 @@
-//! The tab that lists the recalled and released digests of a group, and undoes a recall or release.
+//! The tab that lists the held repositories and the recalled and released digests of a group, and undoes a recall or
+//! release.
 
 use askama::Template;
-use roadstead_api::{DecisionKind, DigestDecision, UndoDecisions, v1};
+use roadstead_api::{DecisionKind, DigestDecision, HoldsQuery, RepositoryHold, UndoDecisions, v1};
 
+use super::accept::accept_address;
 use super::scope::{RECALLS, Scope};
 use crate::api::List;
-use crate::components::{Badge, Pager, Question, Sign, State};
+use crate::components::{Badge, ImageName, Pager, Question, Sign, State};
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::format::{self, short_id};
@@ -18,6 +20,9 @@ pub const UNDO: &str = "/ui/policy/recalls/undo";
 #[template(path = "policy/recalls.html")]
 struct RecallsTab<'a> {
     visit: &'a Visit,
+    scope: &'a Scope,
+    /// The earliest hold of each held repository.
+    holds: Vec<RepositoryHold>,
     rows: Vec<DecisionRow<'a>>,
     pager: Pager,
     is_complete: bool,
@@ -43,10 +48,21 @@ pub async fn show(visit: Visit) -> Result {
     // The platforms of a recalled index are recalled and restored together with it.
     all.entries.retain(|decision| decision.cause.is_none());
 
+    let mut holds = visit.list(v1::LIST_HOLDS.id(scope.id()).fields(&HoldsQuery::default())).await?;
+    holds.sort_by(|left, right| (&left.name, left.since.as_str()).cmp(&(&right.name, right.since.as_str())));
+    holds.dedup_by(|left, right| left.name == right.name);
+
     let pager = Pager::page(RECALLS, &visit.query, "decisions", all.entries.len());
     let rows = pager.of(&all.entries).iter().map(|decision| DecisionRow::new(&visit, &scope, decision)).collect();
-    let tab = RecallsTab { visit: &visit, rows, pager, is_complete, undo: scope.link(UNDO) };
+    let tab = RecallsTab { visit: &visit, scope: &scope, holds, rows, pager, is_complete, undo: scope.link(UNDO) };
     scope.tab(&visit, RECALLS, &tab)
+}
+
+impl RecallsTab<'_> {
+    /// The URL of the form that ends a hold. `None` if the visitor may not open it.
+    fn accept_link(&self, hold: &RepositoryHold) -> Option<String> {
+        self.scope.may_change.then(|| accept_address(self.scope.group.id, &hold.name))
+    }
 }
 
 impl<'a> DecisionRow<'a> {
@@ -78,9 +94,12 @@ pub async fn undo(visit: Visit) -> Result {
     let digest = visit.form.text("digest");
     let kind = visit.form.parsed("kind");
     let (action, consequence) = match kind {
-        Some(DecisionKind::Released) => ("release", "Cooldowns and checks will apply to this digest again."),
-        Some(DecisionKind::Accepted) => ("acceptance", "This digest and later ones will be held again."),
-        _ => ("recall", "Clients will be able to pull this digest again, and its tags may return to it."),
+        Some(DecisionKind::Released) => ("release", "Cooldowns, checks and holds will apply to this digest again."),
+        _ => (
+            "recall",
+            "Clients will be able to pull this digest again, and its tags may return to it. A repository that is held \
+             only because of this recall will get new images again.",
+        ),
     };
     let subject = format!("the {action} of {}", short_id(digest));
     let question = Question::new(format!("Undo {subject}?"), consequence, scope.link(RECALLS));

@@ -179,7 +179,7 @@ impl Review<'_> {
                     baseline = Some(seen.digest);
                     continue;
                 }
-                Some(VerdictKind::Accepted) | None => {}
+                None => {}
             }
             if seen.first_seen_at < required_since
                 && self.was_pulled_before(context.rows, seen.digest, required_since)?

@@ -22,6 +22,7 @@ const FAR: usize = 2;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_region_serves_for_a_week_without_the_home_region_and_then_replaces_it() {
     let mut trial = Trial::start().await;
+    let waiting = trial.hold_repository().await;
     let cached = trial.cache_images_under_rules().await;
     let [poisoned, ..] = &cached;
 
@@ -35,6 +36,8 @@ async fn a_region_serves_for_a_week_without_the_home_region_and_then_replaces_it
             assert_eq!(trial.pull(FAR, &image.name), Ok(image.digest.clone()), "day {day}");
         }
 
+        assert!(trial.pull(FAR, &waiting.name).is_err(), "the hold lasts without a quorum, day {day}");
+
         let uncached = trial.create_image(&format!("library/day{day}:1"), 100 + day).await;
         assert_eq!(trial.pull(FAR, &uncached.name), Ok(uncached.digest), "day {day}");
         // These updates cannot be recorded or checked, so their tags must keep the images that work.
@@ -45,6 +48,9 @@ async fn a_region_serves_for_a_week_without_the_home_region_and_then_replaces_it
     trial.cluster.until_alert_fires("RoadsteadNoLeader").await;
 
     trial.promote_far_region().await;
+    let error = trial.pull(FAR, &waiting.name).expect_err("the hold has been restored");
+    assert!(error.contains("roadstead image accept"), "{error}");
+
     let recall = format!("roadstead image recall {} --reason 'steals credentials'", poisoned.digest);
     let refused = trial.cluster.sandbox.fails(&recall);
     assert!(refused.contains("have not confirmed it: gateway1, gateway2, gateway3."), "{refused}");
@@ -172,6 +178,13 @@ impl Trial {
     fn assert_recalled(&self, gateway: usize, image: &Image) {
         let error = self.pull(gateway, &image.name).expect_err("the image is refused");
         assert!(error.contains("steals credentials"), "{error}");
+    }
+
+    /// Recalls an image, and returns one that is pushed to its repository afterwards.
+    async fn hold_repository(&self) -> Image {
+        let recalled = self.create_image("library/held:1", 4).await;
+        self.cluster.sandbox.run(&format!("roadstead image recall library/held@{} --reason malware", recalled.digest));
+        self.create_image("library/held:2", 5).await
     }
 
     /// Caches an image without rules, one under a strict cooldown and one that has passed a check.

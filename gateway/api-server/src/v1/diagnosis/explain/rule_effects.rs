@@ -8,14 +8,13 @@ use roadstead_base::telemetry::steps;
 use roadstead_cache::admission::facts::tag_evidence;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::rule::{CheckName, time_text};
-use roadstead_proto::configuration::verdict::VerdictKind;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::Tag;
 use roadstead_proto::image::tag_history::{SeenDigest, TagHistory};
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStoreExt as _};
-use roadstead_proto::policy::{Basis, Decision, Evidence as _, ImageRules, StoredEvidence};
+use roadstead_proto::policy::{Basis, Decision, ImageRules, Obstacle, StoredEvidence};
 use roadstead_proto::records::checks::{CheckRun, ChecksQuery};
 use roadstead_proto::records::story::{Step, StepKind};
 
@@ -104,7 +103,10 @@ impl RuleEffects {
         let newer_count = history.iter().position(|seen| Some(seen.digest) == served).unwrap_or(1);
         let mut newer = history.iter().take(newer_count);
         let recall = newer.find_map(|seen| rules.recall_within(seen.digest, &evidence).ok().flatten());
-        let recall = recall.or_else(|| rules.awaited_acceptance(history.first()?, &history));
+        let recall = recall.or_else(|| {
+            rules.obstacle_of_hold(tag, history.first()?, &evidence).ok()??;
+            rules.recall_behind(rules.open_hold()?)
+        });
         // A platform that was recalled with its index has no author of its own.
         let recall = recall.map(|recall| recall.cause.and_then(|index| rules.recall(index)).unwrap_or(recall));
         effects.outcome.recall = recall.map(Into::into);
@@ -183,15 +185,16 @@ fn describe(
 
     let facts = evidence.facts_of(digest);
     let (mut held_until, mut missing_check) = (None, None);
-    let is_decided = verdict.is_some_and(|verdict| verdict.kind != VerdictKind::Accepted);
-    if !is_served && !is_decided && tag.subject().is_none() {
+    if !is_served && verdict.is_none() && tag.subject().is_none() {
         held_until = rules.cooldown(tag).and_then(|rule| rules.held_until(rule, seen));
         let mut required = rules.required(Some(tag), rules.now()).map(|(_, check)| check);
         missing_check = required.find(|check| !facts.has_passed(check, Some(tag)));
     }
 
-    let awaits_acceptance =
-        recall.is_none() && tag.subject().is_none() && rules.awaited_acceptance(seen, evidence.history()).is_some();
+    let may_wait = !is_served && recall.is_none() && tag.subject().is_none();
+    let of_hold = if may_wait { rules.obstacle_of_hold(tag, seen, evidence).ok().flatten() } else { None };
+    let awaits_acceptance = matches!(of_hold, Some(Obstacle::Unaccepted { .. }));
+    let awaits_confirmation = of_hold == Some(Obstacle::UnconfirmedSinceHold);
 
     let step = match (recall, missing_check) {
         (Some(recall), _) if recall.digest == digest => {
@@ -202,7 +205,11 @@ fn describe(
         }
         (None, _) if awaits_acceptance => Some(Step::new(
             StepKind::Routing,
-            format!("The newer image {digest} has followed a recalled one, and waits for `roadstead image accept`."),
+            format!("The newer image {digest} waits for `roadstead image accept`, because the repository is held."),
+        )),
+        (None, _) if awaits_confirmation => Some(Step::new(
+            StepKind::Routing,
+            format!("The newer image {digest} has waited during a hold, and the upstream has not confirmed it since."),
         )),
         (None, Some(check)) => {
             Some(Step::new(StepKind::Routing, format!("The newer image {digest} has not passed the check `{check}`.")))
@@ -220,6 +227,7 @@ fn describe(
         decision: verdict.map(|verdict| verdict.kind.into()),
         verdict: verdict.map(|verdict| verdict.kind.into()),
         awaits_acceptance,
+        awaits_confirmation,
         missing_check: missing_check.map(ToString::to_string),
         passed_checks: passed.map(ToString::to_string).collect(),
     };

@@ -163,7 +163,7 @@ impl PolicyFixture {
         self.expect(Expectation::served(signed)).await;
     }
 
-    /// Publishes an image, pulls it, and recalls it.
+    /// Publishes an image, pulls it, and recalls it, which holds its repository.
     pub(super) async fn recall_image(&mut self, sandbox: &Sandbox, name: &str) -> Image {
         let image = self.cache(sandbox, name).await;
         recall(sandbox, &image);
@@ -172,6 +172,9 @@ impl PolicyFixture {
         let (repository, _) = name.split_once(':').unwrap();
         self.expect(Expectation::Refused { name: name.to_owned() }).await;
         self.expect(Expectation::Refused { name: format!("{repository}@{}", image.digest) }).await;
+
+        let waiting = self.publish(&format!("{repository}:next")).await;
+        self.expect(Expectation::Refused { name: waiting.name }).await;
         image
     }
 
@@ -221,7 +224,8 @@ fn create_rule(sandbox: &Sandbox, rule: &str) {
 }
 
 fn recall(sandbox: &Sandbox, image: &Image) {
-    sandbox.run(&format!("roadstead image recall {} --reason malware", image.digest));
+    let (repository, _) = image.name.split_once(':').unwrap();
+    sandbox.run(&format!("roadstead image recall docker.io/{repository}@{} --reason malware", image.digest));
 }
 
 /// An image that was pulled once and then recalled, and so has both kinds of audit record.

@@ -1,0 +1,54 @@
+//! Items about held repositories: one for each, however many of its tags wait.
+
+use std::collections::BTreeMap;
+
+use roadstead_api::{AttentionItem, AttentionKind, AttentionSeverity};
+use roadstead_proto::configuration::hold::Hold;
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::text::{shell_word, short_id};
+
+use super::item::{Scope, ago, item, subject};
+use crate::v1::policy::holds::is_visible;
+
+pub(super) fn items(scope: &Scope<'_>) -> Vec<AttentionItem> {
+    let mut holds = BTreeMap::new();
+    for (group, hold) in visible(scope) {
+        holds.entry((&hold.name, hold.group)).or_insert((group, hold));
+    }
+    holds.into_values().map(|(group, hold)| describe(scope, group, hold)).collect()
+}
+
+/// The open holds that the caller may see, each with a group that it covers.
+pub(super) fn visible<'a>(scope: &Scope<'a>) -> Vec<(GroupId, &'a Hold)> {
+    // All registries of a group have the same holds.
+    let by_group: BTreeMap<_, _> = scope.registries.iter().map(|view| (view.registry.group, *view)).collect();
+    let all = by_group.into_iter().flat_map(|(group, view)| view.verdicts.open_holds().map(move |hold| (group, hold)));
+    all.filter(|(_, hold)| is_visible(hold, scope.is_admin)).collect()
+}
+
+fn describe(scope: &Scope<'_>, group: GroupId, hold: &Hold) -> AttentionItem {
+    let name = &hold.name;
+    let place = hold.group.map_or_else(|| " in all groups".to_owned(), |group| scope.in_group(group));
+    let summary = format!("Repository `{name}` is held{place} after a recall.");
+
+    let recalled = hold.recalls.first().map(|digest| short_id(&digest.to_string())).unwrap_or_default();
+    let may_accept = scope.is_admin || (scope.is_maintainer && hold.group.is_some());
+    let who = match (may_accept, hold.group) {
+        (true, _) => "Accept it",
+        (false, Some(_)) => "A maintainer can accept it",
+        (false, None) => "An admin can accept it",
+    };
+    let advice = format!(
+        "The recall of `{recalled}` started the hold {}. Since then, its tags get no new images, not even security \
+         updates, and new tags are refused. {who} once its publisher can be trusted again.",
+        ago(scope.now.since(hold.since))
+    );
+
+    let all_groups = if hold.group.is_none() { " --all-groups" } else { "" };
+    let command = format!("roadstead image accept {}{}{all_groups}", shell_word(name), scope.group_flag(group));
+    AttentionItem {
+        subject: subject(Some(group), None, name.as_str()),
+        command: may_accept.then_some(command),
+        ..item(AttentionKind::RepositoryHeld, AttentionSeverity::Warning, summary, advice)
+    }
+}

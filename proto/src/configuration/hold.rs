@@ -1,0 +1,55 @@
+//! Holds: after a recall, a repository's tags get no new images until a person trusts its publisher again. Like
+//! verdicts, they are part of the configuration.
+
+use super::id::GroupId;
+use crate::image::digest::Digest;
+use crate::image::full_name::FullName;
+use crate::time::Timestamp;
+
+/// One period in which a repository is held. The row outlasts the hold, because the images that it has kept waiting must
+/// still be confirmed by their upstream.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Hold {
+    pub name: FullName,
+    /// The group that made the recalls. `None` for recalls in all groups.
+    pub group: Option<GroupId>,
+    /// For recalls in all groups: the only group in which `name` means this repository.
+    pub only_in: Option<GroupId>,
+    /// The recalled digests behind the hold, the earliest first. A digest is removed when its recall is undone.
+    pub recalls: Vec<Digest>,
+    pub since: Timestamp,
+    /// When a person accepted the repository, or undid the last of `recalls`.
+    pub ended_at: Option<Timestamp>,
+}
+
+/// Asks for a repository to be held because of a recall.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct HoldRequest {
+    pub name: FullName,
+    /// As in [`Hold`].
+    pub only_in: Option<GroupId>,
+    pub recall: Digest,
+}
+
+impl Hold {
+    pub fn is_open(&self) -> bool {
+        self.ended_at.is_none()
+    }
+
+    pub fn covers(&self, group: GroupId) -> bool {
+        self.only_group().is_none_or(|only| only == group)
+    }
+
+    /// Who can end the hold and how, to follow "until" in a sentence.
+    pub fn way_out(&self) -> String {
+        match self.group {
+            Some(_) => format!("a maintainer runs `roadstead image accept {}`", self.name),
+            None => format!("an admin runs `roadstead image accept {} --all-groups`", self.name),
+        }
+    }
+
+    /// The one group that the hold covers. `None` if it covers all.
+    pub fn only_group(&self) -> Option<GroupId> {
+        self.group.or(self.only_in)
+    }
+}
