@@ -266,10 +266,10 @@ async fn a_night_without_pulls_or_with_one_retrying_pod_pages_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_prefix_that_was_changed_under_the_fleet_pages() {
+async fn an_upstream_that_was_reserved_for_names_with_its_host_pages() {
     let company = Company::start().await;
 
-    company.sandbox.run("roadstead registry update all --prefix base-images --yes");
+    company.sandbox.run("roadstead upstream update hub --host-only --yes");
     company.pull(&apps(0..5), 4, 404).await;
 
     company.assert_pages("not_found").await;
