@@ -61,7 +61,7 @@ pub(super) struct JoinedDownload {
     pub(super) is_first: bool,
 }
 
-/// Removes the download from the running ones when its task ends, also after a panic.
+/// Removes the download from the running ones when it fails or its task ends, also after a panic.
 struct DownloadGuard {
     downloads: Arc<RunningDownloads>,
     download: Arc<Download>,
@@ -261,15 +261,19 @@ impl RunningDownloads {
         // The guard is created outside the task, so that it also cleans up if the task is dropped before it first runs.
         let guard = DownloadGuard { downloads: Arc::clone(self), download: Arc::clone(&joined.download) };
         self.tasks.spawn(trace::carried(loop_detection::carried(async move {
+            let (downloads, download) = (Arc::clone(&guard.downloads), Arc::clone(&guard.download));
             let mut span = Span::begin(SpanKind::Internal, || "download".to_owned());
-            span.text("roadstead.digest", guard.download.digest());
+            span.text("roadstead.digest", download.digest());
+
+            // A client that retries at once must not join the download that has just failed.
+            let mut guard = Some(guard);
             tokio::select! {
-                () = guard.downloads.coordinator.run(&guard.download, state) => {}
+                () = downloads.coordinator.run(&download, state, || drop(guard.take())) => {}
                 () = abandoned_prefetch => {}
-                () = guard.download.priority.abandoned.cancelled() => {}
-                () = guard.downloads.aborted.cancelled() => {}
+                () = download.priority.abandoned.cancelled() => {}
+                () = downloads.aborted.cancelled() => {}
             }
-            span.end(guard.download.failure());
+            span.end(download.failure());
         })));
     }
 

@@ -55,18 +55,25 @@ impl Coordinator {
         &self.leader.draining
     }
 
-    /// Runs a download from `state` to its end.
-    pub(super) async fn run(&self, download: &Download, state: CoordinatorState) {
+    /// Runs a download from `state` to its end. If it fails, `on_failure` is called before its files are removed, which has
+    /// to wait for the disk.
+    pub(super) async fn run(&self, download: &Download, state: CoordinatorState, on_failure: impl FnOnce()) {
         // The wait for a slot does not make a download too slow, because a second download would have to wait too.
         let slot = self.limits.lead(&download.requesters, &download.target.view.source).await;
         tokio::select! {
             biased;
-            () = self.run_states(download, state, slot) => {}
+            () = self.run_states(download, state, slot, on_failure) => {}
             never = watch_speed(download, self.leader.timeouts.slow_download) => match never {},
         }
     }
 
-    async fn run_states(&self, download: &Download, mut state: CoordinatorState, slot: DownloadSlot) {
+    async fn run_states(
+        &self,
+        download: &Download,
+        mut state: CoordinatorState,
+        slot: DownloadSlot,
+        on_failure: impl FnOnce(),
+    ) {
         let source = &download.target.view.source;
         let mut slot = Some(slot);
         let mut writer = VerifyingWriter::new(download, self.leader.disk.as_ref(), self.leader.timeouts.standstill);
@@ -104,8 +111,13 @@ impl Coordinator {
                     let Leader { store, access, .. } = &self.leader;
                     read_from_store(&**store, access, download, *content, &mut writer).await
                 }
-                CoordinatorState::Ended => return writer.close().await,
+                CoordinatorState::Ended => break,
             };
         }
+
+        if download.failure().is_some() {
+            on_failure();
+        }
+        writer.close().await;
     }
 }
