@@ -49,7 +49,7 @@ async fn a_failing_bucket_fires_one_alert() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_that_expires_while_it_is_in_use_fires_alerts_and_is_listed_at_every_gateway() {
+async fn a_token_that_expires_while_it_is_in_use_fires_one_alert_and_is_listed_at_every_gateway() {
     let cluster = healthy_cluster().await;
     let url = format!("http://{}", cluster.gateways[0].pulls);
     cluster.sandbox.run(&format!(
@@ -61,9 +61,7 @@ async fn a_token_that_expires_while_it_is_in_use_fires_alerts_and_is_listed_at_e
         cluster.client.get(format!("{url}/v2/")).bearer_auth(&secret).send().await.unwrap().status() == 401
     })
     .await;
-    cluster
-        .until_alerts_are(&["RoadsteadNeedsAttention/token_expiring", "RoadsteadNeedsAttention/token_refused"])
-        .await;
+    cluster.until_alerts_are(&["RoadsteadNeedsAttention/token_refused"]).await;
     cluster.until_status_has_error(1, "token `pool` has expired");
 }
 
