@@ -166,6 +166,7 @@ async fn a_slow_client_is_not_sent_to_the_upstream() {
     let (api, _, layers) = with_bucket_speed(2000 * KIB, &[12_000_000]).await;
 
     let response = api.gateway.begin(&blob("a", &layers[0])).await;
+    // The client reads nothing for longer than a slow bucket is tolerated. The clock is paused, so this takes no time.
     sleep(Duration::from_secs(45)).await;
     assert_eq!(digest_of(&read(response).await.unwrap()), layers[0]);
     assert_eq!(downloads(&api, &layers[0]), 1);
