@@ -34,6 +34,7 @@ impl ApiFixture {
 
     /// Points a tag of `app` to an image, and returns what the tag serves a day later.
     async fn served_after_push(&self, tag: &str, seed: u64) -> Option<u64> {
+        self.gateway.all_recorded().await;
         self.gateway.upstream().push("app", tag, &image(seed));
         self.wait(DAY).await;
 

@@ -205,6 +205,7 @@ async fn with_tags_in_use(tags: u64) -> (ApiFixture, Receiver) {
         api.gateway.upstream().push("app", &seed.to_string(), &image(seed));
         api.pull_as(SHOP, &format!("app:{seed}")).await;
     }
+    api.gateway.all_recorded().await;
 
     let pullers = async || api.maintainer().get("/api/v1/pullers").await.body["pullers"].as_array().unwrap().len();
     eventually("the pulls are counted", async || pullers().await as u64 == tags).await;

@@ -304,6 +304,7 @@ async fn incomplete_referrers_are_not_cacheable() {
     let part = gateway.get(&path).await;
     assert_eq!((part.status, digests_of(&part)), (StatusCode::OK, vec![signature.digest().to_owned()]));
     assert_eq!(part.header("cache-control"), "no-store");
+    gateway.all_recorded().await;
 
     gateway.upstreams[0].set_faults([]);
     gateway.clock.advance(FAULT_TTL);

@@ -30,6 +30,12 @@ impl GatewayFixture {
         eventually("the digest is recorded", async || self.is_recorded(digest).await).await;
     }
 
+    /// Waits until nothing is being written to the metadata. A write that lands after a jump of the clock would make an
+    /// old answer of the upstream look fresh.
+    pub(crate) async fn all_recorded(&self) {
+        eventually("everything is recorded", async || self.counted("roadstead_unrecorded", " 0").await).await;
+    }
+
     /// Waits until the latest answer of the first upstream about a tag is recorded.
     pub(crate) async fn tag_recorded(&self, repository: &str, tag: &str) {
         self.tag_recorded_at(UpstreamId(1), repository, tag).await;
