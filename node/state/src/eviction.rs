@@ -1,25 +1,22 @@
-//! Evicts images when the object store of a region is too full, or when they exceed an age limit. Also decides which
-//! images are protected from eviction.
+//! Evicts images when the object store of a region is too full, or when they exceed an age limit.
 //!
 //! The state machine selects the objects while it applies the raft command, least recently used first. Using a manifest
 //! also counts as using its layers, so a manifest is selected before its layers. Evicting a manifest also removes its
-//! layers, unless another image of the repository references them.
+//! layers, unless another image of the repository references them. [`Protection`] decides which objects are spared.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::BTreeSet;
 
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::cache::object::{EvictObjects, Evicted, EvictionPosition, ProtectedImages, StoredObject};
-use roadstead_proto::configuration::registry::{Group, GroupId, Link, RegionId, UpstreamId};
-use roadstead_proto::configuration::upstream::Upstream;
+use roadstead_proto::configuration::registry::{GroupId, Link, RegionId};
 use roadstead_proto::image::digest::Digest;
-use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
+use roadstead_proto::image::name::Reference;
 use roadstead_proto::metadata::outcome::{Changed, Outcome};
 use roadstead_proto::time::Timestamp;
 
-use crate::cache::images::{self, RepositoryImages};
-use crate::cache::retention::{KeepingRules, RepositoryRules};
-use crate::cache::{entries, last_used, removal};
-use crate::configuration::{cleanup_policies, links};
+use crate::cache::protection::{Finding, Protection};
+use crate::cache::{entries, images, last_used, removal};
+use crate::configuration::cleanup_policies;
 use crate::stored::eviction_order::{EvictionGoal, EvictionOrder};
 use crate::stored::objects;
 use crate::table::GROUPS;
@@ -31,10 +28,6 @@ const EVICTION_STEP: usize = 1000;
 /// A raft command stops evicting once it has this many removed cache entries to report to the gateways. The report is
 /// one change event. Events must be small, because nodes keep thousands of them in memory.
 const ANNOUNCED_MAX: usize = 50;
-/// The maximum number of digests that are read from a repository's manifests to find the layers that only one image
-/// uses. Those layers are evicted together with the image. If a repository has more digests, its layers are evicted one
-/// by one instead.
-const CONTENT_MAX: usize = 50_000;
 
 /// Evicts the least recently used objects of a region until the remaining ones take at most `eviction.live_bytes`.
 /// Evicting a manifest also removes the content that only this image references. One command does a limited part of the
@@ -84,27 +77,18 @@ fn evict_in_order(
     let links = context.all()?;
     let before = objects::usage(context, &order.region)?;
 
-    let groups: Vec<Group> = context.all()?;
-    let upstreams: Vec<Upstream> = context.all()?;
-    let mut patterns = Vec::new();
-    for upstream in &upstreams {
-        let Some(group) = groups.iter().find(|group| group.id == upstream.group) else { continue };
-        let of_upstream = protected.iter().filter_map(|pattern| pattern.at(group, upstream));
-        patterns.extend(of_upstream.map(|pattern| (upstream.id, pattern)));
-    }
-
     let mut step = EvictionBatch {
-        protected: &patterns,
-        rules: KeepingRules::load(context, &links)?,
+        protection: Protection::load(context, &links, protected)?,
         links: &links,
-        repositories: HashMap::new(),
-        read: 0,
         work: 0,
         has_moved: false,
         evicted: None,
         removed: Vec::new(),
     };
     let is_complete = step.run(context, &mut order)?;
+    if is_complete {
+        Protection::forget_cursors(context, &order.region)?;
+    }
     if !step.removed.is_empty() {
         context.changed(Changed::Evicted(step.removed));
     }
@@ -143,14 +127,8 @@ fn other_user(
 
 /// The state of one raft command of an eviction, which removes a limited batch of objects.
 struct EvictionBatch<'a> {
-    /// The patterns of images that are protected from eviction, each paired with an upstream to which it applies.
-    protected: &'a [(UpstreamId, ProtectedImages)],
-    rules: KeepingRules,
+    protection: Protection<'a>,
     links: &'a [Link],
-    /// The tags and manifests of each repository that this batch of the eviction has loaded so far.
-    repositories: HashMap<(UpstreamId, RepositoryName), Repository>,
-    /// The number of tags and digests that were read to load `repositories`.
-    read: usize,
     /// The number of entries and objects that were examined or removed.
     work: usize,
     /// Whether this batch has spared an object by moving it in the eviction order, for example by marking it as
@@ -163,18 +141,7 @@ struct EvictionBatch<'a> {
     removed: Vec<EntryRef>,
 }
 
-struct Repository {
-    images: RepositoryImages,
-    /// The digests of the repository's manifests and layers that are protected from eviction. A virtual registry may
-    /// serve a layer from any of its upstreams. So the set also covers the repository of the same name at every
-    /// upstream that shares a virtual registry with this one.
-    protected: HashSet<Digest>,
-    /// Whether all content of the repository is treated as protected from eviction. This is the fallback for a
-    /// repository that is too large to determine which layers its protected images use.
-    is_protected: bool,
-}
-
-impl<'a> EvictionBatch<'a> {
+impl EvictionBatch<'_> {
     /// Evicts objects until the eviction reaches its goal, or the raft command reaches its work limit. Returns whether
     /// the eviction is complete.
     fn run(&mut self, context: &mut Context<'_>, order: &mut EvictionOrder) -> Result<bool, ApplyError> {
@@ -184,7 +151,8 @@ impl<'a> EvictionBatch<'a> {
         };
 
         while objects::usage(context, &order.region)?.live_bytes > live_bytes {
-            if self.work >= EVICTION_STEP || self.removed.len() >= ANNOUNCED_MAX || order.is_over() {
+            let work = self.work + self.protection.examined();
+            if work >= EVICTION_STEP || self.removed.len() >= ANNOUNCED_MAX || order.is_over() {
                 return Ok(false);
             }
             let Some((position, digest)) = order.next(context)? else { return Ok(!self.has_moved) };
@@ -211,15 +179,18 @@ impl<'a> EvictionBatch<'a> {
         // The object may already have been removed together with the manifest that references it.
         let Some(object) = objects::stored(context, region, digest)? else { return Ok(true) };
         let references = read::references(context.rows, digest, EVICTION_STEP)?;
-        if self.read >= CONTENT_MAX && !references.iter().all(|entry| self.has_loaded(entry)) {
-            return Ok(false);
-        }
-
         self.work += 1 + references.len();
-        if !position.is_protected() && self.is_protected(context, digest, &references)? {
-            self.has_moved = true;
-            objects::protect(context, region, digest, object)?;
-            return Ok(true);
+
+        if !position.is_protected() {
+            match self.protection.examine(context, region, digest, &references)? {
+                Finding::Unprotected => {}
+                Finding::Unfinished => return Ok(false),
+                Finding::Protected => {
+                    self.has_moved = true;
+                    objects::protect(context, region, digest, object)?;
+                    return Ok(true);
+                }
+            }
         }
 
         let is_last_copy = read::locations(context.rows, digest)?.len() == 1;
@@ -259,137 +230,31 @@ impl<'a> EvictionBatch<'a> {
         Ok(true)
     }
 
-    /// The configured patterns that protect images of this repository from eviction.
-    fn patterns(&self, upstream: UpstreamId, repository: &RepositoryName) -> Vec<&'a ProtectedImages> {
-        let of_upstream = self.protected.iter().filter(|(id, _)| *id == upstream);
-        of_upstream.map(|(_, pattern)| pattern).filter(|pattern| pattern.includes(repository)).collect()
-    }
-
-    /// Whether any configured pattern or rule of a group may protect images of this repository from eviction.
-    fn may_protect(&self, upstream: UpstreamId, repository: &RepositoryName) -> bool {
-        self.protected.iter().any(|(_, pattern)| pattern.includes(repository))
-            || !self.rules.of(upstream, repository).is_empty()
-    }
-
-    fn has_loaded(&self, entry: &EntryRef) -> bool {
-        self.repositories.contains_key(&(entry.upstream, entry.repository.clone()))
-    }
-
-    fn load(
-        &mut self,
-        context: &Context<'_>,
-        upstream: UpstreamId,
-        repository: &RepositoryName,
-    ) -> Result<&mut Repository, ApplyError> {
-        let key = (upstream, repository.clone());
-        if !self.repositories.contains_key(&key) {
-            let loaded = self.read_repository(context, upstream, repository)?;
-            self.repositories.insert(key.clone(), loaded);
-        }
-        Ok(self.repositories.get_mut(&key).expect("it was loaded"))
-    }
-
-    /// Reads the images of a repository, and determines which of their content is protected from eviction.
-    fn read_repository(
-        &mut self,
-        context: &Context<'_>,
-        upstream: UpstreamId,
-        repository: &RepositoryName,
-    ) -> Result<Repository, ApplyError> {
-        let may_protect = self.may_protect(upstream, repository);
-        let content_max = if may_protect { images::CONTENT_MAX } else { CONTENT_MAX };
-        let images = RepositoryImages::load(context, upstream, repository, content_max)?;
-        self.read += images.examined;
-        if !may_protect {
-            return Ok(Repository { images, protected: HashSet::new(), is_protected: false });
-        }
-
-        let mut protected = HashSet::new();
-        let mut is_protected = false;
-        let mut protect = |images: &RepositoryImages, patterns: &[&ProtectedImages], rules: &[RepositoryRules]| {
-            let is_protected_tag = |tag: &Tag| patterns.iter().any(|pattern| pattern.includes_tag(tag));
-            let mut kept = Vec::new();
-            for of_group in rules {
-                kept.extend(of_group.kept_digests(context.rows, &images.histories)?);
-            }
-
-            protected.extend(images.content_of_images(is_protected_tag, &kept));
-            is_protected |= images.is_cut && !(patterns.is_empty() && kept.is_empty());
-            Ok::<_, ApplyError>(())
-        };
-
-        protect(&images, &self.patterns(upstream, repository), &self.rules.of(upstream, repository))?;
-        for other in links::upstreams_beside(self.links, upstream) {
-            let patterns = self.patterns(other, repository);
-            let images = RepositoryImages::load(context, other, repository, content_max)?;
-            protect(&images, &patterns, &self.rules.of(other, repository))?;
-            self.read += images.examined;
-            self.work += 1;
-        }
-        Ok(Repository { images, protected, is_protected })
-    }
-
-    /// Whether an object belongs to a protected image in one of the repositories in `references`.
-    fn is_protected(
-        &mut self,
-        context: &Context<'_>,
-        digest: &Digest,
-        references: &[EntryRef],
-    ) -> Result<bool, ApplyError> {
-        for EntryRef { upstream, repository, .. } in references {
-            if !self.may_protect(*upstream, repository) {
-                continue;
-            }
-            if self.patterns(*upstream, repository).into_iter().any(ProtectedImages::is_whole_repository) {
-                return Ok(true);
-            }
-            let Repository { protected, is_protected, .. } = self.load(context, *upstream, repository)?;
-            if *is_protected || protected.contains(digest) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    /// The digests that belong to this manifest and to no other image of its repository. Empty if the entry is a blob,
-    /// or if the repository is too large to tell.
-    fn content_only_of(&mut self, context: &Context<'_>, manifest: &EntryRef) -> Result<Vec<Digest>, ApplyError> {
-        if !entries::is_image(context, manifest)? {
-            return Ok(Vec::new());
-        }
-
-        let Repository { images, .. } = self.load(context, manifest.upstream, &manifest.repository)?;
-        if images.is_cut {
-            return Ok(Vec::new());
-        }
-
-        let content = images.content_only_of(&manifest.reference);
-        let examined = images.examined;
-        self.work += examined;
-        Ok(content)
-    }
-
     /// Removes the cache entries `references`, which refer to an evicted object. If the object is a manifest, its
     /// layers are removed too, except those that are shared, protected or used independently of the manifest.
     ///
     /// Returns `false` if the work limit of the raft command was reached, so that entries may remain.
     fn remove_images(&mut self, context: &mut Context<'_>, references: &[EntryRef]) -> Result<bool, ApplyError> {
-        let before = self.work;
+        let before = self.work + self.protection.examined();
         for entry in references {
-            if self.work - before >= EVICTION_STEP {
+            if self.work + self.protection.examined() - before >= EVICTION_STEP {
                 return Ok(false);
             }
-            for digest in self.content_only_of(context, entry)? {
-                let content = entries::digest_entry(entry, digest);
-                // A layer stays if it was used independently of this manifest, or if it belongs to an image that is
-                // protected from eviction. That image may be at another upstream.
-                if !last_used::is_used_without(context, &content, entry)?
-                    && !self.is_protected(context, &digest, std::slice::from_ref(&content))?
-                {
-                    self.remove(context, &content)?;
+
+            let own = images::content_only_of(context.rows, entry)?;
+            self.work += own.examined;
+
+            let mut content = Vec::new();
+            for digest in own.digests {
+                if !last_used::is_used_without(context, &entries::digest_entry(entry, digest), entry)? {
+                    content.push(digest);
                 }
             }
+
             self.remove(context, entry)?;
+            for digest in self.protection.unprotected(context.rows, entry, content)? {
+                self.remove(context, &entries::digest_entry(entry, digest))?;
+            }
         }
 
         // The caller reads at most `EVICTION_STEP` references. If it got that many, there may be more, as with a base
@@ -400,9 +265,6 @@ impl<'a> EvictionBatch<'a> {
     fn remove(&mut self, context: &mut Context<'_>, entry: &EntryRef) -> Result<(), ApplyError> {
         self.work += removal::remove(context, entry, self.links)?;
         let Reference::Digest(digest) = &entry.reference else { return Ok(()) };
-        if let Some(repository) = self.repositories.get_mut(&(entry.upstream, entry.repository.clone())) {
-            repository.images.forget(digest);
-        }
         if !read::locations(context.rows, digest)?.is_empty() {
             self.removed.push(entry.clone());
         }

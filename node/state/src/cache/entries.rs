@@ -19,7 +19,9 @@ use crate::configuration::verdicts;
 use crate::leases::end_lease;
 use crate::records::facts;
 use crate::stored::objects;
-use crate::table::{CHILDREN, CONTENT_ACCESS, DESCRIPTORS, DIGEST_ORIGINS, Empty, PARENTS, PURGES, USAGE, parent_key};
+use crate::table::{
+    BLOB_PARENTS, CHILDREN, CONTENT_ACCESS, DESCRIPTORS, DIGEST_ORIGINS, Empty, PARENTS, PURGES, USAGE, parent_key,
+};
 use crate::{ApplyError, Context, read};
 
 pub(crate) fn complete(context: &mut Context<'_>, completion: &Completion) -> Result<Outcome, ApplyError> {
@@ -144,6 +146,8 @@ fn record_fetched(
         DESCRIPTORS.put(context.rows, key, child)?;
         if child.kind == ContentKind::Manifest {
             PARENTS.put(context.rows, parent_key(&child.digest, entry), &Empty)?;
+        } else {
+            BLOB_PARENTS.put(context.rows, (upstream.id, &entry.repository, &child.digest, &digest), &Empty)?;
         }
     }
 
@@ -202,15 +206,6 @@ pub(crate) fn record_access_by_head(
         IndexPosition::from(&access),
     )?;
     Ok(Outcome::Done)
-}
-
-/// Whether a cache entry stands for an image. A tag always does. A manifest does if the list of its referenced digests
-/// is stored.
-pub(crate) fn is_image(context: &Context<'_>, entry: &EntryRef) -> Result<bool, ApplyError> {
-    match &entry.reference {
-        Reference::Tag(_) => Ok(true),
-        Reference::Digest(digest) => Ok(last_used::children(context, entry, digest)?.is_some()),
-    }
 }
 
 /// Whether an entry is cached or is being downloaded. Uses are recorded only for such entries: clients also get content

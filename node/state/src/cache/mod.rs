@@ -5,6 +5,7 @@ mod entry_index;
 pub(crate) mod images;
 pub(crate) mod invalidated_entries;
 pub(crate) mod last_used;
+pub(crate) mod protection;
 pub(crate) mod quota;
 pub(crate) mod references;
 pub(crate) mod removal;

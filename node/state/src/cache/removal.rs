@@ -8,13 +8,13 @@ use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::metadata::outcome::{Changed, Outcome};
 use roadstead_proto::metadata::row::{Children, Purge};
 
-use super::entries::{digest_entry, is_image};
+use super::entries::digest_entry;
 use super::entry_index::{self, IndexPosition};
-use super::images::{self, RepositoryImages};
+use super::images;
 use super::retention::KeepingRules;
 use crate::cache::references;
 use crate::table::{
-    CHILDREN, CONTENT_ACCESS, DESCRIPTORS, ENTRY_USES, PARENTS, PURGES, ROUTES, TAGS, USAGE, parent_key,
+    BLOB_PARENTS, CHILDREN, CONTENT_ACCESS, DESCRIPTORS, ENTRY_USES, PARENTS, PURGES, ROUTES, TAGS, USAGE, parent_key,
 };
 use crate::{ApplyError, Context};
 
@@ -60,6 +60,7 @@ fn remove_children(context: &mut Context<'_>, manifest: &EntryRef, digest: &Dige
     let Some(Children(children)) = CHILDREN.get(context.rows, key)? else { return Ok(0) };
     for child in &children {
         PARENTS.delete(context.rows, parent_key(child, manifest))?;
+        BLOB_PARENTS.delete(context.rows, (manifest.upstream, &manifest.repository, child, digest))?;
         let key = (manifest.upstream, &manifest.repository, child);
         if !CONTENT_ACCESS.contains(context.rows, key)? {
             DESCRIPTORS.delete(context.rows, key)?;
@@ -79,12 +80,8 @@ pub(crate) fn purge(context: &mut Context<'_>, entry: &EntryRef) -> Result<Outco
         return purge(context, &digest_entry(entry, digest));
     }
 
-    if is_image(context, entry)? {
-        let images = RepositoryImages::load(context, entry.upstream, &entry.repository, images::CONTENT_MAX)?;
-        let content = if images.is_cut { Vec::new() } else { images.content_only_of(&entry.reference) };
-        for digest in content {
-            remove(context, &digest_entry(entry, digest), &links)?;
-        }
+    for digest in images::content_only_of(context.rows, entry)?.digests {
+        remove(context, &digest_entry(entry, digest), &links)?;
     }
     remove(context, entry, &links)?;
 
@@ -104,7 +101,8 @@ fn steered_digest(context: &Context<'_>, entry: &EntryRef, links: &[Link]) -> Re
     let Some(row) = row.filter(|row| row.history.len() > 1) else { return Ok(None) };
 
     for rules in KeepingRules::load(context, links)?.of(*upstream, repository) {
-        let kept = rules.kept_digests(context.rows, &[(tag.clone(), row.history.clone())])?;
+        let mut kept = rules.kept_digests(context.rows, tag, &row.history)?;
+        kept.extend(rules.pinned_digests());
         if row.history.iter().any(|seen| kept.contains(&seen.digest)) {
             return Ok(Some(row.digest));
         }

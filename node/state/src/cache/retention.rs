@@ -8,7 +8,7 @@ use roadstead_proto::configuration::verdict::Verdicts;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{RepositoryName, Tag};
-use roadstead_proto::image::tag_history::{SeenDigest, TagHistory};
+use roadstead_proto::image::tag_history::SeenDigest;
 use roadstead_proto::policy::{ClientRules, ImageRules};
 use roadstead_proto::records::facts::IN_USE;
 
@@ -77,26 +77,33 @@ impl RepositoryRules {
         rules.selectable(tag, history, |digest| read::facts::stored_digest(rows, &place, *upstream, digest))
     }
 
-    /// The digests that must stay in the cache: the pinned ones, and those of the tags that fall back. Such a tag keeps
-    /// the digests that it may get, those that a cooldown holds, and its current one, which every pull looks at.
+    pub(crate) fn pinned_digests(&self) -> impl Iterator<Item = Digest> {
+        self.rules.pinned_digests()
+    }
+
+    /// The digests that must stay in the cache because a tag falls back: those that it may get, those that a cooldown
+    /// holds, and its current one, which every pull looks at.
     ///
     /// A tag that gets its current digest needs no protection, because a pull can fetch that digest again. Neither does
     /// a tag that has not been requested for as long as images count as in use.
-    pub(crate) fn kept_digests(&self, rows: &dyn Rows, tags: &[(Tag, TagHistory)]) -> Result<Vec<Digest>, RowsError> {
-        let mut kept: Vec<Digest> = self.rules.pinned_digests().collect();
-        for (tag, history) in tags {
-            let Some(current) = history.first() else { continue };
-            if self.rules.now().since(current.last_seen_at) > IN_USE {
-                continue;
-            }
-
-            let selectable = self.selectable(rows, tag, history)?;
-            if selectable.iter().any(|digest| *digest != current.digest) {
-                kept.push(current.digest);
-                kept.extend(selectable);
-                kept.extend(self.rules.held_digests(tag, history));
-            }
+    pub(crate) fn kept_digests(
+        &self,
+        rows: &dyn Rows,
+        tag: &Tag,
+        history: &[SeenDigest],
+    ) -> Result<Vec<Digest>, RowsError> {
+        let [current, _, ..] = history else { return Ok(Vec::new()) };
+        if self.rules.now().since(current.last_seen_at) > IN_USE {
+            return Ok(Vec::new());
         }
+
+        let mut kept = self.selectable(rows, tag, history)?;
+        if kept.iter().all(|digest| *digest == current.digest) {
+            return Ok(Vec::new());
+        }
+
+        kept.push(current.digest);
+        kept.extend(self.rules.held_digests(tag, history));
         Ok(kept)
     }
 }

@@ -76,6 +76,19 @@ impl<K: Key, V: Value> Table<K, V> {
         raw_pages(rows, self.id(), self.start_of(prefix), after, size).map(move |page| Ok(self.rows(page?)))
     }
 
+    /// Like [`Self::pages`], but yields the rows one by one. For a search that usually ends early.
+    pub fn rows_under(
+        self,
+        rows: &dyn Rows,
+        prefix: impl PrefixOf<K::Parts>,
+        size: usize,
+    ) -> impl Iterator<Item = Result<Row<K, V>, RowsError>> {
+        self.pages(rows, prefix, None, size).flat_map(|page| match page {
+            Ok(page) => page.into_iter().map(Ok).collect(),
+            Err(error) => vec![Err(error)],
+        })
+    }
+
     /// Decodes every value under `prefix`. Only for few rows; many are read in [`Self::pages`].
     pub fn values(self, rows: &dyn Rows, prefix: impl PrefixOf<K::Parts>) -> Result<Vec<V>, RowsError> {
         let mut values = Vec::new();

@@ -266,6 +266,12 @@ tables! {
 
     /// The open and ended holds, by the group of their recalls, their name, the group they are limited to, and their start.
     HOLDS: Table<(Option<GroupId>, FullName, Option<GroupId>, Timestamp), Hold> = (58, Holds, "holds");
+
+    /// The cached manifests that name each blob: the reverse of [`CHILDREN`]. The blob's digest comes first.
+    BLOB_PARENTS: Table<(UpstreamId, RepositoryName, Digest, Digest), Empty> = (59, BlobParents, "blob parents");
+
+    /// For a manifest with more tags than one command reads, the last tag that eviction has found not to protect it.
+    PROTECTION_CURSORS: Table<(RegionId, Digest, EntryRef), Empty> = (60, ProtectionCursors, "protection cursors");
 }
 
 /// The runs that wait for their due time. They share the table of [`CHECK_QUEUE`], in lanes of their own.

@@ -184,7 +184,8 @@ async fn record_the_fixture_of_this_release() {
 
     let sizes = table_sizes(&env.data("node")).unwrap();
     let empty: Vec<_> = TableId::ALL.into_iter().filter(|table| !sizes.contains_key(table)).collect();
-    assert_eq!(empty, [], "the fixture needs a row in each table");
+    // A cursor exists only between two steps of an eviction.
+    assert_eq!(empty, [TableId::ProtectionCursors], "the fixture needs a row in each other table");
     let mut tar = Command::new("tar");
     tar.args(["--owner=0", "--group=0", "--numeric-owner", "-czf"]).arg(archive);
     run(tar.args(["data", "exported.toml", "openapi.json"]).current_dir(env.path("")));
