@@ -1251,6 +1251,12 @@ pub struct EntryCount {
     pub descriptors: u64,
     #[prost(message, repeated, tag = "4")]
     pub other_groups: ::prost::alloc::vec::Vec<GroupEntries>,
+    /// how many of the entries are tags
+    #[prost(uint64, tag = "5")]
+    pub tags: u64,
+    /// each tag has a weight of 1
+    #[prost(message, repeated, tag = "6")]
+    pub other_groups_tags: ::prost::alloc::vec::Vec<GroupEntries>,
 }
 /// How much of a shared upstream's cache entries counts against the quota of one other group.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2751,6 +2757,9 @@ pub struct DropUnused {
     /// the last key of the index that the step before has examined
     #[prost(bytes = "vec", optional, tag = "4")]
     pub after: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+    /// tags are removed instead of manifests and blobs
+    #[prost(bool, tag = "5")]
+    pub drops_tags: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OpenSession {
@@ -3430,6 +3439,8 @@ pub struct ImagesView {
     pub indexes: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
     #[prost(bytes = "vec", repeated, tag = "6")]
     pub blobs: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    #[prost(bool, tag = "7")]
+    pub has_more_tags: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TagView {

@@ -58,8 +58,11 @@ pub const IDENTITY_PROVIDERS_MAX: usize = 100;
 /// A rule maps CI tokens to a role by their JWT claims, and may check at most this many claims. A GitLab token has
 /// about forty claims.
 pub const CLAIMS_PER_RULE_MAX: usize = 20;
-/// Most cache entries (tags, manifests and blobs) that one group may have. That is about 200,000 images.
+/// Most cache entries (manifests and blobs) that one group may have. That is about 200,000 images.
 pub const ENTRIES_PER_GROUP: u64 = 2_000_000;
+/// A group may have this many tags for each cache entry of its quota. Tags outlive their images, so a tag for each
+/// commit adds up: the default is enough for 5,000 new tags a day for ten years.
+pub const TAGS_PER_ENTRY: u64 = 10;
 /// How many descriptors (references in a manifest to its layers or other manifests) count as one cache entry in a
 /// group's quota. Each descriptor takes only one small row.
 pub const DESCRIPTORS_PER_ENTRY: u64 = 16;
@@ -106,6 +109,8 @@ pub const PULLERS_KEPT: Duration = Duration::from_hours(90 * 24);
 pub const DESCRIPTORS_PER_MANIFEST: usize = 1000;
 /// Most digests in one recall, or in one question about who pulled them.
 pub const DIGESTS_MAX: usize = 1000;
+/// Most rows in an answer about who pulled images. Beyond that, the answer says that it is incomplete.
+pub const PULLERS_FOUND_MAX: usize = 50_000;
 /// How many days the daily statistics are kept. More than a year, so that an image that is pulled once a year still
 /// appears.
 pub const STATISTICS_KEPT_DAYS: u32 = 400;

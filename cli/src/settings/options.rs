@@ -160,8 +160,8 @@ pub(crate) struct PullOptions {
     #[arg(long, value_name = "SIZE", hide_short_help = true)]
     pub(crate) configuration_per_group: SizeText,
 
-    /// Maximum number of cached tags, manifests and layers in a group. Above it, Roadstead drops the least recently
-    /// used ones [default: 2000000]
+    /// Maximum number of cached manifests and layers in a group. Above it, Roadstead drops the least recently used
+    /// ones. A group may also have ten times as many tags [default: 2000000]
     #[arg(long, value_name = "NUMBER", hide_short_help = true)]
     pub(crate) entries_per_group: u64,
 

@@ -21,7 +21,7 @@ use roadstead_records::audit::AuditSpace;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
-use crate::entry_quota::entries_by_group;
+use crate::entry_quota::{EntryKind, entries_by_group};
 use crate::metrics::UpkeepMetrics;
 
 /// The usage from which a limit is logged, in percent. The alert `RoadsteadLimitNear` has the same threshold.
@@ -43,13 +43,14 @@ pub enum Limit {
     Pullers,
     Registries,
     Rules,
+    Tags,
     TeamPatterns,
     Upstreams,
     Webhooks,
 }
 
 impl Limit {
-    const ALL: [Self; 14] = [
+    const ALL: [Self; 15] = [
         Self::AuditLog,
         Self::CacheEntries,
         Self::Configuration,
@@ -61,6 +62,7 @@ impl Limit {
         Self::Pullers,
         Self::Registries,
         Self::Rules,
+        Self::Tags,
         Self::TeamPatterns,
         Self::Upstreams,
         Self::Webhooks,
@@ -80,6 +82,7 @@ impl Limit {
             Self::Pullers => "pullers",
             Self::Registries => "registries",
             Self::Rules => "rules",
+            Self::Tags => "tags",
             Self::TeamPatterns => "team_patterns",
             Self::Upstreams => "upstreams",
             Self::Webhooks => "webhooks",
@@ -202,12 +205,16 @@ pub async fn measure_metadata(meta: &dyn MetaStore, settings: &Limits) -> Result
     let mut readings = vec![Reading { limit: Limit::Configuration, group: None, allowance: whole }];
     for of_group in allowances.groups {
         let group = of_group.group;
-        let cache_entries = entries.get(&group).map_or(0, |entries| entries.count);
+        let of_kind = |kind: EntryKind| Allowance {
+            used: entries.get(&group).map_or(0, |entries| entries.count(kind)),
+            max: kind.quota(entries_per_group),
+        };
         let mut configuration = of_group.configuration;
         configuration.max = configuration.max.min(configuration_per_group);
 
         for (limit, allowance) in [
-            (Limit::CacheEntries, Allowance { used: cache_entries, max: entries_per_group }),
+            (Limit::CacheEntries, of_kind(EntryKind::Content)),
+            (Limit::Tags, of_kind(EntryKind::Tags)),
             (Limit::Digests, Allowance { used: of_group.digests, max: entries_per_group }),
             (Limit::GroupConfiguration, configuration),
             (Limit::Pullers, of_group.pullers),

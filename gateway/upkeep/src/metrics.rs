@@ -28,7 +28,7 @@ roadstead_base::metrics_table!(UpkeepMetrics {
     evicted_bytes: Counter("roadstead_evicted_bytes", "Total size of the cached objects that this gateway has evicted"),
     groups_over_quota: Gauge(
         "roadstead_groups_over_quota",
-        "Number of groups that have more cache entries than `entries_per_group` allows"
+        "Number of groups that have more cache entries or tags than `entries_per_group` allows"
     ),
     limit_usage: Gauge(
         "roadstead_limit_usage_percent",

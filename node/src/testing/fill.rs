@@ -269,7 +269,7 @@ impl<'a> Images<'a> {
         }
         let entries = self.entries();
         let bytes = entries << 20;
-        let counted = EntryCount { epoch, entries, descriptors: 0, other_groups: BTreeMap::new() };
+        let counted = EntryCount { entries, ..EntryCount::empty(epoch) };
         rows.put(ENTRY_COUNTS, id, &counted)?;
         let usage = StoreUsage { live_objects: entries, live_bytes: bytes, ..StoreUsage::default() };
         rows.put(STORE_USAGE, &self.region, &usage)?;

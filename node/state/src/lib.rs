@@ -251,8 +251,8 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::EvictUnused { region, group, protected, confirmed } => {
             eviction::evict_unused(context, region, *group, protected, *confirmed)
         }
-        Command::DropUnused { group, upstream, unused_since, after } => {
-            cache::quota::drop_unused(context, *group, *upstream, *unused_since, after.as_deref())
+        Command::DropUnused { group, upstream, unused_since, drops_tags, after } => {
+            cache::quota::drop_unused(context, *group, *upstream, *unused_since, *drops_tags, after.as_deref())
         }
         Command::OpenSession(registration) => leases::open_session(context, registration),
         Command::EndSessions(ids) => leases::end_sessions(context, ids),

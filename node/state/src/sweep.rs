@@ -321,7 +321,7 @@ impl Sweep {
         let is_invalidated = tag.upstream_epoch != epoch;
         let kept = match (self.reserving.contains(&entry.upstream), is_invalidated) {
             // The tag is still valid, and it prevents upstreams with a lower priority from serving another image under
-            // its name. Such a tag never expires. The quota of the upstream's group limits how many there are.
+            // its name. Such a tag never expires. The group's limit on tags bounds how many there are.
             (true, false) => return Ok(false),
             (true, true) => RESERVED_TAG_KEPT,
             (false, _) => EMPTY_TAG_KEPT,

@@ -435,13 +435,13 @@ fn the_quota_removes_unused_entries_in_bounded_steps_with_all_their_rows() {
     state.pull(&by_digest(upstream, "a", b"new"), b"new", ContentKind::Blob);
 
     let unused_since = state.now.before(DAY);
-    let mut drop_after =
-        |after| match state.propose(Command::DropUnused { group: GROUP, upstream, unused_since, after }) {
-            Ok(Outcome::UnusedDropped { next }) => next,
-            other => panic!("{other:?}"),
-        };
+    let command = |after| Command::DropUnused { group: GROUP, upstream, unused_since, drops_tags: false, after };
+    let mut drop_after = |after| match state.propose(command(after)) {
+        Ok(Outcome::UnusedDropped { next }) => next,
+        other => panic!("{other:?}"),
+    };
     let steps = std::iter::successors(drop_after(None), |after| drop_after(Some(after.clone()))).count();
     assert!(steps >= 1, "the first step does not finish");
     let rows = |table| state.rows.scan(table, &[], None, usize::MAX).unwrap().len();
-    assert_eq!([TableId::Children, TableId::Tags, TableId::ContentAccess, TableId::Indexed].map(rows), [0, 0, 1, 1]);
+    assert_eq!([TableId::Children, TableId::Tags, TableId::ContentAccess, TableId::Indexed].map(rows), [0, 1, 1, 2]);
 }

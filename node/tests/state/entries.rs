@@ -260,7 +260,7 @@ fn a_list_that_is_cut_is_marked() {
         let key = IndexKey { epoch, created_at: Timestamp(number), entry };
         INDEXED.put(&mut state.rows, key, &Indexed { kind: BLOB, descriptors: 0, other_group: None }).unwrap();
     }
-    let counted = EntryCount { epoch, entries: count, descriptors: 0, other_groups: [].into() };
+    let counted = EntryCount { entries: count, ..EntryCount::empty(epoch) };
     ENTRY_COUNTS.put(&mut state.rows, UPSTREAM, &counted).unwrap();
 
     let page = |search, number| state.page(UPSTREAM, search, number, 100);
@@ -427,6 +427,51 @@ fn an_entry_that_was_not_used_since_the_given_time_is_dropped() {
     state.now = state.now.after(30 * roadstead_proto::time::DAY);
 
     let group = state.upstream_row(upstream).group;
-    state.propose(Command::DropUnused { group, upstream, unused_since: state.now, after: None }).unwrap();
+    let unused_since = state.now;
+    state.propose(Command::DropUnused { group, upstream, unused_since, drops_tags: false, after: None }).unwrap();
     assert_eq!(state.paths(upstream, None), [""; 0]);
+}
+
+#[test]
+fn tags_are_counted_and_dropped_apart_from_their_images() {
+    let mut state = with_two_upstreams();
+    for name in ["1", "2", "3"] {
+        state.pull(&tag(UPSTREAM, "app", name), b"manifest", MANIFEST);
+    }
+    state.now = state.now.after(30 * roadstead_proto::time::DAY);
+
+    let (group, unused_since) = (state.upstream_row(UPSTREAM).group, state.now);
+    let drop_unused =
+        |drops_tags| Command::DropUnused { group, upstream: UPSTREAM, unused_since, drops_tags, after: None };
+    let content_and_tags = |state: &StateFixture| {
+        let count = ENTRY_COUNTS.get(&state.rows, UPSTREAM).unwrap().unwrap();
+        let content: u64 = count.costs(group).map(|(_, cost)| cost).sum();
+        let tags: u64 = count.tags_by_group(group).map(|(_, tags)| tags).sum();
+        (content, tags)
+    };
+    assert_eq!(content_and_tags(&state), (1, 3));
+
+    state.propose(drop_unused(false)).unwrap();
+    assert_eq!(content_and_tags(&state), (0, 3));
+
+    state.propose(drop_unused(true)).unwrap();
+    assert_eq!(content_and_tags(&state), (0, 0));
+}
+
+#[test]
+fn the_newest_tags_are_found_wherever_their_names_sort() {
+    let mut state = with_two_upstreams();
+    let old = tag(UPSTREAM, "app", "old");
+    state.pull(&old, b"old", MANIFEST);
+    let row = TAGS.get(&state.rows, (UPSTREAM, &old.repository, old.reference.tag().unwrap())).unwrap().unwrap();
+    for number in 0..6000 {
+        let copy = tag(UPSTREAM, "app", &format!("commit-{number}"));
+        TAGS.put(&mut state.rows, (UPSTREAM, &copy.repository, copy.reference.tag().unwrap()), &row).unwrap();
+    }
+    state.advance_ms(1000);
+    let new = tag(UPSTREAM, "app", "v2");
+    state.pull(&new, b"new", MANIFEST);
+
+    let newest = read::facts::newest_tags(&state.rows, UPSTREAM, &new.repository).unwrap();
+    assert_eq!(newest[0].entry, new);
 }

@@ -361,7 +361,14 @@ fn rows() {
 fn rows_of_the_index() {
     let mut golden = Golden::new("rows_of_the_index");
     golden.add(&Indexed { kind: ContentKind::Manifest, descriptors: 3, other_group: Some(GroupId(2)) });
-    golden.add(&EntryCount { epoch: Epoch(5), entries: 6, descriptors: 7, other_groups: [(GroupId(2), 16)].into() });
+    golden.add(&EntryCount {
+        epoch: Epoch(5),
+        entries: 6,
+        descriptors: 7,
+        other_groups: [(GroupId(2), 16)].into(),
+        tags: 3,
+        other_groups_tags: [(GroupId(2), 1)].into(),
+    });
 }
 
 #[test]
@@ -709,6 +716,7 @@ fn commands_of_the_management_api() {
             confirmed: Timestamp(4),
         },
         Command::DropUnused {
+            drops_tags: true,
             group: GroupId(1),
             upstream: UpstreamId(2),
             unused_since: Timestamp(3),

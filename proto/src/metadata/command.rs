@@ -309,6 +309,8 @@ pub enum Command {
         group: GroupId,
         upstream: UpstreamId,
         unused_since: Timestamp,
+        /// Whether tags are removed, instead of manifests and blobs. Each of the two kinds has its own limit.
+        drops_tags: bool,
         /// The key after which the scan continues, as returned by the previous `DropUnused` command. `None` for the
         /// first batch.
         after: Option<Vec<u8>>,

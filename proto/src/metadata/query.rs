@@ -20,8 +20,10 @@ use crate::time::Timestamp;
 /// What a recall of some digests affects.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ImagesView {
-    /// The tags that have pointed to one of the digests.
+    /// The tags that have pointed to one of the digests. Those that have also pointed to another digest come first.
     pub tags: Vec<TagView>,
+    /// Whether `tags` is incomplete, because there are too many.
+    pub has_more_tags: bool,
     /// The platforms of those digests that are indexes.
     pub platforms: Vec<Digest>,
     /// The indexes that list one of the digests. `tags` includes their tags.

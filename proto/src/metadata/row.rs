@@ -80,8 +80,8 @@ pub struct Indexed {
 }
 
 impl Indexed {
-    /// How much of its group's quota the cache entry takes: a fixed amount, plus 1 for each layer or manifest that the
-    /// entry refers to. References count because each takes a metadata row, even if its content is never cached.
+    /// How much of its group's quota a manifest or blob takes: a fixed amount, plus 1 for each layer or manifest that
+    /// it refers to. References count because each takes a metadata row, even if its content is never cached.
     pub fn weight(&self) -> u64 {
         limits::DESCRIPTORS_PER_ENTRY + u64::from(self.descriptors)
     }
@@ -99,12 +99,35 @@ pub struct EntryCount {
     /// For an upstream that is shared between groups (tenants): the quota that its cache entries take from each group
     /// other than the owner. Each value is a sum of entry [weights](Indexed::weight).
     pub other_groups: BTreeMap<GroupId, u64>,
+    /// How many of the `entries` are tags. They have a limit of their own, and take nothing from the quota.
+    pub tags: u64,
+    /// How many of the `tags` belong to each group other than the owner.
+    pub other_groups_tags: BTreeMap<GroupId, u64>,
 }
 
 impl EntryCount {
-    /// How many of the upstream's entries count against the quota of each group. `owner` is the group of the upstream.
+    /// The count of an upstream without entries.
+    pub fn empty(epoch: Epoch) -> Self {
+        Self {
+            epoch,
+            entries: 0,
+            descriptors: 0,
+            other_groups: BTreeMap::new(),
+            tags: 0,
+            other_groups_tags: BTreeMap::new(),
+        }
+    }
+
+    /// How many of the upstream's tags count against the limit of each group. `owner` is the group of the upstream.
+    pub fn tags_by_group(&self, owner: GroupId) -> impl Iterator<Item = (GroupId, u64)> {
+        let own = self.tags.saturating_sub(self.other_groups_tags.values().sum());
+        self.other_groups_tags.iter().map(|(group, tags)| (*group, *tags)).chain([(owner, own)])
+    }
+
+    /// How much the upstream's manifests and blobs take from the quota of each group. `owner` is the upstream's group.
     pub fn costs(&self, owner: GroupId) -> impl Iterator<Item = (GroupId, u64)> {
-        let all = self.entries.saturating_mul(limits::DESCRIPTORS_PER_ENTRY).saturating_add(self.descriptors);
+        let content = self.entries.saturating_sub(self.tags);
+        let all = content.saturating_mul(limits::DESCRIPTORS_PER_ENTRY).saturating_add(self.descriptors);
         let own = all.saturating_sub(self.other_groups.values().sum());
         let other_groups = self.other_groups.iter().map(|(group, weight)| (*group, *weight));
         other_groups.chain([(owner, own)]).map(|(group, weight)| (group, weight / limits::DESCRIPTORS_PER_ENTRY))

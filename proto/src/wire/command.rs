@@ -68,8 +68,8 @@ variant_by_variant! {
         [Command::DeleteCleanupPolicy(group)] = DeleteCleanupPolicy { group },
         [Command::EvictUnused { region, group, protected, confirmed }] =
             EvictUnused { region, group, protected, confirmed },
-        [Command::DropUnused { group, upstream, unused_since, after }] =
-            DropUnused { group, upstream, unused_since, after },
+        [Command::DropUnused { group, upstream, unused_since, drops_tags, after }] =
+            DropUnused { group, upstream, unused_since, drops_tags, after },
 
         [Command::OpenSession(Registration { gateway, region, address, version })] =
             OpenSession { gateway, region, address, version },

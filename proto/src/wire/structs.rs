@@ -133,13 +133,13 @@ field_by_field! {
     EntryRef { upstream, repository, reference }
     CachedEntry { entry, kind, digest, checked_at, created_at, updated_at, upstream_etag, content, usage }
     EntryUse { at, groups }
-    EntryCount { epoch, entries, descriptors, other_groups }
+    EntryCount { epoch, entries, descriptors, other_groups, tags, other_groups_tags }
     Route { served, not_here, routing, previous }
     Absence { upstream, asked_at, times }
     ContentAccess { size, media_type, kind, created_at, create_revision, upstream_epoch }
     TagEntry { digest, checked_at, created_at, updated_at, upstream_etag, gone_since, upstream_epoch, history }
     SeenDigest { digest, first_seen_at, last_seen_at, left_at, returned_at }
-    ImagesView { tags, platforms, lost_gateways, uncached, indexes, blobs }
+    ImagesView { tags, platforms, lost_gateways, uncached, indexes, blobs, has_more_tags }
     TagView { entry, history }
     Descriptor { digest, size, media_type, kind }
     Usage { downloads, downloaded_at }

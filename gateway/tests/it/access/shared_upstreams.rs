@@ -86,7 +86,7 @@ async fn a_group_over_its_quota_loses_only_entries_that_the_other_has_not_used()
         gateway.restart().await;
         gateway.clock.advance(DAY / 2);
         pull_new(&gateway, busy, "new", 4).await;
-        gateway.limits.entries_per_group = 10;
+        gateway.limits.entries_per_group = 8;
         gateway.restart().await;
         eventually("the unused image is removed", async || !gateway.is_recorded(unused.digest()).await).await;
         assert_cached(&mut gateway, quiet, "own", &own).await;
@@ -98,7 +98,7 @@ async fn a_group_over_its_quota_loses_only_entries_that_the_other_has_not_used()
 async fn a_other_far_over_its_quota_does_not_keep_the_owner_from_storing() {
     let mut gateway = with_other(GatewayFixture::start().await).await;
     pull_new(&gateway, OTHER_GROUP, "first", 1).await;
-    gateway.limits.entries_per_group = 2;
+    gateway.limits.entries_per_group = 1;
     gateway.restart().await;
     eventually("the quota was checked", async || gateway.counted("roadstead_groups_over_quota", " 1").await).await;
     let others = pull_new(&gateway, OTHER_GROUP, "others", 2).await;

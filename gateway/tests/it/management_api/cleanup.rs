@@ -181,10 +181,10 @@ async fn the_least_recently_used_entries_are_removed_over_quota() {
         api.gateway.upstream().push("a", tag, image);
         pull(&api.gateway, image, tag).await;
     }
-    // Each image has a tag, a manifest, a configuration and a layer.
-    api.gateway.limits.entries_per_group = 7;
+    // Each image has a manifest, a configuration and a layer. Its tag is listed too, but is not part of the quota.
+    api.gateway.limits.entries_per_group = 5;
     api.gateway.restart().await;
-    eventually("the old image is removed", async || cached(&api).await == 4).await;
+    eventually("the old image is removed, and its tag stays", async || cached(&api).await == 5).await;
     api.gateway.upstream().stop().await;
     pull(&api.gateway, &images[1], "new").await;
 }
@@ -192,7 +192,7 @@ async fn the_least_recently_used_entries_are_removed_over_quota() {
 #[tokio::test]
 async fn images_of_a_group_far_over_quota_are_served_and_not_stored() {
     let (mut api, [used]) = with_images(["used"]).await;
-    api.gateway.limits.entries_per_group = 2;
+    api.gateway.limits.entries_per_group = 1;
     api.gateway.restart().await;
     let gateway = &api.gateway;
     eventually("the quota was checked", async || gateway.counted("roadstead_groups_over_quota", " 1").await).await;

@@ -5,9 +5,7 @@
 //! cache does not have to delete any rows. A row of an earlier epoch is removed when its entry is cached again.
 //!
 //! An entry counts towards the quota of the group (tenant) that pulled it first. That is the upstream's owner, or a
-//! group with which the upstream is shared.
-
-use std::collections::BTreeMap;
+//! group with which the upstream is shared. Tags are counted apart from manifests and blobs, because they outlive them.
 
 use roadstead_proto::cache::entry::{ContentAccess, EntryRef, TagEntry};
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
@@ -106,12 +104,12 @@ fn add(
 
     INDEXED.put(context.rows, &key, &row)?;
 
-    let empty = EntryCount { epoch: position.epoch, entries: 0, descriptors: 0, other_groups: BTreeMap::new() };
+    let empty = EntryCount::empty(position.epoch);
     let mut count = load_count(context, entry.upstream, position.epoch)?.unwrap_or(empty);
     if let Some(existing) = existing {
-        change_count(&mut count, existing, u64::saturating_sub);
+        change_count(&mut count, entry, existing, u64::saturating_sub);
     }
-    change_count(&mut count, row, u64::saturating_add);
+    change_count(&mut count, entry, row, u64::saturating_add);
     Ok(ENTRY_COUNTS.put(context.rows, entry.upstream, &count)?)
 }
 
@@ -124,7 +122,7 @@ pub(super) fn remove(context: &mut Context<'_>, entry: &EntryRef, position: Inde
     // The count of entries restarts at zero when the upstream's cache is cleared. An entry from before that is not part
     // of the count, so nothing is subtracted for it.
     let Some(mut count) = load_count(context, entry.upstream, position.epoch)? else { return Ok(()) };
-    change_count(&mut count, row, u64::saturating_sub);
+    change_count(&mut count, entry, row, u64::saturating_sub);
     Ok(ENTRY_COUNTS.put(context.rows, entry.upstream, &count)?)
 }
 
@@ -133,13 +131,20 @@ fn load_count(context: &Context<'_>, upstream: UpstreamId, epoch: Epoch) -> Resu
     Ok(counted.filter(|counted| counted.epoch == epoch))
 }
 
-fn change_count(count: &mut EntryCount, row: Indexed, change: fn(u64, u64) -> u64) {
+fn change_count(count: &mut EntryCount, entry: &EntryRef, row: Indexed, change: fn(u64, u64) -> u64) {
     count.entries = change(count.entries, 1);
     count.descriptors = change(count.descriptors, row.descriptors.into());
+
+    let (other_groups, weight) = if entry.reference.tag().is_some() {
+        count.tags = change(count.tags, 1);
+        (&mut count.other_groups_tags, 1)
+    } else {
+        (&mut count.other_groups, row.weight())
+    };
     if let Some(other_group) = row.other_group {
-        let weight = change(count.other_groups.remove(&other_group).unwrap_or(0), row.weight());
-        if weight > 0 {
-            count.other_groups.insert(other_group, weight);
+        let total = change(other_groups.remove(&other_group).unwrap_or(0), weight);
+        if total > 0 {
+            other_groups.insert(other_group, total);
         }
     }
 }

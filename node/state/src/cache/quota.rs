@@ -1,7 +1,7 @@
-//! Removes unused cache entries of a group that exceeds its quota of entries.
+//! Removes unused cache entries of a group that exceeds its quota of manifests and blobs, or its limit of tags.
 //!
-//! The quota bounds the size of the metadata. Unlike eviction from the object store, it also removes tags and protected
-//! images.
+//! Both bound the size of the metadata. Unlike eviction from the object store, the quota also removes protected images.
+//! It leaves their tags, which reserve their names and have the histories that cooldowns and holds need.
 
 use std::cmp::Reverse;
 
@@ -17,14 +17,18 @@ use super::{entry_index, last_used, removal};
 use crate::table::{INDEXED, IndexKey};
 use crate::{ApplyError, Context, read};
 
-/// Removes cache entries of `upstream` that have not been used since `unused_since`. Only entries that count towards
-/// the quota of `group` (a tenant) are removed. Each call handles one batch, and returns the key to pass as `after` in
-/// the next call.
+/// The most rows of the index that one command reads. Most of them may be of the kind that it only skips.
+const SCANNED_MAX: usize = 10 * limits::REMOVAL_STEP;
+
+/// Removes either the tags, or the manifests and blobs, of `upstream` that have not been used since `unused_since`.
+/// Only entries that count towards the quota of `group` (a tenant) are removed. Each call handles one batch, and
+/// returns the key to pass as `after` in the next call.
 pub(crate) fn drop_unused(
     context: &mut Context<'_>,
     group: GroupId,
     upstream: UpstreamId,
     unused_since: Timestamp,
+    drops_tags: bool,
     after: Option<&[u8]>,
 ) -> Result<Outcome, ApplyError> {
     let Some(upstream) = read::upstream(context.rows, upstream)? else {
@@ -37,18 +41,19 @@ pub(crate) fn drop_unused(
     // it does when the upstream's cache was cleared since the previous call.
     let oldest = INDEXED.start_of((upstream.id, upstream.epoch, Reverse(unused_since)));
     let after = after.unwrap_or_default().max(oldest.as_slice());
-    let rows = INDEXED.scan(context.rows, prefix, Some(after), limits::REMOVAL_STEP)?;
+    let rows = INDEXED.scan(context.rows, prefix, Some(after), SCANNED_MAX)?;
     let links = context.all()?;
 
     let mut last_removed = None;
     let mut next = None;
     let mut examined = 0;
-    for row in rows {
+    for (index, row) in rows.into_iter().enumerate() {
         let IndexKey { entry, created_at, .. } = row.key()?;
         let indexed = row.value()?;
-        examined += 1;
+        let is_of_kind = entry.reference.tag().is_some() == drops_tags;
+        examined += usize::from(is_of_kind);
 
-        let is_in_quota = indexed.other_group.unwrap_or(upstream.group) == group;
+        let is_in_quota = is_of_kind && indexed.other_group.unwrap_or(upstream.group) == group;
         let is_unused = is_in_quota && last_used::at(context, &entry, created_at)? < unused_since;
         if is_unused && !pass_to_other_group(context, group, &upstream, &entry, created_at, indexed)? {
             // Removing a manifest may examine thousands of entries that it references. Their number is added to
@@ -56,7 +61,7 @@ pub(crate) fn drop_unused(
             examined += removal::remove(context, &entry, &links)?;
             last_removed = Some(entry);
         }
-        if examined >= limits::REMOVAL_STEP {
+        if examined >= limits::REMOVAL_STEP || index + 1 == SCANNED_MAX {
             next = Some(row.into_cursor());
             break;
         }

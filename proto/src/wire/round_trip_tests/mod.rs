@@ -338,8 +338,8 @@ proptest! {
         kind in kind(),
     ) {
         assert_round_trip(&Indexed { kind, descriptors: 7, other_group: Some(GroupId(page)) });
-        assert_round_trip(&EntryCount { epoch: Epoch(upstream), entries: page, descriptors: upstream, other_groups: [(GroupId(page), upstream)].into() });
-        assert_round_trip(&EntryCounts(vec![(UpstreamId(upstream), EntryCount { epoch: Epoch(page), entries: upstream, descriptors: page, other_groups: [].into() })]));
+        assert_round_trip(&EntryCount { epoch: Epoch(upstream), entries: page, descriptors: upstream, tags: page, other_groups_tags: [(GroupId(upstream), page)].into(), other_groups: [(GroupId(page), upstream)].into() });
+        assert_round_trip(&EntryCounts(vec![(UpstreamId(upstream), EntryCount { epoch: Epoch(page), entries: upstream, descriptors: page, tags: page, other_groups_tags: [(GroupId(upstream), page)].into(), other_groups: [].into() })]));
         assert_query_round_trip(AnyQuery::EntryCounts(EntryCountsQuery));
         assert_query_round_trip(AnyQuery::Allowances(AllowancesQuery));
         assert_query_round_trip(AnyQuery::Entries(EntryQuery { upstream: UpstreamId(upstream), repository: entries.first().map(|cached| cached.entry.repository.clone()), search, reserved: page % 2 == 0, page, per_page }));

@@ -57,6 +57,7 @@ fn name(limit: Limit) -> &'static str {
         Limit::Rules => "rules",
         Limit::TeamPatterns => "team patterns",
         Limit::Upstreams => "upstreams per registry",
+        Limit::Tags => "tags",
         Limit::Webhooks => "webhooks",
     }
 }
@@ -67,7 +68,7 @@ fn remedy(limit: Limit) -> &'static str {
         Limit::AuditLog => "Raise the storage budget, or copy the oldest records elsewhere before they are deleted.",
         Limit::CacheEntries => "Delete unused images, or raise `entries_per_group`.",
         Limit::Configuration => "Remove obsolete pins, recalls and releases, and revoke unused tokens.",
-        Limit::Digests => "Raise `entries_per_group`. Deleting images does not help.",
+        Limit::Digests | Limit::Tags => "Raise `entries_per_group`. Deleting images does not help.",
         Limit::GroupConfiguration => "Remove obsolete pins, recalls and releases, or raise `configuration_per_group`.",
         Limit::IdentityProviders => "Remove the identity providers that you no longer use.",
         Limit::ImageStatistics => "At the limit, reports omit some images, but the audit log still has their pulls.",
