@@ -65,6 +65,8 @@ pub struct ImageListing {
     /// The index for the search by digest. It is sorted, because the stored objects are read in the order of their
     /// digests.
     manifests: Vec<(Digest, ImageKey)>,
+    /// Whether there were too many manifests for that index, so that a search by digest may miss an image.
+    pub(super) lacks_digests: bool,
     pull_rows: usize,
     pub(super) bytes: u64,
     pub(super) is_cut: bool,
@@ -101,6 +103,8 @@ impl ImageListing {
             }
             if is_manifest && self.manifests.len() < MANIFESTS_MAX {
                 self.manifests.push((object.object.digest, key.clone()));
+            } else if is_manifest {
+                self.lacks_digests = true;
             }
 
             let image = self.images.entry(key).or_default();

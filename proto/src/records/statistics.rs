@@ -300,7 +300,7 @@ pub struct StatisticsPage {
 }
 
 /// The labels of a row in the series of digests: who has asked for which digest, and under which name.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct PullerKey {
     pub group: GroupId,
     pub repository: RepositoryName,

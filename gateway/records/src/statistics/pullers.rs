@@ -5,7 +5,59 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use roadstead_api::{Puller, Pullers, Time};
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::records::statistics::{Counts, PullerKey, PullerRow, RecalledImage, UNKNOWN_DIGEST};
+use roadstead_proto::configuration::verdict::Verdict;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::limits;
+use roadstead_proto::records::statistics::{
+    Counts, PullerKey, PullerRow, PullersPage, PullersQuery, RecalledImage, UNKNOWN_DIGEST,
+};
+
+/// The queries that find who has got one of `digests`, or a digest that one of `verdicts` has recalled with it. Without
+/// digests, `search` alone decides.
+///
+/// Each query has adjacent digests, so that all of them together pass over the rows of a repository once.
+pub fn queries(search: &PullersQuery, digests: &[Digest], verdicts: &[&Verdict]) -> Vec<PullersQuery> {
+    if digests.is_empty() {
+        return vec![search.clone()];
+    }
+
+    let mut sorted = digests.to_vec();
+    sorted.sort_unstable();
+    sorted.dedup();
+
+    let mut queries = Vec::new();
+    for batch in sorted.chunks(limits::DIGESTS_MAX) {
+        let is_in_batch = |digest: Digest| batch.binary_search(&digest).is_ok();
+        let caused = verdicts.iter().filter(|verdict| verdict.cause.is_some_and(is_in_batch));
+        let recalled_too = caused.map(|verdict| verdict.digest).filter(|digest| !is_in_batch(*digest)).collect();
+        queries.push(PullersQuery { digests: batch.to_vec(), recalled_too, ..search.clone() });
+    }
+    queries
+}
+
+/// Joins the answers to several [`queries`].
+#[derive(Default)]
+pub struct FoundPullers {
+    /// Marked as cut once it has more than [`limits::PULLERS_FOUND_MAX`] rows.
+    pub page: PullersPage,
+    /// The row of an index is found again with each of its platforms, and must be counted once.
+    known: HashSet<PullerKey>,
+}
+
+impl FoundPullers {
+    /// Adds the answer to one query.
+    pub fn add(&mut self, answer: PullersPage) {
+        let Self { page, known } = self;
+        page.rows.extend(answer.rows.into_iter().filter(|row| known.insert(row.key.clone())));
+        page.refusals.extend(answer.refusals.into_iter().filter(|row| known.insert(row.key.clone())));
+        page.recalled.extend(answer.recalled);
+        page.is_cut |= answer.is_cut || known.len() > limits::PULLERS_FOUND_MAX;
+
+        page.dropped_at = answer.dropped_at;
+        page.restored_at = answer.restored_at;
+        page.lost_gateways = answer.lost_gateways;
+    }
+}
 
 /// One entry for each client, full name and digest, sorted by team.
 pub fn sum(rows: Vec<PullerRow>, recalled: &[RecalledImage], configuration: &Configuration) -> Vec<Puller> {
@@ -53,4 +105,41 @@ pub fn sum(rows: Vec<PullerRow>, recalled: &[RecalledImage], configuration: &Con
 
 pub fn to_json(answer: &Pullers) -> serde_json::Result<Vec<u8>> {
     serde_json::to_vec(answer)
+}
+
+#[cfg(test)]
+mod tests {
+    use roadstead_proto::configuration::registry::GroupId;
+
+    use super::*;
+
+    #[test]
+    fn many_digests_are_asked_for_in_sorted_batches() {
+        let digests: Vec<_> = (0..=limits::DIGESTS_MAX).map(|number| Digest::sha256(&number.to_be_bytes())).collect();
+        let batches = queries(&PullersQuery::default(), &digests, &[]);
+        assert_eq!(batches.len(), 2);
+
+        let asked: Vec<_> = batches.into_iter().flat_map(|query| query.digests).collect();
+        assert!(asked.is_sorted());
+        assert_eq!(asked.len(), digests.len());
+    }
+
+    #[test]
+    fn a_row_that_two_queries_find_is_counted_once() {
+        let key = PullerKey {
+            group: GroupId(1),
+            repository: "app".parse().unwrap(),
+            digest: Digest::sha256(b"index"),
+            upstream: None,
+            account: "ci".to_owned(),
+            tag: None,
+            rule: None,
+        };
+        let answer = PullersPage { rows: vec![PullerRow { key, counts: Counts::default() }], ..PullersPage::default() };
+
+        let mut found = FoundPullers::default();
+        found.add(answer.clone());
+        found.add(answer.clone());
+        assert_eq!(found.page, answer);
+    }
 }

@@ -1,5 +1,5 @@
 //! Reads the facts about digests. Every lookup is by key and reads a bounded number of rows, whatever the number of
-//! images is.
+//! images is. Only the searches for particular tags read all tags, in bounded memory.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
@@ -21,16 +21,16 @@ use roadstead_proto::time::Timestamp;
 use super::related_manifests::{RelatedManifests, parents};
 use super::takeovers::TakeoverFinder;
 use crate::rows::{Rows, RowsError};
-use crate::table::{CONTENT_ACCESS, DIGEST_FACTS, FACTS_COUNTS, ReferenceKind, Row, TAGS};
+use crate::table::{CONTENT_ACCESS, DIGEST_FACTS, FACTS_COUNTS, GROUPS, PARENTS, ReferenceKind, Row, TAGS};
 
 /// The most tags that are read for one digest, and the most that a list of tags has.
 const TAGS_MAX: usize = 100;
+/// How many tags are held in memory at a time while all of them are read.
+const TAGS_PAGE: usize = 1000;
 /// The most indexes of a digest that are ranked.
 const RANKED_INDEXES_MAX: usize = 1000;
 /// The most indexes whose facts one query adds to those of its digests.
 const INDEXES_MAX: usize = 32;
-/// The most tags of a repository that are read to find its newest ones.
-const SCANNED_TAGS_MAX: usize = 5000;
 /// The number of rows that one page of the images in use examines.
 const IN_USE_PAGE: usize = 1000;
 
@@ -137,17 +137,50 @@ pub(crate) fn tags_of(
     Ok(references.iter().filter_map(Reference::tag).filter(|tag| tag.subject().is_none()).cloned().collect())
 }
 
+/// Like [`tags_of`], but with every tag that makes a difference to the group's rules. If the digest has too many tags,
+/// one is added for each further combination of rules that match a tag. A release tag is then found behind any number
+/// of commit tags.
+fn deciding_tags(
+    rows: &dyn Rows,
+    place: &NamedRepository<'_>,
+    upstream: UpstreamId,
+    digest: Digest,
+) -> Result<Vec<Tag>, RowsError> {
+    let mut tags = tags_of(rows, upstream, place.repository, digest)?;
+    if tags.len() < TAGS_MAX {
+        return Ok(tags);
+    }
+
+    let mut rules = GROUPS.get(rows, place.group)?.map(|group| group.rules.to_vec()).unwrap_or_default();
+    rules.retain(|rule| rule.image.matches_name(place.name));
+    let patterns: Vec<_> = rules.into_iter().filter_map(|rule| rule.tag).collect();
+    if patterns.is_empty() {
+        return Ok(tags);
+    }
+
+    let matches = |tag: &Tag| Vec::from_iter(patterns.iter().map(|pattern| pattern.matches(tag)));
+    let mut combinations: BTreeSet<_> = tags.iter().map(matches).collect();
+    for row in PARENTS.rows_under(rows, (upstream, place.repository, &digest, ReferenceKind::Tag), TAGS_PAGE) {
+        let (.., Reference::Tag(tag)) = row?.key()? else { continue };
+        if tags.len() < 2 * TAGS_MAX && tag.subject().is_none() && combinations.insert(matches(&tag)) {
+            tags.push(tag);
+        }
+    }
+    Ok(tags)
+}
+
 /// Adds what the cache entries of one upstream say about a digest: its tags, and when it was seen there.
 fn add_cache_entries(
     rows: &dyn Rows,
+    place: &NamedRepository<'_>,
     upstream: UpstreamId,
-    repository: &RepositoryName,
     facts: &mut DigestFacts,
 ) -> Result<(), RowsError> {
     let digest = facts.digest;
+    let repository = place.repository;
     let mut sightings = Vec::from_iter(cached_at(rows, upstream, repository, &digest)?);
 
-    for tag in &tags_of(rows, upstream, repository, digest)? {
+    for tag in &deciding_tags(rows, place, upstream, digest)? {
         let entry = TAGS.get(rows, (upstream, repository, tag))?;
         let Some(seen) = entry.iter().flat_map(|entry| entry.history.iter()).find(|seen| seen.digest == digest) else {
             continue;
@@ -180,7 +213,7 @@ pub fn search(rows: &dyn Rows, query: &FactsQuery, revision: Revision) -> Result
                 facts.platforms = RelatedManifests::nested_platforms(rows, &entry, &digest)?;
             }
             if query.with_lineage {
-                add_cache_entries(rows, *upstream, repository, &mut facts)?;
+                add_cache_entries(rows, &place, *upstream, &mut facts)?;
             }
         }
 
@@ -213,7 +246,8 @@ pub fn in_use(rows: &dyn Rows, query: &InUseQuery) -> Result<InUsePage, RowsErro
         let (Some(upstream), Some(last_used_at)) = (row.upstream, row.last_served_at()) else { continue };
         let repository = row.repository.clone();
         let mut facts = of_record(key.digest, Some(row));
-        add_cache_entries(rows, upstream, &repository, &mut facts)?;
+        let place = NamedRepository { group: key.group, name: &key.name, repository: &repository };
+        add_cache_entries(rows, &place, upstream, &mut facts)?;
 
         let mut tag_entries = Vec::new();
         for tag in &facts.tags {
@@ -230,24 +264,9 @@ pub fn in_use(rows: &dyn Rows, query: &InUseQuery) -> Result<InUsePage, RowsErro
 
 /// The tags that have got a digest after the query's time, the most recent first.
 pub fn moved_tags(rows: &dyn Rows, query: &MovedTagsQuery) -> Result<Vec<TagView>, RowsError> {
-    const PAGE: usize = 1000;
-    let moved_at = |tag: &TagView| tag.history.iter().map(|seen| seen.first_seen_at).max();
-
-    let mut tags = Vec::new();
-    for page in TAGS.pages(rows, (query.upstream, &query.repository), None, PAGE) {
-        for row in page? {
-            let (upstream, repository, tag) = row.key()?;
-            if tag.subject().is_none() {
-                let entry = EntryRef { upstream, repository, reference: Reference::Tag(tag) };
-                tags.push(TagView { entry, history: row.value()?.history });
-            }
-        }
-
-        tags.retain(|tag| moved_at(tag) > Some(query.after));
-        tags.sort_by_cached_key(|tag| Reverse(moved_at(tag)));
-        tags.truncate(TAGS_MAX);
-    }
-    Ok(tags)
+    latest_tags(rows, query.upstream, &query.repository, |tag| {
+        tag.history.iter().map(|seen| seen.first_seen_at).max().filter(|moved_at| *moved_at > query.after)
+    })
 }
 
 /// The tags that were first seen most recently. Tag lists leave such tags out while rules refuse them.
@@ -256,16 +275,32 @@ pub fn newest_tags(
     upstream: UpstreamId,
     repository: &RepositoryName,
 ) -> Result<Vec<TagView>, RowsError> {
-    let mut tags = Vec::new();
-    for row in TAGS.scan(rows, (upstream, repository), None, SCANNED_TAGS_MAX)? {
-        let (upstream, repository, tag) = row.key()?;
-        if tag.subject().is_none() {
-            let entry = EntryRef { upstream, repository, reference: Reference::Tag(tag) };
-            tags.push(TagView { entry, history: row.value()?.history });
-        }
-    }
+    latest_tags(rows, upstream, repository, |tag| {
+        Some(first_image(&tag.history).map(|seen| seen.first_seen_at).unwrap_or_default())
+    })
+}
 
-    tags.sort_by_cached_key(|tag| Reverse(first_image(&tag.history).map(|seen| seen.first_seen_at)));
-    tags.truncate(TAGS_MAX);
+/// The tags of a repository with the latest times, the latest first. Signature tags and those without a time are left
+/// out.
+fn latest_tags(
+    rows: &dyn Rows,
+    upstream: UpstreamId,
+    repository: &RepositoryName,
+    time_of: impl Fn(&TagView) -> Option<Timestamp>,
+) -> Result<Vec<TagView>, RowsError> {
+    let mut tags = Vec::new();
+    for page in TAGS.pages(rows, (upstream, repository), None, TAGS_PAGE) {
+        for row in page? {
+            let (upstream, repository, tag) = row.key()?;
+            if tag.subject().is_none() {
+                let entry = EntryRef { upstream, repository, reference: Reference::Tag(tag) };
+                tags.push(TagView { entry, history: row.value()?.history });
+            }
+        }
+
+        tags.retain(|tag| time_of(tag).is_some());
+        tags.sort_by_cached_key(|tag| Reverse(time_of(tag)));
+        tags.truncate(TAGS_MAX);
+    }
     Ok(tags)
 }

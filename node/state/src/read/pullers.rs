@@ -1,10 +1,11 @@
 //! Finds which account has got which digest.
 //!
 //! The rows of a repository are adjacent. A search for a digest visits each repository of the group, which costs two
-//! lookups for each, and saves a second table.
+//! lookups for each, and saves a second table. A search for many digests is cheapest if they are adjacent too.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeSet, HashMap, HashSet};
+use std::ops::Bound;
 
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::configuration::registry::{Group, GroupId};
@@ -12,10 +13,11 @@ use roadstead_proto::configuration::team::ANONYMOUS;
 use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::image::digest::{Algorithm, Digest, decode_hex};
 use roadstead_proto::image::name::{Reference, RepositoryName};
+use roadstead_proto::limits::PULLERS_FOUND_MAX;
 use roadstead_proto::metadata::row::Children;
 use roadstead_proto::records::notices::{ClientsPage, ClientsQuery, ImageClient};
 use roadstead_proto::records::statistics::{
-    PullerKey, PullerRow, PullersPage, PullersQuery, RecalledImage, UNKNOWN_DIGEST,
+    Counts, PullerKey, PullerRow, PullersPage, PullersQuery, RecalledImage, UNKNOWN_DIGEST,
 };
 use roadstead_proto::time::Timestamp;
 
@@ -26,10 +28,8 @@ use crate::resource_tables::load_resources;
 use crate::rows::{Rows, RowsError};
 use crate::table::{AsKey as _, CHILDREN, LOST_GATEWAYS, PULLERS, Row, VERDICTS};
 
-/// The most rows that a query returns. It reads at most ten times as many.
-const FOUND_MAX: usize = 50_000;
-/// With more digests than this, a query reads all rows of a repository instead of looking up each digest.
-const LOOKUPS_MAX: usize = 16;
+/// The most rows that a query reads, including those of other teams and periods.
+const READ_MAX: usize = 10 * PULLERS_FOUND_MAX;
 /// The number of rows that one page of a repository's clients examines.
 const CLIENTS_PAGE: usize = 5000;
 
@@ -46,24 +46,29 @@ pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPag
         ..PullersPage::default()
     };
 
-    let related = RelatedManifests::new(rows, query.group)?;
+    let related = RelatedManifests::new(rows, query.group)?.wide();
     let named: BTreeSet<Digest> = query.digests.iter().copied().collect();
-    let mut others: BTreeSet<Digest> = query.recalled_too.iter().copied().collect();
     let unknown = BTreeSet::from([UNKNOWN_DIGEST]);
 
     // A runner that only checks a tag gets the digest of the index, and runs the platform.
     let mut with_named = BTreeSet::new();
+    let mut indexes_of = HashMap::<Digest, Vec<Digest>>::new();
     for digest in &named {
         for place in related.places(digest)? {
             with_named.insert(place.repository.clone());
-            others.extend(related.indexes(&place, digest)?.into_iter().filter(|index| !named.contains(index)));
+            let indexes = related.indexes(&place, digest)?.into_iter().filter(|index| !named.contains(index));
+            indexes_of.entry(*digest).or_default().extend(indexes);
         }
     }
 
-    let mut with_others = BTreeSet::new();
-    for digest in &others {
-        with_others.extend(related.places(digest)?.iter().map(|place| place.repository.clone()));
+    let all_others: BTreeSet<&Digest> = indexes_of.values().flatten().chain(&query.recalled_too).collect();
+    let mut cached_others = HashMap::<RepositoryName, BTreeSet<Digest>>::new();
+    for digest in all_others {
+        for place in related.places(digest)? {
+            cached_others.entry(place.repository).or_default().insert(*digest);
+        }
     }
+    page.is_cut = related.is_cut();
 
     let mut recalls = HashMap::<_, Vec<_>>::new();
     for verdict in VERDICTS.values(rows, ())? {
@@ -72,13 +77,20 @@ pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPag
         }
     }
 
-    let mut room = 10 * FOUND_MAX;
+    let mut room = READ_MAX;
     for group in load_resources::<Group>(rows)?.iter().filter(|group| query.group.is_none_or(|id| id == group.id)) {
         let mut is_in_team = HashMap::new();
         let names = if query.repositories.is_empty() { repositories(rows, group)? } else { query.repositories.clone() };
         for repository in names {
             let mut found = read_repository(rows, group, &repository, &named, &mut room)?;
-            if !others.is_empty() && (!found.is_empty() || with_others.contains(&repository)) {
+            let mut others = cached_others.get(&repository).cloned().unwrap_or_default();
+            if !found.is_empty() || !others.is_empty() {
+                others.extend(&query.recalled_too);
+            }
+            for same in found.chunk_by(is_same_manifest) {
+                others.extend(indexes_of.get(&same[0].key.digest).into_iter().flatten());
+            }
+            if !others.is_empty() {
                 found.extend(read_repository(rows, group, &repository, &others, &mut room)?);
             }
             // A client that was refused by name may have pulled any digest of the repository from the origin.
@@ -97,9 +109,9 @@ pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPag
             page.recalled.extend(recalled_images(rows, group.id, &recalls, &found)?);
             page.refusals.extend(found.extract_if(.., |row| row.key.is_refusal()));
             page.rows.extend(without_platforms(&related, found)?);
-            if room == 0 || page.rows.len() + page.refusals.len() > FOUND_MAX {
-                page.rows.truncate(FOUND_MAX);
-                page.refusals.truncate(FOUND_MAX - page.rows.len());
+            if room == 0 || page.rows.len() + page.refusals.len() > PULLERS_FOUND_MAX {
+                page.rows.truncate(PULLERS_FOUND_MAX);
+                page.refusals.truncate(PULLERS_FOUND_MAX - page.rows.len());
                 return Ok(PullersPage { is_cut: true, ..page });
             }
         }
@@ -208,23 +220,36 @@ fn read_repository(
     digests: &BTreeSet<Digest>,
     room: &mut usize,
 ) -> Result<Vec<PullerRow>, RowsError> {
-    let lookups =
-        if (1..=LOOKUPS_MAX).contains(&digests.len()) { digests.iter().map(Some).collect() } else { vec![None] };
+    let stored = if digests.is_empty() {
+        PULLERS.scan(rows, (group.id, repository), None, *room)?
+    } else {
+        rows_of_digests(rows, group.id, repository, digests, *room)?
+    };
+    *room -= stored.len();
+    stored.iter().map(|row| Ok(PullerRow { key: row.key()?, counts: row.value()? })).collect()
+}
 
+/// At most `limit` rows of a repository for some digests. Each lookup also skips the digests that precede the next
+/// stored one, so a small repository costs little however many digests there are, and so does the reverse.
+fn rows_of_digests(
+    rows: &dyn Rows,
+    group: GroupId,
+    repository: &RepositoryName,
+    digests: &BTreeSet<Digest>,
+    limit: usize,
+) -> Result<Vec<Row<PullerKey, Counts>>, RowsError> {
     let mut found = Vec::new();
-    for digest in lookups {
-        let stored = match digest {
-            Some(digest) => PULLERS.scan(rows, (group.id, repository, digest), None, *room)?,
-            None => PULLERS.scan(rows, (group.id, repository), None, *room)?,
-        };
-        *room -= stored.len();
+    let mut wanted = digests.first();
+    while let Some(digest) = wanted {
+        let start = PULLERS.start_of((group, repository, digest));
+        let Some(next) = PULLERS.first(rows, (group, repository), Some(&start))? else { break };
 
-        for row in stored {
-            let key = row.key()?;
-            if digests.is_empty() || digests.contains(&key.digest) {
-                found.push(PullerRow { key, counts: row.value()? });
-            }
+        // Digests compare like their stored form.
+        let stored = next.key()?.digest;
+        if digests.contains(&stored) {
+            found.extend(PULLERS.scan(rows, (group, repository, &stored), None, limit - found.len())?);
         }
+        wanted = digests.range((Bound::Excluded(stored), Bound::Unbounded)).next();
     }
     Ok(found)
 }

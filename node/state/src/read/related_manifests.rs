@@ -18,6 +18,9 @@ use crate::table::{CHILDREN, CONTENT_ACCESS, LOST_GATEWAYS, PARENTS, ReferenceKi
 
 /// The most repositories of a manifest, and the most tags or indexes in each, that are read.
 const RELATED_MAX: usize = 200;
+/// The same limit for a query that needs all of them, and does not keep other commands waiting. An image that stays the
+/// same gets a tag, and often an index, with every commit.
+const WIDE_RELATED_MAX: usize = 50_000;
 /// The most rows of that kind that one command or query reads. After that, it finds nothing more.
 const READS_MAX: usize = 200_000;
 /// The most entries of nested indexes that are followed from one manifest.
@@ -28,7 +31,9 @@ pub(crate) struct RelatedManifests<'a> {
     rows: &'a dyn Rows,
     /// The upstreams that the group uses. One of another group has the rules of its owner.
     upstreams: BTreeMap<UpstreamId, Option<UpstreamPolicy>>,
+    related_max: usize,
     reads_left: Cell<usize>,
+    is_cut: Cell<bool>,
 }
 
 /// The tags or the indexes that lead to a manifest in the repository of `place`.
@@ -61,14 +66,33 @@ impl<'a> RelatedManifests<'a> {
                 upstreams.insert(link.upstream, shared.map(|upstream| upstream.settings.shared_policy()));
             }
         }
-        Ok(Self { rows, upstreams, reads_left: Cell::new(READS_MAX) })
+        Ok(Self {
+            rows,
+            upstreams,
+            related_max: RELATED_MAX,
+            reads_left: Cell::new(READS_MAX),
+            is_cut: Cell::new(false),
+        })
+    }
+
+    /// Raises the limit of each lookup to [`WIDE_RELATED_MAX`].
+    pub(super) fn wide(self) -> Self {
+        Self { related_max: WIDE_RELATED_MAX, ..self }
     }
 
     fn limited<T>(&self, read: impl FnOnce(usize) -> Result<Vec<T>, RowsError>) -> Result<Vec<T>, RowsError> {
         let left = self.reads_left.get();
-        let found = if left == 0 { Vec::new() } else { read(RELATED_MAX)? };
+        let limit = self.related_max.min(left);
+        let found = if limit == 0 { Vec::new() } else { read(limit)? };
+
         self.reads_left.set(left.saturating_sub(1 + found.len()));
+        self.is_cut.set(self.is_cut.get() || found.len() == limit);
         Ok(found)
+    }
+
+    /// Whether a lookup has reached a limit, so that it may have missed something.
+    pub(crate) fn is_cut(&self) -> bool {
+        self.is_cut.get()
     }
 
     /// Whether the group can pull from the repository of `place`.
@@ -150,6 +174,7 @@ fn reachable(
 
 pub fn images(rows: &dyn Rows, group: Option<GroupId>, digests: &[Digest]) -> Result<ImagesView, RowsError> {
     let related = RelatedManifests::new(rows, group)?;
+    let wide = RelatedManifests::new(rows, group)?.wide();
     let mut view = ImagesView { lost_gateways: LOST_GATEWAYS.values(rows, ())?, ..ImagesView::default() };
     for digest in digests {
         let places = related.places(digest)?;
@@ -163,9 +188,9 @@ pub fn images(rows: &dyn Rows, group: Option<GroupId>, digests: &[Digest]) -> Re
             kinds.extend(CONTENT_ACCESS.get(rows, key)?.map(|access| access.kind));
 
             view.platforms.extend(RelatedManifests::nested_platforms(rows, &place, digest)?);
-            view.tags.extend(related.tags(&place, digest)?);
+            view.tags.extend(wide.tags(&place, digest)?);
             for index in related.outer_indexes(&place, digest)? {
-                view.tags.extend(related.tags(&place, &index)?);
+                view.tags.extend(wide.tags(&place, &index)?);
                 view.indexes.push(index);
             }
         }
@@ -173,5 +198,11 @@ pub fn images(rows: &dyn Rows, group: Option<GroupId>, digests: &[Digest]) -> Re
             view.blobs.push(*digest);
         }
     }
+
+    // A tag such as `latest`, which may go back to an earlier image, matters more than the tag of a commit.
+    let listed_max = RELATED_MAX * digests.len();
+    view.has_more_tags = view.tags.len() > listed_max || related.is_cut() || wide.is_cut();
+    view.tags.sort_by_key(|tag| tag.history.len() <= 1);
+    view.tags.truncate(listed_max);
     Ok(view)
 }

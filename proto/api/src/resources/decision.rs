@@ -153,6 +153,8 @@ pub struct DecisionEffects {
     pub uncached: Vec<String>,
     /// The tags that would otherwise get a recalled digest.
     pub tags: Vec<RecalledTag>,
+    /// Whether there are too many such tags to list. The recall applies to all of them.
+    pub has_more_tags: bool,
     /// The repositories that are held because of the recalled digests.
     pub holds: Vec<RepositoryHold>,
     /// The images that appeared in those repositories after a recalled one, and before the hold. They are still served, and

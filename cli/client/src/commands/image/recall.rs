@@ -197,5 +197,8 @@ fn report(effects: &DecisionEffects) -> String {
         };
         let _ = writeln!(text, "  {} {}", cell(&tag.image), cell(now));
     }
+    if effects.has_more_tags {
+        text += "  The recall also applies to further tags, which are too many to list.\n";
+    }
     text
 }

@@ -221,6 +221,7 @@ async fn store(
         also_recalled: all.iter().filter(|digest| !roots.contains(digest)).map(Digest::to_string).collect(),
         spared: spared.iter().map(Digest::to_string).collect(),
         uncached: named.uncached.iter().map(Digest::to_string).collect(),
+        has_more_tags: images.has_more_tags,
         unconfirmed_gateways,
         ..DecisionEffects::default()
     };

@@ -115,7 +115,7 @@ async fn list(call: ReportCall, query: ImageQuery) -> Result<Reply<Images>, ApiE
         total_images: listing.images.len() as u64,
         total_bytes: listing.bytes,
         similar: similar.map(name),
-        is_complete: !listing.is_cut,
+        is_complete: !(listing.is_cut || (digests.is_some() && listing.lacks_digests)),
     };
     call.paged(&body, extent)
 }
