@@ -5,7 +5,7 @@
 //! ```text
 //! sha256/<hex>.<token>        the content
 //! sha256/<hex>.<token>.sums   its checksums, if it is larger than one chunk
-//! audit/<day>/<name>          segments of the audit log
+//! audit/<day>/<kind>-<hour>/  segments of the audit log
 //! backups/<time>/<n>[.last]   the parts of a backup of the metadata
 //! uploads/<object>/<id>       buckets only: records of running multipart uploads
 //! roadstead-store             the marker: identifies a Roadstead store and its layout version
@@ -42,26 +42,94 @@ pub(crate) fn probes_folder(nonce: u64) -> Path {
 /// suffix.
 const FILE_MAX: usize = 200;
 
+const HOUR_MS: u64 = 3_600_000;
+
+/// The kind of records in a file of the audit log. Changes are rare, so they are stored apart from pulls, and can be
+/// found without listing or reading those.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum SegmentKind {
+    Pulls,
+    Changes,
+}
+
+/// The folder for one kind of audit records of one hour (UTC), such as `2026-11-27/pulls-13`. An hour is short enough
+/// to be listed quickly even if a hundred gateways each write a file a minute. Folders are ordered by time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct SegmentFolder {
+    day: Day,
+    hour: u64,
+    kind: SegmentKind,
+}
+
+impl SegmentFolder {
+    /// The folder for a record with the time `at`.
+    pub fn of(kind: SegmentKind, at: Timestamp) -> Self {
+        Self { day: Day::of(at), hour: at.0 / HOUR_MS % 24, kind }
+    }
+
+    /// Parses what `Display` writes.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (day, rest) = text.split_once('/')?;
+        let (kind, hour) = match rest.split_once('-')? {
+            ("pulls", hour) => (SegmentKind::Pulls, hour),
+            ("changes", hour) => (SegmentKind::Changes, hour),
+            _ => return None,
+        };
+
+        let folder = Self { day: day.parse().ok()?, hour: hour.parse().ok()?, kind };
+        (folder.hour < 24 && folder.to_string() == text).then_some(folder)
+    }
+
+    pub fn day(self) -> Day {
+        self.day
+    }
+
+    pub fn kind(self) -> SegmentKind {
+        self.kind
+    }
+
+    /// The start of the hour (inclusive).
+    pub fn start(self) -> Timestamp {
+        Timestamp(self.day.start().0 + self.hour * HOUR_MS)
+    }
+
+    /// The end of the hour (exclusive).
+    pub fn end(self) -> Timestamp {
+        Timestamp(self.start().0 + HOUR_MS)
+    }
+}
+
+impl fmt::Display for SegmentFolder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = match self.kind {
+            SegmentKind::Pulls => "pulls",
+            SegmentKind::Changes => "changes",
+        };
+        write!(f, "{}/{kind}-{:02}", self.day, self.hour)
+    }
+}
+
+/// The name of a file of the audit log.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SegmentName {
-    day: Day,
+    folder: SegmentFolder,
     file: String,
 }
 
 impl SegmentName {
     /// Returns `None` unless `file` consists of `[A-Za-z0-9._-]`, does not begin with a dot and has at most 200 bytes.
-    pub fn new(day: Day, file: impl Into<String>) -> Option<Self> {
+    pub fn new(folder: SegmentFolder, file: impl Into<String>) -> Option<Self> {
         let file = file.into();
         let is_plain = file.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
         let is_valid = is_plain && (1..=FILE_MAX).contains(&file.len()) && !file.starts_with('.');
-        is_valid.then_some(Self { day, file })
+        is_valid.then_some(Self { folder, file })
     }
 
-    pub fn day(&self) -> Day {
-        self.day
+    pub fn folder(&self) -> SegmentFolder {
+        self.folder
     }
 
-    /// The file name, unique within its day.
+    /// The file name, unique within its folder.
     pub fn file(&self) -> &str {
         &self.file
     }
@@ -69,30 +137,43 @@ impl SegmentName {
 
 impl fmt::Display for SegmentName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.day, self.file)
+        write!(f, "{}/{}", self.folder, self.file)
     }
 }
 
 /// The folder of all segments of the audit log.
 pub(crate) const SEGMENTS: &str = "audit";
 
-pub(crate) fn segments_folder(day: Day) -> Path {
+pub(crate) fn segment_day_path(day: Day) -> Path {
     Path::from(format!("{SEGMENTS}/{day}"))
+}
+
+pub(crate) fn segment_folder_path(folder: SegmentFolder) -> Path {
+    Path::from(format!("{SEGMENTS}/{folder}"))
 }
 
 pub(crate) fn segment_path(name: &SegmentName) -> Path {
     Path::from(format!("{SEGMENTS}/{name}"))
 }
 
-/// Parses the day from a [`segments_folder`].
-pub(crate) fn parse_segments_folder(path: &Path) -> Option<Day> {
-    path.as_ref().strip_prefix(SEGMENTS)?.strip_prefix('/')?.parse().ok()
+fn within_segments(path: &Path) -> Option<&str> {
+    path.as_ref().strip_prefix(SEGMENTS)?.strip_prefix('/')
+}
+
+/// Parses the day from a [`segment_day_path`].
+pub(crate) fn parse_segment_day(path: &Path) -> Option<Day> {
+    within_segments(path)?.parse().ok()
+}
+
+/// Parses the folder from a [`segment_folder_path`].
+pub(crate) fn parse_segment_folder(path: &Path) -> Option<SegmentFolder> {
+    SegmentFolder::parse(within_segments(path)?)
 }
 
 /// Parses the name from a [`segment_path`].
 pub(crate) fn parse_segment(path: &Path) -> Option<SegmentName> {
-    let (folder, file) = path.as_ref().rsplit_once('/')?;
-    SegmentName::new(parse_segments_folder(&Path::from(folder))?, file)
+    let (folder, file) = within_segments(path)?.rsplit_once('/')?;
+    SegmentName::new(SegmentFolder::parse(folder)?, file)
 }
 
 /// The folder of all backups.

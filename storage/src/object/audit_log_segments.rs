@@ -1,4 +1,4 @@
-//! Segments of the audit log, stored beside the objects: written once, named by day, read as a whole.
+//! Segments of the audit log, stored beside the objects: written once, filed by hour, read as a whole.
 //!
 //! Listings and garbage collection of objects do not include them, and their own listings include no objects. Segments
 //! are small, so that each is written and read in one request.
@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
+use object_store::path::Path;
 use object_store::{ObjectStore as _, ObjectStoreExt as _};
 use roadstead_proto::day::Day;
 
@@ -15,7 +16,7 @@ use super::format_marker::check_present;
 use super::handle::ObjectStoreState;
 use super::tier::ObjectTier;
 use crate::error::{Operation, Result, StorageError};
-use crate::paths::{self, SegmentName};
+use crate::paths::{self, SegmentFolder, SegmentName};
 
 /// One file of the audit log in the object store.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,7 +86,16 @@ impl Segments {
 
     /// Lists the audit log files of a day, sorted by name.
     pub async fn of_day(&self, day: Day) -> Result<Vec<Segment>> {
-        let listed = self.0.store.list(Some(&paths::segments_folder(day)));
+        self.list(paths::segment_day_path(day)).await
+    }
+
+    /// Lists the audit log files in a folder, sorted by name.
+    pub async fn in_folder(&self, folder: SegmentFolder) -> Result<Vec<Segment>> {
+        self.list(paths::segment_folder_path(folder)).await
+    }
+
+    async fn list(&self, prefix: Path) -> Result<Vec<Segment>> {
+        let listed = self.0.store.list(Some(&prefix));
         let segments = listed.try_filter_map(async |meta| {
             Ok(paths::parse_segment(&meta.location).map(|name| Segment { name, size: meta.size }))
         });
@@ -99,11 +109,21 @@ impl Segments {
         Ok(segments)
     }
 
+    /// Lists the folders of a day, in no particular order, without listing their files.
+    pub async fn folders(&self, day: Day) -> Result<Vec<SegmentFolder>> {
+        let listed = self.0.store.list_with_delimiter(Some(&paths::segment_day_path(day))).await;
+        let listed = listed.map_err(failed_to(Operation::List))?;
+        if listed.common_prefixes.is_empty() {
+            check_present(&self.0.store, Operation::List).await?;
+        }
+        Ok(listed.common_prefixes.iter().filter_map(paths::parse_segment_folder).collect())
+    }
+
     /// Lists the days for which the store has audit log files, oldest first.
     pub async fn days(&self) -> Result<Vec<Day>> {
         let listed = self.0.store.list_with_delimiter(Some(&paths::SEGMENTS.into())).await;
         let listed = listed.map_err(failed_to(Operation::List))?;
-        let mut days: Vec<Day> = listed.common_prefixes.iter().filter_map(paths::parse_segments_folder).collect();
+        let mut days: Vec<Day> = listed.common_prefixes.iter().filter_map(paths::parse_segment_day).collect();
         days.sort_unstable();
         Ok(days)
     }

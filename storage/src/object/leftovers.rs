@@ -43,11 +43,15 @@ async fn remove_probes(inner: &ObjectStoreState, before: Timestamp) -> object_st
 /// not enough, because it is skipped while other gateways use the directory. Blocks.
 fn remove_from_directory(root: &Path, before: SystemTime) -> io::Result<()> {
     let is_old = |path: &Path| fs::metadata(path).and_then(|file| file.modified()).is_ok_and(|at| at < before);
-    let dated = paths_in(&root.join(paths::SEGMENTS))?.chain(paths_in(&root.join(paths::BACKUPS))?);
-    let days: Vec<PathBuf> = dated.filter(|path| path.is_dir()).collect();
+    let days = folders_in(&root.join(paths::SEGMENTS))?;
+    let mut dated = folders_in(&root.join(paths::BACKUPS))?;
+    for day in days {
+        dated.extend(folders_in(&day)?);
+        dated.push(day);
+    }
     let objects = paths::ALGORITHMS.map(|algorithm| root.join(paths::folder(algorithm)));
 
-    for folder in objects.iter().chain(&days) {
+    for folder in objects.iter().chain(&dated) {
         for path in paths_in(folder)? {
             if path.to_str().and_then(paths::target_of_temp_file).is_some() && is_old(&path) {
                 ignore(io::ErrorKind::NotFound, fs::remove_file(path))?;
@@ -55,10 +59,14 @@ fn remove_from_directory(root: &Path, before: SystemTime) -> io::Result<()> {
         }
     }
 
-    for day in days.iter().filter(|day| is_old(day)) {
-        ignore(io::ErrorKind::DirectoryNotEmpty, fs::remove_dir(day))?;
+    for folder in dated.iter().filter(|folder| is_old(folder)) {
+        ignore(io::ErrorKind::DirectoryNotEmpty, fs::remove_dir(folder))?;
     }
     Ok(())
+}
+
+fn folders_in(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    Ok(paths_in(folder)?.filter(|path| path.is_dir()).collect())
 }
 
 fn paths_in(folder: &Path) -> io::Result<impl Iterator<Item = PathBuf> + use<>> {

@@ -25,7 +25,7 @@ mod tier;
 mod upload_concurrency;
 mod write;
 
-pub use crate::paths::{BackupKind, BackupName, BackupPart, SegmentName};
+pub use crate::paths::{BackupKind, BackupName, BackupPart, SegmentFolder, SegmentKind, SegmentName};
 pub use audit_log_segments::{Segment, SegmentError, Segments};
 pub use cluster_objects::{Backup, ClusterObjects};
 pub(crate) use error::{ignore_missing, without_object};

@@ -4,11 +4,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use roadstead_proto::configuration::secret::Secret;
-use roadstead_proto::day::Day;
 use roadstead_proto::time::Timestamp;
 use roadstead_storage::config::{Cloud, S3, S3Credentials, Service};
 use roadstead_storage::error::with_causes;
-use roadstead_storage::object::{Backup, BackupKind, BackupName, BackupPart, SegmentName};
+use roadstead_storage::object::{Backup, BackupKind, BackupName, BackupPart, SegmentFolder, SegmentKind, SegmentName};
 use roadstead_storage::open;
 use roadstead_storage::open::OpenedStorage;
 use roadstead_storage::testing::sample::{Sample, checksum_keys};
@@ -136,7 +135,7 @@ async fn a_bucket_with_another_layout_fails_its_test_before_anything_is_written(
 async fn no_write_or_deletion_reaches_a_bucket_before_writes_are_allowed() {
     let (bucket, OpenedStorage { store, segments, cluster_objects, .. }) = Bucket::open(Ok(LAYOUT)).await;
     let sample = Sample::new(100, 1);
-    let segment = SegmentName::new(Day::of(Timestamp(0)), "a").unwrap();
+    let segment = SegmentName::new(SegmentFolder::of(SegmentKind::Pulls, Timestamp(0)), "a").unwrap();
     let name = BackupName::new(Timestamp(0), BackupKind::Manual);
     let part = BackupPart { backup: name, number: 0, is_last: true };
 

@@ -21,20 +21,23 @@ async fn old_uncommitted_files_and_empty_days_are_removed_from_a_directory() {
         .await
         .unwrap();
     let path = |name: &str| directory.path().join(name);
-    let kept = ["sha256/ab.1", "audit/2026-01-02/a.gz"];
-    let left = ["sha256/ab.2#0", "audit/2026-01-02/b.gz#1"];
-    for day in ["audit/2026-01-01", "audit/2026-01-02"] {
+    let kept = ["sha256/ab.1", "audit/2026-01-02/pulls-00/a.gz"];
+    let left = ["sha256/ab.2#0", "audit/2026-01-02/pulls-00/b.gz#1"];
+    for day in ["audit/2026-01-01", "audit/2026-01-02/changes-00", "audit/2026-01-02/pulls-00"] {
         fs::create_dir_all(path(day)).unwrap();
     }
     for name in kept.into_iter().chain(left) {
         File::create(path(name)).unwrap().set_modified(SystemTime::now() - 2 * HOUR).unwrap();
     }
-    File::open(path("audit/2026-01-01")).unwrap().set_modified(SystemTime::now() - 2 * HOUR).unwrap();
+    let empty = ["audit/2026-01-01", "audit/2026-01-02/changes-00"];
+    for folder in empty {
+        File::open(path(folder)).unwrap().set_modified(SystemTime::now() - 2 * HOUR).unwrap();
+    }
     File::create(path("sha256/running.3#0")).unwrap();
 
     store.abort_uploads(SystemClock.now().before(HOUR)).await.unwrap();
     assert_eq!(left.map(|name| path(name).exists()), [false; 2]);
-    assert!(!path("audit/2026-01-01").exists());
+    assert_eq!(empty.map(|name| path(name).exists()), [false; 2]);
     assert!(kept.iter().all(|name| path(name).exists()) && path("sha256/running.3#0").exists());
 }
 

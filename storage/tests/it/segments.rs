@@ -10,7 +10,7 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_storage::blob::{BlobStore as _, ListingScope};
 use roadstead_storage::config::Config;
 use roadstead_storage::error::{StorageError, StorageErrorKind};
-use roadstead_storage::object::{ObjectTier, SegmentError, SegmentName, Segments};
+use roadstead_storage::object::{ObjectTier, SegmentError, SegmentFolder, SegmentKind, SegmentName, Segments};
 use roadstead_storage::testing::faulty::{FaultKind, FaultyStore, Op, When};
 use roadstead_storage::testing::open;
 use roadstead_storage::testing::sample::checksum_keys;
@@ -20,8 +20,12 @@ use crate::stores::{meter, tier_at, tier_over};
 
 const DAY: Day = Day(20_784);
 
+fn folder(day: Day) -> SegmentFolder {
+    SegmentFolder::of(SegmentKind::Pulls, day.start())
+}
+
 fn name(day: Day, file: &str) -> SegmentName {
-    SegmentName::new(day, file).unwrap()
+    SegmentName::new(folder(day), file).unwrap()
 }
 
 async fn put(segments: &Segments, name: &SegmentName, text: &'static str) {
@@ -54,6 +58,8 @@ async fn segments_are_listed_by_day_read_and_removed() {
         assert_eq!(files(&segments, DAY).await, [("a-1.jsonl".to_owned(), 2), ("b-1.jsonl".to_owned(), 4)]);
         assert_eq!(files(&segments, DAY.after(2)).await, []);
         assert_eq!(segments.days().await.unwrap(), [DAY, DAY.after(1)]);
+        assert_eq!(segments.folders(DAY).await.unwrap(), [folder(DAY)]);
+        assert_eq!(segments.in_folder(folder(DAY)).await.unwrap().len(), 2);
         assert_eq!(segments.get(&second, 4).await.unwrap(), "two\n");
 
         put(&segments, &second, "2\n").await;
@@ -108,7 +114,7 @@ async fn other_files_in_the_folder_are_ignored() {
     let store = FaultyStore::in_memory();
     let segments = tier_over(Arc::clone(&store) as _).await.segments();
     put(&segments, &name(DAY, "a"), "1").await;
-    for path in ["audit/2026-11-27/b c", "audit/2026-11-27/sub/d", "audit/2026-11-27/.e"] {
+    for path in ["audit/2026-11-27/pulls-00/b c", "audit/2026-11-27/pulls-24/d", "audit/2026-11-27/e"] {
         store.put(&path.into(), "x".into()).await.unwrap();
     }
     store.put(&"audit/yesterday/f".into(), "x".into()).await.unwrap();
@@ -143,7 +149,7 @@ async fn segments_survive_a_restart_at_their_documented_path() {
     let opened = open(&config, &checksum_keys(), &meter()).await.unwrap();
     put(&opened.segments, &name(DAY, "gw-1.jsonl"), "{}\n").await;
     drop(opened);
-    assert_eq!(std::fs::read(directory.path().join("audit/2026-11-27/gw-1.jsonl")).unwrap(), b"{}\n");
+    assert_eq!(std::fs::read(directory.path().join("audit/2026-11-27/pulls-00/gw-1.jsonl")).unwrap(), b"{}\n");
     let segments = open(&config, &checksum_keys(), &meter()).await.unwrap().segments;
     assert_eq!(files(&segments, DAY).await, [("gw-1.jsonl".to_owned(), 3)]);
 }
@@ -151,9 +157,9 @@ async fn segments_survive_a_restart_at_their_documented_path() {
 #[test]
 fn names_have_a_limited_character_set() {
     for file in ["a", "gw-1.example-0001-2.jsonl", "A_b", &"x".repeat(200)] {
-        assert_eq!(SegmentName::new(DAY, file).map(|name| name.to_string()), Some(format!("2026-11-27/{file}")));
+        assert_eq!(name(DAY, file).to_string(), format!("2026-11-27/pulls-00/{file}"));
     }
     for file in ["", ".", "..", ".a", "a/b", "a b", "a#1", "ä", "a\0", "a%2f", &"x".repeat(201)] {
-        assert_eq!(SegmentName::new(DAY, file), None, "{file:?}");
+        assert_eq!(SegmentName::new(folder(DAY), file), None, "{file:?}");
     }
 }

@@ -30,7 +30,7 @@ use roadstead_proto::time::Timestamp;
 use roadstead_state::memory::InMemoryMeta;
 use roadstead_storage::local_files::disk::LocalDisk;
 use roadstead_storage::local_files::free_space::FreeSpaceFloor;
-use roadstead_storage::object::{ObjectTier, ObjectTierOptions, SegmentName, Segments};
+use roadstead_storage::object::{ObjectTier, ObjectTierOptions, SegmentFolder, SegmentKind, SegmentName, Segments};
 use roadstead_storage::testing::faulty::{FaultKind, FaultyStore, Op, When};
 use roadstead_storage::testing::gate::Gate;
 use roadstead_storage::testing::sample::checksum_keys;
@@ -41,9 +41,7 @@ use tokio_util::sync::CancellationToken;
 use super::audited_requests::is_audited;
 use super::body::AuditedBody;
 use super::queue::{AUDIT_QUEUE, AuditLog};
-use super::read::{
-    AUDIT_QUERIES_PER_GROUP_MAX, AUDIT_READ_FILES_MAX, AuditFilter, AuditPage, AuditReader, AuditSearch,
-};
+use super::read::{AUDIT_QUERIES_PER_GROUP_MAX, AuditError, AuditFilter, AuditPage, AuditReader, AuditSearch};
 use super::record::{AuditedPull, ChangeRecord, PullOutcome, PullRecord, ResolvedNames};
 use super::retention::AUDIT_KEPT_DAYS;
 use super::segment::SegmentFormat;
@@ -250,6 +248,10 @@ impl Fixture {
     }
 }
 
+fn first_folder(day: Day) -> SegmentFolder {
+    SegmentFolder::of(SegmentKind::Pulls, day.start())
+}
+
 fn all_records() -> AuditSearch {
     AuditSearch { to: Timestamp(u64::MAX / 2), take: 1000, ..AuditSearch::default() }
 }
@@ -270,8 +272,10 @@ async fn records_are_written_as_lines_of_json() {
     fixture.log.change(change(NOON, "upstream.update", ("upstream", 1), 1)).await;
     fixture.write().await;
 
-    let file = &spool::files(&fixture.tasks.uploader.dir).unwrap()[0];
-    let text = std::fs::read_to_string(&file.path).unwrap();
+    let files = spool::files(&fixture.tasks.uploader.dir).unwrap();
+    let folders: Vec<_> = files.iter().map(|file| file.name.folder().to_string()).collect();
+    assert_eq!(folders, ["2026-11-27/pulls-12", "2026-11-27/changes-12"]);
+    let text: String = files.iter().map(|file| std::fs::read_to_string(&file.path).unwrap()).collect();
     let lines: Vec<serde_json::Value> = text.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let mut pull = lines[0].clone();
     pull["duration_ms"] = 0.into();
@@ -560,7 +564,7 @@ async fn segments_past_their_retention_time_are_deleted() {
     let fixture = fixture().await;
     let days = [TODAY.before(AUDIT_KEPT_DAYS + 1), TODAY.before(AUDIT_KEPT_DAYS), TODAY];
     for day in days {
-        let name = SegmentName::new(day, "gw-000000000000001-1.jsonl").unwrap();
+        let name = SegmentName::new(first_folder(day), "gw-000000000000001-1.jsonl").unwrap();
         fixture.segments.put(&name, Bytes::from_static(b"{}\n")).await.unwrap();
     }
     fixture.retention.apply(&mut StoredDays::default()).await.unwrap();
@@ -572,7 +576,7 @@ async fn a_clock_that_is_ahead_deletes_no_segments_and_its_own_go_first() {
     let fixture = fixture().await;
     let days = [TODAY.before(1), TODAY.after(1000)];
     for day in days {
-        let name = SegmentName::new(day, "gw-000000000000001-1.jsonl").unwrap();
+        let name = SegmentName::new(first_folder(day), "gw-000000000000001-1.jsonl").unwrap();
         fixture.segments.put(&name, Bytes::from_static(b"{}\n")).await.unwrap();
     }
     fixture.clock.set(days[1].start());
@@ -590,7 +594,8 @@ async fn the_oldest_days_of_a_log_that_is_too_large_are_deleted() {
     // Each file takes a block of 4 KiB.
     for day in [TODAY.before(9), TODAY.before(8), TODAY.before(1), TODAY] {
         for minute in 0..3 {
-            let name = SegmentName::new(day, format!("gw-{:015}-{minute}.jsonl.gz", minute * 60_000)).unwrap();
+            let name =
+                SegmentName::new(first_folder(day), format!("gw-{:015}-{minute}.jsonl.gz", minute * 60_000)).unwrap();
             fixture.segments.put(&name, Bytes::from_static(b"{}\n")).await.unwrap();
         }
     }
@@ -633,9 +638,10 @@ async fn repeated_pulls_are_counted_in_one_record() {
     assert_eq!(fixture.observed.load(Ordering::Relaxed), 1001, "the statistics count all of them");
 }
 
-/// Stores a file of today as a gateway with another secret key writes it.
-async fn put_unverified(fixture: &Fixture, stem: &str, lines: &[u8]) {
-    let name = SegmentName::new(TODAY, format!("{stem}.jsonl.gz")).unwrap();
+/// Stores a file of changes as a gateway with another secret key writes it.
+async fn put_unverified(fixture: &Fixture, gateway: &str, first: Timestamp, number: u64, lines: &[u8]) {
+    let folder = SegmentFolder::of(SegmentKind::Changes, first);
+    let name = SegmentName::new(folder, format!("{gateway}-{:015}-{number:016x}.jsonl.gz", first.0)).unwrap();
     let file = SegmentFormat::new(&Keyring::generate().unwrap()).encode(&name, lines).unwrap();
     fixture.segments.put(&name, file.into()).await.unwrap();
 }
@@ -657,10 +663,10 @@ async fn changed_and_forged_files_are_reported() {
     // Stores a file's content under another name, and a file that was written with another key.
     let name = &fixture.stored(TODAY).await[0];
     let file = fixture.segments.get(name, 1 << 20).await.unwrap();
-    let copy = SegmentName::new(TODAY, name.file().replace("gw-", "gx-")).unwrap();
+    let copy = SegmentName::new(name.folder(), name.file().replace("gw-", "gx-")).unwrap();
     fixture.segments.put(&copy, file).await.unwrap();
     let forged = change(NOON, "forged", ("x", 1), 1).line("gw").encode();
-    put_unverified(&fixture, &format!("gw-{:015}-1", NOON.0), &forged).await;
+    put_unverified(&fixture, "gw", NOON, 1, &forged).await;
 
     let mut marks = is_unverified(&fixture).await;
     marks.sort_unstable();
@@ -681,7 +687,7 @@ async fn three_gateways(fixture: &Fixture) -> Vec<String> {
                 text.extend(record.line(gateway).encode());
             }
             let first = NOON.after(Duration::from_millis(minute * 60_000 + offset));
-            put_unverified(fixture, &format!("{gateway}-{:015}-{minute:016x}", first.0), &text).await;
+            put_unverified(fixture, gateway, first, minute, &text).await;
         }
     }
     all.sort_unstable_by_key(|entry| std::cmp::Reverse(entry.0));
@@ -762,22 +768,70 @@ async fn records_are_filtered_by_time() {
 }
 
 #[tokio::test]
-async fn a_query_that_reads_too_much_reports_how_far_it_got() {
-    let fixture = fixture().await;
-    let files = AUDIT_READ_FILES_MAX as u64 + 10;
-    for minute in 0..files {
-        let at = TODAY.start().after(Duration::from_secs(minute * 60));
-        // The second record is exactly at the millisecond at which a query may stop.
-        let records = [at, at.after(Duration::from_millis(1))]
-            .map(|at| change(at, &format!("n{minute}"), ("x", 1), 1).line("gw").encode());
-        put_unverified(&fixture, &format!("gw-{:015}-{minute:016x}", at.0), &records.concat()).await;
+async fn queries_that_continue_where_the_last_one_stopped_return_every_record_once() {
+    let mut fixture = fixture().await;
+    // More files cover each moment than a query may read, and they span two hours.
+    fixture.reader.files_max = 2;
+    let mut expected = Vec::new();
+    for minute in 0..6 {
+        for gateway in 0..3 {
+            let at = NOON.before(Duration::from_mins(3)).after(Duration::from_millis(minute * 60_000 + gateway));
+            let action = format!("n{minute}{gateway}");
+            let line = change(at, &action, ("x", 1), 1).line("gw").encode();
+            put_unverified(&fixture, &format!("gw{gateway}"), at, minute, &line).await;
+            expected.insert(0, action);
+        }
     }
-    let page = fixture.query(AuditSearch { take: 9_999, ..all_records() }).await;
-    let back_to = page.looked_back_to.expect("the query read everything");
-    assert!(page.records.iter().all(|record| record.time().unwrap() >= back_to));
-    let rest = fixture.query(AuditSearch { take: 9_999, to: back_to, ..all_records() }).await;
-    assert_eq!(page.records.len() + rest.records.len(), 2 * files as usize, "the next query returns the other records");
-    assert_eq!(rest.looked_back_to, None);
+
+    let mut query = all_records();
+    let mut found = Vec::new();
+    loop {
+        let page = fixture.query(query.clone()).await;
+        found.extend(images(&page));
+        let Some(back_to) = page.looked_back_to else { break };
+        assert!(back_to < query.to, "the query made no progress");
+        query.to = back_to;
+    }
+
+    assert_eq!(found, expected);
+    assert!(query.to < all_records().to, "one query read everything");
+}
+
+#[tokio::test]
+async fn a_query_touches_only_the_hours_and_the_kind_that_it_needs() {
+    let mut fixture = fixture().await;
+    fixture.log.change(change(NOON, "token.create", ("token", 1), 1)).await;
+    for tag in ["noon", "later"] {
+        fixture.record_pull(&format!("a/b:{tag}"), 1);
+        fixture.write().await;
+        fixture.clock.advance(Duration::from_hours(1));
+    }
+    fixture.tasks.writer.close().await;
+    assert!(fixture.upload().await);
+    let listed_hours = || -> Vec<String> {
+        let listed = fixture.store.listed();
+        listed.iter().filter_map(|path| Some(path.strip_prefix("audit/2026-11-27/")?.to_owned())).collect()
+    };
+
+    let filter = AuditFilter { kind: Some(RecordKind::Change), ..AuditFilter::default() };
+    assert_eq!(images(&fixture.query(AuditSearch { filter, ..all_records() }).await), ["token.create"]);
+    assert_eq!(listed_hours(), ["changes-12"]);
+
+    let from = NOON.after(Duration::from_hours(1));
+    assert_eq!(images(&fixture.query(AuditSearch { from, ..all_records() }).await), ["a/b:later"]);
+    assert_eq!(listed_hours(), ["changes-12", "pulls-13"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_query_that_times_out_without_progress_fails() {
+    let fixture = fixture().await;
+    put_unverified(&fixture, "gw", NOON, 1, b"").await;
+    fixture.store.fail_at(Op::Get, ".jsonl", When::Always, FaultKind::Held(Gate::default()));
+
+    let query = AuditSearch { to: NOON.after(Duration::from_secs(1)), ..all_records() };
+    let page = fixture.reader.read(GroupId(1), &query).await;
+
+    assert!(matches!(page, Err(AuditError::Slow)), "{page:?}");
 }
 
 /// The paused clock advances only when all tasks wait.

@@ -1,13 +1,14 @@
 //! Lists and reads the files of the audit log, on the local disk and in the object store. Caches the last lines of each
 //! file, so that a query for the newest records does not decompress and parse whole files again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_base::telemetry::log_limit::LogLimit;
 use roadstead_proto::day::Day;
@@ -16,7 +17,7 @@ use roadstead_proto::offload::offload;
 use roadstead_proto::time::Timestamp;
 use roadstead_storage::error::StorageError;
 use roadstead_storage::local_files::disk::LocalDisk;
-use roadstead_storage::object::{SegmentError, SegmentName, Segments};
+use roadstead_storage::object::{SegmentError, SegmentFolder, SegmentName, Segments};
 use tracing::{debug, warn};
 
 use super::repeated_events::MERGE_FOR;
@@ -29,6 +30,8 @@ use crate::metrics::RecordMetrics;
 const TAILS_MEMORY: u64 = 8 * 1024 * 1024;
 /// Bytes of memory that the cached end of a file takes besides its lines.
 const TAIL_OVERHEAD: usize = 300;
+/// The largest compressed file that is downloaded before a query needs it.
+const PREFETCH_BYTES_MAX: u64 = 256 * 1024;
 
 /// The cache key of an audit log file: its name, and its size if it is in the object store. The size is included so
 /// that a file that was replaced in the bucket is read and verified again.
@@ -44,6 +47,9 @@ pub enum AuditError {
     /// Too many other queries are running.
     #[error("too many audit log queries are running: try again later")]
     Busy,
+    /// The query timed out before it had covered any part of its period.
+    #[error("the object store that holds the audit log responds too slowly")]
+    Slow,
     /// The runtime is shutting down.
     #[error("the process is shutting down")]
     ShuttingDown(#[from] tokio::task::JoinError),
@@ -58,9 +64,16 @@ pub(super) struct SegmentSource {
     path: Option<PathBuf>,
     /// The size of the file in bytes, when it was listed.
     size: u64,
+    /// The compressed file, if it has already been downloaded.
+    prefetched: Option<Bytes>,
 }
 
 impl SegmentSource {
+    /// `None` if no gateway would give a file this name.
+    fn new(name: SegmentName, path: Option<PathBuf>, size: u64) -> Option<Self> {
+        Some(Self { first_record_at: spool::first_record_at(&name)?, name, path, size, prefetched: None })
+    }
+
     fn key(&self) -> TailKey {
         (self.name.clone(), self.path.is_none().then_some(self.size))
     }
@@ -99,58 +112,66 @@ impl AuditFiles {
         Self { dir, disk, segments, format, metrics, tails: Cache::weighed(TAILS_MEMORY, weigh) }
     }
 
-    /// The days within a time range that have records, newest first.
-    pub(super) async fn days(&self, from: Timestamp, to: Timestamp) -> Result<Vec<Day>, AuditError> {
-        if to <= from {
-            return Ok(Vec::new());
-        }
-
-        let mut days = self.segments.days().await?;
-        days.extend(self.local_files().await?.iter().map(|file| file.name.day()));
-
-        let first = Day::of(from);
-        let last = Day::of(Timestamp(to.0 - 1));
-        days.retain(|day| (first..=last).contains(day));
-        days.sort_unstable_by(|a, b| b.cmp(a));
-        days.dedup();
-        Ok(days)
-    }
-
-    async fn local_files(&self) -> Result<Vec<spool::SpoolFile>, AuditError> {
+    /// The files that have not been uploaded yet. A query lists them before the object store, so that it does not miss
+    /// a file that is uploaded in between.
+    pub(super) async fn local(&self) -> Result<Vec<SegmentSource>, AuditError> {
         let dir = self.dir.clone();
-        Ok(self.disk.read(move || spool::files(&dir)).await??)
+        let files = self.disk.read(move || spool::files(&dir)).await??;
+        Ok(files.into_iter().filter_map(|file| SegmentSource::new(file.name, Some(file.path), file.size)).collect())
     }
 
-    /// The audit log files of a day that may contain records between `from` and `to`, newest first.
-    pub(super) async fn sources_for_day(
+    /// The days that have records, in the object store or in the `local` files.
+    pub(super) async fn days(&self, local: &[SegmentSource]) -> Result<BTreeSet<Day>, AuditError> {
+        let stored = self.segments.days().await?;
+        Ok(local.iter().map(|source| source.name.folder().day()).chain(stored).collect())
+    }
+
+    /// The folders of a day that have records, in the object store or in the `local` files.
+    pub(super) async fn folders(
         &self,
         day: Day,
+        local: &[SegmentSource],
+    ) -> Result<BTreeSet<SegmentFolder>, AuditError> {
+        let stored = self.segments.folders(day).await?;
+        let local = local.iter().map(|source| source.name.folder()).filter(|folder| folder.day() == day);
+        Ok(local.chain(stored).collect())
+    }
+
+    /// The files in `folders` that may contain records between `from` and `to`, newest first.
+    pub(super) async fn sources(
+        &self,
+        folders: &[SegmentFolder],
+        local: &[SegmentSource],
         from: Timestamp,
         to: Timestamp,
     ) -> Result<Vec<SegmentSource>, AuditError> {
-        // Local files are listed before the object store. A file that is uploaded in between then appears in both
-        // lists, and is never missed.
-        let mut sources: BTreeMap<SegmentName, SegmentSource> = BTreeMap::new();
-        for file in self.local_files().await? {
-            if let Some(first_record_at) = spool::first_record_at(&file.name)
-                && file.name.day() == day
-            {
-                let source =
-                    SegmentSource { first_record_at, path: Some(file.path), name: file.name.clone(), size: file.size };
-                sources.insert(file.name, source);
+        let mut sources = BTreeMap::new();
+        for folder in folders {
+            for segment in self.segments.in_folder(*folder).await? {
+                sources.insert(segment.name.clone(), SegmentSource::new(segment.name, None, segment.size));
             }
         }
-
-        for segment in self.segments.of_day(day).await? {
-            let Some(first_record_at) = spool::first_record_at(&segment.name) else { continue };
-            let source = SegmentSource { first_record_at, path: None, name: segment.name.clone(), size: segment.size };
-            sources.entry(segment.name).or_insert(source);
+        for source in local.iter().filter(|source| folders.contains(&source.name.folder())) {
+            sources.insert(source.name.clone(), Some(source.clone()));
         }
 
-        let mut sources: Vec<SegmentSource> = sources.into_values().collect();
+        let mut sources: Vec<SegmentSource> = sources.into_values().flatten().collect();
         sources.retain(|source| source.start() < to && source.end() > from);
         sources.sort_unstable_by(|a, b| (b.first_record_at, &b.name).cmp(&(a.first_record_at, &a.name)));
         Ok(sources)
+    }
+
+    /// What is cached of a file.
+    pub(super) fn cached_tail(&self, source: &SegmentSource) -> Option<Arc<SegmentTail>> {
+        self.tails.get(&source.key())
+    }
+
+    /// Downloads a small file without decompressing it, so that many downloads can overlap in little memory. A failure
+    /// is ignored here, and reported when the file is read.
+    pub(super) async fn prefetch(&self, source: &mut SegmentSource) {
+        if source.path.is_none() && source.size <= PREFETCH_BYTES_MAX {
+            source.prefetched = self.segments.get(&source.name, PREFETCH_BYTES_MAX).await.ok();
+        }
     }
 
     /// The cached last lines of an audit log file, or the whole file if none are cached. If a local file has grown,
@@ -160,7 +181,7 @@ impl AuditFiles {
         source: &SegmentSource,
         kept_bytes: usize,
     ) -> Result<Option<Arc<SegmentTail>>, AuditError> {
-        match self.tails.get(&source.key()) {
+        match self.cached_tail(source) {
             Some(tail) if source.path.is_none() || tail.end() == source.size => Ok(Some(tail)),
             Some(tail) if tail.end() < source.size => self.read(source, SegmentTail::clone(&tail), kept_bytes).await,
             _ => self.read_whole(source, kept_bytes).await,
@@ -214,7 +235,11 @@ impl AuditFiles {
         source: &SegmentSource,
         cache_tail: impl FnOnce(SegmentTail) -> Arc<SegmentTail> + Send + 'static,
     ) -> Result<Option<Arc<SegmentTail>>, AuditError> {
-        let file = match self.segments.get(&source.name, SEGMENT_READ_MAX).await {
+        let downloaded = match &source.prefetched {
+            Some(file) => Ok(file.clone()),
+            None => self.segments.get(&source.name, SEGMENT_READ_MAX).await,
+        };
+        let file = match downloaded {
             Ok(file) => file,
             Err(SegmentError::Missing(name)) => {
                 debug!(%name, "a segment of the audit log was deleted before it was read");

@@ -1,8 +1,9 @@
 //! The audit log: every pull and every change, as a line of JSON.
 //!
 //! A request or change puts a record into a queue. One task writes the records to files on the local disk (the
-//! *spool*), and another uploads each closed file to the object store as a segment. A search reads both. The size and
-//! the age of a segment are limited in `roadstead_proto::limits` (`AUDIT_…`).
+//! *spool*), and another uploads each closed file to the object store as a segment. A search reads both. A segment
+//! holds either pulls or changes, all of the same hour. Its size and age are limited in `roadstead_proto::limits`
+//! (`AUDIT_…`).
 //!
 //! # What can be lost
 //!

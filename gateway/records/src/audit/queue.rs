@@ -8,6 +8,7 @@ use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::day::Day;
 use roadstead_proto::time::{Monotonic, Timestamp};
+use roadstead_storage::object::SegmentKind;
 use tokio::sync::mpsc;
 
 use super::record::{AuditedPull, ChangeRecord, PullOutcome, PullRecord, UNKNOWN};
@@ -27,6 +28,13 @@ pub(super) enum AuditEvent {
 }
 
 impl AuditEvent {
+    pub(super) fn kind(&self) -> SegmentKind {
+        match self {
+            Self::Pull(_) => SegmentKind::Pulls,
+            Self::Change(_) | Self::AccessChange(_) => SegmentKind::Changes,
+        }
+    }
+
     pub(super) fn at(&self) -> Timestamp {
         match self {
             Self::Pull(record) => record.at,

@@ -3,7 +3,8 @@
 //!
 //! Records that another gateway has not uploaded yet are missing: about its last minute. A query reads a bounded amount
 //! of data. If it reaches that bound or takes too long, the page says how far back it looked, and the client can
-//! continue with a query for earlier records.
+//! continue with a query for earlier records. A query lists only the hours and the kinds of record that it needs, and
+//! every page covers some part of its period, so a client that continues reaches the end.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -18,30 +19,33 @@ use roadstead_proto::limits;
 use roadstead_proto::offload::offload;
 use roadstead_proto::time::Timestamp;
 use roadstead_storage::local_files::disk::LocalDisk;
-use roadstead_storage::object::Segments;
+use roadstead_storage::object::{SegmentFolder, SegmentKind, Segments};
 use tokio::time::timeout;
 
 pub use super::files::AuditError;
 use super::files::{AuditFiles, SegmentSource};
 use super::record::SEVERAL;
 use super::segment::SegmentFormat;
-use super::tail::{SegmentTail, is_pull, time_of};
+use super::tail::{SegmentTail, time_of};
 use crate::metrics::RecordMetrics;
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
 
-/// Maximum number of files that one audit query reads. At one file a minute, this covers eight hours of one gateway.
-pub(super) const AUDIT_READ_FILES_MAX: usize = 500;
+/// The number of files after which an audit query stops. Each gateway writes about one a minute.
+const AUDIT_READ_FILES_MAX: usize = 2000;
 /// Maximum number of concurrent audit queries of one group (tenant), so that its long queries do not block other
 /// groups.
 pub(super) const AUDIT_QUERIES_PER_GROUP_MAX: usize = 2;
 
-/// Most bytes that a query reads.
+/// The number of bytes after which a query stops.
 const AUDIT_READ_BYTES_MAX: usize = 128 * 1024 * 1024;
-/// Maximum number of concurrent audit queries. Each holds up to three log files in memory.
+/// Maximum number of concurrent audit queries. Each holds up to three log files in memory, and a few MiB of prefetched
+/// ones.
 const AUDIT_QUERIES_MAX: usize = 4;
 
 /// Number of audit log files that one query reads concurrently and holds in memory.
 const CONCURRENT_READS: usize = 2;
+/// Number of concurrent requests of one query for small things: compressed files, and listings of changes.
+const CONCURRENT_REQUESTS: usize = 16;
 /// How many bytes at the end of an audit log file are cached in memory. This is about 200 records, enough for two pages
 /// of search results.
 const TAIL_BYTES: usize = 128 * 1024;
@@ -53,6 +57,8 @@ pub struct AuditReader {
     files: AuditFiles,
     /// Limits concurrent queries by the group of the caller.
     slots: ConcurrencyLimits<GroupId>,
+    /// The number of files after which a query stops.
+    pub(super) files_max: usize,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -99,6 +105,7 @@ pub struct AuditPage {
     pub records: Vec<Record>,
     pub has_next: bool,
     /// Set if the query stopped early, because it read too much or took too long: no record before this time was read.
+    /// It is always earlier than the end of the searched period.
     pub looked_back_to: Option<Timestamp>,
 }
 
@@ -106,9 +113,20 @@ impl AuditSearch {
     /// Only the last lines of a log file are cached (`tail`). This returns the time of the newest record in the rest of
     /// the file, or `None` if the rest cannot contain a match for this search.
     fn newest_before(&self, tail: &SegmentTail) -> Option<Timestamp> {
-        let newest =
-            if self.filter.kind == Some(RecordKind::Change) { tail.earlier_change } else { tail.earlier_record };
-        newest.filter(|at| *at >= self.from)
+        tail.earlier_record.filter(|at| *at >= self.from)
+    }
+
+    /// Whether the period overlaps the time from `start` up to, but not including, `end`.
+    fn overlaps(&self, start: Timestamp, end: Timestamp) -> bool {
+        start.max(self.from) < end.min(self.to)
+    }
+
+    fn may_match_in(&self, folder: SegmentFolder) -> bool {
+        let kind = match folder.kind() {
+            SegmentKind::Pulls => RecordKind::Pull,
+            SegmentKind::Changes => RecordKind::Change,
+        };
+        self.filter.kind.is_none_or(|wanted| wanted == kind) && self.overlaps(folder.start(), folder.end())
     }
 }
 
@@ -220,8 +238,7 @@ async fn scan_lines(
     let scan = offload(move || {
         for (position, line) in tail.lines_backwards() {
             let Some(at) = time_of(line).filter(|at| (from..to).contains(at)) else { continue };
-            let is_too_old = Some(at) <= floor.max(newest.floor());
-            if is_too_old || (filter.kind == Some(RecordKind::Change) && is_pull(line)) {
+            if Some(at) <= floor.max(newest.floor()) {
                 continue;
             }
 
@@ -305,6 +322,18 @@ struct ScanState {
     newest: NewestRecords,
     /// All records from this time onwards have been read.
     back_to: Timestamp,
+    /// The number of files that have been searched.
+    files: usize,
+    /// The number of bytes that have been searched.
+    bytes: usize,
+}
+
+impl ScanState {
+    /// Notes that all unread records are older than `at`. Returns `true` if they cannot make the result.
+    fn advance_to(&mut self, at: Timestamp) -> bool {
+        self.back_to = self.back_to.min(at);
+        self.newest.excludes_before(at)
+    }
 }
 
 /// Why the search through the audit log files ended.
@@ -324,27 +353,29 @@ impl AuditReader {
         metrics: RecordMetrics,
     ) -> Self {
         let slots = ConcurrencyLimits::new(AUDIT_QUERIES_MAX, AUDIT_QUERIES_PER_GROUP_MAX);
-        Self { files: AuditFiles::new(dir, disk, segments, format, metrics), slots }
+        Self { files: AuditFiles::new(dir, disk, segments, format, metrics), slots, files_max: AUDIT_READ_FILES_MAX }
     }
 
     /// Returns a page of the records that match `query`. `group` is the caller's tenant, whose concurrent queries are
     /// limited. A query that takes too long returns what it found until then.
     ///
     /// # Errors
-    /// If the local files or the object store cannot be read, or too many other queries are running.
+    /// If the local files or the object store cannot be read in time, or too many other queries are running.
     pub async fn read(&self, group: GroupId, query: &AuditSearch) -> Result<AuditPage, AuditError> {
         let slot = timeout(limits::SCAN_TIMEOUT, self.slots.take(&group));
         let _slot = slot.await.map_err(|_| AuditError::Busy)?;
 
         // One record more than the page needs is collected, to find out whether another page follows.
         let max_records = query.skip.saturating_add(query.take).saturating_add(1).min(limits::AUDIT_RECORDS_MAX + 1);
-        let mut state = ScanState { newest: NewestRecords::new(max_records, query), back_to: query.to };
+        let newest = NewestRecords::new(max_records, query);
+        let mut state = ScanState { newest, back_to: query.to, files: 0, bytes: 0 };
         let is_complete = match timeout(limits::SCAN_TIMEOUT, self.scan_files(query, &mut state)).await {
             Ok(scanned) => matches!(scanned?, ScanEnd::Complete),
+            Err(_) if state.back_to == query.to => return Err(AuditError::Slow),
             Err(_) => false,
         };
 
-        let ScanState { newest: NewestRecords { mut records, .. }, back_to } = state;
+        let ScanState { newest: NewestRecords { mut records, .. }, back_to, .. } = state;
         if !is_complete {
             // The query stopped early. Records older than `back_to` are dropped, because files that were not read may
             // hold more records of that period.
@@ -358,29 +389,80 @@ impl AuditReader {
 
     /// Searches the audit log files, newest first. Cancel safe: the progress is kept in `state`.
     async fn scan_files(&self, query: &AuditSearch, state: &mut ScanState) -> Result<ScanEnd, AuditError> {
-        let mut files = 0;
-        let mut bytes = 0;
-        for day in self.files.days(query.from, query.to).await? {
-            let sources = self.files.sources_for_day(day, query.from, query.to).await?;
-            let reads = sources.iter().zip(files..).map(|(source, number)| self.read_ahead(source, number, query));
-            let mut reads = futures::stream::iter(reads.collect::<Vec<_>>()).buffered(CONCURRENT_READS);
-            for source in &sources {
-                state.back_to = state.back_to.min(source.end());
-                if state.newest.excludes_before(source.end()) {
+        let local = self.files.local().await?;
+        let mut days = self.files.days(&local).await?;
+        days.retain(|day| query.overlaps(day.start(), day.after(1).start()));
+        // An hour of pulls has many files, and often enough matches. An hour of changes has few, so many are needed.
+        let concurrent_hours = if query.filter.kind == Some(RecordKind::Change) { CONCURRENT_REQUESTS } else { 1 };
+
+        for day in days.into_iter().rev() {
+            if state.advance_to(day.after(1).start()) {
+                return Ok(ScanEnd::Complete);
+            }
+
+            let folders = self.files.folders(day, &local).await?;
+            let folders: Vec<_> = folders.into_iter().rev().filter(|folder| query.may_match_in(*folder)).collect();
+            let hours: Vec<_> = folders.chunk_by(|left, right| left.start() == right.start()).collect();
+            let listings: Vec<_> =
+                hours.iter().map(|hour| self.files.sources(hour, &local, query.from, query.to)).collect();
+            let mut listings = futures::stream::iter(listings).buffered(concurrent_hours);
+
+            for hour in &hours {
+                if state.advance_to(hour[0].end()) {
                     return Ok(ScanEnd::Complete);
                 }
-                if files >= AUDIT_READ_FILES_MAX || bytes >= AUDIT_READ_BYTES_MAX {
-                    return Ok(ScanEnd::LimitReached);
-                }
 
-                let Some(read) = reads.next().await else { break };
-                if let Some(tail) = read? {
-                    bytes += self.scan_segment(source, files, tail, query, &mut state.newest).await?;
+                let Some(sources) = listings.next().await else { break };
+                let sources = sources?;
+                if let Some(end) = self.scan_hour(&sources, query, state).await? {
+                    return Ok(end);
                 }
-                files += 1;
             }
         }
         Ok(ScanEnd::Complete)
+    }
+
+    /// Searches the files of one hour, newest first. Returns `None` if the search goes on with the hour before.
+    async fn scan_hour(
+        &self,
+        sources: &[SegmentSource],
+        query: &AuditSearch,
+        state: &mut ScanState,
+    ) -> Result<Option<ScanEnd>, AuditError> {
+        let numbered = sources.iter().cloned().zip(state.files..);
+        let prefetches: Vec<_> = numbered.map(|(source, number)| self.prefetch(source, number, query)).collect();
+        let mut reads = futures::stream::iter(prefetches)
+            .buffered(CONCURRENT_REQUESTS)
+            .map(|(source, number)| self.read_ahead(source, number, query))
+            .buffered(CONCURRENT_READS)
+            .boxed();
+
+        for source in sources {
+            if state.advance_to(source.end()) {
+                return Ok(Some(ScanEnd::Complete));
+            }
+            // Files overlap in time. A query that stopped before it had read all files at the end of its period would
+            // be repeated forever.
+            let has_advanced = state.back_to < query.to;
+            if has_advanced && (state.files >= self.files_max || state.bytes >= AUDIT_READ_BYTES_MAX) {
+                return Ok(Some(ScanEnd::LimitReached));
+            }
+
+            let Some(read) = reads.next().await else { break };
+            if let Some(tail) = read? {
+                state.bytes += self.scan_segment(source, state.files, tail, query, &mut state.newest).await?;
+            }
+            state.files += 1;
+        }
+        Ok(None)
+    }
+
+    /// Downloads a small file that [`Self::read_ahead`] will need. Returns `source` and `number` for that call.
+    async fn prefetch(&self, mut source: SegmentSource, number: usize, query: &AuditSearch) -> (SegmentSource, usize) {
+        if self.files.cached_tail(&source).is_none_or(|tail| needs_whole_file(&tail, number, query)) {
+            self.files.prefetch(&mut source).await;
+        }
+        (source, number)
     }
 
     /// Loads the lines of an audit log file that the query searches first. `number` counts the files of the query, from
@@ -390,13 +472,13 @@ impl AuditReader {
     /// lines, so they are read completely if they may contain a match.
     async fn read_ahead(
         &self,
-        source: &SegmentSource,
+        source: SegmentSource,
         number: usize,
         query: &AuditSearch,
     ) -> Result<Option<Arc<SegmentTail>>, AuditError> {
-        match self.files.read_tail(source, kept_bytes(number)).await? {
-            Some(tail) if number >= TAILS_PER_QUERY && query.newest_before(&tail).is_some() => {
-                self.files.read_whole(source, kept_bytes(number)).await
+        match self.files.read_tail(&source, kept_bytes(number)).await? {
+            Some(tail) if needs_whole_file(&tail, number, query) => {
+                self.files.read_whole(&source, kept_bytes(number)).await
             }
             tail => Ok(tail),
         }
@@ -424,6 +506,10 @@ impl AuditReader {
         }
         Ok(bytes)
     }
+}
+
+fn needs_whole_file(tail: &SegmentTail, number: usize, query: &AuditSearch) -> bool {
+    number >= TAILS_PER_QUERY && query.newest_before(tail).is_some()
 }
 
 fn kept_bytes(number: usize) -> usize {

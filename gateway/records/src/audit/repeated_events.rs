@@ -119,8 +119,9 @@ impl EventMerger {
         encode: impl Fn(&AuditEvent) -> Vec<u8>,
     ) -> Option<SpoolLine> {
         let at = event.at();
+        let kind = event.kind();
         if matches!(event, AuditEvent::AccessChange(_)) {
-            return Some(SpoolLine { at, bytes: encode(&event) });
+            return Some(SpoolLine { kind, at, bytes: encode(&event) });
         }
 
         if Day::of(at) != self.day {
@@ -149,7 +150,7 @@ impl EventMerger {
             _ => MergedEvents::new(event.clone(), client, detail).line(encode),
         };
         self.bytes_of(&event).add(client, bytes.len());
-        Some(SpoolLine { at, bytes })
+        Some(SpoolLine { kind, at, bytes })
     }
 
     /// Whether it is time to write the merged records for the repeated events counted so far.
@@ -166,7 +167,7 @@ impl EventMerger {
         for merged in merged {
             let bytes = merged.line(&encode);
             self.bytes_of(&merged.last).add(merged.client, bytes.len());
-            lines.push(SpoolLine { at: merged.last.at(), bytes });
+            lines.push(SpoolLine { kind: merged.last.kind(), at: merged.last.at(), bytes });
         }
 
         lines.sort_unstable_by_key(|line| line.at);

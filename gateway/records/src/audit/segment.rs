@@ -70,13 +70,14 @@ impl SegmentFormat {
 #[cfg(test)]
 mod tests {
     use roadstead_proto::day::Day;
+    use roadstead_storage::object::{SegmentFolder, SegmentKind};
 
     use super::*;
 
     const LINES: &[u8] = b"{\"at\":1}\n{\"at\":2}\n";
 
     fn name(file: &str) -> SegmentName {
-        SegmentName::new(Day(1), file).unwrap()
+        SegmentName::new(SegmentFolder::of(SegmentKind::Pulls, Day(1).start()), file).unwrap()
     }
 
     #[test]
@@ -95,7 +96,7 @@ mod tests {
         let appended = [file.clone(), others.clone()].concat();
         let renamed = self::name("gw-1-2.jsonl.gz");
         let cut = &file[..file.len() - 9];
-        let moved = SegmentName::new(Day(2), name.file()).unwrap();
+        let moved = SegmentName::new(SegmentFolder::of(SegmentKind::Pulls, Day(2).start()), name.file()).unwrap();
         for (name, file, text) in [
             (&name, &*others, "another key"),
             (&name, &*appended, "more lines"),

@@ -1,45 +1,49 @@
-//! The local files of audit records that are not in the object store yet. One *active* file is being written, and the
-//! closed ones wait for upload. All I/O in this module is blocking.
+//! The local files of audit records that are not in the object store yet. One *active* file of each kind is being
+//! written, and the closed ones wait for upload. All I/O in this module is blocking.
 //!
-//! A file is named after its day and its future name in the object store, and is compressed when it is uploaded. The
+//! A file is named after its future name in the object store, and is compressed when it is uploaded. An
 //! active file of a killed process counts as closed for the next process. Its last line may be incomplete; readers skip
 //! such a line.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use roadstead_proto::day::Day;
 use roadstead_proto::limits;
 use roadstead_proto::time::Timestamp;
 use roadstead_storage::local_files::free_space::FreeSpaceFloor;
-use roadstead_storage::object::SegmentName;
+use roadstead_storage::object::{SegmentFolder, SegmentKind, SegmentName};
 
-/// The name of the local audit log file that is currently being written. That file must not be uploaded or removed.
+/// The names of the local audit log files that are currently being written. These must not be uploaded or removed.
 #[derive(Debug, Clone, Default)]
-pub(super) struct ActiveSegment(Arc<Mutex<Option<SegmentName>>>);
+pub(super) struct ActiveSegments(Arc<Mutex<BTreeMap<SegmentKind, SegmentName>>>);
 
-impl ActiveSegment {
-    fn set(&self, name: Option<SegmentName>) {
-        *self.0.lock() = name;
+impl ActiveSegments {
+    fn set(&self, name: SegmentName) {
+        self.0.lock().insert(name.folder().kind(), name);
     }
 
-    fn name(&self) -> Option<SegmentName> {
-        self.0.lock().clone()
+    fn clear(&self, kind: SegmentKind) {
+        self.0.lock().remove(&kind);
+    }
+
+    fn names(&self) -> Vec<SegmentName> {
+        self.0.lock().values().cloned().collect()
     }
 }
 
-/// Appends audit records to a local file, and starts a new file when the current one is too large or too old.
+/// Appends audit records to a local file of their kind, and starts a new file when that is too large or too old.
 #[derive(Debug)]
 pub(super) struct AuditSpool {
     dir: PathBuf,
     gateway: String,
     sequence: u64,
     floor: FreeSpaceFloor,
-    active: ActiveSegment,
-    open: Option<ActiveSpoolFile>,
+    active: ActiveSegments,
+    open: BTreeMap<SegmentKind, ActiveSpoolFile>,
     /// Whether a file was closed since the upload task was last notified.
     has_closed: bool,
 }
@@ -47,17 +51,24 @@ pub(super) struct AuditSpool {
 #[derive(Debug)]
 struct ActiveSpoolFile {
     file: File,
-    day: Day,
+    folder: SegmentFolder,
     first: Timestamp,
     bytes: u64,
     is_synced: bool,
 }
 
-/// An encoded record and its time.
+/// An encoded record with its kind and time.
 #[derive(Debug, Clone)]
 pub(super) struct SpoolLine {
+    pub(super) kind: SegmentKind,
     pub(super) at: Timestamp,
     pub(super) bytes: Vec<u8>,
+}
+
+impl SpoolLine {
+    fn folder(&self) -> SegmentFolder {
+        SegmentFolder::of(self.kind, self.at)
+    }
 }
 
 impl AuditSpool {
@@ -66,10 +77,11 @@ impl AuditSpool {
     pub(super) fn open(dir: PathBuf, gateway: &str, sequence: u64, floor: FreeSpaceFloor) -> io::Result<Self> {
         fs::create_dir_all(&dir)?;
         let gateway = sanitize(gateway);
-        Ok(Self { dir, gateway, sequence, floor, active: ActiveSegment::default(), open: None, has_closed: false })
+        let active = ActiveSegments::default();
+        Ok(Self { dir, gateway, sequence, floor, active, open: BTreeMap::new(), has_closed: false })
     }
 
-    pub(super) fn active(&self) -> ActiveSegment {
+    pub(super) fn active(&self) -> ActiveSegments {
         self.active.clone()
     }
 
@@ -82,7 +94,7 @@ impl AuditSpool {
                 Err(error) => {
                     // The failed write may have left an incomplete line, so the file is closed and later lines go into
                     // a new one.
-                    self.close();
+                    self.close_file(lines[written].kind);
                     return (written, Some(error));
                 }
             }
@@ -92,21 +104,20 @@ impl AuditSpool {
 
     /// Appends as many lines as fit into one file, at least one.
     fn append_some(&mut self, lines: &[SpoolLine]) -> io::Result<usize> {
-        let day = Day::of(lines[0].at);
-        if self.open.as_ref().is_some_and(|open| open.day != day || !open.has_room_for(&lines[0])) {
-            self.close();
+        let first = &lines[0];
+        if self.open.get(&first.kind).is_some_and(|open| !open.accepts(first)) {
+            self.close_file(first.kind);
         }
-        let open = match self.open.take() {
+        let open = match self.open.remove(&first.kind) {
             Some(open) => open,
-            None => self.create(lines[0].at)?,
+            None => self.create(first.folder(), first.at)?,
         };
-        let open = self.open.insert(open);
+        let open = self.open.entry(first.kind).or_insert(open);
 
         let mut batch = Vec::new();
         let mut count = 0;
         for line in lines {
-            let belongs_to_file = Day::of(line.at) == day && (count == 0 || open.has_room_for(line));
-            if !belongs_to_file {
+            if !open.accepts(line) {
                 break;
             }
             open.bytes += line.bytes.len() as u64;
@@ -120,35 +131,36 @@ impl AuditSpool {
         Ok(count)
     }
 
-    fn create(&mut self, first: Timestamp) -> io::Result<ActiveSpoolFile> {
-        let day = Day::of(first);
+    fn create(&mut self, folder: SegmentFolder, first: Timestamp) -> io::Result<ActiveSpoolFile> {
         let number = self.sequence.wrapping_add(1);
-        let name = SegmentName::new(day, format!("{}-{:015}-{number:016x}.jsonl{COMPRESSED}", self.gateway, first.0));
+        let file_name = format!("{}-{:015}-{number:016x}.jsonl{COMPRESSED}", self.gateway, first.0);
+        let name = SegmentName::new(folder, file_name);
         let name = name.ok_or_else(|| io::Error::other("the name of a segment is invalid"))?;
         let path = path_of(&self.dir, &name);
 
         // The name is marked as being written before the file is created, so that the upload task never mistakes it
         // for a finished file.
-        self.active.set(Some(name));
-        let file = File::create_new(path).inspect_err(|_| self.active.set(None))?;
+        self.active.set(name);
+        let file = File::create_new(path).inspect_err(|_| self.active.clear(folder.kind()))?;
 
         // The number is used up only after the file was created. The files of a process thus have no gaps in their
         // numbers, and a deleted file can be noticed.
         self.sequence = number;
         File::open(&self.dir)?.sync_all()?;
-        Ok(ActiveSpoolFile { file, day, first, bytes: 0, is_synced: true })
+        Ok(ActiveSpoolFile { file, folder, first, bytes: 0, is_synced: true })
     }
 
-    /// Whether the file that is being written should be closed: it has reached its maximum age, or the clock was set
+    /// The kinds of the active files that should be closed: they have reached their maximum age, or the clock was set
     /// back by that much.
-    pub(super) fn is_due(&self, now: Timestamp) -> bool {
-        self.open.as_ref().is_some_and(|open| now.distance(open.first) >= limits::AUDIT_SEGMENT_AGE)
+    fn due(&self, now: Timestamp) -> Vec<SegmentKind> {
+        let due = self.open.values().filter(|open| now.distance(open.first) >= limits::AUDIT_SEGMENT_AGE);
+        due.map(|open| open.folder.kind()).collect()
     }
 
     /// Whether there is no work at `now`: nothing to sync, close or upload.
     pub(super) fn is_idle(&self, now: Timestamp) -> bool {
-        let is_synced = self.open.as_ref().is_none_or(|open| open.is_synced);
-        is_synced && !self.is_due(now) && !self.has_closed
+        let is_synced = self.open.values().all(|open| open.is_synced);
+        is_synced && self.due(now).is_empty() && !self.has_closed
     }
 
     /// Whether a file was closed since the previous call.
@@ -158,29 +170,44 @@ impl AuditSpool {
 
     /// Syncs written lines to the disk.
     pub(super) fn sync(&mut self) -> io::Result<()> {
-        match &mut self.open {
-            Some(open) if !open.is_synced => {
-                open.is_synced = true;
-                open.file.sync_data()
-            }
-            _ => Ok(()),
+        for open in self.open.values_mut().filter(|open| !open.is_synced) {
+            open.is_synced = true;
+            open.file.sync_data()?;
+        }
+        Ok(())
+    }
+
+    /// Closes the active files that are old enough to be uploaded.
+    pub(super) fn close_due(&mut self, now: Timestamp) {
+        for kind in self.due(now) {
+            self.close_file(kind);
         }
     }
 
-    /// Syncs and closes the file that is being written, so that it can be uploaded.
+    /// Closes all active files.
     pub(super) fn close(&mut self) {
-        if let Some(open) = self.open.take() {
+        self.close_file(SegmentKind::Pulls);
+        self.close_file(SegmentKind::Changes);
+    }
+
+    /// Syncs and closes an active file, so that it can be uploaded.
+    fn close_file(&mut self, kind: SegmentKind) {
+        if let Some(open) = self.open.remove(&kind) {
             // A failed sync is ignored: the file can still be uploaded and read, and a power failure loses no more than
             // the last second.
             let _ = open.file.sync_data();
-            self.active.set(None);
+            self.active.clear(kind);
             self.has_closed = true;
         }
     }
 }
 
 impl ActiveSpoolFile {
-    fn has_room_for(&self, line: &SpoolLine) -> bool {
+    fn accepts(&self, line: &SpoolLine) -> bool {
+        if line.folder() != self.folder {
+            return false;
+        }
+
         let is_small = self.bytes + line.bytes.len() as u64 <= limits::AUDIT_SEGMENT_BYTES;
         // Every record must be less than `limits::AUDIT_SEGMENT_AGE` newer than the first record of its file. Searches
         // rely on this to skip files by their start time.
@@ -204,7 +231,7 @@ pub(super) fn first_record_at(name: &SegmentName) -> Option<Timestamp> {
 const COMPRESSED: &str = ".gz";
 
 fn path_of(dir: &Path, name: &SegmentName) -> PathBuf {
-    dir.join(format!("{}.{}", name.day(), name.file().trim_end_matches(COMPRESSED)))
+    dir.join(name.to_string().replace('/', ".").trim_end_matches(COMPRESSED))
 }
 
 #[derive(Debug, Clone)]
@@ -216,8 +243,9 @@ pub(super) struct SpoolFile {
 
 /// Parses the name of a local file, as [`path_of`] forms it.
 fn parse_file_name(file_name: &str) -> Option<SegmentName> {
-    let (day, file) = file_name.split_once('.')?;
-    let name = SegmentName::new(day.parse().ok()?, format!("{file}{COMPRESSED}"))?;
+    let (day, rest) = file_name.split_once('.')?;
+    let (hour, file) = rest.split_once('.')?;
+    let name = SegmentName::new(SegmentFolder::parse(&format!("{day}/{hour}"))?, format!("{file}{COMPRESSED}"))?;
     first_record_at(&name).is_some().then_some(name)
 }
 
@@ -239,13 +267,13 @@ pub(super) fn files(dir: &Path) -> io::Result<Vec<SpoolFile>> {
     Ok(spool_files)
 }
 
-pub(super) fn closed_files(dir: &Path, active: &ActiveSegment) -> io::Result<Vec<SpoolFile>> {
-    // The file that is being written must not be returned. The writer may switch files during the listing, so its
-    // current file is looked up both before and after, and both are left out. If the first one has just been closed,
-    // the next call returns it.
-    let name = active.name();
+pub(super) fn closed_files(dir: &Path, active: &ActiveSegments) -> io::Result<Vec<SpoolFile>> {
+    // Active files must not be returned. The writer may switch files during the listing, so they are looked up both
+    // before and after it. If one has just been closed, the next call returns it.
+    let mut excluded = active.names();
     let mut spool_files = files(dir)?;
-    spool_files.retain(|file| Some(&file.name) != name.as_ref() && Some(&file.name) != active.name().as_ref());
+    excluded.extend(active.names());
+    spool_files.retain(|file| !excluded.contains(&file.name));
     Ok(spool_files)
 }
 

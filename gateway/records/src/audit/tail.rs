@@ -14,8 +14,6 @@ pub(super) struct SegmentTail {
     pub(super) is_verified: bool,
     /// The time of the newest record before `offset`.
     pub(super) earlier_record: Option<Timestamp>,
-    /// The time of the newest record of a change (not of a pull) before `offset`.
-    pub(super) earlier_change: Option<Timestamp>,
 }
 
 impl SegmentTail {
@@ -41,11 +39,7 @@ impl SegmentTail {
 
         let mut tail = Self { lines: kept.to_vec(), offset: self.offset + earlier.len(), ..*self };
         for line in earlier.split(is_line_break) {
-            let at = time_of(line);
-            tail.earlier_record = tail.earlier_record.max(at);
-            if !is_pull(line) {
-                tail.earlier_change = tail.earlier_change.max(at);
-            }
+            tail.earlier_record = tail.earlier_record.max(time_of(line));
         }
         tail
     }
@@ -66,23 +60,17 @@ pub(super) fn time_of(line: &[u8]) -> Option<Timestamp> {
     iso8601::parse(std::str::from_utf8(time).ok()?)
 }
 
-/// Whether a JSON line is certainly the record of a pull, checked without parsing it. A string value cannot cause a
-/// false match of `"kind":"pull"`, because quotes inside a string are escaped.
-pub(super) fn is_pull(line: &[u8]) -> bool {
-    std::str::from_utf8(line).is_ok_and(|line| line.contains(r#""kind":"pull""#))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_tail_knows_the_newest_record_and_change_before_it() {
+    fn a_tail_knows_the_newest_record_before_it() {
         let line = |at, kind| format!("{{\"at\":\"{}\",\"kind\":\"{kind}\"}}\n", iso8601::format(Timestamp(at)));
         let lines = [line(2, "change"), line(5, "pull"), line(1, "pull"), "{\"at".to_owned()];
         let whole = SegmentTail { lines: lines.concat().into_bytes(), ..SegmentTail::default() };
         let tail = whole.shortened(10);
-        assert_eq!((tail.earlier_record, tail.earlier_change), (Some(Timestamp(5)), Some(Timestamp(2))));
+        assert_eq!(tail.earlier_record, Some(Timestamp(5)));
         assert_eq!((tail.end(), tail.lines_backwards().count()), (whole.end(), 2));
         assert!(tail.lines_backwards().eq(whole.lines_backwards().take(2)));
         assert_eq!(tail.shortened(0).lines, b"{\"at", "the rest of an incomplete line may follow");

@@ -19,7 +19,7 @@ use tracing::warn;
 use super::files::AuditError;
 use super::segment::SegmentFormat;
 use super::space_limit::{AuditSpace, stored_size};
-use super::spool::{self, ActiveSegment};
+use super::spool::{self, ActiveSegments};
 use crate::metrics::RecordMetrics;
 
 /// Maximum size of the local audit log files that wait for upload while the object store is unavailable: a million
@@ -31,7 +31,7 @@ const AUDIT_SPOOL_PART: u64 = 20;
 pub(super) struct Uploader {
     pub(super) dir: PathBuf,
     pub(super) disk: LocalDisk,
-    pub(super) active: ActiveSegment,
+    pub(super) active: ActiveSegments,
     pub(super) segments: Segments,
     pub(super) format: SegmentFormat,
     pub(super) space: Arc<AuditSpace>,

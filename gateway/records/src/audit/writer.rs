@@ -264,7 +264,7 @@ impl AuditWriter {
         }
     }
 
-    /// Runs once a second. Syncs the current log file to disk, and closes it for upload when it is old enough.
+    /// Runs once a second. Syncs the current log files to disk, and closes those that are old enough for upload.
     pub(super) async fn tick(&mut self) {
         let now = self.clock.now();
         if self.merger.is_due(now) {
@@ -280,9 +280,7 @@ impl AuditWriter {
 
         let tick = self.with_spool(move |spool| {
             let synced = spool.sync();
-            if spool.is_due(now) {
-                spool.close();
-            }
+            spool.close_due(now);
             (spool.take_closed(), synced)
         });
         if let Some((has_closed, synced)) = tick.await {
@@ -295,7 +293,7 @@ impl AuditWriter {
         }
     }
 
-    /// Writes the outstanding merged records, closes the current log file and wakes the upload task.
+    /// Writes the outstanding merged records, closes the current log files and wakes the upload task.
     pub(super) async fn close(&mut self) {
         self.write_merged().await;
         self.with_spool(AuditSpool::close).await;
