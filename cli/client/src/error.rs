@@ -46,6 +46,8 @@ pub(crate) enum ClientError {
     /// reason.
     #[error("{0} ended early: {1}; run the command again")]
     Interrupted(&'static str, String),
+    #[error("the search was interrupted, so the result is incomplete")]
+    SearchInterrupted,
     #[error("{0} is not an image name; write it as you would for docker pull, such as library/alpine:3.20")]
     NoImage(String),
 }

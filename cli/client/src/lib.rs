@@ -3,6 +3,7 @@
 //! A command reads and validates its local input before it calls the server: flags, files, variables and standard
 //! input. Results go to standard output, progress to standard error.
 
+mod audit_search;
 mod commands;
 mod confirmation;
 mod consent;
@@ -208,7 +209,7 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
         Command::Status(_) => status::run(&api()?, say).await?,
         Command::Ui(_) => say(login::ui::run(&api()?).await?),
         Command::Image(WithSubcommand { command, .. }) => image::run(&own_or_installed_api()?, command, say).await?,
-        Command::Audit(WithFlags { flags, .. }) => say(audit::run(&api()?, flags).await?),
+        Command::Audit(WithFlags { flags, .. }) => audit::run(&api()?, flags, say).await?,
         Command::Group(WithSubcommand { command, .. }) => say(group::run(&api()?, command).await?),
         Command::Team(WithSubcommand { command, .. }) => say(team::run(&api()?, command).await?),
         Command::Registry(WithSubcommand { command, .. }) => say(registry::run(&api()?, command).await?),

@@ -17,7 +17,8 @@ pub(super) const INCOMPLETE: &str = "The usage data was truncated at a limit, so
 #[derive(Debug)]
 pub(crate) struct CommandOutput {
     text: String,
-    json: Value,
+    /// `None` for an early part of the text, whose data is in the JSON of a later output.
+    json: Option<Value>,
 }
 
 /// A table column: its heading, and a function that renders the cell for an item.
@@ -25,19 +26,24 @@ pub(super) type Column<T> = (&'static str, fn(&T) -> String);
 
 impl CommandOutput {
     pub(super) fn new(text: impl Into<String>, json: Value) -> Self {
-        Self { text: text.into(), json }
+        Self { text: text.into(), json: Some(json) }
+    }
+
+    /// The first part of a text whose rest takes long. It prints nothing as JSON, which must be a single document.
+    pub(super) fn early_text(text: String) -> Self {
+        Self { text, json: None }
     }
 
     /// The output for a list: a table with one row per item. If the list is empty, the message in `none` is printed
     /// instead.
     pub(super) fn list<T>(columns: &[(&str, impl Fn(&T) -> String)], items: Received<Vec<T>>, none: &str) -> Self {
         let text = if items.is_empty() { format!("{none}\n") } else { rows(columns, &items) };
-        Self { text, json: items.into_json() }
+        Self::new(text, items.into_json())
     }
 
     /// The output for a single object: one line per column, with the heading followed by the value.
     pub(super) fn one<T>(columns: &[(&str, impl Fn(&T) -> String)], item: Received<T>) -> Self {
-        Self { text: properties(columns, &item), json: item.into_json() }
+        Self::new(properties(columns, &item), item.into_json())
     }
 
     /// Appends `more` to the text output. The JSON output is unchanged.
@@ -49,7 +55,7 @@ impl CommandOutput {
     pub(super) fn shown(&self, format: Format) -> String {
         match format {
             Format::Table => self.text.clone(),
-            Format::Json => format!("{:#}\n", self.json),
+            Format::Json => self.json.as_ref().map(|json| format!("{json:#}\n")).unwrap_or_default(),
         }
     }
 }

@@ -80,6 +80,11 @@ impl<R> Page<R> {
         self.headers.get("x-looked-back-to")?.to_str().ok()
     }
 
+    /// The start of the period that a search of the audit log is about, even if the request named none.
+    pub fn period_start(&self) -> Option<&str> {
+        self.headers.get("x-period-start")?.to_str().ok()
+    }
+
     fn numeric_header(&self, header: &str) -> Option<usize> {
         self.headers.get(header)?.to_str().ok()?.parse().ok()
     }

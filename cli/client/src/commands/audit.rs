@@ -2,23 +2,26 @@
 
 use std::time::Duration;
 
-use roadstead_api::client::PER_PAGE_MAX;
 use roadstead_api::spec::TTL_FIELD;
 use roadstead_api::{AuditQuery, AuditRow, FieldChange, Record, RecordKind, Time, TrafficFilter, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::named;
 use roadstead_cli_common::exit::progress;
 use roadstead_cli_common::text_forms::wrapped;
-use roadstead_proto::limits::AUDIT_RECORDS_MAX;
+use roadstead_proto::time::Timestamp;
 use serde_json::json;
 
 use super::usage::FilterFlags;
+use crate::audit_search::AuditSearch;
 use crate::error::Result;
 use crate::names::has_groups;
 use crate::output::{Column, CommandOutput, cell, rows, seconds, short_image};
 
 pub(crate) const LONG_ABOUT: &str = "\
 Show the audit log of pulls and changes, newest first. By default, it covers the last 30 days.
+
+The search continues until it has covered the period or reached --limit. Press Ctrl-C to stop it and see the records
+that it has found so far.
 
 Maintainers see their own group's records, and admins see all records. A change shows its old and new values, but
 never a password. With `--output json`, a pull has one record for each manifest that the client requested.
@@ -82,55 +85,98 @@ fn with_ttl_named(change: &FieldChange) -> FieldChange {
     change
 }
 
-pub async fn run(api: &Api, flags: Flags) -> Result {
+pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result<()> {
     let Flags { kind, failed, image, who: principal, filter, limit } = flags;
     let TrafficFilter { from, to, group_id, registry_id, upstream_id } = filter.resolve(api).await?;
     // The `error` filter is a substring match, so an empty string selects all records that have an error.
     let error = failed.then(String::new);
     let query = AuditQuery { from, to, kind, registry_id, upstream_id, image, principal, group_id, error };
+    let has_groups = has_groups(api).await?;
 
-    let (mut found, unread_before) = read_newest_rows(api, query, limit.into()).await?;
-    if let Some(time) = unread_before {
-        progress(format_args!("These are the newest records. Use `--to {}` to see older ones.", cell(time)));
+    let mut results = Results::default();
+    let mut search = AuditSearch::new();
+    let outcome = read(api, query, limit.into(), &mut search, &mut results).await;
+    search.end();
+    if outcome.is_err() && results.records.is_empty() && results.reached.is_none() {
+        return outcome;
     }
+
+    let mut found = AuditRow::all(&results.records);
+    let next_row = found.get(usize::from(limit));
+    let unread_before = next_row.and_then(|row| including(row.records().last()?)).or(results.reached);
+    found.truncate(limit.into());
 
     let records: Vec<&Record> = found.iter().flat_map(|row| row.records().iter().rev()).collect();
     let json = json!(records);
 
-    if !has_groups(api).await? {
+    if !has_groups {
         for row in &mut found {
             row.omit_default_group();
         }
     }
     let text = if found.is_empty() { "No matching records.\n".to_owned() } else { rows(&COLUMNS, &found) };
-    Ok(CommandOutput::new(text, json))
+    say(CommandOutput::new(text, json));
+
+    if let Some(time) = unread_before.map(Time::from) {
+        progress(format_args!("These are the newest records. Use `--to {time}` to see older ones."));
+    }
+    outcome
 }
 
-/// Reads the newest `limit` rows of the audit log. If older records may exist, also returns the time to pass as `--to`
-/// in order to read them.
-async fn read_newest_rows(api: &Api, mut query: AuditQuery, limit: usize) -> Result<(Vec<AuditRow>, Option<String>)> {
-    // Returns the `to` time with which a query includes `record`. `to` is exclusive, so this is the record's time plus
-    // 1 ms.
-    let including = |record: &Record| Some(Time::from(record.time()?.after(Duration::from_millis(1))).to_string());
+/// The `to` with which a query includes `record`. `to` is exclusive, so this is the record's time plus 1 ms.
+fn including(record: &Record) -> Option<Timestamp> {
+    Some(record.time()?.after(Duration::from_millis(1)))
+}
 
-    let mut records = Vec::new();
-    for number in 1..=AUDIT_RECORDS_MAX / PER_PAGE_MAX {
-        let mut page = api.page(number, "read the audit log", v1::LIST_AUDIT_RECORDS.fields(&query)).await?;
-        records.append(&mut page.entries);
+/// What a search has found so far.
+#[derive(Debug, Default)]
+struct Results {
+    /// Newest first.
+    records: Vec<Record>,
+    /// `records` has all matches from this time on. `None` before the first response, and once the period is covered.
+    reached: Option<Timestamp>,
+}
 
-        let mut found = AuditRow::all(&records);
-        if let Some(next) = found.get(limit) {
-            let time = next.records().last().and_then(including);
-            found.truncate(limit);
-            return Ok((found, time));
+/// Reads records until they make more than `limit` rows, or the period is covered.
+async fn read(
+    api: &Api,
+    mut query: AuditQuery,
+    limit: usize,
+    search: &mut AuditSearch,
+    results: &mut Results,
+) -> Result<()> {
+    let mut number = 1;
+    let mut records_needed = limit + 1;
+    loop {
+        let request = api.page(number, "read the audit log", v1::LIST_AUDIT_RECORDS.fields(&query));
+        let mut page = search.request(query.to.as_deref(), request).await?;
+        query.from = query.from.or_else(|| page.period_start().map(str::to_owned));
+
+        // A page may end among the records of one millisecond. The next query reads all of these again.
+        if let Some(end) = results.reached.filter(|_| number == 1) {
+            let complete = results.records.partition_point(|record| record.time() >= Some(end));
+            results.records.truncate(complete);
         }
-        if page.next().is_none() {
-            return Ok((found, page.looked_back_to().map(str::to_owned)));
+        let previous = results.reached;
+        results.reached = match page.next() {
+            Some(_) => page.entries.last().and_then(including),
+            None => page.looked_back_to().and_then(Time::parse),
+        };
+        results.records.append(&mut page.entries);
+        let Some(reached) = results.reached else { return Ok(()) };
+
+        // Grouping is slow for many records, so it is skipped while there cannot be enough rows.
+        if results.records.len() >= records_needed {
+            let rows = AuditRow::all(&results.records).len();
+            if rows > limit {
+                return Ok(());
+            }
+            records_needed = results.records.len() + (limit + 1 - rows);
         }
 
-        // Later pages are requested with a fixed end time, so that records that arrive meanwhile do not shift the
-        // pages.
-        query.to = query.to.or_else(|| including(records.first()?));
+        // Continuing by time spares the server a search through the earlier pages. Only a millisecond with more
+        // records than fit on a page needs page numbers.
+        number = if previous == Some(reached) { number + 1 } else { 1 };
+        query.to = Some(Time::from(reached).to_string());
     }
-    Ok((AuditRow::all(&records), records.last().and_then(including)))
 }

@@ -51,3 +51,20 @@ async fn objects_keep_their_names_after_they_are_gone() {
     assert!(shared.contains("removed upstream default/local from registry shop"), "{shared}");
     assert!(!shared.contains("laptop") && !shared.contains("pulled"), "{shared}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_command_continues_until_it_has_every_record_once() {
+    let console = Console::new().await;
+    // More records than fit into one response.
+    for number in 0..110 {
+        console.env.get(&console.roadstead, &format!("manifests/gone-{number}")).await;
+    }
+    let failed = || console.json(&["audit", "--failed", "--limit", "1000"]).as_array().unwrap().clone();
+    console.until(|| failed().iter().any(|record| record["reference"] == "gone-109")).await;
+
+    let mut references: Vec<_> = failed().iter().map(|record| record["reference"].to_string()).collect();
+    references.sort_unstable();
+    let mut expected: Vec<_> = (0..110).map(|number| json!(format!("gone-{number}")).to_string()).collect();
+    expected.sort_unstable();
+    assert_eq!(references, expected);
+}

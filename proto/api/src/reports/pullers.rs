@@ -31,6 +31,11 @@ pub struct PullersQuery {
     /// Excludes anyone whose first pull was after this time or day.
     #[schemars(length(max = TIME_MAX))]
     pub to: Option<String>,
+    /// For a digest, also search the audit log for the machines behind the tokens. This can take 10 seconds.
+    pub with_machines: Option<bool>,
+    /// Continues a search for machines: the value of `machines.looked_back_to` in the previous response.
+    #[schemars(length(max = TIME_MAX))]
+    pub machines_before: Option<String>,
     /// The format of the response. CSV lists only who pulled, and sets the `X-Incomplete` header if any may be
     /// missing.
     pub format: Option<UsageFormat>,
@@ -53,7 +58,7 @@ pub struct Pullers {
     /// empty if the request was refused before it was known.
     #[serde(default)]
     pub refused: Vec<Puller>,
-    /// The machines behind the tokens in `pullers`. Absent unless the query names a digest.
+    /// The machines behind the tokens in `pullers`. Absent unless the query names a digest and sets `with_machines`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machines: Option<Machines>,
 }
@@ -63,7 +68,9 @@ pub struct Pullers {
 pub struct Machines {
     /// The machines, with the most recently seen one first.
     pub found: Vec<Machine>,
-    /// One sentence for each reason why machines may be missing.
+    /// If the search stopped early, the time before which the audit log has not been searched.
+    pub looked_back_to: Option<Time>,
+    /// One sentence for each other reason why machines may be missing.
     pub missing: Vec<String>,
 }
 
@@ -177,6 +184,11 @@ impl Pullers {
     pub fn summary(&self) -> String {
         let teams: BTreeSet<_> = self.pullers.iter().map(|puller| (puller.group_id, &puller.team)).collect();
         counted(teams.len() as u64, "team")
+    }
+
+    /// Whether the audit log may tell more: the answer is about a digest, and a token has pulled it.
+    pub fn may_have_machines(&self) -> bool {
+        self.digest.is_some() && self.pullers.iter().any(|puller| puller.principal.starts_with("token:"))
     }
 
     fn addresses_of(&self, puller: &Puller) -> Vec<&str> {

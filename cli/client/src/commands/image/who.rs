@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use roadstead_api::{GroupName, Puller, Pullers, PullersQuery, v1};
+use roadstead_api::{GroupName, Machines, Puller, Pullers, PullersQuery, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_proto::text::{count, short_id};
 use serde_json::json;
 
+use crate::audit_search::AuditSearch;
 use crate::commands::usage;
 use crate::error::Result;
 use crate::find::ImageNames;
@@ -55,7 +56,7 @@ pub struct PulledFlags {
 }
 
 impl Filter {
-    async fn read(self, api: &Api, image: Option<String>, group_id: Option<GroupName>) -> Result<Pullers> {
+    async fn into_query(self, api: &Api, image: Option<String>, group_id: Option<GroupName>) -> Result<PullersQuery> {
         let names = ImageNames::load(api).await?;
         // A name may be pasted with Roadstead's address and a prefix.
         let without_prefix = |text: String| match names.parse(&text) {
@@ -67,15 +68,18 @@ impl Filter {
         };
 
         let Self { team, from, to } = self;
-        let query = PullersQuery { image: image.map(without_prefix), team, group_id, from, to, format: None };
-        let answer = api.call("find out who pulled", v1::SHOW_PULLERS.fields(&query)).await?.into_value();
-        if answer.pullers.is_empty()
-            && let Some(team) = query.team
-        {
-            eprintln!("No pulls by the team `{}` were found. Omit --team to include all teams.", cell(team));
-        }
-        Ok(answer)
+        Ok(PullersQuery { image: image.map(without_prefix), team, group_id, from, to, ..PullersQuery::default() })
     }
+}
+
+async fn read(api: &Api, query: &PullersQuery) -> Result<Pullers> {
+    let answer = api.call("find out who pulled", v1::SHOW_PULLERS.fields(query)).await?.into_value();
+    if answer.pullers.is_empty()
+        && let Some(team) = &query.team
+    {
+        eprintln!("No pulls by the team `{}` were found. Omit --team to include all teams.", cell(team));
+    }
+    Ok(answer)
 }
 
 const COLUMNS: [Column<Puller>; 8] = [
@@ -89,18 +93,63 @@ const COLUMNS: [Column<Puller>; 8] = [
     ("PULLS", |puller| count(puller.pulls)),
 ];
 
-pub(super) async fn run(api: &Api, Flags { image, filter, group, csv }: Flags) -> Result {
-    let answer = filter.read(api, Some(image), group).await?;
+pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result<()> {
+    let Flags { image, filter, group, csv } = flags;
+    let query = filter.into_query(api, Some(image), group).await?;
+    let mut answer = read(api, &query).await?;
     if csv {
         eprint!("{}", incomplete(&answer));
-        eprint!("{}", answer.machines.as_ref().map(machines::gaps).unwrap_or_default());
-        return Ok(CommandOutput::new(answer.to_csv(), json!(answer)));
+    } else {
+        say(CommandOutput::early_text(report(api, &answer).await?));
     }
 
-    let mut report = text(&answer);
-    if let Some(found) = &answer.machines {
-        report += &machines::text("The tokens were used from these machines:", found);
+    let mut found = Machines::default();
+    let mut outcome = Ok(());
+    if answer.may_have_machines() {
+        let query = PullersQuery { image: answer.digest.clone(), with_machines: Some(true), ..query };
+        let mut search = AuditSearch::new();
+        outcome = find_machines(api, query, &mut search, &mut found).await;
+        search.end();
+        if outcome.is_err() && found.looked_back_to.is_none() {
+            found.missing.push("The audit log was not searched.".to_owned());
+        }
     }
+
+    answer.machines = answer.digest.is_some().then(|| found.clone());
+    let text = if csv {
+        eprint!("{}", machines::gaps(&found));
+        answer.to_csv()
+    } else {
+        machines::text("The tokens were used from these machines:", &found)
+    };
+    say(CommandOutput::new(text, json!(answer)));
+    outcome
+}
+
+/// Searches the audit log for the whole period in which the digest was pulled. After an error, `found` has the
+/// machines so far.
+async fn find_machines(
+    api: &Api,
+    mut query: PullersQuery,
+    search: &mut AuditSearch,
+    found: &mut Machines,
+) -> Result<()> {
+    loop {
+        let request = api.call("find the machines", v1::SHOW_PULLERS.fields(&query));
+        let answer = search.request(query.machines_before.as_deref(), request).await?.into_value();
+        machines::extend(found, answer.machines.unwrap_or_default());
+
+        let next = found.looked_back_to.as_ref().map(ToString::to_string);
+        if next.is_none() || next == query.machines_before {
+            return Ok(());
+        }
+        query.machines_before = next;
+    }
+}
+
+/// Everything but the machines.
+async fn report(api: &Api, answer: &Pullers) -> Result<String> {
+    let mut report = text(answer);
     if let Some(scans) = answer.scans.as_ref().filter(|scans| scans.unscanned == 0) {
         report += &format!("\nImages in use: {}. Without a current scan: 0.\n", count(scans.images_in_use));
     }
@@ -113,12 +162,13 @@ pub(super) async fn run(api: &Api, Flags { image, filter, group, csv }: Flags) -
         };
         report += &format!("\nThe digest was {}{scope} at {}.\n", decision.kind, time(&decision.at));
     }
-    Ok(CommandOutput::new(report, json!(answer)))
+    Ok(report)
 }
 
 /// Lists each pulled image once, as `name:tag@digest`. Other programs read the list, so warnings go to standard error.
 pub(super) async fn pulled(api: &Api, PulledFlags { image, filter, group }: PulledFlags) -> Result {
-    let mut answer = filter.read(api, image, group).await?;
+    let query = filter.into_query(api, image, group).await?;
+    let mut answer = read(api, &query).await?;
     eprint!("{}", incomplete(&answer));
     if answer.pullers.extract_if(.., |puller| puller.is_recalled).count() > 0 {
         eprintln!("Recalled digests are omitted.");

@@ -16,6 +16,9 @@ use crate::router::Route;
 /// The response header that says how far back in time the audit log was searched. To search older records, a client
 /// repeats the request with this value as the parameter `to`.
 const LOOKED_BACK_TO: HeaderName = HeaderName::from_static("x-looked-back-to");
+/// The response header with the start of the requested period. The default start depends on `to`, so a client that
+/// continues a search passes this value as the parameter `from`.
+const PERIOD_START: HeaderName = HeaderName::from_static("x-period-start");
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![Route::new(v1::LIST_AUDIT_RECORDS, list)]
@@ -62,8 +65,10 @@ async fn list(call: ReportCall, query: AuditQuery) -> Result<Reply<Vec<Record>>,
     }
 
     let reply = call.paged(&found.records, ListExtent { has_next: found.has_next, total: None })?;
-    let time = found.looked_back_to.and_then(|at| HeaderValue::from_str(&iso8601::format(at)).ok());
-    Ok(reply.with(time.into_iter().map(|time| (LOOKED_BACK_TO, time)).collect()))
+    let times = [(PERIOD_START, Some(from)), (LOOKED_BACK_TO, found.looked_back_to)];
+    let headers =
+        times.into_iter().filter_map(|(name, at)| Some((name, HeaderValue::from_str(&iso8601::format(at?)).ok()?)));
+    Ok(reply.with(headers.collect()))
 }
 
 /// Searches the records that the caller may see. Unless it is an admin, they are those of its group since the group was
@@ -88,6 +93,9 @@ pub(crate) async fn read_visible(
 pub(crate) fn read_error(error: AuditError) -> ApiError {
     match error {
         AuditError::Busy => ApiError::Unavailable("too many audit log queries are running; try again in a moment"),
+        AuditError::Slow => {
+            ApiError::Unavailable("the object store that holds the audit log responds too slowly; try again later")
+        }
         error => {
             warn!(error = &error as &dyn std::error::Error, "the audit log cannot be read");
             ApiError::Unavailable("the object store that holds the audit log is unreachable; try again later")

@@ -14,7 +14,7 @@ use crate::error::ApiError;
 const DAYS: u32 = 30;
 
 /// Parses a time or a day. A day means its start, or its end if `is_end`.
-fn time(name: &'static str, text: Option<&str>, is_end: bool) -> Result<Option<Timestamp>, ApiError> {
+pub(super) fn time(name: &'static str, text: Option<&str>, is_end: bool) -> Result<Option<Timestamp>, ApiError> {
     let Some(text) = text else { return Ok(None) };
     if let Ok(day) = text.parse::<Day>() {
         return Ok(Some(day.after(is_end.into()).start()));

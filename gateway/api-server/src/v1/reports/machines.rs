@@ -1,14 +1,14 @@
 //! Finds the machines behind a token that a pool of runners shares.
 //!
 //! The metadata counts pulls by token. Only the audit log has addresses, so an answer covers as much of the log as one
-//! query may read, and says where it stopped.
+//! query may read, and says where it stopped so that the client can continue.
 
 use std::collections::{BTreeSet, HashSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use roadstead_api::{Machine, Machines, Puller, Record, RecordBody, RecordKind, Time, v1};
 use roadstead_proto::configuration::registry::TokenId;
-use roadstead_proto::configuration::rule::time_text;
 use roadstead_proto::configuration::token::Token;
 use roadstead_proto::limits;
 use roadstead_proto::records::story::Cause;
@@ -35,7 +35,7 @@ pub(super) async fn behind(
     group: Option<u64>,
     digest: &str,
     pullers: &[Puller],
-    to: Timestamp,
+    period: Range<Timestamp>,
 ) -> Machines {
     let tokens: Vec<_> = pullers.iter().filter(|puller| puller.principal.starts_with("token:")).collect();
     let times = tokens.iter().flat_map(|puller| [&puller.first_at, &puller.last_at]);
@@ -44,12 +44,14 @@ pub(super) async fn behind(
 
     let digests = tokens.iter().map(|puller| puller.digest.clone()).chain([digest.to_owned()]);
     let filter = AuditFilter { group, served: Some(digests.collect()), ..AuditFilter::default() };
-    let (records, missing) = last_pulls(call, filter, first.before(MARGIN), last.after(MARGIN).min(to)).await;
+    let from = first.before(MARGIN).max(period.start);
+    let to = last.after(MARGIN).min(period.end);
+    let LastPulls { records, looked_back_to, missing } = last_pulls(call, filter, from, to).await;
 
     let listed: HashSet<_> = tokens.iter().map(|puller| (puller.group_id, &puller.principal)).collect();
     let mut found: Vec<Machine> = records.iter().filter_map(machine_of).collect();
     found.retain(|machine| listed.contains(&(machine.group_id, &machine.principal)));
-    Machines { found, missing }
+    Machines { found, looked_back_to, missing }
 }
 
 /// Lists the machines that have sent a secret after it was replaced, and not the current one after that.
@@ -64,7 +66,8 @@ async fn outdated(call: ReportCall, id: u64) -> Result<Machines, ApiError> {
     let is_first_rotation = token.generation() == 1;
     let from =
         if is_first_rotation { token.issued_at() } else { token.issued_at().before(limits::TOKEN_OVERLAP_DEFAULT) };
-    let (mut records, missing) = last_pulls(&call, filter, from, call.now().after(MARGIN)).await;
+    let LastPulls { mut records, looked_back_to, missing } =
+        last_pulls(&call, filter, from, call.now().after(MARGIN)).await;
 
     // A machine that was up to date until the last rotation may be gone. One that was already behind is still listed.
     records.retain(|record| record.time() >= Some(token.issued_at()) || generation(record) + 1 < token.generation());
@@ -80,7 +83,7 @@ async fn outdated(call: ReportCall, id: u64) -> Result<Machines, ApiError> {
     // A machine's latest request decides.
     let mut addresses = HashSet::new();
     seen.retain(|(machine, is_outdated)| addresses.insert(machine.address.clone()) && *is_outdated);
-    Ok(Machines { found: seen.into_iter().map(|(machine, _)| machine).collect(), missing })
+    Ok(Machines { found: seen.into_iter().map(|(machine, _)| machine).collect(), looked_back_to, missing })
 }
 
 /// The number of the secret with which a pull was made.
@@ -114,29 +117,31 @@ async fn refused(call: &ReportCall, token: &Token) -> Vec<Machine> {
         .collect()
 }
 
-/// The newest matching pull of each token at each address, and the reasons why some may be missing.
-async fn last_pulls(
-    call: &ReportCall,
-    filter: AuditFilter,
-    from: Timestamp,
-    to: Timestamp,
-) -> (Vec<Record>, Vec<String>) {
+/// The result of one search of the audit log. See [`Machines`] for the last two fields.
+struct LastPulls {
+    records: Vec<Record>,
+    looked_back_to: Option<Time>,
+    missing: Vec<String>,
+}
+
+/// The newest matching pull of each token at each address.
+async fn last_pulls(call: &ReportCall, filter: AuditFilter, from: Timestamp, to: Timestamp) -> LastPulls {
     let filter = AuditFilter { kind: Some(RecordKind::Pull), ..filter };
     let search = AuditSearch { from, to, filter, skip: 0, take: limits::AUDIT_RECORDS_MAX, is_one_per_machine: true };
     let page = match read_visible(call, &call.services.audit_reader, search).await {
         Ok(page) => page,
         Err(error) => {
             warn!(error = &error as &dyn std::error::Error, "the audit log cannot be read");
-            return (Vec::new(), vec!["The audit log, which has the addresses, cannot be read right now.".to_owned()]);
+            let missing = vec!["The audit log, which has the addresses, cannot be read right now.".to_owned()];
+            return LastPulls { records: Vec::new(), looked_back_to: None, missing };
         }
     };
 
-    let mut missing = Vec::new();
+    // A full page may lack records of the same millisecond as its last one.
     let oldest_listed = page.records.last().filter(|_| page.has_next).and_then(Record::time);
-    if let Some(at) = oldest_listed.or(page.looked_back_to) {
-        missing.push(format!("The audit log was searched only back to {}.", time_text(at)));
-    }
+    let looked_back_to = oldest_listed.map(|at| at.after(Duration::from_millis(1))).or(page.looked_back_to);
 
+    let mut missing = Vec::new();
     let session = &call.services.session;
     let fleet = session.fleet();
     let neighbours = session.neighbours(&fleet).count();
@@ -146,7 +151,7 @@ async fn last_pulls(
     if fleet.gateways.len() > neighbours + 1 {
         missing.push("Only this region's audit log was searched. Ask a gateway in each other region too.".to_owned());
     }
-    (page.records, missing)
+    LastPulls { records: page.records, looked_back_to: looked_back_to.map(Time::from), missing }
 }
 
 fn machine_of(record: &Record) -> Option<Machine> {

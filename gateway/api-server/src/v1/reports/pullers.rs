@@ -1,6 +1,7 @@
 //! Answers who has got a digest or an image, and says what the answer may lack.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
 
 use http::HeaderValue;
 use roadstead_api::{self as api, Puller, Pullers, PullersSubject, ScanCoverage, UsageFormat, v1};
@@ -16,9 +17,10 @@ use roadstead_proto::records::checks::{FindingPage, FindingQuery};
 use roadstead_proto::records::statistics::{PullersPage, PullersQuery};
 use roadstead_proto::text::{count, counted, list};
 use roadstead_proto::time::Timestamp;
-use roadstead_records::statistics::pullers::sum;
+use roadstead_records::statistics::pullers::{FoundPullers, queries, sum};
+use tokio::time::Instant;
 
-use super::filters::span;
+use super::filters::{span, time};
 use super::images::listing_of_all;
 use super::machines;
 use super::usage::INCOMPLETE;
@@ -26,6 +28,9 @@ use crate::call::ReportCall;
 use crate::error::ApiError;
 use crate::reply::{CsvExport, Reply};
 use crate::router::Route;
+
+/// How long the scans are searched for a finding. The answer must reach the client before its timeout of a minute.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(40);
 
 const INVALID_DIGEST: &str = "is not a valid digest. Enter the full digest, or at least its first 12 digits";
 
@@ -73,9 +78,12 @@ async fn show(call: ReportCall, query: api::PullersQuery) -> Result<Reply<Puller
     }
 
     answer.digest = digest.map(|digest| digest.to_string());
-    if let Some(digest) = &answer.digest {
+    if let Some(digest) = &answer.digest
+        && query.with_machines == Some(true)
+    {
         let group = group.map(|id| id.0);
-        answer.machines = Some(machines::behind(&call, group, digest, &answer.pullers, to).await);
+        let before = time("machines_before", query.machines_before.as_deref(), false)?.map_or(to, |at| at.min(to));
+        answer.machines = Some(machines::behind(&call, group, digest, &answer.pullers, from..before).await);
     }
 
     let verdicts = verdicts(&configuration, group).filter(|verdict| Some(verdict.digest) == digest);
@@ -93,7 +101,8 @@ async fn show(call: ReportCall, query: api::PullersQuery) -> Result<Reply<Puller
     }
 
     let reply = Reply::csv(&answer);
-    if answer.missing.is_empty() {
+    let lacks_machines = answer.machines.as_ref().is_some_and(|machines| machines.looked_back_to.is_some());
+    if answer.missing.is_empty() && !lacks_machines {
         return Ok(reply);
     }
     Ok(reply.with([(INCOMPLETE, HeaderValue::from_static("true"))].into_iter().collect()))
@@ -159,6 +168,11 @@ async fn with_finding(
         if digests.is_empty() { Pullers::default() } else { pullers(call, configuration, &digests, search).await? };
 
     let in_use = counted(found.images, "image");
+    if found.next.is_some() {
+        answer
+            .missing
+            .push(format!("The search ran out of time after {in_use}. Search one group at a time, or try again."));
+    }
     if found.unscanned > 0 {
         answer.missing.push(format!("There is no current scan for {} of the {in_use} in use.", count(found.unscanned)));
     }
@@ -170,7 +184,7 @@ async fn with_finding(
     Ok(answer)
 }
 
-/// Searches the scans of all images in use, and adds up the pages.
+/// Searches the scans of all images in use, and adds up the pages. The result has a `next` if time ran out.
 async fn search_scans(call: &ReportCall, group: Option<GroupId>, finding: &str) -> Result<FindingPage, ApiError> {
     let _slot = call.services.usage_reports.take(&call.caller.group).await;
     // An image is in use only once its pull has been recorded.
@@ -178,6 +192,7 @@ async fn search_scans(call: &ReportCall, group: Option<GroupId>, finding: &str) 
 
     let mut query = FindingQuery { group, id: finding.to_owned(), now: call.now(), after: None };
     let mut found = FindingPage::default();
+    let end = Instant::now() + SEARCH_TIME_MAX;
     loop {
         let page = call.common.newest_available(&query).await?;
         found.digests.extend(page.digests);
@@ -186,8 +201,8 @@ async fn search_scans(call: &ReportCall, group: Option<GroupId>, finding: &str) 
         found.truncated += page.truncated;
 
         query.after = page.next;
-        if query.after.is_none() {
-            return Ok(found);
+        if query.after.is_none() || Instant::now() >= end {
+            return Ok(FindingPage { next: query.after, ..found });
         }
     }
 }
@@ -225,30 +240,29 @@ pub(crate) async fn pullers(
     call: &ReportCall,
     configuration: &Configuration,
     digests: &[Digest],
-    mut search: PullersQuery,
+    search: PullersQuery,
 ) -> Result<Pullers, ApiError> {
-    let wanted = BTreeSet::from_iter(digests.iter().copied());
-    let caused = verdicts(configuration, search.group)
-        .filter(|verdict| verdict.cause.is_some_and(|cause| wanted.contains(&cause)));
-    search.recalled_too =
-        caused.filter(|verdict| !wanted.contains(&verdict.digest)).map(|verdict| verdict.digest).collect();
-    search.digests = wanted.into_iter().collect();
-
     let _slot = call.services.usage_reports.take(&call.caller.group).await;
     call.services.statistics.flush().await;
-    let page = call.common.newest_available(&search).await?;
+    let mut found = FoundPullers::default();
+    let batches = queries(&search, digests, &Vec::from_iter(verdicts(configuration, search.group)));
+    for query in batches {
+        found.add(call.common.newest_available(&query).await?);
+        if found.page.is_cut {
+            break;
+        }
+    }
+    let page = found.page;
 
     // No gateway has served a digest since its recall.
-    let recalled_at = |digest: &Digest| {
-        let mut recalls = configuration
-            .verdicts
-            .iter()
-            .filter(|verdict| verdict.digest == *digest && verdict.kind == VerdictKind::Recalled);
-        recalls
-            .find(|recall| recall.group.is_none_or(|group| Some(group) == search.group))
-            .map_or(search.to, |recall| recall.at)
-    };
-    let until = digests.iter().map(recalled_at).max().unwrap_or(search.to);
+    let mut recalled_at = HashMap::new();
+    for recall in configuration.verdicts.iter().filter(|verdict| verdict.kind == VerdictKind::Recalled) {
+        if recall.group.is_none_or(|group| Some(group) == search.group) {
+            recalled_at.entry(recall.digest).or_insert(recall.at);
+        }
+    }
+    let ends = digests.iter().map(|digest| recalled_at.get(digest).copied().unwrap_or(search.to));
+    let until = ends.max().unwrap_or(search.to);
     let missing = reasons_for_gaps(call, &page, search.from, until);
     let (pullers, refused) =
         (sum(page.rows, &page.recalled, configuration), sum(page.refusals, &page.recalled, configuration));

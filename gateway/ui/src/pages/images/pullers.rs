@@ -9,7 +9,7 @@ use http::StatusCode;
 use roadstead_api::forecast::recall_sentence;
 use roadstead_api::{
     DecisionEffects, DecisionKind, DigestDecision, GroupName, Machines, Puller, Pullers, PullersQuery, PullersSubject,
-    UsageFormat, v1,
+    Time, UsageFormat, v1,
 };
 use roadstead_proto::image::name::{split_host, split_tag};
 use roadstead_proto::image_reference::ImageReference;
@@ -103,10 +103,14 @@ pub(super) async fn page(visit: &Visit, form: Form, effects: Option<DecisionEffe
     let query = PullersQuery {
         image: Some(image.to_owned()),
         group_id: searched.map(GroupName::Id),
+        // The search for machines is slow, so it runs only on request, and never delays the result of a recall.
+        with_machines: (visit.query.has("find_machines") && effects.is_none()).then_some(true),
+        machines_before: visit.query.optional("before"),
         ..PullersQuery::default()
     };
     if visit.query.has("csv") {
-        let query = PullersQuery { format: Some(UsageFormat::Csv), ..query };
+        let query =
+            PullersQuery { format: Some(UsageFormat::Csv), with_machines: Some(true), machines_before: None, ..query };
         return visit.download(v1::SHOW_PULLERS.fields(&query), "pulls").await;
     }
 
@@ -267,9 +271,16 @@ impl WhoPage<'_> {
         has_rows.then(|| self.visit.query.clone().with("csv", "yes").link(PATH))
     }
 
-    /// `None` if there is nothing to say about machines.
+    /// `None` if the machines have not been searched for.
     fn machines(&self) -> Option<&Machines> {
-        self.answer.machines.as_ref().filter(|machines| **machines != Machines::default())
+        self.answer.machines.as_ref()
+    }
+
+    /// The URL that starts the search for machines, or continues it where this page's search has stopped.
+    fn machines_address(&self) -> String {
+        let before = self.machines().and_then(|machines| machines.looked_back_to.as_ref());
+        let query = self.visit.query.clone().with("find_machines", "yes").with("machines", "");
+        query.with("before", before.map_or("", Time::as_str)).link(PATH) + "#machines"
     }
 
     fn accept_link(&self, repository: &str) -> String {
