@@ -24,6 +24,9 @@ pub const TOKEN_GRACE_PERIOD: Duration = Duration::from_hours(1);
 /// If the size of a blob is known, the client gets its response headers after at most this time. containerd gives up
 /// after 30 s without headers.
 const HEADER_DEADLINE: Duration = Duration::from_secs(10);
+/// How long a crowd waits for a new layer to be stored, so that it can be redirected. The clients have no response
+/// headers yet, so this must stay well below containerd's 30 s.
+const REDIRECT_WAIT: Duration = Duration::from_secs(20);
 /// Some upstreams are proxies, and send nothing until they have downloaded the whole layer. This is how long to wait
 /// for them. At 10 MB/s, it is enough for 18 GB.
 const PREPARATION_MAX: Duration = Duration::from_mins(30);
@@ -134,6 +137,8 @@ pub struct Timeouts {
     /// After this time the client gets its response headers, if the size is known and the upstream has not answered
     /// yet.
     pub headers: Duration,
+    /// How long a crowd waits for a new layer to be stored, before it is streamed to instead of redirected.
+    pub redirect: Duration,
     /// How long a download that is buffered only in memory waits for a stalled reader.
     pub standstill: Duration,
     /// Gateways that need the same blob wait for one gateway to download it. If that download receives nothing for this
@@ -154,6 +159,7 @@ impl Default for Timeouts {
             stale: limits::UPSTREAM_STALE_DEADLINE,
             preparation: PREPARATION_MAX,
             headers: HEADER_DEADLINE,
+            redirect: REDIRECT_WAIT,
             standstill: SPOOL_STANDSTILL,
             takeover: TAKEOVER_AFTER,
             slow_download: SLOW_DOWNLOAD_WAIT,

@@ -9,6 +9,10 @@ roadstead_base::metrics_table!(CacheMetrics {
         &["stored", "not_stored", "handed_over", "stalled", "lease_lost", "abandoned"],
     ),
     downloads_running: Running("roadstead_downloads_running", "Blob downloads in progress"),
+    redirect_waits: Running(
+        "roadstead_redirect_waits_running",
+        "Requests that are waiting until a new layer is stored, so that they can be redirected to the bucket",
+    ),
     followed: CounterBy(
         "roadstead_downloads_followed",
         "Attempts to stream a blob from another gateway that is already downloading it. `began` counts the \

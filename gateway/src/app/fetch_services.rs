@@ -107,7 +107,8 @@ impl FetchServices {
 
         let Self { client, metadata, store, regions, objects, timeouts, .. } = self.clone();
         let reader = BlobReader { store, metadata: Arc::clone(&metadata), objects: Arc::clone(&objects) };
-        Blobs { reader, far_ranges, downloads, access, metadata, client, regions, objects, timeouts }
+        let metrics = self.metrics.cache.clone();
+        Blobs { reader, far_ranges, downloads, access, metadata, client, regions, objects, timeouts, metrics }
     }
 
     fn coordinator(&self, access: &Arc<ContentAccessChecker>, ranges: Option<ParallelRanges>) -> Coordinator {

@@ -24,6 +24,7 @@ use roadstead_proto::image::media_type::OCTET_STREAM;
 use roadstead_proto::image::name::Reference;
 use roadstead_proto::limits;
 use roadstead_records::statistics::UsageLog;
+use tokio::time::Instant;
 
 use super::bucket_redirect;
 use super::metrics::PullMetrics;
@@ -69,6 +70,7 @@ impl BlobResponder {
             return Ok(PullResponse::new(accept_ranges(response), status, None));
         }
 
+        let began = Instant::now();
         let mut source = self.blobs.find(permit, digest, &[]).await?;
         let selection = match range::requested(headers, content_headers.etag()) {
             None => Selection::Whole,
@@ -76,8 +78,23 @@ impl BlobResponder {
         };
 
         // A request for several ranges is never redirected, because an object store serves only one range per request.
-        if !matches!(selection, Selection::Parts(_))
-            && let Some(redirected) = self.redirected(permit, digest, &source, request).await
+        let redirects = self.redirects.as_ref().filter(|rules| {
+            !matches!(selection, Selection::Parts(_))
+                && bucket_redirect::applies(rules, method, request.client, source.size)
+        });
+
+        // A request for a part does not wait. It resumes a pull, or reads a few bytes that a container needs now.
+        let is_whole =
+            selection == Selection::Whole || source.size.is_some_and(|size| selection == Selection::Part(0..size));
+        if redirects.is_some()
+            && is_whole
+            && let Some(stored) = Box::pin(self.blobs.wait_for_redirect(&source, began)).await
+        {
+            source = stored;
+        }
+
+        if let Some(rules) = redirects
+            && let Some(redirected) = self.redirected(permit, digest, &source, rules).await
         {
             let redirected_bytes = match &selection {
                 Selection::Part(range) => range.end - range.start,
@@ -189,20 +206,14 @@ impl BlobResponder {
         }
     }
 
-    /// Redirects the client to the object store, if the redirect settings apply to the request and the blob is stored.
+    /// Redirects the client to the object store, if the blob is stored.
     async fn redirected(
         &self,
         permit: &Permit,
         digest: &Digest,
         source: &BlobSource,
-        request: RequestHead<'_>,
+        rules: &Redirects,
     ) -> Option<PullResponse> {
-        let RequestHead { head: Parts { method, .. }, client, .. } = request;
-        let rules = self.redirects.as_ref()?;
-        if !bucket_redirect::applies(rules, method, client, source.size) {
-            return None;
-        }
-
         let url = self.blobs.reader.presign(source, rules.expiry).await?;
         let response = redirected(&head(&blob_headers(digest), source.status, None), &url)?;
         self.record_use(permit, digest, source.upstream);

@@ -95,6 +95,10 @@ pub fn follows() -> Step {
     Step::new(StepKind::Fetch, "Another gateway is already downloading it, so this one shares the download.")
 }
 
+pub fn waits_for_redirect() -> Step {
+    Step::new(StepKind::Fetch, "Many clients want it, so this one waits until it can be redirected to the bucket.")
+}
+
 pub fn asked(upstream: &str) -> Step {
     Step::new(StepKind::UpstreamRequest, format!("A request is sent to upstream `{upstream}`."))
 }

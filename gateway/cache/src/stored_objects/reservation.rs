@@ -44,6 +44,11 @@ impl StoredObjects {
         reservation.try_reserve(size).then_some(reservation)
     }
 
+    /// Whether the store would take a new layer of `bytes` for `group`. Reserves nothing.
+    pub(crate) fn has_room_for(&self, group: GroupId, bytes: u64) -> bool {
+        !(self.is_closed() || self.is_too_large(bytes) || self.is_full() || self.is_full_for(group))
+    }
+
     /// Whether the store is too full for more layers. Manifests and config blobs are still stored then: they are small,
     /// and manifest requests count against the rate limits of upstreams.
     pub fn is_full(&self) -> bool {

@@ -2,6 +2,7 @@
 
 mod addressing;
 mod content_types;
+mod crowds;
 pub(crate) mod docker_hub;
 mod listing;
 mod names;

@@ -33,9 +33,12 @@ pub(crate) struct Topology {
     pub(crate) region: Option<&'static str>,
     /// The program that its processes start with.
     pub(crate) program: fn() -> PathBuf,
+    /// More tables for the gateways' configuration file.
+    pub(crate) settings: &'static str,
 }
 
-pub(crate) const THREE: Topology = Topology { nodes: 3, gateways: 3, region: None, program: roadstead_program };
+pub(crate) const THREE: Topology =
+    Topology { nodes: 3, gateways: 3, region: None, program: roadstead_program, settings: "" };
 
 /// A node or a gateway, with everything that is needed to restart it.
 #[derive(Debug)]
@@ -151,7 +154,7 @@ impl ClusterFixture {
         for number in 1..=topology.gateways {
             let region = if number == topology.gateways { topology.region } else { None };
             let nodes = if region.is_some() { &nodes[topology.nodes - 1..] } else { &nodes[..] };
-            let config = GatewayConfig { number, region, other_region: topology.region };
+            let config = GatewayConfig { number, region, other_region: topology.region, tables: topology.settings };
             gateways.push(gateway(&network, &sandbox, &commands, config, s3_address, &upstream, nodes).await);
         }
         for member in nodes.iter_mut().chain(&mut gateways) {

@@ -21,6 +21,8 @@ pub(crate) struct Report {
     pub(crate) seconds: f64,
     /// Bodies that were interrupted and resumed.
     pub(crate) resumed: u64,
+    /// Median duration of a pull.
+    pub(crate) median: Duration,
     /// Duration of the slowest pull.
     pub(crate) slowest: Duration,
     /// Number of failed pulls by reason.
@@ -53,6 +55,7 @@ impl Load {
             pulls: report["completed"].as_u64().unwrap(),
             seconds: report["seconds"].as_f64().unwrap(),
             resumed: report["retries"].as_u64().unwrap(),
+            median: Duration::from_secs_f64(report["latency_ms"]["p50"].as_f64().unwrap_or(0.0) / 1e3),
             slowest: Duration::from_secs_f64(report["latency_ms"]["max"].as_f64().unwrap_or(0.0) / 1e3),
             failures: failures.map(|(reason, count)| (reason.clone(), count.as_u64().unwrap())).collect(),
         }

@@ -60,13 +60,15 @@ pub(crate) async fn node(network: &Network, cluster: &Cluster, number: usize) ->
     Member { name, address, pulls: health, health, location, program: roadstead_program(), arguments, process: None }
 }
 
-/// The number and the region of a gateway.
+/// The number, the region and the additional settings of a gateway.
 pub(crate) struct GatewayConfig {
     pub(crate) number: usize,
     /// Its region; `None` is the default region.
     pub(crate) region: Option<&'static str>,
     /// The other region, if there is one.
     pub(crate) other_region: Option<&'static str>,
+    /// More tables for its configuration file.
+    pub(crate) tables: &'static str,
 }
 
 pub(crate) async fn gateway(
@@ -78,7 +80,7 @@ pub(crate) async fn gateway(
     upstream: &TestUpstream,
     nodes: &[Member],
 ) -> Member {
-    let GatewayConfig { number, region, other_region } = config;
+    let GatewayConfig { number, region, other_region, tables } = config;
     let name = format!("gateway{number}");
     let location = network.location(&name);
     let pulls = free_address(&location);
@@ -107,6 +109,7 @@ pub(crate) async fn gateway(
         (None, Some(other)) => settings += &bucket(&format!("storage.regions.{other}.s3"), &bucket_of(Some(other))),
         (None, None) => {}
     }
+    settings += tables;
     sandbox.write(&format!("{name}.toml"), &settings);
     let region = region.map(|region| format!("--region {region}")).unwrap_or_default();
     let options = format!(

@@ -6,6 +6,7 @@
 
 mod far_ranges;
 mod reader;
+mod redirect_wait;
 mod upstream_order;
 
 use std::sync::Arc;
@@ -30,6 +31,7 @@ use super::other_regions::Regions;
 use super::spool::SpoolReader;
 use crate::fetch::fallthrough::{NamedBy, ask_in_order};
 use crate::metadata_cache::{AccessibleContent, DigestLookup, MetadataCache};
+use crate::metrics::CacheMetrics;
 use crate::stored_objects::StoredObjects;
 use roadstead_access::authorization::Permit;
 use roadstead_base::config::Timeouts;
@@ -56,6 +58,7 @@ pub struct Blobs {
     pub regions: Arc<Regions>,
     pub objects: Arc<StoredObjects>,
     pub timeouts: Timeouts,
+    pub metrics: CacheMetrics,
 }
 
 /// The result of attaching a request to a download.

@@ -114,6 +114,9 @@ impl Leader {
         }
 
         let mut destination = Destination { key: coordination.object(download), reservation };
+        if destination.object().is_none() {
+            download.crowd.set_unstored();
+        }
         let _held = destination.object().map(|object| self.objects.hold(object));
         let unrecorded = self.metrics.unrecorded.begin();
         let running = self.metrics.downloads_running.begin();

@@ -17,6 +17,7 @@
 //! ```
 
 mod admitted_readers;
+mod crowd;
 mod file_writer;
 pub(crate) mod priority;
 mod progress;
@@ -45,6 +46,7 @@ use tracing::warn;
 
 pub(super) use self::admitted_readers::AdmittedReader;
 use self::admitted_readers::AdmittedReaders;
+use self::crowd::Crowd;
 use self::priority::DownloadPriority;
 use self::progress::{DownloadProgress, Supply};
 pub(super) use self::progress::{DownloadState, Followable, ReadLimit, StorageResult};
@@ -104,6 +106,7 @@ pub(super) struct Download {
     copied: OnceLock<ContentAccess>,
     /// The clients that requested the blob.
     pub(super) requesters: Requesters,
+    pub(super) crowd: Crowd,
     /// Number of other gateways that read this download.
     followers: watch::Sender<usize>,
     /// Bytes sent to other gateways that read this download.
@@ -133,6 +136,7 @@ impl Download {
         let progress = DownloadProgress { state: DownloadState::Pending, received: 0, released: 0 };
         Self {
             requesters: Requesters::new(target.requester.clone()),
+            crowd: Crowd::default(),
             source,
             target,
             generation,
@@ -427,6 +431,7 @@ impl Download {
     /// Tells the readers of the download that its first `received` bytes are buffered. `size` is the size of the whole
     /// blob.
     fn publish(&self, received: u64, size: Option<u64>) {
+        self.crowd.note_bytes();
         let released = readable_unverified(received, size);
         self.progress.send_modify(|progress| {
             progress.received = received;

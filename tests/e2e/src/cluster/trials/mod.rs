@@ -1,6 +1,7 @@
 //! The trials, each named after the behaviour it tests. Each starts its own cluster, and one runs at a time.
 
 mod alerts;
+mod crowd;
 mod disk;
 mod handover;
 mod herd;
