@@ -48,17 +48,17 @@ install_packages() ( # PACKAGE...
     exit $status
 )
 
-# Unpacks packages of Debian unstable into a directory, for programs that are too old in stable. The system's package
-# lists and packages stay as they are.
-unpack_from_sid() ( # DIRECTORY PACKAGE...
-    directory=$1 work=$(mktemp -d)
-    shift
+# Unpacks packages of another Debian release into a directory, for other versions of programs. The system's package lists
+# and packages stay as they are.
+unpack_from_debian() ( # SUITE DIRECTORY PACKAGE...
+    suite=$1 directory=$2 work=$(mktemp -d)
+    shift 2
     trap 'rm -rf "$work"' EXIT
     cd "$work" || exit
     mkdir -p lists/partial cache
-    echo 'deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian sid main' >sid.list
+    echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian $suite main" >sources.list
     options=(
-        -qq -o "Dir::Etc::SourceList=$work/sid.list" -o Dir::Etc::SourceParts=/dev/null -o "Dir::State::Lists=$work/lists"
+        -qq -o "Dir::Etc::SourceList=$work/sources.list" -o Dir::Etc::SourceParts=/dev/null -o "Dir::State::Lists=$work/lists"
         -o "Dir::Cache=$work/cache" -o Dir::State::status=/dev/null -o APT::Sandbox::User=root
     )
     apt-get "${options[@]}" update

@@ -156,7 +156,11 @@ def job(script, check=True):
     return run("kubectl", "exec", "runner", "--container", "runner", "--", "sh", "-ec", script, check=check)
 
 
-def test_a_docker_in_docker_sidecar_runs_and_builds_unchanged_names(directory):
+def build(base):
+    return f"echo FROM {base} | docker build --pull -"
+
+
+def test_a_docker_in_docker_sidecar_builds_unchanged_names(directory):
     node = Node(directory)
     with origins_and_roadstead(node) as roadstead:
         for image in ("library/alpine:3.20", "library/debian:12", "library/hello-world:latest", "org/tool:1"):
@@ -172,36 +176,34 @@ def test_a_docker_in_docker_sidecar_runs_and_builds_unchanged_names(directory):
         run("kubectl", "create", "--filename", "-", input=json.dumps({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "runner"}} | template))
         run("kubectl", "wait", "pod/runner", "--for", "condition=Ready", "--timeout", "4m")
 
-        assert job("docker run --rm alpine:3.20 cat /name").stdout == "library/alpine:3.20\n"
         job(r"printf 'FROM debian:12\nCOPY --from=ghcr.io/org/tool:1 /name /tool\n' | docker build --tag app -")
         assert job("docker run --rm app cat /name /tool").stdout == "library/debian:12\norg/tool:1\n"
         for image in ("library/docker:28-dind", "ghcr.io/actions/actions-runner:latest", "library/debian:12", "ghcr.io/org/tool:1"):
             wait_until(lambda: "token:linux-runners" in node.as_admin(f"roadstead image who {image}"), f"the pull of {image} is recorded")
 
-        # Neither the sidecar nor the kubelet gets a denied image.
-        for script in ("docker run --rm hello-world true", "echo FROM hello-world | docker build -"):
-            refused = job(script, check=False)
-            assert refused.returncode and "403 Forbidden" in refused.stderr, refused
+        # Neither the sidecar's builds nor the kubelet get a denied image.
+        refused = job(build("hello-world"), check=False)
+        assert refused.returncode and "403 Forbidden" in refused.stderr, refused
         run("kubectl", "run", "denied", "--image", "hello-world")
         wait_until(lambda: "403 Forbidden" in run("kubectl", "events", "--for", "pod/denied").stdout, "the kubelet's pull is refused")
         run("kubectl", "delete", "pod", "denied")
 
         # A new secret reaches the running sidecar.
         node.as_admin(commands("rotate").replace("token rotate", "token rotate --overlap 0s"))
-        wait_until(lambda: job("docker pull alpine:3.20", check=False).returncode, "the previous secret is refused")
+        wait_until(lambda: job(build("alpine:3.20"), check=False).returncode, "the previous secret is refused")
         node.shell(commands("node"))
-        job("docker pull alpine:3.20")
+        job(build("alpine:3.20"))
 
         # In an outage, a new machine is held back only in enforce mode. `--root` gives the script a machine without any files.
         roadstead.kill()
         (directory / "new-machine").mkdir()
         new_machine = "configure-roadstead dind --root new-machine"
         assert node.shell(new_machine, check=False).returncode
-        assert job("docker pull alpine:3.20", check=False).returncode
+        assert job(build("alpine:3.20"), check=False).returncode
         assert node.direct_requests() == []
 
         node.shell("aws ssm put-parameter --name /roadstead/linux-runners/mode --type String --value fallback --overwrite")
         node.shell(new_machine)
         node.shell(commands("node"))
-        job("docker run --rm hello-world true")
+        job(build("hello-world"))
         wait_until(node.direct_requests, "the origin has logged the sidecar's pull")

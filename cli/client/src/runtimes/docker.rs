@@ -13,7 +13,7 @@ use super::{Address, ConfigurationSnippet, FileSupport, HostRoute, Machine, Mode
 
 /// The folder with the `hosts.toml` files, relative to `/etc`.
 pub(crate) const CERTS_DIR: &str = "docker/certs.d";
-pub(crate) const SETTINGS_FILE: &str = "daemon.json";
+const SETTINGS_FILE: &str = "docker/daemon.json";
 pub(crate) const MIRRORS_SETTING: &str = "registry-mirrors";
 
 /// The first major version that accepts a mirror URL with a path. Earlier engines refuse to start with one.
@@ -21,8 +21,10 @@ const MIRROR_PATH_SINCE: u32 = 25;
 /// The first major version that reads `hosts.toml`, provided that it uses the containerd image store.
 const HOSTS_TOML_SINCE: u32 = 28;
 
-const USE_CONTAINERD_STORE: &str =
-    "Add `\"features\": {\"containerd-snapshotter\": true}` to /etc/docker/daemon.json, and restart Docker";
+/// The drivers of the classic image store that the containerd image store lacks. Docker starts with such a driver, but
+/// every pull fails.
+const CLASSIC_DRIVERS: [&str; 5] = ["overlay2", "overlay", "vfs", "aufs", "devicemapper"];
+
 const USE_MIRROR_OR_PREFIX: &str = "use `roadstead client-config docker-mirror` or image names with the prefix";
 
 /// A running Docker engine, as `docker info` describes it.
@@ -31,6 +33,7 @@ const USE_MIRROR_OR_PREFIX: &str = "use `roadstead client-config docker-mirror` 
 pub(crate) struct DockerEngine {
     server_version: String,
     operating_system: String,
+    driver: String,
     driver_status: Option<Vec<Vec<String>>>,
     security_options: Option<Vec<String>>,
     registry_config: Option<RegistryConfig>,
@@ -54,9 +57,9 @@ pub(crate) struct InsecureRegistries {
 }
 
 impl InsecureRegistries {
-    /// Combines the `daemon.json` in `folder` with the settings of the running engine.
-    pub(crate) fn of(folder: &Path, engine: Option<&DockerEngine>) -> io::Result<Self> {
-        let settings: Value = read_json(&folder.join(SETTINGS_FILE))?.unwrap_or_default();
+    /// Combines the `daemon.json` below `etc` with the settings of the running engine.
+    pub(crate) fn of(etc: &Path, engine: Option<&DockerEngine>) -> io::Result<Self> {
+        let settings: Value = read_json(&etc.join(SETTINGS_FILE))?.unwrap_or_default();
         let in_file = settings["insecure-registries"].as_array().into_iter().flatten().filter_map(Value::as_str);
         let mut entries: Vec<&str> =
             in_file.map(|entry| entry.split_once("://").map_or(entry, |(_, host)| host)).collect();
@@ -122,12 +125,14 @@ impl DockerEngine {
             format!(
                 "Docker {version} ignores hosts.toml. Upgrade to Docker {HOSTS_TOML_SINCE} or later, or {USE_MIRROR_OR_PREFIX}"
             )
+        } else if self.has_containerd_store() && CLASSIC_DRIVERS.contains(&self.driver.as_str()) {
+            conflicting_driver(&self.driver)
         } else if self.has_containerd_store() {
             return FileSupport::Supported;
         } else if self.has_security_option("userns") {
             format!("Docker cannot use hosts.toml together with `userns-remap`. Instead, {USE_MIRROR_OR_PREFIX}")
         } else {
-            format!("Docker {version} ignores hosts.toml while it uses the classic image store. {USE_CONTAINERD_STORE}")
+            classic_store(&format!("Docker {version}"))
         };
         FileSupport::Ignored(reason)
     }
@@ -135,35 +140,39 @@ impl DockerEngine {
 
 /// What the `daemon.json` of a machine image says about its support for `hosts.toml`.
 pub(crate) fn file_support_of_image(etc: &Path) -> io::Result<FileSupport> {
-    let settings: Value = read_json(&etc.join("docker/daemon.json"))?.unwrap_or_default();
+    let settings: Value = read_json(&etc.join(SETTINGS_FILE))?.unwrap_or_default();
     if settings["userns-remap"].as_str().is_some_and(|user| !user.is_empty()) {
         let reason =
             format!("Docker cannot use hosts.toml together with `userns-remap`. Instead, {USE_MIRROR_OR_PREFIX}");
         return Ok(FileSupport::Ignored(reason));
     }
 
-    Ok(match settings["features"]["containerd-snapshotter"].as_bool() {
-        Some(false) => {
-            FileSupport::Ignored(format!("the containerd image store is turned off. {USE_CONTAINERD_STORE}"))
-        }
-        _ => FileSupport::Unknown(format!(
+    let driver = settings["storage-driver"].as_str().filter(|driver| CLASSIC_DRIVERS.contains(driver));
+    Ok(match (settings["features"]["containerd-snapshotter"].as_bool(), driver) {
+        (Some(true), Some(driver)) => FileSupport::Ignored(conflicting_driver(driver)),
+        (Some(false), _) | (None, Some(_)) => FileSupport::Ignored(classic_store("Docker")),
+        (_, None) => FileSupport::Unknown(format!(
             "it must be version {HOSTS_TOML_SINCE} or later, with the containerd image store"
         )),
     })
 }
 
-/// Checks the operator's own `daemon.json` in the `folder` for Docker-in-Docker, if there is one.
-pub(crate) fn file_support_of_dind(folder: &Path) -> io::Result<FileSupport> {
-    let path = folder.join(SETTINGS_FILE);
-    if read_json(&path)?.is_none_or(|settings| settings["features"]["containerd-snapshotter"] == true) {
-        return Ok(FileSupport::Supported);
-    }
+/// Explains how to change the image store, and what that does to jobs.
+fn classic_store(engine: &str) -> String {
+    format!(
+        "{engine} pulls without hosts.toml while it uses the classic image store. To leave the engine alone, \
+         {USE_MIRROR_OR_PREFIX}. To change the store, set `\"features\": {{\"containerd-snapshotter\": true}}` in \
+         /etc/{SETTINGS_FILE}, remove any `storage-driver` from that file and from dockerd's arguments, and restart \
+         Docker. That hides its existing images and containers. Jobs then push an index with an attestation instead of \
+         a single manifest, unless they set BUILDX_NO_DEFAULT_ATTESTATIONS=1"
+    )
+}
 
-    Ok(FileSupport::Ignored(format!(
-        "Docker reads hosts.toml only with the containerd image store. Add `\"features\": \
-         {{\"containerd-snapshotter\": true}}` to {}",
-        path.display()
-    )))
+fn conflicting_driver(driver: &str) -> String {
+    format!(
+        "Docker cannot pull any image, because the containerd image store has no driver `{driver}`. Remove \
+         `storage-driver` from /etc/{SETTINGS_FILE} and from dockerd's arguments, unset DOCKER_DRIVER, and restart Docker"
+    )
 }
 
 /// The route that `registry-mirrors` gives Docker Hub, if it leads to the server at `address`.
@@ -174,7 +183,7 @@ pub(super) fn mirror_route(
 ) -> io::Result<Option<HostRoute>> {
     let path = match &machine.home {
         Some(home) if engine.is_some_and(DockerEngine::is_desktop) => home.join(".docker/daemon.json"),
-        _ => machine.etc.join("docker/daemon.json"),
+        _ => machine.etc.join(SETTINGS_FILE),
     };
     let settings: Value = read_json(&path)?.unwrap_or_default();
 

@@ -4,6 +4,7 @@ use roadstead_testkit::{Process, Roadstead, Sandbox};
 
 use crate::support::distribution::{ADDRESS, Distribution};
 use crate::support::engines::{DOCKER_SETTINGS, start_containerd};
+use crate::support::public_registries::CA_FILE;
 
 /// Engines skip certificate checks for loopback addresses, so the servers get other ones.
 pub const ORIGINS_ADDRESS: &str = "10.77.0.2";
@@ -63,7 +64,7 @@ impl<'a> RunnerFixture<'a> {
 
     /// Like [`Self::start`], but with a current podman, and with containerd 2.1 set up as on a Kubernetes node.
     pub fn start_current(sandbox: &'a Sandbox) -> Self {
-        sandbox.run("ln -s $TOOLS/containerd/usr/bin/* $TOOLS/podman/bin/podman bin/");
+        sandbox.run("ln -s $TOOLS/podman/bin/podman bin/");
         // This build of podman ignores the system's drop-ins. With this file, the installer writes the user's instead.
         sandbox.write(".config/containers/registries.conf", "");
         Self::with_containerd(sandbox, start_cri)
@@ -87,10 +88,7 @@ impl<'a> RunnerFixture<'a> {
         sandbox.set("ROADSTEAD_URL", "https://images.example.com");
         sandbox.set("ROADSTEAD_TOKEN", sandbox.read("roadstead-data/admin-token"));
 
-        // The installer puts podman's credential helper there.
-        sandbox.run("mount -t tmpfs programs /usr/local/bin");
-        sandbox.set("PATH", sandbox.run("echo $PATH:/usr/local/bin"));
-
+        prepare_podmans_helper(sandbox);
         let containerd = start_containerd(sandbox);
         let docker = start_docker_28(sandbox);
         Self { sandbox, registry, _roadstead: roadstead, _processes: [origins, containerd], docker }
@@ -121,7 +119,19 @@ impl<'a> RunnerFixture<'a> {
     }
 }
 
-fn create_certificate(sandbox: &Sandbox, name: &str, hosts: &[&str]) {
+/// Gives the installer a folder for podman's credential helper.
+pub fn prepare_podmans_helper(sandbox: &Sandbox) {
+    sandbox.run("mount -t tmpfs programs /usr/local/bin");
+    sandbox.set("PATH", sandbox.run("echo $PATH:/usr/local/bin"));
+}
+
+/// Lets engines that start later reach the synthetic public registries directly.
+pub fn trust_public_registries(sandbox: &Sandbox) {
+    sandbox.run(&format!("cat {CA_FILE} $SSL_CERT_FILE >trusted.pem"));
+    sandbox.set("SSL_CERT_FILE", sandbox.path("trusted.pem"));
+}
+
+pub fn create_certificate(sandbox: &Sandbox, name: &str, hosts: &[&str]) {
     sandbox.run(&format!(
         "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name} \
          -addext subjectAltName=DNS:{} -keyout {name}.key -out {name}.pem",
@@ -143,7 +153,9 @@ fn start_origins(sandbox: &Sandbox) -> Process {
     nginx
 }
 
-fn start_cri(sandbox: &Sandbox) -> Process {
+/// Starts containerd 2.1, set up as on a Kubernetes node.
+pub fn start_cri(sandbox: &Sandbox) -> Process {
+    sandbox.run("ln -s $TOOLS/containerd/usr/bin/* bin/");
     sandbox.write("/etc/containerd/config.toml", CRI_SETTINGS);
     let engine = sandbox.start("containerd", "containerd");
     sandbox.until("ctr version");

@@ -54,7 +54,7 @@ const DENIED_JOB: &str = r#"
 denied:
   extends: build
   script:
-    - if docker run denied:1 true 2>error; then exit 1; fi
+    - if echo FROM denied:1 | docker build - 2>error; then exit 1; fi
     - grep "403 Forbidden" error
 "#;
 
@@ -70,7 +70,7 @@ fn an_ordinary_pipeline_pulls_its_job_service_and_base_images_through_the_cache(
     let chapter = page("guides/builders").chapter("Docker-in-Docker on a machine");
     follow(&sandbox, &chapter);
     let settings = chapter.block_after("<!-- file: runner -->").0;
-    let volume = settings.split('"').find(|value| value.contains(":/etc/docker")).unwrap();
+    let volume = settings.split('"').find(|value| value.contains(":/etc/docker/")).unwrap();
 
     let pipeline = page("guides/ci-fleet").block_after("<!-- pipeline -->").0;
     assert!(!pipeline.to_lowercase().contains("roadstead") && !pipeline.contains("images.example.com"), "{pipeline}");

@@ -1,6 +1,7 @@
 //! Real engines, configured only by `roadstead client-config install`, use unchanged image names.
 
 mod buildx;
+mod docker_in_docker;
 mod failures;
 mod fixture;
 mod gitlab_ci;

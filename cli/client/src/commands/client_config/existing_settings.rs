@@ -39,13 +39,12 @@ impl ExistingSettings<'_> {
             Layout::HostFolders { certs_dir } => {
                 findings.losses.extend(self.lost_default(certs_dir, setup));
                 if client == Client::Docker {
-                    let insecure = InsecureRegistries::of(&self.machine.etc.join("docker"), self.engine)?;
+                    let insecure = InsecureRegistries::of(&self.machine.etc, self.engine)?;
                     findings.losses.extend(self.insecure_registries(&insecure, setup));
                 }
-            }
-            Layout::Dind { folder } => {
-                let insecure = InsecureRegistries::of(folder, None)?;
-                findings.losses.extend(self.insecure_registries(&insecure, setup));
+                if client == Client::Dind {
+                    findings.losses.extend(self.insecure_registries_of_jobs(setup));
+                }
             }
             Layout::Podman { config_dir, .. } => {
                 self.podman_entries(&config_dir.join(podman::DROP_IN), setup, &mut findings)?;
@@ -91,6 +90,19 @@ impl ExistingSettings<'_> {
                 "The networks in Docker's `insecure-registries` ({}) will no longer apply to {}. If pushes to such a \
                  host need that setting, list the host there by name.",
                 insecure.networks.join(", "),
+                list(&hosts)
+            )
+        })
+    }
+
+    /// The settings of a job's engine are unknown here. A job that pushes to a host without TLS must list it, though.
+    fn insecure_registries_of_jobs(&self, setup: &Setup) -> Option<String> {
+        let mut hosts = self.new_hosts(setup);
+        hosts.retain(|host| self.plain_upstreams.iter().any(|plain| plain == host));
+        (!hosts.is_empty()).then(|| {
+            format!(
+                "A job's `--insecure-registry` will no longer apply to {}. If jobs need it, skip the host with \
+                 --exclude.",
                 list(&hosts)
             )
         })

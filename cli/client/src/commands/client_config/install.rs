@@ -445,8 +445,7 @@ fn check_client(client: Client, running: Option<&InstalledClient>, machine: &Mac
     let name = client.name();
     let support = match (client, running) {
         (_, Some(running)) => running.file_support(machine),
-        (Client::Buildx, None) => FileSupport::Supported,
-        (Client::Dind, None) => docker::file_support_of_dind(&machine.etc.join(DIND_DIR))?,
+        (Client::Buildx | Client::Dind, None) => FileSupport::Supported,
         (_, None) if !machine.is_image => FileSupport::Unknown("it is not installed".to_owned()),
         (Client::Docker, None) => docker::file_support_of_image(&machine.etc)?,
         (Client::Containerd, None) => containerd::file_support_of_image(&machine.etc)?,
@@ -513,12 +512,15 @@ fn general_warnings(setup: &Setup, client: Client, layout: &Layout, machine: &Ma
     }
 
     match layout {
-        Layout::Dind { .. } => warnings.push(format!(
-            "This applies only to containers that mount /etc/{DIND_DIR} at /etc/docker and run Docker 28 or later."
+        Layout::HostFolders { .. } if client == Client::Dind => warnings.push(format!(
+            "This applies only to containers that mount /etc/{DIND_DIR} at /etc/{}, where jobs then cannot write. \
+             Docker 28 reads the files for builds. `docker pull` and `docker run` bypass Roadstead unless the job's \
+             engine has the containerd image store, and so do all pulls of earlier versions.",
+            docker::CERTS_DIR
         )),
         Layout::Buildx { final_folder, .. } if setup.mode == Mode::Enforce => warnings.push(format!(
             "This applies only to new builders. They still fall back to the origin unless the jobs have this variable: \
-             {}={}",
+             {}={}. With it, `docker build` no longer finds base images that exist only on this machine.",
             buildx::POLICY_VARIABLE,
             final_folder.join(buildx::POLICY_FILE).display()
         )),

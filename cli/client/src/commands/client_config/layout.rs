@@ -17,8 +17,9 @@ const CA_FILE: &str = "roadstead-ca.pem";
 /// The copy in the folder of the server's own host, which clients find by its extension.
 const SERVER_CA_FILE: &str = "roadstead-ca.crt";
 const HOST_FILES: [&str; 3] = [hosts_toml::FILE_NAME, CA_FILE, SERVER_CA_FILE];
-/// The folder that becomes `/etc/docker` in a Docker-in-Docker container, relative to `/etc`.
-pub(super) const DIND_DIR: &str = "docker-in-docker";
+/// The folder that becomes `/etc/docker/certs.d` in a Docker-in-Docker container, relative to `/etc`. The rest of
+/// `/etc/docker` belongs to the job, because a `daemon.json` would change how it builds and what it pushes.
+pub(super) const DIND_DIR: &str = "docker-in-docker/certs.d";
 
 /// A client that `install` can configure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -29,7 +30,7 @@ pub(super) enum Client {
     Containerd,
     /// podman, buildah and skopeo
     Podman,
-    /// Docker-in-Docker containers, which mount /etc/docker-in-docker at /etc/docker
+    /// Docker-in-Docker containers, which mount /etc/docker-in-docker/certs.d
     Dind,
     /// The current user's builders from `docker buildx create`
     Buildx,
@@ -51,8 +52,6 @@ impl Client {
 pub(super) enum Layout {
     /// Docker and containerd have a folder for each host.
     HostFolders { certs_dir: PathBuf },
-    /// A complete `/etc/docker`.
-    Dind { folder: PathBuf },
     /// podman's login always belongs to a user, even if the rest of its configuration applies to all users.
     Podman { config_dir: PathBuf, is_for_user: bool, login_file: PathBuf },
     Buildx {
@@ -69,7 +68,7 @@ impl Layout {
         Ok(match client {
             Client::Docker => Self::HostFolders { certs_dir: machine.etc.join(docker::CERTS_DIR) },
             Client::Containerd => Self::HostFolders { certs_dir: machine.etc.join(containerd::CERTS_DIR) },
-            Client::Dind => Self::Dind { folder: machine.etc.join(DIND_DIR) },
+            Client::Dind => Self::HostFolders { certs_dir: machine.etc.join(DIND_DIR) },
             Client::Podman => {
                 let user_dir = machine.home.as_ref().context(NO_HOME)?.join(podman::USER_DIR);
                 let is_root = machine.is_image || geteuid().is_root();
@@ -96,7 +95,6 @@ impl Layout {
     pub(super) fn setup_file(&self) -> PathBuf {
         match self {
             Self::HostFolders { certs_dir: folder }
-            | Self::Dind { folder }
             | Self::Podman { config_dir: folder, .. }
             | Self::Buildx { folder, .. } => folder.join(setup::FILE_NAME),
         }
@@ -106,7 +104,6 @@ impl Layout {
     pub(super) fn files(&self, setup: &Setup) -> Result<Vec<ManagedFile>> {
         let mut files = match self {
             Self::HostFolders { certs_dir } => host_folders(setup, certs_dir)?,
-            Self::Dind { folder } => dind_files(setup, folder)?,
             Self::Podman { config_dir, login_file, .. } => podman_files(setup, config_dir, login_file),
             Self::Buildx { folder, final_folder } => buildx_files(setup, folder, final_folder),
         };
@@ -122,7 +119,6 @@ impl Layout {
     pub(super) fn candidates(&self) -> Result<Vec<PathBuf>> {
         let mut paths = match self {
             Self::HostFolders { certs_dir } => in_each_folder(certs_dir, &HOST_FILES)?,
-            Self::Dind { folder } => in_each_folder(&folder.join("certs.d"), &HOST_FILES)?,
             Self::Podman { config_dir, login_file, .. } => {
                 let mut paths = vec![config_dir.join(podman::DROP_IN), login_file.clone()];
                 paths.extend(in_each_folder(&config_dir.join("certs.d"), &[SERVER_CA_FILE])?);
@@ -174,20 +170,6 @@ fn host_folders(setup: &Setup, certs_dir: &Path) -> Result<Vec<ManagedFile>> {
         }
         let file = ManagedFile::commented(folder.join(hosts_toml::FILE_NAME), &hosts.to_string());
         files.push(if hosts.token.is_some() { file.secret() } else { file });
-    }
-    Ok(files)
-}
-
-/// `daemon.json` is created only once. It then belongs to the operator, who may need to add settings such as the MTU.
-fn dind_files(setup: &Setup, folder: &Path) -> Result<Vec<ManagedFile>> {
-    let mut files = host_folders(setup, &folder.join("certs.d"))?;
-
-    let path = folder.join(docker::SETTINGS_FILE);
-    if !path.exists() {
-        files.push(ManagedFile::verbatim(
-            path,
-            format!("{:#}\n", json!({"features": {"containerd-snapshotter": true}})),
-        ));
     }
     Ok(files)
 }

@@ -32,7 +32,7 @@ impl ManagedFile {
         Self::verbatim(path, format!("# {MARKER}\n{body}"))
     }
 
-    /// A file whose content already has the [`MARKER`], or that is not managed once it exists.
+    /// A file whose content already has the [`MARKER`].
     pub(super) fn verbatim(path: PathBuf, content: String) -> Self {
         Self { path, content, mode: WORLD_READABLE, is_in_home: false }
     }
@@ -222,7 +222,8 @@ fn remove_with_empty_folder(path: &Path) -> io::Result<()> {
     fs::remove_file(path)?;
 
     // As long as a host's folder exists, clients do not apply `_default` to it. This fails if it has other files.
-    if let Some(folder) = path.parent() {
+    // `certs.d` itself stays, because a pod that mounts it would no longer start.
+    if let Some(folder) = path.parent().filter(|folder| !folder.ends_with("certs.d")) {
         drop(fs::remove_dir(folder));
     }
     Ok(())

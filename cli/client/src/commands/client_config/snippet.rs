@@ -79,7 +79,11 @@ impl ConfiguredClient {
             ));
         }
 
+        if self != Self::Kaniko {
+            advice.push("If the file already exists, merge these settings into it instead of replacing it".to_owned());
+        }
         if self == Self::DockerMirror {
+            advice.push("Docker does not start if dockerd also gets one of these settings as an argument".to_owned());
             advice.push(format!("Before version 25, Docker needs the address without the path: {url}"));
             advice.push(
                 "Docker sends only its Docker Hub login to a mirror, so this works only if the registry allows \
