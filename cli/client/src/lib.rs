@@ -189,7 +189,7 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
         if !access.is_unset(&variable) {
             return Ok(None);
         }
-        client_config::installed_connection(&Machine::from_environment(&variable), ca_of(&access).as_deref())
+        client_config::installed::connection(&variable, ca_of(&access).as_deref())
     };
     // A failed pull leads to `why` and then to `image explain`, often on a runner that has only the installed token.
     let own_or_installed_api = || -> anyhow::Result<Api> {

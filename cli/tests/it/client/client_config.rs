@@ -14,7 +14,7 @@ use super::console::{CommandOutput, Console, run_with_input, said};
 
 const HUB_FILE: &str = "etc/docker/certs.d/docker.io/hosts.toml";
 const GHCR_FILE: &str = "etc/docker/certs.d/ghcr.io/hosts.toml";
-const SETUP_FILE: &str = "_roadstead.json";
+const SETUP_FILES: [&str; 2] = ["_roadstead.json", "_roadstead.token"];
 const WAY_OUT: &str = "`roadstead client-config mode fallback`";
 const CONTAINERD_STORE: &str = r#"[["driver-type", "io.containerd.snapshotter.v1"]]"#;
 
@@ -61,7 +61,10 @@ impl RunnerFixture {
     }
 
     fn file_count(&self) -> usize {
-        files(&self.console.env.path("etc")).iter().filter(|file| !file.ends_with(SETUP_FILE)).count()
+        files(&self.console.env.path("etc"))
+            .iter()
+            .filter(|file| !SETUP_FILES.iter().any(|name| file.ends_with(name)))
+            .count()
     }
 
     /// Installs `client` in the machine image `image/`.
@@ -570,4 +573,68 @@ async fn the_mode_is_not_switched_through_a_link_out_of_the_image() {
 
     assert!(stopped.code == Some(1) && stopped.err.contains("a link"), "{stopped:?}");
     assert_eq!(runner.read("outside/docker/certs.d/docker.io/hosts.toml"), before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_owner_can_read_a_file_with_the_token() {
+    let runner = RunnerFixture::new().await;
+    runner.install("");
+    let token = runner.read("pool.token");
+
+    for file in files(&runner.console.env.path("etc")) {
+        let content = std::fs::read_to_string(&file).unwrap();
+        let has_token = content.contains(&token) || content.contains("authorization");
+        let mode = file.metadata().unwrap().permissions().mode() & 0o777;
+        assert_eq!(mode, if has_token { 0o600 } else { 0o644 }, "{}", file.display());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_storage_driver_that_conflicts_with_the_image_store_is_named() {
+    let runner = RunnerFixture::new().await;
+    runner.install("");
+    let info = format!(r#"{{"ServerVersion": "28.5.2", "Driver": "overlay2", "DriverStatus": {CONTAINERD_STORE}}}"#);
+    runner.console.install("docker", &format!("echo '{info}'"));
+    let settings = r#"{"storage-driver": "overlay2", "features": {"containerd-snapshotter": true}}"#;
+    runner.write("image/etc/docker/daemon.json", settings);
+
+    for result in [runner.try_install(""), runner.console.doctor(&[]), runner.install_in_image("docker", "")] {
+        let printed = format!("{}{}", result.out, result.err);
+        assert!(result.code == Some(1) && printed.contains("`storage-driver`"), "{result:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_node_without_a_token_is_reminded_of_job_tokens() {
+    let runner = RunnerFixture::new().await;
+
+    for (options, is_reminded) in [("--no-token", true), ("", false)] {
+        let installed = runner.install_in_image("containerd", options);
+        assert!(installed.code == Some(0) && !installed.out.contains("DOCKER_AUTH_CONFIG"), "{installed:?}");
+        assert_eq!(
+            runner.read("image/etc/containerd/certs.d/ghcr.io/hosts.toml").contains("authorization"),
+            !is_reminded
+        );
+
+        let switched = runner.client_config("mode fallback --root image");
+        assert_eq!(switched.out.contains("DOCKER_AUTH_CONFIG"), is_reminded, "{switched:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn docker_in_docker_gets_only_registry_settings_and_keeps_the_folder_that_pods_mount() {
+    let runner = RunnerFixture::new().await;
+    runner.console.does(&["upstream", "create", "plain", "http://plain.example", "--no-test", "--yes"]);
+    // Containers cannot reach a loopback address, but this one reaches the same server.
+    let url = format!("--url {}", runner.console.roadstead.url.replace("127.0.0.1", "0.0.0.0"));
+    let folder = runner.console.env.path("image/etc/docker-in-docker/certs.d");
+
+    let stopped = runner.install_in_image("dind", &url);
+    assert!(stopped.code == Some(1) && stopped.err.contains("`--insecure-registry`"), "{stopped:?}");
+
+    assert_eq!(runner.install_in_image("dind", &format!("{url} --exclude plain.example")).code, Some(0));
+    assert!(files(&runner.console.env.path("image")).iter().all(|file| file.starts_with(&folder)));
+
+    runner.client_config("remove dind --root image");
+    assert!(folder.is_dir() && files(&folder).is_empty());
 }

@@ -1,19 +1,19 @@
 //! `roadstead client-config install`, `mode` and `remove`: manage the files with which a client sends its pulls to a
 //! virtual registry.
 
+use std::io;
 use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
-use clap::ValueEnum as _;
 use roadstead_api::{Caller, FullRegistry, Role, v1};
 use roadstead_cli_common::api::{Api, ApiError};
-use roadstead_cli_common::connection::Connection;
 use roadstead_cli_common::exit::sentence;
 use roadstead_cli_common::saved_logins::host_of;
 use roadstead_cli_common::text_forms::{LINE_WIDTH, shown, wrapped};
-use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::image::namespace::Namespace;
+use roadstead_proto::text::list;
+use rustix::process::geteuid;
 use serde_json::json;
 use url::Url;
 
@@ -28,9 +28,7 @@ use crate::output::{CommandOutput, cell, time};
 use crate::runtimes::docker_config::DockerConfig;
 use crate::runtimes::hosts_toml::OriginTransport;
 use crate::runtimes::podman_login::unused_token_warning;
-use crate::runtimes::{
-    Address, FileSupport, InstalledClient, Machine, Mode, Runtime, buildx, containerd, docker, remote_hosts,
-};
+use crate::runtimes::{Address, FileSupport, InstalledClient, Machine, Mode, buildx, containerd, docker, remote_hosts};
 
 pub(super) const LONG_ABOUT: &str = "\
 Configure a container client on this machine to pull through Roadstead.
@@ -72,9 +70,9 @@ pub(super) struct InstallFlags {
     /// Do not send pulls from this host through Roadstead; can be repeated
     #[arg(long, value_name = "HOST")]
     exclude: Vec<Namespace>,
-    /// Do not store a token; the registry must allow anonymous pulls
+    /// Do not store a token, because the registry allows anonymous pulls or jobs bring their own tokens
     #[arg(long)]
-    anonymous: bool,
+    no_token: bool,
     #[command(flatten)]
     consent: Consent,
 }
@@ -107,7 +105,7 @@ struct ServerAnswer {
     hosts: Vec<Namespace>,
     /// The hosts whose upstream has no TLS.
     plain_upstreams: Vec<String>,
-    /// The owner of the token. `None` for `--anonymous`.
+    /// The owner of the token. `None` for `--no-token`.
     pool: Option<Caller>,
 }
 
@@ -118,17 +116,19 @@ pub(super) async fn install(
     authorities: Option<&Path>,
     host: Machine,
 ) -> Result {
-    let InstallFlags { client, target, mode, exclude, anonymous, consent } = flags;
+    let InstallFlags { client, target, mode, exclude, no_token, consent } = flags;
     let machine = target.machine(host)?;
     let layout = Layout::of(*client, &machine)?;
-    let installed = Setup::read(&layout.setup_file()).context(CANNOT_READ)?;
+    let installed = Setup::read(layout.setup_folder()).context(CANNOT_READ)?;
     let running =
         client.runtime().filter(|_| !machine.is_image).and_then(|runtime| InstalledClient::find(runtime, &machine));
     let mut warnings = Vec::from_iter(check_client(*client, running.as_ref(), &machine)?);
 
+    let token = api.token().filter(|_| !no_token).map(|token| token.expose().to_owned());
     let options = Options {
         url: api.address().clone(),
-        token: api.token().filter(|_| !anonymous).map(|token| token.expose().to_owned()),
+        has_token: token.is_some(),
+        token,
         authorities: authorities.map(read_certificates).transpose()?,
         registry: registry.map(str::to_owned),
         excluded: exclude.iter().map(Namespace::to_string).collect(),
@@ -191,6 +191,10 @@ pub(super) async fn install(
         plan.apply()?;
     }
 
+    if answer.registry.needs_token && !setup.options.has_token {
+        warnings.push("The registry needs a token, so pulls fail unless the job brings its own.".to_owned());
+    }
+    warnings.extend(job_token_warning(*client, &setup, *mode));
     warnings.extend(general_warnings(&setup, *client, &layout, &machine));
     warnings.extend(dependency_warnings(&setup, *client, &machine));
     let text = format!("{}\n{}{}", plan.describe(target.dry_run), summary(&setup, &answer), paragraphs(&warnings));
@@ -202,10 +206,10 @@ pub(super) async fn install(
 
 async fn ask_server(api: &Api, flags: &InstallFlags, registry: Option<&str>) -> Result<ServerAnswer> {
     let registry = find::registry(api, registry).await?.into_value();
-    let pool = if flags.anonymous { None } else { Some(pool_token(api).await?) };
+    let pool = if flags.no_token { None } else { Some(pool_token(api).await?) };
     ensure!(
-        pool.is_some() || !registry.needs_token,
-        "registry `{}` needs a token; remove --anonymous",
+        pool.is_some() || !registry.needs_token || flags.client != Client::Docker,
+        "registry `{}` needs a token, and Docker cannot send a job's login for an unchanged name; remove --no-token",
         cell(registry.name())
     );
 
@@ -258,35 +262,39 @@ fn switch_in_outage(
 pub(super) fn switch(flags: &ModeFlags, host: Machine, say: impl Fn(CommandOutput)) -> Result<()> {
     let ModeFlags { mode, client, target } = flags;
     let machine = target.machine(host)?;
-    let clients = Client::value_variants().iter().filter(|other| client.is_none_or(|client| client == **other));
 
-    let (mut switched, mut failures) = (Vec::new(), Vec::new());
-    for client in clients {
-        // A user without a home directory has no files there.
-        let Ok(layout) = Layout::of(*client, &machine) else { continue };
-        let result = match Setup::read(&layout.setup_file()).context(CANNOT_READ) {
-            Ok(None) => continue,
-            Ok(Some(setup)) => set_mode(&machine, &layout, setup, *mode, target.dry_run),
-            Err(error) => Err(error),
-        };
-        match result {
-            Ok(plan) => switched.push((client.name(), plan)),
-            Err(error) => failures.push(format!("{} was not switched: {}", client.name(), sentence(&*error))),
+    let (mut clients, mut plans, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut of_root, mut failures) = (Vec::new(), Vec::new());
+    for (other, layout) in Layout::all(&machine) {
+        if client.is_some_and(|client| client != other) {
+            continue;
+        }
+        match switch_client(&machine, &layout, flags) {
+            Ok(None) => {}
+            Ok(Some((setup, plan))) => {
+                clients.push(other.name());
+                plans.push(plan);
+                warnings.extend(job_token_warning(other, &setup, *mode));
+            }
+            Err(error) if is_permission_denied(&error) => of_root.push(other.name()),
+            Err(error) => failures.push(format!("{} was not switched: {}", other.name(), sentence(&*error))),
         }
     }
 
-    if !switched.is_empty() {
-        let (clients, plans): (Vec<_>, Vec<_>) = switched.into_iter().unzip();
+    // Each user switches their own podman and Buildx, before or after root switches the engines.
+    if !of_root.is_empty() {
+        let text = format!("Only root can switch {}. Run this command with sudo too.", list(&of_root));
+        if clients.is_empty() { failures.push(text) } else { warnings.push(text) }
+    }
+    if clients.contains(&Client::Podman.name()) {
+        warnings.push(OTHER_USERS.to_owned());
+    }
+
+    if !clients.is_empty() {
         let plan = FilePlan::joined(plans);
-        let text = format!(
-            "{}\nClients   {}\nMode      {}\n",
-            plan.describe(target.dry_run),
-            clients.join(", "),
-            meaning(*mode)
-        );
-        let warnings = Vec::from_iter(clients.contains(&Client::Podman.name()).then(|| OTHER_USERS.to_owned()));
-        let json = json!({"files": plan, "mode": mode, "clients": clients, "warnings": warnings});
-        say(CommandOutput::new(text + &paragraphs(&warnings), json));
+        let (changes, names) = (plan.describe(target.dry_run), clients.join(", "));
+        let text = format!("{changes}\nClients   {names}\nMode      {}\n{}", meaning(*mode), paragraphs(&warnings));
+        say(CommandOutput::new(text, json!({"files": plan, "mode": mode, "clients": clients, "warnings": warnings})));
     } else if failures.is_empty() {
         bail!(
             "there is nothing to switch: `roadstead client-config install` has not configured this machine. The files \
@@ -295,6 +303,33 @@ pub(super) fn switch(flags: &ModeFlags, host: Machine, say: impl Fn(CommandOutpu
     }
     ensure!(failures.is_empty(), "{}", failures.join("; "));
     Ok(())
+}
+
+/// Returns the client's setup and the changes, or `None` if the client is not configured.
+fn switch_client(machine: &Machine, layout: &Layout, flags: &ModeFlags) -> Result<Option<(Setup, FilePlan)>> {
+    let folder = layout.setup_folder();
+    let Some(public) = Setup::read_without_token(folder)? else { return Ok(None) };
+
+    let setup = match Setup::read(folder) {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied && public.mode == flags.mode => {
+            return Ok(Some((public, FilePlan::default())));
+        }
+        setup => setup?.context("its files were removed meanwhile")?,
+    };
+    Ok(Some((public, set_mode(machine, layout, setup, flags.mode, flags.target.dry_run)?)))
+}
+
+fn is_permission_denied(error: &anyhow::Error) -> bool {
+    let cause = error.downcast_ref::<io::Error>();
+    cause.is_some_and(|cause| cause.kind() == io::ErrorKind::PermissionDenied) && !geteuid().is_root()
+}
+
+/// containerd gives a pull's login to every host that it tries.
+fn job_token_warning(client: Client, setup: &Setup, mode: Mode) -> Option<String> {
+    let text = "If a runner gives this node job tokens in DOCKER_AUTH_CONFIG, remove that line from its configuration \
+                first. In fallback mode, containerd sends those tokens to the origins, and pulls fail where an origin \
+                rejects them.";
+    (client == Client::Containerd && !setup.options.has_token && mode == Mode::Fallback).then(|| text.to_owned())
 }
 
 fn set_mode(machine: &Machine, layout: &Layout, installed: Setup, mode: Mode, is_dry_run: bool) -> Result<FilePlan> {
@@ -316,7 +351,7 @@ pub(super) fn remove(RemoveFlags { client, target }: &RemoveFlags, host: Machine
 
     if !target.dry_run {
         if let Some(config) = docker_config(*client, &machine)?
-            && let Ok(Some(setup)) = Setup::read(&layout.setup_file())
+            && let Ok(Some(setup)) = Setup::read(layout.setup_folder())
             && config.login(&setup.address().host)? == setup.token()
         {
             config.set_login(&setup.address().host, None)?;
@@ -332,29 +367,6 @@ pub(super) fn remove(RemoveFlags { client, target }: &RemoveFlags, host: Machine
         Client::Docker | Client::Containerd | Client::Dind => None,
     };
     Ok(CommandOutput::new(plan.describe(target.dry_run) + &paragraphs(warning.as_slice()), json!({"files": plan})))
-}
-
-/// The server and the token of the first client that is configured on this machine. The file `ca` replaces the
-/// installed CA certificates.
-pub(crate) fn installed_connection(machine: &Machine, ca: Option<&Path>) -> Result<Option<Connection>> {
-    const UNREADABLE: &str = "cannot read the installed server and token (use sudo, or set --url and --token-file)";
-
-    for layout in Client::value_variants().iter().filter_map(|client| Layout::of(*client, machine).ok()) {
-        let path = layout.setup_file();
-        if let Some(setup) = Setup::read(&path).context(UNREADABLE)? {
-            return setup.connection(path, ca).map(Some);
-        }
-    }
-    Ok(None)
-}
-
-/// The names and tokens of the configured clients that run in containers, where `doctor` cannot ask them.
-pub(crate) fn container_tokens(machine: &Machine) -> Vec<(&'static str, Secret)> {
-    let token_of = |client: Client| {
-        let setup = Setup::read(&Layout::of(client, machine).ok()?.setup_file()).ok()??;
-        Some((client.name(), setup.token()?))
-    };
-    [Client::Dind, Client::Buildx].into_iter().filter_map(token_of).collect()
 }
 
 /// Buildx gives a builder the logins of the `docker` command.
@@ -424,18 +436,6 @@ impl Target {
             None => Ok(host),
             Some(root) if root.is_dir() => Ok(Machine::of_image(root)),
             Some(root) => bail!(InputError::Invalid(format!("--root {} is not a directory", root.display()))),
-        }
-    }
-}
-
-impl Client {
-    /// `None` for a client that runs in a container.
-    fn runtime(self) -> Option<Runtime> {
-        match self {
-            Self::Docker => Some(Runtime::Docker),
-            Self::Containerd => Some(Runtime::Containerd),
-            Self::Podman => Some(Runtime::Podman),
-            Self::Dind | Self::Buildx => None,
         }
     }
 }
@@ -541,9 +541,14 @@ fn dependency_warnings(setup: &Setup, client: Client, machine: &Machine) -> Vec<
         && let Some(image) = containerd::pause_image(machine)
         && let Some(host) = setup.host_names().into_iter().find(|host| *host == image.host)
     {
+        let when = if setup.options.has_token {
+            "while Roadstead is down"
+        } else {
+            "while Roadstead is down or requires a token"
+        };
         warnings.push(format!(
-            "Every pod needs the pause image, {}. Unless it is already on this machine, no pod can start while \
-             Roadstead is down. Use `--exclude {host}`, and also exclude the hosts of the network plugin and, if it \
+            "Every pod needs the pause image, {}. Unless it is already on this machine, no pod can start {when}. \
+             Use `--exclude {host}`, and also exclude the hosts of the network plugin and, if it \
              runs in this cluster, of Roadstead's own image.",
             image.name
         ));

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
+use clap::ValueEnum as _;
 use rustix::process::geteuid;
 use serde_json::json;
 
@@ -10,7 +11,7 @@ use super::managed_files::{MARKER, ManagedFile};
 use super::setup::{self, CoveredHost, Setup};
 use crate::error::Result;
 use crate::runtimes::hosts_toml::{self, HostsToml, OriginTls};
-use crate::runtimes::{Machine, buildx, containerd, docker, entries, podman, pool_login};
+use crate::runtimes::{Machine, Runtime, buildx, containerd, docker, entries, podman, pool_login};
 
 /// The copy of the server's CA. In a host's folder, the extension `.crt` would also make it a CA of the origin.
 const CA_FILE: &str = "roadstead-ca.pem";
@@ -44,6 +45,16 @@ impl Client {
             Self::Podman => "podman",
             Self::Dind => "dind",
             Self::Buildx => "buildx",
+        }
+    }
+
+    /// `None` for a client that runs in a container.
+    pub(super) fn runtime(self) -> Option<Runtime> {
+        match self {
+            Self::Docker => Some(Runtime::Docker),
+            Self::Containerd => Some(Runtime::Containerd),
+            Self::Podman => Some(Runtime::Podman),
+            Self::Dind | Self::Buildx => None,
         }
     }
 }
@@ -91,12 +102,17 @@ impl Layout {
         })
     }
 
-    /// The file in which the [`Setup`] is stored.
-    pub(super) fn setup_file(&self) -> PathBuf {
+    /// The places of all clients. A user without a home directory has no files there.
+    pub(super) fn all(machine: &Machine) -> impl Iterator<Item = (Client, Self)> {
+        Client::value_variants().iter().filter_map(|client| Some((*client, Self::of(*client, machine).ok()?)))
+    }
+
+    /// The folder in which the [`Setup`] is stored.
+    pub(super) fn setup_folder(&self) -> &Path {
         match self {
             Self::HostFolders { certs_dir: folder }
             | Self::Podman { config_dir: folder, .. }
-            | Self::Buildx { folder, .. } => folder.join(setup::FILE_NAME),
+            | Self::Buildx { folder, .. } => folder,
         }
     }
 
@@ -107,7 +123,7 @@ impl Layout {
             Self::Podman { config_dir, login_file, .. } => podman_files(setup, config_dir, login_file),
             Self::Buildx { folder, final_folder } => buildx_files(setup, folder, final_folder),
         };
-        files.push(setup.file(self.setup_file()));
+        files.extend(setup.files(self.setup_folder()));
 
         if matches!(self, Self::Podman { is_for_user: true, .. } | Self::Buildx { .. }) {
             return Ok(files.into_iter().map(ManagedFile::in_home).collect());
@@ -128,7 +144,7 @@ impl Layout {
                 [buildx::SETTINGS_FILE, buildx::POLICY_FILE, CA_FILE].map(|name| folder.join(name)).into()
             }
         };
-        paths.push(self.setup_file());
+        paths.extend([setup::SETUP_FILE, setup::TOKEN_FILE].map(|name| self.setup_folder().join(name)));
         Ok(paths)
     }
 }

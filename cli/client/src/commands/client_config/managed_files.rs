@@ -122,7 +122,7 @@ struct Change {
 }
 
 /// The changes that bring the files to their desired state, in the order in which they are made.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 pub(super) struct FilePlan(Vec<Change>);
 
 impl FilePlan {

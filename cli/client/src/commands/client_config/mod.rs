@@ -2,6 +2,7 @@
 
 mod existing_settings;
 mod install;
+pub(crate) mod installed;
 mod layout;
 mod managed_files;
 mod setup;
@@ -12,7 +13,6 @@ use std::path::Path;
 
 use roadstead_cli_common::api::Api;
 
-pub(crate) use self::install::{container_tokens, installed_connection};
 use self::snippet::ConfiguredClient;
 use crate::error::Result;
 use crate::output::CommandOutput;

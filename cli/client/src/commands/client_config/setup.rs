@@ -1,10 +1,11 @@
 //! What `client-config install` has decided for one client.
 //!
 //! The client's files are generated from a [`Setup`], which is stored beside them. They can therefore be generated again
-//! in another mode while the server is down, and `doctor` can find the server.
+//! in another mode while the server is down, and `doctor` can find the server. All users can read it. The token is
+//! therefore in a second file, which only its owner can read.
 
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::{fs, io};
 
 use anyhow::Context as _;
 use roadstead_cli_common::connection::{Connection, TokenSource};
@@ -16,10 +17,11 @@ use url::Url;
 use super::managed_files::{MARKER, ManagedFile};
 use crate::error::Result;
 use crate::runtimes::hosts_toml::OriginTransport;
-use crate::runtimes::{Address, Mode, read_json};
+use crate::runtimes::{Address, Mode, if_exists, read_json};
 
-/// The name of the stored file. No host has an underscore, so it cannot collide with a host's folder.
-pub(super) const FILE_NAME: &str = "_roadstead.json";
+/// The names of the stored files. No host has an underscore, so they cannot collide with a host's folder.
+pub(super) const SETUP_FILE: &str = "_roadstead.json";
+pub(super) const TOKEN_FILE: &str = "_roadstead.token";
 
 /// Everything that goes into a client's files.
 #[derive(Clone, Serialize, Deserialize)]
@@ -39,6 +41,9 @@ pub(super) struct Setup {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Options {
     pub(super) url: Url,
+    /// Whether there is a token, even if this user cannot read it.
+    pub(super) has_token: bool,
+    #[serde(skip)]
     pub(super) token: Option<String>,
     /// The PEM certificates of the server's private CA.
     pub(super) authorities: Option<String>,
@@ -57,17 +62,38 @@ pub(super) struct CoveredHost {
 }
 
 impl Setup {
-    /// Reads the stored file. `None` if there is none.
-    pub(super) fn read(path: &Path) -> io::Result<Option<Self>> {
-        let Some(stored) = read_json(path)? else { return Ok(None) };
-        serde_json::from_value(stored["setup"].clone()).map(Some).map_err(|error| {
-            let message = format!("{}: {error}; delete it and run `roadstead client-config install`", path.display());
-            io::Error::new(io::ErrorKind::InvalidData, message)
-        })
+    /// Reads what is stored in `folder`. `None` if there is nothing.
+    ///
+    /// # Errors
+    /// `PermissionDenied` if the token belongs to another user.
+    pub(super) fn read(folder: &Path) -> io::Result<Option<Self>> {
+        let Some(mut setup) = Self::read_without_token(folder)? else { return Ok(None) };
+
+        if setup.options.has_token {
+            let path = folder.join(TOKEN_FILE);
+            let text = if_exists(&path, fs::read_to_string(&path))?.unwrap_or_default();
+            let token = text.lines().nth(1).ok_or_else(|| damaged(folder, &format!("{TOKEN_FILE} is missing")))?;
+            setup.options.token = Some(token.to_owned());
+        }
+        Ok(Some(setup))
     }
 
-    pub(super) fn file(&self, path: PathBuf) -> ManagedFile {
-        ManagedFile::verbatim(path, format!("{:#}\n", json!({"//": MARKER, "setup": self}))).secret()
+    /// Reads the part that all users can read. No files may be generated from the result.
+    pub(super) fn read_without_token(folder: &Path) -> io::Result<Option<Self>> {
+        let Some(stored) = read_json(&folder.join(SETUP_FILE))? else { return Ok(None) };
+        serde_json::from_value(stored["setup"].clone()).map(Some).map_err(|error| damaged(folder, &error.to_string()))
+    }
+
+    /// The files that store it in `folder`.
+    pub(super) fn files(&self, folder: &Path) -> Vec<ManagedFile> {
+        let mut files = Vec::new();
+        if let Some(token) = &self.options.token {
+            files.push(ManagedFile::commented(folder.join(TOKEN_FILE), &format!("{token}\n")).secret());
+        }
+
+        let stored = json!({"//": MARKER, "setup": self});
+        files.push(ManagedFile::verbatim(folder.join(SETUP_FILE), format!("{stored:#}\n")));
+        files
     }
 
     pub(super) fn address(&self) -> Address {
@@ -82,14 +108,21 @@ impl Setup {
         self.hosts.iter().map(|host| host.name.as_str()).collect()
     }
 
-    /// Connects to the server as the client does. `path` is the stored file, which errors name. The file `ca`
-    /// replaces the installed CA certificates.
-    pub(super) fn connection(&self, path: PathBuf, ca: Option<&Path>) -> Result<Connection> {
-        let Options { url, authorities, .. } = &self.options;
-        let connection = Connection::new(url.clone(), self.token(), TokenSource::File(path), ca)?;
+    /// Connects to the server as the client does. `folder` is where this is stored. The file `ca` replaces the installed
+    /// CA certificates.
+    pub(super) fn connection(&self, folder: &Path, ca: Option<&Path>) -> Result<Connection> {
+        let Options { url, token, authorities, .. } = &self.options;
+        let source = if token.is_some() { TokenSource::File(folder.join(TOKEN_FILE)) } else { TokenSource::None };
+        let connection = Connection::new(url.clone(), self.token(), source, ca)?;
         match authorities.as_ref().filter(|_| ca.is_none()) {
             Some(pem) => connection.trusting(pem).context("cannot read the installed CA certificates"),
             None => Ok(connection),
         }
     }
+}
+
+fn damaged(folder: &Path, reason: &str) -> io::Error {
+    let path = folder.join(SETUP_FILE);
+    let message = format!("{}: {reason}; run `roadstead client-config remove`, and install again", path.display());
+    io::Error::new(io::ErrorKind::InvalidData, message)
 }

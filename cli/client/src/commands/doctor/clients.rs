@@ -13,6 +13,7 @@ use roadstead_proto::text::{counted, shell_word};
 
 use super::Check;
 use super::Outcome::{self, Failed, Info, Passed};
+use crate::commands::client_config::installed;
 use crate::find::Named as _;
 use crate::names::Names;
 use crate::output::cell;
@@ -31,6 +32,8 @@ pub(super) struct ClientState {
     /// Whether the client has files that point to Roadstead, but does not read them.
     has_ignored_files: bool,
     routes: io::Result<Vec<HostRoute>>,
+    /// Whether only root can read the client's files. The routes are then those that were installed, without the token.
+    has_hidden_files: bool,
     /// Why podman does not use the token that `client-config install` has stored.
     token_warning: Option<String>,
 }
@@ -38,8 +41,17 @@ pub(super) struct ClientState {
 impl ClientState {
     pub(super) fn read(client: InstalledClient, machine: &Machine, address: Address) -> Self {
         let support = client.file_support(machine);
+        let mut in_files = client.routes_in_files(machine, &address);
+        let mut has_hidden_files = false;
+        if in_files.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
+            && let Some(routes) = installed::routes(client.runtime, machine, &address.host)
+        {
+            in_files = Ok(routes);
+            has_hidden_files = true;
+        }
+
         let mut has_ignored_files = false;
-        let routes = client.routes_in_files(machine, &address).and_then(|mut routes| {
+        let routes = in_files.and_then(|mut routes| {
             if matches!(support, FileSupport::Ignored(_)) {
                 has_ignored_files = !routes.is_empty();
                 routes.clear();
@@ -54,7 +66,7 @@ impl ClientState {
 
         let is_podman = client.runtime == Runtime::Podman;
         let token_warning = if is_podman { podman::installed_token_warning(machine, &address) } else { None };
-        Self { client, address, support, has_ignored_files, routes, token_warning }
+        Self { client, address, support, has_ignored_files, routes, has_hidden_files, token_warning }
     }
 
     /// Whether the client sends the pulls from any host to Roadstead.
@@ -97,6 +109,11 @@ impl ClientState {
         }
         checks.extend(self.refusal_check(routes));
         checks.extend(self.login_checks(routes));
+        if self.has_hidden_files {
+            checks.push(
+                self.check(Info, "only root can read its files and its token; run doctor with sudo to check them"),
+            );
+        }
         let mut tokens: Vec<&Secret> = Vec::new();
         for token in routes.iter().filter_map(|route| route.token.as_ref()) {
             if !tokens.contains(&token) {
@@ -201,8 +218,9 @@ impl ClientState {
         }
 
         // containerd and podman can also get a token from the kubelet or from a login, which Docker cannot.
+        let has_token = |route: &HostRoute| route.token.is_some() || route.login.is_some() || self.has_hidden_files;
         let (without_token, working): (Vec<&HostRoute>, Vec<&HostRoute>) =
-            served.iter().partition(|route| registry.needs_token && route.token.is_none() && route.login.is_none());
+            served.iter().partition(|route| registry.needs_token && !has_token(route));
         if let Some(route) = without_token.first() {
             let outcome = if self.client.runtime == Runtime::Docker { Failed } else { Info };
             let remedy = if route.setting == docker::MIRRORS_SETTING {

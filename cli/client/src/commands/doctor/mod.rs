@@ -19,7 +19,7 @@ use serde_json::json;
 use self::Outcome::{Failed, Info, Passed};
 use self::clients::ClientState;
 use self::pull::TestPull;
-use super::client_config::container_tokens;
+use super::client_config::installed::{container_tokens, is_configured};
 use super::status::next_step;
 use crate::error::Result;
 use crate::find::{Named as _, registry};
@@ -95,7 +95,7 @@ pub async fn run(api: &Api, flags: Flags, machine: &Machine, say: impl Fn(Comman
     let readiness = readiness.map_err(|error| Check::failed("server", &error));
 
     let mut checks = Vec::new();
-    let (registry, names) = match server(api, readiness, flags.registry.as_deref(), &mut checks).await {
+    let (registry, names) = match server(api, readiness, flags.registry.as_deref(), machine, &mut checks).await {
         Ok((registry, names)) => (Some(registry), names),
         Err(failed) => {
             checks.push(failed);
@@ -157,7 +157,8 @@ pub async fn run(api: &Api, flags: Flags, machine: &Machine, say: impl Fn(Comman
         }
         None => checks.push(Check::new("pull", Failed, "the selected client is not installed")),
         Some(_) if registry.is_none() => {
-            checks.push(Check::new("pull", Info, "not tested; fix the failed check above first"));
+            let outcome = if is_test { Failed } else { Info };
+            checks.push(Check::new("pull", outcome, "not tested, because the registry could not be checked"));
         }
         Some(_) if !is_test => {
             let says = "not tested; add `--pull IMAGE` to test a pull, or `--refused IMAGE` to test enforcement";
@@ -208,9 +209,17 @@ async fn server(
     api: &Api,
     readiness: Result<Readiness, Check>,
     name: Option<&str>,
+    machine: &Machine,
     checks: &mut Vec<Check>,
 ) -> Result<(FullRegistry, Names), Check> {
     checks.extend(readiness_checks(api.url(), &readiness?, SystemClock.now()));
+
+    // The runner's token belongs to root, or the runner has none because its jobs bring their own.
+    if !api.has_token() && is_configured(machine) {
+        let says = "there is none that this user can read, so the registry and its status were not checked. Use sudo, \
+                    `roadstead login` or --url and --token-file";
+        return Err(Check::new("token", Info, says));
+    }
 
     let caller = api.call("check the token", v1::WHOAMI).await.map_err(|error| Check::failed("token", &error))?;
     checks.push(Check::new(
