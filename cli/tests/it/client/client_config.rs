@@ -295,7 +295,7 @@ async fn a_login_file_that_stops_podman_fails_the_check_with_a_remedy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_mode_is_switched_while_the_server_is_down_but_nothing_else_is_changed() {
+async fn while_the_server_is_down_install_changes_nothing_but_the_mode_and_never_to_enforce() {
     let runner = RunnerFixture::new().await;
     runner.install("--exclude ghcr.io");
     let enforcing = runner.read(HUB_FILE);
@@ -310,7 +310,13 @@ async fn the_mode_is_switched_while_the_server_is_down_but_nothing_else_is_chang
 
     let rotation = runner.client_config("install docker --mode enforce --token-file other.token --exclude ghcr.io");
     assert_eq!(rotation.code, Some(1), "{rotation:?}");
-    assert!(runner.install("--exclude ghcr.io").contains("Only the mode was set"));
+    assert!(rotation.err.contains("the mode stays fallback"), "{rotation:?}");
+    let usual_run = runner.install("--exclude ghcr.io");
+    assert!(usual_run.contains("Mode      fallback") && usual_run.contains("mode stays fallback"), "{usual_run}");
+    assert!(runner.read(HUB_FILE).contains("dial_timeout"));
+
+    runner.without_server(&["client-config", "mode", "enforce"]);
+    assert!(runner.install("--exclude ghcr.io").contains("Mode      enforce"));
     assert_eq!(runner.read(HUB_FILE), enforcing);
 
     // A machine that has missed a rotation still gets the way out.

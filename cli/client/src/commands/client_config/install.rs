@@ -37,7 +37,8 @@ Pulls from every host that the registry serves then go through Roadstead under t
 still go to the origin. No restart is needed.
 
 The token that you run this command with is written to the configuration files, so use the runner's token,
-which must have the reader role. Run it again after you rotate the token or add an upstream.
+which must have the reader role. Run it again after you rotate the token or add an upstream. While the server is
+unreachable, it can switch a configured machine to fallback, but never back to enforce.
 
 The command never replaces a file that it did not write. If the new files would cancel one of the machine's settings
 for a host, it carries that setting over, or names it and asks for confirmation.";
@@ -224,10 +225,10 @@ async fn ask_server(api: &Api, flags: &InstallFlags, registry: Option<&str>) -> 
     Ok(ServerAnswer { registry, address, hosts, plain_upstreams: plain_upstreams(api).await?, pool })
 }
 
-/// Lets configuration management change the mode while the server is down.
+/// Lets configuration management switch to `fallback` while the server is down. It never switches back, because a run
+/// with the usual arguments would then undo the way out of the outage.
 ///
-/// Any other change fails, because a runner must not seem to have a new token when it does not. Even then the runner is
-/// switched to `fallback`, which is the way out.
+/// Any other change fails, because a runner must not seem to have a new token when it does not.
 fn switch_in_outage(
     error: anyhow::Error,
     installed: Option<Setup>,
@@ -238,23 +239,31 @@ fn switch_in_outage(
 ) -> Result {
     let Some(installed) = installed else { return Err(error) };
     let is_outage = error.downcast_ref::<ApiError>().is_some_and(ApiError::is_temporary);
+    let is_dry_run = flags.target.dry_run;
+    let mode = if installed.mode == Mode::Fallback { Mode::Fallback } else { flags.mode };
+
     if !is_outage || installed.options != *options {
-        if (installed.mode, flags.mode) != (Mode::Enforce, Mode::Fallback) || flags.target.dry_run {
+        if mode != flags.mode {
+            return Err(error.context("nothing was changed, and the mode stays fallback"));
+        }
+        if mode == installed.mode || is_dry_run {
             return Err(error);
         }
-        set_mode(machine, layout, installed, flags.mode, false)?;
+        set_mode(machine, layout, installed, mode, false)?;
         return Err(error.context("the mode is now fallback, but nothing else was changed"));
     }
 
-    let plan = set_mode(machine, layout, installed, flags.mode, flags.target.dry_run)?;
-    let warnings = [format!("Only the mode was set, and the list of hosts was not updated: {}", sentence(&*error))];
-    let text = format!(
-        "{}\nMode      {}\n{}",
-        plan.describe(flags.target.dry_run),
-        meaning(flags.mode),
-        paragraphs(&warnings)
-    );
-    Ok(CommandOutput::new(text, json!({"files": plan, "mode": flags.mode, "warnings": warnings})))
+    let mut warnings = vec![format!("The list of hosts was not updated: {}", sentence(&*error))];
+    if mode != flags.mode {
+        let text = "The mode stays fallback, because every pull would fail while the server is unreachable. When it is \
+                    back, run this command again.";
+        warnings.push(text.to_owned());
+    }
+    warnings.extend(job_token_warning(flags.client, &installed, mode));
+
+    let plan = set_mode(machine, layout, installed, mode, is_dry_run)?;
+    let text = format!("{}\nMode      {}\n{}", plan.describe(is_dry_run), meaning(mode), paragraphs(&warnings));
+    Ok(CommandOutput::new(text, json!({"files": plan, "mode": mode, "warnings": warnings})))
 }
 
 /// Runs `client-config mode`. It contacts neither the server nor the clients, because either may hang. A client that
