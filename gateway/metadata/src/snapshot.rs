@@ -410,7 +410,7 @@ impl Snapshot {
     pub fn any_group_may_deny(&self, upstream: &Upstream, repository: &RepositoryName) -> bool {
         self.registries.values().filter(|registry| !registry.rules.is_empty()).any(|registry| {
             registry.upstreams.iter().any(|view| {
-                view.upstream.settings.is_duplicate_of(&upstream.settings)
+                view.upstream.settings.has_source_of(&upstream.settings)
                     && registry.rules.may_deny(&view.full_name(repository))
             })
         })

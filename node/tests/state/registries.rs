@@ -1,6 +1,7 @@
 //! Registries, upstreams and links: the effects of each command of the management API.
 
 use roadstead_proto::configuration::registry::{GroupId, GroupRef, LinkId, RegistryId, UpstreamId};
+use roadstead_proto::configuration::rule::OwnedImages;
 use roadstead_proto::configuration::secret::SealedSecret;
 use roadstead_proto::configuration::upstream::{CredentialId, Credentials, UpstreamSettings};
 use roadstead_proto::error::ErrorCode;
@@ -224,8 +225,8 @@ fn duplicate_upstreams_are_refused_within_a_group() {
     let other = state.registry("other", "hub");
     state.upstream(one, "a");
     state.propose(create_upstream(one, upstream_with_account("a", 1, 1))).unwrap();
-    // Duplicates are defined by URL, user name and password, independent of the registry, the encryption and other
-    // settings.
+    // Duplicates are defined by URL, user name, password and owned names, independent of the registry, the encryption
+    // and other settings.
     let duplicate = |id: u64| Refusal::DuplicateUpstream(UpstreamId(id));
     state.assert_refused(create_upstream(two, anonymous_upstream("a")), duplicate(1));
     state.assert_refused(create_upstream(two, upstream_with_account("a", 1, 9)), duplicate(2));
@@ -235,6 +236,14 @@ fn duplicate_upstreams_are_refused_within_a_group() {
     state.assert_refused(create_upstream(two, renamed), duplicate(1));
     assert!(state.propose(create_upstream(two, upstream_with_account("a", 2, 1))).is_ok(), "another account");
     assert!(state.propose(create_upstream(other, anonymous_upstream("a"))).is_ok(), "another group");
+    let mut owner = anonymous_upstream("a");
+    owner.owns = OwnedImages::parse(&["team/**"]).unwrap();
+    let Ok(Outcome::UpstreamCreated { upstream: id, .. }) = state.propose(create_upstream(two, owner.clone())) else {
+        panic!("an upstream that owns other names is no duplicate")
+    };
+    state.assert_refused(create_upstream(one, owner), duplicate(id.0));
+    let disowned = Command::UpdateUpstream { id, settings: anonymous_upstream("a"), if_updated_at: None };
+    state.assert_refused(disowned, duplicate(1));
     assert_eq!(duplicate(1).field(), Some("group"));
     assert_eq!(duplicate(1).to_string(), "already has an upstream with the same credentials");
 

@@ -37,7 +37,7 @@ names! {
         InvalidValue = "invalid_value",
         /// The name, path or prefix is taken, or the object already exists.
         AlreadyExists = "already_exists",
-        /// The group already has an upstream with this address and account.
+        /// The group already has an upstream with this address, account and `owns` setting.
         DuplicateUpstream = "duplicate_upstream",
         /// The object cannot be deleted while others depend on it.
         InUse = "in_use",

@@ -99,7 +99,7 @@ pub enum Refusal {
     /// The group already has a cleanup policy.
     #[error("already has a cleanup policy")]
     HasCleanupPolicy(GroupId),
-    /// An upstream of the group has the same address and account.
+    /// An upstream of the group has the same address, account and owned names.
     #[error("already has an upstream with the same credentials")]
     DuplicateUpstream(UpstreamId),
     /// The upstream is already linked to the registry.

@@ -164,11 +164,27 @@ pub(super) fn moved_images(old: &Lineup<'_>, new: &Lineup<'_>, pulled: &[&Pulled
         }
     }
 
+    for owner in new_owners(old, new) {
+        let (host, policy) = (new.naming(owner).host(), owner.settings.policy());
+        let is_taken = |image: &PulledImage| {
+            let source = old.upstream(image.upstream).filter(|source| !source.settings.needs_host());
+            source.is_some_and(|source| old.naming(source).host() != host) && policy.owns(&image.repository)
+        };
+        let effect = format!("would be looked up only at `{}` if their name has no host", owner.settings.name);
+        add(HazardKind::SourceChanged, &is_taken, effect);
+    }
+
     if old.registry.official_images && !new.registry.official_images {
         let is_official = |image: &PulledImage| image.repository.as_str().starts_with("library/");
         add(HazardKind::PullsRefused, &is_official, "could no longer be pulled by their short names".to_owned());
     }
     hazards
+}
+
+/// The group's upstreams that join the registry, and own names.
+pub(super) fn new_owners<'a>(old: &Lineup<'_>, new: &Lineup<'a>) -> Vec<&'a Upstream> {
+    let joining = new.upstreams.iter().copied().filter(|upstream| old.upstream(upstream.id).is_none());
+    joining.filter(|upstream| !new.is_shared(upstream) && !owned(upstream).is_empty()).collect()
 }
 
 /// A host that `former` stands for, and that no upstream does after the change. The address of a private upstream does
@@ -336,6 +352,9 @@ mod tests {
             (vec![], Some(HazardKind::PullsRefused)),
             (vec![&corp], None),
             (vec![&filtered_hub, &mirror], None),
+            (vec![&filtered_hub, &corp, &upstream("4 b.example **")], Some(HazardKind::SourceChanged)),
+            (vec![&filtered_hub, &corp, &upstream("4 b.example other/**")], None),
+            (vec![&filtered_hub, &corp, &upstream("4 a.example corp/**")], None),
         ] {
             let hazards = moved_images(&old, &Lineup { registry: &registry, upstreams }, &[&pulled]);
             assert_eq!(hazards.first().map(|hazard| hazard.kind), expected, "{hazards:?}");

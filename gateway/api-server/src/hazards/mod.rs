@@ -130,6 +130,7 @@ impl Examiner {
 
         let has_lost_source = old.upstreams.iter().any(|former| new.upstream(former.id).is_none())
             || old.upstreams.iter().any(|former| lineup::lost_host(old, new, former).is_some())
+            || !lineup::new_owners(old, new).is_empty()
             || old.registry.official_images != registry.official_images;
 
         // The pulls of another group are not the caller's to know.

@@ -34,7 +34,7 @@ impl BlobTarget {
     /// Whether this request's upstream could itself download from `repository` of `upstream`. This is the first
     /// condition for reusing the bytes of that download; [`super::content_access`] checks the others.
     pub(super) fn may_share(&self, upstream: &UpstreamView, repository: &RepositoryName) -> bool {
-        self.view.upstream.settings.is_duplicate_of(&upstream.upstream.settings)
+        self.view.upstream.settings.has_source_of(&upstream.upstream.settings)
             && self.view.policy.allows(repository, None)
     }
 

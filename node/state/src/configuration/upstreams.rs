@@ -43,7 +43,7 @@ fn insert(context: &mut Context<'_>, group: GroupId, settings: &UpstreamSettings
     Ok(upstream.id)
 }
 
-/// Refuses the change if another upstream of the group has the same address and account.
+/// Refuses the change if another upstream of the group has the same address, account and owned names.
 fn check_duplicates(
     context: &Context<'_>,
     group: GroupId,
@@ -100,9 +100,8 @@ pub(crate) fn update(
     // The accounts are compared by their credential ids and not by the encrypted passwords, because encrypting the same
     // password again gives another ciphertext.
     let source_changed = before.settings.url != settings.url || !before.settings.is_same_account(settings);
-    if source_changed {
-        // Duplicates are checked only when the address or account changes. The initial configuration may already
-        // contain two upstreams with the same address and account, and it must remain possible to edit their other
+    if source_changed || before.settings.owns != settings.owns {
+        // The initial configuration may already contain duplicates, and it must remain possible to edit their other
         // settings.
         check_duplicates(context, before.group, Some(id), settings)?;
     }

@@ -50,7 +50,7 @@ fn repositories_at(
     other: &Upstream,
     digest: &Digest,
 ) -> Result<Vec<RepositoryName>, RowsError> {
-    if !upstream.settings.is_duplicate_of(&other.settings) {
+    if !upstream.settings.has_source_of(&other.settings) {
         return Ok(Vec::new());
     }
 

@@ -189,8 +189,8 @@ impl UpstreamSpec {
         Ok(settings)
     }
 
-    /// Finds an upstream of `group` with the same address and account. If there is one, the server refuses to create
-    /// this upstream for a caller with the role `by`.
+    /// Finds an upstream of `group` with the same address, account and owned names. If there is one, the server refuses
+    /// to create this upstream for a caller with the role `by`.
     pub fn duplicate_in<'a>(&self, all: &'a [FullUpstream], group: u64, by: Role) -> Option<&'a FullUpstream> {
         let Ok(Some(url)) = self.common.connection.parsed_url() else { return None };
         let new = self.clone().with_defaults(by).stored().ok()?;
@@ -198,7 +198,7 @@ impl UpstreamSpec {
         all.iter().filter(|existing| existing.common.group_id == group).find(|existing| {
             let reported = json!(existing);
             existing.common.url.parse().is_ok_and(|existing_url| url.is_same_address(&existing_url))
-                && ["username", "auth", "auth_as", "auth_file"].iter().all(|name| reported[name] == new[name])
+                && ["username", "auth", "auth_as", "auth_file", "owns"].iter().all(|name| reported[name] == new[name])
         })
     }
 

@@ -250,9 +250,15 @@ impl UpstreamSettings {
         SourceId { base: self.url.covered(), ..self.source() }
     }
 
-    /// Whether both have the same address and account, so that one of them is redundant.
-    pub fn is_duplicate_of(&self, other: &Self) -> bool {
+    /// Whether both have the same address and account, so that they can read the same images.
+    pub fn has_source_of(&self, other: &Self) -> bool {
         self.url.is_same_address(&other.url) && self.is_same_account(other)
+    }
+
+    /// Whether one of the two is redundant. One that owns other names is not: it gives those names a meaning in one
+    /// virtual registry, without changing them in the others.
+    pub fn is_duplicate_of(&self, other: &Self) -> bool {
+        self.has_source_of(other) && self.owns == other.owns
     }
 
     /// An anonymous upstream with default settings.

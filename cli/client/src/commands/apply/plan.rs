@@ -455,16 +455,18 @@ impl Planner<'_> {
         Ok(Step { action: Action::Link { registry: target, upstream, open_shared_upstreams }, lines })
     }
 
-    /// Finds an existing duplicate of `desired` on the server: an upstream with the same group, the same URL and no
-    /// credentials. Upstreams that the file declares are not considered.
+    /// Finds an existing duplicate of `desired` on the server: an upstream with the same group, URL and owned names,
+    /// and no credentials. Upstreams that the file declares are not considered.
     fn undeclared_duplicate(&self, desired: &file::Upstream) -> Option<&FullUpstream> {
         let group = self.actual.group(&desired.group)?;
         let role = if self.actual.confined_to.is_some() { Role::Maintainer } else { Role::Admin };
-        let auth = desired.all_fields().with_defaults(role).auth.auth.unwrap_or_default();
+        let fields = desired.all_fields().with_defaults(role);
+        let auth = fields.auth.auth.unwrap_or_default();
 
         self.actual.upstreams.iter().find(|other| {
             (other.group(), &other.common.url) == (group, &desired.url)
                 && other.common.username.is_none()
+                && other.owns == fields.owns.as_deref().unwrap_or_default()
                 && [other.auth, auth] == [AuthMethod::default(); 2]
                 && self.new_upstream(&desired.group, other.name()).is_none()
         })

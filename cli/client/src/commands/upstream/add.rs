@@ -99,9 +99,10 @@ pub(super) async fn run(
             && fields.auth.auth.is_none()
     };
     let existing = if let Some(known) = KNOWN_REGISTRIES.iter().find(lacks_account) {
+        let owns = fields.owns.as_deref().unwrap_or_default();
         let mut of_group = all.iter().filter(|upstream| upstream.common.group_id == group);
         of_group
-            .find(|upstream| upstream.common.url == known.url)
+            .find(|upstream| upstream.common.url == known.url && upstream.owns == owns)
             .with_context(|| format!("{} requires credentials; add --username and --password-file", known.url))?
     } else {
         let is_duplicate = |error: &ApiError| error.is_refused_with(ApiErrorCode::DuplicateUpstream);
@@ -113,7 +114,7 @@ pub(super) async fn run(
             created => {
                 let created = created?;
                 let tested = test_password(api, &created, no_test).await?;
-                let by_host = host_note(&created, &registry.pull_prefix).unwrap_or_default();
+                let by_host = lookup_order::host_note(&created, &registry.pull_prefix).unwrap_or_default();
                 return Ok((created, format!("{joined}{by_host}{tested}")));
             }
         }
@@ -141,13 +142,6 @@ pub(super) async fn run(
          cache.\n{joined}"
     );
     Ok((reused, note))
-}
-
-/// Says which image names an upstream serves, if they have to include its host.
-fn host_note(upstream: &FullUpstream, pull_prefix: &str) -> Option<String> {
-    let naming = upstream.naming().filter(|naming| naming.needs_host())?;
-    let host = naming.namespaces().next()?;
-    Some(format!("\nIt serves the image names that begin with {pull_prefix}/{}/.\n", host.without_port()))
 }
 
 /// Tests the connection of a newly created upstream that has a password, and deletes the upstream if the test fails.

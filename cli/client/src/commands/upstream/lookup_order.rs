@@ -15,6 +15,13 @@ use crate::names::{self, GROUP, NamedColumn, Names};
 use crate::output::{CommandOutput, cell, optional, rows};
 use crate::upstream_failure;
 
+/// Says which image names an upstream serves, if they have to include its host.
+pub(super) fn host_note(upstream: &FullUpstream, pull_prefix: &str) -> Option<String> {
+    let naming = upstream.naming().filter(|naming| naming.needs_host())?;
+    let host = naming.namespaces().next()?;
+    Some(format!("\nIt serves the image names that begin with {pull_prefix}/{}/.\n", host.without_port()))
+}
+
 /// Adds an upstream to a registry, as the last one.
 pub(super) async fn add(
     api: &Api,
@@ -46,7 +53,11 @@ pub(super) async fn add(
         let with_account = if upstream.account().is_some() { ", using its credentials" } else { "" };
         notes += &format!("Clients without a token can now pull its images through this registry{with_account}.\n");
     }
-    Ok(if before.group() == upstream.group() { output } else { output.and(&notes) })
+    let output = if before.group() == upstream.group() { output } else { output.and(&notes) };
+    Ok(match host_note(&upstream, &before.pull_prefix) {
+        Some(note) => output.and(note.trim_start()),
+        None => output,
+    })
 }
 
 /// Removes an upstream from a registry.

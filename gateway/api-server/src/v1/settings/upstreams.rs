@@ -176,8 +176,8 @@ async fn create_unlinked(call: SettingsCall, fields: UnlinkedUpstreamFields) -> 
     reply(&call, &configuration, &call.upstream(&configuration, id)?)
 }
 
-/// Checks the name of a new upstream, unless the group already has one with the same address and account. The state
-/// machine refuses such a duplicate, and clients respond to that refusal by reusing the existing upstream.
+/// Checks the name of a new upstream, unless the group already has a duplicate of it. The state machine refuses a
+/// duplicate, and clients respond to that refusal by reusing the existing upstream.
 fn check_new_name(configuration: &Configuration, group: GroupId, settings: &UpstreamSettings) -> Result<(), ApiError> {
     if configuration.upstreams.iter().any(|other| other.group == group && other.settings.is_duplicate_of(settings)) {
         return Ok(());

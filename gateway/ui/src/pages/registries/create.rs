@@ -76,7 +76,9 @@ async fn create_registry(visit: &Visit, group: u64, existing: &[FullUpstream]) -
 }
 
 fn existing_upstream_id(public: &KnownRegistry, existing: &[FullUpstream]) -> Option<u64> {
-    existing.iter().find(|upstream| upstream.common.url == public.url).map(|upstream| upstream.common.id)
+    // An upstream that owns names would take them from the registry's other upstreams.
+    let found = existing.iter().find(|upstream| upstream.common.url == public.url && upstream.owns.is_empty());
+    found.map(|upstream| upstream.common.id)
 }
 
 /// Adds a public upstream to the registry. If the group already has an upstream with this URL, that upstream is reused
