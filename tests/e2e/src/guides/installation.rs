@@ -18,6 +18,8 @@ pub struct Installation {
     _docker: Process,
     _private: Upstream,
     public: Vec<Upstream>,
+    /// Signs the certificates of further registries, which the server trusts.
+    authority: Arc<Authority>,
     pub sandbox: Sandbox,
 }
 
@@ -36,7 +38,8 @@ impl Installation {
         for file in ["hub.password", "robot.password", &format!("{SECRETS}/secret_oidc")] {
             sandbox.write(file, "secret");
         }
-        let private = start_private_registry(&sandbox).await;
+        let authority = Arc::new(Authority::new("company"));
+        let private = start_private_registry(&sandbox, Arc::clone(&authority)).await;
         let roadstead = start_server(&sandbox, tables, &format!("--upstream-ca {CA_FILE}"));
 
         let docker = start_docker(&sandbox, "{}");
@@ -50,12 +53,23 @@ impl Installation {
         sandbox.run(
             "chmod +x bin/systemctl; docker login -u admin --password-stdin images.example.com <<<$ROADSTEAD_TOKEN",
         );
-        Self { _roadstead: roadstead, _docker: docker, _private: private, public, sandbox }
+        Self { _roadstead: roadstead, _docker: docker, _private: private, public, authority, sandbox }
     }
 
     #[track_caller]
     pub fn follow(&self, name: &str) -> String {
         follow(&self.sandbox, &page(name))
+    }
+
+    /// Starts a stand-in for ghcr.io, and returns it with the digest of its `org/tool:1`.
+    pub async fn start_ghcr(&self) -> (Upstream, String) {
+        self.sandbox.run("echo 127.21.0.2 ghcr.io >>/etc/hosts");
+        let tls = Tls { names: vec!["ghcr.io".to_owned()], ..Tls::new(Arc::clone(&self.authority)) };
+        let config = Config { listen: ([127, 21, 0, 2], 443).into(), tls: Some(tls), ..Config::default() };
+
+        let upstream = Upstream::start(config).await.unwrap();
+        let digest = push(&upstream, "org/tool", "1", 22).await;
+        (upstream, digest)
     }
 
     /// Moves `library/python:3.13` at Docker Hub to a new image, and returns its digest.
@@ -92,8 +106,7 @@ pub async fn push(upstream: &Upstream, repository: &str, tag: &str, seed: u64) -
     upstream.create_image(recipe).await.digest
 }
 
-async fn start_private_registry(sandbox: &Sandbox) -> Upstream {
-    let authority = Arc::new(Authority::new("company"));
+async fn start_private_registry(sandbox: &Sandbox, authority: Arc<Authority>) -> Upstream {
     sandbox.write(CA_FILE, &format!("{}\n{}", sandbox.read(CA_FILE), authority.pem()));
     sandbox.run(&format!("echo 127.21.0.1 {} >>/etc/hosts", PRIVATE_HOSTS.join(" ")));
     let config = Config {

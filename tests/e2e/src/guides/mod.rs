@@ -188,8 +188,23 @@ async fn the_file_of_the_company_plan_applies_completely_and_its_rules_take_effe
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_image_names_of_other_caches_keep_working() {
-    assert_eq!(pulled(&Installation::start().await.follow("guides/migrate")).len(), 2);
+async fn the_image_names_of_other_caches_keep_working_and_so_do_those_of_a_server_in_use() {
+    let installation = Installation::start().await;
+    let (_ghcr, tool) = installation.start_ghcr().await;
+    let sandbox = &installation.sandbox;
+    let earlier_pulls =
+        "for name in alpine:3.20 all/python:3.13 all/ghcr.io/org/tool:1 all/quay.io/prometheus/prometheus:v3.0.0
+                         do docker pull images.example.com/$name; done";
+    let before = sandbox.run(earlier_pulls);
+
+    let printed = installation.follow("guides/migrate");
+
+    let [alpine, python, ..] = pulled(&before)[..] else { panic!("{before}") };
+    assert_eq!(pulled(&printed), [alpine, python, &tool]);
+    assert_eq!(pulled(&sandbox.run(earlier_pulls)), pulled(&before));
+    sandbox.fails("docker pull images.example.com/all/org/tool:1");
+    // A project that is named after its host needs no registry.
+    assert_eq!(pulled(&sandbox.run("docker pull images.example.com/ghcr.io/org/tool:1")), [&tool]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -72,15 +72,26 @@ async fn the_gitlab_tutorial_pulls_from_four_registries_and_finds_the_ordinary_p
     let ordinary_python = push(hub, "library/python", "3.13", 14).await;
     // Docker Hub comes first in the lookup order, but must not serve a name that another upstream owns.
     push(hub, "dotnet/sdk", "8.0", 15).await;
+    push(mcr, "windows/nanoserver", "1", 16).await;
 
     start_gitlab().await;
     let _processes = start_server_and_runner(&sandbox);
     // The runner already has the images that the job runs in.
     sandbox.run(&format!(r#"{FUNCTIONS}; publish() {{ import "$@"; }}; {DOCKER_IMAGES}; {HELPERS}"#));
 
+    // The server is in use, with a registry `ci` and an upstream for the hardened images of its own.
+    sandbox.run(
+        "roadstead upstream create dhi --username $HUB_USER --password-file hub.password
+         roadstead registry create ci --from all",
+    );
+    let earlier_pulls = "for name in {all,ci}/{python:3.13,dotnet/sdk:8.0,mcr.microsoft.com/windows/nanoserver:1,dhi.io/python:3.13}
+                         do curl -fsSI -u ci:$ROADSTEAD_TOKEN $ROADSTEAD_URL/v2/${name/:/\\/manifests\\/} | grep -i digest; done";
+    let before = sandbox.run(earlier_pulls);
+
     let tutorial = page("guides/gitlab-virtual-registry").with("https://gitlab.example.com", GITLAB_URL);
     follow(&sandbox, &tutorial.chapter("1. Create the virtual registry"));
     follow(&sandbox, &tutorial.chapter("2. Accept job tokens"));
+    assert_eq!(sandbox.run(earlier_pulls), before);
 
     let pipeline = tutorial.block_after("<!-- pipeline -->");
     assert_eq!(run_pipeline(&sandbox, &pipeline, "glcbt-64_platform"), expected);
