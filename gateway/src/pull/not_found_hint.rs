@@ -14,6 +14,9 @@ use roadstead_upstream::error::UpstreamFault;
 use super::error::{PullError, RequestedContent};
 use super::route::{Operation, Pull};
 
+const PRIVATE_IMAGE: &str = "if the image is private, Roadstead needs an upstream with an account that can read it, \
+                             because it does not use the job's own login";
+
 /// The error for a pull whose last candidate has failed. If a rule excluded an upstream, the error names the rule.
 pub(super) fn pull_error(
     snapshot: &Snapshot,
@@ -60,8 +63,20 @@ pub(super) fn pull_error(
         return PullError::Denied { name, denial: Arc::clone(denial) };
     }
 
-    let hint = if has_hint { hint(snapshot, candidates, candidate) } else { None };
-    PullError::Fetch { content, name, hint, error }
+    let mut hints = Vec::new();
+    if has_hint {
+        hints.extend(hint(snapshot, candidates, candidate));
+        hints.extend(may_be_private(candidate).then(|| PRIVATE_IMAGE.to_owned()));
+    }
+    PullError::Fetch { content, name, hint: (!hints.is_empty()).then(|| hints.join("; ")), error }
+}
+
+/// Registries answer for a private image as they do for one that does not exist. Only Docker Hub's official images are
+/// known to be public.
+fn may_be_private(candidate: &Candidate) -> bool {
+    let repository = candidate.permit.repository();
+    let is_signature = candidate.tag().is_some_and(|tag| tag.subject().is_some());
+    !repository.has_one_segment() && !repository.as_str().starts_with("library/") && !is_signature
 }
 
 /// Suggests why an image was not found.

@@ -236,8 +236,9 @@ impl Cause {
                  front of it has a damaged copy."
             }
             Self::NotFound => {
-                "Check the registry's prefix, the name and the tag. A private image is also reported as not found if \
-                 the upstream's account cannot read it."
+                "Check the registry's prefix, the name and the tag. A private image is also reported as not found, \
+                 because Roadstead does not use the job's own login. Add an upstream with an account that can read \
+                 it, or leave out its host with `roadstead client-config install --exclude`."
             }
             Self::Rule => "Use a different image, or contact whoever has blocked this one.",
             Self::CheckPending => {

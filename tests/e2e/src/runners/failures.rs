@@ -3,7 +3,13 @@
 use roadstead_testkit::Sandbox;
 use roadstead_testkit::documentation::page;
 
-use super::fixture::{CRI_SETTINGS, PASSWORD, RunnerFixture, SERVER_ADDRESS, USER};
+use super::fixture::{
+    CONTAINERD_STORE, CRI_SETTINGS, PASSWORD, RunnerFixture, SERVER_ADDRESS, USER, prepare_podmans_helper, start_cri,
+    start_docker_28, trust_public_registries,
+};
+use crate::guides::installation::{push, start_server};
+use crate::support::engines::DOCKER_SETTINGS;
+use crate::support::public_registries::{self, CA_FILE, PRIVATE_REPOSITORY};
 
 /// Pulls `image` with Docker, containerd's CRI and podman. Each pull must fail. Returns what a job's log would show.
 #[track_caller]
@@ -134,4 +140,66 @@ async fn podman_uses_the_pools_token_beside_a_jobs_own_logins_and_only_for_roads
 
     sandbox.fails("podman push docker.io/library/app:1 ghcr.io/acme/app:2");
     super::assert_pool_token_stayed_secret(&runner);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_private_image_is_listed_in_fallback_mode_and_explained_in_enforce_mode() {
+    let sandbox = Sandbox::new();
+    let upstreams = public_registries::start(&sandbox).await;
+    push(&upstreams[0], PRIVATE_REPOSITORY, "1", 10).await;
+    let image = format!("docker.io/{PRIVATE_REPOSITORY}:1");
+    let _roadstead = start_server(&sandbox, "", &format!("--upstream-ca {CA_FILE}"));
+    trust_public_registries(&sandbox);
+    prepare_podmans_helper(&sandbox);
+    let _engines = (start_cri(&sandbox), start_docker_28(&sandbox));
+    let install = "roadstead client-config install --token-file runner.token";
+    sandbox.run(&format!(
+        "roadstead token create pool --out runner.token; docker login -u user -p secret
+         for engine in docker containerd podman; do {install} $engine --mode fallback; done"
+    ));
+
+    sandbox.run(&format!("docker pull {image}"));
+    sandbox.until(&format!("roadstead why --cause not_found | grep {PRIVATE_REPOSITORY}"));
+
+    sandbox.run("roadstead client-config mode enforce");
+    let [docker, cri, podman] = failed_pulls(&sandbox, &image);
+
+    // The page for developers has a row for both forms. Docker and containerd drop the reason of a 404.
+    assert!(podman.contains("if the image is private"), "{podman}");
+    for log in [docker, cri] {
+        assert!(log.contains("not found") && !log.contains("image is private"), "{log}");
+        sandbox.write("job.log", &log);
+        assert!(sandbox.json("roadstead why - --output json <job.log")["advice"].to_string().contains("private image"));
+    }
+
+    sandbox.run(&format!("{install} docker --mode enforce --exclude docker.io; docker pull {image}"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_advice_for_the_classic_image_store_keeps_pulls_and_pushes_working() {
+    const INSTALL: &str = "roadstead client-config install docker --mode enforce --token-file runner.token";
+    let sandbox = Sandbox::new();
+    let runner = RunnerFixture::start(&sandbox);
+    runner.registry.push_image("library/app", &["amd64"]).await;
+    sandbox
+        .run(&format!("roadstead token create pool --out runner.token; docker login -u {USER} -p {PASSWORD} ghcr.io"));
+
+    sandbox.write(DOCKER_SETTINGS, r#"{"storage-driver": "overlay2"}"#);
+    let runner = runner.with_docker_restarted();
+    let advice = sandbox.fails(INSTALL);
+    assert!(advice.contains("`storage-driver`") && advice.contains("BUILDX_NO_DEFAULT_ATTESTATIONS=1"), "{advice}");
+
+    sandbox.write(DOCKER_SETTINGS, r#"{"storage-driver": "overlay2", "features": {"containerd-snapshotter": true}}"#);
+    let runner = runner.with_docker_restarted();
+    assert!(sandbox.fails("docker pull app:1").contains("snapshotter not loaded"));
+    assert!(sandbox.fails(INSTALL).contains("has no driver `overlay2`"));
+
+    sandbox.write(DOCKER_SETTINGS, CONTAINERD_STORE);
+    let runner = runner.with_docker_restarted();
+    sandbox.run(INSTALL);
+    sandbox.run(
+        "echo FROM app:1 | BUILDX_NO_DEFAULT_ATTESTATIONS=1 docker build --tag ghcr.io/acme/app:1 -
+         docker push ghcr.io/acme/app:1",
+    );
+    assert!(runner.registry.get_json("acme/app/manifests/1").await["layers"].is_array());
 }

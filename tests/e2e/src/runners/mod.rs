@@ -127,7 +127,9 @@ async fn refused_images_never_run_although_the_origin_has_them() {
         }
 
         let doctor = format!("roadstead doctor --refused library/denied:1 --with {engine} --token-file runner.token");
-        let report = sandbox.run(&doctor);
+        // So many refusals may also make `doctor` report that pulls are failing.
+        let report = sandbox.output(&doctor).printed;
+        assert!(report.contains("Refusals are enforced for docker.io"), "{report}");
         assert!(!report.contains("`--refused IMAGE`") && !report.contains("not tested"), "{report}");
     }
     assert_eq!(runner.direct_requests(), [""; 0]);
@@ -203,9 +205,14 @@ async fn the_fleet_guide_leads_to_an_enforcing_runner_that_pulls_its_own_pushes(
     }
     sandbox.write("ghcr.password", PASSWORD);
 
-    for heading in
-        ["Configure a runner", "Enforce a rule", "Practise the way out", "Your own images", "Rotate the token"]
-    {
+    for heading in [
+        "Configure a runner",
+        "Choose enforce or fallback",
+        "Enforce a rule",
+        "Practise the way out",
+        "Your own images",
+        "Rotate the token",
+    ] {
         follow(&sandbox, &page("guides/ci-fleet").chapter(heading));
     }
 

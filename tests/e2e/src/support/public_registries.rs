@@ -8,6 +8,9 @@ use roadstead_testkit::Sandbox;
 /// The file with the authority of their certificates.
 pub const CA_FILE: &str = "upstreams.pem";
 
+/// A repository that only the account `user` can read, once a test has pushed to it.
+pub const PRIVATE_REPOSITORY: &str = "acme/private";
+
 /// Profile, host, host of the token endpoint, host of the CDN, and the one image.
 const REGISTRIES: [(Profile, &str, &str, &str, &str); 4] = [
     (
@@ -44,6 +47,7 @@ pub async fn start(sandbox: &Sandbox) -> Vec<Upstream> {
         };
         if let Auth::Token(token) = &mut config.auth {
             token.realm_host = Some(realm.to_owned());
+            token.private.insert(PRIVATE_REPOSITORY.to_owned());
         }
         let upstream = Upstream::start(config).await.unwrap();
         let (repository, tag) = image.split_once(':').unwrap();
