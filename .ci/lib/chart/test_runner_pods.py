@@ -6,16 +6,21 @@ The node and the pod are configured as the guides describe. Their images are ass
 import contextlib
 import gzip
 import hashlib
+import http.server
 import json
 import os
 import re
 import subprocess
+import threading
+import tomllib
 
 import yaml
 from installed import PROGRAMS, run, wait_until
 from releases import REPOSITORY
 
-PAGES = "".join((REPOSITORY / page).read_text() for page in ("docs/guides/builders.md", "docs/guides/provision-runners.md"))
+GUIDES = ("docs/guides/builders.md", "docs/guides/provision-runners.md", "docs/guides/shared-runners.md")
+PAGES = "".join((REPOSITORY / page).read_text() for page in GUIDES)
+JOBS = {"glcbt-web": "platform/web", "glcbt-checkout": "shop/checkout"}
 ORIGINS_ADDRESS, SERVER_ADDRESS = "10.77.0.2", "10.77.0.3"
 ORIGIN_HOSTS = ["registry-1.docker.io", "ghcr.io"]
 
@@ -88,7 +93,7 @@ class Node:
     def add_host(self, name, address, hosts):
         """Gives the machine a further address with DNS names, and creates the certificate NAME.pem for them."""
         self.shell(f"""
-            ip address add {address} dev lo
+            ip address replace {address} dev lo
             echo {address} {" ".join(hosts)} >>$KUBERNETES_DIR/hosts
             openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name} \
                 -addext subjectAltName=DNS:{",DNS:".join(hosts)} -keyout {name}.key -out {name}.pem""")
@@ -207,3 +212,56 @@ def test_a_docker_in_docker_sidecar_builds_unchanged_names(directory):
         node.shell(commands("node"))
         job(build("hello-world"))
         wait_until(node.direct_requests, "the origin has logged the sidecar's pull")
+
+
+class GitLab(http.server.BaseHTTPRequestHandler):
+    """Answers `GET /api/v4/job` for JOBS."""
+
+    def do_GET(self):
+        project = JOBS.get(self.headers["job-token"])
+        body = json.dumps({"id": 7, "status": "running", "web_url": f"http://{self.headers['host']}/{project}/-/jobs/7"}).encode()
+        self.send_response_only(200 if project else 401)
+        self.send_header("content-length", len(body))
+        self.end_headers()
+        self.wfile.write(body)
+
+
+def start_job(name, image, job_token):
+    """Creates the pull secret and the pod of a job, as GitLab's Kubernetes executor does with the guide's settings."""
+    runner = tomllib.loads(block_after("file: kubernetes"))["runners"][0]
+    logins = json.loads(runner["environment"][0].removeprefix("DOCKER_AUTH_CONFIG=").replace("$CI_JOB_TOKEN", job_token))["auths"]
+    secret = {"kind": "Secret", "type": "kubernetes.io/dockercfg", "stringData": {".dockercfg": json.dumps(logins)}}
+    container = {"name": "build", "image": image, "command": ["true"], "imagePullPolicy": runner["kubernetes"]["pull_policy"].title()}
+    pod = {"kind": "Pod", "spec": {"restartPolicy": "Never", "imagePullSecrets": [{"name": name}], "containers": [container]}}
+    for item in (secret, pod):
+        run("kubectl", "create", "--filename", "-", input=json.dumps({"apiVersion": "v1", "metadata": {"name": name}} | item))
+
+
+def assert_job_passes(name, image, job_token):
+    start_job(name, image, job_token)
+    run("kubectl", "wait", f"pod/{name}", "--for", "jsonpath={.status.phase}=Succeeded", "--timeout", "2m")
+
+
+def test_jobs_of_two_teams_pull_an_unchanged_name_with_their_own_tokens(directory):
+    node = Node(directory)
+    gitlab = http.server.ThreadingHTTPServer(("127.0.0.1", 0), GitLab)
+    threading.Thread(target=gitlab.serve_forever, daemon=True).start()
+
+    with origins_and_roadstead(node):
+        node.publish("library/python:3.13", "echo python >root/name")
+        for group in ("platform", "shop"):
+            node.as_admin(f"roadstead sign-in create gitlab-job 'project={group}/**' --issuer http://127.0.0.1:{gitlab.server_port}")
+        node.as_admin("roadstead token create linux-runners --out runner.token")
+        node.shell(re.search(r"(?m)^\$ (roadstead client-config install containerd .*--no-token.*)", PAGES)[1])
+
+        assert_job_passes("web", "python:3.13", "glcbt-web")
+        assert_job_passes("checkout", "python:3.13", "glcbt-checkout")
+        for project in JOBS.values():
+            wait_until(lambda: f"job:{project}" in node.as_admin("roadstead image who library/python:3.13"), f"the report names {project}")
+
+        # The node has the image by now.
+        node.as_admin("roadstead rule create 'deny docker.io/library/python for platform' --yes")
+        start_job("web-denied", "python:3.13", "glcbt-web")
+        wait_until(lambda: "403 Forbidden" in run("kubectl", "events", "--for", "pod/web-denied").stdout, "the team's pull is refused")
+        assert_job_passes("checkout-again", "python:3.13", "glcbt-checkout")
+        assert node.direct_requests() == []

@@ -114,7 +114,7 @@ pub const JOBS: &[Job] = &[
         "the Debian package under systemd", &[BUILD, ".ci/package"]),
     job("image", Guards(&["deploy/Dockerfile", "deploy/compose", "deploy/rootfs.sh", "deploy/monitoring/", "cli/src/", "docs/running/containers.md", ".ci/image", ".ci/lib/"]),
         "the container image and the compose project", &[BUILD, ".ci/image"]),
-    job("chart", Guards(&["deploy/helm/", "deploy/config/", "deploy/monitoring/", "deploy/rootfs.sh", "docs/running/helm.md", "docs/running/regions.md", "docs/guides/kubernetes-nodes.md", "docs/guides/builders.md", "docs/guides/provision-runners.md", "cli/src/", ".ci/helm", ".ci/lib/"]),
+    job("chart", Guards(&["deploy/helm/", "deploy/config/", "deploy/monitoring/", "deploy/rootfs.sh", "docs/running/helm.md", "docs/running/regions.md", "docs/guides/kubernetes-nodes.md", "docs/guides/builders.md", "docs/guides/provision-runners.md", "docs/guides/shared-runners.md", "cli/client/src/commands/client_config/", "cli/src/", ".ci/helm", ".ci/lib/"]),
         "the Helm chart, on a real Kubernetes", &[TOOLS, BUILD, ".ci/helm \"$@\""]),
     job("aws", Guards(&["deploy/terraform/", "deploy/debian/", "deploy/systemd/", "docs/running/aws.md", "cli/src/", ".ci/aws", ".ci/lib/"]),
         "the Terraform modules for AWS", &[BUILD, ".ci/aws \"$@\""]),

@@ -6,6 +6,8 @@ mod failures;
 mod fixture;
 mod gitlab_ci;
 mod hardened_images;
+mod job_tokens;
+mod other_users;
 mod restart;
 
 use roadstead_testkit::Sandbox;
