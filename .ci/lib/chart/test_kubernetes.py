@@ -21,7 +21,7 @@ def add_host(address, name):
 
 def test_no_pull_fails_in_an_upgrade_a_rollback_a_lost_leader_and_scaling(directory):
     closed = {"name": "closed", "prefix": "no", "upstreams": ["hub"]}
-    registries = [{"name": "default", "upstreams": ["hub"]}, closed]
+    registries = [{"name": "all", "upstreams": ["hub"]}, closed]
     values = {"registries": registries, "groups": [{"path": "default", "rules": []}], "gateways": {"minReplicas": 2}}
     values["acceptHazards"] = ["cache_lost", "pulls_refused"]
     with bucket_and_upstream(directory), Release(directory, values) as release:

@@ -10,10 +10,12 @@ use roadstead_proto::image_reference::ImageReference;
 use roadstead_proto::text::shell_word;
 
 use crate::error::{ClientError, Result};
-use crate::first_registry;
 pub(super) use crate::names::Named;
 use crate::names::{self, Names};
 use roadstead_cli_common::text_forms::shown;
+
+/// The ID of the registry that a server creates when it first starts.
+const FIRST_REGISTRY: u64 = 1;
 
 /// Fetches a registry or an upstream by its ID or name.
 pub(super) async fn find<T: Named>(api: &Api, name: &str) -> Result<Received<T>> {
@@ -144,7 +146,7 @@ impl<'a> ImageNames<'a> {
 }
 
 fn default_position(all: &[FullRegistry], names: &Names) -> Result<usize> {
-    match (all.iter().position(|registry| registry.id() == first_registry::ID), all.len()) {
+    match (all.iter().position(|registry| registry.id() == FIRST_REGISTRY), all.len()) {
         (Some(index), _) => Ok(index),
         (None, 0) => bail!("there is no registry yet; create one with `roadstead registry create NAME`"),
         (None, 1) => Ok(0),
@@ -153,7 +155,7 @@ fn default_position(all: &[FullRegistry], names: &Names) -> Result<usize> {
 }
 
 /// Returns the index in `all` of the object with this name. If none has it, tries names that are qualified with the
-/// group, such as `team-a/hub`, and then aliases.
+/// group, such as `team-a/hub`.
 fn position<T: Named>(all: &[T], name: &str, names: &Names) -> Result<usize> {
     let mut matches: Vec<usize> = (0..all.len()).filter(|index| all[*index].name() == name).collect();
     if matches.is_empty() {
@@ -163,11 +165,6 @@ fn position<T: Named>(all: &[T], name: &str, names: &Names) -> Result<usize> {
             label.name == name || label.with_group() == name
         };
         matches = (0..all.len()).filter(has_label).collect();
-    }
-    if matches.is_empty()
-        && let Some(id) = T::with_alias(all, name)
-    {
-        matches.extend(all.iter().position(|object| object.id() == id));
     }
 
     let kind = T::KIND;
@@ -219,15 +216,6 @@ mod tests {
         let several = position(&all, "ci", &names()).unwrap_err().to_string();
         assert!(several.contains("use one of `default/ci`, `team/ci`"), "{several}");
         assert_eq!(position(&all, "team/ci", &names()).unwrap(), 2);
-    }
-
-    #[test]
-    fn the_first_registry_is_found_under_both_of_its_names() {
-        assert_eq!(position(&[registry(1, "all", 1)], "default", &names()).unwrap(), 0);
-        assert_eq!(position(&[registry(1, "default", 1)], "all", &names()).unwrap(), 0);
-
-        assert_eq!(position(&[registry(1, "default", 1), registry(2, "all", 1)], "all", &names()).unwrap(), 1);
-        assert!(position(&[registry(1, "renamed", 1), registry(2, "default", 1)], "all", &names()).is_err());
     }
 
     #[test]

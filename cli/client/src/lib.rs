@@ -9,7 +9,6 @@ mod confirmation;
 mod consent;
 mod error;
 mod find;
-mod first_registry;
 mod machines;
 mod names;
 mod output;

@@ -12,7 +12,6 @@ use roadstead_cli_common::text_forms::shown;
 use roadstead_proto::configuration::label::Label;
 use serde::de::DeserializeOwned;
 
-use crate::first_registry::Alias;
 use crate::output::cell;
 
 /// A kind of object, registry or upstream, that the user can give on the command line by ID or by name.
@@ -24,11 +23,6 @@ pub(super) trait Named: DeserializeOwned {
     fn id(&self) -> u64;
     fn group(&self) -> u64;
     fn name(&self) -> &str;
-
-    /// The ID of the object that `name` also refers to, although it is not that object's name.
-    fn with_alias(_all: &[Self], _name: &str) -> Option<u64> {
-        None
-    }
 }
 
 impl Named for FullRegistry {
@@ -46,10 +40,6 @@ impl Named for FullRegistry {
 
     fn name(&self) -> &str {
         &self.common.name
-    }
-
-    fn with_alias(all: &[Self], name: &str) -> Option<u64> {
-        Alias::among(all).filter(|alias| alias.name == name).map(|alias| alias.registry.id())
     }
 }
 

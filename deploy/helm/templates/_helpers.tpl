@@ -258,27 +258,13 @@ affinity: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end }}
 
-{{- /*
-The name by which the values refer to the first registry: `all`, or `default` as in older installations. `roadstead apply`
-accepts either. If the values use neither, it is `default`, which older images understand too.
-*/}}
-{{- define "roadstead.firstRegistry" -}}
-{{- $names := list }}
-{{- range .Values.registries }}
-  {{- if eq (.group | default "default") "default" }}
-    {{- $names = append $names .name }}
-  {{- end }}
-{{- end }}
-{{- and (has "all" $names) (not (has "default" $names)) | ternary "all" "default" }}
-{{- end }}
-
 {{- /* The file for `roadstead apply`. The first registry gets the upstreams that no registry lists. */}}
 {{- define "roadstead.declared" -}}
 {{- $upstreams := deepCopy (.Values.config.upstream | default list) }}
 {{- $registries := deepCopy .Values.registries }}
 {{- $default := dict }}
 {{- range $registries }}
-  {{- if and (eq .name (include "roadstead.firstRegistry" $)) (eq (.group | default "default") "default") }}
+  {{- if and (eq .name "all") (eq (.group | default "default") "default") }}
     {{- $default = . }}
   {{- end }}
 {{- end }}
@@ -301,7 +287,7 @@ accepts either. If the values use neither, it is `default`, which older images u
 {{- end }}
 {{- if $unlisted }}
   {{- if not $default }}
-    {{- $default = dict "name" (include "roadstead.firstRegistry" .) }}
+    {{- $default = dict "name" "all" }}
     {{- $registries = prepend $registries $default }}
   {{- end }}
   {{- $_ := set $default "upstreams" (concat ($default.upstreams | default list) $unlisted) }}
@@ -314,7 +300,7 @@ accepts either. If the values use neither, it is `default`, which older images u
 {{- /* The first start puts its upstreams into the first registry, so it must not get those of other registries. */}}
 {{- $first := list }}
 {{- range (include "roadstead.declared" . | fromJson).registry }}
-  {{- if and (eq .name (include "roadstead.firstRegistry" $)) (eq (.group | default "default") "default") }}
+  {{- if and (eq .name "all") (eq (.group | default "default") "default") }}
     {{- range $name := .upstreams }}
       {{- range $config.upstream }}
         {{- if and (kindIs "string" $name) (eq .name (toString $name)) (eq (.group | default "default") "default") }}

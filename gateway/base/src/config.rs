@@ -9,10 +9,10 @@ use http::request::Parts;
 use ipnet::IpNet;
 use roadstead_proto::cache::lease::GatewayId;
 use roadstead_proto::cache::object::ProtectedImages;
+use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::identity_provider::{ProviderSettings, WebUrl};
 use roadstead_proto::configuration::registry::{RegionId, RegistryId};
 use roadstead_proto::configuration::secret::Secret;
-use roadstead_proto::configuration::{Configuration, prefix};
 use roadstead_proto::limits;
 
 use crate::headers::loop_detection::passed_clusters;
@@ -295,8 +295,7 @@ pub struct RegistryName {
 }
 
 impl RegistryName {
-    /// The names by which a setting can refer to the registries. Older installations have named the first registry
-    /// `default`. It then also goes by `all`, unless another registry has that name.
+    /// The names by which a setting can refer to the registries.
     pub fn index(configuration: &Configuration) -> HashMap<Self, RegistryId> {
         let paths: HashMap<_, _> = configuration.groups.iter().map(|group| (group.id, &group.path)).collect();
 
@@ -304,9 +303,6 @@ impl RegistryName {
         for registry in &configuration.registries {
             let Some(&path) = paths.get(&registry.group) else { continue };
             index.insert(Self { group_path: path.clone(), name: registry.name.clone() }, registry.id);
-            if registry.id == RegistryId(1) && registry.name == "default" {
-                index.entry(Self { group_path: path.clone(), name: prefix::FIRST.to_owned() }).or_insert(registry.id);
-            }
         }
         index
     }

@@ -21,17 +21,3 @@ async fn the_named_registry_may_be_created_later_but_not_by_another_group() {
     console.until(|| console.json(&["registry", "show", "default/ci"])["default_mirror"] == true).await;
     assert_eq!(console.env.status(&without_prefix).await, 200);
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn all_also_means_a_first_registry_that_is_named_default() {
-    let env = TestEnv::new().await;
-    let roadstead = Roadstead::start(env.serve(&["--upstream", &env.upstream_arg(), "--mirror-registry", "all"]));
-    let console = Console { env, roadstead };
-    let is_mirror = || console.json(&["registry", "show", "1"])["default_mirror"] == true;
-
-    console.does(&["registry", "update", "all", "--name", "renamed", "--yes"]);
-    console.until(|| !is_mirror()).await;
-
-    console.does(&["registry", "update", "renamed", "--name", "default", "--yes"]);
-    console.until(is_mirror).await;
-}

@@ -25,7 +25,7 @@ use roadstead_cli_common::api::Api;
 use serde_json::json;
 
 use self::execute::{execute, hazards};
-use self::plan::{plan, resolve_alias};
+use self::plan::plan;
 use self::server_state::ServerState;
 use self::steps::{Permission, Plan};
 use crate::consent::Acceptance;
@@ -91,11 +91,10 @@ pub async fn run(
     say: impl Fn(CommandOutput),
 ) -> Result<()> {
     let Flags { file, dry_run, permission, acceptance } = flags;
-    let mut desired = file::read(&file, variable)?;
+    let desired = file::read(&file, variable)?;
     let mut actual = ServerState::fetch(api).await?;
     // The file may create the second group.
     actual.is_only_group &= desired.all_groups().all(|group| actual.normalized(group) == tables::default_group());
-    resolve_alias(&mut desired, &actual);
 
     let plan = plan(&desired, &actual, permission)?;
     if plan.0.is_empty() {

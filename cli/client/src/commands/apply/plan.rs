@@ -19,7 +19,6 @@ use super::steps::{Action, ObjectRef, Permission, Plan, Step, order_address_chan
 use super::{rules, schedules, sign_in, webhooks};
 use crate::error::ClientError;
 use crate::find::Named as _;
-use crate::first_registry::Alias;
 
 pub fn plan(desired: &DesiredState, actual: &ServerState, permission: Permission) -> Result<Plan> {
     let planner = Planner { desired, actual, permission };
@@ -60,31 +59,6 @@ pub fn plan(desired: &DesiredState, actual: &ServerState, permission: Permission
 
     steps.sort_by_key(|step| !planner.keeps_new_account_private(step));
     Ok(Plan(steps))
-}
-
-/// Makes the file use the server's name for the first registry. Otherwise the plan would create a second registry, and
-/// `--prune` would delete the first. A file that declares both names means two registries, and is left as it is.
-pub(super) fn resolve_alias(desired: &mut DesiredState, actual: &ServerState) {
-    let Some(Alias { name: alias, registry: first }) = Alias::among(&actual.registries) else { return };
-    let is_first_group = |group: &str| actual.group(group) == Some(first.group());
-    let declares =
-        |name: &str| desired.registries.iter().any(|table| is_first_group(&table.group) && table.name == name);
-    if declares(alias) && declares(first.name()) {
-        return;
-    }
-
-    for table in &mut desired.registries {
-        if is_first_group(&table.group) && table.name == alias {
-            first.name().clone_into(&mut table.name);
-        }
-    }
-
-    let groups = desired.rules.iter_mut().filter(|group| is_first_group(&group.path));
-    for rule in groups.flat_map(|group| group.rules.iter_mut().flatten()) {
-        if rule.registry.as_deref() == Some(alias) {
-            rule.registry = Some(first.name().to_owned());
-        }
-    }
 }
 
 struct Planner<'a> {

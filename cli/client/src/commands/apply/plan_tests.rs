@@ -470,30 +470,3 @@ fn the_teams_of_a_group_become_those_of_the_file() {
     assert_eq!(serde_json::json!(change.teams), serde_json::json!({ "new": ["c"], "old": [], "same": ["b"] }));
     assert_eq!(plan.lines().count(), 2, "{plan}");
 }
-
-/// Plans a file with `--prune`, for a server whose first registry has this name.
-fn lines_with_first_registry(name: &str, text: &str) -> Vec<String> {
-    let actual = ServerState { registries: vec![registry(1, 1, name, &[(11, 1), (12, 2)])], ..actual() };
-    let mut desired = desired(text);
-    resolve_alias(&mut desired, &actual);
-
-    let prune = Permission { prune: true, ..Permission::default() };
-    plan(&desired, &actual, prune).unwrap().lines().map(str::to_owned).collect()
-}
-
-#[test]
-fn a_file_may_use_either_name_of_the_first_registry() {
-    for (stored, written) in [("all", "default"), ("default", "all")] {
-        let text = format!(
-            "[[registry]]\nname = '{written}'\n\
-             [[group]]\npath = 'default'\nrules = [{{ effect = 'deny', image = '**', registry = '{written}' }}]"
-        );
-        assert_eq!(lines_with_first_registry(stored, &text), [format!("~ group default: rule + deny ** in {stored}")]);
-    }
-}
-
-#[test]
-fn a_file_with_both_names_of_the_first_registry_declares_two_registries() {
-    let text = "[[registry]]\nname = 'all'\n[[registry]]\nname = 'default'";
-    assert_eq!(lines_with_first_registry("default", text), ["+ registry default/all"]);
-}
