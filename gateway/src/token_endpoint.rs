@@ -21,7 +21,7 @@ use roadstead_access::authentication::scope::Scopes;
 use roadstead_access::authentication::{Authenticator, Principal};
 use roadstead_access::authorization::{self, ImageRequest};
 use roadstead_api::iso8601;
-use roadstead_base::config::{AnonymousPull, RegistryRef};
+use roadstead_base::config::AnonymousPull;
 use roadstead_base::http_server::request_body::{self, BodyError};
 use roadstead_base::http_server::{Authentication, Authorized, IncomingRequest};
 use roadstead_base::limits::buffer_memory::{Buffer, BufferBudget, BufferOwner};
@@ -52,7 +52,7 @@ pub struct TokenEndpoint {
     pub(crate) stories: Arc<StoryLog>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) anonymous_pull: AnonymousPull,
-    pub(crate) mirror_registry: Option<RegistryRef>,
+    pub(crate) mirror_registry: Option<RegistryId>,
 }
 
 struct TokenRequest {
@@ -123,16 +123,15 @@ impl TokenEndpoint {
     /// Describes a token request for its diagnostic record, by the first image that it names.
     fn story_request(&self, scopes: &Scopes, client: IpAddr, id: &HeaderValue) -> StoryRequest {
         let snapshot = self.snapshots.current();
-        let mirror = snapshot.registry_id(self.mirror_registry.as_ref());
         let first_scope = scopes.iter().next();
-        let address = first_scope.map(|address| by_prefix(&snapshot, address, mirror));
+        let address = first_scope.map(|address| by_prefix(&snapshot, address, self.mirror_registry));
         let address = address.as_ref();
 
         StoryRequest {
             id: id.clone(),
             client,
             operation: "token",
-            registry: address.and_then(|address| address.registry.or(mirror)),
+            registry: address.and_then(|address| address.registry.or(self.mirror_registry)),
             image: address.map(|address| ImageRequest {
                 host: None,
                 is_to_mirror: address.registry.is_none(),
@@ -256,8 +255,7 @@ impl TokenEndpoint {
 
     /// Whether the request names images, and anonymous clients may pull all of them.
     fn are_open(&self, snapshot: &Snapshot, scopes: &Scopes, anonymous_pull: bool) -> bool {
-        let mirror = snapshot.registry_id(self.mirror_registry.as_ref());
-        let mut addresses = scopes.iter().map(|address| by_prefix(snapshot, address, mirror)).peekable();
+        let mut addresses = scopes.iter().map(|address| by_prefix(snapshot, address, self.mirror_registry)).peekable();
         addresses.peek().is_some()
             && addresses.all(|address| self.may_pull(snapshot, &Principal::Anonymous, &address, anonymous_pull))
     }
@@ -271,8 +269,7 @@ impl TokenEndpoint {
         address: &RepositoryAddress,
         anonymous_pull: bool,
     ) -> bool {
-        let mirror = snapshot.registry_id(self.mirror_registry.as_ref());
-        let Some(registry) = address.registry.or(mirror) else { return false };
+        let Some(registry) = address.registry.or(self.mirror_registry) else { return false };
         authorization::registry_access(snapshot, principal, registry, anonymous_pull).is_ok()
     }
 }

@@ -8,7 +8,6 @@ pub(crate) mod anonymous_pull;
 mod check_config;
 pub(crate) mod cluster_options;
 pub(crate) mod log_format;
-mod mirror_registry;
 mod oidc;
 mod options;
 mod precedence;

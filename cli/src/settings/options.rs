@@ -13,7 +13,6 @@ use serde::{Deserialize, Serialize};
 
 use super::cluster_options::ClusterOptions;
 use super::log_format::LogFormat;
-use super::mirror_registry::MirrorRegistry;
 use super::oidc::OidcOptions;
 use super::storage_options::{StorageOptions, is_default};
 use super::tls::{ClusterTlsOptions, ServerTlsFiles};
@@ -54,10 +53,10 @@ pub(crate) struct PullOptions {
     #[arg(long, value_name = "FORMAT", value_enum)]
     pub(crate) log_format: LogFormat,
 
-    /// Virtual registry for clients that use Roadstead as a mirror, by name or ID, or 0 for none [default: the first
-    /// registry, `all`]
-    #[arg(long, value_name = "REGISTRY")]
-    pub(crate) mirror_registry: MirrorRegistry,
+    /// ID of the virtual registry for clients that use Roadstead as a mirror, or 0 for none [default: 1, the first
+    /// registry]
+    #[arg(long, value_name = "ID")]
+    pub(crate) mirror_registry: u64,
 
     /// URL at which clients reach this server, such as `https://images.example.com`. Set it if a proxy terminates TLS,
     /// unless you list that proxy with --trusted-proxy [default: the host of each request, over http]
@@ -215,7 +214,7 @@ impl Default for PullOptions {
             data_dir: None,
             log_format: LogFormat::default(),
             // Registry 1 is the virtual registry that a new server creates on its first start.
-            mirror_registry: MirrorRegistry::Id(1),
+            mirror_registry: 1,
             public_url: None,
             trusted_proxies: Vec::new(),
             anonymous_pull: None,

@@ -119,7 +119,7 @@ fn the_examples_show_every_key_of_a_list() {
 fn a_flag_overrides_the_file_and_the_file_the_default() {
     let text = "listen = '127.0.0.1:1'\nmirror_registry = 7\n[[upstream]]\nname = 'file'\nurl = 'https://file.example'";
     let options: PullOptions = merged(&["--listen", "127.0.0.1:2", "--upstream", "a=https://a.example"], text).unwrap();
-    assert_eq!((options.listen.port(), options.mirror_registry), (2, "7".parse().unwrap()));
+    assert_eq!((options.listen.port(), options.mirror_registry), (2, 7));
     assert_eq!(options.upstreams, ["a=https://a.example".parse().unwrap()], "the list is replaced");
     assert_eq!(options.admin_listen, PullOptions::default().admin_listen);
 }
@@ -201,11 +201,10 @@ See [Concepts](../start/concepts.md) for terms such as upstream, virtual registr
 
 A client normally selects a virtual registry with a prefix in the image name, such as `all` in
 `images.example.com/all/library/alpine`. A client that uses Roadstead as a [mirror](names.md#mirror-requests) sends no
-prefix, so Roadstead serves it from the registry that you name in `mirror_registry`.
+prefix, so Roadstead serves it from the registry whose ID is in `mirror_registry`.
 
-The default is the first registry, `all`, even if you rename it. Otherwise, give a name such as `ci`, or `GROUP/NAME`
-for a registry outside the first group. Mirror requests fail while no registry has that name. The ID that
-`roadstead registry list` shows works too, and survives a rename.
+The default is the first registry, `all`, even if you rename it. To find the ID of another registry, run
+`roadstead registry list`.
 
 ### Running behind a proxy
 

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use roadstead_api::embedded_secrets::has_secret;
-use roadstead_base::config::{OidcClient, RegistryRef};
+use roadstead_base::config::OidcClient;
 use roadstead_base::http_server::ServerCertificate;
 use roadstead_base::secrets::encryption::{Keyring, SealError};
 use roadstead_cli_common::own_secrets::is_token;
 use roadstead_cli_common::text_forms::{DurationText, STORE_SIZE_MIN, SizeText};
 use roadstead_https::Proxies;
 use roadstead_proto::configuration::identity_provider::WebUrl;
+use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::limits;
@@ -215,8 +216,11 @@ fn secret_key(text: OsString) -> Result<Secret> {
 impl Settings {
     /// The virtual registry that serves pulls whose path has no registry prefix, such as those of Docker to its mirror.
     /// `None` if the setting is 0.
-    pub(crate) fn mirror_registry(&self) -> Option<RegistryRef> {
-        self.options.mirror_registry.reference()
+    pub(crate) fn mirror_registry(&self) -> Option<RegistryId> {
+        match self.options.mirror_registry {
+            0 => None,
+            id => Some(RegistryId(id)),
+        }
     }
 }
 

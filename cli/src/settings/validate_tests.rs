@@ -1,7 +1,6 @@
 use std::path::Path;
 
 use roadstead_base::config::AnonymousPull;
-use roadstead_proto::configuration::registry::RegistryId;
 
 use super::*;
 use crate::settings::anonymous_pull::anonymous_pull_at;
@@ -54,7 +53,7 @@ fn prefetch_has_a_maximum() {
 #[test]
 fn registry_0_is_no_mirror() {
     let mirror = |number: &str| settings(&["--mirror-registry", number], "").unwrap().mirror_registry();
-    assert_eq!((mirror("7"), mirror("0")), (Some(RegistryRef::Id(RegistryId(7))), None));
+    assert_eq!((mirror("7"), mirror("0")), (Some(RegistryId(7)), None));
 }
 
 #[test]

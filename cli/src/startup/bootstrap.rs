@@ -1,7 +1,6 @@
 //! Stores the initial configuration in the metadata, at the start of `serve` or `gateway`.
 
 use roadstead_api::embedded_secrets::any_part;
-use roadstead_base::config::{RegistryName, RegistryRef};
 use roadstead_base::secrets::encryption::{Keyring, SealError};
 use roadstead_cli_common::text_forms::ProtectedImages;
 use roadstead_proto::configuration::Configuration;
@@ -77,7 +76,7 @@ pub(crate) fn settings_without_effect(settings: &Settings, configuration: &Confi
     let Configuration { groups, upstreams, .. } = configuration;
     let mut warnings = Vec::new();
     if let Some(registry) = settings.mirror_registry()
-        && !exists(&registry, configuration)
+        && configuration.registry(registry).is_none()
     {
         warnings.push(format!(
             "mirror_registry is {}, which does not exist, so pulls of image names without a prefix will fail",
@@ -96,11 +95,4 @@ pub(crate) fn settings_without_effect(settings: &Settings, configuration: &Confi
     }
 
     warnings
-}
-
-fn exists(registry: &RegistryRef, configuration: &Configuration) -> bool {
-    match registry {
-        RegistryRef::Id(id) => configuration.registry(*id).is_some(),
-        RegistryRef::Name(name) => RegistryName::index(configuration).contains_key(name),
-    }
 }

@@ -1,6 +1,5 @@
 //! Settings of one gateway. The caller parses and validates them.
 
-use std::collections::HashMap;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,7 +8,6 @@ use http::request::Parts;
 use ipnet::IpNet;
 use roadstead_proto::cache::lease::GatewayId;
 use roadstead_proto::cache::object::ProtectedImages;
-use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::identity_provider::{ProviderSettings, WebUrl};
 use roadstead_proto::configuration::registry::{RegionId, RegistryId};
 use roadstead_proto::configuration::secret::Secret;
@@ -78,7 +76,7 @@ pub struct Config {
     pub auth_file_dir: Option<PathBuf>,
     /// The virtual registry that serves pulls whose path selects no registry. Docker and containerd send such paths to
     /// a mirror.
-    pub mirror_registry: Option<RegistryRef>,
+    pub mirror_registry: Option<RegistryId>,
     /// The directory for temporary files. A download is buffered in such a file if it is too large for memory. The
     /// files are unlinked, so they do not appear in the directory.
     pub spool_dir: PathBuf,
@@ -278,32 +276,4 @@ pub struct Redirects {
     pub networks: Vec<IpNet>,
     /// How long a presigned URL is valid.
     pub expiry: Duration,
-}
-
-/// How a setting refers to a virtual registry. A name is looked up on use, because the registry may be created later.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum RegistryRef {
-    Id(RegistryId),
-    Name(RegistryName),
-}
-
-/// The name of a virtual registry. It includes the group, so that no other tenant can claim it.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct RegistryName {
-    pub group_path: String,
-    pub name: String,
-}
-
-impl RegistryName {
-    /// The names by which a setting can refer to the registries.
-    pub fn index(configuration: &Configuration) -> HashMap<Self, RegistryId> {
-        let paths: HashMap<_, _> = configuration.groups.iter().map(|group| (group.id, &group.path)).collect();
-
-        let mut index = HashMap::new();
-        for registry in &configuration.registries {
-            let Some(&path) = paths.get(&registry.group) else { continue };
-            index.insert(Self { group_path: path.clone(), name: registry.name.clone() }, registry.id);
-        }
-        index
-    }
 }

@@ -25,7 +25,6 @@ use roadstead_proto::time::Timestamp;
 use tracing::warn;
 
 use super::signing_keys::SigningKeys;
-use roadstead_base::config::{RegistryName, RegistryRef};
 use roadstead_base::memory::hasher::SeededHasher;
 use roadstead_base::secrets::encryption::{Keyring, Purpose};
 
@@ -35,7 +34,6 @@ pub struct Snapshot {
     pub revision: Revision,
     /// Uses a fast hasher, because each pull looks up its registry several times.
     pub registries: HashMap<RegistryId, Arc<RegistryView>, SeededHasher>,
-    pub registry_names: HashMap<RegistryName, RegistryId>,
     /// The virtual registries by their current and former prefixes. An entry may refer to a deleted registry.
     pub prefixes: HashMap<Prefix, RegistryId>,
     /// Tokens issued by Roadstead.
@@ -306,7 +304,6 @@ impl RegistryView {
 impl Snapshot {
     /// Builds the snapshot of a configuration and decrypts its credentials.
     pub fn build(configuration: Configuration, keyring: &Keyring) -> Self {
-        let registry_names = RegistryName::index(&configuration);
         let groups: HashMap<GroupId, Group> = configuration.groups.into_iter().map(|group| (group.id, group)).collect();
         let upstream_labels = labels(
             &groups,
@@ -352,7 +349,6 @@ impl Snapshot {
 
         Self {
             revision: configuration.revision,
-            registry_names,
             registries: registry_views,
             prefixes: configuration.prefixes.into_iter().map(|claim| (claim.prefix, claim.registry)).collect(),
             tokens,
@@ -380,14 +376,6 @@ fn labels<'a>(
 }
 
 impl Snapshot {
-    /// The ID that a setting refers to. `None` without the setting, or if no registry has its name.
-    pub fn registry_id(&self, setting: Option<&RegistryRef>) -> Option<RegistryId> {
-        match setting? {
-            RegistryRef::Id(id) => Some(*id),
-            RegistryRef::Name(name) => self.registry_names.get(name).copied(),
-        }
-    }
-
     /// Whether the installation has a single group. Messages and pages then do not mention groups.
     pub fn has_one_group(&self) -> bool {
         self.groups.len() == 1

@@ -75,7 +75,7 @@ pub(super) fn api_services(services: &Services) -> api::Services {
                 limits::CONNECTION_TESTS_OF_A_GROUP_MAX,
             ),
             failures: Arc::clone(&services.failures),
-            mirror_registry: config.mirror_registry.clone(),
+            mirror_registry: config.mirror_registry,
             webhooks: Arc::clone(&services.webhooks),
         }),
         access: Arc::new(api::AccessServices {

@@ -72,7 +72,7 @@ fn pull_handler(services: &Services) -> PullHandler {
             clock: Arc::clone(&clock),
             public_url: PublicUrl::new(config.public_url.clone()),
             anonymous_pull: config.anonymous_pull,
-            mirror_registry: config.mirror_registry.clone(),
+            mirror_registry: config.mirror_registry,
         },
         lister: Arc::new(Lister::new(
             client,
@@ -113,7 +113,7 @@ fn token_endpoint(services: &Services) -> TokenEndpoint {
         usage: Arc::clone(&services.usage),
         clock: Arc::clone(&services.fetch.clock),
         anonymous_pull: services.config.anonymous_pull,
-        mirror_registry: services.config.mirror_registry.clone(),
+        mirror_registry: services.config.mirror_registry,
     }
 }
 

@@ -11,7 +11,7 @@ use roadstead_access::authentication::outdated_secrets::RejectedToken;
 use roadstead_access::authentication::{Authenticator, Principal};
 use roadstead_access::authorization::{self, AccessError, Candidates, NoCandidate, OngoingPermit, Permit};
 use roadstead_api::NO_FALLBACK_HEADER;
-use roadstead_base::config::{AnonymousPull, RegistryRef};
+use roadstead_base::config::AnonymousPull;
 use roadstead_base::http_server::Authentication;
 use roadstead_base::oci::pull_path::{ApiBase, NO_REGISTRY, RepositoryAddress};
 use roadstead_metadata::configuration_watch::Snapshots;
@@ -38,7 +38,7 @@ pub(crate) struct PullAuthorizer {
     pub(crate) unfinished: UnfinishedRequests,
     pub(crate) anonymous_pull: AnonymousPull,
     /// The virtual registry that serves requests whose path names no registry (`/v2/<name>`).
-    pub(crate) mirror_registry: Option<RegistryRef>,
+    pub(crate) mirror_registry: Option<RegistryId>,
 }
 
 impl PullAuthorizer {
@@ -224,15 +224,7 @@ impl PullAuthorizer {
 
     /// The registry that the path names, or else the one for mirror requests.
     pub(super) fn registry_of(&self, pull: &Pull) -> Option<RegistryId> {
-        pull.registry.or_else(|| self.mirror_registry())
-    }
-
-    pub(super) fn mirror_registry(&self) -> Option<RegistryId> {
-        match &self.mirror_registry {
-            // The usual case needs no snapshot.
-            Some(RegistryRef::Id(id)) => Some(*id),
-            setting => self.snapshots.current().registry_id(setting.as_ref()),
-        }
+        pull.registry.or(self.mirror_registry)
     }
 
     /// The full name of the requested image, if it has only one.

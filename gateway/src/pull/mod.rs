@@ -137,7 +137,7 @@ impl PullHandler {
 
     /// Authorises, answers and records a pull. Returns the cache status and the response.
     async fn pull(&self, mut pull: Pull, request: RequestHead<'_>, started: Instant) -> (&'static str, Response) {
-        let mirror_registry = self.authorizer.mirror_registry();
+        let mirror_registry = self.authorizer.mirror_registry;
         pull.locate(&self.authorizer.snapshots.current(), mirror_registry);
         let mut story = PullStory::new(&self.stories, &pull, pull.registry.or(mirror_registry), request, started);
 

@@ -17,7 +17,6 @@ mod holds;
 mod image_names;
 mod login;
 mod machines;
-mod mirror_registry;
 mod one_group;
 mod resources;
 mod round_trip;

@@ -8,7 +8,6 @@ use roadstead_access::authentication::Authenticator;
 use roadstead_access::authentication::challenge::PublicUrl;
 use roadstead_access::authentication::outdated_secrets::OutdatedSecrets;
 use roadstead_api::Adoption;
-use roadstead_base::config::RegistryRef;
 use roadstead_base::limits::buffer_memory::BufferBudget;
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
 use roadstead_base::secrets::encryption::Keyring;
@@ -19,7 +18,7 @@ use roadstead_cache::resolve::Resolver;
 use roadstead_cache::stored_objects::StoredObjects;
 use roadstead_cache::warm_up::WarmUp;
 use roadstead_metadata::GrpcMeta;
-use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::configuration::registry::{GroupId, RegistryId};
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_records::audit::read::AuditReader;
 use roadstead_records::audit::refused_sign_ins::RefusedSignIns;
@@ -75,7 +74,7 @@ pub struct SettingsServices {
     pub connection_tests: ConcurrencyLimits<(GroupId, bool)>,
     pub failures: Arc<ClusterFailures>,
     /// The virtual registry that serves pulls whose path has no registry prefix.
-    pub mirror_registry: Option<RegistryRef>,
+    pub mirror_registry: Option<RegistryId>,
     pub webhooks: Arc<WebhookClient>,
 }
 

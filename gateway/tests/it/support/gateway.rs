@@ -8,7 +8,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 use reqwest::Method;
 use roadstead_base::config::{
-    AnonymousPull, Config, Limits, Prefetch, Redirects, RegistryRef, SpaceSettings, StorageLimit, Timeouts,
+    AnonymousPull, Config, Limits, Prefetch, Redirects, SpaceSettings, StorageLimit, Timeouts,
 };
 use roadstead_base::http_exchange::HttpExchange;
 use roadstead_base::secrets::encryption::Keyring;
@@ -410,7 +410,7 @@ impl GatewayFixture {
             limits: self.limits,
             own_secrets: vec![Secret::new("the-key-of-the-bucket")],
             auth_file_dir: Some(self.folder.path().join("passwords")),
-            mirror_registry: self.mirror.map(RegistryRef::Id),
+            mirror_registry: self.mirror,
             audit_dir: self.folder.path().join("audit").join(name),
             min_free_bytes: self.min_free_bytes,
             space: self.storage.clone(),

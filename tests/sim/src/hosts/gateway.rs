@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_base::config::{AnonymousPull, Config, Limits, RegistryRef, SpaceSettings, StorageLimit};
+use roadstead_base::config::{AnonymousPull, Config, Limits, SpaceSettings, StorageLimit};
 use roadstead_base::http_exchange::HttpExchange;
 use roadstead_base::secrets::encryption::Keyring;
 use roadstead_base::telemetry::Telemetry;
@@ -135,7 +135,7 @@ pub(crate) fn config(name: &str, space: SpaceSettings) -> Config {
         peer_address: Some(format!("{name}:{PEER_PORT}")),
         anonymous_pull: AnonymousPull::On,
         limits: Limits { manifest_memory: 1 << 20, smallest_range: Some(32 << 10), ..Limits::default() },
-        mirror_registry: Some(RegistryRef::Id(RegistryId(1))),
+        mirror_registry: Some(RegistryId(1)),
         space,
         drain_timeout: Duration::from_secs(10),
         ..Config::new(GatewayId(name.to_owned()), Path::new(name))

@@ -44,7 +44,7 @@ fn full_registry(call: &SettingsCall, configuration: &Configuration, registry: &
         prefix: registry.chosen_prefix.as_ref().map(Prefix::to_string),
         official_images: registry.official_images,
         mirrors: mirrors(configuration, registry),
-        default_mirror: call.snapshot().registry_id(call.services.mirror_registry.as_ref()) == Some(registry.id),
+        default_mirror: call.services.mirror_registry == Some(registry.id),
         warm_up_failures: registry.warm_up.as_ref().and_then(|list| list.last_run.as_ref()).map_or(0, |run| run.failed),
     }
 }
