@@ -219,33 +219,6 @@ mod tests {
     }
 
     #[test]
-    fn former_spellings_run_the_present_commands() {
-        let parsed = |line: &str| parse(format!("roadstead {line}").split(' ').map(OsString::from));
-        for (former, present) in [
-            ("tag history node:22", "image history node:22"),
-            ("tag show node:22", "image history node:22"),
-            ("tag view node:22", "image history node:22"),
-            ("tag list node:22", "image history node:22"),
-            ("tag --ca pin --json history node:22", "image history node:22 --ca pin --json"),
-            ("tag pin node:22 --reason broken", "image pin node:22 --reason broken"),
-            ("tag unpin node:22", "image unpin node:22"),
-            ("tag release node:22 --yes", "image release node:22 --yes"),
-            ("tag accept node", "image accept node"),
-            ("verdict list --group shop", "image recall --list --with-releases --group shop"),
-            ("verdict delete node:22 --yes", "image recall --undo --with-releases node:22"),
-            ("verdict undo -f digests.txt", "image recall --undo --with-releases -f digests.txt"),
-            ("warm-up set --every 24h node:22", "cache warm-up update --every 24h node:22"),
-            ("cleanup-policy --output=json show", "cache cleanup-policy show --json"),
-            ("adoption --limit 5 --json", "usage adoption --limit 5 --json"),
-            ("tls issue --role node", "cluster tls issue --role node"),
-        ] {
-            assert_eq!(format!("{:?}", parsed(former).unwrap()), format!("{:?}", parsed(present).unwrap()));
-        }
-
-        assert!(parsed("tag delete node:22").is_err(), "`tag` is not a synonym of `image`");
-    }
-
-    #[test]
     fn json_is_passed_on_to_the_program_of_a_check() {
         let command = parse("roadstead check run signed -- scan --json".split(' ').map(OsString::from)).unwrap();
         assert!(format!("{command:?}").contains("\"--json\""), "{command:?}");

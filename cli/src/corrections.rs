@@ -150,13 +150,14 @@ impl<'a> Guess<'a> {
     }
 }
 
-/// Advice for a former noun, or for a verb whose noun is missing. For any other word, a similar spelling is a good tip.
+/// Advice for `auth`, or for a verb whose noun is missing. For any other word, a similar spelling is a good tip.
 fn unknown_noun(program: &Command, word: &str) -> Option<String> {
-    let mut commands: Vec<String> = verbs::replacements(word).into_iter().map(str::to_owned).collect();
-    if commands.is_empty() {
+    let commands: Vec<String> = if word == "auth" {
+        verbs::AUTH_VERBS.map(|(_, command)| command.to_owned()).into()
+    } else {
         let nouns = program.get_subcommands().filter(|noun| noun.find_subcommand(word).is_some());
-        commands = nouns.map(|noun| format!("{} {word}", noun.get_name())).collect();
-    }
+        nouns.map(|noun| format!("{} {word}", noun.get_name())).collect()
+    };
     if commands.is_empty() {
         return None;
     }
@@ -200,7 +201,7 @@ mod tests {
             ("image unblock node:22", "image recall --undo node:22"),
             ("cache warm node:22", "image warm node:22"),
             ("recall node:22", "image recall"),
-            ("tag --help", "image history"),
+            ("auth --help", "login"),
             ("help tls", "cluster tls"),
         ] {
             let message = error(guess);

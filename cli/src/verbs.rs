@@ -1,4 +1,4 @@
-//! The verbs that all nouns share, their synonyms, other spellings of whole commands, and `--yes`.
+//! The verbs that all nouns share, their synonyms, `gh`'s `auth` commands, and `--yes`.
 //!
 //! Commands declare only their own verb. Deriving the rest from the command tree keeps the nouns consistent.
 
@@ -18,25 +18,8 @@ const SYNONYMS: [(&str, &[&str]); 7] = [
     ("remove", &["delete", "rm"]),
 ];
 
-/// Spellings that cannot be declared as aliases, each with the documented command. No help text mentions them.
-const TRANSLATIONS: &[(&str, &str)] = &[
-    // As in `gh`.
-    ("auth status", "whoami"),
-    ("auth login", "login"),
-    ("auth logout", "logout"),
-    // Former names, which scripts may still use.
-    ("tag history|show|view|list", "image history"),
-    ("tag pin", "image pin"),
-    ("tag unpin", "image unpin"),
-    ("tag release", "image release"),
-    ("tag accept", "image accept"),
-    ("verdict list|ls", "image recall --list --with-releases"),
-    ("verdict delete|undo|remove|rm", "image recall --undo --with-releases"),
-    ("warm-up", "cache warm-up"),
-    ("cleanup-policy", "cache cleanup-policy"),
-    ("adoption", "usage adoption"),
-    ("tls", "cluster tls"),
-];
+/// The verbs of `gh auth`, each with the command that it means here. No help text mentions them.
+pub(crate) const AUTH_VERBS: [(&str, &str); 3] = [("status", "whoami"), ("login", "login"), ("logout", "logout")];
 
 /// The commands that run a server, and never ask anything.
 const SERVERS: [&str; 3] = ["serve", "gateway", "node"];
@@ -47,28 +30,18 @@ pub(crate) fn with_synonyms(program: Command) -> Command {
     program.mut_subcommands(|command| if SERVERS.contains(&command.get_name()) { command } else { extend(command) })
 }
 
-/// Replaces a spelling from [`TRANSLATIONS`] with the documented command.
+/// Replaces `auth` and one of the [`AUTH_VERBS`] with the documented command.
 pub(crate) fn translate_command(arguments: &mut Vec<OsString>) {
-    let Some(noun) = arguments.get(1).and_then(|word| word.to_str()) else { return };
-    let verb_position = verb_position(arguments);
-    let verb = arguments.get(verb_position).and_then(|word| word.to_str()).unwrap_or_default();
-
-    let translation = TRANSLATIONS.iter().find(|(spelling, _)| match spelling.split_once(' ') {
-        Some((known_noun, known_verbs)) => known_noun == noun && known_verbs.split('|').any(|known| known == verb),
-        None => *spelling == noun,
-    });
-    let Some((spelling, command)) = translation else { return };
-
-    if spelling.contains(' ') {
-        arguments.remove(verb_position);
+    if arguments.get(1).is_none_or(|noun| noun != "auth") {
+        return;
     }
-    arguments.splice(1..2, command.split(' ').map(OsString::from));
-}
 
-/// The documented commands that replace `noun`.
-pub(crate) fn replacements(noun: &str) -> Vec<&'static str> {
-    let translations = TRANSLATIONS.iter().filter(|(spelling, _)| spelling.split(' ').next() == Some(noun));
-    translations.map(|(_, command)| *command).collect()
+    let verb_position = verb_position(arguments);
+    let Some(verb) = arguments.get(verb_position) else { return };
+    let Some((_, command)) = AUTH_VERBS.into_iter().find(|(known, _)| verb.to_str() == Some(*known)) else { return };
+
+    arguments.remove(verb_position);
+    arguments[1] = command.into();
 }
 
 /// Skips the options between the noun and the verb, such as `--url URL`. All of them take a value, except `--json`.

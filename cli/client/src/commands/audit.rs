@@ -42,7 +42,7 @@ pub struct Flags {
     #[arg(long)]
     image: Option<String>,
     /// Show only this token, job or person (part of the name is enough), or a team as team:NAME
-    #[arg(long, value_name = "NAME", alias = "principal")]
+    #[arg(long, value_name = "NAME")]
     who: Option<String>,
     #[command(flatten)]
     filter: FilterFlags,

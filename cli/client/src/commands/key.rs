@@ -17,18 +17,14 @@ const SECRET_KEY_BYTES: usize = 32;
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
     /// Print a new secret key without changing anything; add it before the old key in every gateway's key file
-    #[command(alias = "new")]
     Generate,
     /// Show which secret keys encrypt the stored passwords and signing keys
-    #[command(alias = "sealed")]
     Status,
     /// Re-encrypt all stored secrets with the first key in the gateway's key file
     Reseal,
     /// List the keys that sign the tokens issued by /jwt/auth
-    #[command(alias = "signing")]
     List,
     /// Create a signing key and use it for all new tokens
-    #[command(alias = "renew")]
     Rotate,
     /// Retire a signing key; the tokens that it signed remain valid for up to five minutes
     Retire {

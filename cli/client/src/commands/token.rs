@@ -75,7 +75,7 @@ pub enum Command {
         #[arg(long, value_name = "NAME", conflicts_with = "role")]
         check: Option<String>,
         /// How long the token is valid, or `never` for no expiry [default: 90d]
-        #[arg(long, alias = "ttl", alias = "expires", value_name = "DURATION", value_parser = lifetime)]
+        #[arg(long, alias = "expires", value_name = "DURATION", value_parser = lifetime)]
         expires_in: Option<Lifetime>,
         /// Write the secret to this file instead of showing it; a new file is readable only by you
         #[arg(long, value_name = "FILE")]
@@ -116,7 +116,7 @@ pub struct RotateFlags {
     #[arg(long, value_name = "DURATION")]
     overlap: Option<DurationText>,
     /// How long the new secret is valid, or `never` for no expiry [default: the lifetime of the current secret]
-    #[arg(long, alias = "ttl", alias = "expires", value_name = "DURATION", value_parser = lifetime)]
+    #[arg(long, alias = "expires", value_name = "DURATION", value_parser = lifetime)]
     expires_in: Option<Lifetime>,
     /// Write the new secret to this file instead of showing it
     #[arg(long, value_name = "FILE")]

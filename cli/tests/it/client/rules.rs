@@ -87,7 +87,6 @@ async fn recalls_and_releases_are_listed_apart_and_undone_with_the_printed_comma
         let printed = console.does(&["image", verb, image, "--reason", "a test", "--yes"]);
         console.fails(1, &["image", other, "--undo", &newer]);
         assert!(console.does(&["image", verb, "--list"]).contains(&newer));
-        assert!(console.does(&["verdict", "list"]).contains(&newer));
         assert!(console.does(&["image", other, "--list"]).starts_with("No digests"));
 
         let undo = printed.lines().find_map(|line| line.strip_prefix("To undo this, run: roadstead ")).unwrap();

@@ -72,7 +72,7 @@ async fn deleting_a_team_lists_the_webhooks_and_rules_that_name_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn tokens_rules_and_groups_can_be_shown() {
     let console = Console::new().await;
-    console.does(&["token", "create", "ci", "--ttl", "never"]);
+    console.does(&["token", "create", "ci", "--expires-in", "never"]);
     console.does(&["token", "create", "short-lived", "--expires", "30d"]);
     console.does(&["rule", "create", "warn **", "--reason", "a test", "--yes"]);
 

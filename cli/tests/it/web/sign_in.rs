@@ -15,7 +15,7 @@ use crate::test_env::TestEnv;
 use roadstead_testkit::Roadstead;
 
 /// A page that needs a session and no data.
-const PAGE: &str = "/ui/keys";
+const PAGE: &str = "/ui/help";
 
 fn stranger(env: &TestEnv, roadstead: &Roadstead) -> Browser {
     Browser { client: env.client.clone(), url: roadstead.url.clone(), cookie: String::new() }

@@ -8,9 +8,7 @@ use crate::error::Result;
 use crate::visit::Visit;
 
 pub fn routes() -> Router {
-    let page = get(show);
-    // `/ui/keys` is the former URL of the page with the keyboard shortcuts.
-    Router::new().route("/ui/help", page.clone()).route("/ui/keys", page)
+    Router::new().route("/ui/help", get(show))
 }
 
 #[derive(Template)]

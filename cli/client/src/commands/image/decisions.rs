@@ -57,19 +57,16 @@ pub(super) async fn undo(
 ) -> Result<()> {
     let ResolvedDigests { digests, group, all_groups } = arguments.resolve(api, Some(undone)).await?;
     let (kind, action, done) = match undone {
-        Decisions::Recalls => (Some(DecisionKind::Recalled), "undo the recall", RECALL_UNDONE),
-        Decisions::Releases => (
-            Some(DecisionKind::Released),
-            "undo the release",
-            "The image is no longer released, so it can be held again.",
-        ),
-        Decisions::All => (None, "undo the recall or release", "Undid the recall or release."),
+        Decisions::Recalls => (DecisionKind::Recalled, "undo the recall", RECALL_UNDONE),
+        Decisions::Releases => {
+            (DecisionKind::Released, "undo the release", "The image is no longer released, so it can be held again.")
+        }
     };
 
     let mut unconfirmed = Vec::new();
     for batch in digests.chunks(limits::DIGESTS_MAX) {
         let digests = batch.iter().map(|resolved| resolved.digest.clone()).collect();
-        let undo = UndoDecisions { digests, kind, all_groups };
+        let undo = UndoDecisions { digests, kind: Some(kind), all_groups };
         let effects = api.call(action, v1::UNDO_DECISIONS.id(group.clone()).fields(&undo)).await?;
         unconfirmed.clone_from(&effects.unconfirmed_gateways);
 

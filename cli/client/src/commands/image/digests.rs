@@ -58,7 +58,6 @@ pub struct ResolvedDigest {
 pub(super) enum Decisions {
     Recalls,
     Releases,
-    All,
 }
 
 impl Decisions {
@@ -66,7 +65,6 @@ impl Decisions {
         match self {
             Self::Recalls => kind == DecisionKind::Recalled,
             Self::Releases => kind == DecisionKind::Released,
-            Self::All => true,
         }
     }
 
@@ -74,7 +72,6 @@ impl Decisions {
         match self {
             Self::Recalls => "recalled",
             Self::Releases => "released",
-            Self::All => "recalled or released",
         }
     }
 }

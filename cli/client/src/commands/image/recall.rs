@@ -52,24 +52,20 @@ pub struct Flags {
     /// Undo the recall of these digests
     #[arg(long, conflicts_with_all = ["reason", "force"])]
     undo: bool,
-    /// List or undo releases too, for scripts that use a former spelling
-    #[arg(long, hide = true, conflicts_with = "reason")]
-    with_releases: bool,
     /// Recall a digest even if the cache knows it only as an image ID or a layer
     #[arg(long)]
     force: bool,
 }
 
 pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result<()> {
-    let Flags { digests, reason, no_hold, list, undo, with_releases, force } = flags;
-    let wanted = if with_releases { Decisions::All } else { Decisions::Recalls };
+    let Flags { digests, reason, no_hold, list, undo, force } = flags;
 
     if list {
         let group = group_of(api, digests.group, digests.registry.as_deref()).await?;
-        return decisions::list(api, group, wanted).await.map(say);
+        return decisions::list(api, group, Decisions::Recalls).await.map(say);
     }
     if undo {
-        return decisions::undo(api, digests, wanted, say).await;
+        return decisions::undo(api, digests, Decisions::Recalls, say).await;
     }
 
     let reason = reason.expect("clap requires a reason for a recall").to_string();

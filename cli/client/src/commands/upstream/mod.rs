@@ -56,7 +56,7 @@ pub enum Command {
         #[arg(long)]
         registry: Option<String>,
         /// A filter that allows or denies images, such as 'deny internal/**' or 'allow library/alpine:3.*'; can be repeated
-        #[arg(long = "filter", alias = "rule", value_name = "FILTER")]
+        #[arg(long = "filter", value_name = "FILTER")]
         filters: Vec<String>,
         /// Add the upstream without testing its password
         #[arg(long)]

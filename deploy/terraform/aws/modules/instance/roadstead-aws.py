@@ -189,7 +189,7 @@ def take_address():
 def create_authority():
     if SETTINGS["number"] == 1 and not has_value("authority"):
         with tempfile.TemporaryDirectory(dir=RUN) as directory:
-            run("roadstead", "tls", "init", "--dir", directory)
+            run("roadstead", "cluster", "tls", "init", "--dir", directory)
             write_secret("authority", json.dumps(read_files(directory, "ca.pem", "ca.key")))
 
 
@@ -199,7 +199,7 @@ def issue_certificates():
         for name, content in read_secret_files("authority", "ca.pem", "ca.key").items():
             Path(directory, name).write_text(content)
         for role in ("node", "admin", "gateway"):
-            run("roadstead", "tls", "issue", "--dir", directory, "--role", role, "--valid", VALIDITY)
+            run("roadstead", "cluster", "tls", "issue", "--dir", directory, "--role", role, "--valid", VALIDITY)
         write_files(read_files(directory, "ca.pem", "node.pem", "node.key"))
         write_files(read_files(directory, "admin.pem", "admin.key"), group="root")
         if SETTINGS["is_voter"]:
