@@ -159,12 +159,7 @@ pub(super) fn router(services: Arc<Services>, routes: Vec<Route>) -> Router {
         let not_allowed = move |Extension(origin): Extension<RequestOrigin>| async move {
             ApiError::Method(names.join(", ")).render(origin.error_format)
         };
-        let methods = methods.fallback(not_allowed);
-        // Decisions were called verdicts. An older command or script must still be able to recall an image.
-        if path.contains("/decisions") {
-            router = router.route(&path.replace("/decisions", "/verdicts"), methods.clone());
-        }
-        router = router.route(path, methods);
+        router = router.route(path, methods.fallback(not_allowed));
     }
     router.fallback(unknown_path).with_state(services)
 }

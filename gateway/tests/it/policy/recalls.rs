@@ -170,17 +170,6 @@ async fn undoing_a_release_never_lifts_a_recall() {
 }
 
 #[tokio::test]
-async fn a_recall_works_at_its_former_path() {
-    let api = with_poison().await;
-    let recall = json!({ "digests": [image(2).digest()], "reason": "it is poisoned" });
-
-    api.reader().post("/api/v1/groups/1/verdicts/recall", recall.clone()).await.forbidden();
-    api.maintainer().post("/api/v1/groups/1/verdicts/recall", recall).await;
-
-    assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
-}
-
-#[tokio::test]
 async fn bad_input_is_refused_and_changes_nothing() {
     let api = with_poison().await;
     let recall = json!({ "digests": [image(2).digest()], "reason": "why not" });

@@ -113,10 +113,6 @@ pub struct TagDigest {
     pub held_until: Option<Time>,
     /// Whether someone has recalled or released the digest; null if nobody has.
     pub decision: Option<DecisionKind>,
-    /// `decision` under its former name, for commands that have not been upgraded yet. It is not part of v1.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(skip)]
-    pub verdict: Option<DecisionKind>,
     /// Whether a hold of the repository keeps the digest from the tag.
     #[serde(default)]
     pub awaits_acceptance: bool,
@@ -188,10 +184,6 @@ pub struct ExplainedUpstream {
     /// Whether the upstream's filters allow the image. `not_owner` means that the upstream is skipped: it is restricted
     /// to other image names, or this name is reserved for another upstream.
     pub eligibility: Eligibility,
-    /// `eligibility` under its former name, for commands that have not been upgraded yet. It is not part of v1.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(skip)]
-    pub verdict: Option<Eligibility>,
     /// The filter that decided the outcome; null if none matched.
     pub rule: Option<DecidingRule>,
     /// Whether the cache has the image from this upstream.

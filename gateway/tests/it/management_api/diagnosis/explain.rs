@@ -81,7 +81,6 @@ async fn the_explanation_names_the_rule_and_shows_access_to_maintainers() {
     let explained = api.maintainer().get(&path("team/app:1")).await.body;
     let second = &explained["upstreams"][1];
     assert_eq!((&second["eligibility"], &second["rule"]["index"]), (&json!("denied"), &json!(2)));
-    assert_eq!(second["verdict"], "denied", "the commands of the previous release need this field");
     assert_eq!(second["rule"]["instead"], json!("team/app:2"));
     let names: Vec<&str> =
         explained["who_may_pull"].as_array().unwrap().iter().map(|who| who["name"].as_str().unwrap()).collect();

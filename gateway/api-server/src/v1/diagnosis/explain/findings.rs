@@ -227,7 +227,6 @@ impl Findings<'_> {
             url: settings.url.to_string(),
             position,
             eligibility,
-            verdict: Some(eligibility),
             rule: filtered.rule.and_then(rule),
             cached: (matches!(copy, Some(TagCopy::Cached(_))) && !self.is_older())
                 || (has_access && is_in_a_region(&self.content)),

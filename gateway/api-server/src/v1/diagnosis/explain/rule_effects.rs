@@ -225,7 +225,6 @@ fn describe(
         first_seen_at: seen.first_seen_at.into(),
         held_until: held_until.map(Into::into),
         decision: verdict.map(|verdict| verdict.kind.into()),
-        verdict: verdict.map(|verdict| verdict.kind.into()),
         awaits_acceptance,
         awaits_confirmation,
         missing_check: missing_check.map(ToString::to_string),
