@@ -333,12 +333,11 @@ def test_the_default_registry_gets_the_upstreams_that_no_other_lists(_):
     assert [upstream["name"] for upstream in gateway_toml(objects)["upstream"]] == ["hub", "quay"]
 
 
-def test_an_upstream_gets_the_common_ttl_unless_it_has_its_own_under_either_name(_):
-    for common, own in (("ttl", "cache_validity"), ("cache_validity", "ttl")):
-        upstreams = [{"name": "a", "url": "https://a.example"}, {"name": "b", "url": "https://b.example", own: "5m"}]
-        objects = render(merged(BUCKET, {"config": {common: "1h", "upstream": upstreams}}))
-        declared = tomllib.loads(objects["ConfigMap", "roadstead-declared"]["data"]["declared.toml"])
-        assert declared["upstream"] == [upstreams[0] | {common: "1h"}, upstreams[1]]
+def test_an_upstream_gets_the_common_ttl_unless_it_has_its_own(_):
+    upstreams = [{"name": "a", "url": "https://a.example"}, {"name": "b", "url": "https://b.example", "ttl": "5m"}]
+    objects = render(merged(BUCKET, {"config": {"ttl": "1h", "upstream": upstreams}}))
+    declared = tomllib.loads(objects["ConfigMap", "roadstead-declared"]["data"]["declared.toml"])
+    assert declared["upstream"] == [upstreams[0] | {"ttl": "1h"}, upstreams[1]]
 
 
 def test_the_rules_of_groups_are_declared_also_without_registries_and_upstreams(_):
@@ -398,9 +397,7 @@ def test_config_has_the_keys_of_gateway_toml(_):
     with helm.Chart.load(CHART) as chart:
         chart.validate_schema({"config": without_excluded(example)})
     for definition in ("config", "s3", "gcs", "azure", "upstream"):
-        for key, schema in json.loads((CHART / "values.schema.json").read_text())["definitions"][definition]["properties"].items():
-            if schema.get("deprecated"):
-                continue
+        for key in json.loads((CHART / "values.schema.json").read_text())["definitions"][definition]["properties"]:
             assert re.search(rf"(?m)^(# )?({key} = |\[+([\w-]+\.)*{key}\b)", text), f"the examples have no {key}"
 
 

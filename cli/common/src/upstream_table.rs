@@ -159,8 +159,7 @@ impl<'de> Deserialize<'de> for Key {
         if let Some(own) = OWN_KEYS.into_iter().find(|own| *own == key) {
             return Ok(Self::Own(own));
         }
-        if let Some(field) = upstream_settings().find(|field| field.key() == key || field.alias() == Some(key.as_str()))
-        {
+        if let Some(field) = upstream_settings().find(|field| field.key() == key) {
             return Ok(Self::Setting(field));
         }
 

@@ -95,8 +95,7 @@ pub(crate) struct PullOptions {
     /// How long Roadstead serves a cached tag before it asks the upstream again, such as `30m` or `7d`; 0 means
     /// forever. Applies only to the upstreams that the server creates when it first starts [default: 24h, or 1s for an
     /// upstream that owns names]
-    #[arg(long, value_name = "DURATION", alias = "cache-validity")]
-    #[serde(alias = "cache_validity")]
+    #[arg(long, value_name = "DURATION")]
     pub(crate) ttl: Option<DurationText>,
 
     /// How long the server keeps accepting connections during a shutdown while /readyz reports 503 [default: 0s, or 3s

@@ -15,9 +15,6 @@ use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// The former name of `ROADSTEAD_TTL`.
-const TTL_VARIABLE_ALIAS: &str = "ROADSTEAD_CACHE_VALIDITY";
-
 #[derive(Debug, Clone, clap::Args)]
 struct ConfigurationFile {
     /// Configuration file (TOML). Flags and environment variables override its keys
@@ -109,17 +106,8 @@ fn variable(argument: &Arg) -> Option<&'static str> {
         return None;
     }
 
-    // clap has aliases for flags, but not for variables.
-    if id == "ttl" && !has_value("ROADSTEAD_TTL") && has_value(TTL_VARIABLE_ALIAS) {
-        return Some(TTL_VARIABLE_ALIAS);
-    }
-
     // clap needs a `'static` name. Leaking it is harmless, because the flag definitions live as long as the process.
     Some(&*format!("ROADSTEAD_{}", id.replace('-', "_").to_uppercase()).leak())
-}
-
-fn has_value(variable: &str) -> bool {
-    std::env::var_os(variable).is_some_and(|value| !value.is_empty())
 }
 
 /// Makes clap treat empty environment variables as unset. Also keeps the values of the other variables out of the help

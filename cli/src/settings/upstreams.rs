@@ -100,7 +100,7 @@ fn resolve_one(
     spec.common.name = Some(name.clone());
     spec.common.connection.url = Some(table.url.clone());
     spec.common.connection.username.clone_from(&table.username);
-    let common_validity = if spec.cache_validity_seconds.is_none() { validity } else { None };
+    let common_validity = if spec.ttl_seconds.is_none() { validity } else { None };
 
     // The settings are validated with the admin role, because they come from the operator who starts the server.
     let invalid = |reason: FieldError| anyhow!("upstream `{name}`: {reason}");

@@ -92,23 +92,6 @@ async fn a_variable_is_between_flag_and_file() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_server_accepts_the_former_name_of_the_ttl() {
-    let env = TestEnv::new().await;
-    let file = env.write("serve.toml", "cache_validity = '5m'");
-
-    for (flags, variables) in [
-        (vec!["--config", file.as_str()], vec![]),
-        (vec!["--cache-validity", "5m"], vec![]),
-        (vec![], vec![("ROADSTEAD_CACHE_VALIDITY", "5m")]),
-        (vec![], vec![("ROADSTEAD_CACHE_VALIDITY", "1h"), ("ROADSTEAD_TTL", "5m")]),
-    ] {
-        let output = env.serve(&flags).arg("--check-config").envs(variables.clone()).output().unwrap();
-        let said = String::from_utf8(output.stdout).unwrap();
-        assert!(said.contains("\nttl = \"5m\"\n"), "{flags:?} {variables:?}: {said}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn check_config_validates_without_side_effects() {
     let env = TestEnv::new().await;
     let file = env.write("serve.toml", "blob_memory = '1GiB'\n[[upstream]]\nname = 'quay'\nurl = 'https://quay.io'");

@@ -67,11 +67,11 @@ resource "roadstead_upstream" "internal" {
 }
 
 resource "roadstead_upstream" "quay" {
-  group_id               = roadstead_group.payments.id
-  name                   = "quay"
-  url                    = "https://quay.io"
-  host_only              = true
-  cache_validity_seconds = 3600
+  group_id    = roadstead_group.payments.id
+  name        = "quay"
+  url         = "https://quay.io"
+  host_only   = true
+  ttl_seconds = 3600
 
   filters = [
     { effect = "allow", image = "prometheus/*" },

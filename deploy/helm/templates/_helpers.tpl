@@ -280,9 +280,9 @@ affinity: {{- toYaml . | nindent 2 }}
   {{- if and (eq (.group | default "default") "default") (not (has .name $listed)) }}
     {{- $unlisted = append $unlisted .name }}
   {{- end }}
-  {{- /* As at the first start. The alias of `ttl` keeps its spelling, because an older image knows no other. */}}
-  {{- if not (or .ttl .cache_validity) }}
-    {{- $_ := merge . (pick $.Values.config "ttl" "cache_validity") }}
+  {{- /* As at the first start. */}}
+  {{- if not .ttl }}
+    {{- $_ := merge . (pick $.Values.config "ttl") }}
   {{- end }}
 {{- end }}
 {{- if $unlisted }}

@@ -26,7 +26,7 @@ const VALUE_MAX: usize = limits::DESCRIPTION_MAX;
 const NO_ACCESS_FIELDS: [&str; 10] = [
     "description",
     "cache_validity_hours",
-    "cache_validity_seconds",
+    "ttl_seconds",
     "stale_if_error_seconds",
     "hardened",
     "counterparts",

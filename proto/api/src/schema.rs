@@ -211,10 +211,10 @@ mod tests {
     #[test]
     fn values_may_be_written_in_several_ways() {
         let upstream = json!({
-            "name": 7, "cache_validity_seconds": "90", "on_error": "next", "filters": r#"[{"effect":"deny","image":"a"}]"#, "owns": ["a"],
+            "name": 7, "ttl_seconds": "90", "on_error": "next", "filters": r#"[{"effect":"deny","image":"a"}]"#, "owns": ["a"],
         });
         let expected = json!({
-            "name": "7", "cache_validity_seconds": 90, "on_error": "next", "filters": [{ "effect": "deny", "image": "a" }], "owns": ["a"],
+            "name": "7", "ttl_seconds": 90, "on_error": "next", "filters": [{ "effect": "deny", "image": "a" }], "owns": ["a"],
         });
         assert_eq!(read::<UpstreamSpec>(upstream), Ok(expected));
         let rule = json!({ "provider_id": "1", "claims": { "protected": true }, "group_id": "7", "role": "reader" });

@@ -32,13 +32,9 @@ pub static IDENTITY_PROVIDER: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<I
 pub static CLAIM_RULE: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<ClaimRuleSpec>);
 pub static GITLAB: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<GitLabSpec>);
 
-/// The API's name for an upstream's TTL, which follows GitLab's. Audit files contain it, and runners with an older
-/// binary require it in responses.
-pub const TTL_FIELD: &str = "cache_validity_seconds";
-
 /// The upstream settings for which command-line flags, configuration file keys and web form values are derived
 /// automatically. The name, the URL and the credentials are left out, because each client has its own code for them.
-/// `cache_validity_hours` is left out, because it duplicates `cache_validity_seconds`.
+/// `cache_validity_hours` is left out, because it duplicates `ttl_seconds`.
 pub fn upstream_settings() -> impl Iterator<Item = &'static Field> {
     let others = ["name", "url", "username", "password", "cache_validity_hours"];
     UPSTREAM.iter().filter(move |field| !others.contains(&field.name.as_str()))
@@ -168,18 +164,9 @@ pub enum FieldKind {
 }
 
 impl Field {
-    /// The field's key in configuration files: `ttl` for the TTL, and otherwise its name without the suffix `_seconds`.
-    /// The command-line flag is this key with hyphens.
+    /// The field's key in configuration files: its name without the suffix `_seconds`. The command-line flag is this
+    /// key with hyphens.
     pub fn key(&self) -> &str {
-        if self.name == TTL_FIELD { "ttl" } else { self.base_name() }
-    }
-
-    /// Another key that files and flags accept, but that is never shown.
-    pub fn alias(&self) -> Option<&str> {
-        Some(self.base_name()).filter(|name| *name != self.key())
-    }
-
-    fn base_name(&self) -> &str {
         self.name.strip_suffix("_seconds").unwrap_or(&self.name)
     }
 
@@ -304,7 +291,7 @@ mod tests {
     fn a_value_is_validated_and_normalised_as_by_the_server() {
         assert_eq!(setting("counterparts").stored(&json!(["a=b"])), Ok(json!(["a = b"])));
         assert_eq!(setting("stands_for").stored(&json!("")), Ok(Value::Null));
-        assert!(setting("cache_validity_seconds").stored(&json!(-1)).unwrap_err().starts_with("must be 0 to"));
+        assert!(setting("ttl_seconds").stored(&json!(-1)).unwrap_err().starts_with("must be 0 to"));
         assert!(GROUP[0].stored(&json!("17")).unwrap_err().ends_with("not a number"));
     }
 

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use roadstead_api::spec::TTL_FIELD;
-use roadstead_api::{AuditQuery, AuditRow, FieldChange, Record, RecordKind, Time, TrafficFilter, v1};
+use roadstead_api::{AuditQuery, AuditRow, Record, RecordKind, Time, TrafficFilter, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::named;
 use roadstead_cli_common::exit::progress;
@@ -68,21 +67,12 @@ fn what(row: &AuditRow) -> String {
         lines[0] = lines[0].replace(&by_digest, &short_image(pull.shown_name(), &pull.reference));
     }
 
-    let details = row.details_with(with_ttl_named).into_iter().flat_map(|detail| wrapped(&cell(detail), DETAIL_WIDTH));
+    let details = row.details().into_iter().flat_map(|detail| wrapped(&cell(detail), DETAIL_WIDTH));
     lines.extend(details.map(|line| format!("  {line}")));
     if row.is_unverified() {
         lines.push("  The file that holds this record may have been modified.".to_owned());
     }
     lines.join("\n")
-}
-
-/// Audit records have the API's name for the TTL.
-fn with_ttl_named(change: &FieldChange) -> FieldChange {
-    let mut change = change.clone();
-    if change.field == TTL_FIELD {
-        change.field = "ttl_seconds".into();
-    }
-    change
 }
 
 pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result<()> {

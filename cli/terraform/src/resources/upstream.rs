@@ -179,7 +179,7 @@ mod tests {
 
     #[test]
     fn an_omitted_ttl_is_left_to_the_server_and_then_kept() {
-        const TTL: &str = "cache_validity_seconds";
+        const TTL: &str = "ttl_seconds";
         let schema = Upstream.schema();
         let config = block(&json!({ "owns": ["acme/**"] }));
 

@@ -66,7 +66,7 @@ async fn apply_creates_the_declared_resources_once() {
     let registries = console.json(&["registry", "list"]);
     assert_eq!((&registries[1]["name"], &registries[1]["anonymous_pull"]), (&"ci".into(), &true.into()));
     let upstream = console.json(&["upstream", "show", "second"]);
-    assert_eq!((&upstream["cache_validity_seconds"], &upstream["username"]), (&5400.into(), &"me".into()));
+    assert_eq!((&upstream["ttl_seconds"], &upstream["username"]), (&5400.into(), &"me".into()));
     assert_eq!(upstream["registry_upstreams"].as_array().unwrap().len(), 2);
     assert_eq!(upstream["filters"][0]["image"], "secret/**");
     assert_eq!(upstream["created_at"], upstream["updated_at"], "it was never there without its rules");

@@ -45,7 +45,7 @@ async fn a_form_is_refused_if_its_settings_changed_after_it_was_opened() {
             &[
                 ("name", "renamed"),
                 ("url", &console.env.upstream.url()),
-                ("cache_validity_seconds", "60"),
+                ("ttl_seconds", "60"),
                 ("stale_if_error_seconds", "60"),
                 ("on_error", "stop"),
                 ("on_not_found", "stale"),

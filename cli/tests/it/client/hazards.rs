@@ -27,7 +27,7 @@ const FILTERED_FIRST: &[&[&str]] = &[
 /// The settings form of an upstream, with these fields and the ones that it requires.
 fn upstream_form(fields: &[(&'static str, &'static str)]) -> Vec<(&'static str, &'static str)> {
     let required = [
-        ("cache_validity_seconds", "60"),
+        ("ttl_seconds", "60"),
         ("stale_if_error_seconds", "60"),
         ("on_error", "stop"),
         ("on_not_found", "stale"),

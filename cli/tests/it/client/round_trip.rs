@@ -47,7 +47,7 @@ async fn add_registries(console: &Console) {
     let base = create(console, "v1/upstreams", base).await;
     let private = json!({
         "group_id": "acme/shop", "name": "private", "url": format!("{url}/shop"), "owns": ["shop/**"],
-        "username": "shop", "password": SECRETS[0].1, "cache_validity_seconds": 300,
+        "username": "shop", "password": SECRETS[0].1, "ttl_seconds": 300,
     });
     let private = create(console, "v1/upstreams", private).await;
 

@@ -18,7 +18,7 @@ fn cases() -> Vec<(Map<String, Value>, Value)> {
         (
             "chosen",
             "https://chosen.example".to_owned(),
-            json!({ "owns": ["chosen/**"], "cache_validity_seconds": DAY }),
+            json!({ "owns": ["chosen/**"], "ttl_seconds": DAY }),
             json!(["password", DAY, false, false]),
         ),
         (
@@ -65,7 +65,7 @@ fn tables() -> String {
         lines.push("[[upstream]]".to_owned());
         for (name, value) in &given {
             lines.push(match name.as_str() {
-                "cache_validity_seconds" => format!("ttl = '{value}s'"),
+                "ttl_seconds" => format!("ttl = '{value}s'"),
                 "username" => format!("username = {value}\npassword_file = 'password'"),
                 _ => format!("{name} = {value}"),
             });
@@ -96,7 +96,7 @@ async fn configured_server() -> Console {
 
 fn chosen(console: &Console, given: &Map<String, Value>) -> Value {
     let stored = console.json(&["upstream", "show", &typed(&given["name"])]);
-    json!(["auth", "cache_validity_seconds", "host_only", "hardened"].map(|name| &stored[name]))
+    json!(["auth", "ttl_seconds", "host_only", "hardened"].map(|name| &stored[name]))
 }
 
 #[track_caller]
@@ -158,7 +158,7 @@ async fn through_the_command() {
         for (name, value) in &given {
             match name.as_str() {
                 "name" | "url" => {}
-                "cache_validity_seconds" => words.push(format!("--ttl {value}s")),
+                "ttl_seconds" => words.push(format!("--ttl {value}s")),
                 "username" => words.push(format!("--username {} --password-file password", typed(value))),
                 _ => words.push(format!("--{} {}", name.replace('_', "-"), typed(value))),
             }
@@ -182,7 +182,7 @@ async fn through_the_form() {
     let console = empty_server().await;
     let admin = Browser::admin(&console.env, &console.roadstead).await;
     let untouched = untouched_lists(&admin.open("/ui/registries/1/add").await.html);
-    assert!(untouched.iter().any(|(name, _)| name == "cache_validity_seconds"), "{untouched:?}");
+    assert!(untouched.iter().any(|(name, _)| name == "ttl_seconds"), "{untouched:?}");
 
     for (given, _) in cases() {
         let entered: Vec<_> = given.iter().map(|(name, value)| (name.clone(), typed(value))).collect();
@@ -231,21 +231,7 @@ async fn through_the_configuration_file() {
     console.does(&["upstream", "update", "own", "--ttl", "5m"]);
     console.roadstead.stop();
     let console = start(console.env, &["--config", "serve.toml"]);
-    assert_eq!(console.json(&["upstream", "show", "own"])["cache_validity_seconds"], 300);
+    assert_eq!(console.json(&["upstream", "show", "own"])["ttl_seconds"], 300);
     let printed = console.roadstead.printed_so_far();
     assert!(!printed.contains("differ from the stored ones"), "{printed}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_former_name_of_the_ttl_is_accepted_but_not_shown() {
-    let console = Console::new().await;
-    console.does(&["upstream", "update", "local", "--cache-validity", "5m"]);
-
-    let exported = console.does(&["export"]);
-    assert!(exported.contains("\nttl = \"5m\"\n"), "{exported}");
-    console.until(|| console.does(&["audit", "--kind", "change"]).contains("ttl_seconds: 86400 → 300")).await;
-
-    console.env.write("old.toml", &exported.replace("ttl = \"5m\"", "cache_validity = \"10m\""));
-    let applied = console.does(&["apply", "-f", "old.toml"]);
-    assert!(applied.contains("ttl 5m -> 10m"), "{applied}");
 }

@@ -96,8 +96,7 @@ async fn markup_in_names_is_shown_as_text_under_a_strict_policy() {
     let registry = [("name", MARKUP), ("description", MARKUP), ("official_images", "on")];
     assert_eq!(admin.send("/ui/registries/1/edit", &registry).await.status, 303);
     let url = env.upstream.url();
-    let upstream =
-        [("name", MARKUP), ("url", &url), ("cache_validity_seconds", "60"), ("stale_if_error_seconds", "60")];
+    let upstream = [("name", MARKUP), ("url", &url), ("ttl_seconds", "60"), ("stale_if_error_seconds", "60")];
     assert_eq!(admin.send("/ui/upstreams/1", &upstream).await.status, 303);
 
     for page in PAGES {
@@ -134,7 +133,7 @@ async fn a_stored_password_is_not_sent_to_a_changed_address() {
     let roadstead = env.start();
     let admin = Browser::admin(&env, &roadstead).await;
     let send = async |url: &str, password: &str, action: &str| {
-        let times = [("cache_validity_seconds", "60"), ("stale_if_error_seconds", "60")];
+        let times = [("ttl_seconds", "60"), ("stale_if_error_seconds", "60")];
         let fields = [("name", "local"), ("url", url), ("username", "me"), ("password", password), ("action", action)];
         admin.send("/ui/upstreams/1", &[&fields[..], &times[..]].concat()).await
     };

@@ -13,7 +13,7 @@ async fn an_upstream_whose_test_fails_is_added_only_on_request() {
     let roadstead = env.start();
     let admin = Browser::admin(&env, &roadstead).await;
     let add = async |action| {
-        let times = [("cache_validity_seconds", "60"), ("stale_if_error_seconds", "60")];
+        let times = [("ttl_seconds", "60"), ("stale_if_error_seconds", "60")];
         let fields = [("name", "down"), ("url", "http://127.0.0.1:9"), ("action", action), times[0], times[1]];
         admin.send("/ui/registries/1/add", &fields).await
     };

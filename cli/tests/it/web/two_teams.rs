@@ -185,7 +185,7 @@ async fn an_upstream_that_is_added_with_a_refused_password_is_a_problem_of_its_g
     let private = Upstream::start(Config { auth, ..Config::default() }).await.unwrap();
     let url = private.url();
     let add = async |browser: &Browser, action| {
-        let times = [("cache_validity_seconds", "60"), ("stale_if_error_seconds", "60")];
+        let times = [("ttl_seconds", "60"), ("stale_if_error_seconds", "60")];
         let fields = [("name", "own"), ("url", &url), ("username", "robot"), ("password", "wrong"), ("action", action)];
         browser.send("/ui/registries/2/add", &[&fields[..], &times[..]].concat()).await.html
     };

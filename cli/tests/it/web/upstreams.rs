@@ -8,7 +8,7 @@ use roadstead_testkit::TIMEOUT;
 
 /// The fields that the form of an upstream always has, and the button that skips the test.
 const SETTINGS: [(&str, &str); 6] = [
-    ("cache_validity_seconds", "60"),
+    ("ttl_seconds", "60"),
     ("stale_if_error_seconds", "60"),
     ("host_only", "true"),
     ("on_error", "stop"),
@@ -86,7 +86,7 @@ async fn a_pasted_key_keeps_its_lines_and_goes_to_a_token_host_only_if_it_is_typ
     env.upstream.set_auth(Auth::Token(TokenAuth { credentials, realm_host, anonymous: false, ..TokenAuth::default() }));
     let url = env.upstream.url();
     let save = async |token_host: &str, password: &str| {
-        let times = [("cache_validity_seconds", "60"), ("stale_if_error_seconds", "60"), ("action", "save")];
+        let times = [("ttl_seconds", "60"), ("stale_if_error_seconds", "60"), ("action", "save")];
         let fields =
             [("name", "local"), ("url", &url), ("username", "me"), ("password", password), ("token_host", token_host)];
         admin.send("/ui/upstreams/1", &[&fields[..], &times[..]].concat()).await

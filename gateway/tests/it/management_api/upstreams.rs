@@ -282,7 +282,7 @@ async fn an_upstream_is_created_with_all_fields() {
 
     let shown = api.reader().get(path).await;
     for (name, value) in [
-        ("cache_validity_seconds", json!(86_400)),
+        ("ttl_seconds", json!(86_400)),
         ("stale_if_error_seconds", json!(604_800)),
         ("on_not_found", json!("stale")),
         ("on_error", json!("stop")),
@@ -294,7 +294,7 @@ async fn an_upstream_is_created_with_all_fields() {
     }
 
     let change = json!({
-        "cache_validity_seconds": 90,
+        "ttl_seconds": 90,
         "stale_if_error_seconds": 0,
         "on_not_found": "gone",
         "on_error": "next",
@@ -303,7 +303,7 @@ async fn an_upstream_is_created_with_all_fields() {
     });
     let changed = api.maintainer().patch(path, change).await;
     assert_eq!(changed.status, 200, "{changed:?}");
-    assert_eq!((&changed.body["cache_validity_seconds"], &changed.body["on_error"]), (&json!(90), &json!("next")));
+    assert_eq!((&changed.body["ttl_seconds"], &changed.body["on_error"]), (&json!(90), &json!("next")));
     assert_eq!((&changed.body["on_not_found"], &changed.body["stale_if_error_seconds"]), (&json!("gone"), &json!(0)));
     assert_eq!(changed.body["filters"][0]["image"], "library/*");
     assert_eq!(changed.body["owns"], json!(["platform/**"]));
@@ -312,8 +312,8 @@ async fn an_upstream_is_created_with_all_fields() {
     wrong.refused("owns", "pattern 2: contains a character that is not allowed");
     assert_eq!(changed.body["cache_validity_hours"], 1, "rounded up");
     let most = "must be 0 to 7730941129200";
-    let negative = api.maintainer().patch(path, json!({ "cache_validity_seconds": -1 })).await;
-    negative.refused("cache_validity_seconds", most);
+    let negative = api.maintainer().patch(path, json!({ "ttl_seconds": -1 })).await;
+    negative.refused("ttl_seconds", most);
     api.maintainer().patch(path, json!({ "on_error": "go" })).await.malformed("on_error is invalid");
 
     assert_eq!(api.reader().get("/api/v1/upstreams").await.each("id"), [json!(1)]);
@@ -330,16 +330,13 @@ async fn an_upstream_is_created_together_with_its_rules() {
         "username": "u",
         "password": "p",
         "cache_validity_hours": 5,
-        "cache_validity_seconds": 90,
+        "ttl_seconds": 90,
         "on_error": "next",
         "filters": [{ "effect": "deny", "image": "secret/**" }],
     });
 
     let made = api.maintainer().post(path, whole.clone()).await;
-    assert_eq!(
-        (made.status, &made.body["cache_validity_seconds"], &made.body["on_error"]),
-        (201, &json!(90), &json!("next"))
-    );
+    assert_eq!((made.status, &made.body["ttl_seconds"], &made.body["on_error"]), (201, &json!(90), &json!("next")));
     assert_eq!((&made.body["filters"][0]["image"], &made.body["username"]), (&json!("secret/**"), &json!("u")));
     assert_eq!(made.body["registry_upstreams"][0]["position"], 2);
     let row = api.row(made.id()).await;
@@ -358,7 +355,7 @@ async fn address_and_rules_are_changed_in_one_step() {
     let upstream_path = format!("/api/v1/upstreams/{id}");
     let before = api.row(id).await;
     let moved = |image: &str| {
-        json!({ "url": "http://127.0.0.1:2", "name": "b", "description": "d", "on_error": "next", "cache_validity_seconds": 90,
+        json!({ "url": "http://127.0.0.1:2", "name": "b", "description": "d", "on_error": "next", "ttl_seconds": 90,
                 "filters": [{ "effect": "deny", "image": image }] })
     };
     let refused = api.maintainer().patch(&upstream_path, moved("Secret")).await;
@@ -489,11 +486,11 @@ async fn the_api_of_gitlab_does_not_report_the_ttl_of_owned_names_as_forever() {
     let api = ApiFixture::open().await;
     let fields = json!({ "name": "own", "url": "http://127.0.0.1:1", "owns": ["acme/**"] });
     let created = api.maintainer().post("/api/v1/registries/1/upstreams", fields).await;
-    assert_eq!(created.body["cache_validity_seconds"], 1);
+    assert_eq!(created.body["ttl_seconds"], 1);
 
     let path = v4(&format!("upstreams/{}", created.id()));
     assert_eq!(api.maintainer().get(&path).await.body["cache_validity_hours"], 1);
     assert_eq!(api.maintainer().patch(&path, json!({ "description": "changed" })).await.status, 200);
     let stored = api.maintainer().get(&format!("/api/v1/upstreams/{}", created.id())).await;
-    assert_eq!(stored.body["cache_validity_seconds"], 1);
+    assert_eq!(stored.body["ttl_seconds"], 1);
 }

@@ -330,7 +330,7 @@ async fn an_image_that_waited_is_no_fallback_while_the_correction_is_in_its_cool
 async fn a_tag_is_revalidated_after_the_hold_whatever_its_ttl() {
     for seconds in [0, 1, 3600] {
         let api = with_waiting_image().await;
-        let changed = api.admin().patch("/api/v1/upstreams/1", json!({ "cache_validity_seconds": seconds })).await;
+        let changed = api.admin().patch("/api/v1/upstreams/1", json!({ "ttl_seconds": seconds })).await;
         assert_eq!(changed.status, 200, "{changed:?}");
         api.wait(MOMENT).await;
         assert_eq!(api.served("1").await, Some(1));

@@ -239,7 +239,7 @@ async fn one_word_is_the_official_image_only_until_an_upstream_has_had_it() {
     };
     eventually("the tag is recorded", async || recorded().await.is_some()).await;
 
-    api.admin().patch("/api/v1/upstreams/2", json!({ "on_not_found": "gone", "cache_validity_seconds": 1 })).await;
+    api.admin().patch("/api/v1/upstreams/2", json!({ "on_not_found": "gone", "ttl_seconds": 1 })).await;
     gateway.upstreams[HARDENED].set_faults([Fault::status(404, "MANIFEST_UNKNOWN")]);
     gateway.clock.advance(Duration::from_secs(60));
     assert_eq!(pull(&api, "all/mysql").await.status, 404, "a withdrawn image is not replaced");

@@ -58,7 +58,7 @@ pub struct FullUpstream {
     #[serde(flatten)]
     pub common: Upstream,
     /// The TTL of cached tags, in seconds; 0 means forever.
-    pub cache_validity_seconds: u64,
+    pub ttl_seconds: u64,
     /// How many seconds a stale tag is still served while the upstream is failing.
     pub stale_if_error_seconds: u64,
     /// What happens to a cached tag when the upstream responds with 404.
@@ -226,7 +226,7 @@ impl From<&domain::Upstream> for FullUpstream {
         let settings = &upstream.settings;
         Self {
             common: upstream.into(),
-            cache_validity_seconds: rounded_up(settings.validity, Duration::from_secs(1)),
+            ttl_seconds: rounded_up(settings.validity, Duration::from_secs(1)),
             stale_if_error_seconds: rounded_up(settings.stale_if_error, Duration::from_secs(1)),
             on_not_found: settings.on_not_found.into(),
             on_error: settings.on_error.into(),

@@ -27,7 +27,7 @@ pub struct UpstreamDefaults {
 
 impl UpstreamDefaults {
     /// The names of these settings in the API.
-    pub(super) const FIELDS: &[&str] = &["auth", "cache_validity_seconds", "host_only", "hardened"];
+    pub(super) const FIELDS: &[&str] = &["auth", "ttl_seconds", "host_only", "hardened"];
 
     /// The defaults for the upstream that a caller with the role `by` creates from `spec`.
     ///
@@ -58,7 +58,7 @@ impl UpstreamSpec {
         self.host_only.get_or_insert(defaults.host_only);
         self.hardened.get_or_insert(defaults.hardened);
         if self.common.cache_validity_hours.is_none() {
-            self.cache_validity_seconds.get_or_insert(defaults.validity.as_secs().cast_signed());
+            self.ttl_seconds.get_or_insert(defaults.validity.as_secs().cast_signed());
         }
         self
     }
@@ -149,8 +149,8 @@ mod tests {
             (json!({ "owns": ["acme/**"], "stands_for": "" }), 1),
             (json!({ "owns": ["acme/**"], "stands_for": "registry.example" }), 1),
             (json!({ "owns": ["acme/**"], "stands_for": "docker.io" }), 86_400),
-            (json!({ "owns": ["acme/**"], "cache_validity_seconds": 86_400 }), 86_400),
-            (json!({ "owns": ["acme/**"], "cache_validity_seconds": 0 }), 0),
+            (json!({ "owns": ["acme/**"], "ttl_seconds": 86_400 }), 86_400),
+            (json!({ "owns": ["acme/**"], "ttl_seconds": 0 }), 0),
             (json!({ "owns": ["acme/**"], "cache_validity_hours": 24 }), 86_400),
         ] {
             assert_eq!(completed(&fields, Role::Maintainer).validity.as_secs(), seconds, "{fields}");

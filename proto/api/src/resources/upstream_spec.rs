@@ -70,7 +70,7 @@ pub struct UpstreamSpec {
     pub auth: AuthFields,
     /// The TTL: how long a cached tag is served without asking the upstream; 0 means forever. Default for a new
     /// upstream: 1 second if it `owns` names and does not stand for another registry, otherwise 24 hours.
-    pub cache_validity_seconds: Option<i64>,
+    pub ttl_seconds: Option<i64>,
     /// How much longer a tag is served while the upstream fails. Default: 7 days.
     pub stale_if_error_seconds: Option<i64>,
     /// Whether an upstream failure fails the pull (`stop`) or the next upstream is tried (`next`). Default: `stop`.
@@ -133,8 +133,8 @@ impl UpstreamSpec {
         if let Some(hours) = self.common.cache_validity_hours {
             settings.validity = checked_duration(hours, HOUR).map_err(invalid("cache_validity_hours"))?;
         }
-        if let Some(seconds) = self.cache_validity_seconds {
-            settings.validity = checked_duration(seconds, 1).map_err(invalid("cache_validity_seconds"))?;
+        if let Some(seconds) = self.ttl_seconds {
+            settings.validity = checked_duration(seconds, 1).map_err(invalid("ttl_seconds"))?;
         }
         if let Some(seconds) = self.stale_if_error_seconds {
             settings.stale_if_error = checked_duration(seconds, 1).map_err(invalid("stale_if_error_seconds"))?;

@@ -15,7 +15,7 @@ fn validate_names_each_invalid_attribute_without_a_server() {
           name = "a"
           url = "ftp://a.example"
           on_error = "retry"
-          cache_validity_seconds = 1.5
+          ttl_seconds = 1.5
           owns = ["a", null]
           filters = [{ effect = "deny", image = "a" }, { effect = "deny", image = "" }]
         }
@@ -41,7 +41,7 @@ fn validate_names_each_invalid_attribute_without_a_server() {
         &[
             (r#"url = "ftp://a.example""#, "http"),
             (r#"on_error = "retry""#, "must be one of `stop`, `next`"),
-            ("cache_validity_seconds = 1.5", "whole number"),
+            ("ttl_seconds = 1.5", "whole number"),
             (r#"owns = ["a", null]"#, "null"),
             (r#"filters = [{ effect = "deny", image = "a" }, { effect = "deny", image = "" }]"#, "filter 2"),
             ("upstream_ids = [1, 2, 1]", "upstream 1 twice"),

@@ -18,7 +18,7 @@ fn configure(project: &TerraformFixture) -> Value {
     let upstream = json!({
         "name": "twin", "url": "https://a.example", "description": HOSTILE, "username": "u", "password": "stored-password",
         "filters": [{ "effect": "deny", "image": "a/*", "tag": "1.*", "instead": "b", "reason": "${no}" }, { "effect": "allow", "image": "**" }],
-        "owns": ["a/**"], "on_error": "next", "cache_validity_seconds": 0, "ca": project.sandbox.read("ca.pem") + "\n",
+        "owns": ["a/**"], "on_error": "next", "ttl_seconds": 0, "ca": project.sandbox.read("ca.pem") + "\n",
         "stands_for": "quay.io", "token_host": "git.example", "hardened": true, "counterparts": ["a:* = b:1"],
     });
     post(&format!("/api/v1/registries/{registry}/upstreams"), upstream);

@@ -23,7 +23,7 @@ fn upstream_values() -> Value {
         "description": [null, ["", null], ["text", "text"]],
         "username": [null, ["", null], ["a", "a"], ["b", "b"]],
         "token_host": [null, ["", null], ["Git.Example", "git.example"]],
-        "cache_validity_seconds": [86400, [0, 0], [90, 90]],
+        "ttl_seconds": [86400, [0, 0], [90, 90]],
         "on_error": ["stop", ["next", "next"]],
         "stands_for": [null, ["Docker.IO", "docker.io"], ["quay.io", "quay.io"]],
         "host_only": [false, [true, true]],
@@ -102,7 +102,7 @@ impl Code {
                 written["password_wo"] = json!("a\nkey".repeat(3000));
             }
             // If these are omitted, their values depend on the upstream's past. `lifecycle` tests that.
-            for attribute in ["cache_validity_seconds", "host_only", "hardened"] {
+            for attribute in ["ttl_seconds", "host_only", "hardened"] {
                 written[attribute] = stored[attribute].clone();
             }
             // Otherwise the provider refuses to delete an upstream that owns names while a registry uses it.

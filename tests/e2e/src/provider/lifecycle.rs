@@ -118,7 +118,7 @@ resource "roadstead_upstream" "chosen" {
   url = "https://210987654321.dkr.ecr.eu-west-1.amazonaws.com"
   owns = ["other/**"]
   auth = "password"
-  cache_validity_seconds = 86400
+  ttl_seconds = 86400
   host_only = false
 }
 "#,
@@ -126,7 +126,7 @@ resource "roadstead_upstream" "chosen" {
 
     let settings = |name: &str| {
         let upstream = project.named("upstreams", name);
-        json!([upstream["auth"], upstream["cache_validity_seconds"], upstream["host_only"]])
+        json!([upstream["auth"], upstream["ttl_seconds"], upstream["host_only"]])
     };
 
     project.apply();
@@ -134,7 +134,7 @@ resource "roadstead_upstream" "chosen" {
     assert_eq!(settings("chosen"), json!(["password", 86_400, false]));
 
     project.edit(r#"owns = ["team/**"]"#, "");
-    project.edit("cache_validity_seconds = 86400", "");
+    project.edit("ttl_seconds = 86400", "");
     assert_contains(&project.apply(), "0 added, 1 changed, 0 destroyed");
     assert_eq!(settings("own"), json!(["aws", 1, true]));
     assert_eq!(settings("chosen"), json!(["password", 86_400, false]));

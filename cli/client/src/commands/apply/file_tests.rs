@@ -28,7 +28,7 @@ fn all_keys_are_read() {
 
     let upstream = &desired.upstreams[0];
     assert_eq!(
-        (&*upstream.group, &*upstream.url, upstream.settings.cache_validity_seconds),
+        (&*upstream.group, &*upstream.url, upstream.settings.ttl_seconds),
         ("default", "https://registry-1.docker.io", Some(5400))
     );
     assert_eq!(upstream.password, Password::Known(Secret::new("hunter2")));

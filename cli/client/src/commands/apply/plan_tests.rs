@@ -21,7 +21,7 @@ fn upstream(id: u64, name: &str) -> FullUpstream {
         url: format!("https://{name}.example"),
         ..Upstream::default()
     };
-    FullUpstream { common, cache_validity_seconds: 86_400, ..FullUpstream::default() }
+    FullUpstream { common, ttl_seconds: 86_400, ..FullUpstream::default() }
 }
 
 fn registry(id: u64, group_id: u64, name: &str, links: &[(u64, u64)]) -> FullRegistry {

@@ -26,9 +26,9 @@ fn any_actual() -> impl Strategy<Value = ServerState> {
             rules: [(1, group_rules()), (2, Vec::new())].into(),
             upstreams: (1..)
                 .zip(upstreams)
-                .map(|(id, (name, description, cache_validity_seconds, stale_if_error_seconds, next, username))| {
+                .map(|(id, (name, description, ttl_seconds, stale_if_error_seconds, next, username))| {
                     FullUpstream {
-                        cache_validity_seconds,
+                        ttl_seconds,
                         stale_if_error_seconds,
                         on_error: if next { OnError::Next } else { OnError::Stop },
                         on_not_found: if next { OnNotFound::Gone } else { OnNotFound::Stale },
@@ -111,7 +111,7 @@ fn an_export_is_readable() {
             username: Some("me".to_owned()),
             ..Upstream::default()
         },
-        cache_validity_seconds: 86_400,
+        ttl_seconds: 86_400,
         stale_if_error_seconds: 604_800,
         registry_upstreams: vec![UpstreamPosition { id: 9, registry_id: 7, position: 1 }],
         ..FullUpstream::default()

@@ -19,7 +19,7 @@ pub(super) const COLUMNS: [NamedColumn<FullUpstream>; 14] = [
     ("STANDS FOR", |upstream, _| optional(upstream.stands_for.as_ref())),
     ("USER", |upstream, _| flags::account(upstream)),
     ("REGISTRIES", registries),
-    ("TTL", |upstream, _| match upstream.cache_validity_seconds {
+    ("TTL", |upstream, _| match upstream.ttl_seconds {
         0 => "forever".to_owned(),
         seconds => DurationText(Duration::from_secs(seconds)).to_string(),
     }),

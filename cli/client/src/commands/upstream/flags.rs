@@ -40,8 +40,7 @@ fn flag_name(key: &str) -> &'static str {
 
 fn flag(field: &'static Field) -> Arg {
     let text = |text: &str| Ok::<_, Infallible>(Value::from(text));
-    let flag =
-        Arg::new(field.key()).long(flag_name(field.key())).aliases(field.alias().map(flag_name)).value_parser(text);
+    let flag = Arg::new(field.key()).long(flag_name(field.key())).value_parser(text);
     let (flag, hint) = match &field.kind {
         // The flag is named `--upstream-ca`, because `--ca` is already the certificate authority of the Roadstead
         // server.

@@ -37,7 +37,7 @@ pub const AUTH: &[(&str, &str)] = &[
 ];
 
 /// The upstream settings that the form always shows. The others are in the collapsed section "More settings".
-const MAIN_SETTINGS: [&str; 3] = ["cache_validity_seconds", "owns", "on_error"];
+const MAIN_SETTINGS: [&str; 3] = ["ttl_seconds", "owns", "on_error"];
 /// The only list setting that is entered on one line with commas. Other lists have one item per line.
 const OWNS: &str = "owns";
 

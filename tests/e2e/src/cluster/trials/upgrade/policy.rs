@@ -114,7 +114,7 @@ impl PolicyFixture {
     ) -> Self {
         sandbox.set("ROADSTEAD_URL", format!("http://{api}"));
         sandbox.set("ROADSTEAD_TOKEN", ADMIN_TOKEN);
-        sandbox.run("roadstead upstream update 1 --stands-for docker.io --cache-validity 1s --yes");
+        sandbox.run("roadstead upstream update 1 --stands-for docker.io --ttl 1s --yes");
         sandbox.run("roadstead token create signer --check signed --out signer.token --yes");
 
         let gateways = gateways.into_iter().map(Puller::new).collect();
