@@ -67,12 +67,12 @@ async function story({ newPage, inspect, step }) {
     await inspect(page, "audit-warning");
   });
 
-  await step("a refusal would not reach its mirror, so a rule replaces the image from a date", async () => {
+  await step("a refusal would break its pulls, so a rule replaces the image from a date", async () => {
     await page.goto(teamPage);
     await click(/^Add a rule for/);
     await page.getByLabel(/^Deny/).check();
     await click("Preview impact");
-    await text("it may fall back to the origin registry");
+    await text(/It would have refused \d+.pulls? by 1.team/);
     await inspect(page, "rule-refuse");
     await page.getByLabel(/^Replace/).check();
     await page.getByLabel("Start date").fill(new Date(Date.now() + 3 * 86_400_000).toISOString().slice(0, 10));

@@ -5,9 +5,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use anyhow::{Context as _, anyhow, bail};
-use roadstead_api::{
-    Effect, FullRegistry, GroupName, MIRROR_FALLBACK_WARNING, Request, Rule, RuleChange, RuleTrial, RuleTrialQuery, v1,
-};
+use roadstead_api::{Effect, FullRegistry, GroupName, Request, Rule, RuleChange, RuleTrial, RuleTrialQuery, v1};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_proto::configuration::rule as domain;
 use roadstead_proto::text::Note;
@@ -43,7 +41,9 @@ and `for TEAM, …`:
 
 Until its `from` date, a rule only warns. Unambiguous short names are expanded, so python becomes
 docker.io/library/python. In patterns, * matches within a path segment, and ** matches anything. If several rules
-match, the most specific one wins.";
+match, the most specific one wins.
+
+A mirror client that is not in `enforce` mode may fall back to the origin when a rule refuses its pull.";
 
 /// To preview the effect of a new rule, it is tried on the pulls of this many past days.
 const TRIAL_DAYS: u32 = 28;
@@ -394,10 +394,6 @@ fn message(rule: &Rule) -> String {
 
 fn summary(trial: &RuleTrial, rule: &domain::Rule) -> String {
     let mut text = format!("{}.\n", trial.summary(rule.effect.into()));
-    if rule.may_refuse() && !trial.appears_enforced {
-        text.push_str(MIRROR_FALLBACK_WARNING);
-        text.push('\n');
-    }
     if trial.has_other_groups {
         text.push_str(
             "Other groups use this upstream too. The filter would also apply to them, but only an admin can see \
@@ -432,7 +428,7 @@ mod tests {
                 "warn a",
                 "It would have added a warning to no pulls in the last 7 days, out of 100,000 pulls in total.\n",
             ),
-            (&harmful, "deny a", "It would have refused 91,240 pulls by 1 team in the last 7 days.\nA mirror"),
+            (&harmful, "deny a", "It would have refused 91,240 pulls by 1 team in the last 7 days.\n"),
         ] {
             let text = summary(trial, &rule.parse().unwrap());
             assert!(text.starts_with(expected), "{text}");

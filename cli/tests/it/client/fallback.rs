@@ -5,7 +5,7 @@ use roadstead_api::NO_FALLBACK_HEADER;
 use super::console::Console;
 use crate::test_env::{REPOSITORY, TAG};
 
-const WARNING: &str = "may fall back to the origin registry";
+const WARNING: &str = "may fall back to the origin";
 
 impl Console {
     /// Requests the image with a new token of this name, and returns the status.
@@ -20,12 +20,6 @@ impl Console {
 
     async fn is_refused(&self, token: &str, prefix: &str, header: Option<&str>) {
         assert_eq!(self.status_for(token, prefix, header).await, 403);
-    }
-
-    /// Pulls the image, and waits until the pull is counted.
-    async fn is_served(&self, token: &str, prefix: &str, header: Option<&str>) {
-        assert_eq!(self.status_for(token, prefix, header).await, 200);
-        self.until(|| self.does(&["rule", "try", "warn **"]).contains(&format!("token:{token}"))).await;
     }
 
     /// The refused clients in the answer of `image who`, once it includes `last`.
@@ -87,37 +81,6 @@ async fn an_enforcing_runner_with_an_invalid_token_does_not_pull_anonymously() {
 
     assert_eq!(request().send().await.unwrap().status(), 200);
     assert_eq!(request().header(NO_FALLBACK_HEADER, "true").send().await.unwrap().status(), 401);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_rule_does_not_warn_while_its_clients_are_known_to_have_no_fallback() {
-    let console = Console::new().await;
-    assert!(!console.does(&["rule", "create", "deny a/b", "--yes"]).contains(WARNING));
-
-    console.is_served("prefixed", "all/", None).await;
-    console.is_served("enforced", "", Some(NO_FALLBACK_HEADER)).await;
-    assert!(!console.does(&["rule", "try", "deny **"]).contains(WARNING));
-    assert!(!console.does(&["upstream", "filter", "try", "local", "deny **"]).contains(WARNING));
-
-    let console = console.restarted();
-    assert!(console.does(&["rule", "try", "deny a/c"]).contains(WARNING), "the gateway knows no clients");
-
-    console.is_served("another", "all/", None).await;
-    assert!(!console.does(&["rule", "try", "deny a/c"]).contains(WARNING));
-    assert!(
-        console.does(&["rule", "try", "deny **"]).contains(WARNING),
-        "the rule affects clients that it does not know"
-    );
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn every_rule_that_refuses_pulls_warns_once_a_client_may_fall_back() {
-    let console = Console::new().await;
-    console.is_served("mirrored", "", None).await;
-
-    for (rule, is_warned) in [("require ** passes signed", true), ("deny a/b", true), ("warn a/b", false)] {
-        assert_eq!(console.does(&["rule", "try", rule]).contains(WARNING), is_warned, "{rule}");
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -48,11 +48,7 @@ async fn a_pulled_image_with_a_counterpart_is_shown_and_a_rule_is_tried_on_it() 
     let reader = Browser::with_role(&env, &roadstead, "reader").await;
     for (browser, may_add) in [(&admin, true), (&reader, false)] {
         let html = browser.open(&trial).await.html.replace('\u{a0}', " ");
-        assert!(
-            html.contains("It would have refused 1 pull by 1 team")
-                && !html.contains("it may fall back to the origin registry"),
-            "{html}"
-        );
+        assert!(html.contains("It would have refused 1 pull by 1 team"), "{html}");
         assert_eq!(html.contains("Save rule"), may_add);
     }
 }

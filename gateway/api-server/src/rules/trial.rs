@@ -14,7 +14,6 @@ use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::policy::ClientRules;
 use roadstead_proto::records::statistics::Counts;
 use roadstead_proto::time::Timestamp;
-use roadstead_records::statistics::Fallbacks;
 
 use crate::adoption::weeks::{AccountPulls, PulledImage, TeamCache, WeekOfPulls, principal_pulls};
 use crate::adoption::work_limit::WorkLimit;
@@ -190,11 +189,6 @@ impl<'a> RuleTrialReport<'a> {
         }
     }
 
-    /// Whether none of the affected accounts can fall back to the origin. False if that is unknown.
-    pub fn rules_out(&self, fallbacks: &Fallbacks) -> bool {
-        self.is_complete && self.refused.keys().all(|(image, account)| fallbacks.is_ruled_out(image.group, account))
-    }
-
     pub fn finish(mut self, days: u32) -> RuleTrial {
         let keys = || self.refused.keys();
         let principals: HashSet<_> = keys().map(|(image, account)| (image.group, account)).collect();
@@ -228,7 +222,6 @@ impl<'a> RuleTrialReport<'a> {
             last_pulled_at: (!self.total.is_zero()).then(|| self.total.last_pulled_at.unwrap_or_default().into()),
             refused,
             has_other_groups: false,
-            appears_enforced: false,
             is_complete: self.is_complete,
         }
     }

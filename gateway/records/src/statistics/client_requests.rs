@@ -40,7 +40,6 @@ struct RequestLabels<'a> {
     /// The two parts of an account such as `token:ci` or `job:shop/checkout`.
     account: (&'a str, &'a str),
     rule: Option<&'a str>,
-    may_fall_back: bool,
 }
 
 impl<'a> RequestLabels<'a> {
@@ -56,7 +55,6 @@ impl<'a> RequestLabels<'a> {
             tag: request.tag.as_ref(),
             account: (principal.kind.label(), principal.account),
             rule: refusal.map(|refusal| refusal.rule.as_str()),
-            may_fall_back: pull.may_fall_back,
         }
     }
 }
@@ -161,23 +159,6 @@ impl ClientRequestCounter {
         }
     }
 
-    /// Notes whether the client has a fallback. Failed requests are ignored, because anyone can send them.
-    fn add_fallback(&self, labels: &RequestLabels<'_>, snapshot: &Snapshot) {
-        if labels.upstream.is_none() && labels.rule.is_none() {
-            return;
-        }
-        let Some(view) = snapshot.registries.get(&labels.registry) else { return };
-
-        let (kind, name) = labels.account;
-        let account = account_label(kind, name);
-        self.statistics.fallbacks().observe(
-            view.registry.group,
-            account,
-            labels.half_hour.start(),
-            labels.may_fall_back,
-        );
-    }
-
     fn add_served(&self, labels: &RequestLabels<'_>, pulls: u64, snapshot: &Snapshot) {
         if labels.upstream.is_some()
             && labels.rule.is_none()
@@ -237,7 +218,6 @@ impl RequestObserver for ClientRequestCounter {
         for (labels, counts) in sums {
             self.metrics.served(labels.registry, counts.pulls, counts.hits, counts.served_bytes);
             self.add_served(&labels, counts.pulls, snapshot);
-            self.add_fallback(&labels, snapshot);
             self.add_rows(&labels, counts);
         }
         self.add_digests(&requests);

@@ -7,7 +7,6 @@
 mod batch_sender;
 mod client_requests;
 mod entry_usage;
-mod fallbacks;
 mod pull_definition;
 pub mod pullers;
 mod store;
@@ -15,5 +14,4 @@ mod store;
 pub(crate) use batch_sender::{BatchSender, Buffer, FLUSH_TIMEOUT};
 pub use client_requests::ClientRequestCounter;
 pub use entry_usage::UsageLog;
-pub use fallbacks::Fallbacks;
 pub use store::Statistics;

@@ -21,7 +21,6 @@ use roadstead_proto::time::Timestamp;
 use tokio_util::sync::CancellationToken;
 
 use super::batch_sender::{BatchSender, Buffer};
-use super::fallbacks::Fallbacks;
 use crate::metrics::RecordMetrics;
 
 /// Maximum number of statistics rows in one write to the metadata: about 150 KiB of the raft log.
@@ -42,7 +41,6 @@ pub struct Statistics {
     meta: Arc<dyn MetaStore>,
     queries: ConcurrencyLimits<GroupId>,
     metrics: RecordMetrics,
-    fallbacks: Fallbacks,
 }
 
 /// The counts that have not been sent yet. Each key is a row whose `counts` are zero.
@@ -70,12 +68,7 @@ impl Statistics {
     pub fn new(meta: Arc<dyn MetaStore>, metrics: RecordMetrics) -> Self {
         let queries = ConcurrencyLimits::new(QUERIES_MAX, QUERIES_OF_A_GROUP_MAX);
         let sender = Arc::new(BatchSender::new(Arc::clone(&meta), UnsentRows::default()));
-        Self { sender, meta, queries, metrics, fallbacks: Fallbacks::default() }
-    }
-
-    /// Which clients may fall back to the origin. Unlike the counts, this is not sent to the metadata.
-    pub fn fallbacks(&self) -> &Fallbacks {
-        &self.fallbacks
+        Self { sender, meta, queries, metrics }
     }
 
     /// Adds the counts of a row to those with the same period and labels.

@@ -4,9 +4,7 @@
 use askama::Template;
 use axum::Router;
 use axum::routing::{get, post};
-use roadstead_api::{
-    Effect, FullRegistry, GroupName, MIRROR_FALLBACK_WARNING, Rule, RuleChange, RuleTrial, RuleTrialQuery, v1,
-};
+use roadstead_api::{Effect, FullRegistry, GroupName, Rule, RuleChange, RuleTrial, RuleTrialQuery, v1};
 use roadstead_proto::configuration::rule::{self as domain, RuleFields};
 use roadstead_proto::image::name::split_tag;
 
@@ -158,9 +156,6 @@ async fn render_form(
             && former != values.text("edited")
         {
             notes.push(State::new(Sign::Warn, format!("This replaces the existing rule “{}”.", short(&former))));
-        }
-        if rule.may_refuse() && !trial.appears_enforced {
-            notes.push(State::new(Sign::Warn, MIRROR_FALLBACK_WARNING));
         }
     }
 

@@ -259,10 +259,6 @@ pub struct RuleTrial {
     /// Whether the upstream is also used by groups that the caller cannot see. The rule would apply to their pulls too,
     /// but those pulls are not counted here.
     pub has_other_groups: bool,
-    /// True if the responding gateway has seen no client that may fall back to the origin registry in the examined days,
-    /// and has seen everyone whom the rule affects pull without a fallback.
-    #[serde(default)]
-    pub appears_enforced: bool,
     /// False if the result is partial, because the usage data or the list of affected pulls exceeded a size limit.
     pub is_complete: bool,
 }
@@ -322,8 +318,5 @@ impl RuleTrial {
     }
 }
 
-/// The warning for a change that makes Roadstead refuse pulls. A rule omits it if [`RuleTrial::appears_enforced`]. A
-/// recall always shows it, because no gateway can be sure of every client.
-pub const MIRROR_FALLBACK_WARNING: &str = "\
-    A mirror client without `enforce` mode can bypass this: if refused, it may fall back to the origin registry.\n\
-    To prevent that, configure the client with `roadstead client-config install CLIENT --mode enforce`.";
+/// The line in the result of a recall that says who can still get the image.
+pub const MIRROR_FALLBACK_WARNING: &str = "A mirror client that is not in `enforce` mode may fall back to the origin.";

@@ -166,16 +166,6 @@ fn parse_delay(text: &str) -> Result<Duration, &'static str> {
 }
 
 impl Rule {
-    /// Whether the rule exists to refuse pulls, as opposed to choosing which image they get.
-    pub fn may_refuse(&self) -> bool {
-        match self.effect {
-            Effect::Deny => true,
-            Effect::Require => self.check.as_ref().is_some_and(|check| !check.is_nothing()),
-            Effect::Cooldown => self.strict,
-            _ => false,
-        }
-    }
-
     /// Creates a rule that applies to all tags and all clients, and has no start or end date.
     pub fn new(effect: Effect, image: ImagePattern) -> Self {
         Self {

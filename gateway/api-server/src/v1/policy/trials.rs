@@ -6,7 +6,6 @@ use roadstead_proto::configuration::registry::{GroupId, Registry};
 use roadstead_proto::configuration::rule::{Rule, RulesError};
 use roadstead_proto::limits;
 use roadstead_proto::records::statistics::Series;
-use roadstead_proto::time::DAY;
 
 use super::rules::check_registry;
 use crate::adoption::weeks::{PullFilter, WEEK_DAYS};
@@ -28,11 +27,10 @@ async fn try_rule(call: ReportCall, id: u64, query: RuleTrialQuery) -> Result<Ru
     let group = (!call.is_admin()).then_some(upstream.group);
     let report = RuleTrialReport::new(&configuration, &upstream, &parse_rule(&query)?);
     let (report, days) = read_pulls(&call, &query, group, report).await?;
-    let trial = finish(&call, report, group, days);
 
     // The filter also applies to the clients of other groups, about which the caller must learn nothing.
     let has_other_groups = group.is_some() && configuration.is_shared(&upstream);
-    Ok(RuleTrial { has_other_groups, appears_enforced: trial.appears_enforced && !has_other_groups, ..trial })
+    Ok(RuleTrial { has_other_groups, ..report.finish(days) })
 }
 
 async fn try_group_rule(call: ReportCall, group_name: GroupName, query: RuleTrialQuery) -> Result<RuleTrial, ApiError> {
@@ -62,7 +60,7 @@ async fn try_group_rule(call: ReportCall, group_name: GroupName, query: RuleTria
         report.retain(|image, account| affected.contains(&(image.clone(), account.to_owned())));
     }
 
-    let mut trial = finish(&call, report, Some(group.id), days);
+    let mut trial = report.finish(days);
 
     let mut after = configuration.clone();
     if let Some(changed) = after.groups.iter_mut().find(|other| other.id == group.id) {
@@ -80,18 +78,6 @@ async fn try_group_rule(call: ReportCall, group_name: GroupName, query: RuleTria
         trial.doubts.extend(doubts);
     }
     Ok(trial)
-}
-
-/// Completes the trial with what this gateway knows about the fallbacks in a group, or in all groups.
-fn finish(call: &ReportCall, report: RuleTrialReport<'_>, group: Option<GroupId>, days: u32) -> RuleTrial {
-    let fallbacks = call.services.statistics.fallbacks();
-    let since = call.now().before(days * DAY);
-    let is_ruled_out = report.rules_out(fallbacks) && !fallbacks.is_seen_since(group, since);
-    let trial = report.finish(days);
-
-    // A rule may affect nobody yet. A gateway that has handled none of the pulls then has nothing to go by.
-    let is_informed = trial.upstream_pulls == 0 || fallbacks.has_clients(group);
-    RuleTrial { appears_enforced: is_ruled_out && is_informed, ..trial }
 }
 
 fn parse_rule(query: &RuleTrialQuery) -> Result<Rule, ApiError> {

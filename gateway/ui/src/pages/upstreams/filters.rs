@@ -1,7 +1,7 @@
 //! Adds and deletes the filters of an upstream.
 
 use axum::extract::Path;
-use roadstead_api::{Effect, FilterList, FullUpstream, MIRROR_FALLBACK_WARNING, Rule, RuleTrialQuery, v1};
+use roadstead_api::{Effect, FilterList, FullUpstream, Rule, RuleTrialQuery, v1};
 use roadstead_proto::configuration::rule as domain;
 
 use super::address;
@@ -76,10 +76,6 @@ async fn consequence(visit: &Visit, upstream: &FullUpstream, rule: &Rule) -> Str
         Ok(trial) if trial.has_other_groups => "This counts only your group, but other groups also use this upstream. ",
         _ => "",
     };
-    let warning = match &trial {
-        Ok(trial) if trial.appears_enforced => String::new(),
-        _ => format!(" {MIRROR_FALLBACK_WARNING}"),
-    };
     let past = match trial {
         Ok(trial) if trial.principals == 0 => {
             "This filter would not have refused any pulls in the last 7 days. ".to_owned()
@@ -93,7 +89,7 @@ async fn consequence(visit: &Visit, upstream: &FullUpstream, rule: &Rule) -> Str
 
     format!(
         "{past}{scope}The filter takes effect immediately in every registry that uses “{}”, even for cached \
-         images.{others}{warning}",
+         images.{others}",
         upstream.common.name
     )
 }
