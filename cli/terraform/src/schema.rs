@@ -78,9 +78,9 @@ impl Schema {
         format!("roadstead_{}", self.name)
     }
 
-    /// The name of the resource type for messages, such as `claim rule`.
+    /// The name of the resource type for messages, such as `cleanup policy`.
     pub(super) fn noun(&self) -> String {
-        self.name.replace('_', " ")
+        self.name.replace("sign_in", "sign-in").replace('_', " ")
     }
 
     pub(super) fn diagnostic(&self, failure: Failure) -> messages::Diagnostic {

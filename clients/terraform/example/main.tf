@@ -139,7 +139,7 @@ resource "roadstead_identity_provider" "github" {
   audience = "roadstead"
 }
 
-resource "roadstead_claim_rule" "payments" {
+resource "roadstead_sign_in_rule" "payments" {
   provider_id = roadstead_identity_provider.github.id
   group_id    = roadstead_group.payments.id
   role        = "reader"

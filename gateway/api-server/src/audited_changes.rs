@@ -179,9 +179,9 @@ pub(super) fn described(command: &Command, outcome: Option<&Outcome>, snapshot: 
         }
         Command::DeleteIdentityProvider(id) => change("identity_provider.delete", Some(id.0), None, None),
         Command::PutClaimRule { id, settings, .. } => {
-            change("claim_rule.put", id.map(|id| id.0).or(created), None, Some(settings.group))
+            change("sign_in_rule.put", id.map(|id| id.0).or(created), None, Some(settings.group))
         }
-        Command::DeleteClaimRule(id) => change("claim_rule.delete", Some(id.0), None, None),
+        Command::DeleteClaimRule(id) => change("sign_in_rule.delete", Some(id.0), None, None),
         Command::PutGitLab { .. } => change("gitlab.put", None, None, None),
         Command::DeleteGitLab => change("gitlab.delete", None, None, None),
         Command::CreateCleanupPolicy { group, .. } => change("cleanup_policy.create", None, None, Some(*group)),

@@ -184,10 +184,10 @@ fn settings(change: &AuditedChange, all: &Configuration) -> Option<Value> {
             }
             settings
         }
-        "claim_rule" => {
+        "sign_in_rule" => {
             let rule = all.claim_rules.iter().find(|rule| Some(rule.id.0) == id)?;
             let provider = all.identity_providers.iter().find(|provider| provider.id == rule.settings.provider)?;
-            let api::ClaimRuleSpec { claims, role, .. } = api::ClaimRule::from(rule).settings;
+            let api::SignInRuleSpec { claims, role, .. } = api::SignInRule::from(rule).settings;
             let claims: Vec<_> = claims.iter().map(|(name, value)| format!("{name}={value}")).collect();
             let group = group_path(all, rule.settings.group);
             json!({ "provider": provider.settings.name.as_str(), "claims": claims, "group": group, "role": role })

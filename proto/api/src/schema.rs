@@ -202,7 +202,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::{ClaimRuleSpec, FilterList, GroupName, TokenSpec, UpstreamSpec};
+    use crate::{FilterList, GroupName, SignInRuleSpec, TokenSpec, UpstreamSpec};
 
     fn read<T: JsonSchema>(value: Value) -> Result<Value, SchemaError> {
         conform(&schema_of::<T>(), value, UnknownKeys::Reject)
@@ -219,7 +219,7 @@ mod tests {
         assert_eq!(read::<UpstreamSpec>(upstream), Ok(expected));
         let rule = json!({ "provider_id": "1", "claims": { "protected": true }, "group_id": "7", "role": "reader" });
         let expected = json!({ "provider_id": 1, "claims": { "protected": "true" }, "group_id": 7, "role": "reader" });
-        assert_eq!(read::<ClaimRuleSpec>(rule), Ok(expected));
+        assert_eq!(read::<SignInRuleSpec>(rule), Ok(expected));
     }
 
     #[test]

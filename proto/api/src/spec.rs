@@ -17,7 +17,7 @@ use serde_json::Value;
 
 use crate::error::InvalidRule;
 use crate::{
-    ClaimRuleSpec, CleanupPolicySpec, GitLabSpec, GroupSpec, IdentityProviderSpec, RegistrySpec, RulesSpec, TokenSpec,
+    CleanupPolicySpec, GitLabSpec, GroupSpec, IdentityProviderSpec, RegistrySpec, RulesSpec, SignInRuleSpec, TokenSpec,
     UpstreamSpec, WarmUpSpec,
 };
 
@@ -29,7 +29,7 @@ pub static CLEANUP_POLICY: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<Clea
 pub static WARM_UP: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<WarmUpSpec>);
 pub static GROUP: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<GroupSpec>);
 pub static IDENTITY_PROVIDER: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<IdentityProviderSpec>);
-pub static CLAIM_RULE: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<ClaimRuleSpec>);
+pub static SIGN_IN_RULE: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<SignInRuleSpec>);
 pub static GITLAB: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<GitLabSpec>);
 
 /// The upstream settings for which command-line flags, configuration file keys and web form values are derived
@@ -315,7 +315,7 @@ mod tests {
             &WARM_UP,
             &GROUP,
             &IDENTITY_PROVIDER,
-            &CLAIM_RULE,
+            &SIGN_IN_RULE,
             &GITLAB,
         ];
 

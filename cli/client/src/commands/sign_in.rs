@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, bail, ensure};
 use roadstead_api::hazard::PreviewFields;
 use roadstead_api::{
-    ClaimRuleSpec, GITHUB_ISSUER, GitLab, GitLabChange, GitLabSpec, GroupName, IdentityProviderKind,
-    IdentityProviderSpec, ProjectRule, Role, v1,
+    GITHUB_ISSUER, GitLab, GitLabChange, GitLabSpec, GroupName, IdentityProviderKind, IdentityProviderSpec,
+    ProjectRule, Role, SignInRuleSpec, v1,
 };
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::named;
@@ -153,7 +153,7 @@ async fn show(api: &Api, rule: &str) -> Result {
 
 async fn load(api: &Api) -> Result<Listing> {
     let providers = api.call("list the identity providers", v1::LIST_IDENTITY_PROVIDERS).await?;
-    let rules = api.call("list the sign-in rules", v1::LIST_CLAIM_RULES).await?;
+    let rules = api.call("list the sign-in rules", v1::LIST_SIGN_IN_RULES).await?;
     let gitlab = gitlab(api).await?;
     let names = Names::of_groups(api).await?;
 
@@ -185,7 +185,7 @@ async fn load(api: &Api) -> Result<Listing> {
     }
 
     let (providers, rules) = (providers.into_json(), rules.into_json());
-    let json = json!({ "identity_providers": providers, "claim_rules": rules, "gitlab": gitlab });
+    let json = json!({ "identity_providers": providers, "sign_in_rules": rules, "gitlab": gitlab });
     Ok(Listing { headings, rules: lines, json })
 }
 
@@ -227,8 +227,8 @@ async fn add(api: &Api, flags: Flags) -> Result<()> {
     let stored =
         providers.iter().find(|provider| provider.settings.issuer == issuer && provider.settings.audience == audience);
     let create_rule = |provider_id| {
-        let fields = ClaimRuleSpec { provider_id, claims: claims.clone(), group_id: group_id.clone(), role };
-        v1::CREATE_CLAIM_RULE.fields(&fields)
+        let fields = SignInRuleSpec { provider_id, claims: claims.clone(), group_id: group_id.clone(), role };
+        v1::CREATE_SIGN_IN_RULE.fields(&fields)
     };
     if let Some(stored) = stored {
         return acceptance.call(api, "add the rule", create_rule(stored.id)).await.map(drop);
@@ -273,7 +273,7 @@ async fn add_project(api: &Api, url: String, rule: ProjectRule, acceptance: &Acc
 
 async fn remove(api: &Api, rule: &str, acceptance: &Acceptance) -> Result<()> {
     if let Ok(id) = rule.parse() {
-        acceptance.call(api, format!("remove rule {id}"), v1::DELETE_CLAIM_RULE.id(id)).await?;
+        acceptance.call(api, format!("remove rule {id}"), v1::DELETE_SIGN_IN_RULE.id(id)).await?;
         return Ok(());
     }
 

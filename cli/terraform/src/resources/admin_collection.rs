@@ -1,5 +1,5 @@
 //! The shared implementation of two admin-only Terraform resources: `roadstead_identity_provider` and
-//! `roadstead_claim_rule`.
+//! `roadstead_sign_in_rule`.
 
 use async_trait::async_trait;
 use roadstead_api::endpoints::{Endpoint, Request};

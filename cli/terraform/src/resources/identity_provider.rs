@@ -17,7 +17,7 @@ pub(super) const RESOURCE: AdminCollection<IdentityProviderSpec, IdentityProvide
 fn schema() -> Schema {
     Schema {
         name: "identity_provider",
-        description: "A system that issues the ID tokens that CI jobs sign in with. Use `roadstead_claim_rule` to \
+        description: "A system that issues the ID tokens that CI jobs sign in with. Use `roadstead_sign_in_rule` to \
                       grant these jobs a role in a group. Requires the admin role.",
         attributes: Attribute::all_of(&spec::IDENTITY_PROVIDER, "The ID of the identity provider."),
     }

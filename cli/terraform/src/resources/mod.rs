@@ -1,7 +1,6 @@
 //! The resources and data sources, one file for each.
 
 mod admin_collection;
-mod claim_rule;
 mod cleanup_policy;
 mod gitlab;
 mod group;
@@ -9,6 +8,7 @@ mod identity_provider;
 mod named;
 mod registry;
 mod rules;
+mod sign_in_rule;
 mod team;
 mod token;
 mod upstream;
@@ -31,7 +31,7 @@ pub(super) const RESOURCES: [&dyn Resource; 12] = [
     &cleanup_policy::CleanupPolicy,
     &token::Token,
     &identity_provider::RESOURCE,
-    &claim_rule::RESOURCE,
+    &sign_in_rule::RESOURCE,
     &gitlab::GitLab,
 ];
 
@@ -54,7 +54,7 @@ pub(super) fn find(type_name: &str) -> Result<&'static dyn Resource, Failure> {
 /// have only an ID.
 pub(super) fn named_by(resource: &'static dyn Resource) -> Option<&'static dyn Resource> {
     match resource.schema().name {
-        "claim_rule" | "gitlab" => None,
+        "sign_in_rule" | "gitlab" => None,
         "cleanup_policy" | "rules" => Some(&group::Group),
         "warm_up" => Some(&registry::Registry),
         _ => Some(resource),

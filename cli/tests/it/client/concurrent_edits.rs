@@ -29,7 +29,7 @@ async fn a_form_is_refused_if_its_settings_changed_after_it_was_opened() {
     let forms: [(&str, &[(&str, &str)]); 6] = [
         ("/ui/settings/teams/form?name=shop", &[("members", "shop/second")]),
         ("/ui/registries/1/edit", &[("name", "renamed"), ("official_images", "true")]),
-        ("/ui/settings/claim-rules/1", &[("claims", "sub = a"), ("role", "reader")]),
+        ("/ui/settings/sign-in-rules/1", &[("claims", "sub = a"), ("role", "reader")]),
         ("/ui/settings/cleanup", &[("enabled", "true"), ("keep_n_days_after_download", "14"), ("cadence", "7")]),
         (
             "/ui/settings/providers/1",

@@ -93,7 +93,7 @@ async fn add_sign_in_rules(console: &Console) {
         (&github, json!({ "repository": "acme/infra", "ref": "refs/heads/main" }), "platform", "maintainer"),
     ] {
         let rule = json!({ "provider_id": provider, "claims": claims, "group_id": group, "role": role });
-        create(console, "v1/claim_rules", rule).await;
+        create(console, "v1/sign_in_rules", rule).await;
     }
 
     let rules = json!([{ "project": "new/**", "group_id": "newcomers", "role": "reader" }]);

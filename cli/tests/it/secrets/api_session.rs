@@ -44,7 +44,7 @@ impl<'a> ApiSession<'a> {
             ("registries", registry),
             ("upstreams", upstream),
             ("identity_providers", provider),
-            ("claim_rules", rule),
+            ("sign_in_rules", rule),
             ("tokens", token),
         ];
         session.read_all(&objects).await;
@@ -120,7 +120,7 @@ impl<'a> ApiSession<'a> {
         let provider = json!({ "name": "away", "kind": "generic", "issuer": issuer, "audience": "roadstead" });
         let provider = self.create("/api/v1/identity_providers", provider).await["id"].clone();
         let rule = json!({ "provider_id": provider, "claims": { "sub": "a" }, "group_id": 1, "role": "reader" });
-        let rule = self.create("/api/v1/claim_rules", rule).await["id"].clone();
+        let rule = self.create("/api/v1/sign_in_rules", rule).await["id"].clone();
 
         let rules = json!([{ "project": "a/**", "group_id": 1, "role": "reader" }]);
         let gitlab = self.call(Method::PUT, "/api/v1/gitlab", json!({ "url": issuer, "rules": rules })).await;

@@ -58,7 +58,7 @@ async fn with_provider() -> (TestEnv, Arc<Issuer>, Roadstead) {
     let roadstead = start_with(&env, &issuer);
     let provider = json!({"name": "Company", "kind": "generic", "issuer": issuer.url, "audience": CLIENT_ID});
     api(&env, &roadstead, Method::POST, "identity_providers", provider).await;
-    api(&env, &roadstead, Method::POST, "claim_rules", rule("platform", "maintainer")).await;
+    api(&env, &roadstead, Method::POST, "sign_in_rules", rule("platform", "maintainer")).await;
     (env, issuer, roadstead)
 }
 
@@ -67,7 +67,7 @@ fn ada() -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_person_has_the_role_of_the_claim_rule_until_its_claims_change() {
+async fn a_person_has_the_role_of_the_sign_in_rule_until_its_claims_change() {
     let (env, issuer, roadstead) = with_provider().await;
     let mut browser = stranger(&env, &roadstead);
     assert!(browser.open("/ui/sign-in").await.html.contains("Continue with Company"));
@@ -80,11 +80,11 @@ async fn a_person_has_the_role_of_the_claim_rule_until_its_claims_change() {
     assert_eq!(follow(browser.request(Method::GET, &callback), &mut browser).await, PAGE);
     assert!(browser.open(PAGE).await.html.contains("ada@example.com (maintainer)"));
 
-    api(&env, &roadstead, Method::PUT, "claim_rules/1", rule("platform", "reader")).await;
+    api(&env, &roadstead, Method::PUT, "sign_in_rules/1", rule("platform", "reader")).await;
     assert!(browser.open(PAGE).await.html.contains("ada@example.com (reader)"));
-    api(&env, &roadstead, Method::PUT, "claim_rules/1", rule("security", "admin")).await;
+    api(&env, &roadstead, Method::PUT, "sign_in_rules/1", rule("security", "admin")).await;
     assert!(browser.open(PAGE).await.location.starts_with("/ui/sign-in"));
-    api(&env, &roadstead, Method::PUT, "claim_rules/1", rule("platform", "reader")).await;
+    api(&env, &roadstead, Method::PUT, "sign_in_rules/1", rule("platform", "reader")).await;
     assert!(browser.open(PAGE).await.location.starts_with("/ui/sign-in"), "the session stays ended");
 }
 

@@ -257,7 +257,7 @@ impl ApiFixture {
                 Case::new(Scope::Group, format!("{plain}?group_id={group}"), None)
             }
             "listTokens" => admins(format!("{plain}?group_id={group}"), None),
-            "listSigningKeys" | "showSecrets" | "listIdentityProviders" | "listClaimRules" | "deleteGitlab" => {
+            "listSigningKeys" | "showSecrets" | "listIdentityProviders" | "listSignInRules" | "deleteGitlab" => {
                 admins(plain, None)
             }
             "warmUp" | "scheduleWarmUp" => of(registry, Some(json!({ "images": ["a"] }))),
@@ -285,11 +285,11 @@ impl ApiFixture {
             "replaceIdentityProvider" => {
                 admins(filled(&self.provider(number).await.to_string()), Some(provider(number)))
             }
-            "createClaimRule" => admins(plain, Some(rule(self.provider(number).await, group))),
-            "showClaimRule" | "deleteClaimRule" | "replaceClaimRule" => {
+            "createSignInRule" => admins(plain, Some(rule(self.provider(number).await, group))),
+            "showSignInRule" | "deleteSignInRule" | "replaceSignInRule" => {
                 let rule = rule(self.provider(number).await, group);
-                let made = self.made("/api/v1/claim_rules", rule.clone()).await;
-                admins(filled(&made.to_string()), (endpoint.id == "replaceClaimRule").then_some(rule))
+                let made = self.made("/api/v1/sign_in_rules", rule.clone()).await;
+                admins(filled(&made.to_string()), (endpoint.id == "replaceSignInRule").then_some(rule))
             }
             "showGitlab" | "replaceGitlab" => {
                 let rules = json!([{ "project": "a/**", "group_id": group, "role": "reader" }]);

@@ -39,7 +39,7 @@ async fn only_an_empty_group_is_deleted() {
     let provider = json!({ "name": "p", "kind": "generic", "issuer": "https://i.example", "audience": "a" });
     let provider = admin.post("/api/v1/identity_providers", provider).await.id();
     let rule = json!({ "provider_id": provider, "claims": { "sub": "a" }, "group_id": "team", "role": "reader" });
-    let rule = admin.post("/api/v1/claim_rules", rule).await.id();
+    let rule = admin.post("/api/v1/sign_in_rules", rule).await.id();
     let rules = json!([{ "project": "a/**", "group_id": "team", "role": "reader" }]);
     admin.put("/api/v1/gitlab", json!({ "url": "https://gitlab.example", "rules": rules })).await;
     let policy = format!("/api/v4/groups/{group}/-/virtual_registries/cleanup/policy");
@@ -49,7 +49,7 @@ async fn only_an_empty_group_is_deleted() {
         ("registries", v4(&format!("registries/{registry}"))),
         ("upstreams", v4(&format!("upstreams/{upstream}"))),
         ("tokens", format!("/api/v1/tokens/{token}")),
-        ("sign-in rule", format!("/api/v1/claim_rules/{rule}")),
+        ("sign-in rule", format!("/api/v1/sign_in_rules/{rule}")),
         ("GitLab", "/api/v1/gitlab".to_owned()),
     ] {
         let refusal = refusal("team").await;

@@ -5,7 +5,7 @@ use serde_json::json;
 use crate::support::api::{ApiFixture, Reply};
 
 const PROVIDERS: &str = "/api/v1/identity_providers";
-const RULES: &str = "/api/v1/claim_rules";
+const RULES: &str = "/api/v1/sign_in_rules";
 const GITLAB: &str = "/api/v1/gitlab";
 
 fn provider() -> serde_json::Value {

@@ -11,17 +11,17 @@ use crate::hazard::{Preview, PreviewFields};
 use crate::{
     AcceptRepository, Adoption, AdoptionQuery, Attention, AttentionQuery, AuditQuery, Backup, CacheEntry,
     CacheEntryQuery, Caller, CheckClaim, CheckFilter, CheckHeartbeat, CheckQueue, CheckReport, CheckResult, CheckTask,
-    ClaimRule, ClaimRuleSpec, CleanupPolicy, CleanupPolicySpec, Cluster, ConnectionTest, ConnectionTestFields,
-    DecisionEffects, DigestDecision, Expiry, Explanation, ExplanationQuery, FilterList, FullRegistry, FullUpstream,
-    Garbage, GarbageFields, GitLab, GitLabChange, Group, GroupName, GroupQuery, GroupSpec, HeldQuery, HeldTags,
-    HoldsQuery, IdentityProvider, IdentityProviderSpec, ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageQuery,
-    Images, Link, LinkPosition, LoginToken, Machines, NewToken, PullLimitUse, Pulled, PulledQuery, Pullers,
-    PullersQuery, PurgedImage, Recall, Record, Refusals, RegistryFields, RegistrySpec, Release, RepositoryHold,
-    Resealed, Revocation, RotateToken, RotatedToken, Rule, RuleChange, RuleTrial, RuleTrialQuery, Savings,
-    SavingsQuery, ScheduledWarmUp, Scrub, Secrets, SharedLinkFields, SigningKey, Storage, StorageQuery, StoredBackup,
-    Teams, TeamsChange, Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery, UndoDecisions, UnlinkedUpstreamFields,
-    UpstreamOrder, UpstreamSpec, Usage, UsageQuery, VoidChecks, VoidedChecks, WarmUpFields, WarmUpSpec, WarmedImage,
-    Webhook, WebhookChange, WebhookName, WebhookSecret, WebhookSpec, Why, WhyQuery,
+    CleanupPolicy, CleanupPolicySpec, Cluster, ConnectionTest, ConnectionTestFields, DecisionEffects, DigestDecision,
+    Expiry, Explanation, ExplanationQuery, FilterList, FullRegistry, FullUpstream, Garbage, GarbageFields, GitLab,
+    GitLabChange, Group, GroupName, GroupQuery, GroupSpec, HeldQuery, HeldTags, HoldsQuery, IdentityProvider,
+    IdentityProviderSpec, ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageQuery, Images, Link, LinkPosition,
+    LoginToken, Machines, NewToken, PullLimitUse, Pulled, PulledQuery, Pullers, PullersQuery, PurgedImage, Recall,
+    Record, Refusals, RegistryFields, RegistrySpec, Release, RepositoryHold, Resealed, Revocation, RotateToken,
+    RotatedToken, Rule, RuleChange, RuleTrial, RuleTrialQuery, Savings, SavingsQuery, ScheduledWarmUp, Scrub, Secrets,
+    SharedLinkFields, SignInRule, SignInRuleSpec, SigningKey, Storage, StorageQuery, StoredBackup, Teams, TeamsChange,
+    Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery, UndoDecisions, UnlinkedUpstreamFields, UpstreamOrder,
+    UpstreamSpec, Usage, UsageQuery, VoidChecks, VoidedChecks, WarmUpFields, WarmUpSpec, WarmedImage, Webhook,
+    WebhookChange, WebhookName, WebhookSecret, WebhookSpec, Why, WhyQuery,
 };
 
 // Groups, and the caller.
@@ -302,18 +302,18 @@ pub const DELETE_IDENTITY_PROVIDER: Endpoint<u64, (), ()> = Endpoint::delete(
     "Delete an identity provider and its sign-in rules",
 )
 .role(Role::Admin);
-pub const LIST_CLAIM_RULES: Endpoint<(), (), Vec<ClaimRule>> =
-    Endpoint::get("listClaimRules", "/api/v1/claim_rules", "List sign-in rules").role(Role::Admin);
-pub const CREATE_CLAIM_RULE: Endpoint<(), ClaimRuleSpec, ClaimRule> =
-    Endpoint::post("createClaimRule", "/api/v1/claim_rules", "Create a sign-in rule")
+pub const LIST_SIGN_IN_RULES: Endpoint<(), (), Vec<SignInRule>> =
+    Endpoint::get("listSignInRules", "/api/v1/sign_in_rules", "List sign-in rules").role(Role::Admin);
+pub const CREATE_SIGN_IN_RULE: Endpoint<(), SignInRuleSpec, SignInRule> =
+    Endpoint::post("createSignInRule", "/api/v1/sign_in_rules", "Create a sign-in rule")
         .role(Role::Admin)
         .may_be_missing();
-pub const SHOW_CLAIM_RULE: Endpoint<u64, (), ClaimRule> =
-    Endpoint::get("showClaimRule", "/api/v1/claim_rules/{id}", "Show a sign-in rule").role(Role::Admin);
-pub const REPLACE_CLAIM_RULE: Endpoint<u64, ClaimRuleSpec, ClaimRule> =
-    Endpoint::put("replaceClaimRule", "/api/v1/claim_rules/{id}", "Replace a sign-in rule").role(Role::Admin);
-pub const DELETE_CLAIM_RULE: Endpoint<u64, (), ()> =
-    Endpoint::delete("deleteClaimRule", "/api/v1/claim_rules/{id}", "Delete a sign-in rule").role(Role::Admin);
+pub const SHOW_SIGN_IN_RULE: Endpoint<u64, (), SignInRule> =
+    Endpoint::get("showSignInRule", "/api/v1/sign_in_rules/{id}", "Show a sign-in rule").role(Role::Admin);
+pub const REPLACE_SIGN_IN_RULE: Endpoint<u64, SignInRuleSpec, SignInRule> =
+    Endpoint::put("replaceSignInRule", "/api/v1/sign_in_rules/{id}", "Replace a sign-in rule").role(Role::Admin);
+pub const DELETE_SIGN_IN_RULE: Endpoint<u64, (), ()> =
+    Endpoint::delete("deleteSignInRule", "/api/v1/sign_in_rules/{id}", "Delete a sign-in rule").role(Role::Admin);
 pub const SHOW_GITLAB: Endpoint<(), (), GitLab> =
     Endpoint::get("showGitlab", "/api/v1/gitlab", "Show the GitLab instance whose job tokens are accepted")
         .role(Role::Admin)

@@ -255,7 +255,8 @@ fn change_phrase(change: &ChangeLine) -> [String; 3] {
     };
     let rest = related("registry").map(|name| format!("{preposition} registry {name}")).unwrap_or_default();
 
-    [format!("{verb} {}", kind.replace('_', " ")).trim_end().to_owned(), name, rest]
+    let noun = kind.replace("sign_in", "sign-in").replace('_', " ");
+    [format!("{verb} {noun}").trim_end().to_owned(), name, rest]
 }
 
 fn field_text(FieldChange { field, old, new }: &FieldChange) -> String {

@@ -223,7 +223,7 @@ pub struct DecidingRule {
 /// Who may pull.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PermittedPuller {
-    /// `token`, `claim_rule` or `project_rule`.
+    /// `token`, `sign_in_rule` or `project_rule`.
     pub kind: String,
     /// The token name, the required claims, or the pattern of project paths.
     pub name: String,

@@ -7,8 +7,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::claim_rule::check_owner;
 use super::group::GroupName;
+use super::sign_in_rule::check_owner;
 use super::token::Role;
 use crate::Time;
 use crate::spec::{FieldError, Spec, invalid};

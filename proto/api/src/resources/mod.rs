@@ -1,6 +1,5 @@
 //! The objects that callers create, change and delete: one file for each, with its requests and responses.
 
-mod claim_rule;
 mod cleanup_policy;
 mod connection_test;
 mod consequences;
@@ -13,6 +12,7 @@ mod known_registries;
 mod link;
 mod registry;
 mod rule;
+mod sign_in_rule;
 mod token;
 mod upstream;
 mod upstream_auth;
@@ -21,7 +21,6 @@ mod upstream_spec;
 mod warm_up;
 mod webhook;
 
-pub use claim_rule::*;
 pub use cleanup_policy::*;
 pub use connection_test::*;
 pub use consequences::*;
@@ -34,6 +33,7 @@ pub use known_registries::*;
 pub use link::*;
 pub use registry::*;
 pub use rule::*;
+pub use sign_in_rule::*;
 pub use token::*;
 pub use upstream::*;
 pub use upstream_auth::*;

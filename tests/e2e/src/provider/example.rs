@@ -56,7 +56,7 @@ fn the_example_is_created_changed_rotated_imported_repaired_and_destroyed() {
 }
 
 fn configuration(project: &TerraformFixture) -> Value {
-    let collections = ["groups", "registries", "upstreams", "tokens", "identity_providers", "claim_rules"];
+    let collections = ["groups", "registries", "upstreams", "tokens", "identity_providers", "sign_in_rules"];
     let ids =
         collections.map(|name| project.list(name).into_iter().map(|mut object| object["id"].take()).collect::<Value>());
     json!([ids, request(&project.sandbox, &project.token(), "GET", "/api/v1/gitlab", &Value::Null)])
@@ -105,7 +105,7 @@ fn create(project: &TerraformFixture) -> String {
     assert_eq!(warm_up["platforms"], json!(["linux/amd64", "linux/arm64"]));
     let policy = project.get("/api/v4/groups/payments/-/virtual_registries/cleanup/policy");
     assert_eq!(json!([policy["enabled"], policy["keep_n_days_after_download"]]), json!([true, 60]));
-    assert_eq!(project.list("claim_rules")[0]["claims"], json!({ "repository": "example/payments-*" }));
+    assert_eq!(project.list("sign_in_rules")[0]["claims"], json!({ "repository": "example/payments-*" }));
     assert_eq!(project.get("/api/v1/gitlab")["rules"][0]["group_id"], registry["group_id"]);
 
     shown

@@ -44,7 +44,7 @@ fn configure(project: &TerraformFixture) -> Value {
     let provider = &post("/api/v1/identity_providers", provider)["id"];
     let claims = json!({ "for": "a*", "kubernetes.io/${x}": "b" });
     post(
-        "/api/v1/claim_rules",
+        "/api/v1/sign_in_rules",
         json!({ "provider_id": provider, "group_id": group, "role": "reader", "claims": claims }),
     );
     let rules = json!([{ "project": "a/**", "group_id": group, "role": "reader" }]);

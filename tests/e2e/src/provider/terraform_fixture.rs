@@ -62,7 +62,7 @@ impl TerraformFixture {
     }
 
     pub(super) fn list(&self, collection: &str) -> Vec<Value> {
-        let has_pages = !["identity_providers", "claim_rules"].contains(&collection);
+        let has_pages = !["identity_providers", "sign_in_rules"].contains(&collection);
         let query = if has_pages { "?per_page=100" } else { "" };
         serde_json::from_value(self.get(&format!("/api/v1/{collection}{query}"))).unwrap()
     }

@@ -32,7 +32,7 @@ pub(super) fn of_plan(actual: &ServerState, plan: &Plan) -> Vec<String> {
     }
 
     let ends_sign_ins =
-        |step: &Step| matches!(step.action, Action::DeleteClaimRule { .. } | Action::DeleteIdentityProvider { .. });
+        |step: &Step| matches!(step.action, Action::DeleteSignInRule { .. } | Action::DeleteIdentityProvider { .. });
     if plan.0.iter().any(ends_sign_ins) {
         all.push(
             "People and CI jobs that rely on the deleted sign-in rules will no longer be able to sign in.".to_owned(),

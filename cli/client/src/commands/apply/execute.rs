@@ -238,13 +238,13 @@ async fn execute_step(
             api.call(action, v1::REPLACE_IDENTITY_PROVIDER.id(*id).fields(fields)).await?;
         }
         Action::DeleteIdentityProvider { id } => delete(api, action, v1::DELETE_IDENTITY_PROVIDER.id(*id)).await?,
-        Action::CreateClaimRule { provider, rule } => {
-            api.call(action, v1::CREATE_CLAIM_RULE.fields(&rule.spec(provider.id(&numbers.providers)))).await?;
+        Action::CreateSignInRule { provider, rule } => {
+            api.call(action, v1::CREATE_SIGN_IN_RULE.fields(&rule.spec(provider.id(&numbers.providers)))).await?;
         }
-        Action::ReplaceClaimRule { id, fields } => {
-            api.call(action, v1::REPLACE_CLAIM_RULE.id(*id).fields(fields)).await?;
+        Action::ReplaceSignInRule { id, fields } => {
+            api.call(action, v1::REPLACE_SIGN_IN_RULE.id(*id).fields(fields)).await?;
         }
-        Action::DeleteClaimRule { id } => delete(api, action, v1::DELETE_CLAIM_RULE.id(*id)).await?,
+        Action::DeleteSignInRule { id } => delete(api, action, v1::DELETE_SIGN_IN_RULE.id(*id)).await?,
         Action::ReplaceGitLab { settings } => {
             let change = GitLabChange { settings: settings.clone(), if_updated_at: None, if_absent: false };
             api.call(action, v1::REPLACE_GITLAB.fields(&change)).await?;

@@ -117,7 +117,8 @@ fn sign_in(text: &mut String, stored: &SignIn, actual: &ServerState) {
         line(text, "audience", &settings.audience);
         line(text, "jwks_url", settings.jwks_url.as_deref().unwrap_or_default());
 
-        let rules = stored.claim_rules.iter().map(|rule| &rule.settings).filter(|rule| rule.provider_id == provider.id);
+        let rules =
+            stored.sign_in_rules.iter().map(|rule| &rule.settings).filter(|rule| rule.provider_id == provider.id);
         let rules = rules.map(|rule| {
             let claims: Vec<_> =
                 rule.claims.iter().map(|(name, pattern)| format!("{} = {}", quoted(name), quoted(pattern))).collect();

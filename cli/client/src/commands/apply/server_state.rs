@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use roadstead_api::{
-    ClaimRule, CleanupPolicySpec, FullRegistry, FullUpstream, GitLabSpec, Group, GroupName, IdentityProvider, Role,
-    Rule, Teams, WarmUpSpec, Webhook, v1,
+    CleanupPolicySpec, FullRegistry, FullUpstream, GitLabSpec, Group, GroupName, IdentityProvider, Role, Rule,
+    SignInRule, Teams, WarmUpSpec, Webhook, v1,
 };
 use roadstead_cli_common::api::{Api, ApiError, Received};
 use roadstead_cli_common::text_forms::shown;
@@ -39,16 +39,16 @@ pub(crate) struct ServerState {
 #[derive(Debug)]
 pub(super) struct SignIn {
     pub(super) providers: Vec<IdentityProvider>,
-    pub(super) claim_rules: Vec<ClaimRule>,
+    pub(super) sign_in_rules: Vec<SignInRule>,
     pub(super) gitlab: Option<GitLabSpec>,
 }
 
 impl SignIn {
     async fn fetch(api: &Api) -> Result<Self> {
         let providers = api.call("list identity providers", v1::LIST_IDENTITY_PROVIDERS).await?.into_value();
-        let claim_rules = api.call("list sign-in rules", v1::LIST_CLAIM_RULES).await?.into_value();
+        let sign_in_rules = api.call("list sign-in rules", v1::LIST_SIGN_IN_RULES).await?.into_value();
         let gitlab = if_found(api.call("show the GitLab instance", v1::SHOW_GITLAB).await)?;
-        Ok(Self { providers, claim_rules, gitlab: gitlab.map(|instance| instance.settings) })
+        Ok(Self { providers, sign_in_rules, gitlab: gitlab.map(|instance| instance.settings) })
     }
 }
 

@@ -1,7 +1,7 @@
 //! Plans the steps that make the server's identity providers, sign-in rules and GitLab instance match the file.
 
 use anyhow::{Result, bail};
-use roadstead_api::{ClaimRule, ClaimRuleSpec, GitLabSpec, GroupName, IdentityProviderSpec, ProjectRule, Role};
+use roadstead_api::{GitLabSpec, GroupName, IdentityProviderSpec, ProjectRule, Role, SignInRule, SignInRuleSpec};
 use roadstead_cli_common::text_forms::shown;
 use serde_json::json;
 
@@ -24,7 +24,7 @@ pub(super) fn steps(desired: &DesiredState, actual: &ServerState, prune: bool) -
     let mut planner = SignInPlanner { desired, actual, stored, steps: Vec::new(), deletions: Vec::new() };
     for (index, provider) in desired.providers.iter().flatten().enumerate() {
         let target = planner.provider(index, provider);
-        planner.claim_rules(target, provider)?;
+        planner.sign_in_rules(target, provider)?;
     }
     if let Some(gitlab) = &desired.gitlab {
         planner.gitlab(gitlab)?;
@@ -74,32 +74,32 @@ impl SignInPlanner<'_> {
     }
 
     /// Makes the provider's rules those of the file. A rule is identified by its claims.
-    fn claim_rules(&mut self, target: ObjectRef, provider: &Provider) -> Result<()> {
+    fn sign_in_rules(&mut self, target: ObjectRef, provider: &Provider) -> Result<()> {
         let Some(declared) = &provider.rules else { return Ok(()) };
         let object = provider_object(&provider.settings);
         let stored = self.stored;
-        let mut left: Vec<&ClaimRule> =
-            stored.claim_rules.iter().filter(|rule| target == ObjectRef::Known(rule.settings.provider_id)).collect();
+        let mut left: Vec<&SignInRule> =
+            stored.sign_in_rules.iter().filter(|rule| target == ObjectRef::Known(rule.settings.provider_id)).collect();
 
         for rule in declared {
             self.check_group(&rule.group, &object)?;
-            let text = self.claim_rule_text(&rule.spec(0));
+            let text = self.sign_in_rule_text(&rule.spec(0));
             let Some(position) = left.iter().position(|current| current.settings.claims == rule.claims) else {
-                let action = Action::CreateClaimRule { provider: target, rule: rule.clone() };
+                let action = Action::CreateSignInRule { provider: target, rule: rule.clone() };
                 self.steps.push(Step { action, lines: vec![format!("+ {object}: rule {text}")] });
                 continue;
             };
 
             let current = left.remove(position);
             let mut difference = ObjectDiff::new(object.clone());
-            difference.field("rule", &self.claim_rule_text(&current.settings), Some(&text));
+            difference.field("rule", &self.sign_in_rule_text(&current.settings), Some(&text));
             let fields = rule.spec(current.settings.provider_id);
-            self.steps.extend(difference.step(Action::ReplaceClaimRule { id: current.id, fields }));
+            self.steps.extend(difference.step(Action::ReplaceSignInRule { id: current.id, fields }));
         }
 
         for current in left {
-            let lines = vec![format!("- {object}: rule {}", self.claim_rule_text(&current.settings))];
-            self.deletions.push(Step { action: Action::DeleteClaimRule { id: current.id }, lines });
+            let lines = vec![format!("- {object}: rule {}", self.sign_in_rule_text(&current.settings))];
+            self.deletions.push(Step { action: Action::DeleteSignInRule { id: current.id }, lines });
         }
         Ok(())
     }
@@ -141,7 +141,7 @@ impl SignInPlanner<'_> {
         Ok(())
     }
 
-    fn claim_rule_text(&self, rule: &ClaimRuleSpec) -> String {
+    fn sign_in_rule_text(&self, rule: &SignInRuleSpec) -> String {
         let claims: Vec<_> = rule.claims.iter().map(|(name, pattern)| format!("{name}={pattern}")).collect();
         self.grant_text(&claims.join(" "), &rule.group_id, rule.role)
     }
@@ -175,11 +175,11 @@ mod tests {
         };
         let provider = IdentityProvider { id: 4, settings, created_at: Time::default(), updated_at: Time::default() };
         let claims = [("groups".to_owned(), "shop".to_owned())].into();
-        let settings = ClaimRuleSpec { provider_id: 4, claims, group_id: GroupName::Id(1), role: Role::Reader };
-        let rule = ClaimRule { id: 9, settings, created_at: Time::default(), updated_at: Time::default() };
+        let settings = SignInRuleSpec { provider_id: 4, claims, group_id: GroupName::Id(1), role: Role::Reader };
+        let rule = SignInRule { id: 9, settings, created_at: Time::default(), updated_at: Time::default() };
         let actual = ServerState {
             groups: vec![Group { id: 1, path: "default".to_owned(), created_at: Time::default() }],
-            sign_in: Some(SignIn { providers: vec![provider], claim_rules: vec![rule], gitlab: None }),
+            sign_in: Some(SignIn { providers: vec![provider], sign_in_rules: vec![rule], gitlab: None }),
             ..ServerState::default()
         };
 

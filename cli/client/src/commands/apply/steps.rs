@@ -4,11 +4,11 @@ use std::collections::HashMap;
 use std::fmt;
 
 use roadstead_api::{
-    ClaimRuleSpec, CleanupPolicySpec, FullRegistryFields, FullUpstream, GitLabSpec, IdentityProviderSpec,
-    RegistryFields, RuleChange, TeamsChange, UpstreamSpec, WarmUpSpec, WebhookChange, WebhookSpec,
+    CleanupPolicySpec, FullRegistryFields, FullUpstream, GitLabSpec, IdentityProviderSpec, RegistryFields, RuleChange,
+    SignInRuleSpec, TeamsChange, UpstreamSpec, WarmUpSpec, WebhookChange, WebhookSpec,
 };
 
-use super::tables::sign_in::ClaimRuleEntry;
+use super::tables::sign_in::SignInRuleEntry;
 
 // The kinds of change that `apply` makes only if the user sets a flag. Not a doc comment: clap would print it.
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
@@ -145,15 +145,15 @@ pub(super) enum Action {
     DeleteIdentityProvider {
         id: u64,
     },
-    CreateClaimRule {
+    CreateSignInRule {
         provider: ObjectRef,
-        rule: ClaimRuleEntry,
+        rule: SignInRuleEntry,
     },
-    ReplaceClaimRule {
+    ReplaceSignInRule {
         id: u64,
-        fields: ClaimRuleSpec,
+        fields: SignInRuleSpec,
     },
-    DeleteClaimRule {
+    DeleteSignInRule {
         id: u64,
     },
     ReplaceGitLab {

@@ -1,12 +1,12 @@
 //! The handlers that manage groups, tokens, keys, and the sign-in settings for CI jobs.
 //! `roadstead_access::authentication` uses these settings to authenticate requests.
 
-mod claim_rules;
 pub(super) mod expiries;
 mod gitlab;
 mod groups;
 mod identity_providers;
 mod secret_key_rotation;
+mod sign_in_rules;
 mod signing_keys;
 pub(super) mod tokens;
 mod whoami;
@@ -22,7 +22,7 @@ pub(super) fn routes() -> Vec<Route> {
         signing_keys::routes(),
         secret_key_rotation::routes(),
         identity_providers::routes(),
-        claim_rules::routes(),
+        sign_in_rules::routes(),
         gitlab::routes(),
     ]
     .concat()

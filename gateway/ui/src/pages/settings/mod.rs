@@ -1,6 +1,5 @@
 //! Tokens, teams, webhooks, access control, cleanup and maintenance: the pages below `/ui/settings`.
 
-mod claim_rules;
 mod cleanup;
 mod frame;
 mod gitlab;
@@ -8,6 +7,7 @@ mod grant;
 mod groups;
 mod maintenance;
 mod providers;
+mod sign_in_rules;
 mod storage_jobs;
 mod teams;
 mod tokens;
@@ -42,9 +42,9 @@ pub fn routes() -> Router {
         .route(PROVIDERS.path, get(providers::show_all).post(providers::create))
         .route("/ui/settings/providers/{id}", get(providers::show_one).post(providers::change))
         .route("/ui/settings/providers/{id}/delete", post(providers::delete))
-        .route("/ui/settings/providers/{id}/rules", get(claim_rules::show_new).post(claim_rules::create))
-        .route("/ui/settings/claim-rules/{id}", get(claim_rules::show).post(claim_rules::change))
-        .route("/ui/settings/claim-rules/{id}/delete", post(claim_rules::delete))
+        .route("/ui/settings/providers/{id}/rules", get(sign_in_rules::show_new).post(sign_in_rules::create))
+        .route("/ui/settings/sign-in-rules/{id}", get(sign_in_rules::show).post(sign_in_rules::change))
+        .route("/ui/settings/sign-in-rules/{id}/delete", post(sign_in_rules::delete))
         .route(GITLAB.path, get(gitlab::show).post(gitlab::set_url))
         .route("/ui/settings/gitlab/delete", post(gitlab::delete))
         .route("/ui/settings/gitlab/rules", get(gitlab::show).post(gitlab::set_rule))

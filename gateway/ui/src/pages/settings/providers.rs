@@ -3,7 +3,7 @@
 use askama::Template;
 use axum::extract::Path;
 use roadstead_api::endpoints::Endpoint;
-use roadstead_api::{ClaimRule, IdentityProvider, IdentityProviderSpec, v1};
+use roadstead_api::{IdentityProvider, IdentityProviderSpec, SignInRule, v1};
 
 use super::frame::{Headline, PROVIDERS};
 use super::grant::Groups;
@@ -28,11 +28,11 @@ pub async fn read(visit: &Visit, id: u64) -> Result<IdentityProvider> {
     visit.api.call(v1::SHOW_IDENTITY_PROVIDER.id(id)).await
 }
 
-async fn read_rules(visit: &Visit) -> Result<Vec<ClaimRule>> {
-    visit.api.call(v1::LIST_CLAIM_RULES).await
+async fn read_rules(visit: &Visit) -> Result<Vec<SignInRule>> {
+    visit.api.call(v1::LIST_SIGN_IN_RULES).await
 }
 
-fn count_rules(rules: &[ClaimRule], provider: u64) -> u64 {
+fn count_rules(rules: &[SignInRule], provider: u64) -> u64 {
     rules.iter().filter(|rule| rule.settings.provider_id == provider).count() as u64
 }
 
@@ -57,7 +57,7 @@ struct ProviderRow {
 struct ProviderPage<'a> {
     headline: Headline,
     id: u64,
-    rules: Vec<ClaimRule>,
+    rules: Vec<SignInRule>,
     rows: Pager,
     groups: Groups,
     form: &'a Form,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use roadstead_api::spec::Spec as _;
 use roadstead_api::{
-    ClaimRuleSpec, GitLabSpec, IdentityProviderKind, IdentityProviderSpec, ProjectRule, Role, check_owner,
+    GitLabSpec, IdentityProviderKind, IdentityProviderSpec, ProjectRule, Role, SignInRuleSpec, check_owner,
 };
 use roadstead_cli_common::text_forms::shown;
 use serde::Deserialize;
@@ -20,13 +20,13 @@ pub(crate) struct ProviderTable {
     issuer: String,
     audience: String,
     jwks_url: Option<String>,
-    rules: Option<Vec<ClaimRuleEntry>>,
+    rules: Option<Vec<SignInRuleEntry>>,
 }
 
 /// One item of the `rules` of an `[[identity_provider]]` table.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct ClaimRuleEntry {
+pub(crate) struct SignInRuleEntry {
     pub(crate) claims: BTreeMap<String, String>,
     #[serde(default = "default_group")]
     pub(crate) group: String,
@@ -56,7 +56,7 @@ pub(crate) struct Provider {
     /// Whether the file omits `jwks_url`, so that the stored one stays.
     pub(crate) keeps_jwks_url: bool,
     /// `None` leaves the rules on the server unchanged.
-    pub(crate) rules: Option<Vec<ClaimRuleEntry>>,
+    pub(crate) rules: Option<Vec<SignInRuleEntry>>,
 }
 
 impl ProviderTable {
@@ -79,10 +79,10 @@ impl ProviderTable {
     }
 }
 
-impl ClaimRuleEntry {
-    pub(crate) fn spec(&self, provider_id: u64) -> ClaimRuleSpec {
+impl SignInRuleEntry {
+    pub(crate) fn spec(&self, provider_id: u64) -> SignInRuleSpec {
         let group_id = self.group.as_str().into();
-        ClaimRuleSpec { provider_id, claims: self.claims.clone(), group_id, role: self.role }
+        SignInRuleSpec { provider_id, claims: self.claims.clone(), group_id, role: self.role }
     }
 }
 

@@ -22,7 +22,7 @@ pub(super) fn who_may_pull(call: &Call, configuration: &Configuration, group: Gr
     let rules = rules.filter(|rule| sees(rule.group, rule.role)).map(|rule| {
         let claims =
             rule.claims.as_slice().iter().map(|claim| format!("{}={}", claim.name.as_str(), claim.value.as_str()));
-        puller("claim_rule", claims.collect::<Vec<_>>().join(", "), rule.role)
+        puller("sign_in_rule", claims.collect::<Vec<_>>().join(", "), rule.role)
     });
 
     let projects = configuration.gitlab.iter().flat_map(|gitlab| gitlab.rules.as_slice());

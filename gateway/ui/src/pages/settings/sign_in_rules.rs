@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use askama::Template;
 use axum::extract::Path;
-use roadstead_api::{ClaimRuleSpec, IdentityProviderKind, v1};
+use roadstead_api::{IdentityProviderKind, SignInRuleSpec, v1};
 
 use super::frame::{Headline, PROVIDERS};
 use super::grant::{Groups, ROLES, group_and_role};
@@ -17,8 +17,8 @@ use crate::format;
 use crate::visit::Visit;
 
 #[derive(Template)]
-#[template(path = "settings/claim_rule.html")]
-struct ClaimRulePage<'a> {
+#[template(path = "settings/sign_in_rule.html")]
+struct SignInRulePage<'a> {
     headline: Headline,
     /// The ID of the rule that is being edited. `None` for a new rule.
     id: Option<u64>,
@@ -47,12 +47,12 @@ async fn render_form(visit: &Visit, provider_id: u64, id: Option<u64>, form: &Fo
     let headline = Headline::new(format!("Sign-in rule for “{}”", provider.name), advice);
 
     let groups = Groups::read(visit).await?;
-    let page = ClaimRulePage { headline, id, back: providers::address(provider_id), example, groups, form };
+    let page = SignInRulePage { headline, id, back: providers::address(provider_id), example, groups, form };
     PROVIDERS.frame(visit).await.form_page(form, &page)
 }
 
-async fn read_rule(visit: &Visit, id: u64) -> Result<ClaimRuleSpec> {
-    Ok(visit.api.call(v1::SHOW_CLAIM_RULE.id(id)).await?.settings)
+async fn read_rule(visit: &Visit, id: u64) -> Result<SignInRuleSpec> {
+    Ok(visit.api.call(v1::SHOW_SIGN_IN_RULE.id(id)).await?.settings)
 }
 
 fn write_claims(claims: &BTreeMap<String, String>) -> Vec<String> {
@@ -80,7 +80,7 @@ pub async fn show_new(visit: Visit, Path(provider_id): Path<u64>) -> Result {
     render_form(&visit, provider_id, None, &Form::default()).await
 }
 
-async fn values(visit: &Visit, rule: &ClaimRuleSpec) -> Result<Fields> {
+async fn values(visit: &Visit, rule: &SignInRuleSpec) -> Result<Fields> {
     let group = Groups::read(visit).await?.path_of(&rule.group_id);
     Ok(Fields::of("claims", write_claims(&rule.claims).join("\n")).with("group_id", group).with("role", rule.role))
 }
@@ -110,13 +110,13 @@ async fn send(visit: &Visit, provider_id: u64, id: Option<u64>) -> Result {
     let (group_id, role) = group_and_role(visit)?;
     let claims = parse_claims(&visit.form.lines("claims"))?;
 
-    let fields = ClaimRuleSpec { provider_id, claims, group_id, role };
+    let fields = SignInRuleSpec { provider_id, claims, group_id, role };
     match id {
         Some(id) => {
             Form::check_current(&visit.form, &values(visit, &read_rule(visit, id).await?).await?)?;
-            visit.api.call(v1::REPLACE_CLAIM_RULE.id(id).fields(&fields)).await?
+            visit.api.call(v1::REPLACE_SIGN_IN_RULE.id(id).fields(&fields)).await?
         }
-        None => visit.api.call(v1::CREATE_CLAIM_RULE.fields(&fields)).await?,
+        None => visit.api.call(v1::CREATE_SIGN_IN_RULE.fields(&fields)).await?,
     };
     visit.done(&providers::address(provider_id), "Saved the sign-in rule.")
 }
@@ -132,7 +132,7 @@ pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
         &back,
     );
     let notice = format!("Deleted the rule for {claims}.");
-    visit.ask_and_call(question, v1::DELETE_CLAIM_RULE.id(id), &back, &notice).await
+    visit.ask_and_call(question, v1::DELETE_SIGN_IN_RULE.id(id), &back, &notice).await
 }
 
 #[cfg(test)]

@@ -38,11 +38,11 @@ pub fn check_owner<'a>(issuer: &str, claims: impl IntoIterator<Item = (&'a str, 
 
 /// A rule that gives a group and a role to OpenID Connect ID tokens that have certain claims.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct ClaimRule {
+pub struct SignInRule {
     /// The ID of the sign-in rule.
     pub id: u64,
     #[serde(flatten)]
-    pub settings: ClaimRuleSpec,
+    pub settings: SignInRuleSpec,
     /// When the sign-in rule was created.
     pub created_at: Time,
     /// When the sign-in rule last changed.
@@ -51,7 +51,7 @@ pub struct ClaimRule {
 
 /// The settings of a sign-in rule.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct ClaimRuleSpec {
+pub struct SignInRuleSpec {
     /// The identity provider whose ID tokens the rule applies to.
     pub provider_id: u64,
     /// The claims that a token must have: 1 to 20 names, each with a pattern that the value must match.
@@ -62,7 +62,7 @@ pub struct ClaimRuleSpec {
     pub role: Role,
 }
 
-impl ClaimRuleSpec {
+impl SignInRuleSpec {
     pub fn parsed_claims(&self) -> Result<domain::Claims, FieldError> {
         let mut claims = Vec::new();
         for (name, value) in self.claims.iter().take(limits::CLAIMS_PER_RULE_MAX + 1) {
@@ -76,7 +76,7 @@ impl ClaimRuleSpec {
     }
 }
 
-impl Spec for ClaimRuleSpec {
+impl Spec for SignInRuleSpec {
     fn example() -> Value {
         json!({ "provider_id": 1, "claims": { "sub": "example" }, "group_id": 1, "role": "reader" })
     }
@@ -86,13 +86,13 @@ impl Spec for ClaimRuleSpec {
     }
 }
 
-impl From<&domain::ClaimRule> for ClaimRule {
+impl From<&domain::ClaimRule> for SignInRule {
     fn from(rule: &domain::ClaimRule) -> Self {
         let domain::ClaimRuleSettings { provider, claims, group, role } = &rule.settings;
         let claims = claims.as_slice().iter();
         Self {
             id: rule.id.0,
-            settings: ClaimRuleSpec {
+            settings: SignInRuleSpec {
                 provider_id: provider.0,
                 claims: claims.map(|claim| (claim.name.as_str().to_owned(), claim.value.to_string())).collect(),
                 group_id: GroupName::Id(group.0),

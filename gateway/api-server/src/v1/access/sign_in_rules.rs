@@ -2,7 +2,7 @@
 //! them a group and a role.
 
 use roadstead_api::check_owner;
-use roadstead_api::{ClaimRule, ClaimRuleSpec, v1};
+use roadstead_api::{SignInRule, SignInRuleSpec, v1};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::identity_provider::ClaimRuleSettings;
 use roadstead_proto::configuration::registry::ClaimRuleId;
@@ -14,41 +14,41 @@ use crate::router::Route;
 
 /// The maximum number of sign-in rules per identity provider. When a CI job signs in, each rule is matched against its
 /// ID token.
-const CLAIM_RULES_PER_PROVIDER: usize = 200;
+const SIGN_IN_RULES_PER_PROVIDER: usize = 200;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
-        Route::new(v1::LIST_CLAIM_RULES, list),
-        Route::new(v1::CREATE_CLAIM_RULE, create),
-        Route::new(v1::SHOW_CLAIM_RULE, show),
-        Route::new(v1::REPLACE_CLAIM_RULE, replace),
-        Route::new(v1::DELETE_CLAIM_RULE, delete),
+        Route::new(v1::LIST_SIGN_IN_RULES, list),
+        Route::new(v1::CREATE_SIGN_IN_RULE, create),
+        Route::new(v1::SHOW_SIGN_IN_RULE, show),
+        Route::new(v1::REPLACE_SIGN_IN_RULE, replace),
+        Route::new(v1::DELETE_SIGN_IN_RULE, delete),
     ]
 }
 
-fn find(configuration: &Configuration, id: u64) -> Result<ClaimRule, ApiError> {
-    configuration.claim_rules.iter().find(|rule| rule.id.0 == id).map(ClaimRule::from).ok_or(ApiError::NotFound)
+fn find(configuration: &Configuration, id: u64) -> Result<SignInRule, ApiError> {
+    configuration.claim_rules.iter().find(|rule| rule.id.0 == id).map(SignInRule::from).ok_or(ApiError::NotFound)
 }
 
-async fn list(call: Call) -> Result<Vec<ClaimRule>, ApiError> {
+async fn list(call: Call) -> Result<Vec<SignInRule>, ApiError> {
     let configuration = call.configuration().await?;
-    Ok(configuration.claim_rules.iter().map(ClaimRule::from).collect())
+    Ok(configuration.claim_rules.iter().map(SignInRule::from).collect())
 }
 
-async fn show(call: Call, id: u64) -> Result<ClaimRule, ApiError> {
+async fn show(call: Call, id: u64) -> Result<SignInRule, ApiError> {
     let configuration = call.configuration().await?;
     find(&configuration, id)
 }
 
-async fn create(call: Call, fields: ClaimRuleSpec) -> Result<ClaimRule, ApiError> {
+async fn create(call: Call, fields: SignInRuleSpec) -> Result<SignInRule, ApiError> {
     put(&call, None, &fields).await
 }
 
-async fn replace(call: Call, id: u64, fields: ClaimRuleSpec) -> Result<ClaimRule, ApiError> {
+async fn replace(call: Call, id: u64, fields: SignInRuleSpec) -> Result<SignInRule, ApiError> {
     put(&call, Some(ClaimRuleId(id)), &fields).await
 }
 
-async fn put(call: &Call, id: Option<ClaimRuleId>, fields: &ClaimRuleSpec) -> Result<ClaimRule, ApiError> {
+async fn put(call: &Call, id: Option<ClaimRuleId>, fields: &SignInRuleSpec) -> Result<SignInRule, ApiError> {
     let configuration = call.configuration().await?;
     if let Some(id) = id {
         find(&configuration, id.0)?;
@@ -65,7 +65,7 @@ async fn put(call: &Call, id: Option<ClaimRuleId>, fields: &ClaimRuleSpec) -> Re
         claims: fields.parsed_claims()?,
         role: fields.role.into(),
     };
-    let at_most = CLAIM_RULES_PER_PROVIDER;
+    let at_most = SIGN_IN_RULES_PER_PROVIDER;
     let (id, configuration) = call.save(Command::PutClaimRule { id, settings, at_most }).await?;
     find(&configuration, id)
 }
