@@ -15,7 +15,7 @@ pub(crate) const DROP_IN: &str = "registries.conf.d/50-roadstead.conf";
 /// The folder with a user's own configuration, relative to the home directory.
 pub(crate) const USER_DIR: &str = ".config/containers";
 /// The name of [`pool_login::PROGRAM`] in `credential-helpers`.
-pub(crate) const POOL_HELPER: &str = "roadstead-pool";
+pub(crate) const POOL_HELPER: &str = "roadstead-runner";
 /// The entry of `credential-helpers` that stands for podman's own login files. It is the default.
 const LOGIN_FILES: &str = "containers-auth.json";
 

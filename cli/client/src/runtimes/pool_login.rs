@@ -16,7 +16,7 @@ use super::podman_login::{Credential, PodmanLogin};
 /// The file with the token, in the user's directory for podman. After a comment, it has the server's host on one line,
 /// and the helper's answer on the next.
 pub(crate) const FILE_NAME: &str = "roadstead-login";
-pub(crate) const PROGRAM: &str = "docker-credential-roadstead-pool";
+pub(crate) const PROGRAM: &str = "docker-credential-roadstead-runner";
 
 /// The body of the helper. podman asks it about every registry, so it must answer only for Roadstead's host. Any error
 /// but the last line's would fail anonymous pulls from other registries. `erase` succeeds without removing anything,

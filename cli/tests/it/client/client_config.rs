@@ -477,7 +477,7 @@ async fn podman_keeps_its_blocked_hosts_and_helpers_and_entries_that_bypass_road
     let output = runner.install_in_image("podman", "").out.replace('\n', " ");
 
     let drop_in = runner.read("image/etc/containers/registries.conf.d/50-roadstead.conf");
-    assert!(drop_in.contains(r#"["ecr-login", "roadstead-pool"]"#) && !drop_in.contains("ghcr.io"), "{drop_in}");
+    assert!(drop_in.contains(r#"["ecr-login", "roadstead-runner"]"#) && !drop_in.contains("ghcr.io"), "{drop_in}");
     assert!(output.contains("ghcr.io was left out") && output.contains("docker.io/team bypass"), "{output}");
 }
 
@@ -487,7 +487,7 @@ async fn podmans_helper_gives_the_token_only_to_roadstead() {
     runner.install_in_image("podman", "");
     let ask = |host: &str| {
         let mut helper = Command::new("sh");
-        helper.arg(runner.console.env.path("image/usr/bin/docker-credential-roadstead-pool")).arg("get");
+        helper.arg(runner.console.env.path("image/usr/bin/docker-credential-roadstead-runner")).arg("get");
         helper.env("HOME", runner.console.env.path("image/root"));
         run_with_input(helper, host).out
     };
