@@ -42,7 +42,7 @@ const QUESTIONS: &[(&str, &str)] = &[
     ("faults by half hour and upstream", "/api/v1/traffic?from={from}&step=half_hour&group_by=upstream"),
     ("who used a pull limit", "/api/v1/traffic/pull_limit?upstream_id={upstream}"),
     ("pulls refused by each rule", "/api/v1/traffic/refusals?from={from}"),
-    ("who pulls an image", "/api/v1/usage?from={from}&image=library/image-0:1.0&group_by=principal"),
+    ("who pulls an image", "/api/v1/usage?from={from}&image=library/image-0:1.0&group_by=who"),
     ("who has got a digest", "/api/v1/pullers?image={digest}"),
     ("who has got an image, of one team", "/api/v1/pullers?image=library/image-0&group_id={group}"),
     ("who has got the most popular image", "/api/v1/pullers?image=library/image-0"),

@@ -8,7 +8,7 @@ use crate::output::{Column, cell, rows, time};
 
 const COLUMNS: [Column<Machine>; 3] = [
     ("ADDRESS", |machine| cell(&machine.address)),
-    ("TOKEN", |machine| cell(&machine.principal)),
+    ("TOKEN", |machine| cell(&machine.who)),
     ("LAST (UTC)", |machine| time(&machine.last_at)),
 ];
 
@@ -34,7 +34,7 @@ pub(crate) fn gaps(machines: &Machines) -> String {
 
 /// Adds the result of a search of earlier records to `machines`. A machine that both have keeps its later pull.
 pub(crate) fn extend(machines: &mut Machines, earlier: Machines) {
-    let key = |machine: &Machine| (machine.group_id, machine.principal.clone(), machine.address.clone());
+    let key = |machine: &Machine| (machine.group_id, machine.who.clone(), machine.address.clone());
     let known: HashSet<_> = machines.found.iter().map(key).collect();
     machines.found.extend(earlier.found.into_iter().filter(|machine| !known.contains(&key(machine))));
 
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     fn machine(address: &str, at: u64) -> Machine {
-        Machine { group_id: 1, principal: "token:pool".into(), address: address.into(), last_at: Timestamp(at).into() }
+        Machine { group_id: 1, who: "token:pool".into(), address: address.into(), last_at: Timestamp(at).into() }
     }
 
     #[test]

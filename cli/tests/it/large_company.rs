@@ -176,9 +176,9 @@ async fn no_report_is_incomplete() {
 
     let usage_days = days.min(u64::from(IMAGE_DETAILS_KEPT_DAYS) + 1);
     assert_eq!(total_pulls(&reports.get("usage?group_by=day&per_page=100").await), usage_days * PULLS_PER_DAY);
-    assert_eq!(reports.get("usage?group_by=principal").await[0]["pulls"], usage_days * TAGS_PER_PROJECT);
+    assert_eq!(reports.get("usage?group_by=who").await[0]["pulls"], usage_days * TAGS_PER_PROJECT);
     assert_eq!(reports.get("usage?group_by=image").await[0]["pulls"], usage_days * 2);
-    let of_tag = reports.get("usage?group_by=principal&image=library/image-1:1.0.0").await;
+    let of_tag = reports.get("usage?group_by=who&image=library/image-1:1.0.0").await;
     assert_eq!(total_pulls(&of_tag), usage_days * 2);
     assert_eq!(reports.get("usage?per_page=100&page=1000").await.as_array().unwrap().len(), 100);
     reports.get("traffic/savings").await;
@@ -197,7 +197,7 @@ async fn no_report_is_incomplete() {
     let harmless = reports.trial("deny+quay.io/unused/**").await;
     assert_eq!((&harmless["pulls"], &harmless["hazards"]), (&json!(0), &json!([])));
     let of_one_team = reports.trial("deny+**+for+team-7").await;
-    assert_eq!(of_one_team["principals"], 20);
+    assert_eq!(of_one_team["pullers"], 20);
     let drastic = reports.trial("deny+**").await;
     assert_eq!((&drastic["pulls"], &drastic["images"]), (&json!(days.min(28) * PULLS_PER_DAY), &json!(20_000)));
     assert!(drastic["hazards"][0]["message"].as_str().unwrap().contains("20,000 images"), "{}", drastic["hazards"]);

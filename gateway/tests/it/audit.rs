@@ -128,8 +128,8 @@ async fn a_record_names_the_principal_and_challenges_are_not_recorded() {
     assert_eq!(pulled.status, 200);
     let found_records = records(&gateway, "kind=pull", 1).await;
     assert_eq!(found_records[0]["principal"], json!({"kind": "token", "id": 2, "name": "rst_ci"}));
-    assert_eq!(list(&gateway, "principal=token:rst_ci&image=a/b:x").await, found_records);
-    assert_eq!(list(&gateway, "principal=unknown").await, Vec::<Value>::new());
+    assert_eq!(list(&gateway, "who=token:rst_ci&image=a/b:x").await, found_records);
+    assert_eq!(list(&gateway, "who=unknown").await, Vec::<Value>::new());
     assert_eq!(list(&gateway, "from=1970-01-02").await, Vec::<Value>::new());
     assert_eq!(list(&gateway, "from=1970-01-01&to=1970-01-01").await, found_records, "a day that is named counts");
     assert_eq!(list(&gateway, "registry_id=2").await, Vec::<Value>::new());
@@ -349,11 +349,11 @@ async fn records_survive_a_restart_and_usage_is_counted() {
     let next = api(&gateway, ADMIN, "/api/v1/audit?per_page=2").await;
     assert_eq!((next.header("x-next-page"), next.header("x-total")), ("2", ""));
 
-    let usage = api(&gateway, ADMIN, "/api/v1/usage?image=a/b:x&group_by=principal").await;
+    let usage = api(&gateway, ADMIN, "/api/v1/usage?image=a/b:x&group_by=who").await;
     let usage: Value = serde_json::from_slice(&usage.body).unwrap();
     let row = &usage[0];
     assert_eq!(
-        (&row["principal"], &row["pulls"], &row["hits"], &row["image"]),
+        (&row["who"], &row["pulls"], &row["hits"], &row["image"]),
         (&json!("anonymous"), &json!(3), &json!(2), &Value::Null)
     );
     let url = format!("{}/api/v1/usage?format=csv", gateway.base());

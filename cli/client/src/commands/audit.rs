@@ -76,11 +76,11 @@ fn what(row: &AuditRow) -> String {
 }
 
 pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result<()> {
-    let Flags { kind, failed, image, who: principal, filter, limit } = flags;
+    let Flags { kind, failed, image, who, filter, limit } = flags;
     let TrafficFilter { from, to, group_id, registry_id, upstream_id } = filter.resolve(api).await?;
     // The `error` filter is a substring match, so an empty string selects all records that have an error.
     let error = failed.then(String::new);
-    let query = AuditQuery { from, to, kind, registry_id, upstream_id, image, principal, group_id, error };
+    let query = AuditQuery { from, to, kind, registry_id, upstream_id, image, who, group_id, error };
     let has_groups = has_groups(api).await?;
 
     let mut results = Results::default();

@@ -409,7 +409,7 @@ fn summary(trial: &RuleTrial, rule: &domain::Rule) -> String {
 fn accounts(trial: &RuleTrial, limit: usize) -> String {
     let lines = trial.refused.iter().map(|refused| {
         let name = image(&refused.image, refused.tag.as_deref());
-        vec![cell(&refused.by.principal), name, count(refused.by.pulls), time(&refused.by.last_pulled_at)]
+        vec![cell(&refused.by.who), name, count(refused.by.pulls), time(&refused.by.last_pulled_at)]
     });
     table(&["WHO", "IMAGE", "PULLS", "LAST"], lines, limit)
 }
@@ -421,7 +421,7 @@ mod tests {
     #[test]
     fn the_first_line_of_a_trial_is_the_answer() {
         let harmless = RuleTrial { days: 7, upstream_pulls: 100_000, is_complete: true, ..RuleTrial::default() };
-        let harmful = RuleTrial { pulls: 91_240, principals: 212, teams: 1, ..harmless.clone() };
+        let harmful = RuleTrial { pulls: 91_240, pullers: 212, teams: 1, ..harmless.clone() };
         for (trial, rule, expected) in [
             (
                 &harmless,

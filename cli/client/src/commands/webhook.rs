@@ -135,7 +135,7 @@ async fn unknown_teams(api: &Api, group: &GroupName, patterns: &[String]) -> Res
         api.call("list the teams that have pulled", v1::SHOW_PULLERS.fields(&query)).await?.into_value().pullers;
     let is_known = |pattern: &TeamPattern| {
         named.keys().any(|team| pattern.selects(team, team))
-            || pullers.iter().any(|puller| pattern.selects(&puller.principal, &puller.team))
+            || pullers.iter().any(|puller| pattern.selects(&puller.who, &puller.team))
     };
 
     let known: BTreeSet<_> = named.keys().chain(pullers.iter().map(|puller| &puller.team)).collect();

@@ -97,7 +97,7 @@ const COLUMNS: [Column<Story>; 6] = [
         _ => if story.failed { "interrupted" } else { "served" }.to_owned(),
     }),
     ("CAUSE", |story| cell(story.cause)),
-    ("WHO", |story| optional(story.principal.as_ref())),
+    ("WHO", |story| optional(story.who.as_ref())),
     ("IMAGE", image),
 ];
 
@@ -164,8 +164,8 @@ fn request_details(story: &Story) -> String {
     let request = format!("Request {} for the {} of {}", story.request_id, story.operation, image(story));
 
     let mut arrival = "came".to_owned();
-    if let Some(principal) = &story.principal {
-        let _ = write!(arrival, " from {}", cell(principal));
+    if let Some(who) = &story.who {
+        let _ = write!(arrival, " from {}", cell(who));
     }
     if let Some(address) = &story.client {
         let _ = write!(arrival, " ({})", cell(address));

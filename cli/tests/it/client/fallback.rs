@@ -27,7 +27,7 @@ impl Console {
         self.until(|| self.does(&["image", "who", image]).contains(last)).await;
         let answer = self.json(&["image", "who", image]);
         let refused = answer["refused"].as_array().unwrap();
-        refused.iter().map(|client| client["principal"].as_str().unwrap().to_owned()).collect()
+        refused.iter().map(|client| client["who"].as_str().unwrap().to_owned()).collect()
     }
 }
 

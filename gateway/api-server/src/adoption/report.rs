@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use super::closest_tag::{closest_tag, newer_tag};
 use super::counterparts::{Candidate, GroupUpstreams};
 use super::tag_lists::{TagList, TagLists};
-use super::weeks::{AccountPulls, AccountTotal, PulledImage, TeamCache, WeekOfPulls, principal_pulls, requests};
+use super::weeks::{AccountPulls, AccountTotal, PulledImage, TeamCache, WeekOfPulls, puller_counts, requests};
 use super::work_limit::WorkLimit;
 
 /// How long one report waits in total for the tag lists of hardened upstreams.
@@ -29,7 +29,7 @@ const IMAGES_MAX: usize = 100_000;
 /// Maximum number of teams in a report. Each team has counts for every week. A token that no named team has is a team
 /// of its own.
 const TEAMS_MAX: usize = 10_000;
-/// Maximum number of (image, principal) rows in a report. Each row takes some 150 bytes in the response.
+/// Maximum number of (image, puller) rows in a report. Each row takes some 150 bytes in the response.
 const PRINCIPALS_MAX: usize = 250_000;
 
 /// The result of the search for a hardened image that could replace a pulled image.
@@ -292,12 +292,12 @@ fn images(
         }
 
         // The pulls of weeks that have been rolled up have no account.
-        let principals: Vec<_> = accounts
+        let pullers: Vec<_> = accounts
             .iter()
             .filter(|(account, _)| !account.is_empty())
-            .map(|(account, counts)| principal_pulls(team_names.of(image.group, account), account, *counts))
+            .map(|(account, counts)| puller_counts(team_names.of(image.group, account), account, *counts))
             .collect();
-        let teams: BTreeSet<_> = principals.iter().map(|principal| principal.team.clone()).collect();
+        let teams: BTreeSet<_> = pullers.iter().map(|puller| puller.team.clone()).collect();
         images.push(ReplaceableImage {
             group_id: image.group.0,
             registry_id: registry.0,
@@ -311,7 +311,7 @@ fn images(
             refused: total.refused_pulls,
             last_pulled_at: total.last_pulled_at.unwrap_or_default().into(),
             teams: teams.into_iter().collect(),
-            principals,
+            pullers,
         });
     }
 

@@ -23,9 +23,9 @@ pub async fn add(adoption: &mut Adoption, snapshot: &Snapshot, now: Timestamp) {
         image.name = format!("{}/{}", upstream.host, image.image);
 
         let tag = image.tag.as_ref().and_then(|tag| tag.parse().ok());
-        for puller in &mut image.principals {
+        for puller in &mut image.pullers {
             let find_rule = || {
-                let rules = view.rules_for(|| puller.principal.clone(), now);
+                let rules = view.rules_for(|| puller.who.clone(), now);
                 puller.rule = applied_rule(
                     &rules.of_image(&FullName::from_stored(image.name.as_str())),
                     &image.name,

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
-use roadstead_api::PrincipalPulls;
+use roadstead_api::PullerCounts;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::day::Day;
@@ -178,9 +178,9 @@ pub(super) fn requests(counts: Counts) -> u64 {
     counts.pulls.saturating_add(counts.refused_pulls)
 }
 
-pub(crate) fn principal_pulls(team: String, account: &str, counts: Counts) -> PrincipalPulls {
-    PrincipalPulls {
-        principal: account.to_owned(),
+pub(crate) fn puller_counts(team: String, account: &str, counts: Counts) -> PullerCounts {
+    PullerCounts {
+        who: account.to_owned(),
         team,
         pulls: counts.pulls,
         refused: counts.refused_pulls,

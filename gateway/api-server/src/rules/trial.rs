@@ -15,10 +15,10 @@ use roadstead_proto::policy::ClientRules;
 use roadstead_proto::records::statistics::Counts;
 use roadstead_proto::time::Timestamp;
 
-use crate::adoption::weeks::{AccountPulls, PulledImage, TeamCache, WeekOfPulls, principal_pulls};
+use crate::adoption::weeks::{AccountPulls, PulledImage, TeamCache, WeekOfPulls, puller_counts};
 use crate::adoption::work_limit::WorkLimit;
 
-/// The maximum number of (image, principal) rows in the result of a rule's dry run. Each row takes some 200 bytes in
+/// The maximum number of (image, puller) rows in the result of a rule's dry run. Each row takes some 200 bytes in
 /// the response.
 const REFUSED_MAX: usize = 250_000;
 
@@ -191,7 +191,7 @@ impl<'a> RuleTrialReport<'a> {
 
     pub fn finish(mut self, days: u32) -> RuleTrial {
         let keys = || self.refused.keys();
-        let principals: HashSet<_> = keys().map(|(image, account)| (image.group, account)).collect();
+        let pullers: HashSet<_> = keys().map(|(image, account)| (image.group, account)).collect();
         let teams: HashSet<_> =
             keys().map(|(image, account)| (image.group, self.team_names.of(image.group, account))).collect();
         let images: HashSet<_> = keys().map(|(image, _)| (&image.repository, &image.tag)).collect();
@@ -200,7 +200,7 @@ impl<'a> RuleTrialReport<'a> {
             group_id: image.group.0,
             image: full_name(self.configuration, image).into(),
             tag: image.tag.as_ref().map(ToString::to_string),
-            by: principal_pulls(self.team_names.of(image.group, account), account, *counts),
+            by: puller_counts(self.team_names.of(image.group, account), account, *counts),
         });
         let mut refused: Vec<DeniedImage> = refused.collect();
         refused.sort_by_key(|denied| Reverse(denied.by.pulls));
@@ -216,7 +216,7 @@ impl<'a> RuleTrialReport<'a> {
             days: days.into(),
             upstream_pulls: self.upstream_pulls,
             pulls: self.total.pulls,
-            principals: principals.len() as u64,
+            pullers: pullers.len() as u64,
             teams: teams.len() as u64,
             images: images.len() as u64,
             last_pulled_at: (!self.total.is_zero()).then(|| self.total.last_pulled_at.unwrap_or_default().into()),

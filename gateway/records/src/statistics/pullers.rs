@@ -80,15 +80,15 @@ pub fn sum(rows: Vec<PullerRow>, recalled: &[RecalledImage], configuration: &Con
     let recalled: HashSet<_> = recalled.iter().collect();
 
     let mut pullers: Vec<Puller> = Vec::new();
-    for ((group, principal, name, digest), (tags, counts)) in sums {
+    for ((group, who, name, digest), (tags, counts)) in sums {
         let team = match pullers.last() {
-            Some(last) if last.group_id == group.0 && last.principal == principal => last.team.clone(),
-            _ => configuration.team(group, &principal),
+            Some(last) if last.group_id == group.0 && last.who == who => last.team.clone(),
+            _ => configuration.team(group, &who),
         };
         pullers.push(Puller {
             group_id: group.0,
             team,
-            principal,
+            who,
             name,
             tags,
             is_recalled: recalled.contains(&RecalledImage { group, digest }),

@@ -211,7 +211,7 @@ async fn a_finding_after_a_pass_blocks_nothing_and_who_names_the_teams() {
     worker.finish(&image(1), false, &["CVE-2027-1234"]).await;
     assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
     let who = async |finding| api.maintainer().get(&format!("/api/v1/pullers?image={finding}")).await.body;
-    let is_named = async || who("cve-2027-1234").await["pullers"][0]["principal"] == "token:rst_reader";
+    let is_named = async || who("cve-2027-1234").await["pullers"][0]["who"] == "token:rst_reader";
     eventually("the pull is counted", is_named).await;
     assert_eq!(who("CVE-2027-1").await["pullers"], json!([]));
 }

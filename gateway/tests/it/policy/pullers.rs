@@ -13,12 +13,11 @@ use crate::support::gateway::eventually;
 const TEAMS: &str = "/api/v1/groups/1/teams";
 
 impl ApiFixture {
-    /// Each client as `team principal tags pulls`.
+    /// Each client as `team who tags pulls`.
     async fn who(&self, query: &str) -> Vec<String> {
         let answer = self.maintainer().get(&format!("/api/v1/pullers?{query}")).await.body;
         let line = |puller: &Value| {
-            format!("{} {} {} {}", puller["team"], puller["principal"], puller["tags"], puller["pulls"])
-                .replace('"', "")
+            format!("{} {} {} {}", puller["team"], puller["who"], puller["tags"], puller["pulls"]).replace('"', "")
         };
         answer["pullers"].as_array().unwrap_or_else(|| panic!("{answer}")).iter().map(line).collect()
     }
@@ -93,7 +92,7 @@ async fn a_new_team_has_a_past_and_a_rule_can_name_it() {
     let teams = api.maintainer().patch(TEAMS, json!({ "teams": { "gone": [] } })).await;
     assert_eq!(teams.body, json!({ "teams": { "shop": ["token:*reader"] } }));
     assert_eq!(api.who("team=shop").await, ["shop token:rst_reader [1] 2"]);
-    assert_eq!(api.audited("kind=pull&principal=team:shop", "image").await[0]["principal"]["name"], "rst_reader");
+    assert_eq!(api.audited("kind=pull&who=team:shop", "image").await[0]["principal"]["name"], "rst_reader");
 
     api.add_rule("deny corp.example/app for shop").await;
     assert_eq!(api.request_as(SHOP, "app/manifests/1").await.status, 403);

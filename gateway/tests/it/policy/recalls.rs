@@ -39,7 +39,7 @@ async fn a_recall_stops_the_digest_and_its_platforms_and_says_what_has_changed()
     let tags = json!([{ "image": "corp.example/app:1", "digest": image(1).digest() }, { "image": "corp.example/app:2", "digest": null }]);
     assert_eq!(effects["tags"], tags);
     assert_eq!(effects["also_recalled"], sorted(vec![platform(&image(2), 0), platform(&image(2), 1)]));
-    assert_eq!(effects["pulled"]["pullers"][0]["principal"], "token:rst_reader");
+    assert_eq!(effects["pulled"]["pullers"][0]["who"], "token:rst_reader");
 
     assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
     for reference in ["2", image(2).digest(), &platform(&image(2), 0), &platform(&image(2), 1)] {
@@ -207,10 +207,7 @@ async fn a_recall_waits_for_the_other_gateways_and_names_one_that_has_lost_conta
 
     let effects = api.recall(image(2).digest()).await;
     assert_eq!(effects["unconfirmed_gateways"], json!(["lost"]));
-    assert_eq!(
-        effects["pulled"]["pullers"][0]["principal"], "token:rst_maintainer",
-        "it has pulled at the second gateway"
-    );
+    assert_eq!(effects["pulled"]["pullers"][0]["who"], "token:rst_maintainer", "it has pulled at the second gateway");
     assert!(effects["pulled"]["missing"][0].as_str().unwrap().contains("The last gateway to lose contact was lost"));
     assert_eq!(at_second().await, image(1).digest());
 }

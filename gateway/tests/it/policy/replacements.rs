@@ -173,7 +173,7 @@ async fn the_report_shows_the_date_of_a_team_and_then_counts_its_pulls_as_harden
     let image = report_after_pulls().await["images"][0].take();
     assert_eq!(image["replacement"], "dhi.io/python:3.13");
     let announced = json!({ "effect": "replace", "from": "1970-01-09T00:00:00.000Z", "instead": "dhi.io/python:3.13" });
-    assert_eq!([&image["principals"][0]["rule"], &image["principals"][1]["rule"]], [&Value::Null, &announced]);
+    assert_eq!([&image["pullers"][0]["rule"], &image["pullers"][1]["rule"]], [&Value::Null, &announced]);
 
     api.wait_days(8).await;
     let teams = report_after_pulls().await["teams"].take();

@@ -50,7 +50,7 @@ async fn show(visit: Visit) -> Result {
 
     let query = &visit.query;
     let mut kept = Fields::default();
-    for name in ["image", "principal", "days"] {
+    for name in ["image", "who", "days"] {
         kept = kept.with(name, query.text(name));
     }
     let shown = kept.clone().with("kind", query.text("kind")).with("failed", query.text("failed"));
@@ -69,7 +69,7 @@ async fn show(visit: Visit) -> Result {
         ("Changes", kept.clone().with("kind", "change").link("/ui/audit"), query.text("kind") == "change"),
         ("Failed pulls", kept.clone().with("failed", true).link("/ui/audit"), query.has("failed")),
     ];
-    let is_filtered = ["image", "principal", "days", "kind", "failed", "to"].iter().any(|name| query.has(name));
+    let is_filtered = ["image", "who", "days", "kind", "failed", "to"].iter().any(|name| query.has(name));
     let summary = match &rows {
         Ok(rows) if is_filtered => summary(query, rows, older.is_none() && !query.has("to")),
         _ => summary_for_today(&visit).await,
@@ -78,7 +78,7 @@ async fn show(visit: Visit) -> Result {
     visit.page("Audit log", &AuditPage { visit: &visit, summary, form, filters, rows, older, csv })
 }
 
-/// Converts a team name to a value for the audit log's `principal` filter, by adding the prefix `team:`. A name that
+/// Converts a team name to a value for the audit log's `who` filter, by adding the prefix `team:`. A name that
 /// begins with `person:` denotes a single person, and is returned unchanged.
 pub fn of_team(team: &str) -> String {
     if team.starts_with("person:") { team.to_owned() } else { format!("team:{team}") }
@@ -102,7 +102,7 @@ fn search(visit: &Visit, to: Option<String>) -> Request<Vec<Record>> {
     let query = &visit.query;
     v1::LIST_AUDIT_RECORDS.unchecked_fields(json!({
         "image": query.optional("image"),
-        "principal": query.optional("principal"),
+        "who": query.optional("who"),
         "kind": query.optional("kind"),
         "from": visit.clock.before(days(query) * DAY),
         "to": to,
@@ -170,7 +170,7 @@ fn summary(query: &Fields, rows: &[AuditRow], is_all: bool) -> String {
         None => String::new(),
     };
     let image = filter_phrase("for", "image");
-    let who = filter_phrase("by", "principal");
+    let who = filter_phrase("by", "who");
 
     let scope = if is_all {
         format!("in the last {}", format::span((days(query) * DAY).as_secs()))

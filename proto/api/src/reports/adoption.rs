@@ -161,7 +161,7 @@ pub struct ReplaceableImage {
     pub teams: Vec<String>,
     /// Who pulled the image in the last four weeks, the one with the most
     /// pulls first.
-    pub principals: Vec<PrincipalPulls>,
+    pub pullers: Vec<PullerCounts>,
 }
 
 /// A hardened image that can replace a pulled image.
@@ -189,9 +189,9 @@ impl Counterpart {
 
 /// The pulls of one image by one token, CI project or person.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct PrincipalPulls {
+pub struct PullerCounts {
     /// Who pulled, such as `token:ci`, `job:group/project` or `anonymous`.
-    pub principal: String,
+    pub who: String,
     /// The team that these pulls are counted for.
     pub team: String,
     /// How often they pulled the image.
@@ -247,7 +247,7 @@ pub struct RuleTrial {
     /// The number of pulls that the tested rule would have refused or applied to.
     pub pulls: u64,
     /// How many tokens, CI projects and people the tested rule would have affected.
-    pub principals: u64,
+    pub pullers: u64,
     /// How many teams the tested rule would have affected.
     pub teams: u64,
     /// How many images the tested rule would have affected.
@@ -273,7 +273,7 @@ pub struct DeniedImage {
     /// The tag; null for pulls by digest.
     pub tag: Option<String>,
     #[serde(flatten)]
-    pub by: PrincipalPulls,
+    pub by: PullerCounts,
 }
 
 impl RuleTrial {
@@ -303,7 +303,7 @@ impl RuleTrial {
         let period = format!("in the last {}", counted(self.days, "day"));
         let teams = counted(self.teams, "team");
 
-        match (self.principals, self.pulls) {
+        match (self.pullers, self.pulls) {
             (0, _) => {
                 format!(
                     "It would have {verb} no pulls {period}, out of {} in total",

@@ -80,7 +80,7 @@ pub struct Machine {
     /// The group of the registry.
     pub group_id: u64,
     /// The token, such as `token:linux-runners`.
-    pub principal: String,
+    pub who: String,
     /// The IP address. Machines behind the same NAT gateway share one.
     pub address: String,
     /// The time of the last matching request.
@@ -104,7 +104,7 @@ pub struct Puller {
     /// The team that these pulls are counted for.
     pub team: String,
     /// The project, token or address, such as `job:shop/web`, `token:ci` or `anonymous:10.0.0.7`.
-    pub principal: String,
+    pub who: String,
     /// The full name of the image.
     pub name: String,
     /// The tags through which they pulled the digest. Empty if they only pulled by digest.
@@ -188,13 +188,12 @@ impl Pullers {
 
     /// Whether the audit log may tell more: the answer is about a digest, and a token has pulled it.
     pub fn may_have_machines(&self) -> bool {
-        self.digest.is_some() && self.pullers.iter().any(|puller| puller.principal.starts_with("token:"))
+        self.digest.is_some() && self.pullers.iter().any(|puller| puller.who.starts_with("token:"))
     }
 
     fn addresses_of(&self, puller: &Puller) -> Vec<&str> {
         let machines = self.machines.iter().flat_map(|machines| &machines.found);
-        let own =
-            machines.filter(|machine| machine.group_id == puller.group_id && machine.principal == puller.principal);
+        let own = machines.filter(|machine| machine.group_id == puller.group_id && machine.who == puller.who);
         own.map(|machine| machine.address.as_str()).collect()
     }
 
@@ -202,15 +201,13 @@ impl Pullers {
         let served = self.pullers.iter().map(|puller| (puller, "served"));
         let refused = self.refused.iter().map(|puller| (puller, "refused"));
 
-        let mut text =
-            "group_id,team,principal,name,tags,digest,first_at,last_at,pulls,addresses,outcome\r\n".to_owned();
+        let mut text = "group_id,team,who,name,tags,digest,first_at,last_at,pulls,addresses,outcome\r\n".to_owned();
         for (puller, outcome) in served.chain(refused) {
-            let Puller { group_id, team, principal, name, tags, digest, first_at, last_at, pulls, .. } = puller;
+            let Puller { group_id, team, who, name, tags, digest, first_at, last_at, pulls, .. } = puller;
             let tags = Vec::from_iter(tags.iter().cloned()).join(" ");
             let addresses = if outcome == "served" { self.addresses_of(puller).join(" ") } else { String::new() };
-            text += &csv::line(&[
-                group_id, team, principal, name, &tags, digest, first_at, last_at, pulls, &addresses, &outcome,
-            ]);
+            text +=
+                &csv::line(&[group_id, team, who, name, &tags, digest, first_at, last_at, pulls, &addresses, &outcome]);
         }
         text
     }

@@ -76,7 +76,7 @@ pub struct Story {
     pub operation: String,
     /// Who sent the request, such as `token:ci`. Null if that is unknown, or if the caller has only the reader role and
     /// did not send the request.
-    pub principal: Option<String>,
+    pub who: Option<String>,
     /// The IP address of the client; null if the caller has only the reader role and did not send the request.
     pub client: Option<String>,
     /// HTTP status of the response; null if none was sent.

@@ -190,7 +190,7 @@ pub struct ManifestDownloads {
     pub group_id: Option<u64>,
     /// Who caused the downloads: `token:ci`, `job:group/project`, `anonymous`, or `background` for warm-ups and
     /// refreshes. Null for other groups, and if too many were active on one day to record each separately.
-    pub principal: Option<String>,
+    pub who: Option<String>,
     /// Manifests that the upstream sent, not counting indexes.
     pub manifest_downloads: u64,
 }
@@ -198,7 +198,7 @@ pub struct ManifestDownloads {
 impl ManifestDownloads {
     /// The name of the account, or what the row sums up if it has none.
     pub fn account(&self) -> &str {
-        self.principal.as_deref().unwrap_or(if self.group_id.is_some() { "others" } else { "other groups" })
+        self.who.as_deref().unwrap_or(if self.group_id.is_some() { "others" } else { "other groups" })
     }
 }
 

@@ -31,7 +31,7 @@ pub struct Usage {
     pub tag: Option<String>,
     /// Who pulled, such as `token:ci`, `job:group/project` or `anonymous`. Null in a sum over everyone, and for the
     /// pulls of an image that are more than 30 days old.
-    pub principal: Option<String>,
+    pub who: Option<String>,
     /// Pulls, including those of clients that already had the image.
     pub pulls: u64,
     /// Pulls served without contacting an upstream.
@@ -63,7 +63,7 @@ pub struct AuditQuery {
     pub image: Option<String>,
     /// Filter by who made the request, such as `token:ci` (substring match), or by a team, such as `team:shop`.
     #[schemars(length(max = limits::NAME_MAX))]
-    pub principal: Option<String>,
+    pub who: Option<String>,
     /// Filter by group.
     pub group_id: Option<GroupName>,
     /// Only pulls whose error message contains this text. With `kind=change`, only failed configuration changes whose
@@ -108,7 +108,7 @@ names! {
     UsageGrouping {
         Image = "image",
         Day = "day",
-        Principal = "principal",
+        Who = "who",
     }
 }
 
@@ -132,7 +132,7 @@ impl Usage {
             name: None,
             image: row.repository.map(|name| name.as_str().to_owned()),
             tag: row.tag.map(|tag| tag.as_str().to_owned()),
-            principal: row.account,
+            who: row.account,
             pulls: counts.pulls,
             hits: counts.hits,
             bytes: counts.served_bytes,

@@ -125,12 +125,7 @@ async fn a_recall_stops_the_poison_at_all_gateways_and_names_who_got_it() {
         fleet.sandbox.json(&format!("roadstead image recall {poison} --reason 'it steals credentials' --output json"));
 
     let clients = |answer: &serde_json::Value| -> BTreeSet<String> {
-        answer["pullers"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .map(|puller| puller["principal"].as_str().unwrap().to_owned())
-            .collect()
+        answer["pullers"].as_array().unwrap().iter().map(|puller| puller["who"].as_str().unwrap().to_owned()).collect()
     };
     let expected = BTreeSet::from(["token:podman", "token:containerd", "anonymous:127.0.0.1"].map(str::to_owned));
     assert_eq!(

@@ -85,7 +85,7 @@ async fn read(api: &Api, query: &PullersQuery) -> Result<Pullers> {
 const COLUMNS: [Column<Puller>; 8] = [
     ("GROUP", |puller| puller.group_id.to_string()),
     ("TEAM", |puller| cell(&puller.team)),
-    ("WHO", |puller| cell(&puller.principal)),
+    ("WHO", |puller| cell(&puller.who)),
     ("IMAGE", |puller| joined(puller.tagged_names())),
     ("DIGEST", |puller| cell(short_id(&puller.digest)) + if puller.is_recalled { " (recalled)" } else { "" }),
     ("FIRST (UTC)", |puller| time(&puller.first_at)),

@@ -108,12 +108,12 @@ fn trend(weeks: &[AdoptionCounts]) -> String {
 /// can differ between teams. In that case, the cell lists each effect with its number of teams.
 fn rule_cell(image: &ReplaceableImage) -> String {
     let mut teams = BTreeMap::<Option<String>, BTreeSet<&str>>::new();
-    for principal in &image.principals {
-        let rule = principal.rule.as_ref().map(|rule| match (rule.effect, &rule.from) {
+    for puller in &image.pullers {
+        let rule = puller.rule.as_ref().map(|rule| match (rule.effect, &rule.from) {
             (Effect::Warn, _) | (_, None) => rule.effect.to_string(),
             (_, Some(from)) => format!("{} from {}", rule.effect, time(from).trim_end_matches(" 00:00:00")),
         });
-        teams.entry(rule).or_default().insert(&principal.team);
+        teams.entry(rule).or_default().insert(&puller.team);
     }
 
     let mut effects = Vec::new();

@@ -167,10 +167,10 @@ mod tests {
 
     #[test]
     fn the_largest_user_of_a_pull_limit_is_compared_with_its_upstream() {
-        let account = |upstream, principal: Option<&str>, manifest_downloads| ManifestDownloads {
+        let account = |upstream, who: Option<&str>, manifest_downloads| ManifestDownloads {
             upstream_id: Some(upstream),
-            group_id: principal.and(Some(1)),
-            principal: principal.map(str::to_owned),
+            group_id: who.and(Some(1)),
+            who: who.map(str::to_owned),
             manifest_downloads,
         };
         let accounts = vec![account(1, Some("token:ci"), 70), account(2, Some("anonymous"), 50), account(1, None, 30)];

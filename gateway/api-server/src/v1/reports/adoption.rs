@@ -87,8 +87,8 @@ async fn compute_report(
 
     let mut adoption = report.finish();
     rules::add(&mut adoption, &call.snapshot(), call.now()).await;
-    let principals: usize = adoption.images.iter().map(|image| 1 + image.principals.len()).sum();
-    let rows = principals + (1 + adoption.teams.len()) * adoption.weeks.len();
+    let pullers: usize = adoption.images.iter().map(|image| 1 + image.pullers.len()).sum();
+    let rows = pullers + (1 + adoption.teams.len()) * adoption.weeks.len();
     Ok(ComputedReport { is_provisional: adoption.unchecked_images > 0, result: Arc::new(adoption), rows_read, rows })
 }
 
@@ -111,11 +111,12 @@ pub(crate) async fn read_weeks<'a>(
 
 impl CsvExport for Adoption {
     fn export(&self) -> String {
-        let mut text = "group_id,upstream_id,image,tag,counterpart_upstream_id,counterpart_image,counterpart_tag,team,principal,pulls,\
+        let mut text =
+            "group_id,upstream_id,image,tag,counterpart_upstream_id,counterpart_image,counterpart_tag,team,who,pulls,\
                     last_pulled_at,refused,registry_id,counterpart_is_newer,rule,rule_from,name,counterpart_name\r\n"
-        .to_owned();
+                .to_owned();
         for image in &self.images {
-            for puller in &image.principals {
+            for puller in &image.pullers {
                 text += &csv::line(&[
                     &image.group_id,
                     &image.upstream_id,
@@ -125,7 +126,7 @@ impl CsvExport for Adoption {
                     &image.counterpart.image,
                     &image.counterpart.tag,
                     &puller.team,
-                    &puller.principal,
+                    &puller.who,
                     &puller.pulls,
                     &puller.last_pulled_at,
                     &puller.refused,

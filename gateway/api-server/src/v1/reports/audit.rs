@@ -38,7 +38,7 @@ async fn list(call: ReportCall, query: AuditQuery) -> Result<Reply<Vec<Record>>,
         registry: query.registry_id,
         upstream: query.upstream_id,
         image: image(&call, query.image.as_deref())?,
-        principal: query.principal,
+        principal: query.who,
         teams: configuration.groups.iter().map(|group| (group.id.0, group.teams.clone())).collect(),
         error: query.error,
         ..AuditFilter::default()

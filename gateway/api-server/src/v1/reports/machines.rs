@@ -37,7 +37,7 @@ pub(super) async fn behind(
     pullers: &[Puller],
     period: Range<Timestamp>,
 ) -> Machines {
-    let tokens: Vec<_> = pullers.iter().filter(|puller| puller.principal.starts_with("token:")).collect();
+    let tokens: Vec<_> = pullers.iter().filter(|puller| puller.who.starts_with("token:")).collect();
     let times = tokens.iter().flat_map(|puller| [&puller.first_at, &puller.last_at]);
     let times: BTreeSet<Timestamp> = times.filter_map(|time| Time::parse(time.as_str())).collect();
     let (Some(first), Some(last)) = (times.first(), times.last()) else { return Machines::default() };
@@ -48,9 +48,9 @@ pub(super) async fn behind(
     let to = last.after(MARGIN).min(period.end);
     let LastPulls { records, looked_back_to, missing } = last_pulls(call, filter, from, to).await;
 
-    let listed: HashSet<_> = tokens.iter().map(|puller| (puller.group_id, &puller.principal)).collect();
+    let listed: HashSet<_> = tokens.iter().map(|puller| (puller.group_id, &puller.who)).collect();
     let mut found: Vec<Machine> = records.iter().filter_map(machine_of).collect();
-    found.retain(|machine| listed.contains(&(machine.group_id, &machine.principal)));
+    found.retain(|machine| listed.contains(&(machine.group_id, &machine.who)));
     Machines { found, looked_back_to, missing }
 }
 
@@ -110,7 +110,7 @@ async fn refused(call: &ReportCall, token: &Token) -> Vec<Machine> {
     recent
         .map(|story| Machine {
             group_id: token.group.0,
-            principal: story.account,
+            who: story.account,
             address: story.client.to_string(),
             last_at: story.at.into(),
         })
@@ -158,7 +158,7 @@ fn machine_of(record: &Record) -> Option<Machine> {
     let RecordBody::Pull(pull) = &record.body else { return None };
     Some(Machine {
         group_id: record.group_id?,
-        principal: record.principal.short(),
+        who: record.principal.short(),
         address: pull.client.clone()?,
         last_at: record.time()?.into(),
     })

@@ -72,7 +72,7 @@ async fn pull_limit(call: ReportCall, filter: TrafficFilter) -> Result<PullLimit
         upstream_id: sum.upstream.map(|id| id.0),
         group_id: sum.group.map(|id| id.0),
         manifest_downloads: sum.counts.manifest_downloads,
-        principal: sum.account,
+        who: sum.account,
     };
     let mut accounts: Vec<_> = sums.into_iter().map(account).collect();
 
@@ -116,7 +116,7 @@ fn downloads_by_other_groups(
     let unnamed = |(upstream, manifest_downloads): (UpstreamId, u64)| ManifestDownloads {
         upstream_id: Some(upstream.0),
         group_id: None,
-        principal: None,
+        who: None,
         manifest_downloads,
     };
     downloads.into_iter().filter(|(_, count)| *count > 0).map(unnamed).collect()

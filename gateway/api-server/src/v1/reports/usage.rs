@@ -24,8 +24,7 @@ pub(crate) fn routes() -> Vec<Route> {
 impl CsvExport for Vec<Usage> {
     fn export(&self) -> String {
         let number = |number: Option<u64>| number.map(|number| number.to_string()).unwrap_or_default();
-        let mut text =
-            "day,registry_id,upstream_id,image,tag,principal,pulls,hits,bytes,last_pulled_at,name\r\n".to_owned();
+        let mut text = "day,registry_id,upstream_id,image,tag,who,pulls,hits,bytes,last_pulled_at,name\r\n".to_owned();
         for row in self {
             text += &csv::line(&[
                 &row.day.as_deref().unwrap_or_default(),
@@ -33,7 +32,7 @@ impl CsvExport for Vec<Usage> {
                 &number(row.upstream_id),
                 &row.image.as_deref().unwrap_or_default(),
                 &row.tag.as_deref().unwrap_or_default(),
-                &row.principal.as_deref().unwrap_or_default(),
+                &row.who.as_deref().unwrap_or_default(),
                 &row.pulls,
                 &row.hits,
                 &row.bytes,
@@ -72,7 +71,7 @@ async fn usage(call: ReportCall, query: UsageQuery) -> Result<Reply<Vec<Usage>>,
         by_registry: keeps(UsageGrouping::Image),
         by_upstream: keeps(UsageGrouping::Image),
         by_image: keeps(UsageGrouping::Image),
-        by_account: keeps(UsageGrouping::Principal),
+        by_account: keeps(UsageGrouping::Who),
         most_pulled_first: !by_day,
         offset: page.page.saturating_sub(1).saturating_mul(page.per_page),
         limit: page.per_page,
@@ -107,7 +106,7 @@ mod tests {
     #[test]
     fn a_line_is_what_spreadsheets_read() {
         let mut row = Usage::new(StatisticsRow::default(), false);
-        row.principal = Some("token:a \"b\", c".to_owned());
+        row.who = Some("token:a \"b\", c".to_owned());
         row.image = Some("library/python".to_owned());
         row.tag = Some("=1".to_owned());
         let line = ",,,library/python,'=1,\"token:a \"\"b\"\", c\",0,0,0,1970-01-01T00:00:00.000Z,\r\n";

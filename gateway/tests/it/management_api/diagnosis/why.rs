@@ -360,7 +360,7 @@ async fn only_the_group_of_an_expired_token_learns_that_it_has_expired() {
 
     let story = api.other_maintainer().story(id(&answer)).await;
     assert_eq!(story["summary"], "The client's token expired at 1970-01-01T00:16:41.000Z.");
-    assert_eq!(story["principal"], "token:old");
+    assert_eq!(story["who"], "token:old");
     assert_eq!(api.maintainer().why(id(&answer)).await["cause"], Value::Null);
 }
 
@@ -378,7 +378,7 @@ async fn each_role_reads_its_part_of_a_story() {
         let story = client.story(id(answer)).await;
         let has_detail = story["steps"].as_array().unwrap().iter().any(|step| !step["detail"].is_null());
         assert_eq!(story["outline"].to_string().contains("onnection failed"), has_detail, "{story}");
-        (story["principal"].clone(), story["client"].clone(), has_detail)
+        (story["who"].clone(), story["client"].clone(), has_detail)
     };
     let named = |name: &str| (json!(format!("token:{name}")), json!("127.0.0.1"), false);
 
@@ -397,7 +397,7 @@ async fn each_role_reads_its_part_of_a_story() {
     assert_eq!(seen(api.reader(), &own).await, named("rst_reader"));
 
     let anonymous = api.gateway.get(&manifest("a", "1")).await;
-    assert_eq!(api.client(None).story(id(&anonymous)).await["principal"], "anonymous");
+    assert_eq!(api.client(None).story(id(&anonymous)).await["who"], "anonymous");
     api.client(None).get("/api/v1/why?text=502+Bad+Gateway").await.unauthorized();
 }
 

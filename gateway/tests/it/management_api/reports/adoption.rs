@@ -133,7 +133,7 @@ async fn the_report_has_weeks_teams_and_images_to_replace() {
         json!({ "upstream_id": 2, "name": "dhi.io/python", "image": "python", "tag": "3.13-debian13", "is_newer": false })
     );
     assert_eq!((&image["pulls"], &image["teams"]), (&json!(7), &json!(["data", "shop"])));
-    assert_eq!(image["principals"][0]["principal"], "job:shop/checkout");
+    assert_eq!(image["pullers"][0]["who"], "job:shop/checkout");
     assert_eq!(api.listed_repositories(), ["library/python", "library/ruby", "python", "ruby"], "each once");
 
     let url = format!("{}{ADOPTION}?weeks=2&format=csv", api.gateway.base());
@@ -281,10 +281,10 @@ async fn a_trial_counts_what_the_rule_would_have_refused_and_changes_nothing() {
     let trial = async |query: &str| api.reader().get(&format!("/api/v1/upstreams/1/filters/trial?{query}")).await;
 
     let denied = trial("rule=deny+python").await.body;
-    for (name, expected) in [("pulls", 9), ("upstream_pulls", 11), ("principals", 2), ("teams", 1), ("images", 2)] {
+    for (name, expected) in [("pulls", 9), ("upstream_pulls", 11), ("pullers", 2), ("teams", 1), ("images", 2)] {
         assert_eq!(denied[name], expected, "{name}");
     }
-    assert_eq!(denied["refused"][0]["principal"], "job:shop/checkout");
+    assert_eq!(denied["refused"][0]["who"], "job:shop/checkout");
     assert_eq!(denied["last_pulled_at"], "1970-01-31T00:00:00.000Z");
 
     assert_eq!(trial("rule=deny+python&days=7").await.body["pulls"], 5);

@@ -157,10 +157,9 @@ async fn the_owner_of_a_shared_upstream_sees_other_groups_as_one_sum() {
     let accounts = async |client: ApiClient<'_>| {
         client.get("/api/v1/traffic/pull_limit?upstream_id=1").await.body["accounts"].clone()
     };
-    let owner = json!({ "upstream_id": 1, "group_id": 1, "principal": "token:rst_reader", "manifest_downloads": 1 });
-    let guest =
-        json!({ "upstream_id": 1, "group_id": 2, "principal": "token:rst_other_reader", "manifest_downloads": 2 });
-    let unnamed = json!({ "upstream_id": 1, "group_id": null, "principal": null, "manifest_downloads": 2 });
+    let owner = json!({ "upstream_id": 1, "group_id": 1, "who": "token:rst_reader", "manifest_downloads": 1 });
+    let guest = json!({ "upstream_id": 1, "group_id": 2, "who": "token:rst_other_reader", "manifest_downloads": 2 });
+    let unnamed = json!({ "upstream_id": 1, "group_id": null, "who": null, "manifest_downloads": 2 });
     assert_eq!(accounts(api.admin()).await, json!([guest, owner]));
     assert_eq!(accounts(api.reader()).await, json!([unnamed, owner]));
     assert_eq!(accounts(api.other_maintainer()).await, json!([guest]));
@@ -198,7 +197,7 @@ async fn a_warm_up_counts_as_background_work() {
     api.maintainer().post("/api/v1/registries/1/warm_up", json!({ "images": ["team/a:x"] })).await;
     let total = total_with(api.reader(), "downloaded_bytes", size(&image)).await;
     assert_eq!(total["served_bytes"], 0);
-    assert_eq!(api.reader().get("/api/v1/traffic/pull_limit").await.body["accounts"][0]["principal"], "background");
+    assert_eq!(api.reader().get("/api/v1/traffic/pull_limit").await.body["accounts"][0]["who"], "background");
 }
 
 #[tokio::test]

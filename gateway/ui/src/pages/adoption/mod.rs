@@ -118,7 +118,7 @@ impl AdoptionPage<'_> {
     /// Describes the rules that apply to an image, such as "denied for 2 teams". `None` if no rule applies.
     fn rules_of(&self, image: &ReplaceableImage) -> Option<String> {
         let mut teams = BTreeMap::<String, BTreeSet<&str>>::new();
-        for pulls in &image.principals {
+        for pulls in &image.pullers {
             if let Some(rule) = &pulls.rule {
                 teams.entry(rule_text(self.visit, rule)).or_default().insert(&pulls.team);
             }

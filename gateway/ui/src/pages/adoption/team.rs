@@ -1,7 +1,7 @@
 //! The page that tells one team which images to replace with hardened ones. Its link is meant to be sent to that team.
 
 use askama::Template;
-use roadstead_api::{AppliedRule, Effect, FullRegistry, PrincipalPulls, ReplaceableImage, Time, UsageFormat};
+use roadstead_api::{AppliedRule, Effect, FullRegistry, PullerCounts, ReplaceableImage, Time, UsageFormat};
 
 use super::{TEAM_PATH, chosen_weeks, gaps, new_rule, period, periods, report, requested, rule_text};
 use crate::components::{Badge, ImageName, Pager, Sign, State};
@@ -44,14 +44,11 @@ struct Replacement<'a> {
 
 impl<'a> Replacement<'a> {
     fn of(image: &'a ReplaceableImage, team: &str) -> Option<Self> {
-        let own: Vec<&PrincipalPulls> = image.principals.iter().filter(|pulls| pulls.team == team).collect();
+        let own: Vec<&PullerCounts> = image.pullers.iter().filter(|pulls| pulls.team == team).collect();
         let last = own.iter().map(|pulls| &pulls.last_pulled_at).max_by_key(|at| timestamp(at))?;
 
-        let mut projects: Vec<String> = own
-            .iter()
-            .take(PROJECTS_MAX)
-            .map(|pulls| format::account(pulls.principal.trim_start_matches("job:")))
-            .collect();
+        let mut projects: Vec<String> =
+            own.iter().take(PROJECTS_MAX).map(|pulls| format::account(pulls.who.trim_start_matches("job:"))).collect();
         if own.len() > PROJECTS_MAX {
             projects.push(format!("and {} more", own.len() - PROJECTS_MAX));
         }
@@ -144,7 +141,7 @@ impl TeamPage<'_> {
     }
 
     fn audit_address(&self) -> String {
-        let query = Fields::of("kind", "pull").with("principal", audit::of_team(self.name));
+        let query = Fields::of("kind", "pull").with("who", audit::of_team(self.name));
         query.with("days", self.weeks * 7).link("/ui/audit")
     }
 

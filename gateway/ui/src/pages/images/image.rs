@@ -276,7 +276,7 @@ impl ImagePage<'_> {
 
     fn audit_address(&self, team: &str) -> String {
         let query = Fields::of("kind", "pull").with("image", self.repository());
-        query.with("principal", audit::of_team(team)).with("days", 30).link("/ui/audit")
+        query.with("who", audit::of_team(team)).with("days", 30).link("/ui/audit")
     }
 
     fn command(&self, start: &str) -> Command {

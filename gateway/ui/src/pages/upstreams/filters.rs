@@ -77,7 +77,7 @@ async fn consequence(visit: &Visit, upstream: &FullUpstream, rule: &Rule) -> Str
         _ => "",
     };
     let past = match trial {
-        Ok(trial) if trial.principals == 0 => {
+        Ok(trial) if trial.pullers == 0 => {
             "This filter would not have refused any pulls in the last 7 days. ".to_owned()
         }
         Ok(trial) => format!("This filter would have refused {} in the last 7 days. ", counted(trial.pulls, "pull")),
