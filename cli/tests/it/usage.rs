@@ -92,6 +92,16 @@ async fn a_variable_is_between_flag_and_file() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_server_warns_if_the_registry_for_mirrors_does_not_exist() {
+    let env = TestEnv::new().await;
+
+    let command = env.serve(&["--upstream", &env.upstream_arg(), "--mirror-registry", "7"]);
+    let printed = Roadstead::start(command).printed_so_far();
+
+    assert!(printed.contains("mirror_registry is 7, which does not exist"), "{printed}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn check_config_validates_without_side_effects() {
     let env = TestEnv::new().await;
     let file = env.write("serve.toml", "blob_memory = '1GiB'\n[[upstream]]\nname = 'quay'\nurl = 'https://quay.io'");
