@@ -27,6 +27,7 @@ use anyhow::Result;
 use command::Command;
 use roadstead_allocator as _;
 use roadstead_cli_common::exit;
+use roadstead_cli_common::text_forms::terminal;
 use rustix::fs::Mode;
 use rustix::process::umask;
 use serde::de::DeserializeOwned;
@@ -34,6 +35,7 @@ use settings::Overrides;
 use startup::bucket_check;
 
 fn main() -> ExitCode {
+    terminal::measure();
     let command = match command::parse(std::env::args_os()) {
         Ok(command) => command,
         Err(error) => return exit::after_parsing(&error),

@@ -9,7 +9,7 @@ use roadstead_api::hazard::{AcceptedHazards, Hazard, PreviewFields};
 use roadstead_api::{Request, v1};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_cli_common::implied_server;
-use roadstead_cli_common::text_forms::{LINE_WIDTH, shown, wrapped};
+use roadstead_cli_common::text_forms::{fitted, shown, terminal};
 use serde::de::DeserializeOwned;
 
 use crate::error::{InputError, Result};
@@ -38,8 +38,8 @@ impl Consent {
         if !can_ask() {
             bail!("nothing was changed. {} To confirm, run the command again with {flags}", consequences.join(" "));
         }
-        let lines: Vec<_> = consequences.iter().flat_map(|sentence| wrapped(sentence, LINE_WIDTH)).collect();
-        write!(io::stderr(), "{}\nContinue? [y/N] ", lines.join("\n"))?;
+        let text = fitted(&consequences.join("\n"), terminal::widths().stderr);
+        write!(io::stderr(), "{text}\nContinue? [y/N] ")?;
         let mut answer = String::new();
         io::stdin().read_line(&mut answer).map_err(InputError::Stdin)?;
         ensure!(["y", "yes"].contains(&&*answer.trim().to_lowercase()), "nothing was changed");

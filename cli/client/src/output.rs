@@ -1,13 +1,12 @@
 //! Renders results as a table and as JSON.
 
 use std::fmt::Display;
-use std::io::{self, IsTerminal as _};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use roadstead_api::Time;
 use roadstead_cli_common::api::Received;
 use roadstead_cli_common::arguments::Format;
-use roadstead_cli_common::text_forms::{LINE_WIDTH, UNKNOWN, aligned, aligned_rows, shown, wrapped};
+use roadstead_cli_common::text_forms::{UNKNOWN, aligned, aligned_rows, fitted, shown, terminal};
 pub(super) use roadstead_proto::text::size;
 use serde_json::Value;
 
@@ -19,6 +18,7 @@ pub(crate) struct CommandOutput {
     text: String,
     /// `None` for an early part of the text, whose data is in the JSON of a later output.
     json: Option<Value>,
+    is_verbatim: bool,
 }
 
 /// A table column: its heading, and a function that renders the cell for an item.
@@ -26,12 +26,12 @@ pub(super) type Column<T> = (&'static str, fn(&T) -> String);
 
 impl CommandOutput {
     pub(super) fn new(text: impl Into<String>, json: Value) -> Self {
-        Self { text: text.into(), json: Some(json) }
+        Self { text: text.into(), json: Some(json), is_verbatim: false }
     }
 
     /// The first part of a text whose rest takes long. It prints nothing as JSON, which must be a single document.
     pub(super) fn early_text(text: String) -> Self {
-        Self { text, json: None }
+        Self { text, json: None, is_verbatim: false }
     }
 
     /// The output for a list: a table with one row per item. If the list is empty, the message in `none` is printed
@@ -52,9 +52,15 @@ impl CommandOutput {
         self
     }
 
+    /// Marks the text as the content of a file, which is not wrapped even on a terminal.
+    pub(super) fn verbatim(self) -> Self {
+        Self { is_verbatim: true, ..self }
+    }
+
     pub(super) fn shown(&self, format: Format) -> String {
         match format {
-            Format::Table => self.text.clone(),
+            Format::Table if self.is_verbatim => self.text.clone(),
+            Format::Table => fitted(&self.text, terminal::widths().stdout),
             Format::Json => self.json.as_ref().map(|json| format!("{json:#}\n")).unwrap_or_default(),
         }
     }
@@ -76,8 +82,7 @@ pub(super) fn rows_with_reasons<T>(columns: &[Column<T>], items: &[T], reason: f
     for (row, reason) in aligned_rows(&head, cells).iter().zip(reasons) {
         text.push_str(row);
         if let Some(reason) = reason {
-            let lines = wrapped(&format!("Reason: {}", shown(&reason)), line_width() - 2);
-            text.extend(lines.iter().map(|line| format!("  {line}\n")));
+            text += &format!("  Reason: {}\n", shown(&reason));
         }
     }
     text
@@ -121,11 +126,6 @@ impl ProgressLine {
     pub(super) fn end(self) {
         self.0.finish_and_clear();
     }
-}
-
-/// The width at which messages are wrapped. In a pipe they are not wrapped, so that `grep` finds each on one line.
-pub(super) fn line_width() -> usize {
-    if io::stdout().is_terminal() { LINE_WIDTH } else { usize::MAX }
 }
 
 /// Formats a value for a cell, without control characters, which could move the terminal's cursor.

@@ -2,12 +2,12 @@
 
 use std::error::Error;
 use std::fmt::{self, Display};
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io::{self, Write as _};
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 
-use crate::text_forms::wrapped_help;
+use crate::text_forms::{LINE_WIDTH, fitted, terminal, wrapped_help};
 
 /// The exit code for a failure at run time.
 pub const FAILURE: u8 = 1;
@@ -16,16 +16,16 @@ pub const USAGE: u8 = 64;
 
 /// Prints the help, the version or the usage error that clap returned instead of a command, and returns the exit code.
 pub fn after_parsing(error: &clap::Error) -> ExitCode {
-    let help = |is_terminal: bool| {
-        let is_styled = is_terminal && std::env::var_os("NO_COLOR").is_none();
+    let help = |width: Option<usize>| {
+        let is_styled = width.is_some() && std::env::var_os("NO_COLOR").is_none();
         let text = if is_styled { error.render().ansi().to_string() } else { error.to_string() };
-        wrapped_help(&text)
+        wrapped_help(&text, width.unwrap_or(LINE_WIDTH).min(LINE_WIDTH))
     };
+    let widths = terminal::widths();
     let printed = match error.kind() {
-        ErrorKind::DisplayHelp => write!(io::stdout(), "{}", help(io::stdout().is_terminal())),
-        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
-            write!(io::stderr(), "{}", help(io::stderr().is_terminal()))
-        }
+        ErrorKind::DisplayHelp => write!(io::stdout(), "{}", help(widths.stdout)),
+        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => write!(io::stderr(), "{}", help(widths.stderr)),
+        _ if error.use_stderr() && widths.stderr.is_some() => write!(io::stderr(), "{}", help(widths.stderr)),
         _ => error.print(),
     };
 
@@ -48,7 +48,7 @@ pub fn print(output: &impl Display) -> Result<(), OutputError> {
 /// Prints progress to standard error.
 pub fn progress(text: fmt::Arguments<'_>) {
     // A write error is ignored, because standard error may be closed.
-    let _ = writeln!(io::stderr(), "{text}");
+    let _ = writeln!(io::stderr(), "{}", fitted(&text.to_string(), terminal::widths().stderr));
 }
 
 fn flushed(written: io::Result<()>) -> Result<(), OutputError> {
@@ -70,9 +70,9 @@ fn exit_code(printed: Result<(), OutputError>) -> ExitCode {
     }
 }
 
-/// Prints an error with its causes on one line, and returns the exit code.
+/// Prints an error with its causes as one sentence, and returns the exit code.
 pub fn failed(code: u8, error: &(dyn Error + 'static)) -> ExitCode {
-    let _ = writeln!(io::stderr(), "roadstead: {}", sentence(error));
+    progress(format_args!("roadstead: {}", sentence(error)));
     ExitCode::from(code)
 }
 

@@ -44,5 +44,5 @@ pub async fn run(api: &Api, flags: &Flags) -> Result {
         FileFormat::Toml => render::file(&actual, group)?,
         FileFormat::Terraform => roadstead_terraform::export::code(api, group).await?,
     };
-    Ok(CommandOutput::new(file.clone(), json!({ "file": file })))
+    Ok(CommandOutput::new(file.clone(), json!({ "file": file })).verbatim())
 }

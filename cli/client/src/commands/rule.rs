@@ -7,6 +7,7 @@ use std::fmt::Write as _;
 use anyhow::{Context as _, anyhow, bail};
 use roadstead_api::{Effect, FullRegistry, GroupName, Request, Rule, RuleChange, RuleTrial, RuleTrialQuery, v1};
 use roadstead_cli_common::api::{Api, Received};
+use roadstead_cli_common::text_forms::{UNKNOWN, terminal};
 use roadstead_proto::configuration::rule as domain;
 use roadstead_proto::text::Note;
 use roadstead_proto::text::{count, shell_word};
@@ -360,7 +361,8 @@ pub(super) fn change(group: GroupName, change: &RuleChange) -> Request<Vec<Rule>
     v1::CHANGE_GROUP_RULES.id(group).fields(change)
 }
 
-/// Lists all rules, or those that hold in `registry`. A rule is never wrapped, so that it can be copied into a command.
+/// Lists all rules, or those that hold in `registry`. A rule is not put in a cell that wraps, so that it can be copied
+/// into a command.
 fn list(rules: &[Rule], registry: Option<&str>) -> String {
     if rules.is_empty() {
         return "There are no rules. To add one, see `roadstead rule create --help`.\n".to_owned();
@@ -372,6 +374,17 @@ fn list(rules: &[Rule], registry: Option<&str>) -> String {
     let width = rows.iter().map(|(rule, _)| rule.len()).max().unwrap_or(0).min(RULE_WIDTH_MAX);
 
     let mut text = String::new();
+    let message_width = rows.iter().map(|(_, message)| message.len()).max().unwrap_or(0);
+    if terminal::widths().stdout.is_some_and(|terminal| width + 2 + message_width > terminal) {
+        for (rule, message) in &rows[1..] {
+            let _ = writeln!(text, "{rule}");
+            if message != UNKNOWN {
+                let _ = writeln!(text, "    {message}");
+            }
+        }
+        return text;
+    }
+
     for (rule, message) in rows {
         if rule.len() <= width {
             let _ = writeln!(text, "{rule:width$}  {message}");

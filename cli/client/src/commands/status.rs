@@ -6,7 +6,7 @@ use roadstead_api::{
     TrafficStep, v1,
 };
 use roadstead_cli_common::api::{Api, Received};
-use roadstead_cli_common::text_forms::{LINE_WIDTH, shown, wrapped};
+use roadstead_cli_common::text_forms::{shown, terminal, wrapped};
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::text::{count, counted, percent};
 use roadstead_proto::time::DAY;
@@ -15,7 +15,7 @@ use serde_json::json;
 use super::registry;
 use crate::error::Result;
 use crate::names::{self, Names};
-use crate::output::{CommandOutput, cell, line_width, rows, size};
+use crate::output::{CommandOutput, cell, rows, size};
 
 pub(crate) const LONG_ABOUT: &str = "\
 Show whether pulls succeed, what needs attention, and the registries.
@@ -101,9 +101,8 @@ fn attention_text(attention: &Attention) -> String {
     let mut text = format!("{}\n", shown(&attention.summary()));
     for item in &attention.items {
         // In a pipe, the summary stays on one line for `grep`. The advice is only for people, also in a pager or a log.
-        let summary = wrapped(&shown(&item.summary), line_width() - LABEL_WIDTH).join(&format!("\n{indent}"));
-        text += &format!("{:<LABEL_WIDTH$}{summary}\n", item.severity.name());
-        for line in wrapped(&shown(&next_step(item)), LINE_WIDTH - LABEL_WIDTH) {
+        text += &format!("{:<LABEL_WIDTH$}{}\n", item.severity.name(), shown(&item.summary));
+        for line in wrapped(&shown(&next_step(item)), terminal::text_width().saturating_sub(LABEL_WIDTH)) {
             text += &format!("{indent}{line}\n");
         }
     }

@@ -7,7 +7,7 @@ use anyhow::ensure;
 use roadstead_api::{Cause, CauseCount, Story, Why, WhyQuery, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::named;
-use roadstead_cli_common::text_forms::{LINE_WIDTH, UNKNOWN, wrapped};
+use roadstead_cli_common::text_forms::{UNKNOWN, terminal, wrapped};
 use roadstead_proto::records::story::search_terms::SearchTerms;
 
 use crate::error::{InputError, Result};
@@ -183,7 +183,8 @@ fn request_details(story: &Story) -> String {
 }
 
 fn paragraph(indent: usize, text: &str) -> String {
-    wrapped(&cell(text), LINE_WIDTH - indent).iter().map(|line| format!("{:indent$}{line}\n", "")).collect()
+    let width = terminal::text_width().saturating_sub(indent);
+    wrapped(&cell(text), width).iter().map(|line| format!("{:indent$}{line}\n", "")).collect()
 }
 
 /// Renders the recorded timeline of a failed or slow request. Each phase of the request gets one line, with its details

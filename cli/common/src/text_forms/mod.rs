@@ -23,6 +23,7 @@ mod network;
 mod protected_images;
 mod size;
 mod table;
+pub mod terminal;
 mod toml_error;
 mod wrap;
 
@@ -33,4 +34,4 @@ pub use protected_images::ProtectedImages;
 pub use size::{STORE_SIZE_MIN, SizeText};
 pub use table::{UNKNOWN, aligned, aligned_rows, shown};
 pub use toml_error::toml_error;
-pub use wrap::{LINE_WIDTH, wrapped, wrapped_help};
+pub use wrap::{LINE_WIDTH, fitted, wrapped, wrapped_help};

@@ -1,8 +1,10 @@
 //! Renders text tables, and removes control characters from untrusted text.
 
 use std::fmt::Write as _;
+use std::time::SystemTime;
 
-use super::wrap::{LINE_WIDTH, columns, wrapped};
+use super::terminal;
+use super::wrap::{LINE_WIDTH, columns, fitted, with_short_digests, wrapped};
 
 /// Placeholder for an unknown value.
 pub const UNKNOWN: &str = "-";
@@ -11,9 +13,13 @@ pub const UNKNOWN: &str = "-";
 /// table is still too wide, the second stops at 10, which fits a date or a size in bytes. Timestamps are never wrapped.
 const LEAST_WIDTHS: [usize; 2] = [19, 10];
 const GAP: &str = "  ";
+/// The number of rows from which a value that they all share is stated only once.
+const REPEATED_ROWS_MIN: usize = 3;
 
-/// Aligns columns to their widest cell. If the table is wider than [`LINE_WIDTH`], its widest cells continue on further
-/// lines. They are wrapped only at spaces, so that names can be copied and searched for, even if the table stays too wide.
+/// Aligns columns to their widest cell. If the table is too wide, its widest cells continue on further lines. They are
+/// wrapped only at spaces, so that names can be copied and searched for.
+///
+/// A pipe gets all values in full, even if the table stays wider than [`LINE_WIDTH`]. A terminal gets a table that fits.
 pub fn aligned(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     aligned_rows(head, rows).concat()
 }
@@ -22,22 +28,126 @@ pub fn aligned(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String
 pub fn aligned_rows(head: &[&str], rows: impl Iterator<Item = Vec<String>>) -> Vec<String> {
     let head = head.iter().map(|cell| (*cell).to_owned()).collect();
     let rows: Vec<Vec<String>> = std::iter::once(head).chain(rows).collect();
-    let widths = column_widths(&rows);
+    if let Some(width) = terminal::widths().stdout {
+        return for_terminal(rows, width, SystemTime::now());
+    }
 
-    let mut texts = Vec::new();
-    for row in &rows {
-        let mut text = String::new();
-        let cells: Vec<Vec<String>> = row.iter().zip(&widths).map(|(cell, width)| wrapped(cell, *width)).collect();
-        for number in 0..cells.iter().map(Vec::len).max().unwrap_or(0) {
-            let mut line = String::new();
-            for (cell, width) in cells.iter().zip(&widths) {
-                let _ = write!(line, "{:<width$}{GAP}", cell.get(number).map_or("", String::as_str));
-            }
-            let _ = writeln!(text, "{}", line.trim_end());
-        }
-        texts.push(text);
+    let widths = column_widths(&rows, LINE_WIDTH, &LEAST_WIDTHS);
+    rows.iter().map(|row| row_text(row, &widths)).collect()
+}
+
+/// Renders `rows`, of which the first is the heading, with short digests and relative times. Columns that never vary
+/// are stated once, above the table. The last columns move below their row if there is still no room for them.
+fn for_terminal(mut rows: Vec<Vec<String>>, width: usize, now: SystemTime) -> Vec<String> {
+    let count = rows[0].len();
+    for row in &mut rows {
+        row.resize(count, String::new());
+    }
+    for heading in &mut rows[0] {
+        *heading = heading.replace(" (UTC)", "");
+    }
+
+    let shared = remove_constant_columns(&mut rows, now);
+    for cell in rows.iter_mut().flatten() {
+        *cell = short_cell(cell, now);
+    }
+
+    let widths = fitting_widths(&rows, width);
+    let head = &rows[0];
+    let mut texts = vec![fitted(&shared, Some(width)) + &row_text(head, &widths)];
+    for row in &rows[1..] {
+        let moved = head.iter().zip(row).skip(widths.len());
+        texts.push(row_text(row, &widths) + &labelled_cells(moved, width));
     }
     texts
+}
+
+/// Removes the columns that are empty or have one value, except the first. Returns a paragraph with those values.
+fn remove_constant_columns(rows: &mut [Vec<String>], now: SystemTime) -> String {
+    let mut shared = String::new();
+    for column in (1..rows[0].len()).rev() {
+        let cells: Vec<&String> = rows[1..].iter().map(|row| &row[column]).collect();
+        let Some(value) = cells.first() else { break };
+
+        if !cells.iter().all(|cell| is_blank(cell)) {
+            if cells.len() < REPEATED_ROWS_MIN || cells.iter().any(|cell| cell != value) {
+                continue;
+            }
+            shared = format!("{}: {}\n{shared}", rows[0][column], short_cell(value, now));
+        }
+        for row in rows.iter_mut() {
+            row.remove(column);
+        }
+    }
+    if shared.is_empty() { shared } else { shared + "\n" }
+}
+
+fn is_blank(cell: &str) -> bool {
+    cell.is_empty() || cell == UNKNOWN
+}
+
+fn short_cell(cell: &str, now: SystemTime) -> String {
+    let Ok(time) = humantime::parse_rfc3339_weak(cell) else { return with_short_digests(cell) };
+    match now.duration_since(time) {
+        Ok(age) => format!("{} ago", rough_duration(age.as_secs())),
+        Err(future) => format!("in {}", rough_duration(future.duration().as_secs())),
+    }
+}
+
+/// Formats a duration in one unit, as `kubectl` does: `45s`, `12m`, `3h`, `89d`.
+fn rough_duration(seconds: u64) -> String {
+    match seconds {
+        0..120 => format!("{seconds}s"),
+        120..7200 => format!("{}m", seconds / 60),
+        7200..172_800 => format!("{}h", seconds / 3600),
+        _ => format!("{}d", seconds / 86_400),
+    }
+}
+
+/// The widths of as many leading columns as fit into `width`, and of at least one.
+fn fitting_widths(rows: &[Vec<String>], width: usize) -> Vec<usize> {
+    let mut rows = rows.to_vec();
+    loop {
+        let widths = column_widths(&rows, width, &LEAST_WIDTHS[..1]);
+        if widths.len() <= 1 || total_width(&widths) <= width {
+            return widths;
+        }
+        for row in &mut rows {
+            row.pop();
+        }
+    }
+}
+
+/// Renders pairs of a heading and a cell on indented lines, with as many on each line as fit.
+fn labelled_cells<'a>(cells: impl Iterator<Item = (&'a String, &'a String)>, width: usize) -> String {
+    let mut lines: Vec<String> = Vec::new();
+    for (heading, cell) in cells.filter(|(_, cell)| !is_blank(cell)) {
+        let labelled = format!("{GAP}{heading}: {cell}");
+        match lines.last_mut() {
+            Some(line) if columns(line) + columns(&labelled) <= width => line.push_str(&labelled),
+            _ => lines.push(labelled),
+        }
+    }
+    lines.iter().map(|line| fitted(line, Some(width)) + "\n").collect()
+}
+
+/// Renders as many cells of a row as there are `widths`.
+fn row_text(row: &[String], widths: &[usize]) -> String {
+    let cells: Vec<Vec<String>> = row.iter().zip(widths).map(|(cell, width)| wrapped(cell, *width)).collect();
+
+    let mut text = String::new();
+    for number in 0..cells.iter().map(Vec::len).max().unwrap_or(0) {
+        let mut line = String::new();
+        for (cell, width) in cells.iter().zip(widths) {
+            let _ = write!(line, "{:<width$}{GAP}", cell.get(number).map_or("", String::as_str));
+        }
+        let _ = writeln!(text, "{}", line.trim_end());
+    }
+    text
+}
+
+fn total_width(widths: &[usize]) -> usize {
+    widths.iter().sum::<usize>() + GAP.len() * widths.len().saturating_sub(1)
 }
 
 /// Whether a cell has the form `2027-01-15 08:00:00`.
@@ -45,7 +155,7 @@ fn is_timestamp(cell: &str) -> bool {
     cell.chars().map(|char| if char.is_ascii_digit() { '0' } else { char }).eq("0000-00-00 00:00:00".chars())
 }
 
-fn column_widths(rows: &[Vec<String>]) -> Vec<usize> {
+fn column_widths(rows: &[Vec<String>], width: usize, least_widths: &[usize]) -> Vec<usize> {
     let count = rows.iter().map(Vec::len).max().unwrap_or(0);
     let longest_parts = |separators: &[char]| -> Vec<usize> {
         let cells = |column: usize| rows.iter().filter_map(move |row| row.get(column));
@@ -58,8 +168,8 @@ fn column_widths(rows: &[Vec<String>]) -> Vec<usize> {
     let mut widths = longest_parts(&['\n']);
     let words = longest_parts(&['\n', ' ']);
 
-    for least in LEAST_WIDTHS {
-        while widths.iter().sum::<usize>() + GAP.len() * count.saturating_sub(1) > LINE_WIDTH
+    for &least in least_widths {
+        while total_width(&widths) > width
             && let Some(widest) = (0..count)
                 .filter(|column| widths[*column] > words[*column].max(least))
                 .max_by_key(|column| widths[*column])
@@ -79,6 +189,32 @@ pub fn shown(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Renders rows whose cells are separated by `|`.
+    fn on_terminal(rows: &[&str], width: usize) -> String {
+        let rows = rows.iter().map(|row| row.split('|').map(str::to_owned).collect()).collect();
+        let now = humantime::parse_rfc3339("2027-01-15T08:00:00Z").unwrap();
+        for_terminal(rows, width, now).concat()
+    }
+
+    #[test]
+    fn a_terminal_gets_short_digests_and_relative_times() {
+        let row = format!("sha256:{}|2027-01-15 07:55:00|2027-01-18 08:00:00", "0".repeat(64));
+        let table = on_terminal(&["DIGEST|SEEN (UTC)|ENDS", &row], 80);
+        assert_eq!(table, "DIGEST               SEEN    ENDS\nsha256:000000000000  5m ago  in 3d\n");
+    }
+
+    #[test]
+    fn a_terminal_gets_a_shared_value_once_and_no_empty_column() {
+        let table = on_terminal(&["WHO|IMAGE|PULLS|NOTES", "a|node:22|1|-", "b|node:22|1|-", "c|node:22|2|-"], 80);
+        assert_eq!(table, "IMAGE: node:22\n\nWHO  PULLS\na    1\nb    1\nc    2\n");
+    }
+
+    #[test]
+    fn columns_that_do_not_fit_a_terminal_move_below_their_row() {
+        let table = on_terminal(&["WHO|IMAGE|TEAM|PULLS", "ci|docker.io/library/node:22|shop|7"], 32);
+        assert_eq!(table, "WHO  IMAGE\nci   docker.io/library/node:22\n  TEAM: shop  PULLS: 7\n");
+    }
 
     #[test]
     fn a_wide_cell_continues_in_its_column() {

@@ -1,11 +1,20 @@
 //! Breaks long lines at spaces. A word is never broken, so that names and digests can be copied.
 
-/// The maximum width of tables and help texts, in characters.
+use std::fmt::Write as _;
+
+/// The maximum width of tables and help texts outside a terminal, in characters.
 pub const LINE_WIDTH: usize = 120;
 
 /// The length from which a line of help text counts as wrapped by hand. Such a line is joined with the next one before
 /// the text is wrapped again. A shorter line keeps its line break.
 const FULL_LINE: usize = 100;
+
+/// The least room that a hanging indent must leave for the text.
+const TEXT_WIDTH_MIN: usize = 28;
+
+const DIGEST_PREFIX: &str = "sha256:";
+/// The number of digits by which commands accept a digest.
+const SHORT_DIGEST: usize = 12;
 
 /// The width of a text on a terminal, in characters. ANSI escape sequences for styles do not count.
 pub(super) fn columns(text: &str) -> usize {
@@ -31,25 +40,96 @@ pub fn wrapped(text: &str, width: usize) -> Vec<String> {
     lines
 }
 
-/// Wraps a help text to the line width. The description of an option or a command gets a hanging indent, aligned with
-/// the description's first word.
-pub fn wrapped_help(help: &str) -> String {
+/// Wraps the lines of a text that are wider than a terminal. Without a `width`, the text is unchanged, so that `grep`
+/// finds each message on one line.
+pub fn fitted(text: &str, width: Option<usize>) -> String {
+    let Some(width) = width else { return text.to_owned() };
+    let lines: Vec<String> = text.split('\n').map(|line| fitted_line(line, width)).collect();
+    lines.join("\n")
+}
+
+/// Wraps a help text at `width` columns.
+pub fn wrapped_help(help: &str, width: usize) -> String {
     let is_prose = |line: &str| !line.is_empty() && !line.starts_with(' ');
     let lines: Vec<&str> = help.lines().collect();
 
     let mut text = String::new();
     for paragraph in lines.chunk_by(|line, next| is_prose(line) && is_prose(next) && columns(line) >= FULL_LINE) {
-        let line = paragraph.join(" ");
-        let mut gaps = line.rmatch_indices("  ").map(|(at, _)| at + 2);
-        let description_at = gaps.find(|at| columns(&line[..*at]) <= LINE_WIDTH / 2).unwrap_or(0);
-        let (start, description) = line.split_at(description_at);
-
-        let indent = columns(start);
-        let line_break = format!("\n{:indent$}", "");
-        let description = wrapped(description, LINE_WIDTH - indent).join(&line_break);
-        text += &format!("{start}{description}\n");
+        let _ = writeln!(text, "{}", fitted_line(&paragraph.join(" "), width));
     }
     text
+}
+
+/// Wraps one line. Text that follows a label or an option gets a hanging indent, aligned with its first word.
+fn fitted_line(line: &str, width: usize) -> String {
+    if columns(line) <= width {
+        return line.to_owned();
+    }
+    if line.trim_start().starts_with("roadstead ") || line.starts_with("  docker ") {
+        return continued(line, width);
+    }
+    if let Some((introduction, arguments)) = line.split_once(": roadstead ") {
+        let command = continued(&format!("  roadstead {arguments}"), width);
+        return format!("{}\n{command}", fitted_line(&format!("{introduction}:"), width));
+    }
+
+    let indent_max = width.saturating_sub(TEXT_WIDTH_MIN).min(LINE_WIDTH / 2);
+    let mut gaps = line.rmatch_indices("  ").map(|(at, _)| at + 2).filter(|at| !line[*at..].starts_with(' '));
+    let text_at = gaps.find(|at| columns(&line[..*at]) <= indent_max).unwrap_or(0);
+    let (start, text) = line.split_at(text_at);
+
+    let indent = columns(start);
+    let room = width - indent;
+    let text = if longest_word(text) > room { with_short_digests(text) } else { text.to_owned() };
+    if longest_word(&text) > room {
+        return wrapped(format!("{start}{text}").trim_start(), width).join("\n");
+    }
+
+    let line_break = format!("\n{:indent$}", "");
+    format!("{start}{}", wrapped(&text, room).join(&line_break))
+}
+
+/// Wraps a shell command with backslashes, and never within quotes, so that it still works when it is copied.
+fn continued(command: &str, width: usize) -> String {
+    const CONTINUATION: &str = " \\";
+    let indent = command.len() - command.trim_start().len();
+
+    let mut quote = None;
+    let is_separator = |char: char| {
+        if quote == Some(char) {
+            quote = None;
+        } else if quote.is_none() && matches!(char, '\'' | '"') {
+            quote = Some(char);
+        }
+        char == ' ' && quote.is_none()
+    };
+    let mut words = command[indent..].split(is_separator);
+
+    let mut text = String::new();
+    let mut line = format!("{:indent$}{}", "", words.next().unwrap_or_default());
+    for word in words {
+        if columns(&line) + 1 + columns(word) + CONTINUATION.len() > width {
+            let _ = writeln!(text, "{line}{CONTINUATION}");
+            line = " ".repeat(indent + 1);
+        }
+        let _ = write!(line, " {word}");
+    }
+    text + &line
+}
+
+fn longest_word(text: &str) -> usize {
+    text.split(' ').map(columns).max().unwrap_or(0)
+}
+
+/// Shortens each digest in a text to its first digits.
+pub(super) fn with_short_digests(text: &str) -> String {
+    let mut parts = text.split(DIGEST_PREFIX);
+    let mut short = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let digits = part.bytes().take_while(u8::is_ascii_hexdigit).count();
+        let _ = write!(short, "{DIGEST_PREFIX}{}{}", &part[..digits.min(SHORT_DIGEST)], &part[digits..]);
+    }
+    short
 }
 
 #[cfg(test)]
@@ -64,6 +144,28 @@ mod tests {
     #[test]
     fn a_description_continues_in_its_column() {
         let line = format!("  \u{1b}[1m--flag\u{1b}[0m  {}", "a".repeat(108));
-        assert_eq!(wrapped_help(&format!("{line} b c")), format!("{line} b\n          c\n"));
+        assert_eq!(wrapped_help(&format!("{line} b c"), LINE_WIDTH), format!("{line} b\n          c\n"));
+    }
+
+    #[test]
+    fn only_a_terminal_gets_wrapped_lines() {
+        let text = "ok  server  the server at this address is ready\n";
+        assert_eq!(fitted(text, None), text);
+        assert_eq!(fitted(text, Some(40)), "ok  server  the server at this address\n            is ready\n");
+    }
+
+    #[test]
+    fn a_digest_is_shortened_only_if_it_cannot_fit() {
+        let line = format!("digest      sha256:{}", "a".repeat(64));
+        assert_eq!(fitted(&line, Some(90)), line);
+        assert_eq!(fitted(&line, Some(80)), "digest      sha256:aaaaaaaaaaaa");
+    }
+
+    #[test]
+    fn a_wrapped_command_can_be_copied() {
+        let line = "To restore it, run: roadstead rule create 'deny a/b until 2030-01-01' --reason old";
+        let expected =
+            "To restore it, run:\n  roadstead rule create \\\n    'deny a/b until 2030-01-01' \\\n    --reason old";
+        assert_eq!(fitted(line, Some(40)), expected);
     }
 }

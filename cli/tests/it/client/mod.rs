@@ -24,6 +24,7 @@ mod rules;
 mod sign_in;
 mod subcommands;
 mod teams;
+mod terminal;
 mod tokens;
 mod upstream_defaults;
 mod upstream_passwords;

@@ -10,7 +10,7 @@ use roadstead_api::{Caller, FullRegistry, Role, v1};
 use roadstead_cli_common::api::{Api, ApiError};
 use roadstead_cli_common::exit::sentence;
 use roadstead_cli_common::saved_logins::host_of;
-use roadstead_cli_common::text_forms::{LINE_WIDTH, shown, wrapped};
+use roadstead_cli_common::text_forms::{shown, terminal, wrapped};
 use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::text::list;
 use rustix::process::geteuid;
@@ -487,13 +487,13 @@ fn summary(setup: &Setup, ServerAnswer { registry, pool, .. }: &ServerAnswer) ->
         Some(Caller { name, .. }) => cell(name),
         None => "none".to_owned(),
     };
-    let hosts = wrapped(&setup.host_names().join(", "), LINE_WIDTH - 10).join("\n          ");
+    let hosts = wrapped(&setup.host_names().join(", "), terminal::text_width().saturating_sub(10)).join("\n          ");
     let (registry, mode) = (cell(registry.name()), meaning(setup.mode));
     format!("Registry  {registry}\nHosts     {hosts}\nToken     {token}\nMode      {mode}\n")
 }
 
 fn paragraphs(warnings: &[String]) -> String {
-    let lines = warnings.iter().map(|warning| wrapped(&format!("Warning: {}", shown(warning)), LINE_WIDTH));
+    let lines = warnings.iter().map(|warning| wrapped(&format!("Warning: {}", shown(warning)), terminal::text_width()));
     lines.map(|lines| format!("\n{}\n", lines.join("\n"))).collect()
 }
 

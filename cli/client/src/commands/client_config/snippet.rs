@@ -152,7 +152,7 @@ pub(super) async fn run(api: &Api, client: ConfiguredClient, registry: Option<&s
         progress(format_args!("{line}"));
     }
     progress(format_args!("For {}:", snippet.path));
-    Ok(CommandOutput::new(&snippet.content, json!(snippet)))
+    Ok(CommandOutput::new(&snippet.content, json!(snippet)).verbatim())
 }
 
 #[cfg(test)]

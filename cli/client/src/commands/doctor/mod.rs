@@ -9,7 +9,7 @@ use anyhow::ensure;
 use roadstead_api::{AttentionQuery, AttentionSeverity, FullRegistry, v1};
 use roadstead_cli_common::api::{Api, ApiError, Readiness, Received};
 use roadstead_cli_common::exit::sentence;
-use roadstead_cli_common::text_forms::{shown, wrapped};
+use roadstead_cli_common::text_forms::shown;
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::limits::EXPIRY_ERROR_DAYS;
 use roadstead_proto::text::counted;
@@ -24,7 +24,7 @@ use super::status::next_step;
 use crate::error::Result;
 use crate::find::{Named as _, registry};
 use crate::names::Names;
-use crate::output::{CommandOutput, cell, line_width};
+use crate::output::{CommandOutput, cell};
 use crate::runtimes::{Address, InstalledClient, Machine, Runtime};
 
 pub(crate) const LONG_ABOUT: &str = "\
@@ -175,7 +175,7 @@ pub async fn run(api: &Api, flags: Flags, machine: &Machine, say: impl Fn(Comman
     }
 
     let failed = checks.iter().filter(|check| check.outcome == Failed).count();
-    say(report(&checks, line_width()));
+    say(report(&checks));
     ensure!(failed == 0, "failed checks: {failed}");
     Ok(())
 }
@@ -263,7 +263,7 @@ async fn attention(api: &Api, query: &AttentionQuery) -> Vec<Check> {
     checks
 }
 
-fn report(checks: &[Check], line_width: usize) -> CommandOutput {
+fn report(checks: &[Check]) -> CommandOutput {
     let width = checks.iter().map(|check| check.what.len()).max().unwrap_or(0);
     let mut text = String::new();
     for check in checks {
@@ -272,10 +272,7 @@ fn report(checks: &[Check], line_width: usize) -> CommandOutput {
             Failed => "NO",
             Info => "--",
         };
-        let start = format!("{mark}  {:<width$}  ", check.what);
-        let lines = wrapped(&shown(&check.says), line_width.saturating_sub(start.len()));
-        let line_break = format!("\n{}", " ".repeat(start.len()));
-        text.push_str(&format!("{start}{}\n", lines.join(&line_break)));
+        text += &format!("{mark}  {:<width$}  {}\n", check.what, shown(&check.says));
     }
 
     let json = checks.iter().map(|check| {
@@ -291,7 +288,6 @@ mod tests {
 
     use super::*;
     use roadstead_cli_common::arguments::Format;
-    use roadstead_cli_common::text_forms::LINE_WIDTH;
 
     #[test]
     fn an_unavailable_bucket_and_an_old_certificate_are_found() {
@@ -321,9 +317,8 @@ mod tests {
             Check::new("pull", Failed, "it fails"),
         ];
         let text = "ok  server  http://127.0.0.1:8080 lives\n--  docker  it does not\nNO  pull    it fails\n";
-        assert_eq!(report(&checks, LINE_WIDTH).shown(Format::Table), text);
-        assert!(report(&checks, 35).shown(Format::Table).contains(":8080\n            lives\n"));
-        let json: Value = serde_json::from_str(&report(&checks, LINE_WIDTH).shown(Format::Json)).unwrap();
+        assert_eq!(report(&checks).shown(Format::Table), text);
+        let json: Value = serde_json::from_str(&report(&checks).shown(Format::Json)).unwrap();
         assert_eq!(json[2], json!({"check": "pull", "well": false, "says": "it fails"}));
     }
 }

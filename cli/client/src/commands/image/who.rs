@@ -116,13 +116,12 @@ pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) ->
     }
 
     answer.machines = answer.digest.is_some().then(|| found.clone());
-    let text = if csv {
+    if csv {
         eprint!("{}", machines::gaps(&found));
-        answer.to_csv()
+        say(CommandOutput::new(answer.to_csv(), json!(answer)).verbatim());
     } else {
-        machines::text("The tokens were used from these machines:", &found)
-    };
-    say(CommandOutput::new(text, json!(answer)));
+        say(CommandOutput::new(machines::text("The tokens were used from these machines:", &found), json!(answer)));
+    }
     outcome
 }
 
@@ -187,7 +186,7 @@ pub(super) async fn pulled(api: &Api, PulledFlags { image, filter, group }: Pull
     let images: BTreeSet<_> = listed
         .flat_map(|puller| puller.tagged_names().into_iter().map(|name| format!("{name}@{}", puller.digest)))
         .collect();
-    Ok(CommandOutput::new(images.iter().map(|image| cell(image) + "\n").collect::<String>(), json!(images)))
+    Ok(CommandOutput::new(images.iter().map(|image| cell(image) + "\n").collect::<String>(), json!(images)).verbatim())
 }
 
 fn incomplete(answer: &Pullers) -> String {

@@ -1,0 +1,98 @@
+//! The output of the everyday commands on a narrow terminal.
+
+#![cfg(target_os = "linux")]
+
+use std::fs::File;
+use std::io::Read as _;
+
+use rustix::fs::{Mode, OFlags};
+use rustix::pty::{self, OpenptFlags};
+use rustix::termios::{self, Winsize};
+
+use super::console::Console;
+use crate::test_env::{REPOSITORY, TAG};
+
+const COLUMNS: u16 = 80;
+
+/// Runs a command on a terminal of [`COLUMNS`] columns, and returns what the terminal shows.
+fn on_terminal(console: &Console, line: &str) -> String {
+    let screen = pty::openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).unwrap();
+    pty::unlockpt(&screen).unwrap();
+    termios::tcsetwinsize(&screen, Winsize { ws_row: 24, ws_col: COLUMNS, ws_xpixel: 0, ws_ypixel: 0 }).unwrap();
+    let path = pty::ptsname(&screen, Vec::new()).unwrap();
+    let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
+    let terminal = rustix::fs::open(path.as_c_str(), flags, Mode::empty()).unwrap();
+
+    let arguments: Vec<&str> = line.split(' ').collect();
+    let mut command = console.with_test_environment(console.command(&arguments));
+    // A dumb terminal gets no progress bars.
+    command.env("NO_COLOR", "1").env("TERM", "dumb");
+    let mut child = command.stderr(terminal.try_clone().unwrap()).stdout(terminal).spawn().unwrap();
+    drop(command);
+
+    // Reading ends with an error once the command has closed the terminal.
+    let mut bytes = Vec::new();
+    let _ = File::from(screen).read_to_end(&mut bytes);
+    let shown = String::from_utf8(bytes).unwrap().replace('\r', "");
+
+    assert!(child.wait().unwrap().success(), "{line}:\n{shown}");
+    shown
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn everyday_commands_fit_into_80_columns() {
+    let console = Console::new().await;
+    let image = format!("{REPOSITORY}:{TAG}");
+    let long_text = "a long text ".repeat(12);
+    console.env.pull(&console.roadstead, TAG).await;
+    console.env.get(&console.roadstead, "manifests/missing").await;
+    console.env.until_recorded(&console.roadstead).await;
+    console.does(&["rule", "create", "warn **", "--reason", long_text.trim(), "--yes"]);
+    console.does(&["registry", "create", "ci", "--description", long_text.trim()]);
+    console.install("docker", "exit 1");
+
+    for line in [
+        "status",
+        "doctor",
+        "why",
+        "audit",
+        "image list",
+        &format!("image who {image}"),
+        &format!("image history {image}"),
+        &format!("image explain {image}"),
+        "image recall --list",
+        "token list",
+        "rule list",
+        "upstream list",
+        "upstream show local",
+        "registry list",
+        "team list",
+        "sign-in list",
+        "usage savings",
+        "usage adoption",
+        "cache list",
+        "check status",
+        "--help",
+        "audit -h",
+        "why --help",
+        "rule create --help",
+    ] {
+        let shown = on_terminal(&console, line);
+        assert!(shown.lines().all(|row| row.chars().count() <= usize::from(COLUMNS)), "{line}:\n{shown}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pipes_get_full_values_and_files_are_never_wrapped() {
+    let console = Console::new().await;
+    let history = format!("image history {REPOSITORY}:{TAG}");
+    console.env.pull(&console.roadstead, TAG).await;
+    console.does(&["registry", "create", "ci", "--description", "a long text ".repeat(12).trim()]);
+
+    let piped = console.does(&history.split(' ').collect::<Vec<_>>());
+    let shown = on_terminal(&console, &history);
+
+    assert!(piped.contains(console.env.image.digest()), "{piped}");
+    assert!(!shown.contains(console.env.image.digest()) && shown.contains(" ago"), "{shown}");
+    assert_eq!(on_terminal(&console, "export"), console.does(&["export"]));
+}
