@@ -270,6 +270,13 @@ mod tests {
     }
 
     #[test]
+    fn own_options_are_not_listed_under_those_of_the_server() {
+        let help = parse(["roadstead", "audit", "-h"].map(OsString::from)).unwrap_err().to_string();
+        let (own, of_server) = help.split_once("Server:").unwrap();
+        assert!(own.contains("--limit") && of_server.contains("--url"), "{help}");
+    }
+
+    #[test]
     fn every_command_has_a_long_help_text() {
         for (words, part) in [
             (&["serve"][..], "Roadstead creates a virtual registry named `all`"),

@@ -126,10 +126,11 @@ pub struct WithSubcommand<C: clap::Subcommand> {
 #[derive(Debug, clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub struct WithFlags<F: clap::Args> {
-    #[command(flatten)]
-    access: ServerAccess,
+    // These come first, because clap keeps the heading of `access` for all later options.
     #[command(flatten)]
     flags: F,
+    #[command(flatten)]
+    access: ServerAccess,
 }
 
 #[derive(Debug, clap::Args)]
