@@ -191,7 +191,7 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
         }
         client_config::installed::connection(&variable, ca_of(&access).as_deref())
     };
-    // A failed pull leads to `why` and then to `image explain`, often on a runner that has only the installed token.
+    // A failed pull leads to `status`, `why` and `image explain`, often on a runner that has only the installed token.
     let own_or_installed_api = || -> anyhow::Result<Api> {
         let own = Connection::find(server.clone(), &variable)?;
         let installed = if own.token.is_none() && remembered.is_none() { installed()? } else { None };
@@ -206,7 +206,7 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
     };
 
     match command {
-        Command::Status(_) => status::run(&api()?, say).await?,
+        Command::Status(_) => status::run(&own_or_installed_api()?, say).await?,
         Command::Ui(_) => say(login::ui::run(&api()?).await?),
         Command::Image(WithSubcommand { command, .. }) => image::run(&own_or_installed_api()?, command, say).await?,
         Command::Audit(WithFlags { flags, .. }) => audit::run(&api()?, flags, say).await?,

@@ -346,7 +346,7 @@ async fn doctor_finds_the_server_and_the_token_in_the_installed_files() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn why_and_image_find_the_server_and_the_token_in_the_installed_files() {
+async fn status_why_and_image_find_the_server_and_the_token_in_the_installed_files() {
     let runner = RunnerFixture::new().await;
     runner.install("");
     runner.console.env.get(&runner.console.roadstead, "manifests/missing").await;
@@ -358,6 +358,9 @@ async fn why_and_image_find_the_server_and_the_token_in_the_installed_files() {
 
     let history = runner.without_server(&["image", "history", "library/demo:missing"]);
     assert_eq!(history.code, Some(0), "{history:?}");
+
+    let status = runner.without_server(&["status"]);
+    assert!(status.code == Some(0) && status.out.contains(&runner.console.roadstead.url), "{status:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
