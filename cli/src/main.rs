@@ -68,6 +68,7 @@ fn main() -> ExitCode {
         Command::Healthcheck => run_command(healthcheck::plan(variable), |plan| Ok(healthcheck::run(plan)?)),
         Command::Client(command) => match roadstead_client::run(*command, variable) {
             Ok(()) => ExitCode::SUCCESS,
+            Err(error) if error.is::<roadstead_client::AlreadyReported>() => ExitCode::from(exit::FAILURE),
             Err(error) => exit::failed(roadstead_client::exit_code(&error), &*error),
         },
         Command::CredentialHelper { action } => roadstead_client::credential_helper::run(action, variable),

@@ -52,6 +52,11 @@ pub(crate) enum ClientError {
     NoImage(String),
 }
 
+/// The command has failed, and its output ends by saying so. Only the exit code is left to set.
+#[derive(Debug, thiserror::Error)]
+#[error("the command failed")]
+pub struct AlreadyReported;
+
 /// [`USAGE`] if the command line, a file or the environment is invalid, and otherwise [`FAILURE`].
 pub fn exit_code(error: &anyhow::Error) -> u8 {
     if error.is::<InputError>() || error.is::<ServerAccessError>() { USAGE } else { FAILURE }

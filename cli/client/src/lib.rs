@@ -27,7 +27,7 @@ use commands::{
     apply, audit, backup, cache, check, client_config, doctor, export, group, image, key, login, registry, rule,
     sign_in, status, team, token, upstream, usage, webhook, whoami, why,
 };
-pub use error::exit_code;
+pub use error::{AlreadyReported, exit_code};
 use output::CommandOutput;
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::connection::{CA_VARIABLE, Connection, ServerAccess};
@@ -230,7 +230,9 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
         Command::Backup(WithFlags { flags, .. }) => say(backup::run(&api()?, flags).await?),
         Command::Key(WithSubcommand { command, .. }) => say(key::run(&api()?, command).await?),
         Command::Cache(WithSubcommand { command, .. }) => cache::run(&api()?, command, say).await?,
-        Command::Why(WithFlags { flags, .. }) => why::run(&own_or_installed_api()?, flags, say).await?,
+        Command::Why(WithFlags { flags, .. }) => {
+            why::run(&own_or_installed_api()?, flags, &Machine::from_environment(&variable), say).await?;
+        }
         Command::Usage(WithSubcommand { command, .. }) => say(usage::run(&api()?, command).await?),
         Command::Apply(WithFlags { flags, .. }) => apply::run(&api()?, flags, &variable, say).await?,
         Command::Export(WithFlags { flags, .. }) => say(export::run(&api()?, &flags).await?),

@@ -5,13 +5,16 @@ use std::io::{IsTerminal as _, Read as _};
 
 use anyhow::ensure;
 use roadstead_api::{Cause, CauseCount, Story, Why, WhyQuery, v1};
-use roadstead_cli_common::api::Api;
+use roadstead_cli_common::api::{Api, ApiError};
 use roadstead_cli_common::arguments::named;
+use roadstead_cli_common::exit::progress;
 use roadstead_cli_common::text_forms::{UNKNOWN, terminal, wrapped};
 use roadstead_proto::records::story::search_terms::SearchTerms;
 
+use super::client_config::installed::{OUTAGE_REMEDY, is_enforced};
 use crate::error::{InputError, Result};
 use crate::output::{Column, CommandOutput, cell, optional, rows, short_image, time};
+use crate::runtimes::Machine;
 
 pub(crate) const LONG_ABOUT: &str = "\
 Find out why a pull failed or was slow.
@@ -46,7 +49,7 @@ fn search_terms(text: &[String]) -> Result<SearchTerms, InputError> {
     if text == "-" {
         let input = std::io::stdin();
         if input.is_terminal() {
-            roadstead_cli_common::exit::progress(format_args!("Paste the client's output, then press Ctrl-D."));
+            progress(format_args!("Paste the client's output, then press Ctrl-D."));
         }
         let mut bytes = Vec::new();
         input.take(INPUT_MAX).read_to_end(&mut bytes).map_err(InputError::Stdin)?;
@@ -64,10 +67,14 @@ fn search_terms(text: &[String]) -> Result<SearchTerms, InputError> {
     Ok(terms)
 }
 
-pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result<()> {
+pub async fn run(api: &Api, flags: Flags, machine: &Machine, say: impl Fn(CommandOutput)) -> Result<()> {
     let terms = search_terms(&flags.text)?;
     let query = WhyQuery { text: Some(terms.to_string()), cause: flags.cause, limit: Some(flags.limit.into()) };
-    let why = api.call("find the cause", v1::WHY.fields(&query)).await?;
+    let why = api.call("find the cause", v1::WHY.fields(&query)).await;
+    if why.as_ref().is_err_and(is_outage) && is_enforced(machine, api.address()) {
+        progress(format_args!("{OUTAGE_REMEDY}\n"));
+    }
+    let why = why?;
 
     let is_list = terms.is_empty();
     let is_found = is_list || why.cause.is_some();
@@ -79,6 +86,11 @@ pub async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result
 
     ensure!(is_found, "no cause was found; run `roadstead image explain IMAGE` to see what a pull would do now");
     Ok(())
+}
+
+/// A server whose certificate was rejected is not down.
+fn is_outage(error: &ApiError) -> bool {
+    error.is_temporary() && !matches!(error, ApiError::Certificate { .. })
 }
 
 fn image(story: &Story) -> String {

@@ -383,11 +383,13 @@ async fn doctor_names_the_way_out_only_while_an_enforced_runner_has_no_server() 
 
     runner.console.roadstead.signal(Signal::KILL);
     let report = doctor();
-    assert!(report.contains(WAY_OUT), "{report}");
+    assert!(report.lines().next().unwrap().contains(WAY_OUT), "{report}");
+    assert!(runner.without_server(&["why"]).err.contains(WAY_OUT));
     assert!(!report.contains("does not exist"), "the registries are unknown, not missing: {report}");
 
     runner.without_server(&["client-config", "mode", "fallback"]);
     assert!(!doctor().contains(WAY_OUT));
+    assert!(!runner.without_server(&["why"]).err.contains(WAY_OUT));
 }
 
 #[tokio::test(flavor = "multi_thread")]

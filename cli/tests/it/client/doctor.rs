@@ -80,7 +80,7 @@ async fn doctor_says_how_to_configure_a_client() {
         "ok  server",
         "ok  token",
         "ok  registry  registry `all` has 1 upstream; anonymous pulls are allowed",
-        "--  docker",
+        "->  docker",
         "run `roadstead client-config install docker`",
     ] {
         assert!(told.out.contains(part), "{part}: {told:?}");
@@ -89,7 +89,9 @@ async fn doctor_says_how_to_configure_a_client() {
 
     console.configure("docker/daemon.json", &console.docker_mirror_settings());
     console.does(&["upstream", "update", "local", "--stands-for", "docker.io"]);
+    console.install("podman", "exit 1");
     let told = console.doctor(&[]);
+    assert!(!told.out.contains("podman"), "this is a Docker runner: {told:?}");
     assert!(told.out.contains("ok  docker    configured to pull images of docker.io"), "{told:?}");
     assert!(told.out.contains("refusals are not enforced for docker.io"), "{told:?}");
 }
@@ -102,7 +104,7 @@ async fn doctor_does_not_claim_that_an_untested_pull_works() {
 
     let report = console.doctor(&[]).out;
     assert!(!report.contains("prefix work"), "{report}");
-    assert!(report.contains("--  pull      not tested"), "{report}");
+    assert!(report.contains("->  pull      not tested"), "{report}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -160,7 +162,8 @@ async fn doctor_reports_why_a_pull_failed() {
     let told = console.doctor(&["--pull", "library/absent:1"]);
     assert_eq!(told.code, Some(1), "{told:?}");
     assert!(told.out.contains("NO  pull") && told.out.contains("failed: no such image"), "{told:?}");
-    assert!(told.err.contains("failed checks: 1"), "{told:?}");
+    assert!(told.out.ends_with("\n1 check failed: pull. No mirror configuration was found.\n"), "{told:?}");
+    assert!(!told.err.contains("roadstead:"), "nothing follows the verdict: {told:?}");
     let told = console.doctor(&["--pull", "library/absent:1", "--with", "docker"]);
     assert!(told.out.contains("the selected client is not installed"), "{told:?}");
 }
@@ -189,7 +192,7 @@ async fn doctor_says_that_a_pull_failed_on_a_runner_that_is_not_configured() {
     console.env.write("pool.token", "rst_unknown");
     let told = console.doctor(&["--pull", "ghcr.io/acme/app", "--token-file", "pool.token"]);
     assert!(told.out.contains("NO  token") && told.out.contains("not tested, because the registry"), "{told:?}");
-    assert!(told.err.contains("failed checks: 2"), "{told:?}");
+    assert!(told.out.contains("2 checks failed: token and pull."), "{told:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -8,11 +8,17 @@ use anyhow::Context as _;
 use roadstead_cli_common::connection::{Connection, ServerAccess};
 use roadstead_cli_common::exit::progress;
 use roadstead_proto::configuration::secret::Secret;
+use url::Url;
 
 use super::layout::{Client, Layout};
 use super::setup::Setup;
 use crate::error::Result;
-use crate::runtimes::{HostRoute, Machine, Runtime, hosts_toml};
+use crate::runtimes::{HostRoute, Machine, Mode, Runtime, hosts_toml};
+
+/// What `doctor` and `why` say first in an outage, on a machine that cannot fall back.
+pub(crate) const OUTAGE_REMEDY: &str = "This machine cannot pull while the server is down. To pull from the origins until \
+                                        it is back, without rules or recalls, run `roadstead client-config mode \
+                                        fallback`.";
 
 /// The server of the first client that is configured on this machine, with its token. If this user can read no
 /// client's token, the user's own login for that server is used. The file `ca` replaces the installed CA certificates.
@@ -50,6 +56,13 @@ pub(crate) fn connection(
 /// Whether any client is configured.
 pub(crate) fn is_configured(machine: &Machine) -> bool {
     Layout::all(machine).any(|(_, layout)| matches!(Setup::read_without_token(layout.setup_folder()), Ok(Some(_))))
+}
+
+/// Whether any client is configured to pull only from the server at `url`.
+pub(crate) fn is_enforced(machine: &Machine, url: &Url) -> bool {
+    let mut setups =
+        Layout::all(machine).filter_map(|(_, layout)| Setup::read_without_token(layout.setup_folder()).ok()?);
+    setups.any(|setup| setup.mode == Mode::Enforce && setup.options.url.origin() == url.origin())
 }
 
 /// The routes that were installed for a client, without its token. They are for users who cannot read its own files.

@@ -12,7 +12,7 @@ use roadstead_proto::limits::EXPIRY_ERROR_DAYS;
 use roadstead_proto::text::{counted, shell_word};
 
 use super::Check;
-use super::Outcome::{self, Failed, Info, Passed};
+use super::Outcome::{self, Advice, Failed, Info, Passed, Warning};
 use crate::commands::client_config::installed;
 use crate::find::Named as _;
 use crate::names::Names;
@@ -74,6 +74,16 @@ impl ClientState {
         self.routes.as_ref().is_ok_and(|routes| !routes.is_empty())
     }
 
+    /// Whether nothing points the client to Roadstead, not even files that it ignores.
+    pub(super) fn is_unused(&self) -> bool {
+        self.routes.as_ref().is_ok_and(Vec::is_empty) && !self.has_ignored_files
+    }
+
+    /// Whether some of the client's pulls fail while the server is down.
+    pub(super) fn is_enforced(&self) -> bool {
+        self.routes.as_ref().is_ok_and(|routes| routes.iter().any(|route| route.mode == Mode::Enforce))
+    }
+
     /// The route that the pulls from `host` take.
     pub(super) fn route(&self, host: &str) -> Option<&HostRoute> {
         let routes = self.routes.as_ref().ok()?;
@@ -111,7 +121,7 @@ impl ClientState {
         checks.extend(self.login_checks(routes));
         if self.has_hidden_files {
             checks.push(
-                self.check(Info, "only root can read its files and its token; run doctor with sudo to check them"),
+                self.check(Advice, "only root can read its files and its token; run doctor with sudo to check them"),
             );
         }
         let mut tokens: Vec<&Secret> = Vec::new();
@@ -124,24 +134,12 @@ impl ClientState {
         checks
     }
 
-    /// Tells a client that cannot fall back how to pull while the server is down.
-    pub(super) fn outage_advice(&self) -> Option<Check> {
-        let routes = self.routes.as_ref().ok()?;
-        if routes.iter().all(|route| route.mode == Mode::Fallback) {
-            return None;
-        }
-
-        let says = "cannot pull while the server is down. To pull from the origins until it is back, without rules or \
-                    recalls, run `roadstead client-config mode fallback`";
-        Some(self.check(Info, says))
-    }
-
     /// Tells a client how to trust a server whose certificate this command has rejected.
     pub(super) fn certificate_advice(&self) -> Option<Check> {
         let install = self.install_command();
         let says =
             format!("may reject this certificate too. If the server has a new CA, run {install} again with --ca");
-        self.is_configured().then(|| self.check(Info, says))
+        self.is_configured().then(|| self.check(Advice, says))
     }
 
     /// Checks the routes against the virtual registries that they lead to.
@@ -165,7 +163,7 @@ impl ClientState {
                         "sends pulls from {} to a virtual registry that does not exist, or that this token cannot see",
                         hosts(&routes)
                     );
-                    checks.push(self.check(Info, says));
+                    checks.push(self.check(Warning, says));
                 }
             }
         }
@@ -176,8 +174,10 @@ impl ClientState {
         match error.kind() {
             // Docker and containerd only log a broken hosts.toml, and pull from the origin.
             io::ErrorKind::InvalidData => self.check(Failed, format!("cannot use its configuration: {error}")),
-            io::ErrorKind::PermissionDenied => self.check(Info, format!("not checked: {error}; run doctor with sudo")),
-            _ => self.check(Info, format!("not checked: {error}")),
+            io::ErrorKind::PermissionDenied => {
+                self.check(Warning, format!("not checked: {error}; run doctor with sudo"))
+            }
+            _ => self.check(Warning, format!("not checked: {error}")),
         }
     }
 
@@ -186,13 +186,13 @@ impl ClientState {
         match &self.support {
             FileSupport::Ignored(reason) if self.has_ignored_files => Some(self.check(Failed, reason)),
             FileSupport::Ignored(reason) if routes.is_empty() => {
-                Some(self.check(Info, format!("no mirror configuration found. {reason}")))
+                Some(self.check(Advice, format!("no mirror configuration found. {reason}")))
             }
             _ if routes.is_empty() => {
-                Some(self.check(Info, format!("no mirror configuration found; run {}", self.install_command())))
+                Some(self.check(Advice, format!("no mirror configuration found; run {}", self.install_command())))
             }
             FileSupport::Unknown(reason) => {
-                Some(self.check(Info, format!("cannot tell whether it reads its configuration, because {reason}")))
+                Some(self.check(Warning, format!("cannot tell whether it reads its configuration, because {reason}")))
             }
             FileSupport::Ignored(_) | FileSupport::Supported => None,
         }
@@ -222,7 +222,7 @@ impl ClientState {
         let (without_token, working): (Vec<&HostRoute>, Vec<&HostRoute>) =
             served.iter().partition(|route| registry.needs_token && !has_token(route));
         if let Some(route) = without_token.first() {
-            let outcome = if self.client.runtime == Runtime::Docker { Failed } else { Info };
+            let outcome = if self.client.runtime == Runtime::Docker { Failed } else { Warning };
             let remedy = if route.setting == docker::MIRRORS_SETTING {
                 format!(
                     "Docker never sends a token to a mirror, so it pulls from Docker Hub. Run {}, or use the prefix",
@@ -257,7 +257,7 @@ impl ClientState {
                 bypassed.join(", "),
                 self.install_command()
             );
-            checks.push(self.check(Info, says));
+            checks.push(self.check(Warning, says));
         }
         checks
     }
@@ -275,7 +275,7 @@ impl ClientState {
             "warning: refusals are not enforced for {}, because it falls back to another registry",
             hosts(&with_fallback)
         );
-        Some(self.check(Info, says))
+        Some(self.check(Warning, says))
     }
 
     /// Says where podman finds its login, because it looks in several files.
@@ -295,10 +295,12 @@ impl ClientState {
             }
         }
 
+        let mut checks: Vec<Check> = lines.into_iter().map(|line| self.check(Info, line)).collect();
         if !routes.is_empty() {
-            lines.extend(self.token_warning.as_ref().map(|warning| format!("warning: {warning}")));
+            checks
+                .extend(self.token_warning.as_ref().map(|warning| self.check(Warning, format!("warning: {warning}"))));
         }
-        lines.into_iter().map(|line| self.check(Info, line)).collect()
+        checks
     }
 }
 

@@ -12,16 +12,16 @@ use roadstead_cli_common::exit::sentence;
 use roadstead_cli_common::text_forms::shown;
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::limits::EXPIRY_ERROR_DAYS;
-use roadstead_proto::text::counted;
+use roadstead_proto::text::{counted, list};
 use roadstead_proto::time::Timestamp;
 use serde_json::json;
 
-use self::Outcome::{Failed, Info, Passed};
+use self::Outcome::{Advice, Failed, Info, Passed, Remedy, Warning};
 use self::clients::ClientState;
 use self::pull::TestPull;
-use super::client_config::installed::{container_tokens, is_configured};
+use super::client_config::installed::{OUTAGE_REMEDY, container_tokens, is_configured, is_enforced};
 use super::status::next_step;
-use crate::error::Result;
+use crate::error::{AlreadyReported, Result};
 use crate::find::{Named as _, registry};
 use crate::names::Names;
 use crate::output::{CommandOutput, cell};
@@ -36,11 +36,15 @@ clients can sign in and that the registry has upstreams. It also lists what need
 
 For each installed client (docker, podman, containerd), it checks that the client reads its configuration and has a
 valid token. It also reports which hosts go through Roadstead, and whether a refused pull falls back to the origin.
+Once a client uses Roadstead, those that do not are left out.
 
 Use --pull to pull an image and verify that Roadstead served it. The image is pulled by its usual name if the client
 sends that host to Roadstead, and with the registry's prefix otherwise. Use --refused with an image that a rule
 refuses, to verify that the client cannot get it from somewhere else. With containerd, both pull through the
 Container Runtime Interface (CRI), as the kubelet does.
+
+Each line is marked: `ok` passed, `NO` failed, `!!` is a warning, `->` is advice, and `--` is a fact. The last line
+sums them up.
 
 The exit code is 1 if any line begins with NO. Errors, such as a failing upstream, an overdue backup or an expiry
 within 14 days, count as failures. Warnings, such as a recall, do not.";
@@ -66,8 +70,14 @@ pub struct Flags {
 enum Outcome {
     Passed,
     Failed,
-    /// Neither passed nor failed: the check's line of output is for information only.
+    /// Something may not work as intended, or could not be checked.
+    Warning,
+    /// An optional next step.
+    Advice,
+    /// A fact that needs no action.
     Info,
+    /// The way out of an outage. It is printed first, as a paragraph of its own.
+    Remedy,
 }
 
 /// Result of one check.
@@ -115,13 +125,21 @@ pub async fn run(api: &Api, flags: Flags, machine: &Machine, say: impl Fn(Comman
     };
 
     let selected = Runtime::ALL.into_iter().filter(|runtime| flags.with.is_none_or(|with| with == *runtime));
-    let installed: Vec<ClientState> = selected
+    let mut installed: Vec<ClientState> = selected
         .filter_map(|runtime| InstalledClient::find(runtime, machine))
         .map(|client| {
             let address = client.address(api.address(), &address);
             ClientState::read(client, machine, address)
         })
         .collect();
+    if installed.iter().any(ClientState::is_configured) {
+        installed.retain(|client| !client.is_unused());
+    }
+
+    let is_down = !is_serving && !has_bad_certificate;
+    if is_down && (installed.iter().any(ClientState::is_enforced) || is_enforced(machine, api.address())) {
+        checks.insert(0, Check::new("outage", Remedy, OUTAGE_REMEDY));
+    }
 
     // A client may use any virtual registry. If they cannot be listed, an earlier check has already failed.
     let mut registries = Vec::new();
@@ -134,8 +152,6 @@ pub async fn run(api: &Api, flags: Flags, machine: &Machine, say: impl Fn(Comman
         checks.extend(client.checks(api, registries, &names).await);
         if has_bad_certificate {
             checks.extend(client.certificate_advice());
-        } else if !is_serving {
-            checks.extend(client.outage_advice());
         }
     }
     for (client, token) in container_tokens(machine) {
@@ -162,7 +178,7 @@ pub async fn run(api: &Api, flags: Flags, machine: &Machine, say: impl Fn(Comman
         }
         Some(_) if !is_test => {
             let says = "not tested; add `--pull IMAGE` to test a pull, or `--refused IMAGE` to test enforcement";
-            checks.push(Check::new("pull", Info, says));
+            checks.push(Check::new("pull", Advice, says));
         }
         Some(client) => {
             if let Some(name) = &flags.pull {
@@ -174,9 +190,13 @@ pub async fn run(api: &Api, flags: Flags, machine: &Machine, say: impl Fn(Comman
         }
     }
 
-    let failed = checks.iter().filter(|check| check.outcome == Failed).count();
-    say(report(&checks));
-    ensure!(failed == 0, "failed checks: {failed}");
+    let mut verdict = verdict(&checks);
+    if !installed.is_empty() && installed.iter().all(ClientState::is_unused) {
+        verdict.push_str(" No mirror configuration was found.");
+    }
+    say(report(&checks).and(&format!("\n{verdict}\n")));
+
+    ensure!(checks.iter().all(|check| check.outcome != Failed), AlreadyReported);
     Ok(())
 }
 
@@ -218,7 +238,7 @@ async fn server(
     if !api.has_token() && is_configured(machine) {
         let says = "there is none that this user can read, so the registry and its status were not checked. Use sudo, \
                     `roadstead login` or --url and --token-file";
-        return Err(Check::new("token", Info, says));
+        return Err(Check::new("token", Warning, says));
     }
 
     let caller = api.call("check the token", v1::WHOAMI).await.map_err(|error| Check::failed("token", &error))?;
@@ -257,10 +277,30 @@ async fn attention(api: &Api, query: &AttentionQuery) -> Vec<Check> {
     let is_well = attention.problems() == 0 && attention.is_complete;
     let mut checks = vec![Check::new("status", if is_well { Passed } else { Info }, attention.summary())];
     for item in &attention.items {
-        let outcome = if item.severity == AttentionSeverity::Error { Failed } else { Info };
+        let outcome = match item.severity {
+            AttentionSeverity::Error => Failed,
+            AttentionSeverity::Warning => Warning,
+            _ => Info,
+        };
         checks.push(Check::new(item.severity.name(), outcome, format!("{} {}", item.summary, next_step(item))));
     }
     checks
+}
+
+/// The last line of the report.
+fn verdict(checks: &[Check]) -> String {
+    let mut failed: Vec<&str> =
+        checks.iter().filter(|check| check.outcome == Failed).map(|check| check.what.as_str()).collect();
+    if !failed.is_empty() {
+        let count = counted(failed.len() as u64, "check");
+        failed.dedup();
+        return format!("{count} failed: {}.", list(&failed));
+    }
+
+    match checks.iter().filter(|check| check.outcome == Warning).count() {
+        0 => "All checks passed.".to_owned(),
+        warnings => format!("No check failed, but see {} above.", counted(warnings as u64, "warning")),
+    }
 }
 
 fn report(checks: &[Check]) -> CommandOutput {
@@ -270,13 +310,19 @@ fn report(checks: &[Check]) -> CommandOutput {
         let mark = match check.outcome {
             Passed => "ok",
             Failed => "NO",
+            Warning => "!!",
+            Advice => "->",
             Info => "--",
+            Remedy => {
+                text += &format!("{}\n\n", check.says);
+                continue;
+            }
         };
         text += &format!("{mark}  {:<width$}  {}\n", check.what, shown(&check.says));
     }
 
     let json = checks.iter().map(|check| {
-        let well = (check.outcome != Info).then_some(check.outcome == Passed);
+        let well = matches!(check.outcome, Passed | Failed).then_some(check.outcome == Passed);
         json!({"check": check.what, "well": well, "says": check.says})
     });
     CommandOutput::new(text, json.collect())
@@ -307,6 +353,14 @@ mod tests {
                 (Failed, "the server's certificate is valid for 3 more days"),
             ]
         );
+    }
+
+    #[test]
+    fn the_verdict_names_failures_and_counts_warnings() {
+        let of = |outcome| verdict(&[Check::new("server", Passed, ""), Check::new("docker", outcome, "")]);
+        assert_eq!(of(Advice), "All checks passed.");
+        assert_eq!(of(Warning), "No check failed, but see 1 warning above.");
+        assert_eq!(of(Failed), "1 check failed: docker.");
     }
 
     #[test]

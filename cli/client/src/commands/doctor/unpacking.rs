@@ -1,7 +1,7 @@
 //! Checks whether this machine has the programs that speed up the unpacking of layers.
 
 use super::Check;
-use super::Outcome::Info;
+use super::Outcome::Advice;
 use super::clients::ClientState;
 use crate::runtimes::docker::DockerEngine;
 use crate::runtimes::{Machine, Runtime};
@@ -17,10 +17,10 @@ pub(super) fn check(machine: &Machine, clients: &[ClientState]) -> Option<Check>
     if cfg!(target_arch = "x86_64") && uses_containerd {
         let says = "install igzip (often in the package isal) and restart containerd to save about a quarter of the CPU \
                     time of a pull";
-        return machine.program("igzip").is_none().then(|| Check::new("igzip", Info, says));
+        return machine.program("igzip").is_none().then(|| Check::new("igzip", Advice, says));
     }
 
     let has_engine = has(Runtime::Docker) || has(Runtime::Containerd);
     let says = "install pigz and restart the container engine to unpack layers about 25% faster";
-    (has_engine && machine.program("unpigz").is_none()).then(|| Check::new("pigz", Info, says))
+    (has_engine && machine.program("unpigz").is_none()).then(|| Check::new("pigz", Advice, says))
 }
