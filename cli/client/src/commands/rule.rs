@@ -250,8 +250,7 @@ impl<'a> Group<'a> {
         } else {
             String::new()
         };
-        let text =
-            format!("{}\nThe rule was added{former}.{scope}\n{undo}{}", list(&rules, None), summary(&trial, &rule));
+        let text = format!("Added the rule `{}`{former}.{scope}\n{undo}{}", cell(&rule), summary(&trial, &rule));
         Ok(CommandOutput::new(text, rules.into_json()))
     }
 

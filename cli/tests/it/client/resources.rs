@@ -111,7 +111,10 @@ async fn passwords_are_read_from_stdin_a_file_or_the_environment() {
         said(of_variable),
     ] {
         assert_eq!(said.code, Some(0), "{said:?}");
-        assert!(said.out.contains(" me") && !said.out.contains("hunter2"), "{said:?}");
+        assert!(said.out.starts_with("Created upstream") && !said.out.contains("hunter2"), "{said:?}");
+
+        let name = said.out.split('`').nth(1).unwrap();
+        assert_eq!(console.json(&["upstream", "show", name])["username"], "me");
     }
 
     let refused = said(with_password("absent", &["--password-env", "HUB_PASSWORD"]));
@@ -126,7 +129,8 @@ async fn stored_credentials_are_changed_and_removed() {
     let add = ["upstream", "add", "private", &url, "--no-test", "--username", "me", "--password-stdin"];
     assert_eq!(run_with_input(console.command(&add), "hunter2\n").code, Some(0));
     let password = run_with_input(console.command(&["upstream", "update", "private", "--password-stdin"]), "hunter3\n");
-    assert!(password.out.contains(" me"), "a new password is for the stored user: {password:?}");
+    assert!(password.out.starts_with("Updated upstream `private`.\n"), "{password:?}");
+    assert_eq!(console.json(&["upstream", "show", "private"])["username"], "me", "the stored user stays");
     let changed = console.json(&["upstream", "update", "private", "--username", "", "--on-error", "next"]);
     assert_eq!((&changed["username"], &changed["on_error"]), (&serde_json::Value::Null, &"next".into()));
 }

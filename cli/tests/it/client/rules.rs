@@ -182,7 +182,7 @@ async fn a_cooldown_is_added_explained_released_and_removed() {
     assert!(
         console
             .does(&["rule", "add", "cooldown ** 72h", "--reason", "poisoned releases", "--yes"])
-            .contains("The rule was added.\n")
+            .starts_with("Added the rule `cooldown ** 3d`.\n")
     );
     let again = console.does(&["rule", "add", "cooldown ** 3d", "--reason", "poisoned releases"]);
     assert!(again.contains("in place of `cooldown ** 3d`"), "{again}");

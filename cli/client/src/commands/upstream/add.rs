@@ -70,7 +70,7 @@ pub(super) fn complete(mut fields: UpstreamSpec) -> Result<UpstreamSpec, InputEr
     Ok(fields)
 }
 
-/// Runs `roadstead upstream create`. Returns the new or reused upstream, and notes for the user to print below it.
+/// Runs `roadstead upstream create`. Returns the new or reused upstream, and the text to print.
 pub(super) async fn run(
     api: &Api,
     registry: Option<&str>,
@@ -82,7 +82,7 @@ pub(super) async fn run(
     let registry = crate::find::registry(api, registry).await?;
     let joined = if is_choice_implied {
         format!(
-            "\nThe upstream is in the default registry, `{}`. Use --registry to choose another one.\n",
+            "The upstream is in the default registry, `{}`. Use --registry to choose another one.\n",
             cell(registry.name())
         )
     } else {
@@ -115,7 +115,8 @@ pub(super) async fn run(
                 let created = created?;
                 let tested = test_password(api, &created, no_test).await?;
                 let by_host = lookup_order::host_note(&created, &registry.pull_prefix).unwrap_or_default();
-                return Ok((created, format!("{joined}{by_host}{tested}")));
+                let result = format!("Created upstream `{}` for {}.", cell(created.name()), cell(&created.common.url));
+                return Ok((created, format!("{result}\n{joined}{}{tested}", by_host.trim_start())));
             }
         }
     };
@@ -138,7 +139,7 @@ pub(super) async fn run(
 
     let reused = find(api, &id).await?;
     let note = format!(
-        "\nThis upstream already exists as `{name}`. The registry now shares that upstream and its \
+        "This upstream already exists as `{name}`. The registry now shares that upstream and its \
          cache.\n{joined}"
     );
     Ok((reused, note))
@@ -151,11 +152,11 @@ async fn test_password(api: &Api, upstream: &FullUpstream, no_test: bool) -> Res
     let id = upstream.id();
     if no_test || upstream.common.username.is_none() || upstream.auth != AuthMethod::Password.into() {
         let name = identify::<FullUpstream>(api, &id.to_string()).await?.name;
-        return Ok(format!("\nNext: roadstead upstream test {}\n", shell_word(name)));
+        return Ok(format!("Next: roadstead upstream test {}\n", shell_word(name)));
     }
 
     let test = api.call("test the new upstream", v1::TEST_UPSTREAM.id(id).unfiltered()).await?;
-    let Some(reason) = failure(&test) else { return Ok("\nThe connection test succeeded.\n".to_owned()) };
+    let Some(reason) = failure(&test) else { return Ok("The connection test succeeded.\n".to_owned()) };
     // The deletion only restores the state before the command.
     let api = api.accepting(AcceptedHazards::all());
     api.call("delete the new upstream after its failed test", v1::DELETE_UPSTREAM.id(id)).await?;

@@ -238,8 +238,8 @@ pub async fn run(
             let filters = filter::parse(&filters)?;
             let fields = UpstreamSpec { filters: Some(filters), ..settings.fields(Some(name), connection)? };
             let fields = add::complete(fields)?;
-            let (created, note) = add::run(api, registry.as_deref(), &fields, no_test, &acceptance).await?;
-            shown(api, created).await?.and(&note)
+            let (created, text) = add::run(api, registry.as_deref(), &fields, no_test, &acceptance).await?;
+            CommandOutput::new(text, created.into_json())
         }
         Command::Update { upstream, name, upstream_url, no_test, sign_in, settings, acceptance } => {
             let fields = settings.fields(name, connection_update(upstream_url, sign_in, variable)?)?;
@@ -285,14 +285,16 @@ async fn update(api: &Api, upstream: &str, mut fields: UpstreamSpec, no_test: bo
     let next = format!("Next: roadstead upstream test {}", shell_word(&changed.common.name));
     let note = match test {
         Some(PasswordTest::Inconclusive(reason)) => {
-            format!("\nThe new credentials could not be tested: {reason}.\n{next}\n")
+            format!("The new credentials could not be tested: {reason}.\n{next}\n")
         }
         _ if changed.failure.is_some() => format!("The failure was recorded before this change. {next}\n"),
-        Some(_) => "\nThe upstream accepted the new credentials.\n".to_owned(),
-        None if fields.has_account() => format!("\nThe new credentials were not tested. {next}\n"),
+        Some(_) => "The upstream accepted the new credentials.\n".to_owned(),
+        None if fields.has_account() => format!("The new credentials were not tested. {next}\n"),
         None => String::new(),
     };
-    Ok(shown(api, changed).await?.and(&note))
+    let failures = failures(api, std::slice::from_ref(&changed)).await?;
+    let text = format!("Updated upstream `{}`.\n{failures}{note}", cell(&changed.common.name));
+    Ok(CommandOutput::new(text, changed.into_json()))
 }
 
 async fn test_connection(
