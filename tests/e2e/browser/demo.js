@@ -33,6 +33,8 @@ async function story({ newPage, inspect, step }) {
     await click("Take the tour");
     await tour.getByText("Start with a healthy fleet").waitFor();
     await row(/Last 30 days [\d.]+\sTB/).waitFor();
+    await page.locator(".chart").hover();
+    await page.locator(".reading").waitFor();
   });
 
   await step("the advisory names the digest that is being served", async () => {

@@ -117,8 +117,6 @@ async function story({ newPage, inspect, step }) {
     pulls(2, "dhi.io/python:3.13");
     await page.reload();
     await headline("Overview No issues");
-    await page.locator(".chart").hover();
-    await page.locator(".reading").waitFor();
     await inspect(page, "overview-well");
   });
 

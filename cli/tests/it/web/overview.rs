@@ -1,4 +1,4 @@
-//! The savings on the overview page.
+//! The savings and the upstreams on the overview page.
 
 use reqwest::header::SET_COOKIE;
 use roadstead_testkit::eventually;
@@ -20,4 +20,16 @@ async fn money_is_shown_once_the_visitor_has_set_a_price() {
     browser.cookie = format!("{}; {price}", browser.cookie);
 
     assert!(browser.open("/ui/").await.html.contains("Money saved"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_day_has_totals_but_no_chart() {
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let browser = Browser::admin(&env, &roadstead).await;
+    env.pull(&roadstead, TAG).await;
+    eventually("the pull is counted", async || browser.open("/ui/").await.html.contains("Downloads saved")).await;
+
+    let html = browser.open("/ui/").await.html;
+    assert!(html.contains("Cache savings") && !html.contains(r#"class="chart""#), "{html}");
 }

@@ -44,27 +44,27 @@ impl Chart {
         self.height - BOTTOM
     }
 
-    fn largest(&self) -> f64 {
-        self.series.iter().flat_map(|series| &series.values).copied().fold(2.0, f64::max)
+    /// The value at the upper grid line, which no curve exceeds.
+    fn ceiling(&self) -> f64 {
+        let peak = self.series.iter().flat_map(|series| &series.values).copied().fold(2.0, f64::max);
+        2.0 * grid_step(peak)
     }
 
     /// The vertical position and the label of each of the two horizontal grid lines.
     fn grid(&self) -> Vec<(String, String)> {
-        let largest = self.largest();
-        let step = grid_step(largest);
-        let line =
-            |value: f64| (format!("{:.1}", self.axis() - value / largest * (self.axis() - TOP)), (self.unit)(value));
-        vec![line(step), line(2.0 * step)]
+        let ceiling = self.ceiling();
+        let middle = f64::midpoint(TOP, self.axis());
+        vec![(format!("{middle:.1}"), (self.unit)(ceiling / 2.0)), (format!("{TOP:.1}"), (self.unit)(ceiling))]
     }
 
     fn curve(&self, series: &Series) -> String {
-        let largest = self.largest();
+        let ceiling = self.ceiling();
         let last = series.values.len().saturating_sub(1).max(1) as f64;
 
         let mut path = String::new();
         for (index, value) in series.values.iter().enumerate() {
             let command = if index == 0 { 'M' } else { 'L' };
-            let _ = write!(path, "{command}{:.1} {:.1}", index as f64 / last * 1000.0, 100.0 - value / largest * 100.0);
+            let _ = write!(path, "{command}{:.1} {:.1}", index as f64 / last * 1000.0, 100.0 - value / ceiling * 100.0);
         }
         path
     }
@@ -106,10 +106,10 @@ impl Chart {
     }
 }
 
-/// The distance between grid lines: the largest round number that is at most half of `largest`.
-fn grid_step(largest: f64) -> f64 {
-    let magnitude = 10_f64.powf((largest / 2.0).log10().floor());
-    (largest / 2.0 / magnitude).floor() * magnitude
+/// The distance between grid lines: the smallest round number that is at least half of `peak`.
+fn grid_step(peak: f64) -> f64 {
+    let magnitude = 10_f64.powf((peak / 2.0).log10().floor());
+    (peak / 2.0 / magnitude).ceil() * magnitude
 }
 
 #[cfg(test)]
@@ -117,9 +117,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_grid_lines_are_round_and_within_the_chart() {
-        for (largest, step) in [(2.0, 1.0), (100.0, 50.0), (440e9, 200e9), (19.0, 9.0)] {
-            assert_eq!(grid_step(largest), step);
+    fn the_axis_ends_at_a_round_number_that_covers_the_peak() {
+        for (peak, labels) in [
+            (0.0, ["1", "2"]),
+            (19.0, ["10", "20"]),
+            (100.0, ["50", "100"]),
+            (390.0, ["200", "400"]),
+            (401.0, ["300", "600"]),
+        ] {
+            let chart = Chart {
+                title: String::new(),
+                summary: String::new(),
+                height: 100.0,
+                times: Vec::new(),
+                series: vec![Series { name: "", fill: "", line: "", values: vec![0.0, peak] }],
+                unit: |value| format!("{value:.0}"),
+            };
+
+            let shown: Vec<String> = chart.grid().into_iter().map(|(_, label)| label).collect();
+            assert_eq!(shown, labels, "{peak}");
         }
     }
 }

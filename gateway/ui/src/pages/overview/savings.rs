@@ -15,14 +15,13 @@ use crate::format::{self, LocalClock, timestamp};
 use crate::visit::Visit;
 
 const HOUR_MS: u64 = 3_600_000;
-const CHART_DAYS: u32 = 14;
 /// The name of the cookie with the visitor's price per GB of traffic and its currency. The server stores neither.
 const PRICE: &str = "price";
 
 #[derive(Template)]
 #[template(path = "overview/savings.html")]
 pub struct SavingsSection {
-    chart: Chart,
+    chart: Option<Chart>,
     today: Saved,
     month: Saved,
     price: Form,
@@ -43,11 +42,12 @@ impl SavingsSection {
                 SavingsQuery { filter: TrafficFilter::since(from), group_by: None, price_per_gb: price_of(&price) };
             visit.api.call(v1::SHOW_SAVINGS.fields(&query)).await.map(|savings| savings.total)
         };
-        let by_hour = TrafficQuery::new(TrafficFilter::since(visit.clock.before(CHART_DAYS * DAY)), TrafficStep::Hour);
+        let month_ago = visit.clock.before(30 * DAY);
+        let by_hour = TrafficQuery::new(TrafficFilter::since(month_ago.clone()), TrafficStep::Hour);
         // The queries run concurrently. Each one first makes the gateway flush its newest counters to the metadata
         // store, and concurrent queries share one flush.
         let (month, today, traffic) = tokio::try_join!(
-            saved_since(visit.clock.before(30 * DAY)),
+            saved_since(month_ago),
             saved_since(visit.clock.midnight(visit.clock.now).into()),
             visit.api.call(v1::SHOW_TRAFFIC.fields(&by_hour)),
         )?;
@@ -90,11 +90,17 @@ pub async fn set_price(visit: Visit) -> Result {
     Ok(([(SET_COOKIE, cookie)], Redirect::to("/ui/")).into_response())
 }
 
-/// The hourly chart of served and downloaded bytes. It begins with the first traffic, and covers at least a day.
-fn chart(periods: &[TrafficPeriod], clock: LocalClock) -> Chart {
+/// The hourly chart of served and downloaded bytes. It begins with the first traffic. `None` until the traffic spans a
+/// day, because a few hours show no trend.
+fn chart(periods: &[TrafficPeriod], clock: LocalClock) -> Option<Chart> {
     let hour_of = |period: &TrafficPeriod| timestamp(&period.start).0 / HOUR_MS;
-    let last = clock.now.0 / HOUR_MS;
-    let first = periods.first().map_or(last, hour_of).min(last.saturating_sub(24));
+    let first = hour_of(periods.first()?);
+    let newest = hour_of(periods.last()?);
+    if newest < first + 24 {
+        return None;
+    }
+
+    let last = newest.max(clock.now.0 / HOUR_MS);
     let values = |bytes: fn(&TrafficPeriod) -> u64| {
         let mut values = vec![0.0; (first..=last).count()];
         for period in periods {
@@ -105,11 +111,11 @@ fn chart(periods: &[TrafficPeriod], clock: LocalClock) -> Chart {
         values
     };
 
-    let axis = if last - first > 72 { "%a %-d" } else { "%H:%M" };
+    let axis = if last - first > 72 { "%-d %b" } else { "%H:%M" };
     let time = |hour| Timestamp(hour * HOUR_MS);
     let sum = |bytes: fn(&TrafficPeriod) -> u64| format::bytes(periods.iter().map(bytes).sum::<u64>());
 
-    Chart {
+    Some(Chart {
         title: "Cache savings".to_owned(),
         summary: format!(
             "Bytes per hour since {}: {} served to clients, and {} downloaded from upstreams.",
@@ -119,7 +125,7 @@ fn chart(periods: &[TrafficPeriod], clock: LocalClock) -> Chart {
         ),
         height: 220.0,
         times: (first..=last)
-            .map(|hour| (clock.format(time(hour), axis), clock.format(time(hour), "%a %-d, %H:%M")))
+            .map(|hour| (clock.format(time(hour), axis), clock.format(time(hour), "%a %-d %b, %H:%M")))
             .collect(),
         series: vec![
             Series {
@@ -130,11 +136,11 @@ fn chart(periods: &[TrafficPeriod], clock: LocalClock) -> Chart {
             },
             Series {
                 name: "downloaded from upstreams",
-                fill: "f-ink",
+                fill: "f-dim",
                 line: "",
                 values: values(|period| period.downloaded_bytes),
             },
         ],
         unit: |bytes| format!("{}/h", format::bytes(bytes as u64).replace(".00", "").replace(".0\u{a0}", "\u{a0}")),
-    }
+    })
 }
