@@ -33,3 +33,17 @@ async fn the_first_day_has_totals_but_no_chart() {
     let html = browser.open("/ui/").await.html;
     assert!(html.contains("Cache savings") && !html.contains(r#"class="chart""#), "{html}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upstream_has_bars_only_for_the_half_hours_with_requests() {
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let browser = Browser::admin(&env, &roadstead).await;
+    let bars = async || browser.open("/ui/upstreams").await.html.matches(r#"width="2" height="16""#).count();
+    assert_eq!(bars().await, 0);
+
+    env.pull(&roadstead, TAG).await;
+
+    // The pull may span the start of a half hour.
+    eventually("the pull has a bar", async || matches!(bars().await, 1 | 2)).await;
+}

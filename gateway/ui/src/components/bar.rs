@@ -37,19 +37,27 @@ impl Bar {
     }
 }
 
-/// A timeline of the last 24 hours in 48 half hours. Only half hours in which requests to an upstream failed are
-/// coloured.
+/// A timeline of the last 24 hours in 48 half hours. Only half hours with requests to the upstream have a bar.
 #[derive(Default, Template)]
 #[template(
     ext = "html",
-    source = r#"<svg class="strip" viewBox="0 0 144 16" preserveAspectRatio="none" role="img" aria-label="{{ faults.len() }} of 48 half-hour periods had failures">
-        {#- #}<path d="M0 8H144" class="ticks"/>
-        {%- for (index, class) in faults %}<rect x="{{ index * 3 }}" width="2" height="16" class="{{ class }}"/>{% endfor -%}
+    source = r#"<svg class="strip" viewBox="0 0 144 16" preserveAspectRatio="none" role="img" aria-label="Half hours with requests: {{ bars.len() }} of 48. With failures: {{ self.failures() }}">
+        {#- #}<path d="M0 15H144" class="ticks"/>
+        {%- for (index, class) in bars %}<rect x="{{ index * 3 }}" width="2" height="16" class="{{ class }}"/>{% endfor -%}
         </svg>"#
 )]
 pub struct FailureTimeline {
-    /// For each half hour with failed upstream requests: its index (0 is the oldest) and its CSS fill class.
-    pub faults: Vec<(u64, &'static str)>,
+    /// For each half hour with requests: its index (0 is the oldest) and its CSS fill class.
+    pub bars: Vec<(u64, &'static str)>,
+}
+
+impl FailureTimeline {
+    /// The fill class of a half hour in which no request failed.
+    pub const HEALTHY: &'static str = "f-accent-soft";
+
+    fn failures(&self) -> usize {
+        self.bars.iter().filter(|(_, class)| *class != Self::HEALTHY).count()
+    }
 }
 
 html_safe!(Bar, FailureTimeline);

@@ -77,11 +77,11 @@ fn current_state(upstream: &FullUpstream, periods: &[&TrafficPeriod]) -> State {
     }
 }
 
-/// Marks each half hour with failures. It counts as an outage if requests were paused or more than half of them failed.
+/// Marks each half hour with requests. It counts as an outage if requests were paused or more than half of them failed.
 fn failure_timeline(periods: &[&TrafficPeriod], clock: LocalClock) -> FailureTimeline {
     let current_half_hour = clock.now.0 / HALF_HOUR_MS;
 
-    let mut faults = Vec::new();
+    let mut bars = Vec::new();
     for period in periods {
         let half_hour = timestamp(&period.start).0 / HALF_HOUR_MS;
         let age = current_half_hour.saturating_sub(half_hour);
@@ -89,12 +89,14 @@ fn failure_timeline(periods: &[&TrafficPeriod], clock: LocalClock) -> FailureTim
 
         let is_outage = period.paused_requests > 0 || period.upstream_faults * 2 > period.upstream_requests;
         if is_outage {
-            faults.push((slot, "f-bad"));
+            bars.push((slot, "f-bad"));
         } else if period.upstream_faults > 0 {
-            faults.push((slot, "f-warn"));
+            bars.push((slot, "f-warn"));
+        } else if period.upstream_requests > 0 {
+            bars.push((slot, FailureTimeline::HEALTHY));
         }
     }
-    FailureTimeline { faults }
+    FailureTimeline { bars }
 }
 
 /// Formats the mean response time, weighting each period by its number of requests.
