@@ -31,9 +31,10 @@ async fn the_overview_status_and_doctor_show_the_same_items_and_warnings_fail_ne
 
     let overview = admin.open("/ui/").await;
     assert_eq!(overview.headline(), "Overview Needs attention");
+    assert!(!overview.html.contains("need attention"), "the badge says it once: {}", overview.html);
+
     let page = overview.html.replace("<code>", "`").replace("</code>", "`");
     for text in [page, run(&["status"]), run(&["doctor"])] {
-        assert!(text.contains("2 items need attention."), "{text}");
         for item in items {
             assert!(text.contains(item["summary"].as_str().unwrap()), "{item}: {text}");
         }

@@ -39,3 +39,17 @@ async fn the_address_of_an_explanation_can_be_shared_and_has_no_secret_of_the_lo
     assert_eq!(page.headline(), "Pull diagnosis Failed");
     assert!(page.html.contains("The pull failed because the client refuses plain HTTP."), "{}", page.html);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_explanation_of_a_refusal_begins_with_the_message_of_the_rule() {
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
+    let rule = [("effect", "deny"), ("image", "**"), ("reason", "ask the platform team"), ("add", "deny **")];
+    assert_eq!(admin.send("/ui/policy/rule", &rule).await.status, 303);
+    assert_eq!(env.get(&roadstead, "manifests/1").await.status(), 403);
+
+    let html = admin.open("/ui/why?q=library/demo:1").await.html;
+    let (answer, _) = html.split_once("Timeline of request").unwrap();
+    assert!(answer.contains("ask the platform team"), "{answer}");
+}

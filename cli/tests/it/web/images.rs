@@ -143,6 +143,8 @@ async fn the_page_and_the_list_show_a_recall_and_the_digest_that_is_served_inste
     let recall = [("change", "recall"), ("reason", "steals credentials")];
     let recalled = alice.send(&format!("/ui/who?image={}", newer.digest()), &recall).await;
     assert_eq!(recalled.headline(), format!("Digest {} Recalled", short(newer.digest())));
+    let (result, _) = recalled.html.split_once("Roadstead does not know about pulls that bypassed it").unwrap();
+    assert!(result.contains(&format!("now serves <code>{}</code>", short(env.image.digest()))), "{result}");
 
     let page = alice.open(PAGE).await;
     assert_eq!(page.headline(), format!("{}:1 Newest image recalled", env.full_name("library/demo")));
@@ -205,6 +207,9 @@ async fn a_short_digest_that_has_left_the_cache_leads_to_its_clients_and_their_c
     assert_eq!(address, format!("/ui/who?image={digest}"));
     let html = admin.open(&address).await.html;
     assert!(html.contains("Pulled by 1 team") && html.contains("Recall digest"), "{html}");
+    let (_, table) = html.split_once(">Who pulled</h2>").unwrap();
+    let (table, _) = table.split_once("</table>").unwrap();
+    assert!(!table.contains(short(digest)) && !table.contains("demo"), "the rows repeat the image: {table}");
 
     let csv = admin.open(&format!("{address}&csv=yes")).await.html;
     assert!(csv.lines().count() == 2 && csv.contains(digest), "{csv}");

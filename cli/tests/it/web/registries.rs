@@ -37,7 +37,7 @@ async fn a_rule_applies_after_its_confirmation_and_explains_the_pulls_that_it_re
     assert_eq!(env.get(&roadstead, "manifests/1").await.status(), 403);
     let why = admin.send("/ui/why", &[("text", "library/demo:1")]).await;
     let why = admin.open(&why.location).await;
-    assert!(why.html.contains("The pull failed because this image is blocked."), "{}", why.html);
+    assert!(why.html.contains("<b>The pull is denied: the image is blocked by filter"), "{}", why.html);
 
     admin.send("/ui/upstreams/1/filters/delete", &[rule]).await;
     env.pull(&roadstead, TAG).await;

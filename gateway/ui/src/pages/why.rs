@@ -177,6 +177,8 @@ impl<'a> WhyPage<'a> {
             Some(_) if SearchTerms::of(self.visit.query.text("q")).has_no_error() => {
                 format!("The log contains no known pull error, but a pull of the same image failed because {reason}.")
             }
+            // The summary has the rule's own message, which often says what to use instead.
+            Some(story) if cause == Cause::Rule => story.summary.clone(),
             _ => format!("The pull failed because {reason}."),
         }
     }

@@ -42,6 +42,10 @@ struct WhoPage<'a> {
     answer: &'a Pullers,
     /// One client's row for each pulled digest. Empty if the page is about a single digest.
     pulled_digests: Vec<&'a Puller>,
+    /// The image's name, if all clients pulled the same one. The rows then leave it out.
+    only_image: Option<ImageName>,
+    /// Whether the rows need a column for the digest.
+    has_several_digests: bool,
     digest_rows: Pager,
     rows: Pager,
     machine_rows: Pager,
@@ -145,6 +149,8 @@ pub(super) async fn page(visit: &Visit, form: Form, effects: Option<DecisionEffe
         answer: &answer,
         digest_rows: Pager::first(DIGESTS_SHOWN, PATH, &visit.query, "digests", pulled_digests.len()),
         pulled_digests,
+        only_image: only_image(&answer.pullers),
+        has_several_digests: has_several_digests(&answer),
         rows: Pager::page(PATH, &visit.query, "clients", answer.pullers.len()),
         machine_rows: Pager::page(PATH, &visit.query, "machines", machines),
         form,
@@ -174,6 +180,21 @@ fn one_per_digest(pullers: &[Puller]) -> Vec<&Puller> {
     let mut seen = BTreeSet::new();
     rows.retain(|&puller| seen.insert((puller.group_id, &puller.digest)));
     rows
+}
+
+fn only_image(pullers: &[Puller]) -> Option<ImageName> {
+    let names: BTreeSet<String> = pullers.iter().flat_map(Puller::tagged_names).collect();
+    if names.len() > 1 {
+        return None;
+    }
+    Some(ImageName::new(names.first()?).linked(None))
+}
+
+/// The searched digest counts too, because clients may have pulled it through an index that has another one.
+fn has_several_digests(answer: &Pullers) -> bool {
+    let pulled = answer.pullers.iter().map(|puller| &puller.digest);
+    let digests: BTreeSet<&String> = pulled.chain(&answer.digest).collect();
+    digests.len() > 1
 }
 
 impl WhoPage<'_> {

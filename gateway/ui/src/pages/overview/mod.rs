@@ -56,7 +56,8 @@ struct Status {
     badge: Badge,
     /// Whether pulls succeed. `None` if the status could not be read.
     pulls: Option<Prose>,
-    summary: Prose,
+    /// What could not be checked. `None` if the list is complete.
+    gaps: Option<Prose>,
     /// Shown so that a page whose refreshes fail is recognisably out of date.
     updated_at: String,
     list: AttentionList,
@@ -85,7 +86,8 @@ impl Status {
         };
         let updated_at = visit.clock.format(visit.clock.now, "%H:%M");
         let pulls = pulls.map(|pulls| Prose::verbatim(pulls.summary()));
-        Self { badge, pulls, summary: Prose::verbatim(summary), updated_at, list }
+        let gaps = (!is_complete).then(|| Prose::verbatim(summary));
+        Self { badge, pulls, gaps, updated_at, list }
     }
 }
 
