@@ -86,7 +86,7 @@ async function story({ newPage, inspect, step }) {
     await inspect(page, "rule-doubt");
     await page.getByLabel("Alternative image", { exact: true }).fill("dhi.io/python:3.13");
     await addRule();
-    await page.locator("td .badge", { hasText: "Scheduled" }).waitFor();
+    await page.locator("tbody .badge", { hasText: "Scheduled" }).waitFor();
     await inspect(page, "policy-rules");
     assert.equal(pulled("shop"), original);
     await page.goto(teamPage);

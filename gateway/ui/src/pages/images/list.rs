@@ -7,7 +7,7 @@ use axum::response::{IntoResponse as _, Redirect};
 use roadstead_api::{Image, ImageCounts, ImageKind, ImageOrder, ImageQuery, Images, TagState, v1};
 
 use super::SharedImages;
-use super::status::{in_state, state_badge, withheld_sign};
+use super::status::{in_state, withheld_sign};
 use crate::components::{Badge, Bar, ImageName, Pager, Sign, State};
 use crate::error::Result;
 use crate::fields::Fields;
@@ -174,19 +174,21 @@ fn state_filters(query: &Fields, found: &Images, current: Option<TagState>) -> V
     filters
 }
 
-/// The status of a row: the most serious state of its tags, with the number of tags in that state.
-fn badge(image: &Image) -> Badge {
-    match image.state {
+/// The status of a row: the most serious state of its tags, with the number of tags in that state. `None` if all of them
+/// are served as usual.
+fn badge(image: &Image) -> Option<Badge> {
+    let badge = match image.state {
         _ if image.denied => Badge::new(Sign::Bad, "All tags denied"),
         None => Badge::new(Sign::Dot, "Unknown"),
         // The status covers only tags in use. If nobody has pulled the image, a rule may still refuse its first pull.
         Some(TagState::Serving) if image.pulls == 0 => Badge::new(Sign::Dot, "Cached"),
-        Some(TagState::Serving) => state_badge(TagState::Serving),
+        Some(TagState::Serving) => return None,
         Some(state) => {
             let tags = counted(image.tags_in_state, "tag");
             Badge::new(withheld_sign(state, !image.refuses_pulls), in_state(&tags, state))
         }
-    }
+    };
+    Some(badge)
 }
 
 impl ListPage<'_> {
@@ -228,8 +230,14 @@ mod tests {
     fn a_recalled_tag_is_red_only_if_its_pulls_fail() {
         for (refuses_pulls, expected) in [(false, Sign::Warn), (true, Sign::Bad)] {
             let image = Image { state: Some(TagState::Recalled), tags_in_state: 1, refuses_pulls, ..Image::default() };
-            assert_eq!(badge(&image).sign, expected);
+            assert_eq!(badge(&image).unwrap().sign, expected);
         }
+    }
+
+    #[test]
+    fn an_image_that_is_served_as_usual_has_no_badge() {
+        let image = Image { state: Some(TagState::Serving), pulls: 1, ..Image::default() };
+        assert!(badge(&image).is_none());
     }
 
     #[test]

@@ -38,7 +38,8 @@ struct RuleRow {
     /// The rule as one line, which identifies it.
     line: String,
     text: RuleText,
-    status: Badge,
+    /// `None` while the rule is in force.
+    status: Option<Badge>,
     /// The number of pulls that the rule refused in the last week, or a dash if that is unknown.
     refused: String,
     edit: String,
@@ -73,9 +74,9 @@ impl RuleRow {
     fn new(scope: &Scope, rule: &Rule, refusals: Option<&[RefusedPulls]>, now: Timestamp) -> Self {
         let line = rule.to_string();
         let status = match rule.to_domain() {
-            Ok(rule) if rule.has_ended(now) => Badge::new(Sign::Dot, "Expired"),
-            Ok(rule) if !rule.is_in_force(now) => Badge::new(Sign::Waiting, "Scheduled"),
-            _ => Badge::new(Sign::Well, "Active"),
+            Ok(rule) if rule.has_ended(now) => Some(Badge::new(Sign::Dot, "Expired")),
+            Ok(rule) if !rule.is_in_force(now) => Some(Badge::new(Sign::Waiting, "Scheduled")),
+            _ => None,
         };
         let refused = refusals.map(|refusals| {
             let own = refusals.iter().filter(|row| row.group_rule.as_ref() == Some(&line));
