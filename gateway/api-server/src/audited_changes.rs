@@ -2,6 +2,7 @@
 
 use roadstead_api::{FieldChange, ObjectLine, RuleChanges};
 use roadstead_metadata::snapshot::Snapshot;
+use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{GroupId, RegionId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::rule::{Effect, Rule};
 use roadstead_proto::configuration::token::ADMIN_TOKEN_NAME;
@@ -79,6 +80,15 @@ pub(super) fn created_id(outcome: &Outcome) -> Option<u64> {
         Outcome::ClaimRulePut(id) => Some(id.0),
         _ => None,
     }
+}
+
+/// A repository that is held because of the first digest that `command` has recalled. `None` for a recall in all groups,
+/// which also holds repositories that are private to other groups.
+pub(super) fn recalled_repository(command: &Command, after: &Configuration) -> Option<ObjectLine> {
+    let Command::ChangeVerdicts { group: Some(group), add, .. } = command else { return None };
+    let recall = add.first().filter(|verdict| verdict.kind == VerdictKind::Recalled)?;
+    let hold = after.holds.iter().find(|hold| hold.group == Some(*group) && hold.recalls.contains(&recall.digest))?;
+    Some(ObjectLine { kind: "repository".to_owned(), id: None, name: Some(hold.name.to_string()) })
 }
 
 /// Describes a command for the audit log. `snapshot` is the configuration before the change, so it still has the names

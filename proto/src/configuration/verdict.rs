@@ -204,10 +204,15 @@ impl Verdicts {
         self.0.iter().flat_map(|index| index.recalls.values())
     }
 
-    /// The holds that nobody has ended, sorted by name and then by their start.
-    pub fn open_holds(&self) -> impl Iterator<Item = &Hold> {
+    /// All holds, including those that have ended, sorted by name and then by their start.
+    pub fn holds(&self) -> impl Iterator<Item = &Hold> {
         let names = self.0.iter().flat_map(|index| index.by_name.values());
-        names.flat_map(|named| &named.holds).filter(|hold| hold.is_open())
+        names.flat_map(|named| &named.holds)
+    }
+
+    /// The holds that nobody has ended, in the same order.
+    pub fn open_holds(&self) -> impl Iterator<Item = &Hold> {
+        self.holds().filter(|hold| hold.is_open())
     }
 
     /// Whether a hold of a repository has ended after the time `at`. `name` is called only if some hold has.

@@ -166,6 +166,24 @@ async fn the_page_and_the_list_show_a_recall_and_the_digest_that_is_served_inste
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_overview_and_the_audit_log_name_a_recalled_image() {
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let maintainer = Browser::with_role(&env, &roadstead, "maintainer").await;
+    env.pull(&roadstead, TAG).await;
+    env.until_recorded(&roadstead).await;
+    let (name, digest) = (env.full_name("library/demo"), env.image.digest());
+
+    let recall = [("change", "recall"), ("reason", "steals credentials")];
+    maintainer.send(&format!("/ui/who?image={digest}"), &recall).await;
+
+    let overview = maintainer.open("/ui/").await.html;
+    assert!(overview.contains(&format!("<code>{name}@{}</code> was recalled", short(digest))), "{overview}");
+    let event = format!("recalled image {name} ({digest})");
+    eventually("the audit log has the recall", async || maintainer.open("/ui/audit").await.html.contains(&event)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn each_required_check_has_a_column() {
     let env = TestEnv::new().await;
     let roadstead = env.start();

@@ -34,7 +34,7 @@ use tracing::info;
 
 pub(crate) use self::edit::CHANGE_TRIES_MAX;
 pub(crate) use self::examination::PreviewState;
-use crate::audited_changes::{AuditedChange, created_id, described};
+use crate::audited_changes::{AuditedChange, created_id, described, recalled_repository};
 use crate::audited_values::{self, cut, may_change_access};
 use crate::error::{ApiError, ErrorFormat};
 use crate::pagination::{ListExtent, PageParams};
@@ -307,6 +307,9 @@ impl Call {
         if let Some(before) = &before {
             let after = result.as_ref().ok().map(|(_, after)| after);
             audited_values::complete(&mut change, &command, before, after);
+        }
+        if let Ok((_, after)) = &result {
+            change.related.extend(recalled_repository(&command, after));
         }
 
         self.record(change, outcome).await;

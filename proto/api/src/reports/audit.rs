@@ -122,7 +122,8 @@ pub struct ChangeLine {
     /// The object that the action was applied to, such as an upstream or a token.
     pub object: ObjectLine,
     /// Other objects that the change concerns. A change of the link between an upstream and a virtual registry lists
-    /// both. The creation of an upstream lists the upstream's registry. Absent otherwise.
+    /// both. The creation of an upstream lists the upstream's registry, and a recall in one group lists a repository
+    /// that it holds. Absent otherwise.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub related: Vec<ObjectLine>,
     /// The names of the fields that changed. For a refused change or a connection test, the names of the fields in the

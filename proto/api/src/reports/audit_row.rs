@@ -249,6 +249,10 @@ fn change_phrase(change: &ChangeLine) -> [String; 3] {
 
     let related = |kind: &str| change.related.iter().find(|object| object.kind == kind)?.name.clone();
     let own_name = change.object.name.clone().or_else(|| change.object.id.map(|id| id.to_string()));
+    if let (Some(repository), Some(digests)) = (related("repository"), &own_name) {
+        return [format!("{verb} image"), repository, format!("({digests})")];
+    }
+
     let (kind, name) = match related("upstream") {
         Some(upstream) => ("upstream", upstream),
         None => (kind, own_name.unwrap_or_default()),

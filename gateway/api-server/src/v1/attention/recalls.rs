@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use roadstead_api::{AttentionItem, AttentionKind, AttentionSeverity};
 use roadstead_proto::configuration::verdict::Verdict;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::text::{account, count, sentence, short_id};
 
 use super::item::{Scope, item, subject};
+use crate::v1::policy::holds::is_visible;
 
 /// How long a recall is listed. One that is made on a Friday afternoon is still there on Monday morning.
 const LISTED_FOR: Duration = Duration::from_hours(3 * 24);
@@ -35,10 +37,14 @@ fn describe(scope: &Scope<'_>, recalls: &[&Verdict]) -> Option<AttentionItem> {
     let newest = recalls.iter().max_by_key(|recall| (recall.at, recall.digest))?;
     let digest = newest.digest.to_string();
     let short = short_id(&digest);
+    let image = match repository(scope, newest) {
+        Some(name) => format!("{name}@{short}"),
+        None => short,
+    };
     let place = newest.group.map(|group| scope.in_group(group)).unwrap_or_default();
     let summary = match recalls.len() as u64 {
-        1 => format!("Digest `{short}` was recalled{place}."),
-        many => format!("{} digests were recalled{place} in the last 3 days, most recently `{short}`.", count(many)),
+        1 => format!("Image `{image}` was recalled{place}."),
+        many => format!("{} images were recalled{place} in the last 3 days, most recently `{image}`.", count(many)),
     };
 
     let reason = newest.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
@@ -57,4 +63,15 @@ fn describe(scope: &Scope<'_>, recalls: &[&Verdict]) -> Option<AttentionItem> {
         command: Some(command),
         ..item(AttentionKind::RecentRecall, AttentionSeverity::Warning, summary, advice)
     })
+}
+
+/// A repository in which the recalled digest was seen. A recall has no name of its own, so it comes from a hold.
+fn repository<'a>(scope: &Scope<'a>, recall: &Verdict) -> Option<&'a FullName> {
+    for &view in &scope.registries {
+        let mut visible = view.verdicts.holds().filter(|hold| is_visible(hold, scope.is_admin));
+        if let Some(hold) = visible.find(|hold| hold.group == recall.group && hold.recalls.contains(&recall.digest)) {
+            return Some(&hold.name);
+        }
+    }
+    None
 }
