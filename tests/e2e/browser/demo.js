@@ -92,8 +92,7 @@ async function story({ newPage, inspect, step }) {
   await step("a suggested rule shows its impact", async () => {
     await go("Next", "Move teams to hardened images");
     await page.getByRole("region", { name: "Images to replace" }).getByRole("link", { name: /rule/ }).first().click();
-    await page.getByRole("radio", { name: /^Replace/ }).check();
-    await click("Preview impact");
+    await page.getByRole("radio", { name: /^Replace/, checked: true }).waitFor();
     await content.getByText(/\d+ teams/).first().waitFor();
     await inspect(page, "demo-impact");
   });

@@ -57,6 +57,8 @@ async function story({ newPage, inspect, step }) {
 
   await step("a rule warns it", async () => {
     await click(/^Add a rule for/);
+    await page.getByLabel(/^Warn/).check();
+    await click("Preview impact");
     await text(/It would have added a warning to \d+.pulls? by 1.team/); await addRule();
     const headers = (team) => run(`curl -sfI -u ci:${tokens[team]} http://${HOST}/v2/library/python/manifests/3.13`);
     assert.match(headers("shop"), /^warning: 299 - ".*use dhi.io\/python:3.13 instead"/im);

@@ -36,6 +36,7 @@ async fn a_pulled_image_with_a_counterpart_is_shown_and_a_rule_is_tried_on_it() 
     assert!(html.contains("in the last 7 days") && html.contains("/ui/adoption/team?name=anonymous"), "{html}");
     let team = admin.open("/ui/adoption/team?name=anonymous").await;
     assert_eq!(team.headline(), "anonymous 1 image to replace");
+    assert!(team.html.contains("/ui/policy/rule?effect=replace&#38;"), "{}", team.html);
     for name in [env.full_name("library/demo:1"), format!("{}/demo:1-debian13", &hardened.url()["http://".len()..])] {
         assert!(team.html.contains(&format!("/ui/images/{name}?registry=1")), "{}", team.html);
     }

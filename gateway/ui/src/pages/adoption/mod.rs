@@ -158,9 +158,9 @@ fn requested(image: &ReplaceableImage) -> ImageName {
     ImageName::new(tagged(image)).linked(Some(image.registry_id))
 }
 
-/// The URL of the form for a new rule about `image`, prefilled for `team`. An empty `team` means all teams.
+/// The URL of the form for a rule that replaces `image`, prefilled for `team`. An empty `team` means all teams.
 fn new_rule(image: &ReplaceableImage, team: &str) -> String {
-    let values = Fields::of("effect", "warn")
+    let values = Fields::of("effect", "replace")
         .with("image", tagged(image))
         .with("instead", image.counterpart.tagged())
         .with("teams", team);
