@@ -74,7 +74,7 @@ async fn the_page_of_a_registry_has_the_command_that_configures_a_runner() {
     let page = Browser::admin(&env, &roadstead).await.open("/ui/registries/1").await.html;
 
     for client in ["docker", "containerd", "podman"] {
-        let command = format!("client-config install {client} --mode enforce --url {} --registry all", roadstead.url);
+        let command = format!("client-config install {client} --mode fallback --url {} --registry all", roadstead.url);
         assert!(page.contains(&command), "{page}");
     }
 }

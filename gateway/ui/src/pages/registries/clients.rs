@@ -33,7 +33,7 @@ impl Clients {
         let login = |client| registry.needs_token.then(|| format!("{client} login {word} --username ci"));
         let install = |client| {
             format!(
-                "sudo roadstead client-config install {client} --mode enforce --url {} --registry {} --token-file token",
+                "sudo roadstead client-config install {client} --mode fallback --url {} --registry {} --token-file token",
                 shell_word(base_url),
                 registry.argument()
             )
@@ -60,7 +60,8 @@ impl Clients {
             commands: commands.into_iter().flatten().map(Command::new).collect(),
         };
         let install_text = "Save a reader token in a file named `token`, and run this command on each machine. Image \
-                            names stay the same, and all pulls go through Roadstead.";
+                            names stay the same. If Roadstead is down or refuses a pull, the machine uses the origin \
+                            registry. To make rules and recalls binding, use `--mode enforce`, with which such pulls fail.";
         let docker_text = format!("{install_text} This requires Docker 28 or later with the containerd image store.");
         let gitlab_text = "Jobs log in with their job token. An admin must first add your GitLab instance in Settings.";
         let github_text =
