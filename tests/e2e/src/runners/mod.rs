@@ -194,6 +194,11 @@ async fn the_transcript_of_the_readme_caches_an_image_under_its_usual_name() {
     sandbox.run("roadstead token create linux-runners --output json | jq -r .token >runner.token");
 
     follow(&sandbox, &page("../README").chapter("What it looks like"));
+
+    sandbox.until("roadstead image who alpine:3.20 | grep token:linux-runners");
+
+    // Docker prints the same line, even if it has fallen back to the origin.
+    assert!(sandbox.run("roadstead image pulled").contains("docker.io/library/alpine:3.20@"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
