@@ -1,5 +1,6 @@
 //! A scripted server in front of the first upstream: a proxy, a firewall or an authentication service.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
@@ -50,6 +51,7 @@ pub(crate) struct ScriptedProxy {
     inner: Arc<dyn HttpExchange>,
     port: u16,
     script: Mutex<Script>,
+    has_seen_other_upstream: AtomicBool,
 }
 
 impl ScriptedProxy {
@@ -57,13 +59,26 @@ impl ScriptedProxy {
     pub(crate) async fn start(gateway: &GatewayFixture, script: Script) -> (Arc<Self>, OtherGateway) {
         let (config, mut components) = gateway.parts("behind", Telemetry::new().unwrap());
         let port = gateway.upstream().addr().port();
-        let proxy = Arc::new(Self { inner: components.exchange, port, script: Mutex::new(script) });
+        let proxy = Arc::new(Self {
+            inner: components.exchange,
+            port,
+            script: Mutex::new(script),
+            has_seen_other_upstream: AtomicBool::new(false),
+        });
         components.exchange = Arc::clone(&proxy) as _;
         (proxy, OtherGateway::start("behind", config, components).await)
     }
 
     pub(crate) fn set(&self, script: Script) {
         *self.script.lock().unwrap() = script;
+    }
+
+    /// Whether the gateway has sent a request to another upstream than the first.
+    ///
+    /// The counters of that upstream cannot prove that it has not. They include the requests of any process that still
+    /// calls an earlier owner of the port.
+    pub(crate) fn has_seen_other_upstream(&self) -> bool {
+        self.has_seen_other_upstream.load(Ordering::SeqCst)
     }
 }
 
@@ -72,8 +87,12 @@ impl HttpExchange for ScriptedProxy {
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, ExchangeError> {
         let url = &request.url;
         let port = self.port;
+        if url.port() != Some(port) {
+            self.has_seen_other_upstream.store(true, Ordering::SeqCst);
+            return self.inner.send(request).await;
+        }
+
         let to = match url.path() {
-            _ if url.port() != Some(port) => return self.inner.send(request).await,
             _ if url.as_str().contains("invented") => To::Invented,
             "/v2/" => To::Root,
             "/token" if url.as_str().contains("scope=") => To::Token,

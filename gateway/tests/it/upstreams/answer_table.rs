@@ -107,18 +107,23 @@ async fn deviation(row: &[&str], has_credentials: bool, script: Script, path: &s
     let gateway =
         GatewayFixture::with(vec![Config::default(); 2], |settings| settings[0].credentials = credentials).await;
     gateway.upstreams[1].push("a", "x", &Image::builder(1).layers(&[10]).build());
-    let (_proxy, proxied) = ScriptedProxy::start(&gateway, script).await;
+    let (proxy, proxied) = ScriptedProxy::start(&gateway, script).await;
     let answer = gateway.get_url(&proxied.url(path)).await;
     for other in ["b", "c", "d", "e", "f"] {
         gateway.get_url(&proxied.url(&manifest(other, "x"))).await;
     }
-    let means = match gateway.upstreams[1].counters().total() {
-        1.. => "not here",
-        _ if answer.header("retry-after").is_empty() => "refused",
-        _ if proxied.counted("roadstead_upstream_credentials_refused", "} 1").await => "a fault of the account",
-        _ if proxied.counted("roadstead_upstream_breaker", "} 2").await => "a fault of the upstream",
-        _ if answer.status == 429 => "a fault of the namespace",
-        _ => "a fault of the image",
+    let means = if proxy.has_seen_other_upstream() {
+        "not here"
+    } else if answer.header("retry-after").is_empty() {
+        "refused"
+    } else if proxied.counted("roadstead_upstream_credentials_refused", "} 1").await {
+        "a fault of the account"
+    } else if proxied.counted("roadstead_upstream_breaker", "} 2").await {
+        "a fault of the upstream"
+    } else if answer.status == 429 {
+        "a fault of the namespace"
+    } else {
+        "a fault of the image"
     };
     let mut is_counted = false;
     for outcome in row[2].split('`').skip(1).step_by(2) {
