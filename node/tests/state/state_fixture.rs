@@ -21,6 +21,7 @@ use roadstead_proto::metadata::query::{EntryPage, EntryQuery};
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::time::Timestamp;
 use roadstead_state::memory::MemoryRows;
+use roadstead_state::table::UPSTREAMS;
 use roadstead_state::{apply, read};
 
 use crate::recorded_log::Capture;
@@ -107,7 +108,7 @@ impl StateFixture {
     }
 
     pub(crate) fn upstream_row(&self, upstream: UpstreamId) -> Upstream {
-        self.configuration().upstreams.into_iter().find(|row| row.id == upstream).unwrap()
+        UPSTREAMS.get(&self.rows, upstream).unwrap().unwrap()
     }
 
     /// The upstreams of a registry in order. Panics if their positions are not 1 to n.
@@ -212,6 +213,7 @@ impl StateFixture {
         let session = self.session();
         let key = LeaseKey::Manifest(entry.clone());
         let upstream_epoch = self.upstream_row(entry.upstream).epoch;
+        let group = self.group(entry);
         let region = self.region();
         let acquire = Command::Acquire(AcquireRequest {
             session,
@@ -237,7 +239,7 @@ impl StateFixture {
             not_here: vec![],
             routing: Revision(1),
             age: Duration::ZERO,
-            group: self.group(entry),
+            group,
         });
         let fetched = Some(FetchedContent {
             object: ObjectKey { digest, token },
@@ -248,7 +250,7 @@ impl StateFixture {
             children: children.iter().map(child).collect(),
             unreadable: None,
             copied: false,
-            group: self.group(entry),
+            group,
             is_prefetched: self.is_prefetching && kind == ContentKind::Blob,
         });
         let completion = Completion { key, token, began: self.revision, entry: entry.clone(), fetched, tag };
