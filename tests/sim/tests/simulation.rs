@@ -2,21 +2,26 @@
 
 use std::process::Command;
 
-fn keeps_the_promises(seeds: &str) {
-    let arguments = ["--scenarios", "promises", "--seeds", seeds];
+fn assert_succeeds(arguments: &[&str]) {
     let output = Command::new(env!("CARGO_BIN_EXE_roadstead-sim")).args(arguments).output().expect("it starts");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    assert!(
+        output.status.success(),
+        "{}{}",
+        String::from_utf8_lossy(&output.stdout),
+        String::from_utf8_lossy(&output.stderr)
+    );
 }
 
+/// A series also checks that runs are deterministic, and that the model detects deliberate errors.
 #[test]
 fn the_promises_of_the_documentation_are_kept() {
-    keeps_the_promises("0..1");
+    assert_succeeds(&["--scenarios", "promises", "--seeds", "0..1"]);
 }
 
 /// In this seed, a gateway stops while the upstream of its download fails.
 #[test]
 fn no_download_outlives_the_drain_of_its_gateway() {
-    keeps_the_promises("452..453");
+    assert_succeeds(&["one", "--scenario", "promises", "--seed", "452"]);
 }
 
 #[test]
