@@ -120,12 +120,13 @@ fn milliseconds(product: &str, unit: &str) -> u64 {
 fn the_time_limits_have_the_values_of_their_constants() {
     let is_program = |name: &str| name.ends_with(".rs") && !name.contains("tests") && !name.starts_with("loadtest/");
     let program: String = sources().into_iter().filter(|(name, _)| is_program(name)).map(|(_, text)| text).collect();
+    let durations: Vec<&str> = program.lines().filter(|line| line.contains(": Duration = Duration::from_")).collect();
     let page = fs::read_to_string(repository("docs/reference/time-limits.md")).unwrap();
     for row in page.lines().filter(|line| line.starts_with("| ") && !line.starts_with("| Time limit |")) {
         let cells: Vec<&str> = row.trim_matches('|').split('|').map(str::trim).collect();
         let name = cells.last().unwrap().trim_matches('`');
         let start = format!("const {name}: Duration = Duration::from_");
-        let definitions: Vec<&str> = program.lines().filter_map(|line| Some(line.split_once(&start)?.1)).collect();
+        let definitions: Vec<&str> = durations.iter().filter_map(|line| Some(line.split_once(&start)?.1)).collect();
         assert_eq!(definitions.len(), 1, "{name} needs exactly one definition with a literal value");
         let (unit, product) = definitions[0].trim_end_matches(");").split_once('(').unwrap();
         let (number, documented_unit) = cells[1].split_once(' ').unwrap();
