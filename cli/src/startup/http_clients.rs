@@ -16,6 +16,8 @@ pub(crate) struct HttpClients {
 
 impl HttpClients {
     pub(crate) fn new(transport: &Transport) -> Result<Self, TransportError> {
+        roadstead_https::load_system_authorities();
+
         let [upstreams, identities] = exchanges(transport)?.map(ReplaceableExchange::new).map(Arc::new);
         Ok(Self { upstreams, identities })
     }

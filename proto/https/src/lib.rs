@@ -17,3 +17,4 @@ pub use client::{HttpVersion, advice, client_builder, tls_config};
 pub use pem::{Certificates, ClientIdentity, PemError};
 pub use plain_errors::plain_error;
 pub use proxy::{Proxies, Proxy, ProxyError};
+pub use verifier::load_system_authorities;

@@ -34,6 +34,13 @@ static SYSTEM: LazyLock<Vec<CertificateDer<'static>>> = LazyLock::new(|| {
     found.certs
 });
 
+/// Reads the certificate authorities of the operating system, and logs a warning if there are none.
+///
+/// A server calls this when it starts. Otherwise the first TLS handshake reads them, and blocks its thread meanwhile.
+pub fn load_system_authorities() {
+    LazyLock::force(&SYSTEM);
+}
+
 #[derive(Debug)]
 pub(crate) struct Verifier {
     configured: Vec<CertificateDer<'static>>,
@@ -41,8 +48,6 @@ pub(crate) struct Verifier {
 
 impl Verifier {
     pub(crate) fn new<'a>(authorities: impl IntoIterator<Item = &'a Certificates>) -> Self {
-        // Reads the system's certificates now, so that the first TLS handshake does not block on files.
-        LazyLock::force(&SYSTEM);
         Self { configured: authorities.into_iter().flat_map(Certificates::iter).cloned().collect() }
     }
 
