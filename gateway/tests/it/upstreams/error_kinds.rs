@@ -80,6 +80,14 @@ async fn start_gateway(case: &Case, on_error: OnError) -> GatewayFixture {
     gateway
 }
 
+/// Ends the gateway before its upstreams. Otherwise it would repeat a held request when the upstream's connection
+/// closes, and send it to a port that may belong to another test by then.
+async fn stop_gateway(mut gateway: GatewayFixture) {
+    gateway.upstreams[0].set_faults([]);
+    gateway.upstreams[0].release();
+    gateway.stop().await;
+}
+
 /// A fault, with the expected status, the outcome in the metrics, and `Retry-After` if it is passed on from the
 /// upstream.
 type Expected = (Case, u16, &'static str, &'static str);
@@ -206,6 +214,7 @@ async fn assert_error(expected: &Expected, (operation, method, path): Operation)
 
     if ["digest", "blob", "head of a blob"].contains(&operation) {
         assert_eq!(answer.status, StatusCode::OK, "{what}: a digest is the same at every upstream");
+        stop_gateway(gateway).await;
         return;
     }
     assert_eq!(answer.status.as_u16(), *status, "{what}");
@@ -230,6 +239,7 @@ async fn assert_error(expected: &Expected, (operation, method, path): Operation)
     gateway.clock.advance(AFTER_CACHED_FAILURES);
     let after = gateway.request(method, &path, &[]).await;
     assert_eq!(after.status, StatusCode::OK, "{what}: the first now says that it is not there");
+    stop_gateway(gateway).await;
 }
 
 #[tokio::test]
@@ -245,6 +255,7 @@ async fn assert_skipped(case: &Case, (operation, method, path): Operation) {
     let gateway = start_gateway(case, OnError::Next).await;
     let answer = gateway.request(method, &path, &[]).await;
     assert_eq!(answer.status, StatusCode::OK, "{} × {operation}", case.name);
+    stop_gateway(gateway).await;
 }
 
 #[tokio::test]
