@@ -10,10 +10,12 @@ use roadstead_synthetic::image::Image;
 use tokio::time::{sleep, timeout};
 
 use crate::support::api::ApiFixture;
-use crate::support::gateway::{GatewayFixture, StoreKind, eventually, pause_time};
+use crate::support::gateway::{GatewayFixture, StoreKind, eventually, pause_time_with_step};
 
 /// Longer than the time between two checks of the store.
 const NEXT_CHECK: Duration = Duration::from_secs(90);
+/// These tests wait for minutes, and measure no speeds.
+const TIME_STEP: Duration = Duration::from_millis(10);
 
 async fn start_over(bucket: &Arc<FaultyStore>) -> ApiFixture {
     let gateway = GatewayFixture::start().await.with_store(StoreKind::WholeBucket(Arc::clone(bucket))).await;
@@ -65,7 +67,7 @@ fn take_writes(bucket: &FaultyStore) -> BTreeMap<Op, usize> {
 #[tokio::test]
 async fn an_idle_gateway_behind_a_load_balancer_sends_a_few_requests_a_minute() {
     const MINUTES: usize = 10;
-    pause_time();
+    pause_time_with_step(TIME_STEP);
     let bucket = FaultyStore::in_memory_bucket();
     let api = start_over(&bucket).await;
     // The work that follows a start is not counted.
@@ -84,7 +86,7 @@ async fn an_idle_gateway_behind_a_load_balancer_sends_a_few_requests_a_minute() 
 
 #[tokio::test]
 async fn an_idle_gateway_reports_a_failing_bucket_and_its_recovery() {
-    pause_time();
+    pause_time_with_step(TIME_STEP);
     let bucket = FaultyStore::in_memory_bucket();
     let api = start_over(&bucket).await;
     assert!(!reports(&api, "is_failing").await);
@@ -107,7 +109,7 @@ async fn an_idle_gateway_reports_a_failing_bucket_and_its_recovery() {
 
 #[tokio::test]
 async fn nothing_is_written_until_the_owner_is_read_and_is_this_cluster() {
-    pause_time();
+    pause_time_with_step(TIME_STEP);
     let bucket = FaultyStore::in_memory_bucket();
     bucket.cluster_objects().set_owner("another cluster").await.unwrap();
     bucket.fail_at(Op::Get, "roadstead-owner", When::Always, FaultKind::Refused);

@@ -674,12 +674,18 @@ fn has_sample(metrics: &str, name: &str, part: &str) -> bool {
 ///
 /// Tokio would jump to the next timer also while a socket has bytes to read. A timer that is always near limits each jump.
 pub(crate) fn pause_time() {
+    pause_time_with_step(Duration::from_millis(2));
+}
+
+/// Like [`pause_time`], with jumps of at most `step`. Every jump takes CPU time, so longer ones suit a test that waits
+/// for minutes. But every exchange on a socket may take a whole step.
+pub(crate) fn pause_time_with_step(step: Duration) {
     tokio::time::pause();
-    tokio::spawn(async {
+    tokio::spawn(async move {
         loop {
-            tokio::time::sleep(Duration::from_millis(2)).await;
+            tokio::time::sleep(step).await;
             // The timers of TCP are real. A delayed acknowledgement must not look like a stall.
-            std::thread::sleep(Duration::from_micros(50));
+            std::thread::sleep(step / 40);
         }
     });
 }
