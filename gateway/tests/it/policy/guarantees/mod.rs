@@ -31,17 +31,7 @@ async fn the_guarantees_hold_with_seed_1() {
     play(1).await;
 }
 
-#[tokio::test]
-async fn the_guarantees_hold_with_seed_2() {
-    play(2).await;
-}
-
-#[tokio::test]
-async fn the_guarantees_hold_with_seed_3() {
-    play(3).await;
-}
-
-/// Does nothing unless `ROADSTEAD_TEST_SEED` has a comma-separated list of seeds.
+/// Does nothing unless `ROADSTEAD_TEST_SEED` has a comma-separated list of seeds, as in `cargo xtask model`.
 #[tokio::test]
 async fn the_guarantees_hold_with_the_requested_seeds() {
     let Ok(seeds) = std::env::var("ROADSTEAD_TEST_SEED") else { return };
