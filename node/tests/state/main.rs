@@ -8,6 +8,7 @@ mod allowances;
 mod anonymous_pulls;
 mod checks;
 mod cleanup;
+mod dry_runs;
 mod entries;
 mod facts;
 mod golden;
