@@ -71,14 +71,14 @@ pub const JOBS: &[Job] = &[
          or test(/trials::(handover|quorum|leader)::|herd::concurrent|leader_is_partitioned/)"
     )]),
 
-    job("cluster", Guards(&["node/", "proto/rpc/", "gateway/metadata/", "gateway/cache/src/", "gateway/upkeep/", "tests/e2e/src/cluster/", "tests/sim/"]),
+    job("cluster", Guards(&["node/", "proto/src/", "proto/generated/", "proto/rpc/", "gateway/metadata/", "gateway/cache/src/", "gateway/upkeep/", "tests/e2e/src/cluster/", "tests/sim/"]),
         "all trials of a cluster, and simulated partitions and restores", &[
         TOOLS,
         BUILD,
         r#""$TARGET/debug/roadstead-sim" --seeds 0..1 --scenarios smoke,partition,restore"#,
         e2e!("test(/^cluster::/)"),
     ]),
-    job("model", Guards(&["gateway/access/", "gateway/cache/", "gateway/src/pull/", "gateway/upkeep/", "gateway/upstream/", "node/state/", "tests/model/", "tests/sim/", "tests/e2e/src/random_histories.rs"]),
+    job("model", Guards(&["proto/src/", "storage/src/", "gateway/access/", "gateway/base/", "gateway/cache/", "gateway/metadata/", "gateway/src/pull/", "gateway/upkeep/", "gateway/upstream/", "node/state/", "tests/model/", "tests/sim/", "tests/e2e/src/random_histories.rs"]),
         "the model of the promises, simulated and against real processes", &[
         TOOLS,
         BUILD,
@@ -86,9 +86,9 @@ pub const JOBS: &[Job] = &[
         e2e!("test(real_processes_keep)"),
         "ROADSTEAD_TEST_SEED=2,3 cargo test --workspace --locked --test it guarantees_hold_with_the_requested_seeds",
     ]),
-    job("engines", Guards(&["gateway/base/src/oci/", "gateway/src/pull/", "docs/guides/clients.md", "tests/e2e/src/clients/"]),
+    job("engines", Guards(&["proto/src/image", "gateway/base/src/oci/", "gateway/src/pull/", "docs/guides/clients.md", "tests/e2e/src/clients/"]),
         "podman and buildah, which pull with the library of skopeo", &[TOOLS, BUILD, e2e!("test(/podman_gets|buildah/)")]),
-    job("runners", Guards(&["cli/client/src/runtimes/", "cli/client/src/commands/client_config/", "cli/client/src/commands/doctor/", "gateway/access/", "gateway/src/pull/", "gateway/src/status_line.rs", "docs/guides/ci-fleet.md", "docs/guides/builders.md", "docs/guides/gitlab-virtual-registry.md", "docs/guides/hardened-images.md", "docs/guides/shared-runners.md", "tests/e2e/src/gitlab.rs", "tests/e2e/src/guides/", "tests/e2e/src/runners/"]),
+    job("runners", Guards(&["cli/client/", "gateway/access/", "gateway/src/pull/", "gateway/src/status_line.rs", "docs/guides/ci-fleet.md", "docs/guides/builders.md", "docs/guides/gitlab-virtual-registry.md", "docs/guides/hardened-images.md", "docs/guides/shared-runners.md", "tests/e2e/src/gitlab.rs", "tests/e2e/src/guides/", "tests/e2e/src/runners/"]),
         "Docker, Docker-in-Docker, containerd, podman, Buildx and a GitLab pipeline with unchanged image names", &[".ci/tools e2e docker docker-26 engines gitlab", BUILD, e2e!("test(/^runners::/)")]),
     job("renovate", Guards(&["gateway/src/pull/tag_list.rs", "docs/guides/other-tools.md", "tests/e2e/src/renovate.rs"]),
         "the documented configuration of Renovate", &[".ci/tools e2e renovate", BUILD, e2e!("test(/^renovate::/)")]),
@@ -102,18 +102,18 @@ pub const JOBS: &[Job] = &[
         "registries of clouds, whose passwords expire", &[".ci/tools e2e emulators", BUILD, e2e!("test(::clouds::)")]),
     job("gitea", Guards(&["gateway/upstream/", "gateway/access/src/authentication/identity_providers/", "gateway/ui/src/sign_in/", "cli/src/settings/oidc.rs", "docs/guides/single-sign-on.md", "tests/e2e/src/gitea.rs"]),
         "Gitea as an upstream and as a single sign-on provider", &[".ci/tools e2e gitea", BUILD, e2e!("test(/^gitea::/)")]),
-    job("api", Guards(&["proto/api/", "gateway/api-server/", "clients/python/", ".ci/api", ".ci/lib/"]),
+    job("api", Guards(&["proto/src/", "proto/api/", "gateway/api-server/", "clients/python/", ".ci/api", ".ci/lib/"]),
         "the management API against its OpenAPI document, the Python client, and the reports of a large company", &[
         TOOLS,
         BUILD,
         ".ci/api \"$@\"",
         "cargo test --workspace --locked --test it -- --ignored large_company::",
     ]),
-    job("provider", Guards(&["cli/terraform/", "cli/common/", "gateway/api-server/", "proto/api/", "clients/terraform/", "docs/guides/terraform.md", "tests/e2e/src/provider/"]),
+    job("provider", Guards(&["cli/terraform/", "cli/common/", "gateway/api-server/", "proto/api/", "proto/src/configuration/", "clients/terraform/", "docs/guides/terraform.md", "tests/e2e/src/provider/"]),
         "the Terraform provider", &[".ci/tools e2e terraform", BUILD, e2e!("test(/^provider::/)")]),
-    job("package", Guards(&["deploy/debian/", "deploy/systemd/", "deploy/config/", "deploy/rootfs.sh", "cli/src/", "docs/running/one-server.md", "docs/running/backup-and-upgrade.md", ".ci/package", ".ci/lib/"]),
+    job("package", Guards(&["deploy/debian/", "deploy/systemd/", "deploy/config/", "deploy/rootfs.sh", "cli/allocator/", "cli/src/", "docs/running/one-server.md", "docs/running/backup-and-upgrade.md", ".ci/package", ".ci/lib/"]),
         "the Debian package under systemd", &[BUILD, ".ci/package"]),
-    job("image", Guards(&["deploy/Dockerfile", "deploy/compose", "deploy/rootfs.sh", "deploy/monitoring/", "cli/src/", "docs/running/containers.md", ".ci/image", ".ci/lib/"]),
+    job("image", Guards(&["deploy/Dockerfile", "deploy/worker.Dockerfile", "deploy/compose", "deploy/rootfs.sh", "deploy/monitoring/", "cli/src/", "docs/running/containers.md", ".ci/image", ".ci/lib/"]),
         "the container image and the compose project", &[BUILD, ".ci/image"]),
     job("chart", Guards(&["deploy/helm/", "deploy/config/", "deploy/monitoring/", "deploy/rootfs.sh", "docs/running/helm.md", "docs/running/regions.md", "docs/guides/kubernetes-nodes.md", "docs/guides/builders.md", "docs/guides/provision-runners.md", "docs/guides/shared-runners.md", "cli/client/src/commands/client_config/", "cli/src/", ".ci/helm", ".ci/lib/"]),
         "the Helm chart, on a real Kubernetes", &[TOOLS, BUILD, ".ci/helm \"$@\""]),
@@ -123,7 +123,13 @@ pub const JOBS: &[Job] = &[
         "the documented HAProxy and nginx", &[TOOLS, BUILD, e2e!("test(/^load_balancers::/)")]),
     job("load-driver", Guards(&["loadtest/", "docs/running/load-tests.md", "gateway/ui/assets/style.css", "tests/e2e/src/load_driver.rs", "tests/e2e/browser/"]),
         "the load driver, its scenarios and its report", &[TOOLS, BUILD, e2e!("test(/^load_driver::/)")]),
-    job("monitoring", Guards(&["deploy/monitoring/", "docs/fixing/runbook.md", "gateway/api-server/src/v1/attention/", "gateway/records/", "gateway/src/pull/", "gateway/src/token_endpoint.rs", "tests/e2e/src/monitoring/"]),
+    job("screenshots", Guards(&["gateway/ui/", "loadtest/src/command/demo/", "tests/e2e/browser/", "tests/e2e/src/demo.rs", "tests/e2e/src/pictures.rs"]),
+        "the script that takes the pictures, which go to target/pictures", &[
+        TOOLS,
+        BUILD,
+        concat!(r#"ROADSTEAD_SCREENSHOTS="$TARGET/pictures" "#, e2e!("test(/^pictures::/)")),
+    ]),
+    job("monitoring", Guards(&["deploy/monitoring/", "docs/fixing/runbook.md", "gateway/api-server/src/v1/attention/", "gateway/base/src/metrics/", "gateway/records/", "gateway/src/pull/", "gateway/src/token_endpoint.rs", "tests/e2e/src/monitoring/"]),
         "the alerts and the dashboard, and which failures page someone", &[TOOLS, BUILD, e2e!("test(/^monitoring::|trials::paging::/)")]),
     job("schema", Guards(&["Cargo.lock", "proto/schema/", "proto/generate"]),
         "that the protobuf schema is compatible with each release, and its generated code current", &[
@@ -240,8 +246,27 @@ mod tests {
     #[test]
     fn a_change_requires_the_jobs_that_guard_its_files() {
         let names = |files: &[&str]| required_by(files).iter().map(|job| job.name).collect::<Vec<_>>();
-        assert_eq!(names(&["README.md", "gateway/ui/src/lib.rs"]), [""; 0]);
+        assert_eq!(names(&["README.md"]), [""; 0]);
+        assert_eq!(names(&["gateway/ui/src/lib.rs"]), ["screenshots"]);
+        assert_eq!(names(&["proto/src/lib.rs"]), ["cluster", "model", "api"]);
         assert_eq!(names(&["deploy/helm/values.yaml", "deny.toml"]), ["chart", "dependencies"]);
+    }
+
+    #[test]
+    fn every_source_file_of_the_programs_is_guarded() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        let mut folders = Vec::from(["cli", "gateway", "loadtest", "node", "proto", "storage"].map(String::from));
+
+        while let Some(folder) = folders.pop() {
+            for entry in std::fs::read_dir(root.join(&folder)).unwrap().flatten() {
+                let path = format!("{folder}/{}", entry.file_name().to_string_lossy());
+                if entry.path().is_dir() {
+                    folders.push(path);
+                } else if path.contains("/src/") {
+                    assert!(!required_by(&[path.as_str()]).is_empty(), "add {path} to the paths of a job");
+                }
+            }
+        }
     }
 
     #[test]
