@@ -8,6 +8,11 @@ on:
         description: What `cargo xtask names` takes, such as `long` or `changed BASE`
         type: string
         required: true
+    secrets:
+      DHI_USERNAME:
+        required: false
+      DHI_PASSWORD:
+        required: false
 
 permissions:
   contents: read
@@ -62,3 +67,5 @@ jobs:
       - run: cargo xtask "$JOB"
         env:
           JOB: ${{ matrix.job }}
+          DHI_USERNAME: ${{ matrix.job == 'real-registries' && secrets.DHI_USERNAME || '' }}
+          DHI_PASSWORD: ${{ matrix.job == 'real-registries' && secrets.DHI_PASSWORD || '' }}

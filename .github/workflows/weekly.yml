@@ -19,3 +19,7 @@ jobs:
     uses: ./.github/workflows/jobs.yml
     with:
       selection: long
+    # For the job `real-registries`.
+    secrets:
+      DHI_USERNAME: ${{ secrets.DHI_USERNAME }}
+      DHI_PASSWORD: ${{ secrets.DHI_PASSWORD }}

@@ -44,7 +44,7 @@ macro_rules! long_e2e {
 /// Builds the last release before this commit. Until the first one, it builds the commit that last froze the stored
 /// formats. The recorded schema identifies that commit, because the other fixtures also change for the API or a new test.
 const BUILD_PREVIOUS: &str = r#"rm -rf "$TARGET/previous"
-    previous=$(git describe --tags --abbrev=0 HEAD^ 2>/dev/null || git log -1 --format=%H -- 'tests/formats/*.binpb.gz')
+    previous=$(git describe --tags --match 'v*' --abbrev=0 HEAD^ 2>/dev/null || git log -1 --format=%H -- 'tests/formats/*.binpb.gz')
     git clone -q --no-checkout . "$TARGET/previous"; cd "$TARGET/previous"; git checkout --detach "$previous"
     cargo build --release --locked --target-dir target"#;
 
@@ -140,6 +140,8 @@ pub const JOBS: &[Job] = &[
     job("dependencies", Guards(&["Cargo.lock", "Cargo.toml", "deny.toml"]),
         "licences, sources and bans of crates", &[".ci/tools linters", "cargo deny --workspace --locked check --hide-inclusion-graph licenses sources bans"]),
     job("macos", Guards(&["Cargo.lock", "Cargo.toml", ".ci/cross"]), "type-checks the workspace for Apple silicon", &[".ci/cross macos"]),
+    job("real-registries-test", Guards(&[".ci/real-registries", ".ci/lib/", "cli/src/", "gateway/cache/src/fetch/error.rs", "loadtest/synthetic-upstream/"]),
+        "the job real-registries, against stand-ins", &[BUILD, ".ci/real-registries-test"]),
     job("workflows", Guards(&[".github/"]), "the workflows, by actionlint", &[".ci/tools linters", "actionlint"]),
 
     job("long-simulation", Long, "50 seeds of each scenario", &[BUILD_RELEASE, r#""$TARGET/release/roadstead-sim" --seeds 0..50"#]),
@@ -167,7 +169,7 @@ pub const JOBS: &[Job] = &[
         BUILD_PREVIOUS,
         concat!(r#"ROADSTEAD_PREVIOUS_BIN="$TARGET/previous/target/release/roadstead" "#, long_e2e!("test(/^cluster::trials::upgrade::/)")),
     ]),
-    job("long-release", Long, "builds all that a release publishes, then installs and tries it", &[".ci/release"]),
+    job("long-release", Long, "publishes a release to local stand-ins, then installs and tries each artefact", &[BUILD, ".ci/release"]),
     job("long-year", Long, "800 days of a simulated wall clock", &[TOOLS, BUILD_RELEASE, long_e2e!("test(/^year::/)")]),
     job("long-pages", Long, "each page at three widths in both themes, and the full first load test", &[
         TOOLS,
@@ -188,6 +190,7 @@ pub const JOBS: &[Job] = &[
     ]),
     job("long-benchmarks", Long, "the loss of a leader, and a garbage collection", &["cargo bench --workspace --locked --bench failover --bench collection"]),
     job("arm64", Long, "builds the program for arm64 Linux, and pulls an image through it under qemu", &[".ci/cross arm64"]),
+    job("real-registries", Long, "pulls from the public registries, direct and through Roadstead; needs the internet", &[BUILD, ".ci/real-registries"]),
     job("advisories", Long, "known vulnerabilities of crates; needs the internet", &[".ci/tools linters", "cargo deny --workspace --locked check advisories"]),
 
     job("e2e", Task, "the end-to-end tests whose names contain an argument", &[".ci/tools e2e terraform", BUILD, e2e!("not test(/^gitea::|^renovate::|^runners::|^year::|emulated|minio|act_runs|replace_each_other/)")]),
