@@ -73,7 +73,7 @@ x-gateway-environment: &gateway-environment
 x-worker: &worker
   <<: *roadstead
   image: ${ROADSTEAD_WORKER_IMAGE:-roadstead-worker}
-  build: { context: ., dockerfile: worker.Dockerfile }
+  build: { context: ., dockerfile: worker.Dockerfile, args: { ROADSTEAD_IMAGE: "${ROADSTEAD_IMAGE:-roadstead}" } }
   profiles: [checks]
   restart: unless-stopped
   environment: { ROADSTEAD_URL: "http://gateway-1:8080", HOME: /tmp }
