@@ -603,7 +603,7 @@ pub struct Counters {
     /// when a backup was last restored; 0 if never
     #[prost(uint64, tag = "12")]
     pub restored_at: u64,
-    /// revision of the last change of verdicts
+    /// revision of the last change of decisions
     #[prost(uint64, tag = "13")]
     pub last_recall: u64,
     /// revision of the last other change that a restore must not undo
@@ -651,8 +651,8 @@ pub struct Team {
     pub members: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Verdict {
-    #[prost(enumeration = "VerdictKind", tag = "1")]
+pub struct DigestDecision {
+    #[prost(enumeration = "DecisionKind", tag = "1")]
     pub kind: i32,
     #[prost(bytes = "vec", tag = "2")]
     pub digest: ::prost::alloc::vec::Vec<u8>,
@@ -1433,26 +1433,26 @@ pub struct Lease {
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
-pub enum VerdictKind {
+pub enum DecisionKind {
     Recalled = 0,
     Released = 1,
 }
-impl VerdictKind {
+impl DecisionKind {
     /// String value of the enum field names used in the ProtoBuf definition.
     ///
     /// The values are not transformed in any way and thus are considered stable
     /// (if the ProtoBuf definition does not change) and safe for programmatic use.
     pub fn as_str_name(&self) -> &'static str {
         match self {
-            Self::Recalled => "VERDICT_KIND_RECALLED",
-            Self::Released => "VERDICT_KIND_RELEASED",
+            Self::Recalled => "DECISION_KIND_RECALLED",
+            Self::Released => "DECISION_KIND_RELEASED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
     pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
         match value {
-            "VERDICT_KIND_RECALLED" => Some(Self::Recalled),
-            "VERDICT_KIND_RELEASED" => Some(Self::Released),
+            "DECISION_KIND_RECALLED" => Some(Self::Recalled),
+            "DECISION_KIND_RELEASED" => Some(Self::Released),
             _ => None,
         }
     }
@@ -2245,7 +2245,7 @@ pub mod proposal {
         #[prost(message, tag = "60")]
         ChangeTeams(super::ChangeTeams),
         #[prost(message, tag = "61")]
-        ChangeVerdicts(super::ChangeVerdicts),
+        ChangeDecisions(super::ChangeDecisions),
         #[prost(message, tag = "85")]
         AcceptRepository(super::AcceptRepository),
         #[prost(message, tag = "62")]
@@ -2388,11 +2388,11 @@ pub struct ChangeTeams {
     pub teams: ::prost::alloc::vec::Vec<Team>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ChangeVerdicts {
+pub struct ChangeDecisions {
     #[prost(uint64, optional, tag = "1")]
     pub group: ::core::option::Option<u64>,
     #[prost(message, repeated, tag = "2")]
-    pub add: ::prost::alloc::vec::Vec<Verdict>,
+    pub add: ::prost::alloc::vec::Vec<DigestDecision>,
     #[prost(bytes = "vec", repeated, tag = "3")]
     pub remove: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
     #[prost(message, repeated, tag = "4")]
@@ -3407,7 +3407,7 @@ pub struct Configuration {
     #[prost(message, repeated, tag = "12")]
     pub prefixes: ::prost::alloc::vec::Vec<PrefixClaim>,
     #[prost(message, repeated, tag = "13")]
-    pub verdicts: ::prost::alloc::vec::Vec<Verdict>,
+    pub decisions: ::prost::alloc::vec::Vec<DigestDecision>,
     /// As in `Counters`.
     #[prost(uint64, tag = "14")]
     pub last_recall: u64,

@@ -193,7 +193,7 @@ pub enum BackupKind {
     Scheduled,
     /// An admin requested it.
     Manual,
-    /// A verdict on a digest, such as a recall, was made or undone.
+    /// A decision on a digest, such as a recall, was made or undone.
     Recall,
     /// A token was revoked or rotated, or another change may have removed access or trust.
     Revocation,

@@ -3,11 +3,11 @@
 use roadstead_api::{FieldChange, ObjectLine, RuleChanges};
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::decision::DecisionKind;
 use roadstead_proto::configuration::registry::{GroupId, RegionId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::rule::{Effect, Rule};
 use roadstead_proto::configuration::token::ADMIN_TOKEN_NAME;
 use roadstead_proto::configuration::upstream::Origin;
-use roadstead_proto::configuration::verdict::VerdictKind;
 use roadstead_proto::image_reference::with_reference;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
@@ -85,8 +85,8 @@ pub(super) fn created_id(outcome: &Outcome) -> Option<u64> {
 /// A repository that is held because of the first digest that `command` has recalled. `None` for a recall in all groups,
 /// which also holds repositories that are private to other groups.
 pub(super) fn recalled_repository(command: &Command, after: &Configuration) -> Option<ObjectLine> {
-    let Command::ChangeVerdicts { group: Some(group), add, .. } = command else { return None };
-    let recall = add.first().filter(|verdict| verdict.kind == VerdictKind::Recalled)?;
+    let Command::ChangeDecisions { group: Some(group), add, .. } = command else { return None };
+    let recall = add.first().filter(|decision| decision.kind == DecisionKind::Recalled)?;
     let hold = after.holds.iter().find(|hold| hold.group == Some(*group) && hold.recalls.contains(&recall.digest))?;
     Some(ObjectLine { kind: "repository".to_owned(), id: None, name: Some(hold.name.to_string()) })
 }
@@ -114,18 +114,19 @@ pub(super) fn described(command: &Command, outcome: Option<&Outcome>, snapshot: 
         Command::AcceptRepository { group, name, all_groups } => {
             change("repository.accept", None, Some(name), (!all_groups).then_some(*group))
         }
-        Command::ChangeVerdicts { group, add, remove, .. } => {
-            let action = match add.first().map(|verdict| verdict.kind) {
-                Some(VerdictKind::Recalled) => "digest.recall",
-                Some(VerdictKind::Released) => "digest.release",
+        Command::ChangeDecisions { group, add, remove, .. } => {
+            let action = match add.first().map(|decision| decision.kind) {
+                Some(DecisionKind::Recalled) => "digest.recall",
+                Some(DecisionKind::Released) => "digest.release",
                 None => "digest.undo",
             };
-            let digests: Vec<_> = add.iter().map(|verdict| &verdict.digest).chain(remove).collect();
+            let digests: Vec<_> = add.iter().map(|decision| &decision.digest).chain(remove).collect();
             let more = if digests.len() > 1 { format!(" and {} more", digests.len() - 1) } else { String::new() };
-            let reason = add.first().and_then(|verdict| verdict.reason.as_ref());
+            let reason = add.first().and_then(|decision| decision.reason.as_ref());
             let reason =
                 reason.map(|text| FieldChange { field: "reason".to_owned(), old: None, new: Some(text.to_string()) });
-            let has_no_hold = add.iter().any(|verdict| verdict.kind == VerdictKind::Recalled && !verdict.starts_holds);
+            let has_no_hold =
+                add.iter().any(|decision| decision.kind == DecisionKind::Recalled && !decision.starts_holds);
             let no_hold = has_no_hold.then(|| FieldChange {
                 field: "no_hold".to_owned(),
                 old: None,

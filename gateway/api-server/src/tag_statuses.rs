@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use roadstead_metadata::snapshot::{RegistryView, Snapshot};
+use roadstead_proto::configuration::decision::DecisionKind;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
-use roadstead_proto::configuration::verdict::VerdictKind;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{RepositoryName, Tag};
@@ -148,7 +148,7 @@ impl TagStatuses {
             let id = registry.registry.id;
             let of_default = registry.rules_for(String::new, now);
             let of_teams = ClientRules::of_any_team(&registry.rules, &registry.registry.name, now)
-                .with_verdicts(registry.verdicts.clone());
+                .with_decisions(registry.decisions.clone());
             let (rules, team_rules) = (of_default.of_image(&listed.name), of_teams.of_image(&listed.name));
             let has_team_rule =
                 |name| ClientRules::of_all_clients(&registry.rules, now).of_image(name).depends_on_team();
@@ -270,11 +270,11 @@ fn may_be_affected(
 
 /// The digests that are recalled in a group, and the cached indexes that list one of them.
 async fn recalled_digests(meta: &dyn MetaStore, group: GroupId) -> Result<HashSet<Digest>, ApiError> {
-    let verdicts = meta.configuration(Consistency::Local).await?.verdicts;
-    let digests: Vec<Digest> = verdicts
+    let decisions = meta.configuration(Consistency::Local).await?.decisions;
+    let digests: Vec<Digest> = decisions
         .iter()
-        .filter(|verdict| verdict.kind == VerdictKind::Recalled && verdict.holds_in(group))
-        .map(|verdict| verdict.digest)
+        .filter(|decision| decision.kind == DecisionKind::Recalled && decision.holds_in(group))
+        .map(|decision| decision.digest)
         .collect();
 
     let mut recalled: HashSet<Digest> = digests.iter().copied().collect();

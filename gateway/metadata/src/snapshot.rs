@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::decision::DigestDecisions;
 use roadstead_proto::configuration::identity_provider::{ClaimRule, GitLabInstance, IdentityProvider};
 use roadstead_proto::configuration::label::Label;
 use roadstead_proto::configuration::prefix::Prefix;
@@ -15,7 +16,6 @@ use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::team::Teams;
 use roadstead_proto::configuration::token::{Token, TokenHash};
 use roadstead_proto::configuration::upstream::{Credentials, SourceId, Upstream};
-use roadstead_proto::configuration::verdict::Verdicts;
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::RepositoryName;
@@ -132,7 +132,7 @@ pub struct RegistryView {
     /// The rules and pins of the registry's group.
     pub rules: GroupRules,
     teams: Teams,
-    pub verdicts: Verdicts,
+    pub decisions: DigestDecisions,
     /// For each host that clients can name, such as `docker.io`, a view with the upstreams that stand for it. The
     /// group's own upstreams come first. Empty in reduced views.
     pub hosts: HashMap<String, Arc<RegistryView>, SeededHasher>,
@@ -190,7 +190,7 @@ impl RegistryView {
         label: Arc<Label>,
         upstreams: Vec<Arc<UpstreamView>>,
         rules: GroupRules,
-        verdicts: Verdicts,
+        decisions: DigestDecisions,
     ) -> Self {
         let mut by_host = HashMap::<String, Vec<_>>::new();
         let (own, shared): (Vec<_>, Vec<_>) = upstreams.iter().partition(|view| view.other_group.is_none());
@@ -212,7 +212,7 @@ impl RegistryView {
             has_rules,
             rules,
             teams: Teams::default(),
-            verdicts,
+            decisions,
             hosts: HashMap::default(),
             searches: None,
         };
@@ -226,10 +226,10 @@ impl RegistryView {
         Self { hosts, searches: Some([search(true), search(false)]), ..whole }
     }
 
-    /// The rules, pins and verdicts for a client. `account` is called only if a rule names teams.
+    /// The rules, pins and decisions for a client. `account` is called only if a rule names teams.
     pub fn rules_for(&self, account: impl FnOnce() -> String, now: Timestamp) -> ClientRules {
         ClientRules::new(&self.rules, &self.teams, &self.registry.name, account, now)
-            .with_verdicts(self.verdicts.clone())
+            .with_decisions(self.decisions.clone())
     }
 
     /// The upstreams that are asked in order for a name without a host: all that are not `host_only`. Docker Hub is
@@ -289,7 +289,7 @@ impl RegistryView {
             upstreams,
             rules: GroupRules::default(),
             teams: Teams::default(),
-            verdicts: self.verdicts.clone(),
+            decisions: self.decisions.clone(),
             hosts: HashMap::default(),
             searches: None,
         }
@@ -333,14 +333,15 @@ impl Snapshot {
             }
         }
 
-        let incomplete_recalls = configuration.verdicts.iter().filter(|verdict| verdict.is_incomplete).count() as u64;
-        let verdicts_of = Verdicts::by_group(configuration.verdicts, configuration.holds);
+        let incomplete_recalls =
+            configuration.decisions.iter().filter(|decision| decision.is_incomplete).count() as u64;
+        let decisions_of = DigestDecisions::by_group(configuration.decisions, configuration.holds);
         let mut registry_views: HashMap<RegistryId, Arc<RegistryView>, SeededHasher> = HashMap::default();
         for (id, (registry, linked)) in registries {
             let group = groups.get(&registry.group);
             let (rules, teams) = group.map(|group| (group.rules.clone(), group.teams.clone())).unwrap_or_default();
-            let verdicts = verdicts_of(registry.group);
-            let view = RegistryView::new(registry, Arc::clone(&registry_labels[&id.0]), linked, rules, verdicts);
+            let decisions = decisions_of(registry.group);
+            let view = RegistryView::new(registry, Arc::clone(&registry_labels[&id.0]), linked, rules, decisions);
             registry_views.insert(id, Arc::new(RegistryView { teams, ..view }));
         }
 

@@ -44,8 +44,8 @@ use rows::{RowsError, RowsMut};
 use table::COUNTERS;
 
 use crate::configuration::{
-    cleanup_policies, first_start, groups, holds, identity_providers, links, prefixes, registries, rules, signing_keys,
-    tokens, upstreams, verdicts, webhooks,
+    cleanup_policies, decisions, first_start, groups, holds, identity_providers, links, prefixes, registries, rules,
+    signing_keys, tokens, upstreams, webhooks,
 };
 use crate::records::checks;
 #[cfg(any(test, feature = "test-util"))]
@@ -185,7 +185,7 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
             rules::change(context, *group, rules, unpinned, if_rules)
         }
         Command::ChangeTeams { group, teams } => groups::change_teams(context, *group, teams),
-        Command::ChangeVerdicts { group, add, remove, hold } => verdicts::change(context, *group, add, remove, hold),
+        Command::ChangeDecisions { group, add, remove, hold } => decisions::change(context, *group, add, remove, hold),
         Command::AcceptRepository { group, name, all_groups } => holds::accept(context, *group, name, *all_groups),
         Command::ConfirmDigest { group, entry, digest } => cache::tags::confirm_digest(context, *group, entry, *digest),
         Command::LimitFacts { group, limit, after } => {

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use roadstead_proto::configuration::decision::{DecisionKind, DigestDecision};
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::rule::GroupRules;
-use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
@@ -460,10 +460,10 @@ fn a_released_image_is_the_baseline_of_its_rebuild() {
     let mut checks = CheckFixture::new();
     checks.publish_and_scan("app/first", Err(&["CVE-1", "CVE-2"]));
     let name = Some(checks.run("app/first").name);
-    let release = Verdict { name, ..Verdict::new(VerdictKind::Released, Digest::sha256(b"app/first")) };
+    let release = DigestDecision { name, ..DigestDecision::new(DecisionKind::Released, Digest::sha256(b"app/first")) };
     checks
         .state
-        .propose(Command::ChangeVerdicts {
+        .propose(Command::ChangeDecisions {
             group: Some(checks.group),
             add: vec![release],
             remove: vec![],

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use roadstead_proto::cache::entry::ContentKind;
 use roadstead_proto::configuration::ConfigurationQuota;
+use roadstead_proto::configuration::decision::{DecisionKind, DigestDecision};
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::rule::GroupRules;
-use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::metadata::command::Command;
@@ -174,18 +174,18 @@ fn an_index_is_recalled_even_if_there_is_no_room_for_its_platforms() {
     app.state.pull_index(&by_digest(app.upstream, "app", b"index"), b"index", &listed);
 
     let mut recall_within = |per_group| {
-        let add = vec![Verdict::new(VerdictKind::Recalled, Digest::sha256(b"index"))];
+        let add = vec![DigestDecision::new(DecisionKind::Recalled, Digest::sha256(b"index"))];
         let command =
-            Box::new(Command::ChangeVerdicts { group: Some(app.group), add, remove: Vec::new(), hold: Vec::new() });
+            Box::new(Command::ChangeDecisions { group: Some(app.group), add, remove: Vec::new(), hold: Vec::new() });
         let quota = ConfigurationQuota { per_group, total: 1 << 20 };
         app.state
             .propose(Command::Within { quota, open_shared_upstreams: false, if_unchanged_since: None, command })
             .unwrap();
 
-        let verdicts = app.state.configuration().verdicts;
+        let decisions = app.state.configuration().decisions;
         (
-            verdicts.iter().filter(|verdict| !verdict.is_marker()).count(),
-            verdicts.iter().any(|verdict| verdict.is_incomplete),
+            decisions.iter().filter(|decision| !decision.is_marker()).count(),
+            decisions.iter().any(|decision| decision.is_incomplete),
         )
     };
     assert_eq!(recall_within(2000), (1, true));
@@ -194,14 +194,14 @@ fn an_index_is_recalled_even_if_there_is_no_room_for_its_platforms() {
 
 impl Repository {
     fn recall(&mut self, content: &[u8]) {
-        let add = vec![Verdict::new(VerdictKind::Recalled, Digest::sha256(content))];
+        let add = vec![DigestDecision::new(DecisionKind::Recalled, Digest::sha256(content))];
         self.state
-            .propose(Command::ChangeVerdicts { group: Some(self.group), add, remove: Vec::new(), hold: Vec::new() })
+            .propose(Command::ChangeDecisions { group: Some(self.group), add, remove: Vec::new(), hold: Vec::new() })
             .unwrap();
     }
 
     fn is_recalled(&self, content: &[u8]) -> bool {
-        self.state.configuration().verdicts.iter().any(|verdict| verdict.digest == Digest::sha256(content))
+        self.state.configuration().decisions.iter().any(|decision| decision.digest == Digest::sha256(content))
     }
 }
 

@@ -12,6 +12,7 @@ use roadstead_proto::cache::object::{
 use roadstead_proto::cache::recheck_interval::Absence;
 use roadstead_proto::configuration::ConfigurationQuota;
 use roadstead_proto::configuration::cleanup_policy::{Cadence, CleanupPolicy, CleanupRun, CleanupSettings, KeepDays};
+use roadstead_proto::configuration::decision::{DecisionKind, DigestDecision};
 use roadstead_proto::configuration::gitlab_project_rules::{ProjectRule, ProjectRules};
 use roadstead_proto::configuration::hold::{Hold, HoldRequest};
 use roadstead_proto::configuration::identity_provider::{
@@ -26,7 +27,6 @@ use roadstead_proto::configuration::secret::SealedSecret;
 use roadstead_proto::configuration::team::{Team, Teams};
 use roadstead_proto::configuration::token::{Role, SigningKey, TokenHash, TokenUse};
 use roadstead_proto::configuration::upstream::{CredentialId, UpstreamSettings};
-use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::day::Day;
 use roadstead_proto::epoch::{Epoch, FencingToken, Revision};
 use roadstead_proto::image::digest::{Algorithm, Digest, encode_hex};
@@ -48,9 +48,9 @@ use roadstead_proto::records::story::Story;
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::wire::Record;
 use roadstead_state::table::{
-    self, ADMIN_TOKENS, CONTENT_ACCESS, COUNTERS, DIGEST_ORIGINS, EVICTION_ORDER, GROUP_USAGE, INDEXED, IndexKey, Key,
-    LEASES, LOCATIONS, PARENTS, PINS, PREFIXES, PinKey, REFERENCES, RETIRED_OBJECTS, ROUTES, SIGN_OUTS, STORE_USAGE,
-    STORIES, SignOutKey, StorySeries, TAGS, Table, TableId, USAGE, Unterminated, VERDICTS, Value, VerdictKey,
+    self, ADMIN_TOKENS, CONTENT_ACCESS, COUNTERS, DECISIONS, DIGEST_ORIGINS, DecisionKey, EVICTION_ORDER, GROUP_USAGE,
+    INDEXED, IndexKey, Key, LEASES, LOCATIONS, PARENTS, PINS, PREFIXES, PinKey, REFERENCES, RETIRED_OBJECTS, ROUTES,
+    SIGN_OUTS, STORE_USAGE, STORIES, SignOutKey, StorySeries, TAGS, Table, TableId, USAGE, Unterminated, Value,
     eviction_key, parent_key,
 };
 
@@ -232,10 +232,10 @@ fn keys_with_optional_or_unterminated_parts() {
     assert_key(ADMIN_TOKENS, TokenHash([0xcc; 32]), &"cc".repeat(32));
     assert_key(SIGN_OUTS, SignOutKey { owner: "a\0b".to_owned(), ends_at: Timestamp(2) }, &format!("61006200{two}"));
 
-    let recall = Verdict::new(VerdictKind::Recalled, digest());
-    assert_key(VERDICTS, VerdictKey::of(&recall), &format!("01<sha256>{zero}00"));
-    let caused = Verdict { cause: Some(digest()), only_in: Some(GroupId(2)), ..recall };
-    assert_key(VERDICTS, VerdictKey::of(&caused), &format!("01<sha256>{zero}0001<sha256>{two}"));
+    let recall = DigestDecision::new(DecisionKind::Recalled, digest());
+    assert_key(DECISIONS, DecisionKey::of(&recall), &format!("01<sha256>{zero}00"));
+    let caused = DigestDecision { cause: Some(digest()), only_in: Some(GroupId(2)), ..recall };
+    assert_key(DECISIONS, DecisionKey::of(&caused), &format!("01<sha256>{zero}0001<sha256>{two}"));
 
     let series = StorySeries { group: None, cause: "a".to_owned(), has_token: true, has_failed: false };
     let story = (series, Timestamp(2), "b".to_owned(), Unterminated("c".to_owned()));
@@ -318,7 +318,7 @@ fn rows() {
     let previous = Some(EntryRef { upstream: UpstreamId(3), ..tag_entry() });
     golden.add(&Route { served: tag_entry(), previous, not_here: vec![absence], routing: Revision(6) });
 
-    golden.add(&verdict());
+    golden.add(&decision());
     golden.add(&Hold {
         name: FullName::from_stored("a.io/b"),
         group: Some(GroupId(2)),
@@ -505,10 +505,10 @@ fn team() -> Team {
     Team { name: "a".to_owned(), members: vec!["b/*".parse().unwrap()] }
 }
 
-fn verdict() -> Verdict {
+fn decision() -> DigestDecision {
     let (name, reason) = (Some(FullName::from_stored("a.io/b")), "r".parse().ok());
-    let released = Verdict::new(VerdictKind::Released, digest());
-    Verdict {
+    let released = DigestDecision::new(DecisionKind::Released, digest());
+    DigestDecision {
         group: Some(GroupId(2)),
         name,
         cause: Some(digest()),
@@ -666,9 +666,9 @@ fn commands_of_the_management_api() {
             if_rules: group_rules(&["deny **"]),
         },
         Command::ChangeTeams { group: GroupId(2), teams: vec![team()] },
-        Command::ChangeVerdicts {
+        Command::ChangeDecisions {
             group: Some(GroupId(2)),
-            add: vec![verdict()],
+            add: vec![decision()],
             remove: vec![digest()],
             hold: vec![HoldRequest {
                 name: FullName::from_stored("a.io/b"),

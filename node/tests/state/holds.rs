@@ -1,9 +1,9 @@
 //! What starts and ends the hold of a repository.
 
 use roadstead_proto::configuration::ConfigurationQuota;
+use roadstead_proto::configuration::decision::{DecisionKind, DigestDecision};
 use roadstead_proto::configuration::hold::Hold;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
-use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::metadata::command::Command;
@@ -45,7 +45,7 @@ impl Incident {
 
     fn undo(&mut self, content: &[u8]) {
         let remove = vec![Digest::sha256(content)];
-        self.run(Command::ChangeVerdicts { group: Some(self.group), add: Vec::new(), remove, hold: Vec::new() });
+        self.run(Command::ChangeDecisions { group: Some(self.group), add: Vec::new(), remove, hold: Vec::new() });
     }
 
     fn accept(&mut self, all_groups: bool) {
@@ -62,8 +62,9 @@ impl Incident {
 }
 
 fn recall(group: Option<GroupId>, content: &[u8], starts_holds: bool) -> Command {
-    let add = vec![Verdict { starts_holds, ..Verdict::new(VerdictKind::Recalled, Digest::sha256(content)) }];
-    Command::ChangeVerdicts { group, add, remove: Vec::new(), hold: Vec::new() }
+    let add =
+        vec![DigestDecision { starts_holds, ..DigestDecision::new(DecisionKind::Recalled, Digest::sha256(content)) }];
+    Command::ChangeDecisions { group, add, remove: Vec::new(), hold: Vec::new() }
 }
 
 #[test]
@@ -139,7 +140,7 @@ fn a_recall_without_room_for_its_holds_is_incomplete() {
         let command = Box::new(recall(Some(incident.group), b"copied", true));
         let quota = ConfigurationQuota { per_group, total: 1 << 20 };
         incident.run(Command::Within { quota, open_shared_upstreams: false, if_unchanged_since: None, command });
-        (incident.held().len(), incident.state.configuration().verdicts[0].is_incomplete)
+        (incident.held().len(), incident.state.configuration().decisions[0].is_incomplete)
     };
     assert_eq!(recall_within(1000), (0, true));
     assert_eq!(recall_within(100_000), (30, false));
@@ -161,7 +162,7 @@ fn a_large_repository_needs_no_more_rows_and_its_waiting_image_is_found() {
         assert_eq!(read::facts::moved_tags(&incident.state.rows, &query).unwrap().len(), 1);
 
         let configuration = incident.state.configuration();
-        (configuration.holds.len(), configuration.verdicts.len())
+        (configuration.holds.len(), configuration.decisions.len())
     };
     assert_eq!(rows_after_recall(20), rows_after_recall(2000));
 }

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use roadstead_proto::configuration::decision::{DecisionKind, DigestDecision};
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, TokenId, UpstreamId};
 use roadstead_proto::configuration::team::Team;
 use roadstead_proto::configuration::token::{Role, TokenHash};
-use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::metadata::command::{Bootstrap, Command, CreateToken, UpdateRegistry};
 use roadstead_proto::metadata::refusal::Refusal;
@@ -59,7 +59,7 @@ fn removing_a_secret_calls_for_a_backup_but_a_command_without_effect_does_not() 
 #[test]
 fn a_change_of_what_is_served_calls_for_a_backup() {
     let mut state = installation();
-    let recall = Verdict::new(VerdictKind::Recalled, Digest::sha256(b"compromised"));
+    let recall = DigestDecision::new(DecisionKind::Recalled, Digest::sha256(b"compromised"));
     let team = Team { name: "shop".to_owned(), members: vec!["shop/*".parse().unwrap()] };
     let closed = UpdateRegistry { anonymous_pull: Some(false), ..UpdateRegistry::of(REGISTRY) };
     let described = UpdateRegistry { description: Some("For CI".parse().ok()), ..UpdateRegistry::of(REGISTRY) };
@@ -68,7 +68,7 @@ fn a_change_of_what_is_served_calls_for_a_backup() {
 
     for (command, expected) in [
         (
-            Command::ChangeVerdicts { group: None, add: vec![recall], remove: Vec::new(), hold: Vec::new() },
+            Command::ChangeDecisions { group: None, add: vec![recall], remove: Vec::new(), hold: Vec::new() },
             Some(Recall),
         ),
         (Command::ChangeTeams { group: GROUP, teams: vec![team] }, Some(Revocation)),

@@ -1,4 +1,4 @@
-//! The name of a check, which rules, tokens and verdicts share.
+//! The name of a check, which rules, tokens and decisions share.
 
 use std::fmt;
 use std::str::FromStr;

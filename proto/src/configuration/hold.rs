@@ -1,5 +1,5 @@
 //! Holds: after a recall, a repository's tags get no new images until a person trusts its publisher again. Like
-//! verdicts, they are part of the configuration.
+//! decisions, they are part of the configuration.
 
 use super::id::GroupId;
 use crate::image::digest::Digest;

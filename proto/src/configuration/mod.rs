@@ -3,6 +3,7 @@
 mod check_name;
 pub mod cleanup_policy;
 pub mod counterpart;
+pub mod decision;
 pub mod gitlab_project_rules;
 pub mod hold;
 mod id;
@@ -16,16 +17,15 @@ pub mod stored_secret;
 pub mod team;
 pub mod token;
 pub mod upstream;
-pub mod verdict;
 pub mod webhook;
 
 use self::cleanup_policy::CleanupPolicy;
+use self::decision::DigestDecision;
 use self::hold::Hold;
 use self::identity_provider::{ClaimRule, GitLabInstance, IdentityProvider};
 use self::registry::{Group, GroupId, Link, PrefixClaim, Registry, RegistryId, UpstreamId};
 use self::token::{ADMIN_TOKEN_NAME, SigningKey, Token};
 use self::upstream::Upstream;
-use self::verdict::Verdict;
 use crate::epoch::Revision;
 
 /// Limits on the size of the configuration, in bytes of its protobuf message. The limits travel with each command, so
@@ -68,7 +68,7 @@ pub struct Configuration {
     /// The GitLab instance whose job tokens are accepted.
     pub gitlab: Option<GitLabInstance>,
     /// Sorted by digest.
-    pub verdicts: Vec<Verdict>,
+    pub decisions: Vec<DigestDecision>,
     /// Open and ended holds, sorted by group and name.
     pub holds: Vec<Hold>,
     /// The revision of the last [`SecurityChange::Recall`](crate::metadata::security_change::SecurityChange).

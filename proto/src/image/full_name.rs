@@ -1,4 +1,4 @@
-//! The name under which rules, verdicts and checks know a repository.
+//! The name under which rules, decisions and checks know a repository.
 
 use std::borrow::Borrow;
 use std::fmt;

@@ -5,6 +5,7 @@ use crate::cache::lease::{AccessByHead, AcquireRequest, Completion, LeaseKey, Se
 use crate::cache::object::{EvictObjects, ProtectedImages, SizedObject};
 use crate::configuration::ConfigurationQuota;
 use crate::configuration::cleanup_policy::{Cadence, CleanupSettings, KeepDays};
+use crate::configuration::decision::DigestDecision;
 use crate::configuration::gitlab_project_rules::ProjectRules;
 use crate::configuration::hold::HoldRequest;
 use crate::configuration::identity_provider::{ClaimRuleSettings, ProviderSettings, WebUrl};
@@ -18,7 +19,6 @@ use crate::configuration::secret::SealedSecret;
 use crate::configuration::team::Team;
 use crate::configuration::token::{Role, TokenHash, TokenUse};
 use crate::configuration::upstream::{CredentialId, UpstreamSettings};
-use crate::configuration::verdict::Verdict;
 use crate::configuration::webhook::Webhook;
 use crate::epoch::{FencingToken, Revision};
 use crate::image::digest::Digest;
@@ -76,11 +76,11 @@ pub enum Command {
         group: GroupId,
         teams: Vec<Team>,
     },
-    /// Removes the verdicts on the digests `remove` and the recalls that they have caused, and adds verdicts. `group` is
-    /// that of all these verdicts.
-    ChangeVerdicts {
+    /// Removes the decisions on the digests `remove` and the recalls that they have caused, and adds decisions. `group` is
+    /// that of all these decisions.
+    ChangeDecisions {
         group: Option<GroupId>,
-        add: Vec<Verdict>,
+        add: Vec<DigestDecision>,
         remove: Vec<Digest>,
         /// Repositories to hold for recalls in `add`, besides those in which the digests are cached.
         hold: Vec<HoldRequest>,

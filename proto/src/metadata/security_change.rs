@@ -9,7 +9,7 @@ use super::command::{Command, UpdateRegistry};
 /// A change that a restore must not undo.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SecurityChange {
-    /// A verdict on a digest, such as a recall, was made or undone.
+    /// A decision on a digest, such as a recall, was made or undone.
     Recall,
     /// Something else that was trusted or allowed may no longer be: a credential, a check result, an image or an
     /// upstream.
@@ -25,7 +25,7 @@ impl Command {
     pub fn security_change(&self) -> Option<SecurityChange> {
         match self {
             Self::Within { command, .. } => command.security_change(),
-            Self::ChangeVerdicts { .. } => Some(SecurityChange::Recall),
+            Self::ChangeDecisions { .. } => Some(SecurityChange::Recall),
 
             // Who can authenticate, and where secrets are sent or how they are encrypted.
             Self::PutToken(_)

@@ -13,9 +13,9 @@ use std::sync::Arc;
 
 use super::evidence::{Evidence, Lookup, ManifestKind};
 use super::matching_rules::ImageRules;
+use crate::configuration::decision::DigestDecision;
 use crate::configuration::hold::Hold;
 use crate::configuration::rule::{CheckName, Effect, GroupRule, Notice};
-use crate::configuration::verdict::Verdict;
 use crate::image::digest::Digest;
 use crate::image::name::{Reference, Tag};
 use crate::image::tag_history::{SeenDigest, first_image};
@@ -57,12 +57,12 @@ pub enum Basis<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Obstacle<'a> {
     /// The digest is recalled, or lists a manifest that is.
-    Recalled(&'a Verdict),
+    Recalled(&'a DigestDecision),
     /// The repository is held, and the tag could not have served the digest when the hold began.
     Unaccepted {
         hold: &'a Hold,
         /// The earliest recall behind the hold.
-        recall: Option<&'a Verdict>,
+        recall: Option<&'a DigestDecision>,
     },
     /// A hold has kept the digest waiting, and the upstream has not named it for the tag since the hold ended.
     UnconfirmedSinceHold,
@@ -404,7 +404,7 @@ impl ImageRules {
         &'a self,
         digest: Digest,
         evidence: &dyn Evidence<'a>,
-    ) -> Result<Option<&'a Verdict>, Lookup> {
+    ) -> Result<Option<&'a DigestDecision>, Lookup> {
         match self.obstacle_within(digest, evidence)? {
             Some(Obstacle::Recalled(recall)) => Ok(Some(recall)),
             _ => Ok(None),

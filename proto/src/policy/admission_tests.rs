@@ -1,8 +1,8 @@
 use super::*;
+use crate::configuration::decision::{DecisionKind, DigestDecisions};
 use crate::configuration::registry::GroupId;
 use crate::configuration::rule::GroupRules;
 use crate::configuration::team::Teams;
-use crate::configuration::verdict::{VerdictKind, Verdicts};
 use crate::day::Day;
 use crate::image::full_name::FullName;
 use crate::image::tag_history::TagHistory;
@@ -22,33 +22,33 @@ fn client_rules(texts: &[&str]) -> ClientRules {
     ClientRules::new(&rules, &Teams::default(), "ci", || SHOP.to_owned(), TODAY.start())
 }
 
-/// The rules for an image. `texts` may also have verdicts on the digests of [`seen`], such as `recalled 2` or
+/// The rules for an image. `texts` may also have decisions on the digests of [`seen`], such as `recalled 2` or
 /// `3 days ago: released 4`, holds such as `held from 9` and `held from 9 to 5` days ago, and the facts that [`Known`] reads.
 fn rules_of(texts: &[&str], name: &str) -> ImageRules {
-    let release = |digest, at| Verdict {
+    let release = |digest, at| DigestDecision {
         name: Some(FullName::from_stored("a.io/b")),
         at,
-        ..Verdict::new(VerdictKind::Released, digest)
+        ..DigestDecision::new(DecisionKind::Released, digest)
     };
 
-    let mut verdicts = Vec::new();
+    let mut decisions = Vec::new();
     let mut holds = Vec::new();
     let mut rules = Vec::new();
     for text in texts {
         match statement(text) {
             _ if let Some(period) = text.strip_prefix("held from ") => holds.push(hold(period)),
-            Some(("recalled", digest)) => verdicts.push(recalled_today(digest)),
-            Some(("released", digest)) => verdicts.push(release(digest, Timestamp(0))),
+            Some(("recalled", digest)) => decisions.push(recalled_today(digest)),
+            Some(("released", digest)) => decisions.push(release(digest, Timestamp(0))),
             Some((words, digest)) if let Some(days) = words.strip_suffix(" days ago: released") => {
-                verdicts.push(release(digest, days_ago(days)));
+                decisions.push(release(digest, days_ago(days)));
             }
             Some(_) => {}
             None => rules.push(*text),
         }
     }
 
-    let verdicts = Verdicts::by_group(verdicts, holds)(GroupId(1));
-    client_rules(&rules).with_verdicts(verdicts).of_image(&FullName::from_stored(name))
+    let decisions = DigestDecisions::by_group(decisions, holds)(GroupId(1));
+    client_rules(&rules).with_decisions(decisions).of_image(&FullName::from_stored(name))
 }
 
 fn days_ago(days: &str) -> Timestamp {
@@ -68,8 +68,8 @@ fn hold(period: &str) -> Hold {
     }
 }
 
-fn recalled_today(digest: Digest) -> Verdict {
-    Verdict { at: TODAY.start(), ..Verdict::new(VerdictKind::Recalled, digest) }
+fn recalled_today(digest: Digest) -> DigestDecision {
+    DigestDecision { at: TODAY.start(), ..DigestDecision::new(DecisionKind::Recalled, digest) }
 }
 
 /// Splits a text such as `signed 2` into its words and the digest that appeared so many days ago.
@@ -362,7 +362,7 @@ fn the_digests_that_any_team_may_get_are_selectable() {
         let recalls = texts.iter().filter_map(|text| statement(text)).filter(|(words, _)| *words == "recalled");
         let recalls = recalls.map(|(_, digest)| recalled_today(digest)).collect();
         let rules = ClientRules::of_all_clients(&GroupRules::new(own).unwrap(), TODAY.start())
-            .with_verdicts(Verdicts::by_group(recalls, Vec::new())(GroupId(1)))
+            .with_decisions(DigestDecisions::by_group(recalls, Vec::new())(GroupId(1)))
             .of_image(&FullName::from_stored("a.io/b"));
 
         let stored = |digest| {

@@ -7,9 +7,9 @@
 use super::admission::{Obstacle, end_of_cooldown, is_first_image};
 use super::evidence::{Evidence, Lookup};
 use super::matching_rules::ImageRules;
+use crate::configuration::decision::DigestDecision;
 use crate::configuration::hold::Hold;
 use crate::configuration::rule::{Effect, GroupRule};
-use crate::configuration::verdict::Verdict;
 use crate::image::name::Tag;
 use crate::image::tag_history::SeenDigest;
 
@@ -20,7 +20,7 @@ impl ImageRules {
     }
 
     /// The earliest recall behind a hold.
-    pub fn recall_behind(&self, hold: &Hold) -> Option<&Verdict> {
+    pub fn recall_behind(&self, hold: &Hold) -> Option<&DigestDecision> {
         hold.recalls.iter().find_map(|digest| self.recall(*digest))
     }
 

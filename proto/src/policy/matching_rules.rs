@@ -3,10 +3,10 @@
 use std::iter::repeat_with;
 use std::sync::Arc;
 
+use crate::configuration::decision::{DecisionKind, DigestDecision, DigestDecisions, NamedDecisions};
 use crate::configuration::hold::Hold;
 use crate::configuration::rule::{CheckName, Effect, GroupRule, GroupRules, Notice, precedence};
 use crate::configuration::team::Teams;
-use crate::configuration::verdict::{NamedVerdicts, Verdict, VerdictKind, Verdicts};
 use crate::image::digest::Digest;
 use crate::image::full_name::FullName;
 use crate::image::name::Tag;
@@ -23,7 +23,7 @@ const _: () = assert!(limits::GROUP_RULES_MAX <= Selection::BITS as usize);
 pub struct ClientRules {
     rules: GroupRules,
     selected: Selection,
-    verdicts: Verdicts,
+    decisions: DigestDecisions,
     now: Timestamp,
     audience: Audience,
 }
@@ -39,12 +39,12 @@ pub(super) enum Audience {
     ExemptImages,
 }
 
-/// The rules, pins and verdicts that apply to one client and one full name, at one time.
+/// The rules, pins and decisions that apply to one client and one full name, at one time.
 #[derive(Debug, Clone, Default)]
 pub struct ImageRules {
     matching: ClientRules,
     pins: Option<Arc<[GroupRule]>>,
-    verdicts: Option<Arc<NamedVerdicts>>,
+    decisions: Option<Arc<NamedDecisions>>,
 }
 
 /// Prepares a tag for pattern matching. A signature tag (such as `sha256-<hex>.sig`) gives `None`, so that rules treat
@@ -88,7 +88,7 @@ impl ClientRules {
         Self {
             rules: rules.clone(),
             selected: Selection::MAX,
-            verdicts: Verdicts::default(),
+            decisions: DigestDecisions::default(),
             now,
             audience: Audience::Client,
         }
@@ -104,8 +104,8 @@ impl ClientRules {
     }
 
     #[must_use]
-    pub fn with_verdicts(self, verdicts: Verdicts) -> Self {
-        Self { verdicts, ..self }
+    pub fn with_decisions(self, decisions: DigestDecisions) -> Self {
+        Self { decisions, ..self }
     }
 
     /// The rules for the worker of a check, which acts for all teams. Nothing is replaced or held, and only what no team
@@ -139,11 +139,11 @@ impl ClientRules {
     /// The rules for `count` images, if they do not depend on the names: the group has at most recalls. The list is
     /// empty if it has nothing at all. This keeps pulls fast in such groups.
     pub fn of_any_images(&self, count: usize) -> Option<Vec<ImageRules>> {
-        if !self.rules.is_empty() || self.verdicts.has_names() || self.audience != Audience::Client {
+        if !self.rules.is_empty() || self.decisions.has_names() || self.audience != Audience::Client {
             return None;
         }
 
-        let count = if self.verdicts.is_empty() { 0 } else { count };
+        let count = if self.decisions.is_empty() { 0 } else { count };
         Some(repeat_with(|| self.of_any_name()).take(count).collect())
     }
 
@@ -153,7 +153,7 @@ impl ClientRules {
         ImageRules {
             matching: self.filtered(|entry| entry.rule.image.matches_input(&input)),
             pins: self.rules.pins_of(name),
-            verdicts: self.verdicts.of_name(name),
+            decisions: self.decisions.of_name(name),
         }
     }
 
@@ -200,21 +200,21 @@ impl ImageRules {
 
     /// Whether the group has recalled any digest.
     pub fn has_recalls(&self) -> bool {
-        self.matching.verdicts.has_recalls()
+        self.matching.decisions.has_recalls()
     }
 
-    /// The verdict that decides about a digest. A recall comes first.
-    pub fn verdict_on(&self, digest: Digest) -> Option<&Verdict> {
-        self.matching.verdicts.recall(&digest).or_else(|| self.verdicts.as_ref()?.by_digest.get(&digest))
+    /// The decision that decides about a digest. A recall comes first.
+    pub fn decision_on(&self, digest: Digest) -> Option<&DigestDecision> {
+        self.matching.decisions.recall(&digest).or_else(|| self.decisions.as_ref()?.by_digest.get(&digest))
     }
 
     /// The recall of this very digest. See also [`Self::recall_within`].
-    pub fn recall(&self, digest: Digest) -> Option<&Verdict> {
-        self.verdict_on(digest).filter(|verdict| verdict.kind == VerdictKind::Recalled)
+    pub fn recall(&self, digest: Digest) -> Option<&DigestDecision> {
+        self.decision_on(digest).filter(|decision| decision.kind == DecisionKind::Recalled)
     }
 
-    pub(super) fn release(&self, digest: Digest) -> Option<&Verdict> {
-        self.verdict_on(digest).filter(|verdict| verdict.kind == VerdictKind::Released)
+    pub(super) fn release(&self, digest: Digest) -> Option<&DigestDecision> {
+        self.decision_on(digest).filter(|decision| decision.kind == DecisionKind::Released)
     }
 
     pub(super) fn is_released(&self, digest: Digest) -> bool {
@@ -223,7 +223,7 @@ impl ImageRules {
 
     /// The repository's holds, including those that have ended. The earliest comes first.
     pub(super) fn holds(&self) -> &[Hold] {
-        self.verdicts.as_ref().map_or(&[], |named| &named.holds)
+        self.decisions.as_ref().map_or(&[], |named| &named.holds)
     }
 
     pub(super) fn audience(&self) -> Audience {

@@ -154,9 +154,9 @@ impl ImageRules {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::configuration::decision::{DecisionKind, DigestDecision, DigestDecisions};
     use crate::configuration::registry::{GroupId, RegistryId, UpstreamId};
     use crate::configuration::rule::GroupRules;
-    use crate::configuration::verdict::{Verdict, VerdictKind, Verdicts};
     use crate::day::Day;
     use crate::image::full_name::FullName;
     use crate::image::tag_history::SeenDigest;
@@ -172,11 +172,11 @@ mod tests {
         SeenDigest::new(Digest::sha256(&days.to_be_bytes()), TODAY.before(days).start())
     }
 
-    fn rules(texts: &[&str], verdicts: Vec<Verdict>) -> ImageRules {
+    fn rules(texts: &[&str], decisions: Vec<DigestDecision>) -> ImageRules {
         let rules = GroupRules::new(texts.iter().map(|text| text.parse().unwrap()).collect()).unwrap();
-        let verdicts = Verdicts::by_group(verdicts, Vec::new())(GroupId(1));
+        let decisions = DigestDecisions::by_group(decisions, Vec::new())(GroupId(1));
         ClientRules::of_all_clients(&rules, TODAY.start())
-            .with_verdicts(verdicts)
+            .with_decisions(decisions)
             .of_image(&FullName::from_stored("a.io/b"))
     }
 
@@ -239,7 +239,7 @@ mod tests {
 
     #[test]
     fn a_recall_gives_its_time_and_the_fallback() {
-        let recall = Verdict { at: Timestamp(7), ..Verdict::new(VerdictKind::Recalled, seen(1).digest) };
+        let recall = DigestDecision { at: Timestamp(7), ..DigestDecision::new(DecisionKind::Recalled, seen(1).digest) };
         let status = status(&rules(&[], vec![recall]), &[]).unwrap();
         assert_eq!(
             (status.state, status.since, status.served),

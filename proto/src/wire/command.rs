@@ -21,7 +21,7 @@ variant_by_variant! {
         [Command::DeleteGroup(id)] = DeleteGroup { id },
         [Command::ChangeRules { group, rules, unpinned, if_rules }] = ChangeRules { group, rules, unpinned, if_rules },
         [Command::ChangeTeams { group, teams }] = ChangeTeams { group, teams },
-        [Command::ChangeVerdicts { group, add, remove, hold }] = ChangeVerdicts { group, add, remove, hold },
+        [Command::ChangeDecisions { group, add, remove, hold }] = ChangeDecisions { group, add, remove, hold },
         [Command::AcceptRepository { group, name, all_groups }] = AcceptRepository { group, name, all_groups },
         [Command::ConfirmDigest { group, entry, digest }] = ConfirmDigest { group, entry, digest },
         [Command::LimitFacts { group, limit, after }] = LimitFacts { group, limit, after },

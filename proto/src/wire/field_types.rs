@@ -13,6 +13,7 @@ use crate::cache::lease::{GatewayId, LeaseKey, SessionId};
 use crate::cache::object::{EvictionPosition, ProtectedImages, StoreUsage, StoredObject};
 use crate::configuration::cleanup_policy::{Cadence, CleanupSettings, KeepDays};
 use crate::configuration::counterpart::CounterpartExceptions;
+use crate::configuration::decision::DecisionKind;
 use crate::configuration::gitlab_project_rules::ProjectRules;
 use crate::configuration::identity_provider::{
     ClaimRuleSettings, Claims, Jwks, ProviderKind, ProviderSettings, WebUrl,
@@ -30,7 +31,6 @@ use crate::configuration::token::{Role, Token, TokenHash};
 use crate::configuration::upstream::{
     AuthMethod, CredentialId, OnError, OnNotFound, RegistryBaseUrl, UpstreamSettings, UpstreamUrl,
 };
-use crate::configuration::verdict::VerdictKind;
 use crate::day::Day;
 use crate::epoch::{Epoch, FencingToken, Revision};
 use crate::image::digest::{Algorithm, Digest};
@@ -223,7 +223,7 @@ wire_enums! {
     Effect {
         Allow = Allow, Deny = Deny, Warn = Warn, Replace = Replace, Pin = Pin, Cooldown = Cooldown, Require = Require
     }
-    VerdictKind { Recalled = Recalled, Released = Released }
+    DecisionKind { Recalled = Recalled, Released = Released }
     OnError { Stop = Stop, Next = Next }
     OnNotFound { Stale = Stale, Gone = Gone }
     ProviderKind { Generic = Generic, GitLab = Gitlab, GitHub = Github, Kubernetes = Kubernetes }

@@ -9,6 +9,7 @@ use crate::cache::object::{
 };
 use crate::cache::recheck_interval::Absence;
 use crate::configuration::cleanup_policy::{CleanupPolicy, CleanupRun};
+use crate::configuration::decision::DigestDecision;
 use crate::configuration::gitlab_project_rules::ProjectRule;
 use crate::configuration::hold::{Hold, HoldRequest};
 use crate::configuration::identity_provider::{Claim, ClaimRule, ClaimRuleSettings, GitLabInstance, IdentityProvider};
@@ -18,7 +19,6 @@ use crate::configuration::secret::SealedSecret;
 use crate::configuration::team::Team;
 use crate::configuration::token::{PreviousSecret, SigningKey, Token, TokenRotation, TokenUse};
 use crate::configuration::upstream::{Credentials, Rotation, Upstream};
-use crate::configuration::verdict::Verdict;
 use crate::configuration::webhook::Webhook;
 use crate::configuration::{Configuration, ConfigurationQuota};
 use crate::image::tag_history::SeenDigest;
@@ -90,13 +90,13 @@ field_by_field! {
     // Types of the configuration: groups, registries, upstreams, tokens and rules.
     Configuration {
         revision, groups, registries, upstreams, links, tokens, signing_keys, cleanup_policies, identity_providers,
-        claim_rules, gitlab, prefixes, verdicts, last_recall, last_revocation, former_secrets, holds
+        claim_rules, gitlab, prefixes, decisions, last_recall, last_revocation, former_secrets, holds
     }
     ConfigurationQuota { per_group, total }
     Group { id, path, created_at, rules, teams, webhooks }
     Webhook { name, host, sealed, teams, reports_moves, own_url, created_at }
     Team { name, members }
-    Verdict { kind, digest, group, name, cause, author, reason, at, only_in, is_incomplete, starts_holds }
+    DigestDecision { kind, digest, group, name, cause, author, reason, at, only_in, is_incomplete, starts_holds }
     Hold { name, group, only_in, recalls, since, ended_at }
     HoldRequest { name, only_in, recall }
     Registry {

@@ -30,7 +30,7 @@ pub(crate) enum Effect {
     Replace,
     Deny,
     Pin(usize),
-    /// This and the next one are verdicts. They hold at once, for all teams and in all registries.
+    /// This and the next one are decisions. They hold at once, for all teams and in all registries.
     Release(usize),
     Recall(usize),
     Cooldown {
@@ -122,13 +122,13 @@ impl Rule {
         ];
         let effect = pick(random, &effects);
         // A pin holds at once, for all teams and in all registries.
-        let is_verdict = matches!(effect, Effect::Release(_) | Effect::Recall(_));
-        let may_be_narrow = !is_verdict && !matches!(effect, Effect::Pin(_));
+        let is_decision = matches!(effect, Effect::Release(_) | Effect::Recall(_));
+        let may_be_narrow = !is_decision && !matches!(effect, Effect::Pin(_));
         let team = pick(random, &[None, Some(TEAMS[0])]);
         let registry = pick(random, &[None, None, Some(REGISTRIES[0])]);
         let (team, registry) = if may_be_narrow { (team, registry) } else { (None, None) };
         let from = (may_be_narrow && random.random_bool(0.3)).then_some(now + ROUND);
-        let until = (!is_verdict && random.random_bool(0.3)).then_some(now + 3.0 * ROUND);
+        let until = (!is_decision && random.random_bool(0.3)).then_some(now + 3.0 * ROUND);
         Self { effect, repository, team, registry, from, until }
     }
 
@@ -138,7 +138,7 @@ impl Rule {
         subject(self) == subject(new) && (has_same_times || matches!(new.effect, Effect::Pin(_)))
     }
 
-    /// Its fields in the API. `None` for a verdict.
+    /// Its fields in the API. `None` for a decision.
     pub fn to_json(
         self,
         digest: impl Fn(usize) -> String,
@@ -173,10 +173,10 @@ impl Rule {
     }
 }
 
-/// The requests that lead from the verdicts in `before` to those in `after`, each with the name of its action.
+/// The requests that lead from the decisions in `before` to those in `after`, each with the name of its action.
 ///
 /// The recalls hold no repository. Holds are left to the model of admission, which controls the order of events.
-pub(crate) fn verdict_change(
+pub(crate) fn decision_change(
     before: &[Rule],
     after: &[Rule],
     digest: impl Fn(usize) -> String,

@@ -15,7 +15,7 @@ use crate::history::{Meaning, Target};
 use crate::plan::{Disturbance, Product, RegistryChange, SignIn, pick};
 use crate::registry::{Registry, header};
 use crate::rules::{
-    CHECK, HOST, OUTAGE_ROUNDS, Outcome, REGISTRIES, ROUND, ROUNDS, Rule, RuledPull, TEAMS, verdict_change,
+    CHECK, HOST, OUTAGE_ROUNDS, Outcome, REGISTRIES, ROUND, ROUNDS, Rule, RuledPull, TEAMS, decision_change,
 };
 use crate::settings::{REPOSITORIES, Repository, Seconds};
 
@@ -130,7 +130,7 @@ async fn play_rounds(
             run.rules.push(rule);
             let digest = |image: usize| env.state().catalog.objects[image].digest.clone();
             let rules: Vec<Value> = run.rules.iter().filter_map(|rule| rule.to_json(digest, time)).collect();
-            for (action, fields) in verdict_change(&dropped, &run.rules, digest) {
+            for (action, fields) in decision_change(&dropped, &run.rules, digest) {
                 run.call("POST", &format!("v1/groups/{}/decisions/{action}", created["group_id"]), fields).await?;
             }
             dropped.retain(|rule| !run.rules.contains(rule));

@@ -468,7 +468,7 @@ impl<'a> Company<'a> {
         Ok(())
     }
 
-    fn verdict(&self, idle: &IdleUse) -> Result<(), Failure> {
+    fn decision(&self, idle: &IdleUse) -> Result<(), Failure> {
         let mut problems = Vec::new();
 
         for pull in self.tally.wrong_pulls.iter().take(PROBLEMS_SHOWN) {
@@ -532,8 +532,8 @@ pub(crate) fn run(settings: &Settings) -> Result<(), Failure> {
     let idle = runtime.block_on(company.simulate())?;
 
     company.print_results(&idle)?;
-    let verdict = company.verdict(&idle);
+    let decision = company.decision(&idle);
     company.server.stop()?;
     print_state_size(&server::node_directory(directory.path()))?;
-    verdict
+    decision
 }

@@ -3,9 +3,9 @@
 use std::fmt;
 
 use roadstead_metadata::snapshot::UpstreamView;
+use roadstead_proto::configuration::decision::DigestDecision;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::rule::{CheckName, Effect, GroupRule, Rule, time_text};
-use roadstead_proto::configuration::verdict::Verdict;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::policy::{Obstacle, TagState};
 use roadstead_proto::time::Timestamp;
@@ -45,11 +45,11 @@ enum Reason {
     },
     Unconfirmed(DenyingRule),
     Unchecked(DenyingRule, Unchecked),
-    Recalled(Verdict),
+    Recalled(DigestDecision),
     Unaccepted {
         way_out: String,
         /// The earliest recall behind the hold.
-        recall: Option<Verdict>,
+        recall: Option<DigestDecision>,
     },
     UnconfirmedSinceHold,
     /// The client is a worker, and has asked for something that it need not check.
@@ -181,7 +181,9 @@ impl Denial {
             Reason::Unchecked(_, Unchecked { check, .. }) => {
                 format!("{subject} is waiting for the check `{check}`; retry later")
             }
-            Reason::Recalled(Verdict { reason: Some(reason), .. }) => format!("{subject} was recalled: {reason}"),
+            Reason::Recalled(DigestDecision { reason: Some(reason), .. }) => {
+                format!("{subject} was recalled: {reason}")
+            }
             Reason::Recalled(_) => format!("{subject} was recalled"),
             Reason::Unaccepted { .. } => format!("{subject} waits until its repository is accepted after a recall"),
             Reason::Rule(_)
@@ -193,7 +195,7 @@ impl Denial {
     }
 
     /// The recall that causes this denial, if one does.
-    pub fn recall(&self) -> Option<&Verdict> {
+    pub fn recall(&self) -> Option<&DigestDecision> {
         if let Reason::Recalled(recall) = &self.reason { Some(recall) } else { None }
     }
 

@@ -59,7 +59,7 @@ pub fn candidates(
     // A worker pulls the digests that need its check, whatever keeps them from other clients.
     if request.digest().is_some() {
         let rules = ClientRules::of_all_clients(&registry.rules, now)
-            .with_verdicts(registry.verdicts.clone())
+            .with_decisions(registry.decisions.clone())
             .for_worker(check, Some(&registry.registry.name));
         if let Ok(candidates) = candidates_under(access, request.clone(), &rules, now) {
             return Ok(candidates);

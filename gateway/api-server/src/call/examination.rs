@@ -72,7 +72,7 @@ fn may_be_hazardous(command: &Command) -> bool {
         | Command::PutGitLab { .. } => true,
 
         // Responses to an incident do exactly what they name, and must stay fast.
-        Command::ChangeVerdicts { .. }
+        Command::ChangeDecisions { .. }
         | Command::AcceptRepository { .. }
         | Command::VoidResults(_)
         | Command::RevokeToken(_)

@@ -3,9 +3,9 @@
 
 use roadstead_api::{self as api, GroupName};
 use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::decision::DigestDecision;
 use roadstead_proto::configuration::registry::{Group, GroupId, Registry, RegistryId, UpstreamId};
 use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings};
-use roadstead_proto::configuration::verdict::Verdict;
 use roadstead_proto::metadata::command::Command;
 
 use super::{Call, find_group};
@@ -111,10 +111,10 @@ impl Call {
         Err(ApiError::field(field, format_args!("{reason}, because other groups use this upstream")))
     }
 
-    /// Whether the caller may see a verdict that holds in its group. A recall for all groups is extended to platforms
+    /// Whether the caller may see a decision that holds in its group. A recall for all groups is extended to platforms
     /// under the names of the repositories that have the index, and those may be private to other groups.
-    pub(crate) fn may_see_verdict(&self, verdict: &Verdict) -> bool {
-        self.is_admin() || verdict.name.is_none() || verdict.group.or(verdict.only_in).is_some()
+    pub(crate) fn may_see_decision(&self, decision: &DigestDecision) -> bool {
+        self.is_admin() || decision.name.is_none() || decision.group.or(decision.only_in).is_some()
     }
 
     /// Converts an upstream to its API form. The caller's group must own or use the upstream. The user name is removed
@@ -126,7 +126,7 @@ impl Call {
 }
 
 /// The first changed setting that decides which image names an upstream serves in other groups, or which full names
-/// those images have there. The rules and verdicts of these groups match on the full names.
+/// those images have there. The rules and decisions of these groups match on the full names.
 fn reserved_setting(upstream: &Upstream, new: &UpstreamSettings) -> Option<&'static str> {
     let old = &upstream.settings;
     if old.url.as_str() != new.url.as_str() {

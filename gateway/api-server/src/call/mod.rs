@@ -273,7 +273,7 @@ impl Call {
             // enough: it cannot return an older state than the one that the handler has just read.
             let before = match command {
                 Command::PurgeEntry(_)
-                | Command::ChangeVerdicts { .. }
+                | Command::ChangeDecisions { .. }
                 | Command::AcceptRepository { .. }
                 | Command::VoidResults(_) => None,
                 _ => self.common.meta.configuration(Consistency::Local).await.ok(),

@@ -234,7 +234,7 @@ impl<'a> Comparison<'a> {
             let client_rules = self.client_rules.entry((source.registry.id, account.clone())).or_insert_with(|| {
                 [self.old, self.new].map(|group| {
                     ClientRules::new(&group.rules, &group.teams, &source.registry.name, || account.clone(), now)
-                        .with_verdicts(source.view.verdicts.clone())
+                        .with_decisions(source.view.decisions.clone())
                 })
             });
             let [before, after] = client_rules.each_ref().map(|rules| rules.of_image(name));

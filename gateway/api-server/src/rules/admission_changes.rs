@@ -41,7 +41,7 @@ pub(crate) async fn admission_changes(
         for account in accounts {
             let [before, after] = [&group.rules, &proposed].map(|rules: &GroupRules| {
                 let rules = ClientRules::new(rules, &group.teams, &registry.registry.name, || account.to_owned(), at);
-                rules.with_verdicts(registry.verdicts.clone()).of_image(&name)
+                rules.with_decisions(registry.decisions.clone()).of_image(&name)
             });
 
             for (reference, evidence) in &requests {

@@ -377,9 +377,9 @@ impl ManifestRequest<'_> {
 
     /// Saves the upstream's answer for a tag in the metadata. Used when no manifest was downloaded, for example because
     /// the tag is unchanged or missing.
-    pub fn record(&mut self, verdict: TagOutcome) {
+    pub fn record(&mut self, decision: TagOutcome) {
         let target = self.target();
-        self.manifests.recorder.confirm_tag(self.lease.take(), target, verdict);
+        self.manifests.recorder.confirm_tag(self.lease.take(), target, decision);
     }
 
     fn target(&self) -> RecordTarget {
@@ -391,10 +391,10 @@ impl ManifestRequest<'_> {
     }
 
     /// Downloads the manifest and returns it at once. It is written to the object store and the metadata in the
-    /// background. `verdict` computes what to record for the requested tag.
+    /// background. `decision` computes what to record for the requested tag.
     pub async fn get(
         &mut self,
-        verdict: impl FnOnce(&FetchedManifest) -> Option<TagOutcome>,
+        decision: impl FnOnce(&FetchedManifest) -> Option<TagOutcome>,
         supersedes: Supersedes,
     ) -> Result<UpstreamAnswer<Manifest>, FetchError> {
         if let Some(stored) = self.stored.take() {
@@ -411,7 +411,7 @@ impl ManifestRequest<'_> {
         };
 
         // The time of the upstream's answer is noted now, because the tag may be written to the metadata much later.
-        let tag = verdict(&fetched).map(|verdict| (verdict, clock.monotonic()));
+        let tag = decision(&fetched).map(|decision| (decision, clock.monotonic()));
         let target = self.target();
         let token = match &self.lease {
             Some(lease) => lease.token,

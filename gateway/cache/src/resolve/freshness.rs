@@ -97,7 +97,7 @@ pub(super) fn absence(permit: &Permit, view: &UpstreamView, answers: &TagAnswers
 /// Whether a hold of the repository has ended since the upstream answered for a tag at `checked_at`. The upstream must then
 /// be asked again, because an image that has waited is served only once it is confirmed.
 pub(super) fn predates_end_of_hold(permit: &Permit, view: &UpstreamView, checked_at: Timestamp) -> bool {
-    permit.registry().verdicts.has_hold_ended_after(checked_at, || view.full_name(permit.repository()))
+    permit.registry().decisions.has_hold_ended_after(checked_at, || view.full_name(permit.repository()))
 }
 
 /// A cached tag that can be served without a request to any upstream.

@@ -231,7 +231,7 @@ impl TagRequest<'_> {
         {
             let is_same = cached.entry().is_some_and(|entry| entry.digest == digest);
             if self.supersedes() == Supersedes::Answer || request.may_add_entry() {
-                request.record(self.verdict(digest, head.etag));
+                request.record(self.decision(digest, head.etag));
             }
             let status = if is_same { CacheStatus::Revalidated } else { CacheStatus::KnownDigest };
             return Ok(UpstreamAnswer::Here(self.cache_confirmed(copy, status)));
@@ -243,7 +243,7 @@ impl TagRequest<'_> {
     pub(super) async fn get(&self, request: &mut ManifestRequest<'_>) -> TagResult {
         let (view, _) = &self.state.upstreams[self.position];
         let answer =
-            request.get(|fetched| Some(self.verdict(fetched.digest, fetched.etag.clone())), self.supersedes()).await?;
+            request.get(|fetched| Some(self.decision(fetched.digest, fetched.etag.clone())), self.supersedes()).await?;
         Ok(answer.map(|manifest| {
             let copy = CachedCopy { view: view.clone(), entry: self.confirmed_entry(manifest.digest), manifest };
             self.cache_confirmed(copy, CacheStatus::Miss)
@@ -275,7 +275,7 @@ impl TagRequest<'_> {
         TagEntry::confirmed(cached.entry().as_ref(), digest, view.upstream.epoch, self.copies.clock.now())
     }
 
-    fn verdict(&self, digest: Digest, upstream_etag: Option<String>) -> TagOutcome {
+    fn decision(&self, digest: Digest, upstream_etag: Option<String>) -> TagOutcome {
         let higher = &self.state.upstreams[..self.position];
         TagOutcome::Names {
             digest,

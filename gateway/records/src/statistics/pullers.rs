@@ -5,18 +5,18 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use roadstead_api::{Puller, Pullers, Time};
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::verdict::Verdict;
+use roadstead_proto::configuration::decision::DigestDecision;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::limits;
 use roadstead_proto::records::statistics::{
     Counts, PullerKey, PullerRow, PullersPage, PullersQuery, RecalledImage, UNKNOWN_DIGEST,
 };
 
-/// The queries that find who has got one of `digests`, or a digest that one of `verdicts` has recalled with it. Without
+/// The queries that find who has got one of `digests`, or a digest that one of `decisions` has recalled with it. Without
 /// digests, `search` alone decides.
 ///
 /// Each query has adjacent digests, so that all of them together pass over the rows of a repository once.
-pub fn queries(search: &PullersQuery, digests: &[Digest], verdicts: &[&Verdict]) -> Vec<PullersQuery> {
+pub fn queries(search: &PullersQuery, digests: &[Digest], decisions: &[&DigestDecision]) -> Vec<PullersQuery> {
     if digests.is_empty() {
         return vec![search.clone()];
     }
@@ -28,8 +28,8 @@ pub fn queries(search: &PullersQuery, digests: &[Digest], verdicts: &[&Verdict])
     let mut queries = Vec::new();
     for batch in sorted.chunks(limits::DIGESTS_MAX) {
         let is_in_batch = |digest: Digest| batch.binary_search(&digest).is_ok();
-        let caused = verdicts.iter().filter(|verdict| verdict.cause.is_some_and(is_in_batch));
-        let recalled_too = caused.map(|verdict| verdict.digest).filter(|digest| !is_in_batch(*digest)).collect();
+        let caused = decisions.iter().filter(|decision| decision.cause.is_some_and(is_in_batch));
+        let recalled_too = caused.map(|decision| decision.digest).filter(|digest| !is_in_batch(*digest)).collect();
         queries.push(PullersQuery { digests: batch.to_vec(), recalled_too, ..search.clone() });
     }
     queries

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use roadstead_proto::cache::entry::TagEntry;
+use roadstead_proto::configuration::decision::DigestDecision;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::rule::{Effect, Rule, time_text};
-use roadstead_proto::configuration::verdict::Verdict;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{Reference, Tag};
@@ -155,7 +155,7 @@ impl ImageUse<'_> {
         }
     }
 
-    fn recall(&self, digest: Digest) -> Option<&Verdict> {
+    fn recall(&self, digest: Digest) -> Option<&DigestDecision> {
         self.rules.recall_within(digest, self.evidence).ok()?
     }
 

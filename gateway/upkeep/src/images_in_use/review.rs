@@ -11,10 +11,10 @@ use roadstead_cache::admission::checks;
 use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
 use roadstead_proto::clock::Clock;
+use roadstead_proto::configuration::decision::DigestDecisions;
 use roadstead_proto::configuration::registry::{Group, GroupId, UpstreamId};
 use roadstead_proto::configuration::rule::Effect;
 use roadstead_proto::configuration::team::ANONYMOUS;
-use roadstead_proto::configuration::verdict::Verdicts;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::{Consistency, NewNoticesQuery};
@@ -58,7 +58,7 @@ pub(super) struct Reviewer {
 struct Policy {
     /// Without its pins.
     group: Group,
-    verdicts: Verdicts,
+    decisions: DigestDecisions,
     upstreams: BTreeSet<(String, UpstreamId)>,
 }
 
@@ -79,7 +79,7 @@ impl Policy {
         });
         Self {
             group: Group { rules: group.rules.filtered(|rule| rule.effect != Effect::Pin), ..group.clone() },
-            verdicts: registries.first().map(|registry| registry.verdicts.clone()).unwrap_or_default(),
+            decisions: registries.first().map(|registry| registry.decisions.clone()).unwrap_or_default(),
             upstreams: links.collect(),
         }
     }
@@ -185,7 +185,7 @@ impl Review<'_> {
         let mut wanted = BTreeMap::new();
         for registry in &self.registries {
             let rules = ClientRules::of_any_team(&self.group.rules, &registry.registry.name, self.now);
-            let rules = rules.with_verdicts(registry.verdicts.clone()).of_image(&repository.name);
+            let rules = rules.with_decisions(registry.decisions.clone()).of_image(&repository.name);
 
             for ImageInUse { upstream, facts, .. } in repository.images.values() {
                 let Some(view) = registry.upstream(*upstream) else { continue };

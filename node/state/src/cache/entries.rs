@@ -15,7 +15,7 @@ use roadstead_proto::metadata::row::{Children, Indexed, LastUse};
 use super::entry_index::{self, IndexPosition};
 use super::{last_used, tags};
 use crate::cache::references;
-use crate::configuration::verdicts;
+use crate::configuration::decisions;
 use crate::leases::end_lease;
 use crate::records::facts;
 use crate::stored::objects;
@@ -64,8 +64,8 @@ pub(crate) fn complete(context: &mut Context<'_>, completion: &Completion) -> Re
         }
     };
 
-    if let (Some(verdict), Reference::Tag(tag)) = (&completion.tag, &completion.entry.reference) {
-        tags::record_tag(context, &upstream, &completion.entry, tag, verdict)?;
+    if let (Some(decision), Reference::Tag(tag)) = (&completion.tag, &completion.entry.reference) {
+        tags::record_tag(context, &upstream, &completion.entry, tag, decision)?;
     }
     Ok(Outcome::Completed(CompletionResult::Live(location)))
 }
@@ -156,7 +156,7 @@ fn record_fetched(
         CHILDREN.put(context.rows, key, &children)?;
         last_used::record_fetched(context, &fetched.region, group, entry, digest)?;
         facts::record_seen(context, group, upstream, &entry.repository, digest)?;
-        verdicts::manifest_seen(context, entry, digest)?;
+        decisions::manifest_seen(context, entry, digest)?;
     }
 
     last_used::add_group(context, entry, group)?;

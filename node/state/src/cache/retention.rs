@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use roadstead_proto::configuration::decision::DigestDecisions;
 use roadstead_proto::configuration::registry::{GroupId, Link, UpstreamId};
-use roadstead_proto::configuration::verdict::Verdicts;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{RepositoryName, Tag};
@@ -14,7 +14,7 @@ use roadstead_proto::records::facts::IN_USE;
 
 use crate::read::facts::NamedRepository;
 use crate::rows::{Rows, RowsError};
-use crate::table::{HOLDS, VERDICTS};
+use crate::table::{DECISIONS, HOLDS};
 use crate::{ApplyError, Context, read};
 
 /// For each upstream, the rules of the groups that use it, and the upstream's host for each of them.
@@ -32,8 +32,9 @@ pub(crate) struct RepositoryRules {
 impl KeepingRules {
     pub(crate) fn load(context: &Context<'_>, links: &[Link]) -> Result<Self, ApplyError> {
         let mut groups = read::groups(context.rows)?;
-        let verdicts_of = Verdicts::by_group(VERDICTS.values(context.rows, ())?, HOLDS.values(context.rows, ())?);
-        groups.retain(|group| !group.rules.is_empty() || !verdicts_of(group.id).is_empty());
+        let decisions_of =
+            DigestDecisions::by_group(DECISIONS.values(context.rows, ())?, HOLDS.values(context.rows, ())?);
+        groups.retain(|group| !group.rules.is_empty() || !decisions_of(group.id).is_empty());
         if groups.is_empty() {
             return Ok(Self(BTreeMap::new()));
         }
@@ -44,7 +45,7 @@ impl KeepingRules {
             if let Some(group) = groups.iter().find(|group| group.id == user) {
                 let host = context.upstream(link.upstream)?.naming_for(user).host();
                 let of_group = ClientRules::of_all_clients(&group.rules, context.counters.now);
-                rules.insert((link.upstream, user), (host, of_group.with_verdicts(verdicts_of(user))));
+                rules.insert((link.upstream, user), (host, of_group.with_decisions(decisions_of(user))));
             }
         }
         Ok(Self(rules))

@@ -25,7 +25,7 @@ pub(super) fn record_tag(
     upstream: &Upstream,
     entry: &EntryRef,
     tag: &Tag,
-    verdict: &TagOutcome,
+    decision: &TagOutcome,
 ) -> Result<(), ApplyError> {
     let now = context.counters.now;
     let key = (upstream.id, &entry.repository, tag);
@@ -33,7 +33,7 @@ pub(super) fn record_tag(
     let position = before.as_ref().map(IndexPosition::from);
     let current = before.clone().filter(|tag| tag.upstream_epoch == upstream.epoch);
 
-    match verdict {
+    match decision {
         TagOutcome::NotHere { forbidden, registry } => {
             if let Some(registry) = *registry {
                 let tag_key = TagKey { registry, repository: entry.repository.clone(), tag: tag.clone() };

@@ -84,7 +84,7 @@ pub(crate) fn delete(context: &mut Context<'_>, id: GroupId) -> Result<Outcome, 
     PINS.delete_all(context.rows, (id,))?;
     CHECK_STATES.delete_all(context.rows, (id,))?;
     OUTBOXES.delete_all(context.rows, (id,))?;
-    super::verdicts::remove_if(context, |verdict| verdict.group.or(verdict.only_in) == Some(id))?;
+    super::decisions::remove_if(context, |decision| decision.group.or(decision.only_in) == Some(id))?;
     super::holds::remove_of_group(context, id)?;
 
     // The counter is advanced so that the id of the deleted group is never assigned again. A new group with that id

@@ -2,6 +2,7 @@
 //! and delete dependent objects.
 
 pub(crate) mod cleanup_policies;
+pub(crate) mod decisions;
 pub(crate) mod first_start;
 pub(crate) mod groups;
 pub(crate) mod holds;
@@ -14,5 +15,4 @@ pub(crate) mod signing_keys;
 pub mod size_limit;
 pub(crate) mod tokens;
 pub(crate) mod upstreams;
-pub(crate) mod verdicts;
 pub(crate) mod webhooks;

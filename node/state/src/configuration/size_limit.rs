@@ -7,9 +7,9 @@
 
 use std::collections::BTreeMap;
 
+use roadstead_proto::configuration::decision::DigestDecision;
 use roadstead_proto::configuration::hold::Hold;
 use roadstead_proto::configuration::registry::GroupId;
-use roadstead_proto::configuration::verdict::Verdict;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::wire::{Record, group_of_row};
 
@@ -21,7 +21,7 @@ use crate::{ApplyError, Context};
 const TABLES: [TableId; 14] = [
     TableId::Groups,
     TableId::Pins,
-    TableId::Verdicts,
+    TableId::DigestDecisions,
     TableId::Holds,
     TableId::Registries,
     TableId::Prefixes,
@@ -45,7 +45,7 @@ const SCAN_SIZE: usize = 1000;
 /// The size of the configuration in bytes, when it is encoded as the message that gateways load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ConfigurationSize {
-    /// Size of the rules, pins, verdicts, holds, registries and upstreams of the queried group.
+    /// Size of the rules, pins, decisions, holds, registries and upstreams of the queried group.
     pub group: u64,
     /// Size of the whole configuration.
     pub total: u64,
@@ -79,7 +79,7 @@ impl ConfigurationSizes {
                     let group = match table {
                         TableId::Groups | TableId::Pins => GroupId::read(&mut key.as_slice()),
                         TableId::Registries | TableId::Upstreams => Some(group_of_row(row)?),
-                        TableId::Verdicts => Verdict::decode(row)?.group,
+                        TableId::DigestDecisions => DigestDecision::decode(row)?.group,
                         TableId::Holds => Hold::decode(row)?.group,
                         _ => None,
                     };

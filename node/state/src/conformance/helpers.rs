@@ -188,7 +188,7 @@ pub(super) fn manifest_completion(key: LeaseKey, token: FencingToken, entry: &En
     fetched.media_type = roadstead_proto::image::media_type::OCI_MANIFEST.parse().expect("a media type");
     fetched.children =
         vec![Descriptor { digest: child, size: 5, media_type: MediaType::octet_stream(), kind: ContentKind::Blob }];
-    let verdict = TagOutcome::Names {
+    let decision = TagOutcome::Names {
         digest: digest(),
         upstream_etag: Some("\"etag\"".into()),
         registry: Some(RegistryId(1)),
@@ -197,5 +197,5 @@ pub(super) fn manifest_completion(key: LeaseKey, token: FencingToken, entry: &En
         age: Duration::ZERO,
         group: GroupId(1),
     };
-    Completion { fetched: Some(fetched), tag: Some(verdict), ..completion(key, token, entry) }
+    Completion { fetched: Some(fetched), tag: Some(decision), ..completion(key, token, entry) }
 }

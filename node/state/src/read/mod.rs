@@ -23,8 +23,8 @@ pub use statistics::statistics;
 use crate::resource_tables::load_resources;
 use crate::rows::{Rows, RowsError};
 use crate::table::{
-    DESCRIPTORS, FORMER_SECRETS, GITLAB, HOLDS, LEASES, MISSING_SIGNATURES, PINS, PREFIXES, PURGES, ROUTES, SESSIONS,
-    TAGS, TOKEN_USES, VERDICTS,
+    DECISIONS, DESCRIPTORS, FORMER_SECRETS, GITLAB, HOLDS, LEASES, MISSING_SIGNATURES, PINS, PREFIXES, PURGES, ROUTES,
+    SESSIONS, TAGS, TOKEN_USES,
 };
 use roadstead_proto::cache::entry::{EntryRef, Route, TagEntry, TagKey};
 use roadstead_proto::cache::lease::{LeaseKey, SessionId};
@@ -70,7 +70,7 @@ pub fn configuration(rows: &dyn Rows, revision: Revision) -> Result<Configuratio
         identity_providers: load_resources(rows)?,
         claim_rules: load_resources(rows)?,
         gitlab: GITLAB.get(rows, ())?,
-        verdicts: VERDICTS.values(rows, ())?,
+        decisions: DECISIONS.values(rows, ())?,
         holds: HOLDS.values(rows, ())?,
     })
 }

@@ -8,9 +8,9 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ops::Bound;
 
 use roadstead_proto::cache::entry::EntryRef;
+use roadstead_proto::configuration::decision::{DecisionKind, DigestDecision};
 use roadstead_proto::configuration::registry::{Group, GroupId};
 use roadstead_proto::configuration::team::ANONYMOUS;
-use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::image::digest::{Algorithm, Digest, decode_hex};
 use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::limits::PULLERS_FOUND_MAX;
@@ -26,7 +26,7 @@ use super::single::{counters, upstream};
 use crate::records::pullers::count;
 use crate::resource_tables::load_resources;
 use crate::rows::{Rows, RowsError};
-use crate::table::{AsKey as _, CHILDREN, LOST_GATEWAYS, PULLERS, Row, VERDICTS};
+use crate::table::{AsKey as _, CHILDREN, DECISIONS, LOST_GATEWAYS, PULLERS, Row};
 
 /// The most rows that a query reads, including those of other teams and periods.
 const READ_MAX: usize = 10 * PULLERS_FOUND_MAX;
@@ -71,9 +71,9 @@ pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPag
     page.is_cut = related.is_cut();
 
     let mut recalls = HashMap::<_, Vec<_>>::new();
-    for verdict in VERDICTS.values(rows, ())? {
-        if verdict.kind == VerdictKind::Recalled {
-            recalls.entry(verdict.digest).or_default().push(verdict);
+    for decision in DECISIONS.values(rows, ())? {
+        if decision.kind == DecisionKind::Recalled {
+            recalls.entry(decision.digest).or_default().push(decision);
         }
     }
 
@@ -179,7 +179,7 @@ fn is_same_manifest(left: &PullerRow, right: &PullerRow) -> bool {
 fn recalled_images(
     rows: &dyn Rows,
     group: GroupId,
-    recalls: &HashMap<Digest, Vec<Verdict>>,
+    recalls: &HashMap<Digest, Vec<DigestDecision>>,
     found: &[PullerRow],
 ) -> Result<Vec<RecalledImage>, RowsError> {
     let mut recalled = Vec::new();

@@ -1,10 +1,10 @@
 //! The keys of the configuration that are not IDs, and the key of a sign-out.
 
+use roadstead_proto::configuration::decision::DigestDecision;
 use roadstead_proto::configuration::prefix::Prefix;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::rule::{Rule, TagPattern};
 use roadstead_proto::configuration::token::TokenHash;
-use roadstead_proto::configuration::verdict::Verdict;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::time::Timestamp;
 
@@ -32,30 +32,30 @@ impl PinKey {
     }
 }
 
-/// The fields of a [`Verdict`] that say what it applies to.
+/// The fields of a [`DigestDecision`] that say what it applies to.
 #[derive(Debug, Clone)]
-pub struct VerdictKey {
+pub struct DecisionKey {
     digest: Digest,
     group: Option<GroupId>,
-    /// The full name. Empty if the verdict applies under every name.
+    /// The full name. Empty if the decision applies under every name.
     name: String,
-    /// The recalled digest that has caused this verdict, and the group that the verdict is limited to.
+    /// The recalled digest that has caused this decision, and the group that the decision is limited to.
     cause: Option<(Digest, Option<GroupId>)>,
 }
 
-impl VerdictKey {
-    /// The key under which `verdict` is stored.
-    pub fn of(verdict: &Verdict) -> Self {
+impl DecisionKey {
+    /// The key under which `decision` is stored.
+    pub fn of(decision: &DigestDecision) -> Self {
         Self {
-            digest: verdict.digest,
-            group: verdict.group,
-            name: verdict.name.as_deref().unwrap_or_default().to_owned(),
-            cause: verdict.cause.map(|cause| (cause, verdict.only_in)),
+            digest: decision.digest,
+            group: decision.group,
+            name: decision.name.as_deref().unwrap_or_default().to_owned(),
+            cause: decision.cause.map(|cause| (cause, decision.only_in)),
         }
     }
 }
 
-impl Key for VerdictKey {
+impl Key for DecisionKey {
     type Parts = (Digest, Option<GroupId>, String);
 
     fn read(bytes: &mut &[u8]) -> Option<Self> {
@@ -65,7 +65,7 @@ impl Key for VerdictKey {
     }
 }
 
-impl AsKey<Self> for VerdictKey {
+impl AsKey<Self> for DecisionKey {
     fn write(&self, bytes: &mut Vec<u8>) {
         (self.digest, self.group, &self.name).write(bytes);
         if let Some(cause) = &self.cause {

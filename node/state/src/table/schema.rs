@@ -8,6 +8,7 @@ use roadstead_proto::cache::entry::{
 use roadstead_proto::cache::lease::{LeaseKey, SessionId};
 use roadstead_proto::cache::object::{GroupUsage, RetiredObject, StoreUsage, StoredObject};
 use roadstead_proto::configuration::cleanup_policy::CleanupPolicy;
+use roadstead_proto::configuration::decision::DigestDecision;
 use roadstead_proto::configuration::hold::Hold;
 use roadstead_proto::configuration::identity_provider::{ClaimRule, GitLabInstance, IdentityProvider};
 use roadstead_proto::configuration::prefix::Prefix;
@@ -18,7 +19,6 @@ use roadstead_proto::configuration::registry::{
 use roadstead_proto::configuration::rule::{CheckName, Rule};
 use roadstead_proto::configuration::token::{SigningKey, Token, TokenHash};
 use roadstead_proto::configuration::upstream::{RegistryBaseUrl, Upstream};
-use roadstead_proto::configuration::verdict::Verdict;
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
@@ -37,7 +37,7 @@ use roadstead_proto::time::Timestamp;
 
 use super::cache_keys::{EvictionKey, IndexKey, ParentKey};
 use super::check_keys::{CheckListKey, QueuedPriority, ScheduleKey, TurnKey};
-use super::configuration_keys::{PinKey, SignOutKey, VerdictKey};
+use super::configuration_keys::{DecisionKey, PinKey, SignOutKey};
 use super::encoding::Empty;
 use super::parts::Unterminated;
 use super::statistics_keys::{AnnouncedKey, PullerCountKey, RowCountKey, StatisticsKey};
@@ -226,7 +226,7 @@ tables! {
     PARENTS: Table<ParentKey, Empty> = (44, Parents, "parents");
 
     /// The digests that were recalled, released or accepted.
-    VERDICTS: Table<VerdictKey, Verdict> = (45, Verdicts, "verdicts");
+    DECISIONS: Table<DecisionKey, DigestDecision> = (45, DigestDecisions, "decisions");
 
     /// Which account has pulled which digest, or was refused it. Also holds [`PULLER_COUNTS`].
     PULLERS: Table<PullerKey, Counts> = (46, Pullers, "pullers");

@@ -1,4 +1,4 @@
-use roadstead_proto::configuration::verdict as domain;
+use roadstead_proto::configuration::decision as domain;
 use roadstead_proto::limits;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -32,7 +32,7 @@ pub struct DigestDecision {
 
 names! {
     /// What a person has decided about a digest.
-    DecisionKind from domain::VerdictKind {
+    DecisionKind from domain::DecisionKind {
         /// The digest is blocked.
         Recalled = "recalled",
         /// The digest bypasses cooldowns and checks.
@@ -175,8 +175,8 @@ pub struct RecalledTag {
     pub digest: Option<String>,
 }
 
-impl From<&domain::Verdict> for DigestDecision {
-    fn from(decision: &domain::Verdict) -> Self {
+impl From<&domain::DigestDecision> for DigestDecision {
+    fn from(decision: &domain::DigestDecision) -> Self {
         Self {
             kind: decision.kind.into(),
             digest: decision.digest.to_string(),

@@ -185,7 +185,7 @@ pub(super) fn fetched() -> impl Strategy<Value = FetchedContent> {
     )
 }
 
-pub(super) fn verdict() -> impl Strategy<Value = TagOutcome> {
+pub(super) fn decision() -> impl Strategy<Value = TagOutcome> {
     // Registry ids start at 1.
     let registry = || option::of((1..u64::MAX).prop_map(RegistryId));
     let names = (digest(), option::of(".{0,9}"), registry(), vec(any::<u64>(), 0..4), any::<(u64, u64)>()).prop_map(
@@ -458,7 +458,7 @@ pub(super) fn command() -> impl Strategy<Value = Command> {
     );
     let release =
         (lease_key(), any::<u64>()).prop_map(|(key, token)| Command::Release { key, token: FencingToken(token) });
-    let result = (option::of(fetched()), option::of(verdict()));
+    let result = (option::of(fetched()), option::of(decision()));
     let complete =
         (lease_key(), any::<(u64, u64)>(), entry(), result).prop_map(|(key, (token, began), entry, (fetched, tag))| {
             let token = FencingToken(token);

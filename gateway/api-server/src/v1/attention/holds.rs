@@ -22,7 +22,7 @@ pub(super) fn items(scope: &Scope<'_>) -> Vec<AttentionItem> {
 pub(super) fn visible<'a>(scope: &Scope<'a>) -> Vec<(GroupId, &'a Hold)> {
     // All registries of a group have the same holds.
     let by_group: BTreeMap<_, _> = scope.registries.iter().map(|view| (view.registry.group, *view)).collect();
-    let all = by_group.into_iter().flat_map(|(group, view)| view.verdicts.open_holds().map(move |hold| (group, hold)));
+    let all = by_group.into_iter().flat_map(|(group, view)| view.decisions.open_holds().map(move |hold| (group, hold)));
     all.filter(|(_, hold)| is_visible(hold, scope.is_admin)).collect()
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
 use roadstead_api::{AttentionItem, AttentionKind, AttentionSeverity};
-use roadstead_proto::configuration::verdict::Verdict;
+use roadstead_proto::configuration::decision::DigestDecision;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::text::{account, count, sentence, short_id};
 
@@ -17,14 +17,14 @@ const LISTED_FOR: Duration = Duration::from_hours(3 * 24);
 pub(super) fn items(scope: &Scope<'_>) -> Vec<AttentionItem> {
     let mut read_groups = HashSet::new();
     let mut listed = HashSet::new();
-    let mut by_group: BTreeMap<Option<u64>, Vec<&Verdict>> = BTreeMap::new();
+    let mut by_group: BTreeMap<Option<u64>, Vec<&DigestDecision>> = BTreeMap::new();
     for view in &scope.registries {
-        // All registries of a group have the same verdicts.
+        // All registries of a group have the same decisions.
         if !read_groups.insert(view.registry.group) {
             continue;
         }
 
-        for recall in view.verdicts.recalled_digests() {
+        for recall in view.decisions.recalled_digests() {
             if scope.now.since(recall.at) < LISTED_FOR && listed.insert((recall.group, recall.digest)) {
                 by_group.entry(recall.group.map(|group| group.0)).or_default().push(recall);
             }
@@ -33,7 +33,7 @@ pub(super) fn items(scope: &Scope<'_>) -> Vec<AttentionItem> {
     by_group.values().filter_map(|recalls| describe(scope, recalls)).collect()
 }
 
-fn describe(scope: &Scope<'_>, recalls: &[&Verdict]) -> Option<AttentionItem> {
+fn describe(scope: &Scope<'_>, recalls: &[&DigestDecision]) -> Option<AttentionItem> {
     let newest = recalls.iter().max_by_key(|recall| (recall.at, recall.digest))?;
     let digest = newest.digest.to_string();
     let short = short_id(&digest);
@@ -66,9 +66,9 @@ fn describe(scope: &Scope<'_>, recalls: &[&Verdict]) -> Option<AttentionItem> {
 }
 
 /// A repository in which the recalled digest was seen. A recall has no name of its own, so it comes from a hold.
-fn repository<'a>(scope: &Scope<'a>, recall: &Verdict) -> Option<&'a FullName> {
+fn repository<'a>(scope: &Scope<'a>, recall: &DigestDecision) -> Option<&'a FullName> {
     for &view in &scope.registries {
-        let mut visible = view.verdicts.holds().filter(|hold| is_visible(hold, scope.is_admin));
+        let mut visible = view.decisions.holds().filter(|hold| is_visible(hold, scope.is_admin));
         if let Some(hold) = visible.find(|hold| hold.group == recall.group && hold.recalls.contains(&recall.digest)) {
             return Some(&hold.name);
         }

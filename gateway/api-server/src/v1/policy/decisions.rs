@@ -1,4 +1,4 @@
-//! The handlers that recall and release digests. These decisions are stored as [`Verdict`]s.
+//! The handlers that recall and release digests.
 //!
 //! A change waits for all gateways to confirm it, and then reports its effects.
 
@@ -13,9 +13,9 @@ use roadstead_api::{
 use roadstead_cache::admission::facts::tag_evidence;
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::decision as domain;
 use roadstead_proto::configuration::hold::{Hold, HoldRequest};
 use roadstead_proto::configuration::registry::GroupId;
-use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{split_host, split_tag};
@@ -35,7 +35,7 @@ use crate::confirmation::unconfirmed_gateways;
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
-use crate::v1::reports::pullers::{parse_digest, pullers, verdicts};
+use crate::v1::reports::pullers::{decisions, parse_digest, pullers};
 
 /// The most repositories whose later images a recall lists, because all their tags have to be read.
 const SEARCHED_REPOSITORIES_MAX: usize = 10;
@@ -51,9 +51,9 @@ pub(crate) fn routes() -> Vec<Route> {
 
 async fn list(call: Call, group_name: GroupName) -> Result<Reply<Vec<DigestDecision>>, ApiError> {
     let configuration = call.configuration().await?;
-    let mut all: Vec<_> = verdicts(&configuration, Some(call.group(&configuration, &group_name)?.id)).collect();
-    all.retain(|verdict| call.may_see_verdict(verdict));
-    all.sort_by_key(|verdict| (std::cmp::Reverse(verdict.at), verdict.cause));
+    let mut all: Vec<_> = decisions(&configuration, Some(call.group(&configuration, &group_name)?.id)).collect();
+    all.retain(|decision| call.may_see_decision(decision));
+    all.sort_by_key(|decision| (std::cmp::Reverse(decision.at), decision.cause));
     call.page_of(all, DigestDecision::from)
 }
 
@@ -68,7 +68,10 @@ async fn recall(call: ReportCall, group_name: GroupName, request: Recall) -> Res
     }
 
     let starts_holds = !request.no_hold;
-    let recall = |digest| Verdict { starts_holds, ..verdict(&call, VerdictKind::Recalled, digest, Some(&reason)) };
+    let recall = |digest| domain::DigestDecision {
+        starts_holds,
+        ..decision(&call, domain::DecisionKind::Recalled, digest, Some(&reason))
+    };
     let add: Vec<_> = digests.iter().copied().map(recall).collect();
     let hold = named.into_iter().filter_map(|(name, recall)| Some(HoldRequest { name: name?, only_in: None, recall }));
     let effects = store(&call, group, add.clone(), hold.collect()).await?;
@@ -100,7 +103,10 @@ async fn release(call: ReportCall, group_name: GroupName, request: Release) -> R
     let reason = request.reason.as_deref().map(parse_reason).transpose()?;
     let add = parse_list("images", &request.images, |text| match parse_image("images", text)? {
         (None, _) => Err(ApiError::field("images", "must be full image names with a digest")),
-        (name, digest) => Ok(Verdict { name, ..verdict(&call, VerdictKind::Released, digest, reason.as_ref()) }),
+        (name, digest) => Ok(domain::DigestDecision {
+            name,
+            ..decision(&call, domain::DecisionKind::Released, digest, reason.as_ref())
+        }),
     })?;
     store(&call, Some(group), add, Vec::new()).await
 }
@@ -113,7 +119,7 @@ async fn undo(call: ReportCall, group_name: GroupName, request: UndoDecisions) -
     Ok(DecisionEffects { unconfirmed_gateways, ..DecisionEffects::default() })
 }
 
-/// The command removes every kind of verdict on its digests. It must therefore be applied only to this `configuration`,
+/// The command removes every kind of decision on its digests. It must therefore be applied only to this `configuration`,
 /// or it could lift a recall that someone has just made.
 fn undo_command(
     call: &Call,
@@ -125,17 +131,17 @@ fn undo_command(
     let digests = parse_list("digests", &request.digests, |text| parse_digest("digests", text))?;
 
     let named = BTreeSet::from_iter(&digests);
-    let mut undone: Vec<&Verdict> = verdicts(configuration, None).collect();
-    undone.retain(|verdict| verdict.group == group && named.contains(&verdict.digest));
+    let mut undone: Vec<&domain::DigestDecision> = decisions(configuration, None).collect();
+    undone.retain(|decision| decision.group == group && named.contains(&decision.digest));
 
     let missing = match request.kind {
         None => "recalled or released",
         Some(DecisionKind::Recalled) => {
-            undone.retain(|verdict| verdict.kind == VerdictKind::Recalled);
+            undone.retain(|decision| decision.kind == domain::DecisionKind::Recalled);
             "recalled"
         }
         Some(DecisionKind::Released) => {
-            if let Some(recall) = undone.iter().find(|verdict| verdict.kind == VerdictKind::Recalled) {
+            if let Some(recall) = undone.iter().find(|decision| decision.kind == domain::DecisionKind::Recalled) {
                 let reason = format!("{} is recalled, which already overrules any release", recall.digest);
                 return Err(ApiError::field(WHOLE_OBJECT, reason));
             }
@@ -146,15 +152,15 @@ fn undo_command(
         return Err(nothing_to_undo(configuration, group, digests[0], missing));
     }
 
-    let found: BTreeSet<Digest> = undone.iter().map(|verdict| verdict.digest).collect();
+    let found: BTreeSet<Digest> = undone.iter().map(|decision| decision.digest).collect();
     let remove = digests.into_iter().filter(|digest| found.contains(digest)).collect();
-    Ok((Command::ChangeVerdicts { group, add: Vec::new(), remove, hold: Vec::new() }, ChangeOptions::default()))
+    Ok((Command::ChangeDecisions { group, add: Vec::new(), remove, hold: Vec::new() }, ChangeOptions::default()))
 }
 
 /// The error for a digest without a decision in `group`. `missing` names the decisions that were looked for.
 fn nothing_to_undo(configuration: &Configuration, group: Option<GroupId>, digest: Digest, missing: &str) -> ApiError {
-    let is_recalled_everywhere = verdicts(configuration, None)
-        .any(|verdict| verdict.digest == digest && verdict.group.is_none() && verdict.name.is_none());
+    let is_recalled_everywhere = decisions(configuration, None)
+        .any(|decision| decision.digest == digest && decision.group.is_none() && decision.name.is_none());
 
     let reason = match group {
         None => format!("{digest} is not {missing} for all groups"),
@@ -180,27 +186,30 @@ fn scope(
     Ok((!all_groups).then_some(group))
 }
 
-/// Stores verdicts, waits for the gateways, and reports the effects.
+/// Stores decisions, waits for the gateways, and reports the effects.
 async fn store(
     call: &ReportCall,
     group: Option<GroupId>,
-    add: Vec<Verdict>,
+    add: Vec<domain::DigestDecision>,
     hold: Vec<HoldRequest>,
 ) -> Result<DecisionEffects, ApiError> {
-    let recalled: Vec<_> =
-        add.iter().filter(|verdict| verdict.kind == VerdictKind::Recalled).map(|verdict| verdict.digest).collect();
+    let recalled: Vec<_> = add
+        .iter()
+        .filter(|decision| decision.kind == domain::DecisionKind::Recalled)
+        .map(|decision| decision.digest)
+        .collect();
 
     let before = call.snapshot();
-    let (_, configuration) = call.change(Command::ChangeVerdicts { group, add, remove: Vec::new(), hold }).await?;
+    let (_, configuration) = call.change(Command::ChangeDecisions { group, add, remove: Vec::new(), hold }).await?;
     let unconfirmed_gateways = unconfirmed_gateways(call, configuration.revision).await;
 
     let roots = BTreeSet::from_iter(&recalled);
     let caused = configuration
-        .verdicts
+        .decisions
         .iter()
-        .filter(|verdict| verdict.group == group && !verdict.is_marker())
-        .filter(|verdict| verdict.cause.is_some_and(|cause| roots.contains(&cause)));
-    let mut all: BTreeSet<_> = caused.map(|verdict| verdict.digest).chain(recalled.iter().copied()).collect();
+        .filter(|decision| decision.group == group && !decision.is_marker())
+        .filter(|decision| decision.cause.is_some_and(|cause| roots.contains(&cause)));
+    let mut all: BTreeSet<_> = caused.map(|decision| decision.digest).chain(recalled.iter().copied()).collect();
     let digests = Vec::from_iter(all.iter().copied());
     let query = ImagesQuery { group, digests: digests.to_vec() };
     let images = call.common.newest_available(&query).await?;
@@ -210,14 +219,15 @@ async fn store(
     let query = ImagesQuery { group, digests: recalled.to_vec() };
     let named = call.common.newest_available(&query).await?;
     let mut spared = BTreeSet::from_iter(named.platforms);
-    for verdict in verdicts(&configuration, group).filter(|verdict| verdict.kind == VerdictKind::Recalled) {
-        spared.remove(&verdict.digest);
+    for decision in decisions(&configuration, group).filter(|decision| decision.kind == domain::DecisionKind::Recalled)
+    {
+        spared.remove(&decision.digest);
     }
 
     let incomplete =
-        verdicts(&configuration, group).filter(|verdict| verdict.is_incomplete && roots.contains(&verdict.digest));
+        decisions(&configuration, group).filter(|decision| decision.is_incomplete && roots.contains(&decision.digest));
     let mut effects = DecisionEffects {
-        incomplete: incomplete.map(|verdict| verdict.digest.to_string()).collect(),
+        incomplete: incomplete.map(|decision| decision.digest.to_string()).collect(),
         also_recalled: all.iter().filter(|digest| !roots.contains(digest)).map(Digest::to_string).collect(),
         spared: spared.iter().map(Digest::to_string).collect(),
         uncached: named.uncached.iter().map(Digest::to_string).collect(),
@@ -303,10 +313,10 @@ fn parse_reason(text: &str) -> Result<Note, ApiError> {
     text.parse().map_err(|error| ApiError::field("reason", error))
 }
 
-/// A verdict with the caller as its author.
-fn verdict(call: &Call, kind: VerdictKind, digest: Digest, reason: Option<&Note>) -> Verdict {
+/// A decision with the caller as its author.
+fn decision(call: &Call, kind: domain::DecisionKind, digest: Digest, reason: Option<&Note>) -> domain::DigestDecision {
     let author = call.caller.name().with_kind(call.caller.name().name);
-    Verdict { author, reason: reason.cloned(), ..Verdict::new(kind, digest) }
+    domain::DigestDecision { author, reason: reason.cloned(), ..domain::DigestDecision::new(kind, digest) }
 }
 
 /// What the tags get now that would otherwise get one of the digests `recalled`, for a client without rules of its own.

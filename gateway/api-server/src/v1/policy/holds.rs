@@ -95,7 +95,7 @@ pub(crate) fn is_visible(hold: &Hold, is_admin: bool) -> bool {
 
 pub(super) fn shown(configuration: &Configuration, hold: &Hold) -> RepositoryHold {
     let mut of_scope =
-        configuration.verdicts.iter().filter(|verdict| verdict.group == hold.group && verdict.name.is_none());
+        configuration.decisions.iter().filter(|decision| decision.group == hold.group && decision.name.is_none());
     let earliest = of_scope.find(|recall| hold.recalls.first() == Some(&recall.digest));
 
     RepositoryHold {
@@ -153,7 +153,8 @@ impl<'a> NewImageSearch<'a> {
         for ((upstream, repository), registry) in sources {
             let rules = registry.rules_for(String::new, call.now()).of_image(name);
             for tag in call.common.newest_available(&MovedTagsQuery { upstream, repository, after }).await? {
-                let is_new = |seen: &&SeenDigest| seen.first_seen_at > after && rules.verdict_on(seen.digest).is_none();
+                let is_new =
+                    |seen: &&SeenDigest| seen.first_seen_at > after && rules.decision_on(seen.digest).is_none();
                 for seen in tag.history.iter().filter(is_new).filter(|seen| wanted(seen)) {
                     let image = format!("{name}:{}", tag.entry.reference);
                     self.found.insert((Reverse(seen.first_seen_at), image, seen.digest.to_string()));

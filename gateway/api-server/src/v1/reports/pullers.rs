@@ -6,9 +6,9 @@ use std::time::Duration;
 use http::HeaderValue;
 use roadstead_api::{self as api, Puller, Pullers, PullersSubject, ScanCoverage, UsageFormat, v1};
 use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::decision::{DecisionKind, DigestDecision};
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::rule::time_text;
-use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::image_reference::ImageReference;
@@ -86,14 +86,15 @@ async fn show(call: ReportCall, query: api::PullersQuery) -> Result<Reply<Puller
         answer.machines = Some(machines::behind(&call, group, digest, &answer.pullers, from..before).await);
     }
 
-    let verdicts = verdicts(&configuration, group).filter(|verdict| Some(verdict.digest) == digest);
+    let decisions = decisions(&configuration, group).filter(|decision| Some(decision.digest) == digest);
     // A group knows the names under which it has asked for the digest.
     let own_names: BTreeSet<&str> =
         answer.pullers.iter().chain(&answer.refused).map(|puller| puller.name.as_str()).collect();
-    let has_own_name = |verdict: &Verdict| verdict.name.as_deref().is_some_and(|name| own_names.contains(name));
-    answer.decision = verdicts
-        .filter(|verdict| call.may_see_verdict(verdict) || has_own_name(verdict))
-        .min_by_key(|verdict| (verdict.kind != VerdictKind::Recalled, verdict.group, verdict.cause))
+    let has_own_name =
+        |decision: &DigestDecision| decision.name.as_deref().is_some_and(|name| own_names.contains(name));
+    answer.decision = decisions
+        .filter(|decision| call.may_see_decision(decision) || has_own_name(decision))
+        .min_by_key(|decision| (decision.kind != DecisionKind::Recalled, decision.group, decision.cause))
         .map(Into::into);
 
     if query.format != Some(UsageFormat::Csv) {
@@ -129,9 +130,10 @@ async fn expand(
     drop(slot);
 
     let mut matches: BTreeSet<Digest> = pulled.matching_digests.into_iter().collect();
-    let with_verdict =
-        verdicts(configuration, group).filter(|verdict| call.may_see_verdict(verdict)).map(|verdict| verdict.digest);
-    matches.extend(with_verdict.filter(|digest| digest.hex().starts_with(digits)));
+    let with_decision = decisions(configuration, group)
+        .filter(|decision| call.may_see_decision(decision))
+        .map(|decision| decision.digest);
+    matches.extend(with_decision.filter(|digest| digest.hex().starts_with(digits)));
     // A digest can be cached without having been pulled, for example while a cooldown holds it.
     if matches.is_empty() {
         let listing = listing_of_all(call, configuration, group).await?;
@@ -230,9 +232,11 @@ fn is_of(image: &ImageReference) -> impl Fn(&Puller) -> bool {
     }
 }
 
-/// The verdicts that hold in a group, or in any.
-pub(crate) fn verdicts(all: &Configuration, group: Option<GroupId>) -> impl Iterator<Item = &Verdict> {
-    all.verdicts.iter().filter(move |verdict| !verdict.is_marker() && group.is_none_or(|group| verdict.holds_in(group)))
+/// The decisions that hold in a group, or in any.
+pub(crate) fn decisions(all: &Configuration, group: Option<GroupId>) -> impl Iterator<Item = &DigestDecision> {
+    all.decisions
+        .iter()
+        .filter(move |decision| !decision.is_marker() && group.is_none_or(|group| decision.holds_in(group)))
 }
 
 /// Who has got one of `digests`, or a digest that was recalled with one. Without digests, `search` alone decides.
@@ -245,7 +249,7 @@ pub(crate) async fn pullers(
     let _slot = call.services.usage_reports.take(&call.caller.group).await;
     call.services.statistics.flush().await;
     let mut found = FoundPullers::default();
-    let batches = queries(&search, digests, &Vec::from_iter(verdicts(configuration, search.group)));
+    let batches = queries(&search, digests, &Vec::from_iter(decisions(configuration, search.group)));
     for query in batches {
         found.add(call.common.newest_available(&query).await?);
         if found.page.is_cut {
@@ -256,7 +260,7 @@ pub(crate) async fn pullers(
 
     // No gateway has served a digest since its recall.
     let mut recalled_at = HashMap::new();
-    for recall in configuration.verdicts.iter().filter(|verdict| verdict.kind == VerdictKind::Recalled) {
+    for recall in configuration.decisions.iter().filter(|decision| decision.kind == DecisionKind::Recalled) {
         if recall.group.is_none_or(|group| Some(group) == search.group) {
             recalled_at.entry(recall.digest).or_insert(recall.at);
         }

@@ -207,8 +207,9 @@ impl Recorder {
         let access = self.access(&target, &content);
         let object = content.object;
         let key = lease.key().cloned();
-        let build =
-            |key, token| target.completion(key, token, Some(content.clone()), tag.clone().map(|(verdict, _)| verdict));
+        let build = |key, token| {
+            target.completion(key, token, Some(content.clone()), tag.clone().map(|(decision, _)| decision))
+        };
 
         match lease.complete(build).await {
             Ok(CompletionResult::Live(Some(location))) => Some(AccessibleContent { access, location: Some(location) }),
@@ -283,8 +284,8 @@ impl Recorder {
             let wait = if supersedes { MOVED_TAG_WAIT } else { Duration::MAX };
             if supersedes || !is_full {
                 let is_uploaded_in_time = tokio::time::timeout(wait, upload.clone()).await == Ok(true);
-                if !is_uploaded_in_time && let Some((verdict, _)) = tag.take() {
-                    recorder.confirm_tag(lease.take(), target.clone(), verdict);
+                if !is_uploaded_in_time && let Some((decision, _)) = tag.take() {
+                    recorder.confirm_tag(lease.take(), target.clone(), decision);
                 }
             }
 
@@ -366,13 +367,13 @@ impl Recorder {
 
     /// Writes the upstream's answer for a tag to the metadata, without a manifest. With a `lease`, the write starts at
     /// once in the background. Without one, it is queued until a lease can be acquired.
-    pub(super) fn confirm_tag(self: &Arc<Self>, lease: Option<HeldLease>, target: RecordTarget, verdict: TagOutcome) {
+    pub(super) fn confirm_tag(self: &Arc<Self>, lease: Option<HeldLease>, target: RecordTarget, decision: TagOutcome) {
         let record = PendingRecord {
             key: LeaseKey::Manifest(target.entry.clone()),
             target,
             content: None,
             _held: None,
-            tag: Some((verdict.clone(), self.clock.monotonic())),
+            tag: Some((decision.clone(), self.clock.monotonic())),
             _unrecorded: self.metrics.unrecorded.begin(),
         };
         let Some(lease) = lease else { return self.pending.push(record) };
@@ -381,7 +382,7 @@ impl Recorder {
         let running = self.running.begin(&record.target.entry);
         self.tasks.spawn(async move {
             let _running = running;
-            match lease.complete(|key, token| record.target.completion(key, token, None, Some(verdict))).await {
+            match lease.complete(|key, token| record.target.completion(key, token, None, Some(decision))).await {
                 Ok(_) => {}
                 Err(error) if error.code().is_retryable() => recorder.pending.push(record),
                 Err(error) => debug!(%error, "the confirmation of a tag was refused"),

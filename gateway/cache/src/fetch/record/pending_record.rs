@@ -48,11 +48,11 @@ impl PendingRecord {
     /// Builds the command that writes this record to the metadata. The command carries the age of the upstream's answer
     /// for the tag, so that a delayed write never overwrites a newer answer.
     pub(super) fn completion(&self, key: LeaseKey, token: FencingToken, now: Monotonic) -> Completion {
-        let tag = self.tag.clone().map(|(mut verdict, answered_at)| {
-            if let TagOutcome::Names { age, .. } = &mut verdict {
+        let tag = self.tag.clone().map(|(mut decision, answered_at)| {
+            if let TagOutcome::Names { age, .. } = &mut decision {
                 *age = now.since(answered_at);
             }
-            verdict
+            decision
         });
         self.target.completion(key, token, self.content.clone(), tag)
     }

@@ -11,9 +11,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use roadstead_proto::configuration::decision::DecisionKind;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::rule::{GroupRules, Rule};
-use roadstead_proto::configuration::verdict::VerdictKind;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Tag;
 use roadstead_proto::records::checks::{
@@ -24,7 +24,7 @@ use roadstead_proto::time::Timestamp;
 
 use super::requests::request_run;
 use super::runs;
-use crate::configuration::verdicts;
+use crate::configuration::decisions;
 use crate::read::checks::state;
 use crate::rows::{Rows, RowsError};
 use crate::table::{CHECK_STATES, CHECKS, FINDINGS};
@@ -173,9 +173,9 @@ impl Review<'_> {
 
         let mut baseline = None;
         for seen in tag_entry.history.iter().rev() {
-            match verdicts::kind_under(context.rows, self.run.group, &self.run.name, &seen.digest)? {
-                Some(VerdictKind::Recalled) => continue,
-                Some(VerdictKind::Released) => {
+            match decisions::kind_under(context.rows, self.run.group, &self.run.name, &seen.digest)? {
+                Some(DecisionKind::Recalled) => continue,
+                Some(DecisionKind::Released) => {
                     baseline = Some(seen.digest);
                     continue;
                 }

@@ -13,9 +13,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use roadstead_proto::configuration::decision::DecisionKind;
 use roadstead_proto::configuration::registry::{GroupId, Link, Registry, RegistryId};
 use roadstead_proto::configuration::rule::CheckName;
-use roadstead_proto::configuration::verdict::VerdictKind;
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::policy::ClientRules;
@@ -28,7 +28,7 @@ use roadstead_proto::time::{DAY, Timestamp};
 use super::baseline;
 use super::requests::request_run;
 use super::runs;
-use crate::configuration::verdicts;
+use crate::configuration::decisions;
 use crate::read::checks::{due_by_time, state};
 use crate::rows::{InvalidKey, Rows, RowsError};
 use crate::table::{CHECK_QUEUE, CHECK_STATES, CHECKS, GROUPS, Lane, LaneKey, TurnKey};
@@ -252,8 +252,8 @@ fn load_queued(rows: &dyn Rows, key: &CheckKey) -> Result<CheckRun, RowsError> {
 
 /// Whether a rule still covers the digest, and the image is in use or a gateway has recently asked for the check.
 fn is_needed(rows: &dyn Rows, run: &CheckRun, rules: &ClientRules, now: Timestamp) -> Result<bool, RowsError> {
-    let verdict = verdicts::kind_under(rows, run.group, &run.name, &run.digest)?;
-    if rules.of_image(&run.name).is_uncovered() || verdict == Some(VerdictKind::Recalled) {
+    let decision = decisions::kind_under(rows, run.group, &run.name, &run.digest)?;
+    if rules.of_image(&run.name).is_uncovered() || decision == Some(DecisionKind::Recalled) {
         return Ok(false);
     }
 

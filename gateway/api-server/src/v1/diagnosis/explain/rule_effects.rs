@@ -181,11 +181,11 @@ fn describe(
 ) -> (TagDigest, Option<Step>) {
     let digest = seen.digest;
     let recall = rules.recall_within(digest, evidence).ok().flatten();
-    let verdict = recall.or_else(|| rules.verdict_on(digest));
+    let decision = recall.or_else(|| rules.decision_on(digest));
 
     let facts = evidence.facts_of(digest);
     let (mut held_until, mut missing_check) = (None, None);
-    if !is_served && verdict.is_none() && tag.subject().is_none() {
+    if !is_served && decision.is_none() && tag.subject().is_none() {
         held_until = rules.cooldown(tag).and_then(|rule| rules.held_until(rule, seen));
         let mut required = rules.required(Some(tag), rules.now()).map(|(_, check)| check);
         missing_check = required.find(|check| !facts.has_passed(check, Some(tag)));
@@ -224,7 +224,7 @@ fn describe(
         digest: digest.to_string(),
         first_seen_at: seen.first_seen_at.into(),
         held_until: held_until.map(Into::into),
-        decision: verdict.map(|verdict| verdict.kind.into()),
+        decision: decision.map(|decision| decision.kind.into()),
         awaits_acceptance,
         awaits_confirmation,
         missing_check: missing_check.map(ToString::to_string),

@@ -1,17 +1,17 @@
-//! Stores verdicts, and extends the recall of an index to its platforms, including those of its inner indexes. A recall
+//! Stores decisions, and extends the recall of an index to its platforms, including those of its inner indexes. A recall
 //! also [holds](super::holds) the repositories that have the digest that a person has named.
 //!
 //! The platforms are recalled only under the names at which the index has been seen, so that a crafted index cannot block
 //! the images of other repositories. A platform is spared if it is an earlier image of that repository, or part of one. This is
-//! decided once for each name, from what was known before the recall. Only a person removes a verdict.
+//! decided once for each name, from what was known before the recall. Only a person removes a decision.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use roadstead_proto::cache::entry::EntryRef;
+use roadstead_proto::configuration::decision::{DecisionKind, DigestDecision};
 use roadstead_proto::configuration::hold::HoldRequest;
 use roadstead_proto::configuration::registry::{GroupId, Link};
-use roadstead_proto::configuration::verdict::{Verdict, VerdictKind};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::limits;
@@ -22,7 +22,7 @@ use super::size_limit::{self, configuration_size};
 use crate::read::related_manifests::RelatedManifests;
 use crate::resource_tables::load_resources;
 use crate::rows::{Rows, RowsError};
-use crate::table::{CONTENT_ACCESS, REGISTRIES, VERDICTS, VerdictKey};
+use crate::table::{CONTENT_ACCESS, DECISIONS, DecisionKey, REGISTRIES};
 use crate::{ApplyError, Context, read};
 
 /// The most repositories of an index in which one command recalls its platforms.
@@ -33,7 +33,7 @@ const NESTED_MAX: usize = 5000;
 pub(crate) fn change(
     context: &mut Context<'_>,
     group: Option<GroupId>,
-    add: &[Verdict],
+    add: &[DigestDecision],
     remove: &[Digest],
     hold: &[HoldRequest],
 ) -> Result<Outcome, ApplyError> {
@@ -42,23 +42,24 @@ pub(crate) fn change(
     }
 
     let remove: BTreeSet<_> = remove.iter().collect();
-    let is_removed = |verdict: &Verdict| {
-        verdict.group == group && verdict.cause.iter().chain([&verdict.digest]).any(|digest| remove.contains(digest))
+    let is_removed = |decision: &DigestDecision| {
+        decision.group == group && decision.cause.iter().chain([&decision.digest]).any(|digest| remove.contains(digest))
     };
 
     let mut new = Vec::new();
-    for verdict in add {
-        let verdict = Verdict { group, at: context.counters.now, ..verdict.clone() };
+    for decision in add {
+        let decision = DigestDecision { group, at: context.counters.now, ..decision.clone() };
         // A repeated recall keeps its author and its time, and does not give up its holds.
-        let stored = VERDICTS.get(context.rows, VerdictKey::of(&verdict))?;
-        new.push(match stored.filter(|stored| verdict.kind == VerdictKind::Recalled && !is_removed(stored)) {
-            Some(stored) => Verdict { starts_holds: stored.starts_holds || verdict.starts_holds, ..stored },
-            None => verdict,
+        let stored = DECISIONS.get(context.rows, DecisionKey::of(&decision))?;
+        new.push(match stored.filter(|stored| decision.kind == DecisionKind::Recalled && !is_removed(stored)) {
+            Some(stored) => DigestDecision { starts_holds: stored.starts_holds || decision.starts_holds, ..stored },
+            None => decision,
         });
     }
 
-    let recalls: Vec<_> = new.iter().filter(|verdict| verdict.kind == VerdictKind::Recalled).cloned().collect();
-    let holding: BTreeSet<_> = add.iter().filter(|verdict| verdict.starts_holds).map(|recall| recall.digest).collect();
+    let recalls: Vec<_> = new.iter().filter(|decision| decision.kind == DecisionKind::Recalled).cloned().collect();
+    let holding: BTreeSet<_> =
+        add.iter().filter(|decision| decision.starts_holds).map(|recall| recall.digest).collect();
     let finder = PlatformFinder::new(context.rows, group, recalls.iter().map(|recall| recall.digest).collect())?;
     let mut requests: BTreeSet<_> = hold.iter().filter(|request| holding.contains(&request.recall)).cloned().collect();
     let mut platforms = Vec::new();
@@ -99,8 +100,8 @@ pub(crate) fn change(
             }
         }
     }
-    for verdict in &mut new {
-        verdict.is_incomplete = verdict.kind == VerdictKind::Recalled && incomplete.contains(&verdict.digest);
+    for decision in &mut new {
+        decision.is_incomplete = decision.kind == DecisionKind::Recalled && incomplete.contains(&decision.digest);
     }
     new.extend(platforms);
 
@@ -121,55 +122,55 @@ fn has_room(context: &Context<'_>, group: Option<GroupId>, growth: u64) -> Resul
     }
 }
 
-/// The bytes that those of the verdicts which are not stored yet add to the configuration.
-fn growth(rows: &dyn Rows, verdicts: &[Verdict]) -> Result<u64, RowsError> {
+/// The bytes that those of the decisions which are not stored yet add to the configuration.
+fn growth(rows: &dyn Rows, decisions: &[DigestDecision]) -> Result<u64, RowsError> {
     let mut growth = 0;
-    for verdict in verdicts {
-        if !VERDICTS.contains(rows, VerdictKey::of(verdict))? {
-            growth += size_limit::length(verdict);
+    for decision in decisions {
+        if !DECISIONS.contains(rows, DecisionKey::of(decision))? {
+            growth += size_limit::length(decision);
         }
     }
     Ok(growth)
 }
 
-/// Whether a person has recalled the verdict's digest in all groups, or in `group`.
-fn is_named_recall(verdict: &Verdict, group: Option<GroupId>) -> bool {
-    verdict.kind == VerdictKind::Recalled
-        && verdict.name.is_none()
-        && (verdict.group.is_none() || verdict.group == group)
+/// Whether a person has recalled the decision's digest in all groups, or in `group`.
+fn is_named_recall(decision: &DigestDecision, group: Option<GroupId>) -> bool {
+    decision.kind == DecisionKind::Recalled
+        && decision.name.is_none()
+        && (decision.group.is_none() || decision.group == group)
 }
 
-fn store_all(context: &mut Context<'_>, verdicts: &[Verdict]) -> Result<(), RowsError> {
-    for verdict in verdicts {
-        VERDICTS.put(context.rows, VerdictKey::of(verdict), verdict)?;
+fn store_all(context: &mut Context<'_>, decisions: &[DigestDecision]) -> Result<(), RowsError> {
+    for decision in decisions {
+        DECISIONS.put(context.rows, DecisionKey::of(decision), decision)?;
     }
     context.configuration_changed();
     Ok(())
 }
 
-pub(super) fn remove_if(context: &mut Context<'_>, selects: impl Fn(&Verdict) -> bool) -> Result<(), RowsError> {
-    let verdicts = VERDICTS.values(context.rows, ())?;
-    for verdict in verdicts.iter().filter(|verdict| selects(verdict)) {
-        VERDICTS.delete(context.rows, VerdictKey::of(verdict))?;
+pub(super) fn remove_if(context: &mut Context<'_>, selects: impl Fn(&DigestDecision) -> bool) -> Result<(), RowsError> {
+    let decisions = DECISIONS.values(context.rows, ())?;
+    for decision in decisions.iter().filter(|decision| selects(decision)) {
+        DECISIONS.delete(context.rows, DecisionKey::of(decision))?;
     }
     Ok(())
 }
 
-/// The verdicts of all groups on a digest.
-pub(crate) fn of_digest(rows: &dyn Rows, digest: &Digest) -> Result<Vec<Verdict>, RowsError> {
-    VERDICTS.values(rows, (digest,))
+/// The decisions of all groups on a digest.
+pub(crate) fn of_digest(rows: &dyn Rows, digest: &Digest) -> Result<Vec<DigestDecision>, RowsError> {
+    DECISIONS.values(rows, (digest,))
 }
 
-/// The kind of the verdict on a digest under a full name of a group. A recall comes first.
+/// The kind of the decision on a digest under a full name of a group. A recall comes first.
 pub(crate) fn kind_under(
     rows: &dyn Rows,
     group: GroupId,
     name: &str,
     digest: &Digest,
-) -> Result<Option<VerdictKind>, RowsError> {
-    let mut verdicts = of_digest(rows, digest)?;
-    verdicts.retain(|verdict| verdict.holds_in(group) && verdict.name.as_deref().is_none_or(|own| own == name));
-    Ok(verdicts.iter().map(|verdict| verdict.kind).min_by_key(|kind| *kind != VerdictKind::Recalled))
+) -> Result<Option<DecisionKind>, RowsError> {
+    let mut decisions = of_digest(rows, digest)?;
+    decisions.retain(|decision| decision.holds_in(group) && decision.name.as_deref().is_none_or(|own| own == name));
+    Ok(decisions.iter().map(|decision| decision.kind).min_by_key(|kind| *kind != DecisionKind::Recalled))
 }
 
 /// Extends earlier recalls to a manifest that has just been cached. Its repository is held if a person has recalled it,
@@ -178,12 +179,15 @@ pub(crate) fn kind_under(
 /// Any publisher can cause this, so the new rows must fit into half of a group's configuration. Otherwise the recall is
 /// marked as incomplete, which raises an alert.
 pub(crate) fn manifest_seen(context: &mut Context<'_>, manifest: &EntryRef, digest: Digest) -> Result<(), RowsError> {
-    for verdict in of_digest(context.rows, &digest)? {
-        if verdict.kind != VerdictKind::Recalled || verdict.is_marker() {
+    for decision in of_digest(context.rows, &digest)? {
+        if decision.kind != DecisionKind::Recalled || decision.is_marker() {
             continue;
         }
-        let named = Verdict { group: verdict.group, ..Verdict::new(verdict.kind, verdict.cause.unwrap_or(digest)) };
-        let Some(recall) = VERDICTS.get(context.rows, VerdictKey::of(&named))? else {
+        let named = DigestDecision {
+            group: decision.group,
+            ..DigestDecision::new(decision.kind, decision.cause.unwrap_or(digest))
+        };
+        let Some(recall) = DECISIONS.get(context.rows, DecisionKey::of(&named))? else {
             continue;
         };
 
@@ -191,14 +195,14 @@ pub(crate) fn manifest_seen(context: &mut Context<'_>, manifest: &EntryRef, dige
         if !finder.related.is_visible(manifest) {
             continue;
         }
-        let platforms = if verdict.cause.is_some() {
-            finder.inner_recalls(&recall, &verdict, manifest)?
+        let platforms = if decision.cause.is_some() {
+            finder.inner_recalls(&recall, &decision, manifest)?
         } else {
             let is_renewed = false;
             finder.platform_recalls(&recall, vec![manifest.clone()], is_renewed)?
         };
         let mut requests = BTreeSet::new();
-        if verdict.starts_holds {
+        if decision.starts_holds {
             for request in finder.hold_requests(&recall, std::slice::from_ref(manifest))? {
                 if !holds::has_been_held(context.rows, recall.group, &request)? {
                     requests.insert(request);
@@ -224,7 +228,7 @@ pub(crate) fn manifest_seen(context: &mut Context<'_>, manifest: &EntryRef, dige
             store_all(context, &platforms)?;
         }
         if !is_complete && !recall.is_incomplete {
-            store_all(context, &[Verdict { is_incomplete: true, ..recall }])?;
+            store_all(context, &[DigestDecision { is_incomplete: true, ..recall }])?;
         }
     }
     Ok(())
@@ -234,14 +238,14 @@ pub(crate) fn manifest_seen(context: &mut Context<'_>, manifest: &EntryRef, dige
 type Scope = (FullName, Option<GroupId>);
 
 /// The recall of `digest` that follows from `recall` under one name.
-fn caused_by(recall: &Verdict, (name, only_in): Scope, digest: Digest) -> Verdict {
-    Verdict {
+fn caused_by(recall: &DigestDecision, (name, only_in): Scope, digest: Digest) -> DigestDecision {
+    DigestDecision {
         group: recall.group,
         name: Some(name),
         cause: Some(recall.digest),
         only_in,
         at: recall.at,
-        ..Verdict::new(VerdictKind::Recalled, digest)
+        ..DigestDecision::new(DecisionKind::Recalled, digest)
     }
 }
 
@@ -264,10 +268,10 @@ impl<'a> PlatformFinder<'a> {
     /// before are left out, unless the same command removes the earlier recall (`is_renewed`).
     fn platform_recalls(
         &self,
-        recall: &Verdict,
+        recall: &DigestDecision,
         places: Vec<EntryRef>,
         is_renewed: bool,
-    ) -> Result<Vec<Verdict>, RowsError> {
+    ) -> Result<Vec<DigestDecision>, RowsError> {
         let mut by_scope = BTreeMap::<Scope, Vec<EntryRef>>::new();
         for place in places {
             for scope in self.scopes(recall, &place)? {
@@ -279,7 +283,7 @@ impl<'a> PlatformFinder<'a> {
         for (scope, places) in by_scope {
             let row = |digest| caused_by(recall, scope.clone(), digest);
             let marker = row(recall.digest);
-            if !is_renewed && VERDICTS.contains(self.rows, VerdictKey::of(&marker))? {
+            if !is_renewed && DECISIONS.contains(self.rows, DecisionKey::of(&marker))? {
                 continue;
             }
 
@@ -292,7 +296,7 @@ impl<'a> PlatformFinder<'a> {
     }
 
     /// The holds for the names of `places`, which are cache entries of the recalled digest.
-    fn hold_requests(&self, recall: &Verdict, places: &[EntryRef]) -> Result<Vec<HoldRequest>, RowsError> {
+    fn hold_requests(&self, recall: &DigestDecision, places: &[EntryRef]) -> Result<Vec<HoldRequest>, RowsError> {
         let mut requests = Vec::new();
         for place in places {
             let scopes = self.scopes(recall, place)?.into_iter();
@@ -302,7 +306,12 @@ impl<'a> PlatformFinder<'a> {
     }
 
     /// The rows for the platforms of an inner index at `place`, which has the row `inner` because of `recall`.
-    fn inner_recalls(&self, recall: &Verdict, inner: &Verdict, place: &EntryRef) -> Result<Vec<Verdict>, RowsError> {
+    fn inner_recalls(
+        &self,
+        recall: &DigestDecision,
+        inner: &DigestDecision,
+        place: &EntryRef,
+    ) -> Result<Vec<DigestDecision>, RowsError> {
         let is_here = |(name, only_in): &Scope| (Some(name), *only_in) == (inner.name.as_ref(), inner.only_in);
         if !self.scopes(recall, place)?.iter().any(is_here) {
             return Ok(Vec::new());
@@ -310,14 +319,14 @@ impl<'a> PlatformFinder<'a> {
 
         // An index with a recalled manifest in it has been decided before.
         for listed in RelatedManifests::nested_platforms(self.rows, place, &inner.digest)? {
-            let key = VerdictKey::of(&Verdict { digest: listed, ..inner.clone() });
-            if listed == recall.digest || VERDICTS.contains(self.rows, key)? {
+            let key = DecisionKey::of(&DigestDecision { digest: listed, ..inner.clone() });
+            if listed == recall.digest || DECISIONS.contains(self.rows, key)? {
                 return Ok(Vec::new());
             }
         }
 
         let platforms = self.unspared_within(recall, std::slice::from_ref(place), inner.digest)?;
-        Ok(platforms.into_iter().map(|digest| Verdict { digest, ..inner.clone() }).collect())
+        Ok(platforms.into_iter().map(|digest| DigestDecision { digest, ..inner.clone() }).collect())
     }
 
     fn platforms_at(&self, places: &[EntryRef], index: Digest) -> Result<BTreeSet<Digest>, RowsError> {
@@ -335,7 +344,7 @@ impl<'a> PlatformFinder<'a> {
     /// The manifests that are recalled with `index`, at any depth. An inner index that is spared keeps its platforms.
     fn unspared_within(
         &self,
-        recall: &Verdict,
+        recall: &DigestDecision,
         places: &[EntryRef],
         index: Digest,
     ) -> Result<BTreeSet<Digest>, RowsError> {
@@ -364,7 +373,7 @@ impl<'a> PlatformFinder<'a> {
     }
 
     /// The names that the repository of `place` has in the groups to which `recall` applies.
-    fn scopes(&self, recall: &Verdict, place: &EntryRef) -> Result<BTreeSet<Scope>, RowsError> {
+    fn scopes(&self, recall: &DigestDecision, place: &EntryRef) -> Result<BTreeSet<Scope>, RowsError> {
         let Some(upstream) = read::upstream(self.rows, place.upstream)? else { return Ok(BTreeSet::new()) };
         let name_in = |group| upstream.full_name(group, &place.repository);
         if let Some(group) = recall.group {
@@ -387,7 +396,7 @@ impl<'a> PlatformFinder<'a> {
     /// part of the recalled one.
     fn is_spared(
         &self,
-        recall: &Verdict,
+        recall: &DigestDecision,
         places: &[EntryRef],
         platform: Digest,
         taken: &BTreeSet<Digest>,
@@ -408,8 +417,8 @@ impl<'a> PlatformFinder<'a> {
         Ok(false)
     }
 
-    fn is_recalled(&self, recall: &Verdict, index: Digest) -> Result<bool, RowsError> {
-        let holds_here = |verdict: &Verdict| is_named_recall(verdict, recall.group);
+    fn is_recalled(&self, recall: &DigestDecision, index: Digest) -> Result<bool, RowsError> {
+        let holds_here = |decision: &DigestDecision| is_named_recall(decision, recall.group);
         Ok(index == recall.digest
             || self.recalled.contains(&index)
             || of_digest(self.rows, &index)?.iter().any(holds_here))
@@ -417,7 +426,12 @@ impl<'a> PlatformFinder<'a> {
 
     /// Whether a tag pointed to `digest` before it pointed to the recalled index, and before the recall. `None` if no
     /// tag has had both.
-    fn precedes_in_a_tag(&self, recall: &Verdict, place: &EntryRef, digest: Digest) -> Result<Option<bool>, RowsError> {
+    fn precedes_in_a_tag(
+        &self,
+        recall: &DigestDecision,
+        place: &EntryRef,
+        digest: Digest,
+    ) -> Result<Option<bool>, RowsError> {
         for tag in self.related.tags(place, &digest)? {
             let seen_at = |digest| tag.history.iter().find(|seen| seen.digest == digest).map(|seen| seen.first_seen_at);
             if let (Some(own), Some(of_recalled)) = (seen_at(digest), seen_at(recall.digest)) {
@@ -429,7 +443,7 @@ impl<'a> PlatformFinder<'a> {
 
     /// Whether `index` was seen at `place` before the recalled index, and before the recall. Histories are asked first,
     /// because an index that was evicted and fetched again has a new cache entry.
-    fn is_earlier(&self, recall: &Verdict, place: &EntryRef, index: Digest) -> Result<bool, RowsError> {
+    fn is_earlier(&self, recall: &DigestDecision, place: &EntryRef, index: Digest) -> Result<bool, RowsError> {
         if let Some(precedes) = self.precedes_in_a_tag(recall, place, index)? {
             return Ok(precedes);
         }

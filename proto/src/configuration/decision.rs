@@ -1,4 +1,4 @@
-//! Verdicts: the decisions of people about single digests. They are part of the configuration, so each gateway has them
+//! The decisions of people about single digests. They are part of the configuration, so each gateway has them
 //! in memory and they hold while the metadata is unavailable.
 
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use crate::text::Note;
 use crate::time::Timestamp;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum VerdictKind {
+pub enum DecisionKind {
     /// The digest is not served.
     Recalled,
     /// The digest is exempt from cooldowns and checks.
@@ -23,15 +23,15 @@ pub enum VerdictKind {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Verdict {
-    pub kind: VerdictKind,
+pub struct DigestDecision {
+    pub kind: DecisionKind,
     pub digest: Digest,
-    /// The group that made the verdict. `None` for a recall in all groups.
+    /// The group that made the decision. `None` for a recall in all groups.
     pub group: Option<GroupId>,
-    /// The full name under which the verdict holds. `None` for a digest that a person has recalled, which is refused
+    /// The full name under which the decision holds. `None` for a digest that a person has recalled, which is refused
     /// under every name.
     pub name: Option<FullName>,
-    /// The digest that a person has recalled, if this is one of its platforms. See also [`Verdict::is_marker`].
+    /// The digest that a person has recalled, if this is one of its platforms. See also [`DigestDecision::is_marker`].
     pub cause: Option<Digest>,
     /// For a platform of an index that is recalled in all groups: the only group in which `name` means the repository
     /// that has the index. Groups name their own upstreams, so such a name must not block the images of other groups.
@@ -40,34 +40,34 @@ pub struct Verdict {
     pub starts_holds: bool,
     /// Whether some of this recall's holds or platforms could not be stored, because a limit was reached.
     pub is_incomplete: bool,
-    /// The principal, such as `token:admin`. Empty if the verdict has a `cause`.
+    /// The principal, such as `token:admin`. Empty if the decision has a `cause`.
     pub author: String,
     pub reason: Option<Note>,
     pub at: Timestamp,
 }
 
-/// The verdicts and holds that apply in one group, indexed for pulls. Clones share them.
+/// The decisions and holds that apply in one group, indexed for pulls. Clones share them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Verdicts(Option<Arc<Index>>);
+pub struct DigestDecisions(Option<Arc<Index>>);
 
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Index {
-    recalls: HashMap<Digest, Verdict>,
-    by_name: BTreeMap<FullName, Arc<NamedVerdicts>>,
+    recalls: HashMap<Digest, DigestDecision>,
+    by_name: BTreeMap<FullName, Arc<NamedDecisions>>,
     /// When the most recent hold of any repository ended.
     last_hold_end: Option<Timestamp>,
 }
 
 /// What applies under one full name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct NamedVerdicts {
+pub(crate) struct NamedDecisions {
     /// Releases, and the recalls of platforms.
-    pub by_digest: HashMap<Digest, Verdict>,
+    pub by_digest: HashMap<Digest, DigestDecision>,
     /// The earliest first.
     pub holds: Vec<Hold>,
 }
 
-impl VerdictKind {
+impl DecisionKind {
     pub fn name(self) -> &'static str {
         match self {
             Self::Recalled => "recalled",
@@ -76,9 +76,9 @@ impl VerdictKind {
     }
 }
 
-impl Verdict {
-    /// A verdict without an author. The metadata sets its group and its time.
-    pub fn new(kind: VerdictKind, digest: Digest) -> Self {
+impl DigestDecision {
+    /// A decision without an author. The metadata sets its group and its time.
+    pub fn new(kind: DecisionKind, digest: Digest) -> Self {
         Self {
             kind,
             digest,
@@ -106,12 +106,14 @@ impl Verdict {
 
     /// Whether this is a recall that applies to an image of `group` with the full name `name`.
     pub fn recalls_in(&self, group: GroupId, name: &str) -> bool {
-        self.kind == VerdictKind::Recalled && self.holds_in(group) && self.name.as_deref().is_none_or(|own| own == name)
+        self.kind == DecisionKind::Recalled
+            && self.holds_in(group)
+            && self.name.as_deref().is_none_or(|own| own == name)
     }
 }
 
 /// The text that a client gets. It leaves out the author.
-impl fmt::Display for Verdict {
+impl fmt::Display for DigestDecision {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} was {}", self.digest, self.kind.name())?;
         if let Some(cause) = self.cause {
@@ -125,27 +127,27 @@ impl fmt::Display for Verdict {
 }
 
 impl Index {
-    fn named(&mut self, name: &FullName) -> &mut NamedVerdicts {
+    fn named(&mut self, name: &FullName) -> &mut NamedDecisions {
         Arc::make_mut(self.by_name.entry(name.clone()).or_default())
     }
 }
 
-impl Verdicts {
-    /// Indexes all verdicts and holds. The returned function selects those of a group.
-    pub fn by_group(mut all: Vec<Verdict>, mut holds: Vec<Hold>) -> impl Fn(GroupId) -> Self {
+impl DigestDecisions {
+    /// Indexes all decisions and holds. The returned function selects those of a group.
+    pub fn by_group(mut all: Vec<DigestDecision>, mut holds: Vec<Hold>) -> impl Fn(GroupId) -> Self {
         holds.sort_by_key(|hold| hold.since);
-        all.retain(|verdict| !verdict.is_marker());
+        all.retain(|decision| !decision.is_marker());
 
         // The reason of a recall is stored only with the digest that a person named.
-        let named = all.iter().filter(|verdict| verdict.name.is_none());
+        let named = all.iter().filter(|decision| decision.name.is_none());
         let reasons: BTreeMap<_, _> =
             named.map(|recall| ((recall.group, recall.digest), recall.reason.clone())).collect();
         let mut lists = BTreeMap::<_, Vec<_>>::new();
-        for mut verdict in all {
-            if let Some(cause) = verdict.cause {
-                verdict.reason = reasons.get(&(verdict.group, cause)).cloned().flatten();
+        for mut decision in all {
+            if let Some(cause) = decision.cause {
+                decision.reason = reasons.get(&(decision.group, cause)).cloned().flatten();
             }
-            lists.entry(verdict.group.or(verdict.only_in)).or_default().push(verdict);
+            lists.entry(decision.group.or(decision.only_in)).or_default().push(decision);
         }
 
         for hold in &holds {
@@ -163,17 +165,17 @@ impl Verdicts {
         move |group| own.get(&Some(group)).unwrap_or(&common).clone()
     }
 
-    fn new<'a>(verdicts: impl Iterator<Item = &'a Verdict>, holds: impl Iterator<Item = &'a Hold>) -> Self {
+    fn new<'a>(decisions: impl Iterator<Item = &'a DigestDecision>, holds: impl Iterator<Item = &'a Hold>) -> Self {
         let mut index = Index::default();
-        for verdict in verdicts {
-            let by_digest = match &verdict.name {
+        for decision in decisions {
+            let by_digest = match &decision.name {
                 Some(name) => &mut index.named(name).by_digest,
                 None => &mut index.recalls,
             };
 
             // A recall overrules a release.
-            if verdict.kind == VerdictKind::Recalled || !by_digest.contains_key(&verdict.digest) {
-                by_digest.insert(verdict.digest, verdict.clone());
+            if decision.kind == DecisionKind::Recalled || !by_digest.contains_key(&decision.digest) {
+                by_digest.insert(decision.digest, decision.clone());
             }
         }
         for hold in holds {
@@ -200,7 +202,7 @@ impl Verdicts {
     }
 
     /// The recalls of the digests that people have named, without those of their platforms, in no particular order.
-    pub fn recalled_digests(&self) -> impl Iterator<Item = &Verdict> {
+    pub fn recalled_digests(&self) -> impl Iterator<Item = &DigestDecision> {
         self.0.iter().flat_map(|index| index.recalls.values())
     }
 
@@ -222,11 +224,11 @@ impl Verdicts {
     }
 
     /// The recall of a digest that a person has named.
-    pub fn recall(&self, digest: &Digest) -> Option<&Verdict> {
+    pub fn recall(&self, digest: &Digest) -> Option<&DigestDecision> {
         self.0.as_ref()?.recalls.get(digest)
     }
 
-    pub(crate) fn of_name(&self, name: &FullName) -> Option<Arc<NamedVerdicts>> {
+    pub(crate) fn of_name(&self, name: &FullName) -> Option<Arc<NamedDecisions>> {
         self.0.as_ref()?.by_name.get(name).cloned()
     }
 }
