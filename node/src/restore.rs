@@ -233,7 +233,7 @@ fn skip_ids(mut counters: Counters, now: Timestamp) -> Counters {
         &mut counters.last_token,
         &mut counters.last_signing_key,
         &mut counters.last_identity_provider,
-        &mut counters.last_claim_rule,
+        &mut counters.last_sign_in_rule,
     ] {
         *last = last.saturating_add(gap);
     }

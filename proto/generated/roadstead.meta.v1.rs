@@ -596,7 +596,7 @@ pub struct Counters {
     #[prost(uint64, tag = "9")]
     pub last_identity_provider: u64,
     #[prost(uint64, tag = "10")]
-    pub last_claim_rule: u64,
+    pub last_sign_in_rule: u64,
     /// the latest epoch of a purge whose row was removed
     #[prost(uint64, tag = "11")]
     pub last_swept_purge: u64,
@@ -995,7 +995,7 @@ pub struct Claim {
     pub value: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ClaimRuleSettings {
+pub struct SignInRuleSettings {
     #[prost(uint64, tag = "1")]
     pub provider: u64,
     #[prost(message, repeated, tag = "2")]
@@ -1006,11 +1006,11 @@ pub struct ClaimRuleSettings {
     pub role: i32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ClaimRule {
+pub struct SignInRule {
     #[prost(uint64, tag = "1")]
     pub id: u64,
     #[prost(message, optional, tag = "2")]
-    pub settings: ::core::option::Option<ClaimRuleSettings>,
+    pub settings: ::core::option::Option<SignInRuleSettings>,
     #[prost(uint64, tag = "3")]
     pub created_at: u64,
     #[prost(uint64, tag = "4")]
@@ -2199,9 +2199,9 @@ pub mod proposal {
         #[prost(message, tag = "35")]
         DeleteIdentityProvider(super::DeleteIdentityProvider),
         #[prost(message, tag = "36")]
-        PutClaimRule(super::PutClaimRule),
+        PutSignInRule(super::PutSignInRule),
         #[prost(message, tag = "37")]
-        DeleteClaimRule(super::DeleteClaimRule),
+        DeleteSignInRule(super::DeleteSignInRule),
         #[prost(message, tag = "38")]
         PutGitlab(super::PutGitLab),
         #[prost(message, tag = "39")]
@@ -2679,18 +2679,18 @@ pub struct DeleteIdentityProvider {
     pub id: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct PutClaimRule {
+pub struct PutSignInRule {
     /// absent: a new one is created
     #[prost(uint64, optional, tag = "1")]
     pub id: ::core::option::Option<u64>,
     #[prost(message, optional, tag = "2")]
-    pub settings: ::core::option::Option<ClaimRuleSettings>,
+    pub settings: ::core::option::Option<SignInRuleSettings>,
     /// limit for rules per provider
     #[prost(uint64, tag = "3")]
     pub at_most: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct DeleteClaimRule {
+pub struct DeleteSignInRule {
     #[prost(uint64, tag = "1")]
     pub id: u64,
 }
@@ -3401,7 +3401,7 @@ pub struct Configuration {
     #[prost(message, repeated, tag = "9")]
     pub identity_providers: ::prost::alloc::vec::Vec<IdentityProvider>,
     #[prost(message, repeated, tag = "10")]
-    pub claim_rules: ::prost::alloc::vec::Vec<ClaimRule>,
+    pub sign_in_rules: ::prost::alloc::vec::Vec<SignInRule>,
     #[prost(message, optional, tag = "11")]
     pub gitlab: ::core::option::Option<GitLabInstance>,
     #[prost(message, repeated, tag = "12")]
@@ -3821,7 +3821,7 @@ pub mod outcome {
         #[prost(uint64, tag = "12")]
         IdentityProviderPut(u64),
         #[prost(uint64, tag = "13")]
-        ClaimRulePut(u64),
+        SignInRulePut(u64),
         #[prost(message, tag = "14")]
         UnusedDropped(super::UnusedDropped),
         #[prost(message, tag = "15")]
@@ -3989,9 +3989,9 @@ pub mod refusal {
         TokenTaken = 21,
         HasCleanupPolicy = 22,
         NoIdentityProvider = 23,
-        NoClaimRule = 24,
+        NoSignInRule = 24,
         TooManyIdentityProviders = 25,
-        TooManyClaimRules = 26,
+        TooManySignInRules = 26,
         GroupFull = 27,
         ConfigurationFull = 28,
         FormerAdminToken = 29,
@@ -4039,9 +4039,9 @@ pub mod refusal {
                 Self::TokenTaken => "KIND_TOKEN_TAKEN",
                 Self::HasCleanupPolicy => "KIND_HAS_CLEANUP_POLICY",
                 Self::NoIdentityProvider => "KIND_NO_IDENTITY_PROVIDER",
-                Self::NoClaimRule => "KIND_NO_CLAIM_RULE",
+                Self::NoSignInRule => "KIND_NO_SIGN_IN_RULE",
                 Self::TooManyIdentityProviders => "KIND_TOO_MANY_IDENTITY_PROVIDERS",
-                Self::TooManyClaimRules => "KIND_TOO_MANY_CLAIM_RULES",
+                Self::TooManySignInRules => "KIND_TOO_MANY_SIGN_IN_RULES",
                 Self::GroupFull => "KIND_GROUP_FULL",
                 Self::ConfigurationFull => "KIND_CONFIGURATION_FULL",
                 Self::FormerAdminToken => "KIND_FORMER_ADMIN_TOKEN",
@@ -4086,11 +4086,11 @@ pub mod refusal {
                 "KIND_TOKEN_TAKEN" => Some(Self::TokenTaken),
                 "KIND_HAS_CLEANUP_POLICY" => Some(Self::HasCleanupPolicy),
                 "KIND_NO_IDENTITY_PROVIDER" => Some(Self::NoIdentityProvider),
-                "KIND_NO_CLAIM_RULE" => Some(Self::NoClaimRule),
+                "KIND_NO_SIGN_IN_RULE" => Some(Self::NoSignInRule),
                 "KIND_TOO_MANY_IDENTITY_PROVIDERS" => {
                     Some(Self::TooManyIdentityProviders)
                 }
-                "KIND_TOO_MANY_CLAIM_RULES" => Some(Self::TooManyClaimRules),
+                "KIND_TOO_MANY_SIGN_IN_RULES" => Some(Self::TooManySignInRules),
                 "KIND_GROUP_FULL" => Some(Self::GroupFull),
                 "KIND_CONFIGURATION_FULL" => Some(Self::ConfigurationFull),
                 "KIND_FORMER_ADMIN_TOKEN" => Some(Self::FormerAdminToken),

@@ -77,7 +77,7 @@ pub(super) fn created_id(outcome: &Outcome) -> Option<u64> {
         Outcome::SigningKeyAdded(id) => Some(id.0),
         Outcome::TokenCreated(id) => Some(id.0),
         Outcome::IdentityProviderPut(id) => Some(id.0),
-        Outcome::ClaimRulePut(id) => Some(id.0),
+        Outcome::SignInRulePut(id) => Some(id.0),
         _ => None,
     }
 }
@@ -189,10 +189,10 @@ pub(super) fn described(command: &Command, outcome: Option<&Outcome>, snapshot: 
             change("identity_provider.put", id.map(|id| id.0).or(created), Some(settings.name.as_str()), None)
         }
         Command::DeleteIdentityProvider(id) => change("identity_provider.delete", Some(id.0), None, None),
-        Command::PutClaimRule { id, settings, .. } => {
+        Command::PutSignInRule { id, settings, .. } => {
             change("sign_in_rule.put", id.map(|id| id.0).or(created), None, Some(settings.group))
         }
-        Command::DeleteClaimRule(id) => change("sign_in_rule.delete", Some(id.0), None, None),
+        Command::DeleteSignInRule(id) => change("sign_in_rule.delete", Some(id.0), None, None),
         Command::PutGitLab { .. } => change("gitlab.put", None, None, None),
         Command::DeleteGitLab => change("gitlab.delete", None, None, None),
         Command::CreateCleanupPolicy { group, .. } => change("cleanup_policy.create", None, None, Some(*group)),

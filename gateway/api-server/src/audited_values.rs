@@ -185,7 +185,7 @@ fn settings(change: &AuditedChange, all: &Configuration) -> Option<Value> {
             settings
         }
         "sign_in_rule" => {
-            let rule = all.claim_rules.iter().find(|rule| Some(rule.id.0) == id)?;
+            let rule = all.sign_in_rules.iter().find(|rule| Some(rule.id.0) == id)?;
             let provider = all.identity_providers.iter().find(|provider| provider.id == rule.settings.provider)?;
             let api::SignInRuleSpec { claims, role, .. } = api::SignInRule::from(rule).settings;
             let claims: Vec<_> = claims.iter().map(|(name, value)| format!("{name}={value}")).collect();

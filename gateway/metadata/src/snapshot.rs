@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::decision::DigestDecisions;
-use roadstead_proto::configuration::identity_provider::{ClaimRule, GitLabInstance, IdentityProvider};
+use roadstead_proto::configuration::identity_provider::{GitLabInstance, IdentityProvider, SignInRule};
 use roadstead_proto::configuration::label::Label;
 use roadstead_proto::configuration::prefix::Prefix;
 use roadstead_proto::configuration::registry::{
-    ClaimRuleId, Group, GroupId, Registry, RegistryId, TokenId, UpstreamId,
+    Group, GroupId, Registry, RegistryId, SignInRuleId, TokenId, UpstreamId,
 };
 use roadstead_proto::configuration::rule::{GroupRules, UpstreamPolicy};
 use roadstead_proto::configuration::secret::Secret;
@@ -44,7 +44,7 @@ pub struct Snapshot {
     /// The identity providers whose ID tokens are accepted.
     pub identity_providers: Vec<IdentityProvider>,
     /// Rules that map the claims of an ID token to a principal.
-    pub claim_rules: HashMap<ClaimRuleId, ClaimRule>,
+    pub sign_in_rules: HashMap<SignInRuleId, SignInRule>,
     /// The GitLab instance whose job tokens are accepted.
     pub gitlab: Option<GitLabInstance>,
     /// See [`Configuration::last_recall`].
@@ -356,7 +356,7 @@ impl Snapshot {
             signing: SigningKeys::build(configuration.signing_keys, keyring),
             groups,
             identity_providers: configuration.identity_providers,
-            claim_rules: configuration.claim_rules.into_iter().map(|rule| (rule.id, rule)).collect(),
+            sign_in_rules: configuration.sign_in_rules.into_iter().map(|rule| (rule.id, rule)).collect(),
             gitlab: configuration.gitlab,
             last_recall: configuration.last_recall,
             last_revocation: configuration.last_revocation,

@@ -20,7 +20,7 @@ const COPIED: [TableId; 10] = [
     TableId::Links,
     TableId::Tokens,
     TableId::IdentityProviders,
-    TableId::ClaimRules,
+    TableId::SignInRules,
     TableId::GitLab,
 ];
 
@@ -42,7 +42,7 @@ pub(crate) fn run(rows: &dyn Rows, proposals: &[Proposal]) -> Result<DryRun, Row
         last_link: DRY_RUN_IDS,
         last_token: DRY_RUN_IDS,
         last_identity_provider: DRY_RUN_IDS,
-        last_claim_rule: DRY_RUN_IDS,
+        last_sign_in_rule: DRY_RUN_IDS,
         configuration: changed_at,
         ..Counters::default()
     };

@@ -239,10 +239,10 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
             identity_providers::put_provider(context, *id, settings, *at_most)
         }
         Command::DeleteIdentityProvider(id) => identity_providers::delete_provider(context, *id),
-        Command::PutClaimRule { id, settings, at_most } => {
+        Command::PutSignInRule { id, settings, at_most } => {
             identity_providers::put_rule(context, *id, settings, *at_most)
         }
-        Command::DeleteClaimRule(id) => identity_providers::delete_rule(context, *id),
+        Command::DeleteSignInRule(id) => identity_providers::delete_rule(context, *id),
         Command::PutGitLab { url, rules } => identity_providers::put_gitlab(context, url, rules),
         Command::DeleteGitLab => identity_providers::delete_gitlab(context),
         Command::CreateCleanupPolicy { group, settings } => cleanup_policies::create(context, *group, *settings),

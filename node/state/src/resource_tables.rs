@@ -1,9 +1,9 @@
 //! The configuration objects that are stored under an ID, and the table of each.
 
 use roadstead_proto::configuration::cleanup_policy::CleanupPolicy;
-use roadstead_proto::configuration::identity_provider::{ClaimRule, IdentityProvider};
+use roadstead_proto::configuration::identity_provider::{IdentityProvider, SignInRule};
 use roadstead_proto::configuration::registry::{
-    ClaimRuleId, Group, GroupId, IdentityProviderId, Link, LinkId, Registry, RegistryId, SigningKeyId, TokenId,
+    Group, GroupId, IdentityProviderId, Link, LinkId, Registry, RegistryId, SignInRuleId, SigningKeyId, TokenId,
     UpstreamId,
 };
 use roadstead_proto::configuration::token::{SigningKey, Token};
@@ -12,7 +12,7 @@ use roadstead_proto::wire::Record;
 
 use crate::rows::{Rows, RowsError};
 use crate::table::{
-    CLAIM_RULES, CLEANUP_POLICIES, GROUPS, IDENTITY_PROVIDERS, Key, LINKS, REGISTRIES, SIGNING_KEYS, TOKENS, Table,
+    CLEANUP_POLICIES, GROUPS, IDENTITY_PROVIDERS, Key, LINKS, REGISTRIES, SIGN_IN_RULES, SIGNING_KEYS, TOKENS, Table,
     UPSTREAMS,
 };
 
@@ -52,6 +52,6 @@ resources! {
     Token by id: TokenId in TOKENS,
     SigningKey by id: SigningKeyId in SIGNING_KEYS,
     IdentityProvider by id: IdentityProviderId in IDENTITY_PROVIDERS,
-    ClaimRule by id: ClaimRuleId in CLAIM_RULES,
+    SignInRule by id: SignInRuleId in SIGN_IN_RULES,
     CleanupPolicy by group: GroupId in CLEANUP_POLICIES,
 }

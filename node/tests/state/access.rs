@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use roadstead_proto::configuration::gitlab_project_rules::{ProjectRule, ProjectRules};
 use roadstead_proto::configuration::identity_provider::{
-    Claim, ClaimRuleSettings, Claims, Jwks, ProviderKind, ProviderSettings,
+    Claim, Claims, Jwks, ProviderKind, ProviderSettings, SignInRuleSettings,
 };
-use roadstead_proto::configuration::registry::{ClaimRuleId, GroupId, IdentityProviderId, SigningKeyId, TokenId};
+use roadstead_proto::configuration::registry::{GroupId, IdentityProviderId, SignInRuleId, SigningKeyId, TokenId};
 use roadstead_proto::configuration::token::{Role, Token, TokenHash, TokenUse};
 use roadstead_proto::error::ErrorCode;
 use roadstead_proto::limits;
@@ -251,14 +251,14 @@ pub(crate) fn put_provider(id: Option<u64>, name: &str, at_most: usize) -> Comma
     Command::PutIdentityProvider { id: id.map(IdentityProviderId), settings: provider(name), at_most }
 }
 
-pub(crate) fn claim_rule(provider: u64, group: GroupId) -> ClaimRuleSettings {
+pub(crate) fn sign_in_rule(provider: u64, group: GroupId) -> SignInRuleSettings {
     let claim = Claim { name: "sub".parse().unwrap(), value: "repo:org/*".parse().unwrap() };
     let provider = IdentityProviderId(provider);
-    ClaimRuleSettings { provider, claims: Claims::new(vec![claim]).unwrap(), group, role: Role::Reader }
+    SignInRuleSettings { provider, claims: Claims::new(vec![claim]).unwrap(), group, role: Role::Reader }
 }
 
-pub(crate) fn put_rule(id: Option<u64>, settings: ClaimRuleSettings, at_most: usize) -> Command {
-    Command::PutClaimRule { id: id.map(ClaimRuleId), settings, at_most }
+pub(crate) fn put_rule(id: Option<u64>, settings: SignInRuleSettings, at_most: usize) -> Command {
+    Command::PutSignInRule { id: id.map(SignInRuleId), settings, at_most }
 }
 
 #[test]
@@ -293,30 +293,30 @@ fn providers_are_created_replaced_and_removed() {
 }
 
 #[test]
-fn claim_rules_belong_to_a_provider() {
+fn sign_in_rules_belong_to_a_provider() {
     let mut state = groups();
     for name in ["github", "gitlab"] {
         state.propose(put_provider(None, name, MANY)).unwrap();
     }
 
-    let put = |id| Ok(Outcome::ClaimRulePut(ClaimRuleId(id)));
-    assert_eq!(state.propose(put_rule(None, claim_rule(1, ONE), 1)), put(1));
-    assert_eq!(state.propose(put_rule(None, claim_rule(2, ONE), 1)), put(2), "rules of other providers do not count");
+    let put = |id| Ok(Outcome::SignInRulePut(SignInRuleId(id)));
+    assert_eq!(state.propose(put_rule(None, sign_in_rule(1, ONE), 1)), put(1));
+    assert_eq!(state.propose(put_rule(None, sign_in_rule(2, ONE), 1)), put(2), "rules of other providers do not count");
 
-    state.assert_refused(put_rule(None, claim_rule(1, ONE), 1), Refusal::TooManyClaimRules(1));
-    state.assert_refused(put_rule(Some(2), claim_rule(1, ONE), 1), Refusal::TooManyClaimRules(1));
-    state.assert_refused(put_rule(None, claim_rule(9, ONE), 1), Refusal::NoIdentityProvider(IdentityProviderId(9)));
-    state.assert_refused(put_rule(None, claim_rule(1, GroupId(9)), MANY), Refusal::NoGroup(GroupId(9)));
-    state.assert_refused(put_rule(Some(9), claim_rule(1, ONE), MANY), Refusal::NoClaimRule(ClaimRuleId(9)));
+    state.assert_refused(put_rule(None, sign_in_rule(1, ONE), 1), Refusal::TooManySignInRules(1));
+    state.assert_refused(put_rule(Some(2), sign_in_rule(1, ONE), 1), Refusal::TooManySignInRules(1));
+    state.assert_refused(put_rule(None, sign_in_rule(9, ONE), 1), Refusal::NoIdentityProvider(IdentityProviderId(9)));
+    state.assert_refused(put_rule(None, sign_in_rule(1, GroupId(9)), MANY), Refusal::NoGroup(GroupId(9)));
+    state.assert_refused(put_rule(Some(9), sign_in_rule(1, ONE), MANY), Refusal::NoSignInRule(SignInRuleId(9)));
 
-    assert_eq!(state.propose(put_rule(Some(1), claim_rule(1, TWO), 1)), put(1));
-    assert_eq!(state.configuration().claim_rules[0].settings, claim_rule(1, TWO));
-    assert_eq!(state.propose(put_rule(None, claim_rule(2, TWO), MANY)), put(3));
+    assert_eq!(state.propose(put_rule(Some(1), sign_in_rule(1, TWO), 1)), put(1));
+    assert_eq!(state.configuration().sign_in_rules[0].settings, sign_in_rule(1, TWO));
+    assert_eq!(state.propose(put_rule(None, sign_in_rule(2, TWO), MANY)), put(3));
 
-    state.propose(Command::DeleteClaimRule(ClaimRuleId(3))).unwrap();
-    state.assert_refused(Command::DeleteClaimRule(ClaimRuleId(3)), Refusal::NoClaimRule(ClaimRuleId(3)));
+    state.propose(Command::DeleteSignInRule(SignInRuleId(3))).unwrap();
+    state.assert_refused(Command::DeleteSignInRule(SignInRuleId(3)), Refusal::NoSignInRule(SignInRuleId(3)));
     state.propose(Command::DeleteIdentityProvider(IdentityProviderId(1))).unwrap();
-    let remaining: Vec<_> = state.configuration().claim_rules.iter().map(|rule| rule.id.0).collect();
+    let remaining: Vec<_> = state.configuration().sign_in_rules.iter().map(|rule| rule.id.0).collect();
     assert_eq!(remaining, [2]);
 }
 

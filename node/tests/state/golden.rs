@@ -16,10 +16,11 @@ use roadstead_proto::configuration::decision::{DecisionKind, DigestDecision};
 use roadstead_proto::configuration::gitlab_project_rules::{ProjectRule, ProjectRules};
 use roadstead_proto::configuration::hold::{Hold, HoldRequest};
 use roadstead_proto::configuration::identity_provider::{
-    Claim, ClaimRule, ClaimRuleSettings, Claims, GitLabInstance, IdentityProvider, Jwks, ProviderKind, ProviderSettings,
+    Claim, Claims, GitLabInstance, IdentityProvider, Jwks, ProviderKind, ProviderSettings, SignInRule,
+    SignInRuleSettings,
 };
 use roadstead_proto::configuration::registry::{
-    ClaimRuleId, Group, GroupId, GroupRef, IdentityProviderId, LinkId, RegionId, RegistryId, SigningKeyId, TokenId,
+    Group, GroupId, GroupRef, IdentityProviderId, LinkId, RegionId, RegistryId, SignInRuleId, SigningKeyId, TokenId,
     UpstreamId,
 };
 use roadstead_proto::configuration::rule::{Effect, GroupRules, Rule, Rules};
@@ -536,10 +537,15 @@ fn provider() -> ProviderSettings {
     }
 }
 
-fn claim_rule() -> ClaimRuleSettings {
+fn sign_in_rule() -> SignInRuleSettings {
     let claim = Claim { name: "a".parse().unwrap(), value: "b*".parse().unwrap() };
     let provider = IdentityProviderId(1);
-    ClaimRuleSettings { provider, claims: Claims::new(vec![claim]).unwrap(), group: GroupId(2), role: Role::Maintainer }
+    SignInRuleSettings {
+        provider,
+        claims: Claims::new(vec![claim]).unwrap(),
+        group: GroupId(2),
+        role: Role::Maintainer,
+    }
 }
 
 fn project_rules() -> ProjectRules {
@@ -590,7 +596,8 @@ fn rows_of_access_usage_and_cleanups() {
 
     let provider = IdentityProvider { id: IdentityProviderId(1), settings: provider(), created_at, updated_at };
     golden.add(&provider);
-    let rule = ClaimRule { id: ClaimRuleId(1), settings: claim_rule(), admission: Revision(6), created_at, updated_at };
+    let rule =
+        SignInRule { id: SignInRuleId(1), settings: sign_in_rule(), admission: Revision(6), created_at, updated_at };
     golden.add(&rule);
     let gitlab = GitLabInstance {
         url: "https://b".parse().unwrap(),
@@ -732,8 +739,8 @@ fn commands_of_the_management_api() {
         Command::ResealSigningKey { id: SigningKeyId(1), sealed: sealed() },
         Command::PutIdentityProvider { id: Some(IdentityProviderId(1)), settings: provider_settings, at_most: 7 },
         Command::DeleteIdentityProvider(IdentityProviderId(1)),
-        Command::PutClaimRule { id: None, settings: claim_rule(), at_most: 7 },
-        Command::DeleteClaimRule(ClaimRuleId(1)),
+        Command::PutSignInRule { id: None, settings: sign_in_rule(), at_most: 7 },
+        Command::DeleteSignInRule(SignInRuleId(1)),
         Command::PutGitLab { url: "https://b".parse().unwrap(), rules: project_rules() },
         Command::DeleteGitLab,
         Command::ResealCredentials {

@@ -15,7 +15,7 @@ use roadstead_state::configuration::size_limit::{ConfigurationSize, configuratio
 use roadstead_state::conformance::largest_upstream;
 use roadstead_state::table::GROUPS;
 
-use crate::access::{add_key, claim_rule, put_gitlab, put_provider, put_rule};
+use crate::access::{add_key, put_gitlab, put_provider, put_rule, sign_in_rule};
 use crate::state_fixture::{
     MANY, StateFixture, anonymous_upstream, create_registry, create_upstream, upstream_with_account,
 };
@@ -63,7 +63,7 @@ fn one_of_each_kind() -> [Command; 5] {
     [
         Command::CreateToken(token),
         put_provider(None, "github", MANY),
-        put_rule(None, claim_rule(1, GroupId(1)), MANY),
+        put_rule(None, sign_in_rule(1, GroupId(1)), MANY),
         put_gitlab("https://gitlab.example", GroupId(1)),
         Command::CreateCleanupPolicy { group: GroupId(1), settings: CleanupSettings::default() },
     ]

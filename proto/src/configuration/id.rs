@@ -56,5 +56,5 @@ numeric_id!(
 );
 numeric_id!(
     /// A rule that maps the claims of an ID token to a group and role.
-    ClaimRuleId
+    SignInRuleId
 );

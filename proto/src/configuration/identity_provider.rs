@@ -5,7 +5,7 @@ use std::str::FromStr;
 use url::Url;
 
 use super::gitlab_project_rules::ProjectRules;
-use super::registry::{ClaimRuleId, GroupId, IdentityProviderId};
+use super::registry::{GroupId, IdentityProviderId, SignInRuleId};
 use super::token::Role;
 use crate::epoch::Revision;
 use crate::image::pattern::{Pattern, Specificity};
@@ -148,7 +148,7 @@ impl Claims {
 
 /// The configurable settings of a sign-in rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ClaimRuleSettings {
+pub struct SignInRuleSettings {
     /// The provider whose tokens the rule applies to.
     pub provider: IdentityProviderId,
     /// The claims that a token must have.
@@ -161,9 +161,9 @@ pub struct ClaimRuleSettings {
 
 /// Maps tokens of an identity provider to a group and role.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ClaimRule {
-    pub id: ClaimRuleId,
-    pub settings: ClaimRuleSettings,
+pub struct SignInRule {
+    pub id: SignInRuleId,
+    pub settings: SignInRuleSettings,
     /// The revision (raft log index) at which the rule's claims, or the provider's issuer, audience or keys, last
     /// changed. Sign-ins from before this revision are no longer accepted.
     pub admission: Revision,

@@ -22,7 +22,7 @@ pub mod webhook;
 use self::cleanup_policy::CleanupPolicy;
 use self::decision::DigestDecision;
 use self::hold::Hold;
-use self::identity_provider::{ClaimRule, GitLabInstance, IdentityProvider};
+use self::identity_provider::{GitLabInstance, IdentityProvider, SignInRule};
 use self::registry::{Group, GroupId, Link, PrefixClaim, Registry, RegistryId, UpstreamId};
 use self::token::{ADMIN_TOKEN_NAME, SigningKey, Token};
 use self::upstream::Upstream;
@@ -64,7 +64,7 @@ pub struct Configuration {
     /// Sorted by id.
     pub identity_providers: Vec<IdentityProvider>,
     /// Sorted by id.
-    pub claim_rules: Vec<ClaimRule>,
+    pub sign_in_rules: Vec<SignInRule>,
     /// The GitLab instance whose job tokens are accepted.
     pub gitlab: Option<GitLabInstance>,
     /// Sorted by digest.

@@ -8,11 +8,11 @@ use crate::configuration::cleanup_policy::{Cadence, CleanupSettings, KeepDays};
 use crate::configuration::decision::DigestDecision;
 use crate::configuration::gitlab_project_rules::ProjectRules;
 use crate::configuration::hold::HoldRequest;
-use crate::configuration::identity_provider::{ClaimRuleSettings, ProviderSettings, WebUrl};
+use crate::configuration::identity_provider::{ProviderSettings, SignInRuleSettings, WebUrl};
 use crate::configuration::prefix::Prefix;
 use crate::configuration::registry::{
-    ClaimRuleId, GroupId, GroupPath, GroupRef, IdentityProviderId, LinkId, RegionId, RegistryId, SigningKeyId, TokenId,
-    UpstreamId, WarmUp,
+    GroupId, GroupPath, GroupRef, IdentityProviderId, LinkId, RegionId, RegistryId, SignInRuleId, SigningKeyId,
+    TokenId, UpstreamId, WarmUp,
 };
 use crate::configuration::rule::{CheckName, GroupRules};
 use crate::configuration::secret::SealedSecret;
@@ -266,14 +266,14 @@ pub enum Command {
     /// Removes an identity provider, and the rules that map its tokens to groups and roles.
     DeleteIdentityProvider(IdentityProviderId),
     /// Creates or replaces a sign-in rule, which maps JWTs with certain claims to a group and a role.
-    PutClaimRule {
+    PutSignInRule {
         /// The sign-in rule to replace; `None` creates one.
-        id: Option<ClaimRuleId>,
-        settings: ClaimRuleSettings,
+        id: Option<SignInRuleId>,
+        settings: SignInRuleSettings,
         /// The limit on the number of sign-in rules of one provider.
         at_most: usize,
     },
-    DeleteClaimRule(ClaimRuleId),
+    DeleteSignInRule(SignInRuleId),
     /// Sets the GitLab instance whose job tokens are accepted, replacing the previous one.
     PutGitLab {
         /// The instance's address.

@@ -4,7 +4,7 @@ use crate::cache::entry::{BlobLocation, EntryRef, TagEntry};
 use crate::cache::lease::{Acquired, SessionId};
 use crate::cache::object::Evicted;
 use crate::configuration::registry::{
-    ClaimRuleId, GroupId, IdentityProviderId, LinkId, RegistryId, SigningKeyId, TokenId, UpstreamId,
+    GroupId, IdentityProviderId, LinkId, RegistryId, SignInRuleId, SigningKeyId, TokenId, UpstreamId,
 };
 use crate::epoch::Revision;
 use crate::image::full_name::FullName;
@@ -55,8 +55,8 @@ pub enum Outcome {
     SigningKeyAdded(SigningKeyId),
     /// The result of `Command::PutIdentityProvider`.
     IdentityProviderPut(IdentityProviderId),
-    /// The result of `Command::PutClaimRule`.
-    ClaimRulePut(ClaimRuleId),
+    /// The result of `Command::PutSignInRule`.
+    SignInRulePut(SignInRuleId),
     /// The result of `Command::DropUnused` and `Command::LimitFacts`, which remove one batch of unused rows.
     UnusedDropped {
         /// The key after which the next batch begins. `None` if all rows were examined.

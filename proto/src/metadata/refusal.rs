@@ -1,7 +1,7 @@
 //! The reasons for which the state machine refuses a command.
 
 use crate::configuration::registry::{
-    ClaimRuleId, GroupId, IdentityProviderId, LinkId, RegistryId, SigningKeyId, TokenId, UpstreamId,
+    GroupId, IdentityProviderId, LinkId, RegistryId, SignInRuleId, SigningKeyId, TokenId, UpstreamId,
 };
 use crate::error::ErrorCode;
 
@@ -40,7 +40,7 @@ pub enum Refusal {
     NoIdentityProvider(IdentityProviderId),
     /// The sign-in rule does not exist.
     #[error("sign-in rule {0} does not exist")]
-    NoClaimRule(ClaimRuleId),
+    NoSignInRule(SignInRuleId),
     #[error("this worker has not claimed the check for this digest")]
     NoCheckRun,
     #[error("the group has reached its limit of {0} digests in use: raise `entries_per_group`")]
@@ -119,7 +119,7 @@ pub enum Refusal {
     TooManyIdentityProviders(usize),
     /// The provider has reached the configured limit on sign-in rules.
     #[error("has reached the limit of {0} sign-in rules")]
-    TooManyClaimRules(usize),
+    TooManySignInRules(usize),
     /// The group's configuration has reached its configured size limit, in bytes.
     #[error(
         "has reached the limit of {} KiB for registries and upstreams: remove some of them or their rules, or ask an admin to \
@@ -165,13 +165,13 @@ impl Refusal {
             | Self::NoSigningKey(_)
             | Self::NoCleanupPolicy(_)
             | Self::NoIdentityProvider(_)
-            | Self::NoClaimRule(_)
+            | Self::NoSignInRule(_)
             | Self::NoCheckRun
             | Self::OtherGroup(_) => ErrorCode::NotFound,
             Self::TooManyRegistries(_)
             | Self::TooManyUpstreams(_)
             | Self::TooManyIdentityProviders(_)
-            | Self::TooManyClaimRules(_)
+            | Self::TooManySignInRules(_)
             | Self::TooManyDigests(_)
             | Self::GroupFull(_)
             | Self::ConfigurationFull(_) => ErrorCode::ResourceExhausted,
@@ -220,7 +220,7 @@ impl Refusal {
             Self::OpensSharedUpstream(_) => Some("anonymous_pull"),
             Self::InvalidPosition => Some("position"),
             Self::TooManyUpstreams(_) => Some("registry"),
-            Self::TooManyClaimRules(_) => Some("provider"),
+            Self::TooManySignInRules(_) => Some("provider"),
             _ => None,
         }
     }

@@ -26,7 +26,7 @@ pub struct Counters {
     pub last_token: u64,
     pub last_signing_key: u64,
     pub last_identity_provider: u64,
-    pub last_claim_rule: u64,
+    pub last_sign_in_rule: u64,
     /// The raft revision at which the configuration last changed.
     pub configuration: Revision,
     /// The revision of the newest row that has expired from `table::PURGES`.

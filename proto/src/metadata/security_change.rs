@@ -37,8 +37,8 @@ impl Command {
             | Self::ResealCredentials { .. }
             | Self::PutIdentityProvider { .. }
             | Self::DeleteIdentityProvider(_)
-            | Self::PutClaimRule { .. }
-            | Self::DeleteClaimRule(_)
+            | Self::PutSignInRule { .. }
+            | Self::DeleteSignInRule(_)
             | Self::PutGitLab { .. }
             | Self::DeleteGitLab
             | Self::ChangeWebhook { .. }

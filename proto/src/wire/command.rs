@@ -59,8 +59,8 @@ variant_by_variant! {
             ResealCredentials { upstream, password, id, if_updated_at },
         [Command::PutIdentityProvider { id, settings, at_most }] = PutIdentityProvider { id, settings, at_most },
         [Command::DeleteIdentityProvider(id)] = DeleteIdentityProvider { id },
-        [Command::PutClaimRule { id, settings, at_most }] = PutClaimRule { id, settings, at_most },
-        [Command::DeleteClaimRule(id)] = DeleteClaimRule { id },
+        [Command::PutSignInRule { id, settings, at_most }] = PutSignInRule { id, settings, at_most },
+        [Command::DeleteSignInRule(id)] = DeleteSignInRule { id },
         [Command::PutGitLab { url, rules }] = PutGitlab as PutGitLab { url, rules },
         [Command::DeleteGitLab] = DeleteGitlab as DeleteGitLab {},
 

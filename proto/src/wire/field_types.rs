@@ -16,11 +16,11 @@ use crate::configuration::counterpart::CounterpartExceptions;
 use crate::configuration::decision::DecisionKind;
 use crate::configuration::gitlab_project_rules::ProjectRules;
 use crate::configuration::identity_provider::{
-    ClaimRuleSettings, Claims, Jwks, ProviderKind, ProviderSettings, WebUrl,
+    Claims, Jwks, ProviderKind, ProviderSettings, SignInRuleSettings, WebUrl,
 };
 use crate::configuration::prefix::Prefix;
 use crate::configuration::registry::{
-    ClaimRuleId, GroupId, GroupPath, IdentityProviderId, LinkId, RegionId, RegistryId, SigningKeyId, TokenId,
+    GroupId, GroupPath, IdentityProviderId, LinkId, RegionId, RegistryId, SignInRuleId, SigningKeyId, TokenId,
     UpstreamId, WarmUp,
 };
 use crate::configuration::rule::{CheckName, Effect, GroupRules, ImagePattern, OwnedImages, Rules, TagPattern};
@@ -92,7 +92,7 @@ wire_fields! {
     Duration => u64: |duration| millis(*duration), |number| Some(Self::from_millis(number));
     Day => u32: |day| day.0, |number| Some(Self(number));
     Cadence, KeepDays => u32: |span| span.days().into(), |days| Self::new(days.into()).ok();
-    ClaimRuleId, Epoch, EvictionPosition, FencingToken, GroupId, IdentityProviderId, LinkId, RegistryId, Revision, SessionId,
+    SignInRuleId, Epoch, EvictionPosition, FencingToken, GroupId, IdentityProviderId, LinkId, RegistryId, Revision, SessionId,
     SigningKeyId, Timestamp, TokenId, UpstreamId => u64: |value| value.0, |number| Some(Self(number));
     Option<RegistryId> => u64: |id| id.map_or(0, |id| id.0), |id| Some((id != 0).then_some(RegistryId(id)));
     Option<UpstreamId> => u64: |id| id.map_or(0, |id| id.0), |id| Some((id != 0).then_some(UpstreamId(id)));
@@ -273,7 +273,7 @@ macro_rules! required_messages {
 }
 
 required_messages! {
-    Allowance, BlobLocation, CheckClaim, ClaimRuleSettings, CleanupSettings, ContentAccess, Counts, DigestFacts,
+    Allowance, BlobLocation, CheckClaim, SignInRuleSettings, CleanupSettings, ContentAccess, Counts, DigestFacts,
     EntryCount, EntryRef, FactsKey, LeaseKey, NoticeKey, ProviderSettings, Reference, Report, Route, SealedSecret,
     StoreUsage, StoredObject, TagEntry, Token, UpstreamSettings, Usage
 }

@@ -12,7 +12,9 @@ use crate::configuration::cleanup_policy::{CleanupPolicy, CleanupRun};
 use crate::configuration::decision::DigestDecision;
 use crate::configuration::gitlab_project_rules::ProjectRule;
 use crate::configuration::hold::{Hold, HoldRequest};
-use crate::configuration::identity_provider::{Claim, ClaimRule, ClaimRuleSettings, GitLabInstance, IdentityProvider};
+use crate::configuration::identity_provider::{
+    Claim, GitLabInstance, IdentityProvider, SignInRule, SignInRuleSettings,
+};
 use crate::configuration::registry::{Group, Link, PrefixClaim, Registry, WarmUp, WarmUpRun};
 use crate::configuration::rule::Rule;
 use crate::configuration::secret::SealedSecret;
@@ -90,7 +92,7 @@ field_by_field! {
     // Types of the configuration: groups, registries, upstreams, tokens and rules.
     Configuration {
         revision, groups, registries, upstreams, links, tokens, signing_keys, cleanup_policies, identity_providers,
-        claim_rules, gitlab, prefixes, decisions, last_recall, last_revocation, former_secrets, holds
+        sign_in_rules, gitlab, prefixes, decisions, last_recall, last_revocation, former_secrets, holds
     }
     ConfigurationQuota { per_group, total }
     Group { id, path, created_at, rules, teams, webhooks }
@@ -123,8 +125,8 @@ field_by_field! {
     LastUse { at }
     SigningKey { id, sealed, public, created_at, retired_at }
     IdentityProvider { id, settings, created_at, updated_at }
-    ClaimRule { id, settings, created_at, updated_at, admission }
-    ClaimRuleSettings { provider, claims, group, role }
+    SignInRule { id, settings, created_at, updated_at, admission }
+    SignInRuleSettings { provider, claims, group, role }
     Claim { name, value }
     GitLabInstance { url, rules, admission, updated_at }
     ProjectRule { project, group, role }
@@ -209,7 +211,7 @@ field_by_field! {
     // Counters, connected gateways, download leases and change notifications.
     Counters {
         now, last_group, last_registry, last_upstream, last_link, last_token, configuration, last_signing_key,
-        last_identity_provider, last_claim_rule, last_swept_purge, restored_at, last_recall, last_revocation
+        last_identity_provider, last_sign_in_rule, last_swept_purge, restored_at, last_recall, last_revocation
     }
     Session { gateway, region, address, opened_at, version }
     Lease { session, token }

@@ -166,7 +166,7 @@ fn a_jwt_is_valid_for_its_scopes_until_it_expires() {
 fn a_jwt_is_refused_once_its_token_or_rule_is_removed() {
     let mut snapshot = snapshot(&[1], vec![token()]);
     let jwt = bearer_jwt(&snapshot, Subject::Token(1), NOW);
-    let of_a_rule = bearer_jwt(&snapshot, Subject::ClaimRule(1), NOW);
+    let of_a_rule = bearer_jwt(&snapshot, Subject::SignInRule(1), NOW);
     let of_a_project = bearer_jwt(&snapshot, Subject::Project("platform/ci".into()), NOW);
     assert!(authenticate(&snapshot, &jwt, NOW).is_ok());
     for jwt in [&of_a_rule, &of_a_project] {

@@ -30,7 +30,7 @@ pub enum Subject {
     /// An access token that Roadstead stores. Holds the token's ID.
     Token(u64),
     /// A CI job that signed in with an OIDC ID token. Holds the ID of the rule that matched the token's claims.
-    ClaimRule(u64),
+    SignInRule(u64),
     /// A CI job that signed in with a GitLab job token. Holds the path of its project.
     Project(String),
     /// A person who signed in to the web interface by OIDC. The first field is the ID of the matching sign-in rule. The

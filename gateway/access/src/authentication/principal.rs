@@ -4,7 +4,7 @@ use super::identity_providers::external_identity::{ExternalIdentity, job_account
 use super::jwt::{SignInSettingsVersion, Subject, VerifiedJwt};
 use roadstead_api::PrincipalLine;
 use roadstead_metadata::snapshot::Snapshot;
-use roadstead_proto::configuration::registry::{ClaimRuleId, GroupId, RegistryId, TokenId};
+use roadstead_proto::configuration::registry::{GroupId, RegistryId, SignInRuleId, TokenId};
 use roadstead_proto::configuration::rule::CheckName;
 use roadstead_proto::configuration::token::{Role, Token};
 use roadstead_proto::image::name::RepositoryName;
@@ -116,8 +116,8 @@ impl AuthenticatedPrincipal {
         snapshot: &Snapshot,
     ) -> Option<Self> {
         let (revision, group, role) = match &identity.subject {
-            Subject::ClaimRule(id) | Subject::Person(id, _) => {
-                let rule = snapshot.claim_rules.get(&ClaimRuleId(*id))?;
+            Subject::SignInRule(id) | Subject::Person(id, _) => {
+                let rule = snapshot.sign_in_rules.get(&SignInRuleId(*id))?;
                 (rule.admission, rule.settings.group, rule.settings.role)
             }
             Subject::Project(project) => {

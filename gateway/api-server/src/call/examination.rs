@@ -67,8 +67,8 @@ fn may_be_hazardous(command: &Command) -> bool {
             *role == Role::Admin
         }
         Command::PutIdentityProvider { .. }
-        | Command::PutClaimRule { .. }
-        | Command::DeleteClaimRule(_)
+        | Command::PutSignInRule { .. }
+        | Command::DeleteSignInRule(_)
         | Command::PutGitLab { .. } => true,
 
         // Responses to an incident do exactly what they name, and must stay fast.

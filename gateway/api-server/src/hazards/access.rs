@@ -105,7 +105,7 @@ impl<'a> Grant<'a> {
     fn all(configuration: &'a Configuration) -> Vec<Self> {
         let mut all = Vec::new();
         for provider in &configuration.identity_providers {
-            let rules = configuration.claim_rules.iter().map(|rule| &rule.settings);
+            let rules = configuration.sign_in_rules.iter().map(|rule| &rule.settings);
             for rule in rules.filter(|rule| rule.provider == provider.id) {
                 let mut claims: Vec<_> =
                     rule.claims.as_slice().iter().map(|claim| (claim.name.as_str(), &claim.value)).collect();
@@ -187,27 +187,27 @@ impl<'a> Grant<'a> {
 #[cfg(test)]
 mod tests {
     use roadstead_proto::configuration::identity_provider::{
-        Claim, ClaimRule, ClaimRuleSettings, Claims, IdentityProvider, ProviderSettings,
+        Claim, Claims, IdentityProvider, ProviderSettings, SignInRule, SignInRuleSettings,
     };
-    use roadstead_proto::configuration::registry::ClaimRuleId;
+    use roadstead_proto::configuration::registry::SignInRuleId;
     use roadstead_proto::epoch::Revision;
     use roadstead_proto::time::Timestamp;
 
     use super::*;
 
     /// Parses `ROLE CLAIM=PATTERN ...`.
-    fn rule(text: &str) -> ClaimRule {
+    fn rule(text: &str) -> SignInRule {
         let (role, claims) = text.split_once(' ').unwrap();
         let claims = claims.split(' ').map(|claim| claim.split_once('=').unwrap());
         let claims = claims.map(|(name, value)| Claim { name: name.parse().unwrap(), value: value.parse().unwrap() });
-        let settings = ClaimRuleSettings {
+        let settings = SignInRuleSettings {
             provider: IdentityProviderId(1),
             claims: Claims::new(claims.collect()).unwrap(),
             group: GroupId(1),
             role: role.parse::<api::Role>().unwrap().into(),
         };
         let at = Timestamp(0);
-        ClaimRule { id: ClaimRuleId(1), settings, admission: Revision(1), created_at: at, updated_at: at }
+        SignInRule { id: SignInRuleId(1), settings, admission: Revision(1), created_at: at, updated_at: at }
     }
 
     fn configuration(issuer: &str, rules: &str) -> Configuration {
@@ -220,8 +220,8 @@ mod tests {
         };
         let at = Timestamp(0);
         let provider = IdentityProvider { id: IdentityProviderId(1), settings, created_at: at, updated_at: at };
-        let claim_rules = rules.split(", ").filter(|text| !text.is_empty()).map(rule).collect();
-        Configuration { identity_providers: vec![provider], claim_rules, ..Configuration::default() }
+        let sign_in_rules = rules.split(", ").filter(|text| !text.is_empty()).map(rule).collect();
+        Configuration { identity_providers: vec![provider], sign_in_rules, ..Configuration::default() }
     }
 
     #[test]

@@ -9,9 +9,9 @@ use ring::hmac;
 use roadstead_proto::clock::Clock as _;
 use roadstead_proto::configuration::gitlab_project_rules::{ProjectRule, ProjectRules};
 use roadstead_proto::configuration::identity_provider::{
-    Claim, ClaimRuleSettings, Claims, Jwks, ProviderKind, ProviderSettings,
+    Claim, Claims, Jwks, ProviderKind, ProviderSettings, SignInRuleSettings,
 };
-use roadstead_proto::configuration::registry::{ClaimRuleId, GroupId, IdentityProviderId};
+use roadstead_proto::configuration::registry::{GroupId, IdentityProviderId, SignInRuleId};
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::MetaStore as _;
@@ -34,7 +34,7 @@ struct JobFixture {
     ci: Ci,
     key: Key,
     image: Image,
-    rule: ClaimRuleId,
+    rule: SignInRuleId,
 }
 
 impl JobFixture {
@@ -145,21 +145,21 @@ async fn put_provider(gateway: &GatewayFixture, name: &str, ci: &Ci, jwks: Jwks)
     provider
 }
 
-async fn put_rule(gateway: &GatewayFixture, provider: IdentityProviderId, claims: &[(&str, &str)]) -> ClaimRuleId {
+async fn put_rule(gateway: &GatewayFixture, provider: IdentityProviderId, claims: &[(&str, &str)]) -> SignInRuleId {
     change_rule(gateway, None, provider, claims).await
 }
 
 async fn change_rule(
     gateway: &GatewayFixture,
-    id: Option<ClaimRuleId>,
+    id: Option<SignInRuleId>,
     provider: IdentityProviderId,
     claims: &[(&str, &str)],
-) -> ClaimRuleId {
+) -> SignInRuleId {
     let claim = |(name, value): &(&str, &str)| Claim { name: name.parse().unwrap(), value: value.parse().unwrap() };
     let claims = Claims::new(claims.iter().map(claim).collect()).unwrap();
-    let settings = ClaimRuleSettings { provider, claims, group: GroupId(1), role: Role::Reader };
-    let put = Command::PutClaimRule { id, settings, at_most: 10 };
-    let Outcome::ClaimRulePut(id) = gateway.meta.propose(put).await.unwrap() else { panic!("no rule") };
+    let settings = SignInRuleSettings { provider, claims, group: GroupId(1), role: Role::Reader };
+    let put = Command::PutSignInRule { id, settings, at_most: 10 };
+    let Outcome::SignInRulePut(id) = gateway.meta.propose(put).await.unwrap() else { panic!("no rule") };
     id
 }
 
@@ -296,7 +296,7 @@ async fn deleting_a_rule_invalidates_its_pull_tokens() {
     let token = jobs.key.sign(&jobs.claims());
     let jwt = jobs.signed_in(&token).await;
     assert!(jobs.pulls(&jwt).await);
-    jobs.gateway.meta.propose(Command::DeleteClaimRule(jobs.rule)).await.unwrap();
+    jobs.gateway.meta.propose(Command::DeleteSignInRule(jobs.rule)).await.unwrap();
     eventually("the issued tokens are invalid", async || !jobs.pulls(&jwt).await).await;
     assert_eq!(jobs.status(&token).await, 401);
 }

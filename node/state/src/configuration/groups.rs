@@ -1,6 +1,6 @@
 //! Creates and deletes groups, the tenants that own virtual registries, upstreams and tokens.
 
-use roadstead_proto::configuration::identity_provider::ClaimRule;
+use roadstead_proto::configuration::identity_provider::SignInRule;
 use roadstead_proto::configuration::registry::{Group, GroupId, GroupPath, GroupRef, Registry};
 use roadstead_proto::configuration::rule::GroupRules;
 use roadstead_proto::configuration::team::{Team, Teams};
@@ -102,7 +102,7 @@ fn check_unused(context: &Context<'_>, id: GroupId) -> Result<(), ApplyError> {
     let registries: Vec<Registry> = context.all()?;
     let upstreams: Vec<Upstream> = context.all()?;
     let tokens: Vec<Token> = context.all()?;
-    let claim_rules: Vec<ClaimRule> = context.all()?;
+    let sign_in_rules: Vec<SignInRule> = context.all()?;
     let gitlab = GITLAB.get(context.rows, ())?;
     let mut project_rules = gitlab.iter().flat_map(|gitlab| gitlab.rules.as_slice());
 
@@ -114,7 +114,7 @@ fn check_unused(context: &Context<'_>, id: GroupId) -> Result<(), ApplyError> {
         Refusal::HasUpstreams
     } else if tokens.iter().any(|token| token.group == id) {
         Refusal::HasTokens
-    } else if claim_rules.iter().any(|rule| rule.settings.group == id) || project_rules.any(|rule| rule.group == id) {
+    } else if sign_in_rules.iter().any(|rule| rule.settings.group == id) || project_rules.any(|rule| rule.group == id) {
         Refusal::HasJobRules
     } else {
         return Ok(());

@@ -2,9 +2,9 @@
 
 use roadstead_proto::configuration::gitlab_project_rules::ProjectRules;
 use roadstead_proto::configuration::identity_provider::{
-    ClaimRule, ClaimRuleSettings, GitLabInstance, IdentityProvider, ProviderSettings, WebUrl,
+    GitLabInstance, IdentityProvider, ProviderSettings, SignInRule, SignInRuleSettings, WebUrl,
 };
-use roadstead_proto::configuration::registry::{ClaimRuleId, IdentityProviderId};
+use roadstead_proto::configuration::registry::{IdentityProviderId, SignInRuleId};
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::time::Timestamp;
@@ -47,9 +47,9 @@ pub(crate) fn put_provider(
     let proof =
         |settings: &ProviderSettings| (settings.issuer.clone(), settings.audience.clone(), settings.jwks.clone());
     if before.is_some_and(|before| proof(&before.settings) != proof(settings)) {
-        let rules: Vec<ClaimRule> = context.all()?;
+        let rules: Vec<SignInRule> = context.all()?;
         for rule in rules.into_iter().filter(|rule| rule.settings.provider == id) {
-            context.store(&ClaimRule { admission: context.revision, ..rule })?;
+            context.store(&SignInRule { admission: context.revision, ..rule })?;
         }
     }
 
@@ -59,9 +59,9 @@ pub(crate) fn put_provider(
 
 pub(crate) fn delete_provider(context: &mut Context<'_>, id: IdentityProviderId) -> Result<Outcome, ApplyError> {
     provider(context, id)?;
-    for rule in context.all::<ClaimRule>()? {
+    for rule in context.all::<SignInRule>()? {
         if rule.settings.provider == id {
-            context.delete::<ClaimRule>(rule.id)?;
+            context.delete::<SignInRule>(rule.id)?;
         }
     }
     context.delete::<IdentityProvider>(id)?;
@@ -69,49 +69,49 @@ pub(crate) fn delete_provider(context: &mut Context<'_>, id: IdentityProviderId)
     Ok(Outcome::Done)
 }
 
-fn rule(context: &Context<'_>, id: ClaimRuleId) -> Result<ClaimRule, ApplyError> {
-    Ok(context.find(id)?.ok_or(Refusal::NoClaimRule(id))?)
+fn rule(context: &Context<'_>, id: SignInRuleId) -> Result<SignInRule, ApplyError> {
+    Ok(context.find(id)?.ok_or(Refusal::NoSignInRule(id))?)
 }
 
 pub(crate) fn put_rule(
     context: &mut Context<'_>,
-    id: Option<ClaimRuleId>,
-    settings: &ClaimRuleSettings,
+    id: Option<SignInRuleId>,
+    settings: &SignInRuleSettings,
     at_most: usize,
 ) -> Result<Outcome, ApplyError> {
     let before = id.map(|id| rule(context, id)).transpose()?;
     provider(context, settings.provider)?;
     context.group(settings.group)?;
 
-    let others: Vec<ClaimRule> = context.all()?;
-    let has_same_provider = |other: &&ClaimRule| other.settings.provider == settings.provider && Some(other.id) != id;
+    let others: Vec<SignInRule> = context.all()?;
+    let has_same_provider = |other: &&SignInRule| other.settings.provider == settings.provider && Some(other.id) != id;
     if others.iter().filter(has_same_provider).count() >= at_most {
-        return Err(Refusal::TooManyClaimRules(at_most).into());
+        return Err(Refusal::TooManySignInRules(at_most).into());
     }
 
     let now = context.counters.now;
     let (id, created_at) = match &before {
         Some(before) => (before.id, before.created_at),
         None => {
-            context.counters.last_claim_rule += 1;
-            (ClaimRuleId(context.counters.last_claim_rule), now)
+            context.counters.last_sign_in_rule += 1;
+            (SignInRuleId(context.counters.last_sign_in_rule), now)
         }
     };
 
-    let is_same = |before: &&ClaimRule| {
+    let is_same = |before: &&SignInRule| {
         (before.settings.provider, &before.settings.claims) == (settings.provider, &settings.claims)
     };
     let admission = before.as_ref().filter(is_same).map_or(context.revision, |before| before.admission);
 
-    let rule = ClaimRule { id, settings: settings.clone(), admission, created_at, updated_at: now };
+    let rule = SignInRule { id, settings: settings.clone(), admission, created_at, updated_at: now };
     size_limit::check(context, None, before.as_ref(), &rule)?;
     context.store_change(&rule)?;
-    Ok(Outcome::ClaimRulePut(id))
+    Ok(Outcome::SignInRulePut(id))
 }
 
-pub(crate) fn delete_rule(context: &mut Context<'_>, id: ClaimRuleId) -> Result<Outcome, ApplyError> {
+pub(crate) fn delete_rule(context: &mut Context<'_>, id: SignInRuleId) -> Result<Outcome, ApplyError> {
     rule(context, id)?;
-    context.delete::<ClaimRule>(id)?;
+    context.delete::<SignInRule>(id)?;
     context.configuration_changed();
     Ok(Outcome::Done)
 }

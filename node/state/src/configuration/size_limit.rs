@@ -31,7 +31,7 @@ const TABLES: [TableId; 14] = [
     TableId::SigningKeys,
     TableId::CleanupPolicies,
     TableId::IdentityProviders,
-    TableId::ClaimRules,
+    TableId::SignInRules,
     TableId::GitLab,
 ];
 

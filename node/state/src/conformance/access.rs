@@ -3,10 +3,10 @@
 use roadstead_proto::configuration::cleanup_policy::{Cadence, CleanupSettings};
 use roadstead_proto::configuration::gitlab_project_rules::{ProjectRule, ProjectRules};
 use roadstead_proto::configuration::identity_provider::{
-    Claim, ClaimRuleSettings, Claims, Jwks, ProviderKind, ProviderSettings,
+    Claim, Claims, Jwks, ProviderKind, ProviderSettings, SignInRuleSettings,
 };
 use roadstead_proto::configuration::registry::{
-    ClaimRuleId, GroupId, IdentityProviderId, RegionId, SigningKeyId, TokenId,
+    GroupId, IdentityProviderId, RegionId, SignInRuleId, SigningKeyId, TokenId,
 };
 use roadstead_proto::configuration::rule::{Effect, Rule, Rules};
 use roadstead_proto::configuration::secret::SealedSecret;
@@ -69,9 +69,9 @@ pub(super) async fn every_change_of_the_configuration_is_announced<S: MetaStore 
         },
         at_most: 9,
     };
-    let rule = Command::PutClaimRule {
+    let rule = Command::PutSignInRule {
         id: None,
-        settings: ClaimRuleSettings {
+        settings: SignInRuleSettings {
             provider: IdentityProviderId(1),
             claims: Claims::new(vec![claim]).expect("a claim"),
             group: GROUP,
@@ -98,7 +98,7 @@ pub(super) async fn every_change_of_the_configuration_is_announced<S: MetaStore 
         (add, Outcome::SigningKeyAdded(SigningKeyId(1))),
         (Command::RetireSigningKey(SigningKeyId(1)), Outcome::Done),
         (provider, Outcome::IdentityProviderPut(IdentityProviderId(1))),
-        (rule, Outcome::ClaimRulePut(ClaimRuleId(1))),
+        (rule, Outcome::SignInRulePut(SignInRuleId(1))),
         (gitlab, Outcome::Done),
         (Command::CreateCleanupPolicy { group: GROUP, settings: CleanupSettings::default() }, Outcome::Done),
         (
@@ -113,7 +113,7 @@ pub(super) async fn every_change_of_the_configuration_is_announced<S: MetaStore 
     assert_eq!((&now.signing_keys[0].sealed, now.signing_keys[0].public), (&sealed, [4; 32]));
     assert!(now.signing_keys[0].retired_at.is_some());
     assert_eq!(now.identity_providers[0].settings.name.as_str(), "github");
-    assert_eq!(now.claim_rules[0].settings.claims.as_slice().len(), 1);
+    assert_eq!(now.sign_in_rules[0].settings.claims.as_slice().len(), 1);
     assert_eq!(now.gitlab.expect("an instance").rules.as_slice(), [project]);
     assert_eq!(now.cleanup_policies[0].settings, CleanupSettings::default());
     assert_eq!(now.upstreams[0].settings, settings);

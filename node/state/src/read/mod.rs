@@ -68,7 +68,7 @@ pub fn configuration(rows: &dyn Rows, revision: Revision) -> Result<Configuratio
         signing_keys: load_resources(rows)?,
         cleanup_policies: load_resources(rows)?,
         identity_providers: load_resources(rows)?,
-        claim_rules: load_resources(rows)?,
+        sign_in_rules: load_resources(rows)?,
         gitlab: GITLAB.get(rows, ())?,
         decisions: DECISIONS.values(rows, ())?,
         holds: HOLDS.values(rows, ())?,

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use roadstead_proto::cache::lease::SessionId;
 use roadstead_proto::cache::object::EvictionPosition;
 use roadstead_proto::configuration::registry::{
-    ClaimRuleId, GroupId, IdentityProviderId, LinkId, RegionId, RegistryId, SigningKeyId, TokenId, UpstreamId,
+    GroupId, IdentityProviderId, LinkId, RegionId, RegistryId, SignInRuleId, SigningKeyId, TokenId, UpstreamId,
 };
 use roadstead_proto::configuration::rule::CheckName;
 use roadstead_proto::configuration::upstream::RegistryBaseUrl;
@@ -47,7 +47,7 @@ macro_rules! numbers {
     };
 }
 
-numbers!(GroupId, RegistryId, UpstreamId, LinkId, TokenId, SigningKeyId, IdentityProviderId, ClaimRuleId, SessionId);
+numbers!(GroupId, RegistryId, UpstreamId, LinkId, TokenId, SigningKeyId, IdentityProviderId, SignInRuleId, SessionId);
 numbers!(Timestamp, Revision, Epoch, FencingToken, EvictionPosition);
 
 /// IDs begin at 1, so zero stands for `None`.

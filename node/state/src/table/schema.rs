@@ -10,10 +10,10 @@ use roadstead_proto::cache::object::{GroupUsage, RetiredObject, StoreUsage, Stor
 use roadstead_proto::configuration::cleanup_policy::CleanupPolicy;
 use roadstead_proto::configuration::decision::DigestDecision;
 use roadstead_proto::configuration::hold::Hold;
-use roadstead_proto::configuration::identity_provider::{ClaimRule, GitLabInstance, IdentityProvider};
+use roadstead_proto::configuration::identity_provider::{GitLabInstance, IdentityProvider, SignInRule};
 use roadstead_proto::configuration::prefix::Prefix;
 use roadstead_proto::configuration::registry::{
-    ClaimRuleId, Group, GroupId, IdentityProviderId, Link, LinkId, PrefixClaim, RegionId, Registry, RegistryId,
+    Group, GroupId, IdentityProviderId, Link, LinkId, PrefixClaim, RegionId, Registry, RegistryId, SignInRuleId,
     SigningKeyId, TokenId, UpstreamId,
 };
 use roadstead_proto::configuration::rule::{CheckName, Rule};
@@ -163,7 +163,7 @@ tables! {
     IDENTITY_PROVIDERS: Table<IdentityProviderId, IdentityProvider> = (22, IdentityProviders, "identity providers");
 
     /// The rules that map the claims of an ID token to a group and role.
-    CLAIM_RULES: Table<ClaimRuleId, ClaimRule> = (23, ClaimRules, "claim rules");
+    SIGN_IN_RULES: Table<SignInRuleId, SignInRule> = (23, SignInRules, "sign-in rules");
 
     /// The GitLab instance whose job tokens are accepted.
     GITLAB: Table<(), GitLabInstance> = (24, GitLab, "gitlab");

@@ -86,9 +86,9 @@ impl Spec for SignInRuleSpec {
     }
 }
 
-impl From<&domain::ClaimRule> for SignInRule {
-    fn from(rule: &domain::ClaimRule) -> Self {
-        let domain::ClaimRuleSettings { provider, claims, group, role } = &rule.settings;
+impl From<&domain::SignInRule> for SignInRule {
+    fn from(rule: &domain::SignInRule) -> Self {
+        let domain::SignInRuleSettings { provider, claims, group, role } = &rule.settings;
         let claims = claims.as_slice().iter();
         Self {
             id: rule.id.0,

@@ -21,9 +21,9 @@ use crate::cache::object::{
 };
 use crate::cache::recheck_interval::Absence;
 use crate::configuration::cleanup_policy::{CleanupPolicy, CleanupRun};
-use crate::configuration::identity_provider::{ClaimRule, GitLabInstance, IdentityProvider};
+use crate::configuration::identity_provider::{GitLabInstance, IdentityProvider, SignInRule};
 use crate::configuration::registry::{
-    ClaimRuleId, Group, GroupId, IdentityProviderId, Link, LinkId, Registry, RegistryId, SigningKeyId, TokenId,
+    Group, GroupId, IdentityProviderId, Link, LinkId, Registry, RegistryId, SignInRuleId, SigningKeyId, TokenId,
     UpstreamId,
 };
 use crate::configuration::secret::SealedSecret;
@@ -91,7 +91,7 @@ fn no_decoding_panics(bytes: &[u8]) {
     decode_does_not_panic::<Children>(bytes);
     decode_does_not_panic::<EntryUse>(bytes);
     decode_does_not_panic::<IdentityProvider>(bytes);
-    decode_does_not_panic::<ClaimRule>(bytes);
+    decode_does_not_panic::<SignInRule>(bytes);
     decode_does_not_panic::<GitLabInstance>(bytes);
     decode_does_not_panic::<ReadRequest>(bytes);
     decode_does_not_panic::<AnyAnswer>(bytes);
@@ -161,7 +161,7 @@ proptest! {
             last_token: e,
             last_signing_key: a,
             last_identity_provider: b,
-            last_claim_rule: c,
+            last_sign_in_rule: c,
             configuration: Revision(position.into()),
             last_swept_purge: Epoch(d),
             restored_at: updated_at,
@@ -285,7 +285,7 @@ proptest! {
         (a, b) in any::<(u64, u64)>(),
         (created_at, updated_at, maybe) in (time(), time(), option::of(time())),
         (cleanup, deleted) in (cleanup(), any::<(u64, u64)>()),
-        (provider, claim_rule, url, rules) in (provider(), claim_rule(), web_url(), project_rules()),
+        (provider, sign_in_rule, url, rules) in (provider(), sign_in_rule(), web_url(), project_rules()),
     ) {
         let key = SigningKey { id: SigningKeyId(a), sealed, public, created_at, retired_at: maybe };
         assert_round_trip(&key);
@@ -313,7 +313,7 @@ proptest! {
 
         let provider = IdentityProvider { id: IdentityProviderId(a), settings: provider, created_at, updated_at };
         assert_round_trip(&provider);
-        let rule = ClaimRule { id: ClaimRuleId(a), settings: claim_rule, admission: Revision(a), created_at, updated_at };
+        let rule = SignInRule { id: SignInRuleId(a), settings: sign_in_rule, admission: Revision(a), created_at, updated_at };
         assert_round_trip(&rule);
         let gitlab = GitLabInstance { url, rules, admission: Revision(a), updated_at };
         assert_round_trip(&gitlab);
@@ -323,7 +323,7 @@ proptest! {
             signing_keys: vec![key],
             cleanup_policies: vec![policy],
             identity_providers: vec![provider],
-            claim_rules: vec![rule],
+            sign_in_rules: vec![rule],
             gitlab: maybe.map(|_| gitlab),
             ..Configuration::default()
         });

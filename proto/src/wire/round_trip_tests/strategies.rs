@@ -18,10 +18,10 @@ use crate::configuration::cleanup_policy::{Cadence, CleanupSettings, KeepDays};
 use crate::configuration::counterpart::CounterpartExceptions;
 use crate::configuration::gitlab_project_rules::{ProjectRule, ProjectRules};
 use crate::configuration::identity_provider::{
-    Claim, ClaimRuleSettings, Claims, Jwks, ProviderKind, ProviderSettings, WebUrl,
+    Claim, Claims, Jwks, ProviderKind, ProviderSettings, SignInRuleSettings, WebUrl,
 };
 use crate::configuration::registry::{
-    ClaimRuleId, GroupId, GroupRef, IdentityProviderId, LinkId, RegionId, RegistryId, SigningKeyId, TokenId,
+    GroupId, GroupRef, IdentityProviderId, LinkId, RegionId, RegistryId, SignInRuleId, SigningKeyId, TokenId,
     UpstreamId, WarmUp, WarmUpRun,
 };
 use crate::configuration::rule::{Effect, GroupRules, OwnedImages, Rule, Rules};
@@ -289,9 +289,9 @@ pub(super) fn provider() -> impl Strategy<Value = ProviderSettings> {
     })
 }
 
-pub(super) fn claim_rule() -> impl Strategy<Value = ClaimRuleSettings> {
+pub(super) fn sign_in_rule() -> impl Strategy<Value = SignInRuleSettings> {
     let claim = (name(), pattern()).prop_map(|(name, value)| Claim { name, value });
-    (any::<(u64, u64)>(), vec(claim, 1..4), role()).prop_map(|((provider, group), claims, role)| ClaimRuleSettings {
+    (any::<(u64, u64)>(), vec(claim, 1..4), role()).prop_map(|((provider, group), claims, role)| SignInRuleSettings {
         provider: IdentityProviderId(provider),
         claims: Claims::new(claims).expect("a valid number of claims"),
         group: GroupId(group),
@@ -324,8 +324,8 @@ pub(super) fn access_command() -> impl Strategy<Value = Command> {
     let provider = (option::of(any::<u64>()), provider(), any::<usize>()).prop_map(|(id, settings, at_most)| {
         Command::PutIdentityProvider { id: id.map(IdentityProviderId), settings, at_most }
     });
-    let rule = (option::of(any::<u64>()), claim_rule(), any::<usize>())
-        .prop_map(|(id, settings, at_most)| Command::PutClaimRule { id: id.map(ClaimRuleId), settings, at_most });
+    let rule = (option::of(any::<u64>()), sign_in_rule(), any::<usize>())
+        .prop_map(|(id, settings, at_most)| Command::PutSignInRule { id: id.map(SignInRuleId), settings, at_most });
     let update = (any::<u64>(), cleanup(), any::<[bool; 5]>()).prop_map(|(group, settings, has_field)| {
         Command::UpdateCleanupPolicy(UpdateCleanupPolicy {
             group: GroupId(group),
@@ -352,7 +352,7 @@ pub(super) fn access_command() -> impl Strategy<Value = Command> {
         0 => Command::RevokeToken(TokenId(id)),
         1 => Command::RetireSigningKey(SigningKeyId(id)),
         2 => Command::DeleteIdentityProvider(IdentityProviderId(id)),
-        3 => Command::DeleteClaimRule(ClaimRuleId(id)),
+        3 => Command::DeleteSignInRule(SignInRuleId(id)),
         _ => Command::DeleteCleanupPolicy(GroupId(id)),
     });
     let named = prop_oneof![
@@ -574,7 +574,7 @@ pub(super) fn outcome() -> impl Strategy<Value = Result<Outcome, Refusal>> {
         1 => Outcome::UpstreamCreated { upstream: UpstreamId(a), link: LinkId(b), position },
         _ if position % 5 == 0 => Outcome::SigningKeyAdded(SigningKeyId(a)),
         _ if position % 5 == 1 => Outcome::IdentityProviderPut(IdentityProviderId(a)),
-        _ if position % 5 == 2 => Outcome::ClaimRulePut(ClaimRuleId(a)),
+        _ if position % 5 == 2 => Outcome::SignInRulePut(SignInRuleId(a)),
         _ if position % 10 == 3 => Outcome::GroupCreated(GroupId(a)),
         _ if position % 10 == 8 => Outcome::UnlinkedUpstreamCreated(UpstreamId(a)),
         _ => Outcome::Linked { link: LinkId(a), position },
@@ -609,7 +609,7 @@ pub(super) fn outcome() -> impl Strategy<Value = Result<Outcome, Refusal>> {
             Refusal::NoSigningKey(SigningKeyId(id)),
             Refusal::NoCleanupPolicy(GroupId(id)),
             Refusal::NoIdentityProvider(IdentityProviderId(id)),
-            Refusal::NoClaimRule(ClaimRuleId(id)),
+            Refusal::NoSignInRule(SignInRuleId(id)),
             Refusal::PathTaken,
             Refusal::PrefixInUse(RegistryId(id)),
             Refusal::PrefixReserved,
@@ -622,7 +622,7 @@ pub(super) fn outcome() -> impl Strategy<Value = Result<Outcome, Refusal>> {
             Refusal::FormerAdminToken,
             Refusal::HasCleanupPolicy(GroupId(id)),
             Refusal::TooManyIdentityProviders(limit),
-            Refusal::TooManyClaimRules(limit),
+            Refusal::TooManySignInRules(limit),
             Refusal::DuplicateUpstream(UpstreamId(id)),
             Refusal::AlreadyLinked,
             Refusal::OpensSharedUpstream(UpstreamId(id)),

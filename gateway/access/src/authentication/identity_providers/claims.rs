@@ -8,7 +8,7 @@
 
 use std::cmp::Reverse;
 
-use roadstead_proto::configuration::identity_provider::{ClaimRule, ProviderKind};
+use roadstead_proto::configuration::identity_provider::{ProviderKind, SignInRule};
 use roadstead_proto::configuration::team::GITHUB_REPOSITORY;
 use roadstead_proto::image::pattern::Pattern;
 use serde_json::{Map, Value};
@@ -19,13 +19,16 @@ const JOB_NAME_MAX: usize = 255;
 pub(super) type Claims = Map<String, Value>;
 
 /// Returns the most specific rule that matches.
-pub(super) fn most_specific<'a>(rules: impl Iterator<Item = &'a ClaimRule>, claims: &Claims) -> Option<&'a ClaimRule> {
+pub(super) fn most_specific<'a>(
+    rules: impl Iterator<Item = &'a SignInRule>,
+    claims: &Claims,
+) -> Option<&'a SignInRule> {
     rules
         .filter(|rule| satisfies(rule, claims))
         .max_by_key(|rule| (rule.settings.claims.specificity(), Reverse(rule.id)))
 }
 
-fn satisfies(rule: &ClaimRule, claims: &Claims) -> bool {
+fn satisfies(rule: &SignInRule, claims: &Claims) -> bool {
     let mut required = rule.settings.claims.as_slice().iter();
     required.all(|claim| find(claims, claim.name.as_str()).is_some_and(|value| matches(value, &claim.value)))
 }
@@ -85,8 +88,8 @@ pub(super) fn job_name(kind: ProviderKind, claims: &Claims) -> String {
 
 #[cfg(test)]
 mod tests {
-    use roadstead_proto::configuration::identity_provider::{Claim, ClaimRuleSettings, Claims as RequiredClaims};
-    use roadstead_proto::configuration::registry::{ClaimRuleId, GroupId, IdentityProviderId};
+    use roadstead_proto::configuration::identity_provider::{Claim, Claims as RequiredClaims, SignInRuleSettings};
+    use roadstead_proto::configuration::registry::{GroupId, IdentityProviderId, SignInRuleId};
     use roadstead_proto::configuration::token::Role;
     use roadstead_proto::time::Timestamp;
     use serde_json::json;
@@ -95,12 +98,12 @@ mod tests {
 
     use super::*;
 
-    fn rule(id: u64, claims: &[(&str, &str)]) -> ClaimRule {
+    fn rule(id: u64, claims: &[(&str, &str)]) -> SignInRule {
         let claim = |(name, value): &(&str, &str)| Claim { name: name.parse().unwrap(), value: value.parse().unwrap() };
-        ClaimRule {
-            id: ClaimRuleId(id),
+        SignInRule {
+            id: SignInRuleId(id),
             admission: Revision(1),
-            settings: ClaimRuleSettings {
+            settings: SignInRuleSettings {
                 provider: IdentityProviderId(1),
                 claims: RequiredClaims::new(claims.iter().map(claim).collect()).unwrap(),
                 group: GroupId(1),

@@ -169,7 +169,7 @@ impl CodeFlow {
         })?;
 
         let (sub, name) = identify_person(&claims, &attempt.nonce, &self.client.id)?;
-        let rules = snapshot.claim_rules.values().filter(|rule| rule.settings.provider == provider.id);
+        let rules = snapshot.sign_in_rules.values().filter(|rule| rule.settings.provider == provider.id);
         let Some(rule) = claims::most_specific(rules, &claims) else {
             return Err(SignInError::NoRule { name, claims: personal_claims(&claims) });
         };

@@ -162,10 +162,10 @@ impl IdTokens {
 
         let (claims, ends_at) = self.claims(token, provider, now).await?;
         let name = claims::job_name(provider.settings.kind, &claims);
-        let rules = snapshot.claim_rules.values().filter(|rule| rule.settings.provider == provider.id);
+        let rules = snapshot.sign_in_rules.values().filter(|rule| rule.settings.provider == provider.id);
         match claims::most_specific(rules, &claims) {
             Some(rule) => Ok(ExternalIdentity {
-                subject: Subject::ClaimRule(rule.id.0),
+                subject: Subject::SignInRule(rule.id.0),
                 name: name.into(),
                 ends_at: Some(ends_at),
             }),

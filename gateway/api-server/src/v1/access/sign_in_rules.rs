@@ -4,8 +4,8 @@
 use roadstead_api::check_owner;
 use roadstead_api::{SignInRule, SignInRuleSpec, v1};
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::identity_provider::ClaimRuleSettings;
-use roadstead_proto::configuration::registry::ClaimRuleId;
+use roadstead_proto::configuration::identity_provider::SignInRuleSettings;
+use roadstead_proto::configuration::registry::SignInRuleId;
 use roadstead_proto::metadata::command::Command;
 
 use crate::call::{Call, find_group};
@@ -27,12 +27,12 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 fn find(configuration: &Configuration, id: u64) -> Result<SignInRule, ApiError> {
-    configuration.claim_rules.iter().find(|rule| rule.id.0 == id).map(SignInRule::from).ok_or(ApiError::NotFound)
+    configuration.sign_in_rules.iter().find(|rule| rule.id.0 == id).map(SignInRule::from).ok_or(ApiError::NotFound)
 }
 
 async fn list(call: Call) -> Result<Vec<SignInRule>, ApiError> {
     let configuration = call.configuration().await?;
-    Ok(configuration.claim_rules.iter().map(SignInRule::from).collect())
+    Ok(configuration.sign_in_rules.iter().map(SignInRule::from).collect())
 }
 
 async fn show(call: Call, id: u64) -> Result<SignInRule, ApiError> {
@@ -45,10 +45,10 @@ async fn create(call: Call, fields: SignInRuleSpec) -> Result<SignInRule, ApiErr
 }
 
 async fn replace(call: Call, id: u64, fields: SignInRuleSpec) -> Result<SignInRule, ApiError> {
-    put(&call, Some(ClaimRuleId(id)), &fields).await
+    put(&call, Some(SignInRuleId(id)), &fields).await
 }
 
-async fn put(call: &Call, id: Option<ClaimRuleId>, fields: &SignInRuleSpec) -> Result<SignInRule, ApiError> {
+async fn put(call: &Call, id: Option<SignInRuleId>, fields: &SignInRuleSpec) -> Result<SignInRule, ApiError> {
     let configuration = call.configuration().await?;
     if let Some(id) = id {
         find(&configuration, id.0)?;
@@ -59,17 +59,17 @@ async fn put(call: &Call, id: Option<ClaimRuleId>, fields: &SignInRuleSpec) -> R
     let claims = fields.claims.iter().map(|(name, pattern)| (&**name, &**pattern));
     check_owner(provider.settings.issuer.as_str(), claims).map_err(|problem| ApiError::field("claims", problem))?;
 
-    let settings = ClaimRuleSettings {
+    let settings = SignInRuleSettings {
         provider: provider.id,
         group: find_group(&configuration, &fields.group_id)?.id,
         claims: fields.parsed_claims()?,
         role: fields.role.into(),
     };
     let at_most = SIGN_IN_RULES_PER_PROVIDER;
-    let (id, configuration) = call.save(Command::PutClaimRule { id, settings, at_most }).await?;
+    let (id, configuration) = call.save(Command::PutSignInRule { id, settings, at_most }).await?;
     find(&configuration, id)
 }
 
 async fn delete(call: Call, id: u64) -> Result<(), ApiError> {
-    call.execute(Command::DeleteClaimRule(ClaimRuleId(id))).await
+    call.execute(Command::DeleteSignInRule(SignInRuleId(id))).await
 }

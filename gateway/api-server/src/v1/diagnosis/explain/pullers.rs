@@ -18,7 +18,7 @@ pub(super) fn who_may_pull(call: &Call, configuration: &Configuration, group: Gr
     let puller = |kind: &str, name, role: Role| PermittedPuller { kind: kind.to_owned(), name, role: role.into() };
     let tokens = tokens.map(|token| puller("token", token.name.clone(), token.role));
 
-    let rules = configuration.claim_rules.iter().map(|rule| &rule.settings);
+    let rules = configuration.sign_in_rules.iter().map(|rule| &rule.settings);
     let rules = rules.filter(|rule| sees(rule.group, rule.role)).map(|rule| {
         let claims =
             rule.claims.as_slice().iter().map(|claim| format!("{}={}", claim.name.as_str(), claim.value.as_str()));
