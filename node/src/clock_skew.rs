@@ -13,7 +13,7 @@ use roadstead_proto::time::{CLOCK_TOLERANCE, Timestamp, WrongClock};
 
 /// How long a clock reading from a node or gateway stays valid for detecting clock skew. Each of them reports its time
 /// at least every second.
-const READING_VALIDITY: Duration = Duration::from_secs(3);
+const READING_TTL: Duration = Duration::from_secs(3);
 
 pub(crate) struct ClockSkew {
     node_id: u64,
@@ -35,7 +35,7 @@ impl ClockSkew {
     fn readings(&self) -> MutexGuard<'_, BTreeMap<String, ClockReading>> {
         let mut readings = self.readings.lock();
         let now = self.clock.monotonic();
-        readings.retain(|_, reading| now.since(reading.at) < READING_VALIDITY);
+        readings.retain(|_, reading| now.since(reading.at) < READING_TTL);
         readings
     }
 
@@ -68,7 +68,7 @@ mod tests {
         clock.advance(Duration::from_secs(1));
         let reported: Vec<_> = skew.wrong_clocks().iter().map(ToString::to_string).collect();
         assert_eq!(reported, ["the clock of gateway a is 3 hours ahead of that of node 1"]);
-        clock.advance(READING_VALIDITY);
+        clock.advance(READING_TTL);
         assert_eq!(skew.wrong_clocks(), []);
     }
 }

@@ -852,7 +852,7 @@ pub struct UpstreamSettings {
     #[prost(message, optional, tag = "4")]
     pub credentials: ::core::option::Option<Credentials>,
     #[prost(uint64, tag = "5")]
-    pub validity_ms: u64,
+    pub ttl_ms: u64,
     #[prost(uint64, tag = "6")]
     pub stale_if_error_ms: u64,
     #[prost(enumeration = "OnNotFound", tag = "7")]

@@ -228,11 +228,11 @@ pub const RESUME_BACKOFF: Duration = Duration::from_millis(100);
 pub const RESUME_BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// The default time for which a cached tag is fresh, as in GitLab's virtual registry.
-pub const TAG_VALIDITY_DEFAULT: Duration = Duration::from_hours(24);
+pub const TAG_TTL_DEFAULT: Duration = Duration::from_hours(24);
 /// The default TTL of a new upstream that owns names. Pipelines pull these tags right after they have pushed them.
-pub const OWNED_TAG_VALIDITY_DEFAULT: Duration = Duration::from_secs(1);
+pub const OWNED_TAG_TTL_DEFAULT: Duration = Duration::from_secs(1);
 /// A TTL up to this length is short: it ends about as soon as other gateways could learn of a confirmation.
-pub const SHORT_TAG_VALIDITY_MAX: Duration = Duration::from_secs(2);
+pub const SHORT_TAG_TTL_MAX: Duration = Duration::from_secs(2);
 
 /// With fewer days left, a certificate or a token is reported as expiring soon.
 pub const EXPIRY_WARNING_DAYS: i64 = 30;
@@ -244,7 +244,7 @@ pub const EXPIRY_ERROR_DAYS: i64 = 14;
 pub const NOT_HERE_TTL: Duration = Duration::from_secs(10);
 /// How long a cached tag list, referrers list or signature tag (`sha256-<hex>.sig`) is fresh. A job that polls one of
 /// them causes one upstream request a minute, and sees a newly pushed tag or signature within a minute.
-pub const LIST_VALIDITY: Duration = Duration::from_mins(1);
+pub const LIST_TTL: Duration = Duration::from_mins(1);
 /// Time limit of a list of tags or referrers, all pages together: less than the minute after which proxies give up.
 pub const LIST_TIMEOUT: Duration = Duration::from_secs(45);
 /// How long a failed revalidation is cached, so that an unreachable upstream causes one short wait and not one per

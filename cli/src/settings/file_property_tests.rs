@@ -51,7 +51,7 @@ fn damage() -> impl Strategy<Value = Damage> {
         "\"1\\u0000\"",
         "99999999999999999999",
     ]);
-    let key = "name|url|listen|blob_memory|validity|networks|mode|host|http|mirror_registry|upstream|storage|x";
+    let key = "name|url|listen|blob_memory|ttl|networks|mode|host|http|mirror_registry|upstream|storage|x";
     let characters = vec!['"', '\'', '=', '[', ']', '#', '\0', 'é', '\\', ' '];
     prop_oneof![
         2 => misplaced().prop_map(Damage::Put),

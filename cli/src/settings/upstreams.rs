@@ -36,10 +36,10 @@ pub(crate) struct UpstreamPassword {
     pub(crate) password: Secret,
 }
 
-/// Validates the upstreams. `validity`, if given, is the TTL for upstreams that set none themselves.
+/// Validates the upstreams. `ttl`, if given, is the TTL for upstreams that set none themselves.
 pub(crate) fn resolve(
     tables: &[UpstreamTable],
-    validity: Option<Duration>,
+    ttl: Option<Duration>,
     variable: Variable<'_>,
 ) -> Result<Vec<InitialUpstream>> {
     if tables.len() > limits::UPSTREAMS_PER_REGISTRY {
@@ -52,7 +52,7 @@ pub(crate) fn resolve(
 
     let mut upstreams: Vec<InitialUpstream> = Vec::new();
     for (number, table) in (1..).zip(tables) {
-        let upstream = resolve_one(number, table, validity, variable)?;
+        let upstream = resolve_one(number, table, ttl, variable)?;
         if upstreams.iter().any(|other| other.settings.name == upstream.settings.name) {
             bail!("two upstreams have the name `{}`; give each a unique one", upstream.settings.name);
         }
@@ -64,7 +64,7 @@ pub(crate) fn resolve(
 fn resolve_one(
     number: usize,
     table: &UpstreamTable,
-    validity: Option<Duration>,
+    ttl: Option<Duration>,
     variable: Variable<'_>,
 ) -> Result<InitialUpstream> {
     let name = table.name.trim().to_owned();
@@ -100,7 +100,7 @@ fn resolve_one(
     spec.common.name = Some(name.clone());
     spec.common.connection.url = Some(table.url.clone());
     spec.common.connection.username.clone_from(&table.username);
-    let common_validity = if spec.ttl_seconds.is_none() { validity } else { None };
+    let common_ttl = if spec.ttl_seconds.is_none() { ttl } else { None };
 
     // The settings are validated with the admin role, because they come from the operator who starts the server.
     let invalid = |reason: FieldError| anyhow!("upstream `{name}`: {reason}");
@@ -112,7 +112,7 @@ fn resolve_one(
     spec.host_only.get_or_insert(defaults.host_only);
 
     let mut settings = spec.with_defaults(Role::Admin).new_settings(Role::Admin).map_err(invalid)?;
-    settings.validity = common_validity.unwrap_or(settings.validity);
+    settings.ttl = common_ttl.unwrap_or(settings.ttl);
     check_auth(None, &settings, Role::Admin).map_err(invalid)?;
 
     Ok(InitialUpstream { settings, credentials, defaults })

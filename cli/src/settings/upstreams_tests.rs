@@ -18,11 +18,11 @@ fn in_file(text: &str) -> Result<InitialUpstream> {
 }
 
 #[test]
-fn flags_keep_their_order_and_take_the_common_validity() {
+fn flags_keep_their_order_and_take_the_common_ttl() {
     let upstreams = flags(&["b=https://b.example", "a=http://127.0.0.1:5000"]).unwrap();
     let names: Vec<&str> = upstreams.iter().map(|upstream| upstream.settings.name.as_str()).collect();
     assert_eq!(names, ["b", "a"]);
-    assert!(upstreams.iter().all(|upstream| upstream.settings.validity == DAY && upstream.credentials.is_none()));
+    assert!(upstreams.iter().all(|upstream| upstream.settings.ttl == DAY && upstream.credentials.is_none()));
 }
 
 #[test]
@@ -64,12 +64,9 @@ fn a_file_may_say_more() {
     .unwrap();
     let credentials = upstream.credentials.unwrap();
     assert_eq!((credentials.username.as_str(), credentials.password.expose()), ("me", "hunter2"));
-    assert_eq!(
-        (upstream.settings.validity, upstream.settings.stale_if_error),
-        (Duration::from_secs(3600), Duration::ZERO)
-    );
+    assert_eq!((upstream.settings.ttl, upstream.settings.stale_if_error), (Duration::from_secs(3600), Duration::ZERO));
     assert_eq!((upstream.settings.on_not_found, upstream.settings.on_error), (OnNotFound::Gone, OnError::Next));
-    assert_eq!(in_file("").unwrap().settings.validity, DAY);
+    assert_eq!(in_file("").unwrap().settings.ttl, DAY);
 
     let upstream = in_file(
         "group = 'default'\ndescription = 'images of our teams'\nttl = '2h'\n\
@@ -77,7 +74,7 @@ fn a_file_may_say_more() {
     )
     .unwrap();
     assert_eq!(
-        (upstream.settings.description.as_deref(), upstream.settings.validity),
+        (upstream.settings.description.as_deref(), upstream.settings.ttl),
         (Some("images of our teams"), SECOND * 7200)
     );
     assert_eq!(upstream.settings.rules.as_slice().len(), 1);

@@ -61,8 +61,8 @@ fn the_common_ttl_is_for_upstreams_without_their_own() {
     let text = "[[upstream]]\nname = 'a'\nurl = 'https://a.example'\nowns = ['a/**']\n[[upstream]]\nname = 'b'\n\
                 url = 'https://b.example'\nttl = '2h'";
     let upstreams = settings(&["--ttl", "0"], text).unwrap().upstreams;
-    let validities: Vec<u64> = upstreams.iter().map(|upstream| upstream.settings.validity.as_secs()).collect();
-    assert_eq!(validities, [0, 7200]);
+    let ttls: Vec<u64> = upstreams.iter().map(|upstream| upstream.settings.ttl.as_secs()).collect();
+    assert_eq!(ttls, [0, 7200]);
 }
 
 #[test]

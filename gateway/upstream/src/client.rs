@@ -228,7 +228,7 @@ impl UpstreamClient {
 
     /// How long a cached tag counts as fresh after the upstream confirmed it at `checked_at`. This is the configured
     /// lifetime, extended if the upstream's rate limit is nearly used up.
-    pub fn validity(&self, view: &UpstreamView, tag: &Tag, checked_at: Timestamp, now: Timestamp) -> Duration {
+    pub fn ttl(&self, view: &UpstreamView, tag: &Tag, checked_at: Timestamp, now: Timestamp) -> Duration {
         self.stretched(view, view.upstream.settings.lifetime(tag).0, checked_at, now)
     }
 
@@ -237,7 +237,7 @@ impl UpstreamClient {
     pub fn stretched(&self, view: &UpstreamView, pause: Duration, since: Timestamp, now: Timestamp) -> Duration {
         // A short TTL is for tags that are pulled right after a push. Extending it would serve the previous image as if
         // it were current, for hours if the limit is used up.
-        if pause <= limits::SHORT_TAG_VALIDITY_MAX {
+        if pause <= limits::SHORT_TAG_TTL_MAX {
             return pause;
         }
 

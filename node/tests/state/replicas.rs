@@ -314,9 +314,9 @@ proptest! {
 }
 
 #[test]
-fn the_validity_survives_a_round_trip() {
+fn the_ttl_survives_a_round_trip() {
     let mut settings = UpstreamSettings::new("u", "https://a.example/base/".parse().unwrap());
-    settings.validity = Duration::from_millis(1_500);
+    settings.ttl = Duration::from_millis(1_500);
     let proposal = Proposal {
         at: Timestamp(5),
         command: Command::UpdateUpstream { id: UpstreamId(1), settings, if_updated_at: None },

@@ -131,7 +131,7 @@ pub enum ContentKind {
 pub struct TagEntry {
     /// The digest of the manifest that the tag pointed to.
     pub digest: Digest,
-    /// When the upstream last confirmed the digest. The tag's validity (TTL) counts from this time.
+    /// When the upstream last confirmed the digest. The tag's TTL (TTL) counts from this time.
     pub checked_at: Timestamp,
     /// When the tag was first cached.
     pub created_at: Timestamp,
@@ -283,16 +283,15 @@ mod tests {
             upstream_epoch: Epoch(0),
             history: TagHistory::default(),
         };
-        let at = |ms, validity, stale| {
-            entry.freshness(Timestamp(ms), Duration::from_millis(validity), Duration::from_millis(stale))
-        };
+        let at =
+            |ms, ttl, stale| entry.freshness(Timestamp(ms), Duration::from_millis(ttl), Duration::from_millis(stale));
 
         assert_eq!(at(1_000, 10, 5), Freshness::Fresh);
         assert_eq!(at(1_009, 10, 5), Freshness::Fresh);
         assert_eq!(at(1_010, 10, 5), Freshness::Stale);
         assert_eq!(at(1_014, 10, 5), Freshness::Stale);
         assert_eq!(at(1_015, 10, 5), Freshness::Expired);
-        assert_eq!(at(u64::MAX, 0, 0), Freshness::Fresh, "validity 0 never revalidates");
+        assert_eq!(at(u64::MAX, 0, 0), Freshness::Fresh, "a TTL of 0 never revalidates");
         assert_eq!(at(500, 10, 5), Freshness::Fresh, "a clock that went back makes nothing stale");
     }
 }

@@ -21,9 +21,9 @@ pub struct Absence {
 
 impl Absence {
     /// How long to wait before the upstream is asked for the missing tag again. The pause starts at [`ABSENCE_MIN`],
-    /// and doubles with each further negative answer, but never exceeds the upstream's TTL for tags (`validity`).
-    pub fn pause(&self, validity: Duration) -> Duration {
-        let longest = if validity.is_zero() { limits::TAG_VALIDITY_DEFAULT } else { validity };
+    /// and doubles with each further negative answer, but never exceeds the upstream's TTL for tags (`ttl`).
+    pub fn pause(&self, ttl: Duration) -> Duration {
+        let longest = if ttl.is_zero() { limits::TAG_TTL_DEFAULT } else { ttl };
         let doubled = ABSENCE_MIN.saturating_mul(1 << self.times.saturating_sub(1).min(20));
         doubled.min(longest)
     }
@@ -36,7 +36,7 @@ mod tests {
     #[test]
     fn an_upstream_without_a_tag_is_asked_less_and_less_often() {
         let hour = Duration::from_secs(3600);
-        for (times, validity, seconds) in [
+        for (times, ttl, seconds) in [
             (1, hour, 5),
             (1, Duration::from_secs(2), 2),
             (2, hour, 10),
@@ -46,7 +46,7 @@ mod tests {
             (9, Duration::ZERO, 1280),
         ] {
             let absence = Absence { upstream: UpstreamId(1), asked_at: Timestamp(7), times };
-            assert_eq!(absence.pause(validity), Duration::from_secs(seconds), "{times} times, {validity:?}");
+            assert_eq!(absence.pause(ttl), Duration::from_secs(seconds), "{times} times, {ttl:?}");
         }
     }
 }

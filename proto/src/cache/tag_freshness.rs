@@ -6,14 +6,14 @@ use super::entry::{Freshness, TagEntry};
 use crate::time::Timestamp;
 
 impl TagEntry {
-    /// Whether the cached tag may be served at `now`. The tag is fresh for `validity` after its last check, or for ever
-    /// if `validity` is zero. It is then stale for `stale_if_error`, and expired after that. A tag whose `checked_at`
+    /// Whether the cached tag may be served at `now`. The tag is fresh for `ttl` after its last check, or for ever
+    /// if `ttl` is zero. It is then stale for `stale_if_error`, and expired after that. A tag whose `checked_at`
     /// lies in the future is stale, because its age is unknown.
-    pub fn freshness(&self, now: Timestamp, validity: Duration, stale_if_error: Duration) -> Freshness {
+    pub fn freshness(&self, now: Timestamp, ttl: Duration, stale_if_error: Duration) -> Freshness {
         let age = now.age_of(self.checked_at);
-        if validity.is_zero() || age.is_some_and(|age| age < validity) {
+        if ttl.is_zero() || age.is_some_and(|age| age < ttl) {
             Freshness::Fresh
-        } else if age.is_none_or(|age| age < validity.saturating_add(stale_if_error)) {
+        } else if age.is_none_or(|age| age < ttl.saturating_add(stale_if_error)) {
             Freshness::Stale
         } else {
             Freshness::Expired

@@ -24,13 +24,13 @@ reshaped! {
     [UpstreamSettings {
         url, name, description, credentials, token_host, on_not_found, on_error, rules, owns, ca, stands_for, hardened,
         host_only, counterparts,
-        validity: validity_ms,
+        ttl: ttl_ms,
         stale_if_error: stale_if_error_ms,
         approved: ApprovedSettings { stands_for: stands_for_is_approved, hardened: hardened_is_approved },
         auth: Auth { method: auth_method, account: auth_as, file: auth_file }
     }] = UpstreamSettings {
         url, name, description, credentials, token_host, on_not_found, on_error, rules, owns, ca, stands_for, hardened,
-        host_only, counterparts, validity_ms, stale_if_error_ms, stands_for_is_approved, hardened_is_approved,
+        host_only, counterparts, ttl_ms, stale_if_error_ms, stands_for_is_approved, hardened_is_approved,
         auth_method, auth_as, auth_file
     },
     [ProviderSettings { name, kind, issuer, audience, jwks: jwks_url }] =

@@ -150,7 +150,7 @@ pub(crate) enum Change {
     Own(Option<Repository>),
     /// Moves it to this position in the first virtual registry.
     Move(usize),
-    Validity(Seconds),
+    Ttl(Seconds),
     StorePassword,
     MistypePassword,
     NewUser,
@@ -202,7 +202,7 @@ fn name(random: &mut StdRng) -> Name {
     names()[pick(random, &[0, 0, 0, 0, 1, 1, 2])]
 }
 
-fn validity(random: &mut StdRng) -> Seconds {
+fn ttl(random: &mut StdRng) -> Seconds {
     pick(random, &[3.0, 8.0, 30.0, 100.0, 86_400.0, Seconds::INFINITY])
 }
 
@@ -259,7 +259,7 @@ fn upstream(random: &mut StdRng, number: usize) -> Upstream {
     Upstream {
         number,
         registry: number,
-        validity: validity(random),
+        ttl: ttl(random),
         stale_if_error: if random.random_bool(0.2) { 30.0 } else { 7.0 * 86_400.0 },
         serves_deleted: random.random_bool(0.6),
         skips_faults: random.random_bool(0.15),
@@ -309,7 +309,7 @@ fn steps(random: &mut StdRng, kind: usize) -> Vec<(Seconds, Change)> {
         13 => both(Deny(Some(pick(random, &[name.0, "other/image"]))), Deny(None)),
         14 => both(Own(Some(name.0)), Own(None)),
         15 => once(Move(random.random_range(..UPSTREAMS))),
-        16 => once(Validity(validity(random))),
+        16 => once(Ttl(ttl(random))),
         17 => both(NewAddress, Registry(Push(name))),
         18 => once(pick(random, &[Purge, NewUser])),
         19 => once(DeleteEntry(name)),

@@ -74,7 +74,7 @@ impl<C: Cluster> Operator<'_, C> {
             let mut fields = self.new_address(upstream.number);
             fields["name"] = json!(format!("u{}", upstream.number));
             fields["stands_for"] = json!(HOSTS[upstream.number]);
-            fields["ttl_seconds"] = seconds(upstream.validity);
+            fields["ttl_seconds"] = seconds(upstream.ttl);
             fields["stale_if_error_seconds"] = seconds(upstream.stale_if_error);
             fields["on_not_found"] = json!(if upstream.serves_deleted { "stale" } else { "gone" });
             fields["on_error"] = json!(if upstream.skips_faults { "next" } else { "stop" });
@@ -226,9 +226,9 @@ impl<C: Cluster> Operator<'_, C> {
                 upstream.owns = image;
                 json!({ "owns": image.as_slice() })
             }
-            Change::Validity(validity) => {
-                upstream.validity = validity;
-                json!({ "ttl_seconds": seconds(validity) })
+            Change::Ttl(ttl) => {
+                upstream.ttl = ttl;
+                json!({ "ttl_seconds": seconds(ttl) })
             }
             Change::NewAddress => self.new_address(number),
             _ if !has_password => return Ok(false),

@@ -14,7 +14,7 @@ pub(crate) struct Upstream {
     /// The registry at its address.
     pub registry: usize,
     /// Infinite for the setting 0.
-    pub validity: Seconds,
+    pub ttl: Seconds,
     pub stale_if_error: Seconds,
     /// `on_not_found = "stale"`
     pub serves_deleted: bool,

@@ -10,18 +10,18 @@ use roadstead_proto::time::Monotonic;
 
 use super::bounded_cache::Cache;
 
-/// An upstream's answer and how long it is valid. The validity starts when the upstream gave the answer, and reading
+/// An upstream's answer and how long it is valid. The TTL starts when the upstream gave the answer, and reading
 /// the answer does not extend it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Timed<V> {
     pub answer: V,
     pub at: Monotonic,
-    pub validity: Duration,
+    pub ttl: Duration,
 }
 
 impl<V> Timed<V> {
     pub fn until(&self) -> Monotonic {
-        self.at.after(self.validity)
+        self.at.after(self.ttl)
     }
 
     pub fn is_valid(&self, now: Monotonic) -> bool {
@@ -32,7 +32,7 @@ impl<V> Timed<V> {
     /// something that contradicts it.
     pub fn disprove(&mut self, observed_at: Monotonic) {
         if self.at < observed_at {
-            self.validity = Duration::ZERO;
+            self.ttl = Duration::ZERO;
         }
     }
 }
@@ -70,8 +70,8 @@ where
     }
 
     /// Remembers an answer that has just arrived.
-    pub fn insert(&self, key: K, answer: V, validity: Duration) {
-        self.answers.insert(key, Timed { answer, at: self.clock.monotonic(), validity });
+    pub fn insert(&self, key: K, answer: V, ttl: Duration) {
+        self.answers.insert(key, Timed { answer, at: self.clock.monotonic(), ttl });
     }
 
     /// Returns the answer unless it has expired.

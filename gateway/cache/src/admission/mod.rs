@@ -227,8 +227,8 @@ impl Admission {
 
         for seen in entry.history.iter() {
             if let Some(manifest) = self.manifests.cached(permit, view, &seen.digest).await {
-                let (validity, _) = view.upstream.settings.lifetime(tag);
-                let by = rules.now().since(entry.checked_at).saturating_sub(validity);
+                let (ttl, _) = view.upstream.settings.lifetime(tag);
+                let by = rules.now().since(entry.checked_at).saturating_sub(ttl);
                 let status = CacheStatus::Stale { reason: error.reason(), by };
                 let history = Some(entry.history.clone());
                 return Some(Resolved { manifest, upstream: view.upstream.id, status, age: None, history });

@@ -18,7 +18,7 @@ use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
 use crate::metadata_cache::MetadataCache;
 
 /// How long a result is cached. An older one is still used while the metadata is unavailable.
-const VALIDITY: Duration = Duration::from_mins(10);
+const TTL: Duration = Duration::from_mins(10);
 
 /// The registry, whether the request names a host, the requested name, and the tag that it has led to.
 type Key = (RegistryId, bool, RepositoryName, EntryRef);
@@ -58,12 +58,12 @@ impl Predecessors {
             read => read,
         };
 
-        let (previous, validity) = match (read, self.known.last(&key)) {
-            (Ok(previous), _) => (previous, VALIDITY),
+        let (previous, ttl) = match (read, self.known.last(&key)) {
+            (Ok(previous), _) => (previous, TTL),
             (Err(_), Some(last)) => (last.answer, limits::NOT_HERE_TTL),
             (Err(error), None) => return Err(error),
         };
-        self.known.insert(key, previous.clone(), validity);
+        self.known.insert(key, previous.clone(), ttl);
         Ok(previous)
     }
 

@@ -1,5 +1,5 @@
 //! Asks the upstream again for a tag that is refused, or that has fallen back because of a recall. The publisher is
-//! likely to correct such a tag soon, so it is revalidated as often as a missing tag, whatever its validity is.
+//! likely to correct such a tag soon, so it is revalidated as often as a missing tag, whatever its TTL is.
 
 use std::sync::Arc;
 use std::time::Duration;

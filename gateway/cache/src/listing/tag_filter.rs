@@ -69,7 +69,7 @@ impl Lister {
         let evidence = facts::stored_evidence(&*self.meta, query).await.ok()?;
 
         let newest = Arc::new(NewestTags { tags, evidence });
-        self.newest.insert(key, Arc::clone(&newest), limits::LIST_VALIDITY);
+        self.newest.insert(key, Arc::clone(&newest), limits::LIST_TTL);
         Some(newest)
     }
 }

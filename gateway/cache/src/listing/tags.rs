@@ -167,13 +167,13 @@ impl ListCache {
                 let answer = list_requests::tags(&client, &view, repository, &deadline).await;
                 let answer = answer.map(|answer| answer.map(sorted)).map_err(|fault| upstream_fault(&view, fault));
                 match &answer {
-                    Ok(answer) => cached.insert(list, (answer.clone(), credential), validity(&view, answer)),
+                    Ok(answer) => cached.insert(list, (answer.clone(), credential), ttl(&view, answer)),
                     Err(error) if error.applies_to_others() => {
                         if error.denial().is_some() {
                             cached.remove(&list);
                         }
-                        let validity = error.retry_after().unwrap_or(Duration::MAX).min(limits::FAULT_TTL);
-                        failures.insert((list, credential), error.clone(), validity);
+                        let ttl = error.retry_after().unwrap_or(Duration::MAX).min(limits::FAULT_TTL);
+                        failures.insert((list, credential), error.clone(), ttl);
                     }
                     Err(_) => {}
                 }
@@ -208,9 +208,9 @@ impl ListCache {
     }
 }
 
-fn validity(view: &UpstreamView, answer: &UpstreamAnswer<Tags>) -> Duration {
+fn ttl(view: &UpstreamView, answer: &UpstreamAnswer<Tags>) -> Duration {
     match answer {
-        UpstreamAnswer::Here(_) => limits::LIST_VALIDITY,
+        UpstreamAnswer::Here(_) => limits::LIST_TTL,
         UpstreamAnswer::NotHere(_) => view.upstream.settings.not_here_ttl(),
     }
 }

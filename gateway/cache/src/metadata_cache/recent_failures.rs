@@ -186,7 +186,7 @@ impl RecentFailures {
             (known.answer.upstream, &known.answer.repository) != (content.upstream, &content.repository)
         });
 
-        let deletion = Timed { answer: content.clone(), at: self.clock.monotonic(), validity: DELETION_REPORTED_FOR };
+        let deletion = Timed { answer: content.clone(), at: self.clock.monotonic(), ttl: DELETION_REPORTED_FOR };
         reported.insert(0, deletion);
         reported.truncate(REPORTED_DELETIONS_MAX);
     }
@@ -198,8 +198,8 @@ impl RecentFailures {
             self.report_deletion(&key.entry);
         }
 
-        let validity = if failure.is_ok() { view.upstream.settings.not_here_ttl() } else { limits::FAULT_TTL };
-        self.entries.insert(key, (account(view), failure), validity);
+        let ttl = if failure.is_ok() { view.upstream.settings.not_here_ttl() } else { limits::FAULT_TTL };
+        self.entries.insert(key, (account(view), failure), ttl);
     }
 
     /// The remembered "not found" or failure for a request, unless the upstream's address or credentials have changed

@@ -212,7 +212,7 @@ impl CandidateLoop {
 
             let is_recent = absence(permit, view, &answers).is_some_and(|absence| {
                 let age = self.copies.clock.now().age_of(absence.asked_at);
-                age.is_some_and(|age| age < absence.pause(view.upstream.settings.validity))
+                age.is_some_and(|age| age < absence.pause(view.upstream.settings.ttl))
             });
             if !is_recent && next.pin().is_none() {
                 last = LastAnswers::AbsentBefore;

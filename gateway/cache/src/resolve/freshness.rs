@@ -64,8 +64,8 @@ impl CachedCopy {
     /// Converts this cached tag into the result that a pull gets, marked as stale. `reason` says why the upstream could
     /// not confirm the tag.
     pub(super) fn stale(self, tag: &Tag, reason: &'static str, now: Timestamp) -> Resolved {
-        let (validity, _) = self.view.upstream.settings.lifetime(tag);
-        let by = self.age(now).saturating_sub(validity);
+        let (ttl, _) = self.view.upstream.settings.lifetime(tag);
+        let by = self.age(now).saturating_sub(ttl);
         self.resolved(CacheStatus::Stale { reason, by }, now)
     }
 }
@@ -78,10 +78,10 @@ pub(super) fn shown_age(view: &UpstreamView, age: Duration) -> Option<Duration> 
 
 /// Whether the cached entry of a tag may be served at all: as fresh, or as stale while its upstream fails.
 pub(super) fn is_usable(view: &UpstreamView, tag: &Tag, entry: &TagEntry, now: Timestamp) -> bool {
-    let (validity, stale_if_error) = view.upstream.settings.lifetime(tag);
+    let (ttl, stale_if_error) = view.upstream.settings.lifetime(tag);
     let keeps_deleted = view.upstream.settings.on_not_found == OnNotFound::Stale && tag.subject().is_none();
     entry.upstream_epoch == view.upstream.epoch
-        && entry.freshness(now, validity, stale_if_error) != Freshness::Expired
+        && entry.freshness(now, ttl, stale_if_error) != Freshness::Expired
         && entry.gone_since.is_none_or(|since| keeps_deleted && now.since(since) < STALE_IF_NOT_FOUND)
 }
 
@@ -220,17 +220,17 @@ impl CachedCopies {
         let mut oldest = Duration::ZERO;
         let mut is_recheck_due = false;
         for (view, answers) in permit.registry().upstreams.iter().zip(answers) {
-            let (validity, _) = view.upstream.settings.lifetime(tag);
+            let (ttl, _) = view.upstream.settings.lifetime(tag);
             if let Some(absence) = absence(permit, view, &answers) {
                 let age = now.age_of(absence.asked_at)?;
                 // The upstream's "not found" expires with its own TTL, even if the serving upstream has a longer one.
-                let ttl = view.upstream.settings.validity;
+                let ttl = view.upstream.settings.ttl;
                 if !ttl.is_zero() && age >= ttl && age >= self.client.stretched(view, ttl, absence.asked_at, now) {
                     return None;
                 }
 
                 oldest = oldest.max(age);
-                is_recheck_due |= age >= absence.pause(validity);
+                is_recheck_due |= age >= absence.pause(ttl);
                 continue;
             }
 
@@ -239,9 +239,8 @@ impl CachedCopies {
             // A fresh entry is not enough: the earlier upstreams in the lookup order must also have answered "not
             // found" recently. Another registry may share this upstream and keep the entry fresh, without ever asking
             // those earlier upstreams.
-            let were_asked = oldest < validity
-                || validity.is_zero()
-                || oldest < self.client.validity(view, tag, entry.checked_at, now);
+            let were_asked =
+                oldest < ttl || ttl.is_zero() || oldest < self.client.ttl(view, tag, entry.checked_at, now);
             if !were_asked {
                 return None;
             }
@@ -272,7 +271,7 @@ impl CachedCopies {
         }
 
         // If the upstream has deleted an image of this repository since the tag was checked, the tag may have moved. It
-        // is then checked before its validity ends.
+        // is then checked before its TTL ends.
         let deleted_at = self.metadata.failures.image_deleted_at(view, permit.repository());
         if deleted_at.is_some_and(|at| at >= entry.checked_at)
             && now.since(entry.checked_at) >= DELETED_IMAGE_CHECK_EVERY
@@ -287,11 +286,11 @@ impl CachedCopies {
             return None;
         }
 
-        let (validity, stale_if_error) = view.upstream.settings.lifetime(tag);
-        match entry.freshness(now, validity, stale_if_error) {
+        let (ttl, stale_if_error) = view.upstream.settings.lifetime(tag);
+        match entry.freshness(now, ttl, stale_if_error) {
             Freshness::Fresh => Some(CacheStatus::Hit),
             Freshness::Stale => {
-                let stretched = self.client.validity(view, tag, entry.checked_at, now);
+                let stretched = self.client.ttl(view, tag, entry.checked_at, now);
                 (now.age_of(entry.checked_at)? < stretched).then_some(CacheStatus::Stretched)
             }
             Freshness::Expired => None,

@@ -68,7 +68,7 @@ impl HigherUpstreams {
 
     fn is_due(&self, permit: &Permit, view: &UpstreamView, absence: &Absence, now: Timestamp) -> bool {
         let client = &self.copies.client;
-        let interval = absence.pause(view.upstream.settings.validity);
+        let interval = absence.pause(view.upstream.settings.ttl);
         now.since(absence.asked_at) >= interval
             && now.since(absence.asked_at) >= client.stretched(view, interval, absence.asked_at, now)
             && !client.is_paused(view, Circuit::Manifests, permit.repository())

@@ -1,15 +1,15 @@
-//! Refreshes a tag in the background if it is pulled shortly before its validity ends. No client waits for the refresh.
+//! Refreshes a tag in the background if it is pulled shortly before its TTL ends. No client waits for the refresh.
 //! In the diagram, time runs from left to right, and refreshes start in the shaded part:
 //!
 //! ```text
-//!   confirmed                                      9/10         validity
+//!   confirmed                                      9/10         TTL
 //!      │──────────────── fresh, nothing happens ─────│▒▒▒▒▒▒▒▒│──│ expired: the next pull asks the upstream
 //!                                                    └ each gateway has its own time in this window
 //! ```
 //!
 //! The time is derived from (tag, gateway, confirmation), so that the gateways of a fleet do not ask at once. The first
 //! gateway records the answer, and the others read the record instead of sending a request. A failed refresh is not
-//! repeated: the first pull after the end of the validity asks the upstream.
+//! repeated: the first pull after the end of the TTL asks the upstream.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +34,7 @@ use crate::cluster::session::Session;
 use crate::fetch::error::FetchError;
 use crate::metrics::CacheMetrics;
 
-/// A pull triggers a background refresh of its tag during the last tenth of the tag's validity, for example the last
+/// A pull triggers a background refresh of its tag during the last tenth of the tag's TTL, for example the last
 /// 2.4 of 24 hours. That is long enough for a regularly used tag to be pulled at least once. It is short enough to
 /// cause only about 10 % more upstream requests.
 const REFRESH_WINDOW_DIVISOR: u32 = 10;
@@ -43,14 +43,14 @@ const REFRESH_WINDOW_DIVISOR: u32 = 10;
 /// this percentage of the window. The rest of the window leaves time for the upstream to answer.
 const JITTER_PERCENT: u32 = 80;
 
-/// The age at which a cached tag with this validity is due for a background refresh. `jitter`, from 0 to 999, makes the
+/// The age at which a cached tag with this TTL is due for a background refresh. `jitter`, from 0 to 999, makes the
 /// age differ between gateways.
-fn due_from(validity: Duration, jitter: u32) -> Duration {
-    let window = validity / REFRESH_WINDOW_DIVISOR;
-    validity - window + window * JITTER_PERCENT / 100 * jitter / 1000
+fn due_from(ttl: Duration, jitter: u32) -> Duration {
+    let window = ttl / REFRESH_WINDOW_DIVISOR;
+    ttl - window + window * JITTER_PERCENT / 100 * jitter / 1000
 }
 
-/// Refreshes tags before their validity ends.
+/// Refreshes tags before their TTL ends.
 pub(super) struct RefreshAhead {
     pub(super) client: Arc<UpstreamClient>,
     pub(super) lookups: Arc<UpstreamLookups>,
@@ -83,12 +83,12 @@ impl RefreshAhead {
             return;
         }
 
-        let validity = self.client.validity(view, tag, entry.checked_at, now);
+        let ttl = self.client.ttl(view, tag, entry.checked_at, now);
         let gateway = &self.session.gateway().0;
         let name = &permit.entry(view.upstream.id, Reference::Tag(tag.clone()));
         let was_tried = self.refreshed.get(name).is_some_and(|confirmed| confirmed == entry.checked_at);
         if was_tried
-            || age < due_from(validity, jitter((name, gateway, entry.checked_at)))
+            || age < due_from(ttl, jitter((name, gateway, entry.checked_at)))
             || self.client.is_paused(view, Circuit::Manifests, permit.repository())
         {
             return;
@@ -160,11 +160,11 @@ mod tests {
 
     proptest! {
         #[test]
-        fn refreshes_are_due_in_the_last_tenth_of_the_validity(seconds in 60u64..100_000_000, jitter in 0u32..1000) {
-            let validity = Duration::from_secs(seconds);
-            let due = due_from(validity, jitter);
-            prop_assert!(due >= validity - validity / REFRESH_WINDOW_DIVISOR);
-            prop_assert!(due < validity - validity / 100);
+        fn refreshes_are_due_in_the_last_tenth_of_the_ttl(seconds in 60u64..100_000_000, jitter in 0u32..1000) {
+            let ttl = Duration::from_secs(seconds);
+            let due = due_from(ttl, jitter);
+            prop_assert!(due >= ttl - ttl / REFRESH_WINDOW_DIVISOR);
+            prop_assert!(due < ttl - ttl / 100);
         }
     }
 }

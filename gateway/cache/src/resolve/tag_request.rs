@@ -306,7 +306,7 @@ impl TagRequest<'_> {
         let Some(mut entry) = cached.entry() else { return };
 
         // A denial of access is recorded even if the cached copy has already expired. Without the record, an admin who
-        // later extends the validity of tags would make the forbidden image available again.
+        // later extends the TTL of tags would make the forbidden image available again.
         let is_new_refusal =
             forbidden && entry.upstream_epoch == view.upstream.epoch && entry.gone_since != Some(Timestamp(0));
         if !is_usable(view, &self.state.tag, &entry, now) && !is_new_refusal {
@@ -333,7 +333,7 @@ impl TagRequest<'_> {
 ///
 /// Other gateways count `stale_if_error` from the recorded time, so the interval takes at most a tenth of that.
 fn recording_interval(settings: &UpstreamSettings) -> Option<Duration> {
-    if settings.validity.is_zero() || settings.validity > limits::SHORT_TAG_VALIDITY_MAX {
+    if settings.ttl.is_zero() || settings.ttl > limits::SHORT_TAG_TTL_MAX {
         return None;
     }
     if settings.stale_if_error.is_zero() {

@@ -11,7 +11,7 @@ use roadstead_synthetic::registry::{Auth, Effect, Fault, Kind, TokenAuth};
 
 use crate::support::gateway::{GatewayFixture, OtherGateway, blob, eventually, manifest, read};
 
-const VALIDITY: Duration = Duration::from_secs(24 * 3600);
+const TTL: Duration = Duration::from_secs(24 * 3600);
 
 /// Two gateways, of which the second has sent a request to the upstream. Its gauges have the upstream's name only
 /// after that.
@@ -73,10 +73,10 @@ async fn all_gateways_respect_the_retry_after_of_a_token_endpoint() {
 }
 
 #[tokio::test]
-async fn a_low_rate_budget_extends_validity_at_all_gateways() {
+async fn a_low_rate_budget_extends_ttl_at_all_gateways() {
     let image = Image::builder(2).build();
     let (gateway, second) = two(&image).await;
-    gateway.clock.advance(VALIDITY * 3);
+    gateway.clock.advance(TTL * 3);
     let left = [("ratelimit-limit", "100;w=21600"), ("ratelimit-remaining", "5;w=21600")];
     gateway.upstream().set_faults(left.map(|(name, value)| Fault::header(name, value).on_manifests()));
     gateway.upstream().push("b", "cold", &Image::builder(3).build());

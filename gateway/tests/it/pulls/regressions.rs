@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::support::gateway::{GatewayFixture, blob, manifest};
 
-const VALIDITY: Duration = Duration::from_secs(24 * 3600);
+const TTL: Duration = Duration::from_secs(24 * 3600);
 const ABSENT: &str = "sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
 
 fn image(seed: u64) -> Image {
@@ -56,7 +56,7 @@ async fn defect_02_a_refreshed_tag_comes_with_its_new_body() {
     pulled(&gateway, &old).await;
     gateway.upstream().push("a", "x", &new);
     assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), old.digest(), "fresh");
-    gateway.clock.advance(VALIDITY);
+    gateway.clock.advance(TTL);
     for _ in 0..2 {
         let answer = gateway.get(&manifest("a", "x")).await;
         assert_eq!((answer.header("docker-content-digest"), answer.digest().as_str()), (new.digest(), new.digest()));
@@ -73,7 +73,7 @@ async fn defect_03_a_quoted_etag_downloads_nothing_again() {
     pulled(&gateway, &image).await;
     for etag in ["\"quoted\"", "quoted", "W/\"quoted\"", "\"another\""] {
         gateway.upstream().set_faults([Fault::header("etag", etag).on_manifests()]);
-        gateway.clock.advance(VALIDITY);
+        gateway.clock.advance(TTL);
         assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest(), "{etag}");
         gateway.tag_recorded("a", "x").await;
     }
@@ -119,7 +119,7 @@ async fn defect_05_a_fleet_is_one_request_and_a_cached_image_survives_429() {
     gateway.tag_recorded("a", "x").await;
     gateway.settle(layer).await;
     gateway.upstream().set_faults([Fault::status(429, "TOOMANYREQUESTS")]);
-    gateway.clock.advance(VALIDITY);
+    gateway.clock.advance(TTL);
     let requests = gateway.upstream().counters().total();
     for answer in fleet(manifest("a", "x")).await {
         assert_eq!(answer.digest(), image.digest());
@@ -133,13 +133,13 @@ async fn defect_05_a_fleet_is_one_request_and_a_cached_image_survives_429() {
 }
 
 #[tokio::test]
-async fn defect_06_a_cached_image_outlives_its_validity_while_the_upstream_is_down() {
+async fn defect_06_a_cached_image_outlives_its_ttl_while_the_upstream_is_down() {
     let mut gateway = GatewayFixture::start().await;
     let image = image(7);
     pulled(&gateway, &image).await;
 
     gateway.upstream().stop().await;
-    gateway.clock.advance(VALIDITY * 2);
+    gateway.clock.advance(TTL * 2);
     gateway.restart().await;
     for reference in ["x", image.digest()] {
         assert_eq!(gateway.get(&manifest("a", reference)).await.digest(), image.digest(), "{reference}");
@@ -149,7 +149,7 @@ async fn defect_06_a_cached_image_outlives_its_validity_while_the_upstream_is_do
     }
 
     // A tag is served stale for at most a week; content that is addressed by digest does not expire.
-    gateway.clock.advance(VALIDITY * 400);
+    gateway.clock.advance(TTL * 400);
     assert_eq!(gateway.get(&manifest("a", image.digest())).await.header("cache-status"), "roadstead; hit");
     for part in image.blobs() {
         assert_eq!(gateway.get(&blob("a", part.digest())).await.header("cache-status"), "roadstead; hit");
@@ -227,7 +227,7 @@ async fn defect_10_accept_is_sent_to_registries_that_need_no_token_too() {
     for auth in [Auth::None, Auth::Token(TokenAuth::default())] {
         let gateway = GatewayFixture::with(vec![Config { auth, ..Config::default() }], |_| {}).await;
         pulled(&gateway, &image(10)).await;
-        gateway.clock.advance(VALIDITY);
+        gateway.clock.advance(TTL);
         gateway.get(&manifest("a", "x")).await;
         for kind in [Kind::ManifestGet, Kind::ManifestHead] {
             let counters = gateway.upstream().counters();

@@ -141,8 +141,7 @@ async fn an_outage_does_not_make_an_image_unsigned() {
 
 #[tokio::test]
 async fn signatures_in_both_formats_come_and_go_within_a_minute() {
-    let mut gateway =
-        GatewayFixture::with(vec![Config::default()], |settings| settings[0].validity = Duration::ZERO).await;
+    let mut gateway = GatewayFixture::with(vec![Config::default()], |settings| settings[0].ttl = Duration::ZERO).await;
     let image = image(8);
     gateway.upstream().push("a", "x", &image);
     assert_eq!(verify(&gateway, &image).await, 0);

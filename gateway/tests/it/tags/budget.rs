@@ -1,4 +1,4 @@
-//! The rate budget: HEAD before GET, longer validity when the budget is low, and the circuit breaker.
+//! The rate budget: HEAD before GET, longer TTL when the budget is low, and the circuit breaker.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use roadstead_synthetic::registry::{Config, Effect, Fault, Kind};
 
 use crate::support::gateway::{GatewayFixture, blob, eventually, manifest, pause_time, read};
 
-const VALIDITY: Duration = Duration::from_secs(24 * 3600);
+const TTL: Duration = Duration::from_secs(24 * 3600);
 
 fn image(seed: u64) -> Image {
     Image::builder(seed).layers(&[100_000]).build()
@@ -54,7 +54,7 @@ async fn a_tag_of_a_cached_manifest_costs_a_head_request_only() {
 
     // The tag has moved to another cached manifest.
     gateway.upstream().retag("a", "latest", two.digest());
-    gateway.clock.advance(VALIDITY);
+    gateway.clock.advance(TTL);
     assert_eq!(gateway.get(&manifest("a", "latest")).await.digest(), two.digest());
     gateway.tag_recorded("a", "latest").await;
 
@@ -66,13 +66,13 @@ async fn a_tag_of_a_cached_manifest_costs_a_head_request_only() {
 }
 
 #[tokio::test]
-async fn validity_is_extended_when_the_rate_budget_is_low() {
+async fn ttl_is_extended_when_the_rate_budget_is_low() {
     let gateway = GatewayFixture::start().await;
     let image = image(3);
     pulled(&gateway, "x", &image).await;
 
     // Another pull reports the remaining budget: with 5 of 100 left, a day becomes 3.4 days.
-    gateway.clock.advance(VALIDITY * 3);
+    gateway.clock.advance(TTL * 3);
     gateway.upstream().set_faults(left(5));
     gateway.upstream().push("b", "cold", &Image::builder(4).build());
     gateway.get(&manifest("b", "cold")).await;
@@ -82,7 +82,7 @@ async fn validity_is_extended_when_the_rate_budget_is_low() {
         (answer.header("cache-status"), answer.digest().as_str()),
         ("roadstead; hit; detail=rate_budget", image.digest())
     );
-    assert_eq!(answer.header("age"), (VALIDITY * 3).as_secs().to_string());
+    assert_eq!(answer.header("age"), (TTL * 3).as_secs().to_string());
     assert_eq!(gateway.upstream().counters().of(Kind::ManifestHead), 0);
     for gauge in ["roadstead_upstream_rate_limit", "roadstead_upstream_rate_remaining"] {
         assert!(gateway.counted(gauge, "group=\"default\",upstream=").await, "{gauge}");
@@ -97,10 +97,10 @@ async fn validity_is_extended_when_the_rate_budget_is_low() {
 }
 
 #[tokio::test]
-async fn an_exhausted_budget_extends_validity_until_its_window_ends() {
+async fn an_exhausted_budget_extends_ttl_until_its_window_ends() {
     let gateway = GatewayFixture::start().await;
     pulled(&gateway, "x", &image(5)).await;
-    gateway.clock.advance(VALIDITY * 6);
+    gateway.clock.advance(TTL * 6);
     gateway.upstream().set_faults(left(0));
     gateway.get(&manifest("b", "cold")).await;
     gateway.clock.advance(Duration::from_secs(6 * 3600 - 1));
@@ -145,7 +145,7 @@ async fn stale_copies_are_served_while_their_namespace_is_paused() {
     let image = image(7);
     pulled(&gateway, "x", &image).await;
     gateway.upstream().push("a", "cold", &cold);
-    gateway.clock.advance(VALIDITY);
+    gateway.clock.advance(TTL);
     gateway.upstream().set_faults(limited("60"));
     assert_eq!(gateway.get(&manifest("a", "cold")).await.status.as_u16(), 429);
     let requests = gateway.upstream().counters().total();

@@ -17,7 +17,7 @@ use serde_json::json;
 use crate::support::api::{ApiFixture, v4};
 use crate::support::gateway::{GatewayFixture, OtherGateway, StoreKind, blob, eventually, manifest};
 
-const VALIDITY: Duration = Duration::from_secs(24 * 3600);
+const TTL: Duration = Duration::from_secs(24 * 3600);
 
 fn image(seed: u64) -> Image {
     Image::builder(seed).layers(&[1_000]).build()
@@ -74,7 +74,7 @@ async fn no_gateway_goes_back_to_the_image_of_a_lower_upstream() {
 async fn no_gateway_goes_back_to_the_previous_image_of_a_tag() {
     let gateway = GatewayFixture::start().await;
     let other = both_have_served(&gateway, 0, &image(1)).await;
-    gateway.clock.advance(VALIDITY - Duration::from_secs(60));
+    gateway.clock.advance(TTL - Duration::from_secs(60));
     assert_eq!(first_answer_after_push(&gateway, &other, &image(2)).await, image(2).digest());
 }
 
@@ -84,20 +84,20 @@ async fn no_gateway_goes_back_while_the_store_takes_no_manifests() {
     let gateway = GatewayFixture::start().await.with_store(StoreKind::Bucket(Arc::clone(&store))).await;
     let other = both_have_served(&gateway, 0, &image(1)).await;
     store.fail_everything();
-    gateway.clock.advance(VALIDITY - Duration::from_secs(60));
+    gateway.clock.advance(TTL - Duration::from_secs(60));
     assert_eq!(first_answer_after_push(&gateway, &other, &image(2)).await, image(2).digest());
 }
 
 #[tokio::test]
 async fn a_tag_that_one_gateway_has_found_is_no_longer_missing_at_the_others() {
-    let validity = Duration::from_secs(2);
-    let gateway = GatewayFixture::with(vec![Config::default()], |settings| settings[0].validity = validity).await;
+    let ttl = Duration::from_secs(2);
+    let gateway = GatewayFixture::with(vec![Config::default()], |settings| settings[0].ttl = ttl).await;
     let other = gateway.second_gateway().await;
     let pull = async || gateway.get_url(&other.url(&manifest("a", "x"))).await;
     assert_eq!(pull().await.status, 404);
     assert_eq!(first_answer_after_push(&gateway, &other, &image(2)).await, image(2).digest());
     gateway.upstream().push("a", "x", &image(3));
-    gateway.clock.advance(validity);
+    gateway.clock.advance(ttl);
     assert_eq!(pull().await.digest(), image(3).digest());
 }
 
@@ -121,7 +121,7 @@ async fn during_an_outage_the_present_order_selects_the_copy() {
         gateway.meta.propose(Command::MoveLink { id: LinkId(1), position }).await.unwrap();
         gateway.restart().await;
     }
-    gateway.clock.advance(VALIDITY);
+    gateway.clock.advance(TTL);
     gateway.upstream().stop().await;
     assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image(1).digest());
 }
@@ -236,7 +236,7 @@ async fn a_lower_copy_replaces_no_answer_until_the_registry_has_served_it() {
     gateway.clock.advance(Duration::from_secs(5));
     assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image(1).digest());
     gateway.restart().await;
-    gateway.clock.advance(VALIDITY);
+    gateway.clock.advance(TTL);
     gateway.upstream().stop().await;
     assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image(1).digest());
 }
@@ -279,7 +279,7 @@ async fn a_loop_does_not_end_the_copy() {
         gateway.upstream().set_faults(fault.map(|status| Fault::status(status, "UNKNOWN")));
         assert_eq!(gateway.get(&manifest("a", "x")).await.status, status);
         gateway.settle(image(1).digest()).await;
-        gateway.clock.advance(VALIDITY);
+        gateway.clock.advance(TTL);
     }
 }
 

@@ -12,7 +12,7 @@ use roadstead_synthetic::registry::{self, Effect, Fault, Kind};
 
 use crate::support::gateway::{GatewayFixture, blob, eventually, manifest, pause_time};
 
-const VALIDITY: Duration = Duration::from_secs(24 * 3600);
+const TTL: Duration = Duration::from_secs(24 * 3600);
 
 async fn pulled(gateway: &GatewayFixture, image: &Image) {
     gateway.upstream().push("a", "x", image);
@@ -30,7 +30,7 @@ async fn row_digest_addressed_content_is_never_stale_and_never_revalidated() {
     gateway.settle(layer).await;
     let requests = gateway.upstream().counters().total();
     for _ in 0..2 {
-        gateway.clock.advance(VALIDITY * 500);
+        gateway.clock.advance(TTL * 500);
         for path in [manifest("a", image.digest()), blob("a", layer)] {
             let answer = gateway.get(&path).await;
             assert_eq!((answer.header("cache-status"), answer.header("age")), ("roadstead; hit", ""), "{path}");
@@ -109,13 +109,13 @@ async fn row_tag_expired_with_the_same_digest_is_extended_by_head_alone() {
     let first = gateway.get(&manifest("a", "x")).await;
     assert_eq!(first.header("age"), "", "what has just come has no age");
     gateway.tag_recorded("a", "x").await;
-    gateway.clock.advance(VALIDITY);
+    gateway.clock.advance(TTL);
     let answer = gateway.get(&manifest("a", "x")).await;
     assert_eq!(answer.header("cache-status"), "roadstead; fwd=stale; fwd-status=200; detail=revalidated");
     assert_eq!((answer.digest().as_str(), answer.header("age")), (image.digest(), "0"));
     let counters = gateway.upstream().counters();
     assert_eq!((counters.of(Kind::ManifestGet), counters.of(Kind::ManifestHead)), (1, 1));
-    assert_eq!(gateway.get(&manifest("a", "x")).await.header("cache-status"), "roadstead; hit", "validity is extended");
+    assert_eq!(gateway.get(&manifest("a", "x")).await.header("cache-status"), "roadstead; hit", "the TTL is extended");
     assert_eq!(gateway.upstream().counters().of(Kind::ManifestHead), 1);
 }
 
@@ -126,7 +126,7 @@ async fn row_tag_expired_with_a_new_digest_is_swapped_in_one_step() {
     let new = Image::builder(3).layers(&[10]).build();
     pulled(&gateway, &old).await;
     gateway.upstream().push("a", "x", &new);
-    gateway.clock.advance(VALIDITY);
+    gateway.clock.advance(TTL);
 
     // Many clients pull while the new manifest is being downloaded. All of them receive the new one.
     gateway.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::ManifestGet)]);
@@ -156,8 +156,8 @@ async fn row_tag_expired_and_the_upstream_fails_is_the_stale_copy_for_seven_days
     gateway.get(&blob("a", image.layers()[0].digest())).await;
     gateway.settle(image.layers()[0].digest()).await;
 
-    let mut age = VALIDITY;
-    gateway.clock.advance(VALIDITY);
+    let mut age = TTL;
+    gateway.clock.advance(TTL);
 
     for (fault, reason) in [
         (Fault::status(500, "UNKNOWN"), "server_error"),
@@ -174,7 +174,7 @@ async fn row_tag_expired_and_the_upstream_fails_is_the_stale_copy_for_seven_days
             (image.digest(), &*age.as_secs().to_string()),
             "{reason}"
         );
-        let past = (age - VALIDITY).as_secs();
+        let past = (age - TTL).as_secs();
         let sign = if past == 0 { "" } else { "-" };
         assert_eq!(answer.header("cache-status"), format!("roadstead; hit; ttl={sign}{past}; detail={reason}"));
         assert!(gateway.counted("roadstead_stale_answers_total", &format!("reason=\"{reason}\"")).await, "{reason}");
@@ -210,7 +210,7 @@ async fn row_tag_expired_and_the_upstream_slow_has_one_deadline_for_the_whole_lo
     assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
     gateway.tag_recorded_at(UpstreamId(2), "a", "x").await;
 
-    gateway.clock.advance(VALIDITY);
+    gateway.clock.advance(TTL);
     gateway.upstreams[0].set_faults([Fault::latency(LATE)]);
     gateway.upstreams[1].set_faults([Fault::new(Effect::Hold).on(Kind::Token)]);
     let pull = async || {
@@ -242,7 +242,7 @@ async fn a_failed_revalidation_is_not_repeated_for_each_pull() {
     let gateway = GatewayFixture::start().await;
     let image = Image::builder(5).layers(&[10]).build();
     pulled(&gateway, &image).await;
-    gateway.clock.advance(VALIDITY);
+    gateway.clock.advance(TTL);
     gateway.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
     for _ in 0..5 {
         assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
@@ -256,7 +256,7 @@ async fn row_tag_expired_and_the_upstream_says_404_is_stale_for_a_day() {
     let image = Image::builder(6).layers(&[10]).build();
     pulled(&gateway, &image).await;
     gateway.upstream().remove("a", "x");
-    gateway.clock.advance(VALIDITY);
+    gateway.clock.advance(TTL);
 
     let answer = gateway.get(&manifest("a", "x")).await;
     assert_eq!(
@@ -285,7 +285,7 @@ async fn row_tag_expired_and_the_upstream_says_404_can_be_404_at_once() {
     let image = Image::builder(7).layers(&[10]).build();
     pulled(&gateway, &image).await;
     gateway.upstream().remove("a", "x");
-    gateway.clock.advance(VALIDITY);
+    gateway.clock.advance(TTL);
     assert_eq!(gateway.get(&manifest("a", "x")).await.status.as_u16(), 404);
 }
 
@@ -295,7 +295,7 @@ async fn a_tag_that_was_restored_is_served_again() {
     let image = Image::builder(23).layers(&[10]).build();
     pulled(&gateway, &image).await;
     gateway.upstream().remove("a", "x");
-    gateway.clock.advance(VALIDITY);
+    gateway.clock.advance(TTL);
     gateway.get(&manifest("a", "x")).await;
     gateway.tag_recorded("a", "x").await;
     gateway.restart().await;
@@ -308,9 +308,9 @@ async fn a_tag_that_was_restored_is_served_again() {
 }
 
 #[tokio::test]
-async fn validity_zero_means_no_revalidation() {
+async fn ttl_zero_means_no_revalidation() {
     let gateway =
-        GatewayFixture::with(vec![registry::Config::default()], |settings| settings[0].validity = Duration::ZERO).await;
+        GatewayFixture::with(vec![registry::Config::default()], |settings| settings[0].ttl = Duration::ZERO).await;
     let image = Image::builder(8).layers(&[10]).build();
     pulled(&gateway, &image).await;
     gateway.clock.advance(Duration::from_secs(400 * 24 * 3600));
@@ -322,11 +322,11 @@ async fn revalidation_works_without_head_and_without_digest_headers() {
     let gateway = GatewayFixture::start().await;
     let image = Image::builder(9).layers(&[10]).build();
     pulled(&gateway, &image).await;
-    gateway.clock.advance(VALIDITY);
+    gateway.clock.advance(TTL);
     gateway.upstream().set_faults([Fault::refuse_head()]);
     assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
     gateway.tag_recorded("a", "x").await;
-    gateway.clock.advance(VALIDITY);
+    gateway.clock.advance(TTL);
     gateway.upstream().set_faults([Fault::new(Effect::OmitDigest)]);
     assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
     assert_eq!(gateway.upstream().counters().of(Kind::ManifestGet), 3);

@@ -1,4 +1,4 @@
-//! Tags that expire soon and are in use are refreshed in the background: with jitter, and once per tag and validity
+//! Tags that expire soon and are in use are refreshed in the background: with jitter, and once per tag and TTL
 //! period in the cluster.
 
 use std::time::Duration;
@@ -10,7 +10,7 @@ use roadstead_synthetic::registry::{Config, Effect, Fault, Kind};
 
 use crate::support::gateway::{GatewayFixture, eventually, manifest};
 
-const VALIDITY: Duration = Duration::from_secs(24 * 3600);
+const TTL: Duration = Duration::from_secs(24 * 3600);
 /// After the refresh time of every gateway, and before the expiry.
 const BEFORE_EXPIRY: Duration = Duration::from_secs(24 * 3600 * 99 / 100);
 
@@ -29,11 +29,11 @@ async fn row_soon_to_expire_is_refreshed_by_head_in_the_background() {
     let gateway = GatewayFixture::start().await;
     let image = image(1);
     pulled(&gateway, &image).await;
-    gateway.clock.advance(VALIDITY * 89 / 100);
+    gateway.clock.advance(TTL * 89 / 100);
     assert_eq!(gateway.get(&manifest("a", "x")).await.header("cache-status"), "roadstead; hit");
     assert_eq!(gateway.upstream().counters().of(Kind::ManifestHead), 0, "it is not time yet");
 
-    gateway.clock.advance(BEFORE_EXPIRY - VALIDITY * 89 / 100);
+    gateway.clock.advance(BEFORE_EXPIRY - TTL * 89 / 100);
     gateway.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::ManifestHead)]);
     for _ in 0..5 {
         // The upstream holds its answer, but no client waits for it.
@@ -45,7 +45,7 @@ async fn row_soon_to_expire_is_refreshed_by_head_in_the_background() {
     gateway.tag_recorded("a", "x").await;
     eventually("the age is reset", async || gateway.get(&manifest("a", "x")).await.header("age") == "0").await;
 
-    gateway.clock.advance(VALIDITY / 2);
+    gateway.clock.advance(TTL / 2);
     let later = gateway.get(&manifest("a", "x")).await;
     assert_eq!((later.header("cache-status"), later.digest().as_str()), ("roadstead; hit", image.digest()));
     let counters = gateway.upstream().counters();
@@ -67,7 +67,7 @@ async fn row_soon_to_expire_a_new_digest_is_fetched_and_swapped_in_one_step() {
         assert_eq!(answer.header("docker-content-digest"), answer.digest(), "never new digest with old bytes");
         answer.digest() == new.digest()
     };
-    eventually("the new image is served, before the validity of the old one ended", swapped).await;
+    eventually("the new image is served, before the TTL of the old one ended", swapped).await;
     let counters = gateway.upstream().counters();
     assert_eq!((counters.of(Kind::ManifestGet), counters.of(Kind::ManifestHead)), (2, 1));
 }
@@ -120,11 +120,10 @@ async fn row_soon_to_expire_a_failed_refresh_has_no_effect_and_is_not_repeated()
 }
 
 #[tokio::test]
-async fn row_soon_to_expire_is_not_refreshed_with_unlimited_validity_or_without_use() {
-    let mut gateway =
-        GatewayFixture::with(vec![Config::default()], |settings| settings[0].validity = Duration::ZERO).await;
+async fn row_soon_to_expire_is_not_refreshed_with_unlimited_ttl_or_without_use() {
+    let mut gateway = GatewayFixture::with(vec![Config::default()], |settings| settings[0].ttl = Duration::ZERO).await;
     pulled(&gateway, &image(6)).await;
-    gateway.clock.advance(VALIDITY * 1000);
+    gateway.clock.advance(TTL * 1000);
     assert_eq!(gateway.get(&manifest("a", "x")).await.header("cache-status"), "roadstead; hit");
     gateway.stop().await;
     assert_eq!(gateway.upstream().counters().of(Kind::ManifestHead), 0);
@@ -161,7 +160,7 @@ async fn row_soon_to_expire_a_deleted_tag_is_handled_by_on_not_found() {
         gateway.get(&manifest("a", "x")).await;
         let gone = async || gateway.counted("roadstead_refreshes_total", "outcome=\"gone\"").await;
         eventually("the refresh has ended", gone).await;
-        gateway.clock.advance(VALIDITY - BEFORE_EXPIRY);
+        gateway.clock.advance(TTL - BEFORE_EXPIRY);
         let answer = gateway.request(Method::GET, &manifest("a", "x"), &[]).await;
         assert_eq!(answer.status.as_u16(), expected, "{on_not_found:?}");
     }

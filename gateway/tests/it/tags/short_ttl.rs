@@ -19,7 +19,7 @@ fn image(seed: u64) -> Image {
 }
 
 fn with_ttl(seconds: u64) -> impl FnOnce(&mut [UpstreamSettings]) {
-    move |settings| settings[0].validity = Duration::from_secs(seconds)
+    move |settings| settings[0].ttl = Duration::from_secs(seconds)
 }
 
 #[tokio::test]
@@ -149,7 +149,7 @@ async fn waiting_for_a_missing_tag_costs_the_writes_of_the_first_request_only() 
 #[tokio::test]
 async fn a_move_or_a_deletion_is_shared_at_once() {
     let gateway = GatewayFixture::with(vec![Config::default()], |settings| {
-        settings[0].validity = SECOND;
+        settings[0].ttl = SECOND;
         settings[0].on_not_found = OnNotFound::Gone;
     })
     .await;

@@ -16,7 +16,7 @@ use roadstead_synthetic::registry::{self, Fault, Kind};
 
 use crate::support::gateway::{GatewayFixture, blob, eventually, manifest};
 
-const VALIDITY: Duration = Duration::from_secs(24 * 3600);
+const TTL: Duration = Duration::from_secs(24 * 3600);
 
 fn tag_key(repository: &str, tag: &str) -> TagKey {
     TagKey { registry: RegistryId(1), repository: repository.parse().unwrap(), tag: tag.parse().unwrap() }
@@ -86,7 +86,7 @@ async fn at_expiry_the_lookup_restarts_at_the_first_upstream() {
 
     gateway.upstreams[0].push("a", "x", &above);
     gateway.upstreams[0].set_faults([Fault::status(500, "UNKNOWN")]);
-    gateway.clock.advance(VALIDITY);
+    gateway.clock.advance(TTL);
     let requests = gateway.upstreams[1].counters().total();
     let stale = gateway.get(&manifest("a", "x")).await;
     assert_eq!(
@@ -121,11 +121,11 @@ async fn a_changed_address_of_a_higher_upstream_invalidates_the_route() {
 
     // Settings other than URL and credentials do not invalidate routes.
     let gets = other.counters().total();
-    let settings = UpstreamSettings { validity: VALIDITY * 2, ..settings };
+    let settings = UpstreamSettings { ttl: TTL * 2, ..settings };
     gateway.meta.propose(Command::UpdateUpstream { id: UpstreamId(1), settings, if_updated_at: None }).await.unwrap();
-    gateway.clock.advance(VALIDITY);
+    gateway.clock.advance(TTL);
     let hit = async || gateway.get(&manifest("a", "x")).await.header("cache-status") == "roadstead; hit";
-    eventually("the new validity is applied", hit).await;
+    eventually("the new TTL is applied", hit).await;
     assert!(other.counters().total() <= gets + 1, "at most while the change was on its way");
 }
 
@@ -202,8 +202,8 @@ async fn a_repository_of_one_upstream_is_not_served_by_a_lower_one() {
     }
     gateway.upstreams[0].set_faults([Fault::status(404, "MANIFEST_UNKNOWN")]);
 
-    // After the validity and the longest time that a stale copy is served.
-    gateway.clock.advance(VALIDITY * 60);
+    // After the TTL and the longest time that a stale copy is served.
+    gateway.clock.advance(TTL * 60);
     let refused = gateway.get(&manifest("a", "x")).await;
     assert_eq!(refused.status.as_u16(), 404);
     assert!(refused.message().contains("served it before"), "{}", refused.message());
@@ -291,7 +291,7 @@ async fn a_cached_copy_is_served_while_the_metadata_is_unavailable() {
     gateway.upstreams[1].push("a", "x", &public);
     assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), public.digest());
     gateway.tag_recorded_at(UpstreamId(2), "a", "x").await;
-    gateway.clock.advance(VALIDITY + Duration::from_secs(1));
+    gateway.clock.advance(TTL + Duration::from_secs(1));
     gateway.meta.set_outage(true);
     assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), public.digest());
 }
@@ -314,7 +314,7 @@ async fn a_skipped_upstream_is_asked_again() {
     let wait_for_recovery = async || {
         // The circuit breaker of the upstream waits too.
         gateway.clock.advance(Duration::from_secs(5));
-        assert!(gateway.clock.now().since(began) < VALIDITY, "not only when the validity ends");
+        assert!(gateway.clock.now().since(began) < TTL, "not only when the TTL ends");
         gateway.get(&manifest("a", "x")).await.digest() == above.digest()
     };
     eventually("the image of the upstream is served", wait_for_recovery).await;
@@ -391,7 +391,7 @@ async fn a_copy_is_served_during_an_outage_although_the_rules_have_changed() {
     gateway.upstreams[1].push("a", "x", &image(61));
     assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image(61).digest());
     gateway.tag_recorded_at(UpstreamId(2), "a", "x").await;
-    gateway.clock.advance(VALIDITY + Duration::from_secs(1));
+    gateway.clock.advance(TTL + Duration::from_secs(1));
     for upstream in &gateway.upstreams {
         upstream.stop().await;
     }

@@ -13,7 +13,7 @@ use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Ki
 
 use crate::support::gateway::{GatewayFixture, blob, eventually, manifest};
 
-const VALIDITY: Duration = Duration::from_secs(24 * 3600);
+const TTL: Duration = Duration::from_secs(24 * 3600);
 
 /// An upstream that requires a token for every request, with the right credentials.
 fn requiring_token() -> Config {
@@ -45,7 +45,7 @@ async fn a_policy_refusal_is_passed_on_and_ends_the_lookup() {
         [(412, "PROJECTPOLICYVIOLATION", "12 vulnerabilities\nsee the report"), (451, "DENIED", "a court says no")]
     {
         gateway.upstream().set_faults([refusal(status, code, message)]);
-        gateway.clock.advance(VALIDITY);
+        gateway.clock.advance(TTL);
         let answer = gateway.get(&manifest("a", "x")).await;
         assert_eq!((answer.status, answer.code().as_str()), (StatusCode::FORBIDDEN, code));
         assert!(answer.message().contains(&message.replace('\n', " ")), "{}", answer.message());
@@ -66,13 +66,13 @@ async fn a_forbidden_tag_is_not_served_stale() {
         assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
         gateway.tag_recorded("a", "x").await;
 
-        gateway.clock.advance(VALIDITY);
+        gateway.clock.advance(TTL);
         gateway.upstream().set_faults([refused]);
         assert_eq!(gateway.get(&manifest("a", "x")).await.status, answered);
 
         // The refusal also applies while the upstream is down afterwards, and after a restart.
         gateway.tag_recorded("a", "x").await;
-        gateway.clock.advance(VALIDITY);
+        gateway.clock.advance(TTL);
         gateway.upstream().set_faults([Fault::status(503, "UNAVAILABLE")]);
         assert!(!gateway.get(&manifest("a", "x")).await.status.is_success());
 
@@ -157,7 +157,7 @@ async fn an_expired_password_does_not_mean_not_found() {
     gateway.upstreams[1].push("a", "new", &public);
     assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), private.digest());
 
-    gateway.clock.advance(VALIDITY);
+    gateway.clock.advance(TTL);
     // ECR answers every request like this.
     gateway.upstream().set_faults([Fault::status(403, "DENIED")]);
     assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), private.digest(), "the cached copy is served");
@@ -185,7 +185,7 @@ async fn the_refusal_of_an_expired_copy_is_recorded() {
     gateway.upstream().push("a", "x", &Image::builder(1).layers(&[100]).build());
     gateway.get(&manifest("a", "x")).await;
     gateway.tag_recorded("a", "x").await;
-    gateway.clock.advance(30 * VALIDITY);
+    gateway.clock.advance(30 * TTL);
     gateway.upstream().set_faults([refusal(451, "DENIED", "no")]);
     assert_eq!(gateway.get(&manifest("a", "x")).await.status, StatusCode::FORBIDDEN);
     gateway.tag_recorded("a", "x").await;

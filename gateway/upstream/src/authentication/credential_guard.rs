@@ -113,7 +113,7 @@ struct CredentialState {
     /// run one at a time.
     concurrent: usize,
     /// The upstream's last refusal of the credentials, unless it has accepted them since. Sign-ins are paused for the
-    /// duration `validity` of this value.
+    /// duration `ttl` of this value.
     refusal: Option<Timed<RefusedCredentials>>,
     /// The password that was last sent. It is kept to detect a change, because passwords from cloud providers and files
     /// are rotated while the account stays the same.
@@ -328,7 +328,7 @@ impl CredentialGuard {
         let pause = match &state.refusal {
             // Sign-ins are already paused, because a concurrent one was refused first. The pause is not lengthened.
             Some(refusal) if refusal.is_valid(now) => return,
-            Some(refusal) => (refusal.validity * 2).clamp(PASSWORD_PAUSE, PASSWORD_PAUSE_MAX),
+            Some(refusal) => (refusal.ttl * 2).clamp(PASSWORD_PAUSE, PASSWORD_PAUSE_MAX),
             // The pause is short if the password has just been renewed, because the refused request may have used the
             // old one.
             None if state.renewed_at.is_some_and(|at| now.since(at) < QUIET) => Duration::from_secs(1),
@@ -347,7 +347,7 @@ impl CredentialGuard {
         // Clear the "credentials refused" gauge of the upstream that was refused before. It may be another upstream
         // with the same credentials. Its gauge would stay set for ever, because `end_pause` clears only that of the
         // latest refusal.
-        if let Some(earlier) = state.refusal.replace(Timed { answer: refused.clone(), at: now, validity: pause }) {
+        if let Some(earlier) = state.refusal.replace(Timed { answer: refused.clone(), at: now, ttl: pause }) {
             self.metrics.credentials_refused(earlier.answer.upstream, false);
         }
         attempts.set_concurrency(&mut state, 0);

@@ -346,7 +346,7 @@ impl CircuitBreaker {
             // An open breaker only has its pause extended. If a trial request is running, its result still decides
             // whether the breaker closes.
             BreakerState::Open { pause, scope, .. } => {
-                pause.validity = pause.validity.max(delayed_until.since(pause.at));
+                pause.ttl = pause.ttl.max(delayed_until.since(pause.at));
                 *scope = PauseScope::All;
             }
             // This is a repeated report of a wait that the breaker has already applied, and the upstream has recovered
@@ -354,7 +354,7 @@ impl CircuitBreaker {
             BreakerState::Closed(_) if until <= self.applied_until.after(BREAKER_PROBE_WAIT) => return,
             BreakerState::Closed(_) => {
                 let answer = UpstreamFault::of_status(status, None).for_whole_upstream();
-                let pause = Timed { answer, at: now, validity: delayed_until.since(now) };
+                let pause = Timed { answer, at: now, ttl: delayed_until.since(now) };
                 self.state = BreakerState::Open { pause, probing: false, scope: PauseScope::All };
                 self.generation += 1;
             }
@@ -397,7 +397,7 @@ impl CircuitBreaker {
         if let BreakerState::Open { pause, .. } = &self.state {
             until = until.max(pause.until());
         }
-        let pause = Timed { answer: fault, at: now, validity: until.since(now) };
+        let pause = Timed { answer: fault, at: now, ttl: until.since(now) };
 
         // If the upstream has demanded a wait (429 or `Retry-After`), the breaker refuses requests for all content
         // until that wait ends.

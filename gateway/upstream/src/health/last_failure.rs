@@ -30,7 +30,7 @@ impl LastFailure {
                 self.0.remove(circuit);
             }
             Some(fault) => {
-                self.0.insert(circuit, Timed { answer: fault.clone(), at: now, validity: SHOWN_FOR });
+                self.0.insert(circuit, Timed { answer: fault.clone(), at: now, ttl: SHOWN_FOR });
             }
         }
     }

@@ -101,7 +101,7 @@ impl Ration {
     }
 
     fn start_gap(&mut self, now: Monotonic) {
-        self.gap.validity = self.next_gap(now);
+        self.gap.ttl = self.next_gap(now);
         self.gap.at = now;
     }
 
@@ -128,7 +128,7 @@ impl NamespaceLimits {
         let gap = self.ration.as_ref().map(|ration| &ration.gap).filter(|_| self.is_rationed(namespace, now));
 
         let gap_max = limit.map_or(TRIAL_GAP_MAX, Limit::gap_max);
-        let gap_end = gap.map(|gap| gap.at.after(gap.validity.min(gap_max)));
+        let gap_end = gap.map(|gap| gap.at.after(gap.ttl.min(gap_max)));
         let until = pause.map(Timed::until).max(gap_end)?;
         if now >= until && !self.is_on_trial(namespace, now) {
             return None;
@@ -187,7 +187,7 @@ impl NamespaceLimits {
                     limit.is_on_trial = false;
                 }
                 if let Some(ration) = &mut self.ration {
-                    ration.gap.validity = Duration::ZERO;
+                    ration.gap.ttl = Duration::ZERO;
                 }
             }
             Evidence::Inconclusive => {}
@@ -212,18 +212,18 @@ impl NamespaceLimits {
         let mut backoff = TRIAL_GAP_MIN;
         if admission == Admission::Trial {
             let since = self.ration.as_ref().map_or(now, |ration| ration.since);
-            let mut ration = Ration { since, gap: Timed { answer: fault.clone(), at: now, validity: Duration::ZERO } };
+            let mut ration = Ration { since, gap: Timed { answer: fault.clone(), at: now, ttl: Duration::ZERO } };
             ration.start_gap(now);
 
             // The namespace waits for up to two gaps, so that another one gets the next trial.
             let limited_for = self.limited.get(&namespace).map_or(Duration::ZERO, |limit| now.since(limit.since));
-            backoff = limited_for.min(ration.gap.validity * 2);
+            backoff = limited_for.min(ration.gap.ttl * 2);
             self.ration = Some(ration);
             self.served.remove(&namespace);
         }
 
-        let validity = fault.retry_after().unwrap_or(backoff).clamp(TRIAL_GAP_MIN, limits::BREAKER_RETRY_AFTER_MAX);
-        let pause = Timed { answer: fault, at: now, validity };
+        let ttl = fault.retry_after().unwrap_or(backoff).clamp(TRIAL_GAP_MIN, limits::BREAKER_RETRY_AFTER_MAX);
+        let pause = Timed { answer: fault, at: now, ttl };
         if let Some(limit) = self.limited.get_mut(&namespace) {
             // The refusal of a request that began earlier neither shortens the pause nor ends a running trial.
             if pause.until() > limit.pause.until() {

@@ -2,10 +2,10 @@
 //!
 //! Docker Hub sends `ratelimit-limit: 100;w=3600`, `ratelimit-remaining: 20;w=3600` and `docker-ratelimit-source`
 //! with responses to GET and HEAD of manifests. Without these headers no limit is assumed: paid accounts have none. The
-//! graph shows the factor for a tag's validity (vertical) against the remaining share of the limit (horizontal).
+//! graph shows the factor for a tag's TTL (vertical) against the remaining share of the limit (horizontal).
 //!
 //! ```text
-//!   validity ×
+//!   TTL ×
 //!     until the window ends ─┤ (nothing left)
 //!                          4 ┤\
 //!                            │ \         a straight line
@@ -46,12 +46,12 @@ pub struct RateLimitStatus {
     pub answer: RateBudget,
     /// When the upstream reported this state of its rate limit.
     pub at: Monotonic,
-    pub validity: Duration,
+    pub ttl: Duration,
 }
 
 impl RateLimitStatus {
     pub fn until(&self) -> Monotonic {
-        self.at.after(self.validity)
+        self.at.after(self.ttl)
     }
 
     pub fn is_valid(&self, now: Monotonic) -> bool {
@@ -68,21 +68,21 @@ impl RateLimitStatus {
 
         let answer =
             RateBudget { limit: limit.map(|(limit, _)| limit), remaining, identity: identity.map(str::to_owned) };
-        Some(Self { answer, at: now, validity: window.min(limits::RATE_WINDOW_MAX) })
+        Some(Self { answer, at: now, ttl: window.min(limits::RATE_WINDOW_MAX) })
     }
 
     /// Converts the rate limit that another gateway has reported. The age in the report is relative to `now`. `None` if
     /// the limit's time window has ended.
     pub fn from_reading(reading: &RateReading, identity: Option<String>, now: Monotonic) -> Option<Self> {
         let answer = RateBudget { limit: reading.limit, remaining: reading.remaining, identity };
-        let validity = reading.window.min(limits::RATE_WINDOW_MAX);
-        (reading.age < validity).then_some(Self { answer, at: now.before(reading.age), validity })
+        let ttl = reading.window.min(limits::RATE_WINDOW_MAX);
+        (reading.age < ttl).then_some(Self { answer, at: now.before(reading.age), ttl })
     }
 
     /// Converts this rate limit to the form that is sent to other gateways. `None` if its time window has ended.
     pub fn to_reading(&self, now: Monotonic) -> Option<RateReading> {
         let RateBudget { limit, remaining, .. } = self.answer;
-        self.is_valid(now).then(|| RateReading { limit, remaining, window: self.validity, age: now.since(self.at) })
+        self.is_valid(now).then(|| RateReading { limit, remaining, window: self.ttl, age: now.since(self.at) })
     }
 
     /// Whether this reading of a rate limit replaces `other`. The newer reading wins, and in a tie the one with fewer
@@ -91,12 +91,11 @@ impl RateLimitStatus {
     /// If both say that no requests are left, `other` is kept for up to two time windows. Cached tags stay fresh until
     /// the window ends, so they would never be revalidated if each new reading restarted it.
     pub fn supersedes(&self, other: &Self) -> bool {
-        if self.answer.remaining == 0 && other.answer.remaining == 0 && self.at < other.at.after(other.validity * 2) {
+        if self.answer.remaining == 0 && other.answer.remaining == 0 && self.at < other.at.after(other.ttl * 2) {
             return false;
         }
 
-        let rank =
-            |reading: &Self| (reading.at, Reverse(reading.answer.remaining), reading.answer.limit, reading.validity);
+        let rank = |reading: &Self| (reading.at, Reverse(reading.answer.remaining), reading.answer.limit, reading.ttl);
         rank(self) > rank(other)
     }
 
@@ -109,21 +108,21 @@ impl RateLimitStatus {
     }
 
     /// How long a cached tag counts as fresh after the upstream confirmed it at `checked_at`. This is at least the
-    /// configured `validity`, and longer if the rate limit is nearly used up. Once the limit's time window has ended,
-    /// it is just `validity`.
-    pub fn stretched(&self, validity: Duration, checked_at: Monotonic, now: Monotonic) -> Duration {
+    /// configured `ttl`, and longer if the rate limit is nearly used up. Once the limit's time window has ended,
+    /// it is just `ttl`.
+    pub fn stretched(&self, ttl: Duration, checked_at: Monotonic, now: Monotonic) -> Duration {
         if !self.is_valid(now) {
-            return validity;
+            return ttl;
         }
         if self.answer.remaining == 0 {
-            return validity.max(self.until().since(checked_at));
+            return ttl.max(self.until().since(checked_at));
         }
-        let Some(limit) = self.answer.limit.filter(|limit| *limit > 0) else { return validity };
+        let Some(limit) = self.answer.limit.filter(|limit| *limit > 0) else { return ttl };
 
         let low = u128::from(limit) * u128::from(BUDGET_LOW_PERCENT);
         let shortfall = low.saturating_sub(u128::from(self.answer.remaining) * 100);
-        let extension = validity.as_millis() * u128::from(BUDGET_STRETCH_MAX - 1) * shortfall / low;
-        validity.saturating_add(Duration::from_millis(u64::try_from(extension).unwrap_or(u64::MAX)))
+        let extension = ttl.as_millis() * u128::from(BUDGET_STRETCH_MAX - 1) * shortfall / low;
+        ttl.saturating_add(Duration::from_millis(u64::try_from(extension).unwrap_or(u64::MAX)))
     }
 }
 
@@ -157,7 +156,7 @@ mod tests {
             ("docker-ratelimit-source", "203.0.113.7"),
         ]);
         let reading = RateLimitStatus::from_headers(&hub, NOW).unwrap();
-        assert_eq!((reading.answer.limit, reading.answer.remaining, reading.validity), (Some(100), 20, 6 * HOUR));
+        assert_eq!((reading.answer.limit, reading.answer.remaining, reading.ttl), (Some(100), 20, 6 * HOUR));
         assert_eq!((reading.answer.identity.as_deref(), reading.at), (Some("203.0.113.7"), NOW));
     }
 
@@ -181,13 +180,13 @@ mod tests {
             ),
         ] {
             let read = RateLimitStatus::from_headers(&headers(pairs), NOW)
-                .map(|read| (read.answer.limit, read.answer.remaining, read.validity));
+                .map(|read| (read.answer.limit, read.answer.remaining, read.ttl));
             assert_eq!(read, expected, "{pairs:?}");
         }
     }
 
     fn reading(limit: Option<u64>, remaining: u64) -> RateLimitStatus {
-        RateLimitStatus { answer: RateBudget { limit, remaining, identity: None }, validity: 6 * HOUR, at: NOW }
+        RateLimitStatus { answer: RateBudget { limit, remaining, identity: None }, ttl: 6 * HOUR, at: NOW }
     }
 
     #[test]
@@ -210,14 +209,14 @@ mod tests {
     }
 
     #[test]
-    fn validity_stretches_as_the_budget_shrinks() {
+    fn ttl_stretches_as_the_budget_shrinks() {
         for (limit, remaining, hours) in [
             (Some(100), 100, 1.0),
             (Some(100), 25, 1.0),
             (Some(100), 20, 1.6),
             (Some(100), 5, 3.4),
             (Some(1_000_000), 1, 4.0),
-            // Nothing is left: validity lasts until the window ends, six hours after the reading.
+            // Nothing is left: TTL lasts until the window ends, six hours after the reading.
             (Some(100), 0, 6.0),
             (None, 0, 6.0),
             (None, 5, 1.0),
@@ -242,11 +241,11 @@ mod tests {
         }
 
         #[test]
-        fn never_shorter_and_never_longer_with_more_left(limit in any::<u64>(), left in any::<u64>(), more in any::<u64>(), validity in 0u64..10_000_000) {
-            let validity = Duration::from_secs(validity);
-            let at = |remaining: u64| reading(Some(limit), remaining.max(1)).stretched(validity, NOW, NOW);
-            prop_assert!(at(left) >= validity);
-            prop_assert!(at(left) <= validity * BUDGET_STRETCH_MAX);
+        fn never_shorter_and_never_longer_with_more_left(limit in any::<u64>(), left in any::<u64>(), more in any::<u64>(), ttl in 0u64..10_000_000) {
+            let ttl = Duration::from_secs(ttl);
+            let at = |remaining: u64| reading(Some(limit), remaining.max(1)).stretched(ttl, NOW, NOW);
+            prop_assert!(at(left) >= ttl);
+            prop_assert!(at(left) <= ttl * BUDGET_STRETCH_MAX);
             prop_assert!(at(left.saturating_add(more)) <= at(left));
         }
     }

@@ -287,7 +287,7 @@ impl CircuitBreakers {
         let mut locked = health.lock();
         if reading.answer.remaining == 0 && locked.budget.as_ref().is_none_or(|before| before.answer.remaining > 0) {
             warn!(
-                upstream = %view.label, limit = ?reading.answer.limit, window = ?reading.validity,
+                upstream = %view.label, limit = ?reading.answer.limit, window = ?reading.ttl,
                 counted_as = reading.answer.identity.as_deref().unwrap_or_default(),
                 "an upstream's rate budget is used up: cached tags stay fresh until the rate limit resets"
             );
@@ -424,16 +424,16 @@ impl CircuitBreakers {
         health.lock().budget.clone()
     }
 
-    /// How long a cached tag stays fresh after `checked_at`. This is `validity`, extended if the upstream's rate limit
+    /// How long a cached tag stays fresh after `checked_at`. This is `ttl`, extended if the upstream's rate limit
     /// is nearly used up.
     pub(crate) fn stretched(
         &self,
         view: &UpstreamView,
-        validity: Duration,
+        ttl: Duration,
         checked_at: Monotonic,
         now: Monotonic,
     ) -> Duration {
-        self.rate_budget(view).map_or(validity, |reading| reading.stretched(validity, checked_at, now))
+        self.rate_budget(view).map_or(ttl, |reading| reading.stretched(ttl, checked_at, now))
     }
 }
 

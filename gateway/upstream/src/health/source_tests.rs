@@ -76,7 +76,7 @@ impl CircuitBreakers {
         guard.finish::<()>(&Err(general_limit(retry_after)), now);
     }
 
-    /// The effective validity of a tag with one hour, and the remaining waits for manifests and for blobs.
+    /// The effective TTL of a tag with one hour, and the remaining waits for manifests and for blobs.
     fn effects(&self, now: Monotonic) -> (Duration, Option<Duration>, Option<Duration>) {
         let waits = |circuit| self.refusal(&view(), circuit, &repository(), now).and_then(|fault| fault.retry_after());
         (self.stretched(&view(), HOUR, now, now), waits(Circuit::Manifests), waits(Circuit::Blobs))

@@ -21,7 +21,7 @@ use crate::protocol::status::{Responder, StatusResponse, is_refusal};
 
 /// How long the challenge of a repository is remembered, unless answering it fails. This is longer than a cached tag
 /// normally stays fresh, so that revalidating the tag needs no extra round trip for a 401.
-const CHALLENGE_VALIDITY: Duration = Duration::from_hours(7 * 24);
+const CHALLENGE_TTL: Duration = Duration::from_hours(7 * 24);
 
 pub(crate) struct SignIn<'a> {
     pub(crate) client: &'a UpstreamClient,
@@ -101,7 +101,7 @@ impl SignIn<'_> {
         match &answer {
             Ok(UpstreamAnswer::Here(_)) if challenges.get(&key).as_ref() == Some(challenge) => {}
             Ok(UpstreamAnswer::Here(_)) => {
-                challenges.insert(key, challenge.clone(), CHALLENGE_VALIDITY);
+                challenges.insert(key, challenge.clone(), CHALLENGE_TTL);
                 if !self.has_credentials() && challenge.scope == self.pull_scope() {
                     self.client.anonymous_challenges.insert(self.source_key(), challenge.clone());
                 }

@@ -53,15 +53,15 @@ pub(super) async fn a_change_of_url_invalidates_all_entries<S: MetaStore + Lease
     assert_eq!(late, Ok(CompletionResult::Outdated));
 }
 
-pub(super) async fn a_change_of_validity_keeps_all_entries<S: MetaStore + Leases>(store: &S) {
+pub(super) async fn a_change_of_ttl_keeps_all_entries<S: MetaStore + Leases>(store: &S) {
     let session = prepared(store).await;
     download(store, session, &blob(1, "library/x")).await;
     let mut longer = settings("renamed", "https://a.example");
-    longer.validity = Duration::from_secs(60);
+    longer.ttl = Duration::from_secs(60);
     store
         .propose(Command::UpdateUpstream { id: UpstreamId(1), settings: longer, if_updated_at: None })
         .await
         .expect("updated");
     assert!(has_content_access(store, &blob(1, "library/x")).await);
-    assert_eq!(upstream(store, 1).await.settings.validity, Duration::from_secs(60));
+    assert_eq!(upstream(store, 1).await.settings.ttl, Duration::from_secs(60));
 }

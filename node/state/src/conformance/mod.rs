@@ -85,7 +85,7 @@ where
         epochs:
             a_purge_discards_results_of_running_work,
             a_change_of_url_invalidates_all_entries,
-            a_change_of_validity_keeps_all_entries;
+            a_change_of_ttl_keeps_all_entries;
         watching:
             watchers_receive_every_change_in_order,
             progress_never_overtakes_a_change;

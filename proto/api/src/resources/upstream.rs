@@ -187,7 +187,7 @@ impl From<&domain::Upstream> for Upstream {
             url: settings.url.as_str().to_owned(),
             name: settings.name.clone(),
             description: settings.description.clone(),
-            cache_validity_hours: rounded_up(settings.validity, Duration::from_hours(1)),
+            cache_validity_hours: rounded_up(settings.ttl, Duration::from_hours(1)),
             username: settings.credentials.as_ref().map(|credentials| credentials.username.clone()),
             created_at: upstream.created_at.into(),
             updated_at: upstream.updated_at.into(),
@@ -226,7 +226,7 @@ impl From<&domain::Upstream> for FullUpstream {
         let settings = &upstream.settings;
         Self {
             common: upstream.into(),
-            ttl_seconds: rounded_up(settings.validity, Duration::from_secs(1)),
+            ttl_seconds: rounded_up(settings.ttl, Duration::from_secs(1)),
             stale_if_error_seconds: rounded_up(settings.stale_if_error, Duration::from_secs(1)),
             on_not_found: settings.on_not_found.into(),
             on_error: settings.on_error.into(),

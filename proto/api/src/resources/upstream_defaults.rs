@@ -20,7 +20,7 @@ const ECR_USERNAME: &str = "AWS";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UpstreamDefaults {
     pub auth: AuthMethod,
-    pub validity: Duration,
+    pub ttl: Duration,
     pub host_only: bool,
     pub hardened: bool,
 }
@@ -39,7 +39,7 @@ impl UpstreamDefaults {
 
         Ok(Self {
             auth: auth(&given, username, by),
-            validity: validity(&given),
+            ttl: ttl(&given),
             // Strangers can register names at a public registry, so it is kept out of the search in order.
             host_only: !given.is_docker_hub() && given.namespaces().any(|host| is_public_or_cloud(&host)),
             hardened: KNOWN_REGISTRIES.iter().any(|known| known.hardened && known.is_at(&given.url)),
@@ -58,7 +58,7 @@ impl UpstreamSpec {
         self.host_only.get_or_insert(defaults.host_only);
         self.hardened.get_or_insert(defaults.hardened);
         if self.common.cache_validity_hours.is_none() {
-            self.ttl_seconds.get_or_insert(defaults.validity.as_secs().cast_signed());
+            self.ttl_seconds.get_or_insert(defaults.ttl.as_secs().cast_signed());
         }
         self
     }
@@ -86,16 +86,12 @@ fn auth(given: &UpstreamSettings, username: Option<&str>, by: Role) -> AuthMetho
 }
 
 /// The company pushes to the names that an upstream owns, unless that upstream only mirrors another registry.
-fn validity(given: &UpstreamSettings) -> Duration {
+fn ttl(given: &UpstreamSettings) -> Duration {
     let is_mirror = given
         .stands_for
         .as_ref()
         .is_some_and(|mirrored| given.url.namespace().is_none_or(|own| !own.is_same_registry(mirrored)));
-    if given.owns.patterns().is_empty() || is_mirror {
-        limits::TAG_VALIDITY_DEFAULT
-    } else {
-        limits::OWNED_TAG_VALIDITY_DEFAULT
-    }
+    if given.owns.patterns().is_empty() || is_mirror { limits::TAG_TTL_DEFAULT } else { limits::OWNED_TAG_TTL_DEFAULT }
 }
 
 #[cfg(test)]
@@ -153,7 +149,7 @@ mod tests {
             (json!({ "owns": ["acme/**"], "ttl_seconds": 0 }), 0),
             (json!({ "owns": ["acme/**"], "cache_validity_hours": 24 }), 86_400),
         ] {
-            assert_eq!(completed(&fields, Role::Maintainer).validity.as_secs(), seconds, "{fields}");
+            assert_eq!(completed(&fields, Role::Maintainer).ttl.as_secs(), seconds, "{fields}");
         }
     }
 

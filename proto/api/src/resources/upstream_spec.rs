@@ -131,10 +131,10 @@ impl UpstreamSpec {
         }
 
         if let Some(hours) = self.common.cache_validity_hours {
-            settings.validity = checked_duration(hours, HOUR).map_err(invalid("cache_validity_hours"))?;
+            settings.ttl = checked_duration(hours, HOUR).map_err(invalid("cache_validity_hours"))?;
         }
         if let Some(seconds) = self.ttl_seconds {
-            settings.validity = checked_duration(seconds, 1).map_err(invalid("ttl_seconds"))?;
+            settings.ttl = checked_duration(seconds, 1).map_err(invalid("ttl_seconds"))?;
         }
         if let Some(seconds) = self.stale_if_error_seconds {
             settings.stale_if_error = checked_duration(seconds, 1).map_err(invalid("stale_if_error_seconds"))?;

@@ -123,7 +123,7 @@ pub struct UpstreamSettings {
     /// endpoint.
     pub token_host: Option<Namespace>,
     /// How long a tag is fresh; zero means forever.
-    pub validity: Duration,
+    pub ttl: Duration,
     /// How long a stale tag is still served while the upstream fails.
     pub stale_if_error: Duration,
     /// What happens to a cached tag when the upstream answers 404.
@@ -157,15 +157,15 @@ impl UpstreamSettings {
     /// pulled by digest.
     pub fn lifetime(&self, tag: &Tag) -> (Duration, Duration) {
         match tag.subject() {
-            Some(_) => (limits::LIST_VALIDITY, Duration::MAX),
-            None => (self.validity, self.stale_if_error),
+            Some(_) => (limits::LIST_TTL, Duration::MAX),
+            None => (self.ttl, self.stale_if_error),
         }
     }
 
     /// How long the upstream's "not found" is cached. A pushed image must not stay missing for longer than a moved tag
     /// stays outdated.
     pub fn not_here_ttl(&self) -> Duration {
-        if self.validity.is_zero() { limits::NOT_HERE_TTL } else { self.validity.min(limits::NOT_HERE_TTL) }
+        if self.ttl.is_zero() { limits::NOT_HERE_TTL } else { self.ttl.min(limits::NOT_HERE_TTL) }
     }
 
     /// The registry hosts whose images this upstream serves. These are the mirrored registry (`stands_for`), the
@@ -271,7 +271,7 @@ impl UpstreamSettings {
             auth: Auth::default(),
             host_only: false,
             token_host: None,
-            validity: limits::TAG_VALIDITY_DEFAULT,
+            ttl: limits::TAG_TTL_DEFAULT,
             stale_if_error: STALE_IF_ERROR_DEFAULT,
             on_not_found: OnNotFound::default(),
             on_error: OnError::default(),

@@ -138,12 +138,12 @@ pub(super) fn settings() -> impl Strategy<Value = UpstreamSettings> {
     let owns = vec("[a-z]{1,4}(/\\*{1,2})?", 0..3).prop_map(|owns| OwnedImages::parse(&owns).expect("patterns"));
     let choices = (any::<bool>(), any::<bool>(), rules(), owns);
     (url, ".{0,9}", option::of(".{0,9}"), option::of(credentials()), any::<(u64, u64)>(), choices).prop_map(
-        |(url, name, description, credentials, (validity, stale), (gone, next, rules, owns))| UpstreamSettings {
+        |(url, name, description, credentials, (ttl, stale), (gone, next, rules, owns))| UpstreamSettings {
             url: url.parse().expect("an address"),
             name,
             description,
             credentials,
-            validity: Duration::from_millis(validity),
+            ttl: Duration::from_millis(ttl),
             stale_if_error: Duration::from_millis(stale),
             on_not_found: if gone { OnNotFound::Gone } else { OnNotFound::Stale },
             on_error: if next { OnError::Next } else { OnError::Stop },

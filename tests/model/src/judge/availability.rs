@@ -154,7 +154,7 @@ fn copy_of_tag(case: &Case<'_>) -> Option<bool> {
     let ends_copy = |said: &Meaning| is_denial(said) || (is_not_here(said) && !serves_deleted);
     let deleted = case.last_change(holder, |change| empties_cache(change) || case.deletes_entry(change)).end;
     // A gateway counts from the start of the lookup.
-    let is_too_old = case.answer.ended > confirmed - LOOKUP + holder.validity + holder.stale_if_error;
+    let is_too_old = case.answer.ended > confirmed - LOOKUP + holder.ttl + holder.stale_if_error;
     Some(is_too_old || deleted > confirmed || case.last_said(holder, ends_copy) > confirmed)
 }
 
@@ -243,7 +243,7 @@ fn copy_of_referrers(case: &Case<'_>) -> Option<bool> {
 }
 
 fn hit(case: &Case<'_>) -> Option<bool> {
-    // While a gateway extends the validity, it does not look for the later confirmation of another one.
+    // While a gateway extends the TTL, it does not look for the later confirmation of another one.
     let is_hit = matches!(case.answer.cache_status.as_str(), "hit" | "hit; detail=rate_budget");
     only_if(case.is_for_tag() && !is_hit && !matches!(case.answer.status, 0 | 401))?;
     let first = case.candidates.first()?;
@@ -256,7 +256,6 @@ fn hit(case: &Case<'_>) -> Option<bool> {
     only_if(!(was_delayed && case.answer.cache_status.contains("ttl=-") && case.is_within(LOOKUP, confirmed)))?;
     only_if(!case.is_behind_hanging_lookup(first))?;
     let was_deleted = |earlier: &Answer| earlier.question.parent.is_some() && earlier.status >= 403;
-    let validity =
-        if case.history.answers.iter().any(was_deleted) { first.validity.min(MINUTE) } else { first.validity };
-    Some(case.answer.ended > confirmed + validity - if was_delayed { LOOKUP } else { case.tolerance })
+    let ttl = if case.history.answers.iter().any(was_deleted) { first.ttl.min(MINUTE) } else { first.ttl };
+    Some(case.answer.ended > confirmed + ttl - if was_delayed { LOOKUP } else { case.tolerance })
 }

@@ -208,16 +208,16 @@ impl<'a> Case<'a> {
         self.history.products[upstream.number].budget.unwrap_or(100)
     }
 
-    /// The validity of tags, extended by a low rate budget that the upstream has reported within its window.
-    pub fn validity(&self, upstream: &Upstream) -> Seconds {
+    /// The TTL of tags, extended by a low rate budget that the upstream has reported within its window.
+    pub fn ttl(&self, upstream: &Upstream) -> Seconds {
         let reports = |said: &Statement| {
             said.registry == upstream.registry && said.at <= self.answer.ended && self.is_within(BUDGET_WINDOW, said.at)
         };
         match self.budget(upstream) {
-            25.. => upstream.validity,
-            _ if !self.history.statements.iter().any(reports) => upstream.validity,
-            0 => upstream.validity + upstream.stale_if_error,
-            left => upstream.validity * (4.0 - 3.0 * Seconds::from(left) / 25.0),
+            25.. => upstream.ttl,
+            _ if !self.history.statements.iter().any(reports) => upstream.ttl,
+            0 => upstream.ttl + upstream.stale_if_error,
+            left => upstream.ttl * (4.0 - 3.0 * Seconds::from(left) / 25.0),
         }
     }
 

@@ -128,7 +128,7 @@ fn fresh(case: &Case<'_>) -> Option<bool> {
     let (source, confirmed) = tag_source(case)?;
     if !is_stale(case.answer) {
         let password_changed = case.last_change(source, |change| change == Change::MistypePassword).start;
-        return Some(case.is_within(case.validity(source), confirmed) && confirmed > password_changed);
+        return Some(case.is_within(case.ttl(source), confirmed) && confirmed > password_changed);
     }
     let gone = if source.serves_deleted { case.last_said(source, |said| *said == Meaning::NotHere) } else { NEVER };
     if case.answer.cache_status.ends_with("not-found") {
@@ -136,11 +136,11 @@ fn fresh(case: &Case<'_>) -> Option<bool> {
     }
     // Another lookup may replace the copy while a request waits.
     only_if(confirmed < case.answer.began)?;
-    let may_be_stale = case.is_within(source.validity + source.stale_if_error, confirmed.max(gone));
+    let may_be_stale = case.is_within(source.ttl + source.stale_if_error, confirmed.max(gone));
     Some(case.lookup_fails(source) && may_be_stale)
 }
 
-/// A window in which validity is extended is followed by one in which tags are checked.
+/// A window in which TTL is extended is followed by one in which tags are checked.
 fn used_up_budget(case: &Case<'_>) -> Option<bool> {
     let is_extended = |answer: &Answer| answer.cache_status.contains("rate_budget");
     let (source, _) = tag_source(case).filter(|(source, _)| is_extended(case.answer) && case.budget(source) == 0)?;
@@ -208,7 +208,7 @@ fn order(case: &Case<'_>) -> Option<bool> {
     // A route is valid from the end of its lookup.
     let was_slow =
         case.candidates.iter().flat_map(|upstream| case.faults(upstream)).any(|(_, fault)| fault == Fault::Timeout);
-    let valid = (case.validity(source) + if was_slow { LOOKUP } else { 0.0 }).min(case.answer.ended - rerouted.start);
+    let valid = (case.ttl(source) + if was_slow { LOOKUP } else { 0.0 }).min(case.answer.ended - rerouted.start);
     Some(case.above(source).all(|higher| {
         let not_here = case.last_said(higher, is_not_here);
         let has_route = not_here > rerouted.start - NOT_HERE_CACHED && case.answer.cache_status.starts_with("hit");
@@ -240,7 +240,7 @@ fn higher_upstream(case: &Case<'_>) -> Option<bool> {
     let (pull, _) = case.deliveries(source).find(|(earlier, _)| place(earlier) == place(case.answer))?;
     only_if(pull.began > case.unchanged_since() && !is_stale(pull))?;
     Some(case.above(source).all(|higher| {
-        let interval = case.statements(higher).fold(5.0, |interval: Seconds, _| 2.0 * interval).min(higher.validity);
+        let interval = case.statements(higher).fold(5.0, |interval: Seconds, _| 2.0 * interval).min(higher.ttl);
         pull.began < case.last_said(higher, |_| true) + NOT_HERE_CACHED + interval.max(5.0) + case.tolerance
     }))
 }

@@ -111,7 +111,7 @@ fn one_download(history: &History, said: &Statement, tolerance: Seconds) -> Opti
         let has_no_lease =
             step.upstream == said.upstream && empties_cache(step.change) && history.answers.iter().any(began_before);
         let may_lose_blob = match step.change {
-            Change::Registry(_) | Change::Move(_) | Change::Validity(_) | Change::TestConnection => false,
+            Change::Registry(_) | Change::Move(_) | Change::Ttl(_) | Change::TestConnection => false,
             // Each herd begins with the deletion of its tag. That does not concern the new layer.
             Change::DeleteEntry(_) => step.ended + tolerance >= first_request.at,
             _ => true,

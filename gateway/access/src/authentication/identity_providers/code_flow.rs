@@ -189,8 +189,8 @@ impl CodeFlow {
         }
 
         let result = self.discover().await;
-        let validity = if result.is_ok() { PROVIDER_METADATA_TTL } else { limits::FAULT_TTL };
-        *cached = Some((result.clone(), self.clock.monotonic().after(validity)));
+        let ttl = if result.is_ok() { PROVIDER_METADATA_TTL } else { limits::FAULT_TTL };
+        *cached = Some((result.clone(), self.clock.monotonic().after(ttl)));
         result
     }
 

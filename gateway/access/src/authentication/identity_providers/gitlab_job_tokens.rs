@@ -30,7 +30,7 @@ use crate::authentication::jwt::Subject;
 
 /// After GitLab has confirmed a job, its token is accepted for this long without asking GitLab again. This saves
 /// requests, because Docker signs in for each image. A finished job can therefore still sign in for at most this long.
-const JOB_VALIDITY: Duration = Duration::from_mins(1);
+const JOB_TTL: Duration = Duration::from_mins(1);
 /// How long a confirmed job is accepted while GitLab is unavailable. A restart of GitLab takes a few minutes.
 const JOB_STALE_IF_ERROR: Duration = Duration::from_mins(5);
 /// The maximum number of cached answers from GitLab. It exceeds the number of jobs expected to sign in within five
@@ -158,8 +158,8 @@ impl GitLabJobs {
 
 fn is_fresh(job: &JobLookup, at: Monotonic, now: Monotonic) -> bool {
     // "Unknown token" is cached only briefly, because a new token may not have reached GitLab's database replica yet.
-    let validity = if job.is_some() { JOB_VALIDITY } else { limits::NOT_HERE_TTL };
-    now.since(at) < validity
+    let ttl = if job.is_some() { JOB_TTL } else { limits::NOT_HERE_TTL };
+    now.since(at) < ttl
 }
 
 struct JobRequester {

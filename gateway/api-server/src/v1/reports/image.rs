@@ -75,12 +75,12 @@ async fn show(
 fn tag(call: &ReportCall, cached: &CachedEntry, pulls: Option<&ImagePulls>) -> Option<ImageTag> {
     let tag = cached.entry.reference.tag()?;
     let view = call.snapshot().upstream(cached.entry.upstream)?;
-    let validity = call.services.client.validity(&view, tag, cached.checked_at, call.now());
+    let ttl = call.services.client.ttl(&view, tag, cached.checked_at, call.now());
     Some(ImageTag {
         tag: tag.to_string(),
         upstream_id: cached.entry.upstream.0,
         digest: cached.digest.to_string(),
-        fresh_until: (!validity.is_zero()).then(|| cached.checked_at.after(validity).into()),
+        fresh_until: (!ttl.is_zero()).then(|| cached.checked_at.after(ttl).into()),
         pulls: pulls.and_then(|pulls| pulls.tags.get(tag)).copied().unwrap_or_default(),
         counterpart: pulls.and_then(|pulls| pulls.counterparts.get(tag.as_str())).cloned(),
     })

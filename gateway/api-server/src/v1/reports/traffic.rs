@@ -95,7 +95,7 @@ fn pull_limit_window(call: &ReportCall, filter: &TrafficFilter) -> Duration {
     let upstreams = registries.flat_map(|view| &view.upstreams);
     let selected = upstreams.filter(|view| filter.upstream_id.is_none_or(|id| id == view.upstream.id.0));
 
-    let windows = selected.filter_map(|view| Some(call.services.client.rate_budget(view)?.validity));
+    let windows = selected.filter_map(|view| Some(call.services.client.rate_budget(view)?.ttl));
     windows.max().unwrap_or(limits::RATE_WINDOW_DEFAULT)
 }
 

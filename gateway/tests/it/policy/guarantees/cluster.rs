@@ -23,7 +23,7 @@ use crate::support::gateway::{Answer, GatewayFixture, OtherGateway, eventually};
 use crate::support::webhook_receiver::Receiver;
 
 pub(super) const TAG: &str = "1";
-/// Longer than the validity of a tag, so that the next pull asks the upstream.
+/// Longer than the TTL of a tag, so that the next pull asks the upstream.
 pub(super) const NIGHT: Duration = Duration::from_hours(25);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

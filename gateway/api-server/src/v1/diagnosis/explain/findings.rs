@@ -192,14 +192,14 @@ impl Findings<'_> {
         freshness: api::Freshness,
     ) -> Option<Time> {
         let view = self.registry.upstream(upstream)?;
-        let validity = call.services.client.validity(view, self.reference.tag()?, entry.checked_at, call.now());
+        let ttl = call.services.client.ttl(view, self.reference.tag()?, entry.checked_at, call.now());
 
-        // A cached tag is normally fresh until its validity period ends. If the upstream has deleted the tag, the copy
+        // A cached tag is normally fresh until its TTL period ends. If the upstream has deleted the tag, the copy
         // stopped being fresh when the gateway noticed the deletion (`gone_since`).
         let until = match entry.gone_since {
             Some(gone_since) => gone_since,
-            None if validity.is_zero() => return None,
-            None => entry.checked_at.after(validity),
+            None if ttl.is_zero() => return None,
+            None => entry.checked_at.after(ttl),
         };
 
         // A copy can become stale before `until`, for example because the upstream's password has changed. A stale copy
