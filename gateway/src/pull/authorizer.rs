@@ -60,8 +60,8 @@ impl PullAuthorizer {
             Err(error) => return (None, Err(error)),
         };
 
-        // A runner that enforces policy sends the token of its pool. If that has expired, an anonymous pull would
-        // silently evade the pool's rules.
+        // A runner that enforces policy sends its installed token. If that has expired, an anonymous pull would
+        // silently evade the runner's rules.
         if head.headers.contains_key(NO_FALLBACK_HEADER) {
             return (principal, Err(refusal));
         }

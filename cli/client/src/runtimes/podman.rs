@@ -7,15 +7,15 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 
 use super::podman_login::{PodmanLogin, unused_token_warning};
-use super::{Address, HostRoute, Machine, Mode, broken, entries, pool_login, read_toml};
+use super::{Address, HostRoute, Machine, Mode, broken, entries, read_toml, runner_login};
 
 const FILE_NAME: &str = "registries.conf";
 /// The file that `client-config install` writes, relative to the system's or the user's folder.
 pub(crate) const DROP_IN: &str = "registries.conf.d/50-roadstead.conf";
 /// The folder with a user's own configuration, relative to the home directory.
 pub(crate) const USER_DIR: &str = ".config/containers";
-/// The name of [`pool_login::PROGRAM`] in `credential-helpers`.
-pub(crate) const POOL_HELPER: &str = "roadstead-runner";
+/// The name of [`runner_login::PROGRAM`] in `credential-helpers`.
+pub(crate) const RUNNER_HELPER: &str = "roadstead-runner";
 /// The entry of `credential-helpers` that stands for podman's own login files. It is the default.
 const LOGIN_FILES: &str = "containers-auth.json";
 
@@ -156,7 +156,7 @@ pub(crate) fn ignores_system_files(machine: &Machine) -> bool {
 /// Reads the routes to the server at `address`.
 pub(super) fn routes(machine: &Machine, address: &Address) -> io::Result<Vec<HostRoute>> {
     let settings = PodmanSettings::read(machine, |_| true)?;
-    let pool = pool_login(&settings, machine, address)?;
+    let installed = runner_login(&settings, machine, address)?;
     let path_in = |location: &str| address.path_in(&format!("{}://{location}", address.scheme()));
 
     let mut routes = Vec::new();
@@ -168,7 +168,7 @@ pub(super) fn routes(machine: &Machine, address: &Address) -> io::Result<Vec<Hos
             let mode = if paths.contains(&None) { Mode::Fallback } else { Mode::Enforce };
             // podman asks the helper if its login files have nothing or cannot be read.
             let login = match PodmanLogin::find(&machine.auth_files, &format!("{}/{path}", address.host)) {
-                Ok(None) | Err(_) if pool.is_some() => pool.clone(),
+                Ok(None) | Err(_) if installed.is_some() => installed.clone(),
                 login => login?,
             };
             routes.push(HostRoute {
@@ -185,36 +185,37 @@ pub(super) fn routes(machine: &Machine, address: &Address) -> io::Result<Vec<Hos
     Ok(routes)
 }
 
-/// The login that the pool's credential helper gives to the current user.
-fn pool_login(settings: &PodmanSettings, machine: &Machine, address: &Address) -> io::Result<Option<PodmanLogin>> {
-    let uses_helper = settings.credential_helpers.iter().any(|helper| helper == POOL_HELPER);
+/// The login that the runner's credential helper gives to the current user.
+fn runner_login(settings: &PodmanSettings, machine: &Machine, address: &Address) -> io::Result<Option<PodmanLogin>> {
+    let uses_helper = settings.credential_helpers.iter().any(|helper| helper == RUNNER_HELPER);
     let (Some(file), Some(home)) = (settings.helpers_file.as_ref().filter(|_| uses_helper), &machine.home) else {
         return Ok(None);
     };
 
-    let program = pool_login::PROGRAM;
+    let program = runner_login::PROGRAM;
     if machine.program(program).is_none() && !machine.root.join("usr/bin").join(program).is_file() {
         return Err(broken(file, &format!("all pulls fail, because its credential helper {program} is not in PATH")));
     }
-    pool_login::read(&home.join(USER_DIR).join(pool_login::FILE_NAME), &address.host)
+    runner_login::read(&home.join(USER_DIR).join(runner_login::FILE_NAME), &address.host)
 }
 
 /// Explains why podman would not use the token that `client-config install` has stored for the current user. `None` if
 /// it would, or if there is no such token.
 pub(crate) fn installed_token_warning(machine: &Machine, address: &Address) -> Option<String> {
-    let file = machine.home.as_ref()?.join(USER_DIR).join(pool_login::FILE_NAME);
-    let installed = pool_login::read(&file, &address.host).ok()??;
+    let file = machine.home.as_ref()?.join(USER_DIR).join(runner_login::FILE_NAME);
+    let installed = runner_login::read(&file, &address.host).ok()??;
     unused_token_warning(&machine.auth_files, &address.prefix(), installed.token()?)
 }
 
-/// Generates the setting that adds the pool's helper to the `existing` ones. It comes last, because `podman login`
+/// Generates the setting that adds the runner's helper to the `existing` ones. It comes last, because `podman login`
 /// stores passwords with the first.
 pub(crate) fn helpers_setting(existing: &[String]) -> String {
-    let mut helpers: Vec<&str> = existing.iter().map(String::as_str).filter(|helper| *helper != POOL_HELPER).collect();
+    let mut helpers: Vec<&str> =
+        existing.iter().map(String::as_str).filter(|helper| *helper != RUNNER_HELPER).collect();
     if helpers.is_empty() {
         helpers.push(LOGIN_FILES);
     }
-    helpers.push(POOL_HELPER);
+    helpers.push(RUNNER_HELPER);
     format!("credential-helpers = {}\n\n", toml::Value::from(helpers))
 }
 

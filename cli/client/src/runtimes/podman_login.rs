@@ -108,7 +108,7 @@ fn unusable_file(error: &io::Error) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, message)
 }
 
-/// Explains why podman, which reads `files`, would not use the pool's `token` for `location`. `None` if it would.
+/// Explains why podman, which reads `files`, would not use the runner's `token` for `location`. `None` if it would.
 pub(crate) fn unused_token_warning(files: &[PathBuf], location: &str, token: &Secret) -> Option<String> {
     let login = PodmanLogin::find(files, location).ok()?.filter(|login| login.token() != Some(token));
     let PodmanLogin { file, key, credential } = login?;

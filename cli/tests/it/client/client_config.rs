@@ -236,7 +236,7 @@ async fn doctor_fails_until_the_runner_has_the_rotated_secret() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_podman_login_that_hides_the_pools_token_is_reported() {
+async fn a_podman_login_that_hides_the_runners_token_is_reported() {
     const INSTALL: &str = "install podman --mode enforce --token-file pool.token";
     let runner = RunnerFixture::new().await;
     let console = &runner.console;

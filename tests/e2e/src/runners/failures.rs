@@ -127,7 +127,7 @@ async fn doctor_fails_on_a_node_whose_containerd_has_not_loaded_its_configuratio
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn podman_uses_the_pools_token_beside_a_jobs_own_logins_and_only_for_roadstead() {
+async fn podman_uses_the_runners_token_beside_a_jobs_own_logins_and_only_for_roadstead() {
     let sandbox = Sandbox::new();
     let runner = RunnerFixture::start_current(&sandbox);
     runner.registry.push_image("library/app", &["amd64"]).await;
@@ -139,7 +139,7 @@ async fn podman_uses_the_pools_token_beside_a_jobs_own_logins_and_only_for_roads
     sandbox.run("podman push --authfile job.json docker.io/library/app:1 ghcr.io/acme/app:1");
 
     sandbox.fails("podman push docker.io/library/app:1 ghcr.io/acme/app:2");
-    super::assert_pool_token_stayed_secret(&runner);
+    super::assert_runner_token_stayed_secret(&runner);
 }
 
 #[tokio::test(flavor = "multi_thread")]

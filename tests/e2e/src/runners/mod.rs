@@ -39,7 +39,7 @@ fn run(engine: &str, image: &str) -> String {
 }
 
 #[track_caller]
-fn assert_pool_token_stayed_secret(runner: &RunnerFixture<'_>) {
+fn assert_runner_token_stayed_secret(runner: &RunnerFixture<'_>) {
     let token = runner.sandbox.read("runner.token");
     let encoded = runner.sandbox.run("printf ci:%s $(cat runner.token) | base64 -w0");
     let log = runner.sandbox.read("origins.log");
@@ -84,7 +84,7 @@ async fn pulls_and_builds_go_through_the_cache_and_pushes_to_the_origin() {
     let is_download =
         |line: &&String| line.starts_with("GET") && (line.contains("/manifests/") || line.contains("/blobs/sha"));
     assert_eq!(runner.direct_requests().iter().find(is_download), None);
-    assert_pool_token_stayed_secret(&runner);
+    assert_runner_token_stayed_secret(&runner);
     let records = sandbox.json("roadstead audit --kind pull --output json");
     let records = records.as_array().unwrap();
     assert!(!records.is_empty() && records.iter().all(|record| record["principal"]["name"] == "pool"), "{records:?}");
@@ -145,7 +145,7 @@ async fn refused_images_never_run_although_the_origin_has_them() {
         assert!(report.contains("got the image from elsewhere"), "{report}");
     }
     sandbox.until(&format!("roadstead image who {recalled} | grep token:open-pool"));
-    assert_pool_token_stayed_secret(&runner);
+    assert_runner_token_stayed_secret(&runner);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -116,7 +116,7 @@ impl ExistingSettings<'_> {
             findings.warnings.push(format!(
                 "{} overrides `credential-helpers`. Add \"{}\" to that list, or podman will not find the runner's token.",
                 file.display(),
-                podman::POOL_HELPER
+                podman::RUNNER_HELPER
             ));
         }
 

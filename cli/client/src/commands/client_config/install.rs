@@ -107,7 +107,7 @@ struct ServerAnswer {
     /// The hosts whose upstream has no TLS.
     plain_upstreams: Vec<String>,
     /// The owner of the token. `None` for `--no-token`.
-    pool: Option<Caller>,
+    token_owner: Option<Caller>,
 }
 
 pub(super) async fn install(
@@ -207,9 +207,9 @@ pub(super) async fn install(
 
 async fn ask_server(api: &Api, flags: &InstallFlags, registry: Option<&str>) -> Result<ServerAnswer> {
     let registry = find::registry(api, registry).await?.into_value();
-    let pool = if flags.no_token { None } else { Some(pool_token(api).await?) };
+    let token_owner = if flags.no_token { None } else { Some(runner_token(api).await?) };
     ensure!(
-        pool.is_some() || !registry.needs_token || flags.client != Client::Docker,
+        token_owner.is_some() || !registry.needs_token || flags.client != Client::Docker,
         "registry `{}` needs a token, and Docker cannot send a job's login for an unchanged name; remove --no-token",
         cell(registry.name())
     );
@@ -222,7 +222,7 @@ async fn ask_server(api: &Api, flags: &InstallFlags, registry: Option<&str>) -> 
     );
 
     let hosts = served_hosts(&registry, &flags.exclude)?;
-    Ok(ServerAnswer { registry, address, hosts, plain_upstreams: plain_upstreams(api).await?, pool })
+    Ok(ServerAnswer { registry, address, hosts, plain_upstreams: plain_upstreams(api).await?, token_owner })
 }
 
 /// Lets configuration management switch to `fallback` while the server is down. It never switches back, because a run
@@ -397,7 +397,7 @@ fn lost_login(config: &DockerConfig, setup: &Setup, installed: Option<&Setup>) -
 }
 
 /// Checks that the command's own token may be stored on a runner, where jobs may be able to read it.
-async fn pool_token(api: &Api) -> Result<Caller> {
+async fn runner_token(api: &Api) -> Result<Caller> {
     let caller = api.call("check the token", v1::WHOAMI).await?.into_value();
     ensure!(
         caller.token_id.is_some() && caller.role == Role::Reader,
@@ -481,8 +481,8 @@ fn meaning(mode: Mode) -> &'static str {
     }
 }
 
-fn summary(setup: &Setup, ServerAnswer { registry, pool, .. }: &ServerAnswer) -> String {
-    let token = match pool {
+fn summary(setup: &Setup, ServerAnswer { registry, token_owner, .. }: &ServerAnswer) -> String {
+    let token = match token_owner {
         Some(Caller { name, expires_at: Some(end), .. }) => format!("{}, valid until {} UTC", cell(name), time(end)),
         Some(Caller { name, .. }) => cell(name),
         None => "none".to_owned(),

@@ -11,7 +11,7 @@ use super::managed_files::{MARKER, ManagedFile};
 use super::setup::{self, CoveredHost, Setup};
 use crate::error::Result;
 use crate::runtimes::hosts_toml::{self, HostsToml, OriginTls};
-use crate::runtimes::{Machine, Runtime, buildx, containerd, docker, entries, podman, pool_login};
+use crate::runtimes::{Machine, Runtime, buildx, containerd, docker, entries, podman, runner_login};
 
 /// The copy of the server's CA. In a host's folder, the extension `.crt` would also make it a CA of the origin.
 const CA_FILE: &str = "roadstead-ca.pem";
@@ -85,7 +85,7 @@ impl Layout {
                 let is_root = machine.is_image || geteuid().is_root();
                 let is_for_user = !is_root || podman::ignores_system_files(machine);
                 Self::Podman {
-                    login_file: user_dir.join(pool_login::FILE_NAME),
+                    login_file: user_dir.join(runner_login::FILE_NAME),
                     config_dir: if is_for_user { user_dir } else { machine.etc.join("containers") },
                     is_for_user,
                 }
@@ -196,7 +196,7 @@ fn podman_files(setup: &Setup, config_dir: &Path, login_file: &Path) -> Vec<Mana
 
     let mut settings = String::new();
     if let Some(token) = setup.token() {
-        let login = pool_login::content(&address.host, &token);
+        let login = runner_login::content(&address.host, &token);
         files.push(ManagedFile::commented(login_file.to_owned(), &login).secret().in_home());
         settings = podman::helpers_setting(&setup.credential_helpers);
     }
@@ -227,11 +227,11 @@ fn buildx_files(setup: &Setup, folder: &Path, final_folder: &Path) -> Vec<Manage
 /// The script that gives podman the runner's token. `None` if the user can rely on the one that root has installed.
 pub(super) fn podman_helper(machine: &Machine, is_for_user: bool) -> Result<Option<ManagedFile>> {
     let script = |folder: &Path| {
-        let content = format!("#!/bin/sh\n# {MARKER}\n{}", pool_login::SCRIPT);
-        ManagedFile::verbatim(folder.join(pool_login::PROGRAM), content).executable()
+        let content = format!("#!/bin/sh\n# {MARKER}\n{}", runner_login::SCRIPT);
+        ManagedFile::verbatim(folder.join(runner_login::PROGRAM), content).executable()
     };
 
-    let installed = system_folders(machine).into_iter().find(|folder| folder.join(pool_login::PROGRAM).is_file());
+    let installed = system_folders(machine).into_iter().find(|folder| folder.join(runner_login::PROGRAM).is_file());
     if is_for_user {
         if installed.is_some() {
             return Ok(None);
@@ -243,7 +243,7 @@ pub(super) fn podman_helper(machine: &Machine, is_for_user: bool) -> Result<Opti
             bail!(
                 "nothing was changed: podman needs the script {} in PATH. Run this command as root first, or add a \
                  directory such as ~/.local/bin to PATH",
-                pool_login::PROGRAM
+                runner_login::PROGRAM
             );
         }
     }
@@ -258,9 +258,9 @@ pub(super) fn podman_helper(machine: &Machine, is_for_user: bool) -> Result<Opti
 /// configuration names a missing helper.
 pub(super) fn removable_helpers(machine: &Machine) -> Vec<PathBuf> {
     if machine.is_image {
-        return system_folders(machine).map(|folder| folder.join(pool_login::PROGRAM)).into();
+        return system_folders(machine).map(|folder| folder.join(runner_login::PROGRAM)).into();
     }
-    own_program_folders(machine).map(|folder| folder.join(pool_login::PROGRAM)).collect()
+    own_program_folders(machine).map(|folder| folder.join(runner_login::PROGRAM)).collect()
 }
 
 fn system_folders(machine: &Machine) -> [PathBuf; 2] {

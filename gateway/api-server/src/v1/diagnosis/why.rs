@@ -203,7 +203,7 @@ async fn attempt_with_token<F: Future<Output = (FoundStories, bool)>>(
 }
 
 /// Names the token of a request that was refused with 401. This is the only case in which readers learn the name
-/// of another client, because whoever reads the job's log has to report which pool is broken.
+/// of another client, because whoever reads the job's log has to report which runners are broken.
 fn rejected_token(story: &story::Story) -> Option<String> {
     let name = story.account.strip_prefix("token:")?;
     (story.cause == Cause::SignIn).then(|| format!("The token is `{name}`. "))

@@ -1,4 +1,4 @@
-//! Finds the machines behind a token that a pool of runners shares.
+//! Finds the machines behind a token that several runners share.
 //!
 //! The metadata counts pulls by token. Only the audit log has addresses, so an answer covers as much of the log as one
 //! query may read, and says where it stopped so that the client can continue.

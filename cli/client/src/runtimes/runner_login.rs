@@ -1,4 +1,4 @@
-//! Gives podman the token of a runner pool through a credential helper.
+//! Gives podman the token of a runner through a credential helper.
 //!
 //! podman reads none of its usual login files once a job names its own, as with `--authfile`. It does still ask the
 //! helpers in `registries.conf`. The helper is a script, so that pulls do not depend on the `roadstead` binary.
