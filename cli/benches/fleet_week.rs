@@ -233,7 +233,7 @@ fn stories(day: Day, teams: &[Team], dependencies: &[Dependency]) -> Vec<Story> 
             registry: Some(*registry),
             repository: image.repository.clone(),
             reference: image.tag.clone().map(Reference::Tag),
-            principal: format!("{account} {number}"),
+            who: format!("{account} {number}"),
             account,
             ..story
         }

@@ -1338,7 +1338,7 @@ pub struct Story {
     #[prost(string, tag = "8")]
     pub operation: ::prost::alloc::string::String,
     #[prost(string, tag = "9")]
-    pub principal: ::prost::alloc::string::String,
+    pub who: ::prost::alloc::string::String,
     #[prost(string, tag = "10")]
     pub account: ::prost::alloc::string::String,
     /// an IP address

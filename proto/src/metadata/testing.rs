@@ -28,7 +28,7 @@ impl Story {
             name: None,
             reference: "3".parse().ok().map(Reference::Tag),
             operation: "manifest".to_owned(),
-            principal: "token:ci".to_owned(),
+            who: "token:ci".to_owned(),
             account: "token:ci".to_owned(),
             client: IpAddr::from([10, 0, 0, 1]),
             status: 502,

@@ -243,7 +243,7 @@ field_by_field! {
 
     // Records of failed and slow requests.
     Story {
-        at, request_id, gateway, group, registry, repository, reference, operation, principal, account, client, status,
+        at, request_id, gateway, group, registry, repository, reference, operation, who, account, client, status,
         has_failed, cause, summary, steps, trace_id, name, is_failed_pull
     }
     StoryQuery { group, account, client, cause, terms, now, limit, last_failures_since }

@@ -30,7 +30,7 @@ const IMAGES_MAX: usize = 100_000;
 /// of its own.
 const TEAMS_MAX: usize = 10_000;
 /// Maximum number of (image, puller) rows in a report. Each row takes some 150 bytes in the response.
-const PRINCIPALS_MAX: usize = 250_000;
+const PULLERS_MAX: usize = 250_000;
 
 /// The result of the search for a hardened image that could replace a pulled image.
 enum Lookup {
@@ -129,7 +129,7 @@ impl<'a> AdoptionReport<'a> {
 
             if is_replaceable {
                 let key = (image, registry, account);
-                if self.replaceable.len() < PRINCIPALS_MAX || self.replaceable.contains_key(&key) {
+                if self.replaceable.len() < PULLERS_MAX || self.replaceable.contains_key(&key) {
                     self.replaceable.entry(key).or_default().add(counts);
                 } else {
                     self.is_complete = false;

@@ -296,7 +296,7 @@ impl RunningStory {
             name: registry.and_then(|registry| authorization::full_name(registry, image?)),
             reference: image.and_then(|image| image.reference.clone()),
             operation: self.request.operation.to_owned(),
-            principal: name.map(|name| name.with_kind(name.name)).unwrap_or_default(),
+            who: name.map(|name| name.with_kind(name.name)).unwrap_or_default(),
             account: name.map(|name| name.with_kind(name.account)).unwrap_or_default(),
             client: self.request.client,
             status: self.response.map_or(0, |(status, ..)| status.as_u16()),

@@ -202,7 +202,7 @@ pub struct Story {
     /// `manifest`, `blob`, `tags`, `referrers` or `token`.
     pub operation: String,
     /// The token or job that sent the request, such as `token:ci`. Empty if the client's credentials were not valid.
-    pub principal: String,
+    pub who: String,
     /// The account that the request counts for: the token (`token:ci`), or the project of a CI job
     /// (`job:shop/checkout`).
     pub account: String,

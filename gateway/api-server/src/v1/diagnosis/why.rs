@@ -366,7 +366,7 @@ pub(super) fn shown(mut story: story::Story, caller: Option<&AuthenticatedPrinci
         name: if caller.is_some() { story.name.map(String::from) } else { None },
         reference: story.reference.map(|reference| reference.to_string()),
         operation: story.operation,
-        who: Some(story.principal).filter(|name| sees_names && !name.is_empty()),
+        who: Some(story.who).filter(|name| sees_names && !name.is_empty()),
         client: sees_names.then(|| story.client.to_string()),
         status: Some(story.status).filter(|status| *status != 0),
         failed: story.has_failed,
