@@ -23,9 +23,8 @@ const VALUE_MAX: usize = limits::DESCRIPTION_MAX;
 
 /// These settings of registries and upstreams have no effect on access to images. A change of any other setting is
 /// marked in the audit log as affecting access.
-const NO_ACCESS_FIELDS: [&str; 10] = [
+const NO_ACCESS_FIELDS: [&str; 9] = [
     "description",
-    "cache_validity_hours",
     "ttl_seconds",
     "stale_if_error_seconds",
     "hardened",

@@ -34,9 +34,8 @@ pub static GITLAB: LazyLock<Vec<Field>> = LazyLock::new(fields_of::<GitLabSpec>)
 
 /// The upstream settings for which command-line flags, configuration file keys and web form values are derived
 /// automatically. The name, the URL and the credentials are left out, because each client has its own code for them.
-/// `cache_validity_hours` is left out, because it duplicates `ttl_seconds`.
 pub fn upstream_settings() -> impl Iterator<Item = &'static Field> {
-    let others = ["name", "url", "username", "password", "cache_validity_hours"];
+    let others = ["name", "url", "username", "password"];
     UPSTREAM.iter().filter(move |field| !others.contains(&field.name.as_str()))
 }
 

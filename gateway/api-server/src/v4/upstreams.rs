@@ -1,7 +1,7 @@
 //! The GitLab-compatible handlers that list, create, show, update, delete and purge upstreams.
 
 use roadstead_api::{
-    self as api, GroupName, UpstreamFields, UpstreamOfRegistry, UpstreamPosition, UpstreamQuery, UpstreamSpec,
+    GitLabUpstream, GitLabUpstreamFields, GroupName, UpstreamOfRegistry, UpstreamPosition, UpstreamQuery, UpstreamSpec,
     UpstreamWithRegistries, v4,
 };
 use roadstead_proto::configuration::upstream::Upstream;
@@ -28,7 +28,7 @@ async fn list(
     call: SettingsCall,
     group_name: GroupName,
     query: UpstreamQuery,
-) -> Result<Reply<Vec<api::Upstream>>, ApiError> {
+) -> Result<Reply<Vec<GitLabUpstream>>, ApiError> {
     let configuration = call.configuration().await?;
     let group = call.group(&configuration, &group_name)?;
 
@@ -37,7 +37,7 @@ async fn list(
         let name = upstream.settings.name.to_lowercase();
         upstream.group == group.id && words.split_whitespace().all(|word| name.contains(word))
     };
-    call.page_of(configuration.upstreams.iter().filter(matches), api::Upstream::from)
+    call.page_of(configuration.upstreams.iter().filter(matches), GitLabUpstream::from)
 }
 
 async fn list_of_registry(call: SettingsCall, id: u64) -> Result<Vec<UpstreamOfRegistry>, ApiError> {
@@ -46,15 +46,15 @@ async fn list_of_registry(call: SettingsCall, id: u64) -> Result<Vec<UpstreamOfR
 
     let upstreams = configuration.links_of(registry.id).filter_map(|link| {
         let upstream = configuration.upstream(link.upstream)?;
-        Some(UpstreamOfRegistry { common: call.shown_upstream(upstream), registry_upstream: link.into() })
+        let common = GitLabUpstream { common: call.shown_upstream(upstream), ..upstream.into() };
+        Some(UpstreamOfRegistry { common, registry_upstream: link.into() })
     });
     Ok(upstreams.collect())
 }
 
-async fn create(call: SettingsCall, id: u64, fields: UpstreamFields) -> Result<UpstreamOfRegistry, ApiError> {
-    let fields = UpstreamSpec { common: fields, ..UpstreamSpec::default() };
+async fn create(call: SettingsCall, id: u64, fields: GitLabUpstreamFields) -> Result<UpstreamOfRegistry, ApiError> {
     let registry = call.load_registry(id).await?;
-    let settings = upstreams::new_settings(&call, fields).await?;
+    let settings = upstreams::new_settings(&call, UpstreamSpec::try_from(fields)?).await?;
     let (upstream, configuration) = upstreams::create(&call, registry.id, settings).await?;
 
     let positions = UpstreamPosition::list(&configuration, upstream.id);
@@ -70,8 +70,10 @@ async fn show(call: SettingsCall, id: u64) -> Result<UpstreamWithRegistries, Api
     Ok(UpstreamWithRegistries { common: (&upstream).into(), registry_upstreams })
 }
 
-async fn update(call: SettingsCall, id: u64, fields: UpstreamFields) -> Result<api::Upstream, ApiError> {
-    let fields = UpstreamSpec { common: fields, ..UpstreamSpec::default() };
-    let (upstream, _) = upstreams::update(&call, id, fields).await?;
-    Ok(api::Upstream::from(&upstream))
+async fn update(call: SettingsCall, id: u64, fields: GitLabUpstreamFields) -> Result<GitLabUpstream, ApiError> {
+    // An upstream that the caller cannot see is reported before an invalid field.
+    call.upstream(&call.configuration().await?, id)?;
+
+    let (upstream, _) = upstreams::update(&call, id, UpstreamSpec::try_from(fields)?).await?;
+    Ok(GitLabUpstream::from(&upstream))
 }

@@ -310,7 +310,7 @@ async fn an_upstream_is_created_with_all_fields() {
 
     let wrong = api.maintainer().patch(path, json!({ "owns": ["a", "Bad"] })).await;
     wrong.refused("owns", "pattern 2: contains a character that is not allowed");
-    assert_eq!(changed.body["cache_validity_hours"], 1, "rounded up");
+    assert_eq!(changed.body.get("cache_validity_hours"), None, "only GitLab's API has that name");
     let most = "must be 0 to 7730941129200";
     let negative = api.maintainer().patch(path, json!({ "ttl_seconds": -1 })).await;
     negative.refused("ttl_seconds", most);
@@ -329,7 +329,6 @@ async fn an_upstream_is_created_together_with_its_rules() {
         "name": "whole",
         "username": "u",
         "password": "p",
-        "cache_validity_hours": 5,
         "ttl_seconds": 90,
         "on_error": "next",
         "filters": [{ "effect": "deny", "image": "secret/**" }],

@@ -5,9 +5,9 @@ use roadstead_proto::configuration::token::Role;
 
 use super::Endpoint;
 use crate::{
-    CacheEntry, CacheEntryQuery, CleanupPolicy, CleanupPolicySpec, ConnectionTest, ConnectionTestFields, GroupName,
-    Link, LinkFields, LinkPosition, Registry, RegistryFields, RegistryWithUpstreams, Upstream, UpstreamFields,
-    UpstreamOfRegistry, UpstreamQuery, UpstreamWithRegistries,
+    CacheEntry, CacheEntryQuery, CleanupPolicy, CleanupPolicySpec, ConnectionTest, ConnectionTestFields,
+    GitLabUpstream, GitLabUpstreamFields, GroupName, Link, LinkFields, LinkPosition, Registry, RegistryFields,
+    RegistryWithUpstreams, UpstreamOfRegistry, UpstreamQuery, UpstreamWithRegistries,
 };
 
 // Virtual registries.
@@ -43,7 +43,7 @@ pub const PURGE_REGISTRY: Endpoint<u64, (), ()> = Endpoint::delete(
 
 // Upstreams.
 
-pub const LIST_UPSTREAMS: Endpoint<GroupName, UpstreamQuery, Vec<Upstream>> = Endpoint::get(
+pub const LIST_UPSTREAMS: Endpoint<GroupName, UpstreamQuery, Vec<GitLabUpstream>> = Endpoint::get(
     "listUpstreamsV4",
     "/api/v4/groups/{id}/-/virtual_registries/container/upstreams",
     "List the upstreams of a group",
@@ -61,7 +61,7 @@ pub const LIST_REGISTRY_UPSTREAMS: Endpoint<u64, (), Vec<UpstreamOfRegistry>> = 
     "/api/v4/virtual_registries/container/registries/{id}/upstreams",
     "List the upstreams of a virtual registry, in lookup order",
 );
-pub const CREATE_UPSTREAM: Endpoint<u64, UpstreamFields, UpstreamOfRegistry> = Endpoint::post(
+pub const CREATE_UPSTREAM: Endpoint<u64, GitLabUpstreamFields, UpstreamOfRegistry> = Endpoint::post(
     "createUpstreamV4",
     "/api/v4/virtual_registries/container/registries/{id}/upstreams",
     "Create an upstream at the end of a virtual registry's lookup order",
@@ -69,7 +69,7 @@ pub const CREATE_UPSTREAM: Endpoint<u64, UpstreamFields, UpstreamOfRegistry> = E
 .requires(&["url", "name"]);
 pub const SHOW_UPSTREAM: Endpoint<u64, (), UpstreamWithRegistries> =
     Endpoint::get("showUpstreamV4", "/api/v4/virtual_registries/container/upstreams/{id}", "Show an upstream");
-pub const UPDATE_UPSTREAM: Endpoint<u64, UpstreamFields, Upstream> =
+pub const UPDATE_UPSTREAM: Endpoint<u64, GitLabUpstreamFields, GitLabUpstream> =
     Endpoint::patch("updateUpstreamV4", "/api/v4/virtual_registries/container/upstreams/{id}", "Change an upstream");
 pub const DELETE_UPSTREAM: Endpoint<u64, (), ()> = Endpoint::delete(
     "deleteUpstreamV4",

@@ -11,7 +11,7 @@ use super::rule::Rule;
 use super::upstream_auth::AuthMethod;
 use crate::Time;
 
-/// An upstream. Its password is never returned.
+/// What both APIs say about an upstream.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Upstream {
     /// The ID of the upstream.
@@ -24,8 +24,6 @@ pub struct Upstream {
     pub name: String,
     /// A free-text description of the upstream.
     pub description: Option<String>,
-    /// Hours that a tag stays fresh, rounded up; 0 means forever.
-    pub cache_validity_hours: u64,
     /// User name for the upstream registry; null without credentials.
     pub username: Option<String>,
     /// When the upstream was created.
@@ -34,11 +32,21 @@ pub struct Upstream {
     pub updated_at: Time,
 }
 
+/// An upstream. Its password is never returned.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Upstream")]
+pub struct GitLabUpstream {
+    #[serde(flatten)]
+    pub common: Upstream,
+    /// Hours that a tag stays fresh, rounded up; 0 means forever.
+    pub cache_validity_hours: u64,
+}
+
 /// An upstream and its position in one virtual registry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UpstreamOfRegistry {
     #[serde(flatten)]
-    pub common: Upstream,
+    pub common: GitLabUpstream,
     /// The upstream's position in the virtual registry.
     pub registry_upstream: UpstreamPosition,
 }
@@ -47,7 +55,7 @@ pub struct UpstreamOfRegistry {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UpstreamWithRegistries {
     #[serde(flatten)]
-    pub common: Upstream,
+    pub common: GitLabUpstream,
     /// The upstream's position in each virtual registry that uses it.
     pub registry_upstreams: Vec<UpstreamPosition>,
 }
@@ -187,11 +195,17 @@ impl From<&domain::Upstream> for Upstream {
             url: settings.url.as_str().to_owned(),
             name: settings.name.clone(),
             description: settings.description.clone(),
-            cache_validity_hours: rounded_up(settings.ttl, Duration::from_hours(1)),
             username: settings.credentials.as_ref().map(|credentials| credentials.username.clone()),
             created_at: upstream.created_at.into(),
             updated_at: upstream.updated_at.into(),
         }
+    }
+}
+
+impl From<&domain::Upstream> for GitLabUpstream {
+    fn from(upstream: &domain::Upstream) -> Self {
+        let cache_validity_hours = rounded_up(upstream.settings.ttl, Duration::from_hours(1));
+        Self { common: upstream.into(), cache_validity_hours }
     }
 }
 

@@ -57,9 +57,7 @@ impl UpstreamSpec {
         self.auth.auth.get_or_insert(defaults.auth.into());
         self.host_only.get_or_insert(defaults.host_only);
         self.hardened.get_or_insert(defaults.hardened);
-        if self.common.cache_validity_hours.is_none() {
-            self.ttl_seconds.get_or_insert(defaults.ttl.as_secs().cast_signed());
-        }
+        self.ttl_seconds.get_or_insert(defaults.ttl.as_secs().cast_signed());
         self
     }
 }
@@ -147,7 +145,7 @@ mod tests {
             (json!({ "owns": ["acme/**"], "stands_for": "docker.io" }), 86_400),
             (json!({ "owns": ["acme/**"], "ttl_seconds": 86_400 }), 86_400),
             (json!({ "owns": ["acme/**"], "ttl_seconds": 0 }), 0),
-            (json!({ "owns": ["acme/**"], "cache_validity_hours": 24 }), 86_400),
+            (json!({ "owns": ["acme/**"], "ttl_seconds": 86_400 }), 86_400),
         ] {
             assert_eq!(completed(&fields, Role::Maintainer).ttl.as_secs(), seconds, "{fields}");
         }

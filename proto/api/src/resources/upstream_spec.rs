@@ -46,7 +46,7 @@ pub struct ConnectionFields {
     pub password: Option<Secret>,
 }
 
-/// The settings of an upstream that the GitLab-compatible API (`/api/v4`) supports.
+/// The settings of an upstream that both APIs have.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UpstreamFields {
     #[serde(flatten)]
@@ -57,8 +57,28 @@ pub struct UpstreamFields {
     /// A free-text description of the upstream, at most 1024 characters.
     #[schemars(length(max = limits::DESCRIPTION_MAX))]
     pub description: Option<String>,
+}
+
+/// The settings of an upstream that the GitLab-compatible API (`/api/v4`) supports.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "UpstreamFields")]
+pub struct GitLabUpstreamFields {
+    #[serde(flatten)]
+    pub common: UpstreamFields,
     /// Hours that a tag stays fresh; 0 means forever. Default: 24.
     pub cache_validity_hours: Option<i64>,
+}
+
+impl TryFrom<GitLabUpstreamFields> for UpstreamSpec {
+    type Error = FieldError;
+
+    fn try_from(
+        GitLabUpstreamFields { common, cache_validity_hours }: GitLabUpstreamFields,
+    ) -> Result<Self, FieldError> {
+        let ttl = cache_validity_hours.map(|hours| checked_duration(hours, HOUR));
+        let ttl = ttl.transpose().map_err(invalid("cache_validity_hours"))?;
+        Ok(Self { common, ttl_seconds: ttl.map(|ttl| ttl.as_secs().cast_signed()), ..Self::default() })
+    }
 }
 
 /// All settings of an upstream, to create or change it in one step.
@@ -130,9 +150,6 @@ impl UpstreamSpec {
             settings.description = spec::description(text)?.map(|text| text.as_str().to_owned());
         }
 
-        if let Some(hours) = self.common.cache_validity_hours {
-            settings.ttl = checked_duration(hours, HOUR).map_err(invalid("cache_validity_hours"))?;
-        }
         if let Some(seconds) = self.ttl_seconds {
             settings.ttl = checked_duration(seconds, 1).map_err(invalid("ttl_seconds"))?;
         }

@@ -1,11 +1,11 @@
 //! Adds, removes and moves upstreams in a registry's lookup order: the order in which a pull tries them.
 
 use roadstead_api::{
-    FullRegistry, FullUpstream, Link, LinkFields, LinkPosition, SharedLinkFields, UpstreamOfRegistry, UpstreamPosition,
-    v1,
+    FullRegistry, FullUpstream, Link, LinkFields, LinkPosition, SharedLinkFields, Upstream, UpstreamPosition, v1,
 };
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_proto::text::{abbreviated, shell_word};
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::consent::Acceptance;
@@ -115,10 +115,18 @@ fn link_id(upstream: &ResolvedObject, registry: &FullRegistry) -> Result<u64> {
     Ok(registry.link_to(upstream.id).ok_or_else(absent)?.id)
 }
 
+/// An upstream and its position in one registry.
+#[derive(Serialize)]
+struct LinkedUpstream {
+    #[serde(flatten)]
+    common: Upstream,
+    registry_upstream: UpstreamPosition,
+}
+
 /// Lists a registry's upstreams in the order in which a pull tries them, with their current failures. Returns the list
 /// both as text and as JSON.
 pub(crate) async fn in_lookup_order(api: &Api, registry: u64) -> Result<(String, Value)> {
-    const COLUMNS: [NamedColumn<UpstreamOfRegistry>; 6] = [
+    const COLUMNS: [NamedColumn<LinkedUpstream>; 6] = [
         ("ORDER", |upstream, _| cell(upstream.registry_upstream.position)),
         ("ID", |upstream, _| cell(upstream.common.id)),
         (GROUP, |upstream, names| names.group(upstream.common.group_id)),
@@ -144,11 +152,11 @@ pub(crate) async fn in_lookup_order(api: &Api, registry: u64) -> Result<(String,
 }
 
 /// The upstreams among `all` that a registry uses, in lookup order.
-fn linked_upstreams(registry: &FullRegistry, all: &[FullUpstream]) -> Vec<UpstreamOfRegistry> {
+fn linked_upstreams(registry: &FullRegistry, all: &[FullUpstream]) -> Vec<LinkedUpstream> {
     let linked = registry.registry_upstreams.iter().filter_map(|link| {
         let upstream = all.iter().find(|upstream| upstream.id() == link.upstream_id)?;
         let registry_upstream = UpstreamPosition { id: link.id, registry_id: registry.id(), position: link.position };
-        Some(UpstreamOfRegistry { common: upstream.common.clone(), registry_upstream })
+        Some(LinkedUpstream { common: upstream.common.clone(), registry_upstream })
     });
     linked.collect()
 }
