@@ -16,8 +16,8 @@ use roadstead_proto::time::Monotonic;
 /// A client that hangs up after the gateway has sent no content for this long has timed out, and was not cancelled.
 /// Envoy gives up after 15 seconds, and containerd after 30.
 pub(crate) const CLIENT_LEFT_WAITING: Duration = Duration::from_secs(10);
-/// The most failed HEAD requests that are remembered. Few are enough, because Docker's GET follows at once.
-const FAILED_HEADS_MAX: usize = 256;
+/// The most failed requests of one kind that are remembered. Few are enough, because the next request follows at once.
+const REMEMBERED_MAX: usize = 256;
 
 /// What the definition needs to know about a request, besides its [`Story`].
 #[derive(Debug, Clone)]
@@ -85,15 +85,20 @@ struct Target {
     reference: Option<Reference>,
 }
 
+impl Target {
+    fn of(story: &Story) -> Self {
+        Self { client: story.client, repository: story.repository.clone(), reference: story.reference.clone() }
+    }
+}
+
 impl FailedHeads {
     /// Whether a failed request repeats a HEAD that has been counted.
     pub(super) fn is_repeat(&mut self, story: &Story, ending: &Ending, now: Monotonic) -> bool {
-        let Story { client, repository, reference, .. } = story;
-        let target = Target { client: *client, repository: repository.clone(), reference: reference.clone() };
+        let target = Target::of(story);
         while self.0.pop_front_if(|(_, at)| now.since(*at) > limits::SAME_PULL).is_some() {}
 
         if ending.method == Method::HEAD {
-            if self.0.len() == FAILED_HEADS_MAX {
+            if self.0.len() == REMEMBERED_MAX {
                 self.0.pop_front();
             }
             self.0.push_back((target, now));
@@ -102,6 +107,33 @@ impl FailedHeads {
 
         let head = self.0.iter().rposition(|(earlier, _)| *earlier == target);
         head.and_then(|position| self.0.remove(position)).is_some()
+    }
+}
+
+/// The recent requests for manifests that were refused. containerd then asks for the same digest as a blob, and the
+/// 404 for that request would hide the refusal.
+#[derive(Default)]
+pub(super) struct RefusedManifests(VecDeque<(Target, Monotonic)>);
+
+impl RefusedManifests {
+    /// Remembers a refusal. Returns whether a request has only failed to find a refused manifest among the blobs.
+    pub(super) fn is_follow_up(&mut self, story: &Story, now: Monotonic) -> bool {
+        while self.0.pop_front_if(|(_, at)| now.since(*at) > limits::SAME_PULL).is_some() {}
+
+        match (story.operation.as_str(), story.cause) {
+            ("manifest", Cause::Rule | Cause::CheckPending) => {
+                if self.0.len() == REMEMBERED_MAX {
+                    self.0.pop_front();
+                }
+                self.0.push_back((Target::of(story), now));
+                false
+            }
+            ("blob", Cause::NotFound) => {
+                let target = Target::of(story);
+                self.0.iter().any(|(refused, _)| *refused == target)
+            }
+            _ => false,
+        }
     }
 }
 
@@ -162,5 +194,20 @@ mod tests {
             |method| heads.is_repeat(&failure, &Ending { method, ..by(Client::Identified) }, Monotonic(0));
 
         assert_eq!([Method::HEAD, Method::GET, Method::GET].map(&mut is_repeat), [false, true, false]);
+    }
+
+    #[test]
+    fn a_missing_blob_is_a_follow_up_only_for_the_client_that_was_refused_the_manifest() {
+        let mut refused = RefusedManifests::default();
+        let mut is_follow_up = |story: &Story| refused.is_follow_up(story, Monotonic(0));
+        let manifest = Story { operation: "manifest".to_owned(), ..story(403, Cause::Rule) };
+        let blob = Story { operation: "blob".to_owned(), ..story(404, Cause::NotFound) };
+
+        assert!(!is_follow_up(&blob));
+        assert!(!is_follow_up(&manifest));
+        assert!(is_follow_up(&blob));
+
+        assert!(!is_follow_up(&Story { client: IpAddr::from([192, 0, 2, 99]), ..blob.clone() }));
+        assert!(!is_follow_up(&Story { cause: Cause::Rule, ..blob }));
     }
 }

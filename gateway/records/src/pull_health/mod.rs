@@ -20,7 +20,7 @@ use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::records::statistics::{Counts, HalfHour, Series, StatisticsRow};
 use roadstead_proto::records::story::{Cause, Story};
 
-use self::definition::{Ending, FailedHeads};
+use self::definition::{Ending, FailedHeads, RefusedManifests};
 use self::served_images::ServedImages;
 pub use self::window::Tally;
 use self::window::{Failure, Window};
@@ -31,6 +31,7 @@ use crate::statistics::Statistics;
 pub struct PullHealth {
     window: Mutex<Window>,
     failed_heads: Mutex<FailedHeads>,
+    refused_manifests: Mutex<RefusedManifests>,
     served_images: ServedImages,
     statistics: Arc<Statistics>,
     clock: Arc<dyn Clock>,
@@ -42,6 +43,7 @@ impl PullHealth {
         Self {
             window: Mutex::default(),
             failed_heads: Mutex::default(),
+            refused_manifests: Mutex::default(),
             served_images: ServedImages::default(),
             statistics,
             clock,
@@ -59,6 +61,11 @@ impl PullHealth {
     pub(crate) fn add_served(&self, group: GroupId, repository: &RepositoryName, tag: Option<&Tag>, pulls: u64) {
         self.served_images.insert(Some(group), repository, tag);
         self.window.lock().add_served(self.clock.monotonic(), group, pulls);
+    }
+
+    /// Whether a failed request is only a client's second attempt to get a manifest that it was just refused.
+    pub(crate) fn follows_refusal(&self, story: &Story) -> bool {
+        self.refused_manifests.lock().is_follow_up(story, self.clock.monotonic())
     }
 
     /// Counts a request that has had a problem, if it is a failed pull. Returns whether it is one.

@@ -323,6 +323,10 @@ impl RunningStory {
 
     /// Counts the request if it is a failed pull, and stores its record.
     fn record(&self, mut story: Story, duration: Duration) {
+        if self.log.pull_health.follows_refusal(&story) {
+            return;
+        }
+
         // A client of another group must not be able to change a registry's statistics.
         let snapshot = self.log.snapshots.current();
         let registry = story.registry.and_then(|id| snapshot.registries.get(&id)).map(|view| &view.registry);
