@@ -196,6 +196,11 @@ impl AttentionKind {
 }
 
 impl RecentPulls {
+    /// Whether more pulls have failed than were served, even if they are too few for an alert.
+    pub fn have_mostly_failed(&self) -> bool {
+        self.failed > self.served
+    }
+
     /// Says in one sentence whether pulls succeed.
     pub fn summary(&self) -> String {
         let total = counted(self.served + self.failed, "pull");
@@ -219,11 +224,28 @@ impl Attention {
     /// Sums up the list in one or two sentences. It says that nothing needs attention only if the list is complete.
     pub fn summary(&self) -> String {
         let found = match self.problems() as u64 {
+            0 if self.is_complete && self.pulls.have_mostly_failed() => {
+                "Most of the recent pulls failed. Run `roadstead why` for the causes.".to_owned()
+            }
             0 if self.is_complete => "Nothing needs attention.".to_owned(),
             0 => "No problems were found, but the status is incomplete.".to_owned(),
             1 => "1 item needs attention.".to_owned(),
             items => format!("{} need attention.", counted(items, "item")),
         };
         if self.unchecked.is_empty() { found } else { format!("{found} Could not check {}.", list(&self.unchecked)) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn there_is_no_all_clear_while_most_pulls_fail() {
+        for (failed, expected) in [(5, "Nothing needs attention."), (11, "Most of the recent pulls failed.")] {
+            let pulls = RecentPulls { served: 5, failed, ..RecentPulls::default() };
+            let summary = Attention { pulls, is_complete: true, ..Attention::default() }.summary();
+            assert!(summary.starts_with(expected), "{summary}");
+        }
     }
 }

@@ -274,7 +274,7 @@ async fn attention(api: &Api, query: &AttentionQuery) -> Vec<Check> {
         Err(error) => return vec![Check::failed("status", &error)],
     };
 
-    let is_well = attention.problems() == 0 && attention.is_complete;
+    let is_well = attention.problems() == 0 && attention.is_complete && !attention.pulls.have_mostly_failed();
     let mut checks = vec![Check::new("status", if is_well { Passed } else { Info }, attention.summary())];
     for item in &attention.items {
         let outcome = match item.severity {
