@@ -254,9 +254,9 @@ impl<'a> Group<'a> {
         Ok(CommandOutput::new(text, rules.into_json()))
     }
 
-    /// The line that says how to get the `replaced` rules back instead of `added`. Empty if no rule is lost.
+    /// The line that says how to get the `replaced` rules back instead of `added`. Empty if nothing changes.
     fn undo_advice(&self, added: &domain::Rule, replaced: &[domain::Rule]) -> String {
-        if replaced.iter().all(|rule| rule == added) {
+        if !replaced.is_empty() && replaced.iter().all(|rule| rule == added) {
             return String::new();
         }
 

@@ -180,9 +180,9 @@ async fn an_edited_rule_keeps_its_place_and_a_warning_becomes_a_replacement() {
 async fn a_cooldown_is_added_explained_released_and_removed() {
     let (console, newer) = with_moved_tag().await;
     assert!(
-        console
-            .does(&["rule", "add", "cooldown ** 72h", "--reason", "poisoned releases", "--yes"])
-            .starts_with("Added the rule `cooldown ** 3d`.\n")
+        console.does(&["rule", "add", "cooldown ** 72h", "--reason", "poisoned releases", "--yes"]).starts_with(
+            "Added the rule `cooldown ** 3d`.\nTo undo this, run: roadstead rule delete 'cooldown ** 3d'\n"
+        )
     );
     let again = console.does(&["rule", "add", "cooldown ** 3d", "--reason", "poisoned releases"]);
     assert!(again.contains("in place of `cooldown ** 3d`"), "{again}");
