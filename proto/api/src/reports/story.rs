@@ -186,17 +186,17 @@ names! {
 }
 
 impl Cause {
-    /// What the user can do about this cause, with a command for the affected upstream or registry if one is known.
-    pub fn advice(self, upstream: Option<&str>, registry: Option<&str>) -> String {
+    /// What the user can do about this cause, with a command for the affected upstream if one is known.
+    pub fn advice(self, upstream: Option<&str>) -> String {
         let advice = self.general_advice();
-        match self.suggested_command(upstream, registry) {
+        match self.suggested_command(upstream) {
             Some(command) => format!("{advice} {command}"),
             None => advice.to_owned(),
         }
     }
 
-    /// A sentence with the command that checks or repairs the affected upstream or registry, if there is one.
-    fn suggested_command(self, upstream: Option<&str>, registry: Option<&str>) -> Option<String> {
+    /// A sentence with the command that checks or repairs the affected upstream, if there is one.
+    fn suggested_command(self, upstream: Option<&str>) -> Option<String> {
         match (self, upstream.map(shell_word)) {
             (Self::UpstreamUnavailable | Self::UpstreamTimeout, Some(name)) => Some(format!(
                 "If it keeps failing, the upstream may be misconfigured or blocked. Its maintainers can find out with \
@@ -206,9 +206,6 @@ impl Cause {
                 Some(format!("To do that, run `roadstead upstream update {name} --password-stdin`."))
             }
             (Self::Rule, Some(name)) => Some(format!("`roadstead upstream filter list {name}` shows its filters.")),
-            (Self::Rule, None) => registry.map(|name| {
-                format!("`roadstead image explain IMAGE --registry {name}` shows the rule or recall that applies.")
-            }),
             _ => None,
         }
     }

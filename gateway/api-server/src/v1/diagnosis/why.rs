@@ -84,7 +84,7 @@ pub(super) async fn search(call: &DiagnosisCall, mut query: StoryQuery) -> (Foun
 
 async fn why(call: DiagnosisCall, query: WhyQuery) -> Result<Why, ApiError> {
     let query = parse_query(&call.common, query)?;
-    let mut why = find_cause(&call.common, query, Some(&call.caller), |query| search(&call, query)).await;
+    let mut why = find_cause(query, Some(&call.caller), |query| search(&call, query)).await;
     if let Some(advice) = digest_of_another_image(&call, &why).await {
         why.advice = advice;
     }
@@ -126,14 +126,13 @@ async fn why_without_token(call: AnonymousCall, query: WhyQuery) -> Result<Why, 
         return Err(ApiError::Unauthorized);
     }
 
-    Ok(find_cause(&call.common, query, None, |query| search_anonymous(&call, query)).await)
+    Ok(find_cause(query, None, |query| search_anonymous(&call, query)).await)
 }
 
 /// Finds the recorded failed pull that explains an error text from a user. If no recent record matches the text, any
 /// recent failure of the same image is used. This is needed because a client hides the error of a failed mirror: it
 /// tries the next registry, and prints only that registry's error.
 async fn find_cause<F: Future<Output = (FoundStories, bool)>>(
-    common: &CommonServices,
     query: StoryQuery,
     caller: Option<&AuthenticatedPrincipal>,
     search: impl Fn(StoryQuery) -> F,
@@ -145,7 +144,7 @@ async fn find_cause<F: Future<Output = (FoundStories, bool)>>(
     {
         let is_certain = query.terms.identify(retry);
         found.stories.insert(0, attempt);
-        return Why { is_certain, ..build_answer(common, &SearchTerms::default(), found, is_complete, caller) };
+        return Why { is_certain, ..build_answer(&SearchTerms::default(), found, is_complete, caller) };
     }
 
     // The user's error text may not come from Roadstead: if a mirror fails, the client tries the next registry and
@@ -164,12 +163,12 @@ async fn find_cause<F: Future<Output = (FoundStories, bool)>>(
         let (mut found, is_complete) = search(recent).await;
         found.stories.retain(|story| !is_from_hub || story.account == ANONYMOUS);
         if !found.stories.is_empty() {
-            let why = build_answer(common, &terms, found, is_complete, caller);
+            let why = build_answer(&terms, found, is_complete, caller);
             return Why { is_certain: false, advice: why.advice + WENT_ON + hint, ..why };
         }
     }
 
-    let why = build_answer(common, &query.terms, found, is_complete, caller);
+    let why = build_answer(&query.terms, found, is_complete, caller);
     Why { is_certain: why.is_certain && !is_from_hub, advice: why.advice + hint, ..why }
 }
 
@@ -231,7 +230,6 @@ async fn search_anonymous(call: &AnonymousCall, query: StoryQuery) -> (FoundStor
 }
 
 fn build_answer(
-    common: &CommonServices,
     terms: &SearchTerms,
     found: FoundStories,
     is_complete: bool,
@@ -273,10 +271,8 @@ fn build_answer(
         requests: count.requests,
         first_at: count.first_at.into(),
     };
-    let registry =
-        stories.first().and_then(|story| story.registry).map(|id| common.snapshots.current().registry_argument(id));
     let advice = match cause {
-        Some(cause) => cause.advice(stories.first().and_then(story::Story::upstream), registry.as_deref()),
+        Some(cause) => cause.advice(stories.first().and_then(story::Story::upstream)),
         None => without_cause.to_owned(),
     };
 
