@@ -134,18 +134,20 @@ fn explanation(why: &Why, terms: &SearchTerms) -> String {
     };
 
     let has_known_error = !terms.has_no_error();
+    let mut text = String::new();
     let outcome = if !story.failed {
         "The client got what it requested. "
     } else if !has_known_error {
         "The log contains no known pull error, but a pull of its image failed. "
     } else if story.cause == Cause::Rule {
-        // The summary already says that the pull is denied.
+        // The summary is in the present tense, but the rule may have been deleted since.
+        let _ = writeln!(text, "At {} UTC, a pull was refused for this reason:", time(&story.at));
         ""
     } else {
         "The pull failed. "
     };
 
-    let mut text = paragraph(0, &format!("{outcome}{}", why.summary));
+    text += &paragraph(0, &format!("{outcome}{}", why.summary));
     text += &paragraph(0, &why.advice);
     if has_known_error && !why.is_certain {
         text.push_str("This is the most recent request that matches the text. It may belong to a different pull.\n");

@@ -94,7 +94,8 @@ async fn why_mentions_a_fallback_only_for_a_client_that_may_have_one() {
 
         let answer = console.does(&["why", &format!("{REPOSITORY}:{TAG}")]);
 
-        assert!(answer.starts_with("The pull is denied: "), "{answer}");
+        assert!(answer.starts_with("At "), "{answer}");
+        assert!(answer.contains(" UTC, a pull was refused for this reason:\nThe pull is denied: "), "{answer}");
         assert_eq!(answer.contains("as a mirror"), is_mentioned, "{answer}");
     }
 }
