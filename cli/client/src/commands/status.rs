@@ -98,11 +98,15 @@ pub(super) fn next_step(item: &AttentionItem) -> String {
 
 fn attention_text(attention: &Attention) -> String {
     let indent = " ".repeat(LABEL_WIDTH);
+    // All output is wrapped for a terminal later, where a digest can be shortened to keep its command on one line.
+    let is_terminal = terminal::widths().stdout.is_some();
+    let width = if is_terminal { usize::MAX } else { terminal::text_width().saturating_sub(LABEL_WIDTH) };
+
     let mut text = format!("{}\n", shown(&attention.summary()));
     for item in &attention.items {
         // In a pipe, the summary stays on one line for `grep`. The advice is only for people, also in a pager or a log.
         text += &format!("{:<LABEL_WIDTH$}{}\n", item.severity.name(), shown(&item.summary));
-        for line in wrapped(&shown(&next_step(item)), terminal::text_width().saturating_sub(LABEL_WIDTH)) {
+        for line in wrapped(&shown(&next_step(item)), width) {
             text += &format!("{indent}{line}\n");
         }
     }

@@ -26,12 +26,15 @@ pub(super) fn columns(text: &str) -> usize {
 pub fn wrapped(text: &str, width: usize) -> Vec<String> {
     let mut lines = Vec::new();
     for mut rest in text.split('\n') {
+        let mut earlier_backticks: usize = 0;
         while columns(rest) > width {
+            let is_outside = |at: &usize| (earlier_backticks + rest[..*at].matches('`').count()).is_multiple_of(2);
             let spaces = || rest.match_indices(' ').map(|(at, _)| at);
             let fitting = || spaces().take_while(|at| columns(&rest[..*at]) <= width);
-            let outside_command = fitting().filter(|at| rest[..*at].matches('`').count().is_multiple_of(2)).last();
+            let outside_command = fitting().filter(is_outside).last();
             let Some(end) = outside_command.or_else(|| fitting().last()).or_else(|| spaces().next()) else { break };
 
+            earlier_backticks += rest[..end].matches('`').count();
             lines.push(rest[..end].to_owned());
             rest = &rest[end + 1..];
         }
@@ -80,7 +83,8 @@ fn fitted_line(line: &str, width: usize) -> String {
 
     let indent = columns(start);
     let room = width - indent;
-    let text = if longest_word(text) > room { with_short_digests(text) } else { text.to_owned() };
+    let is_too_wide = longest_word(text).max(longest_command(text)) > room;
+    let text = if is_too_wide { with_short_digests(text) } else { text.to_owned() };
     if longest_word(&text) > room {
         return wrapped(format!("{start}{text}").trim_start(), width).join("\n");
     }
@@ -119,6 +123,12 @@ fn continued(command: &str, width: usize) -> String {
 
 fn longest_word(text: &str) -> usize {
     text.split(' ').map(columns).max().unwrap_or(0)
+}
+
+/// The width of the longest `roadstead` command in a text, with its backticks and a punctuation mark.
+fn longest_command(text: &str) -> usize {
+    let commands = text.split('`').skip(1).step_by(2).filter(|span| span.starts_with("roadstead "));
+    commands.map(|command| columns(command) + "``.".len()).max().unwrap_or(0)
 }
 
 /// Shortens each digest in a text to its first digits.
@@ -167,5 +177,16 @@ mod tests {
         let expected =
             "To restore it, run:\n  roadstead rule create \\\n    'deny a/b until 2030-01-01' \\\n    --reason old";
         assert_eq!(fitted(line, Some(40)), expected);
+    }
+
+    #[test]
+    fn a_digest_is_shortened_to_keep_its_command_on_one_line() {
+        let line = format!("Run `roadstead image who sha256:{}`.", "a".repeat(64));
+        assert_eq!(fitted(&line, Some(80)), "Run `roadstead image who sha256:aaaaaaaaaaaa`.");
+    }
+
+    #[test]
+    fn a_command_stays_whole_after_one_that_is_too_long() {
+        assert_eq!(wrapped("`aaaa bbbb cc` `d e f`", 10), ["`aaaa bbbb", "cc`", "`d e f`"]);
     }
 }
