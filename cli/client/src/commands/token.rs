@@ -1,6 +1,6 @@
 //! `roadstead token`: creates, lists, rotates and revokes access tokens.
 
-use std::fs::{File, OpenOptions, Permissions};
+use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
@@ -178,9 +178,12 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
             let names = Names::of_groups(api).await?;
             let created = acceptance.call(api, "create the token", v1::CREATE_TOKEN.fields(&fields)).await?;
 
+            let is_replaced = file.as_ref().is_some_and(|file| file.existing.is_some());
             if let Some(path) = file.and_then(|file| file.save(&created.token)) {
+                let replaced =
+                    if is_replaced { format!("Replaced the existing file {path}.\n") } else { String::new() };
                 let details = properties(&names.columns(&COLUMNS), &created.common);
-                let text = format!("{details}\nThe secret is in {path}.\n");
+                let text = format!("{details}\n{replaced}The secret is in {path}.\n");
                 say(CommandOutput::new(text, json!({"id": created.common.id, "file": path})));
                 return Ok(());
             }
@@ -299,28 +302,50 @@ async fn rotate(api: &Api, flags: RotateFlags, say: impl Fn(CommandOutput)) -> R
     Ok(())
 }
 
-/// The file that `--out` names. Its content is unchanged until the secret is saved.
+/// The file that `--out` names. It is neither created nor changed until the secret is saved.
 struct SecretFile {
     path: PathBuf,
-    file: File,
+    existing: Option<File>,
 }
 
 impl SecretFile {
     fn open(path: PathBuf) -> Result<Self> {
-        let file =
-            open_token_file(&path).with_context(|| format!("cannot open {} for the new secret", path.display()))?;
-        Ok(Self { path, file })
+        // A new file is created only to see whether that is possible.
+        let existing = match create_token_file(&path) {
+            Ok(_) => fs::remove_file(&path).map(|()| None),
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => open_token_file(&path).map(Some),
+            Err(error) => Err(error),
+        };
+        let existing = existing.with_context(|| format!("cannot open {} for the new secret", path.display()))?;
+        Ok(Self { path, existing })
     }
 
     /// Writes the secret, and returns the file's path. After a failure, the caller must show the secret instead.
     fn save(self, secret: &str) -> Option<String> {
         let path = self.path.display().to_string();
-        if let Err(error) = overwrite(self.file, secret) {
+        let written = match self.existing {
+            Some(file) => overwrite(file, secret),
+            None => write_new(&self.path, secret),
+        };
+        if let Err(error) = written {
             progress(format_args!("cannot write {path}: {error}; store the secret yourself"));
             return None;
         }
         Some(path)
     }
+}
+
+fn create_token_file(path: &Path) -> io::Result<File> {
+    OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
+}
+
+/// Writes a new file, and removes it again if it is incomplete.
+fn write_new(path: &Path, token: &str) -> io::Result<()> {
+    let written = overwrite(create_token_file(path)?, token);
+    if written.is_err() {
+        let _ = fs::remove_file(path);
+    }
+    written
 }
 
 /// Opens the file to overwrite it in place, so that its owner does not change.
@@ -337,8 +362,10 @@ fn open_token_file(path: &Path) -> io::Result<File> {
 }
 
 fn overwrite(mut file: File, token: &str) -> io::Result<()> {
-    file.set_len(0)?;
-    writeln!(file, "{token}")?;
+    // The file is not emptied first, so that a failed write does not lose the previous secret.
+    let line = format!("{token}\n");
+    file.set_len(line.len() as u64)?;
+    file.write_all(line.as_bytes())?;
     file.sync_all()
 }
 

@@ -79,4 +79,10 @@ async fn a_new_token_is_written_to_a_private_file() {
     // Repeating the command fails because the name is taken, and must not destroy the only copy of the secret.
     console.fails(1, &["token", "create", "shop", "--out", "shop.token"]);
     assert_eq!(std::fs::read_to_string(&path).unwrap(), secret);
+
+    console.fails(1, &["token", "create", "shop", "--out", "other.token"]);
+    assert!(!console.env.path("other.token").exists());
+
+    let replaced = console.does(&["token", "create", "other", "--out", "shop.token"]);
+    assert!(replaced.contains("Replaced the existing file") && !printed.contains("Replaced"), "{replaced}");
 }
