@@ -389,7 +389,7 @@ async fn a_questionable_setting_is_only_information_and_only_for_its_group() {
 
     let items = api.reader().get(ATTENTION).await.body["items"].clone();
     let [pin, rule] = &items.as_array().unwrap()[..] else { panic!("{items}") };
-    assert!(pin["summary"].as_str().unwrap().contains("1 pin without an end date"), "{pin}");
+    assert!(pin["summary"].as_str().unwrap().contains("1 pin without an end date, for "), "{pin}");
     assert!(rule["summary"].as_str().unwrap().contains("`deny quay.io/**` never applies"), "{rule}");
     assert_eq!((&rule["kind"], &rule["severity"]), (&json!("questionable_setting"), &json!("info")));
     assert_other_group_sees_nothing(&api).await;

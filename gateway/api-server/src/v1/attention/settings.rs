@@ -135,9 +135,9 @@ fn endless_pins(scope: &Scope<'_>, group: &Group) -> Option<AttentionItem> {
     pins.retain(|rule| rule.effect == Effect::Pin && rule.until.is_none());
     let example = pins.first()?.image.as_str();
 
+    let link = if pins.len() == 1 { "for" } else { "including one for" };
     let pins = counted(pins.len() as u64, "pin");
-    let summary =
-        format!("The rules{} have {pins} without an end date, such as of {example}.", scope.in_group(group.id));
+    let summary = format!("The rules{} have {pins} without an end date, {link} {example}.", scope.in_group(group.id));
     let advice = "A pinned tag gets no security updates until you run `roadstead image unpin`.";
     Some(AttentionItem {
         command: Some(format!("roadstead rule list{}", scope.group_flag(group.id))),
