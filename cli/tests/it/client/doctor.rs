@@ -93,7 +93,7 @@ async fn doctor_says_how_to_configure_a_client() {
     let told = console.doctor(&[]);
     assert!(!told.out.contains("podman"), "this is a Docker runner: {told:?}");
     assert!(told.out.contains("ok  docker    configured to pull images of docker.io"), "{told:?}");
-    assert!(told.out.contains("refusals are not enforced for docker.io"), "{told:?}");
+    assert!(told.out.contains("refusals are not enforced"), "{told:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -143,6 +143,7 @@ async fn refused_images_never_run_although_the_origin_has_them() {
         assert_eq!(sandbox.run(&run(engine, &format!("docker.io/{recalled}"))), GREETING, "{engine}");
         let report = sandbox.fails(&format!("roadstead doctor --refused library/denied:1 --with {engine}"));
         assert!(report.contains("got the image from elsewhere"), "{report}");
+        assert!(report.contains("client-config mode enforce"), "{report}");
     }
     sandbox.until(&format!("roadstead image who {recalled} | grep token:open-pool"));
     assert_runner_token_stayed_secret(&runner);

@@ -271,10 +271,10 @@ impl ClientState {
         if with_fallback.is_empty() {
             return Some(self.check(Info, "is configured without a fallback"));
         }
-        let says = format!(
-            "warning: refusals are not enforced for {}, because it falls back to another registry",
-            hosts(&with_fallback)
-        );
+
+        let is_partial = with_fallback.len() < routes.len();
+        let scope = if is_partial { format!(" for {}", hosts(&with_fallback)) } else { String::new() };
+        let says = format!("warning: refusals are not enforced{scope}, because it falls back to another registry");
         Some(self.check(Warning, says))
     }
 

@@ -245,6 +245,11 @@ impl TestPull {
 
         // The recorded refusal may be another machine's, so the client's own error has to name Roadstead too.
         match result {
+            Ok(()) if is_refused && *mode == Mode::Fallback => check(
+                Failed,
+                "was refused by Roadstead, but the client got the image from elsewhere. To prevent that, run \
+                 `roadstead client-config mode enforce`",
+            ),
             Ok(()) if is_refused => {
                 check(Failed, "was refused by Roadstead, but the client got the image from elsewhere")
             }
