@@ -433,6 +433,7 @@ mod tests {
     #[test]
     fn the_first_line_of_a_trial_is_the_answer() {
         let harmless = RuleTrial { days: 7, upstream_pulls: 100_000, is_complete: true, ..RuleTrial::default() };
+        let unused = RuleTrial { upstream_pulls: 0, ..harmless.clone() };
         let harmful = RuleTrial { pulls: 91_240, pullers: 212, teams: 1, ..harmless.clone() };
         for (trial, rule, expected) in [
             (
@@ -440,6 +441,7 @@ mod tests {
                 "warn a",
                 "It would have added a warning to no pulls in the last 7 days, out of 100,000 pulls in total.\n",
             ),
+            (&unused, "deny a", "It would have refused no pulls in the last 7 days.\n"),
             (&harmful, "deny a", "It would have refused 91,240 pulls by 1 team in the last 7 days.\n"),
         ] {
             let text = summary(trial, &rule.parse().unwrap());

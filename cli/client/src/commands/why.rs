@@ -118,7 +118,7 @@ fn list(why: &Why) -> String {
         return "No failed or slow requests in the last 7 days are visible to this token.\n".to_owned();
     }
 
-    let counts: Vec<_> = why.last_hour.iter().map(|count| format!("{} {}", count.requests, count.cause)).collect();
+    let counts: Vec<_> = why.last_hour.iter().map(|count| format!("{} ({})", count.requests, count.cause)).collect();
     let counts = if counts.is_empty() { "none".to_owned() } else { counts.join(", ") };
     let table = rows(&COLUMNS, &why.stories);
     format!(

@@ -304,6 +304,7 @@ impl RuleTrial {
         let teams = counted(self.teams, "team");
 
         match (self.pullers, self.pulls) {
+            (0, _) if self.upstream_pulls == 0 => format!("It would have {verb} no pulls {period}"),
             (0, _) => {
                 format!(
                     "It would have {verb} no pulls {period}, out of {} in total",

@@ -109,7 +109,9 @@ impl HeldTag {
             (None, None) if self.state == TagState::WaitingForAcceptance => {
                 "hold of the repository after a recall".to_owned()
             }
-            (None, None) => "recall".to_owned(),
+            (None, None) => {
+                return self.reason.as_ref().map_or_else(|| "recall".to_owned(), |reason| format!("recall ({reason})"));
+            }
         };
         let teams = self.rule.as_ref().and_then(|rule| rule.teams.as_ref());
         let teams = teams.map(|teams| format!(" for {}", teams.join(", "))).unwrap_or_default();

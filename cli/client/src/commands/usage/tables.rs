@@ -4,7 +4,7 @@ use roadstead_api::{
     ManifestDownloads, PullLimitUse, Saved, Savings, Time, TrafficGrouping, TrafficOwner, TrafficSpan,
 };
 use roadstead_cli_common::text_forms::{UNKNOWN, aligned};
-use roadstead_proto::text::counted;
+use roadstead_proto::text::{count, counted};
 
 use crate::names::{GROUP, NamedColumn, Names};
 use crate::output::{cell, rows, size, time};
@@ -40,7 +40,7 @@ pub(crate) fn savings(savings: &Savings, by: TrafficGrouping, names: &Names) -> 
         let saved = &part.saved;
         let mut line = vec![
             owner(&part.owner, by, names),
-            cell(saved.pulls),
+            count(saved.pulls),
             size(saved.served_bytes),
             size(saved.downloaded_bytes),
             signed_size(saved.saved_bytes),
