@@ -168,7 +168,7 @@ def build(base):
 def test_a_docker_in_docker_sidecar_builds_unchanged_names(directory):
     node = Node(directory)
     with origins_and_roadstead(node) as roadstead:
-        for image in ("library/alpine:3.20", "library/debian:12", "library/hello-world:latest", "org/tool:1"):
+        for image in ("library/alpine:3.20", "library/debian:12", "library/hello-world:latest", "org/tool:1", "library/rotated:1", "library/fallback:1"):
             node.publish(image, f"echo {image} >root/name")
         node.publish("library/docker:28-dind", DIND, DIND_CONFIG)
         node.publish("actions/actions-runner:latest", RUNNER, {"User": "runner"})
@@ -193,11 +193,11 @@ def test_a_docker_in_docker_sidecar_builds_unchanged_names(directory):
         wait_until(lambda: "403 Forbidden" in run("kubectl", "events", "--for", "pod/denied").stdout, "the kubelet's pull is refused")
         run("kubectl", "delete", "pod", "denied")
 
-        # A new secret reaches the running sidecar.
+        # A new secret reaches the running sidecar. Its builder keeps the settings for the names that it has just used.
         node.as_admin(commands("rotate").replace("token rotate", "token rotate --overlap 0s"))
         wait_until(lambda: job(build("alpine:3.20"), check=False).returncode, "the previous secret is refused")
         node.shell(commands("node"))
-        job(build("alpine:3.20"))
+        job(build("rotated:1"))
 
         # In an outage, a new machine is held back only in enforce mode. `--root` gives the script a machine without any files.
         roadstead.kill()
@@ -210,7 +210,7 @@ def test_a_docker_in_docker_sidecar_builds_unchanged_names(directory):
         node.shell("aws ssm put-parameter --name /roadstead/linux-runners/mode --type String --value fallback --overwrite")
         node.shell(new_machine)
         node.shell(commands("node"))
-        job(build("hello-world"))
+        job(build("fallback:1"))
         wait_until(node.direct_requests, "the origin has logged the sidecar's pull")
 
 

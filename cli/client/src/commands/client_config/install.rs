@@ -45,6 +45,8 @@ for a host, it carries that setting over, or names it and asks for confirmation.
 
 const OTHER_USERS: &str =
     "Other users who have configured podman have their own files. Run this command as each of them.";
+const CACHED_BY_BUILDER: &str =
+    "`docker build` keeps the previous mode for recently used base images. To end that at once, restart Docker.";
 const CANNOT_READ: &str = "cannot read the client's configuration (you may need sudo)";
 
 // Not a doc comment: clap would print it.
@@ -294,6 +296,9 @@ pub(super) fn switch(flags: &ModeFlags, host: Machine, say: impl Fn(CommandOutpu
     if !of_root.is_empty() {
         let text = format!("Only root can switch {}. Run this command with sudo too.", list(&of_root));
         if clients.is_empty() { failures.push(text) } else { warnings.push(text) }
+    }
+    if clients.contains(&Client::Docker.name()) {
+        warnings.push(CACHED_BY_BUILDER.to_owned());
     }
     if clients.contains(&Client::Podman.name()) {
         warnings.push(OTHER_USERS.to_owned());
