@@ -15,6 +15,9 @@ use crate::bounded_list::BoundedList;
 /// 40,000.
 const MANIFEST_DESCRIPTORS_MAX: usize = 4096;
 
+/// The most blobs of one manifest that the metadata records. Each takes two rows, and images have at most 127 layers.
+const RECORDED_BLOBS_MAX: usize = 500;
+
 /// The fields of OCI and Docker manifests and indexes that the cache needs. Lists may be `null`, since Go writes empty
 /// ones so.
 #[derive(Deserialize, Default)]
@@ -52,8 +55,8 @@ fn parse_descriptor(text: &RawValue, kind: ContentKind) -> Option<Descriptor> {
 }
 
 /// Returns the descriptors of the manifests and then of the blobs that a manifest refers to, for the metadata store. Invalid
-/// descriptors are skipped, and at most [`DESCRIPTORS_PER_MANIFEST`] are returned. Content beyond that limit can still
-/// be pulled, but the cache does not know in advance which upstream has it.
+/// descriptors are skipped. At most [`DESCRIPTORS_PER_MANIFEST`] are returned, of which at most half are blobs. Content
+/// beyond these limits can still be pulled, but the cache does not know in advance which upstream has it.
 pub fn children(bytes: &[u8]) -> Vec<Descriptor> {
     let outline = ManifestOutline::of(bytes);
     let BoundedList(layers) = outline.layers.unwrap_or_default();
@@ -62,7 +65,7 @@ pub fn children(bytes: &[u8]) -> Vec<Descriptor> {
     let manifests = ListedManifests::of(bytes).manifests.into_iter();
     let blobs = outline.config.into_iter().chain(layers).chain(other_blobs);
     let blobs = blobs.filter_map(|child| parse_descriptor(child, ContentKind::Blob));
-    manifests.chain(blobs).take(DESCRIPTORS_PER_MANIFEST).collect()
+    manifests.chain(blobs.take(RECORDED_BLOBS_MAX)).take(DESCRIPTORS_PER_MANIFEST).collect()
 }
 
 /// The blobs that clients download from the registry for an image or artifact. Foreign layers (with `urls`) are left
@@ -346,7 +349,7 @@ mod tests {
     fn long_lists_are_truncated_without_parsing_the_rest() {
         let many =
             format!(r#"{{"layers":[{}]}}"#, vec![format!(r#"{{"digest":"{DIGEST}","size":2}}"#); 5000].join(","));
-        assert_eq!(children(many.as_bytes()).len(), DESCRIPTORS_PER_MANIFEST);
+        assert_eq!(children(many.as_bytes()).len(), RECORDED_BLOBS_MAX);
         assert_eq!(remote_blobs(many.as_bytes()).len(), MANIFEST_DESCRIPTORS_MAX);
         let deep = format!(r#"{{"layers":{}}}"#, "[".repeat(1_000_000));
         assert!(children(deep.as_bytes()).is_empty());
