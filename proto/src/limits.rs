@@ -367,8 +367,6 @@ pub const REFETCH_PAUSE: Duration = Duration::from_mins(1);
 pub const BUCKET_RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// Time between two warnings of the same kind, if their cause can occur with every request.
 pub const WARNING_EVERY: Duration = Duration::from_mins(10);
-/// Time between two warnings about a fault that lasts until an operator acts.
-pub const OUTAGE_WARNING_EVERY: Duration = Duration::from_mins(1);
 /// How long each of the last steps of a shutdown waits for open requests, such as health probes or the export of spans.
 /// It is short, because a single server refuses connections meanwhile.
 pub const LAST_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
