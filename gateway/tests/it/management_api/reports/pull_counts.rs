@@ -68,6 +68,8 @@ async fn a_pull_counts_once_however_a_client_reaches_the_image() {
         &[(Method::GET, image.digest())],
     ] {
         api.request_manifests(requests).await;
+        // A request is a hit only once the earlier download is recorded.
+        api.gateway.all_recorded().await;
     }
 
     let counts = api.counts_after_all_requests().await;
