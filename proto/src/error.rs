@@ -7,8 +7,6 @@ pub enum ErrorCode {
     InvalidArgument,
     /// The requested object does not exist.
     NotFound,
-    /// The client is not authenticated.
-    Unauthenticated,
     /// The client lacks the permission.
     PermissionDenied,
     /// The current state does not allow the request. Examples are a conflict, a lease that is no longer held, and a
