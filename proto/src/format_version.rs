@@ -24,8 +24,7 @@ impl OtherFormat {
         if self.found > FORMAT_VERSION {
             "A newer release wrote it: upgrade Roadstead"
         } else {
-            "A build from before release 0.1 wrote it: start with an empty data directory and an empty bucket. To keep the \
-             configuration, run `roadstead export` with that build and `roadstead apply` with this one"
+            "No release has written this format: start with an empty data directory and an empty bucket"
         }
     }
 }

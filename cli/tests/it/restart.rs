@@ -53,7 +53,7 @@ async fn data_of_an_older_format_is_refused_and_left_untouched() {
 
         let (status, error) = refused(env.serve(&[]));
         assert_eq!(status, Some(1), "{error}");
-        assert!(error.contains("it has format 1") && error.contains("`roadstead export`"), "{error}");
+        assert!(error.contains("it has format 1") && error.contains("empty data directory"), "{error}");
         assert!(before == contents(), "the start with an older {marker} has changed files");
     }
 }
