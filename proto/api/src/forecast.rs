@@ -237,7 +237,7 @@ mod tests {
     fn explained(changes: &Value, of_upstream: &Value) -> Explanation {
         let mut explained = json!({
             "registry_id": 1, "image": "a:1", "repository": "a", "name": "docker.io/library/a", "reference": "1",
-            "freshness": "absent",
+            "freshness": "absent", "history": [], "checks": [], "required_checks": [],
             "asked_first": 1, "stored": false, "needs_token": true, "stored_elsewhere": false, "stored_images": [], "steps": [],
             "upstreams": [{
                 "id": 1, "name": "hub", "url": "", "position": 1, "eligibility": "allowed", "cached": false, "not_here": false,

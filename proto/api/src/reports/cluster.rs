@@ -133,7 +133,6 @@ pub struct ClusterNode {
     /// Whether the node belongs to the cluster from before the last restore. The gateway does not use such a node.
     pub is_outdated: bool,
     /// Whether the node is running, but none of the addresses in this gateway's configuration leads to it.
-    #[serde(default)]
     pub is_unconfigured: bool,
     /// Why the node did not respond, or is not used; null if it works.
     pub error: Option<String>,

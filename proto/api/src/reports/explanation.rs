@@ -82,7 +82,6 @@ impl Explanation {
 
 /// How the group's rules affect a pull.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
 pub struct RuleOutcome {
     /// The full name and tag of the requested image, if a rule replaces it.
     pub replaces: Option<String>,
@@ -114,15 +113,12 @@ pub struct TagDigest {
     /// Whether someone has recalled or released the digest; null if nobody has.
     pub decision: Option<DecisionKind>,
     /// Whether a hold of the repository keeps the digest from the tag.
-    #[serde(default)]
     pub awaits_acceptance: bool,
     /// Whether the digest has waited during a hold, and the upstream has not named it for the tag since.
-    #[serde(default)]
     pub awaits_confirmation: bool,
     /// A required check that the digest has not passed; null if there is none.
     pub missing_check: Option<String>,
     /// The required checks that the digest has passed.
-    #[serde(default)]
     pub passed_checks: Vec<String>,
 }
 
@@ -263,7 +259,6 @@ pub struct Pulled {
     /// Whether the audit log has a successful request for the image.
     pub pulled: bool,
     /// Whether such a request came from the caller's own address.
-    #[serde(default)]
     pub is_from_caller: bool,
     /// The gateway's current time, in milliseconds since the Unix epoch.
     pub now_ms: u64,

@@ -38,7 +38,6 @@ pub struct Images {
     /// Counts of the images that match the query. The filters `only` and `state` are ignored for these counts.
     pub matching: ImageCounts,
     /// How many of the matching images are in each state, the most serious first. Unused states are left out.
-    #[serde(default)]
     pub states: Vec<ImageStateCount>,
     /// The number of all images. Of the filters, only `image` applies.
     pub total_images: u64,
@@ -75,7 +74,6 @@ pub struct ImageCounts {
     /// The number of images whose last pull failed.
     pub failing: u64,
     /// The number of images from which clients have pulled only signatures and other attachments.
-    #[serde(default)]
     pub attachments: u64,
 }
 
@@ -105,10 +103,8 @@ pub struct Image {
     /// in responses about a single image.
     pub state: Option<TagState>,
     /// The number of tags in that state; 0 if all tags are serving.
-    #[serde(default)]
     pub tags_in_state: u64,
     /// Whether pulls of at least one of those tags fail. If false, each of them still serves a digest.
-    #[serde(default)]
     pub refuses_pulls: bool,
     /// When the image was last pulled. If no pull is recorded, when it was downloaded.
     pub last_used_at: Time,

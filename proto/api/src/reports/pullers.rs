@@ -56,7 +56,6 @@ pub struct Pullers {
     pub pullers: Vec<Puller>,
     /// The clients that were refused, and that may have pulled the image from its origin instead. Their `digest` is
     /// empty if the request was refused before it was known.
-    #[serde(default)]
     pub refused: Vec<Puller>,
     /// The machines behind the tokens in `pullers`. Absent unless the query names a digest and sets `with_machines`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -63,7 +63,6 @@ pub struct FullRegistry {
     /// Whether this virtual registry serves the pulls whose path names no virtual registry.
     pub default_mirror: bool,
     /// The number of images that failed in the registry's last scheduled warm-up (a download ahead of pulls).
-    #[serde(default)]
     pub warm_up_failures: u64,
 }
 

@@ -141,7 +141,6 @@ pub struct Caller {
     /// The caller's group; an admin has access to all.
     pub group_id: u64,
     /// Whether the installation has no other group. The commands and the web interface then do not mention groups.
-    #[serde(default)]
     pub is_only_group: bool,
     /// The caller's role.
     pub role: Role,
@@ -151,7 +150,6 @@ pub struct Caller {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_previous_secret: bool,
     /// Whether the server has the setting `public_url`. Otherwise it derives its address from each request.
-    #[serde(default)]
     pub has_public_url: bool,
 }
 

@@ -254,6 +254,7 @@ mod tests {
                 {"platform": "linux/arm64", "blobs": 3, "stored_blobs": 1, "bytes": 0},
             ],
             "needs_token": true, "stored_elsewhere": false, "steps": [],
+            "history": [], "checks": [], "required_checks": [],
             "upstreams": [
                 {"id": 1, "name": "inner", "url": "https://inner.example", "position": 1, "eligibility": "denied",
                  "rule": {"index": 1, "effect": "deny", "image": "library/**", "tag": null, "instead": "inner/alpine", "reason": "from the hub"},
