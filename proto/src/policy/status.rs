@@ -23,7 +23,7 @@ pub enum TagState {
     FailedCheck,
     WaitingForCheck,
     /// A cooldown holds the digest.
-    Held,
+    InCooldown,
     Pinned,
     Serving,
 }
@@ -113,7 +113,8 @@ impl ImageRules {
             .map(|seen| seen.first_seen_at)
             .min();
 
-        let held = TagStatus { since, rule: obstacle.rule().map(|entry| entry.rule.clone()), ..status(TagState::Held) };
+        let held =
+            TagStatus { since, rule: obstacle.rule().map(|entry| entry.rule.clone()), ..status(TagState::InCooldown) };
         Some(match obstacle {
             Obstacle::Recalled(recall) => {
                 let reason = recall.reason.as_ref().map(ToString::to_string);
@@ -194,8 +195,8 @@ mod tests {
             ("warn a.io/b", TagState::Serving, Some(1)),
             ("deny a.io/b", TagState::Denied, None),
             (pin.as_str(), TagState::Pinned, Some(2)),
-            ("cooldown ** 3d", TagState::Held, Some(9)),
-            ("cooldown ** 20d strict", TagState::Held, None),
+            ("cooldown ** 3d", TagState::InCooldown, Some(9)),
+            ("cooldown ** 20d strict", TagState::InCooldown, None),
             (SIGNED, TagState::WaitingForCheck, Some(9)),
         ] {
             let rules = rules(&[rule], Vec::new());

@@ -162,7 +162,7 @@ async fn the_page_and_the_list_show_a_recall_and_the_digest_that_is_served_inste
     eventually("the list shows the recall", is_listed).await;
     let list = alice.open("/ui/images?status=recalled").await.html;
     assert!(list.contains("badge warn") && !list.contains("badge bad"), "the older digest is still served: {list}");
-    assert!(alice.open("/ui/images?status=held").await.html.contains("No images match this filter"));
+    assert!(alice.open("/ui/images?status=in_cooldown").await.html.contains("No images match this filter"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

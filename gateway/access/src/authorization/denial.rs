@@ -153,7 +153,7 @@ impl Denial {
             Reason::Unaccepted { .. } => TagState::WaitingForAcceptance,
             Reason::Unchecked(_, Unchecked { progress: CheckProgress::Failed(_), .. }) => TagState::FailedCheck,
             Reason::Unchecked(..) => TagState::WaitingForCheck,
-            Reason::Held { .. } | Reason::Unconfirmed(_) | Reason::UnconfirmedSinceHold => TagState::Held,
+            Reason::Held { .. } | Reason::Unconfirmed(_) | Reason::UnconfirmedSinceHold => TagState::InCooldown,
             Reason::Rule(_) | Reason::NoAllowedTag(_) | Reason::NotAllowed { .. } | Reason::Worker => TagState::Denied,
         }
     }

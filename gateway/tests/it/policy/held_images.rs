@@ -24,7 +24,7 @@ async fn held_tag(api: &ApiFixture, state: &str) -> Value {
 #[tokio::test]
 async fn a_tag_in_a_cooldown_is_listed_until_its_newest_digest_is_released() {
     let api = with_held_image().await;
-    let held = held_tag(&api, "held").await;
+    let held = held_tag(&api, "in_cooldown").await;
     assert_eq!((&held["name"], &held["tag"]), (&json!("corp.example/app"), &json!("1")));
     assert_eq!((&held["newest"], &held["served"]), (&json!(image(2).digest()), &json!(image(1).digest())));
     assert!(held["since"].as_str().unwrap() < held["until"].as_str().unwrap(), "{held}");

@@ -18,7 +18,7 @@ names! {
         /// The newest digest is waiting for a required check.
         WaitingForCheck = "waiting_for_check",
         /// A cooldown holds the newest digest.
-        Held = "held",
+        InCooldown = "in_cooldown",
         /// The tag is pinned to a digest.
         Pinned = "pinned",
         /// The newest digest is served.
@@ -89,7 +89,7 @@ impl TagState {
             Self::WaitingForAcceptance => "Waiting for acceptance",
             Self::FailedCheck => "Failed check",
             Self::WaitingForCheck => "Waiting for check",
-            Self::Held => "In cooldown",
+            Self::InCooldown => "In cooldown",
             Self::Pinned => "Pinned",
             Self::Serving => "Serving",
         }

@@ -347,13 +347,13 @@ pub(super) fn output(explained: Received<Explanation>, done: &str) -> CommandOut
 fn history_table(explained: &Explanation) -> String {
     let line = |(position, seen): (usize, &TagDigest)| {
         let is_served = Some(&seen.digest) == explained.digest.as_ref() && explained.refused.is_none();
-        let held = seen.held_until.as_ref().map(|until| format!("held until {}", time(until)));
+        let cooldown = seen.held_until.as_ref().map(|until| format!("in cooldown until {}", time(until)));
         let states = [
             (position == 0).then(|| "current".to_owned()),
             is_served.then(|| "served".to_owned()),
             seen.awaits_acceptance.then(|| "waiting for acceptance".to_owned()),
             seen.awaits_confirmation.then(|| "arrived during a hold, not confirmed since".to_owned()),
-            held,
+            cooldown,
             seen.decision.map(|kind| kind.to_string()),
             seen.missing_check.as_ref().map(|check| format!("has not passed {}", cell(check))),
         ];

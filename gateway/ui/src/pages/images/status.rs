@@ -15,7 +15,7 @@ fn sign_of(state: TagState) -> Sign {
     match state {
         TagState::Denied | TagState::Recalled | TagState::FailedCheck => Sign::Bad,
         TagState::WaitingForAcceptance | TagState::WaitingForCheck => Sign::Warn,
-        TagState::Held | TagState::Pinned => Sign::Dot,
+        TagState::InCooldown | TagState::Pinned => Sign::Dot,
         TagState::Serving => Sign::Well,
     }
 }
@@ -144,8 +144,8 @@ mod tests {
         for (state, is_served, expected) in [
             (TagState::Recalled, true, Sign::Warn),
             (TagState::WaitingForCheck, true, Sign::Warn),
-            (TagState::Held, true, Sign::Dot),
-            (TagState::Held, false, Sign::Bad),
+            (TagState::InCooldown, true, Sign::Dot),
+            (TagState::InCooldown, false, Sign::Bad),
         ] {
             assert_eq!(withheld_sign(state, is_served), expected, "{state:?}");
         }

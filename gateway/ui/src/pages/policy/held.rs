@@ -104,7 +104,7 @@ fn actions(scope: &Scope, held: &HeldTag) -> Vec<(&'static str, String)> {
     let release = ("Release", scope.link_with(RELEASE, Fields::of("image", image)));
     match held.state {
         TagState::WaitingForAcceptance => vec![("Accept", accept_address(scope.group.id, &held.name)), release],
-        TagState::Held | TagState::FailedCheck | TagState::WaitingForCheck => vec![release],
+        TagState::InCooldown | TagState::FailedCheck | TagState::WaitingForCheck => vec![release],
         TagState::Denied | TagState::Recalled | TagState::Pinned | TagState::Serving => Vec::new(),
     }
 }
