@@ -414,6 +414,10 @@ impl MembershipChanges {
                     Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
                         ChangeMembershipError::InProgress(pending),
                     ))) => self.wait_committed(pending.membership_log_id.map_or(0, |id| id.index)).await?,
+                    // A new leader must first commit an entry of its own term. The confirmation waits for that.
+                    Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
+                        ChangeMembershipError::UncommittedLeaderLog(_),
+                    ))) => self.leadership.confirm().await?,
                     Err(error) => return Err(unavailable(error)),
                 }
             }

@@ -103,6 +103,27 @@ async fn a_leader_transfers_the_leadership_before_it_is_removed() {
     assert_eq!(reason, format!("node {first} was removed from the cluster"));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_member_can_be_removed_before_the_new_leader_has_committed_anything() {
+    const ROUND_TRIP: Duration = Duration::from_millis(200);
+    let mut cluster = GrpcCluster::group(3).await;
+    let lost = cluster.leader(&[1, 2, 3]).await;
+    let [successor, behind] = others(lost)[..] else { panic!("there are three members") };
+    bootstrap(&cluster.meta(lost)).await;
+    cluster.stop(behind).await;
+    put_tokens(&cluster.meta(lost), 0..20).await;
+
+    // The member that is behind confirms the new leader in one round trip, but needs several to get its log.
+    cluster.crash(lost).await;
+    cluster.delay(behind, ROUND_TRIP);
+    cluster.start(behind).await;
+    cluster.until("a leader is elected", || cluster.node(successor).status().role == Role::Leader).await;
+    tokio::time::sleep(ROUND_TRIP * 3 / 2).await;
+
+    cluster.remove(successor, lost).await.expect("it is removed");
+    assert_eq!(cluster.node(successor).status().voters, others(lost));
+}
+
 async fn transfer(cluster: &GrpcCluster, by: u64, to: u64) -> Result<u64, tonic::Status> {
     let response = cluster.admin(by).transfer_leader(pb::TransferLeaderRequest { to }).await;
     response.map(|response| response.into_inner().leader)
