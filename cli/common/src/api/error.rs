@@ -108,6 +108,7 @@ impl ApiError {
         let status = body.code.status();
         match body.code {
             ApiErrorCode::NotFound => Self::NotFound { action, missing },
+            ApiErrorCode::Forbidden => Self::Forbidden { action },
             ApiErrorCode::UnknownEndpoint | ApiErrorCode::MethodNotAllowed => Self::Unsupported { action, url },
             _ if is_refusal(status) => Self::Refused { action, reason, body: Some(body) },
             _ => Self::of_status(action, url, status, Some(reason), origin),
@@ -115,7 +116,7 @@ impl ApiError {
     }
 
     /// Maps an HTTP error response to an `ApiError` by its status alone. `message` is the error text from the response
-    /// body. A 404 without an error code comes from a different server, such as a proxy without a route.
+    /// body. A 403 or 404 without an error code comes from a different server, such as a firewall or a proxy.
     pub(super) fn of_status(
         action: String,
         url: String,
@@ -126,9 +127,9 @@ impl ApiError {
         match status.as_u16() {
             300..=399 => Self::NotRoadstead { action, url, what: format!("{status}, a redirect") },
             401 => Self::Unauthorized { action, advice: advice_of_token(origin, &url), url },
-            403 => Self::Forbidden { action },
-            404 => {
-                let what = message.map_or_else(|| "404 without a message".to_owned(), |text| format!("404: {text}"));
+            code @ (403 | 404) => {
+                let what =
+                    message.map_or_else(|| format!("{code} without a message"), |text| format!("{code}: {text}"));
                 Self::NotRoadstead { action, url, what }
             }
             _ if is_refusal(status) => {

@@ -29,3 +29,13 @@ fn the_404_of_a_proxy_does_not_mean_that_an_object_is_gone() {
     let message = Some("404 Not found".to_owned());
     assert!(!ApiError::of_status(text(), text(), StatusCode::NOT_FOUND, message, origin).is_not_found());
 }
+
+#[test]
+fn the_403_of_a_proxy_is_not_blamed_on_the_token() {
+    let (text, origin) = (String::new, &TokenSource::None);
+    let own = Box::new(ErrorBody::new(ApiErrorCode::Forbidden, "in any words"));
+    assert!(matches!(ApiError::of_code(text(), text(), own, text(), text(), origin), ApiError::Forbidden { .. }));
+
+    let of_proxy = ApiError::of_status(text(), text(), StatusCode::FORBIDDEN, None, origin);
+    assert!(matches!(of_proxy, ApiError::NotRoadstead { .. }), "{of_proxy}");
+}
