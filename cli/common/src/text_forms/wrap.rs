@@ -25,7 +25,11 @@ pub(super) fn columns(text: &str) -> usize {
 /// Wraps a text at `width` columns, and returns at least one line. A command in backticks stays on one line if it fits.
 pub fn wrapped(text: &str, width: usize) -> Vec<String> {
     let mut lines = Vec::new();
-    for mut rest in text.split('\n') {
+    for line in text.split('\n') {
+        let mut rest = line.trim_start_matches(' ');
+        let indent = &line[..line.len() - rest.len()];
+        let width = width.saturating_sub(indent.len());
+
         let mut earlier_backticks: usize = 0;
         while columns(rest) > width {
             let is_outside = |at: &usize| (earlier_backticks + rest[..*at].matches('`').count()).is_multiple_of(2);
@@ -35,10 +39,10 @@ pub fn wrapped(text: &str, width: usize) -> Vec<String> {
             let Some(end) = outside_command.or_else(|| fitting().last()).or_else(|| spaces().next()) else { break };
 
             earlier_backticks += rest[..end].matches('`').count();
-            lines.push(rest[..end].to_owned());
+            lines.push(format!("{indent}{}", &rest[..end]));
             rest = &rest[end + 1..];
         }
-        lines.push(rest.to_owned());
+        lines.push(format!("{indent}{rest}"));
     }
     lines
 }
@@ -183,6 +187,11 @@ mod tests {
     fn a_digest_is_shortened_to_keep_its_command_on_one_line() {
         let line = format!("Run `roadstead image who sha256:{}`.", "a".repeat(64));
         assert_eq!(fitted(&line, Some(80)), "Run `roadstead image who sha256:aaaaaaaaaaaa`.");
+    }
+
+    #[test]
+    fn a_line_continues_with_its_own_indentation() {
+        assert_eq!(wrapped("aaa bbb\n  cc dd", 5), ["aaa", "bbb", "  cc", "  dd"]);
     }
 
     #[test]
