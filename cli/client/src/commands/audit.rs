@@ -6,7 +6,6 @@ use roadstead_api::{AuditQuery, AuditRow, Record, RecordKind, Time, TrafficFilte
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::named;
 use roadstead_cli_common::exit::progress;
-use roadstead_cli_common::text_forms::wrapped;
 use roadstead_proto::time::Timestamp;
 use serde_json::json;
 
@@ -23,7 +22,8 @@ The search continues until it has covered the period or reached --limit. Press C
 that it has found so far.
 
 Maintainers see their own group's records, and admins see all records. A change shows its old and new values, but
-never a password. With `--output json`, a pull has one record for each manifest that the client requested.
+never a password. Only failures have a result. With `--output json`, a pull has one record for each manifest that the
+client requested, which also names the upstream and says whether the cache had it.
 
 Examples:
   roadstead audit --kind change --upstream docker-hub
@@ -50,14 +50,11 @@ pub struct Flags {
     limit: u16,
 }
 
-/// Longer details, such as warnings, continue on further lines, so that they do not squeeze the other columns.
-const DETAIL_WIDTH: usize = 46;
-
 const COLUMNS: [Column<AuditRow>; 4] = [
     ("TIME (UTC)", |row| seconds(&row.first().at)),
     ("WHO", |row| cell(row.who())),
     ("WHAT", what),
-    ("RESULT", |row| cell(row.result())),
+    ("RESULT", |row| if row.has_failed() { cell(row.result()) } else { String::new() }),
 ];
 
 fn what(row: &AuditRow) -> String {
@@ -67,8 +64,7 @@ fn what(row: &AuditRow) -> String {
         lines[0] = lines[0].replace(&by_digest, &short_image(pull.shown_name(), &pull.reference));
     }
 
-    let details = row.details().into_iter().flat_map(|detail| wrapped(&cell(detail), DETAIL_WIDTH));
-    lines.extend(details.map(|line| format!("  {line}")));
+    lines.extend(row.details().into_iter().map(|detail| format!("  {}", cell(detail))));
     if row.is_unverified() {
         lines.push("  The file that holds this record may have been modified.".to_owned());
     }

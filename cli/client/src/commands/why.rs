@@ -104,13 +104,13 @@ fn image(story: &Story) -> String {
 const COLUMNS: [Column<Story>; 6] = [
     ("TIME (UTC)", |story| time(&story.at)),
     ("REQUEST", |story| cell(&story.request_id)),
+    ("CAUSE", |story| cell(story.cause)),
+    ("IMAGE", image),
+    ("WHO", |story| optional(story.who.as_ref())),
     ("RESULT", |story| match story.status {
         Some(status) if status >= 400 => cell(status),
         _ => if story.failed { "interrupted" } else { "served" }.to_owned(),
     }),
-    ("CAUSE", |story| cell(story.cause)),
-    ("WHO", |story| optional(story.who.as_ref())),
-    ("IMAGE", image),
 ];
 
 fn list(why: &Why) -> String {

@@ -96,3 +96,16 @@ async fn pipes_get_full_values_and_files_are_never_wrapped() {
     assert!(!shown.contains(console.env.image.digest()) && shown.contains(" ago"), "{shown}");
     assert_eq!(on_terminal(&console, "export"), console.does(&["export"]));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_row_keeps_its_image_and_leaves_out_what_is_normal() {
+    let console = Console::new().await;
+    console.env.pull(&console.roadstead, TAG).await;
+    console.until(|| console.does(&["audit"]).contains("pulled")).await;
+    assert!(!on_terminal(&console, "audit").contains("RESULT"));
+
+    console.env.get(&console.roadstead, "manifests/missing").await;
+    console.until(|| console.does(&["audit"]).contains("not found")).await;
+    let failures = on_terminal(&console, "why");
+    assert!(failures.lines().any(|row| row.contains(" ago ") && row.contains(":missing")), "{failures}");
+}

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use roadstead_api::{GroupName, Machines, Puller, Pullers, PullersQuery, v1};
 use roadstead_cli_common::api::Api;
+use roadstead_cli_common::text_forms::UNKNOWN;
 use roadstead_proto::text::{count, short_id};
 use serde_json::json;
 
@@ -84,7 +85,8 @@ async fn read(api: &Api, query: &PullersQuery) -> Result<Pullers> {
 
 const COLUMNS: [Column<Puller>; 8] = [
     ("GROUP", |puller| puller.group_id.to_string()),
-    ("TEAM", |puller| cell(&puller.team)),
+    // A token that belongs to no team counts as a team of its own.
+    ("TEAM", |puller| if puller.team == puller.who { UNKNOWN.to_owned() } else { cell(&puller.team) }),
     ("WHO", |puller| cell(&puller.who)),
     ("IMAGE", |puller| joined(puller.tagged_names())),
     ("DIGEST", |puller| cell(short_id(&puller.digest)) + if puller.is_recalled { " (recalled)" } else { "" }),
