@@ -40,3 +40,14 @@ async fn the_overview_status_and_doctor_show_the_same_items_and_warnings_fail_ne
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_overview_gives_no_all_clear_while_most_of_a_few_pulls_fail() {
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
+
+    env.get(&roadstead, "manifests/missing").await;
+
+    assert_eq!(admin.open("/ui/").await.headline(), "Overview Most pulls failed");
+}

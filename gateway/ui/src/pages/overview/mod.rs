@@ -6,7 +6,7 @@ use askama::Template;
 use axum::Router;
 use axum::response::{Html, IntoResponse as _};
 use axum::routing::{get, post};
-use roadstead_api::{AttentionQuery, FullRegistry, v1};
+use roadstead_api::{AttentionQuery, FullRegistry, RecentPulls, v1};
 
 use self::savings::SavingsSection;
 use super::attention::AttentionList;
@@ -81,6 +81,9 @@ impl Status {
         let badge = match list.badge() {
             _ if pulls.as_ref().is_some_and(|pulls| pulls.is_failing) => Badge::new(Sign::Bad, "Pulls are failing"),
             Some(badge) => badge,
+            None if pulls.as_ref().is_some_and(RecentPulls::have_mostly_failed) => {
+                Badge::new(Sign::Warn, "Most pulls failed")
+            }
             None if is_complete => Badge::new(Sign::Well, "No issues"),
             None => Badge::new(Sign::Waiting, "Status incomplete"),
         };
