@@ -47,7 +47,6 @@ async function story({ newPage, inspect, step }) {
   await step("the visitor finds the affected teams, and recalls the digest", async () => {
     await go("Next", "Find out who pulled it, and recall it");
     await row("acme/platform/").waitFor();
-    await click("Recall…");
     await page.getByLabel("Reason").fill("Steals CI credentials");
     await click("Recall digest");
     await headline(`Digest ${compromised} Recalled`);

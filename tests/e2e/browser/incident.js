@@ -48,7 +48,6 @@ async function story({ newPage, inspect, step }) {
   });
 
   await step("the recall stops further pulls", async () => {
-    await click("Recall…");
     await page.getByLabel("Reason").fill("Steals credentials");
     await click("Recall digest");
     await headline(`Digest ${short} Recalled`);
