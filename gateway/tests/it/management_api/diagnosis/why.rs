@@ -209,6 +209,24 @@ async fn the_status_line_of_a_refusal_has_its_reason_and_leads_to_its_story() {
     assert_eq!(api.reader().story(&format!("403 {phrase}")).await["cause"], "rule");
 }
 
+/// After a 403 for a digest, containerd asks for the same digest as a blob.
+#[tokio::test]
+async fn containerds_second_request_does_not_hide_a_recall() {
+    let (api, image) = with_image().await;
+    api.gateway.get(&manifest("a", "1")).await;
+    let recall = json!({ "digests": [image.digest()], "reason": "steals credentials" });
+    assert_eq!(api.admin().post("/api/v1/groups/1/decisions/recall", recall).await.status, 200);
+
+    assert_eq!(api.gateway.get(&manifest("a", image.digest())).await.status, 403);
+    assert_eq!(api.gateway.get(&blob("a", image.digest())).await.status, 404);
+    let later = api.gateway.get(&manifest("other", "1")).await;
+    api.maintainer().story(id(&later)).await;
+
+    let why = api.maintainer().why(&format!("a@{}", image.digest())).await;
+    let causes: Vec<_> = why["stories"].as_array().unwrap().iter().map(|story| &story["cause"]).collect();
+    assert_eq!(causes, ["rule"]);
+}
+
 #[tokio::test]
 async fn a_long_image_name_does_not_push_the_reason_out_of_the_status_line() {
     for (status, end_of_reason) in [(500, "shows the cause for this request id"), (451, "its upstream registry")] {
