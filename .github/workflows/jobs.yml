@@ -62,6 +62,8 @@ jobs:
       - name: Prepare
         run: |
           git config --global --add safe.directory "$PWD"
+          # With cgroup v2, the tests could not start their own containers otherwise.
+          .ci/lib/delegate-cgroup /sys/fs/cgroup
           rustup component add clippy rustfmt
           curl -fsSL https://micro.mamba.pm/api/micromamba/linux-64/2.3.2 | tar -xj -C /usr/local bin/micromamba
       - run: cargo xtask "$JOB"
