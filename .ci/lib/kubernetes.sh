@@ -28,10 +28,12 @@
 # The machine offers the processors that it has. With two, the default requests of Roadstead's chart (1.75) leave no room for the
 # additional gateway of an upgrade, which stays Pending: lower `resources.requests.cpu` in the values.
 #
-# Needs root, Debian, micromamba, and cgroup v1.
+# Needs root, Debian, micromamba, and writable cgroups. With cgroup v2, `up` runs delegate-cgroup on /sys/fs/cgroup, which `down` does not
+# undo. There, only `up`, single pods and `down` have been tested, with and without a container; the chart has run only with cgroup v1.
 set -euo pipefail
 
 self=$(realpath "$0")
+delegate=$(dirname "$self")/delegate-cgroup
 for part in conda tools; do
     # shellcheck source=/dev/null
     source "$(dirname "$self")/$part.sh"
@@ -68,7 +70,7 @@ install_programs() {
 # Prints the first process of the namespaces, if it runs. A process number alone could have been given to another process.
 first_process() {
     local pid
-    pid=$(cat "$dir/pid" 2>/dev/null) && grep -qsxF "$pid" "$(head -n 1 "$dir/cgroups")/cgroup.procs" && echo "$pid"
+    pid=$(cat "$dir/pid" 2>/dev/null) && grep -qsxF "$pid" "$(head -n 1 "$dir/cgroups")"{,/init}/cgroup.procs && echo "$pid"
 }
 
 run() { # COMMAND...
@@ -119,7 +121,7 @@ up() {
     local cannot="this machine cannot run a kubelet"
     ((EUID == 0)) || fail "$cannot: that needs root"
     unshare --net --mount --pid --cgroup --fork true || fail "$cannot: it may not create namespaces; a container has to be privileged"
-    [[ -w /sys/fs/cgroup/memory ]] || fail "$cannot: this script needs writable cgroups of version 1; see own_cgroups"
+    [[ -w /sys/fs/cgroup/memory || -w /sys/fs/cgroup/cgroup.procs ]] || fail "$cannot: that needs writable cgroups"
     [[ ! -e $dir ]] || fail "$dir exists: run \`down\` first"
     install_programs
     mkdir -p "$dir"/{bin,logs,pki,images,cni,certs.d,volumes,var/lib,var/log}
@@ -310,9 +312,16 @@ YAML
 
 # The kubelet creates /kubepods at the top of each hierarchy: outside of the caller's limits, and shared with any other kubelet. So this
 # moves to new cgroups below the caller's, which a cgroup namespace then shows as the top.
-# Cgroup v2 would need one such group, its controllers delegated, and the processes in a group below it.
 own_cgroups() {
     local controllers path cgroup file
+    # With cgroup v2, the new group is at the top: the caller's group has processes, so it cannot pass on controllers.
+    if [[ -e /sys/fs/cgroup/cgroup.controllers ]]; then
+        "$delegate" /sys/fs/cgroup
+        cgroup=/sys/fs/cgroup/kubernetes-$$
+        echo "$cgroup" >>"$dir/cgroups"
+        mkdir "$cgroup"
+        echo $$ >"$cgroup/cgroup.procs"
+    fi
     while IFS=: read -r _ controllers path; do
         [[ -n $controllers && -d /sys/fs/cgroup/${controllers#name=} ]] || continue
         cgroup=/sys/fs/cgroup/${controllers#name=}${path%/}/kubernetes-$$
@@ -324,15 +333,16 @@ own_cgroups() {
         fi
         echo $$ >"$cgroup/cgroup.procs"
     done <<<"$(cat /proc/$$/cgroup)"
-    exec unshare --net --mount --pid --uts --ipc --cgroup --fork --kill-child "$self" first-process
+    exec unshare --cgroup "$delegate" "$cgroup" unshare --net --mount --pid --uts --ipc --fork --kill-child "$self" first-process
 }
 
 own_mounts() {
-    local controllers setting
+    local controllers setting type=tmpfs
+    if [[ -e /sys/fs/cgroup/cgroup.controllers ]]; then type=cgroup2; fi
     mount -t proc proc /proc
     # /sys shows the interfaces of the namespace that mounted it.
     mount -t sysfs sysfs /sys
-    mount -t tmpfs tmpfs /sys/fs/cgroup
+    mount -t $type $type /sys/fs/cgroup
     while IFS=: read -r _ controllers _; do
         [[ -n $controllers ]] || continue
         mkdir "/sys/fs/cgroup/${controllers#name=}"
