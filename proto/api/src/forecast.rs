@@ -102,7 +102,7 @@ pub fn obstacle(explained: &Explanation, seen: &TagDigest) -> Option<TagState> {
         return Some(TagState::WaitingForAcceptance);
     }
 
-    let Some(check) = &seen.missing_check else { return seen.held_until.as_ref().map(|_| TagState::InCooldown) };
+    let Some(check) = &seen.missing_check else { return seen.cooldown_until.as_ref().map(|_| TagState::InCooldown) };
     let result = explained.by_rules.checks.iter().find(|result| result.digest == seen.digest && result.check == *check);
     let has_failed = result.is_some_and(|result| result.state == CheckState::Failed);
     Some(if has_failed { TagState::FailedCheck } else { TagState::WaitingForCheck })
@@ -127,7 +127,7 @@ pub fn delay_sentence(explained: &Explanation, time: &dyn Fn(&Time) -> String) -
         TagState::WaitingForAcceptance => "waits until a maintainer accepts the repository".to_owned(),
         TagState::FailedCheck => format!("failed the check “{check}”"),
         TagState::WaitingForCheck => format!("is waiting for the check “{check}”"),
-        TagState::InCooldown => format!("is in cooldown until {}", time(newest.held_until.as_ref()?)),
+        TagState::InCooldown => format!("is in cooldown until {}", time(newest.cooldown_until.as_ref()?)),
         _ => return None,
     };
     Some(format!("The newest image, {}, {delay}.", short_id(&newest.digest)))

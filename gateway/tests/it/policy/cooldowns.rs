@@ -111,7 +111,7 @@ async fn a_strict_cooldown_refuses_a_held_digest_and_its_platforms_but_not_its_l
 
     let explained = api.explained("app:1").await;
     assert_eq!(
-        [&explained["digest"], &explained["history"][0]["held_until"]],
+        [&explained["digest"], &explained["history"][0]["cooldown_until"]],
         [image(1).digest(), "1970-01-09T00:16:40.000Z"]
     );
     assert!(explained["steps"].to_string().contains("is held until 1970-01-09T00:16:40Z"), "{explained}");

@@ -28,8 +28,8 @@ async fn the_history_has_each_digest_with_its_first_time_and_outlasts_a_restart(
     let mut api = with_two_digests().await;
     api.gateway.restart().await;
     let history = json!([
-        { "digest": image(2).digest(), "first_seen_at": "1970-01-03T00:16:40.000Z", "held_until": null, "missing_check": null, "passed_checks": [], "decision": null, "awaits_acceptance": false, "awaits_confirmation": false },
-        { "digest": image(1).digest(), "first_seen_at": "1970-01-02T00:16:40.000Z", "held_until": null, "missing_check": null, "passed_checks": [], "decision": null, "awaits_acceptance": false, "awaits_confirmation": false },
+        { "digest": image(2).digest(), "first_seen_at": "1970-01-03T00:16:40.000Z", "cooldown_until": null, "missing_check": null, "passed_checks": [], "decision": null, "awaits_acceptance": false, "awaits_confirmation": false },
+        { "digest": image(1).digest(), "first_seen_at": "1970-01-02T00:16:40.000Z", "cooldown_until": null, "missing_check": null, "passed_checks": [], "decision": null, "awaits_acceptance": false, "awaits_confirmation": false },
     ]);
     assert_eq!(api.explained("app:1").await["history"], history);
 }

@@ -109,7 +109,7 @@ pub struct TagDigest {
     /// When Roadstead first saw the tag point to this digest.
     pub first_seen_at: Time,
     /// When the cooldown for this new digest expires; null if no rule holds it back.
-    pub held_until: Option<Time>,
+    pub cooldown_until: Option<Time>,
     /// Whether someone has recalled or released the digest; null if nobody has.
     pub decision: Option<DecisionKind>,
     /// Whether a hold of the repository keeps the digest from the tag.

@@ -88,7 +88,7 @@ fn held_digest<'a>(explained: &'a Explanation, start: Option<&String>) -> Result
         let is_skipped = explained.refused.is_some() || explained.digest.as_ref() != Some(&seen.digest);
         let has_cooldown = explained.by_rules.selected_by.as_ref().is_some_and(|by| by.rule.effect == Effect::Cooldown);
         let may_be_held = has_cooldown && (history.len() == 1 || (is_skipped && start.is_some()));
-        let is_held_by_rule = seen.held_until.is_some() || seen.missing_check.is_some() || may_be_held;
+        let is_held_by_rule = seen.cooldown_until.is_some() || seen.missing_check.is_some() || may_be_held;
         seen.awaits_acceptance || seen.awaits_confirmation || (seen.decision.is_none() && is_held_by_rule)
     };
 

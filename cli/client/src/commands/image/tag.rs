@@ -232,7 +232,7 @@ fn pin_rule(flags: &PinFlags, explained: &Explanation) -> Result<Rule> {
     let served = history.iter().position(|seen| Some(&seen.digest) == explained.digest.as_ref()).unwrap_or(0);
     let before = history.iter().skip(served + 1).find(|seen| {
         let has_waited = seen.awaits_acceptance || seen.awaits_confirmation;
-        seen.held_until.is_none() && seen.missing_check.is_none() && !seen.is_recalled() && !has_waited
+        seen.cooldown_until.is_none() && seen.missing_check.is_none() && !seen.is_recalled() && !has_waited
     });
     let digest = match (digest, explained.pin().and_then(|pin| pin.digest.as_ref())) {
         (Some(start), _) => &find_by_prefix(explained, start)?.digest,
@@ -300,7 +300,7 @@ fn cannot_roll_back(explained: &Explanation, served: usize, options: &str, image
         Some(earlier) if earlier.awaits_acceptance || earlier.awaits_confirmation => {
             "has no usable one: a hold has kept its previous digest waiting"
         }
-        Some(earlier) if earlier.held_until.is_some() => "has no usable one: a cooldown holds its previous digest",
+        Some(earlier) if earlier.cooldown_until.is_some() => "has no usable one: a cooldown holds its previous digest",
         Some(_) => "has no usable one: its previous digest has not passed a required check",
     };
     format!(
@@ -347,7 +347,7 @@ pub(super) fn output(explained: Received<Explanation>, done: &str) -> CommandOut
 fn history_table(explained: &Explanation) -> String {
     let line = |(position, seen): (usize, &TagDigest)| {
         let is_served = Some(&seen.digest) == explained.digest.as_ref() && explained.refused.is_none();
-        let cooldown = seen.held_until.as_ref().map(|until| format!("in cooldown until {}", time(until)));
+        let cooldown = seen.cooldown_until.as_ref().map(|until| format!("in cooldown until {}", time(until)));
         let states = [
             (position == 0).then(|| "current".to_owned()),
             is_served.then(|| "served".to_owned()),

@@ -104,7 +104,7 @@ impl<'a> History<'a> {
             return Some("Not confirmed by the upstream since the hold".to_owned());
         }
 
-        let until = seen.held_until.as_ref()?;
+        let until = seen.cooldown_until.as_ref()?;
         Some(format!("Cooldown ends {}", super::forecast::near_time(&self.visit.clock, until)))
     }
 

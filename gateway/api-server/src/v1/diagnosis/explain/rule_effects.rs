@@ -184,9 +184,9 @@ fn describe(
     let decision = recall.or_else(|| rules.decision_on(digest));
 
     let facts = evidence.facts_of(digest);
-    let (mut held_until, mut missing_check) = (None, None);
+    let (mut cooldown_until, mut missing_check) = (None, None);
     if !is_served && decision.is_none() && tag.subject().is_none() {
-        held_until = rules.cooldown(tag).and_then(|rule| rules.held_until(rule, seen));
+        cooldown_until = rules.cooldown(tag).and_then(|rule| rules.held_until(rule, seen));
         let mut required = rules.required(Some(tag), rules.now()).map(|(_, check)| check);
         missing_check = required.find(|check| !facts.has_passed(check, Some(tag)));
     }
@@ -214,7 +214,7 @@ fn describe(
         (None, Some(check)) => {
             Some(Step::new(StepKind::Routing, format!("The newer image {digest} has not passed the check `{check}`.")))
         }
-        (None, None) => match held_until {
+        (None, None) => match cooldown_until {
             Some(until) => Some(steps::held(digest, &time_text(until))),
             None => rules.cooldown(tag).map(|_| steps::held_is_unconfirmed(digest)),
         },
@@ -223,7 +223,7 @@ fn describe(
     let shown = TagDigest {
         digest: digest.to_string(),
         first_seen_at: seen.first_seen_at.into(),
-        held_until: held_until.map(Into::into),
+        cooldown_until: cooldown_until.map(Into::into),
         decision: decision.map(|decision| decision.kind.into()),
         awaits_acceptance,
         awaits_confirmation,
