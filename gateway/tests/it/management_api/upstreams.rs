@@ -493,3 +493,18 @@ async fn the_api_of_gitlab_does_not_report_the_ttl_of_owned_names_as_forever() {
     let stored = api.maintainer().get(&format!("/api/v1/upstreams/{}", created.id())).await;
     assert_eq!(stored.body["ttl_seconds"], 1);
 }
+
+#[tokio::test]
+async fn a_second_upstream_for_an_address_cannot_escape_the_rules_for_its_host() {
+    const PATH: &str = "/api/v1/registries/1/upstreams";
+    let api = ApiFixture::open().await;
+    let first = json!({ "name": "corp.example", "url": "http://127.0.0.1:1" });
+    assert_eq!(api.maintainer().post(PATH, first).await.status, 201);
+
+    let mut second = json!({ "name": "second", "url": "http://127.0.0.1:1", "owns": ["acme/**"] });
+    let refused = api.maintainer().post(PATH, second.clone()).await;
+    assert!(refused.status == 400 && refused.body.to_string().contains("must be corp.example"), "{:?}", refused.body);
+
+    second["stands_for"] = json!("corp.example");
+    assert_eq!(api.maintainer().post(PATH, second).await.status, 201);
+}

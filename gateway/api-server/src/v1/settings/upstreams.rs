@@ -159,7 +159,7 @@ async fn create(call: SettingsCall, id: u64, fields: UpstreamSpec) -> Result<Ful
     let registry = call.load_registry(id).await?;
     let settings = upstreams::new_settings(&call, fields.with_defaults(call.caller.role)).await?;
     let configuration = call.configuration().await?;
-    check_new_name(&configuration, registry.group, &settings)?;
+    check_new(&configuration, registry.group, &settings)?;
 
     let (upstream, configuration) = upstreams::create(&call, registry.id, settings).await?;
     reply(&call, &configuration, &upstream)
@@ -170,17 +170,26 @@ async fn create_unlinked(call: SettingsCall, fields: UnlinkedUpstreamFields) -> 
     call.authorise(group)?;
     let settings = upstreams::new_settings(&call, fields.settings.with_defaults(call.caller.role)).await?;
     let configuration = call.configuration().await?;
-    check_new_name(&configuration, group, &settings)?;
+    check_new(&configuration, group, &settings)?;
 
     let (id, configuration) = call.save(Command::CreateUnlinkedUpstream { group, settings }).await?;
     reply(&call, &configuration, &call.upstream(&configuration, id)?)
 }
 
-/// Checks the name of a new upstream, unless the group already has a duplicate of it. The state machine refuses a
-/// duplicate, and clients respond to that refusal by reusing the existing upstream.
-fn check_new_name(configuration: &Configuration, group: GroupId, settings: &UpstreamSettings) -> Result<(), ApiError> {
-    if configuration.upstreams.iter().any(|other| other.group == group && other.settings.is_duplicate_of(settings)) {
+/// Checks the host and the name of a new upstream, unless the group already has a duplicate of it. The state machine
+/// refuses a duplicate, and clients respond to that refusal by reusing the existing upstream.
+fn check_new(configuration: &Configuration, group: GroupId, settings: &UpstreamSettings) -> Result<(), ApiError> {
+    let of_group = configuration.upstreams.iter().filter(|other| other.group == group).map(|other| &other.settings);
+    let of_source: Vec<_> = of_group.filter(|other| other.has_source_of(settings)).collect();
+    if of_source.iter().any(|other| other.is_duplicate_of(settings)) {
         return Ok(());
+    }
+
+    // Rules match full names, so they would miss the same images under another host.
+    if let Some(other) = of_source.iter().find(|other| other.host() != settings.host()) {
+        let (name, host) = (&other.name, other.host());
+        let problem = format!("must be {host}, as for upstream `{name}`, so that the same rules apply to both");
+        return Err(ApiError::field("stands_for", problem));
     }
     check_name(configuration, group, &settings.name)
 }
