@@ -120,6 +120,7 @@ fn action(visit: &Visit, item: &AttentionItem) -> Option<Action> {
         AttentionKind::LimitNear => {
             ("Read about limits", "/ui/docs/reference/limits.md#limits-that-growth-can-reach".to_owned())
         }
+        AttentionKind::Other => return None,
     };
     Some(Action { label, address })
 }

@@ -138,6 +138,9 @@ names! {
         LimitNear = "limit_near",
         /// A setting works, but is risky or has no effect. It may be intended.
         QuestionableSetting = "questionable_setting",
+        /// Any other item. Later versions add kinds, which clients should read as this one.
+        #[serde(other)]
+        Other = "other",
     }
 }
 
@@ -172,7 +175,8 @@ impl AttentionKind {
             | Self::TagsStuck
             | Self::WebhookFailing
             | Self::QuestionableSetting
-            | Self::LimitNear => false,
+            | Self::LimitNear
+            | Self::Other => false,
         }
     }
 
@@ -239,6 +243,11 @@ impl Attention {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_kind_from_a_newer_server_can_be_read() {
+        assert_eq!(serde_json::from_str::<AttentionKind>(r#""added_later""#).unwrap().name(), "other");
+    }
 
     #[test]
     fn there_is_no_all_clear_while_most_pulls_fail() {

@@ -166,8 +166,6 @@ names! {
         Storage = "storage",
         /// The gateway stopped during the response.
         GatewayStopped = "gateway_stopped",
-        /// Another failure in a gateway, the metadata or an identity provider.
-        Gateway = "gateway",
         /// Nothing failed, but the request was slow.
         Slow = "slow",
         /// The client's disk is full.
@@ -182,6 +180,9 @@ names! {
         ClientUnpack = "client_unpack",
         /// The pull fails because of the client's command, settings or daemon.
         ClientSettings = "client_settings",
+        /// Another failure in a gateway, the metadata or an identity provider. Clients read an unknown cause as this one.
+        #[serde(other)]
+        Gateway = "gateway",
     }
 }
 
@@ -287,5 +288,16 @@ impl Cause {
                 "Run `roadstead doctor` on the client machine to check the address and the certificate."
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cause_from_a_newer_server_can_be_read_but_not_requested() {
+        assert_eq!(serde_json::from_str::<Cause>(r#""added_later""#).unwrap(), Cause::Gateway);
+        assert!("added_later".parse::<Cause>().is_err());
     }
 }

@@ -143,6 +143,7 @@ fn plural(kind: AttentionKind) -> &'static str {
         AttentionKind::PreviousSecretInUse => "tokens whose previous secret is still in use",
         AttentionKind::QuestionableSetting => "settings to review",
         AttentionKind::LimitNear => "limits that are nearly reached",
+        AttentionKind::Other => "other items",
     }
 }
 

@@ -209,6 +209,12 @@ async fn the_status_line_of_a_refusal_has_its_reason_and_leads_to_its_story() {
     assert_eq!(api.reader().story(&format!("403 {phrase}")).await["cause"], "rule");
 }
 
+#[tokio::test]
+async fn a_search_for_an_unknown_cause_is_refused() {
+    let api = ApiFixture::open().await;
+    assert_eq!(api.reader().get("/api/v1/why?cause=unheard_of").await.status, 400);
+}
+
 /// After a 403 for a digest, containerd asks for the same digest as a blob.
 #[tokio::test]
 async fn containerds_second_request_does_not_hide_a_recall() {
