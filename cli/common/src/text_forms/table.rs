@@ -180,10 +180,14 @@ fn column_widths(rows: &[Vec<String>], width: usize, least_widths: &[usize]) -> 
     widths
 }
 
-/// Makes untrusted text safe to print: replaces control characters, which could move the terminal's cursor. An empty
-/// text becomes `-`.
+/// Makes untrusted text safe to print: replaces control characters, which could move the terminal's cursor or reverse
+/// the rest of the line. An empty text becomes `-`.
 pub fn shown(text: &str) -> String {
-    if text.is_empty() { UNKNOWN.to_owned() } else { text.replace(char::is_control, "?") }
+    if text.is_empty() { UNKNOWN.to_owned() } else { text.replace(is_control, "?") }
+}
+
+fn is_control(char: char) -> bool {
+    char.is_control() || matches!(char, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 #[cfg(test)]
@@ -195,6 +199,11 @@ mod tests {
         let rows = rows.iter().map(|row| row.split('|').map(str::to_owned).collect()).collect();
         let now = humantime::parse_rfc3339("2027-01-15T08:00:00Z").unwrap();
         for_terminal(rows, width, now).concat()
+    }
+
+    #[test]
+    fn untrusted_text_cannot_move_the_cursor_or_reverse_a_line() {
+        assert_eq!(shown("a\u{1b}[2J b\u{202e}c \u{2067}é"), "a?[2J b?c ?é");
     }
 
     #[test]
