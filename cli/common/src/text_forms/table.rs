@@ -46,12 +46,16 @@ fn for_terminal(mut rows: Vec<Vec<String>>, width: usize, now: SystemTime) -> Ve
     for heading in &mut rows[0] {
         *heading = heading.replace(" (UTC)", "");
     }
-
-    let shared = remove_constant_columns(&mut rows, now);
     for cell in rows.iter_mut().flatten() {
         *cell = short_cell(cell, now);
     }
+    for column in (0..count).rev() {
+        if rows.len() > 1 && rows[0].len() > 1 && rows[1..].iter().all(|row| is_blank(&row[column])) {
+            remove_column(&mut rows, column);
+        }
+    }
 
+    let shared = remove_constant_columns(&mut rows, width);
     let widths = fitting_widths(&rows, width);
     let head = &rows[0];
     let mut texts = vec![fitted(&shared, Some(width)) + &row_text(head, &widths)];
@@ -62,24 +66,25 @@ fn for_terminal(mut rows: Vec<Vec<String>>, width: usize, now: SystemTime) -> Ve
     texts
 }
 
-/// Removes the columns that are empty or have one value, except the first. Returns a paragraph with those values.
-fn remove_constant_columns(rows: &mut [Vec<String>], now: SystemTime) -> String {
+/// Removes the columns that have one value, except the first, and returns a paragraph with those values. A short table
+/// loses only as many as it must to fit into `width`, beginning with the widest.
+fn remove_constant_columns(rows: &mut [Vec<String>], width: usize) -> String {
     let mut shared = String::new();
-    for column in (1..rows[0].len()).rev() {
-        let cells: Vec<&String> = rows[1..].iter().map(|row| &row[column]).collect();
-        let Some(value) = cells.first() else { break };
+    while rows.len() > REPEATED_ROWS_MIN || fitting_widths(rows, width).len() < rows[0].len() {
+        let Some((first, others)) = rows[1..].split_first() else { break };
+        let constant = (1..first.len()).filter(|column| others.iter().all(|row| row[*column] == first[*column]));
+        let Some(column) = constant.max_by_key(|column| columns(&first[*column])) else { break };
 
-        if !cells.iter().all(|cell| is_blank(cell)) {
-            if cells.len() < REPEATED_ROWS_MIN || cells.iter().any(|cell| cell != value) {
-                continue;
-            }
-            shared = format!("{}: {}\n{shared}", rows[0][column], short_cell(value, now));
-        }
-        for row in rows.iter_mut() {
-            row.remove(column);
-        }
+        let _ = writeln!(shared, "{}: {}", rows[0][column], first[column]);
+        remove_column(rows, column);
     }
     if shared.is_empty() { shared } else { shared + "\n" }
+}
+
+fn remove_column(rows: &mut [Vec<String>], column: usize) {
+    for row in rows {
+        row.remove(column);
+    }
 }
 
 fn is_blank(cell: &str) -> bool {
@@ -100,7 +105,7 @@ fn rough_duration(seconds: u64) -> String {
         0..120 => format!("{seconds}s"),
         120..7200 => format!("{}m", seconds / 60),
         7200..172_800 => format!("{}h", seconds / 3600),
-        _ => format!("{}d", seconds / 86_400),
+        _ => format!("{}d", (seconds + 43_200) / 86_400),
     }
 }
 
@@ -208,7 +213,7 @@ mod tests {
 
     #[test]
     fn a_terminal_gets_short_digests_and_relative_times() {
-        let row = format!("sha256:{}|2027-01-15 07:55:00|2027-01-18 08:00:00", "0".repeat(64));
+        let row = format!("sha256:{}|2027-01-15 07:55:00|2027-01-18 07:59:00", "0".repeat(64));
         let table = on_terminal(&["DIGEST|SEEN (UTC)|ENDS", &row], 80);
         assert_eq!(table, "DIGEST               SEEN    ENDS\nsha256:000000000000  5m ago  in 3d\n");
     }
@@ -221,8 +226,18 @@ mod tests {
 
     #[test]
     fn columns_that_do_not_fit_a_terminal_move_below_their_row() {
-        let table = on_terminal(&["WHO|IMAGE|TEAM|PULLS", "ci|docker.io/library/node:22|shop|7"], 32);
-        assert_eq!(table, "WHO  IMAGE\nci   docker.io/library/node:22\n  TEAM: shop  PULLS: 7\n");
+        let table = on_terminal(&["WHO|IMAGE|TEAM|PULLS", "ci|docker.io/library/node:22|shop|7", "cd|go|-|1"], 32);
+        assert_eq!(table, "WHO  IMAGE\nci   docker.io/library/node:22\n  TEAM: shop  PULLS: 7\ncd   go\n  PULLS: 1\n");
+    }
+
+    #[test]
+    fn a_single_row_stays_on_one_line() {
+        let rows = ["TEAM|WHO|IMAGE|PULLS", "-|ci|docker.io/library/node:22|7"];
+        assert_eq!(
+            on_terminal(&rows, 80),
+            "WHO  IMAGE                      PULLS\nci   docker.io/library/node:22  7\n"
+        );
+        assert_eq!(on_terminal(&rows, 32), "IMAGE: docker.io/library/node:22\n\nWHO  PULLS\nci   7\n");
     }
 
     #[test]
