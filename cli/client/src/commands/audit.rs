@@ -50,12 +50,8 @@ pub struct Flags {
     limit: u16,
 }
 
-const COLUMNS: [Column<AuditRow>; 4] = [
-    ("TIME (UTC)", |row| seconds(&row.first().at)),
-    ("WHO", |row| cell(row.who())),
-    ("WHAT", what),
-    ("RESULT", |row| if row.has_failed() { cell(row.result()) } else { String::new() }),
-];
+const COLUMNS: [Column<AuditRow>; 3] =
+    [("TIME (UTC)", |row| seconds(&row.first().at)), ("WHO", |row| cell(row.who())), ("WHAT", what)];
 
 fn what(row: &AuditRow) -> String {
     let mut lines = vec![cell(row.what())];
@@ -65,6 +61,9 @@ fn what(row: &AuditRow) -> String {
     }
 
     lines.extend(row.details().into_iter().map(|detail| format!("  {}", cell(detail))));
+    if row.has_failed() {
+        lines.push(format!("  Result: {}", cell(row.result())));
+    }
     if row.is_unverified() {
         lines.push("  The file that holds this record may have been modified.".to_owned());
     }

@@ -78,7 +78,7 @@ pub async fn run(api: &Api, flags: Flags, machine: &Machine, say: impl Fn(Comman
 
     let is_list = terms.is_empty();
     let is_found = is_list || why.cause.is_some();
-    let mut text = if is_list { list(&why) } else { explanation(&why, &terms) };
+    let mut text = if is_list { list(&why, flags.cause) } else { explanation(&why, &terms) };
     if !why.is_complete {
         text.push_str("\nThe metadata nodes have no quorum, so recent requests at other gateways are missing.\n");
     }
@@ -108,14 +108,18 @@ const COLUMNS: [Column<Story>; 6] = [
     ("IMAGE", image),
     ("WHO", |story| optional(story.who.as_ref())),
     ("RESULT", |story| match story.status {
-        Some(status) if status >= 400 => cell(status),
+        Some(400..) => String::new(),
         _ => if story.failed { "interrupted" } else { "served" }.to_owned(),
     }),
 ];
 
-fn list(why: &Why) -> String {
+fn list(why: &Why, cause: Option<Cause>) -> String {
     if why.stories.is_empty() {
-        return "No failed or slow requests in the last 7 days are visible to this token.\n".to_owned();
+        let requests = match cause {
+            Some(cause) => format!("requests with the cause `{cause}`"),
+            None => "failed or slow requests".to_owned(),
+        };
+        return format!("No {requests} in the last 7 days are visible to this token.\n");
     }
 
     let counts: Vec<_> = why.last_hour.iter().map(|count| format!("{} ({})", count.requests, count.cause)).collect();

@@ -102,10 +102,13 @@ async fn a_row_keeps_its_image_and_leaves_out_what_is_normal() {
     let console = Console::new().await;
     console.env.pull(&console.roadstead, TAG).await;
     console.until(|| console.does(&["audit"]).contains("pulled")).await;
-    assert!(!on_terminal(&console, "audit").contains("RESULT"));
+    assert!(!on_terminal(&console, "audit").to_lowercase().contains("result"));
 
     console.env.get(&console.roadstead, "manifests/missing").await;
     console.until(|| console.does(&["audit"]).contains("not found")).await;
     let failures = on_terminal(&console, "why");
-    assert!(failures.lines().any(|row| row.contains(" ago ") && row.contains(":missing")), "{failures}");
+    assert!(
+        failures.contains(":missing") && !failures.contains("  IMAGE: ") && !failures.contains("RESULT"),
+        "{failures}"
+    );
 }
