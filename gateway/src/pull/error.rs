@@ -274,7 +274,7 @@ fn describe(error: &PullError) -> ErrorResponse {
         ),
         PullError::UnknownHost(host, registry) => name_unknown(&unknown_host(host, registry)),
         PullError::UnknownNamespace { namespace, .. } => name_unknown(&format!(
-            "the registry has no upstream for {namespace} (parameter ns): add an upstream with its address, \
+            "the registry has no upstream for {namespace}: link or add an upstream with its address, \
              or mark a mirror of it with `--stands-for {}`",
             shell_word(namespace)
         )),

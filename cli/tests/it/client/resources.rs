@@ -344,3 +344,17 @@ async fn outputs_have_names_and_only_those_that_the_token_may_see() {
     console.env.pull(&console.roadstead, TAG).await;
     console.until(|| console.does(&["cache", "du"]).contains("upstream default/hub")).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_command_that_unlink_prints_restores_pulls() {
+    let console = Console::new().await;
+    let printed = console.does(&["upstream", "unlink", "local", "--yes"]);
+    let (_, undo) = printed.trim_end().split_once("run: roadstead ").expect("it says how to undo the change");
+    console.env.get(&console.roadstead, "manifests/1").await;
+    let other_cause = console.does(&["why", "--cause", "rule"]);
+    assert!(other_cause.starts_with("No requests with the cause `rule`"), "{other_cause}");
+
+    console.does(&undo.split(' ').collect::<Vec<_>>());
+
+    console.env.pull(&console.roadstead, "1").await;
+}

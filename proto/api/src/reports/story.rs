@@ -247,7 +247,9 @@ impl Cause {
                 "On a runner, run `roadstead client-config install` with the runner's current token. Elsewhere, run \
                  `docker login` with a valid token. An admin can create one."
             }
-            Self::InvalidRequest => "Correct the image name. `roadstead registry list` shows the prefixes.",
+            Self::InvalidRequest => {
+                "Check the image name. `roadstead registry show` shows a registry's prefix and upstreams."
+            }
             Self::Overload => {
                 "Retry the pull later. If this keeps happening, an operator needs to raise the limit or add gateways."
             }

@@ -67,7 +67,12 @@ pub(super) async fn remove(api: &Api, upstream: &str, registry: Option<&str>, ac
 
     let action = format!("remove upstream {upstream} from registry {registry}");
     acceptance.call(api, action, v1::DELETE_LINK.id(id)).await?;
-    let text = format!("Removed upstream {upstream} from registry {registry}.\n");
+
+    let undo =
+        format!("roadstead upstream link {} --registry {}", shell_word(&upstream.name), shell_word(&registry.name));
+    let text = format!(
+        "Removed upstream {upstream} from registry {registry}.\nTo add it again, in the last position, run: {undo}\n"
+    );
     Ok(CommandOutput::new(text, json!({"registry_id": registry.id, "upstream_id": upstream.id, "position": null})))
 }
 

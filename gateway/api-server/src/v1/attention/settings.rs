@@ -158,7 +158,7 @@ fn unmatched_rules(scope: &Scope<'_>, group: &Group) -> Vec<AttentionItem> {
     let describe = |rule: &Rule| {
         let place = scope.in_group(group.id);
         let summary = format!("The rule `{rule}`{place} never applies, because no upstream serves its host.");
-        note(summary, "Correct the host in the rule, or the upstream's `stands_for`.")
+        note(summary, "Link an upstream for that host, or correct the rule or the upstream's `stands_for`.")
     };
     rules.iter().map(describe).collect()
 }
