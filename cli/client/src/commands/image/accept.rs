@@ -104,12 +104,16 @@ fn describe(hold: &RepositoryHold) -> String {
     let start =
         format!("{} has been held since {}.\nRecalled: {}", cell(&hold.name), time(&hold.since), cell(joined(recalls)));
 
-    match &hold.waiting {
+    let waiting = match &hold.waiting {
         Some(waiting) if !waiting.images.is_empty() || waiting.has_more => {
-            format!("{start}\n\nThe newest images that are waiting:\n{}", new_images(waiting))
+            format!("The newest images that are waiting:\n{}", new_images(waiting))
         }
-        _ => format!("{start}\n\nNo new image has been requested since. The upstream may have some.\n"),
-    }
+        _ => "No new image has been requested since.\n".to_owned(),
+    };
+    format!(
+        "{start}\n\n{waiting}\nThe upstream may have images that nobody has requested yet. To look for one first, \
+         run `roadstead image warm NAME:TAG`.\n"
+    )
 }
 
 /// Lists images with their whole digests, which people compare with those of an advisory.
