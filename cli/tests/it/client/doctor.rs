@@ -278,7 +278,7 @@ async fn all_commands_say_that_an_upstream_refuses_its_password() {
     let sentence = "upstream `default/hub` is failing: refused the stored credentials (401 Unauthorized)";
     let told = console.doctor(&[]);
     assert_eq!(told.code, Some(1), "{told:?}");
-    assert!(told.out.contains("NO  error     Upstream `hub` in group `default` refuses its credentials."), "{told:?}");
+    assert!(told.out.contains("NO  status    Upstream `hub` in group `default` refuses its credentials."), "{told:?}");
 
     for args in [
         &["upstream", "list"][..],

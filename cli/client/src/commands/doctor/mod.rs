@@ -282,7 +282,7 @@ async fn attention(api: &Api, query: &AttentionQuery) -> Vec<Check> {
             AttentionSeverity::Warning => Warning,
             _ => Info,
         };
-        checks.push(Check::new(item.severity.name(), outcome, format!("{} {}", item.summary, next_step(item))));
+        checks.push(Check::new("status", outcome, format!("{} {}", item.summary, next_step(item))));
     }
     checks
 }
