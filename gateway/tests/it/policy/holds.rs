@@ -440,5 +440,6 @@ async fn a_hold_is_one_item_that_needs_attention_however_many_tags_wait() {
     assert_eq!(column(&items().await, "command"), ["roadstead image accept corp.example/app"]);
 
     api.accept_app().await;
-    assert!(!items().await.to_string().contains("repository_held"));
+    let left = items().await.to_string();
+    assert!(!left.contains("repository_held") && !left.contains("accepts the repository"), "{left}");
 }

@@ -54,14 +54,21 @@ fn cause(row: &TagRow, now: Timestamp) -> Option<&'static str> {
     }
 }
 
+/// Whether a row is out of date, because the hold that it waits for has ended. Rows may be some minutes old.
+fn is_accepted_since(scope: &Scope<'_>, row: &TagRow) -> bool {
+    let views = scope.registries.iter().filter(|view| row.registries.contains(&view.registry.id));
+    let mut holds = views.flat_map(|view| view.decisions.open_holds());
+    row.status.state == TagState::WaitingForAcceptance && !holds.any(|hold| hold.name == row.name)
+}
+
 fn describe(scope: &Scope<'_>, group: GroupId, rows: &[TagRow]) -> Option<AttentionItem> {
     // A held repository has an item of its own.
     let mut holds = holds::visible(scope);
     holds.retain(|(covered, _)| *covered == group);
     let has_item = |row: &&TagRow| holds.iter().any(|(_, hold)| hold.name == row.name);
 
-    let held: Vec<_> =
-        rows.iter().filter(|row| !has_item(row)).filter_map(|row| Some((row, cause(row, scope.now)?))).collect();
+    let listed = rows.iter().filter(|row| !has_item(row) && !is_accepted_since(scope, row));
+    let held: Vec<_> = listed.filter_map(|row| Some((row, cause(row, scope.now)?))).collect();
     let (worst, why) = *held.iter().min_by_key(|(row, _)| row.status.served.is_some())?;
     // A tag has several rows if its status differs between upstreams or registries.
     let tags: HashSet<_> = held.iter().map(|(row, _)| (&row.name, &row.tag)).collect();
