@@ -18,7 +18,7 @@ pub struct Received<T> {
 impl<T: DeserializeOwned> Received<T> {
     pub(super) fn decode(json: Value) -> Result<Self, HttpError> {
         let unexpected =
-            |error| ResponseError::Unexpected(format!("with unexpected JSON, perhaps of a newer version ({error})"));
+            |error| ResponseError::Unexpected(format!("with unexpected JSON, perhaps from a newer version ({error})"));
         Ok(Self { value: T::deserialize(&json).map_err(unexpected)?, json })
     }
 }

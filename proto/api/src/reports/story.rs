@@ -248,7 +248,7 @@ impl Cause {
                  `docker login` with a valid token. An admin can create one."
             }
             Self::InvalidRequest => {
-                "Check the image name. `roadstead registry show` shows a registry's prefix and upstreams."
+                "Check the image name. `roadstead registry show NAME` shows a registry's prefix and upstreams."
             }
             Self::Overload => {
                 "Retry the pull later. If this keeps happening, an operator needs to raise the limit or add gateways."
