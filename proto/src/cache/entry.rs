@@ -131,7 +131,7 @@ pub enum ContentKind {
 pub struct TagEntry {
     /// The digest of the manifest that the tag pointed to.
     pub digest: Digest,
-    /// When the upstream last confirmed the digest. The tag's TTL (TTL) counts from this time.
+    /// When the upstream last confirmed the digest. The tag's TTL counts from this time.
     pub checked_at: Timestamp,
     /// When the tag was first cached.
     pub created_at: Timestamp,

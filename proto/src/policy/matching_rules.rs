@@ -203,7 +203,7 @@ impl ImageRules {
         self.matching.decisions.has_recalls()
     }
 
-    /// The decision that decides about a digest. A recall comes first.
+    /// The decision that applies to a digest. A recall comes first.
     pub fn decision_on(&self, digest: Digest) -> Option<&DigestDecision> {
         self.matching.decisions.recall(&digest).or_else(|| self.decisions.as_ref()?.by_digest.get(&digest))
     }

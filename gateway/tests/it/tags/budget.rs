@@ -1,4 +1,4 @@
-//! The rate budget: HEAD before GET, longer TTL when the budget is low, and the circuit breaker.
+//! The rate budget: HEAD before GET, a longer TTL when the budget is low, and the circuit breaker.
 
 use std::time::Duration;
 

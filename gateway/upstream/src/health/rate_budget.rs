@@ -216,7 +216,7 @@ mod tests {
             (Some(100), 20, 1.6),
             (Some(100), 5, 3.4),
             (Some(1_000_000), 1, 4.0),
-            // Nothing is left: TTL lasts until the window ends, six hours after the reading.
+            // Nothing is left: the TTL lasts until the window ends, six hours after the reading.
             (Some(100), 0, 6.0),
             (None, 0, 6.0),
             (None, 5, 1.0),

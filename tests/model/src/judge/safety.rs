@@ -140,7 +140,7 @@ fn fresh(case: &Case<'_>) -> Option<bool> {
     Some(case.lookup_fails(source) && may_be_stale)
 }
 
-/// A window in which TTL is extended is followed by one in which tags are checked.
+/// A window in which the TTL is extended is followed by one in which tags are checked.
 fn used_up_budget(case: &Case<'_>) -> Option<bool> {
     let is_extended = |answer: &Answer| answer.cache_status.contains("rate_budget");
     let (source, _) = tag_source(case).filter(|(source, _)| is_extended(case.answer) && case.budget(source) == 0)?;

@@ -194,7 +194,7 @@ impl Findings<'_> {
         let view = self.registry.upstream(upstream)?;
         let ttl = call.services.client.ttl(view, self.reference.tag()?, entry.checked_at, call.now());
 
-        // A cached tag is normally fresh until its TTL period ends. If the upstream has deleted the tag, the copy
+        // A cached tag is normally fresh until its TTL ends. If the upstream has deleted the tag, the copy
         // stopped being fresh when the gateway noticed the deletion (`gone_since`).
         let until = match entry.gone_since {
             Some(gone_since) => gone_since,
