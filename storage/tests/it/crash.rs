@@ -156,7 +156,9 @@ async fn a_dropped_put_leaves_no_file() {
     let sample = Sample::new(LARGE, 1);
     let never = futures::stream::pending();
     let mut put = tier.put(&sample.key, PutBody::verified(sample.stream().chain(never).boxed()));
-    while names(dir.path()).is_empty() {
+    // The file exists before the put has its upload. If the put is dropped then, no later writer waits for the removal.
+    let has_bytes = |name: &String| fs::metadata(dir.path().join("sha256").join(name)).is_ok_and(|file| file.len() > 0);
+    while !names(dir.path()).iter().any(has_bytes) {
         assert!(futures::poll!(&mut put).is_pending());
         tokio::task::yield_now().await;
     }
