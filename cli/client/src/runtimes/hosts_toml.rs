@@ -100,8 +100,11 @@ impl fmt::Display for HostsToml {
         if self.origin_transport == OriginTransport::UnverifiedTls {
             writeln!(f, "skip_verify = true")?;
         }
-        if self.mode == Mode::Enforce {
-            writeln!(f, "capabilities = [\"push\"]")?;
+        // An entry without a list also has `referrers`. Docker 29 then asks it during every pull of an image with an
+        // attestation, and fails if it is down. No entry can name that capability, because older engines reject it.
+        match self.mode {
+            Mode::Enforce => writeln!(f, r#"capabilities = ["push"]"#)?,
+            Mode::Fallback => writeln!(f, r#"capabilities = ["pull", "resolve", "push"]"#)?,
         }
         let OriginTls { authorities, client_certificates } = &self.origin_tls;
         if !authorities.is_empty() {

@@ -14,6 +14,8 @@ use super::console::{CommandOutput, Console, run_with_input, said};
 
 const HUB_FILE: &str = "etc/docker/certs.d/docker.io/hosts.toml";
 const GHCR_FILE: &str = "etc/docker/certs.d/ghcr.io/hosts.toml";
+/// With `referrers` or without a list, Docker 29 would need the origin for every pull.
+const USABLE_ORIGIN: &str = r#"capabilities = ["pull", "resolve", "push"]"#;
 const SETUP_FILES: [&str; 2] = ["_roadstead.json", "_roadstead.token"];
 const WAY_OUT: &str = "`roadstead client-config mode fallback`";
 const CONTAINERD_STORE: &str = r#"[["driver-type", "io.containerd.snapshotter.v1"]]"#;
@@ -113,7 +115,7 @@ async fn the_mode_must_be_chosen() {
     let output = runner.client_config("install docker --mode fallback --token-file pool.token").out;
 
     assert!(output.contains("recalls can be bypassed"), "{output}");
-    assert!(!runner.read(HUB_FILE).contains("push") && !runner.read(HUB_FILE).contains("no-fallback"));
+    assert!(runner.read(HUB_FILE).contains(USABLE_ORIGIN) && !runner.read(HUB_FILE).contains("no-fallback"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -305,7 +307,7 @@ async fn while_the_server_is_down_install_changes_nothing_but_the_mode_and_never
     let switched = runner.without_server(&["client-config", "mode", "fallback"]);
 
     assert_eq!(switched.code, Some(0), "{switched:?}");
-    assert!(runner.read(HUB_FILE).contains("dial_timeout") && !runner.read(HUB_FILE).contains("push"));
+    assert!(runner.read(HUB_FILE).contains("dial_timeout") && runner.read(HUB_FILE).contains(USABLE_ORIGIN));
     assert_eq!(runner.file_count(), 4, "the excluded host stays excluded");
 
     let rotation = runner.client_config("install docker --mode enforce --token-file other.token --exclude ghcr.io");
