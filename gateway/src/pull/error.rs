@@ -226,6 +226,12 @@ fn describe(error: &PullError) -> ErrorResponse {
 
     match error {
         PullError::Route(error) => describe_route_error(error),
+        PullError::SignIn { challenge, job_without_rule: Some(_), .. } => ErrorResponse::plain(
+            StatusCode::UNAUTHORIZED,
+            OciCode::Unauthorized,
+            "no rule allows this CI job: ask an admin to allow its project with `roadstead sign-in create`",
+        )
+        .with_header(WWW_AUTHENTICATE, challenge),
         PullError::SignIn { reason, challenge, is_runner: true, .. } => ErrorResponse::plain(
             StatusCode::UNAUTHORIZED,
             OciCode::Unauthorized,

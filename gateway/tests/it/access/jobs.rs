@@ -6,6 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use reqwest::{Method, Response};
 use ring::hmac;
+use roadstead_api::NO_FALLBACK_HEADER;
 use roadstead_proto::clock::Clock as _;
 use roadstead_proto::configuration::gitlab_project_rules::{ProjectRule, ProjectRules};
 use roadstead_proto::configuration::identity_provider::{
@@ -287,6 +288,21 @@ async fn a_job_without_a_matching_rule_is_refused() {
         let (status, text) = jobs.refused(&jobs.key.sign(&jobs.claims_with(json!({"project_path": project})))).await;
         assert_eq!(status, 401, "{project}");
         assert!(text.contains(&format!("no rule allows this CI job: {project} job 331")), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn a_job_without_a_rule_is_not_advised_to_use_another_token() {
+    let jobs = JobFixture::start().await;
+    jobs.ci.start_job(JOB_TOKEN, "other/ci");
+    let url = format!("{}/v2/a/b/manifests/x", jobs.gateway.base());
+    let bearer = format!("Bearer {JOB_TOKEN}");
+
+    for header in [NO_FALLBACK_HEADER, "unrelated"] {
+        let headers = [("authorization", bearer.as_str()), (header, "true")];
+        let text = jobs.gateway.send(Method::GET, &url, &headers).await.unwrap().text().await.unwrap();
+
+        assert!(text.contains("no rule allows this CI job") && text.contains("sign-in create"), "{text}");
     }
 }
 
