@@ -9,6 +9,7 @@ pub(crate) mod docker_config;
 pub(crate) mod hosts_toml;
 pub(crate) mod podman;
 pub(crate) mod podman_login;
+pub(crate) mod podman_policy;
 pub(crate) mod runner_login;
 
 use std::ffi::OsString;

@@ -135,16 +135,24 @@ impl PodmanSettings {
 
     /// The entry that applies to `host` as a whole.
     pub(crate) fn entry_for(&self, host: &str) -> Option<&Entry> {
-        let name = host.split_once(':').map_or(host, |(name, _)| name);
-        let patterns = name.match_indices('.').map(|(dot, _)| format!("*{}", &name[dot..]));
-        [host.to_owned()].into_iter().chain(patterns).find_map(|prefix| self.entries.get(&prefix))
+        host_patterns(host).find_map(|prefix| self.entries.get(&prefix))
     }
 
     /// The entries that send some of the images of `host` their own way.
     pub(crate) fn entries_below<'a>(&'a self, host: &'a str) -> impl Iterator<Item = &'a Entry> {
-        let is_below = move |entry: &&Entry| entry.prefix.strip_prefix(host).is_some_and(|path| path.starts_with('/'));
-        self.entries.values().filter(is_below).filter(|entry| !entry.registry.blocked)
+        self.entries.values().filter(move |entry| is_below(&entry.prefix, host) && !entry.registry.blocked)
     }
+}
+
+/// The names by which podman's files can refer to all of `host`, from the most to the least specific.
+pub(super) fn host_patterns(host: &str) -> impl Iterator<Item = String> {
+    let name = host.split_once(':').map_or(host, |(name, _)| name);
+    [host.to_owned()].into_iter().chain(name.match_indices('.').map(move |(dot, _)| format!("*{}", &name[dot..])))
+}
+
+/// Whether `name` refers to some of the images of `host`.
+pub(super) fn is_below(name: &str, host: &str) -> bool {
+    name.strip_prefix(host).is_some_and(|path| path.starts_with('/'))
 }
 
 /// Whether the user has a `registries.conf`, which makes podman ignore everything in `/etc/containers`.

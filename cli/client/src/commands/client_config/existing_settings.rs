@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use anyhow::Context as _;
 use roadstead_proto::text::list;
 
 use super::layout::{Client, Layout};
@@ -12,6 +13,7 @@ use crate::runtimes::Machine;
 use crate::runtimes::docker::{self, DockerEngine, InsecureRegistries};
 use crate::runtimes::hosts_toml::{self, ANY_HOST, OriginTransport};
 use crate::runtimes::podman::{self, PodmanSettings};
+use crate::runtimes::podman_policy::SignaturePolicy;
 
 /// What the operator should know about the machine's settings. Each entry is a sentence.
 #[derive(Default)]
@@ -36,7 +38,7 @@ impl ExistingSettings<'_> {
     pub(super) fn carry_over(&self, client: Client, layout: &Layout, setup: &mut Setup) -> Result<Findings> {
         let mut findings = Findings::default();
         match layout {
-            Layout::HostFolders { certs_dir } => {
+            Layout::HostFolders { certs_dir, .. } => {
                 findings.losses.extend(self.lost_default(certs_dir, setup));
                 if client == Client::Docker {
                     let insecure = InsecureRegistries::of(&self.machine.etc, self.engine)?;
@@ -46,8 +48,9 @@ impl ExistingSettings<'_> {
                     findings.losses.extend(self.insecure_registries_of_jobs(setup));
                 }
             }
-            Layout::Podman { config_dir, .. } => {
+            Layout::Podman { config_dir, is_for_user, .. } => {
                 self.podman_entries(&config_dir.join(podman::DROP_IN), setup, &mut findings)?;
+                findings.losses.extend(self.lost_signatures(*is_for_user, setup)?);
             }
             Layout::Buildx { .. } => {}
         }
@@ -106,6 +109,27 @@ impl ExistingSettings<'_> {
                 list(&hosts)
             )
         })
+    }
+
+    fn lost_signatures(&self, is_for_user: bool, setup: &Setup) -> Result<Vec<String>> {
+        let policies = SignaturePolicy::affected(self.machine, is_for_user)
+            .context("nothing was changed: cannot check whether podman requires signatures; repair its policy")?;
+        let as_root = if is_for_user { ", also as root if root has configured podman" } else { "" };
+
+        let loss = |policy: SignaturePolicy| {
+            let mut hosts = self.new_hosts(setup);
+            hosts.retain(|host| policy.requires_signatures(host));
+            (!hosts.is_empty()).then(|| {
+                format!(
+                    "{} requires signatures for images from {}. podman will look for them under Roadstead's address, \
+                     so such pulls can fail in both modes. To keep them working, add `--exclude {}`{as_root}.",
+                    policy.file.display(),
+                    list(&hosts),
+                    hosts.join(" --exclude ")
+                )
+            })
+        };
+        Ok(policies.into_iter().filter_map(loss).collect())
     }
 
     /// podman uses only one entry for an image: the one with the longest prefix, and of equal ones the last.
