@@ -55,7 +55,8 @@ fn write_hosts_files(directory: &Path, registries: &[String], url: &Url) -> Resu
     }
 
     for registry in registries {
-        let content = format!("{MARK}{}", HostsToml::enforced(registry, url.as_str()));
+        // A pod's login is a token for Roadstead.
+        let content = format!("{MARK}{}", HostsToml::enforced(registry, url.as_str()).without_origin());
         let folder = directory.join(registry);
         replace(&folder, &content).context(cannot_change(&folder))?;
     }
@@ -111,6 +112,8 @@ mod tests {
         replace(&directory.join("quay.io"), "server = 'https://other.example'").unwrap();
 
         mirror("docker.io").unwrap();
+        let content = std::fs::read_to_string(directory.join("docker.io").join(FILE)).unwrap();
+        assert!(content.contains("server = \"http://10.96.0.7/all\"") && !content.contains("docker.io"), "{content}");
         assert!(mirror("quay.io").unwrap_err().to_string().contains("has its own hosts.toml for quay.io"));
         mirror("ghcr.io").unwrap();
         let exist = || ["docker.io", "ghcr.io", "quay.io"].map(|registry| directory.join(registry).exists());

@@ -22,12 +22,13 @@ pub(crate) const ANY_HOST: &str = "_default";
 /// How long a client with a fallback waits for a connection to Roadstead. It waits again for every request of a pull,
 /// by default for 30 seconds each. This leaves time to repeat one lost packet. containerd before 2.1 ignores it.
 const DIAL_TIMEOUT: &str = "1500ms";
+const PUSH_ONLY: &str = r#"capabilities = ["push"]"#;
 
 /// The content of a `hosts.toml` that sends pulls to Roadstead, and pushes to the origin.
 #[derive(Debug, Clone)]
 pub struct HostsToml {
-    /// The host of the origin.
-    pub(crate) origin: String,
+    /// The host of the origin. `None` if the client must never contact it.
+    pub(crate) origin: Option<String>,
     pub(crate) origin_transport: OriginTransport,
     /// The files with which the client verifies the origin and identifies itself there.
     pub(crate) origin_tls: OriginTls,
@@ -79,7 +80,7 @@ impl HostsToml {
     /// The file for `host`, such as `docker.io`, whose pulls go only to the virtual registry at `mirror`.
     pub fn enforced(host: &str, mirror: &str) -> Self {
         Self {
-            origin: if host == HUB { "registry-1.docker.io" } else { host }.to_owned(),
+            origin: Some(if host == HUB { "registry-1.docker.io" } else { host }.to_owned()),
             origin_transport: OriginTransport::Tls,
             origin_tls: OriginTls::default(),
             mirror: mirror.to_owned(),
@@ -89,23 +90,27 @@ impl HostsToml {
             declares_mode: true,
         }
     }
-}
 
-impl fmt::Display for HostsToml {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The top-level keys describe the origin, which clients try after all `[host]` tables. Without `server`, they
-        // would ignore `capabilities` and fall back to the origin.
+    /// Keeps a pull's login from the origin, at the price that pushes fail. containerd heeds `capabilities` only when it
+    /// resolves a name. After a failed download, it tries every host in the file, and signs in there.
+    #[must_use]
+    pub fn without_origin(self) -> Self {
+        Self { origin: None, ..self }
+    }
+
+    fn write_origin(&self, f: &mut fmt::Formatter<'_>, origin: &str) -> fmt::Result {
         let scheme = if self.origin_transport == OriginTransport::PlainHttp { "http" } else { "https" };
-        writeln!(f, "server = \"{scheme}://{}\"", self.origin)?;
+        writeln!(f, "server = \"{scheme}://{origin}\"")?;
         if self.origin_transport == OriginTransport::UnverifiedTls {
             writeln!(f, "skip_verify = true")?;
         }
         // An entry without a list also has `referrers`. Docker 29 then asks it during every pull of an image with an
         // attestation, and fails if it is down. No entry can name that capability, because older engines reject it.
         match self.mode {
-            Mode::Enforce => writeln!(f, r#"capabilities = ["push"]"#)?,
+            Mode::Enforce => writeln!(f, "{PUSH_ONLY}")?,
             Mode::Fallback => writeln!(f, r#"capabilities = ["pull", "resolve", "push"]"#)?,
         }
+
         let OriginTls { authorities, client_certificates } = &self.origin_tls;
         if !authorities.is_empty() {
             writeln!(f, "ca = {}", toml::Value::from(authorities.clone()))?;
@@ -113,9 +118,11 @@ impl fmt::Display for HostsToml {
         if !client_certificates.is_empty() {
             writeln!(f, "client = {}", toml::Value::from(client_certificates.clone()))?;
         }
+        Ok(())
+    }
 
-        writeln!(f, "\n[host.\"{}\"]", self.mirror)?;
-        writeln!(f, "capabilities = [\"pull\", \"resolve\"]")?;
+    /// Writes the settings for connections to Roadstead.
+    fn write_connection(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.mode == Mode::Fallback {
             writeln!(f, "dial_timeout = \"{DIAL_TIMEOUT}\"")?;
         }
@@ -129,6 +136,23 @@ impl fmt::Display for HostsToml {
             writeln!(f, "header.{NO_FALLBACK_HEADER} = \"true\"")?;
         }
         Ok(())
+    }
+}
+
+impl fmt::Display for HostsToml {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The top-level keys describe the host that clients try after all `[host]` tables. Without `server`, they would
+        // ignore `capabilities` and fall back to the origin. Some versions also do so if there is no `[host]` table.
+        if let Some(origin) = &self.origin {
+            self.write_origin(f, origin)?;
+        } else {
+            writeln!(f, "server = \"{}\"\n{PUSH_ONLY}", self.mirror)?;
+            self.write_connection(f)?;
+        }
+
+        writeln!(f, "\n[host.\"{}\"]", self.mirror)?;
+        writeln!(f, "capabilities = [\"pull\", \"resolve\"]")?;
+        self.write_connection(f)
     }
 }
 

@@ -81,6 +81,25 @@ impl RunnerFixture {
         std::fs::write(path, content).unwrap();
     }
 
+    /// The option with an address of the server that is no loopback address, which containers could not reach.
+    fn url_for_containers(&self) -> String {
+        format!("--url {}", self.console.roadstead.url.replace("127.0.0.1", "0.0.0.0"))
+    }
+
+    /// Restarts the server with a certificate whose CA is in `ca.pem`.
+    fn with_tls(self) -> Self {
+        let Console { env, roadstead } = self.console;
+        roadstead.stop();
+
+        let authority = Authority::new("authority");
+        let signed = authority.server(&["0.0.0.0".to_owned()]).unwrap();
+        env.write("ca.pem", &authority.pem());
+        env.write("server.pem", &signed.certificate);
+        env.write("server.key", &signed.key);
+        let roadstead = Roadstead::start(env.serve(&["--tls-certificate", "server.pem", "--tls-key", "server.key"]));
+        Self { console: Console { env, roadstead } }
+    }
+
     /// Runs a command without the server's URL or a token.
     fn without_server(&self, args: &[&str]) -> CommandOutput {
         let mut command = self.console.with_test_environment(self.console.command(args));
@@ -125,6 +144,7 @@ async fn files_of_others_are_never_overwritten_or_removed() {
 
     let refused = runner.try_install("");
     assert!(refused.code == Some(1) && refused.err.contains(GHCR_FILE), "{refused:?}");
+    assert!(refused.err.contains("--exclude"), "{refused:?}");
     assert_eq!(runner.file_count(), 1);
 
     runner.install("--exclude ghcr.io");
@@ -396,16 +416,7 @@ async fn doctor_names_the_way_out_only_while_an_enforced_runner_has_no_server() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn doctor_does_not_take_a_rejected_certificate_for_an_outage() {
-    let Console { env, roadstead } = RunnerFixture::new().await.console;
-    roadstead.stop();
-
-    let authority = Authority::new("authority");
-    let signed = authority.server(&[]).unwrap();
-    env.write("ca.pem", &authority.pem());
-    env.write("server.pem", &signed.certificate);
-    env.write("server.key", &signed.key);
-    let roadstead = Roadstead::start(env.serve(&["--tls-certificate", "server.pem", "--tls-key", "server.key"]));
-    let runner = RunnerFixture { console: Console { env, roadstead } };
+    let runner = RunnerFixture::new().await.with_tls();
     runner.install("--ca ca.pem");
     let doctor_without_ca = || runner.without_server(&["doctor", "--url", &runner.console.roadstead.url]).out;
 
@@ -558,13 +569,11 @@ async fn the_login_of_buildx_is_not_written_through_a_link_out_of_the_image() {
     runner.write("outside/existing.json", "{}");
     let link = runner.console.env.path("image/root/.docker/config.json");
     std::fs::create_dir_all(link.parent().unwrap()).unwrap();
-    // Buildx refuses a loopback address, but this one reaches the same server.
-    let url = runner.console.roadstead.url.replace("127.0.0.1", "0.0.0.0");
 
     for target in ["outside/existing.json", "outside/missing.json"] {
         std::os::unix::fs::symlink(runner.console.env.path(target), &link).unwrap();
 
-        let stopped = runner.install_in_image("buildx", &format!("--url {url}"));
+        let stopped = runner.install_in_image("buildx", &runner.url_for_containers());
 
         assert!(stopped.code == Some(1) && stopped.err.contains("a link"), "{stopped:?}");
         assert_eq!(files(&runner.console.env.path("outside")).len(), 1);
@@ -618,19 +627,23 @@ async fn a_storage_driver_that_conflicts_with_the_image_store_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_a_node_without_a_token_is_reminded_of_job_tokens() {
+async fn only_a_node_without_a_token_keeps_job_tokens_from_the_origin() {
     let runner = RunnerFixture::new().await;
+    let file = || runner.read("image/etc/containerd/certs.d/ghcr.io/hosts.toml");
 
     for (options, is_reminded) in [("--no-token", true), ("", false)] {
         let installed = runner.install_in_image("containerd", options);
         assert!(installed.code == Some(0) && !installed.out.contains("DOCKER_AUTH_CONFIG"), "{installed:?}");
-        assert_eq!(
-            runner.read("image/etc/containerd/certs.d/ghcr.io/hosts.toml").contains("authorization"),
-            !is_reminded
-        );
+        assert_eq!(installed.out.contains("nerdctl"), is_reminded, "{installed:?}");
+        let enforcing = file();
+        assert_eq!([enforcing.contains("authorization"), enforcing.contains("ghcr.io")], [!is_reminded; 2]);
 
         let switched = runner.client_config("mode fallback --root image");
         assert_eq!(switched.out.contains("DOCKER_AUTH_CONFIG"), is_reminded, "{switched:?}");
+        assert!(file().contains(r#"server = "https://ghcr.io""#));
+
+        runner.client_config("mode enforce --root image");
+        assert_eq!(file(), enforcing);
     }
 }
 
@@ -638,8 +651,7 @@ async fn only_a_node_without_a_token_is_reminded_of_job_tokens() {
 async fn docker_in_docker_gets_only_registry_settings_and_keeps_the_folder_that_pods_mount() {
     let runner = RunnerFixture::new().await;
     runner.console.does(&["upstream", "create", "plain", "http://plain.example", "--no-test", "--yes"]);
-    // Containers cannot reach a loopback address, but this one reaches the same server.
-    let url = format!("--url {}", runner.console.roadstead.url.replace("127.0.0.1", "0.0.0.0"));
+    let url = runner.url_for_containers();
     let folder = runner.console.env.path("image/etc/docker-in-docker/certs.d");
 
     let stopped = runner.install_in_image("dind", &url);
@@ -650,4 +662,99 @@ async fn docker_in_docker_gets_only_registry_settings_and_keeps_the_folder_that_
 
     runner.client_config("remove dind --root image");
     assert!(folder.is_dir() && files(&folder).is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_node_in_fallback_mode_gets_the_folder_that_pods_mount_while_the_server_is_down() {
+    let runner = RunnerFixture::new().await;
+    runner.console.roadstead.signal(Signal::KILL);
+
+    for (options, has_folder) in [("enforce", false), ("fallback --dry-run", false), ("fallback", true)] {
+        let result = runner.client_config(&format!("install dind --token-file pool.token --mode {options}"));
+
+        assert_eq!(result.code, Some(1), "{result:?}");
+        assert_eq!(runner.console.env.path("etc/docker-in-docker/certs.d").is_dir(), has_folder, "{options}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_with_another_trust_store_gets_the_cas_of_this_machine() {
+    let runner = RunnerFixture::new().await.with_tls();
+    runner.write("image/etc/hostname", "");
+    let install = |client: &str| {
+        let line = format!("client-config install {client} --mode enforce --token-file pool.token");
+        let mut command = runner.console.command(&line.split(' ').collect::<Vec<_>>());
+        command.args(runner.url_for_containers().split(' '));
+        let mut command = runner.console.with_test_environment(command);
+        command.env("SSL_CERT_FILE", "ca.pem").env_remove("SSL_CERT_DIR");
+        let result = said(command);
+        assert_eq!(result.code, Some(0), "{result:?}");
+    };
+    let copies = [
+        ("dind", "etc/docker-in-docker/certs.d/ghcr.io", "hosts.toml"),
+        ("buildx", "home/.docker/buildx", "buildkitd.default.toml"),
+        ("containerd --root image", "image/etc/containerd/certs.d/ghcr.io", "hosts.toml"),
+    ];
+    let assert_is_trusted = |folder: &str, settings: &str| {
+        assert!(runner.read(&format!("{folder}/roadstead-ca.pem")).ends_with(&runner.read("ca.pem")), "{folder}");
+        assert!(runner.read(&format!("{folder}/{settings}")).contains("roadstead-ca.pem"), "{folder}");
+    };
+
+    install("docker");
+    assert!(!runner.read(HUB_FILE).contains("roadstead-ca.pem"));
+    for (client, folder, settings) in copies {
+        install(client);
+        assert_is_trusted(folder, settings);
+    }
+
+    // The copies are no option that an outage would have to refuse.
+    runner.console.roadstead.signal(Signal::KILL);
+    for (client, folder, settings) in copies {
+        install(client);
+        assert_is_trusted(folder, settings);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_host_whose_images_need_signatures_is_named_with_advice_that_works() {
+    let policy = json!({
+        "default": [{"type": "insecureAcceptAnything"}],
+        "transports": {"docker": {"ghcr.io/acme": [{"type": "sigstoreSigned"}]}},
+    });
+
+    for file in ["image/etc/containers/policy.json", "image/root/.config/containers/policy.json"] {
+        let runner = RunnerFixture::new().await;
+        for broken in ["{", "{}"] {
+            runner.write(file, broken);
+            let stopped = runner.install_in_image("podman", "--yes");
+            assert!(stopped.code == Some(1) && stopped.err.contains(file), "{stopped:?}");
+        }
+        runner.write(file, &policy.to_string());
+
+        let stopped = runner.install_in_image("podman", "");
+
+        assert!(stopped.code == Some(1) && stopped.err.contains("`--exclude ghcr.io`"), "{stopped:?}");
+        assert_eq!(files(&runner.console.env.path("image")).len(), 1);
+        assert_eq!(runner.install_in_image("podman", "--exclude ghcr.io").code, Some(0));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn excluding_a_host_is_not_advised_for_a_file_that_all_hosts_need() {
+    let runner = RunnerFixture::new().await;
+
+    for (client, file) in [
+        ("buildx", "image/root/.docker/buildx/buildkitd.default.toml"),
+        ("podman", "image/etc/containers/registries.conf.d/50-roadstead.conf"),
+        ("dind", "image/etc/docker-in-docker/certs.d/_roadstead.token"),
+    ] {
+        runner.write(file, "# ours");
+        let install = || runner.install_in_image(client, &runner.url_for_containers());
+
+        let stopped = install();
+
+        assert!(stopped.err.contains(file) && !stopped.err.contains("--exclude"), "{stopped:?}");
+        std::fs::remove_file(runner.console.env.path(file)).unwrap();
+        assert_eq!(install().code, Some(0));
+    }
 }

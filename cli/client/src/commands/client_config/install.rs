@@ -6,6 +6,7 @@ use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
+use pem::{EncodeConfig, LineEnding, Pem};
 use roadstead_api::{Caller, FullRegistry, Role, v1};
 use roadstead_cli_common::api::{Api, ApiError};
 use roadstead_cli_common::exit::sentence;
@@ -19,7 +20,7 @@ use url::Url;
 
 use super::existing_settings::{ExistingSettings, Findings};
 use super::layout::{self, Client, DIND_DIR, Layout};
-use super::managed_files::{FilePlan, ensure_within};
+use super::managed_files::{FilePlan, create_public_folders, ensure_within};
 use super::setup::{CoveredHost, Options, Setup};
 use crate::consent::Consent;
 use crate::error::{InputError, Result};
@@ -138,7 +139,15 @@ pub(super) async fn install(
     };
     let answer = match ask_server(api, flags, registry).await {
         Ok(answer) => answer,
-        Err(error) => return switch_in_outage(error, installed, &options, flags, &machine, &layout),
+        Err(error) => {
+            // In this mode, a new node may take jobs without the files, but their pods do not start without the folder.
+            if *client == Client::Dind && *mode == Mode::Fallback && !target.dry_run {
+                let folder = layout.setup_folder();
+                ensure_within(&machine.root, folder)?;
+                create_public_folders(folder).with_context(|| format!("cannot create {}", folder.display()))?;
+            }
+            return switch_in_outage(error, installed, &options, flags, &machine, &layout);
+        }
     };
 
     // This is no error, so that machines still boot after an upstream has been deleted.
@@ -146,6 +155,11 @@ pub(super) async fn install(
     for host in exclude.iter().filter(|host| !served.contains(host)) {
         warnings.push(format!("`--exclude {host}` has no effect, because the registry does not serve that host."));
     }
+
+    // A company's CA may be only in this machine's trust store. All of the store is copied, so that the files still
+    // work when the server gets a certificate from another of its CAs.
+    let is_other_system = client.runtime().is_none() || (machine.is_image && machine.root != Path::new("/"));
+    let needs_authorities = is_other_system && !answer.address.is_plain_http;
 
     let covered = |host: &Namespace| CoveredHost { name: host.to_string(), origin: OriginTransport::Tls };
     let mut setup = Setup {
@@ -155,6 +169,7 @@ pub(super) async fn install(
         prefix: answer.address.path.clone(),
         hosts: answer.hosts.iter().map(covered).collect(),
         credential_helpers: Vec::new(),
+        system_authorities: needs_authorities.then(system_authorities).flatten(),
     };
     let existing = ExistingSettings {
         machine: &machine,
@@ -338,12 +353,19 @@ fn is_permission_denied(error: &anyhow::Error) -> bool {
     cause.is_some_and(|cause| cause.kind() == io::ErrorKind::PermissionDenied) && !geteuid().is_root()
 }
 
-/// containerd gives a pull's login to every host that it tries.
 fn job_token_warning(client: Client, setup: &Setup, mode: Mode) -> Option<String> {
-    let text = "If a runner gives this node job tokens in DOCKER_AUTH_CONFIG, remove that line from its configuration \
-                first. In fallback mode, containerd sends those tokens to the origins, and pulls fail where an origin \
-                rejects them.";
-    (client == Client::Containerd && !setup.options.has_token && mode == Mode::Fallback).then(|| text.to_owned())
+    let text = match mode {
+        Mode::Enforce => {
+            "To keep job tokens from the origins, containerd no longer contacts these hosts at all. Pushes to them \
+             with ctr or nerdctl fail on this machine."
+        }
+        Mode::Fallback => {
+            "If a runner gives this node job tokens in DOCKER_AUTH_CONFIG, remove that line from its configuration \
+             first. In fallback mode, containerd sends those tokens to the origins, and pulls fail where an origin \
+             rejects them."
+        }
+    };
+    client.may_forward_job_tokens(setup).then(|| text.to_owned())
 }
 
 fn set_mode(machine: &Machine, layout: &Layout, installed: Setup, mode: Mode, is_dry_run: bool) -> Result<FilePlan> {
@@ -443,6 +465,13 @@ fn read_certificates(path: &Path) -> Result<String> {
     Ok(bodies.map(|(body, _)| format!("{BEGIN}{body}{END}\n")).collect())
 }
 
+/// The certificates of this machine's trust store as PEM. `None` if it is empty.
+fn system_authorities() -> Option<String> {
+    let certificates = rustls_native_certs::load_native_certs().certs;
+    let blocks: Vec<_> = certificates.iter().map(|der| Pem::new("CERTIFICATE", der.to_vec())).collect();
+    (!blocks.is_empty()).then(|| pem::encode_many_config(&blocks, EncodeConfig::new().set_line_ending(LineEnding::LF)))
+}
+
 impl Target {
     /// The machine whose files are changed.
     fn machine(&self, host: Machine) -> Result<Machine> {
@@ -528,8 +557,9 @@ fn general_warnings(setup: &Setup, client: Client, layout: &Layout, machine: &Ma
     match layout {
         Layout::HostFolders { .. } if client == Client::Dind => warnings.push(format!(
             "This applies only to containers that mount /etc/{DIND_DIR} at /etc/{}, where jobs then cannot write. \
-             Docker 28 reads the files for builds. `docker pull` and `docker run` bypass Roadstead unless the job's \
-             engine has the containerd image store, and so do all pulls of earlier versions.",
+             Docker 28 and later read the files for builds, and then ignore a job's `--registry-mirror`. `docker pull` \
+             and `docker run` bypass Roadstead unless the job's engine has the containerd image store, and so do all \
+             pulls of earlier versions.",
             docker::CERTS_DIR
         )),
         Layout::Buildx { final_folder, .. } if setup.mode == Mode::Enforce => warnings.push(format!(

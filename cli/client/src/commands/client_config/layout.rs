@@ -11,7 +11,7 @@ use super::managed_files::{MARKER, ManagedFile};
 use super::setup::{self, CoveredHost, Setup};
 use crate::error::Result;
 use crate::runtimes::hosts_toml::{self, HostsToml, OriginTls};
-use crate::runtimes::{Machine, Runtime, buildx, containerd, docker, entries, podman, runner_login};
+use crate::runtimes::{Machine, Mode, Runtime, buildx, containerd, docker, entries, podman, runner_login};
 
 /// The copy of the server's CA. In a host's folder, the extension `.crt` would also make it a CA of the origin.
 const CA_FILE: &str = "roadstead-ca.pem";
@@ -57,12 +57,17 @@ impl Client {
             Self::Dind | Self::Buildx => None,
         }
     }
+
+    /// Whether a pull's login may be meant for Roadstead, although the client gives it to every host that it tries.
+    pub(super) fn may_forward_job_tokens(self, setup: &Setup) -> bool {
+        self == Self::Containerd && !setup.options.has_token
+    }
 }
 
 /// Where a client's files are.
 pub(super) enum Layout {
     /// Docker and containerd have a folder for each host.
-    HostFolders { certs_dir: PathBuf },
+    HostFolders { certs_dir: PathBuf, client: Client },
     /// podman's login always belongs to a user, even if the rest of its configuration applies to all users.
     Podman { config_dir: PathBuf, is_for_user: bool, login_file: PathBuf },
     Buildx {
@@ -77,9 +82,9 @@ impl Layout {
         const NO_HOME: &str = "this client's files belong in the home directory; set HOME";
 
         Ok(match client {
-            Client::Docker => Self::HostFolders { certs_dir: machine.etc.join(docker::CERTS_DIR) },
-            Client::Containerd => Self::HostFolders { certs_dir: machine.etc.join(containerd::CERTS_DIR) },
-            Client::Dind => Self::HostFolders { certs_dir: machine.etc.join(DIND_DIR) },
+            Client::Docker => Self::HostFolders { certs_dir: machine.etc.join(docker::CERTS_DIR), client },
+            Client::Containerd => Self::HostFolders { certs_dir: machine.etc.join(containerd::CERTS_DIR), client },
+            Client::Dind => Self::HostFolders { certs_dir: machine.etc.join(DIND_DIR), client },
             Client::Podman => {
                 let user_dir = machine.home.as_ref().context(NO_HOME)?.join(podman::USER_DIR);
                 let is_root = machine.is_image || geteuid().is_root();
@@ -110,7 +115,7 @@ impl Layout {
     /// The folder in which the [`Setup`] is stored.
     pub(super) fn setup_folder(&self) -> &Path {
         match self {
-            Self::HostFolders { certs_dir: folder }
+            Self::HostFolders { certs_dir: folder, .. }
             | Self::Podman { config_dir: folder, .. }
             | Self::Buildx { folder, .. } => folder,
         }
@@ -119,7 +124,7 @@ impl Layout {
     /// The desired files. Each comes after the files that it depends on, so that pulls work at every moment.
     pub(super) fn files(&self, setup: &Setup) -> Result<Vec<ManagedFile>> {
         let mut files = match self {
-            Self::HostFolders { certs_dir } => host_folders(setup, certs_dir)?,
+            Self::HostFolders { certs_dir, client } => host_folders(setup, certs_dir, *client)?,
             Self::Podman { config_dir, login_file, .. } => podman_files(setup, config_dir, login_file),
             Self::Buildx { folder, final_folder } => buildx_files(setup, folder, final_folder),
         };
@@ -134,7 +139,7 @@ impl Layout {
     /// The paths at which an earlier run may have written a file, in the order in which they can be removed.
     pub(super) fn candidates(&self) -> Result<Vec<PathBuf>> {
         let mut paths = match self {
-            Self::HostFolders { certs_dir } => in_each_folder(certs_dir, &HOST_FILES)?,
+            Self::HostFolders { certs_dir, .. } => in_each_folder(certs_dir, &HOST_FILES)?,
             Self::Podman { config_dir, login_file, .. } => {
                 let mut paths = vec![config_dir.join(podman::DROP_IN), login_file.clone()];
                 paths.extend(in_each_folder(&config_dir.join("certs.d"), &[SERVER_CA_FILE])?);
@@ -156,10 +161,10 @@ fn in_each_folder(parent: &Path, names: &[&str]) -> Result<Vec<PathBuf>> {
 /// Lets the client verify Roadstead when an image name begins with its host.
 fn server_ca(setup: &Setup, certs_dir: &Path) -> Option<ManagedFile> {
     let path = certs_dir.join(setup.address().host).join(SERVER_CA_FILE);
-    Some(ManagedFile::commented(path, setup.options.authorities.as_ref()?))
+    Some(ManagedFile::commented(path, &setup.authorities()?))
 }
 
-fn host_folders(setup: &Setup, certs_dir: &Path) -> Result<Vec<ManagedFile>> {
+fn host_folders(setup: &Setup, certs_dir: &Path, client: Client) -> Result<Vec<ManagedFile>> {
     let mut files = Vec::from_iter(server_ca(setup, certs_dir));
     for CoveredHost { name, origin } in &setup.hosts {
         let folder = hosts_toml::folder_of(certs_dir, name);
@@ -178,13 +183,16 @@ fn host_folders(setup: &Setup, certs_dir: &Path) -> Result<Vec<ManagedFile>> {
             mode: setup.mode,
             ..HostsToml::enforced(name, &setup.address().mirror())
         };
+        if setup.mode == Mode::Enforce && client.may_forward_job_tokens(setup) {
+            hosts = hosts.without_origin();
+        }
 
         // Each folder has its own copy of the CA, so that it also works where it is mounted into a container.
-        if let Some(pem) = &setup.options.authorities {
-            files.push(ManagedFile::commented(folder.join(CA_FILE), pem));
+        if let Some(pem) = setup.authorities() {
+            files.push(ManagedFile::commented(folder.join(CA_FILE), &pem).for_one_host());
             hosts.mirror_ca = Some(CA_FILE);
         }
-        let file = ManagedFile::commented(folder.join(hosts_toml::FILE_NAME), &hosts.to_string());
+        let file = ManagedFile::commented(folder.join(hosts_toml::FILE_NAME), &hosts.to_string()).for_one_host();
         files.push(if hosts.token.is_some() { file.secret() } else { file });
     }
     Ok(files)
@@ -210,8 +218,8 @@ fn buildx_files(setup: &Setup, folder: &Path, final_folder: &Path) -> Vec<Manage
     let (address, hosts) = (setup.address(), setup.host_names());
     let mut files = Vec::new();
     let mut authorities = None;
-    if let Some(pem) = &setup.options.authorities {
-        files.push(ManagedFile::commented(folder.join(CA_FILE), pem));
+    if let Some(pem) = setup.authorities() {
+        files.push(ManagedFile::commented(folder.join(CA_FILE), &pem));
         authorities = Some(final_folder.join(CA_FILE));
     }
 

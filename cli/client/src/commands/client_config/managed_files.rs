@@ -24,6 +24,7 @@ pub(super) struct ManagedFile {
     content: String,
     mode: u32,
     is_in_home: bool,
+    is_for_one_host: bool,
 }
 
 impl ManagedFile {
@@ -34,7 +35,7 @@ impl ManagedFile {
 
     /// A file whose content already has the [`MARKER`].
     pub(super) fn verbatim(path: PathBuf, content: String) -> Self {
-        Self { path, content, mode: WORLD_READABLE, is_in_home: false }
+        Self { path, content, mode: WORLD_READABLE, is_in_home: false, is_for_one_host: false }
     }
 
     /// Makes the file readable only by its owner.
@@ -49,6 +50,11 @@ impl ManagedFile {
     /// Lets the umask decide about new folders, because no other user needs them.
     pub(super) fn in_home(self) -> Self {
         Self { is_in_home: true, ..self }
+    }
+
+    /// Marks a file that is not needed once its host is excluded.
+    pub(super) fn for_one_host(self) -> Self {
+        Self { is_for_one_host: true, ..self }
     }
 
     /// Replaces the file atomically, because clients read it for every pull. It is never readable by others before it
@@ -72,7 +78,7 @@ impl ManagedFile {
 
 /// Creates folders that all users can list, whatever the umask is. The `docker` command lists a host's folder as the
 /// job's user, and fails if it may not.
-fn create_public_folders(folder: &Path) -> io::Result<()> {
+pub(super) fn create_public_folders(folder: &Path) -> io::Result<()> {
     let missing: Vec<_> = folder.ancestors().take_while(|path| *path != Path::new("") && !path.exists()).collect();
     for folder in missing.into_iter().rev() {
         fs::create_dir(folder)?;
@@ -141,17 +147,19 @@ impl FilePlan {
                 Existing::Managed { content, mode } if content == file.content && mode == file.mode => Action::Keep,
                 Existing::Managed { .. } => Action::Update,
                 Existing::Foreign => {
-                    foreign.push(file.path.display().to_string());
+                    foreign.push(file);
                     continue;
                 }
             };
             changes.push(Change { action, path: file.path.clone(), file: Some(file) });
         }
         if !foreign.is_empty() {
+            let paths: Vec<_> = foreign.iter().map(|file| file.path.display().to_string()).collect();
+            let can_exclude = foreign.iter().all(|file| file.is_for_one_host);
             bail!(
-                "nothing was changed, because this command did not write {}. Move these files elsewhere, or skip \
-                 their hosts with --exclude",
-                foreign.join(", ")
+                "nothing was changed, because this command did not write {}. Move these files elsewhere, {}",
+                paths.join(", "),
+                if can_exclude { "or skip their hosts with `install --exclude`" } else { "and run the command again" }
             );
         }
 

@@ -35,6 +35,8 @@ pub(super) struct Setup {
     pub(super) hosts: Vec<CoveredHost>,
     /// For podman, the credential helpers that the machine had before.
     pub(super) credential_helpers: Vec<String>,
+    /// The PEM certificates that this machine's system trusts, for a client that has another trust store.
+    pub(super) system_authorities: Option<String>,
 }
 
 /// What the operator has asked for, apart from the mode.
@@ -102,6 +104,12 @@ impl Setup {
 
     pub(super) fn token(&self) -> Option<Secret> {
         self.options.token.as_deref().map(Secret::new)
+    }
+
+    /// The PEM certificates with which the client verifies the server, in addition to its own. They apply to no origin.
+    pub(super) fn authorities(&self) -> Option<String> {
+        let sources = [&self.options.authorities, &self.system_authorities];
+        sources.into_iter().flatten().cloned().reduce(|all, pem| all + &pem)
     }
 
     pub(super) fn host_names(&self) -> Vec<&str> {
