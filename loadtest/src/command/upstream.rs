@@ -7,6 +7,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 use roadstead_loadtest::driver::units::size;
+use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::{Auth, Authority, Bandwidth, Config, Credentials, Profile, Recipe, Tls, Upstream};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -37,6 +38,9 @@ pub(crate) struct Args {
     /// Generate layers as tar archives that can be unpacked.
     #[arg(long)]
     tar: bool,
+    /// Serve each image in an index with an attestation, like Docker's official images.
+    #[arg(long)]
+    attestations: bool,
     /// Serve over TLS with a new certificate authority, and write its certificate to `ca.pem` in this directory.
     #[arg(long, value_name = "DIRECTORY")]
     tls: Option<PathBuf>,
@@ -102,7 +106,14 @@ pub(crate) async fn run(args: Args) -> anyhow::Result<()> {
 
     let project = upstream.project().map_or_else(String::new, |project| format!("{project}/"));
     for recipe in &args.images {
-        let image = upstream.create_image(Recipe { tar: args.tar, ..recipe.clone() }).await;
+        let recipe = Recipe { tar: args.tar, ..recipe.clone() };
+        let mut image = upstream.create_image(recipe.clone()).await;
+        if args.attestations {
+            let index = Index::attested(recipe.build(false));
+            upstream.push(&recipe.repository, &recipe.tag, &index);
+            index.digest().clone_into(&mut image.digest);
+        }
+
         println!("{}/{project}{}:{}  {}", upstream.addr(), image.repository, image.tag, image.digest);
         for blob in image.blobs {
             println!("    {}  {} bytes", blob.digest, blob.size);

@@ -172,6 +172,32 @@ impl Image {
         }
     }
 
+    /// The provenance of `image`, in the form that BuildKit adds to an index.
+    pub(crate) fn attestation(image: &Image) -> Self {
+        let statement =
+            json!({ "_type": "https://in-toto.io/Statement/v0.1", "subject": [{ "name": image.digest() }] });
+        let statement = Blob::new("application/vnd.in-toto+json", Content::literal(statement.to_string()));
+        let config = json!({
+            "architecture": "unknown",
+            "os": "unknown",
+            "rootfs": { "type": "layers", "diff_ids": [statement.digest()] },
+        });
+        let config = Blob::new(Form::Oci.config(), Content::literal(config.to_string()));
+        let manifest = json!({
+            "schemaVersion": 2,
+            "mediaType": Form::Oci.manifest(),
+            "config": config.descriptor().to_json(),
+            "layers": [statement.descriptor().to_json()],
+        });
+
+        Self {
+            manifest: Manifest::from_json(Form::Oci.manifest(), &manifest),
+            config,
+            layers: vec![statement],
+            platform: ("unknown".into(), "unknown".into()),
+        }
+    }
+
     /// Digest of the manifest.
     pub fn digest(&self) -> &str {
         self.manifest.digest()

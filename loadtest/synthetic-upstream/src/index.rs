@@ -15,16 +15,22 @@ pub struct Index {
 impl Index {
     /// An index over the given images.
     pub fn new(form: Form, images: Vec<Image>) -> Self {
-        let entries: Vec<Value> = images
-            .iter()
-            .map(|image| {
-                let (os, architecture) = image.platform();
-                let mut entry = image.manifest().descriptor().to_json();
-                entry["platform"] = json!({ "os": os, "architecture": architecture });
-                entry
-            })
-            .collect();
+        let entries: Vec<Value> = images.iter().map(entry).collect();
+        Self::with_entries(form, &entries, images)
+    }
 
+    /// An OCI index with an image and its attestation, like Docker's official images.
+    pub fn attested(image: Image) -> Self {
+        let attestation = Image::attestation(&image);
+        let mut link = entry(&attestation);
+        link["annotations"] = json!({
+            "vnd.docker.reference.type": "attestation-manifest",
+            "vnd.docker.reference.digest": image.digest(),
+        });
+        Self::with_entries(Form::Oci, &[entry(&image), link], vec![image, attestation])
+    }
+
+    fn with_entries(form: Form, entries: &[Value], images: Vec<Image>) -> Self {
         let manifest = json!({ "schemaVersion": 2, "mediaType": form.index(), "manifests": entries });
         Self { manifest: Manifest::from_json(form.index(), &manifest), images }
     }
@@ -53,6 +59,14 @@ impl Index {
     pub fn images(&self) -> &[Image] {
         &self.images
     }
+}
+
+/// How an index lists an image.
+fn entry(image: &Image) -> Value {
+    let (os, architecture) = image.platform();
+    let mut entry = image.manifest().descriptor().to_json();
+    entry["platform"] = json!({ "os": os, "architecture": architecture });
+    entry
 }
 
 /// A manifest with everything it refers to.
