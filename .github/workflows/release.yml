@@ -39,7 +39,7 @@ jobs:
             release
             target/dist/rootfs-*.tar
 
-  # Tests the program that will be published. It fails only on a wrong digest.
+  # Tests the program that will be published. It fails on a wrong digest, and if a pull works only without Roadstead.
   real-registries:
     needs: build
     runs-on: ubuntu-24.04
@@ -58,6 +58,11 @@ jobs:
           ROADSTEAD_BIN: target/dist/roadstead
           DHI_USERNAME: ${{ secrets.DHI_USERNAME }}
           DHI_PASSWORD: ${{ secrets.DHI_PASSWORD }}
+      - run: .ci/tools docker-newest
+      - run: sudo --preserve-env=GITHUB_STEP_SUMMARY,ROADSTEAD_BIN,ROADSTEAD_TEST_DOCKER .ci/real-registries-docker
+        env:
+          ROADSTEAD_BIN: target/dist/roadstead
+          ROADSTEAD_TEST_DOCKER: target/tools/docker-newest/bin
 
   publish:
     needs: [gate, build, real-registries]

@@ -140,8 +140,8 @@ pub const JOBS: &[Job] = &[
     job("dependencies", Guards(&["Cargo.lock", "Cargo.toml", "deny.toml"]),
         "licences, sources and bans of crates", &[".ci/tools linters", "cargo deny --workspace --locked check --hide-inclusion-graph licenses sources bans"]),
     job("macos", Guards(&["Cargo.lock", "Cargo.toml", ".ci/cross"]), "type-checks the workspace for Apple silicon", &[".ci/cross macos"]),
-    job("real-registries-test", Guards(&[".ci/real-registries", ".ci/lib/", "cli/src/", "gateway/cache/src/fetch/error.rs", "loadtest/synthetic-upstream/"]),
-        "the job real-registries, against stand-ins", &[BUILD, ".ci/real-registries-test"]),
+    job("real-registries-test", Guards(&[".ci/real-registries", ".ci/lib/", "cli/client/", "cli/src/", "gateway/cache/src/fetch/error.rs", "loadtest/synthetic-upstream/"]),
+        "the job real-registries, against stand-ins", &[".ci/tools docker", BUILD, ".ci/real-registries-test"]),
     job("workflows", Guards(&[".github/"]), "the workflows, by actionlint", &[".ci/tools linters", "actionlint"]),
 
     job("long-simulation", Long, "50 seeds of each scenario", &[BUILD_RELEASE, r#""$TARGET/release/roadstead-sim" --seeds 0..50"#]),
@@ -190,7 +190,12 @@ pub const JOBS: &[Job] = &[
     ]),
     job("long-benchmarks", Long, "the loss of a leader, and a garbage collection", &["cargo bench --workspace --locked --bench failover --bench collection"]),
     job("arm64", Long, "builds the program for arm64 Linux, and pulls an image through it under qemu", &[".ci/cross arm64"]),
-    job("real-registries", Long, "pulls from the public registries, direct and through Roadstead; needs the internet", &[BUILD, ".ci/real-registries"]),
+    job("real-registries", Long, "pulls from the public registries, direct and through Roadstead, and the README with the newest Docker; needs the internet", &[
+        ".ci/tools docker-newest",
+        BUILD,
+        ".ci/real-registries",
+        r#"ROADSTEAD_TEST_DOCKER="$TARGET/tools/docker-newest/bin" .ci/real-registries-docker"#,
+    ]),
     job("advisories", Long, "known vulnerabilities of crates; needs the internet", &[".ci/tools linters", "cargo deny --workspace --locked check advisories"]),
 
     job("e2e", Task, "the end-to-end tests whose names contain an argument", &[".ci/tools e2e terraform", BUILD, e2e!("not test(/^gitea::|^renovate::|^runners::|^year::|emulated|minio|act_runs|replace_each_other/)")]),
