@@ -7,10 +7,12 @@ use roadstead_testkit::Sandbox;
 use roadstead_testkit::documentation::{Text, page};
 use serde_json::{Value, json};
 
+use super::CTR_HOSTS;
 use super::docker_in_docker::DOCKER_28;
 use super::fixture::{RunnerFixture, start_cri, trust_public_registries};
 use crate::gitlab::{GITLAB_URL, start_gitlab};
 use crate::guides::installation::{follow, start_server};
+use crate::support::distribution::ACCEPT;
 use crate::support::public_registries::{self, CA_FILE};
 
 /// The tokens of running jobs of `platform/web` and `platform/billing`.
@@ -49,13 +51,14 @@ fn scripts_do_not_get_the_runners_login_but_keep_their_own() {
     for recipe in ["kubernetes", "docker"] {
         let settings = runner_settings(&guide, recipe);
         let of_runner = settings["environment"][0].as_str().unwrap().strip_prefix("DOCKER_AUTH_CONFIG=").unwrap();
-        let of_project = r#"{"auths":{"ghcr.io":{"auth":"YTpi"}}}"#;
+        let encoded = r#"{"auths":{"ghcr.io":{"auth":"YTpi"}}}"#;
+        let of_registry = r#"{"auths":{"registry.example":{"username":"gitlab-ci-token","password":"glcbt-1"}}}"#;
         sandbox.write(
             "job.sh",
             &format!("{}\necho \"$DOCKER_AUTH_CONFIG\"", settings["pre_build_script"].as_str().unwrap()),
         );
 
-        for (value, expected) in [(of_runner, ""), (of_project, of_project)] {
+        for (value, expected) in [(of_runner, ""), (encoded, encoded), (of_registry, of_registry)] {
             sandbox.set("DOCKER_AUTH_CONFIG", value);
             assert_eq!(sandbox.run("busybox sh -e job.sh"), expected, "{recipe}");
         }
@@ -68,7 +71,7 @@ async fn docker_names_the_project_for_a_prefixed_name() {
     let runner = RunnerFixture::start(&sandbox);
     runner.registry.push_image("library/app", &["amd64"]).await;
     let guide = accept_job_tokens(&sandbox).await;
-    sandbox.run("cat server.pem >>origins.pem");
+    sandbox.run("cat company.pem >>system.pem");
     let _runner = runner.with_docker_restarted();
 
     let mut login = login(&guide, "docker", "images.example.com", WEB);
@@ -162,4 +165,27 @@ async fn a_node_with_job_tokens_gets_through_an_outage_once_the_runner_sends_non
 
     assert!(!kubelet_pulls(&sandbox, IMAGE, Some(&login)), "Docker Hub rejects the job's token");
     assert!(kubelet_pulls(&sandbox, IMAGE, None));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_download_does_not_send_a_jobs_token_to_the_origin() {
+    let sandbox = Sandbox::new();
+    let runner = RunnerFixture::start_current(&sandbox);
+    runner.registry.push_image("library/app", &["amd64"]).await;
+    let guide = accept_job_tokens(&sandbox).await;
+    follow(&sandbox, &guide.chapter("The Kubernetes executor"));
+    let login = login(&guide, "kubernetes", "docker.io", WEB);
+
+    // Roadstead can resolve the name during the outage, but has no layers.
+    sandbox.run(&format!(
+        "curl -fsS --cacert company.pem --oauth2-bearer {WEB} -H 'Accept: {ACCEPT}' \
+         'https://images.example.com/all/v2/library/app/manifests/1?ns=docker.io'; touch outage"
+    ));
+    assert!(!kubelet_pulls(&sandbox, "docker.io/library/app:1", Some(&login)));
+    assert_eq!(runner.direct_requests(), [""; 0]);
+
+    sandbox.run("rm outage");
+    sandbox.until(&format!("ctr images pull {CTR_HOSTS} --user job:{WEB} docker.io/library/app:1"));
+    let report = sandbox.output("roadstead doctor").printed;
+    assert!(report.contains("is configured without a fallback"), "{report}");
 }
