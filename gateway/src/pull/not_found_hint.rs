@@ -57,8 +57,10 @@ pub(super) fn pull_error(
 
     let has_hint =
         matches!(content, RequestedContent::Manifest | RequestedContent::Tags) && candidate.replaced.is_none();
+    // Clients that look for an image's signatures carry on after a 404, but fail the whole pull after a 403.
     if let Some(denial) = &candidates.denial
         && error.code() == ErrorCode::NotFound
+        && !is_signature(candidate)
     {
         return PullError::Denied { name, denial: Arc::clone(denial) };
     }
@@ -75,8 +77,11 @@ pub(super) fn pull_error(
 /// known to be public.
 fn may_be_private(candidate: &Candidate) -> bool {
     let repository = candidate.permit.repository();
-    let is_signature = candidate.tag().is_some_and(|tag| tag.subject().is_some());
-    !repository.has_one_segment() && !repository.as_str().starts_with("library/") && !is_signature
+    !repository.has_one_segment() && !repository.as_str().starts_with("library/") && !is_signature(candidate)
+}
+
+fn is_signature(candidate: &Candidate) -> bool {
+    candidate.tag().is_some_and(|tag| tag.subject().is_some())
 }
 
 /// Suggests why an image was not found.

@@ -38,6 +38,18 @@ async fn the_original_is_still_served_by_its_digest_until_a_rule_denies_it() {
 }
 
 #[tokio::test]
+async fn the_missing_signatures_of_a_replacement_are_not_found_although_the_original_is_denied() {
+    let api = with_python().await;
+    api.add_rule(REPLACE).await;
+    api.add_rule("deny docker.io/library/python").await;
+    let digest = api.pull_as(SHOP, "library/python:3.9").await.digest().replace(':', "-");
+
+    for tag in [format!("{digest}.sig"), digest] {
+        assert_eq!(api.request_as(SHOP, &format!("library/python/manifests/{tag}")).await.status, 404, "{tag}");
+    }
+}
+
+#[tokio::test]
 async fn a_name_that_its_upstream_filters_out_is_not_replaced() {
     let api = with_python().await;
     api.add_rule(REPLACE).await;
