@@ -77,7 +77,7 @@ pub enum ManifestKind {
     MayRun,
     /// An index that embeds nothing, so that a client must request each of its manifests.
     PureIndex,
-    /// A referrer with an empty configuration and no archive layer, such as a Sigstore bundle or an SBOM.
+    /// A referrer without an image's configuration or an archive layer, such as a Sigstore bundle or an SBOM.
     Attachment,
     /// A manifest with only signature, attestation or SBOM layers. cosign gives it the configuration of an image.
     Statements,

@@ -21,6 +21,10 @@ use super::manifest::is_statement_type;
 /// `{}` in base64. Tools embed the empty descriptor's content like this.
 const EMBEDDED_EMPTY_OBJECT: &str = "e30=";
 
+/// The type of the configuration of a signature that cosign attaches as a referrer, unless it uses a Sigstore bundle.
+/// That configuration is not empty.
+const COSIGN_SIGNATURE: &str = "application/vnd.dev.cosign.artifact.sig.v1+json";
+
 /// Parts of the media types that container engines and Helm unpack, or follow to further content.
 const RUNNABLE_TYPES: [&str; 8] = ["vnd.docker.", "vnd.oci.image.", "helm", "wasm", ".tar", "-tar", "gzip", "zstd"];
 
@@ -83,7 +87,9 @@ impl StrictManifest {
             (Some(_), None) if self.layers.is_none() && has_type(OCI_INDEX) => ManifestKind::PureIndex,
             (None, Some(config)) => {
                 let layers = self.layers.as_deref().unwrap_or_default();
-                let is_inert = config.is_empty()
+                // Engines heed the type of a configuration only in a manifest that cannot be taken for one of Docker's.
+                let is_of_cosign = config.media_type == COSIGN_SIGNATURE && self.media_type.is_some();
+                let is_inert = (config.is_empty() || is_of_cosign)
                     && !config.has_runnable_type()
                     && !layers.iter().any(StrictDescriptor::has_runnable_type);
                 if self.subject.is_some() && is_inert && has_type(OCI_MANIFEST) {
@@ -161,6 +167,10 @@ mod tests {
         assert_eq!(kind_of(&attachment()), ManifestKind::Attachment);
         assert_eq!(kind_of(&with(attachment(), "", "config", notary)), ManifestKind::Attachment);
         assert_eq!(kind_of(&with(attachment(), "/config", "data", json!("e30="))), ManifestKind::Attachment);
+
+        let referrer = with(attachment(), "", "config", descriptor(COSIGN_SIGNATURE, r#"{"rootfs":{}}"#));
+        assert_eq!(kind_of(&referrer), ManifestKind::Attachment);
+        assert_eq!(kind_of(&with(referrer, "", "mediaType", Value::Null)), ManifestKind::MayRun);
 
         let (config, layer) = (descriptor(IMAGE_CONFIG, "config"), descriptor(SIGNATURE, "signature"));
         let cosign = json!({ "schemaVersion": 2, "config": config, "layers": [layer] });

@@ -25,6 +25,7 @@ const OPEN: &str = "vendor/open";
 
 const EMPTY: &str = "application/vnd.oci.empty.v1+json";
 const NOTARY: &str = "application/vnd.cncf.notary.signature";
+const COSIGN: &str = "application/vnd.dev.cosign.artifact.sig.v1+json";
 const TAR: &str = "application/vnd.oci.image.layer.v1.tar";
 const SIGNATURE: &str = "application/vnd.dev.cosign.simplesigning.v1+json";
 const LAYER_TYPES: [&str; 4] =
@@ -81,10 +82,12 @@ enum Disguise {
     Urls,
     /// The manifest also lists the real image, like an index.
     AlsoIndex,
+    /// The manifest states that it is of the OCI type, whatever the Content-Type header says.
+    StatedOciType,
 }
 
 impl Disguise {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
         Self::Plain,
         Self::NoSubject,
         Self::DuplicateKeys,
@@ -95,6 +98,7 @@ impl Disguise {
         Self::EmbeddedData,
         Self::Urls,
         Self::AlsoIndex,
+        Self::StatedOciType,
     ];
 }
 
@@ -173,11 +177,12 @@ impl Payload {
                 layer = append(&layer, &urls(&self.layer));
             }
             Disguise::AlsoIndex => last_fields = format!(r#","manifests":[{image}]"#),
+            Disguise::StatedOciType => last_fields = format!(r#","annotations":{{"served.as":"{content_type}"}}"#),
         }
 
         let mut head = json!({ "schemaVersion": 2 });
         // Without this field, only the Content-Type header tells a client that the manifest is one of Docker's.
-        if content_type == MANIFEST {
+        if content_type == MANIFEST || matches!(disguise, Disguise::StatedOciType) {
             head["mediaType"] = json!(MANIFEST);
         }
         if !matches!(disguise, Disguise::NoSubject) {
@@ -199,6 +204,7 @@ impl Payload {
         let configs = [
             describe_blob(CONFIG, &self.config),
             describe_blob(EMPTY, &self.config),
+            describe_blob(COSIGN, &self.config),
             describe_blob(CONFIG, &self.empty),
             describe_blob(EMPTY, &self.empty),
             describe_blob(NOTARY, &self.empty),
