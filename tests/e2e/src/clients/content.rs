@@ -4,21 +4,18 @@ use roadstead_synthetic::content::Content;
 use roadstead_testkit::Sandbox;
 use serde_json::json;
 
-use crate::support::distribution::{ADDRESS, CONFIG, Distribution, digest, index, manifest, with};
+use crate::support::distribution::{ADDRESS, CONFIG, Distribution, IN_TOTO, digest, index, manifest, with};
 
-/// An index of two platforms.
+/// An index of two platforms and their attestations.
 pub const MULTI: &str = "library/multi:1";
 /// An image in both families of media types, and an index over an image with other layers.
 pub const IMAGES: [&str; 3] = ["library/tiny:1", "library/tiny:docker", MULTI];
-/// An index as BuildKit writes it: the image, and its attestations as an image without a platform.
-pub const ATTESTED: &str = "library/tiny:attested";
 pub const NESTED_INDEX: &str = "library/tiny:nested";
 pub const WITH_SHA512_LAYER: &str = "library/tiny:sha512";
 /// Two files that the ORAS client has pushed.
 pub const FILES: &str = "library/artifact:1";
 
 pub const SBOM_TYPE: &str = "application/spdx+json";
-pub const ATTESTATION_TYPE: &str = "application/vnd.in-toto+json";
 
 const TINY: &str = "library/tiny";
 
@@ -27,6 +24,12 @@ const TINY: &str = "library/tiny";
 pub async fn start_registry(sandbox: &Sandbox) -> (Distribution<'_>, [String; 3]) {
     let registry = Distribution::start(sandbox);
     let image = registry.push_image(TINY, &["amd64"]).await;
+    // The index moves into another index, and the tag to the plain manifest.
+    let inner = registry.push_manifest(TINY, None, &registry.get_json("library/tiny/manifests/1").await).await;
+    registry.push_manifest(TINY, Some("nested"), &index(&[inner])).await;
+    let plain = registry.get_json(&format!("{TINY}/manifests/{}", digest(&image))).await;
+    registry.push_manifest(TINY, Some("1"), &plain).await;
+
     registry.push_image("library/multi", &["amd64", "arm64"]).await;
     sandbox.run(&format!(
         "skopeo copy -q --src-tls-verify=false --dest-tls-verify=false --format v2s2 docker://{ADDRESS}/{TINY}:1 docker://{ADDRESS}/{TINY}:docker"
@@ -41,7 +44,7 @@ pub async fn start_registry(sandbox: &Sandbox) -> (Distribution<'_>, [String; 3]
     // Referrers, and their list under the fallback tag of registries without the referrers API.
     let subject = json!({ "mediaType": image["mediaType"], "digest": image["digest"], "size": image["size"] });
     let mut referrers = Vec::new();
-    for (tag, artifact_type) in [(Some("sbom"), SBOM_TYPE), (None, ATTESTATION_TYPE)] {
+    for (tag, artifact_type) in [(Some("sbom"), SBOM_TYPE), (None, IN_TOTO)] {
         let keys = json!({ "artifactType": artifact_type, "annotations": { "org.example.note": "made here" } });
         let artifact =
             with(&manifest(&empty, &[blob(artifact_type, artifact_type).await]), json!({ "subject": subject }));
@@ -56,15 +59,6 @@ pub async fn start_registry(sandbox: &Sandbox) -> (Distribution<'_>, [String; 3]
     let signature = blob("application/vnd.dev.cosign.simplesigning.v1+json", r#"{"critical":{}}"#).await;
     let signature = with(&signature, json!({ "annotations": { "dev.cosignproject.cosign/signature": "MEUCIQ==" } }));
     registry.push_manifest(TINY, Some(&format!("{fallback_tag}.sig")), &manifest(&config, &[signature])).await;
-
-    let statement = blob(ATTESTATION_TYPE, r#"{"_type":"https://in-toto.io/Statement/v0.1"}"#).await;
-    let keys = json!({
-        "annotations": { "vnd.docker.reference.digest": image["digest"], "vnd.docker.reference.type": "attestation-manifest" },
-        "platform": { "architecture": "unknown", "os": "unknown" },
-    });
-    let attestation = with(&registry.push_manifest(TINY, None, &manifest(&config, &[statement])).await, keys);
-    let attested = registry.push_manifest(TINY, Some("attested"), &index(&[image, attestation])).await;
-    registry.push_manifest(TINY, Some("nested"), &index(&[attested])).await;
 
     let content = Content::literal("addressed by another algorithm");
     let layer =

@@ -33,7 +33,13 @@ fn fails_as_documented(sandbox: &Sandbox, cause: &str, image: &str, options_of_c
     let ctr = options_of_ctr.map(|options| (format!("ctr images pull --plain-http {options} "), 2));
     for (command, column) in commands.into_iter().chain(ctr) {
         let printed = sandbox.fails(&format!("{command}{image}"));
-        assert!(printed.contains(quoted(column)), "{cause}: `{command}` printed {printed}");
+        // With the containerd image store, Docker passes on most of containerd's messages.
+        let is_of_containerd = || {
+            command.starts_with("docker")
+                && sandbox.run("docker info").contains("io.containerd.snapshotter")
+                && printed.contains(quoted(2))
+        };
+        assert!(printed.contains(quoted(column)) || is_of_containerd(), "{cause}: `{command}` printed {printed}");
     }
 }
 

@@ -4,13 +4,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use roadstead_synthetic::registry::{Config, Fault, Recipe, Upstream};
+use roadstead_synthetic::registry::{Config, Fault, Upstream};
 use roadstead_testkit::cluster::ADMIN_TOKEN;
 use roadstead_testkit::cluster::{start_gateway, start_node};
 use roadstead_testkit::{Process, Roadstead, Sandbox};
 
 use super::tools::HOSTS_TOML;
 use crate::support::engines::{remove_images, start_containerd, start_docker};
+use crate::support::push_attested;
 
 const ENGINES: [&str; 3] = ["docker", "containerd", "podman"];
 const FREE_PORTS: &str = "--listen 127.0.0.1:0 --admin-listen 127.0.0.1:0";
@@ -55,12 +56,10 @@ impl Fleet {
     }
 
     /// Moves the tags to a new image, and waits until the gateways no longer take the old answer for fresh.
-    async fn publish(&self, seed: u64, tags: &[&str]) -> String {
+    fn publish(&self, seed: u64, tags: &[&str]) -> String {
         let mut digest = String::new();
         for tag in tags {
-            let recipe =
-                Recipe { repository: REPOSITORY.into(), tag: (*tag).into(), seed, layers: vec![10 << 10], tar: true };
-            digest = self.upstream.create_image(recipe).await.digest;
+            digest = push_attested(&self.upstream, REPOSITORY, tag, seed);
             self.sandbox.output(&format!("roadstead image warm docker.io/{REPOSITORY}:{tag}"));
             self.sandbox.until(&format!("roadstead image history docker.io/{REPOSITORY}:{tag} | grep {digest}"));
         }
@@ -111,9 +110,9 @@ impl Fleet {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recall_stops_the_poison_at_all_gateways_and_names_who_got_it() {
     let fleet = Fleet::start().await;
-    let good = fleet.publish(1, &["latest"]).await;
+    let good = fleet.publish(1, &["latest"]);
     fleet.all_get(":latest", Some(&good));
-    let poison = fleet.publish(2, &["latest", "1.1"]).await;
+    let poison = fleet.publish(2, &["latest", "1.1"]);
     for (engine, by_prefix, tag) in
         [("podman", true, ":latest"), ("containerd", true, ":1.1"), ("docker", false, ":latest")]
     {
@@ -143,8 +142,8 @@ async fn a_recall_stops_the_poison_at_all_gateways_and_names_who_got_it() {
     // The attacker still has the account, and pushes twice more.
     fleet.upstream.set_faults([]);
     fleet.sandbox.run("roadstead upstream test docker.io");
-    let second = fleet.publish(3, &["latest"]).await;
-    let third = fleet.publish(4, &["1.2"]).await;
+    let second = fleet.publish(3, &["latest"]);
+    let third = fleet.publish(4, &["1.2"]);
     fleet.all_get(":latest", Some(&good));
     fleet.all_get(":1.2", None);
 
@@ -153,7 +152,7 @@ async fn a_recall_stops_the_poison_at_all_gateways_and_names_who_got_it() {
 
     fleet.remove(&poison);
     fleet.upstream.remove(REPOSITORY, "1.2");
-    let corrected = fleet.publish(5, &["latest"]).await;
+    let corrected = fleet.publish(5, &["latest"]);
     fleet.all_get(":latest", Some(&good));
 
     fleet.sandbox.run(&format!("roadstead image accept {REPOSITORY} --yes"));
@@ -165,33 +164,32 @@ async fn a_recall_stops_the_poison_at_all_gateways_and_names_who_got_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_fix_of_a_broken_build_is_pulled_at_once_after_a_recall_without_a_hold() {
     let fleet = Fleet::start().await;
-    let good = fleet.publish(1, &["latest"]).await;
-    let broken = fleet.publish(2, &["latest", "41"]).await;
+    let good = fleet.publish(1, &["latest"]);
+    let broken = fleet.publish(2, &["latest", "41"]);
     assert_eq!(fleet.pull("docker", true, ":41"), Some(broken));
 
     fleet.sandbox.run(&format!("roadstead image recall docker.io/{REPOSITORY}:41 --reason 'it crashes' --no-hold"));
     fleet.all_get(":latest", Some(&good));
 
-    let recipe = Recipe { repository: REPOSITORY.into(), tag: "42".into(), seed: 3, layers: vec![10 << 10], tar: true };
-    let fixed = fleet.upstream.create_image(recipe).await.digest;
+    let fixed = push_attested(&fleet.upstream, REPOSITORY, "42", 3);
     fleet.all_get(":42", Some(&fixed));
 }
 
 async fn with_a_cooldown(is_strict: bool) {
     let fleet = Fleet::start().await;
-    let good = fleet.publish(1, &["latest"]).await;
+    let good = fleet.publish(1, &["latest"]);
     fleet.sandbox.run(&format!(
         "roadstead rule create 'cooldown ** {}s {}' --yes",
         COOLDOWN.as_secs(),
         if is_strict { "strict" } else { "" }
     ));
     fleet.sandbox.output(&format!("roadstead image release docker.io/{REPOSITORY}:latest"));
-    let poison = fleet.publish(2, &["latest", "1.1"]).await;
+    let poison = fleet.publish(2, &["latest", "1.1"]);
     fleet.all_get(":latest", Some(&good));
     fleet.all_get(":1.1", (!is_strict).then_some(&poison));
 
     fleet.remove(&poison);
-    let corrected = fleet.publish(3, &["latest"]).await;
+    let corrected = fleet.publish(3, &["latest"]);
     // The engines go on pulling while the cooldown of the poison ends, and then that of the correction.
     let engines = ENGINES.into_iter().flat_map(|engine| [(engine, false), (engine, true)]).cycle();
     let end = std::time::Instant::now() + 3 * COOLDOWN;

@@ -5,8 +5,8 @@ use reqwest::{Method, Url};
 use roadstead_testkit::{Sandbox, http_client};
 use serde_json::{Value, json};
 
-use super::content::{ATTESTATION_TYPE, SBOM_TYPE, start_registry};
-use crate::support::distribution::{ACCEPT, ADDRESS, AS_UPSTREAM, Distribution, INDEX, digest};
+use super::content::{SBOM_TYPE, start_registry};
+use crate::support::distribution::{ACCEPT, ADDRESS, AS_UPSTREAM, Distribution, IN_TOTO, INDEX, digest};
 use crate::support::{GATEWAY, REGISTRY_URL};
 
 const ABSENT: &str = "sha256:0000000000000000000000000000000000000000000000000000000000000000";
@@ -90,9 +90,7 @@ async fn listing_referrers(tiny: &Repository, registry: &Distribution<'_>) {
     let pushed = registry.get_json(&format!("library/tiny/manifests/{}", subject.replace(':', "-"))).await;
     let pushed = pushed["manifests"].as_array().unwrap();
 
-    for (query, expected) in
-        [("", &[SBOM_TYPE, ATTESTATION_TYPE][..]), ("artifactType=application/spdx%2Bjson", &[SBOM_TYPE])]
-    {
+    for (query, expected) in [("", &[SBOM_TYPE, IN_TOTO][..]), ("artifactType=application/spdx%2Bjson", &[SBOM_TYPE])] {
         let answer = tiny.get(&format!("referrers/{subject}?{query}")).await;
         assert_eq!(answer.headers["content-type"], INDEX);
         assert_eq!(

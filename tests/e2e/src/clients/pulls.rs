@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use roadstead_synthetic::content::digest_of;
 use roadstead_testkit::Sandbox;
 
-use super::content::{ATTESTED, FILES, IMAGES, MULTI, NESTED_INDEX, WITH_SHA512_LAYER, start_registry};
+use super::content::{FILES, IMAGES, MULTI, NESTED_INDEX, WITH_SHA512_LAYER, start_registry};
 use super::tools::{Client, Pulled};
 use crate::support::distribution::{ADDRESS, AS_UPSTREAM, Distribution, GREETING};
 use crate::support::{GATEWAY, PREFIX, REGISTRY_URL, until_idle};
@@ -89,17 +89,15 @@ impl Expected {
 async fn pull_in_all_states(client: Client) {
     let sandbox = Sandbox::new();
     let (registry, referrers) = start_registry(&sandbox).await;
-    let artifacts = [&referrers.each_ref().map(String::as_str)[..], &[ATTESTED, FILES]].concat();
+    let artifacts = [&referrers.each_ref().map(String::as_str)[..], &[FILES]].concat();
     let (images, addresses) = match client {
         Client::Oras => (vec![FILES], vec![PREFIX, GATEWAY]),
         Client::Http => {
             ([&IMAGES[..], &artifacts, &[NESTED_INDEX, WITH_SHA512_LAYER]].concat(), vec![PREFIX, GATEWAY, MIRRORED])
         }
         Client::Skopeo => ([&IMAGES[..], &artifacts].concat(), vec![PREFIX, MIRRORED]),
-        Client::Containerd => ([&IMAGES[..], &[ATTESTED, NESTED_INDEX]].concat(), vec![PREFIX, MIRRORED]),
-        Client::Docker | Client::Podman | Client::Buildah => {
-            ([&IMAGES[..], &[ATTESTED]].concat(), vec![PREFIX, MIRRORED])
-        }
+        Client::Containerd => ([&IMAGES[..], &[NESTED_INDEX]].concat(), vec![PREFIX, MIRRORED]),
+        Client::Docker | Client::Podman | Client::Buildah => (IMAGES.into(), vec![PREFIX, MIRRORED]),
     };
 
     let mut daemon = client.set_up(&sandbox);
@@ -139,13 +137,21 @@ async fn pull_in_all_states(client: Client) {
     assert!(!downloads.is_empty());
 
     pull_all(PREFIX, other).await;
-    assert_eq!(registry.requests().await[requests.len()..], [""; 0], "a full cache sends no request");
+    // Docker 29 looks for signatures, whose absence is cached only briefly.
+    let requests_for_images = async || {
+        let mut later = registry.requests().await.split_off(requests.len());
+        later.retain(|request| {
+            client != Client::Docker || (!request.contains("/referrers/") && !request.contains("/manifests/sha256-"))
+        });
+        later
+    };
+    assert_eq!(requests_for_images().await, [""; 0], "a full cache sends no request");
     if client.is_engine() {
         let multi = expected.iter().find(|image| image.by_tag == MULTI).unwrap();
         for name in ["all/library/multi:1", "all/docker.io/multi:1", "all/multi:1"] {
             assert_eq!(client.pull(&sandbox, &format!("{GATEWAY}/{name}")).await, multi.pulled, "{name}");
         }
-        let later = registry.requests().await.split_off(requests.len());
+        let later = requests_for_images().await;
         assert!(later.iter().all(|request| !request.contains("library/")), "all forms share the cache: {later:?}");
     }
 

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::support::GATEWAY;
 use crate::support::distribution::{ACCEPT, ADDRESS, digest};
-use crate::support::engines::{remove_images, start_containerd, start_docker};
+use crate::support::engines::{docker_version, remove_images, start_containerd, start_docker, use_given_docker};
 
 pub const HOSTS_TOML: &str = "/etc/containerd/certs.d/docker.io/hosts.toml";
 
@@ -47,8 +47,8 @@ impl Client {
     pub fn set_up(self, sandbox: &Sandbox) -> Option<Process> {
         match self {
             Self::Docker => {
-                let major: u32 = sandbox.run("dockerd --version").split([' ', '.']).nth(2).unwrap().parse().unwrap();
-                let heading = if major < 25 { "Docker before version 25" } else { "Docker" };
+                use_given_docker(sandbox);
+                let heading = if docker_version(sandbox) < 25 { "Docker before version 25" } else { "Docker" };
                 return Some(start_docker(sandbox, &documented_file(heading, "/etc/docker/daemon.json")));
             }
             Self::Containerd => {

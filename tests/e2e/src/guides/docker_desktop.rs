@@ -11,6 +11,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::installation::follow;
 use crate::support::GATEWAY;
+use crate::support::engines::use_given_docker;
 use crate::support::public_registries::{self, CA_FILE};
 
 const DESKTOP_HOST: &str = "host.docker.internal:8080";
@@ -36,6 +37,7 @@ async fn start_docker_desktop(sandbox: &Sandbox, settings: &str) -> Process {
 
     // `ip netns exec` would hide the cgroups from the engine.
     sandbox.write(".docker/daemon.json", settings);
+    use_given_docker(sandbox);
     let engine = sandbox.start(
         "dockerd",
         "nsenter --net=/run/netns/desktop dockerd --config-file .docker/daemon.json --bridge=none --iptables=false",

@@ -6,7 +6,7 @@ use roadstead_testkit::documentation::page;
 
 use super::installation::start_server;
 use crate::support::distribution::{ADDRESS, Distribution};
-use crate::support::engines::{DOCKER_SETTINGS, remove_images};
+use crate::support::engines::{DOCKER_SETTINGS, remove_images, use_given_docker};
 
 /// Builds the image of the runner from the programs of this machine, and pushes stand-ins for the guide's images.
 const IMAGES: &str = r#"
@@ -27,6 +27,7 @@ fn act_runs_the_workflow_of_the_fleet_guide() {
     sandbox
         .run(&format!("roadstead upstream update docker-hub --upstream-url http://{ADDRESS} --stands-for docker.io"));
     sandbox.write(DOCKER_SETTINGS, "{}");
+    use_given_docker(&sandbox);
     let _docker = sandbox.start("dockerd", "dockerd");
     sandbox.until("docker version");
     sandbox.set("HUB", ADDRESS);

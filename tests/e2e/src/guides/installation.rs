@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use roadstead_synthetic::registry::{Auth, Authority, Config, Credentials, Recipe, Tls, Upstream};
+use roadstead_synthetic::registry::{Auth, Authority, Config, Credentials, Tls, Upstream};
 use roadstead_testkit::documentation::{Text, is_printed, page};
 use roadstead_testkit::{Process, Roadstead, Sandbox};
 
 use crate::support::engines::start_docker;
 use crate::support::public_registries::{self, CA_FILE};
+use crate::support::push_attested;
 
 const PRIVATE_HOSTS: [&str; 2] = ["registry.example.com", "registry.team-b.example"];
 const SECRETS: &str = "/run/credentials/roadstead.service";
@@ -32,7 +33,7 @@ impl Installation {
     pub async fn with_tables(tables: &str) -> Self {
         let sandbox = Sandbox::new();
         let public = public_registries::start(&sandbox).await;
-        push(&public[0], "library/python", "3.13", 10).await;
+        push_attested(&public[0], "library/python", "3.13", 10);
         sandbox.set("HUB_USER", "user");
         sandbox.set("HUB_PASSWORD", "secret");
         for file in ["hub.password", "robot.password", &format!("{SECRETS}/secret_oidc")] {
@@ -68,13 +69,13 @@ impl Installation {
         let config = Config { listen: ([127, 21, 0, 2], 443).into(), tls: Some(tls), ..Config::default() };
 
         let upstream = Upstream::start(config).await.unwrap();
-        let digest = push(&upstream, "org/tool", "1", 22).await;
+        let digest = push_attested(&upstream, "org/tool", "1", 22);
         (upstream, digest)
     }
 
     /// Moves `library/python:3.13` at Docker Hub to a new image, and returns its digest.
-    pub async fn rebuild_python(&self, seed: u64) -> String {
-        push(&self.public[0], "library/python", "3.13", seed).await
+    pub fn rebuild_python(&self, seed: u64) -> String {
+        push_attested(&self.public[0], "library/python", "3.13", seed)
     }
 }
 
@@ -100,12 +101,6 @@ pub fn follow(sandbox: &Sandbox, text: &Text) -> String {
     printed
 }
 
-/// Creates an image, and returns its digest.
-pub async fn push(upstream: &Upstream, repository: &str, tag: &str, seed: u64) -> String {
-    let recipe = Recipe { repository: repository.into(), tag: tag.into(), seed, layers: vec![10 << 10], tar: true };
-    upstream.create_image(recipe).await.digest
-}
-
 async fn start_private_registry(sandbox: &Sandbox, authority: Arc<Authority>) -> Upstream {
     sandbox.write(CA_FILE, &format!("{}\n{}", sandbox.read(CA_FILE), authority.pem()));
     sandbox.run(&format!("echo 127.21.0.1 {} >>/etc/hosts", PRIVATE_HOSTS.join(" ")));
@@ -116,8 +111,8 @@ async fn start_private_registry(sandbox: &Sandbox, authority: Arc<Authority>) ->
         ..Config::default()
     };
     let upstream = Upstream::start(config).await.unwrap();
-    push(&upstream, "platform/app", "1.0", 20).await;
-    push(&upstream, "team-b/app", "1.0", 21).await;
+    push_attested(&upstream, "platform/app", "1.0", 20);
+    push_attested(&upstream, "team-b/app", "1.0", 21);
     upstream
 }
 

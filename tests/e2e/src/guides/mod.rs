@@ -80,14 +80,14 @@ async fn a_tag_is_rolled_back_held_and_released() {
     let installation = Installation::start().await;
     let mut digests = Vec::new();
     for seed in [30, 31] {
-        let digest = installation.rebuild_python(seed).await;
+        let digest = installation.rebuild_python(seed);
         installation.sandbox.run("roadstead image warm python:3.13");
         installation
             .sandbox
             .until(&format!("roadstead image history library/python:3.13 --output json | grep {digest}"));
         digests.push(digest);
     }
-    let fixed = installation.rebuild_python(32).await;
+    let fixed = installation.rebuild_python(32);
     let printed = installation.follow("guides/cooldown-and-rollback");
     assert_eq!(pulled(&printed), [&digests[0], &digests[1], &digests[0], &fixed]);
 }
@@ -102,7 +102,7 @@ async fn a_compromised_image_is_recalled_and_traced() {
 
     let mut digests = Vec::new();
     for seed in [30, 31] {
-        digests.push(installation.rebuild_python(seed).await);
+        digests.push(installation.rebuild_python(seed));
         installation
             .sandbox
             .run("roadstead image warm python:3.13; docker pull images.example.com/all/library/python:3.13");
@@ -261,7 +261,7 @@ async fn on_a_terminal_a_pin_without_a_digest_waits_for_a_yes() {
     let sandbox = &installation.sandbox;
     let mut digests = Vec::new();
     for seed in [30, 31] {
-        let digest = installation.rebuild_python(seed).await;
+        let digest = installation.rebuild_python(seed);
         sandbox.run("roadstead image warm python:3.13");
         sandbox.until(&format!("roadstead image history library/python:3.13 --output json | grep {digest}"));
         digests.push(digest);

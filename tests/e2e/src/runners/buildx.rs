@@ -1,7 +1,7 @@
 //! A container builder from a plain `docker buildx create` builds unchanged image names, configured as the guide to
 //! builders describes.
 //!
-//! No package has `buildkitd`, so the builder's image is a stand-in that runs the BuildKit inside Docker 28. Buildx, its
+//! No package has `buildkitd`, so the builder's image is a stand-in that runs the BuildKit inside Docker. Buildx, its
 //! container driver, the source policy, the login and the copying of the CA certificate are real. However, this BuildKit
 //! does not read `buildkitd.toml`. The test therefore shows that the mirrors reach the builder, but not that a builder
 //! uses them, which it does in fallback mode and without the source policy.
@@ -9,7 +9,7 @@
 use roadstead_testkit::Sandbox;
 use roadstead_testkit::documentation::page;
 
-use super::fixture::RunnerFixture;
+use super::fixture::{RunnerFixture, Trust};
 use super::gitlab_ci::FUNCTIONS;
 use crate::guides::installation::follow;
 use crate::support::distribution::ADDRESS;
@@ -36,17 +36,26 @@ const STAND_INS: &str = r#"
     touch root/tool; publish tool:1
     touch root/denied; publish denied:1
 
-    start_image; add_programs $TOOLS/docker/usr/{bin/docker,sbin/dockerd,sbin/docker-proxy}
+    start_image; add_programs $DOCKER_PACKAGES/usr/{bin/docker,sbin/dockerd,sbin/docker-proxy}
     add_programs $(command -v containerd{,-shim-runc-v2} runc)
-    install buildkitd buildctl $TOOLS/docker/usr/libexec/docker/cli-plugins/docker-buildx root/usr/bin
+    install buildkitd buildctl $DOCKER_PACKAGES/usr/libexec/docker/cli-plugins/docker-buildx root/usr/bin
     install -D {,root/etc/ssl/certs/}origins.pem; cp /etc/hosts root
     builder=$HUB/moby/buildkit:buildx-stable-1
     import $builder --change 'ENTRYPOINT ["buildkitd"]'; docker push $builder"#;
 
 #[test]
 fn a_container_builder_builds_unchanged_names_through_the_cache_and_refuses_a_denied_base_image() {
+    follow_the_guide(Trust::Option);
+}
+
+#[test]
+fn a_container_builder_gets_a_ca_that_only_the_runners_system_trusts() {
+    follow_the_guide(Trust::System);
+}
+
+fn follow_the_guide(trust: Trust) {
     let sandbox = Sandbox::new();
-    let runner = RunnerFixture::start(&sandbox);
+    let runner = RunnerFixture::with_trust(&sandbox, trust);
     sandbox.set("HUB", ADDRESS);
     sandbox.write("buildkitd", BUILDKITD);
     sandbox.write("buildctl", BUILDCTL);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use roadstead_testkit::documentation::page;
 use roadstead_testkit::{Process, Sandbox};
 
-use super::fixture::{ORIGINS_ADDRESS, PASSWORD, RunnerFixture, SERVER_ADDRESS, USER, create_certificate};
+use super::fixture::{ORIGINS_ADDRESS, PASSWORD, RunnerFixture, SERVER_ADDRESS, Trust, USER, create_certificate};
 use super::gitlab_ci::FUNCTIONS;
 use crate::guides::installation::follow;
 use crate::support::distribution::ADDRESS;
@@ -15,16 +15,15 @@ const PRIVATE_HOSTS: [&str; 2] = ["served.example.com:5443", "other.example.com:
 const MANIFEST_TYPES: &str = "application/vnd.oci.image.index.v1+json,application/vnd.oci.image.manifest.v1+json,\
     application/vnd.docker.distribution.manifest.list.v2+json,application/vnd.docker.distribution.manifest.v2+json";
 
-/// A row of the guide's table.
+/// The engine of a job.
 pub struct Engine {
-    name: &'static str,
     /// The folder into which its Debian packages are unpacked.
     packages: &'static str,
-    version: &'static str,
     arguments: &'static str,
 }
 
-pub const DOCKER_28: Engine = Engine { name: "Docker 28", packages: "$TOOLS/docker", version: "28.", arguments: "" };
+/// The same version as the runner's engine.
+pub const DOCKER_28: Engine = Engine { packages: "$DOCKER_PACKAGES", arguments: "" };
 
 /// A running `docker:dind` service.
 pub struct Service<'a> {
@@ -35,7 +34,7 @@ pub struct Service<'a> {
 }
 
 impl Engine {
-    /// Gives the runner the image `dind`, whose system trusts the origins.
+    /// Gives the runner the image `dind`, whose system trusts the origins, but not the company's CA.
     pub fn import(&self, sandbox: &Sandbox) {
         let packages = self.packages;
         sandbox.run(&format!(
@@ -63,9 +62,23 @@ impl Engine {
             self.packages
         );
         sandbox.until(&format!("{shell}; docker version"));
-        let version = sandbox.run(&format!("{shell}; docker version --format '{{{{.Server.Version}}}}'"));
-        assert!(version.starts_with(self.version), "{} has version {version}", self.name);
         Service { sandbox, container, shell }
+    }
+}
+
+impl Service<'_> {
+    /// The engine's name in the guide's table. It mentions the image store unless that is the version's default.
+    fn name(&self) -> String {
+        let info = self.sandbox.json(&format!("{}; docker info --format '{{{{json .}}}}'", self.shell));
+        let major: u32 = info["ServerVersion"].as_str().unwrap().split('.').next().unwrap().parse().unwrap();
+        let has_containerd_store = info["DriverStatus"].to_string().contains("io.containerd.snapshotter");
+
+        match (major, has_containerd_store) {
+            (20, false) => "Docker 20.10".to_owned(),
+            (..29, true) => format!("Docker {major} with the containerd image store"),
+            (29.., false) => format!("Docker {major} with the classic image store"),
+            _ => format!("Docker {major}"),
+        }
     }
 }
 
@@ -159,7 +172,7 @@ fn coverage(jobs: &[&JobResult], denied: &JobResult) -> &'static str {
 
 async fn assert_volume_does_no_harm(engine: &Engine) {
     let sandbox = Sandbox::new();
-    let runner = RunnerFixture::start(&sandbox);
+    let runner = RunnerFixture::with_trust(&sandbox, Trust::System);
     let _private = start_private_registry(&sandbox);
     for repository in ["library/pulled", "library/base", "library/denied", "library/denied-base", "org/tool"] {
         runner.registry.push_image(repository, &["amd64"]).await;
@@ -185,18 +198,18 @@ async fn assert_volume_does_no_harm(engine: &Engine) {
     let volume = settings.split('"').find(|value| value.starts_with("/etc/docker-in-docker")).unwrap();
 
     for (name, variables) in [("plain", ""), ("driver", "--env DOCKER_DRIVER=overlay2")] {
-        let run = |volumes: &str, tag: &str| {
-            run_jobs(&runner, &engine.start(&sandbox, &format!("{volumes} {variables}")), tag)
-        };
-        let before = run(&former_volumes, &format!("{name}-before"));
-        let after = run(&format!("--volume {volume}"), &format!("{name}-after"));
-        println!("{}, {name}: {after:#?}", engine.name);
-
-        // That variable breaks the containerd image store by itself.
+        // That variable conflicts with the argument for the containerd image store, even without the volume.
         if !variables.is_empty() && !engine.arguments.is_empty() {
-            assert_eq!(before["pull"].passed_with, None);
             continue;
         }
+        let run = |volumes: &str, tag: &str| {
+            let service = engine.start(&sandbox, &format!("{volumes} {variables}"));
+            (service.name(), run_jobs(&runner, &service, tag))
+        };
+        let (_, before) = run(&former_volumes, &format!("{name}-before"));
+        let (engine_name, after) = run(&format!("--volume {volume}"), &format!("{name}-after"));
+        println!("{engine_name}, {name}: {after:#?}");
+
         for (job, result) in &before {
             assert!(result.passed_with.is_some(), "{name}: {job} fails without the volume");
             assert!(job.starts_with("denied") || after[job].passed_with == result.passed_with, "{name}: {job}");
@@ -204,29 +217,27 @@ async fn assert_volume_does_no_harm(engine: &Engine) {
 
         let builds = coverage(&[&after["build"]], &after["denied build"]);
         let pulls = coverage(&[&after["pull"], &after["run"]], &after["denied pull"]);
-        let row = format!("| {} | {builds} | {pulls} |", engine.name);
+        let row = format!("| {engine_name} | {builds} | {pulls} |");
         assert!(guide.0.contains(&row), "the guide lacks the row {row}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_volume_does_no_harm_on_docker_20_10() {
-    assert_volume_does_no_harm(&Engine { name: "Docker 20.10", packages: "", version: "20.10.", arguments: "" }).await;
+    assert_volume_does_no_harm(&Engine { packages: "", arguments: "" }).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_volume_does_no_harm_on_docker_26() {
-    let engine = Engine { name: "Docker 26", packages: "$TOOLS/docker-26", version: "26.", arguments: "" };
-    assert_volume_does_no_harm(&engine).await;
+    assert_volume_does_no_harm(&Engine { packages: "$TOOLS/docker-26", arguments: "" }).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_volume_does_no_harm_on_docker_28() {
+async fn the_volume_does_no_harm_on_the_current_docker() {
     assert_volume_does_no_harm(&DOCKER_28).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_volume_does_no_harm_with_the_containerd_image_store() {
-    let name = "Docker 28 with the containerd image store";
-    assert_volume_does_no_harm(&Engine { name, arguments: "--feature=containerd-snapshotter", ..DOCKER_28 }).await;
+    assert_volume_does_no_harm(&Engine { arguments: "--feature=containerd-snapshotter", ..DOCKER_28 }).await;
 }

@@ -7,9 +7,10 @@ use super::fixture::{
     CONTAINERD_STORE, CRI_SETTINGS, PASSWORD, RunnerFixture, SERVER_ADDRESS, USER, prepare_podmans_helper, start_cri,
     start_docker_28, trust_public_registries,
 };
-use crate::guides::installation::{push, start_server};
-use crate::support::engines::DOCKER_SETTINGS;
+use crate::guides::installation::start_server;
+use crate::support::engines::{DOCKER_SETTINGS, docker_version};
 use crate::support::public_registries::{self, CA_FILE, PRIVATE_REPOSITORY};
+use crate::support::push_attested;
 
 /// Pulls `image` with Docker, containerd's CRI and podman. Each pull must fail. Returns what a job's log would show.
 #[track_caller]
@@ -146,7 +147,7 @@ async fn podman_uses_the_runners_token_beside_a_jobs_own_logins_and_only_for_roa
 async fn a_private_image_is_listed_in_fallback_mode_and_explained_in_enforce_mode() {
     let sandbox = Sandbox::new();
     let upstreams = public_registries::start(&sandbox).await;
-    push(&upstreams[0], PRIVATE_REPOSITORY, "1", 10).await;
+    push_attested(&upstreams[0], PRIVATE_REPOSITORY, "1", 10);
     let image = format!("docker.io/{PRIVATE_REPOSITORY}:1");
     let _roadstead = start_server(&sandbox, "", &format!("--upstream-ca {CA_FILE}"));
     trust_public_registries(&sandbox);
@@ -185,14 +186,17 @@ async fn the_advice_for_the_classic_image_store_keeps_pulls_and_pushes_working()
         .run(&format!("roadstead token create pool --out runner.token; docker login -u {USER} -p {PASSWORD} ghcr.io"));
 
     sandbox.write(DOCKER_SETTINGS, r#"{"storage-driver": "overlay2"}"#);
-    let runner = runner.with_docker_restarted();
+    let mut runner = runner.with_docker_restarted();
     let advice = sandbox.fails(INSTALL);
     assert!(advice.contains("`storage-driver`") && advice.contains("BUILDX_NO_DEFAULT_ATTESTATIONS=1"), "{advice}");
 
     sandbox.write(DOCKER_SETTINGS, r#"{"storage-driver": "overlay2", "features": {"containerd-snapshotter": true}}"#);
-    let runner = runner.with_docker_restarted();
-    assert!(sandbox.fails("docker pull app:1").contains("snapshotter not loaded"));
-    assert!(sandbox.fails(INSTALL).contains("has no driver `overlay2`"));
+    // Later versions do not even start with these settings.
+    if docker_version(&sandbox) < 29 {
+        runner = runner.with_docker_restarted();
+        assert!(sandbox.fails("docker pull app:1").contains("snapshotter not loaded"));
+        assert!(sandbox.fails(INSTALL).contains("has no driver `overlay2`"));
+    }
 
     sandbox.write(DOCKER_SETTINGS, CONTAINERD_STORE);
     let runner = runner.with_docker_restarted();

@@ -1,9 +1,9 @@
-//! A runner with Docker 28, containerd and podman, a server, and two origins under their real names.
+//! A runner with a current Docker, containerd and podman, a server, and two origins under their real names.
 
 use roadstead_testkit::{Process, Roadstead, Sandbox};
 
 use crate::support::distribution::{ADDRESS, Distribution};
-use crate::support::engines::{DOCKER_SETTINGS, start_containerd};
+use crate::support::engines::{DOCKER_SETTINGS, start_containerd, use_current_docker};
 use crate::support::public_registries::CA_FILE;
 
 /// Engines skip certificate checks for loopback addresses, so the servers get other ones.
@@ -11,6 +11,7 @@ pub const ORIGINS_ADDRESS: &str = "10.77.0.2";
 pub const SERVER_ADDRESS: &str = "10.77.0.3";
 const ORIGIN_HOSTS: [&str; 5] =
     ["docker.io", "index.docker.io", "registry-1.docker.io", "registry.hub.docker.com", "ghcr.io"];
+const NEW_CERTIFICATE: &str = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
 pub const CONTAINERD_STORE: &str = r#"{"features": {"containerd-snapshotter": true}}"#;
 
 pub const CRI_SETTINGS: &str =
@@ -20,7 +21,8 @@ pub const CRI_SETTINGS: &str =
 pub const USER: &str = "acme";
 pub const PASSWORD: &str = "secret";
 
-/// nginx gives the registry TLS and access control, and logs who has sent which credentials.
+/// nginx gives the registry TLS and access control, and logs who has sent which credentials. While the file `outage`
+/// exists, it answers 503.
 const ORIGINS_CONF: &str = r#"
     daemon off;
     user root;
@@ -40,12 +42,22 @@ const ORIGINS_CONF: &str = r#"
             auth_basic $realm;
             auth_basic_user_file DIRECTORY/htpasswd;
             location / {
+                if (-e DIRECTORY/outage) { return 503; }
                 proxy_pass http://REGISTRY_ADDRESS;
                 proxy_set_header Host $host;
                 proxy_set_header X-Forwarded-Proto https;
             }
         }
     }"#;
+
+/// How a runner learns of the company's CA, which has issued the server's certificate. No image has that CA.
+#[derive(Clone, Copy)]
+pub enum Trust {
+    /// `roadstead` is given the CA, and the engines learn of it only through `client-config`.
+    Option,
+    /// The CA is in the runner's trust store, so no command is given it.
+    System,
+}
 
 pub struct RunnerFixture<'a> {
     pub sandbox: &'a Sandbox,
@@ -59,7 +71,11 @@ pub struct RunnerFixture<'a> {
 impl<'a> RunnerFixture<'a> {
     /// Starts everything. No engine is configured yet, and `ROADSTEAD_TOKEN` is the admin token.
     pub fn start(sandbox: &'a Sandbox) -> Self {
-        Self::with_containerd(sandbox, start_containerd)
+        Self::with_trust(sandbox, Trust::Option)
+    }
+
+    pub fn with_trust(sandbox: &'a Sandbox, trust: Trust) -> Self {
+        Self::with_containerd(sandbox, trust, start_containerd)
     }
 
     /// Like [`Self::start`], but with a current podman, and with containerd 2.1 set up as on a Kubernetes node.
@@ -67,17 +83,24 @@ impl<'a> RunnerFixture<'a> {
         sandbox.run("ln -s $TOOLS/podman/bin/podman bin/");
         // This build of podman ignores the system's drop-ins. With this file, the installer writes the user's instead.
         sandbox.write(".config/containers/registries.conf", "");
-        Self::with_containerd(sandbox, start_cri)
+        Self::with_containerd(sandbox, Trust::Option, start_cri)
     }
 
-    fn with_containerd(sandbox: &'a Sandbox, start_containerd: impl Fn(&Sandbox) -> Process) -> Self {
+    fn with_containerd(sandbox: &'a Sandbox, trust: Trust, start_containerd: impl Fn(&Sandbox) -> Process) -> Self {
         sandbox.run("ip address add 10.77.0.1/24 dev lo");
         sandbox.hosts(&format!("{ORIGINS_ADDRESS} {}\n{SERVER_ADDRESS} images.example.com", ORIGIN_HOSTS.join(" ")));
         create_certificate(sandbox, "origins", &ORIGIN_HOSTS);
-        create_certificate(sandbox, "server", &["images.example.com"]);
-        // The engines trust the origins, but learn of the server's CA only through `client-config`.
-        sandbox.set("SSL_CERT_FILE", sandbox.path("origins.pem"));
-        sandbox.set("ROADSTEAD_CA", sandbox.path("server.pem"));
+        sandbox.run(&format!(
+            "{NEW_CERTIFICATE} -subj /CN=company -keyout company.key -out company.pem
+             {NEW_CERTIFICATE} -subj /CN=server -keyout server.key -out server.pem -CA company.pem -CAkey company.key \
+             -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:images.example.com
+             cp origins.pem system.pem"
+        ));
+        sandbox.set("SSL_CERT_FILE", sandbox.path("system.pem"));
+        match trust {
+            Trust::Option => sandbox.set("ROADSTEAD_CA", sandbox.path("company.pem")),
+            Trust::System => _ = sandbox.run("cat company.pem >>system.pem"),
+        }
 
         let registry = Distribution::start(sandbox);
         let origins = start_origins(sandbox);
@@ -133,8 +156,7 @@ pub fn trust_public_registries(sandbox: &Sandbox) {
 
 pub fn create_certificate(sandbox: &Sandbox, name: &str, hosts: &[&str]) {
     sandbox.run(&format!(
-        "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={name} \
-         -addext subjectAltName=DNS:{} -keyout {name}.key -out {name}.pem",
+        "{NEW_CERTIFICATE} -subj /CN={name} -addext subjectAltName=DNS:{} -keyout {name}.key -out {name}.pem",
         hosts.join(",DNS:")
     ));
 }
@@ -163,10 +185,7 @@ pub fn start_cri(sandbox: &Sandbox) -> Process {
 }
 
 pub fn start_docker_28(sandbox: &Sandbox) -> Process {
-    sandbox.run(
-        "ln -s $TOOLS/docker/usr/{bin,sbin}/* bin/
-         mkdir .docker; ln -s $TOOLS/docker/usr/libexec/docker/cli-plugins .docker/",
-    );
+    use_current_docker(sandbox);
     sandbox.write(DOCKER_SETTINGS, CONTAINERD_STORE);
     start_dockerd(sandbox)
 }

@@ -5,7 +5,7 @@
 use roadstead_testkit::Sandbox;
 use roadstead_testkit::documentation::page;
 
-use super::fixture::{ORIGINS_ADDRESS, RunnerFixture, SERVER_ADDRESS};
+use super::fixture::{ORIGINS_ADDRESS, RunnerFixture, SERVER_ADDRESS, Trust};
 use crate::guides::installation::follow;
 use crate::support::distribution::ADDRESS;
 use crate::support::engines::remove_images;
@@ -34,11 +34,11 @@ const STAND_INS: &str = r#"
 
 /// Publishes `docker:28` and `docker:28-dind`, which contain the real programs.
 pub const DOCKER_IMAGES: &str = r#"
-    start_image; add_programs $TOOLS/docker/usr/bin/docker
-    install -D {$TOOLS/docker,root}/usr/libexec/docker/cli-plugins/docker-buildx
+    start_image; add_programs $DOCKER_PACKAGES/usr/bin/docker
+    install -D {$DOCKER_PACKAGES,root}/usr/libexec/docker/cli-plugins/docker-buildx
     publish docker:28
 
-    start_image; add_programs $TOOLS/docker/usr/sbin/{dockerd,docker-proxy} $(command -v containerd{,-shim-runc-v2} runc)
+    start_image; add_programs $DOCKER_PACKAGES/usr/sbin/{dockerd,docker-proxy} $(command -v containerd{,-shim-runc-v2} runc)
     publish docker:28-dind --change 'EXPOSE 2375' --change 'VOLUME /var/lib/docker' \
         --change 'CMD dockerd --host tcp://0.0.0.0:2375 --tls=false --bridge=none --iptables=false --ip6tables=false'"#;
 
@@ -61,7 +61,7 @@ denied:
 #[test]
 fn an_ordinary_pipeline_pulls_its_job_service_and_base_images_through_the_cache() {
     let sandbox = Sandbox::new();
-    let runner = RunnerFixture::start(&sandbox);
+    let runner = RunnerFixture::with_trust(&sandbox, Trust::System);
     sandbox.set("HUB", ADDRESS);
     sandbox.run(&format!("{FUNCTIONS}; {STAND_INS}; {DOCKER_IMAGES}; {}; {HELPERS}", remove_images("docker")));
     runner.enforce();

@@ -1,4 +1,4 @@
-//! Follows the guides that use Docker Hardened Images, with Docker 28 and stand-ins for four public registries.
+//! Follows the guides that use Docker Hardened Images, with a current Docker and stand-ins for four public registries.
 
 use roadstead_testkit::documentation::{Text, page};
 use roadstead_testkit::{Process, Roadstead, Sandbox};
@@ -6,9 +6,10 @@ use roadstead_testkit::{Process, Roadstead, Sandbox};
 use super::fixture::{SERVER_ADDRESS, start_docker_28};
 use super::gitlab_ci::{DOCKER_IMAGES, FUNCTIONS, HELPERS};
 use crate::gitlab::{GITLAB_URL, start_gitlab};
-use crate::guides::installation::{follow, push, start_server};
+use crate::guides::installation::{follow, start_server};
 use crate::guides::pulled;
 use crate::support::public_registries::{self, CA_FILE};
+use crate::support::push_attested;
 
 /// Starts the server of "One server", at an address that containers can reach too, and a runner's engine.
 fn start_server_and_runner(sandbox: &Sandbox) -> (Roadstead, Process) {
@@ -27,8 +28,8 @@ async fn one_team_gets_a_hardened_image_under_the_usual_name() {
     let sandbox = Sandbox::new();
     let upstreams = public_registries::start(&sandbox).await;
     let [hub, dhi, ..] = &upstreams[..] else { panic!("there are four registries") };
-    let ordinary = push(hub, "library/python", "3.13", 10).await;
-    let hardened = push(dhi, "python", "3.13", 11).await;
+    let ordinary = push_attested(hub, "library/python", "3.13", 10);
+    let hardened = push_attested(dhi, "python", "3.13", 11);
     let _processes = start_server_and_runner(&sandbox);
 
     // The team pulls before the rule, tries the replacement, pulls with the rule, and pulls after deleting it.
@@ -64,15 +65,15 @@ async fn the_gitlab_tutorial_pulls_from_four_registries_and_finds_the_ordinary_p
     let upstreams = public_registries::start(&sandbox).await;
     let [hub, dhi, mcr, quay] = &upstreams[..] else { panic!("there are four registries") };
     let expected = [
-        push(hub, "library/alpine", "3.20", 10).await,
-        push(dhi, "python", "3.13", 11).await,
-        push(mcr, "dotnet/sdk", "8.0", 12).await,
-        push(quay, "prometheus/prometheus", "v3.0.0", 13).await,
+        push_attested(hub, "library/alpine", "3.20", 10),
+        push_attested(dhi, "python", "3.13", 11),
+        push_attested(mcr, "dotnet/sdk", "8.0", 12),
+        push_attested(quay, "prometheus/prometheus", "v3.0.0", 13),
     ];
-    let ordinary_python = push(hub, "library/python", "3.13", 14).await;
+    let ordinary_python = push_attested(hub, "library/python", "3.13", 14);
     // Docker Hub comes first in the lookup order, but must not serve a name that another upstream owns.
-    push(hub, "dotnet/sdk", "8.0", 15).await;
-    push(mcr, "windows/nanoserver", "1", 16).await;
+    push_attested(hub, "dotnet/sdk", "8.0", 15);
+    push_attested(mcr, "windows/nanoserver", "1", 16);
 
     start_gitlab().await;
     let _processes = start_server_and_runner(&sandbox);

@@ -1,5 +1,6 @@
 //! Real engines, configured only by `roadstead client-config install`, use unchanged image names.
 
+mod attestations;
 mod buildx;
 mod docker_in_docker;
 mod failures;
@@ -16,7 +17,7 @@ use roadstead_testkit::documentation::page;
 use self::fixture::{PASSWORD, RunnerFixture, USER};
 use crate::guides::installation::follow;
 use crate::support::distribution::{ADDRESS, GREETING};
-use crate::support::engines::remove_images;
+use crate::support::engines::{docker_version, remove_images};
 
 const ENGINES: [&str; 3] = ["docker", "containerd", "podman"];
 const HUB_NAMES: [&str; 4] = ["docker.io", "index.docker.io", "registry-1.docker.io", "registry.hub.docker.com"];
@@ -36,6 +37,11 @@ fn run(engine: &str, image: &str) -> String {
         "podman" => format!("podman run --rm --network none {image}"),
         _ => format!("docker run --rm --network none {image}"),
     }
+}
+
+/// Whether an engine has printed a refusal. Some show the status line of the response, and others its body.
+fn is_refusal(printed: &str) -> bool {
+    printed.contains("403 Forbidden") || printed.contains("may not be pulled")
 }
 
 #[track_caller]
@@ -74,7 +80,8 @@ async fn pulls_and_builds_go_through_the_cache_and_pushes_to_the_origin() {
             sandbox.run(&format!("{engine} logout {host}"));
         }
         sandbox.run(&format!(
-            "ctr images push {CTR_HOSTS} --user {USER}:{PASSWORD} {host}/acme/containerd:{host} ghcr.io/org/tool:1"
+            "ctr images push {CTR_HOSTS} --platform linux/amd64 --user {USER}:{PASSWORD} \
+             {host}/acme/containerd:{host} ghcr.io/org/tool:1"
         ));
         for engine in ENGINES {
             runner.registry.get(&format!("acme/{engine}/manifests/{host}")).await;
@@ -119,19 +126,24 @@ async fn refused_images_never_run_although_the_origin_has_them() {
     );
     runner.enforce();
 
+    // `doctor` looks for the record of its refusal, and only so many of a client's refusals are recorded per minute.
+    let report_with = |doctor: &str, text: &str| {
+        sandbox.until(&format!("{doctor} >report || true; grep '{text}' report || ! cat report"));
+        sandbox.read("report")
+    };
+
     for engine in ENGINES {
         for host in HUB_NAMES {
             sandbox.until(&run(engine, &format!("{host}/vendor/signed:1")));
             for image in &refused {
                 let printed = sandbox.fails(&run(engine, &format!("{host}/{image}")));
-                assert!(printed.contains("403") || printed.contains("denied:"), "{engine} {host}/{image}: {printed}");
+                assert!(is_refusal(&printed), "{engine} {host}/{image}: {printed}");
             }
         }
 
         let doctor = format!("roadstead doctor --refused library/denied:1 --with {engine} --token-file runner.token");
         // So many refusals may also make `doctor` report that pulls are failing.
-        let report = sandbox.output(&doctor).printed;
-        assert!(report.contains("Refusals are enforced for docker.io"), "{report}");
+        let report = report_with(&doctor, "Refusals are enforced for docker.io");
         assert!(!report.contains("`--refused IMAGE`") && !report.contains("not tested"), "{report}");
     }
     assert_eq!(runner.direct_requests(), [""; 0]);
@@ -141,9 +153,9 @@ async fn refused_images_never_run_although_the_origin_has_them() {
     runner.install("fallback");
     for engine in ENGINES {
         assert_eq!(sandbox.run(&run(engine, &format!("docker.io/{recalled}"))), GREETING, "{engine}");
-        let report = sandbox.fails(&format!("roadstead doctor --refused library/denied:1 --with {engine}"));
-        assert!(report.contains("got the image from elsewhere"), "{report}");
-        assert!(report.contains("client-config mode enforce"), "{report}");
+        let doctor = format!("roadstead doctor --refused library/denied:1 --with {engine}");
+        let report = report_with(&doctor, "got the image from elsewhere");
+        assert!(report.contains("NO  refusal") && report.contains("client-config mode enforce"), "{report}");
     }
     sandbox.until(&format!("roadstead image who {recalled} | grep token:open-pool"));
     assert_runner_token_stayed_secret(&runner);
@@ -242,11 +254,13 @@ async fn docker_pulls_a_prefixed_name_once_the_system_trusts_the_private_ca() {
     runner.registry.push_image("library/app", &["amd64"]).await;
     let pull = pull("docker", "images.example.com/all/library/app:1");
 
-    // If this pull works with a later Docker, the guide can recommend certs.d again.
-    sandbox.write("/etc/docker/certs.d/images.example.com/ca.crt", &sandbox.read("server.pem"));
+    // Before version 29, Docker ignores certs.d when it asks for a token. That is why the guide does not recommend it.
+    sandbox.write("/etc/docker/certs.d/images.example.com/ca.crt", &sandbox.read("company.pem"));
     sandbox.run("docker login --username ci --password-stdin images.example.com <<<$ROADSTEAD_TOKEN");
-    let printed = sandbox.fails(&pull);
-    assert!(printed.contains("token") && printed.contains("certificate signed by unknown authority"), "{printed}");
+    if docker_version(&sandbox) < 29 {
+        let printed = sandbox.fails(&pull);
+        assert!(printed.contains("token") && printed.contains("certificate signed by unknown authority"), "{printed}");
+    }
 
     sandbox.run("mv /etc/docker/certs.d/images.example.com/ca.crt .");
     sandbox.run("mount -t tmpfs authorities /usr/local/share/ca-certificates");

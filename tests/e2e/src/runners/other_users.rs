@@ -20,10 +20,10 @@ async fn another_user_can_run_doctor_why_and_mode() {
     sandbox.fails("docker pull missing:1");
     sandbox.until("roadstead why missing:1");
     sandbox.run(
-        "install -d -o 65534 /run/user; install -o 65534 runner.token server.pem /run/user
+        "install -d -o 65534 /run/user; install -o 65534 runner.token company.pem /run/user
          install bin/roadstead bin/docker /run/user; chmod 666 /run/docker.sock",
     );
-    let server = "--url https://images.example.com --token-file runner.token --ca server.pem";
+    let server = "--url https://images.example.com --token-file runner.token --ca company.pem";
 
     let report = sandbox.run(&as_user("roadstead doctor"));
     assert!(report.contains("https://images.example.com is ready") && report.contains("sudo"), "{report}");

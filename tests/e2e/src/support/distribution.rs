@@ -13,6 +13,7 @@ pub const AS_UPSTREAM: &str = "--upstream docker.io=http://127.0.0.1:5000";
 pub const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 pub const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 pub const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
+pub const IN_TOTO: &str = "application/vnd.in-toto+json";
 pub const ACCEPT: &str = "application/vnd.oci.image.index.v1+json, application/vnd.oci.image.manifest.v1+json, \
                           application/vnd.docker.distribution.manifest.v2+json";
 
@@ -136,8 +137,9 @@ impl<'a> Distribution<'a> {
         assert_eq!(answer.status(), 201, "{}", answer.text().await.unwrap());
     }
 
-    /// Pushes an image under the tag `1`: with one architecture a manifest, with several an index. One of its layers is in no other image.
-    /// Returns the descriptor of the first manifest.
+    /// Pushes an image under the tag `1`, in the form of Docker's official images: an index that lists a manifest and
+    /// its attestation for each architecture. One of its layers is in no other image. Returns the descriptor of the
+    /// first manifest.
     pub async fn push_image(&self, repository: &str, architectures: &[&str]) -> Value {
         let mut layers = Vec::new();
         let mut diff_ids = Vec::new();
@@ -152,7 +154,6 @@ impl<'a> Distribution<'a> {
                 self.push_blob(repository, "application/vnd.oci.image.layer.v1.tar+gzip", read("layer.tar.gz")).await,
             );
         }
-        let is_index = architectures.len() > 1;
         let mut manifests = Vec::new();
         for architecture in architectures {
             let platform = json!({ "os": "linux", "architecture": architecture });
@@ -164,12 +165,36 @@ impl<'a> Distribution<'a> {
                 "history": vec![json!({ "created": created }); LAYERS.len()],
             });
             let config = self.push_blob(repository, CONFIG, with(&platform, config).to_string()).await;
-            let pushed = self.push_manifest(repository, (!is_index).then_some("1"), &manifest(&config, &layers)).await;
+            let pushed = self.push_manifest(repository, None, &manifest(&config, &layers)).await;
             manifests.push(with(&pushed, json!({ "platform": platform })));
+            manifests.push(self.push_attestation(repository, digest(&pushed)).await);
         }
-        if is_index {
-            self.push_manifest(repository, Some("1"), &index(&manifests)).await;
-        }
+        self.push_manifest(repository, Some("1"), &index(&manifests)).await;
         manifests.swap_remove(0)
+    }
+
+    /// Pushes the SBOM and the provenance of a manifest as BuildKit does. Returns their entry for the index.
+    async fn push_attestation(&self, repository: &str, subject: &str) -> Value {
+        let mut layers = Vec::new();
+        for predicate_type in ["https://spdx.dev/Document", "https://slsa.dev/provenance/v0.2"] {
+            let statement = json!({
+                "_type": "https://in-toto.io/Statement/v0.1",
+                "predicateType": predicate_type,
+                "subject": [{ "name": repository, "digest": { "sha256": subject.strip_prefix("sha256:") } }],
+                "predicate": {},
+            });
+            let layer = self.push_blob(repository, IN_TOTO, statement.to_string()).await;
+            layers.push(with(&layer, json!({ "annotations": { "in-toto.io/predicate-type": predicate_type } })));
+        }
+
+        let platform = json!({ "os": "unknown", "architecture": "unknown" });
+        let diff_ids: Vec<_> = layers.iter().map(digest).collect();
+        let config = with(&platform, json!({ "config": {}, "rootfs": { "type": "layers", "diff_ids": diff_ids } }));
+        let config = self.push_blob(repository, CONFIG, config.to_string()).await;
+        let pushed = self.push_manifest(repository, None, &manifest(&config, &layers)).await;
+
+        let annotations =
+            json!({ "vnd.docker.reference.type": "attestation-manifest", "vnd.docker.reference.digest": subject });
+        with(&pushed, json!({ "platform": platform, "annotations": annotations }))
     }
 }

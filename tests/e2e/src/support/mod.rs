@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use roadstead_synthetic::image::{Blob, Image};
+use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::{Config, Upstream};
 use roadstead_testkit::{Roadstead, Sandbox, eventually};
 use serde_json::Value;
@@ -38,6 +39,13 @@ pub async fn upstream_with(config: Config, layers: &[u64]) -> (Upstream, Image) 
     let image = Image::builder(1).layers(layers).build();
     upstream.push("library/demo", "1", &image);
     (upstream, image)
+}
+
+/// Pushes an image that engines can unpack, with an attestation as Docker's official images have. Returns its digest.
+pub fn push_attested(upstream: &Upstream, repository: &str, tag: &str, seed: u64) -> String {
+    let index = Index::attested(Image::builder(seed).layers(&[10 << 10]).tar().build());
+    upstream.push(repository, tag, &index);
+    index.digest().to_owned()
 }
 
 /// Downloads a blob of `library/demo` with curl, and checks its digest.
