@@ -189,6 +189,11 @@ pub const JOBS: &[Job] = &[
         "PROPTEST_CASES=1000 cargo test --workspace --locked --test state -- anonymous_pulls:: entries:: group_eviction:: objects:: replicas:: stories::",
     ]),
     job("long-benchmarks", Long, "the loss of a leader, and a garbage collection", &["cargo bench --workspace --locked --bench failover --bench collection"]),
+    job("newest-docker", Long, "the tests of clients and runners with the newest release of Docker; needs the internet", &[
+        ".ci/tools e2e docker docker-newest engines gitlab",
+        BUILD,
+        concat!(r#"ROADSTEAD_TEST_DOCKER="$TARGET/tools/docker-newest/bin" "#, e2e!("test(/^(clients|runners)::/) and not test(/on_docker_2/)")),
+    ]),
     job("arm64", Long, "builds the program for arm64 Linux, and pulls an image through it under qemu", &[".ci/cross arm64"]),
     job("real-registries", Long, "pulls from the public registries, direct and through Roadstead, and the README with the newest Docker; needs the internet", &[
         ".ci/tools docker-newest",
