@@ -23,7 +23,7 @@ pub struct Engine {
 }
 
 /// The same version as the runner's engine.
-pub const DOCKER_28: Engine = Engine { packages: "$DOCKER_PACKAGES", arguments: "" };
+pub const CURRENT_DOCKER: Engine = Engine { packages: "$DOCKER_PACKAGES", arguments: "" };
 
 /// A running `docker:dind` service.
 pub struct Service<'a> {
@@ -234,10 +234,10 @@ async fn the_volume_does_no_harm_on_docker_26() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_volume_does_no_harm_on_the_current_docker() {
-    assert_volume_does_no_harm(&DOCKER_28).await;
+    assert_volume_does_no_harm(&CURRENT_DOCKER).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_volume_does_no_harm_with_the_containerd_image_store() {
-    assert_volume_does_no_harm(&Engine { arguments: "--feature=containerd-snapshotter", ..DOCKER_28 }).await;
+    assert_volume_does_no_harm(&Engine { arguments: "--feature=containerd-snapshotter", ..CURRENT_DOCKER }).await;
 }

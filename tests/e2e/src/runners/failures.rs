@@ -5,7 +5,7 @@ use roadstead_testkit::documentation::page;
 
 use super::fixture::{
     CONTAINERD_STORE, CRI_SETTINGS, PASSWORD, RunnerFixture, SERVER_ADDRESS, USER, prepare_podmans_helper, start_cri,
-    start_docker_28, trust_public_registries,
+    start_current_docker, trust_public_registries,
 };
 use crate::guides::installation::start_server;
 use crate::support::engines::{DOCKER_SETTINGS, docker_version};
@@ -152,7 +152,7 @@ async fn a_private_image_is_listed_in_fallback_mode_and_explained_in_enforce_mod
     let _roadstead = start_server(&sandbox, "", &format!("--upstream-ca {CA_FILE}"));
     trust_public_registries(&sandbox);
     prepare_podmans_helper(&sandbox);
-    let _engines = (start_cri(&sandbox), start_docker_28(&sandbox));
+    let _engines = (start_cri(&sandbox), start_current_docker(&sandbox));
     let install = "roadstead client-config install --token-file runner.token";
     sandbox.run(&format!(
         "roadstead token create pool --out runner.token; docker login -u user -p secret

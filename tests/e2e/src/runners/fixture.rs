@@ -113,7 +113,7 @@ impl<'a> RunnerFixture<'a> {
 
         prepare_podmans_helper(sandbox);
         let containerd = start_containerd(sandbox);
-        let docker = start_docker_28(sandbox);
+        let docker = start_current_docker(sandbox);
         Self { sandbox, registry, _roadstead: roadstead, _processes: [origins, containerd], docker }
     }
 
@@ -184,7 +184,7 @@ pub fn start_cri(sandbox: &Sandbox) -> Process {
     engine
 }
 
-pub fn start_docker_28(sandbox: &Sandbox) -> Process {
+pub fn start_current_docker(sandbox: &Sandbox) -> Process {
     use_current_docker(sandbox);
     sandbox.write(DOCKER_SETTINGS, CONTAINERD_STORE);
     start_dockerd(sandbox)

@@ -3,7 +3,7 @@
 use roadstead_testkit::documentation::{Text, page};
 use roadstead_testkit::{Process, Roadstead, Sandbox};
 
-use super::fixture::{SERVER_ADDRESS, start_docker_28};
+use super::fixture::{SERVER_ADDRESS, start_current_docker};
 use super::gitlab_ci::{DOCKER_IMAGES, FUNCTIONS, HELPERS};
 use crate::gitlab::{GITLAB_URL, start_gitlab};
 use crate::guides::installation::{follow, start_server};
@@ -20,7 +20,7 @@ fn start_server_and_runner(sandbox: &Sandbox) -> (Roadstead, Process) {
     let roadstead = start_server(sandbox, "", &format!("--listen {SERVER_ADDRESS}:443 --upstream-ca {CA_FILE}"));
     sandbox.run(&format!("sed -i '/images.example.com/s/127.0.0.1/{SERVER_ADDRESS}/' /etc/hosts"));
 
-    (roadstead, start_docker_28(sandbox))
+    (roadstead, start_current_docker(sandbox))
 }
 
 #[tokio::test(flavor = "multi_thread")]

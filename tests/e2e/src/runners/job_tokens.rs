@@ -8,7 +8,7 @@ use roadstead_testkit::documentation::{Text, page};
 use serde_json::{Value, json};
 
 use super::CTR_HOSTS;
-use super::docker_in_docker::DOCKER_28;
+use super::docker_in_docker::CURRENT_DOCKER;
 use super::fixture::{RunnerFixture, start_cri, trust_public_registries};
 use crate::gitlab::{GITLAB_URL, start_gitlab};
 use crate::guides::installation::{follow, start_server};
@@ -95,7 +95,7 @@ async fn builds_in_docker_in_docker_name_each_job_whichever_user_it_runs_as() {
     }
     let guide = accept_job_tokens(&sandbox).await;
     follow(&sandbox, &guide.chapter("Builds in Docker-in-Docker"));
-    DOCKER_28.import(&sandbox);
+    CURRENT_DOCKER.import(&sandbox);
 
     // GitLab Runner keeps a volume without a host path for later jobs, and lets all users write to it.
     let settings = runner_settings(&guide, "builds");
@@ -110,7 +110,7 @@ async fn builds_in_docker_in_docker_name_each_job_whichever_user_it_runs_as() {
         (1001, BILLING, "second", "platform/billing"),
         (0, WEB, "third", "platform/web"),
     ] {
-        let service = DOCKER_28.start(&sandbox, &volumes);
+        let service = CURRENT_DOCKER.start(&sandbox, &volumes);
         sandbox.run(&format!(
             "docker run --rm -i --user {user} --env CI_JOB_TOKEN={token} {volumes} dind sh -e <pre-build.sh"
         ));
@@ -121,7 +121,7 @@ async fn builds_in_docker_in_docker_name_each_job_whichever_user_it_runs_as() {
 
     // A boot script has put the runner's token back. A second token would make the files invalid, and so bypass Roadstead.
     sandbox.run("roadstead client-config install dind --mode enforce --token-file runner.token");
-    let service = DOCKER_28.start(&sandbox, &volumes);
+    let service = CURRENT_DOCKER.start(&sandbox, &volumes);
     sandbox.run(&format!("docker run --rm -i --env CI_JOB_TOKEN={WEB} {volumes} dind sh -e <pre-build.sh"));
     sandbox.run(&format!("{}; echo FROM first:1 | docker build -", service.shell));
     assert_eq!(runner.direct_requests(), [""; 0]);

@@ -4,7 +4,7 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Config, Effect, Fault, Kind, Upstream};
 use roadstead_testkit::{Sandbox, Signal};
 
-use super::fixture::start_docker_28;
+use super::fixture::start_current_docker;
 use crate::support::engines::start_containerd;
 
 const ENGINES: [&str; 2] = ["docker", "containerd"];
@@ -22,7 +22,7 @@ fn pull(engine: &str, repository: &str) -> String {
 async fn a_stopping_server_serves_new_pulls_until_the_slow_ones_have_succeeded() {
     let sandbox = Sandbox::new();
     sandbox.run("ln -s $TOOLS/containerd/usr/bin/* bin/");
-    let _engines = [start_containerd(&sandbox), start_docker_28(&sandbox)];
+    let _engines = [start_containerd(&sandbox), start_current_docker(&sandbox)];
     let upstream = Upstream::start(Config::default()).await.unwrap();
     for (seed, engine) in (1..).zip(ENGINES) {
         upstream.push(&format!("{engine}/large"), "1", &Image::builder(seed).layers(&[LARGE_LAYER]).tar().build());
