@@ -28,6 +28,7 @@ use command::Command;
 use roadstead_allocator as _;
 use roadstead_cli_common::exit;
 use roadstead_cli_common::text_forms::terminal;
+use roadstead_https::Proxies;
 use rustix::fs::Mode;
 use rustix::process::umask;
 use serde::de::DeserializeOwned;
@@ -41,6 +42,7 @@ fn main() -> ExitCode {
         Err(error) => return exit::after_parsing(&error),
     };
     let variable = |name: &str| std::env::var_os(name);
+    Proxies::enable(variable);
 
     // The servers and the `cluster` commands set a umask that makes new files private to this user by
     // default. The client commands keep the user's umask, because their child processes would inherit the change.

@@ -1,7 +1,5 @@
 //! Backups in the object store, restores from them, and new metadata on an old store.
 
-use std::io::ErrorKind;
-use std::net::TcpListener;
 use std::process::Command;
 
 use roadstead_testkit::documentation::page;
@@ -97,9 +95,7 @@ async fn serve_gets_its_tokens_and_its_cache_back_from_the_store_and_the_key() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_practice_restore_needs_only_the_backups_and_cannot_reach_a_webhook() {
     let env = TestEnv::new().await;
-    let receiver = TcpListener::bind("127.0.0.1:0").unwrap();
-    receiver.set_nonblocking(true).unwrap();
-    let address_file = env.write("chat.url", &format!("http://{}/hook", receiver.local_addr().unwrap()));
+    let address_file = env.write("chat.url", "http://chat.invalid/hook");
 
     let production = env.start();
     let mut create = command(&env.path(""), &["webhook", "create", "chat"]);
@@ -119,14 +115,12 @@ async fn a_practice_restore_needs_only_the_backups_and_cannot_reach_a_webhook() 
     let mut restore = command(&env.path(""), &arguments.split(' ').collect::<Vec<_>>());
     restore.env_remove("NO_PROXY").env_remove("no_proxy").envs(variables.filter(|(name, _)| *name != "PATH"));
     restore.args(["--listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0"]);
-    // The receiver is allowed, as a public one would be, so only the proxy keeps the server away from it.
-    restore.args(["--allow-upstream-network", "127.0.0.0/8"]);
     let practice = Roadstead::start(restore);
 
     let admin = std::fs::read_to_string(env.path("practice/admin-token")).unwrap();
     let (is_delivered, output) = run(&env, &practice, admin.trim(), &["webhook", "test", "chat"]);
-    assert!(!is_delivered && output.contains(&receiver.local_addr().unwrap().to_string()), "{output}");
-    assert_eq!(receiver.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
+    assert!(!is_delivered, "{output}");
+    practice.logged("through the proxy 127.0.0.1:1");
     practice.stop();
 }
 

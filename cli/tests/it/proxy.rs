@@ -93,8 +93,9 @@ async fn tunnel(client: TcpStream, state: Arc<State>) {
     }
     let authorization = authorization.map(|(_, value)| value.to_owned());
     state.tunnels.lock().unwrap().push(Tunnel { to: to.clone(), authorization });
-    // The upstream of the tests listens on IPv4.
-    let Ok(mut server) = TcpStream::connect(to.replace("[::1]", "127.0.0.1")).await else { return };
+    // Every host leads to this machine.
+    let port = to.rsplit(':').next().unwrap_or_default();
+    let Ok(mut server) = TcpStream::connect(format!("127.0.0.1:{port}")).await else { return };
     if client.write_all(b"HTTP/1.1 200 Connection established\r\n\r\n").await.is_ok() {
         let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
     }

@@ -18,6 +18,18 @@ async fn over_tls(adjust: impl FnOnce(&mut Tls)) -> TestEnv {
     env
 }
 
+/// A name of the upstream that only the proxy knows.
+const REMOTE_NAME: &str = "registry.invalid";
+
+fn add_remote_names(tls: &mut Tls) {
+    tls.names = vec![REMOTE_NAME.to_owned(), "fd00::1".to_owned()];
+}
+
+/// The argument for the upstream, under a host that is not a loopback address.
+fn remote_upstream(env: &TestEnv, host: &str) -> String {
+    env.upstream_arg().replace("127.0.0.1", host)
+}
+
 /// A pull that fails because the upstream cannot be reached.
 async fn unreachable(env: &TestEnv, roadstead: &Roadstead) {
     let answer = env.get(roadstead, &format!("manifests/{TAG}")).await;
@@ -105,11 +117,11 @@ async fn invalid_connection_settings_are_refused_with_key_and_file() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn upstreams_are_reached_through_the_proxy_of_the_environment() {
-    let env = over_tls(|_| {}).await;
-    let addr = env.upstream.addr().to_string();
+    let env = over_tls(add_remote_names).await;
+    let addr = format!("{REMOTE_NAME}:{}", env.upstream.addr().port());
     for variable in ["HTTPS_PROXY", "https_proxy", "ALL_PROXY"] {
         let proxy = Proxy::open().await;
-        let mut command = env.serve(&["--upstream", &env.upstream_arg(), "--upstream-ca", "ca.pem"]);
+        let mut command = env.serve(&["--upstream", &remote_upstream(&env, REMOTE_NAME), "--upstream-ca", "ca.pem"]);
         command.env(variable, proxy.url("me:hunter2@"));
         let roadstead = Roadstead::start(command);
         env.pull(&roadstead, TAG).await;
@@ -125,37 +137,45 @@ async fn upstreams_are_reached_through_the_proxy_of_the_environment() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_proxy_bypasses_the_proxy() {
-    let env = over_tls(|_| {}).await;
+async fn loopback_addresses_and_the_hosts_in_no_proxy_bypass_the_proxy() {
+    let env = over_tls(add_remote_names).await;
     let proxy = Proxy::open().await;
-    let mut command = env.serve(&["--upstream", &env.upstream_arg(), "--upstream-ca", "ca.pem"]);
-    command.env("HTTPS_PROXY", proxy.url("")).env("NO_PROXY", format!("example.com,{}", env.upstream.addr()));
-    let roadstead = Roadstead::start(command);
-    env.pull(&roadstead, TAG).await;
+    let start = |upstream: &str| {
+        let mut command = env.serve(&["--upstream", upstream, "--upstream-ca", "ca.pem"]);
+        command.env("HTTPS_PROXY", proxy.url("")).env("NO_PROXY", format!("example.com,{REMOTE_NAME}"));
+        Roadstead::start(command)
+    };
+
+    let local = start(&env.upstream_arg());
+    env.pull(&local, TAG).await;
+    local.stop();
+    std::fs::remove_dir_all(env.path("data")).unwrap();
+
+    unreachable(&env, &start(&remote_upstream(&env, REMOTE_NAME))).await;
     assert!(proxy.tunnels().is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upstream_with_an_ipv6_address_is_reached_through_the_proxy() {
-    let env = over_tls(|_| {}).await;
+    let env = over_tls(add_remote_names).await;
     let proxy = Proxy::open().await;
-    let upstream = env.upstream_arg().replace("127.0.0.1", "[::1]");
+    let upstream = remote_upstream(&env, "[fd00::1]");
     let mut command =
-        env.serve(&["--upstream", &upstream, "--upstream-ca", "ca.pem", "--allow-upstream-network", "::1/128"]);
+        env.serve(&["--upstream", &upstream, "--upstream-ca", "ca.pem", "--allow-upstream-network", "fd00::/8"]);
     command.env("HTTPS_PROXY", proxy.url("me:hunter2@"));
     let roadstead = Roadstead::start(command);
     env.pull(&roadstead, TAG).await;
     let tunnel = &proxy.tunnels()[0];
-    assert_eq!(tunnel.to, format!("[::1]:{}", env.upstream.addr().port()));
+    assert_eq!(tunnel.to, format!("[fd00::1]:{}", env.upstream.addr().port()));
     assert_eq!(tunnel.authorization.as_deref(), Some("Basic bWU6aHVudGVyMg=="));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failing_proxy_is_reported_without_its_password() {
-    let env = over_tls(|_| {}).await;
+    let env = over_tls(add_remote_names).await;
     let proxy = Proxy::open().await;
     let start = |url: String| {
-        let mut command = env.serve(&["--upstream", &env.upstream_arg(), "--upstream-ca", "ca.pem"]);
+        let mut command = env.serve(&["--upstream", &remote_upstream(&env, REMOTE_NAME), "--upstream-ca", "ca.pem"]);
         command.env("HTTPS_PROXY", url);
         Roadstead::start(command)
     };

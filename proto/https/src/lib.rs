@@ -16,5 +16,5 @@ mod verifier;
 pub use client::{HttpVersion, advice, client_builder, tls_config};
 pub use pem::{Certificates, ClientIdentity, PemError};
 pub use plain_errors::plain_error;
-pub use proxy::{Proxies, Proxy, ProxyError};
+pub use proxy::{Proxies, Proxy, ProxyError, is_loopback};
 pub use verifier::load_system_authorities;

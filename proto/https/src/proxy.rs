@@ -1,5 +1,4 @@
-//! Reads the proxy settings from the environment. `NO_PROXY` is read as Docker reads it
-//! (`golang.org/x/net/http/httpproxy`).
+//! Reads the proxy settings from the environment as Docker does (`golang.org/x/net/http/httpproxy`).
 //!
 //! reqwest's own handling of these variables is not used. It knows fewer forms of `NO_PROXY`, and connects directly if
 //! the value of a proxy is invalid.
@@ -7,12 +6,14 @@
 use std::ffi::OsString;
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::LazyLock;
+use std::sync::OnceLock;
 
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use ipnet::IpNet;
 use roadstead_proto::configuration::secret::Secret;
 use url::{Host, Url};
+
+static OF_PROCESS: OnceLock<Proxies> = OnceLock::new();
 
 /// The proxy settings of the environment.
 #[derive(Debug, Clone, Default)]
@@ -55,21 +56,27 @@ impl Proxies {
         })
     }
 
-    /// Returns the proxy settings from this process's environment, which is read only once. If a variable is invalid,
-    /// no proxy is used and no error is reported. A program must therefore validate the variables with
-    /// `from_environment` when it starts.
-    pub fn of_process() -> &'static Self {
-        static PROXIES: LazyLock<Proxies> =
-            LazyLock::new(|| Proxies::from_environment(|name| std::env::var_os(name)).unwrap_or_default());
-        &PROXIES
+    /// Makes all HTTP clients of this process use the proxies of its environment. Only a program calls this, so that
+    /// the tests of libraries do not depend on the developer's network.
+    ///
+    /// If a variable is invalid, no proxy is used and no error is reported. A program must therefore also validate the
+    /// variables with `from_environment`.
+    pub fn enable(variable: impl Fn(&str) -> Option<OsString>) {
+        OF_PROCESS.get_or_init(|| Self::from_environment(variable).unwrap_or_default());
     }
 
-    /// Returns the proxy to use for a URL, or `None` for a direct connection.
+    /// The proxies that the program has [enabled](Self::enable) before its first request.
+    pub fn of_process() -> &'static Self {
+        OF_PROCESS.get_or_init(Self::default)
+    }
+
+    /// Returns the proxy to use for a URL, or `None` for a direct connection. Loopback addresses are always reached
+    /// directly, because a proxy would connect to its own machine.
     pub fn for_url(&self, url: &Url) -> Option<&Proxy> {
         let proxy = if url.scheme() == "https" { self.https.as_ref()? } else { self.http.as_ref()? };
         let mut entries = self.except.iter().flat_map(|list| list.split(','));
         let is_excepted = entries.any(|entry| covers(entry.trim(), url));
-        if is_excepted { None } else { Some(proxy) }
+        if is_excepted || is_loopback(url) { None } else { Some(proxy) }
     }
 
     /// A client that uses these proxies, and has no other settings.
@@ -103,6 +110,16 @@ fn parse(variable: &'static str, text: &str) -> Option<Proxy> {
     // The URL is parsed with the matcher that reqwest uses internally, so that a value accepted here also works there.
     let target = Matcher::builder().all(url.as_str()).build().intercept(&"http://host/".parse().ok()?)?;
     Some(Proxy { target, variable, url: Secret::new(String::from(url)) })
+}
+
+/// Whether the address is on this machine.
+pub fn is_loopback(url: &Url) -> bool {
+    match url.host() {
+        Some(Host::Domain(name)) => name == "localhost",
+        Some(Host::Ipv4(ip)) => ip.is_loopback(),
+        Some(Host::Ipv6(ip)) => ip.to_canonical().is_loopback(),
+        None => false,
+    }
 }
 
 /// Whether an entry of `NO_PROXY` applies to a URL. Names are not resolved.
@@ -197,6 +214,7 @@ mod tests {
             (" other , Corp.Example ,", &["corp.example", "other"], &["third"]),
             ("bücher.example", &["xn--bcher-kva.example"], &[]),
             ("other,*", &["corp.example", "10.0.0.1", "[fd00::1]"], &[]),
+            ("other", &["localhost:5000", "127.0.0.2", "[::1]", "[::ffff:127.0.0.1]"], &["localhost.example"]),
             (",.,:443,*:443", &[], &["corp.example", "corp.example.", "10.0.0.1"]),
             ("10.0.0.1", &["10.0.0.1:5000", "[::ffff:10.0.0.1]"], &["10.0.0.10"]),
             ("10.0.0.1:5000", &["10.0.0.1:5000"], &["10.0.0.1"]),

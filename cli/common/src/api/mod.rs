@@ -55,16 +55,12 @@ pub struct Readiness {
 impl Api {
     pub fn new(connection: Connection) -> Result<Self, ApiError> {
         // Redirects are not followed, because they could send the token to another host.
-        let mut builder = client_builder(&connection.authorities, None, HttpVersion::Auto)
+        let builder = client_builder(&connection.authorities, None, HttpVersion::Auto)
             .redirect(redirect::Policy::none())
             .connect_timeout(QUERY_TIMEOUT)
             .tls_info(true)
             .user_agent(concat!("roadstead/", env!("CARGO_PKG_VERSION")));
-        if is_loopback(&connection.url) {
-            // A server on a loopback address is never reached through a proxy, which would connect to its own machine
-            // instead.
-            builder = builder.no_proxy();
-        } else {
+        if !is_loopback(&connection.url) {
             Proxies::from_environment(|name| std::env::var_os(name))?;
         }
 

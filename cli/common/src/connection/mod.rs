@@ -4,9 +4,10 @@ use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 
+pub use roadstead_https::is_loopback;
 use roadstead_https::{Certificates, PemError};
 use roadstead_proto::configuration::secret::Secret;
-use url::{Host, Url};
+use url::Url;
 
 use crate::arguments::Format;
 use crate::own_secrets::is_token;
@@ -237,16 +238,6 @@ fn parse_server_url(text: &str) -> Option<Url> {
         && url.query().is_none()
         && url.fragment().is_none();
     is_plain.then_some(url)
-}
-
-/// Whether the address is on this machine.
-pub fn is_loopback(url: &Url) -> bool {
-    match url.host() {
-        Some(Host::Domain(name)) => name == "localhost",
-        Some(Host::Ipv4(ip)) => ip.is_loopback(),
-        Some(Host::Ipv6(ip)) => ip.to_canonical().is_loopback(),
-        None => false,
-    }
 }
 
 #[cfg(test)]
