@@ -83,7 +83,13 @@ fn handle_incident(setup: &str) {
 #[tokio::test]
 async fn the_demo_matches_its_tour_and_leaves_nothing_behind() {
     let temporary = tempfile::tempdir().unwrap();
-    let demo = Process::spawn(program(temporary.path(), "demo"));
+    let folder_with_space = tempfile::TempDir::with_prefix("my programs").unwrap();
+    let server = folder_with_space.path().join("roadstead");
+    std::os::unix::fs::symlink(roadstead_program(), &server).unwrap();
+    let mut command = program(temporary.path(), "demo");
+    command.env("ROADSTEAD_BIN", server);
+
+    let demo = Process::spawn(command);
     demo.printed_line("Press Ctrl-C to stop the demo");
     let link = demo.printed_line("  http://").trim().to_owned();
     let printed = demo.printed_so_far();

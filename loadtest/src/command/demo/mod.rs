@@ -182,7 +182,7 @@ To sign in again or try another role, go to {url}/ui/ and paste one of these tok
 To try the command line, run this in another terminal:
 
   export ROADSTEAD_URL={url} ROADSTEAD_TOKEN={admin}
-  alias roadstead={program}
+  roadstead() {{ {program} \"$@\"; }}
   roadstead image held
 
 Press Ctrl-C to stop the demo and delete its data in {directory}.",
