@@ -11,7 +11,7 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_synthetic::image::Image;
 use serde_json::{Value, json};
 
-use crate::support::gateway::{Answer, GatewayFixture, blob, eventually, manifest};
+use crate::support::gateway::{Answer, GatewayFixture, blob, client, eventually, manifest};
 
 const ADMIN: &str = "rst_admin";
 
@@ -248,7 +248,7 @@ async fn a_change_of_rules_names_the_first_ten_warnings_that_it_adds_and_removes
     for numbers in [0..2, 1..14] {
         let rules: Vec<Value> =
             numbers.map(|number| json!({"effect": "warn", "image": format!("a.example/{number}")})).collect();
-        let request = reqwest::Client::new().patch(format!("{}/api/v1/groups/1/rules", gateway.base()));
+        let request = client().patch(format!("{}/api/v1/groups/1/rules", gateway.base()));
         let request = request
             .header("x-accept-hazards", "all")
             .header("private-token", ADMIN)
@@ -264,7 +264,7 @@ async fn a_change_of_rules_names_the_first_ten_warnings_that_it_adds_and_removes
 async fn a_change_that_is_refused_because_of_an_earlier_one_is_recorded() {
     let (gateway, _) = with_image(GatewayFixture::start().await, &[1000]).await;
     let body = json!({"filters": [], "if_updated_at": "2001-01-01T00:00:00.000Z"});
-    let request = reqwest::Client::new().put(format!("{}/api/v1/upstreams/1/filters", gateway.base()));
+    let request = client().put(format!("{}/api/v1/upstreams/1/filters", gateway.base()));
     assert_eq!(request.header("private-token", ADMIN).body(body.to_string()).send().await.unwrap().status(), 400);
     let found_records = records(&gateway, "kind=change", 1).await;
     assert_eq!(found_records[0]["action"], "upstream.update");
@@ -276,7 +276,7 @@ async fn a_change_is_recorded_without_the_password() {
     let (gateway, _) = with_image(GatewayFixture::start().await, &[1000]).await;
     let path = "/api/v4/virtual_registries/container/registries/1/upstreams";
     let change = async |body: &str| {
-        let request = reqwest::Client::new().post(format!("{}{path}", gateway.base())).header("private-token", ADMIN);
+        let request = client().post(format!("{}{path}", gateway.base())).header("private-token", ADMIN);
         let request = request.header("content-type", "application/json").body(body.to_owned());
         request.send().await.unwrap().status()
     };
@@ -311,10 +311,7 @@ async fn a_change_of_links_belongs_to_the_group_of_the_upstream() {
     let (gateway, _) = with_image(GatewayFixture::start().await, &[1000]).await;
     let call = async |method: Method, path: &str, body: Value| {
         let url = format!("{}/api/v4/virtual_registries/container/{path}", gateway.base());
-        let request = reqwest::Client::new()
-            .request(method, url)
-            .header("private-token", ADMIN)
-            .header("x-accept-hazards", "all");
+        let request = client().request(method, url).header("private-token", ADMIN).header("x-accept-hazards", "all");
         let request = request.header("content-type", "application/json").body(body.to_string());
         assert!(request.send().await.unwrap().status().is_success(), "{path}");
     };

@@ -107,7 +107,8 @@ async fn a_signed_url_returns_the_object_without_credentials() {
         sample.put(&*store).await;
         let url = store.presign(&sample.key, std::time::Duration::from_secs(60)).await.unwrap().unwrap();
         assert!(!format!("{url:?}").contains("http"));
-        let response = reqwest::get(url.expose()).await.unwrap().error_for_status().unwrap();
+        let client = reqwest::Client::builder().no_proxy().build().unwrap();
+        let response = client.get(url.expose()).send().await.unwrap().error_for_status().unwrap();
         assert!(response.bytes().await.unwrap() == sample.bytes);
     }
 }

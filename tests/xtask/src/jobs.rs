@@ -65,7 +65,10 @@ pub const JOBS: &[Job] = &[
         "RUSTDOCFLAGS='-D warnings' cargo doc --no-deps --locked --workspace --exclude=roadstead-{e2e,loadtest,model,proto-generate,sim,synthetic,testkit}",
         "cargo check --locked",
     ]),
-    job("tests", Gate, "the tests that need nothing but cargo", &["cargo test --workspace --locked \"$@\""]),
+    job("tests", Gate, "the tests that need nothing but cargo, with a laptop's limit on open files and an unreachable proxy", &[
+        "cargo test --workspace --locked --no-run",
+        "ulimit -Sn 1024; export {HTTP,HTTPS}_PROXY=http://127.0.0.1:1; unset NO_PROXY no_proxy; cargo test --workspace --locked \"$@\"",
+    ]),
     job("clients", Gate, "real clients, the guides, the web interface, disks, S3, the simulation, the chief trials of a cluster", &[TOOLS, BUILD, e2e!(
         "not test(/^(cluster::trials|gitea|load_|monitoring|pictures|provider|renovate|runners|unusual_|year)|emulated|minio|storage_suite|podman_gets|buildah|act_runs|replace_each_other|real_processes_keep/) \
          or test(/trials::(handover|quorum|leader)::|herd::concurrent|leader_is_partitioned/)"

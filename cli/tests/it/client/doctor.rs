@@ -273,7 +273,7 @@ async fn all_commands_say_that_an_upstream_refuses_its_password() {
     console.does(&["upstream", "update", "hub", "--username", "robot", "--password-file", &password, "--no-test"]);
     console.does(&["registry", "create", "ci", "--group", "team-a"]);
     console.does(&["upstream", "add", "hub", "http://127.0.0.1:1", "--registry", "ci"]);
-    assert_eq!(reqwest::get(console.manifest()).await.unwrap().status(), 502);
+    assert_eq!(console.env.client.get(console.manifest()).send().await.unwrap().status(), 502);
 
     let sentence = "upstream `default/hub` is failing: refused the stored credentials (401 Unauthorized)";
     let told = console.doctor(&[]);

@@ -79,7 +79,16 @@ async fn why_follows_an_anonymous_retry_back_to_the_token_of_the_same_machine() 
     let console = Console { env, roadstead };
     let pool = console.secret(&["create", "pool"]);
     console.rotate("0s");
-    let grant = reqwest::get(format!("{}/all/jwt/auth", console.roadstead.url)).await.unwrap().text().await.unwrap();
+    let grant = console
+        .env
+        .client
+        .get(format!("{}/all/jwt/auth", console.roadstead.url))
+        .send()
+        .await
+        .unwrap()
+        .text()
+        .await
+        .unwrap();
     let anonymous = grant.parse::<Value>().unwrap()["token"].as_str().unwrap().to_owned();
 
     console.pull_from(RUNNERS[0], &pool).await;

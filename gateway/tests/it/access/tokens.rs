@@ -16,7 +16,7 @@ use roadstead_proto::time::Timestamp;
 use roadstead_synthetic::image::Image;
 use serde_json::Value;
 
-use crate::support::gateway::{GatewayFixture, blob, eventually, manifest};
+use crate::support::gateway::{GatewayFixture, blob, client, eventually, manifest};
 
 const PULL: &str = "repository:virtual_registries/container/1/a/b:pull";
 
@@ -260,7 +260,7 @@ async fn wrong_passwords_are_refused_and_forms_are_accepted() {
     }
 
     let form = |body: &str| {
-        let request = reqwest::Client::new().post(format!("{}/jwt/auth", gateway.base()));
+        let request = client().post(format!("{}/jwt/auth", gateway.base()));
         request.header("content-type", "application/x-www-form-urlencoded").body(body.to_owned()).send()
     };
     let answer = form(&format!("grant_type=password&username=x&password=rst_ci&service=s&scope={PULL}")).await.unwrap();
@@ -272,7 +272,7 @@ async fn wrong_passwords_are_refused_and_forms_are_accepted() {
     let long = format!("grant_type=password&password={}", "x".repeat(300_000));
     assert_eq!(form(&long).await.unwrap().status(), 413);
 
-    let put = reqwest::Client::new().put(format!("{}/jwt/auth", gateway.base())).send().await.unwrap();
+    let put = client().put(format!("{}/jwt/auth", gateway.base())).send().await.unwrap();
     assert_eq!(put.status(), 405);
 }
 

@@ -14,7 +14,7 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
 use crate::prefetch::{pull_manifest, pushed, settle_all};
-use crate::support::gateway::{GatewayFixture, blob, eventually, manifest, pause_time};
+use crate::support::gateway::{GatewayFixture, blob, client, eventually, manifest, pause_time};
 
 /// Waits until the store takes less than 92 % of its budget.
 pub(crate) async fn until_evicted(gateway: &GatewayFixture, budget: u64) {
@@ -110,7 +110,7 @@ async fn a_group_takes_no_images_in_use_from_another() {
         let busy = pushed(&gateway, &repository, seed, &[300_000]);
         let get = async |path: &str| {
             let url = gateway.url(path).replace("container/1/", &format!("container/{registry}/"));
-            let answer = reqwest::get(url).await.unwrap();
+            let answer = client().get(url).send().await.unwrap();
             (answer.status().as_u16(), answer.bytes().await.unwrap().len())
         };
         eventually("the registry serves", async || get(&manifest(&repository, "x")).await.0 == 200).await;

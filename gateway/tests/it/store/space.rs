@@ -19,7 +19,7 @@ use roadstead_storage::testing::sample::Sample;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::Kind;
 
-use crate::support::gateway::{GatewayFixture, StoreKind, blob, eventually, manifest, pause_time};
+use crate::support::gateway::{GatewayFixture, StoreKind, blob, client, eventually, manifest, pause_time};
 
 const PURGE: Command = Command::PurgeUpstream(UpstreamId(1));
 
@@ -114,7 +114,7 @@ async fn an_object_is_deleted_only_after_it_has_been_read() {
     let second = gateway.second_gateway().await;
 
     // This client takes the beginning and then pauses.
-    let response = reqwest::get(second.url(&blob("a", layer.digest()))).await.unwrap();
+    let response = client().get(second.url(&blob("a", layer.digest()))).send().await.unwrap();
     assert_eq!(response.headers()["cache-status"], "roadstead; hit");
     let mut body = response.bytes_stream();
     let mut received = body.next().await.unwrap().unwrap().to_vec();
@@ -138,7 +138,7 @@ async fn a_slow_reader_of_a_download_keeps_the_stored_object() {
     gateway.upstream().push("a", "slow", &slow);
     gateway.upstream().push("a", "other", &other);
 
-    let response = reqwest::get(gateway.url(&blob("a", layer))).await.unwrap();
+    let response = client().get(gateway.url(&blob("a", layer))).send().await.unwrap();
     let mut body = response.bytes_stream();
     let mut received = body.next().await.unwrap().unwrap().to_vec();
     gateway.pull_image("other", &other).await;

@@ -36,6 +36,7 @@ use roadstead_synthetic::registry::{self, Upstream};
 use roadstead_upstream::ReqwestExchange;
 use roadstead_upstream::transport::connection_settings::Transport;
 use roadstead_upstream::transport::private_addresses::{NameResolver, NetworkPolicy, SystemNames};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -136,6 +137,7 @@ impl GatewayFixture {
     }
 
     async fn prepare(configs: Vec<registry::Config>) -> Self {
+        raise_open_files();
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut upstreams = Vec::new();
         for config in configs {
@@ -643,6 +645,14 @@ impl Drop for OtherGateway {
 pub(crate) fn to_loopback() -> Transport {
     let loopback = ["127.0.0.0/8", "::1/128"].map(|network| network.parse().unwrap());
     Transport { network: NetworkPolicy::opening(loopback.into()), ..Transport::default() }
+}
+
+/// Raises the soft limit on open files, as the program does when it starts. All tests of this process share the limit,
+/// and some hold both ends of hundreds of connections.
+fn raise_open_files() {
+    let limit = getrlimit(Resource::Nofile);
+    // Some systems refuse to go that high, and most tests work with the current limit.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
 }
 
 /// The client follows no redirects, because tests check them. It does not read the system's certificate authorities,

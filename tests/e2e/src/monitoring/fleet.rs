@@ -100,7 +100,7 @@ impl Fleet {
     }
 
     async fn overview(&self) -> String {
-        let client = Client::builder().redirect(reqwest::redirect::Policy::none()).build().unwrap();
+        let client = Client::builder().no_proxy().redirect(reqwest::redirect::Policy::none()).build().unwrap();
         let sign_in = client.post(format!("{}/ui/sign-in", self.url)).header("origin", &self.url);
         let sign_in = sign_in.header("content-type", "application/x-www-form-urlencoded");
         let response = sign_in.body(format!("token={ADMIN_TOKEN}")).send().await.unwrap();
