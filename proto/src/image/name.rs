@@ -149,6 +149,11 @@ impl Tag {
         self.0.ends_with(REFERRERS) && self.subject().is_some()
     }
 
+    /// Whether this is a tag under which a list of referrers is looked up, such as `sha256-<hex>`.
+    pub fn lists_referrers(&self) -> bool {
+        self.subject().is_some() && !self.is_of_cosign()
+    }
+
     pub fn is_of_cosign(&self) -> bool {
         COSIGN.iter().any(|end| self.0.ends_with(end)) && self.subject().is_some()
     }

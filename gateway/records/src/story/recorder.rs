@@ -219,13 +219,19 @@ impl RunningStory {
         }
     }
 
-    /// Whether a failure is a normal part of a check. Verifiers look for a signature in several places, and the check's
-    /// result reports if there is none.
+    /// Whether a failure is a normal part of a pull or a check. Docker looks for referrers under their fallback tag in
+    /// every pull. Verifiers look for a signature in several places, and a check's result reports if there is none.
     fn is_expected(&self, failure: &Step) -> bool {
+        if failure.cause != Some(Cause::NotFound) {
+            return false;
+        }
+
         let is_worker = self.principal.as_ref().is_some_and(Principal::is_worker);
         let tag = self.request.image.as_ref().and_then(|image| image.reference.as_ref()?.tag());
-        let is_signature = self.request.operation == "referrers" || tag.is_some_and(|tag| tag.subject().is_some());
-        is_worker && is_signature && failure.cause == Some(Cause::NotFound)
+        match tag {
+            Some(tag) if tag.subject().is_some() => is_worker || tag.lists_referrers(),
+            _ => is_worker && self.request.operation == "referrers",
+        }
     }
 
     /// The timeline of the request for its diagnostic record: the authorisation decision, the events in `traced`, and
