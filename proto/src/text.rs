@@ -126,6 +126,16 @@ pub fn counted(number: impl Borrow<u64>, noun: &str) -> String {
     }
 }
 
+/// A configured duration, in the largest unit that divides it: `90 seconds`, `24 hours`, `7 days`.
+pub fn span(seconds: impl Borrow<u64>) -> String {
+    match *seconds.borrow() {
+        seconds if seconds % 86_400 == 0 && seconds > 86_400 => counted(seconds / 86_400, "day"),
+        seconds if seconds % 3600 == 0 => counted(seconds / 3600, "hour"),
+        seconds if seconds % 60 == 0 => counted(seconds / 60, "minute"),
+        seconds => counted(seconds, "second"),
+    }
+}
+
 /// Formats `part / whole` as a rounded percentage, such as `96 %`. A value that would only round to 0 or 100 is shown
 /// as `< 1 %` or `> 99 %`.
 pub fn percent(part: impl Borrow<u64>, whole: impl Borrow<u64>) -> String {

@@ -21,7 +21,7 @@ use roadstead_proto::image::name::NameError;
 use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::limits;
 use roadstead_proto::records::story::{Cause, Step};
-use roadstead_proto::text::shell_word;
+use roadstead_proto::text::{shell_word, span};
 use roadstead_upstream::error::{UpstreamDenial, UpstreamFault};
 use serde::Serialize;
 
@@ -68,6 +68,8 @@ pub(super) enum PullError {
         content: RequestedContent,
         name: String,
         hint: Option<String>,
+        /// The upstream's `stale_if_error`, if the tag is stored but older than that allows.
+        stale_limit: Option<Duration>,
         error: FetchError,
     },
     /// The last upstream answered 404, but the response looks as if it came from a proxy in front of the registry. The
@@ -312,10 +314,12 @@ fn describe(error: &PullError) -> ErrorResponse {
             );
             // `Retry-After` marks the 404 as doubtful. Another Roadstead that uses this one as its upstream then treats
             // it as a failure, and not as "not found".
-            ErrorResponse { message, ..describe_fetch_error(*content, name, None, &FetchError::NotFound) }
+            ErrorResponse { message, ..describe_not_found(*content, name, None, &FetchError::NotFound) }
                 .retry_after(None)
         }
-        PullError::Fetch { content, name, hint, error } => describe_fetch_error(*content, name, hint.as_deref(), error),
+        PullError::Fetch { content, name, hint, stale_limit, error } => {
+            describe_fetch_error(*content, name, hint.as_deref(), *stale_limit, error)
+        }
     }
 }
 
@@ -401,6 +405,7 @@ fn describe_fetch_error(
     content: RequestedContent,
     name: &str,
     hint: Option<&str>,
+    stale_limit: Option<Duration>,
     error: &FetchError,
 ) -> ErrorResponse {
     let label = content.label();
@@ -436,23 +441,26 @@ fn describe_fetch_error(
         return failed(StatusCode::BAD_GATEWAY, OciCode::Unavailable, &format!("an upstream failed: {fault}"));
     }
 
+    let no_copy = match stale_limit {
+        Some(limit) => format!("the cached copy is older than stale_if_error ({}) allows", span(limit.as_secs())),
+        None => "there is no cached copy".to_owned(),
+    };
     match error.code() {
         ErrorCode::NotFound => describe_not_found(content, name, hint, error),
         ErrorCode::ResourceExhausted => failed(
             StatusCode::TOO_MANY_REQUESTS,
             OciCode::Toomanyrequests,
-            "an upstream's rate limit was reached, and there is no cached copy; try again after the time in \
-             Retry-After",
+            &format!("an upstream's rate limit was reached, and {no_copy}; try again after the time in Retry-After"),
         ),
         ErrorCode::DeadlineExceeded => failed(
             StatusCode::GATEWAY_TIMEOUT,
             OciCode::Unavailable,
-            "an upstream did not respond in time, and there is no cached copy; try again",
+            &format!("an upstream did not respond in time, and {no_copy}; try again"),
         ),
         ErrorCode::Unavailable if error.is_upstreams() => failed(
             StatusCode::BAD_GATEWAY,
             OciCode::Unavailable,
-            "an upstream is unavailable, and there is no cached copy; `roadstead why` shows the cause for this request id",
+            &format!("an upstream is unavailable, and {no_copy}; `roadstead why` shows the cause for this request id"),
         ),
         _ => failed(StatusCode::SERVICE_UNAVAILABLE, OciCode::Unavailable, "the download failed; try again"),
     }
@@ -464,7 +472,13 @@ mod tests {
 
     fn response_to(fault: UpstreamFault) -> ErrorResponse {
         let error = FetchError::Upstream { upstream: "secret-host".into(), fault };
-        describe(&PullError::Fetch { content: RequestedContent::Manifest, name: "a:b".into(), hint: None, error })
+        describe(&PullError::Fetch {
+            content: RequestedContent::Manifest,
+            name: "a:b".into(),
+            hint: None,
+            stale_limit: None,
+            error,
+        })
     }
 
     #[test]
@@ -497,6 +511,7 @@ mod tests {
     #[test]
     fn a_missing_manifest_is_named_with_a_hint() {
         let error = PullError::Fetch {
+            stale_limit: None,
             content: RequestedContent::Manifest,
             name: "alpine:3".into(),
             hint: Some("did you mean library/alpine?".into()),

@@ -50,6 +50,7 @@ use roadstead_cache::admission::Admission;
 use roadstead_cache::fetch::error::FetchError;
 use roadstead_cache::listing::Lister;
 use roadstead_cache::resolve::{Recheck, Resolver, ServeError};
+use roadstead_proto::image::name::Reference;
 use roadstead_records::audit::queue::AuditLog;
 use roadstead_records::audit::refused_sign_ins::RefusedSignIns;
 use roadstead_records::metrics::RegistryMetrics;
@@ -302,7 +303,15 @@ impl PullHandler {
         };
 
         let (candidate, result) = self.resolver.candidates.run(candidates, Recheck::WhenDue, attempt).await;
-        (candidate, self.with_other_image(pull, candidates, candidate, result))
+        let mut answer = self.with_other_image(pull, candidates, candidate, result);
+        if let Err(failure) = &mut answer
+            && let (PullError::Fetch { error, stale_limit, .. }, _) = &mut **failure
+            && error.is_upstreams()
+            && let Some(Reference::Tag(tag)) = candidate.manifest()
+        {
+            *stale_limit = Box::pin(self.resolver.exceeded_stale_limit(&candidate.permit, &tag)).await;
+        }
+        (candidate, answer)
     }
 
     /// Adds to a candidate's result which image it is about.

@@ -70,7 +70,8 @@ pub(super) fn pull_error(
         hints.extend(hint(snapshot, candidates, candidate));
         hints.extend(may_be_private(candidate).then(|| PRIVATE_IMAGE.to_owned()));
     }
-    PullError::Fetch { content, name, hint: (!hints.is_empty()).then(|| hints.join("; ")), error }
+    let hint = (!hints.is_empty()).then(|| hints.join("; "));
+    PullError::Fetch { content, name, hint, stale_limit: None, error }
 }
 
 /// Registries answer for a private image as they do for one that does not exist. Only Docker Hub's official images are

@@ -8,7 +8,7 @@ use askama::filters::Safe;
 use chrono::{DateTime, Datelike as _, FixedOffset, NaiveTime, Offset as _, Utc};
 use roadstead_api::Time;
 use roadstead_proto::text;
-pub use roadstead_proto::text::{abbreviated, account, count, counted, list, sentence, share, short_id};
+pub use roadstead_proto::text::{abbreviated, account, count, counted, list, sentence, share, short_id, span};
 use roadstead_proto::time::Timestamp;
 
 /// Formats a size in bytes, such as `1.00 TB`, `41.8 GB` or `412 MB`.
@@ -29,16 +29,6 @@ pub fn seconds(seconds: impl Borrow<f64>) -> String {
         seconds @ ..120.0 => format!("{seconds:.0}\u{a0}s"),
         seconds @ ..7200.0 => format!("{:.0}\u{a0}min", seconds / 60.0),
         seconds => format!("{}\u{a0}h", count((seconds / 3600.0).round() as u64)),
-    }
-}
-
-/// A configured duration, in the largest unit that divides it: `90 seconds`, `24 hours`, `7 days`.
-pub fn span(seconds: impl Borrow<u64>) -> String {
-    match *seconds.borrow() {
-        seconds if seconds % 86_400 == 0 && seconds > 86_400 => counted(seconds / 86_400, "day"),
-        seconds if seconds % 3600 == 0 => counted(seconds / 3600, "hour"),
-        seconds if seconds % 60 == 0 => counted(seconds / 60, "minute"),
-        seconds => counted(seconds, "second"),
     }
 }
 

@@ -275,7 +275,7 @@ mod tests {
     #[test]
     fn a_field_has_the_default_of_the_domain_and_the_text_of_its_declaration() {
         let field = setting("stale_if_error_seconds");
-        assert_eq!((field.key(), &field.default), ("stale_if_error", &json!(7 * 24 * 3600)));
+        assert_eq!((field.key(), &field.default), ("stale_if_error", &json!(3_155_760_000_u64)));
         assert_eq!(field.description, "How much longer a tag is served while the upstream fails.");
         assert!(matches!(&setting("on_error").kind, FieldKind::OneOf(names) if names == &["stop", "next"]));
         let FieldKind::Objects(rule) = &setting("filters").kind else { panic!("filters are objects") };

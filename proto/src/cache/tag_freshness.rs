@@ -5,6 +5,9 @@ use std::time::Duration;
 use super::entry::{Freshness, TagEntry};
 use crate::time::Timestamp;
 
+/// How long after its TTL a tag still counts as recently confirmed.
+const RECENT_AFTER_TTL: Duration = Duration::from_hours(7 * 24);
+
 impl TagEntry {
     /// Whether the cached tag may be served at `now`. The tag is fresh for `ttl` after its last check, or for ever
     /// if `ttl` is zero. It is then stale for `stale_if_error`, and expired after that. A tag whose `checked_at`
@@ -17,6 +20,23 @@ impl TagEntry {
             Freshness::Stale
         } else {
             Freshness::Expired
+        }
+    }
+
+    /// Whether the upstream was asked for the tag within `ttl` and a week. An older copy is served only if there is no
+    /// other way to answer.
+    pub fn is_recent(&self, now: Timestamp, ttl: Duration) -> bool {
+        self.freshness(now, ttl, RECENT_AFTER_TTL) != Freshness::Expired
+    }
+
+    /// The value for `gone_since` when the upstream answers at `now` that it does not serve the tag. Zero means that
+    /// the copy gets no grace period: the upstream denies access to it, or may have deleted it long ago.
+    pub fn start_of_grace(&self, now: Timestamp, ttl: Duration, is_forbidden: bool) -> Timestamp {
+        match self.gone_since {
+            _ if is_forbidden => Timestamp(0),
+            Some(since) => since.min(now),
+            None if self.is_recent(now, ttl) => now,
+            None => Timestamp(0),
         }
     }
 }

@@ -3,7 +3,9 @@
 
 use std::fmt::Display;
 
+use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::records::story::{Cause, Step, StepKind};
+use roadstead_proto::text::{shell_word, span};
 
 /// The sentence that lists the upstreams which may be asked for a pull.
 pub fn allowed<'a>(upstreams: impl Iterator<Item = &'a str>) -> Step {
@@ -72,6 +74,16 @@ pub fn cached() -> Step {
 
 pub fn unconfirmed() -> Step {
     Step::new(StepKind::Cache, "A copy is in the cache, but must be revalidated with the upstream.")
+}
+
+pub fn too_old(upstream: &UpstreamSettings) -> Step {
+    let text = format!(
+        "A copy is in the cache, but expired longer ago than `stale_if_error` ({}) allows. To serve it in an outage, \
+         run `roadstead upstream update {} --stale-if-error 100y`.",
+        span(upstream.stale_if_error.as_secs()),
+        shell_word(&upstream.name)
+    );
+    Step::new(StepKind::Cache, text)
 }
 
 pub fn not_cached() -> Step {

@@ -48,6 +48,12 @@ impl CachedCopy {
         now.since(gone_since.map_or(checked_at, |missing| missing.min(checked_at)))
     }
 
+    /// Whether the next upstream is preferred to this copy while the copy's own upstream fails. A mirror that never
+    /// recovers would otherwise freeze its tags.
+    pub(super) fn yields_to_next(&self, now: Timestamp) -> bool {
+        may_be_skipped(&self.view) && !self.entry.is_recent(now, self.view.upstream.settings.ttl)
+    }
+
     /// Converts this cached tag into the result that a pull gets.
     pub(super) fn resolved(self, status: CacheStatus, now: Timestamp) -> Resolved {
         let is_new = matches!(status, CacheStatus::Miss | CacheStatus::Collapsed);
@@ -174,21 +180,40 @@ impl CachedCopies {
     }
 
     /// Returns the cached copy of the tag that may be served now, fresh or stale. Only the copy of the first upstream
-    /// that has ever served the tag is considered. If that copy is unusable and the upstream has `on_error = "next"`,
-    /// the search continues with the next upstream.
+    /// that has ever served the tag is considered. If that upstream has `on_error = "next"`, and its copy is unusable
+    /// or old, the search continues with the next upstream.
     pub(super) async fn usable_copy(&self, permit: &Permit, state: &TagState) -> Option<CachedCopy> {
+        let now = self.clock.now();
+        let mut old_copies = Vec::new();
         for (view, cached) in &state.upstreams {
             let Some(entry) = cached.entry() else { continue };
-            if is_usable(view, &state.tag, &entry, self.clock.now())
+            if is_usable(view, &state.tag, &entry, now)
                 && let Some(copy) = self.load(permit, state, view, entry).await
             {
-                return Some(copy);
+                if !copy.yields_to_next(now) {
+                    return Some(copy);
+                }
+                old_copies.push(copy);
             }
             if !may_be_skipped(view) {
                 break;
             }
         }
-        None
+        old_copies.into_iter().max_by_key(|copy| copy.entry.checked_at)
+    }
+
+    /// The upstream whose `stale_if_error` is all that keeps a stored copy of the tag from being served in an outage.
+    pub(super) async fn too_old_at<'a>(&self, permit: &Permit, state: &'a TagState) -> Option<&'a Arc<UpstreamView>> {
+        if state.copy.is_some() {
+            return None;
+        }
+
+        let (view, entry) = state.upstreams.iter().find_map(|(view, cached)| Some((view, cached.entry()?)))?;
+        let (ttl, stale_if_error) = view.upstream.settings.lifetime(&state.tag);
+        let is_too_old = entry.upstream_epoch == view.upstream.epoch
+            && entry.gone_since.is_none()
+            && entry.freshness(self.clock.now(), ttl, stale_if_error) == Freshness::Expired;
+        (is_too_old && self.load(permit, state, view, entry).await.is_some()).then_some(view)
     }
 
     /// Pairs a tag's entry with its manifest. `None` if the manifest is not cached.

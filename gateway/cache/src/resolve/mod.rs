@@ -18,6 +18,7 @@ mod tag_request;
 mod upstream_lookup;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use digest::DigestResolver;
 use freshness::CachedCopies;
@@ -162,6 +163,14 @@ impl Resolver {
         let CachedCopies { metadata, manifests, .. } = &*self.tags.copies;
         let content = metadata.look_up_at(view, repository, digest, Consistency::Local).await.ok()??;
         manifests.load(view, repository, digest, &content).await
+    }
+
+    /// The value of `stale_if_error`, if only that limit keeps the stored copy of a tag from being served in an outage.
+    pub async fn exceeded_stale_limit(&self, permit: &Permit, tag: &Tag) -> Option<Duration> {
+        let copies = &self.tags.copies;
+        let state = copies.read(permit, tag).await;
+        let view = copies.too_old_at(permit, &state).await?;
+        Some(view.upstream.settings.stale_if_error)
     }
 
     /// Predicts how a pull of a tag would be answered, without a request to any upstream.

@@ -24,6 +24,7 @@ pub(super) async fn with_own_copy(request: TagRequest<'_>, answer: TagResult) ->
     if cached.entry().is_some()
         && let Some(copy) = copies.usable_copy(permit, state).await
         && copy.view.upstream.id == view.upstream.id
+        && !(failure.is_err() && copy.yields_to_next(copies.clock.now()))
     {
         return Ok(UpstreamAnswer::Here(serve_stale(request, copy, failure.as_ref().err())));
     }

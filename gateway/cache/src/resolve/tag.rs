@@ -119,7 +119,12 @@ impl TagResolver {
             return Ok(self.serve_fresh(permit, tag, fresh, manifest, self.copies.clock.now()));
         }
 
-        trace::step(if state.copy.is_some() { steps::unconfirmed } else { steps::not_cached });
+        match Box::pin(self.copies.too_old_at(permit, &state)).await {
+            Some(view) => trace::step(|| steps::too_old(&view.upstream.settings)),
+            None if state.copy.is_some() => trace::step(steps::unconfirmed),
+            None => trace::step(steps::not_cached),
+        }
+
         let stale = async {
             let view = match &state.copy {
                 Some(copy) => &copy.view,
@@ -154,6 +159,12 @@ impl TagResolver {
         let resolved = self.lookups.check(permit, &state).await?;
         self.record_route(permit, &state, resolved.upstream);
         Ok(resolved)
+    }
+
+    /// Whether an upstream has last answered that it lacks this signature tag, and no other one has served it.
+    pub(crate) async fn is_known_missing(&self, permit: &Permit, tag: &Tag) -> bool {
+        let state = self.copies.read(permit, tag).await;
+        state.copy.is_none() && state.lacks_signature().is_some()
     }
 
     /// Records in the metadata that this registry serves the tag from `upstream`, unless that is already known.

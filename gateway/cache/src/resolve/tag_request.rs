@@ -209,8 +209,8 @@ impl TagRequest<'_> {
             Ok(UpstreamAnswer::NotHere(miss)) => self.record_missing(&mut request, miss.kind == MissKind::Forbidden),
             Err(error) if error.is_loop() || error.source_of_unusable_manifest().is_some() => {}
             Err(error) if error.denial().is_some() => {
-                let forbidden = true;
-                self.record_missing(&mut request, forbidden);
+                let is_denied = true;
+                self.record_missing(&mut request, is_denied);
             }
             _ => {}
         }
@@ -298,28 +298,27 @@ impl TagRequest<'_> {
             && self.copies.manifests.cached(self.permit, view, &subject).await.is_some()
     }
 
-    /// Records that the upstream no longer serves a tag that is cached. `forbidden` means that the upstream denies
+    /// Records that the upstream no longer serves a tag that is cached. `is_denied` means that the upstream denies
     /// access to it.
-    fn record_missing(&self, request: &mut ManifestRequest<'_>, forbidden: bool) {
+    fn record_missing(&self, request: &mut ManifestRequest<'_>, is_denied: bool) {
         let (view, cached) = &self.state.upstreams[self.position];
         let now = self.copies.clock.now();
         let Some(mut entry) = cached.entry() else { return };
 
-        // A denial of access is recorded even if the cached copy has already expired. Without the record, an admin who
-        // later extends the TTL of tags would make the forbidden image available again.
+        // A copy that has already expired is marked too. Otherwise, an admin who later raises the TTL or
+        // `stale_if_error` would make the image available again.
+        let has_expired = entry.gone_since.is_none() && !is_usable(view, &self.state.tag, &entry, now);
+        let forbidden = is_denied || has_expired;
         let is_new_refusal =
             forbidden && entry.upstream_epoch == view.upstream.epoch && entry.gone_since != Some(Timestamp(0));
         if !is_usable(view, &self.state.tag, &entry, now) && !is_new_refusal {
             return;
         }
 
-        // If the upstream denies access, the tag is marked as gone since time zero, so that its cached copy is never
-        // served as stale.
-        let gone_since = if forbidden { Timestamp(0) } else { entry.gone_since.unwrap_or(now).min(now) };
-        entry.gone_since = Some(gone_since);
+        entry.gone_since = Some(entry.start_of_grace(now, view.upstream.settings.ttl, forbidden));
         if !is_usable(view, &self.state.tag, &entry, now) {
             info!(
-                repository = %self.permit.repository(), tag = %self.state.tag, upstream = %view.label, forbidden,
+                repository = %self.permit.repository(), tag = %self.state.tag, upstream = %view.label, is_denied,
                 "the upstream no longer has a tag; its cached copy is no longer served"
             );
         }

@@ -283,7 +283,7 @@ async fn an_upstream_is_created_with_all_fields() {
     let shown = api.reader().get(path).await;
     for (name, value) in [
         ("ttl_seconds", json!(86_400)),
-        ("stale_if_error_seconds", json!(604_800)),
+        ("stale_if_error_seconds", json!(3_155_760_000_u64)),
         ("on_not_found", json!("stale")),
         ("on_error", json!("stop")),
         ("filters", json!([])),

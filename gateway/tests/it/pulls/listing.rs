@@ -13,7 +13,7 @@ use roadstead_synthetic::image::{Image, Manifest};
 use roadstead_synthetic::registry::{Config, Effect, Fault, Kind};
 use serde_json::Value;
 
-use crate::support::gateway::{Answer, GatewayFixture, blob, eventually, manifest};
+use crate::support::gateway::{Answer, GatewayFixture, blob, client, eventually, manifest};
 use crate::support::scripted_proxy::{Reply, ScriptedProxy, To};
 
 const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
@@ -105,7 +105,7 @@ async fn tag_lists_are_cached_for_a_minute_and_served_stale() {
     assert_eq!((answer.status, tags_of(&answer).len()), (StatusCode::OK, 2));
     assert!(answer.header("cache-status").contains("detail=connection"), "{}", answer.header("cache-status"));
     gateway.clock.advance(Duration::from_secs(8 * 24 * 3600));
-    assert_eq!(gateway.get("a/b/tags/list").await.status, StatusCode::BAD_GATEWAY);
+    assert_eq!(gateway.get("a/b/tags/list").await.status, StatusCode::OK);
 }
 
 #[tokio::test]
@@ -203,7 +203,8 @@ async fn referrers_are_listed_unchanged_and_can_be_pulled() {
         gateway.upstream().push("a", tag, pushed);
     }
     let path = format!("a/referrers/{}", image.digest());
-    let direct = reqwest::get(format!("{}/v2/{path}", gateway.upstream().url())).await.unwrap().bytes().await.unwrap();
+    let direct =
+        client().get(format!("{}/v2/{path}", gateway.upstream().url())).send().await.unwrap().bytes().await.unwrap();
     for status in ["roadstead; fwd=uri-miss; fwd-status=200", "roadstead; hit"] {
         let answer = gateway.get(&path).await;
         assert_eq!((answer.status, answer.header("content-type")), (StatusCode::OK, OCI_INDEX));

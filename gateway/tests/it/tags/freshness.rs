@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use roadstead_base::config::Timeouts;
 use roadstead_proto::configuration::registry::UpstreamId;
-use roadstead_proto::configuration::upstream::OnNotFound;
+use roadstead_proto::configuration::upstream::{OnError, OnNotFound, UpstreamSettings};
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::{self, Effect, Fault, Kind};
+use serde_json::json;
 
+use crate::support::api::ApiFixture;
 use crate::support::gateway::{GatewayFixture, blob, eventually, manifest, pause_time};
 
 const TTL: Duration = Duration::from_secs(24 * 3600);
@@ -146,7 +148,7 @@ async fn row_tag_expired_with_a_new_digest_is_swapped_in_one_step() {
 }
 
 #[tokio::test]
-async fn row_tag_expired_and_the_upstream_fails_is_the_stale_copy_for_seven_days() {
+async fn row_tag_expired_and_the_upstream_fails_is_the_stale_copy_for_as_long_as_it_fails() {
     pause_time();
     // The last fault is an upstream that does not answer, which takes this long.
     let timeouts = Timeouts { stale: Duration::from_secs(8), ..Timeouts::default() };
@@ -184,10 +186,81 @@ async fn row_tag_expired_and_the_upstream_fails_is_the_stale_copy_for_seven_days
     }
 
     gateway.upstream().stop().await;
-    gateway.clock.advance(Duration::from_secs(7 * 24 * 3600));
-    assert_eq!(gateway.get(&manifest("a", "x")).await.status.as_u16(), 502, "stale for a week, not for ever");
-    assert_eq!(gateway.get(&manifest("a", image.digest())).await.digest(), image.digest());
+    gateway.clock.advance(TTL * 800);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
     assert_eq!(gateway.get(&blob("a", image.layers()[0].digest())).await.status.as_u16(), 200);
+}
+
+#[tokio::test]
+async fn a_tag_beyond_the_operators_limit_is_refused_with_that_limit() {
+    let limit = |settings: &mut [UpstreamSettings]| settings[0].stale_if_error = TTL * 3;
+    let api = ApiFixture::over(GatewayFixture::with(vec![registry::Config::default()], limit).await).await;
+    let image = Image::builder(23).layers(&[10]).build();
+    pulled(&api.gateway, &image).await;
+    api.gateway.upstream().stop().await;
+    api.gateway.clock.advance(TTL * 4);
+
+    let error = async |tag| String::from_utf8(api.gateway.get(&manifest("a", tag)).await.body.to_vec()).unwrap();
+    assert!(error("x").await.contains("the cached copy is older than stale_if_error (3 days) allows"));
+    assert!(error("never-pulled").await.contains("there is no cached copy"));
+    assert_eq!(api.gateway.get(&manifest("a", image.digest())).await.digest(), image.digest());
+}
+
+#[tokio::test]
+async fn raising_the_limit_does_not_bring_a_deleted_tag_back() {
+    let limit = |settings: &mut [UpstreamSettings]| settings[0].stale_if_error = TTL;
+    let api = ApiFixture::over(GatewayFixture::with(vec![registry::Config::default()], limit).await).await;
+    pulled(&api.gateway, &Image::builder(27).layers(&[10]).build()).await;
+    api.gateway.upstream().remove("a", "x");
+    api.gateway.clock.advance(TTL * 3);
+    assert_eq!(api.gateway.get(&manifest("a", "x")).await.status, 404);
+
+    let raised = api.admin().patch("/api/v1/upstreams/1", json!({ "stale_if_error_seconds": 10_000_000 })).await;
+    assert_eq!(raised.status, 200, "{raised:?}");
+    api.gateway.upstream().stop().await;
+    api.gateway.clock.advance(Duration::from_mins(1));
+    assert_eq!(api.gateway.get(&manifest("a", "x")).await.status, 502);
+}
+
+#[tokio::test]
+async fn a_deleted_tag_gets_its_day_only_if_it_was_confirmed_within_its_ttl_and_a_week() {
+    for (days, status) in [(7, 200), (9, 404)] {
+        let mut gateway = GatewayFixture::start().await;
+        pulled(&gateway, &Image::builder(24).layers(&[10]).build()).await;
+        gateway.upstream().remove("a", "x");
+        gateway.clock.advance(TTL * days);
+        assert_eq!(gateway.get(&manifest("a", "x")).await.status, status, "{days}");
+
+        gateway.restart().await;
+        gateway.upstream().stop().await;
+        let is_served = gateway.get(&manifest("a", "x")).await.status == 200;
+        assert_eq!(is_served, status == 200, "an outage does not bring the tag back");
+    }
+}
+
+#[tokio::test]
+async fn a_mirror_that_never_recovers_freezes_its_tags_only_for_a_week() {
+    let configs = vec![registry::Config::default(); 2];
+    let gateway = GatewayFixture::with(configs, |settings| settings[0].on_error = OnError::Next).await;
+    let [old, new] = [25, 26].map(|seed| Image::builder(seed).layers(&[10]).build());
+    pulled(&gateway, &old).await;
+    gateway.upstreams[0].stop().await;
+    gateway.upstreams[1].push("a", "x", &new);
+    let pull_after = async |days| {
+        gateway.clock.advance(TTL * days);
+        gateway.get(&manifest("a", "x")).await.digest()
+    };
+
+    assert_eq!(pull_after(7).await, old.digest());
+
+    gateway.upstreams[1].set_faults([Fault::status(500, "UNKNOWN")]);
+    assert_eq!(pull_after(2).await, old.digest(), "an old copy is better than none");
+
+    gateway.upstreams[1].set_faults([]);
+    assert_eq!(pull_after(1).await, new.digest());
+
+    gateway.upstreams[1].stop().await;
+    assert_eq!(pull_after(30).await, new.digest(), "the tag does not go back to the mirror's copy");
 }
 
 /// The first upstream answers late, and the token endpoint of the second one hangs. One deadline applies to both

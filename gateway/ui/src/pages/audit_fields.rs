@@ -2,6 +2,7 @@
 //! values, because programs read it.
 
 use roadstead_api::{FieldChange, Time};
+use roadstead_proto::configuration::upstream::STALE_IF_ERROR_DEFAULT;
 
 use crate::format::{self, LocalClock, counted};
 
@@ -67,6 +68,7 @@ fn value(field: &str, text: &str, clock: &LocalClock) -> Option<String> {
         ("on_not_found", "gone") => "stop serving it".to_owned(),
         ("ttl_seconds", "0") => "no expiry".to_owned(),
         ("stale_if_error_seconds", "0") => "not at all".to_owned(),
+        ("stale_if_error_seconds", _) if number()? == STALE_IF_ERROR_DEFAULT.as_secs() => "no limit".to_owned(),
         ("ttl_seconds" | "stale_if_error_seconds", _) => format::span(number()?),
         ("warm_up_every_hours", _) => counted(number()?, "hour"),
         ("cadence" | "keep_n_days_after_download" | "warm_up_pulled_days", _) => counted(number()?, "day"),

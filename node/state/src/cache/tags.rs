@@ -41,7 +41,8 @@ pub(super) fn record_tag(
             }
 
             if let Some(tag_entry) = current {
-                mark_gone(context, entry, tag, tag_entry, *forbidden)?;
+                let since = tag_entry.start_of_grace(now, upstream.settings.ttl, *forbidden);
+                mark_gone(context, entry, tag, tag_entry, since)?;
             } else if tag.subject().is_some() {
                 MISSING_SIGNATURES.put(context.rows, key, &TagEntry::missing(upstream.epoch))?;
             }
@@ -95,18 +96,15 @@ pub(super) fn record_tag(
 }
 
 /// Records that the upstream no longer has a cached tag. The cached copy may be served for a grace period after
-/// `gone_since`. If the upstream forbids access, `gone_since` is set to zero, which ends that period at once.
+/// `since`.
 fn mark_gone(
     context: &mut Context<'_>,
     entry: &EntryRef,
     tag: &Tag,
     mut tag_entry: TagEntry,
-    is_forbidden: bool,
+    since: Timestamp,
 ) -> Result<(), ApplyError> {
-    let now = context.counters.now;
-    let since = if is_forbidden { Timestamp(0) } else { tag_entry.gone_since.map_or(now, |since| since.min(now)) };
-
-    tag_entry.checked_at = now;
+    tag_entry.checked_at = context.counters.now;
     if tag_entry.gone_since.replace(since) != Some(since) {
         context.changed(Changed::Tag(entry.clone(), Box::new(tag_entry.clone())));
     }

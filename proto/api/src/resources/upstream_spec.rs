@@ -91,7 +91,7 @@ pub struct UpstreamSpec {
     /// The TTL: how long a cached tag is served without asking the upstream; 0 means forever. Default for a new
     /// upstream: 1 second if it `owns` names and does not stand for another registry, otherwise 24 hours.
     pub ttl_seconds: Option<i64>,
-    /// How much longer a tag is served while the upstream fails. Default: 7 days.
+    /// How much longer a tag is served while the upstream fails. Default: 100 years, which is no limit.
     pub stale_if_error_seconds: Option<i64>,
     /// Whether an upstream failure fails the pull (`stop`) or the next upstream is tried (`next`). Default: `stop`.
     pub on_error: Option<OnError>,

@@ -16,8 +16,9 @@ use crate::image::namespace::{HUB, Namespace};
 use crate::limits;
 use crate::time::Timestamp;
 
-/// The default for how long an expired tag is still served while its upstream fails.
-const STALE_IF_ERROR_DEFAULT: Duration = Duration::from_hours(7 * 24);
+/// The default for how long an expired tag is still served while its upstream fails: 100 years, which is no limit.
+/// Kubernetes may need an image again months after it last pulled it.
+pub const STALE_IF_ERROR_DEFAULT: Duration = Duration::from_hours(36_525 * 24);
 
 /// What happens to a cached tag when its upstream answers 404.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

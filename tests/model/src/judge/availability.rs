@@ -47,7 +47,7 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     },
     Promise {
         name: "copy of a tag",
-        quote: "The cached copy, for up to seven more days … The cached copy, for a day (`on_not_found`) … \
+        quote: "The cached copy, [for as long as it fails] … The cached copy, for a day (`on_not_found`) … \
                 If a higher upstream fails during that lookup, the cached copy is served. … \
                 On every pull, it chooses among these copies according to the current order and rules.",
         check: copy_of_tag,

@@ -33,7 +33,7 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
         quote: "A tag stays fresh for the TTL that is set on its upstream, \
                 counted from when the upstream last confirmed the tag's digest. … \
                 Expired, and the upstream fails or is slow | The cached copy, \
-                for up to seven more days (`stale_if_error`) … \
+                [for as long as it fails] … \
                 Expired, and the upstream has deleted it | The cached copy, for a day … \
                 extends the TTL of tags, up to four times its configured value",
         check: fresh,

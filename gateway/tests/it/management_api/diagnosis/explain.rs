@@ -65,6 +65,8 @@ async fn a_cached_image_is_explained_without_upstream_requests() {
     later(&api, 25).await;
     assert_eq!(api.reader().get(&path("team/app:1")).await.body["freshness"], json!("stale"));
     later(&api, 8 * 24).await;
+    assert_eq!(api.reader().get(&path("team/app:1")).await.body["freshness"], json!("stale"));
+    api.admin().patch("/api/v1/upstreams/2", json!({ "stale_if_error_seconds": 3600 })).await;
     assert_eq!(api.reader().get(&path("team/app:1")).await.body["freshness"], json!("expired"));
     let asked_now = api.gateway.upstreams.iter().map(|upstream| upstream.counters().total()).collect::<Vec<_>>();
     assert_eq!(requests, asked_now, "no upstream was asked");

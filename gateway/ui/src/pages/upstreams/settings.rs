@@ -8,6 +8,7 @@ use roadstead_api::{
 };
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::token::Role;
+use roadstead_proto::configuration::upstream::STALE_IF_ERROR_DEFAULT;
 use roadstead_proto::time::{DAY, HOUR};
 use serde_json::{Map, Value, json};
 
@@ -130,6 +131,15 @@ pub fn ttl_hint(is_new: impl Borrow<bool>) -> &'static str {
     } else {
         "After this time, Roadstead asks the upstream whether the tag has moved. That request does not count as a pull."
     }
+}
+
+/// The options of `stale_if_error`, beginning with its default.
+pub fn stale_limits(form: &Form) -> Vec<(u64, String)> {
+    let unlimited = STALE_IF_ERROR_DEFAULT.as_secs();
+    let mut options = durations(form, "stale_if_error_seconds", "Do not serve them");
+    options.retain(|(seconds, _)| *seconds != unlimited);
+    options.insert(0, (unlimited, "As long as it lasts".to_owned()));
+    options
 }
 
 /// The options of the duration field `name`: common durations, the field's current value, and 0 seconds. The argument

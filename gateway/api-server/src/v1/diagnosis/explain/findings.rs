@@ -14,6 +14,7 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::metadata::query::ContentView;
 use roadstead_proto::records::story::Step;
+use roadstead_proto::time::Timestamp;
 
 use super::is_in_a_region;
 use super::rule_effects::RuleEffects;
@@ -197,6 +198,7 @@ impl Findings<'_> {
         // A cached tag is normally fresh until its TTL ends. If the upstream has deleted the tag, the copy
         // stopped being fresh when the gateway noticed the deletion (`gone_since`).
         let until = match entry.gone_since {
+            Some(Timestamp(0)) => return None,
             Some(gone_since) => gone_since,
             None if ttl.is_zero() => return None,
             None => entry.checked_at.after(ttl),
