@@ -91,6 +91,8 @@ pub fn remote_blobs(bytes: &[u8]) -> Vec<Descriptor> {
 pub struct IndexEntry {
     pub digest: Digest,
     pub platform: Option<EntryPlatform>,
+    /// If the entry is an attestation, the digest of the entry that it describes.
+    pub subject: Option<Digest>,
 }
 
 /// The platform that an index states for an entry.
@@ -110,6 +112,17 @@ pub fn index_entries(bytes: &[u8]) -> Vec<IndexEntry> {
         platform: Option<EntryPlatform>,
     }
 
+    #[derive(Deserialize)]
+    struct Attestation {
+        annotations: Annotations,
+    }
+
+    #[derive(Deserialize)]
+    struct Annotations {
+        #[serde(rename = "vnd.docker.reference.digest", alias = "io.containerd.manifest.subject")]
+        subject: String,
+    }
+
     let outline = ManifestOutline::of(bytes);
     let entries = outline.manifests.unwrap_or_default().0;
     entries
@@ -117,7 +130,9 @@ pub fn index_entries(bytes: &[u8]) -> Vec<IndexEntry> {
         .filter_map(|entry| {
             let Entry { digest, platform } = serde_json::from_str(entry.get()).ok()?;
             let platform = platform.filter(|platform| *platform != EntryPlatform::default());
-            Some(IndexEntry { digest: digest.parse().ok()?, platform })
+            let attestation = serde_json::from_str::<Attestation>(entry.get()).ok();
+            let subject = attestation.and_then(|attestation| attestation.annotations.subject.parse().ok());
+            Some(IndexEntry { digest: digest.parse().ok()?, platform, subject })
         })
         .collect()
 }

@@ -121,7 +121,7 @@ impl HeldImages {
 /// platform if there are none.
 async fn platforms_in_use(warm_up: &WarmUp, permit: &Permit, image: &Manifest) -> Vec<Platform> {
     let mut platforms = Vec::new();
-    for IndexEntry { digest, platform } in manifest::index_entries(&image.bytes) {
+    for IndexEntry { digest, platform, .. } in manifest::index_entries(&image.bytes) {
         let Some(EntryPlatform { os, architecture, variant }) = platform else { continue };
         let found = warm_up.metadata.look_up(permit, &digest).await;
         if found.is_ok_and(|found| !found.known.is_empty()) {

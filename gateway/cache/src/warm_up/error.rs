@@ -40,6 +40,8 @@ pub enum WarmUpError {
     Unconfirmed,
     #[error("the image is stored, but its signatures could not be fetched: {0}")]
     Signatures(FetchError),
+    #[error("the image is stored, but its attestation, which Docker 29 needs, could not be fetched: {0}")]
+    Attestation(FetchError),
     #[error("{0} cannot be stored: the object store is full, too small or unreachable")]
     NotStored(Digest),
     #[error("{}", roadstead_api::OTHER_OWNER)]
@@ -58,7 +60,7 @@ impl WarmUpError {
     /// The error message with the underlying cause. Only for the log and for admins.
     pub fn detail(&self) -> String {
         match self {
-            Self::Fetch(error) | Self::Signatures(error) => error.detail(),
+            Self::Fetch(error) | Self::Signatures(error) | Self::Attestation(error) => error.detail(),
             other => other.to_string(),
         }
     }

@@ -7,7 +7,7 @@ mod error;
 mod platform;
 mod rate_limit;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -104,16 +104,19 @@ pub struct WarmImage {
     first_blob: Option<Digest>,
 }
 
+#[derive(Default)]
 pub(crate) struct ImageContent<'a> {
     manifests: Vec<Digest>,
-    pub(crate) blobs: Vec<Descriptor>,
+    blobs: Vec<Descriptor>,
+    /// The manifests of the attestations that the index lists for these platforms. They have not been fetched.
+    attestations: BTreeSet<Digest>,
     /// A requested platform that the image does not have.
     missing: Option<&'a Platform>,
 }
 
 impl WarmUp {
     /// Checks the tag of an image with its upstream, and downloads what a pull gets: its manifests, configurations,
-    /// layers and signatures. Returns when all are stored.
+    /// layers, attestations and signatures. Returns when all are stored.
     ///
     /// # Errors
     /// If the principal may not pull the image, the upstream does not confirm the tag, or a part cannot be fetched or
@@ -172,7 +175,8 @@ impl WarmUp {
             Some(view) => whole.at(view),
             None => whole.clone(),
         };
-        let ImageContent { manifests, blobs, missing } = self.content(&permit, &manifest, request.platforms).await?;
+        let ImageContent { manifests, blobs, mut attestations, missing } =
+            self.content(&permit, &manifest, request.platforms).await?;
 
         let bytes = blobs.iter().map(|blob| blob.size).fold(0_u64, u64::saturating_add);
         let progress = |stored_bytes| WarmUpProgress { digest: manifest.digest, bytes, stored_bytes };
@@ -186,7 +190,7 @@ impl WarmUp {
         futures::stream::iter(downloads).buffer_unordered(DOWNLOADS).try_collect::<()>().await?;
 
         if newest != manifest.digest {
-            self.held_image(&permit, newest, request.platforms).await?;
+            attestations.extend(self.held_image(&permit, newest, request.platforms).await?.attestations);
         }
         if let Some(platform) = missing {
             return Err(WarmUpError::NoPlatform(platform.to_string()));
@@ -195,11 +199,43 @@ impl WarmUp {
             return Err(WarmUpError::Unconfirmed);
         }
 
+        for attestation in attestations.into_iter().take(MANIFESTS_MAX) {
+            self.fetch_attestation(&permit, attestation).await?;
+            self.fetch_referrers(&whole, &permit, attestation).await?;
+        }
         if pulled != Some(manifest.digest) {
             self.fetch_signatures_from_upstreams(&whole, upstream, &manifests).await?;
         }
 
         Ok(WarmImage { progress: progress(bytes), permit, first_blob: blobs.first().map(|blob| blob.digest) })
+    }
+
+    /// Fetches an attestation. Since version 29.1, Docker pulls it and its referrers with the image, and fails if it
+    /// cannot get them.
+    async fn fetch_attestation(&self, permit: &Permit, digest: Digest) -> Result<(), WarmUpError> {
+        let download = async {
+            let manifest = self.fetch_manifest(permit, &Reference::Digest(digest)).await?.manifest;
+            self.attached_blobs(permit, manifest::remote_blobs(&manifest.bytes)).await
+        };
+
+        match download.await {
+            // A mirror may have copied only the platforms of an image.
+            Err(WarmUpError::Fetch(FetchError::NotFound)) => Ok(()),
+            Err(WarmUpError::Fetch(error)) => Err(WarmUpError::Attestation(error)),
+            result => result,
+        }
+    }
+
+    /// Fetches the referrers of an attestation in both ways in which Docker asks for them: from the API of `source`,
+    /// the upstream that has the image, and by their tag, which is looked up in the `whole` registry.
+    async fn fetch_referrers(&self, whole: &Permit, source: &Permit, attestation: Digest) -> Result<(), WarmUpError> {
+        for tag in Tag::signatures(&attestation).filter(Tag::lists_referrers) {
+            let permit = if tag.is_referrers() { source } else { whole };
+            if !self.resolver.tags.is_known_missing(permit, &tag).await {
+                self.fetch_signatures(permit, vec![tag]).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Fetches the signatures of an image's manifests from the registry's upstreams. Only a failure of `source`, the
@@ -212,7 +248,8 @@ impl WarmUp {
     ) -> Result<(), WarmUpError> {
         for view in &permit.registry().upstreams {
             let is_source = view.upstream.id == source;
-            match self.fetch_signatures(&permit.at(view), manifests).await {
+            let tags = manifests.iter().flat_map(Tag::signatures).collect();
+            match self.fetch_signatures(&permit.at(view), tags).await {
                 Err(error) if is_source => return Err(error),
                 Err(_) if !NO_SIGNATURES.allows() => {}
                 Err(error) => {
@@ -230,21 +267,23 @@ impl WarmUp {
     }
 
     /// Downloads an image that a rule still withholds from clients because it is too new. It is then fully cached by
-    /// the time that clients may pull it.
-    pub(crate) async fn held_image(
+    /// the time that clients may pull it. Attestations are left to the caller, because they cost requests that only
+    /// some clients need.
+    pub(crate) async fn held_image<'a>(
         &self,
         permit: &Permit,
         digest: Digest,
-        platforms: &[Platform],
-    ) -> Result<(), WarmUpError> {
+        platforms: &'a [Platform],
+    ) -> Result<ImageContent<'a>, WarmUpError> {
         let reference = Reference::Digest(digest);
         let Resolved { manifest, upstream, .. } = self.resolver.manifest(permit, &reference).await?;
         self.record_use(permit, upstream, reference);
 
-        for blob in self.content(permit, &manifest, platforms).await?.blobs {
+        let content = self.content(permit, &manifest, platforms).await?;
+        for blob in &content.blobs {
             self.blob(permit, &blob.digest, blob.size, StoreAs::New, |_| ()).await?;
         }
-        Ok(())
+        Ok(content)
     }
 
     fn record_use(&self, permit: &Permit, upstream: UpstreamId, reference: Reference) {
@@ -316,14 +355,14 @@ impl WarmUp {
     }
 
     /// Fetches the manifests that clients of these platforms pull, through any number of indexes.
-    pub(crate) async fn content<'a>(
+    async fn content<'a>(
         &self,
         permit: &Permit,
         image: &Manifest,
         platforms: &'a [Platform],
     ) -> Result<ImageContent<'a>, WarmUpError> {
         let mut manifests = BTreeMap::from([(image.digest, image.clone())]);
-        let mut content = ImageContent { manifests: Vec::new(), blobs: Vec::new(), missing: None };
+        let mut content = ImageContent::default();
         let mut known_blobs = HashSet::new();
         for platform in platforms {
             let mut pending = vec![image.digest];
@@ -342,6 +381,7 @@ impl WarmUp {
                 let entries = manifest::index_entries(bytes);
                 if !entries.is_empty() {
                     let selected = platform::select(platform, &entries);
+                    content.attestations.extend(platform::attestations(&selected, &entries));
                     pending.extend(selected.into_iter().filter(|entry| visited.insert(*entry)));
                 } else if manifest::children(bytes).is_empty() {
                     return Err(WarmUpError::UnknownManifest(digest));
@@ -359,10 +399,9 @@ impl WarmUp {
         Ok(ImageContent { manifests: manifests.into_keys().collect(), ..content })
     }
 
-    /// Fetches the signatures, attestations and referrers of these manifests from one upstream. If there are none, that
-    /// answer is cached.
-    async fn fetch_signatures(&self, permit: &Permit, subjects: &[Digest]) -> Result<(), WarmUpError> {
-        for tag in subjects.iter().flat_map(Tag::signatures) {
+    /// Fetches these [signature tags](Tag::signatures) with their content. If one does not exist, that answer is cached.
+    async fn fetch_signatures(&self, permit: &Permit, tags: Vec<Tag>) -> Result<(), WarmUpError> {
+        for tag in tags {
             match self.fetch_signature(permit, &tag).await {
                 Ok(()) | Err(WarmUpError::Fetch(FetchError::NotFound)) => {}
                 Err(WarmUpError::Fetch(error)) if error.is_temporary() => return Err(WarmUpError::Signatures(error)),
@@ -392,6 +431,11 @@ impl WarmUp {
             }
         }
 
+        self.attached_blobs(permit, blobs).await
+    }
+
+    /// Downloads the blobs of a signature or an attestation.
+    async fn attached_blobs(&self, permit: &Permit, blobs: Vec<Descriptor>) -> Result<(), WarmUpError> {
         for blob in blobs.iter().filter(|blob| blob.size <= SIGNATURE_MAX_BYTES) {
             self.blob(permit, &blob.digest, blob.size, StoreAs::New, |_| ()).await?;
         }

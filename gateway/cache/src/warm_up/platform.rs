@@ -31,6 +31,12 @@ pub(super) fn select(wanted: &Platform, entries: &[IndexEntry]) -> Vec<Digest> {
     if matching.is_empty() { without_platform } else { matching }
 }
 
+/// The attestations that an index lists for the `selected` entries.
+pub(super) fn attestations(selected: &[Digest], entries: &[IndexEntry]) -> Vec<Digest> {
+    let is_attestation = |entry: &&IndexEntry| entry.subject.is_some_and(|subject| selected.contains(&subject));
+    entries.iter().filter(is_attestation).map(|entry| entry.digest).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use roadstead_api::PlatformError;

@@ -1,6 +1,7 @@
 //! The distribution API, as clients see it.
 
 mod addressing;
+mod attestations;
 mod content_types;
 mod crowds;
 pub(crate) mod docker_hub;
