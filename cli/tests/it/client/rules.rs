@@ -222,18 +222,18 @@ async fn a_cooldown_does_not_take_back_unasked_what_clients_have_got() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_rule_does_not_refuse_unasked_an_image_in_use_that_it_does_not_name() {
+async fn a_rule_does_not_refuse_unasked_an_image_in_use() {
     let console = Console::new().await;
     console.env.pull(&console.roadstead, TAG).await;
     let name = console.env.full_name("library/demo");
     let warning = format!("It would refuse 1 image in use at once, such as {name}");
     let hazards = |rule| console.json(&["rule", "try", rule])["hazards"].to_string();
     console.until(|| hazards("cooldown ** 3d strict").contains(&warning)).await;
-    for harmless in ["deny library/demo", "deny other/**", "deny ** from 2100-01-01", "warn **"] {
+    for harmless in ["deny library/demo:2", "deny other/**", "deny ** from 2100-01-01", "warn **"] {
         assert_eq!(hazards(harmless), "[]", "{harmless}");
     }
     console.does(&["rule", "add", "cooldown ** 3d"]);
-    for rule in ["deny **", "cooldown ** 3d strict"] {
+    for rule in ["deny **", "deny library/demo", "deny library/demo:1", "cooldown ** 3d strict"] {
         assert!(console.fails(1, &["rule", "add", rule]).contains("It would refuse 1 image"), "{rule}");
     }
     assert_eq!(served(&console).await, console.env.image.digest());

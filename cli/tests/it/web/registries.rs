@@ -33,7 +33,7 @@ async fn a_rule_applies_after_its_confirmation_and_explains_the_pulls_that_it_re
 
     assert_eq!(admin.send("/ui/upstreams/1/filters", &[rule]).await.headline(), "Add the filter “deny library/demo”?");
     env.pull(&roadstead, TAG).await;
-    admin.send("/ui/upstreams/1/filters", &[rule, ("confirmed", "yes")]).await;
+    admin.send("/ui/upstreams/1/filters", &[rule, ("confirmed", "yes"), ("accept_hazards", "pulls_refused")]).await;
     assert_eq!(env.get(&roadstead, "manifests/1").await.status(), 403);
     let why = admin.send("/ui/why", &[("text", "library/demo:1")]).await;
     let why = admin.open(&why.location).await;

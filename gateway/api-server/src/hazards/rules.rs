@@ -1,6 +1,4 @@
 //! Finds the images in use that a change of rules, teams or filters affects. The decisions are those of a pull.
-//!
-//! A `deny` without a wildcard names the one image that it refuses, and is no hazard.
 
 use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
@@ -28,14 +26,10 @@ use crate::services::CommonServices;
 /// The number of images whose evidence is read at the same time.
 const READS_AT_ONCE: usize = 16;
 
-fn names_one_image(rule: &Rule) -> bool {
-    rule.effect == Effect::Deny && !rule.image.as_str().contains('*')
-}
-
 /// The rules that can refuse a pull or hold a digest back, and the exceptions to them.
 fn restrictions(group: &Group) -> Vec<Rule> {
     let mut rules = group.rules.to_vec();
-    rules.retain(|rule| !matches!(rule.effect, Effect::Warn | Effect::Pin) && !names_one_image(rule));
+    rules.retain(|rule| !matches!(rule.effect, Effect::Warn | Effect::Pin));
     rules
 }
 
@@ -244,7 +238,7 @@ impl<'a> Comparison<'a> {
                 continue;
             }
             if let Some(deciding) = after.denying_or_replacing(tag) {
-                if deciding.rule.effect == Effect::Deny && !names_one_image(&deciding.rule) {
+                if deciding.rule.effect == Effect::Deny {
                     self.effects.denied.insert((name.to_string(), image.tag.clone()));
                 }
                 continue;
@@ -253,8 +247,7 @@ impl<'a> Comparison<'a> {
             let cooldowns = [&before, &after].map(|rules| {
                 rules.deciding(Effect::Cooldown, tag, now).map(|entry| (entry.rule.delay, entry.rule.strict))
             });
-            let limits_digests =
-                tag.is_none() && after.denial_of_other_tags().is_some_and(|by| !names_one_image(&by.rule));
+            let limits_digests = tag.is_none() && after.denial_of_other_tags().is_some();
             if limits_digests || cooldowns[0] != cooldowns[1] || checks(&before, tag) != checks(&after, tag) {
                 changed.push([before, after]);
             }
@@ -368,8 +361,7 @@ pub(super) async fn filtered_out(old: &Upstream, new: &Upstream, group: GroupId,
     let (before, after) = (old.settings.policy(), new.settings.policy());
     let is_lost = |image: &PulledImage| {
         let (repository, tag) = (&image.repository, image.tag.as_ref());
-        let deciding = after.decide(repository, tag).rule.and_then(|index| new.settings.rules.as_slice().get(index));
-        before.allows(repository, tag) && !after.allows(repository, tag) && !deciding.is_some_and(names_one_image)
+        before.allows(repository, tag) && !after.allows(repository, tag)
     };
 
     let mut lost = BTreeSet::new();

@@ -67,7 +67,7 @@ async fn doctor_knows_whether_an_engine_pulls_through_roadstead() {
     // containerd asks Roadstead first, which refuses.
     let second_host = format!("\n[host.'http://{ADDRESS}']\ncapabilities = ['pull', 'resolve']\n");
     sandbox.write(HOSTS_TOML, &(sandbox.read(HOSTS_TOML) + &second_host));
-    sandbox.run("roadstead upstream filter create docker.io 'deny library/multi'");
+    sandbox.run("roadstead upstream filter create docker.io 'deny library/multi' --yes");
     says(&sandbox, &pull_with("containerd"), 1, "NO  pull ", &bypassed);
     says(&sandbox, &pull_with("podman"), 1, "NO  pull ", " failed: ");
     roadstead.stop();
