@@ -16,7 +16,7 @@ use crate::names::has_groups;
 use crate::output::{Column, CommandOutput, cell, rows, seconds, short_image};
 
 pub(crate) const LONG_ABOUT: &str = "\
-Show the audit log of pulls and changes, newest first. By default, it covers the last 30 days.
+Show the audit log of pulls, changes and sign-ins, newest first. By default, it covers the last 30 days.
 
 The search continues until it has covered the period or reached --limit. Press Ctrl-C to stop it and see the records
 that it has found so far.
@@ -31,10 +31,10 @@ Examples:
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
-    /// Show only pulls, or only changes
+    /// Show only pulls, changes or sign-ins
     #[arg(long, value_parser = named(RecordKind::ALL, RecordKind::name))]
     kind: Option<RecordKind>,
-    /// Show only failed pulls, or only failed changes with `--kind change`
+    /// Show only failed pulls, or the failures of another `--kind`
     #[arg(long)]
     failed: bool,
     /// Show only pulls of this image; accepts part of a name, or a pattern with *

@@ -22,8 +22,8 @@ async fn the_headline_and_the_csv_of_the_audit_log_follow_the_filter() {
     assert!(page.html.contains("/ui/audit/csv?image=demo"));
     let failed = browser.open("/ui/audit?failed=true&days=1").await.html.replace('\u{a0}', " ");
     assert!(failed.contains("<p>1 failed pull in the last 24 hours."), "{failed}");
-    let changes = csv("kind=change").await;
-    assert!(changes.contains(",'@formula,signed in,") && !changes.contains("pulled"), "{changes}");
+    let sign_ins = csv("kind=sign_in").await;
+    assert!(sign_ins.contains(",'@formula,signed in,") && !sign_ins.contains("pulled"), "{sign_ins}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -90,8 +90,8 @@ pub struct AuditFilter {
     pub principal: Option<String>,
     /// The teams of each group, by its ID.
     pub teams: BTreeMap<u64, Teams>,
-    /// Matches only pulls whose error contains this text. If `kind` is `Change`, it matches refused changes whose
-    /// outcome contains the text.
+    /// Matches only pulls whose error contains this text. If `kind` is another one, it matches refused changes or
+    /// sign-ins whose outcome contains the text.
     pub error: Option<String>,
     /// Matches only the records of this token.
     pub token: Option<u64>,
@@ -122,27 +122,32 @@ impl AuditSearch {
     }
 
     fn may_match_in(&self, folder: SegmentFolder) -> bool {
-        let kind = match folder.kind() {
-            SegmentKind::Pulls => RecordKind::Pull,
-            SegmentKind::Changes => RecordKind::Change,
-        };
-        self.filter.kind.is_none_or(|wanted| wanted == kind) && self.overlaps(folder.start(), folder.end())
+        self.filter.segment_kind().is_none_or(|kind| kind == folder.kind())
+            && self.overlaps(folder.start(), folder.end())
     }
 }
 
 impl AuditFilter {
+    /// The kind of file that holds all matching records, if there is only one.
+    fn segment_kind(&self) -> Option<SegmentKind> {
+        Some(match self.kind? {
+            RecordKind::Pull => SegmentKind::Pulls,
+            RecordKind::Change | RecordKind::SignIn => SegmentKind::Changes,
+        })
+    }
+
     pub fn matches(&self, record: &Record) -> bool {
-        let (kind, registry, upstream) = match &record.body {
-            RecordBody::Pull(pull) => (RecordKind::Pull, Some(pull.registry_id), pull.upstream_id),
+        let (registry, upstream) = match &record.body {
+            RecordBody::Pull(pull) => (Some(pull.registry_id), pull.upstream_id),
             RecordBody::Change(change) => {
                 let id_of =
                     |kind: &str| change.related.iter().chain([&change.object]).find(|object| object.kind == kind)?.id;
-                (RecordKind::Change, id_of("registry"), id_of("upstream"))
+                (id_of("registry"), id_of("upstream"))
             }
         };
 
         let matches = |expected: Option<u64>, actual: Option<u64>| expected.is_none() || expected == actual;
-        self.kind.is_none_or(|expected| expected == kind)
+        self.kind.is_none_or(|expected| expected == record.kind())
             && matches(self.group, record.group_id)
             && matches(self.registry, registry)
             && matches(self.upstream, upstream)
@@ -393,7 +398,8 @@ impl AuditReader {
         let mut days = self.files.days(&local).await?;
         days.retain(|day| query.overlaps(day.start(), day.after(1).start()));
         // An hour of pulls has many files, and often enough matches. An hour of changes has few, so many are needed.
-        let concurrent_hours = if query.filter.kind == Some(RecordKind::Change) { CONCURRENT_REQUESTS } else { 1 };
+        let is_of_changes = query.filter.segment_kind() == Some(SegmentKind::Changes);
+        let concurrent_hours = if is_of_changes { CONCURRENT_REQUESTS } else { 1 };
 
         for day in days.into_iter().rev() {
             if state.advance_to(day.after(1).start()) {

@@ -35,7 +35,7 @@ struct AuditPage<'a> {
     summary: String,
     form: Form,
     /// For each filter link: its label, its URL, and whether it is the active filter.
-    filters: [(&'static str, String, bool); 3],
+    filters: [(&'static str, String, bool); 4],
     rows: Result<Vec<AuditRow>>,
     older: Option<String>,
     csv: String,
@@ -67,6 +67,7 @@ async fn show(visit: Visit) -> Result {
     let filters = [
         ("All events", kept.link("/ui/audit"), !query.has("kind") && !query.has("failed")),
         ("Changes", kept.clone().with("kind", "change").link("/ui/audit"), query.text("kind") == "change"),
+        ("Sign-ins", kept.clone().with("kind", "sign_in").link("/ui/audit"), query.text("kind") == "sign_in"),
         ("Failed pulls", kept.clone().with("failed", true).link("/ui/audit"), query.has("failed")),
     ];
     let is_filtered = ["image", "who", "days", "kind", "failed", "to"].iter().any(|name| query.has(name));

@@ -4,7 +4,7 @@ use roadstead_proto::time::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::iso8601;
+use crate::{RecordKind, iso8601};
 
 /// An audit record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -41,7 +41,7 @@ pub struct Record {
 pub enum RecordBody {
     /// A request for a manifest or a blob.
     Pull(PullLine),
-    /// A change, such as the update of an upstream, or a refused attempt at one.
+    /// A change, such as the update of an upstream, or a refused attempt at one. Sign-ins have the same form.
     Change(ChangeLine),
 }
 
@@ -230,6 +230,17 @@ impl Record {
         let mut line = serde_json::to_vec(self).unwrap_or_default();
         line.push(b'\n');
         line
+    }
+
+    /// The kind under which searches list the record.
+    pub fn kind(&self) -> RecordKind {
+        match &self.body {
+            RecordBody::Pull(_) => RecordKind::Pull,
+            RecordBody::Change(change) if ["sign_in", "sign_out"].contains(&change.action.as_str()) => {
+                RecordKind::SignIn
+            }
+            RecordBody::Change(_) => RecordKind::Change,
+        }
     }
 
     pub fn time(&self) -> Option<Timestamp> {

@@ -51,7 +51,8 @@ pub struct AuditQuery {
     /// End: a date (inclusive) or a time. Default: now.
     #[schemars(length(max = TIME_MAX))]
     pub to: Option<String>,
-    /// Filter by kind of record.
+    /// Filter by kind of record. `sign_in` selects sign-ins and sign-outs, including refused ones. They have the same
+    /// fields as changes, but `change` leaves them out.
     pub kind: Option<RecordKind>,
     /// Filter by registry.
     pub registry_id: Option<u64>,
@@ -66,8 +67,8 @@ pub struct AuditQuery {
     pub who: Option<String>,
     /// Filter by group.
     pub group_id: Option<GroupName>,
-    /// Only pulls whose error message contains this text. With `kind=change`, only failed configuration changes whose
-    /// error contains it.
+    /// Only pulls whose error message contains this text. With `kind=change` or `kind=sign_in`, only failed changes or
+    /// sign-ins whose error contains it.
     #[schemars(length(max = limits::NAME_MAX))]
     pub error: Option<String>,
 }
@@ -100,6 +101,7 @@ names! {
     RecordKind {
         Pull = "pull",
         Change = "change",
+        SignIn = "sign_in",
     }
 }
 
