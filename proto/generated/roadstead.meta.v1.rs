@@ -1690,6 +1690,8 @@ pub enum StepKind {
     UpstreamRequest = 5,
     /// the response to the client
     Response = 6,
+    /// an upstream denies access, as many also do for a repository that does not exist
+    NoAccess = 7,
 }
 impl StepKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1705,6 +1707,7 @@ impl StepKind {
             Self::CacheMiss => "STEP_KIND_CACHE_MISS",
             Self::UpstreamRequest => "STEP_KIND_UPSTREAM_REQUEST",
             Self::Response => "STEP_KIND_RESPONSE",
+            Self::NoAccess => "STEP_KIND_NO_ACCESS",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1717,6 +1720,7 @@ impl StepKind {
             "STEP_KIND_CACHE_MISS" => Some(Self::CacheMiss),
             "STEP_KIND_UPSTREAM_REQUEST" => Some(Self::UpstreamRequest),
             "STEP_KIND_RESPONSE" => Some(Self::Response),
+            "STEP_KIND_NO_ACCESS" => Some(Self::NoAccess),
             _ => None,
         }
     }
@@ -3290,6 +3294,17 @@ pub struct FoundStories {
     pub stories: ::prost::alloc::vec::Vec<Story>,
     #[prost(message, repeated, tag = "2")]
     pub causes: ::prost::alloc::vec::Vec<CauseCount>,
+    #[prost(message, repeated, tag = "3")]
+    pub groups: ::prost::alloc::vec::Vec<StoryGroup>,
+    #[prost(bool, tag = "4")]
+    pub has_more_groups: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StoryGroup {
+    #[prost(uint64, tag = "1")]
+    pub pulls: u64,
+    #[prost(message, optional, tag = "2")]
+    pub latest: ::core::option::Option<Story>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CauseCount {

@@ -138,6 +138,7 @@ proptest! {
         let search = StoryQuery { terms: SearchTerms::of(text), now: state.now, limit, ..StoryQuery::default() };
         let mut expected = FoundStories::default();
         expected.search(&search, stories);
+        expected.finish(&search);
         let response = query::run(&state.rows, &AnyQuery::Stories(search), state.revision).unwrap();
         prop_assert_eq!(response, AnyAnswer::Stories(expected));
     }

@@ -10,6 +10,7 @@ use crate::image::name::RepositoryName;
 use crate::pb::meta::v1 as pb;
 use crate::records::checks::{AddedFindings, CheckRequest, CheckRun, FindingsSummary, Scan};
 use crate::records::story::Cause;
+use crate::records::story::groups::{StoryGroup, StoryGroups};
 use crate::records::story::search::{CauseCount, FoundStories};
 use crate::time::Timestamp;
 
@@ -98,7 +99,13 @@ impl Record for FoundStories {
             requests: count.requests,
             first_at: count.first_at.0,
         };
-        pb::FoundStories { stories: self.stories.to_wire(), causes: self.causes.iter().map(cause).collect() }
+        let group = |group: &StoryGroup| pb::StoryGroup { pulls: group.pulls, latest: Some(group.latest.to_message()) };
+        pb::FoundStories {
+            stories: self.stories.to_wire(),
+            causes: self.causes.iter().map(cause).collect(),
+            groups: self.groups.sorted().into_iter().map(group).collect(),
+            has_more_groups: self.groups.is_truncated,
+        }
     }
 
     fn from_message(m: pb::FoundStories) -> Result<Self, DecodeError> {
@@ -106,7 +113,13 @@ impl Record for FoundStories {
             (Cause::from_name(&m.cause), CauseCount { requests: m.requests, first_at: Timestamp(m.first_at) })
         };
         let stories = WireField::from_wire(m.stories, "FoundStories", "stories")?;
-        Ok(Self { stories, causes: m.causes.into_iter().map(cause).collect() })
+        let group = |m: pb::StoryGroup| {
+            let latest = m.latest.ok_or(DecodeError::field("StoryGroup", "latest"))?;
+            Ok(StoryGroup { pulls: m.pulls, latest: Record::from_message(latest)? })
+        };
+        let groups = m.groups.into_iter().map(group).collect::<Result<Vec<_>, DecodeError>>()?;
+        let groups = StoryGroups::new(groups, m.has_more_groups);
+        Ok(Self { stories, causes: m.causes.into_iter().map(cause).collect(), groups })
     }
 }
 

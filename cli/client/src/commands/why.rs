@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::io::{IsTerminal as _, Read as _};
 
 use anyhow::ensure;
-use roadstead_api::{Cause, CauseCount, Story, Why, WhyQuery, v1};
+use roadstead_api::{Cause, CauseCount, FailureGroup, Story, Why, WhyQuery, v1};
 use roadstead_cli_common::api::{Api, ApiError};
 use roadstead_cli_common::arguments::named;
 use roadstead_cli_common::exit::progress;
@@ -13,7 +13,7 @@ use roadstead_proto::records::story::search_terms::SearchTerms;
 
 use super::client_config::installed::{OUTAGE_REMEDY, is_enforced};
 use crate::error::{InputError, Result};
-use crate::output::{Column, CommandOutput, cell, optional, rows, short_image, time};
+use crate::output::{Column, CommandOutput, cell, rows, short_image, time};
 use crate::runtimes::Machine;
 
 pub(crate) const LONG_ABOUT: &str = "\
@@ -21,7 +21,8 @@ Find out why a pull failed or was slow.
 
 Pass the client's output, a request ID or an image to see what happened to the request, whichever gateway handled
 it. If you pass a job or build log, the last failed pull in it is explained. Only request IDs, images, digests and
-status codes are sent to the server. Without an argument, this lists the most recent failed or slow requests.
+status codes are sent to the server. Without an argument, this lists the failures of the last 7 days by
+image and cause.
 
 Examples:
   docker pull roadstead.example/all/library/alpine:3.20 2>&1 | roadstead why -
@@ -35,10 +36,10 @@ const INPUT_MAX: u64 = 64 * 1024 * 1024;
 pub struct Flags {
     /// The client's output, a request ID, or an image name; - reads standard input
     text: Vec<String>,
-    /// Only list requests with this cause, such as rate_limit
+    /// Only list failures with this cause, such as rate_limit
     #[arg(long, value_parser = named(Cause::ALL, Cause::name))]
     cause: Option<Cause>,
-    /// Maximum number of requests to list
+    /// Maximum number of rows to list
     #[arg(long, value_name = "NUMBER", default_value_t = 20, value_parser = clap::value_parser!(u8).range(1..=100))]
     limit: u8,
 }
@@ -101,20 +102,36 @@ fn image(story: &Story) -> String {
     }
 }
 
-const COLUMNS: [Column<Story>; 6] = [
+/// Longer tags, such as commit hashes, are cut in the list.
+const TAG_LENGTH_MAX: usize = 16;
+
+const GROUP_COLUMNS: [Column<FailureGroup>; 5] = [
+    ("IMAGE", |group| group.image.as_deref().map_or(UNKNOWN.to_owned(), short_name)),
+    ("CAUSE", |group| cell(group.latest.cause)),
+    ("PULLS", |group| if group.pulls == 0 { UNKNOWN.to_owned() } else { cell(group.pulls) }),
+    ("LAST (UTC)", |group| time(&group.latest.at)),
+    ("REQUEST", |group| cell(&group.latest.request_id)),
+];
+
+const REQUEST_COLUMNS: [Column<Story>; 3] = [
     ("TIME (UTC)", |story| time(&story.at)),
     ("REQUEST", |story| cell(&story.request_id)),
     ("CAUSE", |story| cell(story.cause)),
-    ("IMAGE", image),
-    ("WHO", |story| optional(story.who.as_ref())),
-    ("RESULT", |story| match story.status {
-        Some(400..) => String::new(),
-        _ => if story.failed { "interrupted" } else { "served" }.to_owned(),
-    }),
 ];
 
+/// Shortens an image's name for a table. Docker Hub's host is left out, as Docker does.
+fn short_name(image: &str) -> String {
+    let image = image.strip_prefix("docker.io/").unwrap_or(image);
+    match image.rsplit_once(':') {
+        Some((name, tag)) if tag.len() > TAG_LENGTH_MAX && !tag.contains('/') => {
+            cell(format!("{name}:{}…", &tag[..tag.floor_char_boundary(TAG_LENGTH_MAX - 1)]))
+        }
+        _ => cell(image),
+    }
+}
+
 fn list(why: &Why, cause: Option<Cause>) -> String {
-    if why.stories.is_empty() {
+    if why.groups.is_empty() {
         let requests = match cause {
             Some(cause) => format!("requests with the cause `{cause}`"),
             None => "failed or slow requests".to_owned(),
@@ -124,11 +141,17 @@ fn list(why: &Why, cause: Option<Cause>) -> String {
 
     let counts: Vec<_> = why.last_hour.iter().map(|count| format!("{} ({})", count.requests, count.cause)).collect();
     let counts = if counts.is_empty() { "none".to_owned() } else { counts.join(", ") };
-    let table = rows(&COLUMNS, &why.stories);
-    format!(
-        "Failed pulls in the last hour: {counts}.\n\n{table}\nRun `roadstead why REQUEST` to see what happened to \
-         a request.\n"
-    )
+    let mut text = format!("Failed pulls in the last hour: {counts}.\n\nIn the last 7 days:\n");
+    text += &rows(&GROUP_COLUMNS, &why.groups);
+
+    text.push('\n');
+    if why.groups.iter().any(|group| group.pulls == 0) {
+        text.push_str("Rows without a count are not failed pulls, such as slow requests.\n");
+    }
+    if why.has_more_groups {
+        text.push_str("Some rows are left out. Raise `--limit`, or filter with `--cause`.\n");
+    }
+    text + "Run `roadstead why REQUEST` to see what happened.\n"
 }
 
 /// Explains the newest request that matches the search terms.
@@ -172,7 +195,7 @@ fn explanation(why: &Why, terms: &SearchTerms) -> String {
     // if it had a different cause, because requests with the same cause are usually retries of the same pull.
     let others: Vec<Story> = others.iter().filter(|other| other.cause != story.cause).cloned().collect();
     if !others.is_empty() {
-        let _ = write!(text, "\nEarlier matching requests had other causes:\n{}", rows(&COLUMNS, &others));
+        let _ = write!(text, "\nEarlier matching requests had other causes:\n{}", rows(&REQUEST_COLUMNS, &others));
     }
     text
 }

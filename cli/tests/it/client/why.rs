@@ -20,10 +20,15 @@ async fn a_missing_signature_is_listed_unless_a_worker_has_looked_for_it() {
         assert_eq!(response.status(), 404, "{tag}");
     }
 
+    let why = console.json(&["why"]);
+    let requests = why["stories"].as_array().unwrap();
+    let is_listed =
+        |who: &str, tag: &str| requests.iter().any(|story| story["who"] == who && story["reference"] == tag);
+    assert!(!is_listed("token:worker", &signature), "{why}");
+    assert!(is_listed("token:worker", "absent") && is_listed("token:person", &signature), "{why}");
+
     let list = console.does(&["why"]);
-    let is_listed = |token, tag| list.lines().any(|row| row.contains(token) && row.contains(tag));
-    assert!(!is_listed("worker", ":sha256-"), "{list}");
-    assert!(is_listed("worker", ":absent") && is_listed("person", ":sha256-"), "{list}");
+    assert!(list.contains(":sha256-") && list.contains("Rows without a count"), "{list}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -42,4 +47,25 @@ async fn dockers_lookup_of_referrers_is_not_listed() {
     let audit = || console.does(&["audit", "--failed", "--output", "json"]);
     eventually("the failure is audited", async || audit().contains("absent")).await;
     assert!(!audit().contains("sha256-"), "{}", audit());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failures_are_grouped_by_image_and_lead_to_the_latest_request() {
+    let console = Console::new().await;
+    for tag in ["rare"].into_iter().chain(["common"; 30]) {
+        console.env.get(&console.roadstead, &format!("manifests/{tag}")).await;
+    }
+
+    let row = |list: &str, tag: &str| -> Vec<String> {
+        let row = list.lines().find(|row| row.contains(tag)).unwrap_or_else(|| panic!("{list}"));
+        row.split_whitespace().map(str::to_owned).collect()
+    };
+    eventually("all pulls are counted", async || row(&console.does(&["why"]), ":common")[2] == "30").await;
+
+    let list = console.does(&["why", "--limit", "2"]);
+    let rare = row(&list, ":rare");
+    assert_eq!(rare[1..3], ["not_found", "1"], "{list}");
+    assert!(!list.contains("left out"), "{list}");
+    assert!(console.does(&["why", rare.last().unwrap()]).contains(":rare"));
+    assert!(console.does(&["why", "--limit", "1"]).contains("Some rows are left out."));
 }

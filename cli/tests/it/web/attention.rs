@@ -47,7 +47,16 @@ async fn the_overview_gives_no_all_clear_while_most_of_a_few_pulls_fail() {
     let roadstead = env.start();
     let admin = Browser::admin(&env, &roadstead).await;
 
+    let link = r#"<a href="/ui/why#failures">"#;
+    assert!(!admin.open("/ui/").await.html.contains(link));
+
     env.get(&roadstead, "manifests/missing").await;
 
-    assert_eq!(admin.open("/ui/").await.headline(), "Overview Most pulls failed");
+    let overview = admin.open("/ui/").await;
+    assert_eq!(overview.headline(), "Overview Most pulls failed");
+    assert!(overview.html.contains(&format!("{link}1 of 1 pull failed")), "{}", overview.html);
+
+    let list = admin.open("/ui/why").await.html;
+    let (_, failures) = list.split_once(r#"id="failures""#).unwrap();
+    assert!(failures.contains("missing") && failures.contains(r#"<td class="n">1</td>"#), "{failures}");
 }

@@ -154,14 +154,7 @@ impl StoryLog {
             Err(_) => self.meta.query(query, Consistency::Local).await.unwrap_or_default(),
         };
 
-        let causes = found.causes.clone();
-        found.search(query, unsent);
-        // The merge above has added this gateway's `unsent` records to the counts per cause. If the metadata's answer
-        // is up to date, it already includes most of those records. Its counts are then restored, so that no record is
-        // counted twice.
-        if is_complete {
-            found.causes.extend(causes);
-        }
+        found.merge_unconfirmed(query, unsent);
         (found, is_complete)
     }
 

@@ -5,7 +5,9 @@ use askama::Template;
 use axum::Router;
 use axum::response::{IntoResponse as _, Redirect};
 use axum::routing::get;
-use roadstead_api::{Cause, CauseCount, Stage, Story, Time, TrafficFilter, TrafficQuery, TrafficStep, Why, v1};
+use roadstead_api::{
+    Cause, CauseCount, FailureGroup, Stage, Story, Time, TrafficFilter, TrafficQuery, TrafficStep, Why, v1,
+};
 use roadstead_proto::image_reference::with_reference;
 use roadstead_proto::records::story::search_terms::SearchTerms;
 use roadstead_proto::time::Timestamp;
@@ -43,7 +45,11 @@ struct WhyPage<'a> {
     /// How many requests have failed for the same cause.
     alike: Option<&'a CauseCount>,
     chart: Option<Chart>,
+    /// Earlier requests that match the searched text.
     others: &'a [Story],
+    /// The list of failures, if no text was searched for.
+    groups: &'a [FailureGroup],
+    has_more_groups: bool,
     /// A warning that the search may have found another client's pull instead of the visitor's.
     doubt: Option<&'static str>,
     form: Form,
@@ -96,8 +102,10 @@ pub async fn explain(visit: &Visit, text: &str) -> Result {
         story: None,
         alike: None,
         chart: None,
-        others: why.as_ref().map_or(&[], |why| &why.stories),
-        doubt: None,
+        others: &[],
+        groups: why.as_ref().map_or(&[], |why| &why.groups),
+        has_more_groups: why.as_ref().is_some_and(|why| why.has_more_groups),
+        doubt: why.as_ref().is_some_and(|why| !why.is_complete).then_some(INCOMPLETE),
         form,
     };
     if let Some(why) = &why
@@ -119,7 +127,9 @@ impl<'a> WhyPage<'a> {
         };
 
         self.story = why.stories.first();
-        self.others = why.stories.get(1..).unwrap_or_default();
+        if why.groups.is_empty() {
+            self.others = why.stories.get(1..).unwrap_or_default();
+        }
         self.alike = why.last_hour.iter().find(|count| count.cause == cause && count.requests > 1);
         if let (Some(story), Some(_)) = (self.story, self.alike) {
             self.chart = failures_over_time(self.visit, story).await;
@@ -141,7 +151,9 @@ impl<'a> WhyPage<'a> {
         let (reason, advice) = reason_and_advice(cause, &name);
         self.finding = self.finding_for(cause, &reason);
         self.badge = Some(self.badge_for(cause));
-        advice.unwrap_or_else(|| cause.general_advice()).clone_into(&mut self.advice);
+        // The advice for missing content depends on what the upstreams have answered.
+        let usual = if cause == Cause::NotFound { &why.advice } else { cause.general_advice() };
+        advice.unwrap_or(usual).clone_into(&mut self.advice);
 
         let changeable = upstream.filter(|upstream| self.visit.may_change(upstream.group_id));
         self.action = self.suggested_action(cause, changeable.map(|upstream| upstream.id));
@@ -177,8 +189,9 @@ impl<'a> WhyPage<'a> {
             Some(_) if SearchTerms::of(self.visit.query.text("q")).has_no_error() => {
                 format!("The log contains no known pull error, but a pull of the same image failed because {reason}.")
             }
-            // The summary has the rule's own message, which often says what to use instead.
-            Some(story) if cause == Cause::Rule => story.summary.clone(),
+            // The summary has the rule's own message, which often says what to use instead, or it says which
+            // upstream lacks the image or denies access.
+            Some(story) if matches!(cause, Cause::Rule | Cause::NotFound) => story.summary.clone(),
             _ => format!("The pull failed because {reason}."),
         }
     }
@@ -188,6 +201,7 @@ impl<'a> WhyPage<'a> {
     fn suggested_action(&self, cause: Cause, upstream: Option<u64>) -> Option<(&'static str, String)> {
         let registry = self.story.and_then(|story| story.registry_id);
         match (cause, upstream) {
+            (Cause::NotFound, Some(id)) => Some(("View upstream", format!("/ui/upstreams/{id}"))),
             (Cause::UpstreamCredentials, Some(id)) => Some(("Update credentials", format!("/ui/upstreams/{id}"))),
             (Cause::UpstreamUnavailable | Cause::UpstreamTimeout | Cause::UpstreamRenewal, Some(id)) => {
                 Some(("Test the connection", format!("/ui/upstreams/{id}")))

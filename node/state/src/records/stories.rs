@@ -109,6 +109,8 @@ pub(crate) fn search(rows: &dyn Rows, query: &StoryQuery) -> Result<FoundStories
             search.read_series(rows, &series)?;
         }
     }
+
+    search.found.finish(query);
     Ok(search.found)
 }
 
@@ -144,6 +146,9 @@ impl StorySearch<'_> {
     fn may_need(&self, series: &StorySeries, at: Timestamp, encoded: &[u8]) -> bool {
         if self.query.now.since(at) < limits::RECENT_FAILURE_AGE {
             return true;
+        }
+        if self.query.is_list() {
+            return self.query.cause.is_none_or(|cause| cause.name() == series.cause);
         }
         if self.query.terms.is_specific() {
             return self.words.iter().any(|word| word.find(encoded).is_some());

@@ -10,13 +10,13 @@ use crate::Time;
 /// A query for the reason why a pull failed or was slow.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct WhyQuery {
-    /// The error message that a client printed, a request ID, or an image as for `docker pull`. Without it, the most
-    /// recent failed or slow requests are listed.
+    /// The error message that a client printed, a request ID, or an image as for `docker pull`. Without it, the
+    /// failures of the last 7 days are listed in `groups`.
     #[schemars(length(max = limits::REQUEST_TARGET_MAX))]
     pub text: Option<String>,
     /// Filter by cause.
     pub cause: Option<Cause>,
-    /// The maximum number of failed or slow requests to return. Default: 20.
+    /// The maximum number of requests, and of groups, to return. Default: 20.
     #[schemars(range(min = 1, max = STORIES_FOUND_MAX))]
     pub limit: Option<u64>,
 }
@@ -38,17 +38,34 @@ pub struct Why {
     /// The records of the failed or slow requests that match the query, newest first. `cause` is taken from the first
     /// one.
     pub stories: Vec<Story>,
+    /// If the query has no text: the failed pulls by image and cause, newest first, followed by the requests that do not
+    /// count as failed pulls. Otherwise empty.
+    pub groups: Vec<FailureGroup>,
+    /// Whether `limit` has left out some groups.
+    pub has_more_groups: bool,
     /// The number of failed pulls in the last hour, for each cause. All records that the caller may read are
     /// counted.
     pub last_hour: Vec<CauseCount>,
 }
 
+/// The recorded requests for one image that failed or were slow for the same cause.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FailureGroup {
+    /// The image. It has no tag if the requests were by digest, as for layers. Null for sign-ins that name no image.
+    pub image: Option<String>,
+    /// The number of failed pulls. 0 if the requests do not count as such: slow requests, those of unknown clients, and
+    /// lookups of signatures.
+    pub pulls: u64,
+    /// The latest failed pull, or else the latest request. It has the group's cause.
+    pub latest: Story,
+}
+
 /// The failed pulls with one cause.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CauseCount {
-    /// The cause of failure that the counted requests have in common.
+    /// The cause of failure that the counted pulls have in common.
     pub cause: Cause,
-    /// The number of recorded requests that failed with this cause.
+    /// The number of pulls that failed with this cause. Only one request of each pull is counted.
     pub requests: u64,
     /// When the first request failed with this cause.
     pub first_at: Time,
@@ -87,7 +104,7 @@ pub struct Story {
     pub cause: Cause,
     /// The description of the one step in `steps` that explains the request's outcome.
     pub summary: String,
-    /// The name of the upstream that has failed, or whose rule denies the pull; null if `summary` is about neither.
+    /// The name of the upstream that has failed or denied access, or whose rule denies the pull; otherwise null.
     pub upstream: Option<String>,
     /// What happened, in order.
     pub steps: Vec<Step>,

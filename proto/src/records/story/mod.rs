@@ -2,6 +2,7 @@
 //! shows them.
 
 mod ci_log;
+pub mod groups;
 mod mentions;
 pub mod search;
 pub mod search_terms;
@@ -111,7 +112,7 @@ pub struct Step {
     /// The cause of the failure, if this part of the request has failed.
     pub cause: Option<Cause>,
     pub kind: StepKind,
-    /// The name of the upstream that has failed, or whose rule denies the pull.
+    /// The name of the upstream that has failed, lacks the content or denies access, or whose rule denies the pull.
     pub upstream: Option<String>,
     /// What the upstream has said, if the step describes its error response.
     pub explanation: Option<Explanation>,

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 use std::net::IpAddr;
 
+use super::groups::StoryGroups;
 use super::search_terms::SearchTerms;
 use super::{Cause, STORY_KEPT, Story};
 use crate::configuration::registry::GroupId;
@@ -50,33 +51,61 @@ pub struct FoundStories {
     /// The number of failed pulls by cause within the last [`limits::RECENT_FAILURE_AGE`], regardless of the search
     /// terms.
     pub causes: BTreeMap<Cause, CauseCount>,
+    /// All matching requests by image and cause, if the query [is a list](StoryQuery::is_list).
+    pub groups: StoryGroups,
 }
 
 impl FoundStories {
-    /// Adds the request records in `stories` that match `query` to this result, and then sorts it and cuts it to the
-    /// query's limit.
+    /// Adds the request records in `stories` that match `query` to this result. Call [`Self::finish`] after the last
+    /// ones.
     pub fn search(&mut self, query: &StoryQuery, stories: impl IntoIterator<Item = Story>) {
         for story in stories.into_iter().filter(|story| query.includes(story)) {
-            self.add(query, story);
+            self.count(query, &story);
+            self.stories.extend(query.matches(&story).then_some(story));
         }
-
-        self.keep_closest_matches(&query.terms);
-        self.sort_and_deduplicate(query);
-        self.stories.truncate(query.limit.min(STORIES_FOUND_MAX));
+        self.truncate_stories(query);
     }
 
-    /// Counts the cause of a recent failure, and keeps the record if it matches the query.
-    fn add(&mut self, query: &StoryQuery, story: Story) {
+    /// Cuts the groups to the query's limit. This must wait until all records are counted.
+    pub fn finish(&mut self, query: &StoryQuery) {
+        self.groups.truncate(query, query.limit.min(STORIES_FOUND_MAX));
+    }
+
+    /// Adds records that a gateway is still sending to the metadata, and that this finished result may therefore
+    /// already include. A record that may have been counted is not counted again.
+    pub fn merge_unconfirmed(&mut self, query: &StoryQuery, mut stories: Vec<Story>) {
+        stories.retain(|story| query.includes(story));
+        stories.sort_by(|left, right| (left.at, &left.request_id).cmp(&(right.at, &right.request_id)));
+
+        let stored_causes: Vec<Cause> = self.causes.keys().copied().collect();
+        for story in stories {
+            let is_grouped = query.is_list() && query.matches(&story);
+            let is_new = if is_grouped { self.groups.is_new(&story) } else { !stored_causes.contains(&story.cause) };
+            if is_new {
+                self.count(query, &story);
+            }
+            self.stories.extend(query.matches(&story).then_some(story));
+        }
+
+        self.truncate_stories(query);
+        self.finish(query);
+    }
+
+    fn count(&mut self, query: &StoryQuery, story: &Story) {
         if story.is_failed_pull && query.now.since(story.at) < limits::RECENT_FAILURE_AGE {
             let count = self.causes.entry(story.cause).or_insert(CauseCount { requests: 0, first_at: story.at });
             count.requests += 1;
             count.first_at = count.first_at.min(story.at);
         }
-
-        let terms = &query.terms;
-        if query.cause.is_none_or(|cause| cause == story.cause) && (terms.names(&story) || terms.fit(&story)) {
-            self.stories.push(story);
+        if query.is_list() && query.matches(story) {
+            self.groups.add(story);
         }
+    }
+
+    fn truncate_stories(&mut self, query: &StoryQuery) {
+        self.keep_closest_matches(&query.terms);
+        self.sort_and_deduplicate(query);
+        self.stories.truncate(query.limit.min(STORIES_FOUND_MAX));
     }
 
     /// If some records have the searched request id or host, drops those that do not.
@@ -117,7 +146,16 @@ impl FoundStories {
 }
 
 impl StoryQuery {
-    fn order(&self, story: &Story) -> (bool, (bool, Reverse<Timestamp>)) {
+    /// Whether the query asks for an overview of all failures, and not for particular requests.
+    pub fn is_list(&self) -> bool {
+        self.terms.is_empty() && self.last_failures_since.is_none()
+    }
+
+    fn matches(&self, story: &Story) -> bool {
+        self.cause.is_none_or(|cause| cause == story.cause) && (self.terms.names(story) || self.terms.fit(story))
+    }
+
+    pub(super) fn order(&self, story: &Story) -> (bool, (bool, Reverse<Timestamp>)) {
         (story.is_unauthorized(), self.order_of_authorized(story.has_token(), story.at))
     }
 

@@ -21,7 +21,7 @@ impl Topic {
             StepKind::Access => Self::Access,
             StepKind::Routing => Self::Routing,
             StepKind::Cache | StepKind::CacheMiss => Self::Cache,
-            StepKind::UpstreamRequest | StepKind::Fetch => Self::Fetch,
+            StepKind::UpstreamRequest | StepKind::Fetch | StepKind::NoAccess => Self::Fetch,
             StepKind::Response => Self::Response,
         }
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use roadstead_access::authentication::{AuthenticatedPrincipal, Principal};
 use roadstead_access::authorization;
-use roadstead_api::{self as api, CauseCount, Step, Story, Why, WhyQuery, v1};
+use roadstead_api::{self as api, CauseCount, FailureGroup, Step, Story, Why, WhyQuery, v1};
 use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::configuration::team::ANONYMOUS;
 use roadstead_proto::configuration::token::Role;
@@ -21,10 +21,11 @@ use roadstead_proto::image_reference::ImageReference;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::MetaStoreExt as _;
 use roadstead_proto::metadata::query::{Consistency, ImagesQuery};
+use roadstead_proto::records::story::groups::StoryGroup;
 use roadstead_proto::records::story::search::{FoundStories, STORIES_FOUND_MAX, StoryQuery};
 use roadstead_proto::records::story::search_terms::SearchTerms;
 use roadstead_proto::records::story::{self, Cause};
-use roadstead_proto::text::sentence;
+use roadstead_proto::text::{sentence, shell_word};
 use roadstead_proto::time::millis;
 
 use super::story_outline::{new_detail, outline};
@@ -48,6 +49,9 @@ const NO_STORY: &str = "The pull may have succeeded, bypassed Roadstead, or used
                         all of them.";
 const SURVIVED: &str = "Clients carry on if a build cache or a signature is missing, or if a retry or fallback \
                         succeeds. To see the failed requests for an image, search for its name.";
+const LOST_LAYER: &str = "Clients request only the layers that a manifest lists, so the upstream has probably lost this \
+                          one, for example in a garbage collection. Push the image again, or contact the registry's \
+                          operator.";
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![Route::with_anonymous(v1::WHY, why, why_without_token)]
@@ -235,7 +239,7 @@ fn build_answer(
     is_complete: bool,
     caller: Option<&AuthenticatedPrincipal>,
 ) -> Why {
-    let FoundStories { mut stories, causes } = found;
+    let FoundStories { mut stories, causes, groups } = found;
     let is_named = stories.first().is_some_and(|story| terms.names(story));
     let at_client = if is_named { None } else { terms.cause_at_client() };
     let (cause, summary) = match (at_client, stories.first()) {
@@ -272,7 +276,10 @@ fn build_answer(
         first_at: count.first_at.into(),
     };
     let advice = match cause {
-        Some(cause) => cause.advice(stories.first().and_then(story::Story::upstream)),
+        Some(cause) => stories
+            .first()
+            .and_then(not_found_advice)
+            .unwrap_or_else(|| cause.advice(stories.first().and_then(story::Story::upstream))),
         None => without_cause.to_owned(),
     };
 
@@ -285,8 +292,31 @@ fn build_answer(
         is_certain,
         is_complete,
         stories: stories.into_iter().map(|story| shown(story, caller)).collect(),
+        groups: groups.sorted().into_iter().map(|group| shown_group(group, caller)).collect(),
+        has_more_groups: groups.is_truncated,
         last_hour: causes.into_iter().map(count).collect(),
     }
+}
+
+fn shown_group(group: &StoryGroup, caller: Option<&AuthenticatedPrincipal>) -> FailureGroup {
+    FailureGroup { image: group.image(), pulls: group.pulls, latest: shown(group.latest.clone(), caller) }
+}
+
+/// The advice if an upstream has denied access or lacks a layer. Both are reported to the client as "not found".
+fn not_found_advice(story: &story::Story) -> Option<String> {
+    if story.cause != Cause::NotFound {
+        return None;
+    }
+
+    if let Some(upstream) = story.upstream().map(shell_word) {
+        return Some(format!(
+            "Check the name, because many registries also deny access to images that do not exist. If it is right, the \
+             image is private, and Roadstead does not use the job's own login. Let the upstream's account read it, set \
+             another account with `roadstead upstream update {upstream} --username USER --password-stdin`, or leave \
+             out the host with `roadstead client-config install --exclude`."
+        ));
+    }
+    (story.operation == "blob").then(|| LOST_LAYER.to_owned())
 }
 
 /// The underlying error of the upstream's failure that has decided a pull, as far as the caller may read it.

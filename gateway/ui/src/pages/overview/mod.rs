@@ -56,6 +56,7 @@ struct Status {
     badge: Badge,
     /// Whether pulls succeed. `None` if the status could not be read.
     pulls: Option<Prose>,
+    has_failed_pulls: bool,
     /// What could not be checked. `None` if the list is complete.
     gaps: Option<Prose>,
     /// Shown so that a page whose refreshes fail is recognisably out of date.
@@ -88,9 +89,10 @@ impl Status {
             None => Badge::new(Sign::Waiting, "Status incomplete"),
         };
         let updated_at = visit.clock.format(visit.clock.now, "%H:%M");
+        let has_failed_pulls = pulls.as_ref().is_some_and(|pulls| pulls.failed > 0);
         let pulls = pulls.map(|pulls| Prose::verbatim(pulls.summary()));
         let gaps = (!is_complete).then(|| Prose::verbatim(summary));
-        Self { badge, pulls, gaps, updated_at, list }
+        Self { badge, pulls, has_failed_pulls, gaps, updated_at, list }
     }
 }
 
