@@ -230,6 +230,21 @@ impl Trace {
         std::mem::take(&mut self.0.state.lock().steps)
     }
 
+    /// A copy of the steps so far.
+    pub fn steps(&self) -> Vec<Step> {
+        self.0.state.lock().steps.clone()
+    }
+
+    /// Adds a step that has just happened. If there are too many, one from the middle is dropped.
+    pub fn add_step(&self, step: Step) {
+        let step = Step { after: self.elapsed(), ..step };
+        let steps = &mut self.0.state.lock().steps;
+        if steps.len() == STEPS_MAX {
+            steps.remove(STEPS_MAX / 2);
+        }
+        steps.push(step);
+    }
+
     /// Ends the request. If the trace is exported, returns the span of the whole request.
     pub fn end(&self, export: ExportWhen, name: impl FnOnce() -> String) -> Span {
         let Some((context, parent)) = self.0.root else { return Span(None) };
@@ -270,13 +285,7 @@ fn current() -> Option<Scope> {
 /// Records a diagnostic message for the current request. Does nothing outside a request, or in background work.
 pub fn step(step: impl FnOnce() -> Step) {
     let Some(Scope { trace, has_steps: true }) = current() else { return };
-    let step = Step { after: trace.elapsed(), ..step() };
-
-    let steps = &mut trace.0.state.lock().steps;
-    if steps.len() == STEPS_MAX {
-        steps.remove(STEPS_MAX / 2);
-    }
-    steps.push(step);
+    trace.add_step(step());
 }
 
 /// Wraps a future that will run in another task, so that it stays in the trace of the current request.

@@ -63,11 +63,11 @@ pub(super) enum PullError {
         name: String,
         denial: Arc<Denial>,
     },
-    /// The content could not be fetched. `name` is the requested image, and `hint` suggests a correction to the user.
+    /// The content could not be fetched. `name` is the requested image, and `hints` suggest corrections to the user.
     Fetch {
         content: RequestedContent,
         name: String,
-        hint: Option<String>,
+        hints: Vec<Hint>,
         /// The upstream's `stale_if_error`, if the tag is stored but older than that allows.
         stale_limit: Option<Duration>,
         error: FetchError,
@@ -159,6 +159,28 @@ struct OciError<'a> {
     message: &'a str,
 }
 
+/// A possible reason why an image was not found.
+#[derive(Debug)]
+pub(super) enum Hint {
+    /// A mistake in the name or the configuration that explains the outcome.
+    Correction(String),
+    /// An upstream was not asked, although others were. This is normal for most names.
+    SkippedUpstream(String),
+    MayBePrivate,
+}
+
+impl Hint {
+    fn text(&self) -> &str {
+        match self {
+            Self::Correction(text) | Self::SkippedUpstream(text) => text,
+            Self::MayBePrivate => {
+                "if the image is private, Roadstead needs an upstream with an account that can read it, because it \
+                 does not use the job's own login"
+            }
+        }
+    }
+}
+
 impl PullError {
     /// Whether the pull might succeed with other credentials, or without any.
     pub(super) fn is_about_credentials(&self) -> bool {
@@ -172,9 +194,6 @@ impl PullError {
                 return Step::failure(Cause::CheckPending, format!("The image is held: {denial}."));
             }
             Self::Denied { denial, .. } => return steps::denied(denial).with_upstream(denial.upstream_name()),
-            Self::Fetch { error: FetchError::NotFound, hint: Some(hint), .. } => {
-                return Step::failure(Cause::NotFound, format!("No upstream has the requested image or layer; {hint}"));
-            }
             Self::Fetch { error, .. } | Self::UnprovenNotFound { error, .. } => return error.step(),
             Self::SignIn { reason, .. } => {
                 return Step::failure(Cause::SignIn, format!("The request is refused: {}.", reason.as_str()));
@@ -317,7 +336,9 @@ fn describe(error: &PullError) -> ErrorResponse {
             ErrorResponse { message, ..describe_not_found(*content, name, None, &FetchError::NotFound) }
                 .retry_after(None)
         }
-        PullError::Fetch { content, name, hint, stale_limit, error } => {
+        PullError::Fetch { content, name, hints, stale_limit, error } => {
+            let hints: Vec<&str> = hints.iter().map(Hint::text).collect();
+            let hint = (!hints.is_empty()).then(|| hints.join("; "));
             describe_fetch_error(*content, name, hint.as_deref(), *stale_limit, error)
         }
     }
@@ -475,7 +496,7 @@ mod tests {
         describe(&PullError::Fetch {
             content: RequestedContent::Manifest,
             name: "a:b".into(),
-            hint: None,
+            hints: Vec::new(),
             stale_limit: None,
             error,
         })
@@ -514,7 +535,7 @@ mod tests {
             stale_limit: None,
             content: RequestedContent::Manifest,
             name: "alpine:3".into(),
-            hint: Some("did you mean library/alpine?".into()),
+            hints: vec![Hint::Correction("did you mean library/alpine?".into())],
             error: FetchError::NotFound,
         };
         let response = describe(&error);

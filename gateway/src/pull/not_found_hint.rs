@@ -1,6 +1,7 @@
 //! Builds the error for content that no upstream could serve. It names the rule that blocked the pull, or suggests a
 //! correction.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use http::StatusCode;
@@ -9,13 +10,12 @@ use roadstead_cache::fetch::error::FetchError;
 use roadstead_cache::resolve::ServeError;
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::error::ErrorCode;
+use roadstead_proto::records::story::{Cause, Step, StepKind};
+use roadstead_proto::text::list;
 use roadstead_upstream::error::UpstreamFault;
 
-use super::error::{PullError, RequestedContent};
+use super::error::{Hint, PullError, RequestedContent};
 use super::route::{Operation, Pull};
-
-const PRIVATE_IMAGE: &str = "if the image is private, Roadstead needs an upstream with an account that can read it, \
-                             because it does not use the job's own login";
 
 /// The error for a pull whose last candidate has failed. If a rule excluded an upstream, the error names the rule.
 pub(super) fn pull_error(
@@ -68,10 +68,9 @@ pub(super) fn pull_error(
     let mut hints = Vec::new();
     if has_hint {
         hints.extend(hint(snapshot, candidates, candidate));
-        hints.extend(may_be_private(candidate).then(|| PRIVATE_IMAGE.to_owned()));
+        hints.extend(may_be_private(candidate).then_some(Hint::MayBePrivate));
     }
-    let hint = (!hints.is_empty()).then(|| hints.join("; "));
-    PullError::Fetch { content, name, hint, stale_limit: None, error }
+    PullError::Fetch { content, name, hints, stale_limit: None, error }
 }
 
 /// Registries answer for a private image as they do for one that does not exist. Only Docker Hub's official images are
@@ -86,22 +85,22 @@ fn is_signature(candidate: &Candidate) -> bool {
 }
 
 /// Suggests why an image was not found.
-fn hint(snapshot: &Snapshot, candidates: &Candidates, candidate: &Candidate) -> Option<String> {
+fn hint(snapshot: &Snapshot, candidates: &Candidates, candidate: &Candidate) -> Option<Hint> {
     let repository = candidate.permit.repository();
     if let Some(owner) = candidate.permit.registry().upstreams.iter().find(|view| view.policy.owns(repository)) {
-        return Some(format!(
+        return Some(Hint::Correction(format!(
             "upstream `{}` owns this name, so no other upstream was tried",
             owner.upstream.settings.name
-        ));
+        )));
     }
 
     let request = &candidates.request;
     if let Some((first, rest)) = repository.as_str().split_once('/') {
         // containerd appends `/v2` to the address of a mirror, unless `override_path` is set.
         if first == "v2" {
-            return Some(format!(
+            return Some(Hint::Correction(format!(
                 "did you mean {rest}? The registry address in the client's configuration must not contain /v2"
-            ));
+            )));
         }
 
         if request.is_to_mirror
@@ -110,7 +109,9 @@ fn hint(snapshot: &Snapshot, candidates: &Candidates, candidate: &Candidate) -> 
             && let Some(view) = snapshot.registries.get(id)
             && view.registry.group == candidate.permit.group()
         {
-            return Some(format!("if `{first}` is meant as a prefix, give the mirror the path /v2/{first}/{host}"));
+            return Some(Hint::Correction(format!(
+                "if `{first}` is meant as a prefix, give the mirror the path /v2/{first}/{host}"
+            )));
         }
     }
 
@@ -125,14 +126,16 @@ fn hint(snapshot: &Snapshot, candidates: &Candidates, candidate: &Candidate) -> 
     if request.host.is_none()
         && let Some(official) = candidates.registry.suggested_official_name(repository)
     {
-        return Some(format!("Docker Hub's official images are under library/: did you mean {official}?"));
+        return Some(Hint::Correction(format!(
+            "Docker Hub's official images are under library/: did you mean {official}?"
+        )));
     }
 
     if let Some((_, owner)) = upstreams().find(|(view, _)| view.policy.excludes(repository)) {
-        return Some(format!(
-            "upstream `{}` was skipped, because its `owns` setting does not include this name",
-            owner.name
-        ));
+        let text =
+            format!("upstream `{}` was skipped, because its `owns` setting does not include this name", owner.name);
+        let is_decisive = candidate.permit.registry().upstreams.is_empty();
+        return Some(if is_decisive { Hint::Correction(text) } else { Hint::SkippedUpstream(text) });
     }
 
     // Names under `library/` are Docker Hub's official images, so another host would not help.
@@ -141,8 +144,54 @@ fn hint(snapshot: &Snapshot, candidates: &Candidates, candidate: &Candidate) -> 
     }
 
     let (other, _) = upstreams().find(|(view, _)| !candidate.permit.allows(view.upstream.id) && !view.is_hub())?;
-    Some(format!(
+    Some(Hint::Correction(format!(
         "for images from other registries, include the host in the name, as in {}",
         other.full_name(repository)
-    ))
+    )))
+}
+
+/// The step that sums up why no upstream has delivered the content. It says what the upstreams have answered, according
+/// to the `traced` steps of the request.
+pub(super) fn not_found_step(content: RequestedContent, hints: &[Hint], traced: &[Step]) -> Step {
+    let mut denials: Vec<&Step> = traced.iter().filter(|step| step.kind == StepKind::NoAccess).collect();
+    denials.sort_by_key(|step| &step.upstream);
+    denials.dedup_by_key(|step| step.upstream.clone());
+    let misses = traced.iter().filter(|step| step.kind == StepKind::Fetch && step.cause.is_none());
+
+    let what = if content == RequestedContent::Blob { "this layer" } else { "this image" };
+    let denied = upstream_names(denials.iter().copied());
+    let missing = upstream_names(misses);
+    let mut text = match (denied, missing) {
+        (Some(denied), Some(missing)) => {
+            format!("Access to {what} was denied by {denied}, and it is missing at {missing}")
+        }
+        (Some(denied), None) => format!("Access to {what} was denied by {denied}"),
+        (None, Some(missing)) => format!("Roadstead asked {missing}, but {what} does not exist there"),
+        (None, None) => format!("No upstream has {what}"),
+    };
+    for hint in hints {
+        if let Hint::Correction(correction) = hint {
+            text = format!("{text}; {correction}");
+        }
+    }
+    if !text.ends_with('?') {
+        text.push('.');
+    }
+
+    let step = Step::failure(Cause::NotFound, text);
+    match denials[..] {
+        [denial] => step.with_upstream(denial.upstream.as_deref()).with_explanation(denial.explanation.as_ref()),
+        _ => step,
+    }
+}
+
+/// Names the upstreams of `steps`, as in "upstreams `a` and `b`". `None` if there are none.
+fn upstream_names<'a>(steps: impl Iterator<Item = &'a Step>) -> Option<String> {
+    let names: BTreeSet<&str> = steps.filter_map(|step| step.upstream.as_deref()).collect();
+    let names: Vec<String> = names.into_iter().map(|name| format!("`{name}`")).collect();
+    match &names[..] {
+        [] => None,
+        [name] => Some(format!("upstream {name}")),
+        _ => Some(format!("upstreams {}", list(&names))),
+    }
 }

@@ -9,12 +9,16 @@ use roadstead_access::authentication::Principal;
 use roadstead_access::authentication::challenge::ChallengeReason;
 use roadstead_access::authentication::outdated_secrets::RejectedToken;
 use roadstead_access::authorization::{Candidates, ImageRequest};
+use roadstead_cache::fetch::error::FetchError;
 use roadstead_proto::configuration::registry::RegistryId;
+use roadstead_proto::records::story::{Step, StepKind};
+use roadstead_proto::text::sentence;
 use roadstead_proto::trace::Trace;
 use roadstead_records::story::{RunningStory, StoryLog, StoryRequest, trace_parent};
 
-use super::error::PullError;
+use super::error::{Hint, PullError};
 use super::may_fall_back;
+use super::not_found_hint::not_found_step;
 use super::request::{RequestHead, has_jwt};
 use super::route::Pull;
 
@@ -90,7 +94,18 @@ impl<'a> PullStory<'a> {
             }
         }
 
-        self.running().fail(error.step());
+        let running = self.running();
+        let PullError::Fetch { error: FetchError::NotFound, content, hints, .. } = error else {
+            return running.fail(error.step());
+        };
+
+        for hint in hints {
+            if let Hint::SkippedUpstream(text) = hint {
+                running.trace().add_step(Step::new(StepKind::Routing, sentence(text)));
+            }
+        }
+        let step = not_found_step(*content, hints, &running.trace().steps());
+        running.fail(step);
     }
 
     pub(super) fn reject(&mut self, token: &RejectedToken) {

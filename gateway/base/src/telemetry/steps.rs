@@ -124,7 +124,7 @@ pub fn answered(upstream: &str, status: impl Display) -> Step {
 }
 
 pub fn not_here(upstream: &str) -> Step {
-    Step::new(StepKind::Fetch, format!("Upstream `{upstream}` does not have it."))
+    Step::new(StepKind::Fetch, format!("Upstream `{upstream}` does not have it.")).with_upstream(Some(upstream))
 }
 
 pub fn else_means(name: &str) -> Step {
@@ -134,13 +134,11 @@ pub fn else_means(name: &str) -> Step {
 /// The sentence for an upstream that denies access. It names both possible reasons, because many registries also deny
 /// access to repositories that do not exist.
 pub fn no_access(upstream: &str) -> Step {
-    Step::new(
-        StepKind::Fetch,
-        format!(
-            "Upstream `{upstream}` denies access: either the image does not exist there, or Roadstead is not allowed \
-             to read it."
-        ),
-    )
+    let text = format!(
+        "Upstream `{upstream}` denies access: either the image does not exist there, or Roadstead is not allowed to \
+         read it."
+    );
+    Step::new(StepKind::NoAccess, text).with_upstream(Some(upstream))
 }
 
 pub fn chosen_is_not_cached() -> Step {

@@ -6,6 +6,7 @@ use reqwest::Method;
 use roadstead_base::config::Timeouts;
 use roadstead_base::telemetry::Telemetry;
 use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::configuration::rule::OwnedImages;
 use roadstead_proto::configuration::token::{Role, TokenHash};
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, PutToken};
@@ -312,6 +313,13 @@ async fn a_story_distinguishes_denied_access_from_a_missing_tag() {
     api.gateway.upstream().set_faults([Fault::status(403, "DENIED").on_manifests()]);
     let story = api.reader().story(id(&api.gateway.get(&manifest("a", "1")).await)).await;
     assert!(texts(&story).iter().any(|text| text.contains("denies access")), "{story}");
+
+    // This request is answered from the cache of negative answers.
+    let again = api.gateway.get(&manifest("a", "1")).await;
+    api.reader().story(id(&again)).await;
+    let why = api.reader().why(id(&again)).await;
+    assert!(why["summary"].as_str().unwrap().starts_with("Access to this image was denied by upstream"), "{why}");
+    assert!(why["advice"].as_str().unwrap().contains("`roadstead upstream update "), "{why}");
 }
 
 #[tokio::test]
@@ -435,4 +443,33 @@ async fn without_a_token_the_stories_of_a_closed_registry_stay_hidden() {
     assert_eq!(api.maintainer().story(id(&answer)).await["cause"], "sign_in");
     assert_eq!(api.client(None).why(id(&answer)).await["stories"], json!([]));
     assert_eq!(api.client(None).why("unauthorized: the password is not a valid token").await["cause"], "sign_in");
+}
+
+#[tokio::test]
+async fn the_headline_of_missing_content_says_what_the_upstreams_have_answered() {
+    let gateway = GatewayFixture::with(vec![Config::default(), Config::default()], |settings| {
+        settings[0].name = "internal".to_owned();
+        settings[0].owns = OwnedImages::parse(&["acme/**"]).unwrap();
+        settings[1].name = "public".to_owned();
+    })
+    .await;
+    let api = ApiFixture::over(gateway).await;
+    let explain = async |path: String| {
+        let answer = api.gateway.get(&path).await;
+        assert_eq!(answer.status.as_u16(), 404);
+        api.admin().story(id(&answer)).await;
+        api.admin().why(id(&answer)).await
+    };
+
+    // The second request is answered from the cache of negative answers.
+    for _ in 0..2 {
+        let why = explain(manifest("team/app", "1")).await;
+        assert_eq!(why["summary"], "Roadstead asked upstream `public`, but this image does not exist there.");
+        assert!(!why["advice"].to_string().contains("internal"), "{why}");
+        assert!(why["stories"][0]["outline"].to_string().contains("`internal` was skipped"), "{why}");
+    }
+
+    let why = explain(blob("team/app", Image::builder(1).build().digest())).await;
+    assert_eq!(why["summary"], "Roadstead asked upstream `public`, but this layer does not exist there.");
+    assert!(why["advice"].to_string().contains("Push the image again"), "{why}");
 }
