@@ -212,6 +212,7 @@ nodes:
   # Require a different machine for each node. If false, different machines are preferred but not required.
   separateMachines: false
   volume:
+    # If you scan more than 1,000 new images a day, see docs/running/sizing.md.
     size: 10Gi
     # Defaults to the cluster's default StorageClass.
     storageClassName: ""

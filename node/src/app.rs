@@ -144,6 +144,7 @@ impl Node {
             group,
             state,
             disk: Arc::clone(&disk),
+            directory: config.data_dir.clone(),
             feed,
             sessions: Sessions::default(),
             clock: components.clock,

@@ -4,6 +4,7 @@
 //! Reads run on the caller's task, not on the blocking pool: a read takes a few microseconds from redb's cache, less
 //! than a switch to another thread and back (`benches/latency.rs` measures both).
 
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -25,12 +26,14 @@ use roadstead_proto::metadata::row::Session;
 use roadstead_proto::metadata::{self, Leases, MetaError, MetaStore, SnapshotPieces, Watch};
 use roadstead_proto::metadata::{AnyAnswer, AnyQuery, ChangeFeed};
 use roadstead_proto::offload::offload;
+use roadstead_proto::records::allowances::{Allowance, NodeVolume};
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::trace::{Span, SpanKind};
 use roadstead_state::rows::RowsError;
 use roadstead_state::{query, read};
 use tokio::time::timeout;
 
+use crate::blocking::blocking;
 use crate::clock_skew::ClockSkew;
 use crate::raft::config::by_heartbeats;
 use crate::raft::{ApplyAnswer, RaftHandle, Types, Write, export};
@@ -38,17 +41,23 @@ use crate::sessions::Sessions;
 use crate::store::full_disk::Disk;
 use crate::store::rows::is_unreadable;
 use crate::store::state::{StateFile, StateView};
+use crate::store::volume;
 
 /// If the raft leader's lease has expired when a write arrives, the leader tries for this long to confirm its
 /// leadership with a quorum. It then tells the client to try another member. A reachable quorum responds within a few
 /// heartbeats.
 const LEASE_CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long a measurement of the volume may take. A network volume that has lost its server never answers, and the
+/// member's status must not wait for it.
+const MEASURE_TIMEOUT: Duration = Duration::from_millis(250);
+
 /// Access to the metadata through the raft member in this process. Implements [`MetaStore`] and [`Leases`].
 pub struct LocalMeta {
     pub(crate) group: RaftHandle,
     pub(crate) state: Arc<StateFile>,
     pub(crate) disk: Arc<Disk>,
+    pub(crate) directory: PathBuf,
     pub(crate) feed: Arc<ChangeFeed>,
     pub(crate) sessions: Sessions,
     pub(crate) clock: Arc<dyn Clock>,
@@ -109,6 +118,16 @@ impl LocalMeta {
         view.applied().ok()??;
         let counters = read::counters(view.rows()).map_err(read_error).ok()?;
         Some(*self.restored_at.get_or_init(|| counters.restored_at))
+    }
+
+    /// This member's use of its volume. `None` if the volume does not respond.
+    pub(crate) async fn volume(&self) -> Option<Allowance> {
+        // Each attempt would block another thread.
+        if self.disk.is_stalled() {
+            return None;
+        }
+        let directory = self.directory.clone();
+        timeout(MEASURE_TIMEOUT, blocking(move || volume::measure(&directory))).await.ok()?.ok()
     }
 
     /// The index of the last raft log entry that this member has applied.
@@ -308,6 +327,10 @@ impl MetaStore for LocalMeta {
         let view = self.view(Consistency::Linearizable).await?;
         let pieces = export::pieces(view);
         Ok(Box::pin(pieces.map_err(|error| MetaError::Damaged(error.to_string()))))
+    }
+
+    async fn volumes(&self) -> Vec<NodeVolume> {
+        Vec::from_iter(self.volume().await.map(|allowance| NodeVolume { address: None, allowance }))
     }
 }
 

@@ -93,6 +93,9 @@ pub struct NodeStatus {
     /// milliseconds since 1970; absent without TLS
     #[prost(uint64, optional, tag = "13")]
     pub certificate_expires_at: ::core::option::Option<u64>,
+    /// the bytes that the node needs and can have; absent if unknown
+    #[prost(message, optional, tag = "14")]
+    pub volume: ::core::option::Option<super::super::meta::v1::Allowance>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotRequest {

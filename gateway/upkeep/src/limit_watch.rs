@@ -39,6 +39,7 @@ pub enum Limit {
     GroupConfiguration,
     IdentityProviders,
     ImageStatistics,
+    NodeVolume,
     OtherStatistics,
     Pullers,
     Registries,
@@ -50,7 +51,7 @@ pub enum Limit {
 }
 
 impl Limit {
-    const ALL: [Self; 15] = [
+    const ALL: [Self; 16] = [
         Self::AuditLog,
         Self::CacheEntries,
         Self::Configuration,
@@ -58,6 +59,7 @@ impl Limit {
         Self::GroupConfiguration,
         Self::IdentityProviders,
         Self::ImageStatistics,
+        Self::NodeVolume,
         Self::OtherStatistics,
         Self::Pullers,
         Self::Registries,
@@ -78,6 +80,7 @@ impl Limit {
             Self::GroupConfiguration => "group_configuration",
             Self::IdentityProviders => "identity_providers",
             Self::ImageStatistics => "image_statistics",
+            Self::NodeVolume => "node_volume",
             Self::OtherStatistics => "other_statistics",
             Self::Pullers => "pullers",
             Self::Registries => "registries",
@@ -96,6 +99,8 @@ pub struct Reading {
     pub limit: Limit,
     /// `None` if the limit applies to all groups together.
     pub group: Option<GroupId>,
+    /// The address of the node, if the limit applies to one node of a cluster.
+    pub node: Option<String>,
     pub allowance: Allowance,
 }
 
@@ -106,7 +111,7 @@ impl Reading {
     }
 
     fn of_count(limit: Limit, group: Option<GroupId>, used: usize, max: usize) -> Self {
-        Self { limit, group, allowance: Allowance { used: used as u64, max: max as u64 } }
+        Self { limit, group, node: None, allowance: Allowance { used: used as u64, max: max as u64 } }
     }
 }
 
@@ -148,6 +153,7 @@ impl LimitWatch {
         if is_responsible {
             let stored = measure_metadata(&*self.meta, &self.limits).await?;
             readings.extend(stored);
+            readings.extend(measure_node_volume(&*self.meta).await);
             readings.extend(count_objects(&self.snapshots.current(), &self.limits));
         }
         Ok(readings)
@@ -177,6 +183,7 @@ impl LimitWatch {
             warn!(
                 limit = reading.limit.label(),
                 group = group.as_deref(),
+                node = reading.node.as_deref(),
                 used = reading.allowance.used,
                 max = reading.allowance.max,
                 "a limit has been reached or nearly reached: docs/reference/limits.md explains what happens and what \
@@ -189,7 +196,13 @@ impl LimitWatch {
 /// The size limit of the region's audit log. `None` if this gateway has not measured the log.
 pub fn measure_audit_log(audit: &AuditSpace) -> Option<Reading> {
     let allowance = Allowance { used: audit.measured()?, max: audit.limit() };
-    Some(Reading { limit: Limit::AuditLog, group: None, allowance })
+    Some(Reading { limit: Limit::AuditLog, group: None, node: None, allowance })
+}
+
+/// The volume of the node that has the least room to grow. `None` if no node reports its volume.
+pub async fn measure_node_volume(meta: &dyn MetaStore) -> Option<Reading> {
+    let fullest = meta.volumes().await.into_iter().max_by_key(|volume| volume.allowance.percent())?;
+    Some(Reading { limit: Limit::NodeVolume, group: None, node: fullest.address, allowance: fullest.allowance })
 }
 
 /// The limits on what the metadata stores.
@@ -202,7 +215,7 @@ pub async fn measure_metadata(meta: &dyn MetaStore, settings: &Limits) -> Result
     let Limits { entries_per_group, configuration_per_group, .. } = *settings;
 
     let whole = allowances.configuration;
-    let mut readings = vec![Reading { limit: Limit::Configuration, group: None, allowance: whole }];
+    let mut readings = vec![Reading { limit: Limit::Configuration, group: None, node: None, allowance: whole }];
     for of_group in allowances.groups {
         let group = of_group.group;
         let of_kind = |kind: EntryKind| Allowance {
@@ -221,7 +234,7 @@ pub async fn measure_metadata(meta: &dyn MetaStore, settings: &Limits) -> Result
             (Limit::ImageStatistics, of_group.image_statistics),
             (Limit::OtherStatistics, of_group.other_statistics),
         ] {
-            readings.push(Reading { limit, group: Some(group), allowance });
+            readings.push(Reading { limit, group: Some(group), node: None, allowance });
         }
     }
     Ok(readings)

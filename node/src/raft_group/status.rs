@@ -28,6 +28,7 @@ impl Node {
             snapshot: status.snapshot,
             log_bytes: status.log_bytes,
             state_bytes: status.state_bytes,
+            volume: self.meta().volume().await,
             certificate_expires_at: self.membership().dialer.identity().map(|identity| identity.renew_before().0),
             error: self.membership().stop_reason.reason().unwrap_or_else(|| self.describe_problem(&status)),
         };

@@ -9,3 +9,4 @@ pub(crate) mod layout;
 pub(crate) mod marker;
 pub(crate) mod rows;
 pub(crate) mod state;
+pub(crate) mod volume;

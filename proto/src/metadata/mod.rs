@@ -41,6 +41,7 @@ use crate::metadata::fleet::{Fleet, Registration, Report};
 pub use crate::metadata::outcome::WatchEvent;
 use crate::metadata::outcome::{CompletionResult, Outcome};
 use crate::metadata::query::{ConfigurationQuery, Consistency};
+use crate::records::allowances::NodeVolume;
 pub use error::MetaError;
 pub use query_table::{AnyAnswer, AnyQuery, Query};
 pub use watch::{ChangeFeed, Watch};
@@ -78,6 +79,11 @@ pub trait MetaStore: Send + Sync + 'static {
     /// needs a raft snapshot.
     async fn snapshot(&self) -> Result<SnapshotPieces, MetaError> {
         Err(MetaError::Unavailable("the metadata is not in a raft group".to_owned()))
+    }
+
+    /// The volumes of all nodes that respond. Metadata in memory has none.
+    async fn volumes(&self) -> Vec<NodeVolume> {
+        Vec::new()
     }
 
     /// Reads the whole configuration.

@@ -27,6 +27,15 @@ pub struct GroupAllowances {
     pub digests: u64,
 }
 
+/// A node's use of its volume.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeVolume {
+    /// `None` if the node is in this process.
+    pub address: Option<String>,
+    /// The bytes that the node needs, out of those that other files have left to it.
+    pub allowance: Allowance,
+}
+
 impl Allowance {
     /// The used share, rounded down. It is at least 100 if there is no room left.
     pub fn percent(self) -> u64 {

@@ -80,6 +80,38 @@ async fn a_layer_that_does_not_fit_above_the_free_space_floor_is_served_and_not_
     roadstead.stop();
 }
 
+#[test]
+fn admins_are_warned_when_the_metadata_has_little_room_to_grow_and_changes_still_succeed() {
+    let sandbox = Sandbox::new();
+    sandbox.add_disk("disk", 256);
+    let roadstead = sandbox.serve(&format!("--data-dir {DATA} --min-free-space 1MiB"));
+    sandbox.set("ROADSTEAD_URL", &roadstead.url);
+    sandbox.set("ROADSTEAD_TOKEN", sandbox.read(&format!("{DATA}/admin-token")).trim());
+    sandbox.run("roadstead token create maintainer --role maintainer --out maintainer.token");
+    let is_warned = |token: &str| {
+        let status = sandbox.run(&format!("ROADSTEAD_TOKEN=$(cat {token}) roadstead status || true"));
+        status.contains("The limit on disk space for the metadata is")
+    };
+    let admin = format!("{DATA}/admin-token");
+    let leave_free = |bytes: u64| {
+        sandbox.run("rm -f disk/filler");
+        let free: u64 = sandbox.run("df --output=avail -B1 disk | tail -1").parse().unwrap();
+        sandbox.run(&format!("fallocate -l {} disk/filler", free - bytes));
+    };
+
+    leave_free(32 * MIB);
+    assert!(!is_warned(&admin), "the disk is 87% full, but the metadata has room to grow");
+
+    leave_free(16 * MIB);
+    assert!(is_warned(&admin));
+    assert!(!is_warned("maintainer.token"));
+    sandbox.run("roadstead registry create another");
+
+    sandbox.run("mount -o remount,size=512m disk");
+    assert!(!is_warned(&admin), "a larger volume ends the warning");
+    roadstead.stop();
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn on_a_disk_that_other_programs_have_filled_pulls_succeed_and_changes_wait_for_space() {
     let (upstream, image) = upstream_with(Config::default(), &[8_000_000, 300_000_000, 9_000_000]).await;

@@ -42,6 +42,7 @@ use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::{self, AnyAnswer, AnyQuery, Leases, MetaError, MetaStore, SnapshotPieces, Watch};
 use roadstead_proto::pb::meta::v1 as pb;
+use roadstead_proto::records::allowances::NodeVolume;
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::trace::TraceContext;
 use roadstead_proto::wire::{AwaitRelease, DecodeError, KeepAlive, ReadRequest, Record};
@@ -198,6 +199,11 @@ impl MetaStore for GrpcMeta {
 
     async fn snapshot(&self) -> Result<SnapshotPieces, MetaError> {
         backup_stream::open(&self.members).await
+    }
+
+    async fn volumes(&self) -> Vec<NodeVolume> {
+        let volume = |node: NodeStatus| Some(NodeVolume { allowance: node.volume?, address: Some(node.address) });
+        self.member_statuses().await.into_iter().flatten().filter_map(volume).collect()
     }
 }
 

@@ -3,10 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use roadstead_api::{AttentionItem, AttentionKind, AttentionSeverity};
 use roadstead_proto::text::{count, size};
 use roadstead_upkeep::limit_watch::{self, Limit, Reading};
+use tokio::time::timeout;
 
 use super::Findings;
 use super::item::{Scope, item, subject};
@@ -14,10 +16,18 @@ use crate::call::Call;
 use crate::error::ApiError;
 use crate::limit_readings::LimitReadings;
 
+/// How long to wait for the nodes' volumes. A node that does not respond has an item of its own, and must not hide the
+/// other limits.
+const NODES_TIMEOUT: Duration = Duration::from_secs(1);
+
 pub(super) async fn read(call: &Call, scope: &Scope<'_>, stored: &LimitReadings) -> Result<Findings, ApiError> {
     let mut readings = stored.get(Arc::clone(&call.common.meta), call.common.limits).await?;
     readings.extend(limit_watch::count_objects(scope.snapshot, &call.common.limits));
     readings.extend(limit_watch::measure_audit_log(call.common.audit.space()));
+    if scope.is_admin {
+        let volume = timeout(NODES_TIMEOUT, limit_watch::measure_node_volume(&*call.common.meta)).await;
+        readings.extend(volume.ok().flatten());
+    }
 
     readings.retain(Reading::is_near);
     readings.retain(|reading| reading.group.map_or(scope.is_admin, |group| call.caller.can_see(group)));
@@ -31,8 +41,9 @@ pub(super) async fn read(call: &Call, scope: &Scope<'_>, stored: &LimitReadings)
 }
 
 fn describe(scope: &Scope<'_>, reading: &Reading) -> AttentionItem {
-    let Reading { limit, group, allowance } = *reading;
-    let place = group.map(|group| scope.in_group(group)).unwrap_or_default();
+    let Reading { limit, group, ref node, allowance } = *reading;
+    let on_node = node.as_ref().map(|address| format!(" on the node {address}"));
+    let place = group.map(|group| scope.in_group(group)).or(on_node).unwrap_or_default();
     let summary = format!("The limit on {}{place} is {}% used.", name(limit), allowance.percent());
     let advice =
         format!("Usage is {} of {}. {}", amount(limit, allowance.used), amount(limit, allowance.max), remedy(limit));
@@ -51,6 +62,7 @@ fn name(limit: Limit) -> &'static str {
         Limit::GroupConfiguration => "the size of the configuration",
         Limit::IdentityProviders => "identity providers",
         Limit::ImageStatistics => "daily image statistics",
+        Limit::NodeVolume => "disk space for the metadata",
         Limit::OtherStatistics => "daily request statistics",
         Limit::Pullers => "pull records",
         Limit::Registries => "virtual registries",
@@ -72,6 +84,9 @@ fn remedy(limit: Limit) -> &'static str {
         Limit::GroupConfiguration => "Remove obsolete pins, recalls and releases, or raise `configuration_per_group`.",
         Limit::IdentityProviders => "Remove the identity providers that you no longer use.",
         Limit::ImageStatistics => "At the limit, reports omit some images, but the audit log still has their pulls.",
+        Limit::NodeVolume => {
+            "Enlarge the data directory's volume, or free space on it. Without space, changes and recalls fail."
+        }
         Limit::OtherStatistics => "Use `roadstead why` to find clients that request many refused names.",
         Limit::Pullers => "Give short-lived runners a token, because each anonymous address is recorded separately.",
         Limit::Registries => "Delete unused registries, or raise `registries_per_group`.",
@@ -85,7 +100,7 @@ fn remedy(limit: Limit) -> &'static str {
 /// Formats a value in the unit of its limit.
 fn amount(limit: Limit, value: u64) -> String {
     match limit {
-        Limit::AuditLog | Limit::Configuration | Limit::GroupConfiguration => size(value),
+        Limit::AuditLog | Limit::Configuration | Limit::GroupConfiguration | Limit::NodeVolume => size(value),
         _ => count(value),
     }
 }

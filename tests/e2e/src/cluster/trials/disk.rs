@@ -6,6 +6,7 @@ use super::leader::until_accepted;
 use super::{in_short_and_long, measured};
 use crate::cluster::cluster_fixture::{ClusterFixture, THREE, TIMEOUT};
 use crate::cluster::writers::Writers;
+use roadstead_testkit::cluster::ADMIN_TOKEN;
 use roadstead_testkit::wait_until;
 
 /// The last entry that a node has applied.
@@ -44,7 +45,11 @@ async fn writes_and_pulls_continue_when_the_disk_of_the_leader_is_full() {
     );
     cluster.pull_with_clients(&image, cluster.balancer, 6, TIMEOUT).await;
     assert!(cluster.nodes[1].is_running(), "the node with the full disk has exited");
-    cluster.until_alerts_are(&["RoadsteadNodeMissing"]).await;
+    cluster.monitoring().until_alert_fires("RoadsteadNodeMissing").await;
+    let url = format!("http://{}", cluster.gateways[0].pulls);
+    let status = format!("ROADSTEAD_TOKEN={ADMIN_TOKEN} roadstead status --url {url} || true");
+    let item = format!("disk space for the metadata on the node {}", cluster.nodes[1].address);
+    cluster.sandbox.until(&format!("({status}) | grep -F '{item}'"));
     cluster.monitoring().until_pages_are(&[]).await;
 
     let expected = applied(&cluster, 0).await;
