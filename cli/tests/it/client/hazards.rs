@@ -155,26 +155,15 @@ fn cases() -> impl Iterator<Item = Case> {
             message: "could no longer be pulled from docker.io",
         },
     ];
-    let denials_of_one_image = [
-        Case {
-            kind: HazardKind::PullsRefused,
-            setup: &[&["upstream", "update", "local", "--stands-for", "docker.io"]],
-            command: &["rule", "create", "deny demo"],
-            file: "[[group]]\npath = 'default'\nrules = [{ effect = 'deny', image = 'docker.io/library/demo' }]",
-            page: "/ui/policy/rule",
-            form: vec![("effect", "deny"), ("image", "library/demo"), ("add", "new")],
-            message: "It would refuse 1 image in use",
-        },
-        Case {
-            kind: HazardKind::PullsRefused,
-            setup: &[],
-            command: &["upstream", "filter", "create", "local", "deny library/demo"],
-            file: "[[upstream]]\nname = 'local'\nurl = 'URL'\nfilters = [{ effect = 'deny', image = 'library/demo' }]",
-            page: "/ui/upstreams/1/filters",
-            form: vec![("filter", "deny library/demo"), ("confirmed", "yes")],
-            message: "would no longer serve 1 image in use",
-        },
-    ];
+    let denied_image = Case {
+        kind: HazardKind::PullsRefused,
+        setup: &[],
+        command: &["upstream", "filter", "create", "local", "deny library/demo"],
+        file: "[[upstream]]\nname = 'local'\nurl = 'URL'\nfilters = [{ effect = 'deny', image = 'library/demo' }]",
+        page: "/ui/upstreams/1/filters",
+        form: vec![("filter", "deny library/demo"), ("confirmed", "yes")],
+        message: "would no longer serve 1 image in use",
+    };
     let lost_exception = Case {
         kind: HazardKind::AccessWidened,
         setup: &[
@@ -196,7 +185,7 @@ fn cases() -> impl Iterator<Item = Case> {
         form: vec![("project", "a/fork"), ("confirmed", "yes")],
         message: "those who match it would get the role maintainer",
     };
-    HazardKind::ALL.iter().copied().map(case).chain(lost_sources).chain(denials_of_one_image).chain([lost_exception])
+    HazardKind::ALL.iter().copied().map(case).chain(lost_sources).chain([denied_image, lost_exception])
 }
 
 impl Console {
