@@ -142,7 +142,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The limit {{ $labels.limit }} is {{ $value }}% used"
-          description: Check the gateway's log to see which group is affected. docs/reference/limits.md explains what happens at 100% and what to do.
+          description: Check the gateway's log to see which group or node is affected. docs/reference/limits.md explains what happens at 100% and what to do.
           runbook: docs/fixing/runbook.md#roadsteadlimitnear
       - alert: RoadsteadIncompleteRecall
         expr: max by (cluster, namespace) (roadstead_incomplete_recalls) > 0
