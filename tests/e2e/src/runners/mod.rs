@@ -9,6 +9,7 @@ mod gitlab_ci;
 mod hardened_images;
 mod job_tokens;
 mod other_users;
+mod probe;
 mod restart;
 
 use roadstead_testkit::Sandbox;
