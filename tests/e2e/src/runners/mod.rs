@@ -4,6 +4,7 @@ mod attestations;
 mod buildx;
 mod docker_in_docker;
 mod failures;
+mod fallback;
 mod fixture;
 mod gitlab_ci;
 mod hardened_images;
