@@ -3,21 +3,16 @@
 //! A registry refuses many requests in normal operation, so the status code is not enough. A pull has failed if a client
 //! that Roadstead is meant to serve got an error or an incomplete response, or gave up waiting for one.
 
-use std::collections::VecDeque;
-use std::net::IpAddr;
 use std::time::Duration;
 
 use http::{Method, StatusCode};
-use roadstead_proto::image::name::{Reference, RepositoryName};
-use roadstead_proto::limits;
+use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::image::name::Reference;
 use roadstead_proto::records::story::{Cause, Story};
-use roadstead_proto::time::Monotonic;
 
 /// A client that hangs up after the gateway has sent no content for this long has timed out, and was not cancelled.
 /// Envoy gives up after 15 seconds, and containerd after 30.
 pub(crate) const CLIENT_LEFT_WAITING: Duration = Duration::from_secs(10);
-/// The most failed requests of one kind that are remembered. Few are enough, because the next request follows at once.
-const REMEMBERED_MAX: usize = 256;
 
 /// What the definition needs to know about a request, besides its [`Story`].
 #[derive(Debug, Clone)]
@@ -26,6 +21,19 @@ pub(crate) struct Ending {
     pub(crate) method: Method,
     /// Whether the client closed the connection although the gateway was neither failing nor keeping it waiting.
     pub(crate) is_cancelled: bool,
+    /// Whether the client may go on to pull from the origin.
+    pub(crate) may_fall_back: bool,
+    pub(crate) upstreams: Upstreams,
+}
+
+/// The upstreams of a request's registry, by what they had to do with the request.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Upstreams {
+    pub(crate) linked: Vec<UpstreamId>,
+    /// Those that may serve the requested name.
+    pub(crate) eligible: Vec<UpstreamId>,
+    /// Those that have denied access to it.
+    pub(crate) denying: Vec<UpstreamId>,
 }
 
 /// Who has sent a request.
@@ -44,7 +52,7 @@ pub(crate) enum Client {
 
 pub(super) fn is_failed_pull(story: &Story, ending: &Ending) -> bool {
     let is_list = matches!(story.operation.as_str(), "tags" | "referrers");
-    if !story.has_failed || ending.is_cancelled || is_list {
+    if !story.has_failed || ending.is_cancelled || is_list || is_probe(story, ending) {
         return false;
     }
 
@@ -69,72 +77,13 @@ pub(super) fn is_failed_pull(story: &Story, ending: &Ending) -> bool {
     }
 }
 
+/// Tools use HEAD to find out whether a repository has a blob.
+pub(super) fn is_probe(story: &Story, ending: &Ending) -> bool {
+    story.operation == "blob" && ending.method == Method::HEAD
+}
+
 pub(super) fn is_client_error(story: &Story) -> bool {
     (400..500).contains(&story.status)
-}
-
-/// The recent HEAD requests that have failed. Docker repeats each of them as a GET to get the text of the error, and
-/// the two are one failed pull.
-#[derive(Default)]
-pub(super) struct FailedHeads(VecDeque<(Target, Monotonic)>);
-
-#[derive(PartialEq, Eq)]
-struct Target {
-    client: IpAddr,
-    repository: Option<RepositoryName>,
-    reference: Option<Reference>,
-}
-
-impl Target {
-    fn of(story: &Story) -> Self {
-        Self { client: story.client, repository: story.repository.clone(), reference: story.reference.clone() }
-    }
-}
-
-impl FailedHeads {
-    /// Whether a failed request repeats a HEAD that has been counted.
-    pub(super) fn is_repeat(&mut self, story: &Story, ending: &Ending, now: Monotonic) -> bool {
-        let target = Target::of(story);
-        while self.0.pop_front_if(|(_, at)| now.since(*at) > limits::SAME_PULL).is_some() {}
-
-        if ending.method == Method::HEAD {
-            if self.0.len() == REMEMBERED_MAX {
-                self.0.pop_front();
-            }
-            self.0.push_back((target, now));
-            return false;
-        }
-
-        let head = self.0.iter().rposition(|(earlier, _)| *earlier == target);
-        head.and_then(|position| self.0.remove(position)).is_some()
-    }
-}
-
-/// The recent requests for manifests that were refused. containerd then asks for the same digest as a blob, and the
-/// 404 for that request would hide the refusal.
-#[derive(Default)]
-pub(super) struct RefusedManifests(VecDeque<(Target, Monotonic)>);
-
-impl RefusedManifests {
-    /// Remembers a refusal. Returns whether a request has only failed to find a refused manifest among the blobs.
-    pub(super) fn is_follow_up(&mut self, story: &Story, now: Monotonic) -> bool {
-        while self.0.pop_front_if(|(_, at)| now.since(*at) > limits::SAME_PULL).is_some() {}
-
-        match (story.operation.as_str(), story.cause) {
-            ("manifest", Cause::Rule | Cause::CheckPending) => {
-                if self.0.len() == REMEMBERED_MAX {
-                    self.0.pop_front();
-                }
-                self.0.push_back((Target::of(story), now));
-                false
-            }
-            ("blob", Cause::NotFound) => {
-                let target = Target::of(story);
-                self.0.iter().any(|(refused, _)| *refused == target)
-            }
-            _ => false,
-        }
-    }
 }
 
 #[cfg(test)]
@@ -148,7 +97,13 @@ mod tests {
     }
 
     fn by(client: Client) -> Ending {
-        Ending { client, method: Method::GET, is_cancelled: false }
+        Ending {
+            client,
+            method: Method::GET,
+            is_cancelled: false,
+            may_fall_back: false,
+            upstreams: Upstreams::default(),
+        }
     }
 
     #[test]
@@ -173,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_missing_signatures_and_cancelled_pulls_are_not_failed_pulls() {
+    fn lists_probes_missing_signatures_and_cancelled_pulls_are_not_failed_pulls() {
         let ending = by(Client::Identified);
         let signature = format!("sha256-{}.sig", "a".repeat(64)).parse().ok().map(Reference::Tag);
         let missing = story(404, Cause::NotFound);
@@ -182,32 +137,11 @@ mod tests {
         assert!(!is_failed_pull(&Story { reference: signature.clone(), ..missing }, &ending));
         assert!(is_failed_pull(&Story { reference: signature, ..story(502, Cause::UpstreamUnavailable) }, &ending));
 
+        let blob = Story { operation: "blob".to_owned(), ..story(502, Cause::UpstreamUnavailable) };
+        assert!(is_failed_pull(&blob, &ending));
+        assert!(!is_failed_pull(&blob, &Ending { method: Method::HEAD, ..ending.clone() }));
+
         assert!(is_failed_pull(&story(0, Cause::Slow), &ending));
         assert!(!is_failed_pull(&story(0, Cause::Slow), &Ending { is_cancelled: true, ..ending }));
-    }
-
-    #[test]
-    fn only_the_first_get_after_a_failed_head_is_a_repeat() {
-        let mut heads = FailedHeads::default();
-        let failure = story(403, Cause::Rule);
-        let mut is_repeat =
-            |method| heads.is_repeat(&failure, &Ending { method, ..by(Client::Identified) }, Monotonic(0));
-
-        assert_eq!([Method::HEAD, Method::GET, Method::GET].map(&mut is_repeat), [false, true, false]);
-    }
-
-    #[test]
-    fn a_missing_blob_is_a_follow_up_only_for_the_client_that_was_refused_the_manifest() {
-        let mut refused = RefusedManifests::default();
-        let mut is_follow_up = |story: &Story| refused.is_follow_up(story, Monotonic(0));
-        let manifest = Story { operation: "manifest".to_owned(), ..story(403, Cause::Rule) };
-        let blob = Story { operation: "blob".to_owned(), ..story(404, Cause::NotFound) };
-
-        assert!(!is_follow_up(&blob));
-        assert!(!is_follow_up(&manifest));
-        assert!(is_follow_up(&blob));
-
-        assert!(!is_follow_up(&Story { client: IpAddr::from([192, 0, 2, 99]), ..blob.clone() }));
-        assert!(!is_follow_up(&Story { cause: Cause::Rule, ..blob }));
     }
 }

@@ -1,26 +1,31 @@
 //! Whether pulls succeed.
 //!
-//! [`definition`] decides what a failed pull is, and [`window`] decides when so many have failed that someone must act.
+//! [`definition`] decides what a failed pull is, [`open_pulls`] which requests belong to the same one, and [`window`]
+//! when so many have failed that someone must act.
 //! The overview, `status`, `doctor`, `why`, the statistics, the metrics and the alerts all get their numbers from here.
-//! Neither decision has a list of causes to watch for, so a cause that nobody has foreseen is reported like any other.
+//! No decision has a list of causes to watch for, so a cause that nobody has foreseen is reported like any other.
 //!
 //! A successful pull does no work for this module: it is counted later, by the task that writes the audit log.
 
 pub(crate) mod definition;
+mod open_pulls;
 mod served_images;
 mod window;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use roadstead_base::metrics::KeyValue;
 use roadstead_proto::clock::Clock;
-use roadstead_proto::configuration::registry::{GroupId, RegistryId};
+use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::records::statistics::{Counts, HalfHour, Series, StatisticsRow};
 use roadstead_proto::records::story::{Cause, Story};
 
-use self::definition::{Ending, FailedHeads, RefusedManifests};
+use self::definition::Ending;
+pub(crate) use self::open_pulls::Part;
+use self::open_pulls::{OpenPulls, Request};
 use self::served_images::ServedImages;
 pub use self::window::Tally;
 use self::window::{Failure, Window};
@@ -30,8 +35,7 @@ use crate::statistics::Statistics;
 /// Counts the pulls that this gateway has served, and those that have failed.
 pub struct PullHealth {
     window: Mutex<Window>,
-    failed_heads: Mutex<FailedHeads>,
-    refused_manifests: Mutex<RefusedManifests>,
+    open_pulls: OpenPulls,
     served_images: ServedImages,
     statistics: Arc<Statistics>,
     clock: Arc<dyn Clock>,
@@ -42,8 +46,7 @@ impl PullHealth {
     pub fn new(statistics: Arc<Statistics>, clock: Arc<dyn Clock>, metrics: RecordMetrics) -> Self {
         Self {
             window: Mutex::default(),
-            failed_heads: Mutex::default(),
-            refused_manifests: Mutex::default(),
+            open_pulls: OpenPulls::default(),
             served_images: ServedImages::default(),
             statistics,
             clock,
@@ -58,26 +61,42 @@ impl PullHealth {
     }
 
     /// Notes that an image was served. `pulls` is zero if the requests only continued a pull, as those for layers do.
-    pub(crate) fn add_served(&self, group: GroupId, repository: &RepositoryName, tag: Option<&Tag>, pulls: u64) {
-        self.served_images.insert(Some(group), repository, tag);
+    pub(crate) fn add_served(
+        &self,
+        group: GroupId,
+        upstream: UpstreamId,
+        repository: &RepositoryName,
+        tag: Option<&Tag>,
+        pulls: u64,
+    ) {
+        self.served_images.insert(Some(group), Some(upstream), repository, tag);
         self.window.lock().add_served(self.clock.monotonic(), group, pulls);
     }
 
-    /// Whether a failed request is only a client's second attempt to get a manifest that it was just refused.
-    pub(crate) fn follows_refusal(&self, story: &Story) -> bool {
-        self.refused_manifests.lock().is_follow_up(story, self.clock.monotonic())
+    /// Notes that a client has received a manifest that was not in memory, so it has begun another pull.
+    pub(crate) fn begin_pull(&self, client: IpAddr, repository: &RepositoryName) {
+        self.open_pulls.close(client, repository);
     }
 
-    /// Counts a request that has had a problem, if it is a failed pull. Returns whether it is one.
+    /// Counts a request that has had a problem, if it is the first of a failed pull. Returns its part in that pull, or
+    /// `None` if it belongs to no failed pull.
     ///
     /// `registry` is the registry whose statistics count the failure.
-    pub(crate) fn add_problem(&self, story: &Story, ending: &Ending, registry: Option<RegistryId>) -> bool {
+    pub(crate) fn add_problem(&self, story: &Story, ending: &Ending, registry: Option<RegistryId>) -> Option<Part> {
         let now = self.clock.monotonic();
-        if !definition::is_failed_pull(story, ending) || self.failed_heads.lock().is_repeat(story, ending, now) {
-            return false;
+        let request = |is_symptom| Request { story, ending, is_symptom, at: now };
+        if !definition::is_failed_pull(story, ending) {
+            // containerd looks for a refused manifest among the blobs. The record of that 404 would hide the refusal.
+            let is_aftermath = definition::is_probe(story, ending) && self.open_pulls.is_aftermath(&request(false));
+            return is_aftermath.then_some(Part::Aftermath);
         }
 
-        let failure = Failure::of(story, || self.served_images.contains(story));
+        let failure = Failure::of(story, || self.served_images.is_lost(story, &ending.upstreams));
+        let part = self.open_pulls.add(&request(failure != Failure::NeverServed));
+        if part != Part::First {
+            return Some(part);
+        }
+
         self.window.lock().add_failure(now, story.group, failure);
         self.metrics.failed_pulls.add(story.cause.name(), 1);
 
@@ -91,7 +110,7 @@ impl PullHealth {
                 ..StatisticsRow::default()
             });
         }
-        true
+        Some(Part::First)
     }
 
     /// Sums up the last five minutes, for one group or for all.

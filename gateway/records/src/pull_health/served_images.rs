@@ -1,23 +1,25 @@
 //! The images that have been served before.
 //!
 //! Jobs look for build caches and tags that do not exist yet all the time. "Not found" is a sign of an outage only for
-//! an image that clients used to get.
+//! an image that clients used to get, or if the upstream that served its repository has stopped doing so.
 
 use std::hash::BuildHasher as _;
 use std::time::Duration;
 
 use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_base::memory::hasher::SeededHasher;
-use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::records::statistics::{Series, StatisticsQuery, StatisticsRow};
 use roadstead_proto::records::story::Story;
 use roadstead_proto::time::Timestamp;
 use tracing::debug;
 
+use super::definition::Upstreams;
 use crate::statistics::Statistics;
 
-/// The most entries, about 100 bytes each. An image has two. Those that are pulled most are kept.
+/// The most entries, about 100 bytes each. A repository, its upstream and each of its tags have two.
+/// Those that are pulled most are kept.
 const SERVED_IMAGES_MAX: u64 = 60_000;
 /// How far back the statistics are read at startup. An outage that began on a Friday is still known on Monday.
 const LOADED_PERIOD: Duration = Duration::from_hours(4 * 24);
@@ -31,6 +33,14 @@ pub(super) struct ServedImages {
     hasher: SeededHasher,
 }
 
+/// What is remembered about a repository.
+#[derive(Hash)]
+enum Served<'a> {
+    Anything,
+    Tag(&'a Tag),
+    From(UpstreamId),
+}
+
 impl Default for ServedImages {
     fn default() -> Self {
         Self { hashes: Cache::new(SERVED_IMAGES_MAX), hasher: SeededHasher::default() }
@@ -38,18 +48,42 @@ impl Default for ServedImages {
 }
 
 impl ServedImages {
-    /// Without a tag, the image stands for all manifests of the repository.
-    pub(super) fn insert(&self, group: Option<GroupId>, repository: &RepositoryName, tag: Option<&Tag>) {
-        for group in [group, None] {
-            self.hashes.get_or_default(&self.hash(group, repository.as_str(), tag));
+    pub(super) fn insert(
+        &self,
+        group: Option<GroupId>,
+        upstream: Option<UpstreamId>,
+        repository: &RepositoryName,
+        tag: Option<&Tag>,
+    ) {
+        for served in [Some(Served::Anything), tag.map(Served::Tag), upstream.map(Served::From)].iter().flatten() {
+            for group in [group, None] {
+                self.hashes.get_or_default(&self.hash(group, repository.as_str(), served));
+            }
         }
     }
 
-    /// Whether the image that a failed request has asked for was served before. Tools probe for blobs, and a pull that
-    /// is affected by an outage fails at its manifest.
-    pub(super) fn contains(&self, story: &Story) -> bool {
-        let Some(repository) = story.repository.as_ref().filter(|_| story.operation != "blob") else { return false };
-        let tag = story.reference.as_ref().and_then(Reference::tag);
+    /// Whether a request that found nothing has asked for something that clients should be able to get.
+    pub(super) fn is_lost(&self, story: &Story, upstreams: &Upstreams) -> bool {
+        let was_served = |served| self.contains(story, &served);
+        let has_source = |among: &[UpstreamId]| among.iter().any(|upstream| was_served(Served::From(*upstream)));
+
+        // Other upstreams deny access to every repository that they lack.
+        if has_source(&upstreams.denying) {
+            return true;
+        }
+        if story.operation == "blob" {
+            return has_source(&upstreams.eligible);
+        }
+
+        match story.reference.as_ref().and_then(Reference::tag) {
+            // Another host may have a repository of the same name, so only an unlinked source makes a new tag count.
+            Some(tag) => was_served(Served::Tag(tag)) || was_served(Served::Anything) && !has_source(&upstreams.linked),
+            None => was_served(Served::Anything) && !has_source(&upstreams.eligible),
+        }
+    }
+
+    fn contains(&self, story: &Story, served: &Served<'_>) -> bool {
+        let Some(repository) = &story.repository else { return false };
 
         // If a registry's prefix no longer exists, it is taken for the start of the repository's name.
         let name = repository.as_str();
@@ -57,7 +91,7 @@ impl ServedImages {
         let official = repository.official();
 
         let mut names = [name].into_iter().chain(without_prefix).chain(official.as_ref().map(RepositoryName::as_str));
-        names.any(|name| self.hashes.contains_key(&self.hash(story.group, name, tag)))
+        names.any(|name| self.hashes.contains_key(&self.hash(story.group, name, served)))
     }
 
     pub(super) async fn load(&self, statistics: &Statistics, now: Timestamp) {
@@ -65,19 +99,19 @@ impl ServedImages {
         let insert_all = |rows: Vec<StatisticsRow>| {
             for row in rows {
                 if let Some(repository) = &row.repository {
-                    self.insert(row.group, repository, row.tag.as_ref());
+                    self.insert(row.group, row.upstream, repository, row.tag.as_ref());
                 }
             }
         };
 
-        let query = StatisticsQuery { by_image: true, by_group: true, ..period };
+        let query = StatisticsQuery { by_image: true, by_group: true, by_upstream: true, ..period };
         if let Err(error) = statistics.read_slices(NO_CALLER, &query, insert_all).await {
             debug!(%error, "could not read which images were served before this gateway started");
         }
     }
 
-    fn hash(&self, group: Option<GroupId>, repository: &str, tag: Option<&Tag>) -> u64 {
-        self.hasher.hash_one((group, repository, tag))
+    fn hash(&self, group: Option<GroupId>, repository: &str, served: &Served<'_>) -> u64 {
+        self.hasher.hash_one((group, repository, served))
     }
 }
 
@@ -95,10 +129,22 @@ mod tests {
         }
     }
 
-    #[test]
-    fn an_image_is_recognised_in_its_group_under_its_short_name_and_behind_a_former_prefix() {
+    const HUB: UpstreamId = UpstreamId(1);
+    const OTHER: UpstreamId = UpstreamId(2);
+
+    fn with_alpine() -> ServedImages {
         let served = ServedImages::default();
-        served.insert(Some(GroupId(1)), &"library/alpine".parse().unwrap(), Some(&"3".parse().unwrap()));
+        served.insert(Some(GroupId(1)), Some(HUB), &"library/alpine".parse().unwrap(), Some(&"3".parse().unwrap()));
+        served
+    }
+
+    fn upstreams(linked: &[UpstreamId], eligible: &[UpstreamId], denying: &[UpstreamId]) -> Upstreams {
+        Upstreams { linked: linked.to_vec(), eligible: eligible.to_vec(), denying: denying.to_vec() }
+    }
+
+    #[test]
+    fn a_tag_is_recognised_in_its_group_under_its_short_name_and_behind_a_former_prefix() {
+        let served = with_alpine();
 
         for (group, repository, tag, expected) in [
             (Some(1), "library/alpine", "3", true),
@@ -108,21 +154,27 @@ mod tests {
             (Some(1), "team/alpine", "3", false),
             (Some(2), "library/alpine", "3", false),
         ] {
-            assert_eq!(
-                served.contains(&request(group, repository, Some(tag))),
-                expected,
-                "{group:?} {repository}:{tag}"
-            );
+            let is_lost = served.is_lost(&request(group, repository, Some(tag)), &upstreams(&[HUB], &[HUB], &[]));
+            assert_eq!(is_lost, expected, "{group:?} {repository}:{tag}");
         }
     }
 
     #[test]
-    fn a_missing_blob_has_never_been_served() {
-        let served = ServedImages::default();
-        served.insert(Some(GroupId(1)), &"library/alpine".parse().unwrap(), None);
+    fn new_content_is_lost_only_if_the_source_of_its_repository_no_longer_serves_it() {
+        let served = with_alpine();
+        let tag = request(Some(1), "library/alpine", Some("new"));
+        let digest = request(Some(1), "library/alpine", None);
+        let layer = Story { operation: "blob".to_owned(), ..digest.clone() };
 
-        let by_digest = request(Some(1), "library/alpine", None);
-        assert!(served.contains(&by_digest));
-        assert!(!served.contains(&Story { operation: "blob".to_owned(), ..by_digest }));
+        let both = &[HUB, OTHER];
+        for (case, upstreams, expected) in [
+            ("the source lacks it", upstreams(both, both, &[]), [false, false, true]),
+            ("another upstream denies access", upstreams(both, both, &[OTHER]), [false, false, true]),
+            ("the source denies access", upstreams(both, both, &[HUB]), [true, true, true]),
+            ("the source is not asked", upstreams(both, &[OTHER], &[OTHER]), [false, true, false]),
+            ("the source is unlinked", upstreams(&[OTHER], &[OTHER], &[]), [true, true, false]),
+        ] {
+            assert_eq!([&tag, &digest, &layer].map(|story| served.is_lost(story, &upstreams)), expected, "{case}");
+        }
     }
 }

@@ -1,10 +1,8 @@
 //! Counts the pulls of the last five minutes, and decides whether so many have failed that someone must act.
 //!
-//! Some pulls fail in every fleet. A failure is a *symptom* of an outage unless one of these applies:
-//!
-//! - It is for an image that does not exist, and never has.
-//! - It is for the one repository that rules refuse most often, which is how a recall or a ban looks.
-//! - It is a client's retry for the one repository that has the most errors.
+//! Some pulls fail in every fleet. A failure is a *symptom* of an outage, unless it is for an image that has never been
+//! served. For the repository with the most denials, and for the one with the most errors, each client counts once.
+//! That is how a recalled image and a retrying pod look.
 //!
 //! A *denial* is a refusal by a rule or of a sign-in. Somebody may have intended it, so denials are an outage only if
 //! most pulls fail. Any other symptom is an *error*, and a few percent of those are enough.
@@ -26,7 +24,7 @@ const PULLS_COUNTED_FOR: Duration = Duration::from_mins(5);
 /// Pulls leave the window together if they ended within this time.
 const SLOT_LENGTH: Duration = Duration::from_secs(15);
 /// The most failures in one slot whose repository and client are kept. Clients can invent any number of names.
-const FAILURES_OF_A_SLOT_MAX: usize = 500;
+const FAILURES_OF_A_SLOT_MAX: usize = 2_000;
 
 // The alert `RoadsteadPullsFailing` has the same two thresholds.
 /// Fewer symptoms than this are never an outage, however few pulls succeed.
@@ -39,11 +37,7 @@ const ERRORS_MAX_PERCENT: u64 = 5;
 pub(super) enum Failure {
     /// The image has never been served, and the response says that it cannot be.
     NeverServed,
-    Refused {
-        cause: Cause,
-        repository: RepositoryName,
-    },
-    Error {
+    OfImage {
         cause: Cause,
         repository: RepositoryName,
         client: IpAddr,
@@ -62,14 +56,13 @@ impl Failure {
 
         match (cause, story.repository.clone()) {
             (Cause::SignIn, _) | (_, None) => Self::Other(cause),
-            (Cause::Rule | Cause::CheckPending, Some(repository)) => Self::Refused { cause, repository },
-            (_, Some(repository)) => Self::Error { cause, repository, client: story.client },
+            (_, Some(repository)) => Self::OfImage { cause, repository, client: story.client },
         }
     }
 
     fn without_image(self) -> Self {
         match self {
-            Self::Refused { cause, .. } | Self::Error { cause, .. } => Self::Other(cause),
+            Self::OfImage { cause, .. } => Self::Other(cause),
             Self::NeverServed | Self::Other(_) => self,
         }
     }
@@ -178,31 +171,23 @@ impl Window {
 
 /// `all` has the oldest failures first.
 fn count_failures(all: &[Failures<'_>]) -> Tally {
-    let mut refusals = BTreeMap::new();
-    let mut errors = BTreeMap::new();
-    for Failures { failure, pulls, .. } in all {
-        match failure {
-            Failure::Refused { repository, .. } => *refusals.entry(repository).or_default() += pulls,
-            Failure::Error { repository, .. } => *errors.entry(repository).or_default() += pulls,
-            Failure::NeverServed | Failure::Other(_) => {}
-        }
-    }
-    let most_refused = most_frequent(refusals);
-    let most_retried = most_frequent(errors);
+    let most_denied = most_frequent(all, is_denial);
+    let most_broken = most_frequent(all, |cause| !is_denial(cause));
 
     let mut tally = Tally::default();
-    let mut retrying_clients = HashSet::new();
+    let mut counted_clients = HashSet::new();
     for &Failures { failure, pulls, age } in all {
         tally.failed += pulls;
 
         let (cause, symptoms) = match failure {
             Failure::NeverServed => continue,
-            Failure::Refused { repository, .. } if most_refused == Some(repository) => continue,
-            Failure::Error { cause, repository, client } if most_retried == Some(repository) => {
-                let is_first = retrying_clients.insert(client);
+            Failure::OfImage { cause, repository, client }
+                if Some(repository) == if is_denial(*cause) { most_denied } else { most_broken } =>
+            {
+                let is_first = counted_clients.insert((is_denial(*cause), client));
                 (cause, u64::from(is_first))
             }
-            Failure::Refused { cause, .. } | Failure::Error { cause, .. } | Failure::Other(cause) => (cause, pulls),
+            Failure::OfImage { cause, .. } | Failure::Other(cause) => (cause, pulls),
         };
         *tally.symptoms.entry(*cause).or_default() += symptoms;
         tally.last_symptom_age = age;
@@ -210,7 +195,16 @@ fn count_failures(all: &[Failures<'_>]) -> Tally {
     tally
 }
 
-fn most_frequent(pulls: BTreeMap<&RepositoryName, u64>) -> Option<&RepositoryName> {
+/// The repository with the most failures of the selected causes.
+fn most_frequent<'a>(all: &[Failures<'a>], is_selected: fn(Cause) -> bool) -> Option<&'a RepositoryName> {
+    let mut pulls: BTreeMap<_, u64> = BTreeMap::new();
+    for failures in all {
+        if let Failure::OfImage { cause, repository, .. } = failures.failure
+            && is_selected(*cause)
+        {
+            *pulls.entry(repository).or_default() += failures.pulls;
+        }
+    }
     pulls.into_iter().max_by_key(|(_, pulls)| *pulls).map(|(repository, _)| repository)
 }
 
@@ -259,7 +253,9 @@ mod tests {
         for (case, served, burst, expected) in [
             ("a rule denies most pulls", 50, Burst { pulls: 100, ..DENIED }, true),
             ("rules deny some pulls", 200, Burst { pulls: 100, ..DENIED }, false),
-            ("one image is banned", 5, Burst { pulls: 1000, images: 1, clients: 100, ..DENIED }, false),
+            ("one image is banned", 101, Burst { pulls: 1000, images: 1, clients: 100, ..DENIED }, false),
+            ("every job's first image is denied", 1, Burst { pulls: 300, images: 1, clients: 30, ..DENIED }, true),
+            ("one pod retries a denied image", 0, Burst { pulls: 300, images: 1, ..DENIED }, false),
             ("the token is revoked", 5, Burst { pulls: 10, ..LOCKED_OUT }, true),
             ("a few attempts with an old token", 0, Burst { pulls: 9, ..LOCKED_OUT }, false),
             ("images in use are not found", 400, Burst { pulls: 50, ..MISSING }, true),
@@ -294,6 +290,6 @@ mod tests {
         let window = window_with(0, &Burst { pulls: 5000, images: 5000, ..DENIED });
 
         assert_eq!(window.0[0].failed.len(), FAILURES_OF_A_SLOT_MAX + 1);
-        assert_eq!(window.tally(NOW, None).symptoms[&Cause::Rule], 4999);
+        assert_eq!(window.tally(NOW, None).symptoms[&Cause::Rule], 5000);
     }
 }

@@ -160,11 +160,11 @@ impl ClientRequestCounter {
     }
 
     fn add_served(&self, labels: &RequestLabels<'_>, pulls: u64, snapshot: &Snapshot) {
-        if labels.upstream.is_some()
+        if let Some(upstream) = labels.upstream
             && labels.rule.is_none()
             && let Some(view) = snapshot.registries.get(&labels.registry)
         {
-            self.pull_health.add_served(view.registry.group, labels.repository, labels.tag, pulls);
+            self.pull_health.add_served(view.registry.group, upstream, labels.repository, labels.tag, pulls);
         }
     }
 

@@ -97,12 +97,17 @@ fn is_same_pull(lookup: &PullRecord, record: &PullRecord) -> bool {
         is_served_by_digest && earlier.reference.tag().is_some() && is_from_lookup
     };
 
-    continues
-        && record.at.distance(lookup.at) <= limits::SAME_PULL
+    continues && has_failed(lookup) == has_failed(record) && has_same_client(lookup, record)
+}
+
+/// Whether one client has sent both requests for the same repository, at about the same time.
+fn has_same_client(lookup: &PullRecord, record: &PullRecord) -> bool {
+    let earlier = &lookup.pull;
+    let later = &record.pull;
+    record.at.distance(lookup.at) <= limits::SAME_PULL
         && earlier.client == later.client
         && earlier.registry == later.registry
         && earlier.repository == later.repository
-        && has_failed(lookup) == has_failed(record)
         && earlier.principal.name().account == later.principal.name().account
 }
 
@@ -130,13 +135,16 @@ impl OpenLookups {
         request
     }
 
-    /// Docker repeats a refused HEAD as a GET to get the text of the error. The two requests count as one refusal.
+    /// Docker repeats a refused HEAD as a GET to get the text of the error. If it falls back to the origin, it still asks
+    /// for each manifest and layer. All these requests count as one refusal.
     fn count_refusal(&mut self, request: &mut CountedRequest<'_>) {
         let record = request.record;
-        if self.take_lookup(record).is_none() {
+        let is_repeat = self.take_lookup(record).is_some();
+        let is_refused_lookup = |lookup: &PullRecord| has_failed(lookup) && has_same_client(lookup, record);
+        if !is_repeat && (is_lookup(record) || !self.0.iter().any(is_refused_lookup)) {
             request.counts.refused_pulls = 1;
         }
-        if record.pull.method == Method::HEAD {
+        if is_lookup(record) {
             self.remember(record.clone());
         }
     }

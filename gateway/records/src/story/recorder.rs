@@ -26,7 +26,8 @@ use roadstead_proto::trace::{ExportWhen, Span, TRACEPARENT, Trace, TraceContext}
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::store::StoryLog;
-use crate::pull_health::definition::{CLIENT_LEFT_WAITING, Client, Ending};
+use crate::pull_health::Part;
+use crate::pull_health::definition::{CLIENT_LEFT_WAITING, Client, Ending, Upstreams};
 
 /// A response is slow if its headers take this long.
 const SLOW_HEADERS: Duration = Duration::from_secs(5);
@@ -154,6 +155,12 @@ impl RunningStory {
         explain: fn(&axum::Error) -> Step,
     ) -> Response {
         self.response = Some((response.status(), cache, self.trace.elapsed()));
+        if response.status().is_success()
+            && self.request.operation == "manifest"
+            && let Some(image) = &self.request.image
+        {
+            self.log.pull_health.begin_pull(self.request.client, &image.repository);
+        }
 
         let length = response.headers().get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
         let has_body = self.method == Method::GET && length != Some(0) && !response.body().is_end_stream();
@@ -315,7 +322,7 @@ impl RunningStory {
         }
     }
 
-    fn ending(&self, duration: Duration) -> Ending {
+    fn ending(&self, steps: &[Step], duration: Duration) -> Ending {
         let client = match &self.principal {
             Some(principal) if principal.is_worker() => Client::Worker,
             _ if self.is_locked_out => Client::LockedOut,
@@ -324,22 +331,46 @@ impl RunningStory {
         };
 
         let is_at_fault = self.failure.is_some() || self.log.has_closed_connections() || self.is_left_waiting(duration);
-        Ending { client, method: self.method.clone(), is_cancelled: !self.is_complete && !is_at_fault }
+        let is_cancelled = !self.is_complete && !is_at_fault;
+        Ending {
+            client,
+            method: self.method.clone(),
+            is_cancelled,
+            may_fall_back: self.request.may_fall_back,
+            upstreams: self.upstreams(steps),
+        }
+    }
+
+    fn upstreams(&self, steps: &[Step]) -> Upstreams {
+        let snapshot = self.log.snapshots.current();
+        let registry = self.request.registry.and_then(|id| snapshot.registries.get(&id));
+        let linked = registry.iter().flat_map(|registry| &registry.upstreams).map(|view| view.upstream.id).collect();
+
+        let mut upstreams = Upstreams { linked, ..Upstreams::default() };
+        for candidate in self.candidates.iter().flat_map(Candidates::all) {
+            for view in &candidate.permit.registry().upstreams {
+                let name = Some(&view.upstream.settings.name);
+                upstreams.eligible.push(view.upstream.id);
+                if steps.iter().any(|step| step.kind == StepKind::NoAccess && step.upstream.as_ref() == name) {
+                    upstreams.denying.push(view.upstream.id);
+                }
+            }
+        }
+        upstreams
     }
 
     /// Counts the request if it is a failed pull, and stores its record.
     fn record(&self, mut story: Story, duration: Duration) {
-        if self.log.pull_health.follows_refusal(&story) {
-            return;
-        }
-
         // A client of another group must not be able to change a registry's statistics.
         let snapshot = self.log.snapshots.current();
         let registry = story.registry.and_then(|id| snapshot.registries.get(&id)).map(|view| &view.registry);
         let registry = registry.filter(|registry| Some(registry.group) == story.group).map(|registry| registry.id);
 
-        story.is_failed_pull = self.log.pull_health.add_problem(&story, &self.ending(duration), registry);
-        self.log.add(story);
+        let part = self.log.pull_health.add_problem(&story, &self.ending(&story.steps, duration), registry);
+        story.is_failed_pull = part == Some(Part::First);
+        if part != Some(Part::Aftermath) {
+            self.log.add(story);
+        }
     }
 
     fn route(&self) -> &'static str {

@@ -1,6 +1,7 @@
 //! Clients that send the requests of Docker, and what a gateway says about their pulls.
 
 use std::cell::Cell;
+use std::net::IpAddr;
 
 use reqwest::{Client, Method, Response, StatusCode};
 use roadstead_testkit::cluster::ADMIN_TOKEN;
@@ -27,6 +28,16 @@ impl Fleet {
         Self { url: url.to_owned(), admin_url: admin_url.to_owned(), client: http_client(), served: Cell::new(0) }
     }
 
+    /// Like [`Self::pull`], but each of these many machines pulls the images once, from an address of its own.
+    pub(crate) async fn pull_from(&self, machines: u8, token: &str, images: &[String], expected: u16) {
+        for number in 1..=machines {
+            let client = Client::builder().no_proxy().local_address(IpAddr::from([127, 1, 0, number]));
+            let machine = Self { client: client.build().unwrap(), ..Self::new(&self.url, &self.admin_url) };
+            machine.pull(token, images, 1, expected).await;
+            self.served.set(self.served.get() + machine.served.get());
+        }
+    }
+
     /// Pulls each image `times` times from the registry `all`, and asserts that every pull ends with `expected`. That is
     /// 0 if a response breaks off.
     pub(crate) async fn pull(&self, token: &str, images: &[String], times: usize, expected: u16) {
@@ -39,7 +50,7 @@ impl Fleet {
     }
 
     pub(crate) async fn pull_once(&self, token: &str, image: &str) -> reqwest::Result<StatusCode> {
-        let (repository, tag) = image.split_once(':').unwrap();
+        let (repository, tag) = image.split_once('@').or(image.split_once(':')).unwrap();
         let by_tag = format!("{repository}/manifests/{tag}");
         let head = self.send(Method::HEAD, token, &by_tag).await?;
         if head.status() != StatusCode::OK {

@@ -58,6 +58,20 @@ impl Company {
         self.fleet.pull(&self.token, images, times, expected).await;
     }
 
+    async fn pull_from(&self, machines: u8, images: &[String], expected: u16) {
+        self.fleet.pull_from(machines, &self.token, images, expected).await;
+    }
+
+    /// Pushes 20 new tags to the repositories that have been served, and returns their names.
+    fn push_commits(&self) -> Vec<String> {
+        let push = |commit: u64| {
+            let (repository, tag) = (format!("library/app{}", commit % 5), format!("commit-{commit}"));
+            self.hub.push(&repository, &tag, &Image::builder(200 + commit).layers(&[1000]).build());
+            format!("{repository}:{tag}")
+        };
+        (0..20).map(push).collect()
+    }
+
     fn restart(&mut self) {
         self.server.take().unwrap().stop();
         let server = self.sandbox.serve("--anonymous-pull false");
@@ -107,8 +121,78 @@ async fn a_recalled_image_that_many_jobs_request_pages_nobody() {
     let company = Company::start().await;
 
     company.sandbox.run("roadstead image recall library/app4:1 --reason 'steals credentials'");
-    company.pull(&apps(4..5), 200, 403).await;
-    company.pull(&apps(0..4), 2, 200).await;
+    for _ in 0..10 {
+        company.pull_from(20, &apps(4..5), 403).await;
+    }
+    company.pull(&apps(0..4), 5, 200).await;
+
+    company.assert_nobody_is_paged().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rule_that_ends_every_job_at_the_same_first_image_pages() {
+    let company = Company::start().await;
+
+    company.sandbox.run("roadstead rule create 'deny docker.io/library/app0' --yes");
+    company.pull_from(30, &apps(0..1), 403).await;
+
+    company.assert_pages("rule").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upstream_that_denies_access_to_its_repositories_pages_also_after_a_restart() {
+    let mut company = Company::start().await;
+    company.restart();
+    let new_tags = company.push_commits();
+
+    company.hub.set_faults([Fault::status(403, "DENIED").on_manifests()]);
+    company.pull(&new_tags, 1, 404).await;
+
+    company.assert_pages("not_found").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upstream_that_has_lost_the_layers_of_new_tags_pages() {
+    let company = Company::start().await;
+    let new_tags = company.push_commits();
+
+    company.hub.set_faults([Fault::status(404, "BLOB_UNKNOWN").on(Kind::BlobGet)]);
+    company.pull(&new_tags, 1, 404).await;
+
+    company.assert_pages("not_found").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_digest_that_has_never_existed_pages_nobody_but_an_unlinked_one_does() {
+    let company = Company::start().await;
+    let pinned = |seed| [format!("library/app0@{}", Image::builder(seed).layers(&[200_000]).build().digest())];
+    company.pull(&pinned(0), 1, 200).await;
+
+    company.pull_from(50, &pinned(999), 404).await;
+    company.assert_nobody_is_paged().await;
+
+    company.sandbox.run("roadstead upstream unlink hub --yes");
+    company.pull_from(20, &pinned(0), 404).await;
+    company.assert_pages("not_found").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn runners_that_pull_some_private_or_denied_images_from_the_origin_page_nobody() {
+    let company = Company::start().await;
+    company.sandbox.run("roadstead rule create 'deny docker.io/library/app3' --yes");
+    company.sandbox.run("roadstead rule create 'deny docker.io/library/app4' --yes");
+    company.hub.set_faults([Fault::status(403, "DENIED").in_repository("acme/private")]);
+
+    for (number, repository) in ["acme/private", "library/app3", "library/app4"].repeat(5).into_iter().enumerate() {
+        let image = Image::builder(number as u64).layers(&[10; 8]).build();
+        let send =
+            async |method, path| company.fleet.send(method, &company.token, &format!("{repository}/{path}")).await;
+        assert!(send(Method::HEAD, "manifests/1".to_owned()).await.unwrap().status().is_client_error());
+        for blob in image.blobs() {
+            send(Method::GET, format!("blobs/{}", blob.digest())).await.unwrap();
+        }
+    }
+    company.pull(&apps(0..3), 10, 200).await;
 
     company.assert_nobody_is_paged().await;
 }

@@ -6,7 +6,7 @@ use roadstead_synthetic::index::Index;
 use serde_json::{Value, json};
 
 use crate::support::api::ApiFixture;
-use crate::support::gateway::{eventually, manifest};
+use crate::support::gateway::{blob, eventually, manifest};
 
 /// Repository `a` has an index of two platforms as `multi`, and one image as `single`.
 async fn with_images() -> (ApiFixture, Index, Image) {
@@ -104,6 +104,30 @@ async fn signatures_and_warm_ups_are_no_pulls_and_a_missing_signature_is_no_fail
     api.request_manifests(&references.map(|reference| (Method::GET, reference))).await;
     assert_eq!(api.counts_after_all_requests().await["failed_pulls"], 0);
     assert_eq!(api.pulls_by_tag(1).await, json!({ "single": 1 }));
+}
+
+#[tokio::test]
+async fn a_pull_that_falls_back_to_the_origin_is_one_failure_or_one_refusal() {
+    let (api, index, _) = with_images().await;
+    let rules = json!({ "filters": [{ "effect": "deny", "image": "denied" }] });
+    assert_eq!(api.admin().patch("/api/v1/upstreams/1", rules).await.status, 200);
+    let platform = &index.images()[0];
+
+    for repository in ["private", "denied", "private", "denied"] {
+        api.gateway.request(Method::HEAD, &manifest(repository, "x"), &[]).await;
+        for digest in [index.digest(), platform.digest()] {
+            api.gateway.get(&manifest(repository, digest)).await;
+        }
+        for part in platform.blobs() {
+            assert!(api.gateway.get(&blob(repository, part.digest())).await.status.is_client_error());
+        }
+    }
+    api.request_manifests(&[(Method::GET, "single")]).await;
+
+    let counts = async || api.admin().get("/api/v1/traffic?step=total").await.body["periods"][0].take();
+    eventually("the last request is counted", async || counts().await["pulls"] == 1).await;
+    let counts = counts().await;
+    assert_eq!((&counts["failed_pulls"], &counts["refused_pulls"]), (&json!(2), &json!(2)));
 }
 
 #[tokio::test]
