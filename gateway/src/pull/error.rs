@@ -167,12 +167,15 @@ pub(super) enum Hint {
     /// An upstream was not asked, although others were. This is normal for most names.
     SkippedUpstream(String),
     MayBePrivate,
+    /// An index of the repository lists the manifest.
+    Listed,
 }
 
 impl Hint {
     fn text(&self) -> &str {
         match self {
             Self::Correction(text) | Self::SkippedUpstream(text) => text,
+            Self::Listed => "an index lists this manifest, so the upstream may have deleted it",
             Self::MayBePrivate => {
                 "if the image is private, Roadstead needs an upstream with an account that can read it, because it \
                  does not use the job's own login"

@@ -35,7 +35,7 @@ pub(crate) use self::authorizer::PullAuthorizer;
 pub(crate) use self::blob::BlobResponder;
 pub(crate) use self::client_limit::UnfinishedRequests;
 use self::client_limit::client_key;
-use self::error::{PullError, render};
+use self::error::{Hint, PullError, RequestedContent, render};
 pub(crate) use self::manifest::ManifestResponder;
 use self::metrics::PullMetrics;
 use self::not_found_hint::pull_error;
@@ -305,11 +305,20 @@ impl PullHandler {
         let (candidate, result) = self.resolver.candidates.run(candidates, Recheck::WhenDue, attempt).await;
         let mut answer = self.with_other_image(pull, candidates, candidate, result);
         if let Err(failure) = &mut answer
-            && let (PullError::Fetch { error, stale_limit, .. }, _) = &mut **failure
-            && error.is_upstreams()
-            && let Some(Reference::Tag(tag)) = candidate.manifest()
+            && let (PullError::Fetch { content: RequestedContent::Manifest, error, stale_limit, hints, .. }, _) =
+                &mut **failure
         {
-            *stale_limit = Box::pin(self.resolver.exceeded_stale_limit(&candidate.permit, &tag)).await;
+            // Adds what only the cache knows about the manifest.
+            let permit = &candidate.permit;
+            match candidate.manifest() {
+                Some(Reference::Tag(tag)) if error.is_upstreams() => {
+                    *stale_limit = Box::pin(self.resolver.exceeded_stale_limit(permit, &tag)).await;
+                }
+                Some(Reference::Digest(digest)) if self.resolver.is_known(permit, &digest) => {
+                    *hints = vec![Hint::Listed]
+                }
+                _ => {}
+            }
         }
         (candidate, answer)
     }

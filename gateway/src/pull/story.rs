@@ -100,8 +100,10 @@ impl<'a> PullStory<'a> {
         };
 
         for hint in hints {
-            if let Hint::SkippedUpstream(text) = hint {
-                running.trace().add_step(Step::new(StepKind::Routing, sentence(text)));
+            match hint {
+                Hint::SkippedUpstream(text) => running.trace().add_step(Step::new(StepKind::Routing, sentence(text))),
+                Hint::Listed => running.is_listed = true,
+                Hint::Correction(_) | Hint::MayBePrivate => {}
             }
         }
         let step = not_found_step(*content, hints, &running.trace().steps());

@@ -173,6 +173,11 @@ impl Resolver {
         Some(view.upstream.settings.stale_if_error)
     }
 
+    /// Whether a digest is cached for the repository, or listed by one of its manifests. Looks only in memory.
+    pub fn is_known(&self, permit: &Permit, digest: &Digest) -> bool {
+        self.tags.copies.metadata.knows(permit, digest)
+    }
+
     /// Predicts how a pull of a tag would be answered, without a request to any upstream.
     pub async fn forecast(&self, permit: &Permit, tag: &Tag) -> PullForecast {
         self.tags.forecast(permit, tag).await

@@ -23,6 +23,8 @@ pub(crate) struct Ending {
     pub(crate) is_cancelled: bool,
     /// Whether the client may go on to pull from the origin.
     pub(crate) may_fall_back: bool,
+    /// Whether an index that was served lists the requested manifest.
+    pub(crate) is_listed: bool,
     pub(crate) upstreams: Upstreams,
 }
 
@@ -102,6 +104,7 @@ mod tests {
             method: Method::GET,
             is_cancelled: false,
             may_fall_back: false,
+            is_listed: false,
             upstreams: Upstreams::default(),
         }
     }

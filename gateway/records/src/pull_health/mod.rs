@@ -91,7 +91,7 @@ impl PullHealth {
             return is_aftermath.then_some(Part::Aftermath);
         }
 
-        let failure = Failure::of(story, || self.served_images.is_lost(story, &ending.upstreams));
+        let failure = Failure::of(story, || ending.is_listed || self.served_images.is_lost(story, &ending.upstreams));
         let part = self.open_pulls.add(&request(failure != Failure::NeverServed));
         if part != Part::First {
             return Some(part);

@@ -98,10 +98,9 @@ impl Attempt {
         self.reference == other.reference && self.is_blob == other.is_blob
     }
 
-    /// Whether the failure of `later` can follow from this one. A harmless failure, such as that of a build cache, must
-    /// not hide a symptom.
+    /// Whether the failure of `later` can follow from this one.
     fn explains(&self, later: &Self) -> bool {
-        (later.cause == self.cause || later.cause == Cause::NotFound) && (self.is_symptom || !later.is_symptom)
+        later.cause == self.cause || later.cause == Cause::NotFound
     }
 
     /// Whether the client has sent `later` only because this request has failed. It is pulling the image from the
@@ -160,7 +159,8 @@ impl Attempts {
         }
 
         let is_pulled_again = self.0.iter().any(|earlier| earlier.has_target_of(new));
-        let is_explained = self.0.iter().any(|earlier| earlier.explains(new));
+        // A harmless failure, such as that of a build cache, must not hide a symptom.
+        let is_explained = self.0.iter().any(|earlier| earlier.explains(new) && earlier.is_symptom >= new.is_symptom);
         if is_explained && !is_pulled_again { Part::Further } else { Part::First }
     }
 }
@@ -227,6 +227,7 @@ mod tests {
             method: words[0].parse().unwrap(),
             is_cancelled: false,
             may_fall_back: words.contains(&"fallback"),
+            is_listed: false,
             upstreams: Upstreams::default(),
         };
         pulls.add(&Request { story: &story, ending: &ending, is_symptom: status != 404 || words.contains(&"lost"), at })
@@ -257,7 +258,7 @@ mod tests {
             ("GET manifest a 404 fallback", Aftermath),
             (&referrers, Aftermath),
             ("GET blob b 404 fallback", Aftermath),
-            ("GET blob b 404 fallback", Aftermath),
+            ("GET blob c 404 lost fallback", Aftermath),
         ];
         assert_parts(&[pull, pull].concat());
     }
@@ -275,12 +276,13 @@ mod tests {
     fn each_pull_by_digest_counts() {
         let of_containerd = [("HEAD manifest a 403", First), ("GET blob a 404", Aftermath)];
         assert_parts(&[of_containerd, of_containerd].concat());
+        assert_parts(&[("HEAD manifest a 404", First), ("GET blob a 404 lost", Aftermath)]);
         assert_parts(&[("GET manifest a 403", First), ("GET manifest a 403", First)]);
     }
 
     #[test]
     fn a_missing_build_cache_hides_neither_a_lost_layer_nor_an_error() {
-        assert_parts(&[("HEAD manifest cache 404", First), ("GET blob a 404 lost fallback", First)]);
+        assert_parts(&[("HEAD manifest cache 404", First), ("GET blob a 404 lost", First)]);
         assert_parts(&[("HEAD manifest cache 404", First), ("GET blob a 502 fallback", First)]);
     }
 

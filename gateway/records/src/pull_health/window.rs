@@ -54,7 +54,9 @@ impl Failure {
             return Self::NeverServed;
         }
 
-        match (cause, story.repository.clone()) {
+        // `node` and `library/node` are one repository.
+        let repository = story.repository.as_ref().map(|name| name.official().unwrap_or_else(|| name.clone()));
+        match (cause, repository) {
             (Cause::SignIn, _) | (_, None) => Self::Other(cause),
             (_, Some(repository)) => Self::OfImage { cause, repository, client: story.client },
         }
@@ -270,6 +272,16 @@ mod tests {
             assert_eq!(tally.is_failing(), expected, "{case}");
             assert_eq!((tally.served, tally.failed), (served, burst.pulls.into()), "{case}");
         }
+    }
+
+    #[test]
+    fn the_short_and_the_full_name_of_an_official_image_are_one_repository() {
+        let failure = |name: &str| {
+            let story = Story { repository: name.parse().ok(), ..Story::sample("a", Timestamp(0)) };
+            Failure::of(&story, || true)
+        };
+
+        assert_eq!(failure("node"), failure("library/node"));
     }
 
     #[test]

@@ -61,6 +61,8 @@ pub struct RunningStory {
     /// The client's identity. `None` if its credentials are not valid.
     pub principal: Option<Principal>,
     pub candidates: Option<Candidates>,
+    /// Whether the requested manifest was not found, although an index of the repository lists it.
+    pub is_listed: bool,
     /// The status of the response, its cache status, and the time from the request to the response headers.
     response: Option<(StatusCode, &'static str, Duration)>,
     failure: Option<Step>,
@@ -99,6 +101,7 @@ impl RunningStory {
             url,
             principal: None,
             candidates: None,
+            is_listed: false,
             response: None,
             failure: None,
             is_locked_out: false,
@@ -337,6 +340,7 @@ impl RunningStory {
             method: self.method.clone(),
             is_cancelled,
             may_fall_back: self.request.may_fall_back,
+            is_listed: self.is_listed,
             upstreams: self.upstreams(steps),
         }
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use reqwest::{Method, StatusCode};
 use roadstead_synthetic::image::Image;
+use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::{Config, Effect, Fault, Kind, Upstream};
 use roadstead_testkit::cluster::ADMIN_TOKEN;
 use roadstead_testkit::{Roadstead, Sandbox};
@@ -158,6 +159,23 @@ async fn an_upstream_that_has_lost_the_layers_of_new_tags_pages() {
 
     company.hub.set_faults([Fault::status(404, "BLOB_UNKNOWN").on(Kind::BlobGet)]);
     company.pull(&new_tags, 1, 404).await;
+
+    company.assert_pages("not_found").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upstream_that_has_lost_the_platforms_of_new_tags_pages() {
+    let company = Company::start().await;
+
+    for commit in 0..20 {
+        let repository = format!("library/app{}", commit % 5);
+        let index = Index::of_platforms(300 + commit, &[("linux", "amd64")], &[1000]);
+        company.hub.push(&repository, &format!("commit-{commit}"), index.manifest());
+        for (reference, expected) in [(&*format!("commit-{commit}"), 200), (index.images()[0].digest(), 404)] {
+            let path = format!("{repository}/manifests/{reference}");
+            assert_eq!(company.fleet.send(Method::GET, &company.token, &path).await.unwrap().status(), expected);
+        }
+    }
 
     company.assert_pages("not_found").await;
 }
