@@ -21,7 +21,7 @@ const HEADERS: usize = 14;
 #[derive(Debug, Clone)]
 pub struct ContentHeaders(Arc<HeaderValues>);
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct HeaderValues {
     etag: HeaderValue,
     media_type: HeaderValue,
@@ -48,6 +48,13 @@ impl ContentHeaders {
         }
 
         Self(Arc::new(HeaderValues { etag, media_type, headers }))
+    }
+
+    /// Frees the unused room for further headers, about 2 kB. Use this for headers that are cached.
+    #[must_use]
+    pub fn shrunk(self) -> Self {
+        // `HeaderMap` has no `shrink_to_fit`, but its clone allocates only the entries that are in use.
+        Self(Arc::new(HeaderValues::clone(&self.0)))
     }
 
     /// The headers for a response that serves the whole manifest or blob from the cache.

@@ -70,8 +70,8 @@ pub struct Manifests {
     pub memory: ManifestMemory,
 }
 
-/// Bytes of memory that a cached manifest uses besides its content.
-const CACHE_OVERHEAD: u32 = 600;
+/// Bytes of memory that a cached manifest uses besides its content, mostly for its response headers.
+const CACHE_OVERHEAD: u32 = 2048;
 
 /// The manifests in memory, by digest. All repositories share an entry. The media type and `created_at` can differ
 /// between repositories, so each lookup sets them on its own copy of the entry.
@@ -80,7 +80,8 @@ pub struct ManifestMemory(Cache<Digest, Manifest>);
 impl ManifestMemory {
     pub fn new(bytes: u64) -> Self {
         let weigh = |_: &Digest, manifest: &Manifest| {
-            let size = manifest.bytes.len() + size_of_val(manifest.traits.platforms.as_slice());
+            let listed = manifest.traits.platforms.capacity() + manifest.traits.inner_indexes.capacity();
+            let size = manifest.bytes.len() + listed * size_of::<Digest>();
             u32::try_from(size).unwrap_or(u32::MAX).saturating_add(CACHE_OVERHEAD)
         };
         Self(Cache::weighed(bytes, weigh))
@@ -88,6 +89,16 @@ impl ManifestMemory {
 
     pub(crate) fn traits(&self, digest: &Digest) -> Option<Arc<ManifestTraits>> {
         Some(self.0.get(digest)?.traits)
+    }
+
+    fn keep(&self, digest: Digest, access: &ContentAccess, bytes: Bytes) -> Manifest {
+        let size = Some(bytes.len() as u64);
+        let content_headers = ContentHeaders::of(&digest, access.media_type.as_str(), size).shrunk();
+        let is_image = manifest::is_image(&bytes);
+        let traits = Arc::new(manifest_traits::of(&digest, &bytes));
+        let manifest = Manifest { digest, bytes, content_headers, is_image, traits, created_at: access.created_at };
+        self.0.insert(digest, manifest.clone());
+        manifest
     }
 }
 
@@ -126,7 +137,7 @@ impl Manifests {
 
         let bytes = self.load_stored(digest, known).await?;
         self.metadata.insert_manifest(view, repository, digest, &manifest::children(&bytes));
-        Some(self.keep_in_memory(*digest, &known.access, bytes))
+        Some(self.memory.keep(*digest, &known.access, bytes))
     }
 
     /// A manifest that the repository has access to, if it is in memory. Unlike [`Manifests::load`], this never reads
@@ -146,15 +157,6 @@ impl Manifests {
             manifest.content_headers = ContentHeaders::of(digest, media_type, Some(manifest.bytes.len() as u64));
         }
         Some(manifest)
-    }
-
-    fn keep_in_memory(&self, digest: Digest, access: &ContentAccess, bytes: Bytes) -> Manifest {
-        let content_headers = ContentHeaders::of(&digest, access.media_type.as_str(), Some(bytes.len() as u64));
-        let is_image = manifest::is_image(&bytes);
-        let traits = Arc::new(manifest_traits::of(&digest, &bytes));
-        let manifest = Manifest { digest, bytes, content_headers, is_image, traits, created_at: access.created_at };
-        self.memory.0.insert(digest, manifest.clone());
-        manifest
     }
 
     async fn load_stored(&self, digest: &Digest, known: &AccessibleContent) -> Option<Bytes> {
@@ -220,7 +222,7 @@ impl Manifests {
         metadata.insert_manifest(view, repository, digest, &children);
         let content = AccessibleContent { access: access.clone(), location: None };
         metadata.insert_if_current(generation, view, repository, digest, content);
-        let manifest = self.keep_in_memory(*digest, &access, bytes.clone());
+        let manifest = self.memory.keep(*digest, &access, bytes.clone());
 
         // `Revision(0)` and `FencingToken(0)` are placeholders. `store_copy` replaces both with values from the lease
         // that it acquires.
@@ -427,7 +429,7 @@ impl ManifestRequest<'_> {
 
         let repository = &entry.repository;
         let accessible = AccessibleContent { access: recorder.access(&target, &content), location: None };
-        let manifest = manifests.keep_in_memory(fetched.digest, &accessible.access, fetched.bytes.clone());
+        let manifest = manifests.memory.keep(fetched.digest, &accessible.access, fetched.bytes.clone());
         metadata.insert_manifest(view, repository, &fetched.digest, &content.children);
         metadata.insert_if_current(generation, view, repository, &fetched.digest, accessible);
 
@@ -438,5 +440,50 @@ impl ManifestRequest<'_> {
             supersedes,
         );
         Ok(UpstreamAnswer::Here(manifest))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use roadstead_proto::epoch::Epoch;
+    use serde_json::json;
+
+    use super::*;
+
+    const INDEX: &str = "application/vnd.oci.image.index.v1+json";
+    const IMAGE: &str = "application/vnd.oci.image.manifest.v1+json";
+
+    fn keep_index(memory: &ManifestMemory, build: u32, platforms: u32) {
+        let digests = (0..platforms).map(|platform| Digest::sha256(format!("{build}/{platform}").as_bytes()));
+        let listed: Vec<_> =
+            digests.map(|digest| json!({"mediaType": IMAGE, "digest": digest.to_string(), "size": 1000})).collect();
+        let index = json!({"schemaVersion": 2, "mediaType": INDEX, "manifests": listed}).to_string();
+
+        let access = ContentAccess {
+            size: index.len() as u64,
+            media_type: INDEX.parse().unwrap(),
+            kind: ContentKind::Manifest,
+            created_at: Timestamp(1),
+            create_revision: Revision(1),
+            upstream_epoch: Epoch(1),
+        };
+        memory.keep(Digest::sha256(index.as_bytes()), &access, Bytes::copy_from_slice(index.as_bytes()));
+    }
+
+    #[test]
+    fn manifests_take_no_more_memory_than_their_limit() {
+        const LIMIT: i64 = 1 << 20;
+
+        for platforms in [1, 17] {
+            let memory = ManifestMemory::new(LIMIT as u64);
+            let allocated = allocation_counter::measure(|| {
+                for build in 0..1000 {
+                    keep_index(&memory, build, platforms);
+                }
+            });
+
+            let bytes = allocated.bytes_current;
+            assert!((LIMIT / 2..LIMIT).contains(&bytes), "{bytes} bytes for indexes of {platforms} platforms");
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 use roadstead_metadata::snapshot::UpstreamCredentials;
 use roadstead_proto::clock::ManualClock;
-use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::configuration::registry::{GroupId, RegistryId};
 use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings};
 use roadstead_proto::epoch::{FencingToken, Revision};
 use roadstead_proto::image::media_type::MediaType;
@@ -43,6 +43,33 @@ fn an_object_whose_read_has_timed_out_is_not_read_for_a_while() {
     }
     clock.advance(std::time::Duration::from_secs(15));
     assert!(!failures.is_silent(&object));
+}
+
+/// The caches of rows limit only their number, so the sizing guide depends on the size of each.
+#[test]
+fn the_rows_of_a_build_take_little_memory() {
+    const BUILDS: i64 = 1000;
+    let (cache, view) = (metadata_cache(), view());
+    let repository: RepositoryName = "shop/app".parse().unwrap();
+    let absence = Absence { upstream: view.upstream.id, asked_at: NOW, times: 1 };
+    let media_type: MediaType = "application/vnd.oci.image.manifest.v1+json".parse().unwrap();
+
+    let tags = allocation_counter::measure(|| {
+        for build in 0..BUILDS {
+            let tag = cache.tag(&view, &repository, &format!("build-{build}").parse().unwrap());
+            tag.set_absence(RegistryId(1), absence, Revision(1));
+        }
+    });
+    let platforms = allocation_counter::measure(|| {
+        for build in 0..BUILDS {
+            let digest = Digest::sha256(&build.to_be_bytes());
+            let platform = Descriptor { digest, size: 1, media_type: media_type.clone(), kind: ContentKind::Manifest };
+            cache.insert_manifest(&view, &repository, &Digest::sha256(b"index"), &[platform]);
+        }
+    });
+
+    let (tag, platform) = (tags.bytes_current / BUILDS, platforms.bytes_current / BUILDS);
+    assert!(tag < 600 && platform < 700, "a tag takes {tag} bytes, and a platform of an index {platform}");
 }
 
 #[test]

@@ -37,7 +37,7 @@ pub use self::tags::{CachedTag, TagAnswers};
 use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_metadata::snapshot::UpstreamView;
 
-/// Capacity of each in-memory cache of metadata rows. A row takes about 300 bytes.
+/// Capacity of each in-memory cache of metadata rows. A tag takes about 800 bytes, and other rows up to 500.
 const METADATA_ROWS_IN_MEMORY: u64 = 100_000;
 
 /// The most indexes that are remembered for one manifest. The metadata knows the others.
@@ -60,7 +60,7 @@ pub struct MetadataCache {
     descriptors: Cache<ContentKey, Descriptor>,
     /// The indexes that list a manifest, the most recently loaded one first. They let a gateway admit the platforms of an
     /// index without the metadata. An index always lists the same manifests, so these entries never become invalid.
-    indexes: Cache<(UpstreamId, RepositoryName, Digest), Vec<Digest>>,
+    indexes: Cache<(UpstreamId, RepositoryName, Digest), Box<[Digest]>>,
     tags: Cache<(UpstreamId, RepositoryName, Tag), CachedTag>,
     /// Recent "not found" responses and faults of upstreams.
     pub failures: RecentFailures,
@@ -242,13 +242,13 @@ impl MetadataCache {
             indexes.retain(|index| index != manifest);
             indexes.insert(0, *manifest);
             indexes.truncate(INDEXES_IN_MEMORY);
-            self.indexes.insert((view.upstream.id, repository.clone(), child.digest), indexes);
+            self.indexes.insert((view.upstream.id, repository.clone(), child.digest), indexes.as_slice().into());
         }
     }
 
     /// The indexes of the repository that list a manifest, as far as this gateway has loaded them.
     pub fn indexes(&self, view: &UpstreamView, repository: &RepositoryName, digest: Digest) -> Vec<Digest> {
-        self.indexes.get(&(view.upstream.id, repository.clone(), digest)).unwrap_or_default()
+        self.indexes.get(&(view.upstream.id, repository.clone(), digest)).unwrap_or_default().into_vec()
     }
 
     /// Reads the rows of a digest from the metadata, for all upstreams of a permit at once.

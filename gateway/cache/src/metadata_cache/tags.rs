@@ -5,7 +5,6 @@
 //! has in memory until it expires. If the new manifest is not stored within a second, the tag is recorded without it.
 //! Other gateways then ask the upstream, and fail rather than serve the older image.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
@@ -40,10 +39,24 @@ struct SharedTag {
     /// The answer is not kept in `entry`, because an `entry` means that this upstream has served the tag. The next
     /// upstreams would then not be asked for the signature.
     missing: Option<Epoch>,
-    registries: BTreeMap<RegistryId, InRegistry>,
+    /// Usually one registry. A map would allocate room for many, which would double the memory of a tag.
+    registries: Vec<(RegistryId, InRegistry)>,
 }
 
 impl SharedTag {
+    fn position_of(&self, registry: RegistryId) -> Option<usize> {
+        self.registries.iter().position(|(id, _)| *id == registry)
+    }
+
+    fn in_registry_mut(&mut self, registry: RegistryId) -> &mut InRegistry {
+        let position = self.position_of(registry).unwrap_or(self.registries.len());
+        if position == self.registries.len() {
+            self.registries.reserve_exact(1);
+            self.registries.push((registry, InRegistry::default()));
+        }
+        &mut self.registries[position].1
+    }
+
     fn latest_entry(&self) -> Option<TagEntry> {
         let mut entry = self.entry.clone()?;
         if let Some(reconfirmed_at) = self.reconfirmed_at {
@@ -112,7 +125,8 @@ impl CachedTag {
 
     pub fn get(&self, registry: RegistryId) -> TagAnswers {
         let shared = self.0.read();
-        let InRegistry { absence, served } = shared.registries.get(&registry).copied().unwrap_or_default();
+        let in_registry = shared.position_of(registry).map(|position| shared.registries[position].1);
+        let InRegistry { absence, served } = in_registry.unwrap_or_default();
         TagAnswers { entry: shared.latest_entry(), absence, served }
     }
 
@@ -195,12 +209,12 @@ impl CachedTag {
     /// upstream for the tag.
     pub fn set_served(&self, registry: &Registry) -> bool {
         let mut shared = self.0.write();
-        let in_registry = shared.registries.entry(registry.id).or_default();
+        let in_registry = shared.in_registry_mut(registry.id);
         let before = in_registry.served.replace(registry.routing);
         before != Some(registry.routing)
     }
 
     pub fn set_absence(&self, registry: RegistryId, absence: Absence, routing: Revision) {
-        self.0.write().registries.entry(registry).or_default().absence = Some((absence, routing));
+        self.0.write().in_registry_mut(registry).absence = Some((absence, routing));
     }
 }
