@@ -54,6 +54,7 @@ pub(crate) const LOGGED: &str = "logged";
 
 /// The page cache size of `log.redb`. It is small, because only the end of the raft log is read, to apply and to
 /// replicate it.
-pub(crate) const LOG_CACHE_BYTES: usize = 32 << 20;
-/// Page cache of `state.redb`, for the rows that pulls read.
-pub(crate) const STATE_CACHE_BYTES: usize = 128 << 20;
+pub(crate) const LOG_CACHE_BYTES: usize = 8 << 20;
+/// Page cache of `state.redb`, for the rows that pulls read. Both caches fill with whatever is written, and take a quarter
+/// more than their size, because the allocator rounds up each page. The kernel caches the rest of the file.
+pub(crate) const STATE_CACHE_BYTES: usize = 64 << 20;
