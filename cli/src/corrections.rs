@@ -52,7 +52,9 @@ fn advice(error: &clap::Error, program: &Command, words: &[String]) -> Option<St
         ),
         ("team update", "--add" | "--add-member") if is_unknown => guess.change_member("add-member", argument),
         ("team update", "--remove" | "--remove-member") if is_unknown => guess.change_member("remove-member", argument),
-        ("image list", "--held") if is_unknown => "To list the held images, run:\n\n  roadstead image held".to_owned(),
+        ("image list", "--held") if is_unknown => {
+            "To list the withheld images, run:\n\n  roadstead image withheld".to_owned()
+        }
         ("rule create" | "rule try" | "rule update", _) if is_about_rule => RULE_SYNTAX.to_owned(),
         _ => return None,
     };
@@ -196,7 +198,7 @@ mod tests {
             ("upstream remove hub --registry ci", "upstream unlink hub --registry ci"),
             ("team edit shop --add acme/*", "team add-member shop 'acme/*'"),
             ("team update shop --remove a --group b", "team remove-member shop a --group b"),
-            ("image list --held", "image held"),
+            ("image list --held", "image withheld"),
             ("image rollback node:22", "image pin --reason TEXT node:22"),
             ("image unblock node:22", "image recall --undo node:22"),
             ("cache warm node:22", "image warm node:22"),

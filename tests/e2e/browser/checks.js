@@ -65,14 +65,14 @@ async function story({ newPage, inspect, step }) {
   });
 
   await step("the held tag is released, and the release is undone", async () => {
-    await tab("Held images");
+    await tab("Withheld images");
     await reloadUntil("Pulls fail.");
-    await inspect(page, "policy-held");
+    await inspect(page, "policy-withheld");
     await click(/^Release/);
     await page.getByLabel("Reason").fill("Verified by hand");
     await inspect(page, "policy-release");
     await click("Release image");
-    await text("No images are held");
+    await text("No images are withheld");
     assert.equal(pullStatus(), "200");
 
     await tab("Recalls");

@@ -58,7 +58,7 @@ async fn a_recall_without_a_hold_says_so_and_leaves_nothing_to_accept() {
 async fn accept_lists_the_waiting_images_and_needs_confirmation() {
     let (console, waiting) = with_waiting_image().await;
     assert!(console.does(&["image", "history", IMAGE]).contains("current, waiting for"));
-    console.until(|| console.does(&["image", "held"]).contains("it is poisoned")).await;
+    console.until(|| console.does(&["image", "withheld"]).contains("it is poisoned")).await;
 
     let unconfirmed = console.fails(1, &["image", "accept", &console.env.full_name(REPOSITORY)]);
     for expected in ["it is poisoned", &waiting, "--yes"] {

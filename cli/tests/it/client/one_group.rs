@@ -51,7 +51,7 @@ async fn everyday_commands_mention_groups_only_once_there_are_two() {
     console.env.write("rules.toml", RULES);
     let digest = console.env.image.digest();
 
-    assert_no_groups(&console, 0, &["rule list", "team list", "webhook list", "check list", "image held"]);
+    assert_no_groups(&console, 0, &["rule list", "team list", "webhook list", "check list", "image withheld"]);
     let added = console.does(&["rule", "create", "deny **/old", "--yes"]);
     assert!(!mentions_groups(&added), "{added}");
 

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::browser::Browser;
 use crate::test_env::{REPOSITORY, TAG, TestEnv};
 
-const HELD: &str = "/ui/policy/held";
+const WITHHELD: &str = "/ui/policy/withheld";
 const CHECKS: &str = "/ui/policy/checks";
 const RECALLS: &str = "/ui/policy/recalls";
 
@@ -36,7 +36,7 @@ async fn each_empty_tab_explains_itself_and_offers_changes_only_to_maintainers()
 
     for (tab, text) in [
         ("/ui/policy", "No rules yet"),
-        (HELD, "No images are held"),
+        (WITHHELD, "No images are withheld"),
         (CHECKS, "No checks are required"),
         (RECALLS, "No recalls or releases"),
     ] {
@@ -62,15 +62,15 @@ async fn a_tag_that_waits_for_a_check_is_listed_and_released() {
     require_check(&admin).await;
     assert!(admin.open(CHECKS).await.html.contains("roadstead check run signed"));
 
-    until_it_shows(&admin, HELD, "Must pass “signed”.").await;
-    assert!(admin.open(&format!("{HELD}?state=recalled")).await.html.contains("No held images match"));
+    until_it_shows(&admin, WITHHELD, "Must pass “signed”.").await;
+    assert!(admin.open(&format!("{WITHHELD}?state=recalled")).await.html.contains("No withheld images match"));
     let reader = Browser::with_role(&env, &roadstead, "reader").await;
-    assert!(!reader.open(HELD).await.html.contains("/ui/policy/held/release"));
+    assert!(!reader.open(WITHHELD).await.html.contains("/ui/policy/withheld/release"));
 
-    let release = format!("{HELD}/release?image={}@{}", env.full_name(REPOSITORY), env.image.digest());
+    let release = format!("{WITHHELD}/release?image={}@{}", env.full_name(REPOSITORY), env.image.digest());
     assert_eq!(reader.send(&release, &[]).await.status, 403);
-    assert_eq!(admin.send(&release, &[("reason", "verified by hand")]).await.location, HELD);
-    assert!(admin.open(HELD).await.html.contains("No images are held"));
+    assert_eq!(admin.send(&release, &[("reason", "verified by hand")]).await.location, WITHHELD);
+    assert!(admin.open(WITHHELD).await.html.contains("No images are withheld"));
     assert!(admin.open(RECALLS).await.html.contains("verified by hand"));
     env.pull(&roadstead, TAG).await;
 }

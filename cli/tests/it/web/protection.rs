@@ -17,7 +17,7 @@ const PAGES: [&str; 22] = [
     "/ui/upstreams/1",
     "/ui/images",
     "/ui/policy",
-    "/ui/policy/held",
+    "/ui/policy/withheld",
     "/ui/policy/checks",
     "/ui/policy/recalls",
     "/ui/policy/rule",

@@ -33,7 +33,7 @@ pub(super) fn routes() -> Vec<Route> {
         reports::machines::routes(),
         policy::decisions::routes(),
         policy::checks::routes(),
-        policy::held::routes(),
+        policy::withheld::routes(),
         policy::holds::routes(),
         settings::webhooks::routes(),
         settings::registries::routes(),

@@ -143,7 +143,7 @@ impl ApiFixture {
         let name = json!({ "name": format!("n{number}") });
         match endpoint.id {
             "listRegistriesV4" | "listUpstreamsV4" | "showGroup" | "listGroupRules" | "listTeams" | "listDecisions"
-            | "listChecks" | "listCheckQueues" | "listHeldTags" | "listHolds" | "listWebhooks" => of(group, None),
+            | "listChecks" | "listCheckQueues" | "listWithheldTags" | "listHolds" | "listWebhooks" => of(group, None),
             "claimCheck" => Case::new(Scope::Check, plain, Some(json!({ "check": "signed" }))),
             "reportCheck" => {
                 Case::new(Scope::Check, plain, Some(json!({ "name": "a", "digest": "b", "has_passed": true })))

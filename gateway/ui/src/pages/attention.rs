@@ -104,7 +104,7 @@ fn action(visit: &Visit, item: &AttentionItem) -> Option<Action> {
         AttentionKind::WorkerSilent | AttentionKind::ChecksDelayed => {
             ("View checks", format!("/ui/policy/checks?group={group}"))
         }
-        AttentionKind::TagsStuck => ("View held images", format!("/ui/policy/held?group={group}")),
+        AttentionKind::TagsStuck => ("View withheld images", format!("/ui/policy/withheld?group={group}")),
         AttentionKind::WebhookFailing => ("View webhooks", format!("/ui/settings/webhooks?group={group}")),
         AttentionKind::CertificateExpiring if subject.id.is_some() => ("View upstream", upstream),
         AttentionKind::CertificateExpiring => ("View certificates", "/ui/cluster#certificates".to_owned()),

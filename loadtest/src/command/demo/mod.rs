@@ -183,7 +183,7 @@ To try the command line, run this in another terminal:
 
   export ROADSTEAD_URL={url} ROADSTEAD_TOKEN={admin}
   roadstead() {{ {program} \"$@\"; }}
-  roadstead image held
+  roadstead image withheld
 
 Press Ctrl-C to stop the demo and delete its data in {directory}.",
         link = link.split_whitespace().find(|word| word.starts_with("http")).unwrap_or_default(),

@@ -13,15 +13,15 @@ use crate::{
     CacheEntryQuery, Caller, CheckClaim, CheckFilter, CheckHeartbeat, CheckQueue, CheckReport, CheckResult, CheckTask,
     CleanupPolicy, CleanupPolicySpec, Cluster, ConnectionTest, ConnectionTestFields, DecisionEffects, DigestDecision,
     Expiry, Explanation, ExplanationQuery, FilterList, FullRegistry, FullUpstream, Garbage, GarbageFields, GitLab,
-    GitLabChange, Group, GroupName, GroupQuery, GroupSpec, HeldQuery, HeldTags, HoldsQuery, IdentityProvider,
-    IdentityProviderSpec, ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageQuery, Images, Link, LinkPosition,
-    LoginToken, Machines, NewToken, PullLimitUse, Pulled, PulledQuery, Pullers, PullersQuery, PurgedImage, Recall,
-    Record, Refusals, RegistryFields, RegistrySpec, Release, RepositoryHold, Resealed, Revocation, RotateToken,
-    RotatedToken, Rule, RuleChange, RuleTrial, RuleTrialQuery, Savings, SavingsQuery, ScheduledWarmUp, Scrub, Secrets,
-    SharedLinkFields, SignInRule, SignInRuleSpec, SigningKey, Storage, StorageQuery, StoredBackup, Teams, TeamsChange,
-    Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery, UndoDecisions, UnlinkedUpstreamFields, UpstreamOrder,
-    UpstreamSpec, Usage, UsageQuery, VoidChecks, VoidedChecks, WarmUpFields, WarmUpSpec, WarmedImage, Webhook,
-    WebhookChange, WebhookName, WebhookSecret, WebhookSpec, Why, WhyQuery,
+    GitLabChange, Group, GroupName, GroupQuery, GroupSpec, HoldsQuery, IdentityProvider, IdentityProviderSpec,
+    ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageQuery, Images, Link, LinkPosition, LoginToken, Machines,
+    NewToken, PullLimitUse, Pulled, PulledQuery, Pullers, PullersQuery, PurgedImage, Recall, Record, Refusals,
+    RegistryFields, RegistrySpec, Release, RepositoryHold, Resealed, Revocation, RotateToken, RotatedToken, Rule,
+    RuleChange, RuleTrial, RuleTrialQuery, Savings, SavingsQuery, ScheduledWarmUp, Scrub, Secrets, SharedLinkFields,
+    SignInRule, SignInRuleSpec, SigningKey, Storage, StorageQuery, StoredBackup, Teams, TeamsChange, Token, TokenSpec,
+    Traffic, TrafficFilter, TrafficQuery, UndoDecisions, UnlinkedUpstreamFields, UpstreamOrder, UpstreamSpec, Usage,
+    UsageQuery, VoidChecks, VoidedChecks, WarmUpFields, WarmUpSpec, WarmedImage, Webhook, WebhookChange, WebhookName,
+    WebhookSecret, WebhookSpec, Why, WhyQuery, WithheldQuery, WithheldTags,
 };
 
 // Groups, and the caller.
@@ -154,9 +154,12 @@ pub const LIST_TEAMS: Endpoint<GroupName, (), Teams> =
     Endpoint::get("listTeams", "/api/v1/groups/{id}/teams", "List the teams of a group");
 pub const CHANGE_TEAMS: Endpoint<GroupName, TeamsChange, Teams> =
     Endpoint::patch("changeTeams", "/api/v1/groups/{id}/teams", "Add, replace or delete teams of a group");
-pub const LIST_HELD_TAGS: Endpoint<GroupName, HeldQuery, HeldTags> =
-    Endpoint::get("listHeldTags", "/api/v1/groups/{id}/held", "List the tags in use whose newest digest is not served")
-        .paginated();
+pub const LIST_WITHHELD_TAGS: Endpoint<GroupName, WithheldQuery, WithheldTags> = Endpoint::get(
+    "listWithheldTags",
+    "/api/v1/groups/{id}/withheld",
+    "List the tags in use whose newest digest is not served",
+)
+.paginated();
 pub const LIST_DECISIONS: Endpoint<GroupName, (), Vec<DigestDecision>> =
     Endpoint::get("listDecisions", "/api/v1/groups/{id}/decisions", "List the recalled and released digests")
         .paginated();

@@ -6,13 +6,13 @@ mod delete;
 mod digests;
 mod discovery;
 mod explain;
-mod held;
 mod list;
 mod recall;
 mod release;
 mod tag;
 pub(super) mod warm;
 mod who;
+mod withheld;
 
 use roadstead_cli_common::api::Api;
 
@@ -58,7 +58,7 @@ pub enum Command {
     /// Remove a tag's pin
     Unpin(tag::Image),
     /// List the tags in use whose newest image is not served, and why
-    Held(held::HeldFlags),
+    Withheld(withheld::WithheldFlags),
     /// Serve an image that waits for a cooldown, check or acceptance; also lists and undoes releases
     Release(release::Flags),
     #[command(about = "Download images before a client pulls them", long_about = warm::LONG_ABOUT)]
@@ -79,7 +79,7 @@ pub enum Command {
 pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Result<()> {
     match command {
         Command::List(flags) => list::list(api, flags).await.map(say),
-        Command::Held(flags) => held::list(api, flags).await.map(say),
+        Command::Withheld(flags) => withheld::list(api, flags).await.map(say),
         Command::Explain { image, registry, team } => explain::run(api, image.join(" "), registry, team).await.map(say),
         Command::Who(flags) => who::run(api, flags, say).await,
         Command::Pulled(flags) => who::pulled(api, flags).await.map(say),

@@ -2,7 +2,7 @@
 
 pub(crate) mod checks;
 pub(crate) mod decisions;
-pub(crate) mod held;
 pub(crate) mod holds;
 pub(crate) mod rules;
 pub(crate) mod trials;
+pub(crate) mod withheld;

@@ -265,7 +265,7 @@ impl Cluster {
         self.flush_usage().await;
         self.synchronize().await;
 
-        let page = self.api.reader().get("/api/v1/groups/1/held").await.body;
+        let page = self.api.reader().get("/api/v1/groups/1/withheld").await.body;
         let listed =
             page["tags"].as_array().unwrap().iter().find(|row| row["tag"] == TAG && row["newest"] == newest.digest());
         invariants::the_list_matches_the_pull(&mut self.ledger, &pull, newest.digest(), listed);

@@ -4,7 +4,7 @@ use askama::Template;
 use roadstead_api::{CheckFilter, CheckQueue, CheckResult, CheckState, GroupQuery, Token, VoidChecks, v1};
 use roadstead_proto::text::shell_word;
 
-use super::scope::{CHECKS, HELD, Scope};
+use super::scope::{CHECKS, Scope, WITHHELD};
 use crate::components::{Badge, Command, Form, ImageName, Pager, Question, Sign};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
@@ -72,7 +72,7 @@ pub async fn show(visit: Visit) -> Result {
         results: results.entries.into_iter().map(ResultRow::new).collect(),
         result_pager,
         require_check: scope.require_check(&visit),
-        failed_tags: scope.link_with(HELD, Fields::of("state", "failed_check")),
+        failed_tags: scope.link_with(WITHHELD, Fields::of("state", "failed_check")),
         void: scope.link(VOID),
         blank: Form::default(),
     };

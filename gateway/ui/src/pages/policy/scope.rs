@@ -9,12 +9,13 @@ use crate::fields::Fields;
 use crate::visit::Visit;
 
 pub const RULES: &str = "/ui/policy";
-pub const HELD: &str = "/ui/policy/held";
+pub const WITHHELD: &str = "/ui/policy/withheld";
 pub const CHECKS: &str = "/ui/policy/checks";
 pub const RECALLS: &str = "/ui/policy/recalls";
 pub const RULE_FORM: &str = "/ui/policy/rule";
 
-const TABS: [(&str, &str); 4] = [(RULES, "Rules"), (HELD, "Held images"), (CHECKS, "Checks"), (RECALLS, "Recalls")];
+const TABS: [(&str, &str); 4] =
+    [(RULES, "Rules"), (WITHHELD, "Withheld images"), (CHECKS, "Checks"), (RECALLS, "Recalls")];
 /// The form suggests that a new check applies after this many days, so that a worker can check the images in use first.
 const CHECK_LEAD_DAYS: u32 = 7;
 

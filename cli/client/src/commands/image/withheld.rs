@@ -1,7 +1,7 @@
-//! `roadstead image held`: lists the tags in use whose newest digest is not served.
+//! `roadstead image withheld`: lists the tags in use whose newest digest is not served.
 
 use roadstead_api::client::PER_PAGE_MAX;
-use roadstead_api::{GroupName, HeldQuery, HeldTag, TagState, v1};
+use roadstead_api::{GroupName, TagState, WithheldQuery, WithheldTag, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::named;
 use roadstead_cli_common::text_forms::UNKNOWN;
@@ -13,7 +13,7 @@ use crate::find;
 use crate::output::{Column, CommandOutput, cell, image, rows_with_reasons, time_or};
 
 #[derive(Debug, clap::Args)]
-pub struct HeldFlags {
+pub struct WithheldFlags {
     /// Only list tags with this text in their name
     text: Option<String>,
     /// The group, by ID or path [default: the default registry's group]
@@ -27,26 +27,26 @@ pub struct HeldFlags {
     limit: u16,
 }
 
-const COLUMNS: [Column<HeldTag>; 6] = [
-    ("IMAGE", |held| image(&held.name, Some(held.tag.as_str()))),
-    ("STATE", |held| held.state.label().to_lowercase()),
-    ("NEWEST", |held| cell(short_id(&held.newest))),
-    ("SERVING", |held| cell(held.served.as_deref().map_or_else(|| "nothing".to_owned(), short_id))),
-    ("SINCE", |held| time_or(held.since.as_ref(), UNKNOWN)),
-    ("UNTIL", |held| time_or(held.until.as_ref(), UNKNOWN)),
+const COLUMNS: [Column<WithheldTag>; 6] = [
+    ("IMAGE", |withheld| image(&withheld.name, Some(withheld.tag.as_str()))),
+    ("STATE", |withheld| withheld.state.label().to_lowercase()),
+    ("NEWEST", |withheld| cell(short_id(&withheld.newest))),
+    ("SERVING", |withheld| cell(withheld.served.as_deref().map_or_else(|| "nothing".to_owned(), short_id))),
+    ("SINCE", |withheld| time_or(withheld.since.as_ref(), UNKNOWN)),
+    ("UNTIL", |withheld| time_or(withheld.until.as_ref(), UNKNOWN)),
 ];
 
-pub(super) async fn list(api: &Api, HeldFlags { text, group, state, limit }: HeldFlags) -> Result {
+pub(super) async fn list(api: &Api, WithheldFlags { text, group, state, limit }: WithheldFlags) -> Result {
     let group = find::group(api, group).await?;
     let is_filtered = text.is_some() || state.is_some();
-    let query = HeldQuery { state, search: text };
+    let query = WithheldQuery { state, search: text };
     let limit = usize::from(limit);
 
     let mut tags = Vec::new();
     let mut notes = String::new();
     for number in 1.. {
-        let request = v1::LIST_HELD_TAGS.id(group.clone()).fields(&query).page(number, PER_PAGE_MAX);
-        let page = api.call("list the held tags", request).await?;
+        let request = v1::LIST_WITHHELD_TAGS.id(group.clone()).fields(&query).page(number, PER_PAGE_MAX);
+        let page = api.call("list the withheld tags", request).await?;
         tags.extend_from_slice(&page.tags);
         if page.tags.len() == PER_PAGE_MAX && tags.len() < limit {
             continue;
@@ -56,18 +56,18 @@ pub(super) async fn list(api: &Api, HeldFlags { text, group, state, limit }: Hel
             notes = format!("\nShowing {limit} of {} tags. Use --limit to list more.\n", page.total);
         }
         if !page.is_complete {
-            notes.push_str("This list is incomplete, because there are too many held tags.\n");
+            notes.push_str("This list is incomplete, because there are too many withheld tags.\n");
         }
         break;
     }
     tags.truncate(limit);
 
     let text = if !tags.is_empty() {
-        rows_with_reasons(&COLUMNS, &tags, |held| Some(cell(held.cause())))
+        rows_with_reasons(&COLUMNS, &tags, |withheld| Some(cell(withheld.cause())))
     } else if is_filtered {
-        "No held tags match.\n".to_owned()
+        "No withheld tags match.\n".to_owned()
     } else {
-        "No tags are held. Every tag in use serves its newest image.\n".to_owned()
+        "No tags are withheld. Every tag in use serves its newest image.\n".to_owned()
     };
     Ok(CommandOutput::new(text, json!(tags)).and(&notes))
 }

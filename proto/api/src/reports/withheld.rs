@@ -26,9 +26,9 @@ names! {
     }
 }
 
-/// Filters the held tags.
+/// Filters the withheld tags.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-pub struct HeldQuery {
+pub struct WithheldQuery {
     /// Filter by state.
     pub state: Option<TagState>,
     /// Filter by full name and tag (substring match).
@@ -36,11 +36,11 @@ pub struct HeldQuery {
     pub search: Option<String>,
 }
 
-/// A page of held tags. Only tags that a client has pulled successfully in the last 90 days are considered.
+/// A page of withheld tags. Only tags that a client has pulled successfully in the last 90 days are considered.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct HeldTags {
+pub struct WithheldTags {
     /// The tags on this page, the most serious state first.
-    pub tags: Vec<HeldTag>,
+    pub tags: Vec<WithheldTag>,
     /// The number of tags that match the query, on all pages.
     pub total: u64,
     /// When the list was computed. It is cached briefly, and computed again after every change to the policy.
@@ -51,7 +51,7 @@ pub struct HeldTags {
 
 /// A tag in use whose newest digest is not served.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct HeldTag {
+pub struct WithheldTag {
     /// The full name, such as `docker.io/library/alpine`.
     pub name: String,
     /// The tag.
@@ -96,7 +96,7 @@ impl TagState {
     }
 }
 
-impl HeldTag {
+impl WithheldTag {
     /// The check or rule that causes the state, followed by the reason if there is one.
     pub fn cause(&self) -> String {
         let cause = match (&self.check, &self.rule) {

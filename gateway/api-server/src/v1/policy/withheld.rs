@@ -1,6 +1,6 @@
 //! The handler that lists the tags in use whose newest digest is not served.
 
-use roadstead_api::{GroupName, HeldQuery, HeldTag, HeldTags, Rule, TagState, v1};
+use roadstead_api::{GroupName, Rule, TagState, WithheldQuery, WithheldTag, WithheldTags, v1};
 
 use crate::call::ReportCall;
 use crate::error::ApiError;
@@ -9,10 +9,10 @@ use crate::router::Route;
 use crate::tag_statuses::{Recency, TagRow, TagStatuses};
 
 pub(crate) fn routes() -> Vec<Route> {
-    vec![Route::new(v1::LIST_HELD_TAGS, list)]
+    vec![Route::new(v1::LIST_WITHHELD_TAGS, list)]
 }
 
-async fn list(call: ReportCall, group_name: GroupName, query: HeldQuery) -> Result<Reply<HeldTags>, ApiError> {
+async fn list(call: ReportCall, group_name: GroupName, query: WithheldQuery) -> Result<Reply<WithheldTags>, ApiError> {
     let group = call.load_group(&group_name).await?.id;
     let statuses = TagStatuses::of_group(&call.services.tag_statuses, &call.common, group, Recency::Current).await?;
 
@@ -22,9 +22,9 @@ async fn list(call: ReportCall, group_name: GroupName, query: HeldQuery) -> Resu
             && query.state.is_none_or(|state| TagState::from(row.status.state) == state)
             && (search.is_empty() || format!("{}:{}", row.name, row.tag).to_ascii_lowercase().contains(&search))
     };
-    let (tags, extent) = call.page.cut(statuses.tags.iter().filter(matches), held_tag);
+    let (tags, extent) = call.page.cut(statuses.tags.iter().filter(matches), withheld_tag);
 
-    let body = HeldTags {
+    let body = WithheldTags {
         tags,
         total: extent.total.unwrap_or_default(),
         computed_at: statuses.computed_at.into(),
@@ -33,9 +33,9 @@ async fn list(call: ReportCall, group_name: GroupName, query: HeldQuery) -> Resu
     call.paged(&body, extent)
 }
 
-fn held_tag(row: &TagRow) -> HeldTag {
+fn withheld_tag(row: &TagRow) -> WithheldTag {
     let status = &row.status;
-    HeldTag {
+    WithheldTag {
         name: row.name.to_string(),
         tag: row.tag.to_string(),
         upstream_id: row.upstream.0,

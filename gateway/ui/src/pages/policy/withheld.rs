@@ -1,10 +1,10 @@
 //! The tab that lists the tags whose newest digest is not served, and the form that releases such a digest.
 
 use askama::Template;
-use roadstead_api::{HeldQuery, HeldTag, HeldTags, Release, TagState, v1};
+use roadstead_api::{Release, TagState, WithheldQuery, WithheldTag, WithheldTags, v1};
 
 use super::accept::accept_address;
-use super::scope::{CHECKS, HELD, RECALLS, RULES, Scope, Tab};
+use super::scope::{CHECKS, RECALLS, RULES, Scope, Tab, WITHHELD};
 use crate::components::{Badge, Form, ImageName, Pager, Sign, State};
 use crate::error::Result;
 use crate::fields::Fields;
@@ -12,22 +12,22 @@ use crate::format::{self, short_id};
 use crate::pages::images::withheld_sign;
 use crate::visit::Visit;
 
-pub const RELEASE: &str = "/ui/policy/held/release";
+pub const RELEASE: &str = "/ui/policy/withheld/release";
 
 #[derive(Template)]
-#[template(path = "policy/held.html")]
-struct HeldTab<'a> {
+#[template(path = "policy/withheld.html")]
+struct WithheldTab<'a> {
     visit: &'a Visit,
     scope: &'a Scope,
-    held: &'a HeldTags,
+    withheld: &'a WithheldTags,
     filters: Vec<Tab>,
     is_filtered: bool,
-    rows: Vec<HeldRow<'a>>,
+    rows: Vec<WithheldRow<'a>>,
     pager: Pager,
 }
 
-struct HeldRow<'a> {
-    held: &'a HeldTag,
+struct WithheldRow<'a> {
+    withheld: &'a WithheldTag,
     image: ImageName,
     badge: Badge,
     /// Which digest pulls get, and which one is withheld.
@@ -49,75 +49,79 @@ struct ReleasePage {
 
 pub async fn show(visit: Visit) -> Result {
     let scope = Scope::of(&visit).await?;
-    let query = HeldQuery { state: visit.query.parsed("state"), search: visit.query.optional("q") };
+    let query = WithheldQuery { state: visit.query.parsed("state"), search: visit.query.optional("q") };
     let number = visit.query.parsed::<usize>("tags").unwrap_or(1).max(1);
-    let held = visit.api.call(v1::LIST_HELD_TAGS.id(scope.id()).fields(&query).page(number, Pager::ROWS)).await?;
+    let withheld =
+        visit.api.call(v1::LIST_WITHHELD_TAGS.id(scope.id()).fields(&query).page(number, Pager::ROWS)).await?;
 
     let filter = |state: Option<TagState>| Tab {
         label: state.map_or("All", TagState::label),
-        link: scope
-            .link_with(HELD, Fields::of("state", state.map_or("", TagState::name)).with("q", visit.query.text("q"))),
+        link: scope.link_with(
+            WITHHELD,
+            Fields::of("state", state.map_or("", TagState::name)).with("q", visit.query.text("q")),
+        ),
         is_current: state == query.state,
     };
     let states = TagState::ALL.iter().copied().filter(|state| *state != TagState::Serving);
 
-    let tab = HeldTab {
+    let tab = WithheldTab {
         visit: &visit,
         scope: &scope,
-        held: &held,
+        withheld: &withheld,
         filters: [None].into_iter().chain(states.map(Some)).map(filter).collect(),
         is_filtered: query.state.is_some() || query.search.is_some(),
-        rows: held.tags.iter().map(|tag| HeldRow::new(&scope, tag)).collect(),
-        pager: Pager::page(HELD, &visit.query, "tags", held.total as usize),
+        rows: withheld.tags.iter().map(|tag| WithheldRow::new(&scope, tag)).collect(),
+        pager: Pager::page(WITHHELD, &visit.query, "tags", withheld.total as usize),
     };
-    scope.tab(&visit, HELD, &tab)
+    scope.tab(&visit, WITHHELD, &tab)
 }
 
-impl<'a> HeldRow<'a> {
-    fn new(scope: &Scope, held: &'a HeldTag) -> Self {
-        let sign = withheld_sign(held.state, held.served.is_some());
-        let digests = match &held.served {
-            Some(served) => format!("Serving {} instead of {}", short_id(served), short_id(&held.newest)),
-            None => format!("Pulls fail. The newest digest is {}", short_id(&held.newest)),
+impl<'a> WithheldRow<'a> {
+    fn new(scope: &Scope, withheld: &'a WithheldTag) -> Self {
+        let sign = withheld_sign(withheld.state, withheld.served.is_some());
+        let digests = match &withheld.served {
+            Some(served) => format!("Serving {} instead of {}", short_id(served), short_id(&withheld.newest)),
+            None => format!("Pulls fail. The newest digest is {}", short_id(&withheld.newest)),
         };
-        let cause_link = match held.state {
+        let cause_link = match withheld.state {
             TagState::Recalled | TagState::WaitingForAcceptance => scope.link(RECALLS),
             TagState::FailedCheck | TagState::WaitingForCheck => scope.link(CHECKS),
-            TagState::Denied if held.rule.is_none() => format!("/ui/upstreams/{}#filters", held.upstream_id),
+            TagState::Denied if withheld.rule.is_none() => format!("/ui/upstreams/{}#filters", withheld.upstream_id),
             _ => scope.link(RULES),
         };
 
         Self {
-            held,
-            image: ImageName::new(format!("{}:{}", held.name, held.tag)).linked(held.registry_ids.first().copied()),
-            badge: Badge::new(sign, held.state.label()),
+            withheld,
+            image: ImageName::new(format!("{}:{}", withheld.name, withheld.tag))
+                .linked(withheld.registry_ids.first().copied()),
+            badge: Badge::new(sign, withheld.state.label()),
             digests,
-            cause: cause(held),
+            cause: cause(withheld),
             cause_link,
-            actions: if scope.may_change { actions(scope, held) } else { Vec::new() },
+            actions: if scope.may_change { actions(scope, withheld) } else { Vec::new() },
         }
     }
 }
 
-fn actions(scope: &Scope, held: &HeldTag) -> Vec<(&'static str, String)> {
-    let image = format!("{}@{}", held.name, held.newest);
+fn actions(scope: &Scope, withheld: &WithheldTag) -> Vec<(&'static str, String)> {
+    let image = format!("{}@{}", withheld.name, withheld.newest);
     let release = ("Release", scope.link_with(RELEASE, Fields::of("image", image)));
-    match held.state {
-        TagState::WaitingForAcceptance => vec![("Accept", accept_address(scope.group.id, &held.name)), release],
+    match withheld.state {
+        TagState::WaitingForAcceptance => vec![("Accept", accept_address(scope.group.id, &withheld.name)), release],
         TagState::InCooldown | TagState::FailedCheck | TagState::WaitingForCheck => vec![release],
         TagState::Denied | TagState::Recalled | TagState::Pinned | TagState::Serving => Vec::new(),
     }
 }
 
-/// Why a tag is held, as a sentence. The badge above it already says that a digest was recalled.
-fn cause(held: &HeldTag) -> String {
-    match (&held.check, &held.reason) {
-        (Some(check), Some(reason)) if held.state == TagState::FailedCheck => {
+/// Why a tag is withheld, as a sentence. The badge above it already says that a digest was recalled.
+fn cause(withheld: &WithheldTag) -> String {
+    match (&withheld.check, &withheld.reason) {
+        (Some(check), Some(reason)) if withheld.state == TagState::FailedCheck => {
             format::sentence(&format!("Failed “{check}”: {reason}"))
         }
         (Some(check), _) => format!("Must pass “{check}”."),
-        (None, Some(reason)) if held.state == TagState::Recalled => format::sentence(reason),
-        _ => format::sentence(&held.cause()),
+        (None, Some(reason)) if withheld.state == TagState::Recalled => format::sentence(reason),
+        _ => format::sentence(&withheld.cause()),
     }
 }
 
@@ -128,7 +132,7 @@ pub async fn show_release(visit: Visit) -> Result {
 }
 
 fn release_page(visit: &Visit, scope: &Scope, form: Form) -> Result {
-    let page = ReleasePage { image: ImageName::new(visit.query.text("image")), back: scope.link(HELD), form };
+    let page = ReleasePage { image: ImageName::new(visit.query.text("image")), back: scope.link(WITHHELD), form };
     visit.page("Release an image", &page)
 }
 
@@ -139,7 +143,7 @@ pub async fn release(visit: Visit) -> Result {
 
     match visit.api.call(v1::RELEASE_IMAGES.id(scope.id()).fields(&release)).await {
         Ok(effects) => visit.done(
-            &scope.link(HELD),
+            &scope.link(WITHHELD),
             format!("Released {}.{}", short_id(image), format::unconfirmed(&effects.unconfirmed_gateways)),
         ),
         Err(error) => release_page(&visit, &scope, Form::refused(&visit.form, error)?),
