@@ -91,16 +91,21 @@ fn is_gitlab(endpoint: &Operation) -> bool {
 fn operation(endpoint: &Operation, answers: &mut SchemaGenerator) -> Value {
     let tag = if is_gitlab(endpoint) { "v4" } else { "v1" };
     let role = api::Role::from(endpoint.role);
-    let description = if endpoint.is_for_workers {
+    let mut description = if endpoint.is_for_workers {
         "Requires a worker token.".to_owned()
     } else {
         format!("Requires the {role} role.")
     };
+    if endpoint.is_unstable {
+        description += " **Unstable:** any release may change or remove it.";
+    }
+
     let mut operation = json!({
         "operationId": endpoint.id,
         "summary": endpoint.summary,
         "description": description,
         "tags": [tag],
+        "x-unstable": endpoint.is_unstable,
         "responses": responses(endpoint, answers),
     });
 

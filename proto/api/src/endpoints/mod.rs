@@ -94,6 +94,9 @@ pub struct Operation {
     /// Whether the endpoint accepts tokens for as long as the gateway reaches any node, as pulls do. This is for the
     /// endpoints that pulls, `status`, `doctor` and `why` need.
     pub outlives_quorum: bool,
+    /// Whether any release may change or remove the endpoint. This is for the reports that the web interface and the
+    /// command line display. Whatever Terraform, `apply`, a check worker or a webhook's receiver needs must be stable.
+    pub is_unstable: bool,
     /// Returns the schema of the parameters, which are in the query of a GET or DELETE request, and in the body of any other.
     pub request: Option<fn() -> Value>,
     /// The names of the parameters that this endpoint requires although they are optional in the Rust type of the
@@ -148,6 +151,7 @@ impl<Id: 'static, Fields: JsonSchema + 'static, Response: JsonSchema + 'static> 
             role: Role::Reader,
             is_for_workers: false,
             outlives_quorum: false,
+            is_unstable: false,
             // An endpoint without request fields has `Fields = ()`. The size identifies that case, because no other
             // request type is zero-sized.
             request: if size_of::<Fields>() == 0 { None } else { Some(schema_of::<Fields>) },
@@ -201,6 +205,12 @@ impl<Id: 'static, Fields: JsonSchema + 'static, Response: JsonSchema + 'static> 
     /// Sets [`Operation::outlives_quorum`].
     const fn outlives_quorum(mut self) -> Self {
         self.operation.outlives_quorum = true;
+        self
+    }
+
+    /// Sets [`Operation::is_unstable`].
+    const fn unstable(mut self) -> Self {
+        self.operation.is_unstable = true;
         self
     }
 

@@ -133,7 +133,8 @@ pub const LIST_FILTERS: Endpoint<u64, (), Vec<Rule>> =
 pub const REPLACE_FILTERS: Endpoint<u64, FilterList, Vec<Rule>> =
     Endpoint::put("replaceFilters", "/api/v1/upstreams/{id}/filters", "Replace the filters of an upstream");
 pub const TRY_FILTER: Endpoint<u64, RuleTrialQuery, RuleTrial> =
-    Endpoint::get("tryFilter", "/api/v1/upstreams/{id}/filters/trial", "Show what a filter would have refused");
+    Endpoint::get("tryFilter", "/api/v1/upstreams/{id}/filters/trial", "Show what a filter would have refused")
+        .unstable();
 pub const LIST_GROUP_RULES: Endpoint<GroupName, (), Vec<Rule>> =
     Endpoint::get("listGroupRules", "/api/v1/groups/{id}/rules", "List the rules and pins of a group")
         .outlives_quorum();
@@ -159,7 +160,8 @@ pub const LIST_WITHHELD_TAGS: Endpoint<GroupName, WithheldQuery, WithheldTags> =
     "/api/v1/groups/{id}/withheld",
     "List the tags in use whose newest digest is not served",
 )
-.paginated();
+.paginated()
+.unstable();
 pub const LIST_DECISIONS: Endpoint<GroupName, (), Vec<DigestDecision>> =
     Endpoint::get("listDecisions", "/api/v1/groups/{id}/decisions", "List the recalled and released digests")
         .paginated();
@@ -195,9 +197,11 @@ pub const LIST_CHECKS: Endpoint<GroupName, CheckFilter, Vec<CheckResult>> = Endp
     "/api/v1/groups/{id}/checks",
     "List check results, starting with digests that have not passed",
 )
-.paginated();
+.paginated()
+.unstable();
 pub const LIST_CHECK_QUEUES: Endpoint<GroupName, (), Vec<CheckQueue>> =
-    Endpoint::get("listCheckQueues", "/api/v1/groups/{id}/checks/queues", "Show the queue of each required check");
+    Endpoint::get("listCheckQueues", "/api/v1/groups/{id}/checks/queues", "Show the queue of each required check")
+        .unstable();
 pub const VOID_CHECKS: Endpoint<GroupName, VoidChecks, VoidedChecks> =
     Endpoint::post("voidChecks", "/api/v1/groups/{id}/checks/void", "Void the results of a worker token or a check")
         .role(Role::Admin)
@@ -245,7 +249,8 @@ pub const SHOW_OUTDATED_MACHINES: Endpoint<u64, (), Machines> = Endpoint::get(
     "/api/v1/tokens/{id}/outdated_machines",
     "Show the machines that still use a previous secret of a token",
 )
-.role(Role::Admin);
+.role(Role::Admin)
+.unstable();
 pub const ROTATE_TOKEN: Endpoint<u64, RotateToken, RotatedToken> =
     Endpoint::post("rotateToken", "/api/v1/tokens/{id}/rotate", "Rotate a token; its new secret is shown only once")
         .role(Role::Admin);
@@ -262,7 +267,9 @@ pub const ROTATE_ADMIN_TOKEN: Endpoint<(), (), RotatedToken> = Endpoint::post(
 )
 .role(Role::Admin);
 pub const LIST_EXPIRIES: Endpoint<(), (), Vec<Expiry>> =
-    Endpoint::get("listExpiries", "/api/v1/expiries", "List certificates and tokens, sorted by expiry").paginated();
+    Endpoint::get("listExpiries", "/api/v1/expiries", "List certificates and tokens, sorted by expiry")
+        .paginated()
+        .unstable();
 pub const LIST_SIGNING_KEYS: Endpoint<(), (), Vec<SigningKey>> = Endpoint::get(
     "listSigningKeys",
     "/api/v1/signing_keys",
@@ -332,18 +339,24 @@ pub const DELETE_GITLAB: Endpoint<(), (), ()> =
 
 pub const EXPLAIN: Endpoint<(), ExplanationQuery, Explanation> =
     Endpoint::get("explainImage", "/api/v1/explain", "Explain where an image would come from, and who may pull it")
-        .may_be_missing();
+        .may_be_missing()
+        .unstable();
 pub const SHOW_PULLED: Endpoint<(), PulledQuery, Pulled> =
     Endpoint::get("showPulled", "/api/v1/pulled", "Show whether a registry has recently served an image")
         .may_be_missing()
-        .outlives_quorum();
+        .outlives_quorum()
+        .unstable();
 pub const WHY: Endpoint<(), WhyQuery, Why> =
-    Endpoint::get("explainFailedPull", "/api/v1/why", "Find out why a pull failed or was slow").outlives_quorum();
+    Endpoint::get("explainFailedPull", "/api/v1/why", "Find out why a pull failed or was slow")
+        .outlives_quorum()
+        .unstable();
 
 // Stored images.
 
 pub const SHOW_STORAGE: Endpoint<(), StorageQuery, Storage> =
-    Endpoint::get("showStorage", "/api/v1/storage", "Show the storage space used by cached images").may_be_missing();
+    Endpoint::get("showStorage", "/api/v1/storage", "Show the storage space used by cached images")
+        .may_be_missing()
+        .unstable();
 pub const COLLECT_GARBAGE: Endpoint<(), GarbageFields, Lines<Garbage>> =
     Endpoint::post("collectGarbage", "/api/v1/storage/gc", "Delete unreferenced objects from the object store")
         .role(Role::Admin)
@@ -367,9 +380,11 @@ pub const CREATE_BACKUP: Endpoint<(), (), Backup> =
 pub const LIST_IMAGES: Endpoint<(), ImageQuery, Images> =
     Endpoint::get("listImages", "/api/v1/images", "List the cached images with their sizes and pulls")
         .may_be_missing()
-        .paginated();
+        .paginated()
+        .unstable();
 pub const SHOW_IMAGE: Endpoint<u64, ImageDetailsQuery, ImageDetails> =
-    Endpoint::get("showImage", "/api/v1/registries/{id}/image", "Show the cached tags and the pulls of an image");
+    Endpoint::get("showImage", "/api/v1/registries/{id}/image", "Show the cached tags and the pulls of an image")
+        .unstable();
 pub const PURGE_IMAGE: Endpoint<u64, ImagePurgeFields, PurgedImage> =
     Endpoint::post("purgeImage", "/api/v1/upstreams/{id}/purge_image", "Delete an image from the cache")
         .success(StatusCode::OK);
@@ -426,31 +441,46 @@ pub const LIST_AUDIT_RECORDS: Endpoint<(), AuditQuery, Vec<Record>> =
         .may_be_missing()
         .paginated();
 pub const LIST_USAGE: Endpoint<(), UsageQuery, Vec<Usage>> =
-    Endpoint::get("listUsage", "/api/v1/usage", "Show usage statistics").may_be_missing().paginated().also_csv();
+    Endpoint::get("listUsage", "/api/v1/usage", "Show usage statistics")
+        .may_be_missing()
+        .paginated()
+        .also_csv()
+        .unstable();
 pub const SHOW_PULLERS: Endpoint<(), PullersQuery, Pullers> =
     Endpoint::get("showPullers", "/api/v1/pullers", "Show who pulled each digest")
         .role(Role::Maintainer)
         .may_be_missing()
-        .also_csv();
+        .also_csv()
+        .unstable();
 pub const SHOW_ADOPTION: Endpoint<(), AdoptionQuery, Adoption> =
     Endpoint::get("showAdoption", "/api/v1/adoption", "Show how many pulls use hardened images")
         .may_be_missing()
-        .also_csv();
+        .also_csv()
+        .unstable();
 pub const SHOW_TRAFFIC: Endpoint<(), TrafficQuery, Traffic> =
-    Endpoint::get("showTraffic", "/api/v1/traffic", "Show traffic over time").may_be_missing().outlives_quorum();
+    Endpoint::get("showTraffic", "/api/v1/traffic", "Show traffic over time")
+        .may_be_missing()
+        .outlives_quorum()
+        .unstable();
 pub const SHOW_SAVINGS: Endpoint<(), SavingsQuery, Savings> =
-    Endpoint::get("showSavings", "/api/v1/traffic/savings", "Show the savings from the cache").may_be_missing();
+    Endpoint::get("showSavings", "/api/v1/traffic/savings", "Show the savings from the cache")
+        .may_be_missing()
+        .unstable();
 pub const SHOW_PULL_LIMIT_USE: Endpoint<(), TrafficFilter, PullLimitUse> =
     Endpoint::get("showPullLimitUse", "/api/v1/traffic/pull_limit", "Show who consumed each upstream's pull limit")
-        .may_be_missing();
+        .may_be_missing()
+        .unstable();
 pub const SHOW_REFUSALS: Endpoint<(), TrafficFilter, Refusals> =
     Endpoint::get("showRefusals", "/api/v1/traffic/refusals", "Show the pulls that each rule has refused")
-        .may_be_missing();
+        .may_be_missing()
+        .unstable();
 pub const SHOW_ATTENTION: Endpoint<(), AttentionQuery, Attention> =
     Endpoint::get("showAttention", "/api/v1/attention", "List what needs attention, the most severe first")
         .may_be_missing()
-        .outlives_quorum();
+        .outlives_quorum()
+        .unstable();
 pub const SHOW_CLUSTER: Endpoint<(), (), Cluster> =
     Endpoint::get("showCluster", "/api/v1/cluster", "Show the regions, gateways and nodes of the cluster")
         .role(Role::Admin)
-        .outlives_quorum();
+        .outlives_quorum()
+        .unstable();

@@ -1,8 +1,8 @@
-//! Refuses a change of the management API that would break a client of release 0.1.
+//! Refuses a change of a stable endpoint that would break a client of release 0.1.
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::unpacked;
 
@@ -24,10 +24,33 @@ fn facts(path: &str, value: &Value) -> BTreeSet<String> {
     }
 }
 
+/// A document without its unstable endpoints, and without the schemas that only they refer to.
+fn stable_part(document: &Value) -> Value {
+    let mut stable = document.clone();
+    for methods in stable["paths"].as_object_mut().unwrap().values_mut() {
+        methods.as_object_mut().unwrap().retain(|_, operation| operation["x-unstable"] != true);
+    }
+
+    let mut unvisited = vec![stable["paths"].to_string()];
+    let mut schemas = Map::new();
+    while let Some(text) = unvisited.pop() {
+        for reference in text.split("#/components/schemas/").skip(1) {
+            let (name, _) = reference.split_once('"').unwrap();
+            let schema = &document["components"]["schemas"][name];
+            if schemas.insert(name.to_owned(), schema.clone()).is_none() {
+                unvisited.push(schema.to_string());
+            }
+        }
+    }
+
+    stable["components"]["schemas"] = schemas.into();
+    stable
+}
+
 /// All that was true must stay so. No request that existed may demand more, and no field that existed may get a first
 /// limit or another type. A changed limit is refused even if it is higher, which is too strict, but safe.
 fn incompatibilities(old: &Value, new: &Value) -> Vec<String> {
-    let [before, now] = [old, new].map(|document| facts("", document));
+    let [before, now] = [&stable_part(old), new].map(|document| facts("", document));
     let had = |start: String| before.range(start.clone()..).next().is_some_and(|fact| fact.starts_with(&start));
     let demands_more = |fact: &&String| {
         let (path, value) = fact.split_once(" = ").unwrap();
@@ -47,26 +70,29 @@ fn incompatibilities(old: &Value, new: &Value) -> Vec<String> {
     gone.chain(now.difference(&before).filter(demands_more).map(|fact| format!("now:{fact}"))).collect()
 }
 
-async fn frozen() -> Value {
-    std::fs::read_to_string(unpacked().await.path("openapi.json")).unwrap().parse().unwrap()
+async fn current() -> Value {
+    super::record::openapi(&super::Console::new().await).await.parse().unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_api_is_compatible() {
-    let console = super::Console::new().await;
-    let current = super::record::openapi(&console).await.parse().unwrap();
-    assert_eq!(incompatibilities(&frozen().await, &current), [""; 0]);
+    let frozen = std::fs::read_to_string(unpacked().await.path("openapi.json")).unwrap().parse().unwrap();
+    assert_eq!(incompatibilities(&frozen, &current().await), [""; 0]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_additions_are_compatible() {
-    let old = frozen().await;
+async fn stable_endpoints_get_only_additions() {
+    let old = current().await;
     let request = "/paths/~1api~1v1~1tokens/post/requestBody/content/application~1json/schema";
     for (pointer, key, value, is_compatible) in [
         ("/paths", "/api/v1/new", old["paths"]["/api/v1/tokens"].clone(), true),
         ("/components/schemas/Token/properties", "new", serde_json::json!({ "type": "string" }), true),
         ("/components/schemas/Token/properties/id", "description", "Other words.".into(), true),
+        ("/paths", "/api/v1/attention", Value::Null, true),
+        ("/components/schemas/AttentionItem", "properties", Value::Null, true),
         ("/paths", "/api/v1/tokens", Value::Null, false),
+        ("/paths/~1api~1v1~1tokens/post", "x-unstable", true.into(), false),
+        ("/components/schemas/Role", "type", "integer".into(), false),
         ("/components/schemas/Token/properties/id", "type", "string".into(), false),
         ("/components/schemas/Token/properties/id", "type", ["integer", "null"].into(), false),
         (&format!("{request}/properties/name"), "minLength", 10.into(), false),
