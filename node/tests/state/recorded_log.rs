@@ -1,5 +1,5 @@
-//! An existing command keeps its exact effect. During an upgrade, nodes of two versions apply the same raft log, and
-//! they would silently diverge if one of them wrote other rows.
+//! No command changes its effect unnoticed. During a rolling upgrade, nodes of two versions apply the same raft log,
+//! and they would silently diverge if one of them wrote other rows.
 //!
 //! `tests/formats/commands.log.gz` holds the logs that the other tests of this suite once produced, with the rows that
 //! each entry changed. The recording does not follow those tests when they are edited.
@@ -34,9 +34,9 @@ const LOGS_PER_TEST_MAX: usize = 8;
 const TEST_BYTES_MAX: usize = 64 << 10;
 
 const ADVICE: &str = "\
-Nodes of two versions apply the same log during an upgrade, so an existing command must keep its exact effect. Restore \
-the old effect, and put the new behaviour behind a new command, or behind a new field whose zero value means the old \
-behaviour. Do not record the log again. See \"Everything that is persisted\" in docs/developers/architecture.md.";
+Nodes of two versions would diverge if they applied this log. If the change is not intended, restore the old effect. \
+Otherwise, say in CHANGELOG.md that the upgrade requires stopping all nodes, delete tests/formats/commands.log.gz, and \
+run `cargo xtask record-log`. See \"Everything that is persisted\" in docs/developers/architecture.md.";
 
 #[derive(Clone, PartialEq, Message)]
 struct Recording {
