@@ -23,7 +23,7 @@ jobs:
           - { architecture: amd64, runner: ubuntu-24.04 }
           - { architecture: arm64, runner: ubuntu-24.04-arm }
     runs-on: ${{ matrix.runner }}
-    # The program runs on this version of Debian and later ones.
+    # This decides which glibc the programs need, which the release notes name.
     container: rust:1.95-bookworm
     permissions:
       contents: read
@@ -52,7 +52,7 @@ jobs:
       - uses: actions/download-artifact@634f93cb2916e3fdff6788551b99b062d0335ce0 # v5.0.0
         with:
           name: amd64
-      - run: tar -xzf release/roadstead_*_amd64.tar.gz -C target/dist
+      - run: tar -xzf release/roadstead_*_linux_amd64.tar.gz -C target/dist
       - run: .ci/real-registries
         env:
           ROADSTEAD_BIN: target/dist/roadstead

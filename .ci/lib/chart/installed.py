@@ -126,7 +126,7 @@ class Release:
         """Runs the commands of the page after `<!-- commands: NAME -->`, and returns their output."""
         commands = re.search(rf"(?s)<!-- commands: {name} -->\n```console\n(.*?)```", PAGES)[1]
         (self.directory / "values.yaml").write_text(json.dumps(self.values))
-        script = re.sub(r"(?m)^\$ ", "", commands).replace("deploy/helm", str(CHART))
+        script = re.sub(r"(?m)^\$ ", "", commands).replace("$CHART", str(CHART))
         # Each region of the page has a Kubernetes cluster. Here, it has a namespace.
         script = re.sub(r" --(kube-)?context \w+", "", script)
         script = re.sub(r"(-n|--namespace) roadstead\b", rf"\1 {self.namespace}", script)
