@@ -69,13 +69,13 @@ async function story({ newPage, inspect, step }) {
 
   await step("pipelines get the corrected image once the repository is accepted", async () => {
     await go("Next", "Close the incident");
-    await row(corrected).getByRole("link", { name: /^Accept/ }).click();
+    await content.getByRole("link", { name: /^Accept.*golang/ }).click();
     await headline(/^Accept .*golang$/);
     await row(corrected).waitFor();
     await inspect(page, "demo-accept");
     await click("Accept repository");
     await content.getByText("Accepted docker.io/library/golang").waitFor();
-    assert.equal(await row("golang").count(), 0);
+    assert.equal(await content.getByRole("link", { name: /^Accept.*golang/ }).count(), 0);
     await page.goto(pullHistory);
     await reloadUntilListedFirst(corrected);
   });

@@ -43,6 +43,17 @@ async fn a_recall_names_the_held_repository_its_later_images_and_the_way_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_recall_distrusts_the_previous_image_and_mentions_mirrors_only_if_pulls_are_refused() {
+    let (console, poisoned) = with_moved_tag().await;
+
+    let printed = console.does(&["image", "recall", &poisoned, "--reason", "it is poisoned"]);
+    assert!(printed.contains("may be the attacker's too") && !printed.contains("mirror"), "{printed}");
+
+    let printed = console.does(&["image", "recall", console.env.image.digest(), "--reason", "it is poisoned"]);
+    assert!(printed.contains("is refused") && printed.contains("mirror"), "{printed}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_recall_without_a_hold_says_so_and_leaves_nothing_to_accept() {
     let (console, broken) = with_moved_tag().await;
 
@@ -61,7 +72,7 @@ async fn accept_lists_the_waiting_images_and_needs_confirmation() {
     console.until(|| console.does(&["image", "withheld"]).contains("it is poisoned")).await;
 
     let unconfirmed = console.fails(1, &["image", "accept", &console.env.full_name(REPOSITORY)]);
-    for expected in ["it is poisoned", &waiting, "--yes"] {
+    for expected in ["it is poisoned", &waiting, "Checked 1 tag at the upstream", "can still move", "--yes"] {
         assert!(unconfirmed.contains(expected), "{expected}: {unconfirmed}");
     }
     assert_eq!(served(&console).await, console.env.image.digest());

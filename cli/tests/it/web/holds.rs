@@ -70,7 +70,7 @@ async fn every_page_about_a_hold_leads_to_the_form_that_ends_it() {
 
     let page = maintainer.open(&form).await;
     assert_eq!(page.headline(), format!("Accept {}", env.full_name(REPOSITORY)));
-    for text in [compromised.digest(), "steals credentials", corrected.digest()] {
+    for text in [compromised.digest(), "steals credentials", corrected.digest(), "Checked 1 tag"] {
         assert!(page.html.contains(text), "{text} is missing from {}", page.html);
     }
     env.pull(&roadstead, TAG).await;
@@ -78,6 +78,9 @@ async fn every_page_about_a_hold_leads_to_the_form_that_ends_it() {
     assert_eq!(maintainer.send(&form, &[]).await.location, RECALLS);
     until_served(&env, &roadstead, &corrected).await;
     assert!(maintainer.open(&form).await.headline().ends_with("is not held"));
+    let html = maintainer.open(RECALLS).await.html;
+    let (_, recalls) = html.split_once("<tbody>").unwrap();
+    assert!(recalls.contains("demo"), "the recall does not name its image: {recalls}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -35,6 +35,7 @@ pub(super) fn routes() -> Vec<Route> {
         policy::checks::routes(),
         policy::withheld::routes(),
         policy::holds::routes(),
+        policy::hold_review::routes(),
         settings::webhooks::routes(),
         settings::registries::routes(),
         policy::rules::routes(),

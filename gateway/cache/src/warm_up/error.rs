@@ -28,6 +28,8 @@ pub enum WarmUpError {
     NoRegistry,
     #[error("{0}")]
     Denied(Arc<Denial>),
+    #[error("a rule or filter keeps your requests for it from its upstream")]
+    Rerouted,
     #[error(transparent)]
     Fetch(#[from] FetchError),
     #[error("the image has no manifest for {0}")]

@@ -146,6 +146,33 @@ impl WarmUp {
         self.store_image(request, name, Some(pulled), |_| ()).await
     }
 
+    /// Asks `upstream` for the digest of a tag, whatever its TTL, and downloads no layers. `None` if the tag is gone.
+    ///
+    /// # Errors
+    /// If the principal's pull of `name` would not reach that upstream, or the upstream does not answer.
+    pub async fn revalidate(
+        &self,
+        request: WarmUpRequest<'_>,
+        name: &str,
+        upstream: UpstreamId,
+    ) -> Result<Option<Digest>, WarmUpError> {
+        let candidates = self.candidates(request, name)?;
+        let own = candidates.all().iter().filter(|candidate| candidate.replaced.is_none()).find_map(|candidate| {
+            let view = candidate.permit.registry().upstream(upstream)?;
+            Some((candidate.permit.at(view), candidate.reference.as_ref()?.tag()?))
+        });
+        let (permit, tag) = own.ok_or(WarmUpError::Rerouted)?;
+
+        match self.resolver.tags.check(&permit, tag).await {
+            Ok(Resolved { status: CacheStatus::Stale { .. } | CacheStatus::Stretched, .. }) => {
+                Err(WarmUpError::Unconfirmed)
+            }
+            Ok(resolved) => Ok(Some(resolved.manifest.digest)),
+            Err(FetchError::NotFound) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     async fn store_image(
         &self,
         request: WarmUpRequest<'_>,

@@ -189,7 +189,7 @@ impl ApiFixture {
                 of(group, Some(json!({ "digests": [format!("sha256:{number:064x}")], "reason": "a test" })))
             }
             "releaseImages" => of(group, Some(json!({ "images": [format!("a.example/b@sha256:{number:064x}")] }))),
-            "acceptRepository" => {
+            "acceptRepository" | "reviewHold" => {
                 let repository = format!("a.example/held{number}");
                 let recall = json!({ "digests": [format!("{repository}@sha256:{number:064x}")], "reason": "a test" });
                 self.admin().post(&format!("/api/v1/groups/{group}/decisions/recall"), recall).await;

@@ -53,6 +53,14 @@ impl ApiFixture {
         self.accept(APP).await;
     }
 
+    async fn review_app(&self) -> Value {
+        self.gateway.all_recorded().await;
+        self.wait(MOMENT).await;
+        let review = self.maintainer().post(&format!("{HOLDS}/review"), json!({ "repository": APP })).await;
+        assert_eq!(review.status, 200, "{}", review.body);
+        review.body
+    }
+
     async fn held_repositories(&self) -> Vec<Value> {
         column(&self.admin().get(HOLDS).await.body, "name")
     }
@@ -409,7 +417,7 @@ async fn only_an_admin_ends_a_hold_in_all_groups_and_other_groups_do_not_learn_i
 }
 
 #[tokio::test]
-async fn a_recall_lists_the_later_images_and_the_hold_lists_those_that_wait() {
+async fn a_recall_lists_the_later_images_and_the_review_lists_those_that_wait() {
     let api = with_poison().await;
     assert_eq!(api.served_after_push("later", 3).await, Some(3));
 
@@ -418,10 +426,131 @@ async fn a_recall_lists_the_later_images_and_the_hold_lists_those_that_wait() {
 
     api.served_after_push("1", 4).await;
     api.served_after_push("new", 5).await;
-    let holds = api.reader().get(&format!("{HOLDS}?repository={APP}")).await.body;
-    let waiting = &holds[0]["waiting"]["images"];
+    let waiting = &api.review_app().await["waiting"];
     assert_eq!(column(waiting, "image"), ["corp.example/app:new", "corp.example/app:1"]);
     assert_eq!(column(waiting, "digest"), [image(5).digest(), image(4).digest()]);
+}
+
+#[tokio::test]
+async fn the_review_finds_a_second_tag_that_moved_within_its_ttl() {
+    let api = with_poison().await;
+    assert_eq!(api.served_after_push("other", 3).await, Some(3));
+    api.recall(image(2).digest()).await;
+    api.gateway.upstream().push("app", "other", &image(4));
+
+    let review = api.review_app().await;
+
+    assert_eq!(column(&review["waiting"], "image"), ["corp.example/app:other"]);
+    assert_eq!(column(&review["waiting"], "digest"), [image(4).digest()]);
+    assert_eq!((&review["checked_tags"], &review["gaps"]), (&json!(2), &json!([])));
+    assert_eq!(api.served("other").await, Some(3));
+}
+
+#[tokio::test]
+async fn the_review_lists_an_image_that_was_in_cooldown_when_the_hold_began() {
+    let api = with_held_image().await;
+    api.wait(MOMENT).await;
+    api.hold_app(9).await;
+
+    assert_eq!(column(&api.review_app().await["waiting"], "digest"), [image(2).digest()]);
+}
+
+#[tokio::test]
+async fn the_review_reports_a_tag_that_moved_back_to_an_earlier_image() {
+    let api = with_poison().await;
+    api.hold_app(9).await;
+    api.gateway.upstream().push("app", "1", &image(1));
+
+    let review = api.review_app().await;
+
+    assert_eq!(column(&review["returned"], "digest"), [image(1).digest()]);
+    assert_eq!(review["waiting"], json!([]));
+}
+
+#[tokio::test]
+async fn the_review_checks_a_moving_tag_among_many_and_says_that_it_left_some_out() {
+    let api = with_poison().await;
+    for commit in 0..60 {
+        let tag = format!("commit-{commit}");
+        api.wait(MOMENT).await;
+        api.gateway.upstream().push("app", &tag, &image(3));
+        assert_eq!(api.served(&tag).await, Some(3));
+    }
+    api.hold_app(9).await;
+    api.gateway.upstream().push("app", "1", &image(4));
+
+    let review = api.review_app().await;
+
+    assert_eq!(column(&review["waiting"], "digest"), [image(4).digest()]);
+    assert_eq!(review["checked_tags"], 50);
+    assert!(review["gaps"].to_string().contains("50 most recently pulled of 61 tags"), "{review}");
+}
+
+#[tokio::test]
+async fn without_the_upstream_the_review_says_so_and_the_repository_can_be_accepted() {
+    let api = with_waiting_image().await;
+    api.gateway.upstream().set_faults([Fault::status(503, "UNAVAILABLE")]);
+
+    let review = api.review_app().await;
+
+    assert_eq!(column(&review["waiting"], "digest"), [image(3).digest()]);
+    assert_eq!(review["checked_tags"], 0);
+    assert!(review["gaps"].to_string().contains("Could not check 1: "), "{review}");
+    api.accept_app().await;
+}
+
+#[tokio::test]
+async fn the_review_does_not_wait_long_for_a_silent_upstream() {
+    let api = with_waiting_image().await;
+    api.gateway.upstream().push("app", "new", &image(4));
+    assert_eq!(api.served("new").await, None);
+    api.gateway.upstream().set_faults([Fault::latency(DAY).of("1")]);
+
+    let review = api.review_app().await;
+
+    assert_eq!(review["checked_tags"], 1);
+    assert_eq!(review["gaps"], json!(["Could not check 1: the upstream did not answer in time."]));
+}
+
+#[tokio::test]
+async fn the_review_checks_and_lists_a_tag_once_for_all_registries() {
+    let api = with_waiting_image().await;
+    api.add_registry(&[1]).await;
+
+    let review = api.review_app().await;
+
+    assert_eq!(column(&review["waiting"], "digest"), [image(3).digest()]);
+    assert_eq!(review["checked_tags"], 1);
+}
+
+#[tokio::test]
+async fn only_someone_who_may_accept_starts_a_review_and_an_admins_covers_other_groups() {
+    let api = with_poison().await;
+    api.recall_in_all_groups(image(2).digest()).await;
+    api.gateway.upstream().push("app", "1", &image(3));
+    api.wait(MOMENT).await;
+    let path = format!("{HOLDS}/review");
+    let request = |all_groups: bool| json!({ "repository": APP, "all_groups": all_groups });
+
+    api.reader().post(&path, request(false)).await.forbidden();
+    api.maintainer().post(&path, request(true)).await.forbidden();
+    assert_eq!(api.maintainer().post(&path, request(false)).await.status, 400);
+
+    let empty = api.admin().post("/api/v1/groups", json!({ "path": "empty" })).await.id();
+    let review = api.admin().post(&format!("/api/v1/groups/{empty}/holds/review"), request(true)).await.body;
+    assert_eq!(column(&review["waiting"], "digest"), [image(3).digest()]);
+}
+
+#[tokio::test]
+async fn the_list_of_recalls_names_their_images_with_or_without_a_hold() {
+    let api = with_poison().await;
+    api.gateway.all_recorded().await;
+    api.recall_without_hold(image(2).digest()).await;
+    api.hold_app(9).await;
+
+    let mut listed = api.reader().get(DECISIONS).await.body;
+    listed.as_array_mut().unwrap().retain(|decision| decision["cause"].is_null());
+    assert_eq!(column(&listed, "image"), [APP, APP]);
 }
 
 #[tokio::test]

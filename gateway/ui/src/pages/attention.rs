@@ -4,7 +4,7 @@ use askama::Template;
 use roadstead_api::{AttentionItem, AttentionKind, AttentionSeverity};
 
 use crate::components::{Badge, Prose, Sign};
-use crate::pages::policy::accept_address;
+use crate::pages::holds::accept_address;
 use crate::visit::Visit;
 
 #[derive(Template)]

@@ -7,6 +7,7 @@ mod audit;
 mod audit_fields;
 mod cluster;
 mod help;
+mod holds;
 mod images;
 mod overview;
 mod policy;

@@ -13,15 +13,15 @@ use crate::{
     CacheEntryQuery, Caller, CheckClaim, CheckFilter, CheckHeartbeat, CheckQueue, CheckReport, CheckResult, CheckTask,
     CleanupPolicy, CleanupPolicySpec, Cluster, ConnectionTest, ConnectionTestFields, DecisionEffects, DigestDecision,
     Expiry, Explanation, ExplanationQuery, FilterList, FullRegistry, FullUpstream, Garbage, GarbageFields, GitLab,
-    GitLabChange, Group, GroupName, GroupQuery, GroupSpec, HoldsQuery, IdentityProvider, IdentityProviderSpec,
-    ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageQuery, Images, Link, LinkPosition, LoginToken, Machines,
-    NewToken, PullLimitUse, Pulled, PulledQuery, Pullers, PullersQuery, PurgedImage, Recall, Record, Refusals,
-    RegistryFields, RegistrySpec, Release, RepositoryHold, Resealed, Revocation, RotateToken, RotatedToken, Rule,
-    RuleChange, RuleTrial, RuleTrialQuery, Savings, SavingsQuery, ScheduledWarmUp, Scrub, Secrets, SharedLinkFields,
-    SignInRule, SignInRuleSpec, SigningKey, Storage, StorageQuery, StoredBackup, Teams, TeamsChange, Token, TokenSpec,
-    Traffic, TrafficFilter, TrafficQuery, UndoDecisions, UnlinkedUpstreamFields, UpstreamOrder, UpstreamSpec, Usage,
-    UsageQuery, VoidChecks, VoidedChecks, WarmUpFields, WarmUpSpec, WarmedImage, Webhook, WebhookChange, WebhookName,
-    WebhookSecret, WebhookSpec, Why, WhyQuery, WithheldQuery, WithheldTags,
+    GitLabChange, Group, GroupName, GroupQuery, GroupSpec, HoldReview, HoldsQuery, IdentityProvider,
+    IdentityProviderSpec, ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageQuery, Images, Link, LinkPosition,
+    LoginToken, Machines, NewToken, PullLimitUse, Pulled, PulledQuery, Pullers, PullersQuery, PurgedImage, Recall,
+    Record, Refusals, RegistryFields, RegistrySpec, Release, RepositoryHold, Resealed, Revocation, RotateToken,
+    RotatedToken, Rule, RuleChange, RuleTrial, RuleTrialQuery, Savings, SavingsQuery, ScheduledWarmUp, Scrub, Secrets,
+    SharedLinkFields, SignInRule, SignInRuleSpec, SigningKey, Storage, StorageQuery, StoredBackup, Teams, TeamsChange,
+    Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery, UndoDecisions, UnlinkedUpstreamFields, UpstreamOrder,
+    UpstreamSpec, Usage, UsageQuery, VoidChecks, VoidedChecks, WarmUpFields, WarmUpSpec, WarmedImage, Webhook,
+    WebhookChange, WebhookName, WebhookSecret, WebhookSpec, Why, WhyQuery, WithheldQuery, WithheldTags,
 };
 
 // Groups, and the caller.
@@ -183,6 +183,13 @@ pub const UNDO_DECISIONS: Endpoint<GroupName, UndoDecisions, DecisionEffects> =
 pub const LIST_HOLDS: Endpoint<GroupName, HoldsQuery, Vec<RepositoryHold>> =
     Endpoint::get("listHolds", "/api/v1/groups/{id}/holds", "List the repositories that are held after a recall")
         .paginated();
+pub const REVIEW_HOLD: Endpoint<GroupName, AcceptRepository, HoldReview> = Endpoint::post(
+    "reviewHold",
+    "/api/v1/groups/{id}/holds/review",
+    "Revalidate the tags of a held repository, and list the images that accepting it would release",
+)
+.success(StatusCode::OK)
+.unstable();
 pub const ACCEPT_REPOSITORY: Endpoint<GroupName, AcceptRepository, DecisionEffects> = Endpoint::post(
     "acceptRepository",
     "/api/v1/groups/{id}/holds/accept",

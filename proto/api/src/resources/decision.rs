@@ -17,6 +17,8 @@ pub struct DigestDecision {
     /// The full image name that the decision applies to; null for a digest that a person has recalled, which is refused
     /// under all names.
     pub name: Option<String>,
+    /// An image that has had the recalled digest, if one is known. Only the list of decisions sets it.
+    pub image: Option<String>,
     /// The digest that a person has recalled, if this is one of its platforms.
     pub cause: Option<String>,
     /// Who made the decision; empty if it has a `cause`.
@@ -74,9 +76,19 @@ pub struct RepositoryHold {
     pub reason: Option<String>,
     /// When the hold began.
     pub since: Time,
-    /// The images that tags have pointed to since then, and that pulls may get once the repository is accepted. Null
-    /// unless the request names the repository.
-    pub waiting: Option<NewImages>,
+}
+
+/// What accepting a held repository would release. A tag can still move after the review.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct HoldReview {
+    /// The images that the hold keeps from their tags, the newest first.
+    pub waiting: Vec<NewImage>,
+    /// The earlier images to which tags have moved back during the hold. They are already served.
+    pub returned: Vec<NewImage>,
+    /// The number of tags for which the upstream has just answered.
+    pub checked_tags: u64,
+    /// What could not be checked, as sentences. More images may be waiting unless this is empty.
+    pub gaps: Vec<String>,
 }
 
 /// Filters the holds.
@@ -106,7 +118,7 @@ pub struct NewImage {
     pub first_seen_at: Time,
 }
 
-/// Ends the hold of a repository.
+/// The held repository to review or accept.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct AcceptRepository {
     /// The full name of the repository.
@@ -182,6 +194,7 @@ impl From<&domain::DigestDecision> for DigestDecision {
             digest: decision.digest.to_string(),
             group_id: decision.group.map(|group| group.0),
             name: decision.name.clone().map(String::from),
+            image: None,
             cause: decision.cause.map(|digest| digest.to_string()),
             author: decision.author.clone(),
             reason: decision.reason.as_ref().map(ToString::to_string),

@@ -1,11 +1,11 @@
 //! `roadstead image accept`: ends the hold of a repository.
 
 use anyhow::{anyhow, bail};
-use roadstead_api::{AcceptRepository, GroupName, HoldsQuery, NewImages, RepositoryHold, v1};
+use roadstead_api::{AcceptRepository, GroupName, HoldReview, HoldsQuery, NewImage, RepositoryHold, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::exit::progress;
 use roadstead_proto::image::name::split_tag;
-use roadstead_proto::text::short_id;
+use roadstead_proto::text::{counted, short_id};
 
 use super::digests::group_of;
 use crate::confirmation::ensure_confirmed;
@@ -17,8 +17,8 @@ pub(super) const LONG_ABOUT: &str = "\
 Trust a repository's publisher again after a recall
 
 A recall holds the repository: its tags get no new images, because the attacker may still control the account. This
-command lists the images that are waiting, and ends the hold. A tag then gets the image that it points to at its
-upstream. Recalls, cooldowns and checks still apply.
+command checks the most recently pulled tags at the upstream, lists the images that are waiting, and asks before it ends
+the hold. A tag then gets the image that it points to at its upstream. Recalls, cooldowns and checks still apply.
 
 To serve one image and keep the hold, use `roadstead image release` instead.
 
@@ -50,10 +50,11 @@ pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) ->
         bail!("{name} is held in all groups, so only an admin can accept it, with --all-groups");
     }
 
-    progress(format_args!("{}", describe(earliest)));
-    consent.ask([format!("Clients will get whatever the publisher of {name} pushes, now and later. If a waiting image is the attacker's, recall it first.")])?;
-
     let request = AcceptRepository { repository: earliest.name.clone(), all_groups };
+    let review = api.call("review the repository", v1::REVIEW_HOLD.id(group.clone()).fields(&request)).await?;
+    progress(format_args!("{}\n{}", describe(earliest), findings(&review)));
+    consent.ask([format!("Clients will get whatever the publisher of {name} pushes, now and later. If a listed image is the attacker's, recall it first.")])?;
+
     let effects = api.call("accept the repository", v1::ACCEPT_REPOSITORY.id(group).fields(&request)).await?;
     let unconfirmed = effects.unconfirmed_gateways.clone();
 
@@ -65,7 +66,7 @@ pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) ->
     ensure_confirmed(&unconfirmed)
 }
 
-/// The open holds of the one repository that `text` names, with their waiting images.
+/// The open holds of the one repository that `text` names.
 async fn find(api: &Api, group: &GroupName, text: &str) -> Result<Vec<RepositoryHold>> {
     let list = async |repository| {
         let request = v1::LIST_HOLDS.id(group.clone()).fields(&HoldsQuery { repository });
@@ -101,30 +102,32 @@ fn describe(hold: &RepositoryHold) -> String {
     if let (Some(earliest), Some(reason)) = (recalls.first_mut(), &hold.reason) {
         *earliest = format!("{earliest} ({reason})");
     }
-    let start =
-        format!("{} has been held since {}.\nRecalled: {}", cell(&hold.name), time(&hold.since), cell(joined(recalls)));
+    format!("{} has been held since {}.\nRecalled: {}\n", cell(&hold.name), time(&hold.since), cell(joined(recalls)))
+}
 
-    let waiting = match &hold.waiting {
-        Some(waiting) if !waiting.images.is_empty() || waiting.has_more => {
-            format!("The newest images that are waiting:\n{}", new_images(waiting))
-        }
-        _ => "No new image has been requested since.\n".to_owned(),
+fn findings(review: &HoldReview) -> String {
+    let mut text = if review.waiting.is_empty() {
+        "No waiting images were found.\n".to_owned()
+    } else {
+        format!("Waiting images:\n{}", new_images(&review.waiting))
     };
-    format!(
-        "{start}\n\n{waiting}\nThe upstream may have images that nobody has requested yet. To look for one first, \
-         run `roadstead image warm NAME:TAG`.\n"
-    )
+    if !review.returned.is_empty() {
+        text += "\nMoved back to an earlier image during the hold, and already served:\n";
+        text += &new_images(&review.returned);
+    }
+    if !review.gaps.is_empty() {
+        text += "\nThis review is incomplete:\n";
+        text.extend(review.gaps.iter().map(|gap| format!("  {}\n", cell(gap))));
+    }
+
+    let checked = counted(review.checked_tags, "tag");
+    format!("{text}\nChecked {checked} at the upstream. A tag can still move after this review.\n")
 }
 
 /// Lists images with their whole digests, which people compare with those of an advisory.
-pub(super) fn new_images(list: &NewImages) -> String {
-    let mut lines = Vec::new();
-    for new in &list.images {
-        lines.push(format!("  {}, first seen {}\n", cell(&new.image), time(&new.first_seen_at)));
-        lines.push(format!("    {}\n", cell(&new.digest)));
-    }
-    if list.has_more {
-        lines.push("  This list is incomplete. `roadstead image history` shows any tag's images.\n".to_owned());
-    }
-    lines.concat()
+pub(super) fn new_images(images: &[NewImage]) -> String {
+    let lines = |new: &NewImage| {
+        format!("  {}, first seen {}\n    {}\n", cell(&new.image), time(&new.first_seen_at), cell(&new.digest))
+    };
+    images.iter().map(lines).collect()
 }

@@ -90,7 +90,7 @@ async fn recall(api: &Api, resolved: ResolvedDigests, request: &Recall, say: imp
         let holds =
             if request.no_hold && effects.holds.is_empty() { NOT_HELD.to_owned() } else { holds(&effects, &options) };
         let text = format!(
-            "Recalled {} in {scope}.\n{}\n{}\n{MIRROR_FALLBACK_WARNING}\n\n{holds}\n{undo}\n",
+            "Recalled {} in {scope}.\n{}\n{}\n{holds}{undo}\n",
             counted(batch.len() as u64, "digest"),
             report(&effects),
             who::text(&effects.pulled)
@@ -143,7 +143,11 @@ fn holds(effects: &DecisionEffects, options: &str) -> String {
     let mut text = String::new();
     if !effects.later.images.is_empty() || effects.later.has_more {
         text += "These images appeared after a recalled one, and are still served. Check them,\nand recall them too if needed:\n";
-        let _ = writeln!(text, "{}", accept::new_images(&effects.later));
+        text += &accept::new_images(&effects.later.images);
+        if effects.later.has_more {
+            text += "  This list is incomplete. `roadstead image history` shows any tag's images.\n";
+        }
+        text += "\n";
     }
 
     if effects.holds.is_empty() {
@@ -153,39 +157,16 @@ fn holds(effects: &DecisionEffects, options: &str) -> String {
     for hold in &effects.holds {
         let _ = writeln!(text, "Held: {}", cell(&hold.name));
     }
-    text += "Its tags get no new images, and new tags are refused. When you trust the\npublisher again, or if this was only a broken build, run:\n";
+    text += "Its tags get no new images. When you trust the publisher again, run:\n";
     for hold in &effects.holds {
         let _ = writeln!(text, "  roadstead image accept {}{options}", cell(shell_word(&hold.name)));
     }
     text
 }
 
+/// Says what the tags serve now, and where the recall falls short.
 fn report(effects: &DecisionEffects) -> String {
-    let still_served = if effects.incomplete.is_empty() {
-        "Platforms that are still served, because an earlier image also contains them"
-    } else {
-        "Platforms that are still served"
-    };
-
     let mut text = String::new();
-    for (title, digests) in
-        [("Platforms and indexes that were recalled too", &effects.also_recalled), (still_served, &effects.spared)]
-    {
-        if !digests.is_empty() {
-            let _ = writeln!(text, "\n{title}:");
-        }
-        text.extend(digests.iter().map(|digest| format!("  {}\n", cell(digest))));
-    }
-
-    if !effects.uncached.is_empty() {
-        let number = counted(effects.uncached.len() as u64, "digest");
-        let _ = writeln!(
-            text,
-            "\nNot in the cache: {number}. Their platforms and indexes will be recalled when they are first seen."
-        );
-    }
-
-    text += if effects.tags.is_empty() { "\nNo tags were affected.\n" } else { "\nTags:\n" };
     for tag in &effects.tags {
         let now = match &tag.digest {
             Some(digest) => format!("went back to {digest}"),
@@ -195,6 +176,33 @@ fn report(effects: &DecisionEffects) -> String {
     }
     if effects.has_more_tags {
         text += "  The recall also applies to further tags, which are too many to list.\n";
+    } else if effects.tags.is_empty() {
+        text += "No tags were affected.\n";
+    }
+    if !effects.holds.is_empty() && effects.tags.iter().any(|tag| tag.digest.is_some()) {
+        text += "A previous image may be the attacker's too. Check `roadstead image history`.\n";
+    }
+    if refuses_pulls(effects) {
+        let _ = writeln!(text, "{MIRROR_FALLBACK_WARNING}");
+    }
+
+    if !effects.uncached.is_empty() {
+        let number = counted(effects.uncached.len() as u64, "digest");
+        let _ =
+            writeln!(text, "Not in the cache: {number}. Their platforms will be recalled when they are first seen.");
+    }
+    if !effects.spared.is_empty() {
+        let cause = if effects.incomplete.is_empty() { ", because an earlier image also contains them" } else { "" };
+        let _ = writeln!(text, "\nPlatforms that are still served{cause}:");
+        text.extend(effects.spared.iter().map(|digest| format!("  {}\n", cell(digest))));
     }
     text
+}
+
+/// Whether some clients are likely to get a refusal instead of an earlier image. Only a refusal sends a client to the origin.
+fn refuses_pulls(effects: &DecisionEffects) -> bool {
+    effects.tags.is_empty()
+        || effects.has_more_tags
+        || effects.tags.iter().any(|tag| tag.digest.is_none())
+        || effects.pulled.pullers.iter().any(|puller| puller.tags.is_empty())
 }

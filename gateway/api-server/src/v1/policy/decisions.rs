@@ -2,13 +2,14 @@
 //!
 //! A change waits for all gateways to confirm it, and then reports its effects.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 
 use roadstead_api::spec::WHOLE_OBJECT;
 use roadstead_api::{
-    DecisionEffects, DecisionKind, DigestDecision, GroupName, NewImages, Puller, Pullers, Recall, RecalledTag, Release,
-    UndoDecisions, v1,
+    DecisionEffects, DecisionKind, DigestDecision, GroupName, NewImage, NewImages, Puller, Pullers, Recall,
+    RecalledTag, Release, UndoDecisions, v1,
 };
 use roadstead_cache::admission::facts::tag_evidence;
 use roadstead_metadata::snapshot::Snapshot;
@@ -23,13 +24,13 @@ use roadstead_proto::image::tag_history::SeenDigest;
 use roadstead_proto::image_reference::ImageReference;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
-use roadstead_proto::metadata::query::{ImagesQuery, TagView};
+use roadstead_proto::metadata::query::{ImagesQuery, MovedTagsQuery, TagView};
 use roadstead_proto::policy::ImageRules;
 use roadstead_proto::records::statistics::PullersQuery;
 use roadstead_proto::text::Note;
 use roadstead_proto::time::Timestamp;
 
-use super::holds::{self, NewImageSearch};
+use super::holds::{self, Source};
 use crate::call::{Call, ChangeOptions, ReportCall};
 use crate::confirmation::unconfirmed_gateways;
 use crate::error::ApiError;
@@ -39,6 +40,10 @@ use crate::v1::reports::pullers::{decisions, parse_digest, pullers};
 
 /// The most repositories whose later images a recall lists, because all their tags have to be read.
 const SEARCHED_REPOSITORIES_MAX: usize = 10;
+/// The most recalls without a hold whose images are looked up for the list.
+const NAMED_RECALLS_MAX: usize = 100;
+/// The most later images that a recall lists.
+const LATER_IMAGES_MAX: usize = 10;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
@@ -51,10 +56,45 @@ pub(crate) fn routes() -> Vec<Route> {
 
 async fn list(call: Call, group_name: GroupName) -> Result<Reply<Vec<DigestDecision>>, ApiError> {
     let configuration = call.configuration().await?;
-    let mut all: Vec<_> = decisions(&configuration, Some(call.group(&configuration, &group_name)?.id)).collect();
+    let group = call.group(&configuration, &group_name)?.id;
+    let mut all: Vec<_> = decisions(&configuration, Some(group)).collect();
     all.retain(|decision| call.may_see_decision(decision));
-    all.sort_by_key(|decision| (std::cmp::Reverse(decision.at), decision.cause));
-    call.page_of(all, DigestDecision::from)
+    all.sort_by_key(|decision| (Reverse(decision.at), decision.cause));
+
+    let images = recalled_images(&call, &configuration, group, &all).await?;
+    call.page_of(all, |decision| DigestDecision {
+        image: images.get(&decision.digest).map(ToString::to_string),
+        ..DigestDecision::from(decision)
+    })
+}
+
+/// A name for each recalled digest: the first repository that it has held, or else one in which it is cached.
+async fn recalled_images(
+    call: &Call,
+    configuration: &Configuration,
+    group: GroupId,
+    decisions: &[&domain::DigestDecision],
+) -> Result<BTreeMap<Digest, FullName>, ApiError> {
+    let mut names = BTreeMap::new();
+    for hold in configuration.holds.iter().filter(|hold| hold.covers(group)) {
+        for digest in hold.recalls.iter().filter(|_| holds::is_visible(hold, call.is_admin())) {
+            names.entry(*digest).or_insert_with(|| hold.name.clone());
+        }
+    }
+
+    let recalls = decisions.iter().filter(|decision| decision.name.is_none()).map(|decision| decision.digest);
+    let digests = recalls.filter(|digest| !names.contains_key(digest)).take(NAMED_RECALLS_MAX).collect();
+    let query = ImagesQuery { group: Some(group), digests };
+    let snapshot = call.snapshot();
+    for TagView { entry, history } in call.common.newest_available(&query).await?.tags {
+        let view = snapshot.registries.values().find_map(|registry| registry.upstream(entry.upstream));
+        // The cache of a shared upstream would reveal what other groups pull.
+        let Some(view) = view.filter(|view| call.caller.can_see(view.upstream.group)) else { continue };
+        for seen in history.iter() {
+            names.entry(seen.digest).or_insert_with(|| view.full_name(&entry.repository));
+        }
+    }
+    Ok(names)
 }
 
 async fn recall(call: ReportCall, group_name: GroupName, request: Recall) -> Result<DecisionEffects, ApiError> {
@@ -259,18 +299,45 @@ async fn later_images(
     tags: &[TagView],
     recalled: &BTreeSet<Digest>,
 ) -> Result<NewImages, ApiError> {
-    let mut search = NewImageSearch::new(call, group);
-    search.is_partial = holds.len() > SEARCHED_REPOSITORIES_MAX;
+    let snapshot = call.snapshot();
+    let mut found = BTreeSet::new();
+    let mut has_more = holds.len() > SEARCHED_REPOSITORIES_MAX;
 
     for hold in holds.iter().take(SEARCHED_REPOSITORIES_MAX) {
         let own = tags.iter().filter(|tag| hold.name.ends_with(&format!("/{}", tag.entry.repository)));
         let sightings = own.flat_map(|tag| tag.history.iter()).filter(|seen| recalled.contains(&seen.digest));
-        if let Some(first_seen_at) = sightings.map(|seen| seen.first_seen_at).min() {
-            let is_served = |seen: &SeenDigest| seen.first_seen_at <= hold.since && !recalled.contains(&seen.digest);
-            search.add(&hold.name, first_seen_at, is_served).await?;
+        let Some(after) = sightings.map(|seen| seen.first_seen_at).min() else { continue };
+
+        let mut searched = BTreeSet::new();
+        let sources = holds::sources(&snapshot, &hold.name, |other| group.is_none_or(|group| group == other));
+        for Source { registry, view, repository } in sources {
+            // The cache of a shared upstream would reveal what other groups pull.
+            let is_visible = call.caller.can_see(view.upstream.group);
+            has_more |= !is_visible;
+            if !is_visible || !searched.insert(view.upstream.id) {
+                continue;
+            }
+
+            let rules = registry.rules_for(String::new, call.now()).of_image(&hold.name);
+            let is_later = |seen: &&SeenDigest| {
+                (after < seen.first_seen_at && seen.first_seen_at <= hold.since)
+                    && !recalled.contains(&seen.digest)
+                    && rules.decision_on(seen.digest).is_none()
+            };
+            let query = MovedTagsQuery { upstream: view.upstream.id, repository, after };
+            for tag in call.common.newest_available(&query).await? {
+                for seen in tag.history.iter().filter(is_later) {
+                    let image = format!("{}:{}", hold.name, tag.entry.reference);
+                    found.insert((Reverse(seen.first_seen_at), image, seen.digest.to_string()));
+                }
+            }
         }
     }
-    Ok(search.finish())
+
+    has_more |= found.len() > LATER_IMAGES_MAX;
+    let newest = found.into_iter().take(LATER_IMAGES_MAX);
+    let images = newest.map(|(Reverse(at), image, digest)| NewImage { image, digest, first_seen_at: at.into() });
+    Ok(NewImages { images: images.collect(), has_more })
 }
 
 /// Refuses to recall an image ID or a layer. Such a recall would look like a success, and stop nothing.

@@ -1,20 +1,13 @@
 //! The handlers that list and end the holds of repositories.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
-
-use roadstead_api::{
-    AcceptRepository, DecisionEffects, GroupName, HoldsQuery, NewImage, NewImages, RepositoryHold, v1,
-};
+use roadstead_api::{AcceptRepository, DecisionEffects, GroupName, HoldsQuery, RepositoryHold, v1};
+use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::hold::Hold;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::RepositoryName;
-use roadstead_proto::image::tag_history::SeenDigest;
 use roadstead_proto::metadata::command::Command;
-use roadstead_proto::metadata::query::MovedTagsQuery;
-use roadstead_proto::time::Timestamp;
 
 use crate::call::{Call, ReportCall};
 use crate::confirmation::unconfirmed_gateways;
@@ -22,8 +15,12 @@ use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
 
-/// The most images that a list of new images has.
-const NEW_IMAGES_MAX: usize = 10;
+/// An upstream from which a registry gets the images with some full name.
+pub(super) struct Source<'a> {
+    pub registry: &'a RegistryView,
+    pub view: &'a UpstreamView,
+    pub repository: RepositoryName,
+}
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![Route::new(v1::LIST_HOLDS, list), Route::new(v1::ACCEPT_REPOSITORY, accept)]
@@ -37,17 +34,8 @@ async fn list(call: Call, group_name: GroupName, query: HoldsQuery) -> Result<Re
         Some(name) => hold.name.as_str() == name,
         None => is_visible(hold, call.is_admin()),
     };
-    let mut holds = Vec::new();
-    for hold in open_holds(&call, &configuration, group).filter(is_listed) {
-        let mut waiting = None;
-        if query.repository.is_some() {
-            let mut search = NewImageSearch::new(&call, Some(hold.only_group().unwrap_or(group)));
-            search.add(&hold.name, hold.since, |_| true).await?;
-            waiting = Some(search.finish());
-        }
-        holds.push(RepositoryHold { waiting, ..shown(&configuration, hold) });
-    }
-    call.page_of(holds, |hold| hold)
+    let holds: Vec<_> = open_holds(&call, &configuration, group).filter(is_listed).collect();
+    call.page_of(holds, |hold| shown(&configuration, hold))
 }
 
 async fn accept(
@@ -55,25 +43,37 @@ async fn accept(
     group_name: GroupName,
     request: AcceptRepository,
 ) -> Result<DecisionEffects, ApiError> {
-    let AcceptRepository { repository, all_groups } = request;
     let configuration = call.configuration().await?;
     let group = call.group(&configuration, &group_name)?.id;
-    if all_groups && !call.is_admin() {
+    let name = holds_to_end(&call, &configuration, group, &request)?[0].name.clone();
+
+    let (_, configuration) =
+        call.change(Command::AcceptRepository { group, name, all_groups: request.all_groups }).await?;
+    let unconfirmed_gateways = unconfirmed_gateways(&call, configuration.revision).await;
+    Ok(DecisionEffects { unconfirmed_gateways, ..DecisionEffects::default() })
+}
+
+/// The holds that `request` would end, of which there is at least one. Fails unless the caller may end them all.
+pub(super) fn holds_to_end<'a>(
+    call: &Call,
+    configuration: &'a Configuration,
+    group: GroupId,
+    request: &AcceptRepository,
+) -> Result<Vec<&'a Hold>, ApiError> {
+    if request.all_groups && !call.is_admin() {
         return Err(ApiError::Forbidden);
     }
 
     let holds: Vec<_> =
-        open_holds(&call, &configuration, group).filter(|hold| hold.name.as_str() == repository).collect();
-    let Some(first) = holds.first() else { return Err(ApiError::field("repository", "is not held")) };
-    if !all_groups && holds.iter().any(|hold| hold.group.is_none()) {
+        open_holds(call, configuration, group).filter(|hold| hold.name.as_str() == request.repository).collect();
+    if holds.is_empty() {
+        return Err(ApiError::field("repository", "is not held"));
+    }
+    if !request.all_groups && holds.iter().any(|hold| hold.group.is_none()) {
         let reason = "is held in all groups, so only an admin can accept it, with --all-groups";
         return Err(ApiError::field("repository", reason));
     }
-
-    let (_, configuration) =
-        call.change(Command::AcceptRepository { group, name: first.name.clone(), all_groups }).await?;
-    let unconfirmed_gateways = unconfirmed_gateways(&call, configuration.revision).await;
-    Ok(DecisionEffects { unconfirmed_gateways, ..DecisionEffects::default() })
+    Ok(holds)
 }
 
 /// The holds that cover a group. An admin also gets those that a recall in all groups has limited to another one.
@@ -104,70 +104,24 @@ pub(super) fn shown(configuration: &Configuration, hold: &Hold) -> RepositoryHol
         recalls: hold.recalls.iter().map(ToString::to_string).collect(),
         reason: earliest.and_then(|recall| recall.reason.as_ref()).map(ToString::to_string),
         since: hold.since.into(),
-        waiting: None,
     }
 }
 
-/// Collects the images that have appeared in some repositories, and that nobody has recalled or released.
-pub(super) struct NewImageSearch<'a> {
-    call: &'a Call,
-    /// `None` to search the upstreams of all groups.
-    group: Option<GroupId>,
-    found: BTreeSet<(Reverse<Timestamp>, String, String)>,
-    /// Whether some images may have been left out.
-    pub is_partial: bool,
-}
-
-impl<'a> NewImageSearch<'a> {
-    pub(super) fn new(call: &'a Call, group: Option<GroupId>) -> Self {
-        Self { call, group, found: BTreeSet::new(), is_partial: false }
-    }
-
-    /// Adds the `wanted` digests that tags of the repository `name` have got after the time `after`.
-    pub(super) async fn add(
-        &mut self,
-        name: &FullName,
-        after: Timestamp,
-        wanted: impl Fn(&SeenDigest) -> bool,
-    ) -> Result<(), ApiError> {
-        let (call, snapshot) = (self.call, self.call.snapshot());
-
-        let mut sources = BTreeMap::new();
-        for registry in snapshot.registries.values() {
-            if self.group.is_some_and(|group| group != registry.registry.group) {
-                continue;
-            }
-            for view in &registry.upstreams {
-                let path = name.strip_prefix(&*view.host).and_then(|rest| rest.strip_prefix('/'));
-                let Some(repository) = path.and_then(|path| path.parse::<RepositoryName>().ok()) else { continue };
-
-                // The cache of a shared upstream would reveal what other groups pull.
-                if call.caller.can_see(view.upstream.group) {
-                    sources.insert((view.upstream.id, repository), registry);
-                } else {
-                    self.is_partial = true;
-                }
+/// The sources of `name` in the registries of the `wanted` groups, ordered by registry.
+pub(super) fn sources<'a>(
+    snapshot: &'a Snapshot,
+    name: &FullName,
+    wanted: impl Fn(GroupId) -> bool,
+) -> Vec<Source<'a>> {
+    let mut sources = Vec::new();
+    for registry in snapshot.registries.values().filter(|view| wanted(view.registry.group)) {
+        for view in &registry.upstreams {
+            let path = name.strip_prefix(&*view.host).and_then(|rest| rest.strip_prefix('/'));
+            if let Some(repository) = path.and_then(|path| path.parse().ok()) {
+                sources.push(Source { registry, view, repository });
             }
         }
-
-        for ((upstream, repository), registry) in sources {
-            let rules = registry.rules_for(String::new, call.now()).of_image(name);
-            for tag in call.common.newest_available(&MovedTagsQuery { upstream, repository, after }).await? {
-                let is_new =
-                    |seen: &&SeenDigest| seen.first_seen_at > after && rules.decision_on(seen.digest).is_none();
-                for seen in tag.history.iter().filter(is_new).filter(|seen| wanted(seen)) {
-                    let image = format!("{name}:{}", tag.entry.reference);
-                    self.found.insert((Reverse(seen.first_seen_at), image, seen.digest.to_string()));
-                }
-            }
-        }
-        Ok(())
     }
-
-    pub(super) fn finish(self) -> NewImages {
-        let has_more = self.is_partial || self.found.len() > NEW_IMAGES_MAX;
-        let newest = self.found.into_iter().take(NEW_IMAGES_MAX);
-        let images = newest.map(|(Reverse(at), image, digest)| NewImage { image, digest, first_seen_at: at.into() });
-        NewImages { images: images.collect(), has_more }
-    }
+    sources.sort_by_key(|source| source.registry.registry.id);
+    sources
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod checks;
 pub(crate) mod decisions;
+pub(crate) mod hold_review;
 pub(crate) mod holds;
 pub(crate) mod rules;
 pub(crate) mod trials;

@@ -14,7 +14,7 @@ use super::status::{check_sign, served, state_badge};
 use crate::components::{Badge, ImageName, Pager, Sign, State};
 use crate::fields::Fields;
 use crate::format::{counted, short_id};
-use crate::pages::policy::accept_address;
+use crate::pages::holds::accept_address;
 use crate::pages::rule_form;
 use crate::visit::Visit;
 
@@ -149,23 +149,24 @@ impl<'a> History<'a> {
         ImageName::address(&format!("{}@{}", self.explained.name, seen.digest), Some(self.registry))
     }
 
-    /// The links next to a digest that make the tag serve it: their labels, and the URLs of the forms that they open.
-    fn actions(&self, seen: &TagDigest) -> Vec<(&'static str, String)> {
+    /// The link next to a digest that makes the tag serve it: its label, and the URL of the form that it opens.
+    fn action(&self, seen: &TagDigest) -> Option<(&'static str, String)> {
         if seen.is_recalled() || self.is_served(seen) {
-            return Vec::new();
+            return None;
         }
         if self.is_superseded(seen) && seen.missing_check.is_none() {
-            return vec![("Roll back", pin_address(self.registry, self.explained, &seen.digest, self.page))];
+            return Some(("Roll back", pin_address(self.registry, self.explained, &seen.digest, self.page)));
         }
 
-        let mut actions = Vec::new();
-        if seen.awaits_acceptance {
-            actions.push(("Accept", accept_address(self.group, &self.explained.name)));
-        }
-        if seen.awaits_confirmation || obstacle(self.explained, seen).is_some() {
-            actions.push(("Release", self.who(seen) + "&release=yes"));
-        }
-        actions
+        let is_withheld =
+            seen.awaits_acceptance || seen.awaits_confirmation || obstacle(self.explained, seen).is_some();
+        is_withheld.then(|| ("Release", self.who(seen) + "&release=yes"))
+    }
+
+    /// The URL of the form that ends the repository's hold, if an image waits for that and the visitor may use it.
+    fn accept_link(&self) -> Option<String> {
+        let is_waiting = self.explained.by_rules.history.iter().any(|seen| seen.awaits_acceptance);
+        (self.may_change && is_waiting).then(|| accept_address(self.group, &self.explained.name))
     }
 }
 

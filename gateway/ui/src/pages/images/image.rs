@@ -221,7 +221,7 @@ impl ImagePage<'_> {
     }
 
     /// The label and URL of the link to the recall. It is for the served digest, or else for the newest one. During an
-    /// incident, the served digest is the last good one, which a second responder must not recall by mistake.
+    /// incident, the served digest is the previous one, which a second responder must not recall by mistake.
     fn recall_link(&self) -> Option<(&'static str, String)> {
         let explained = self.explained;
         let recall = explained.by_rules.recall.as_ref();

@@ -21,7 +21,7 @@ use crate::components::{Badge, Form, ImageName, Pager, Sign, State};
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::format::{self, counted, short_id};
-use crate::pages::policy::{accept_address, holds_of};
+use crate::pages::holds::{accept_address, holds_of};
 use crate::visit::Visit;
 
 pub(super) const PATH: &str = "/ui/who";

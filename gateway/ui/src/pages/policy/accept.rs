@@ -1,17 +1,15 @@
 //! The form that ends the hold of a repository.
 
 use askama::Template;
-use roadstead_api::{AcceptRepository, GroupName, HoldsQuery, RepositoryHold, v1};
+use roadstead_api::{AcceptRepository, HoldReview, NewImages, RepositoryHold, v1};
 
 use super::scope::{RECALLS, Scope};
 use crate::components::{Form, ImageName, Sign, State};
 use crate::error::Result;
-use crate::fields::Fields;
 use crate::format::{self, short_id};
+use crate::pages::holds::holds_of;
 use crate::pages::images::NewImageTable;
 use crate::visit::Visit;
-
-pub const PATH: &str = "/ui/policy/recalls/accept";
 
 #[derive(Template)]
 #[template(path = "policy/accept.html")]
@@ -21,21 +19,18 @@ struct AcceptPage<'a> {
     /// The repository's holds, the earliest first. The group's own recalls and those in all groups have separate ones.
     holds: &'a [RepositoryHold],
     covers_all_groups: bool,
-    /// `None` if no image is known to wait.
-    waiting: Option<NewImageTable<'a>>,
+    /// `None` if the visitor may not accept the repository.
+    review: Option<Review<'a>>,
     back: String,
     form: Form,
 }
 
-/// The URL of the form for the repository with this full name.
-pub fn accept_address(group: u64, repository: &str) -> String {
-    Fields::of("repository", repository).with("group", group).link(PATH)
-}
-
-/// Reads the open holds of the repository with this full name.
-pub async fn holds_of(visit: &Visit, group: u64, repository: &str) -> Result<Vec<RepositoryHold>> {
-    let query = HoldsQuery { repository: Some(repository.to_owned()) };
-    visit.list(v1::LIST_HOLDS.id(GroupName::Id(group)).fields(&query)).await
+struct Review<'a> {
+    waiting: Option<NewImageTable<'a>>,
+    returned: Option<NewImageTable<'a>>,
+    /// The number of tags for which the upstream has answered, with its noun.
+    checked: String,
+    gaps: Vec<String>,
 }
 
 pub async fn show(visit: Visit) -> Result {
@@ -49,13 +44,23 @@ async fn page(visit: &Visit, scope: &Scope, form: Form) -> Result {
     let mut holds = holds_of(visit, scope.group.id, repository).await?;
     holds.sort_by(|left, right| left.since.as_str().cmp(right.since.as_str()));
 
-    let waiting = holds.first().and_then(|earliest| earliest.waiting.as_ref());
+    let covers_all_groups = holds.iter().any(|hold| hold.group_id.is_none());
+    let may_accept = !holds.is_empty() && (!covers_all_groups || visit.is_admin());
+    let request = AcceptRepository { repository: repository.to_owned(), all_groups: covers_all_groups };
+    let HoldReview { waiting, returned, checked_tags, gaps } = if may_accept {
+        visit.api.call(v1::REVIEW_HOLD.id(scope.id()).fields(&request)).await?
+    } else {
+        HoldReview::default()
+    };
+
+    let lists = [waiting, returned].map(|images| NewImages { images, has_more: false });
+    let [waiting, returned] = lists.each_ref().map(|list| NewImageTable::new(visit, Some(scope.group.id), list));
     let page = AcceptPage {
         visit,
         repository: ImageName::new(repository),
         holds: &holds,
-        covers_all_groups: holds.iter().any(|hold| hold.group_id.is_none()),
-        waiting: waiting.and_then(|images| NewImageTable::new(visit, Some(scope.group.id), images)),
+        covers_all_groups,
+        review: may_accept.then_some(Review { waiting, returned, checked: format::counted(checked_tags, "tag"), gaps }),
         back: scope.link(RECALLS),
         form,
     };

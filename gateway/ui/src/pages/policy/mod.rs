@@ -10,7 +10,6 @@ mod withheld;
 use axum::Router;
 use axum::routing::{get, post};
 
-pub(super) use self::accept::{accept_address, holds_of};
 pub(super) use self::checks::worker_command;
 
 pub fn routes() -> Router {
@@ -21,6 +20,6 @@ pub fn routes() -> Router {
         .route(scope::CHECKS, get(checks::show))
         .route(checks::VOID, post(checks::void))
         .route(scope::RECALLS, get(recalls::show))
-        .route(accept::PATH, get(accept::show).post(accept::accept))
+        .route(super::holds::ACCEPT, get(accept::show).post(accept::accept))
         .route(recalls::UNDO, post(recalls::undo))
 }

@@ -4,13 +4,13 @@
 use askama::Template;
 use roadstead_api::{DecisionKind, DigestDecision, HoldsQuery, RepositoryHold, UndoDecisions, v1};
 
-use super::accept::accept_address;
 use super::scope::{RECALLS, Scope};
 use crate::api::List;
 use crate::components::{Badge, ImageName, Pager, Question, Sign, State};
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::format::{self, short_id};
+use crate::pages::holds::accept_address;
 use crate::pages::images::decision_badge;
 use crate::visit::Visit;
 
@@ -31,10 +31,11 @@ struct RecallsTab<'a> {
 
 struct DecisionRow<'a> {
     decision: &'a DigestDecision,
+    image: Option<ImageName>,
     short_digest: String,
     badge: Badge,
     /// The names and groups to which the decision applies.
-    reach: String,
+    reach: &'static str,
     author: String,
     /// The URL of the page that shows who pulled the digest. Readers may not open it.
     pullers: Option<String>,
@@ -68,15 +69,17 @@ impl RecallsTab<'_> {
 impl<'a> DecisionRow<'a> {
     fn new(visit: &Visit, scope: &Scope, decision: &'a DigestDecision) -> Self {
         let badge = decision_badge(decision.kind);
+        let image = decision.name.as_ref().or(decision.image.as_ref()).map(|name| ImageName::new(name.as_str()));
         let reach = match (&decision.name, decision.group_id) {
-            (Some(name), _) => name.clone(),
-            (None, Some(_)) => "Under any name".to_owned(),
-            (None, None) => "Under any name, in all groups".to_owned(),
+            (Some(_), _) => "Under this name",
+            (None, Some(_)) => "Under any name",
+            (None, None) => "Under any name, in all groups",
         };
 
         let pullers = Fields::of("group", scope.group.id).with("image", &decision.digest).link("/ui/who");
         Self {
             decision,
+            image,
             short_digest: short_id(&decision.digest),
             badge,
             reach,

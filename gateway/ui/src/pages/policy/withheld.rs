@@ -3,7 +3,6 @@
 use askama::Template;
 use roadstead_api::{Release, TagState, WithheldQuery, WithheldTag, WithheldTags, v1};
 
-use super::accept::accept_address;
 use super::scope::{CHECKS, RECALLS, RULES, Scope, Tab, WITHHELD};
 use crate::components::{Badge, Form, ImageName, Pager, Sign, State};
 use crate::error::Result;
@@ -35,8 +34,8 @@ struct WithheldRow<'a> {
     cause: String,
     /// The page where the cause can be inspected or changed.
     cause_link: String,
-    /// The labels and URLs of the forms that let the digest through, if the visitor may use them and that would help.
-    actions: Vec<(&'static str, String)>,
+    /// The URL of the form that lets the digest through, if the visitor may use it and that would help.
+    release: Option<String>,
 }
 
 #[derive(Template)]
@@ -98,18 +97,17 @@ impl<'a> WithheldRow<'a> {
             digests,
             cause: cause(withheld),
             cause_link,
-            actions: if scope.may_change { actions(scope, withheld) } else { Vec::new() },
+            release: release_address(scope, withheld).filter(|_| scope.may_change),
         }
     }
 }
 
-fn actions(scope: &Scope, withheld: &WithheldTag) -> Vec<(&'static str, String)> {
-    let image = format!("{}@{}", withheld.name, withheld.newest);
-    let release = ("Release", scope.link_with(RELEASE, Fields::of("image", image)));
+fn release_address(scope: &Scope, withheld: &WithheldTag) -> Option<String> {
     match withheld.state {
-        TagState::WaitingForAcceptance => vec![("Accept", accept_address(scope.group.id, &withheld.name)), release],
-        TagState::InCooldown | TagState::FailedCheck | TagState::WaitingForCheck => vec![release],
-        TagState::Denied | TagState::Recalled | TagState::Pinned | TagState::Serving => Vec::new(),
+        TagState::WaitingForAcceptance | TagState::InCooldown | TagState::FailedCheck | TagState::WaitingForCheck => {
+            Some(scope.link_with(RELEASE, Fields::of("image", format!("{}@{}", withheld.name, withheld.newest))))
+        }
+        TagState::Denied | TagState::Recalled | TagState::Pinned | TagState::Serving => None,
     }
 }
 
