@@ -14,8 +14,8 @@ Most commands consist of a noun and a verb, as in `roadstead upstream list`. The
 Every command that changes something accepts `--yes`, which skips its confirmation prompt. `--json` is
 short for `--output json`.
 
-On a terminal, tables are fitted to its width, with short digests and relative times. For full values, use `--json`, or
-pipe the output to another program, such as `cat`.
+Tables have the most useful columns, with short digests and relative times. For all fields and their full values, use
+`--json`.
 
 The exit code is 0 on success, 1 on failure, and 64 if the command line or the configuration is invalid.
 

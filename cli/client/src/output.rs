@@ -1,6 +1,7 @@
 //! Renders results as a table and as JSON.
 
 use std::fmt::Display;
+use std::time::SystemTime;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use roadstead_api::Time;
@@ -162,12 +163,41 @@ pub(super) fn short_image(repository: &str, reference: &str) -> String {
     })
 }
 
-/// Formats a time for a table, without fractions of a second: `2027-01-15 08:00:00`.
+/// Formats a time for a table, relative to now: `5m ago` or `in 3d`.
+pub(super) fn age(at: &Time) -> String {
+    age_of_text(at.as_str())
+}
+
+/// Like [`age`], for an ISO 8601 time in UTC.
+pub(super) fn age_of_text(text: &str) -> String {
+    let Ok(at) = humantime::parse_rfc3339_weak(&seconds(text)) else { return seconds(text) };
+    match SystemTime::now().duration_since(at) {
+        Ok(age) => format!("{} ago", rough_duration(age.as_secs())),
+        Err(future) => format!("in {}", rough_duration(future.duration().as_secs())),
+    }
+}
+
+/// Like [`age`], but returns `otherwise` if `at` is `None`.
+pub(super) fn age_or(at: Option<&Time>, otherwise: &str) -> String {
+    at.map_or_else(|| otherwise.to_owned(), age)
+}
+
+/// Formats a duration in one unit, as `kubectl` does: `45s`, `12m`, `3h`, `89d`.
+fn rough_duration(seconds: u64) -> String {
+    match seconds {
+        0..120 => format!("{seconds}s"),
+        120..7200 => format!("{}m", seconds / 60),
+        7200..172_800 => format!("{}h", seconds / 3600),
+        _ => format!("{}d", (seconds + 43_200) / 86_400),
+    }
+}
+
+/// Formats a time in UTC, without fractions of a second: `2027-01-15 08:00:00`.
 pub(super) fn time(at: &Time) -> String {
     seconds(at.as_str())
 }
 
-/// Formats the time `at` for a table. Returns `otherwise` if `at` is `None`.
+/// Like [`time`], but returns `otherwise` if `at` is `None`.
 pub(super) fn time_or(at: Option<&Time>, otherwise: &str) -> String {
     at.map_or_else(|| otherwise.to_owned(), time)
 }

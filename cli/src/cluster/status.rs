@@ -5,15 +5,12 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use roadstead_cli_common::text_forms::{UNKNOWN, aligned, shown};
 use roadstead_proto::pb::meta::v1::FleetMember;
-use roadstead_proto::text::size;
 use roadstead_proto::time::{Timestamp, WrongClock};
 use roadstead_rpc::pb::admin::v1::{NodeRole, NodeStatus, StatusResponse};
 use serde_json::{Value, json};
 
-const NODES: [&str; 10] =
-    ["NODE", "ADDRESS", "ROLE", "VOTER", "APPLIED", "LAG", "LOG", "STATE", "CERTIFICATE", "VERSION"];
-const GATEWAYS: [&str; 8] =
-    ["GATEWAY", "REGION", "ADDRESS", "VERSION", "DOWNLOADS", "REQUESTS", "CERTIFICATE", "LAST SEEN"];
+const NODES: [&str; 7] = ["NODE", "ADDRESS", "ROLE", "VOTER", "LAG", "CERTIFICATE", "VERSION"];
+const GATEWAYS: [&str; 6] = ["GATEWAY", "REGION", "ADDRESS", "VERSION", "CERTIFICATE", "LAST SEEN"];
 
 /// Renders the status as text, with a table of nodes and a table of gateways.
 pub(super) fn table(status: &StatusResponse, now: Timestamp) -> String {
@@ -85,18 +82,14 @@ fn role(node: &NodeStatus) -> &'static str {
 
 fn node_line(node: &NodeStatus, end: Option<u64>, now: Timestamp) -> Vec<String> {
     let has_answered = node.role() != NodeRole::Unknown;
-    let if_answered = |text: String| if has_answered { text } else { UNKNOWN.to_owned() };
     vec![
         node.node.to_string(),
         shown(&node.address),
         if has_answered { role(node).to_owned() } else { "no response".to_owned() },
         if node.voter { "yes" } else { "no" }.to_owned(),
-        number(node.applied),
         number(lag(node, end)),
-        if_answered(size(node.log_bytes)),
-        if_answered(size(node.state_bytes)),
         certificate(node.certificate_expires_at, now),
-        if_answered(shown(&node.version)),
+        if has_answered { shown(&node.version) } else { UNKNOWN.to_owned() },
     ]
 }
 
@@ -108,8 +101,6 @@ fn gateway_line(gateway: &FleetMember, now: Timestamp) -> Vec<String> {
         shown(&gateway.region),
         shown(&gateway.address),
         shown(&gateway.version),
-        number(report.map(|report| report.downloads)),
-        number(report.map(|report| report.requests)),
         certificate(report.and_then(|report| report.certificate_expires_at), now),
         format!("{} ago{draining}", seconds(gateway.last_report_ago_ms)),
     ]

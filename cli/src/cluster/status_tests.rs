@@ -69,16 +69,16 @@ fn the_table_lists_nodes_and_gateways() {
     let expected = "\
 Cluster 3f2a, term 4, leader 1
 
-NODE  ADDRESS              ROLE         VOTER  APPLIED  LAG  LOG      STATE  CERTIFICATE  VERSION
-1     10.0.0.1:7000        leader       yes    1234     0    1.60 MB  512 B  30 days      0.1.0
-2     node-b.example:7000  learner      no     1200     34   1.60 MB  512 B  30 days      0.1.0
-3     10.0.0.3:7000        no response  yes    -        -    -        -      -            -
+NODE  ADDRESS              ROLE         VOTER  LAG  CERTIFICATE  VERSION
+1     10.0.0.1:7000        leader       yes    0    30 days      0.1.0
+2     node-b.example:7000  learner      no     34   30 days      0.1.0
+3     10.0.0.3:7000        no response  yes    -    -            -
 
 Node 3: connection refused
 
-GATEWAY  REGION   ADDRESS        VERSION  DOWNLOADS  REQUESTS  CERTIFICATE  LAST SEEN
-gw-a     default  10.0.1.1:7100  0.1.0    2          31        expired      0.4 s ago
-gw-b     default  10.0.1.1:7100  0.1.0    -          -         -            2.0 s ago
+GATEWAY  REGION   ADDRESS        VERSION  CERTIFICATE  LAST SEEN
+gw-a     default  10.0.1.1:7100  0.1.0    expired      0.4 s ago
+gw-b     default  10.0.1.1:7100  0.1.0    -            2.0 s ago
 ";
     assert_eq!(table(&cluster(), NOW), expected);
 }

@@ -13,7 +13,7 @@ use super::usage::FilterFlags;
 use crate::audit_search::AuditSearch;
 use crate::error::Result;
 use crate::names::has_groups;
-use crate::output::{Column, CommandOutput, cell, rows, seconds, short_image};
+use crate::output::{Column, CommandOutput, age_of_text, cell, rows, short_image};
 
 pub(crate) const LONG_ABOUT: &str = "\
 Show the audit log of pulls, changes and sign-ins, newest first. By default, it covers the last 30 days.
@@ -50,8 +50,8 @@ pub struct Flags {
     limit: u16,
 }
 
-const COLUMNS: [Column<AuditRow>; 3] =
-    [("TIME (UTC)", |row| seconds(&row.first().at)), ("WHO", |row| cell(row.who())), ("WHAT", what)];
+const COLUMNS: [Column<AuditRow>; 2] =
+    [("WHEN", |row| age_of_text(&row.first().at)), ("WHAT", |row| format!("{} {}", cell(row.who()), what(row)))];
 
 fn what(row: &AuditRow) -> String {
     let mut lines = vec![cell(row.what())];

@@ -278,7 +278,7 @@ async fn with_settings(
         .await
 }
 
-pub(super) const LIST_COLUMNS: &[NamedColumn<FullRegistry>] = COLUMNS.split_at(COLUMNS.len() - 1).0;
+pub(super) const LIST_COLUMNS: &[NamedColumn<FullRegistry>] = COLUMNS.split_at(COLUMNS.len() - 2).0;
 
 const COLUMNS: [NamedColumn<FullRegistry>; 8] = [
     ("ID", |registry, _| cell(registry.common.id)),

@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 use anyhow::{Context as _, anyhow, bail};
 use roadstead_api::{Effect, FullRegistry, GroupName, Request, Rule, RuleChange, RuleTrial, RuleTrialQuery, v1};
 use roadstead_cli_common::api::{Api, Received};
-use roadstead_cli_common::text_forms::{UNKNOWN, terminal};
+use roadstead_cli_common::text_forms::UNKNOWN;
 use roadstead_proto::configuration::rule as domain;
 use roadstead_proto::text::Note;
 use roadstead_proto::text::{count, shell_word};
@@ -19,7 +19,7 @@ use crate::error::{InputError, Result};
 use crate::find::{self, Named as _};
 use crate::names;
 use crate::names::{all_registries, has_groups};
-use crate::output::{Column, CommandOutput, INCOMPLETE, cell, image, joined, optional, properties, table, time};
+use crate::output::{Column, CommandOutput, INCOMPLETE, age, cell, image, joined, optional, properties, table};
 use crate::shared_upstreams::own_upstream;
 
 const ADD_ABOUT: &str = "\
@@ -50,8 +50,6 @@ A mirror client that is not in `enforce` mode may fall back to the origin when a
 const TRIAL_DAYS: u32 = 28;
 /// The most rules that an error message offers to choose from.
 const CHOICES_SHOWN: usize = 10;
-/// In a list, the message of a rule that is longer than this goes on the next line.
-const RULE_WIDTH_MAX: usize = 60;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -360,35 +358,20 @@ pub(super) fn change(group: GroupName, change: &RuleChange) -> Request<Vec<Rule>
     v1::CHANGE_GROUP_RULES.id(group).fields(change)
 }
 
-/// Lists all rules, or those that hold in `registry`. A rule is not put in a cell that wraps, so that it can be copied
-/// into a command.
+/// Lists all rules, or those that hold in `registry`. A rule has a line of its own, so that it can be copied into a
+/// command.
 fn list(rules: &[Rule], registry: Option<&str>) -> String {
     if rules.is_empty() {
         return "There are no rules. To add one, see `roadstead rule create --help`.\n".to_owned();
     }
 
     let holds = |rule: &&Rule| registry.is_none() || rule.registry.is_none() || rule.registry.as_deref() == registry;
-    let mut rows = vec![("RULE".to_owned(), "MESSAGE".to_owned())];
-    rows.extend(rules.iter().filter(holds).map(|rule| (cell(rule), message(rule))));
-    let width = rows.iter().map(|(rule, _)| rule.len()).max().unwrap_or(0).min(RULE_WIDTH_MAX);
-
-    let mut text = String::new();
-    let message_width = rows.iter().map(|(_, message)| message.len()).max().unwrap_or(0);
-    if terminal::widths().stdout.is_some_and(|terminal| width + 2 + message_width > terminal) {
-        for (rule, message) in &rows[1..] {
-            let _ = writeln!(text, "{rule}");
-            if message != UNKNOWN {
-                let _ = writeln!(text, "    {message}");
-            }
-        }
-        return text;
-    }
-
-    for (rule, message) in rows {
-        if rule.len() <= width {
-            let _ = writeln!(text, "{rule:width$}  {message}");
-        } else {
-            let _ = writeln!(text, "{rule}\n{:width$}  {message}", "");
+    let mut text = "RULE\n".to_owned();
+    for rule in rules.iter().filter(holds) {
+        let _ = writeln!(text, "{}", cell(rule));
+        let message = message(rule);
+        if message != UNKNOWN {
+            let _ = writeln!(text, "  {message}");
         }
     }
     text
@@ -421,7 +404,7 @@ fn summary(trial: &RuleTrial, rule: &domain::Rule) -> String {
 fn accounts(trial: &RuleTrial, limit: usize) -> String {
     let lines = trial.refused.iter().map(|refused| {
         let name = image(&refused.image, refused.tag.as_deref());
-        vec![cell(&refused.by.who), name, count(refused.by.pulls), time(&refused.by.last_pulled_at)]
+        vec![cell(&refused.by.who), name, count(refused.by.pulls), age(&refused.by.last_pulled_at)]
     });
     table(&["WHO", "IMAGE", "PULLS", "LAST"], lines, limit)
 }

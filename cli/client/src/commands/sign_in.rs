@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use crate::consent::Acceptance;
 use crate::error::{InputError, Result};
 use crate::names::{GROUP, Names};
-use crate::output::{CommandOutput, cell, joined};
+use crate::output::{CommandOutput, cell, joined, optional};
 
 const ADD_ABOUT: &str = "\
 Let jobs, pods or people sign in if their token has certain claims
@@ -120,7 +120,8 @@ async fn gitlab(api: &Api) -> Result<Option<GitLab>> {
     }
 }
 
-const HEADINGS: [&str; 5] = ["RULE", "TOKEN", "CLAIMS", GROUP, "ROLE"];
+const HEADINGS: [&str; 6] = ["RULE", "TOKEN", "ISSUER", "CLAIMS", GROUP, "ROLE"];
+const TOKEN_COLUMN: usize = 1;
 
 /// The sign-in rules of both kinds.
 struct Listing {
@@ -132,10 +133,15 @@ struct Listing {
 }
 
 async fn list(api: &Api) -> Result {
-    let Listing { headings, rules, json } = load(api).await?;
+    let Listing { mut headings, mut rules, json } = load(api).await?;
     let text = if rules.is_empty() {
         "Only Roadstead tokens are accepted. To add a sign-in rule, see `roadstead sign-in create --help`.\n".to_owned()
     } else {
+        // A table has no room for the kind of token and its audience, so only `show` has them.
+        headings.remove(TOKEN_COLUMN);
+        for (cells, _) in &mut rules {
+            cells.remove(TOKEN_COLUMN);
+        }
         aligned(&headings, rules.into_iter().map(|(cells, _)| cells))
     };
     Ok(CommandOutput::new(text, json))
@@ -162,17 +168,19 @@ async fn load(api: &Api) -> Result<Listing> {
     for stored in rules.iter() {
         let rule = &stored.settings;
         let provider = providers.iter().find(|provider| provider.id == rule.provider_id);
-        let token = provider
-            .map(|provider| format!("ID token of {} for {}", provider.settings.issuer, provider.settings.audience))
-            .unwrap_or_default();
+        let token = provider.map(|provider| format!("ID token for {}", provider.settings.audience)).unwrap_or_default();
+        let issuer = optional(provider.map(|provider| &provider.settings.issuer));
         let claims = joined(rule.claims.iter().map(|(name, pattern)| format!("{name}={pattern}")));
-        lines.push((vec![cell(stored.id), cell(token), claims, group(&rule.group_id), cell(rule.role)], json!(stored)));
+        lines.push((
+            vec![cell(stored.id), cell(token), issuer, claims, group(&rule.group_id), cell(rule.role)],
+            json!(stored),
+        ));
     }
     for GitLabSpec { url, rules } in gitlab.iter().map(|instance| &instance.settings) {
         lines.extend(rules.iter().map(|rule| {
             let ProjectRule { project, group_id, role } = rule;
-            let [token, claims] = [format!("job token of {url}"), format!("project={project}")].map(cell);
-            (vec![cell(project), token, claims, group(group_id), cell(role)], json!(rule))
+            let claims = cell(format!("project={project}"));
+            (vec![cell(project), "job token".to_owned(), cell(url), claims, group(group_id), cell(role)], json!(rule))
         }));
     }
 

@@ -25,7 +25,7 @@ use crate::error::{InputError, Result};
 use crate::find::{Named, identify};
 use crate::machines;
 use crate::names::{GROUP, NamedColumn, Names};
-use crate::output::{CommandOutput, cell, joined, properties, time, time_or};
+use crate::output::{CommandOutput, age_or, cell, joined, properties, time, time_or};
 
 /// How long after its last use a token counts as in use, so that revoking it at a terminal needs a confirmation.
 const TOKEN_IN_USE_FOR: Duration = Duration::from_hours(1);
@@ -153,7 +153,7 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
             let all = api.list("list tokens", v1::LIST_TOKENS.fields(&query)).await?;
             let names = Names::of_groups(api).await?;
             let none = "No tokens; create one with `roadstead token create NAME`.";
-            CommandOutput::list(&names.columns(&COLUMNS), all, none)
+            CommandOutput::list(&names.columns(&LIST_COLUMNS), all, none)
         }
         Command::Show { token } => show(api, &token).await?,
         Command::Update { .. } => bail!(InputError::Invalid(
@@ -368,6 +368,15 @@ fn overwrite(mut file: File, token: &str) -> io::Result<()> {
     file.write_all(line.as_bytes())?;
     file.sync_all()
 }
+
+const LIST_COLUMNS: [NamedColumn<Token>; 6] = [
+    ("ID", |token, _| cell(token.id)),
+    (GROUP, |token, names| names.group(token.group_id)),
+    ("NAME", |token, _| cell(&token.name)),
+    ("ROLE", |token, _| cell(token.permissions())),
+    ("EXPIRES", |token, _| age_or(token.expires_at.as_ref(), "never")),
+    ("USED", |token, _| age_or(token.last_used_at.as_ref(), "never")),
+];
 
 const COLUMNS: [NamedColumn<Token>; 7] = [
     ("ID", |token, _| cell(token.id)),

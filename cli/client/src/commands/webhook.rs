@@ -16,7 +16,7 @@ use serde_json::json;
 use crate::consent::Consent;
 use crate::error::{ClientError, InputError, Result};
 use crate::find;
-use crate::output::{Column, CommandOutput, cell, joined, optional, time_or, yes_or_no};
+use crate::output::{Column, CommandOutput, age_or, cell, joined, optional, time_or, yes_or_no};
 use crate::url_flag::{self, OwnAddress};
 
 #[derive(Debug, clap::Args)]
@@ -82,10 +82,25 @@ pub enum Command {
 /// A longer list of teams would not help to spot a typo.
 const TEAMS_SHOWN_MAX: usize = 50;
 
+const LIST_COLUMNS: [Column<Webhook>; 5] = [
+    ("NAME", |webhook| cell(&webhook.name)),
+    ("HOST", |webhook| cell(&webhook.host)),
+    ("TEAMS", teams),
+    ("WAITING", |webhook| count(webhook.pending)),
+    ("DELIVERED", |webhook| match &webhook.error {
+        Some(error) => format!("failing: {}", cell(error)),
+        None => age_or(webhook.delivered_at.as_ref(), "never"),
+    }),
+];
+
+fn teams(webhook: &Webhook) -> String {
+    if webhook.teams.is_empty() { "all".to_owned() } else { joined(&webhook.teams) }
+}
+
 const COLUMNS: [Column<Webhook>; 8] = [
     ("NAME", |webhook| cell(&webhook.name)),
     ("HOST", |webhook| cell(&webhook.host)),
-    ("TEAMS", |webhook| if webhook.teams.is_empty() { "all".to_owned() } else { joined(&webhook.teams) }),
+    ("TEAMS", teams),
     ("REPORTS TAG MOVES", |webhook| yes_or_no(webhook.reports_moves)),
     ("WAITING", |webhook| count(webhook.pending)),
     ("DROPPED", |webhook| count(webhook.dropped)),
@@ -163,7 +178,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
         Command::List { group } => {
             let group = find::group(api, group).await?;
             let all = api.call("list the webhooks", v1::LIST_WEBHOOKS.id(group)).await?;
-            CommandOutput::list(&COLUMNS, all, "No webhooks; add one with `roadstead webhook create NAME`.")
+            CommandOutput::list(&LIST_COLUMNS, all, "No webhooks; add one with `roadstead webhook create NAME`.")
         }
         Command::Show(Target { name, group }) => {
             let group = find::group(api, group).await?;

@@ -8,12 +8,12 @@ use roadstead_api::{Cause, CauseCount, FailureGroup, Story, Why, WhyQuery, v1};
 use roadstead_cli_common::api::{Api, ApiError};
 use roadstead_cli_common::arguments::named;
 use roadstead_cli_common::exit::progress;
-use roadstead_cli_common::text_forms::{UNKNOWN, terminal, wrapped};
+use roadstead_cli_common::text_forms::{UNKNOWN, terminal, with_short_digests, wrapped};
 use roadstead_proto::records::story::search_terms::SearchTerms;
 
 use super::client_config::installed::{OUTAGE_REMEDY, is_enforced};
 use crate::error::{InputError, Result};
-use crate::output::{Column, CommandOutput, cell, rows, short_image, time};
+use crate::output::{Column, CommandOutput, age, cell, rows, short_image, time};
 use crate::runtimes::Machine;
 
 pub(crate) const LONG_ABOUT: &str = "\
@@ -102,14 +102,11 @@ fn image(story: &Story) -> String {
     }
 }
 
-/// Longer tags, such as commit hashes, are cut in the list.
-const TAG_LENGTH_MAX: usize = 16;
-
 const GROUP_COLUMNS: [Column<FailureGroup>; 5] = [
-    ("IMAGE", |group| group.image.as_deref().map_or(UNKNOWN.to_owned(), short_name)),
+    ("IMAGE", |group| group.image.as_deref().map_or(UNKNOWN.to_owned(), |image| cell(with_short_digests(image)))),
     ("CAUSE", |group| cell(group.latest.cause)),
     ("PULLS", |group| if group.pulls == 0 { UNKNOWN.to_owned() } else { cell(group.pulls) }),
-    ("LAST (UTC)", |group| time(&group.latest.at)),
+    ("LAST", |group| age(&group.latest.at)),
     ("REQUEST", |group| cell(&group.latest.request_id)),
 ];
 
@@ -118,17 +115,6 @@ const REQUEST_COLUMNS: [Column<Story>; 3] = [
     ("REQUEST", |story| cell(&story.request_id)),
     ("CAUSE", |story| cell(story.cause)),
 ];
-
-/// Shortens an image's name for a table. Docker Hub's host is left out, as Docker does.
-fn short_name(image: &str) -> String {
-    let image = image.strip_prefix("docker.io/").unwrap_or(image);
-    match image.rsplit_once(':') {
-        Some((name, tag)) if tag.len() > TAG_LENGTH_MAX && !tag.contains('/') => {
-            cell(format!("{name}:{}…", &tag[..tag.floor_char_boundary(TAG_LENGTH_MAX - 1)]))
-        }
-        _ => cell(image),
-    }
-}
 
 fn list(why: &Why, cause: Option<Cause>) -> String {
     if why.groups.is_empty() {

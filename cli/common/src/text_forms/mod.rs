@@ -34,4 +34,4 @@ pub use protected_images::ProtectedImages;
 pub use size::{STORE_SIZE_MIN, SizeText};
 pub use table::{UNKNOWN, aligned, aligned_rows, shown};
 pub use toml_error::toml_error;
-pub use wrap::{LINE_WIDTH, fitted, wrapped, wrapped_help};
+pub use wrap::{LINE_WIDTH, fitted, with_short_digests, wrapped, wrapped_help};

@@ -1,4 +1,4 @@
-//! The width of the terminal. Output is fitted to a terminal, while a pipe or a file gets full values.
+//! The width of the terminal. Sentences are wrapped for a terminal, but not for a pipe or a file.
 //!
 //! The program measures once, at its start. Unit tests never do, so they pass wherever their own output goes.
 

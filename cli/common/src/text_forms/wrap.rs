@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-/// The maximum width of tables and help texts outside a terminal, in characters.
+/// The maximum width of help texts outside a terminal, in characters.
 pub const LINE_WIDTH: usize = 120;
 
 /// The length from which a line of help text counts as wrapped by hand. Such a line is joined with the next one before
@@ -48,11 +48,23 @@ pub fn wrapped(text: &str, width: usize) -> Vec<String> {
 }
 
 /// Wraps the lines of a text that are wider than a terminal. Without a `width`, the text is unchanged, so that `grep`
-/// finds each message on one line.
+/// finds each message on one line. The rows of a table are never wrapped.
 pub fn fitted(text: &str, width: Option<usize>) -> String {
     let Some(width) = width else { return text.to_owned() };
-    let lines: Vec<String> = text.split('\n').map(|line| fitted_line(line, width)).collect();
+
+    let mut lines = Vec::new();
+    let mut is_in_table = false;
+    for line in text.split('\n') {
+        is_in_table = is_table_heading(line) || (is_in_table && !line.is_empty());
+        // An indented line is a sentence about the row above it.
+        let is_row = is_in_table && !line.starts_with(' ');
+        lines.push(if is_row { line.to_owned() } else { fitted_line(line, width) });
+    }
     lines.join("\n")
+}
+
+fn is_table_heading(line: &str) -> bool {
+    line.starts_with(char::is_uppercase) && line.chars().all(|char| char.is_ascii_uppercase() || " ()".contains(char))
 }
 
 /// Wraps a help text at `width` columns.
@@ -136,7 +148,7 @@ fn longest_command(text: &str) -> usize {
 }
 
 /// Shortens each digest in a text to its first digits.
-pub(super) fn with_short_digests(text: &str) -> String {
+pub fn with_short_digests(text: &str) -> String {
     let mut parts = text.split(DIGEST_PREFIX);
     let mut short = parts.next().unwrap_or_default().to_owned();
     for part in parts {

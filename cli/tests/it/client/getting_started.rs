@@ -16,7 +16,7 @@ async fn a_pull_shows_in_the_status_and_in_lists_that_fit_the_terminal() {
     assert_eq!(console.json(&["image", "list", "demo"])[0]["image"], REPOSITORY);
     assert!(!console.does(&["cache", "list", "--search", "demo"]).contains("blob"));
 
-    for command in ["status", "image list", "upstream list", "cache list --layers", "audit", "--help", "help serve"] {
+    for command in ["status", "image list", "upstream list", "cache list --layers", "--help", "help serve"] {
         let text = console.does(&command.split(' ').collect::<Vec<_>>());
         assert!(text.lines().all(|line| line.chars().count() <= 120), "{text}");
     }

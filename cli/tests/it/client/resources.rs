@@ -15,7 +15,7 @@ async fn a_registry_is_created_changed_and_deleted() {
     assert!(made.contains("Next: roadstead upstream create NAME URL --registry ci"), "{made}");
     let listed = console.json(&["registry", "list"]);
     assert_eq!(listed[1]["name"], "ci");
-    assert!(console.does(&["registry", "list"]).lines().any(|line| line.contains("ci") && line.contains("for jobs")));
+    assert!(console.does(&["registry", "show", "ci"]).contains("for jobs"));
 
     console.does(&["registry", "update", "ci", "--name", "nightly", "--anonymous-pull", "false"]);
     let shown = console.json(&["registry", "show", "nightly"]);

@@ -28,7 +28,7 @@ async fn one_command_rolls_a_tag_back_and_the_next_apply_leaves_that_alone() {
     let (console, newer) = with_moved_tag().await;
     let older = console.env.image.digest();
     let pinned = console.does(&["image", "pin", IMAGE, "--reason", "it crashes"]);
-    assert!(pinned.lines().any(|line| line.starts_with(older) && line.ends_with("  served")), "{pinned}");
+    assert!(pinned.lines().any(|line| line.starts_with(&older[..19]) && line.ends_with("  served")), "{pinned}");
     console.does(&["image", "pin", IMAGE, "--reason", "a repeated command goes back no further"]);
     assert_eq!(served(&console).await, older);
 
@@ -86,7 +86,7 @@ async fn recalls_and_releases_are_listed_apart_and_undone_with_the_printed_comma
         let image = if verb == "recall" { newer.as_str() } else { IMAGE };
         let printed = console.does(&["image", verb, image, "--reason", "a test", "--yes"]);
         console.fails(1, &["image", other, "--undo", &newer]);
-        assert!(console.does(&["image", verb, "--list"]).contains(&newer));
+        assert!(console.does(&["image", verb, "--list"]).contains(&newer[..19]));
         assert!(console.does(&["image", other, "--list"]).starts_with("No digests"));
 
         let undo = printed.lines().find_map(|line| line.strip_prefix("To undo this, run: roadstead ")).unwrap();
@@ -186,7 +186,7 @@ async fn a_cooldown_is_added_explained_released_and_removed() {
     );
     let again = console.does(&["rule", "add", "cooldown ** 3d", "--reason", "poisoned releases"]);
     assert!(again.contains("in place of `cooldown ** 3d`"), "{again}");
-    assert!(console.does(&["rule", "list"]).contains("\ncooldown ** 3d  poisoned releases"));
+    assert!(console.does(&["rule", "list"]).contains("\ncooldown ** 3d\n  poisoned releases"));
     assert_eq!(served(&console).await, console.env.image.digest());
     assert!(console.does(&["image", "explain", IMAGE]).contains(&format!("The newer image {newer} is held until")));
 

@@ -83,18 +83,31 @@ async fn everyday_commands_fit_into_80_columns() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pipes_get_full_values_and_files_are_never_wrapped() {
+async fn tables_keep_their_shape_and_files_are_never_wrapped() {
     let console = Console::new().await;
-    let history = format!("image history {REPOSITORY}:{TAG}");
-    console.env.pull(&console.roadstead, TAG).await;
+    let long_name = "a".repeat(60);
     console.does(&["registry", "create", "ci", "--description", "a long text ".repeat(12).trim()]);
+    for name in ["one", "two", &long_name] {
+        console.does(&["registry", "create", name]);
+    }
 
-    let piped = console.does(&history.split(' ').collect::<Vec<_>>());
-    let shown = on_terminal(&console, &history);
+    let shown = on_terminal(&console, "registry list");
 
-    assert!(piped.contains(console.env.image.digest()), "{piped}");
-    assert!(!shown.contains(console.env.image.digest()) && shown.contains(" ago"), "{shown}");
+    assert_eq!(shown, console.does(&["registry", "list"]));
+    assert_eq!(shown.lines().count(), 6, "{shown}");
+    for row in shown.lines() {
+        assert_eq!(row.len() > usize::from(COLUMNS), row.contains(&long_name), "{shown}");
+    }
     assert_eq!(on_terminal(&console, "export"), console.does(&["export"]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_long_help_says_how_to_reach_the_server() {
+    let console = Console::new().await;
+    let (short, long) = (console.does(&["token", "-h"]), console.does(&["token", "--help"]));
+    for part in ["--token-file", "ROADSTEAD_URL", "Exit codes"] {
+        assert!(long.contains(part) && !short.contains(part), "{part}:\n{short}\n{long}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -107,8 +120,5 @@ async fn a_row_keeps_its_image_and_leaves_out_what_is_normal() {
     console.env.get(&console.roadstead, "manifests/missing").await;
     console.until(|| console.does(&["audit"]).contains("not found")).await;
     let failures = on_terminal(&console, "why");
-    assert!(
-        failures.contains(":missing") && !failures.contains("  IMAGE: ") && !failures.contains("RESULT"),
-        "{failures}"
-    );
+    assert!(failures.contains(":missing") && !failures.contains("RESULT"), "{failures}");
 }

@@ -61,7 +61,7 @@ impl Fleet {
         for tag in tags {
             digest = push_attested(&self.upstream, REPOSITORY, tag, seed);
             self.sandbox.output(&format!("roadstead image warm docker.io/{REPOSITORY}:{tag}"));
-            self.sandbox.until(&format!("roadstead image history docker.io/{REPOSITORY}:{tag} | grep {digest}"));
+            self.sandbox.until(&format!("roadstead image history docker.io/{REPOSITORY}:{tag} --json | grep {digest}"));
         }
         digest
     }

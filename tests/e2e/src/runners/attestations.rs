@@ -181,7 +181,8 @@ async fn after_a_recall_docker_gets_the_earlier_image_until_a_new_one_is_accepte
 
     let corrected = publish(&runner, "vendor").await;
     for (earlier, Image { repository, digest }) in good.iter().zip(&corrected) {
-        sandbox.until(&format!("{}; roadstead image history {repository}:1 | grep {digest}", earlier.is_served()));
+        sandbox
+            .until(&format!("{}; roadstead image history {repository}:1 --json | grep {digest}", earlier.is_served()));
     }
     assert_pulled(&sandbox, &good, "during the hold");
 

@@ -2,14 +2,13 @@
 
 use roadstead_api::{CacheEntry, CacheEntryQuery, FullUpstream, v1};
 use roadstead_cli_common::api::Api;
-use roadstead_cli_common::text_forms::UNKNOWN;
 use roadstead_proto::image_reference::{ImageReference, without_registry};
 use serde_json::json;
 
 use crate::error::Result;
 use crate::find::{self, ImageNames, Named as _};
 use crate::names::Names;
-use crate::output::{Column, CommandOutput, cell, rows, short_image, size, time_or};
+use crate::output::{Column, CommandOutput, cell, rows, short_image, size};
 use crate::shared_upstreams;
 
 // The flags of `roadstead cache list`. This is not a doc comment, because clap would print a doc comment instead of the
@@ -42,7 +41,7 @@ struct ListedEntry {
     entry: CacheEntry,
 }
 
-const COLUMNS: [Column<ListedEntry>; 6] = [
+const COLUMNS: [Column<ListedEntry>; 4] = [
     ("UPSTREAM", |listed| cell(&listed.upstream)),
     ("NAME", |listed| {
         let (repository, _, reference) = parts(&listed.entry);
@@ -54,8 +53,6 @@ const COLUMNS: [Column<ListedEntry>; 6] = [
         0 if listed.entry.relative_path.contains("/manifests/") => "not stored".to_owned(),
         bytes => size(bytes),
     }),
-    ("DOWNLOADS", |listed| cell(listed.entry.downloads_count)),
-    ("PULLED", |listed| time_or(listed.entry.downloaded_at.as_ref(), UNKNOWN)),
 ];
 
 fn host(upstream: &FullUpstream) -> String {

@@ -12,7 +12,7 @@ use roadstead_cli_common::arguments::named;
 use crate::consent::Consent;
 use crate::error::Result;
 use crate::names::{NamedColumn, Names};
-use crate::output::{CommandOutput, cell, optional, rows, size, time};
+use crate::output::{CommandOutput, age, cell, optional, rows, size};
 use crate::shared_upstreams;
 
 #[derive(Debug, clap::Subcommand)]
@@ -78,11 +78,10 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
 
 /// Renders the storage use as a table, followed by the totals if the server reports them (only to admins).
 fn storage_text(storage: &Storage, names: &Names) -> String {
-    let columns: [NamedColumn<StorageUse>; 6] = [
+    let columns: [NamedColumn<StorageUse>; 5] = [
         ("SIZE", |usage, _| size(usage.bytes)),
         ("SHARED", |usage, _| size(usage.shared_bytes)),
-        ("OBJECTS", |usage, _| cell(usage.objects)),
-        ("LAST USED", |usage, _| time(&usage.last_used_at)),
+        ("LAST USED", |usage, _| age(&usage.last_used_at)),
         ("OF", |usage, names| match (usage.registry_id, usage.upstream_id) {
             (Some(id), _) if !names.has_groups() => format!("registry {}", names.registry(id)),
             (Some(id), _) => format!("registry {}, upstreams of {}", names.registry(id), names.group(usage.group_id)),

@@ -25,7 +25,7 @@ use self::program::{IMAGE, Program};
 use crate::consent::Consent;
 use crate::error::{InputError, Result};
 use crate::find;
-use crate::output::{Column, CommandOutput, cell, joined, time, time_or};
+use crate::output::{Column, CommandOutput, age, age_or, cell, rows_with_reasons};
 
 const RUN_ABOUT: &str = "\
 Start a worker that runs a program for each digest that needs a check
@@ -102,7 +102,7 @@ pub struct Worker {
     program: Vec<OsString>,
 }
 
-const COLUMNS: [Column<CheckResult>; 7] = [
+const COLUMNS: [Column<CheckResult>; 5] = [
     ("CHECK", |result| cell(&result.check)),
     ("IMAGE", |result| match &result.tag {
         Some(tag) => cell(format!("{}:{tag}", result.name)),
@@ -110,25 +110,24 @@ const COLUMNS: [Column<CheckResult>; 7] = [
     }),
     ("DIGEST", |result| cell(short_id(&result.digest))),
     ("STATE", CheckResult::summary),
-    ("AT (UTC)", |result| time(&result.at)),
-    ("PASSED BY", |result| joined(&result.passed_by)),
-    ("CAUSE", |result| match result.state {
-        CheckState::Failed => cell(result.blocked_by().unwrap_or_else(|| result.output.clone())),
-        _ => String::new(),
-    }),
+    ("WHEN", |result| age(&result.at)),
 ];
+
+fn failure(result: &CheckResult) -> Option<String> {
+    matches!(result.state, CheckState::Failed).then(|| result.blocked_by().unwrap_or_else(|| result.output.clone()))
+}
 
 const QUEUE_COLUMNS: [Column<CheckQueue>; 5] = [
     ("CHECK", |queue| cell(&queue.check)),
     ("PULLS WAITING", |queue| backlog(&queue.awaited)),
     ("FIRST CHECKS", |queue| backlog(&queue.background)),
     ("RECHECKS DUE", |queue| backlog(&queue.repeats)),
-    ("WORKER ACTIVE (UTC)", |queue| time_or(queue.worker_active_at.as_ref(), "never")),
+    ("WORKER ACTIVE", |queue| age_or(queue.worker_active_at.as_ref(), "never")),
 ];
 
 fn backlog(queued: &QueuedChecks) -> String {
     match &queued.since {
-        Some(since) => format!("{} since {}", count(queued.count), time(since)),
+        Some(since) => format!("{} ({})", count(queued.count), age(since)),
         None => "0".to_owned(),
     }
 }
@@ -146,7 +145,8 @@ pub async fn run(api: &Api, command: Command, authorities: Option<&Path>) -> Res
             let request = v1::LIST_CHECKS.id(group).fields(&CheckFilter { worker });
             let all = api.list_first(limit, "list the checks", request).await?;
             let more = if all.len() == limit { "Increase --limit to see any further results.\n" } else { "" };
-            Ok(CommandOutput::list(&COLUMNS, all, empty).and(more))
+            let text = if all.is_empty() { format!("{empty}\n") } else { rows_with_reasons(&COLUMNS, &all, failure) };
+            Ok(CommandOutput::new(text, all.into_json()).and(more))
         }
         Command::Status { group } => {
             let group = find::group(api, group).await?;

@@ -2,6 +2,7 @@
 
 use roadstead_api::{DecisionKind, DigestDecision, GroupName, UndoDecisions, v1};
 use roadstead_cli_common::api::Api;
+use roadstead_cli_common::text_forms::with_short_digests;
 use roadstead_proto::limits;
 use roadstead_proto::text::short_id;
 use serde_json::json;
@@ -9,7 +10,7 @@ use serde_json::json;
 use super::digests::{Decisions, DigestArguments, ResolvedDigests};
 use crate::confirmation::ensure_confirmed;
 use crate::error::Result;
-use crate::output::{Column, CommandOutput, cell, rows_with_reasons, time};
+use crate::output::{Column, CommandOutput, age, cell, rows_with_reasons};
 
 const RECALL_UNDONE: &str = "\
 Undid the recall. The image can be pulled again, unless a rule or another recall blocks it.
@@ -17,7 +18,7 @@ If it had been released, cooldowns and checks apply to it again.
 A repository that was held only because of this recall is no longer held.";
 
 const COLUMNS: [Column<DigestDecision>; 4] = [
-    ("DIGEST", |decision| cell(&decision.digest)),
+    ("DIGEST", |decision| cell(with_short_digests(&decision.digest))),
     ("STATE", |decision| {
         let mut words = vec![decision.kind.to_string()];
         if let Some(name) = &decision.name {
@@ -33,7 +34,7 @@ const COLUMNS: [Column<DigestDecision>; 4] = [
         }
         cell(words.join(" "))
     }),
-    ("AT", |decision| time(&decision.at)),
+    ("WHEN", |decision| age(&decision.at)),
     ("BY", |decision| cell(&decision.author)),
 ];
 

@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::error::Result;
 use crate::find::ImageNames;
 use crate::names::{NamedColumn, Names};
-use crate::output::{CommandOutput, INCOMPLETE, cell, image, joined, rows, size, table, time};
+use crate::output::{CommandOutput, INCOMPLETE, age, cell, image, joined, rows, size, table};
 use crate::shared_upstreams::of_other_groups;
 
 /// Maximum number of rows to read from the usage report, which lists the most pulled images first.
@@ -39,7 +39,7 @@ const COLUMNS: [NamedColumn<Image>; 6] = [
     ("UPSTREAM", |image, names| names.upstream(image.upstream_id)),
     ("SIZE", |image, _| size(image.bytes)),
     ("PULLS", |image, _| count(image.pulls)),
-    ("LAST USED", |image, _| time(&image.last_used_at)),
+    ("USED", |image, _| age(&image.last_used_at)),
     ("NOTES", |image, _| {
         let notes = [
             image.failed_at.is_some().then_some("failing"),
@@ -103,7 +103,7 @@ async fn pulled_through_others(api: &Api, search: Option<String>, limit: usize) 
     let lines = usage.iter().filter(|row| row.pulls > 0).filter_map(|row| {
         let (_, upstream, _) = shared.iter().find(|(id, ..)| Some(*id) == row.upstream_id)?;
         let name = image(row.name.as_ref()?, row.tag.as_deref());
-        Some(vec![name, upstream.clone(), count(row.pulls), time(&row.last_pulled_at)])
+        Some(vec![name, upstream.clone(), count(row.pulls), age(&row.last_pulled_at)])
     });
-    Ok(table(&["IMAGE", "SHARED UPSTREAM", "PULLS", "LAST USED"], lines.collect::<Vec<_>>().into_iter(), limit))
+    Ok(table(&["IMAGE", "SHARED UPSTREAM", "PULLS", "USED"], lines.collect::<Vec<_>>().into_iter(), limit))
 }

@@ -4,7 +4,7 @@ use anyhow::{bail, ensure};
 use roadstead_api::{Explanation, ExplanationQuery, Freshness, GroupName, Rule, RuleChange, TagDigest, v1};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_cli_common::exit::progress;
-use roadstead_cli_common::text_forms::aligned;
+use roadstead_cli_common::text_forms::{aligned, with_short_digests};
 use roadstead_proto::configuration::rule::{self as domain, RuleFields};
 use roadstead_proto::image::namespace::HUB;
 use roadstead_proto::image_reference::with_reference;
@@ -15,7 +15,7 @@ use crate::consent::{Consent, can_ask};
 use crate::error::Result;
 use crate::find::{ImageNames, Named as _};
 use crate::names::all_registries;
-use crate::output::{CommandOutput, cell, time};
+use crate::output::{CommandOutput, age, cell, time};
 
 #[derive(Debug, clap::Args)]
 pub struct PinFlags {
@@ -357,7 +357,8 @@ fn history_table(explained: &Explanation) -> String {
             seen.decision.map(|kind| kind.to_string()),
             seen.missing_check.as_ref().map(|check| format!("has not passed {}", cell(check))),
         ];
-        vec![cell(&seen.digest), time(&seen.first_seen_at), states.into_iter().flatten().collect::<Vec<_>>().join(", ")]
+        let states: Vec<String> = states.into_iter().flatten().collect();
+        vec![cell(with_short_digests(&seen.digest)), age(&seen.first_seen_at), states.join(", ")]
     };
     aligned(&["DIGEST", "FIRST SEEN", "STATE"], explained.by_rules.history.iter().enumerate().map(line))
 }

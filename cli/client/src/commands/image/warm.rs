@@ -122,6 +122,6 @@ const COLUMNS: [Column<WarmedImage>; 3] = [
 
         let [digest, name, upstream] =
             [&image.digest, &image.name, &image.upstream].map(|text| optional(text.as_ref()));
-        format!("{name} of upstream {upstream}\n{digest}")
+        format!("{name} from {upstream}\n  {digest}")
     }),
 ];

@@ -1,6 +1,6 @@
 //! `roadstead image who`: shows which clients have got a digest or an image. `image pulled` lists what they got.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use roadstead_api::{GroupName, Machines, Puller, Pullers, PullersQuery, v1};
 use roadstead_cli_common::api::Api;
@@ -14,7 +14,7 @@ use crate::error::Result;
 use crate::find::ImageNames;
 use crate::machines;
 use crate::names::Names;
-use crate::output::{Column, CommandOutput, cell, joined, rows, time};
+use crate::output::{Column, CommandOutput, age, cell, joined, rows, time};
 
 // Not a doc comment: clap would print it.
 #[derive(Debug, clap::Args)]
@@ -83,16 +83,14 @@ async fn read(api: &Api, query: &PullersQuery) -> Result<Pullers> {
     Ok(answer)
 }
 
-const COLUMNS: [Column<Puller>; 8] = [
+const COLUMNS: [Column<Puller>; 6] = [
     ("GROUP", |puller| puller.group_id.to_string()),
     // A token that belongs to no team counts as a team of its own.
     ("TEAM", |puller| if puller.team == puller.who { UNKNOWN.to_owned() } else { cell(&puller.team) }),
     ("WHO", |puller| cell(&puller.who)),
-    ("IMAGE", |puller| joined(puller.tagged_names())),
-    ("DIGEST", |puller| cell(short_id(&puller.digest)) + if puller.is_recalled { " (recalled)" } else { "" }),
-    ("FIRST (UTC)", |puller| time(&puller.first_at)),
-    ("LAST", |puller| time(&puller.last_at)),
     ("PULLS", |puller| count(puller.pulls)),
+    ("FIRST", |puller| age(&puller.first_at)),
+    ("LAST", |puller| age(&puller.last_at)),
 ];
 
 pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result<()> {
@@ -200,17 +198,27 @@ pub(super) fn text(answer: &Pullers) -> String {
     if answer.pullers.is_empty() {
         text += "No pulls recorded in the last 90 days.\n";
     } else {
-        text += &format!("Pulled by {}:\n\n{}", answer.summary(), table(&answer.pullers));
+        text += &format!("Pulled by {}:\n\n{}", answer.summary(), tables(&answer.pullers));
     }
 
     if !answer.refused.is_empty() {
         text += "\nThese mirror clients were refused, and may have pulled the image from its origin:\n\n";
-        text += &table(&answer.refused);
+        text += &tables(&answer.refused);
     }
     text
 }
 
-fn table(pullers: &[Puller]) -> String {
+/// Renders a table for each image, below its name and its digest.
+fn tables(pullers: &[Puller]) -> String {
+    let mut images: BTreeMap<String, Vec<Puller>> = BTreeMap::new();
+    for puller in pullers {
+        let recalled = if puller.is_recalled { " (recalled)" } else { "" };
+        let title = format!("{}  {}{recalled}", joined(puller.tagged_names()), cell(short_id(&puller.digest)));
+        images.entry(title).or_default().push(puller.clone());
+    }
+
     let is_one_group = pullers.iter().all(|puller| puller.group_id == pullers[0].group_id);
-    rows(if is_one_group { &COLUMNS[1..] } else { &COLUMNS }, pullers)
+    let columns = if is_one_group { &COLUMNS[1..] } else { &COLUMNS };
+    let tables = images.iter().map(|(title, pullers)| format!("{title}\n{}", rows(columns, pullers)));
+    tables.collect::<Vec<_>>().join("\n")
 }

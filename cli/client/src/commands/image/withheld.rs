@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::error::Result;
 use crate::find;
-use crate::output::{Column, CommandOutput, cell, image, rows_with_reasons, time_or};
+use crate::output::{Column, CommandOutput, age_or, cell, image, rows_with_reasons};
 
 #[derive(Debug, clap::Args)]
 pub struct WithheldFlags {
@@ -27,13 +27,12 @@ pub struct WithheldFlags {
     limit: u16,
 }
 
-const COLUMNS: [Column<WithheldTag>; 6] = [
+const COLUMNS: [Column<WithheldTag>; 5] = [
     ("IMAGE", |withheld| image(&withheld.name, Some(withheld.tag.as_str()))),
     ("STATE", |withheld| withheld.state.label().to_lowercase()),
     ("NEWEST", |withheld| cell(short_id(&withheld.newest))),
     ("SERVING", |withheld| cell(withheld.served.as_deref().map_or_else(|| "nothing".to_owned(), short_id))),
-    ("SINCE", |withheld| time_or(withheld.since.as_ref(), UNKNOWN)),
-    ("UNTIL", |withheld| time_or(withheld.until.as_ref(), UNKNOWN)),
+    ("UNTIL", |withheld| age_or(withheld.until.as_ref(), UNKNOWN)),
 ];
 
 pub(super) async fn list(api: &Api, WithheldFlags { text, group, state, limit }: WithheldFlags) -> Result {

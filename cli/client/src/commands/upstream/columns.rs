@@ -30,12 +30,11 @@ pub(super) const COLUMNS: [NamedColumn<FullUpstream>; 14] = [
     ("FILTERS", |upstream, _| upstream.filters.len().to_string()),
 ];
 
-pub(super) const LIST_COLUMNS: [NamedColumn<FullUpstream>; 6] = [
+pub(super) const LIST_COLUMNS: [NamedColumn<FullUpstream>; 5] = [
     ("ID", |upstream, _| cell(upstream.common.id)),
     (GROUP, |upstream, names| names.group(upstream.common.group_id)),
     ("NAME", |upstream, _| cell(&upstream.common.name)),
     ("URL", |upstream, _| cell(&upstream.common.url)),
-    ("REGISTRIES", registries),
     ("NOTES", notes),
 ];
 
@@ -54,7 +53,6 @@ fn notes(upstream: &FullUpstream, _: &Names) -> String {
         upstream.failure.as_ref().map(|_| "FAILS".to_owned()),
         upstream.hardened.then(|| "hardened".to_owned()),
         upstream.account().map(|_| format!("logs in as {}", flags::account(upstream))),
-        upstream.stands_for.as_ref().map(|host| format!("stands for {host}")),
         needs_host(upstream).then(|| "host only".to_owned()),
         (!upstream.owns.is_empty()).then(|| format!("owns {}", upstream.owns.join(" "))),
         (!upstream.filters.is_empty()).then(|| counted(upstream.filters.len() as u64, "filter")),

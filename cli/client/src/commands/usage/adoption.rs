@@ -77,16 +77,14 @@ fn adoption_text(adoption: &Adoption, names: &Names, limit: usize) -> String {
             in_registry(image(&entry.name, entry.tag.as_deref()), entry.registry_id),
             cell(entry.counterpart.tagged()) + if entry.counterpart.is_newer { " (newer)" } else { "" },
             count(entry.pulls),
-            count(entry.refused),
-            time(&entry.last_pulled_at),
             teams_cell(&entry.teams),
             rule_cell(entry),
         ]
     });
-    text + &table(&["IMAGE", "COUNTERPART", "PULLS", "REFUSED", "LAST", "TEAMS", "RULE"], images, limit)
+    text + &table(&["IMAGE", "COUNTERPART", "PULLS", "TEAMS", "RULE"], images, limit)
 }
 
-/// Names a few teams, and counts more than that. Their names would wrap over many lines of a narrow column.
+/// Names a few teams, and counts more than that.
 fn teams_cell(teams: &[String]) -> String {
     if teams.len() > 3 {
         return counted(teams.len() as u64, "team");
