@@ -12,9 +12,7 @@ use crate::startup::restore::BackupSelector;
 use crate::{cluster, corrections, gateway, healthcheck, help, kubernetes, node, serve, verbs};
 
 const AFTER_HELP: &str = "\
-Without a command, `roadstead [OPTIONS]` runs `roadstead serve [OPTIONS]`. By default, it listens on 127.0.0.1:8080,
-stores its data in ./roadstead-data and pulls from Docker Hub and other public registries. Run `roadstead help
-COMMAND` for details about a command.
+Run `roadstead serve` to start a server, and `roadstead help COMMAND` for details about a command.
 
 Deployments also run `roadstead gateway`, `node`, `kubernetes` and `healthcheck`.
 
@@ -28,7 +26,7 @@ Examples:
 
 /// A pull-through cache for container images
 #[derive(Debug, Parser)]
-#[command(name = "roadstead", version, override_usage = "roadstead [COMMAND] [OPTIONS]", after_help = AFTER_HELP)]
+#[command(name = "roadstead", version, override_usage = "roadstead COMMAND [OPTIONS]", after_help = AFTER_HELP)]
 struct CommandLine {
     #[command(subcommand)]
     command: Command,
@@ -113,8 +111,8 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Com
         arguments.insert(1, "credential-helper".into());
     } else if program.starts_with(roadstead_terraform::PROGRAM) {
         arguments.splice(1.., ["terraform-provider".into(), "serve".into()]);
-    } else if omits_the_command(arguments.get(1)) {
-        arguments.insert(arguments.len().min(1), "serve".into());
+    } else if arguments.len() == 1 {
+        arguments.push("--help".into());
     }
 
     let definition = verbs::with_synonyms(CommandLine::command());
@@ -157,14 +155,6 @@ pub(crate) fn completion(shell: Shell) -> String {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut CommandLine::command(), "roadstead", &mut script);
     String::from_utf8_lossy(&script).into_owned()
-}
-
-/// Whether the command is omitted: there are no arguments, or the first one is an option of `serve`.
-fn omits_the_command(first: Option<&OsString>) -> bool {
-    match first.map(|text| text.to_string_lossy()) {
-        None => true,
-        Some(text) => text.starts_with('-') && !matches!(&*text, "-h" | "--help" | "-V" | "--version"),
-    }
 }
 
 /// Ends the description of a server command with the order in which its settings apply.
@@ -252,12 +242,10 @@ mod tests {
     }
 
     #[test]
-    fn serve_is_the_default_command() {
-        for words in [&["roadstead"][..], &["roadstead", "serve"]] {
-            assert_eq!(serve_options(words).unwrap(), PullOptions::default(), "{words:?}");
-        }
-        let explicit = serve_options(&["roadstead", "serve", "--listen", "127.0.0.1:0"]).unwrap();
-        assert_eq!(serve_options(&["roadstead", "--listen", "127.0.0.1:0"]).unwrap(), explicit);
+    fn a_server_starts_only_with_its_command() {
+        assert_eq!(serve_options(&["roadstead", "serve"]).unwrap(), PullOptions::default());
+        assert!(serve_options(&["roadstead"]).unwrap_err().to_string().contains("Everyday commands:"));
+        assert!(serve_options(&["roadstead", "--listen", "127.0.0.1:0"]).unwrap_err().use_stderr());
     }
 
     #[test]
@@ -271,7 +259,7 @@ mod tests {
 
     #[test]
     fn own_options_are_not_listed_under_those_of_the_server() {
-        let help = parse(["roadstead", "audit", "-h"].map(OsString::from)).unwrap_err().to_string();
+        let help = parse(["roadstead", "audit", "--help"].map(OsString::from)).unwrap_err().to_string();
         let (own, of_server) = help.split_once("Server:").unwrap();
         assert!(own.contains("--limit") && of_server.contains("--url"), "{help}");
     }
