@@ -36,8 +36,8 @@ use roadstead_cli_common::implied_server;
 use runtimes::Machine;
 pub use runtimes::hosts_toml::HostsToml;
 
-/// The end of the help text of every command.
-const AFTER_HELP: &str = "\
+/// The end of the long help text of every command.
+const AFTER_LONG_HELP: &str = "\
 Environment:
   ROADSTEAD_URL    same as --url
   ROADSTEAD_TOKEN  the token; for a server on this machine, it defaults to the contents of
@@ -114,7 +114,7 @@ pub enum Command {
 
 // A command with subcommands. Not a doc comment: clap would print it.
 #[derive(Debug, clap::Args)]
-#[command(after_help = AFTER_HELP)]
+#[command(after_long_help = AFTER_LONG_HELP)]
 pub struct WithSubcommand<C: clap::Subcommand> {
     #[command(flatten)]
     access: ServerAccess,
@@ -124,7 +124,7 @@ pub struct WithSubcommand<C: clap::Subcommand> {
 
 // A command without subcommands.
 #[derive(Debug, clap::Args)]
-#[command(after_help = AFTER_HELP)]
+#[command(after_long_help = AFTER_LONG_HELP)]
 pub struct WithFlags<F: clap::Args> {
     // These come first, because clap keeps the heading of `access` for all later options.
     #[command(flatten)]

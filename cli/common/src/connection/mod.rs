@@ -28,19 +28,19 @@ const TOKEN_FILE: &str = "./roadstead-data/admin-token";
 #[command(next_help_heading = "Server")]
 pub struct ServerAccess {
     /// The server's URL [default: that of the last login, or http://127.0.0.1:8080] [environment: ROADSTEAD_URL]
-    #[arg(long, global = true)]
+    #[arg(long, global = true, hide_short_help = true)]
     pub url: Option<String>,
 
     /// Read the token from this file; alternatively, set ROADSTEAD_TOKEN to the token itself
-    #[arg(long, value_name = "FILE", global = true)]
+    #[arg(long, value_name = "FILE", global = true, hide_short_help = true)]
     pub token_file: Option<PathBuf>,
 
     /// Additional CA certificates (PEM) to trust when connecting to the server [environment: ROADSTEAD_CA]
-    #[arg(long, value_name = "FILE", global = true)]
+    #[arg(long, value_name = "FILE", global = true, hide_short_help = true)]
     pub ca: Option<PathBuf>,
 
     /// The output format
-    #[arg(short, long, value_enum, value_name = "FORMAT", default_value_t, global = true)]
+    #[arg(short, long, value_enum, value_name = "FORMAT", default_value_t, global = true, help_heading = None)]
     pub output: Format,
 }
 
