@@ -235,7 +235,6 @@ async fn doctor_recognises_any_registry_and_names_the_hosts_without_a_file() {
         assert!(doctor.out.contains(expected), "{expected}: {}", doctor.out);
     }
     assert!(!doctor.out.contains("enforced"), "no refusal was seen: {}", doctor.out);
-    assert_eq!(doctor.out.contains("install igzip"), cfg!(target_arch = "x86_64"), "{}", doctor.out);
 }
 
 #[tokio::test(flavor = "multi_thread")]

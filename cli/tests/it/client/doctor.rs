@@ -80,7 +80,7 @@ async fn doctor_says_how_to_configure_a_client() {
         "ok  server",
         "ok  token",
         "ok  registry  registry `all` has 1 upstream; anonymous pulls are allowed",
-        "->  docker",
+        "\n    docker",
         "run `roadstead client-config install docker`",
     ] {
         assert!(told.out.contains(part), "{part}: {told:?}");
@@ -104,7 +104,7 @@ async fn doctor_does_not_claim_that_an_untested_pull_works() {
 
     let report = console.doctor(&[]).out;
     assert!(!report.contains("prefix work"), "{report}");
-    assert!(report.contains("->  pull      not tested"), "{report}");
+    assert!(report.contains("\n    pull      not tested"), "{report}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -12,7 +12,7 @@ use roadstead_proto::limits::EXPIRY_ERROR_DAYS;
 use roadstead_proto::text::{counted, shell_word};
 
 use super::Check;
-use super::Outcome::{self, Advice, Failed, Info, Passed, Warning};
+use super::Outcome::{self, Failed, Note, Passed, Warning};
 use crate::commands::client_config::installed;
 use crate::find::Named as _;
 use crate::names::Names;
@@ -103,7 +103,7 @@ impl ClientState {
     pub(super) async fn checks(&self, api: &Api, registries: Option<&[FullRegistry]>, names: &Names) -> Vec<Check> {
         let mut checks = Vec::new();
         if let Some(engine) = &self.client.engine {
-            checks.push(self.check(Info, engine.description()));
+            checks.push(self.check(Note, engine.description()));
         }
 
         let routes = match &self.routes {
@@ -121,7 +121,7 @@ impl ClientState {
         checks.extend(self.login_checks(routes));
         if self.has_hidden_files {
             checks.push(
-                self.check(Advice, "only root can read its files and its token; run doctor with sudo to check them"),
+                self.check(Note, "only root can read its files and its token; run doctor with sudo to check them"),
             );
         }
         let mut tokens: Vec<&Secret> = Vec::new();
@@ -139,7 +139,7 @@ impl ClientState {
         let install = self.install_command();
         let says =
             format!("may reject this certificate too. If the server has a new CA, run {install} again with --ca");
-        self.is_configured().then(|| self.check(Advice, says))
+        self.is_configured().then(|| self.check(Note, says))
     }
 
     /// Checks the routes against the virtual registries that they lead to.
@@ -186,10 +186,10 @@ impl ClientState {
         match &self.support {
             FileSupport::Ignored(reason) if self.has_ignored_files => Some(self.check(Failed, reason)),
             FileSupport::Ignored(reason) if routes.is_empty() => {
-                Some(self.check(Advice, format!("no mirror configuration found. {reason}")))
+                Some(self.check(Note, format!("no mirror configuration found. {reason}")))
             }
             _ if routes.is_empty() => {
-                Some(self.check(Advice, format!("no mirror configuration found; run {}", self.install_command())))
+                Some(self.check(Note, format!("no mirror configuration found; run {}", self.install_command())))
             }
             FileSupport::Unknown(reason) => {
                 Some(self.check(Warning, format!("cannot tell whether it reads its configuration, because {reason}")))
@@ -269,7 +269,7 @@ impl ClientState {
 
         let with_fallback: Vec<_> = routes.iter().filter(|route| route.mode == Mode::Fallback).collect();
         if with_fallback.is_empty() {
-            return Some(self.check(Info, "is configured without a fallback"));
+            return Some(self.check(Note, "is configured without a fallback"));
         }
 
         let is_partial = with_fallback.len() < routes.len();
@@ -295,7 +295,7 @@ impl ClientState {
             }
         }
 
-        let mut checks: Vec<Check> = lines.into_iter().map(|line| self.check(Info, line)).collect();
+        let mut checks: Vec<Check> = lines.into_iter().map(|line| self.check(Note, line)).collect();
         if !routes.is_empty() {
             checks
                 .extend(self.token_warning.as_ref().map(|warning| self.check(Warning, format!("warning: {warning}"))));

@@ -3,7 +3,6 @@
 mod clients;
 mod login;
 mod pull;
-mod unpacking;
 
 use anyhow::ensure;
 use roadstead_api::{AttentionQuery, AttentionSeverity, FullRegistry, v1};
@@ -16,7 +15,7 @@ use roadstead_proto::text::{counted, list};
 use roadstead_proto::time::Timestamp;
 use serde_json::json;
 
-use self::Outcome::{Advice, Failed, Info, Passed, Remedy, Warning};
+use self::Outcome::{Failed, Note, Passed, Remedy, Warning};
 use self::clients::ClientState;
 use self::pull::TestPull;
 use super::client_config::installed::{OUTAGE_REMEDY, container_tokens, is_configured, is_enforced};
@@ -43,8 +42,8 @@ sends that host to Roadstead, and with the registry's prefix otherwise. Use --re
 refuses, to verify that the client cannot get it from somewhere else. With containerd, both pull through the
 Container Runtime Interface (CRI), as the kubelet does.
 
-Each line is marked: `ok` passed, `NO` failed, `!!` is a warning, `->` is advice, and `--` is a fact. The last line
-sums them up.
+A check is marked `ok` if it passed, `!!` if it needs a look, and `NO` if it failed. Lines without a mark are notes.
+The last line sums them up.
 
 The exit code is 1 if any line begins with NO. Errors, such as a failing upstream, an overdue backup or an expiry
 within 14 days, count as failures. Warnings, such as a recall, do not.";
@@ -72,10 +71,8 @@ enum Outcome {
     Failed,
     /// Something may not work as intended, or could not be checked.
     Warning,
-    /// An optional next step.
-    Advice,
-    /// A fact that needs no action.
-    Info,
+    /// A fact or an optional next step. It has no mark.
+    Note,
     /// The way out of an outage. It is printed first, as a paragraph of its own.
     Remedy,
 }
@@ -157,9 +154,8 @@ pub async fn run(api: &Api, flags: Flags, machine: &Machine, say: impl Fn(Comman
     for (client, token) in container_tokens(machine) {
         checks.push(clients::token_check(api, client, &token).await);
     }
-    checks.extend(unpacking::check(machine, &installed));
     if installed.is_empty() && flags.with.is_none() {
-        checks.push(Check::new("clients", Info, "docker, podman and ctr are not installed"));
+        checks.push(Check::new("clients", Note, "docker, podman and ctr are not installed"));
     }
 
     let chosen = installed.iter().min_by_key(|state| !state.is_configured());
@@ -173,12 +169,12 @@ pub async fn run(api: &Api, flags: Flags, machine: &Machine, say: impl Fn(Comman
         }
         None => checks.push(Check::new("pull", Failed, "the selected client is not installed")),
         Some(_) if registry.is_none() => {
-            let outcome = if is_test { Failed } else { Info };
+            let outcome = if is_test { Failed } else { Note };
             checks.push(Check::new("pull", outcome, "not tested, because the registry could not be checked"));
         }
         Some(_) if !is_test => {
             let says = "not tested; add `--pull IMAGE` to test a pull, or `--refused IMAGE` to test enforcement";
-            checks.push(Check::new("pull", Advice, says));
+            checks.push(Check::new("pull", Note, says));
         }
         Some(client) => {
             if let Some(name) = &flags.pull {
@@ -275,12 +271,12 @@ async fn attention(api: &Api, query: &AttentionQuery) -> Vec<Check> {
     };
 
     let is_well = attention.problems() == 0 && attention.is_complete && !attention.pulls.have_mostly_failed();
-    let mut checks = vec![Check::new("status", if is_well { Passed } else { Info }, attention.summary())];
+    let mut checks = vec![Check::new("status", if is_well { Passed } else { Note }, attention.summary())];
     for item in &attention.items {
         let outcome = match item.severity {
             AttentionSeverity::Error => Failed,
             AttentionSeverity::Warning => Warning,
-            _ => Info,
+            _ => Note,
         };
         checks.push(Check::new("status", outcome, format!("{} {}", item.summary, next_step(item))));
     }
@@ -311,8 +307,7 @@ fn report(checks: &[Check]) -> CommandOutput {
             Passed => "ok",
             Failed => "NO",
             Warning => "!!",
-            Advice => "->",
-            Info => "--",
+            Note => "  ",
             Remedy => {
                 text += &format!("{}\n\n", check.says);
                 continue;
@@ -358,7 +353,7 @@ mod tests {
     #[test]
     fn the_verdict_names_failures_and_counts_warnings() {
         let of = |outcome| verdict(&[Check::new("server", Passed, ""), Check::new("docker", outcome, "")]);
-        assert_eq!(of(Advice), "All checks passed.");
+        assert_eq!(of(Note), "All checks passed.");
         assert_eq!(of(Warning), "No check failed, but see 1 warning above.");
         assert_eq!(of(Failed), "1 check failed: docker.");
     }
@@ -367,10 +362,10 @@ mod tests {
     fn failed_checks_stand_out() {
         let checks = [
             Check::new("server", Passed, "http://127.0.0.1:8080 lives"),
-            Check::new("docker", Info, "it does not"),
+            Check::new("docker", Note, "it does not"),
             Check::new("pull", Failed, "it fails"),
         ];
-        let text = "ok  server  http://127.0.0.1:8080 lives\n--  docker  it does not\nNO  pull    it fails\n";
+        let text = "ok  server  http://127.0.0.1:8080 lives\n    docker  it does not\nNO  pull    it fails\n";
         assert_eq!(report(&checks).shown(Format::Table), text);
         let json: Value = serde_json::from_str(&report(&checks).shown(Format::Json)).unwrap();
         assert_eq!(json[2], json!({"check": "pull", "well": false, "says": "it fails"}));
