@@ -63,6 +63,7 @@ async fn open_pages_of_tour(link: &str) {
     let pages: Vec<_> = links.filter(|link| link.starts_with("/ui/")).collect();
     assert_eq!(pages, TOUR.map(|(page, _)| page));
 
+    assert!(!open("/ui/").await.contains("node:22"), "the pin needs attention");
     for (page, text) in TOUR {
         eventually(&format!("{page} shows {text}"), async || open(page).await.contains(text)).await;
     }
@@ -95,6 +96,7 @@ async fn the_demo_matches_its_tour_and_leaves_nothing_behind() {
     let printed = demo.printed_so_far();
     let commands = printed.split("\n\n").find(|block| block.starts_with("  export")).unwrap();
     let visit = async {
+        assert_eq!(printed.matches("rst_").count(), 1, "only the commands have a token:\n{printed}");
         open_pages_of_tour(&link).await;
         handle_incident(commands);
     };

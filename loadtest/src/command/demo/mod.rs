@@ -12,10 +12,12 @@ mod upstreams;
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::time::SystemTime;
 
 use anyhow::{Context as _, bail};
 use roadstead_loadtest::puller::Access;
 use roadstead_proto::text::shell_word;
+use roadstead_proto::time::DAY;
 use roadstead_synthetic::registry::Profile;
 use serde::Deserialize;
 use serde_json::Value;
@@ -149,11 +151,12 @@ async fn publish_updates(roadstead: &LocalRoadstead, upstreams: &Upstreams, flee
     Ok(())
 }
 
-/// Pins Node.js to its earlier digest.
+/// Pins Node.js to its earlier digest for a month.
 async fn roll_back(roadstead: &LocalRoadstead) -> anyhow::Result<()> {
     let node = NODE.most_popular();
     let reason = "the latest build breaks the storefront's tests";
-    let pin = format!(r#"image pin {} {} --reason "{reason}""#, node.name(), build(&node, 0).digest());
+    let until = humantime::format_rfc3339_seconds(SystemTime::now() + 30 * DAY);
+    let pin = format!(r#"image pin {} {} --reason "{reason}" --until {until}"#, node.name(), build(&node, 0).digest());
     roadstead.run(&pin).await.map(drop)
 }
 
@@ -173,13 +176,7 @@ The demo is ready. Open this single-use link to sign in as admin, then select \"
 
 The usage history is simulated. From now on, the CI jobs of 40 teams really pull small synthetic images.
 
-To sign in again or try another role, go to {url}/ui/ and paste one of these tokens:
-
-  admin       {admin}
-  maintainer  {maintainer}
-  reader      {reader}
-
-To try the command line, run this in another terminal:
+To try the command line, run this in another terminal. There, `roadstead ui` prints a new link.
 
   export ROADSTEAD_URL={url} ROADSTEAD_TOKEN={admin}
   roadstead() {{ {program} \"$@\"; }}
@@ -189,8 +186,6 @@ Press Ctrl-C to stop the demo and delete its data in {directory}.",
         link = link.split_whitespace().find(|word| word.starts_with("http")).unwrap_or_default(),
         url = roadstead.url,
         admin = roadstead.admin_token,
-        maintainer = create_token(roadstead, "team-lead --role maintainer").await?,
-        reader = create_token(roadstead, "developer --role reader").await?,
         program = shell_word(roadstead.program().display()),
         directory = roadstead.directory().display(),
     );
