@@ -37,6 +37,7 @@ async function story({ newPage, inspect, step }) {
     await page.goto(readFileSync(`${work}/banner`, "utf8").match(/http:\S+\/ui\/sign-in\S+/)[0]);
     await headline("Overview No issues");
     await page.getByRole("heading", { name: "Get started" }).waitFor();
+    await page.locator("pre", { hasText: "client-config install docker" }).waitFor();
     await inspect(page, "overview-empty");
   });
 

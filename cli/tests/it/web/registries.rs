@@ -71,11 +71,19 @@ async fn each_of_simultaneous_rules_is_saved_or_reported_as_not_saved() {
 async fn the_page_of_a_registry_has_the_command_that_configures_a_runner() {
     let env = TestEnv::new().await;
     let roadstead = env.start();
-    let page = Browser::admin(&env, &roadstead).await.open("/ui/registries/1").await.html;
+    let admin = Browser::admin(&env, &roadstead).await;
+    let page = admin.open("/ui/registries/1").await.html;
 
     for client in ["docker", "containerd", "podman"] {
         let command = format!("client-config install {client} --mode fallback --url {} --registry all", roadstead.url);
         assert!(page.contains(&command), "{page}");
+    }
+
+    let gitlab = page.split_once("data-client=\"gitlab\"").unwrap().1.split_once("data-client=").unwrap().0;
+    let overview = admin.open("/ui/").await.html;
+    for first_steps in [gitlab, &overview] {
+        assert!(first_steps.contains("client-config install docker"), "{first_steps}");
+        assert!(!first_steps.contains("docker login"), "{first_steps}");
     }
 }
 

@@ -10,7 +10,7 @@ use roadstead_api::{AttentionQuery, FullRegistry, RecentPulls, v1};
 
 use self::savings::SavingsSection;
 use super::attention::AttentionList;
-use super::registries::example_advice;
+use super::registries::install_command;
 use super::upstream_health::{UpstreamHealth, UpstreamTable};
 use crate::components::{Badge, Command, Prose, Sign, Unavailable};
 use crate::error::Result;
@@ -45,7 +45,7 @@ impl Overview<'_> {
         if self.registry.as_ref().is_none_or(|registry| registry.registry_upstreams.is_empty()) {
             return "Nothing can be pulled yet. Clients pull from a registry, which fetches images from its upstreams.";
         }
-        self.visit.plain_http_advice().unwrap_or("These commands work with both docker and podman.")
+        self.visit.plain_http_advice().unwrap_or("One command configures a runner, and its images keep their names.")
     }
 }
 

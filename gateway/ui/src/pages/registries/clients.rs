@@ -31,18 +31,8 @@ impl Clients {
         let path = registry.pull_prefix.trim_matches('/');
         let pull = format!("docker pull {word}/{path}/library/alpine:3.20");
         let login = |client| registry.needs_token.then(|| format!("{client} login {word} --username ci"));
-        let install = |client| {
-            format!(
-                "sudo roadstead client-config install {client} --mode fallback --url {} --registry {} --token-file token",
-                shell_word(base_url),
-                registry.argument()
-            )
-        };
+        let install = |client| install_command(visit, registry, client);
 
-        let gitlab = format!(
-            "build:\n  image: docker:28\n  services: [docker:28-dind]\n  script:\n    \
-             - echo \"$CI_JOB_TOKEN\" | docker login -u gitlab-ci-token --password-stdin {word}\n    - {pull}"
-        );
         let github = format!(
             "permissions:\n  id-token: write\nsteps:\n  - run: |\n      \
              token=$(curl -sSf -H \"Authorization: Bearer $ACTIONS_ID_TOKEN_REQUEST_TOKEN\" \\\n        \
@@ -63,7 +53,7 @@ impl Clients {
                             names stay the same. If Roadstead is down or refuses a pull, the machine uses the origin \
                             registry. To make rules and recalls binding, use `--mode enforce`, with which such pulls fail.";
         let docker_text = format!("{install_text} This requires Docker 28 or later with the containerd image store.");
-        let gitlab_text = "Jobs log in with their job token. An admin must first add your GitLab instance in Settings.";
+        let gitlab_text = format!("{docker_text} `.gitlab-ci.yml` needs no change.");
         let github_text =
             "Jobs log in with their ID token. An admin must first add GitHub as an identity provider in Settings.";
         let secret_text = "To cover whole nodes, see the containerd tab. For individual pods, create a pull secret.";
@@ -72,7 +62,7 @@ impl Clients {
             tab("runner", "Docker runner", &docker_text, [Some(install("docker")), None]),
             tab("containerd", "containerd", install_text, [Some(install("containerd")), None]),
             tab("podman", "podman", install_text, [Some(install("podman")), None]),
-            tab("gitlab", "GitLab CI", gitlab_text, [Some(gitlab), None]),
+            tab("gitlab", "GitLab CI", &gitlab_text, [Some(install("docker")), None]),
             tab("github", "GitHub Actions", github_text, [Some(github), None]),
             tab("kubernetes", "Kubernetes", secret_text, [Some(secret), None]),
         ];
@@ -81,9 +71,18 @@ impl Clients {
     }
 }
 
+/// The command that makes a machine pull through a registry, with unchanged image names.
+pub fn install_command(visit: &Visit, registry: &FullRegistry, client: &str) -> String {
+    format!(
+        "sudo roadstead client-config install {client} --mode fallback --url {} --registry {} --token-file token",
+        shell_word(&visit.base_url),
+        registry.argument()
+    )
+}
+
 /// The advice that is shown next to the example pull command. The example pulls `library/alpine:3.20`, which works only
 /// if the registry mirrors Docker Hub.
-pub fn example_advice(registry: &FullRegistry) -> &'static str {
+fn example_advice(registry: &FullRegistry) -> &'static str {
     if registry.mirrors.iter().any(|host| host == "docker.io") {
         "Add the registry’s address in front of any image name."
     } else {

@@ -17,7 +17,7 @@ use roadstead_api::{
 use roadstead_proto::time::DAY;
 
 use self::clients::Clients;
-pub(super) use self::clients::example_advice;
+pub(super) use self::clients::install_command;
 use super::rule_form;
 use super::upstream_health::UpstreamHealth;
 use super::upstreams::RuleText;

@@ -8,7 +8,6 @@ use roadstead_api::{GroupName, GroupQuery, NewToken, Role, RotateToken, RotatedT
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::token::ADMIN_TOKEN_NAME;
 use roadstead_proto::day::Day;
-use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::limits;
 use roadstead_proto::time::Timestamp;
 
@@ -114,9 +113,6 @@ struct TokenValuePage {
     headline: Headline,
     value: Command,
     login: Command,
-    /// An example pull command. It is set if the token was created from the getting-started instructions on the
-    /// overview.
-    pull: Option<Command>,
 }
 
 #[derive(Template)]
@@ -195,11 +191,7 @@ fn headline(tokens: &[Token], now: Timestamp) -> Headline {
 fn value_page(visit: &Visit, frame: Frame<'_>, headline: Headline, value: &str) -> Result {
     let login =
         Command::new(format!("echo {value} | docker login {} --username ci --password-stdin", visit.quoted_host()));
-    let pull = visit
-        .form
-        .parsed::<RepositoryName>("first_pull_from")
-        .map(|prefix| Command::new(format!("docker pull {}/{prefix}/library/alpine:3.20", visit.quoted_host())));
-    frame.page(&TokenValuePage { headline, value: Command::new(value), login, pull })
+    frame.page(&TokenValuePage { headline, value: Command::new(value), login })
 }
 
 /// Shows a new secret, with the command that uses it: `docker login`, or the one that starts a worker.
