@@ -38,7 +38,7 @@ async fn without_a_token_every_link_leads_to_a_page_and_its_heading() {
     }
 
     assert!(pages["/ui/docs/fixing/my-pull-fails.md"].contains("<table>"));
-    assert!(pages["/ui/docs/start/demo.md"].contains("<a href=\"/ui/policy/withheld\">"));
+    assert!(pages["/ui/docs/start/demo.md"].contains("<a href=\"/ui/policy/recalls\">"));
     assert!(pages.contains_key("/ui/docs/images/why.png"));
     assert_eq!(stranger.open("/ui/docs/book.toml").await.status, 404);
 }
@@ -54,6 +54,11 @@ async fn the_search_needs_no_token_and_every_result_leads_to_its_section() {
     for (path, anchor) in values(&results, " href=\"").into_iter().filter_map(|link| link.split_once('#')) {
         assert!(values(&stranger.open(path).await.html, " id=\"").contains(&anchor), "{path}#{anchor}");
     }
+
+    let cluster = stranger.open("/ui/docs/search?q=high+availability").await.html;
+    assert!(cluster.contains("/ui/docs/running/cluster.md#"), "{cluster}");
+    let savings = stranger.open("/ui/docs/search?q=savings").await.html;
+    assert!(savings.contains("<mark>") && !savings.contains("endpoints.md#"), "{savings}");
 
     let nothing = stranger.open("/ui/docs/search?q=%22%3E%3Cxyzzy%3E").await.html;
     assert!(nothing.contains("No section matches") && !nothing.contains("<xyzzy"), "{nothing}");

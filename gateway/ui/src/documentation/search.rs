@@ -31,9 +31,12 @@ const TEXT_SCORE_MAX: u32 = 6;
 const STOP_WORDS: [&str; 14] =
     ["a", "an", "can", "do", "does", "how", "i", "is", "my", "of", "the", "to", "what", "why"];
 
+/// The table of contents and the list of endpoints, which mention almost every term.
+const UNINDEXED: [&str; 2] = ["SUMMARY.md", "reference/endpoints.md"];
+
 static INDEX: LazyLock<Index> = LazyLock::new(|| {
     let pages = markdown_files().filter_map(|(path, markdown)| Some((path.to_str()?, markdown)));
-    Index::new(pages.filter(|(path, _)| *path != "SUMMARY.md"))
+    Index::new(pages.filter(|(path, _)| !UNINDEXED.contains(path)))
 });
 
 /// The best matches of a query.
