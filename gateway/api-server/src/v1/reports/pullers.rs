@@ -171,9 +171,7 @@ async fn with_finding(
 
     let in_use = counted(found.images, "image");
     if found.next.is_some() {
-        answer
-            .missing
-            .push(format!("The search ran out of time after {in_use}. Search one group at a time, or try again."));
+        answer.missing.push(format!("The search ran out of time after {in_use}. Search one group at a time."));
     }
     if found.unscanned > 0 {
         answer.missing.push(format!("There is no current scan for {} of the {in_use} in use.", count(found.unscanned)));
