@@ -91,7 +91,7 @@ pub const JOBS: &[Job] = &[
     ]),
     job("engines", Guards(&["proto/src/image", "gateway/base/src/oci/", "gateway/src/pull/", "docs/guides/clients.md", "tests/e2e/src/clients/"]),
         "podman and buildah, which pull with the library of skopeo", &[TOOLS, BUILD, e2e!("test(/podman_gets|buildah/)")]),
-    job("runners", Guards(&["cli/client/", "gateway/access/", "gateway/src/pull/", "gateway/src/status_line.rs", "docs/guides/ci-fleet.md", "docs/guides/builders.md", "docs/guides/gitlab-virtual-registry.md", "docs/guides/hardened-images.md", "docs/guides/shared-runners.md", "docs/running/monitoring.md", "tests/e2e/src/gitlab.rs", "tests/e2e/src/guides/", "tests/e2e/src/runners/"]),
+    job("runners", Guards(&["cli/client/", "gateway/access/", "gateway/src/pull/", "gateway/src/status_line.rs", "docs/guides/ci-fleet.md", "docs/guides/builders.md", "docs/guides/gitlab-virtual-registry.md", "docs/guides/hardened-images.md", "docs/guides/shared-runners.md", "docs/reference/runners.md", "docs/running/monitoring.md", "tests/e2e/src/gitlab.rs", "tests/e2e/src/guides/", "tests/e2e/src/runners/"]),
         "Docker, Docker-in-Docker, containerd, podman, Buildx and a GitLab pipeline with unchanged image names", &[".ci/tools e2e docker docker-26 engines gitlab", BUILD, e2e!("test(/^runners::/)")]),
     job("renovate", Guards(&["gateway/src/pull/tag_list.rs", "docs/guides/other-tools.md", "tests/e2e/src/renovate.rs"]),
         "the documented configuration of Renovate", &[".ci/tools e2e renovate", BUILD, e2e!("test(/^renovate::/)")]),

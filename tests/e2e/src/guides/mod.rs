@@ -100,14 +100,16 @@ async fn a_compromised_image_is_recalled_and_traced() {
          docker login -u shop --password-stdin images.example.com <shop.token",
     );
 
+    // The attacker has pushed the last two images, and the advisory names only one.
     let mut digests = Vec::new();
-    for seed in [30, 31] {
+    for seed in [30, 31, 32] {
         digests.push(installation.rebuild_python(seed));
         installation
             .sandbox
             .run("roadstead image warm python:3.13; docker pull images.example.com/all/library/python:3.13");
     }
-    installation.sandbox.set("DIGEST", &digests[1]);
+    installation.sandbox.set("OTHER", &digests[1]);
+    installation.sandbox.set("DIGEST", &digests[2]);
 
     let printed = installation.follow("fixing/compromised-image");
     assert!(
@@ -211,7 +213,7 @@ async fn the_image_names_of_other_caches_keep_working_and_so_do_those_of_a_serve
 async fn a_missing_tag_is_explained() {
     let installation = Installation::start().await;
     installation.sandbox.run("docker pull images.example.com/all/library/alpine:3.20");
-    assert!(installation.follow("fixing/my-pull-fails").contains("No upstream"));
+    assert!(installation.follow("fixing/my-pull-fails").contains("does not exist there"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -72,7 +72,7 @@ fn an_ordinary_pipeline_pulls_its_job_service_and_base_images_through_the_cache(
     let settings = chapter.block_after("<!-- file: runner -->").0;
     let volume = settings.split('"').find(|value| value.contains(":/etc/docker/")).unwrap();
 
-    let pipeline = page("guides/ci-fleet").block_after("<!-- pipeline -->").0;
+    let pipeline = page("reference/runners").block_after("<!-- pipeline -->").0;
     assert!(!pipeline.to_lowercase().contains("roadstead") && !pipeline.contains("images.example.com"), "{pipeline}");
     sandbox.write("repository/.gitlab-ci.yml", &format!("{pipeline}{DENIED_JOB}"));
     sandbox.write("repository/Dockerfile", "FROM debian:12\nCOPY Dockerfile /\n");
