@@ -24,9 +24,9 @@ const TAGS_SHOWN_MAX: usize = 10;
 const UPSTREAMS: [NamedColumn<ExplainedUpstream>; 5] = [
     ("ORDER", |upstream, _| cell(upstream.position)),
     ("UPSTREAM", name),
-    ("FILTERS", |upstream, _| eligibility(upstream)),
     ("CACHED", |upstream, _| if upstream.hidden { UNKNOWN.to_owned() } else { yes_or_no(upstream.cached) }),
     ("RETURNED 404", |upstream, _| if upstream.hidden { UNKNOWN.to_owned() } else { yes_or_no(upstream.not_here) }),
+    ("FILTERS", |upstream, _| eligibility(upstream)),
 ];
 
 const PULLERS: [Column<PermittedPuller>; 3] = [
