@@ -28,7 +28,7 @@ const TOUR: [(&str, &str); 16] = [
     ("/ui/who?image=181bf0be596f", "acme/platform/"),
     ("/ui/who?image=docker.io/library/golang:1.25", "16725904b83f"),
     ("/ui/images/docker.io/library/golang:1.25", "Digests"),
-    ("/ui/policy/withheld", "nginx"),
+    ("/ui/policy/recalls", "Recalls and releases"),
     ("/ui/policy", "dhi.io/python"),
     ("/ui/images/docker.io/library/nginx:1.29", "Cooldown ends"),
     ("/ui/policy/checks", "prometheus"),
