@@ -67,7 +67,7 @@ pub(super) enum PullError {
     Fetch {
         content: RequestedContent,
         name: String,
-        hints: Vec<Hint>,
+        hints: Box<[Hint]>,
         /// The upstream's `stale_if_error`, if the tag is stored but older than that allows.
         stale_limit: Option<Duration>,
         error: FetchError,
@@ -499,7 +499,7 @@ mod tests {
         describe(&PullError::Fetch {
             content: RequestedContent::Manifest,
             name: "a:b".into(),
-            hints: Vec::new(),
+            hints: Box::default(),
             stale_limit: None,
             error,
         })
@@ -538,7 +538,7 @@ mod tests {
             stale_limit: None,
             content: RequestedContent::Manifest,
             name: "alpine:3".into(),
-            hints: vec![Hint::Correction("did you mean library/alpine?".into())],
+            hints: [Hint::Correction("did you mean library/alpine?".into())].into(),
             error: FetchError::NotFound,
         };
         let response = describe(&error);

@@ -315,7 +315,7 @@ impl PullHandler {
                     *stale_limit = Box::pin(self.resolver.exceeded_stale_limit(permit, &tag)).await;
                 }
                 Some(Reference::Digest(digest)) if self.resolver.is_known(permit, &digest) => {
-                    *hints = vec![Hint::Listed]
+                    *hints = [Hint::Listed].into()
                 }
                 _ => {}
             }

@@ -70,7 +70,7 @@ pub(super) fn pull_error(
         hints.extend(hint(snapshot, candidates, candidate));
         hints.extend(may_be_private(candidate).then_some(Hint::MayBePrivate));
     }
-    PullError::Fetch { content, name, hints, stale_limit: None, error }
+    PullError::Fetch { content, name, hints: hints.into(), stale_limit: None, error }
 }
 
 /// Registries answer for a private image as they do for one that does not exist. Only Docker Hub's official images are
