@@ -38,7 +38,7 @@ async fn doctor_knows_whether_an_engine_pulls_through_roadstead() {
     };
 
     for engine in ENGINES {
-        says(&sandbox, "", 0, &format!("->  {engine} "), "no mirror configuration found");
+        says(&sandbox, "", 0, &format!("    {engine} "), "no mirror configuration found");
         let by_prefix = format!("{GATEWAY}/all/{MULTI}` was served by Roadstead. This tests the prefix");
         says(&sandbox, &pull_with(engine), 0, "ok  pull ", &by_prefix);
     }
