@@ -72,7 +72,9 @@ async fn accept_lists_the_waiting_images_and_needs_confirmation() {
     console.until(|| console.does(&["image", "withheld"]).contains("it is poisoned")).await;
 
     let unconfirmed = console.fails(1, &["image", "accept", &console.env.full_name(REPOSITORY)]);
-    for expected in ["it is poisoned", &waiting, "Checked 1 tag at the upstream", "can still move", "--yes"] {
+    for expected in
+        ["it is poisoned", &waiting, "Checked 1 tag at the upstream", "can still move", "nobody has pulled", "--yes"]
+    {
         assert!(unconfirmed.contains(expected), "{expected}: {unconfirmed}");
     }
     assert_eq!(served(&console).await, console.env.image.digest());

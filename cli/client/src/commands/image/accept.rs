@@ -13,6 +13,8 @@ use crate::consent::Consent;
 use crate::error::Result;
 use crate::output::{CommandOutput, cell, joined, time};
 
+const NOT_REVIEWED: &str = "It omits tags that nobody has pulled, and what was served before the hold.";
+
 pub(super) const LONG_ABOUT: &str = "\
 Trust a repository's publisher again after a recall
 
@@ -53,7 +55,7 @@ pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) ->
     let request = AcceptRepository { repository: earliest.name.clone(), all_groups };
     let review = api.call("review the repository", v1::REVIEW_HOLD.id(group.clone()).fields(&request)).await?;
     progress(format_args!("{}\n{}", describe(earliest), findings(&review)));
-    consent.ask([format!("Clients will get whatever the publisher of {name} pushes, now and later. If a listed image is the attacker's, recall it first.")])?;
+    consent.ask([format!("Clients will get whatever the publisher of {name} pushes, now and later. If a listed image is the attacker's, see who else uses it with `roadstead image who`, and recall it first.")])?;
 
     let effects = api.call("accept the repository", v1::ACCEPT_REPOSITORY.id(group).fields(&request)).await?;
     let unconfirmed = effects.unconfirmed_gateways.clone();
@@ -121,7 +123,7 @@ fn findings(review: &HoldReview) -> String {
     }
 
     let checked = counted(review.checked_tags, "tag");
-    format!("{text}\nChecked {checked} at the upstream. A tag can still move after this review.\n")
+    format!("{text}\nChecked {checked} at the upstream. A tag can still move after this review.\n{NOT_REVIEWED}\n")
 }
 
 /// Lists images with their whole digests, which people compare with those of an advisory.

@@ -29,7 +29,11 @@ pub struct WithheldFlags {
 
 const COLUMNS: [Column<WithheldTag>; 5] = [
     ("IMAGE", |withheld| image(&withheld.name, Some(withheld.tag.as_str()))),
-    ("STATE", |withheld| withheld.state.label().to_lowercase()),
+    ("STATE", |withheld| match withheld.state {
+        // The reason below the row says what it waits for.
+        TagState::WaitingForAcceptance | TagState::WaitingForCheck => "waiting".to_owned(),
+        state => state.label().to_lowercase(),
+    }),
     ("NEWEST", |withheld| cell(short_id(&withheld.newest))),
     ("SERVING", |withheld| cell(withheld.served.as_deref().map_or_else(|| "nothing".to_owned(), short_id))),
     ("UNTIL", |withheld| age_or(withheld.until.as_ref(), UNKNOWN)),

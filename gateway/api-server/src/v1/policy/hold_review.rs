@@ -114,7 +114,7 @@ async fn known_tags(
         let moved = call.common.newest_available(&query).await?;
         if moved.len() >= MOVED_TAGS_MAX {
             gaps.push(format!(
-                "Of the tags that are not in use, only the {MOVED_TAGS_MAX} that moved last were reviewed."
+                "Tags that no client has received were reviewed only if they are among the {MOVED_TAGS_MAX} newest."
             ));
         }
         for view in moved {
