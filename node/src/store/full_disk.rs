@@ -31,7 +31,6 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::file_access::{FileAccess, PlainFiles};
-use super::layout::STATE_CACHE_BYTES;
 
 /// Pause between two attempts to write to a full disk.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -45,7 +44,7 @@ const NODE_DISK_STALL: Duration = Duration::from_secs(4);
 ///
 /// Ordinary transactions stay below the limit, because redb holds at most half of its cache as unwritten pages.
 /// Installing a snapshot can reach it, but that writes a new file without readers.
-const DELAYED_BYTES_MAX: usize = STATE_CACHE_BYTES;
+const DELAYED_BYTES_MAX: usize = 128 << 20;
 
 /// Whether the error means that there is no space left.
 pub(crate) fn is_disk_full(error: &io::Error) -> bool {
