@@ -170,7 +170,9 @@ async fn a_private_image_is_listed_in_fallback_mode_and_explained_in_enforce_mod
     for log in [docker, cri] {
         assert!(log.contains("not found") && !log.contains("image is private"), "{log}");
         sandbox.write("job.log", &log);
-        assert!(sandbox.json("roadstead why - --output json <job.log")["advice"].to_string().contains("private image"));
+        assert!(
+            sandbox.json("roadstead why - --output json <job.log")["advice"].to_string().contains("image is private")
+        );
     }
 
     sandbox.run(&format!("{install} docker --mode enforce --exclude docker.io; docker pull {image}"));
