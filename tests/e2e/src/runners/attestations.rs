@@ -169,9 +169,13 @@ async fn after_a_recall_docker_gets_the_earlier_image_until_a_new_one_is_accepte
     let runner = start(&sandbox);
     // No client pulls these, so their attestations are first requested during the hold.
     let good = publish(&runner, "vendor").await;
-    good.iter().for_each(|image| sandbox.until(&image.is_served()));
+    for image in &good {
+        sandbox.until(&image.is_served());
+    }
     let poisoned = publish(&runner, "vendor").await;
-    poisoned.iter().for_each(|image| sandbox.until(&image.is_served()));
+    for image in &poisoned {
+        sandbox.until(&image.is_served());
+    }
 
     for Image { repository, digest } in &poisoned {
         sandbox.run(&format!("roadstead image recall {repository}@{digest} --reason malware"));
@@ -211,7 +215,9 @@ async fn the_check_of_an_image_covers_all_that_docker_pulls_with_it() {
         "worker",
         "roadstead check run approved --token-file worker.token -- sh -c 'echo $0 | grep -f approved' {image}",
     );
-    images.iter().for_each(|image| sandbox.until(&image.is_served()));
+    for image in &images {
+        sandbox.until(&image.is_served());
+    }
 
     assert_pulled(&sandbox, &images, "after the check");
     assert_eq!(runner.direct_requests(), [""; 0]);
@@ -234,7 +240,9 @@ async fn the_end_of_a_cooldown_or_a_release_covers_all_that_docker_pulls_with_an
     }
     assert_pulled(&sandbox, &released, "after the release");
 
-    aged.iter().for_each(|image| sandbox.until(&image.is_served()));
+    for image in &aged {
+        sandbox.until(&image.is_served());
+    }
     assert_pulled(&sandbox, &aged, "after the cooldown");
     assert_eq!(runner.direct_requests(), [""; 0]);
 }
