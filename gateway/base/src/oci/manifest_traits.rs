@@ -22,8 +22,11 @@ use super::manifest::is_statement_type;
 const EMBEDDED_EMPTY_OBJECT: &str = "e30=";
 
 /// The type of the configuration of a signature that cosign attaches as a referrer, unless it uses a Sigstore bundle.
-/// That configuration is not empty.
+/// That configuration is not empty, but [`cosign_configuration`].
 const COSIGN_SIGNATURE: &str = "application/vnd.dev.cosign.artifact.sig.v1+json";
+
+/// The type of the only layer of such a signature.
+const COSIGN_PAYLOAD: &str = "application/vnd.dev.cosign.simplesigning.v1+json";
 
 /// Parts of the media types that container engines and Helm unpack, or follow to further content.
 const RUNNABLE_TYPES: [&str; 8] = ["vnd.docker.", "vnd.oci.image.", "helm", "wasm", ".tar", "-tar", "gzip", "zstd"];
@@ -75,7 +78,27 @@ impl StrictDescriptor {
     }
 }
 
+/// The configuration that cosign writes for a signature with this layer. It has neither a platform nor a command.
+fn cosign_configuration(layer: &Digest) -> String {
+    const NEVER: &str = r#""created":"0001-01-01T00:00:00Z""#;
+    let rootfs = format!(r#"{{"type":"layers","diff_ids":["{layer}"]}}"#);
+    format!(r#"{{"architecture":"",{NEVER},"history":[{{{NEVER}}}],"os":"","rootfs":{rootfs},"config":{{}}}}"#)
+}
+
 impl StrictManifest {
+    /// Whether this is a signature exactly as cosign attaches it. The type of the configuration proves nothing, because
+    /// containerd and Docker run the command in a configuration of any type. Its digest proves that it has no command.
+    fn is_cosign_signature(&self) -> bool {
+        let (Some(config), Some([layer])) = (&self.config, self.layers.as_deref()) else { return false };
+        let Ok(layer_digest) = layer.digest.parse::<Digest>() else { return false };
+
+        // Engines heed the type of a configuration only in a manifest that cannot be taken for one of Docker's.
+        self.media_type.is_some()
+            && config.media_type == COSIGN_SIGNATURE
+            && layer.media_type == COSIGN_PAYLOAD
+            && config.digest.parse() == Ok(Digest::sha256(cosign_configuration(&layer_digest).as_bytes()))
+    }
+
     fn kind(&self) -> ManifestKind {
         let lists = self.layers.iter().chain(&self.manifests).flatten();
         if self.schema_version != 2 || lists.chain(&self.config).any(StrictDescriptor::embeds_content) {
@@ -87,9 +110,7 @@ impl StrictManifest {
             (Some(_), None) if self.layers.is_none() && has_type(OCI_INDEX) => ManifestKind::PureIndex,
             (None, Some(config)) => {
                 let layers = self.layers.as_deref().unwrap_or_default();
-                // Engines heed the type of a configuration only in a manifest that cannot be taken for one of Docker's.
-                let is_of_cosign = config.media_type == COSIGN_SIGNATURE && self.media_type.is_some();
-                let is_inert = (config.is_empty() || is_of_cosign)
+                let is_inert = (config.is_empty() || self.is_cosign_signature())
                     && !config.has_runnable_type()
                     && !layers.iter().any(StrictDescriptor::has_runnable_type);
                 if self.subject.is_some() && is_inert && has_type(OCI_MANIFEST) {
@@ -168,10 +189,6 @@ mod tests {
         assert_eq!(kind_of(&with(attachment(), "", "config", notary)), ManifestKind::Attachment);
         assert_eq!(kind_of(&with(attachment(), "/config", "data", json!("e30="))), ManifestKind::Attachment);
 
-        let referrer = with(attachment(), "", "config", descriptor(COSIGN_SIGNATURE, r#"{"rootfs":{}}"#));
-        assert_eq!(kind_of(&referrer), ManifestKind::Attachment);
-        assert_eq!(kind_of(&with(referrer, "", "mediaType", Value::Null)), ManifestKind::MayRun);
-
         let (config, layer) = (descriptor(IMAGE_CONFIG, "config"), descriptor(SIGNATURE, "signature"));
         let cosign = json!({ "schemaVersion": 2, "config": config, "layers": [layer] });
         assert_eq!(kind_of(&cosign), ManifestKind::Statements);
@@ -180,6 +197,27 @@ mod tests {
         assert_eq!(kind_of(&list), ManifestKind::PureIndex);
         assert_eq!(kind_of(&with(list.clone(), "/manifests/0", "data", json!("eyJ9"))), ManifestKind::MayRun);
         assert_eq!(kind_of(&with(list, "", "layers", json!([]))), ManifestKind::MayRun);
+    }
+
+    #[test]
+    fn only_the_configuration_that_cosign_writes_makes_a_signature_an_attachment() {
+        let layer = descriptor(SIGNATURE, "signature");
+        let configuration = cosign_configuration(&Digest::sha256(b"signature"));
+        let signature = with(attachment(), "", "config", descriptor(COSIGN_SIGNATURE, &configuration));
+        let signature = with(signature, "", "layers", json!([layer]));
+        assert_eq!(kind_of(&signature), ManifestKind::Attachment);
+
+        let with_command = configuration.replace(r#""config":{}"#, r#""config":{"Cmd":["sh"]}"#);
+        for (key, value) in [
+            ("config", descriptor(COSIGN_SIGNATURE, &with_command)),
+            ("layers", json!([descriptor(SIGNATURE, "another layer")])),
+            ("layers", json!([descriptor("application/octet-stream", "signature")])),
+            ("layers", json!([layer, layer])),
+            ("mediaType", Value::Null),
+        ] {
+            let forged = with(signature.clone(), "", key, value);
+            assert_ne!(kind_of(&forged), ManifestKind::Attachment, "{forged}");
+        }
     }
 
     #[test]
