@@ -129,6 +129,8 @@ impl Services {
             objects: Arc::clone(&fetch.objects),
             client: Arc::clone(&fetch.client),
             usage: Arc::clone(&usage),
+            statistics: Arc::clone(&statistics),
+            meta: Arc::clone(&meta),
         });
 
         let owner = BucketOwner {

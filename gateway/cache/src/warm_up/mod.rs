@@ -5,6 +5,7 @@
 
 mod error;
 mod platform;
+mod platforms_in_use;
 mod rate_limit;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -26,12 +27,14 @@ use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
-use roadstead_records::statistics::UsageLog;
+use roadstead_proto::metadata::MetaStore;
+use roadstead_records::statistics::{Statistics, UsageLog};
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::health::source::Circuit;
 use tracing::warn;
 
 pub use self::error::WarmUpError;
+pub use self::platforms_in_use::PlatformsInUse;
 use self::rate_limit::within_rate_limit;
 use crate::admission::{Admission, Served};
 use crate::fetch::blobs::Blobs;
@@ -71,6 +74,8 @@ pub struct WarmUp {
     pub objects: Arc<StoredObjects>,
     pub client: Arc<UpstreamClient>,
     pub usage: Arc<UsageLog>,
+    pub statistics: Arc<Statistics>,
+    pub meta: Arc<dyn MetaStore>,
 }
 
 /// How much of an image is stored.
