@@ -1,8 +1,8 @@
 //! No command changes its effect unnoticed. During a rolling upgrade, nodes of two versions apply the same raft log,
 //! and they would silently diverge if one of them wrote other rows.
 //!
-//! `tests/formats/commands.log.gz` holds the logs that the other tests of this suite once produced, with the rows that
-//! each entry changed. The recording does not follow those tests when they are edited.
+//! The files `tests/formats/commands*.log.gz` hold the logs that the other tests of this suite once produced, with the
+//! rows that each entry changed. The recordings do not follow those tests when they are edited.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -21,7 +21,10 @@ use roadstead_state::apply;
 use roadstead_state::rows::{MemoryRows, RawRow, Rows, RowsError, RowsMut};
 use roadstead_state::table::TableId;
 
-const RECORDING: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/formats/commands.log.gz");
+const FORMATS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/formats");
+/// The file for the logs that this version adds. Those of earlier releases never change.
+const OWN_RECORDING: &str =
+    concat!("commands-", env!("CARGO_PKG_VERSION_MAJOR"), ".", env!("CARGO_PKG_VERSION_MINOR"), ".log.gz");
 const COMMAND_SCHEMA: &str = include_str!("../../../proto/schema/roadstead/meta/v1/command.proto");
 
 /// Names the directory in which the tests leave their logs. Only the recorder sets it.
@@ -35,8 +38,7 @@ const TEST_BYTES_MAX: usize = 64 << 10;
 
 const ADVICE: &str = "\
 Nodes of two versions would diverge if they applied this log. If the change is not intended, restore the old effect. \
-Otherwise, say in CHANGELOG.md that the upgrade requires stopping all nodes, delete tests/formats/commands.log.gz, and \
-run `cargo xtask record-log`. See \"Everything that is persisted\" in docs/developers/architecture.md.";
+Otherwise, see \"The recorded log\" in tests/formats/README.md.";
 
 #[derive(Clone, PartialEq, Message)]
 struct Recording {
@@ -217,11 +219,17 @@ fn describe_difference(test: &str, recorded: &Entry, replayed: &Entry) -> String
     text
 }
 
-fn read_recording() -> Recording {
-    let compressed = fs::read(RECORDING).unwrap_or_else(|error| panic!("{RECORDING} cannot be read: {error}"));
+fn read_recording(path: &Path) -> Recording {
     let mut bytes = Vec::new();
-    GzDecoder::new(&compressed[..]).read_to_end(&mut bytes).unwrap();
+    GzDecoder::new(&fs::read(path).unwrap()[..]).read_to_end(&mut bytes).unwrap();
     Recording::decode(&bytes[..]).unwrap()
+}
+
+/// The logs of all versions.
+fn recorded_logs() -> Vec<Log> {
+    let files: BTreeSet<PathBuf> = fs::read_dir(FORMATS).unwrap().map(|file| file.unwrap().path()).collect();
+    let recordings = files.iter().filter(|file| file.to_string_lossy().ends_with(".log.gz"));
+    recordings.flat_map(|file| read_recording(file).logs).collect()
 }
 
 /// The fields of `Proposal.command` in the schema.
@@ -234,7 +242,7 @@ fn all_commands() -> Vec<&'static str> {
 
 #[test]
 fn every_recorded_command_has_the_same_effect() {
-    let differences: Vec<String> = read_recording().logs.iter().filter_map(first_difference).collect();
+    let differences: Vec<String> = recorded_logs().iter().filter_map(first_difference).collect();
 
     let shown = differences[..differences.len().min(3)].join("\n");
     assert!(differences.is_empty(), "{shown}\nLogs that differ: {}. {ADVICE}", differences.len());
@@ -243,7 +251,7 @@ fn every_recorded_command_has_the_same_effect() {
 #[test]
 fn every_kind_of_command_is_recorded_with_an_effect() {
     let mut recorded = BTreeSet::new();
-    for entry in read_recording().logs.iter().flat_map(|log| &log.entries) {
+    for entry in recorded_logs().iter().flat_map(|log| &log.entries) {
         // Every entry may change the counters, because they include the time.
         if entry.changes.iter().any(|change| change.table != u32::from(TableId::Counters.id())) {
             recorded.insert(entry.command_name());
@@ -261,7 +269,7 @@ fn every_kind_of_command_is_recorded_with_an_effect() {
 
 #[test]
 fn a_difference_names_the_entry_and_the_row() {
-    let mut log = read_recording().logs.remove(0);
+    let mut log = recorded_logs().remove(0);
     let entry = log.entries.last_mut().unwrap();
     entry.changes.push(RowChange { table: TableId::Pins.id().into(), key: b"other".to_vec(), value: None });
     let revision = entry.revision;
@@ -292,10 +300,12 @@ fn capture_suite() -> Vec<Recording> {
 #[test]
 #[ignore = "run by `cargo xtask record-log`"]
 fn record_the_logs_of_new_tests() {
-    let mut recording = if Path::new(RECORDING).exists() { read_recording() } else { Recording::default() };
+    let file = Path::new(FORMATS).join(OWN_RECORDING);
+    let mut recording = if file.exists() { read_recording(&file) } else { Recording::default() };
+    let recorded = recorded_logs();
 
     for mut captured in capture_suite() {
-        let is_recorded = recording.logs.iter().any(|log| log.test == captured.logs[0].test);
+        let is_recorded = recorded.iter().any(|log| log.test == captured.logs[0].test);
         if is_recorded || captured.logs.len() > LOGS_PER_TEST_MAX || captured.encoded_len() > TEST_BYTES_MAX {
             continue;
         }
@@ -311,5 +321,5 @@ fn record_the_logs_of_new_tests() {
 
     let mut compressed = Vec::new();
     GzEncoder::new(&recording.encode_to_vec()[..], Compression::best()).read_to_end(&mut compressed).unwrap();
-    fs::write(RECORDING, compressed).unwrap();
+    fs::write(file, compressed).unwrap();
 }
