@@ -160,12 +160,12 @@ groups:
           description: This may also be an intermediate certificate in the same file. Replace the file; a restart is not needed.
           runbook: docs/fixing/runbook.md#roadsteadcertificateexpired
       - alert: RoadsteadNeedsAttention
-        # The two critical kinds stop pulls without a symptom: load balancers drop a gateway that is cut off, and a
-        # cluster that has lost its metadata takes its clients for strangers.
+        # The critical kinds do harm without a symptom: load balancers drop a gateway that is cut off, a cluster that has
+        # lost its metadata takes its clients for strangers, and a rejected password gives pipelines outdated images.
         expr: max by (cluster, namespace, region, kind) (roadstead_attention_errors{kind!="pulls_failing"}) > 0
         for: 5m
         labels:
-          severity: '{{ if match "^(gateway_cut_off|store_of_other_cluster)$" $labels.kind }}critical{{ else }}warning{{ end }}'
+          severity: '{{ if match "^(gateway_cut_off|store_of_other_cluster|credentials_refused)$" $labels.kind }}critical{{ else }}warning{{ end }}'
         annotations:
           summary: "Roadstead reports the error {{ $labels.kind }}{{ with $labels.region }} in region {{ . }}{{ end }}"
           description: Run `roadstead status` for the details. The runbook says for each kind whether pulls are affected.

@@ -2128,7 +2128,7 @@ pub struct Proposal {
     pub if_unchanged_since: ::core::option::Option<u64>,
     #[prost(
         oneof = "proposal::Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 58, 59, 60, 61, 85, 62, 63, 84, 64, 65, 66, 67, 69, 70, 80, 81, 82, 83"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 58, 59, 60, 61, 85, 62, 95, 63, 84, 64, 65, 66, 67, 69, 70, 80, 81, 82, 83"
     )]
     pub command: ::core::option::Option<proposal::Command>,
 }
@@ -2254,6 +2254,8 @@ pub mod proposal {
         AcceptRepository(super::AcceptRepository),
         #[prost(message, tag = "62")]
         ConfirmDigest(super::ConfirmDigest),
+        #[prost(message, tag = "95")]
+        SetRejection(super::SetRejection),
         #[prost(message, tag = "63")]
         ExpireSessions(super::EndSessions),
         #[prost(message, tag = "84")]
@@ -2429,6 +2431,17 @@ pub struct ConfirmDigest {
     pub digest: ::prost::alloc::vec::Vec<u8>,
     #[prost(uint64, tag = "3")]
     pub group: u64,
+}
+/// An upstream has rejected its account, or has accepted it again.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetRejection {
+    #[prost(uint64, tag = "1")]
+    pub upstream: u64,
+    /// empty: this is about the password, and so about all repositories
+    #[prost(string, tag = "2")]
+    pub repository: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub is_rejected: bool,
 }
 /// The next step of reducing the facts of a group to its quota.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3180,7 +3193,7 @@ pub struct ReadRequest {
     pub consistency: i32,
     #[prost(
         oneof = "read_request::Query",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 40"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 70, 14, 15, 16, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 40"
     )]
     pub query: ::core::option::Option<read_request::Query>,
 }
@@ -3212,6 +3225,8 @@ pub mod read_request {
         Statistics(super::StatisticsQuery),
         #[prost(message, tag = "13")]
         FetchedFrom(super::FetchedFromQuery),
+        #[prost(message, tag = "70")]
+        Rejections(super::RejectionsQuery),
         #[prost(message, tag = "14")]
         Storage(super::StorageQuery),
         #[prost(message, tag = "15")]
@@ -3323,7 +3338,7 @@ pub struct AllQuery {}
 pub struct QueryResponse {
     #[prost(
         oneof = "query_response::Response",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 17, 18, 19, 20, 21, 22, 23, 24, 25, 35, 26, 30, 31, 32, 33, 40"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 70, 13, 14, 15, 17, 18, 19, 20, 21, 22, 23, 24, 25, 35, 26, 30, 31, 32, 33, 40"
     )]
     pub response: ::core::option::Option<query_response::Response>,
 }
@@ -3355,6 +3370,8 @@ pub mod query_response {
         Statistics(super::StatisticsPage),
         #[prost(bool, tag = "12")]
         FetchedFrom(bool),
+        #[prost(message, tag = "70")]
+        Rejections(super::Rejections),
         #[prost(message, tag = "13")]
         Storage(super::StorageView),
         #[prost(message, tag = "14")]
@@ -3486,6 +3503,21 @@ pub struct TagEntryQuery {
     pub repository: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub tag: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RejectionsQuery {
+    #[prost(uint64, tag = "1")]
+    pub upstream: u64,
+    #[prost(string, tag = "2")]
+    pub repository: ::prost::alloc::string::String,
+}
+/// Since when an upstream has been rejecting its password, and denying access to a repository.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Rejections {
+    #[prost(uint64, optional, tag = "1")]
+    pub password: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "2")]
+    pub repository: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FetchedFromQuery {
@@ -4233,6 +4265,9 @@ pub struct SourceFailure {
     pub renewal_failed: bool,
     #[prost(string, tag = "6")]
     pub detail: ::prost::alloc::string::String,
+    /// the upstream works, but is too slow or too limited to confirm every tag
+    #[prost(bool, tag = "7")]
+    pub delays_revalidations: bool,
 }
 /// A pause that an upstream registry has asked for.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

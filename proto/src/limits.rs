@@ -227,12 +227,12 @@ pub const RESUME_BACKOFF: Duration = Duration::from_millis(100);
 /// Longest pause before a broken download is resumed.
 pub const RESUME_BACKOFF_MAX: Duration = Duration::from_secs(5);
 
-/// The default time for which a cached tag is fresh, as in GitLab's virtual registry.
-pub const TAG_TTL_DEFAULT: Duration = Duration::from_hours(24);
-/// The default TTL of a new upstream that owns names. Pipelines pull these tags right after they have pushed them.
-pub const OWNED_TAG_TTL_DEFAULT: Duration = Duration::from_secs(1);
-/// A TTL up to this length is short: it ends about as soon as other gateways could learn of a confirmation.
-pub const SHORT_TAG_TTL_MAX: Duration = Duration::from_secs(2);
+/// The TTL of a new upstream. Pipelines pull tags right after they have pushed them.
+pub const TAG_TTL_DEFAULT: Duration = Duration::from_secs(1);
+/// The TTL of an upstream that is created through the GitLab-compatible API, as in GitLab's virtual registry.
+pub const GITLAB_TAG_TTL: Duration = Duration::from_hours(24);
+/// How long an upstream's "not found" for a stored tag, or its rejection of the account, may be a passing fault.
+pub const TAG_GRACE: Duration = Duration::from_hours(24);
 
 /// With fewer days left, a certificate or a token is reported as expiring soon.
 pub const EXPIRY_WARNING_DAYS: i64 = 30;
@@ -242,7 +242,7 @@ pub const EXPIRY_ERROR_DAYS: i64 = 14;
 /// How long a negative answer is cached: an upstream does not have an image, no tag points to a manifest, or GitLab
 /// does not know a job token. A burst of jobs then causes one request, and a newly pushed image is still found soon.
 pub const NOT_HERE_TTL: Duration = Duration::from_secs(10);
-/// How long a cached tag list, referrers list or signature tag (`sha256-<hex>.sig`) is fresh. A job that polls one of
+/// How long a cached tag list, referrers list or signature tag (`sha256-<hex>.sig`) is fresh at most. A job that polls one of
 /// them causes one upstream request a minute, and sees a newly pushed tag or signature within a minute.
 pub const LIST_TTL: Duration = Duration::from_mins(1);
 /// Time limit of a list of tags or referrers, all pages together: less than the minute after which proxies give up.
@@ -256,7 +256,7 @@ pub const NEGATIVE_ANSWERS_MAX: u64 = 10_000;
 /// The window of Docker Hub's pull limit. It is assumed if the rate limit headers of an upstream state none.
 pub const RATE_WINDOW_DEFAULT: Duration = Duration::from_hours(1);
 /// Upper limit for the `Retry-After` and the rate limit window that an upstream reports. Without it, one absurd value
-/// could pause requests to the upstream forever, or keep its cached tags from being revalidated.
+/// could pause requests to the upstream forever.
 pub const RATE_WINDOW_MAX: Duration = Duration::from_hours(24);
 /// The `Retry-After` that Roadstead sends with a 503 or 504 if the upstream supplied none. It is also how long an
 /// upstream's circuit breaker stays open the first time; each further opening doubles that time.

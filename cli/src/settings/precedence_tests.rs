@@ -184,7 +184,7 @@ See [Concepts](../start/concepts.md) for terms such as upstream, virtual registr
         ("anonymous_pull", "[Anonymous pulls](#anonymous-pulls)"),
         ("auth_file_dir", "[Upstream credentials](#upstream-credentials)"),
         ("allow_upstream_networks", "[Private networks](connections.md#private-networks)"),
-        ("ttl", "[TTL and revalidation](cache.md#ttl-and-revalidation)"),
+        ("ttl", "[Freshness](cache.md#freshness)"),
         ("storage_budget", "[Set a budget](../running/storage.md#set-a-budget)"),
         ("protected_images", "[Protected images](#protected-images)"),
         ("prefetch", "[Prefetch](cache.md#prefetch)"),
@@ -264,12 +264,12 @@ them. If you edit them later, Roadstead ignores your changes and prints a warnin
     const UPSTREAM_DETAILS: &str = r#"
 ### Defaults of a new upstream
 
-The defaults of four settings depend on the rest of the upstream. The server chooses them, so they are the same in the
+These defaults apply only to a new upstream. The server chooses them, so they are the same in the
 configuration file, the command line, the web interface, `roadstead apply`, Terraform and `/api/v1`.
 
 | Setting | Default |
 |---|---|
-| `ttl` | 1 second if the upstream `owns` names and `stands_for` names no other registry. Otherwise 24 hours. |
+| `ttl`, `on_not_found` | `1s` and `gone`, so that a pull gets [what the upstream would give](cache.md#freshness). |
 | `auth` | `file` if `auth_file` is set. `aws` at a private ECR address, unless the user name is `AWS`. The cloud's method at a cloud's address, if `auth_as` is set or the upstream is named `gar` or `acr`. Otherwise `password`. |
 | `host_only` | On for the registries of the clouds, and for well-known public registries other than Docker Hub. Off in a server's configuration, whose list is the lookup order. |
 | `hardened` | On for `dhi.io`. |
@@ -277,10 +277,9 @@ configuration file, the command line, the web interface, `roadstead apply`, Terr
 Without a password, a cloud's method uses the gateway's own identity. Roadstead chooses that only for an admin, or for
 an upstream in the server's configuration file.
 
-A value that you set always takes precedence. Defaults apply only when an upstream is created. For example, if you add
-`owns` to an existing upstream, its TTL stays as it is.
+A value that you set always takes precedence. If a change omits one of these settings, the upstream keeps its value.
 
-The GitLab-compatible API does not use these defaults. Its upstreams get a TTL of 24 hours and `auth = "password"`, and
+The GitLab-compatible API does not use these defaults. Its upstreams get a TTL of 24 hours, `on_not_found = "stale"` and `auth = "password"`, and
 the other two settings are off.
 
 ### Upstream credentials

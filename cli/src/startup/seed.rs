@@ -65,10 +65,11 @@ pub(crate) fn difference(configured: &[InitialUpstream], stored: &[&Upstream], k
 /// The names of the settings that are configured with another value than the default and the stored one.
 fn ignored_keys(upstream: &InitialUpstream, stored: &Upstream, keyring: &Keyring) -> Vec<&'static str> {
     let (configured, stored) = (&upstream.settings, &stored.settings);
-    let UpstreamDefaults { auth, ttl, host_only, hardened } = upstream.defaults;
+    let UpstreamDefaults { auth, ttl, on_not_found, host_only, hardened } = upstream.defaults;
     let default = UpstreamSettings {
         auth: Auth { method: auth, ..Auth::default() },
         ttl,
+        on_not_found,
         host_only,
         hardened,
         ..UpstreamSettings::new(&*configured.name, configured.url.clone())

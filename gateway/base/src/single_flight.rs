@@ -69,6 +69,11 @@ where
     K: Clone + Eq + Hash + Send + 'static,
     V: Clone + Send + Sync + 'static,
 {
+    /// Whether a call of [`Self::run`] would join running work.
+    pub fn is_running(&self, key: K) -> bool {
+        self.running.lock().contains_key(&(key, loop_detection::passed_clusters()))
+    }
+
     /// Waits for the running work of `key`, or starts `work`.
     ///
     /// # Errors

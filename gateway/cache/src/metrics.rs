@@ -65,13 +65,6 @@ roadstead_base::metrics_table!(CacheMetrics {
         "reason",
         &["connection", "timeout", "rate_limited", "server_error"],
     ),
-    refreshes: CounterBy(
-        "roadstead_refreshes",
-        "Background revalidations of tags whose TTL was about to expire. Outcomes include `same` (unchanged), \
-         `moved` (new digest), `gone` (deleted from the upstream) and `failed`",
-        "outcome",
-        &["same", "moved", "gone", "elsewhere", "failed"],
-    ),
     fleet_gateways: Gauge(
         "roadstead_fleet_gateways",
         "Number of gateways that are connected to the cluster, as last reported to this gateway by the nodes"

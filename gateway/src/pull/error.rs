@@ -461,6 +461,10 @@ fn describe_fetch_error(
         return failed(StatusCode::SERVICE_UNAVAILABLE, OciCode::Unavailable, &error.to_string());
     }
 
+    if error.is_lasting_rejection() {
+        return failed(StatusCode::BAD_GATEWAY, OciCode::Unavailable, &error.to_string());
+    }
+
     if let FetchError::Upstream { fault: fault @ UpstreamFault::ForeignRealm(_), .. } = error {
         return failed(StatusCode::BAD_GATEWAY, OciCode::Unavailable, &format!("an upstream failed: {fault}"));
     }

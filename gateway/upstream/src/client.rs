@@ -20,10 +20,10 @@ use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::upstream::{Origin, SourceId, UpstreamUrl};
 use roadstead_proto::error::ErrorCode;
-use roadstead_proto::image::name::{RepositoryName, Tag};
+use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::metadata::fleet::{SourceFailure, SourceStatus};
 use roadstead_proto::records::statistics::Counts;
-use roadstead_proto::time::{Monotonic, Timestamp};
+use roadstead_proto::time::Monotonic;
 use roadstead_proto::{limits, trace};
 use tokio::sync::mpsc;
 use url::Url;
@@ -86,6 +86,8 @@ pub struct UpstreamClient {
     pub(super) guard: Arc<CredentialGuard>,
     pub(super) breakers: CircuitBreakers,
     pub(super) metrics: UpstreamMetrics,
+    /// How long a pull waits for the revalidation of its tag.
+    pub(super) stale_timeout: Duration,
     buffers: Arc<BufferBudget>,
     statistics: StatisticsSink,
 }
@@ -134,6 +136,7 @@ impl UpstreamClient {
             guard,
             breakers,
             metrics,
+            stale_timeout: timeouts.stale,
             buffers,
             statistics,
         };
@@ -226,23 +229,14 @@ impl UpstreamClient {
         self.guard.has_queue(&view.source) || self.requests.has_queue(group, &view.source)
     }
 
-    /// How long a cached tag counts as fresh after the upstream confirmed it at `checked_at`. This is the configured
-    /// lifetime, extended if the upstream's rate limit is nearly used up.
-    pub fn ttl(&self, view: &UpstreamView, tag: &Tag, checked_at: Timestamp, now: Timestamp) -> Duration {
-        self.stretched(view, view.upstream.settings.lifetime(tag).0, checked_at, now)
+    /// Whether the upstream has recently been so slow to revalidate tags that pulls should not wait for it.
+    pub fn is_slow(&self, view: &UpstreamView) -> bool {
+        self.breakers.is_slow(view, self.clock.monotonic())
     }
 
-    /// How long to wait after `since` before the upstream is asked again. This is `pause`, extended if the upstream's
-    /// rate limit is nearly used up.
-    pub fn stretched(&self, view: &UpstreamView, pause: Duration, since: Timestamp, now: Timestamp) -> Duration {
-        // A short TTL is for tags that are pulled right after a push. Extending it would serve the previous image as if
-        // it were current, for hours if the limit is used up.
-        if pause <= limits::SHORT_TAG_TTL_MAX {
-            return pause;
-        }
-
-        let monotonic = self.clock.monotonic();
-        self.breakers.stretched(view, pause, monotonic.before(now.since(since)), monotonic)
+    /// Whether the upstream has accepted its password at this gateway, and has not rejected it since.
+    pub fn is_signed_in(&self, view: &UpstreamView) -> bool {
+        self.guard.is_accepted(&view.source)
     }
 
     /// What this gateway tells the other gateways about upstreams: remaining rate limits, `Retry-After` waits,
@@ -252,8 +246,8 @@ impl UpstreamClient {
         self.breakers.report(now).into_iter().chain(self.guard.report(now)).take(REPORTED_SOURCES_MAX).collect()
     }
 
-    /// The upstream accounts whose last request or sign-in failed at this gateway. `gateway` is this gateway's name,
-    /// for the report.
+    /// The upstream accounts whose last request or sign-in failed at this gateway, or whose tags it serves unconfirmed.
+    /// `gateway` is this gateway's name, for the report.
     pub fn failing_sources(&self, gateway: &str) -> Vec<SourceStatus> {
         let now = self.clock.monotonic();
         let status = |(group, source, at, fault): (GroupId, SourceId, Monotonic, UpstreamFault)| {
@@ -266,6 +260,20 @@ impl UpstreamClient {
                 detail: fault.detail(),
                 refuses_credentials,
                 renewal_failed: matches!(fault, UpstreamFault::NotRenewed(_)),
+                delays_revalidations: false,
+            };
+            SourceStatus { failure: Some(failure), ..SourceStatus::new(group, source) }
+        };
+
+        let delay = |(group, source, at, reason): (GroupId, SourceId, Monotonic, &str)| {
+            let failure = SourceFailure {
+                gateway: gateway.to_owned(),
+                age: now.since(at),
+                cause: reason.to_owned(),
+                detail: reason.to_owned(),
+                refuses_credentials: false,
+                renewal_failed: false,
+                delays_revalidations: true,
             };
             SourceStatus { failure: Some(failure), ..SourceStatus::new(group, source) }
         };
@@ -273,7 +281,8 @@ impl UpstreamClient {
         // Credential failures are limited to half of the report's entries. They stay listed for days, and could
         // otherwise crowd out a current outage.
         let refusals = self.guard.failures(now).chain(self.tokens.passwords.failures()).take(REPORTED_SOURCES_MAX / 2);
-        refusals.chain(self.breakers.failures(now)).take(REPORTED_SOURCES_MAX).map(status).collect()
+        let failures = refusals.chain(self.breakers.failures(now)).map(status);
+        failures.chain(self.breakers.delays(now).map(delay)).take(REPORTED_SOURCES_MAX).collect()
     }
 
     /// Adopts what other gateways have learnt about upstreams, such as rate limits and recoveries. `requested_at` is

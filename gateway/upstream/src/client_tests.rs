@@ -3,6 +3,7 @@
 use http::HeaderValue;
 use http::header::{LOCATION, RETRY_AFTER};
 use proptest::prelude::*;
+use roadstead_proto::time::Timestamp;
 
 use super::*;
 use crate::protocol::redirect_url::redirect_target;

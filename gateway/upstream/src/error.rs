@@ -22,7 +22,7 @@ pub struct UpstreamMiss {
 /// How an upstream has said that it will not deliver the content.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MissKind {
-    /// The upstream responded with 404 Not Found.
+    /// The upstream responded with 404 Not Found or 410 Gone.
     NotFound,
     /// 401 or 403 from the registry, although the token endpoint gave a token (or anonymous access was tried).
     Denied,
@@ -35,6 +35,11 @@ pub enum MissKind {
 }
 
 impl MissKind {
+    /// Whether the upstream has asked for other credentials, and so has said nothing about the content.
+    pub fn is_rejection(self) -> bool {
+        matches!(self, Self::Denied | Self::TokenDenied)
+    }
+
     /// Label in metrics and logs.
     pub fn reason(self) -> &'static str {
         match self {
@@ -230,6 +235,14 @@ impl UpstreamFault {
             | Self::QueueFull
             | Self::Damaged(_)
             | Self::BadAnswer(_) => ErrorCode::Unavailable,
+        }
+    }
+
+    /// Whether the upstream has rejected the stored password, now or before the current pause.
+    pub fn rejects_password(&self) -> bool {
+        match self {
+            Self::Paused { fault, .. } => fault.rejects_password(),
+            other => matches!(other, Self::CredentialsRefused(..)),
         }
     }
 

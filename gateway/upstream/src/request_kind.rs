@@ -5,6 +5,9 @@
 pub(crate) enum RequestKind {
     ManifestGet,
     ManifestHead,
+    /// A HEAD request for a tag whose stored answer can be served instead. It gives way
+    /// to the requests of pulls that have nothing to fall back on.
+    Revalidation,
     /// The download of a blob, from its start or from an offset.
     BlobGet,
     BlobHead,
@@ -34,7 +37,7 @@ impl RequestKind {
     pub(crate) fn label(self) -> &'static str {
         match self {
             Self::ManifestGet => "manifest_get",
-            Self::ManifestHead => "manifest_head",
+            Self::ManifestHead | Self::Revalidation => "manifest_head",
             Self::BlobGet => "blob_get",
             Self::BlobHead => "blob_head",
             Self::BlobProbe => "blob_probe",
@@ -44,6 +47,10 @@ impl RequestKind {
         }
     }
 
+    pub(crate) fn is_manifest_head(self) -> bool {
+        matches!(self, Self::ManifestHead | Self::Revalidation)
+    }
+
     pub(crate) fn is_for_blob(self) -> bool {
         matches!(self, Self::BlobGet | Self::BlobHead | Self::BlobProbe | Self::BlobRange)
     }
@@ -51,7 +58,7 @@ impl RequestKind {
     /// The purpose that a request of this kind usually has.
     pub(crate) fn purpose(self) -> Purpose {
         match self {
-            Self::ManifestGet | Self::ManifestHead | Self::BlobGet => Purpose::Pull,
+            Self::ManifestGet | Self::ManifestHead | Self::Revalidation | Self::BlobGet => Purpose::Pull,
             Self::TagsList | Self::Referrers => Purpose::Optional,
             Self::BlobHead | Self::BlobProbe | Self::BlobRange => Purpose::Probe,
         }

@@ -187,6 +187,9 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::ChangeTeams { group, teams } => groups::change_teams(context, *group, teams),
         Command::ChangeDecisions { group, add, remove, hold } => decisions::change(context, *group, add, remove, hold),
         Command::AcceptRepository { group, name, all_groups } => holds::accept(context, *group, name, *all_groups),
+        Command::SetRejection { upstream, repository, is_rejected } => {
+            cache::rejections::set(context, *upstream, repository.as_ref(), *is_rejected)
+        }
         Command::ConfirmDigest { group, entry, digest } => cache::tags::confirm_digest(context, *group, entry, *digest),
         Command::LimitFacts { group, limit, after } => {
             records::digests::limit(context, *group, *limit, after.as_deref())

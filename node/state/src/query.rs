@@ -17,6 +17,7 @@ pub fn run(rows: &dyn Rows, query: &AnyQuery, revision: Revision) -> Result<AnyA
         AnyQuery::TagEntry(query) => {
             query.answer(read::tag_entry(rows, query.upstream, &query.repository, &query.tag)?)
         }
+        AnyQuery::Rejections(query) => query.answer(crate::cache::rejections::read(rows, query)?),
         AnyQuery::MovedTags(query) => query.answer(read::facts::moved_tags(rows, query)?),
         AnyQuery::NewestTags(query) => query.answer(read::facts::newest_tags(rows, query.upstream, &query.repository)?),
         AnyQuery::Facts(query) => query.answer(read::facts::search(rows, query, revision)?),

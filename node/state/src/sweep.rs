@@ -25,14 +25,14 @@ use roadstead_proto::records::story::{STORY_KEPT, Story};
 use roadstead_proto::time::Timestamp;
 
 use crate::cache::tags;
-use crate::cache::{last_used, removal};
+use crate::cache::{last_used, rejections, removal};
 use crate::configuration::tokens;
 use crate::records::{digests, pullers, stories};
 use crate::rows::{InvalidKey, RawRow, RowsError};
 use crate::table::{
     self, ANNOUNCED_EVENTS, CONTENT_ACCESS, DESCRIPTORS, DIGEST_FACTS, DIGEST_ORIGINS, ENTRY_COUNTS, ENTRY_USES,
-    LOCATIONS, LOST_GATEWAYS, MISSING_SIGNATURES, PULLERS, PURGES, REGISTRIES, ROUTES, SIGN_OUTS, STATISTICS_BY_DAY,
-    STORIES, SWEEP, TAGS, TOKENS, TableId, UPSTREAMS, USAGE,
+    LOCATIONS, LOST_GATEWAYS, MISSING_SIGNATURES, PULLERS, PURGES, REGISTRIES, REJECTIONS, ROUTES, SIGN_OUTS,
+    STATISTICS_BY_DAY, STORIES, SWEEP, TAGS, TOKENS, TableId, UPSTREAMS, USAGE,
 };
 use crate::{ApplyError, Context, read};
 
@@ -58,7 +58,7 @@ const UNCACHED_USE_KEPT: Duration = Duration::from_hours(24);
 
 /// The tables that the daily sweep examines, in order. `Routes`, `Usage` and `EntryUses` come after `Tags`, because
 /// their rows become obsolete when their tag is removed.
-const TABLES: [TableId; 18] = [
+const TABLES: [TableId; 19] = [
     TableId::StatisticsByDay,
     TableId::StatisticsByHalfHour,
     TableId::StatisticsByWeek,
@@ -73,6 +73,7 @@ const TABLES: [TableId; 18] = [
     TableId::DigestOrigins,
     TableId::Stories,
     TableId::MissingSignatures,
+    TableId::Rejections,
     TableId::Pullers,
     TableId::LostGateways,
     TableId::DigestFacts,
@@ -262,6 +263,7 @@ impl Sweep {
                 let subject = tag.subject().ok_or(InvalidKey(table))?;
                 !CONTENT_ACCESS.contains(context.rows, (upstream, repository, subject))?
             }
+            TableId::Rejections => rejections::is_obsolete(context.rows, REJECTIONS.row(raw).key()?)?,
             TableId::Routes => {
                 let row = ROUTES.row(raw);
                 !REGISTRIES.contains(context.rows, row.key()?.registry)? || !tags::leads_to_tag(context, &row.value()?)?

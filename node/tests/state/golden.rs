@@ -685,6 +685,7 @@ fn commands_of_the_management_api() {
         },
         Command::AcceptRepository { group: GroupId(2), name: FullName::from_stored("a.io/b"), all_groups: true },
         Command::ConfirmDigest { group: GroupId(2), entry: tag_entry(), digest: digest() },
+        Command::SetRejection { upstream: UpstreamId(1), repository: Some(tag_entry().repository), is_rejected: true },
         Command::LimitFacts { group: GroupId(2), limit: 3, after: Some(vec![4]) },
         Command::ExpireSessions(vec![SessionId(1)]),
         Command::RemoveGateways(vec!["g".to_owned()]),

@@ -23,6 +23,7 @@ mod pullers;
 mod quota;
 mod recorded_log;
 mod registries;
+mod rejections;
 mod relations;
 mod replicas;
 mod rules;

@@ -23,7 +23,7 @@ impl Absence {
     /// How long to wait before the upstream is asked for the missing tag again. The pause starts at [`ABSENCE_MIN`],
     /// and doubles with each further negative answer, but never exceeds the upstream's TTL for tags (`ttl`).
     pub fn pause(&self, ttl: Duration) -> Duration {
-        let longest = if ttl.is_zero() { limits::TAG_TTL_DEFAULT } else { ttl };
+        let longest = if ttl.is_zero() { limits::GITLAB_TAG_TTL } else { ttl };
         let doubled = ABSENCE_MIN.saturating_mul(1 << self.times.saturating_sub(1).min(20));
         doubled.min(longest)
     }

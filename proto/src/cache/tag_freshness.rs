@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use super::entry::{Freshness, TagEntry};
+use crate::configuration::upstream::{OnNotFound, UpstreamSettings};
+use crate::limits;
 use crate::time::Timestamp;
 
 /// How long after its TTL a tag still counts as recently confirmed.
@@ -30,13 +32,18 @@ impl TagEntry {
     }
 
     /// The value for `gone_since` when the upstream answers at `now` that it does not serve the tag. Zero means that
-    /// the copy gets no grace period: the upstream denies access to it, or may have deleted it long ago.
-    pub fn start_of_grace(&self, now: Timestamp, ttl: Duration, is_forbidden: bool) -> Timestamp {
+    /// the copy is not served again: the upstream denies access to it, or its day of grace may have ended long ago.
+    pub fn start_of_grace(&self, now: Timestamp, settings: &UpstreamSettings, is_forbidden: bool) -> Timestamp {
         match self.gone_since {
             _ if is_forbidden => Timestamp(0),
             Some(since) => since.min(now),
-            None if self.is_recent(now, ttl) => now,
+            None if settings.on_not_found == OnNotFound::Gone || self.is_recent(now, settings.ttl) => now,
             None => Timestamp(0),
         }
+    }
+
+    /// Whether the upstream first reported the tag as missing less than a day ago.
+    pub fn is_in_grace(&self, now: Timestamp) -> bool {
+        self.gone_since.is_some_and(|since| since != Timestamp(0) && now.since(since) < limits::TAG_GRACE)
     }
 }

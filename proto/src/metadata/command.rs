@@ -23,6 +23,7 @@ use crate::configuration::webhook::Webhook;
 use crate::epoch::{FencingToken, Revision};
 use crate::image::digest::Digest;
 use crate::image::full_name::FullName;
+use crate::image::name::RepositoryName;
 use crate::metadata::fleet::Registration;
 use crate::records::checks::{CheckClaim, CheckReport, CheckRequest, VoidResults};
 use crate::records::notices::{AddNotices, DeliveryStep};
@@ -97,6 +98,13 @@ pub enum Command {
         /// The tag whose history has the digest, or the digest itself.
         entry: EntryRef,
         digest: Digest,
+    },
+    /// Records that an upstream has rejected its account, unless that is already known, or that it accepts it again.
+    SetRejection {
+        upstream: UpstreamId,
+        /// `None` if this is about the password, and so about all repositories.
+        repository: Option<RepositoryName>,
+        is_rejected: bool,
     },
     /// Sets the number of digests about which a group may have facts. If the group is close to that limit, examines
     /// the next batch of its rows, and removes those of digests that were never served.

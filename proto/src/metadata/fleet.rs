@@ -152,6 +152,8 @@ pub struct SourceFailure {
     pub refuses_credentials: bool,
     /// Whether no new password could be obtained from the cloud provider or the password file.
     pub renewal_failed: bool,
+    /// Whether the upstream registry works, but is too slow or too limited to confirm every tag that is pulled.
+    pub delays_revalidations: bool,
 }
 
 impl SourceFailure {
@@ -162,7 +164,9 @@ impl SourceFailure {
 
     /// Picks the failure to display: a refusal of the credentials if there is one, and otherwise the latest failure.
     pub fn most_relevant(failures: impl IntoIterator<Item = Self>) -> Option<Self> {
-        failures.into_iter().min_by_key(|failure| (!failure.refuses_credentials, failure.age))
+        failures
+            .into_iter()
+            .min_by_key(|failure| (!failure.refuses_credentials, failure.delays_revalidations, failure.age))
     }
 }
 

@@ -109,6 +109,22 @@ impl TagEntryQuery {
     }
 }
 
+/// Asks whether an upstream has been rejecting requests for a repository.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RejectionsQuery {
+    pub upstream: UpstreamId,
+    pub repository: RepositoryName,
+}
+
+/// The times of the first rejections that no success has followed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Rejections {
+    /// Since when the upstream has been rejecting its password.
+    pub password: Option<Timestamp>,
+    /// Since when it has been denying access to the repository.
+    pub repository: Option<Timestamp>,
+}
+
 /// Asks for the tags of a repository that were first seen most recently.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewestTagsQuery {

@@ -3,8 +3,8 @@
 use super::query::{
     AllowancesQuery, CachedEntryQuery, ConfigurationQuery, ContentQuery, ContentView, DryRun, DryRunQuery, EntryCounts,
     EntryCountsQuery, EntryPage, EntryQuery, EntryUsageQuery, FactsCountQuery, FetchedFromQuery, ImagesQuery,
-    ImagesView, MovedTagsQuery, NewNoticesQuery, NewestTagsQuery, RouteQuery, SignOutQuery, TagEntryQuery, TagView,
-    TokenView, TokensQuery, UnknownObjectsQuery,
+    ImagesView, MovedTagsQuery, NewNoticesQuery, NewestTagsQuery, Rejections, RejectionsQuery, RouteQuery,
+    SignOutQuery, TagEntryQuery, TagView, TokenView, TokensQuery, UnknownObjectsQuery,
 };
 use crate::cache::entry::{CachedEntry, ObjectKey, Route, TagEntry, Usage};
 use crate::cache::object::{ObjectsPage, ObjectsQuery, StorageQuery, StorageView};
@@ -121,6 +121,7 @@ queries! {
     NewestTags(NewestTagsQuery) -> Vec<TagView>,
     MovedTags(MovedTagsQuery) -> Vec<TagView>,
     FetchedFrom(FetchedFromQuery) -> bool,
+    Rejections(RejectionsQuery) -> Rejections,
     Content(ContentQuery) -> ContentView,
     Images(ImagesQuery) -> ImagesView,
     Entry(CachedEntryQuery) -> Option<CachedEntry>,
@@ -161,6 +162,7 @@ impl AnyQuery {
             | Self::Route(_)
             | Self::TagEntry(_)
             | Self::FetchedFrom(_)
+            | Self::Rejections(_)
             | Self::Content(_)
             | Self::Entry(_)
             | Self::Usage(_)

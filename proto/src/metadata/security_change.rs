@@ -93,6 +93,7 @@ impl Command {
 
             // The routine work of gateways and workers.
             Self::ConfirmDigest { .. }
+            | Self::SetRejection { .. }
             | Self::LimitFacts { .. }
             | Self::QueueChecks(_)
             | Self::ClaimCheck { .. }

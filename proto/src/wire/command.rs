@@ -24,6 +24,8 @@ variant_by_variant! {
         [Command::ChangeDecisions { group, add, remove, hold }] = ChangeDecisions { group, add, remove, hold },
         [Command::AcceptRepository { group, name, all_groups }] = AcceptRepository { group, name, all_groups },
         [Command::ConfirmDigest { group, entry, digest }] = ConfirmDigest { group, entry, digest },
+        [Command::SetRejection { upstream, repository, is_rejected }] =
+            SetRejection { upstream, repository, is_rejected },
         [Command::LimitFacts { group, limit, after }] = LimitFacts { group, limit, after },
         [Command::QueueChecks(runs)] = QueueChecks { runs },
         [Command::ClaimCheck { group, check, worker }] = ClaimCheck { group, check, worker },

@@ -3,8 +3,8 @@
 use super::codec::{DecodeError, Record};
 use super::field_types::WireField;
 use crate::metadata::query::{
-    Consistency, DryRun, DryRunQuery, FetchedFromQuery, ImagesQuery, MovedTagsQuery, NewestTagsQuery, SignOutQuery,
-    TagEntryQuery, TokensQuery, UnknownObjectsQuery,
+    Consistency, DryRun, DryRunQuery, FetchedFromQuery, ImagesQuery, MovedTagsQuery, NewestTagsQuery, Rejections,
+    RejectionsQuery, SignOutQuery, TagEntryQuery, TokensQuery, UnknownObjectsQuery,
 };
 use crate::metadata::{AnyAnswer, AnyQuery};
 use crate::pb::meta::v1 as pb;
@@ -25,6 +25,8 @@ field_by_field! {
     NewestTagsQuery { upstream, repository }
     MovedTagsQuery { upstream, repository, after }
     FetchedFromQuery { upstream, repository }
+    RejectionsQuery { upstream, repository }
+    Rejections { password, repository }
     ImagesQuery { group, digests }
 }
 

@@ -79,8 +79,8 @@ reshaped! {
         signed_in: signed_in_ms,
         recovered: recovered_ms
     }] = SourceStatus { group, counted, rate, blobs, manifests, failure, base, credential, signed_in_ms, recovered_ms },
-    [SourceFailure { gateway, age: age_ms, cause, detail, refuses_credentials, renewal_failed }] =
-        SourceFailure { gateway, age_ms, cause, detail, refuses_credentials, renewal_failed },
+    [SourceFailure { gateway, age: age_ms, cause, detail, refuses_credentials, renewal_failed, delays_revalidations }] =
+        SourceFailure { gateway, age_ms, cause, detail, refuses_credentials, renewal_failed, delays_revalidations },
     [RateReading { limit, remaining, window: window_ms, age: age_ms }] =
         RateReading { limit, remaining, window_ms, age_ms },
     [RetryAfter { left: left_ms, status }] = RetryAfter { left_ms, status },

@@ -107,6 +107,7 @@ fn may_be_hazardous(command: &Command) -> bool {
         // Servers and workers send these in the course of their work.
         Command::Bootstrap(_)
         | Command::ConfirmDigest { .. }
+        | Command::SetRejection { .. }
         | Command::LimitFacts { .. }
         | Command::QueueChecks(_)
         | Command::ClaimCheck { .. }

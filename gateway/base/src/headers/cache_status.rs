@@ -9,9 +9,6 @@ pub enum CacheStatus {
     /// Served from the cache, without a request to the upstream. The first bytes were read from the gateway's local
     /// disk cache.
     Disk,
-    /// Served from the cache, without a request to the upstream. The copy would normally need revalidation by now. That
-    /// is postponed because the upstream's rate limit is nearly used up.
-    Stretched,
     /// From the cache, after the upstream confirmed it.
     Revalidated,
     /// The upstream was asked only for the tag's digest. The manifest with that digest was already cached, for example
@@ -40,7 +37,6 @@ impl CacheStatus {
         match self {
             Self::Hit => Self::HIT.to_owned(),
             Self::Disk => "roadstead; hit; detail=disk".to_owned(),
-            Self::Stretched => "roadstead; hit; detail=rate_budget".to_owned(),
             Self::Copied => "roadstead; hit; detail=region".to_owned(),
             Self::KnownDigest => "roadstead; fwd=uri-miss; fwd-status=200; detail=known_digest".to_owned(),
             Self::Revalidated => "roadstead; fwd=stale; fwd-status=200; detail=revalidated".to_owned(),
@@ -58,15 +54,14 @@ impl CacheStatus {
     pub fn or(self, other: Self) -> Self {
         let rank = |status: Self| match status {
             Self::Hit | Self::Disk => 0,
-            Self::Stretched => 1,
-            Self::Revalidated => 2,
-            Self::KnownDigest => 3,
-            Self::Copied => 4,
-            Self::Collapsed => 5,
-            Self::Miss => 6,
+            Self::Revalidated => 1,
+            Self::KnownDigest => 2,
+            Self::Copied => 3,
+            Self::Collapsed => 4,
+            Self::Miss => 5,
             // `Stale` outranks all other statuses, because a client most needs to know that the response may be
             // outdated.
-            Self::Stale { .. } => 7,
+            Self::Stale { .. } => 6,
         };
         if rank(other) > rank(self) { other } else { self }
     }
@@ -75,7 +70,6 @@ impl CacheStatus {
     pub const fn label(self) -> &'static str {
         match self {
             Self::Hit | Self::Disk => "hit",
-            Self::Stretched => "stretched",
             Self::Revalidated | Self::KnownDigest => "revalidated",
             Self::Stale { .. } => "stale",
             Self::Copied => "copied",
@@ -95,6 +89,5 @@ mod tests {
         let stale = CacheStatus::Stale { reason: "timeout", by: Duration::from_secs(90) };
         assert_eq!(stale.render(), "roadstead; hit; ttl=-90; detail=timeout");
         assert_eq!(CacheStatus::Collapsed.render(), "roadstead; fwd=uri-miss; collapsed");
-        assert_eq!(CacheStatus::Stretched.render(), "roadstead; hit; detail=rate_budget");
     }
 }

@@ -208,14 +208,24 @@ impl Admission {
         self.last_usable_answer(candidate, &error).await.ok_or_else(|| error.into())
     }
 
-    /// If a protected tag now points to a manifest that cannot be served, returns what is cached of its history. So a
-    /// publisher cannot break the tag, however long the unusable manifest stays.
+    /// Returns what is cached of a protected tag's history if the tag now points to a manifest that cannot be served, and
+    /// for a day after it was deleted. So a publisher cannot break the tag, or force its users to an image that has not
+    /// been admitted.
     async fn last_usable_answer(&self, candidate: &Candidate, error: &FetchError) -> Option<Resolved> {
         let (permit, tag) = (&candidate.permit, candidate.tag()?);
-        let source = error.source_of_unusable_manifest()?;
-        let view = permit.registry().upstreams.iter().find(|view| view.upstream.settings.name == source)?;
+        let mut entries = permit
+            .registry()
+            .upstreams
+            .iter()
+            .filter_map(|view| Some((view, self.manifests.metadata.tag(view, permit.repository(), tag).entry()?)));
+        let is_deleted = matches!(error, FetchError::NotFound | FetchError::Withdrawn { .. });
+        let (view, entry) = if is_deleted {
+            entries.next().filter(|(_, entry)| entry.is_in_grace(self.manifests.clock.now()))?
+        } else {
+            let source = error.source_of_unusable_manifest()?;
+            entries.find(|(view, _)| view.upstream.settings.name == source)?
+        };
         let rules = candidate.rules_at(view.upstream.id)?;
-        let entry = self.manifests.metadata.tag(view, permit.repository(), tag).entry()?;
 
         let is_protected = rules.cooldown(tag).is_some()
             || rules.required(Some(tag), rules.now()).next().is_some()
@@ -229,7 +239,8 @@ impl Admission {
             if let Some(manifest) = self.manifests.cached(permit, view, &seen.digest).await {
                 let (ttl, _) = view.upstream.settings.lifetime(tag);
                 let by = rules.now().since(entry.checked_at).saturating_sub(ttl);
-                let status = CacheStatus::Stale { reason: error.reason(), by };
+                let reason = if is_deleted { "not-found" } else { error.reason() };
+                let status = CacheStatus::Stale { reason, by };
                 let history = Some(entry.history.clone());
                 return Some(Resolved { manifest, upstream: view.upstream.id, status, age: None, history });
             }
@@ -273,7 +284,10 @@ impl Admission {
     async fn keep_previous(&self, candidates: &Candidates, previous: Candidate) -> Result<Served, ServeError> {
         trace::step(|| steps::taken_over(&previous.tagged_name()));
         let reference = previous.manifest().ok_or(FetchError::NotFound)?;
-        let current = self.resolver.manifest(&previous.permit, &reference).await?;
+        let current = match self.resolver.manifest(&previous.permit, &reference).await {
+            Ok(current) => current,
+            Err(error) => Box::pin(self.last_usable_answer(&previous, &error)).await.ok_or(error)?,
+        };
 
         let served = self.inquire(candidates, &previous, current, Mode::Predecessor)?.serve().await?;
         Ok(Served { previous: Some(Box::new(previous)), ..served })

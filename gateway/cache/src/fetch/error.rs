@@ -41,6 +41,24 @@ pub enum FetchError {
         /// Display name of the upstream.
         upstream: String,
     },
+    /// An upstream has been rejecting its password for so long that a stored tag is no longer served.
+    #[error(
+        "upstream `{upstream}` has been rejecting its password for over a day, so the cached tag may be outdated; \
+         store a new password with `roadstead upstream update`"
+    )]
+    PasswordRejected {
+        /// Display name of the upstream.
+        upstream: String,
+    },
+    /// An upstream has been denying access to a repository for so long that its stored tags are no longer served.
+    #[error(
+        "upstream `{upstream}` has been denying access to the repository for over a day, so the cached tag may be \
+         outdated; if the repository still exists, give the upstream an account that can read it"
+    )]
+    AccessRejected {
+        /// Display name of the upstream.
+        upstream: String,
+    },
     /// A cooldown or a check applies to the image, and the gateway cannot read the facts that it depends on.
     #[error("a cooldown or check applies to it, and the metadata needed to evaluate that rule is unavailable")]
     FactsUnavailable,
@@ -112,6 +130,14 @@ impl FetchError {
             }
             Self::NotFound => Step::failure(Cause::NotFound, "No upstream has the requested image or layer."),
             Self::Withdrawn { .. } => Step::failure(Cause::NotFound, format!("The image was not found: {self}.")),
+            Self::PasswordRejected { upstream } => {
+                Step::failure(Cause::UpstreamCredentials, format!("The tag is not served: {self}."))
+                    .with_upstream(Some(upstream))
+            }
+            Self::AccessRejected { upstream } => {
+                Step::failure(Cause::UpstreamRefusal, format!("The tag is not served: {self}."))
+                    .with_upstream(Some(upstream))
+            }
             Self::FactsUnavailable | Self::TooManyDigests(_) => {
                 Step::failure(Cause::Gateway, format!("The gateway cannot decide whether to serve it: {self}."))
             }
@@ -127,6 +153,11 @@ impl FetchError {
             Self::Upstream { fault: UpstreamFault::Denied(denial), .. } => Some(&**denial),
             _ => None,
         }
+    }
+
+    /// Whether a stored tag is not served because its upstream has been rejecting the gateway for too long.
+    pub fn is_lasting_rejection(&self) -> bool {
+        matches!(self, Self::PasswordRejected { .. } | Self::AccessRejected { .. })
     }
 
     /// The name of the upstream, if it has answered with a manifest that Roadstead cannot serve: one that is damaged, too
@@ -165,7 +196,7 @@ impl FetchError {
             Self::Upstream { fault: UpstreamFault::Status { status, .. }, .. } => matches!(status.as_u16(), 502..=504),
             Self::Upstream { fault, .. } => fault.may_be_local() || !fault.applies_to_others(),
             Self::NotFound | Self::Withdrawn { .. } => false,
-            _ => true,
+            other => !other.is_lasting_rejection(),
         }
     }
 
@@ -178,7 +209,7 @@ impl FetchError {
     pub fn is_upstreams(&self) -> bool {
         match self {
             Self::Upstream { fault, .. } => !fault.is_own(),
-            other => other.is_damage(),
+            other => other.is_damage() || other.is_lasting_rejection(),
         }
     }
 

@@ -36,8 +36,8 @@ use roadstead_upstream::error::UpstreamAnswer;
 use roadstead_upstream::health::source::Circuit;
 use roadstead_upstream::protocol::deadline::Deadline;
 use roadstead_upstream::request_kind::Purpose;
-use roadstead_upstream::requests::list_requests;
-use roadstead_upstream::requests::manifest_requests::{self, FetchedManifest, ManifestHead};
+use roadstead_upstream::requests::list_requests::{self, LastReferrers};
+use roadstead_upstream::requests::manifest_requests::{self, FetchedManifest, Known, ManifestHead};
 
 /// A manifest, byte for byte as the upstream sent it.
 #[derive(Debug, Clone)]
@@ -349,26 +349,25 @@ impl ManifestRequest<'_> {
         !self.manifests.recorder.is_full_for(self.group)
     }
 
-    pub async fn head(&self) -> Result<UpstreamAnswer<ManifestHead>, FetchError> {
+    pub async fn head(&self, known: Known) -> Result<UpstreamAnswer<ManifestHead>, FetchError> {
         let Self { manifests, view, entry, deadline, .. } = self;
         // A list of referrers cannot be requested by HEAD. It is fetched, and its digest shows whether the stored copy
         // is current.
         if entry.reference.tag().is_some_and(Tag::is_referrers) {
-            let has_copy = true;
-            let answer = self.fetch(has_copy).await?;
+            let answer = self.fetch(LastReferrers::Listed).await?;
             return Ok(answer.map(|list| ManifestHead { digest: Some(list.digest), etag: None }));
         }
 
-        let answer = manifest_requests::head(&manifests.client, view, &entry.repository, &entry.reference, deadline);
+        let EntryRef { repository, reference, .. } = entry;
+        let answer = manifest_requests::head_again(&manifests.client, view, repository, reference, known, deadline);
         answer.await.map_err(|fault| upstream_fault(view, fault))
     }
 
-    async fn fetch(&self, has_copy: bool) -> Result<UpstreamAnswer<FetchedManifest>, FetchError> {
+    async fn fetch(&self, last: LastReferrers) -> Result<UpstreamAnswer<FetchedManifest>, FetchError> {
         let Self { manifests, view, entry: EntryRef { repository, reference, .. }, deadline, .. } = self;
         let answer = match reference.tag().filter(|tag| tag.is_referrers()).and_then(Tag::subject) {
             Some(subject) => {
-                Box::pin(list_requests::referrers(&manifests.client, view, repository, &subject, has_copy, deadline))
-                    .await
+                Box::pin(list_requests::referrers(&manifests.client, view, repository, &subject, last, deadline)).await
             }
             None => {
                 manifest_requests::get(&manifests.client, view, repository, reference, self.purpose, deadline).await
@@ -406,8 +405,7 @@ impl ManifestRequest<'_> {
         let Self { manifests, group, view, ref entry, .. } = *self;
         let Manifests { metadata, recorder, clock, .. } = manifests;
         let generation = metadata.generation();
-        let has_copy = false;
-        let fetched = match self.fetch(has_copy).await? {
+        let fetched = match self.fetch(LastReferrers::Unknown).await? {
             UpstreamAnswer::Here(fetched) => fetched,
             UpstreamAnswer::NotHere(not_here) => return Ok(UpstreamAnswer::NotHere(not_here)),
         };

@@ -18,7 +18,8 @@ use roadstead_proto::limits;
 use roadstead_proto::offload::offload;
 use roadstead_upstream::error::UpstreamAnswer;
 use roadstead_upstream::protocol::deadline::Deadline;
-use roadstead_upstream::requests::{list_requests, referrers_index};
+use roadstead_upstream::requests::list_requests::{self, LastReferrers};
+use roadstead_upstream::requests::referrers_index;
 use tracing::warn;
 
 use super::Lister;
@@ -123,9 +124,9 @@ impl Lister {
             // Referrers are cached under a tag that contains the digest. This digest is too long for a tag, so the
             // upstream is asked every time.
             let deadline = Deadline::of_one(permit.requester(), limits::LIST_TIMEOUT);
-            let has_copy = false;
+            let last = LastReferrers::Unknown;
             let answer =
-                list_requests::referrers(&self.client, view, permit.repository(), subject, has_copy, &deadline).await;
+                list_requests::referrers(&self.client, view, permit.repository(), subject, last, &deadline).await;
             return match answer.map_err(|fault| upstream_fault(view, fault))? {
                 UpstreamAnswer::Here(list) => Ok((Some(list.bytes), CacheStatus::Miss)),
                 UpstreamAnswer::NotHere(_) => Ok((None, CacheStatus::Miss)),

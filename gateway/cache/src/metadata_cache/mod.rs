@@ -53,7 +53,7 @@ pub struct CacheGeneration(u64);
 
 /// Caches rows of the metadata in memory: tags, descriptors, and which repository may use which stored content.
 pub struct MetadataCache {
-    meta: Arc<dyn MetaStore>,
+    pub(crate) meta: Arc<dyn MetaStore>,
     region: RegionId,
     clock: Arc<dyn Clock>,
     content: Cache<ContentKey, AccessibleContent>,

@@ -198,7 +198,12 @@ impl RecentFailures {
             self.report_deletion(&key.entry);
         }
 
-        let ttl = if failure.is_ok() { view.upstream.settings.not_here_ttl() } else { limits::FAULT_TTL };
+        let ttl = match (&failure, key.entry.reference.tag()) {
+            (Err(_), _) => limits::FAULT_TTL,
+            // Docker asks for such a tag in every pull, and it is nearly always missing.
+            (Ok(_), Some(tag)) if tag.lists_referrers() => limits::LIST_TTL,
+            (Ok(_), _) => view.upstream.settings.not_here_ttl(),
+        };
         self.entries.insert(key, (account(view), failure), ttl);
     }
 

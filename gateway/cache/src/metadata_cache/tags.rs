@@ -102,6 +102,11 @@ impl CachedTag {
         self.0.read().is_recorded
     }
 
+    /// Whether the tag has been read from the metadata. Change notifications have kept it up to date since.
+    pub(crate) fn is_read(&self) -> bool {
+        self.0.read().is_read
+    }
+
     pub(super) fn mark_read(&self) {
         self.0.write().is_read = true;
     }

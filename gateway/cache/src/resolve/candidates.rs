@@ -6,20 +6,23 @@
 //! everywhere, so the candidates that are known to have it are tried first.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use roadstead_access::authorization::{Candidate, Candidates};
+use roadstead_base::memory::ttl_cache::TtlCache;
 use roadstead_metadata::snapshot::UpstreamView;
+use roadstead_proto::cache::entry::{EntryRef, TagKey};
 use roadstead_proto::cache::recheck_interval::Absence;
+use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Reference;
 use roadstead_proto::metadata::query::Consistency;
 use tokio_util::task::TaskTracker;
 
 use super::digest::DigestResolver;
-use super::freshness::{CachedCopies, absence};
+use super::freshness::{CachedCopies, UNCHANGED_RECORDED_EVERY, absence, shares_confirmations};
 use super::result::ServeError;
 use super::stale_if_error::is_outage;
+use super::stale_wait::StaleWait;
 use crate::fetch::error::FetchError;
 
 /// Whether upstreams that lacked a tag are asked for it again.
@@ -44,7 +47,9 @@ pub struct CandidateLoop {
     pub(super) copies: Arc<CachedCopies>,
     pub(super) digests: Arc<DigestResolver>,
     /// How long a pull waits for upstreams that lacked the tag before.
-    pub(super) stale_timeout: Duration,
+    pub(super) stale_wait: Arc<StaleWait>,
+    /// The tag that each name was recently recorded to lead to, with the version of the registry's routing.
+    pub(super) recorded_routes: TtlCache<TagKey, (EntryRef, Revision)>,
     pub(super) tasks: TaskTracker,
 }
 
@@ -79,11 +84,12 @@ impl CandidateLoop {
             };
 
             let attempt = Box::pin(attempt(candidate));
+            let patience = || self.stale_wait.patience(&candidate.permit.registry().upstreams);
             let result = match answers {
                 LastAnswers::Absent => continue,
                 LastAnswers::MayExist => attempt.await,
                 // If the upstreams fail or are slow, their earlier "not found" still applies.
-                LastAnswers::AbsentBefore => match tokio::time::timeout(self.stale_timeout, attempt).await {
+                LastAnswers::AbsentBefore => match tokio::time::timeout(patience(), attempt).await {
                     Ok(Err(ServeError::Fetch(error))) if is_outage(&error) => {
                         self.note_absence(candidate, |_| 1);
                         continue;
@@ -177,7 +183,7 @@ impl CandidateLoop {
         if order[0].tag().is_some() {
             for candidate in candidates.all() {
                 if !order.iter().any(|other| is_known(other)) {
-                    self.digests.probe(&candidate.permit, &digest, self.stale_timeout).await;
+                    self.digests.probe(&candidate.permit, &digest, self.stale_wait.timeout).await;
                 }
             }
             if let Some(source) = order.iter().find(|candidate| is_known(candidate)) {
@@ -221,9 +227,19 @@ impl CandidateLoop {
         last
     }
 
+    /// Whether the metadata may know more about the tag of a candidate than the `last` answers in memory.
+    fn may_learn_from_metadata(&self, candidate: &Candidate, last: LastAnswers) -> bool {
+        let is_shared = |tag| candidate.permit.registry().upstreams.iter().any(|view| shares_confirmations(view, tag));
+        match last {
+            LastAnswers::Absent => false,
+            LastAnswers::AbsentBefore => candidate.tag().is_some_and(is_shared),
+            LastAnswers::MayExist => true,
+        }
+    }
+
     async fn read_answers(&self, candidate: &Candidate, next: &Candidate) -> LastAnswers {
         if let Some(tag) = candidate.tag()
-            && self.last_answers(candidate, next) != LastAnswers::Absent
+            && self.may_learn_from_metadata(candidate, self.last_answers(candidate, next))
         {
             self.copies.metadata.read_tags(&candidate.permit, tag).await;
         }
@@ -257,6 +273,16 @@ impl CandidateLoop {
         let upstreams = &found.permit.registry().upstreams;
         let Some(view) = upstreams.iter().find(has_tag).or(upstreams.first()) else { return };
         let served = found.permit.entry(view.upstream.id, Reference::Tag(served_tag.clone()));
+
+        // Other gateways have no use for an answer that expires in a moment, so it is recorded as rarely as a tag is.
+        let key =
+            TagKey { registry: registry.registry.id, repository: passed.permit.repository().clone(), tag: tag.clone() };
+        let route = (served.clone(), passed.permit.routing());
+        let is_shared = registry.upstreams.iter().any(|view| shares_confirmations(view, tag));
+        if !is_shared && self.recorded_routes.get(&key).is_some_and(|recorded| recorded == route) {
+            return;
+        }
+        self.recorded_routes.insert(key, route, UNCHANGED_RECORDED_EVERY);
         self.tasks.spawn(metadata.record_route(&passed.permit, tag, served, not_here));
     }
 

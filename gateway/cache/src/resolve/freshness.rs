@@ -16,7 +16,7 @@ use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::cache::entry::{Freshness, TagEntry};
 use roadstead_proto::cache::recheck_interval::Absence;
 use roadstead_proto::clock::Clock;
-use roadstead_proto::configuration::upstream::OnNotFound;
+use roadstead_proto::configuration::upstream::{OnNotFound, UpstreamSettings};
 use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::time::Timestamp;
 use roadstead_upstream::UpstreamClient;
@@ -26,8 +26,8 @@ use crate::fetch::fallthrough::may_be_skipped;
 use crate::fetch::manifests::{Manifest, Manifests};
 use crate::metadata_cache::{CachedTag, MetadataCache, RequestKey, TagAnswers};
 
-/// How long a tag is served after it disappeared upstream (`on_not_found = stale`).
-const STALE_IF_NOT_FOUND: Duration = Duration::from_hours(24);
+/// An answer that has not changed is written to the metadata at most this often.
+pub(super) const UNCHANGED_RECORDED_EVERY: Duration = Duration::from_mins(5);
 /// If the upstream has deleted images of a repository, the repository's tags are checked this often, even while they
 /// are fresh.
 const DELETED_IMAGE_CHECK_EVERY: Duration = Duration::from_mins(1);
@@ -46,6 +46,11 @@ impl CachedCopy {
     fn age(&self, now: Timestamp) -> Duration {
         let TagEntry { gone_since, checked_at, .. } = self.entry;
         now.since(gone_since.map_or(checked_at, |missing| missing.min(checked_at)))
+    }
+
+    /// Whether this copy is served while its upstream repeats its last answer. Otherwise it is only kept for outages.
+    pub(super) fn is_served(&self) -> bool {
+        self.entry.gone_since.is_none() || self.view.upstream.settings.on_not_found == OnNotFound::Stale
     }
 
     /// Whether the next upstream is preferred to this copy while the copy's own upstream fails. A mirror that never
@@ -85,10 +90,37 @@ pub(super) fn shown_age(view: &UpstreamView, age: Duration) -> Option<Duration> 
 /// Whether the cached entry of a tag may be served at all: as fresh, or as stale while its upstream fails.
 pub(super) fn is_usable(view: &UpstreamView, tag: &Tag, entry: &TagEntry, now: Timestamp) -> bool {
     let (ttl, stale_if_error) = view.upstream.settings.lifetime(tag);
-    let keeps_deleted = view.upstream.settings.on_not_found == OnNotFound::Stale && tag.subject().is_none();
+    let survives_deletion = |since| match view.upstream.settings.on_not_found {
+        _ if tag.subject().is_some() => false,
+        OnNotFound::Stale => entry.is_in_grace(now),
+        // A registry that is about to fail may answer 404 first. The copy is given up only if the upstream says so again
+        // after the day of grace, so that an outage which began within that day is covered for as long as it lasts.
+        OnNotFound::Gone => since != Timestamp(0),
+    };
     entry.upstream_epoch == view.upstream.epoch
         && entry.freshness(now, ttl, stale_if_error) != Freshness::Expired
-        && entry.gone_since.is_none_or(|since| keeps_deleted && now.since(since) < STALE_IF_NOT_FOUND)
+        && entry.gone_since.is_none_or(survives_deletion)
+}
+
+/// Whether the copy of a deleted tag is still kept for outages, but is given up if the upstream repeats its "not found".
+pub(super) fn is_settled_by_next_miss(view: &UpstreamView, tag: &Tag, entry: &TagEntry, now: Timestamp) -> bool {
+    entry.gone_since.is_some() && !entry.is_in_grace(now) && is_usable(view, tag, entry, now)
+}
+
+/// How often an unchanged answer of this upstream is written to the metadata. Other gateways count `stale_if_error` from
+/// the recorded time, so the interval takes at most a tenth of that.
+pub(super) fn recording_interval(settings: &UpstreamSettings) -> Duration {
+    if settings.stale_if_error.is_zero() {
+        return UNCHANGED_RECORDED_EVERY;
+    }
+    UNCHANGED_RECORDED_EVERY.min(settings.stale_if_error / 10)
+}
+
+/// Whether a tag stays fresh for so long that every confirmation is recorded. Other gateways can then use it instead of
+/// asking the upstream. Otherwise each gateway revalidates on its own.
+pub(super) fn shares_confirmations(view: &UpstreamView, tag: &Tag) -> bool {
+    let (ttl, _) = view.upstream.settings.lifetime(tag);
+    ttl.is_zero() || ttl >= recording_interval(&view.upstream.settings)
 }
 
 /// Returns the upstream's last "not found" for a tag, if that answer is still valid. A pull may then skip this
@@ -110,7 +142,6 @@ pub(super) fn predates_end_of_hold(permit: &Permit, view: &UpstreamView, checked
 pub(super) struct FreshEntry<'a> {
     pub(super) view: &'a Arc<UpstreamView>,
     pub(super) entry: TagEntry,
-    pub(super) status: CacheStatus,
     /// Whether an earlier upstream in the order, which did not have the tag, is due to be asked again.
     pub(super) is_recheck_due: bool,
     /// Whether the registry has served the tag from this upstream since its upstream order or rules last changed.
@@ -147,10 +178,31 @@ pub(super) struct CachedCopies {
 impl CachedCopies {
     /// Reads a tag's entries from the metadata, and loads the cached manifest that may be served for it.
     pub(super) async fn read(&self, permit: &Permit, tag: &Tag) -> Arc<TagState> {
-        let upstreams = self.metadata.read_tags(permit, tag).await;
+        let upstreams = match self.known_upstreams(permit, tag) {
+            Some(upstreams) => upstreams,
+            None => self.metadata.read_tags(permit, tag).await,
+        };
         let mut state = TagState { tag: tag.clone(), upstreams, copy: None };
         state.copy = self.usable_copy(permit, &state).await;
         Arc::new(state)
+    }
+
+    /// The tag's entries in memory, if the metadata has nothing to add. A tag that this gateway keeps revalidating on its
+    /// own then never waits for the nodes.
+    fn known_upstreams(&self, permit: &Permit, tag: &Tag) -> Option<Vec<(Arc<UpstreamView>, CachedTag)>> {
+        let registry = permit.registry();
+        let in_memory =
+            |view: &Arc<UpstreamView>| (Arc::clone(view), self.metadata.tag(view, permit.repository(), tag));
+        let upstreams: Vec<_> = registry.upstreams.iter().map(in_memory).collect();
+
+        let (view, cached) = upstreams.iter().find(|(_, cached)| cached.entry().is_some())?;
+        let has_route = registry.is_narrowed || cached.get(permit.registry_id()).served == Some(permit.routing());
+        // Another gateway may have recorded a later confirmation, from which `stale_if_error` counts.
+        let is_recent =
+            self.clock.now().since(cached.entry()?.checked_at) < recording_interval(&view.upstream.settings);
+        let are_read = upstreams.iter().all(|(_, cached)| cached.is_read());
+        let is_known = has_route && is_recent && are_read && !shares_confirmations(view, tag);
+        is_known.then_some(upstreams)
     }
 
     /// Returns the cached copy of a tag to serve when asking the upstreams has failed.
@@ -250,7 +302,7 @@ impl CachedCopies {
                 let age = now.age_of(absence.asked_at)?;
                 // The upstream's "not found" expires with its own TTL, even if the serving upstream has a longer one.
                 let ttl = view.upstream.settings.ttl;
-                if !ttl.is_zero() && age >= ttl && age >= self.client.stretched(view, ttl, absence.asked_at, now) {
+                if !ttl.is_zero() && age >= ttl {
                     return None;
                 }
 
@@ -260,39 +312,36 @@ impl CachedCopies {
             }
 
             let entry = answers.entry?;
-            let status = self.fresh_status(permit, view, tag, &entry, now)?;
             // A fresh entry is not enough: the earlier upstreams in the lookup order must also have answered "not
             // found" recently. Another registry may share this upstream and keep the entry fresh, without ever asking
             // those earlier upstreams.
-            let were_asked =
-                oldest < ttl || ttl.is_zero() || oldest < self.client.ttl(view, tag, entry.checked_at, now);
-            if !were_asked {
+            let were_asked = oldest < ttl || ttl.is_zero();
+            if !were_asked || !self.is_fresh(permit, view, tag, &entry, now) {
                 return None;
             }
 
             let has_route = answers.served == Some(permit.routing());
-            return Some(FreshEntry { view, entry, status, is_recheck_due, has_route });
+            return Some(FreshEntry { view, entry, is_recheck_due, has_route });
         }
         None
     }
 
-    /// The cache status with which an entry is served without a request to its upstream. `None` if the upstream has to
-    /// be asked.
-    pub(super) fn fresh_status(
+    /// Whether an entry is served without a request to its upstream.
+    pub(super) fn is_fresh(
         &self,
         permit: &Permit,
         view: &UpstreamView,
         tag: &Tag,
         entry: &TagEntry,
         now: Timestamp,
-    ) -> Option<CacheStatus> {
+    ) -> bool {
         let settings = &view.upstream.settings;
         let has_new_password = settings.rotation().is_some_and(|rotation| rotation.at > entry.checked_at);
         if entry.upstream_epoch != view.upstream.epoch || has_new_password {
-            return None;
+            return false;
         }
         if predates_end_of_hold(permit, view, entry.checked_at) {
-            return None;
+            return false;
         }
 
         // If the upstream has deleted an image of this repository since the tag was checked, the tag may have moved. It
@@ -302,23 +351,16 @@ impl CachedCopies {
             && now.since(entry.checked_at) >= DELETED_IMAGE_CHECK_EVERY
             && !self.client.is_rate_budget_used_up(view)
         {
-            return None;
+            return false;
         }
 
         // A tag that has disappeared upstream is never fresh, so every pull checks it again. The upstream's "not found"
         // is cached separately for a few seconds.
         if entry.gone_since.is_some() {
-            return None;
+            return false;
         }
 
         let (ttl, stale_if_error) = view.upstream.settings.lifetime(tag);
-        match entry.freshness(now, ttl, stale_if_error) {
-            Freshness::Fresh => Some(CacheStatus::Hit),
-            Freshness::Stale => {
-                let stretched = self.client.ttl(view, tag, entry.checked_at, now);
-                (now.age_of(entry.checked_at)? < stretched).then_some(CacheStatus::Stretched)
-            }
-            Freshness::Expired => None,
-        }
+        entry.freshness(now, ttl, stale_if_error) == Freshness::Fresh
     }
 }

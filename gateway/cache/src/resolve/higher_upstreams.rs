@@ -69,14 +69,12 @@ impl HigherUpstreams {
     fn is_due(&self, permit: &Permit, view: &UpstreamView, absence: &Absence, now: Timestamp) -> bool {
         let client = &self.copies.client;
         let interval = absence.pause(view.upstream.settings.ttl);
-        now.since(absence.asked_at) >= interval
-            && now.since(absence.asked_at) >= client.stretched(view, interval, absence.asked_at, now)
-            && !client.is_paused(view, Circuit::Manifests, permit.repository())
+        now.since(absence.asked_at) >= interval && !client.is_paused(view, Circuit::Manifests, permit.repository())
     }
 
     /// Asks the upstream at `position` whether it has the tag by now, unless another gateway has just asked.
     async fn recheck_upstream(&self, permit: &Permit, tag: &Tag, position: usize) -> Result<(), FetchError> {
-        let copies = &*self.copies;
+        let copies = &self.copies;
         let registry = permit.registry();
         let repository = permit.repository();
         let view = &registry.upstreams[position];
@@ -92,7 +90,7 @@ impl HigherUpstreams {
             Some(route) if route.routing == permit.routing() => route.not_here,
             _ => Vec::new(),
         };
-        let state = &*copies.read(permit, tag).await;
+        let state = &copies.read(permit, tag).await;
         if let Some(absence) = recorded.iter().find(|absence| absence.upstream == view.upstream.id)
             && !self.is_due(permit, view, absence, copies.clock.now())
         {
@@ -101,7 +99,7 @@ impl HigherUpstreams {
             return Ok(());
         }
 
-        let tag_request = TagRequest { copies, permit, state, position, newer_than: None };
+        let tag_request = TagRequest { copies, permit, state, position, is_forced: false };
         if tag_request.fresh_copy().await.is_some() {
             return Ok(());
         }

@@ -9,8 +9,9 @@ mod candidates;
 mod digest;
 mod freshness;
 mod higher_upstreams;
-mod refresh_ahead;
+mod rejections;
 mod result;
+mod revalidation;
 mod stale_if_error;
 mod stale_wait;
 mod tag;
@@ -23,11 +24,11 @@ use std::time::Duration;
 use digest::DigestResolver;
 use freshness::CachedCopies;
 use higher_upstreams::HigherUpstreams;
-use refresh_ahead::RefreshAhead;
+use rejections::RejectionWatch;
+use revalidation::Revalidator;
 use roadstead_access::authorization::Permit;
 use roadstead_base::config::Timeouts;
 use roadstead_base::limits::concurrency::{ConcurrencyLimits, Requesters};
-use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_base::memory::ttl_cache::TtlCache;
 use roadstead_base::single_flight::SingleFlight;
 use roadstead_metadata::snapshot::UpstreamView;
@@ -47,11 +48,7 @@ pub use tag::PullForecast;
 use tag::TagResolver;
 use upstream_lookup::UpstreamLookups;
 
-/// Maximum number of tags for which the gateway remembers that it has started a background refresh. An entry is needed
-/// only until the tag expires, which is at most 2.4 hours later for a tag that is valid for a day. A gateway serves
-/// about this many distinct tags in that time.
-const REFRESHES_IN_MEMORY: u64 = 10_000;
-/// Maximum number of concurrent background requests to upstreams. Each is small, but thousands become due together when
+/// Maximum number of concurrent background requests to higher upstreams. Each is small, but thousands become due together when
 /// clients resume pulling in the morning.
 const BACKGROUND_REQUESTS_MAX: usize = 8;
 
@@ -64,46 +61,42 @@ pub struct Resolver {
 
 impl Resolver {
     pub fn new(manifests: Arc<Manifests>, metrics: CacheMetrics, timeouts: Timeouts, tasks: TaskTracker) -> Self {
-        let Manifests { client, metadata, session, clock, .. } = &*manifests;
+        let Manifests { client, metadata, clock, .. } = &*manifests;
         let client = Arc::clone(client);
         let metadata = Arc::clone(metadata);
-        let session = Arc::clone(session);
         let clock = Arc::clone(clock);
         let timeout = timeouts.answer;
 
         let digests = Arc::new(DigestResolver::new(Arc::clone(&metadata), Arc::clone(&manifests), timeout));
-        let slow_lookups = TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock));
-        let copies = Arc::new(CachedCopies { client: Arc::clone(&client), metadata, manifests, clock });
-        let lookups =
-            Arc::new(UpstreamLookups { copies: Arc::clone(&copies), timeout, running: SingleFlight::default() });
+        let stale_wait = Arc::new(StaleWait::new(timeouts.stale, Arc::clone(&client), Arc::clone(&clock)));
+        let recorded_routes = TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock));
+        let copies = Arc::new(CachedCopies { client, metadata, manifests, clock });
+        let lookups = Arc::new(UpstreamLookups {
+            revalidator: Revalidator::new(&copies, timeout, tasks.clone()),
+            rejections: Arc::new(RejectionWatch::new(Arc::clone(&copies), tasks.clone())),
+            copies: Arc::clone(&copies),
+            timeout,
+            running: SingleFlight::default(),
+        });
 
         let slots = ConcurrencyLimits::new(BACKGROUND_REQUESTS_MAX, BACKGROUND_REQUESTS_MAX);
-        let refresh_ahead = Arc::new(RefreshAhead {
-            client,
-            lookups: Arc::clone(&lookups),
-            session,
-            metrics: metrics.clone(),
-            tasks: tasks.clone(),
-            slots: slots.clone(),
-            refreshed: Cache::new(REFRESHES_IN_MEMORY),
-        });
         let higher_upstreams =
             Arc::new(HigherUpstreams { copies: Arc::clone(&copies), timeout, tasks: tasks.clone(), slots });
 
         let candidates = CandidateLoop {
             copies: Arc::clone(&copies),
             digests: Arc::clone(&digests),
-            stale_timeout: timeouts.stale,
+            stale_wait: Arc::clone(&stale_wait),
+            recorded_routes,
             tasks: tasks.clone(),
         };
         let tags = TagResolver {
             metrics,
             copies,
             lookups,
-            refresh_ahead,
             higher_upstreams,
             running_reads: SingleFlight::default(),
-            stale_wait: StaleWait { timeout: timeouts.stale, slow_lookups },
+            stale_wait,
             tasks,
         };
 

@@ -1,8 +1,9 @@
 //! Decides when to serve the cached copy of a tag if its upstream fails or no longer has the tag.
 
+use roadstead_proto::configuration::upstream::OnNotFound;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_upstream::error::UpstreamAnswer;
-use tracing::warn;
+use tracing::debug;
 
 use super::freshness::CachedCopy;
 use super::result::Resolved;
@@ -24,9 +25,19 @@ pub(super) async fn with_own_copy(request: TagRequest<'_>, answer: TagResult) ->
     if cached.entry().is_some()
         && let Some(copy) = copies.usable_copy(permit, state).await
         && copy.view.upstream.id == view.upstream.id
-        && !(failure.is_err() && copy.yields_to_next(copies.clock.now()))
     {
-        return Ok(UpstreamAnswer::Here(serve_stale(request, copy, failure.as_ref().err())));
+        match &failure {
+            Err(error) if !copy.yields_to_next(copies.clock.now()) => {
+                return Ok(UpstreamAnswer::Here(serve_despite(request, copy, error)));
+            }
+            Ok(miss) if miss.kind.is_rejection() => {
+                return Ok(UpstreamAnswer::Here(serve_stale(request, copy, "unauthorized", None)));
+            }
+            Ok(_) if view.upstream.settings.on_not_found == OnNotFound::Stale => {
+                return Ok(UpstreamAnswer::Here(serve_stale(request, copy, "not-found", None)));
+            }
+            _ => {}
+        }
     }
 
     let was_fetched = async {
@@ -38,19 +49,24 @@ pub(super) async fn with_own_copy(request: TagRequest<'_>, answer: TagResult) ->
     unless_fetched_before(&permit.registry().upstreams, position, failure?, was_fetched).await
 }
 
-/// Logs a warning and serves the stale copy of a tag. `error` is why the upstream lookup failed, or `None` if the
-/// upstream no longer has the tag.
-pub(super) fn serve_stale(request: TagRequest<'_>, copy: CachedCopy, error: Option<&FetchError>) -> Resolved {
-    let cause = if error.is_some() { "the upstream lookup of a tag failed" } else { "a tag no longer exists upstream" };
-    warn!(
+/// Serves the stale copy of a tag, because the upstream lookup has failed with `error`.
+pub(super) fn serve_despite(request: TagRequest<'_>, copy: CachedCopy, error: &FetchError) -> Resolved {
+    serve_stale(request, copy, error.reason(), Some(error.detail()))
+}
+
+/// This happens for every pull during an outage, so it is no warning. The failure itself is one.
+fn serve_stale(request: TagRequest<'_>, copy: CachedCopy, reason: &'static str, error: Option<String>) -> Resolved {
+    debug!(
         registry = %request.permit.registry().label, repository = %request.permit.repository(), tag = %request.state.tag,
-        upstream = %copy.view.label, error = error.map(FetchError::detail), "{cause}; its cached copy is served"
+        upstream = %copy.view.label, reason, error, "the upstream has not confirmed a tag; its cached copy is served"
     );
-    copy.stale(&request.state.tag, error.map_or("not-found", FetchError::reason), request.copies.clock.now())
+    copy.stale(&request.state.tag, reason, request.copies.clock.now())
 }
 
 /// Whether an error is an outage, as opposed to a "not found" or a refusal of the image. A stale copy may then be
 /// served.
 pub(super) fn is_outage(error: &FetchError) -> bool {
-    error.denial().is_none() && !matches!(error, FetchError::NotFound | FetchError::Withdrawn { .. })
+    error.denial().is_none()
+        && !error.is_lasting_rejection()
+        && !matches!(error, FetchError::NotFound | FetchError::Withdrawn { .. })
 }

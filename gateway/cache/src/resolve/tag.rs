@@ -16,11 +16,11 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::trace;
+use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
 use super::freshness::{CachedCopies, CachedCopy, FreshEntry, TagState, absence, shown_age};
 use super::higher_upstreams::HigherUpstreams;
-use super::refresh_ahead::RefreshAhead;
 use super::result::{LookupKey, ResolveResult, Resolved};
 use super::stale_wait::StaleWait;
 use super::upstream_lookup::UpstreamLookups;
@@ -44,16 +44,15 @@ pub(crate) struct TagResolver {
     pub(super) metrics: CacheMetrics,
     pub(super) copies: Arc<CachedCopies>,
     pub(super) lookups: Arc<UpstreamLookups>,
-    pub(super) refresh_ahead: Arc<RefreshAhead>,
     pub(super) higher_upstreams: Arc<HigherUpstreams>,
     pub(super) running_reads: SingleFlight<LookupKey, Arc<TagState>>,
-    pub(super) stale_wait: StaleWait,
+    pub(super) stale_wait: Arc<StaleWait>,
     pub(super) tasks: TaskTracker,
 }
 
 impl TagResolver {
     /// Answers a fresh tag from memory only, with the manifest that `choose` selects. Nearly every pull takes this
-    /// path, so it never waits. A tag that expires soon is refreshed in the background.
+    /// path, so it never waits.
     pub(crate) fn in_memory(
         &self,
         permit: &Permit,
@@ -87,14 +86,13 @@ impl TagResolver {
         manifest: Manifest,
         now: Timestamp,
     ) -> Resolved {
-        let FreshEntry { view, entry, status, is_recheck_due, .. } = fresh;
-        self.refresh_ahead.refresh_if_due(permit, tag, view, &entry, now);
+        let FreshEntry { view, entry, is_recheck_due, .. } = fresh;
         if is_recheck_due {
             self.higher_upstreams.recheck(permit, tag, now);
         }
 
         let age = shown_age(view, now.since(entry.checked_at));
-        Resolved { manifest, upstream: view.upstream.id, status, age, history: Some(entry.history) }
+        Resolved { manifest, upstream: view.upstream.id, status: CacheStatus::Hit, age, history: Some(entry.history) }
     }
 
     /// The entry in `state` that can be served without an upstream request, if its manifest is cached.
@@ -125,31 +123,54 @@ impl TagResolver {
             None => trace::step(steps::not_cached),
         }
 
-        let stale = async {
-            let view = match &state.copy {
-                Some(copy) => &copy.view,
-                None => state.lacks_signature()?,
-            };
-            let reason = self.stale_wait.elapsed(&self.copies.client, permit, key, view).await;
-            trace::step(steps::not_confirmed_in_time);
-            // The cached copy is looked up again, because another gateway may have replaced it during the wait.
-            match self.copies.fallback_copy(permit, &state).await {
-                Some(copy) => Some(Ok(copy.stale(tag, reason, self.copies.clock.now()))),
-                None if state.lacks_signature().is_some() => Some(Err(FetchError::NotFound)),
-                None => None,
-            }
-        };
-        let resolved = tokio::select! {
-            biased;
-            Some(stale) = stale => stale?,
-            found = self.lookups.join(permit, &state, None) => found?,
-        };
-
+        let resolved = self.look_up_in_time(permit, key, &state).await?;
         if let CacheStatus::Stale { reason, .. } = resolved.status {
             self.metrics.stale_answers.add(reason, 1);
         }
         self.record_route(permit, &state, resolved.upstream);
         Ok(resolved)
+    }
+
+    /// The result of the upstream lookup, or the stored answer if that takes too long.
+    async fn look_up_in_time(&self, permit: &Permit, key: LookupKey, state: &Arc<TagState>) -> ResolveResult {
+        // A deleted tag comes back only if its upstream fails, and not if that is merely slow to repeat its answer.
+        let copy = state.copy.as_ref().filter(|copy| copy.is_served());
+        let Some(holder) = copy.map(|copy| &copy.view).or_else(|| state.lacks_signature()) else {
+            return self.lookups.join(permit, state, None).await;
+        };
+
+        if self.stale_wait.is_slow(permit, &key, holder) {
+            if !self.lookups.running.is_running(key.clone())
+                && let Some(slot) = self.stale_wait.background_slot(permit)
+                && let Ok(found) = timeout(self.stale_wait.brief(), self.lookups.join(permit, state, Some(slot))).await
+            {
+                return found;
+            }
+            if let Some(stored) = self.stored_answer(permit, state, self.stale_wait.reason()).await {
+                return stored;
+            }
+        }
+
+        let stale = async {
+            let reason = self.stale_wait.elapsed(permit, key, holder).await;
+            self.stored_answer(permit, state, reason).await
+        };
+        tokio::select! {
+            biased;
+            Some(stored) = stale => stored,
+            found = self.lookups.join(permit, state, None) => found,
+        }
+    }
+
+    /// What a pull gets if it does not wait for the upstream any longer. `None` if it has to wait.
+    async fn stored_answer(&self, permit: &Permit, state: &TagState, reason: &'static str) -> Option<ResolveResult> {
+        trace::step(steps::not_confirmed_in_time);
+        // The cached copy is looked up again, because another gateway may have replaced it during the wait.
+        match self.copies.fallback_copy(permit, state).await {
+            Some(copy) => Some(Ok(copy.stale(&state.tag, reason, self.copies.clock.now()))),
+            None if state.lacks_signature().is_some() => Some(Err(FetchError::NotFound)),
+            None => None,
+        }
     }
 
     /// Resolves a tag by asking the upstreams again, ignoring their cached answers. If they do not confirm the tag,
@@ -204,13 +225,12 @@ impl TagResolver {
             fetched = fetched.or(answers.entry.map(|entry| (view, entry)));
         }
 
-        forecast.copy = match state.copy.clone() {
-            Some(CachedCopy { view, entry, .. }) => {
-                match copies.fresh_status(permit, &view, tag, &entry, copies.clock.now()) {
-                    Some(_) => forecast.asks.is_none().then_some((Freshness::Fresh, view.upstream.id, entry)),
-                    None => Some((Freshness::Stale, view.upstream.id, entry)),
-                }
+        let now = copies.clock.now();
+        forecast.copy = match state.copy.clone().filter(CachedCopy::is_served) {
+            Some(CachedCopy { view, entry, .. }) if copies.is_fresh(permit, &view, tag, &entry, now) => {
+                forecast.asks.is_none().then_some((Freshness::Fresh, view.upstream.id, entry))
             }
+            Some(CachedCopy { view, entry, .. }) => Some((Freshness::Stale, view.upstream.id, entry)),
             None => fetched
                 .filter(|(view, entry)| entry.upstream_epoch == view.upstream.epoch)
                 .map(|(view, entry)| (Freshness::Expired, view.upstream.id, entry)),

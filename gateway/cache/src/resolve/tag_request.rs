@@ -1,53 +1,45 @@
-//! Asks one upstream for a tag, with the cheapest request that gives a correct answer. Gateways coordinate, so that
-//! only one of them asks an upstream for a given tag at a time.
-//!
-//! Coordinating takes two writes to the metadata, and the pull waits for the first. With a short TTL, that would be two
-//! writes per second for every tag in use. Each gateway then first asks on its own whether the answer is still the
-//! same. Only a new answer needs the lease, which orders it among those of the other gateways.
+//! Asks one upstream for a tag whose answer may be new, and records that answer. Gateways take turns, so that the
+//! metadata gets their answers in the order in which the upstream gave them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_access::authorization::Permit;
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_proto::cache::entry::TagEntry;
 use roadstead_proto::cache::lease::TagOutcome;
-use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Reference;
-use roadstead_proto::limits;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::time::Timestamp;
 use roadstead_upstream::error::{MissKind, UpstreamAnswer, UpstreamFault};
 use roadstead_upstream::health::source::Circuit;
 use roadstead_upstream::protocol::deadline::Deadline;
-use roadstead_upstream::requests::manifest_requests;
+use roadstead_upstream::requests::manifest_requests::Known;
 use tracing::info;
 
-use super::freshness::{CachedCopies, CachedCopy, TagState, is_usable, predates_end_of_hold};
+use super::freshness::{CachedCopies, CachedCopy, TagState, absence, is_settled_by_next_miss, is_usable};
 use super::result::Resolved;
 use crate::fetch::error::{FetchError, upstream_fault};
 use crate::fetch::manifests::ManifestRequest;
 use crate::fetch::record::Supersedes;
 use crate::metadata_cache::RequestKey;
 
-/// With a short TTL, an unchanged answer is written to the metadata this often.
-const UNCHANGED_RECORDED_EVERY: Duration = Duration::from_mins(5);
-
 pub(super) type TagResult = Result<UpstreamAnswer<Resolved>, FetchError>;
 
 #[derive(Clone, Copy)]
 pub(super) struct TagRequest<'a> {
-    pub(super) copies: &'a CachedCopies,
+    pub(super) copies: &'a Arc<CachedCopies>,
     pub(super) permit: &'a Permit,
-    pub(super) state: &'a TagState,
+    pub(super) state: &'a Arc<TagState>,
     /// The index in `state.upstreams` of the upstream to ask.
     pub(super) position: usize,
-    /// A cached entry is used only if the upstream confirmed it after this time, even if it is still fresh.
-    pub(super) newer_than: Option<Timestamp>,
+    /// Whether the upstream is asked, and its answer recorded, even if the cached one is still fresh.
+    pub(super) is_forced: bool,
 }
 
 impl TagRequest<'_> {
-    fn key(&self) -> RequestKey {
+    pub(super) fn key(&self) -> RequestKey {
         let (view, _) = &self.state.upstreams[self.position];
         RequestKey::of_tag(self.permit.entry(view.upstream.id, Reference::Tag(self.state.tag.clone())))
     }
@@ -76,7 +68,10 @@ impl TagRequest<'_> {
     pub(super) async fn fresh_copy(&self) -> Option<Resolved> {
         let (view, cached) = &self.state.upstreams[self.position];
         let now = self.copies.clock.now();
-        let entry = cached.entry().filter(|entry| Some(entry.checked_at) > self.newer_than)?;
+        let entry = cached.entry()?;
+        if self.is_forced || !self.copies.is_fresh(self.permit, view, &self.state.tag, &entry, now) {
+            return None;
+        }
 
         // Do not use this upstream's copy if a higher-priority upstream, which is failing now, has confirmed the tag
         // more recently. The image of that upstream may be newer.
@@ -85,97 +80,66 @@ impl TagRequest<'_> {
             return None;
         }
 
-        let status = self.copies.fresh_status(self.permit, view, &self.state.tag, &entry, now)?;
         let copy = self.copies.load(self.permit, self.state, view, entry).await?;
-        Some(copy.resolved(status, now))
+        Some(copy.resolved(CacheStatus::Hit, now))
     }
 
-    /// Asks the upstream, unless its answer is cached.
-    pub(super) async fn ask(&self, deadline: &Deadline) -> TagResult {
-        if let Some(answer) = self.cached_answer().await {
-            return answer;
-        }
-
-        // The HTTP requests to the upstream enforce `deadline` themselves. This slightly longer timeout also covers
-        // waiting for another gateway, the metadata or the store.
-        let answer = deadline.with_margin().limit(self.send(deadline)).await.unwrap_or(Err(FetchError::Elsewhere));
-
+    /// Caches a "not found" or a failure for a short time.
+    pub(super) fn remember(&self, answer: &TagResult) {
         let failures = &self.copies.metadata.failures;
         let (view, _) = &self.state.upstreams[self.position];
-        match &answer {
+        match answer {
             Ok(UpstreamAnswer::NotHere(miss)) => failures.insert(view, self.key(), Ok(miss.clone())),
             Err(FetchError::Upstream { fault, .. }) if fault.applies_to_others() => {
                 failures.insert(view, self.key(), Err(fault.clone()));
             }
             _ => {}
         }
-        answer
     }
 
-    /// Whether the upstream has a short TTL, and its previous answer need not be recorded again if it is unchanged.
-    fn may_ask_alone(&self) -> bool {
-        let (view, cached) = &self.state.upstreams[self.position];
-        let Some(interval) = recording_interval(&view.upstream.settings) else { return false };
-        // A list of referrers cannot be requested by HEAD.
-        if self.state.tag.is_referrers() {
-            return false;
-        }
-
-        match cached.shared_at() {
-            Some(shared_at) if predates_end_of_hold(self.permit, view, shared_at) => false,
-            Some(shared_at) => self.copies.clock.now().age_of(shared_at).is_some_and(|age| age < interval),
-            None => self.copies.metadata.failures.last_miss(view, &self.key()).is_some(),
-        }
-    }
-
-    /// Sends a HEAD request without the lease, and writes nothing to the metadata. `None` if the answer may be new, so
-    /// that the upstream has to be asked again under the lease.
-    async fn ask_alone(&self, deadline: &Deadline) -> Option<TagResult> {
-        let Self { copies, permit, state, position, .. } = *self;
-        let (view, cached) = &state.upstreams[position];
-        let reference = Reference::Tag(state.tag.clone());
-        let answer = manifest_requests::head(&copies.client, view, permit.repository(), &reference, deadline).await;
-
-        let served = cached.entry().filter(|entry| entry.gone_since.is_none());
-        match answer.map_err(|fault| upstream_fault(view, fault)) {
-            Ok(UpstreamAnswer::Here(head)) => {
-                let entry = served?;
-                if head.digest != Some(entry.digest) || entry.upstream_epoch != view.upstream.epoch {
-                    return None;
-                }
-
-                let now = copies.clock.now();
-                let copy = copies.load(permit, state, view, TagEntry { checked_at: now, ..entry }).await?;
-                if !cached.reconfirm(&copy.entry, now) {
-                    return None;
-                }
-                copies.metadata.failures.forget_tag(&self.key().entry);
-                Some(Ok(UpstreamAnswer::Here(copy.resolved(CacheStatus::Revalidated, now))))
-            }
-            Ok(UpstreamAnswer::NotHere(miss)) => {
-                let last_miss = copies.metadata.failures.last_miss(view, &self.key());
-                let is_unchanged = served.is_none() && last_miss.is_some_and(|last| last.kind == miss.kind);
-                is_unchanged.then_some(Ok(UpstreamAnswer::NotHere(miss)))
-            }
-            // A denial has to be recorded.
-            Err(error) if error.denial().is_some() || self.may_retry_with_get(&error) => None,
-            Err(error) => Some(Err(error)),
-        }
+    /// Whether the pull gets the upstream's previous answer if this request fails: the stored image, the answer that a
+    /// signature does not exist, or the image that a name has when all these upstreams lack it.
+    pub(super) fn has_fallback(&self) -> bool {
+        let Self { permit, state, .. } = *self;
+        let has_image = state.copy.as_ref().is_some_and(|copy| copy.entry.gone_since.is_none());
+        let mut upstreams = state.upstreams.iter();
+        let all_lack_it =
+            upstreams.all(|(view, cached)| absence(permit, view, &cached.get(permit.registry_id())).is_some());
+        !self.is_forced && (has_image || state.lacks_signature().is_some() || all_lack_it)
     }
 
     /// Some upstreams do not support HEAD. Without a cached copy, a HEAD was only meant to avoid a GET.
-    fn may_retry_with_get(&self, error: &FetchError) -> bool {
+    pub(super) fn may_retry_with_get(&self, error: &FetchError) -> bool {
         self.state.copy.is_none() && error.is_fault() && !error.is_temporary()
     }
 
-    async fn send(&self, deadline: &Deadline) -> TagResult {
-        if self.may_ask_alone()
-            && let Some(answer) = Box::pin(self.ask_alone(deadline)).await
-        {
-            return answer;
-        }
+    /// Asks the upstream with the cheapest request that gives a correct answer.
+    pub(super) async fn send(&self, deadline: &Deadline) -> TagResult {
+        let Self { copies, permit, state, position, .. } = *self;
+        let (view, _) = &state.upstreams[position];
 
-        let Self { copies: CachedCopies { metadata, manifests, .. }, permit, state, position, .. } = *self;
+        // Registries count GETs of manifests against their rate limits, so a HEAD is sent first if it may avoid the
+        // GET. It may do so if the tag has a cached copy, or if the tag could point to another cached manifest of the
+        // repository. That chance is not taken after a rate limit, because the HEAD could use up the one request that
+        // the limit allows.
+        let may_be_cached = || {
+            state.copy.is_some()
+                || copies.metadata.has_manifests(view, permit.repository())
+                    && state.tag.subject().is_none()
+                    && copies.client.is_available(view, Circuit::Manifests, permit.repository())
+        };
+        self.send_in_turn(may_be_cached, deadline).await
+    }
+
+    /// Fetches the manifest of a tag that has just been seen to name one which is not cached.
+    pub(super) async fn fetch_new_image(&self, deadline: &Deadline) -> TagResult {
+        self.send_in_turn(|| false, deadline).await
+    }
+
+    /// `may_be_cached` is called when it is this gateway's turn, and says whether a HEAD could make the GET unnecessary.
+    async fn send_in_turn(&self, may_be_cached: impl Fn() -> bool, deadline: &Deadline) -> TagResult {
+        let Self { copies, permit, state, position, .. } = *self;
+        let CachedCopies { metadata, manifests, .. } = &**copies;
         let upstream @ (view, cached) = &state.upstreams[position];
         let mut request = manifests.request(permit, view, Reference::Tag(state.tag.clone()), deadline).await?;
 
@@ -185,27 +149,21 @@ impl TagRequest<'_> {
             && metadata.read_tag(upstream, permit.repository(), &state.tag, Consistency::Linearizable).await.is_ok()
             && let Some(resolved) = self.fresh_copy().await
         {
-            return Ok(UpstreamAnswer::Here(Resolved { status: CacheStatus::Collapsed, age: None, ..resolved }));
+            let is_same = state.copy.as_ref().is_some_and(|copy| copy.entry.digest == resolved.manifest.digest);
+            let resolved =
+                if is_same { resolved } else { Resolved { status: CacheStatus::Collapsed, age: None, ..resolved } };
+            return Ok(UpstreamAnswer::Here(resolved));
         }
 
-        // Registries count GETs of manifests against their rate limits, so a HEAD is sent first if it may avoid the
-        // GET. It may do so if the tag has a cached copy, or if the tag could point to another cached manifest of the
-        // repository. That chance is not taken after a rate limit, because the HEAD could use up the one request that
-        // the limit allows.
-        let may_be_cached = metadata.has_manifests(view, permit.repository())
-            && state.tag.subject().is_none()
-            && self.copies.client.is_available(view, Circuit::Manifests, permit.repository());
-        let answer = if state.copy.is_some() || may_be_cached {
-            self.head_or_get(&mut request).await
-        } else {
-            self.get(&mut request).await
-        };
+        let answer = if may_be_cached() { self.head_or_get(&mut request).await } else { self.get(&mut request).await };
 
         match &answer {
             Ok(UpstreamAnswer::NotHere(_)) if self.is_first_missing_signature().await && request.may_add_entry() => {
                 cached.set_entry(TagEntry::missing(view.upstream.epoch));
                 request.record(TagOutcome::NotHere { forbidden: false, registry: None });
             }
+            // This says nothing about the tag. `RejectionWatch` records it for the repository.
+            Ok(UpstreamAnswer::NotHere(miss)) if miss.kind.is_rejection() => {}
             Ok(UpstreamAnswer::NotHere(miss)) => self.record_missing(&mut request, miss.kind == MissKind::Forbidden),
             Err(error) if error.is_loop() || error.source_of_unusable_manifest().is_some() => {}
             Err(error) if error.denial().is_some() => {
@@ -219,7 +177,7 @@ impl TagRequest<'_> {
 
     async fn head_or_get(&self, request: &mut ManifestRequest<'_>) -> TagResult {
         let (view, cached) = &self.state.upstreams[self.position];
-        let head = match request.head().await {
+        let head = match request.head(Known { has_fallback: self.has_fallback(), miss: None }).await {
             Ok(UpstreamAnswer::Here(head)) => head,
             Ok(UpstreamAnswer::NotHere(miss)) => return Ok(UpstreamAnswer::NotHere(miss)),
             Err(error) if self.may_retry_with_get(&error) => return self.get(request).await,
@@ -230,9 +188,7 @@ impl TagRequest<'_> {
             && let Some(copy) = self.copies.load(self.permit, self.state, view, self.confirmed_entry(digest)).await
         {
             let is_same = cached.entry().is_some_and(|entry| entry.digest == digest);
-            if self.supersedes() == Supersedes::Answer || request.may_add_entry() {
-                request.record(self.decision(digest, head.etag));
-            }
+            self.record_digest(request, digest, head.etag, Duration::ZERO);
             let status = if is_same { CacheStatus::Revalidated } else { CacheStatus::KnownDigest };
             return Ok(UpstreamAnswer::Here(self.cache_confirmed(copy, status)));
         }
@@ -242,12 +198,26 @@ impl TagRequest<'_> {
 
     pub(super) async fn get(&self, request: &mut ManifestRequest<'_>) -> TagResult {
         let (view, _) = &self.state.upstreams[self.position];
-        let answer =
-            request.get(|fetched| Some(self.decision(fetched.digest, fetched.etag.clone())), self.supersedes()).await?;
+        let answer = request
+            .get(|fetched| Some(self.decision(fetched.digest, fetched.etag.clone(), Duration::ZERO)), self.supersedes())
+            .await?;
         Ok(answer.map(|manifest| {
             let copy = CachedCopy { view: view.clone(), entry: self.confirmed_entry(manifest.digest), manifest };
             self.cache_confirmed(copy, CacheStatus::Miss)
         }))
+    }
+
+    /// Records that the upstream named a cached manifest `age` ago.
+    pub(super) fn record_digest(
+        &self,
+        request: &mut ManifestRequest<'_>,
+        digest: Digest,
+        etag: Option<String>,
+        age: Duration,
+    ) {
+        if self.supersedes() == Supersedes::Answer || request.may_add_entry() {
+            request.record(self.decision(digest, etag, age));
+        }
     }
 
     fn supersedes(&self) -> Supersedes {
@@ -275,7 +245,7 @@ impl TagRequest<'_> {
         TagEntry::confirmed(cached.entry().as_ref(), digest, view.upstream.epoch, self.copies.clock.now())
     }
 
-    fn decision(&self, digest: Digest, upstream_etag: Option<String>) -> TagOutcome {
+    fn decision(&self, digest: Digest, upstream_etag: Option<String>, age: Duration) -> TagOutcome {
         let higher = &self.state.upstreams[..self.position];
         TagOutcome::Names {
             digest,
@@ -283,7 +253,7 @@ impl TagRequest<'_> {
             registry: (!self.permit.registry().is_narrowed).then_some(self.permit.registry_id()),
             not_here: higher.iter().map(|(view, _)| view.upstream.id).collect(),
             routing: self.permit.routing(),
-            age: Duration::ZERO,
+            age,
             group: self.permit.group(),
         }
     }
@@ -308,14 +278,15 @@ impl TagRequest<'_> {
         // A copy that has already expired is marked too. Otherwise, an admin who later raises the TTL or
         // `stale_if_error` would make the image available again.
         let has_expired = entry.gone_since.is_none() && !is_usable(view, &self.state.tag, &entry, now);
-        let forbidden = is_denied || has_expired;
+        let has_used_grace = is_settled_by_next_miss(view, &self.state.tag, &entry, now);
+        let forbidden = is_denied || has_expired || has_used_grace;
         let is_new_refusal =
             forbidden && entry.upstream_epoch == view.upstream.epoch && entry.gone_since != Some(Timestamp(0));
         if !is_usable(view, &self.state.tag, &entry, now) && !is_new_refusal {
             return;
         }
 
-        entry.gone_since = Some(entry.start_of_grace(now, view.upstream.settings.ttl, forbidden));
+        entry.gone_since = Some(entry.start_of_grace(now, &view.upstream.settings, forbidden));
         if !is_usable(view, &self.state.tag, &entry, now) {
             info!(
                 repository = %self.permit.repository(), tag = %self.state.tag, upstream = %view.label, is_denied,
@@ -326,17 +297,4 @@ impl TagRequest<'_> {
         cached.set_entry(entry);
         request.record(TagOutcome::NotHere { forbidden, registry: None });
     }
-}
-
-/// How often an unchanged answer is written to the metadata. `None` if the TTL is not short, so that every answer is.
-///
-/// Other gateways count `stale_if_error` from the recorded time, so the interval takes at most a tenth of that.
-fn recording_interval(settings: &UpstreamSettings) -> Option<Duration> {
-    if settings.ttl.is_zero() || settings.ttl > limits::SHORT_TAG_TTL_MAX {
-        return None;
-    }
-    if settings.stale_if_error.is_zero() {
-        return Some(UNCHANGED_RECORDED_EVERY);
-    }
-    Some(UNCHANGED_RECORDED_EVERY.min(settings.stale_if_error / 10))
 }

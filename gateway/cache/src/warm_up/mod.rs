@@ -169,9 +169,7 @@ impl WarmUp {
         let (permit, tag) = own.ok_or(WarmUpError::Rerouted)?;
 
         match self.resolver.tags.check(&permit, tag).await {
-            Ok(Resolved { status: CacheStatus::Stale { .. } | CacheStatus::Stretched, .. }) => {
-                Err(WarmUpError::Unconfirmed)
-            }
+            Ok(Resolved { status: CacheStatus::Stale { .. }, .. }) => Err(WarmUpError::Unconfirmed),
             Ok(resolved) => Ok(Some(resolved.manifest.digest)),
             Err(FetchError::NotFound) => Ok(None),
             Err(error) => Err(error.into()),

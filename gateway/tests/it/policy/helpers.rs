@@ -59,7 +59,7 @@ pub(super) fn rule(text: &str) -> Rule {
 }
 
 impl ApiFixture {
-    pub(super) async fn add_rule(&self, text: &str) {
+    pub(crate) async fn add_rule(&self, text: &str) {
         let added = self.maintainer().patch(RULES, json!({ "add": [rule(text)] })).await;
         assert_eq!(added.status, 200, "{}", added.body);
     }

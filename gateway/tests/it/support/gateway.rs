@@ -19,7 +19,7 @@ use roadstead_proto::clock::ManualClock;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::configuration::secret::Secret;
-use roadstead_proto::configuration::upstream::{Credentials, UpstreamSettings};
+use roadstead_proto::configuration::upstream::{Credentials, OnNotFound, UpstreamSettings};
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Bootstrap, Command, UpdateRegistry};
 use roadstead_proto::metadata::query::Consistency;
@@ -116,9 +116,14 @@ struct Running {
 }
 
 impl GatewayFixture {
-    /// One upstream, without authentication on either side.
+    /// One upstream with a TTL of a day, without authentication on either side.
     pub(crate) async fn start() -> Self {
         Self::with(vec![registry::Config::default()], |_| {}).await
+    }
+
+    /// One upstream that follows its origin, as a new one does unless it is created through the GitLab-compatible API.
+    pub(crate) async fn with_defaults(config: registry::Config) -> Self {
+        Self::with(vec![config], follow_origin).await
     }
 
     /// Starts a gateway with one upstream, whose object store may hold at most `bytes`.
@@ -551,6 +556,14 @@ impl GatewayFixture {
     /// Credentials of an upstream, encrypted with the gateway's key.
     pub(crate) fn credentials(username: &str, password: &str) -> Credentials {
         Keyring::from_hex(KEY).unwrap().credentials(username, &Secret::new(password)).unwrap()
+    }
+}
+
+/// Gives upstreams the default TTL and treatment of deleted tags.
+pub(crate) fn follow_origin(upstreams: &mut [UpstreamSettings]) {
+    for settings in upstreams {
+        settings.ttl = roadstead_proto::limits::TAG_TTL_DEFAULT;
+        settings.on_not_found = OnNotFound::Gone;
     }
 }
 

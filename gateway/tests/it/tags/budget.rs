@@ -1,4 +1,4 @@
-//! The rate budget: HEAD before GET, a longer TTL when the budget is low, and the circuit breaker.
+//! The rate budget: HEAD before GET, pauses after a 429, and the circuit breaker.
 
 use std::time::Duration;
 
@@ -66,50 +66,20 @@ async fn a_tag_of_a_cached_manifest_costs_a_head_request_only() {
 }
 
 #[tokio::test]
-async fn ttl_is_extended_when_the_rate_budget_is_low() {
-    let gateway = GatewayFixture::start().await;
-    let image = image(3);
-    pulled(&gateway, "x", &image).await;
+async fn a_low_rate_budget_is_reported_and_does_not_extend_the_ttl() {
+    for remaining in [5, 0] {
+        let gateway = GatewayFixture::start().await;
+        gateway.upstream().set_faults(left(remaining));
+        pulled(&gateway, "x", &image(3)).await;
+        for gauge in ["roadstead_upstream_rate_limit", "roadstead_upstream_rate_remaining"] {
+            assert!(gateway.metrics().await.contains(&format!("{gauge}{{group=\"default\"")), "{gauge}");
+        }
 
-    // Another pull reports the remaining budget: with 5 of 100 left, a day becomes 3.4 days.
-    gateway.clock.advance(TTL * 3);
-    gateway.upstream().set_faults(left(5));
-    gateway.upstream().push("b", "cold", &Image::builder(4).build());
-    gateway.get(&manifest("b", "cold")).await;
-
-    let answer = gateway.get(&manifest("a", "x")).await;
-    assert_eq!(
-        (answer.header("cache-status"), answer.digest().as_str()),
-        ("roadstead; hit; detail=rate_budget", image.digest())
-    );
-    assert_eq!(answer.header("age"), (TTL * 3).as_secs().to_string());
-    assert_eq!(gateway.upstream().counters().of(Kind::ManifestHead), 0);
-    for gauge in ["roadstead_upstream_rate_limit", "roadstead_upstream_rate_remaining"] {
-        assert!(gateway.counted(gauge, "group=\"default\",upstream=").await, "{gauge}");
+        gateway.clock.advance(TTL - Duration::from_mins(1));
+        gateway.get(&manifest("b", "cold")).await;
+        gateway.clock.advance(Duration::from_mins(1));
+        pulled(&gateway, "x", &image(4)).await;
     }
-
-    // The window of that budget ends.
-    gateway.clock.advance(Duration::from_secs(6 * 3600));
-    assert_eq!(
-        gateway.get(&manifest("a", "x")).await.header("cache-status"),
-        "roadstead; fwd=stale; fwd-status=200; detail=revalidated"
-    );
-}
-
-#[tokio::test]
-async fn an_exhausted_budget_extends_ttl_until_its_window_ends() {
-    let gateway = GatewayFixture::start().await;
-    pulled(&gateway, "x", &image(5)).await;
-    gateway.clock.advance(TTL * 6);
-    gateway.upstream().set_faults(left(0));
-    gateway.get(&manifest("b", "cold")).await;
-    gateway.clock.advance(Duration::from_secs(6 * 3600 - 1));
-    assert_eq!(gateway.get(&manifest("a", "x")).await.header("cache-status"), "roadstead; hit; detail=rate_budget");
-    gateway.clock.advance(Duration::from_secs(1));
-    assert_eq!(
-        gateway.get(&manifest("a", "x")).await.header("cache-status"),
-        "roadstead; fwd=stale; fwd-status=200; detail=revalidated"
-    );
 }
 
 #[tokio::test]

@@ -1,5 +1,5 @@
-//! Tags over time. Each test covers one state of a cached tag. Tags that expire soon are tested in `refresh_ahead`, tags that
-//! are not cached in `error_kinds`.
+//! Tags over time. Each test covers one state of a cached tag, with a TTL of a day. The default settings are tested in
+//! `origin`, and tags that are not cached in `error_kinds`.
 
 use std::time::Duration;
 
@@ -320,7 +320,7 @@ async fn a_failed_revalidation_is_not_repeated_for_each_pull() {
     for _ in 0..5 {
         assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
     }
-    assert_eq!(gateway.upstream().counters().of(Kind::ManifestHead), 3, "one request and its two repeats");
+    assert_eq!(gateway.upstream().counters().of(Kind::ManifestHead), 1);
 }
 
 #[tokio::test]
@@ -403,22 +403,4 @@ async fn revalidation_works_without_head_and_without_digest_headers() {
     gateway.upstream().set_faults([Fault::new(Effect::OmitDigest)]);
     assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
     assert_eq!(gateway.upstream().counters().of(Kind::ManifestGet), 3);
-}
-
-#[tokio::test]
-async fn a_deleted_tag_is_not_served_during_an_outage() {
-    let gateway =
-        GatewayFixture::with(vec![registry::Config::default()], |settings| settings[0].on_not_found = OnNotFound::Gone)
-            .await;
-    let image = Image::builder(61).layers(&[10]).build();
-    gateway.upstream().push("a", "x", &image);
-    gateway.get(&manifest("a", "x")).await;
-    gateway.tag_recorded("a", "x").await;
-    gateway.upstream().remove("a", "x");
-    gateway.clock.advance(Duration::from_secs(25 * 3600));
-    assert_eq!(gateway.get(&manifest("a", "x")).await.status.as_u16(), 404);
-    gateway.tag_recorded("a", "x").await;
-    gateway.clock.advance(Duration::from_secs(60));
-    gateway.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
-    assert_eq!(gateway.get(&manifest("a", "x")).await.status.as_u16(), 502);
 }

@@ -5,6 +5,6 @@ pub(crate) mod clocks;
 mod consistency;
 mod epochs;
 mod freshness;
-mod refresh_ahead;
-mod short_ttl;
+mod origin;
+mod revalidation;
 mod upstream_lookup;

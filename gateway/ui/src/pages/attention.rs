@@ -84,14 +84,19 @@ fn action(visit: &Visit, item: &AttentionItem) -> Option<Action> {
         | AttentionKind::StoreOfOtherCluster
         | AttentionKind::MixedVersions => ("View cluster", "/ui/cluster".to_owned()),
         AttentionKind::BackupOverdue => ("View backups", "/ui/settings/maintenance".to_owned()),
-        AttentionKind::CredentialsRefused | AttentionKind::UpstreamFailing | AttentionKind::PullLimitLow
+        AttentionKind::CredentialsRefused
+        | AttentionKind::UpstreamFailing
+        | AttentionKind::TagsUnconfirmed
+        | AttentionKind::PullLimitLow
             if subject.id.is_none() =>
         {
             ("View upstreams", upstream)
         }
         AttentionKind::CredentialsRefused if may_change => ("Replace the password", upstream),
         AttentionKind::UpstreamFailing if may_change => ("Test the connection", upstream),
-        AttentionKind::CredentialsRefused | AttentionKind::UpstreamFailing => ("View upstream", upstream),
+        AttentionKind::CredentialsRefused | AttentionKind::UpstreamFailing | AttentionKind::TagsUnconfirmed => {
+            ("View upstream", upstream)
+        }
         AttentionKind::PullLimitLow => ("View usage", format!("{upstream}#limit")),
         AttentionKind::WarmUpFailed => ("View failures", format!("/ui/registries/{}#warm", subject.id?)),
         // The item has a command only if the visitor may end the hold.

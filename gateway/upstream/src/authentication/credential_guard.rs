@@ -306,6 +306,14 @@ impl CredentialGuard {
         }
     }
 
+    /// Whether the upstream's last verdict on these credentials was to accept them.
+    pub(crate) fn is_accepted(&self, source: &SourceId) -> bool {
+        self.attempts.get(source).is_some_and(|attempts| {
+            let state = attempts.state.lock();
+            state.accepted.is_some() && state.refusal.is_none()
+        })
+    }
+
     /// Whether the credentials were accepted within `QUIET`, so that they are very likely still valid.
     pub(crate) fn has_just_accepted(&self, account: &UpstreamAccount) -> bool {
         let accepted = self.attempts.get_or_default(&account.source).state.lock().accepted;

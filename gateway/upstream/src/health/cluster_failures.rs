@@ -36,6 +36,15 @@ impl FailingSources {
     /// credentials share their failures, so a group could otherwise verify a guess of another group's password by
     /// watching for that group's failure.
     pub fn of(&self, upstream: &Upstream, includes: impl Fn(GroupId) -> bool) -> Option<SourceFailure> {
+        self.most_relevant(upstream, includes).filter(|failure| !failure.delays_revalidations)
+    }
+
+    /// Why the tags of an upstream that is not failing are served unconfirmed, if they are.
+    pub fn delay_of(&self, upstream: &Upstream, includes: impl Fn(GroupId) -> bool) -> Option<SourceFailure> {
+        self.most_relevant(upstream, includes).filter(|failure| failure.delays_revalidations)
+    }
+
+    fn most_relevant(&self, upstream: &Upstream, includes: impl Fn(GroupId) -> bool) -> Option<SourceFailure> {
         let source = upstream.source();
         let of_source = self.0.iter().filter(|status| status.source == source);
         let failures = of_source.filter_map(|status| {

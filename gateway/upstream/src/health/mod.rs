@@ -5,5 +5,6 @@ pub mod cluster_failures;
 mod last_failure;
 mod namespace_limits;
 pub(crate) mod rate_budget;
+mod revalidation_pace;
 pub mod source;
 pub(crate) mod subject;

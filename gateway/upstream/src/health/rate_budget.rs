@@ -1,17 +1,7 @@
-//! The rate limit that an upstream reports. As it runs out, cached tags stay valid for longer. This module does no I/O.
+//! The rate limit that an upstream reports. This module does no I/O.
 //!
 //! Docker Hub sends `ratelimit-limit: 100;w=3600`, `ratelimit-remaining: 20;w=3600` and `docker-ratelimit-source`
-//! with responses to GET and HEAD of manifests. Without these headers no limit is assumed: paid accounts have none. The
-//! graph shows the factor for a tag's TTL (vertical) against the remaining share of the limit (horizontal).
-//!
-//! ```text
-//!   TTL ×
-//!     until the window ends ─┤ (nothing left)
-//!                          4 ┤\
-//!                            │ \         a straight line
-//!                          1 ┤  \─────────────────────────
-//!                            0  25 %  of the budget is left
-//! ```
+//! with responses to GET and HEAD of manifests. Without these headers no limit is assumed: paid accounts have none.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -21,12 +11,9 @@ use roadstead_proto::limits;
 use roadstead_proto::metadata::fleet::RateReading;
 use roadstead_proto::time::Monotonic;
 
-/// Cached tags stay fresh for longer once less than this percentage of the rate limit is left. Of Docker Hub's 100
+/// Downloads that no client waits for stop once less than this percentage of the rate limit is left. Of Docker Hub's 100
 /// pulls an hour, that leaves 25 for images that are not cached.
 const BUDGET_LOW_PERCENT: u64 = 25;
-/// As the upstream's rate limit runs low, cached tags stay fresh for longer, by at most this factor: one day becomes
-/// four. Once the limit is used up, they instead stay fresh until its time window ends.
-const BUDGET_STRETCH_MAX: u32 = 4;
 
 /// An upstream's rate limit and what is left of it, from the `ratelimit-*` headers of a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -87,14 +74,7 @@ impl RateLimitStatus {
 
     /// Whether this reading of a rate limit replaces `other`. The newer reading wins, and in a tie the one with fewer
     /// requests left.
-    ///
-    /// If both say that no requests are left, `other` is kept for up to two time windows. Cached tags stay fresh until
-    /// the window ends, so they would never be revalidated if each new reading restarted it.
     pub fn supersedes(&self, other: &Self) -> bool {
-        if self.answer.remaining == 0 && other.answer.remaining == 0 && self.at < other.at.after(other.ttl * 2) {
-            return false;
-        }
-
         let rank = |reading: &Self| (reading.at, Reverse(reading.answer.remaining), reading.answer.limit, reading.ttl);
         rank(self) > rank(other)
     }
@@ -105,24 +85,6 @@ impl RateLimitStatus {
         self.is_valid(now)
             && (self.answer.remaining == 0
                 || u128::from(self.answer.remaining) * 100 < u128::from(limit) * u128::from(BUDGET_LOW_PERCENT))
-    }
-
-    /// How long a cached tag counts as fresh after the upstream confirmed it at `checked_at`. This is at least the
-    /// configured `ttl`, and longer if the rate limit is nearly used up. Once the limit's time window has ended,
-    /// it is just `ttl`.
-    pub fn stretched(&self, ttl: Duration, checked_at: Monotonic, now: Monotonic) -> Duration {
-        if !self.is_valid(now) {
-            return ttl;
-        }
-        if self.answer.remaining == 0 {
-            return ttl.max(self.until().since(checked_at));
-        }
-        let Some(limit) = self.answer.limit.filter(|limit| *limit > 0) else { return ttl };
-
-        let low = u128::from(limit) * u128::from(BUDGET_LOW_PERCENT);
-        let shortfall = low.saturating_sub(u128::from(self.answer.remaining) * 100);
-        let extension = ttl.as_millis() * u128::from(BUDGET_STRETCH_MAX - 1) * shortfall / low;
-        ttl.saturating_add(Duration::from_millis(u64::try_from(extension).unwrap_or(u64::MAX)))
     }
 }
 
@@ -199,36 +161,6 @@ mod tests {
         assert!(!reading(Some(100), 0).is_low(NOW.after(6 * HOUR)), "the window has ended");
     }
 
-    #[test]
-    fn the_window_of_a_used_up_budget_is_not_extended() {
-        let at = |remaining, at| RateLimitStatus { at, ..reading(Some(100), remaining) };
-        assert!(!at(0, NOW.after(HOUR)).supersedes(&at(0, NOW)), "another response says the same");
-        assert!(!at(0, NOW.after(7 * HOUR)).supersedes(&at(0, NOW)), "tags are checked now");
-        assert!(at(0, NOW.after(12 * HOUR)).supersedes(&at(0, NOW)), "it is used up again");
-        assert!(at(1, NOW.after(HOUR)).supersedes(&at(0, NOW)) && at(0, NOW.after(HOUR)).supersedes(&at(1, NOW)));
-    }
-
-    #[test]
-    fn ttl_stretches_as_the_budget_shrinks() {
-        for (limit, remaining, hours) in [
-            (Some(100), 100, 1.0),
-            (Some(100), 25, 1.0),
-            (Some(100), 20, 1.6),
-            (Some(100), 5, 3.4),
-            (Some(1_000_000), 1, 4.0),
-            // Nothing is left: the TTL lasts until the window ends, six hours after the reading.
-            (Some(100), 0, 6.0),
-            (None, 0, 6.0),
-            (None, 5, 1.0),
-            (Some(0), 5, 1.0),
-        ] {
-            let stretched = reading(limit, remaining).stretched(HOUR, NOW, NOW).as_secs_f64() / 3600.0;
-            assert!((stretched - hours).abs() < 0.001, "{remaining} of {limit:?}: {stretched}");
-        }
-        let old = NOW.after(6 * HOUR);
-        assert_eq!(reading(Some(100), 0).stretched(HOUR, NOW, old), HOUR, "the window has ended");
-    }
-
     proptest! {
         #[test]
         fn never_panics(text in "[ -~]{0,40}") {
@@ -238,15 +170,6 @@ mod tests {
                 map.insert("ratelimit-limit", value);
             }
             let _ = RateLimitStatus::from_headers(&map, NOW);
-        }
-
-        #[test]
-        fn never_shorter_and_never_longer_with_more_left(limit in any::<u64>(), left in any::<u64>(), more in any::<u64>(), ttl in 0u64..10_000_000) {
-            let ttl = Duration::from_secs(ttl);
-            let at = |remaining: u64| reading(Some(limit), remaining.max(1)).stretched(ttl, NOW, NOW);
-            prop_assert!(at(left) >= ttl);
-            prop_assert!(at(left) <= ttl * BUDGET_STRETCH_MAX);
-            prop_assert!(at(left.saturating_add(more)) <= at(left));
         }
     }
 }

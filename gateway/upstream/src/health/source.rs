@@ -38,6 +38,7 @@ use super::circuit_breaker::{
 use super::last_failure::LastFailure;
 use super::namespace_limits::{Admission, Evidence, NamespaceLimits};
 use super::rate_budget::RateLimitStatus;
+use super::revalidation_pace::RevalidationPace;
 use super::subject::{Subject, namespace_of};
 use crate::error::{LimitScope, Result, UpstreamAnswer, UpstreamFault};
 use crate::metrics::UpstreamMetrics;
@@ -94,6 +95,7 @@ struct SourceHealth {
     blobs: CircuitBreaker,
     manifests: CircuitBreaker,
     namespaces: BTreeMap<RequestKind, NamespaceLimits>,
+    revalidations: RevalidationPace,
     last_failure: LastFailure,
     request_ended: Arc<Notify>,
 }
@@ -177,6 +179,9 @@ impl CircuitBreakers {
             && let Some(fault) = locked.namespaces(subject.kind).refusal(namespace, now)
         {
             return Err(fault);
+        }
+        if subject.kind == RequestKind::Revalidation {
+            locked.revalidations.admit(now)?;
         }
 
         let breaker = locked.breaker(circuit);
@@ -289,7 +294,7 @@ impl CircuitBreakers {
             warn!(
                 upstream = %view.label, limit = ?reading.answer.limit, window = ?reading.ttl,
                 counted_as = reading.answer.identity.as_deref().unwrap_or_default(),
-                "an upstream's rate budget is used up: cached tags stay fresh until the rate limit resets"
+                "an upstream's rate budget is used up: images that are not cached fail until the rate limit resets"
             );
         }
 
@@ -424,16 +429,35 @@ impl CircuitBreakers {
         health.lock().budget.clone()
     }
 
-    /// How long a cached tag stays fresh after `checked_at`. This is `ttl`, extended if the upstream's rate limit
-    /// is nearly used up.
-    pub(crate) fn stretched(
-        &self,
-        view: &UpstreamView,
-        ttl: Duration,
-        checked_at: Monotonic,
-        now: Monotonic,
-    ) -> Duration {
-        self.rate_budget(view).map_or(ttl, |reading| reading.stretched(ttl, checked_at, now))
+    /// Records that a revalidation has been waiting for too long, or that one was answered in time.
+    pub(crate) fn record_latency(&self, view: &UpstreamView, is_late: bool, now: Monotonic) {
+        let health = self.sources.get_or_default(&key(view));
+        let pace = &mut health.lock().revalidations;
+        let was_slow = pace.is_slow(now);
+        if is_late {
+            pace.record_late(now)
+        } else {
+            pace.record_prompt()
+        }
+
+        match (was_slow, pace.is_slow(now)) {
+            (false, true) => warn!(upstream = %view.label, "the upstream is slow: cached tags are served unconfirmed"),
+            (true, false) => info!(upstream = %view.label, "the upstream responds in time again"),
+            _ => {}
+        }
+    }
+
+    pub(crate) fn is_slow(&self, view: &UpstreamView, now: Monotonic) -> bool {
+        self.sources.get(&key(view)).is_some_and(|health| health.lock().revalidations.is_slow(now))
+    }
+
+    /// The upstream accounts whose tags are being served unconfirmed, each with the time and the reason.
+    pub(crate) fn delays(&self, now: Monotonic) -> impl Iterator<Item = (GroupId, SourceId, Monotonic, &'static str)> {
+        self.sources.iter().filter_map(move |entry| {
+            let ((group, source), health) = &*entry;
+            let (at, reason) = health.lock().revalidations.delay(now)?;
+            Some((*group, source.clone(), at, reason))
+        })
     }
 }
 
@@ -454,10 +478,26 @@ impl RequestGuard {
             }
             _ => Evidence::Inconclusive,
         };
-        let result = match answer {
+        let mut result = match answer {
             Err(fault) if counts_as_failure(fault) => RequestResult::Fault(fault.clone()),
             _ => RequestResult::Answered,
         };
+
+        if self.subject.kind == RequestKind::Revalidation {
+            let pace = &mut self.health.lock().revalidations;
+            match (answer, &evidence) {
+                (Ok(_), _) => pace.record_answer(now),
+                (_, Evidence::Refused(fault)) if self.admission != Admission::Trial => {
+                    pace.record_refusal(namespace_of(&self.subject.repository), fault, now);
+                }
+                // Revalidations are many and are not repeated. At an upstream that fails now and then, five failures in
+                // a row would soon occur by chance, and pause the pulls that a repeat would have saved.
+                (Err(UpstreamFault::Status { .. }), _) if pace.has_just_answered(now) => {
+                    result = RequestResult::Abandoned
+                }
+                _ => {}
+            }
+        }
         self.end(result, evidence, now);
     }
 

@@ -76,10 +76,11 @@ impl CircuitBreakers {
         guard.finish::<()>(&Err(general_limit(retry_after)), now);
     }
 
-    /// The effective TTL of a tag with one hour, and the remaining waits for manifests and for blobs.
-    fn effects(&self, now: Monotonic) -> (Duration, Option<Duration>, Option<Duration>) {
+    /// What is left of the rate limit, and the remaining waits for manifests and for blobs.
+    fn effects(&self, now: Monotonic) -> (Option<u64>, Option<Duration>, Option<Duration>) {
         let waits = |circuit| self.refusal(&view(), circuit, &repository(), now).and_then(|fault| fault.retry_after());
-        (self.stretched(&view(), HOUR, now, now), waits(Circuit::Manifests), waits(Circuit::Blobs))
+        let budget = self.rate_budget(&view()).filter(|budget| budget.is_valid(now));
+        (budget.map(|budget| budget.answer.remaining), waits(Circuit::Manifests), waits(Circuit::Blobs))
     }
 }
 
@@ -90,8 +91,7 @@ fn a_gateway_applies_the_rate_budget_and_the_wait_that_another_one_reports() {
     one.record_rate_budget(&view(), &headers(0, "203.0.113.7"), NOW);
     one.receive_429(60, at(1));
     other.apply(&one.report(at(10)), at(10), at(10));
-    let until_the_window_ends = 6 * HOUR - Duration::from_secs(10);
-    assert_eq!(other.effects(at(10)), (until_the_window_ends, Some(Duration::from_secs(51) + STAGGER), None));
+    assert_eq!(other.effects(at(10)), (Some(0), Some(Duration::from_secs(51) + STAGGER), None));
     assert!(
         other.refusal(&view(), Circuit::Manifests, &repository(), at(63)).is_some(),
         "the gateway that received the 429 probes first"
@@ -103,21 +103,16 @@ fn a_gateway_applies_the_rate_budget_and_the_wait_that_another_one_reports() {
 #[test]
 fn only_a_newer_reading_replaces_the_current_one() {
     let breakers = breakers();
-    let stretched_at = |remaining| {
-        RateLimitStatus::from_reading(&rate_status(remaining, 0).rate.unwrap(), None, NOW)
-            .unwrap()
-            .stretched(HOUR, NOW, NOW)
-    };
     breakers.apply(&[rate_status(20, 60)], NOW, NOW);
-    assert_eq!(breakers.effects(NOW).0, stretched_at(20));
+    assert_eq!(breakers.effects(NOW).0, Some(20));
     breakers.apply(&[rate_status(10, 61)], NOW, NOW);
-    assert_eq!(breakers.effects(NOW).0, stretched_at(20), "older");
+    assert_eq!(breakers.effects(NOW).0, Some(20), "older");
     breakers.apply(&[rate_status(5, 59)], NOW, NOW);
-    assert_eq!(breakers.effects(NOW).0, stretched_at(5), "newer");
+    assert_eq!(breakers.effects(NOW).0, Some(5), "newer");
     breakers.apply(&[rate_status(0, 6 * 3600)], NOW, NOW);
-    assert_eq!(breakers.effects(NOW).0, stretched_at(5), "from a window that has ended");
+    assert_eq!(breakers.effects(NOW).0, Some(5), "from a window that has ended");
     breakers.record_rate_budget(&view(), &headers(20, "203.0.113.7"), NOW);
-    assert_eq!(breakers.effects(NOW).0, stretched_at(20), "from a response to this gateway");
+    assert_eq!(breakers.effects(NOW).0, Some(20), "from a response to this gateway");
 }
 
 #[test]
@@ -127,9 +122,9 @@ fn reports_of_gateways_that_are_counted_separately_are_ignored() {
     let foreign = SourceStatus { counted: Some("203.0.113.8".into()), ..rate_status(0, 0) };
     let wait = SourceStatus { counted: Some("203.0.113.8".into()), ..wait_status(60) };
     breakers.apply(&[foreign.clone(), wait], at(1), at(1));
-    assert_eq!(breakers.effects(at(1)), (HOUR, None, None));
+    assert_eq!(breakers.effects(at(1)), (Some(100), None, None));
     breakers.apply(&[SourceStatus { counted: Some("203.0.113.7".into()), ..foreign }], at(1), at(1));
-    assert_ne!(breakers.effects(at(1)).0, HOUR);
+    assert_eq!(breakers.effects(at(1)).0, Some(0));
 }
 
 #[test]

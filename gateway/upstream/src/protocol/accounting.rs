@@ -122,7 +122,7 @@ fn request_counts(kind: RequestKind, fault: Option<&UpstreamFault>, waited: Dura
         Some(UpstreamFault::Paused { .. }) => Counts { paused_requests: 1, ..Counts::default() },
         None | Some(UpstreamFault::Denied(_) | UpstreamFault::Full(_)) => sent,
         Some(_) if kind.purpose() == Purpose::Probe => sent,
-        Some(fault) if kind == RequestKind::ManifestHead && is_head_inconclusive(fault) => sent,
+        Some(fault) if kind.is_manifest_head() && is_head_inconclusive(fault) => sent,
         Some(_) => Counts { upstream_faults: 1, ..sent },
     }
 }

@@ -160,11 +160,23 @@ impl StatusResponse {
             _ if self.body.is_page => Err(self.fault()),
             _ if self.is_impossible_name() => Ok(self.miss(MissKind::NotFound)),
             (StatusCode::UNAUTHORIZED, Some(_)) => Ok(self.miss(MissKind::Denied)),
-            (StatusCode::NOT_FOUND, _) if self.retry_after.is_none() => Ok(self.miss(MissKind::NotFound)),
+            (status, _) if is_missing(status) && self.retry_after.is_none() => Ok(self.miss(MissKind::NotFound)),
             (StatusCode::FORBIDDEN, _) if signed_in && self.has_code(&DENIED) => Ok(self.miss(MissKind::Forbidden)),
             _ if self.may_refuse_password() && self.has_code(&DENIED) => Ok(self.miss(MissKind::Denied)),
             _ => Err(self.fault()),
         }
+    }
+
+    /// The miss of this kind, if the response to a HEAD request looks like the one that the upstream has explained before.
+    pub(crate) fn as_repeated(&self, kind: MissKind) -> Option<UpstreamMiss> {
+        let is_same = match kind {
+            MissKind::NotFound => is_missing(self.status) && self.retry_after.is_none(),
+            MissKind::Forbidden => self.status == StatusCode::FORBIDDEN,
+            MissKind::Denied | MissKind::TokenDenied => {
+                self.may_refuse_password() && !self.challenge.as_ref().is_some_and(Challenge::is_invalid_token)
+            }
+        };
+        (is_same && !self.body.is_page).then(|| self.miss(kind))
     }
 
     /// Classifies the error response of a token endpoint as "not found or no access" (`Ok`) or as a failure (`Err`).
@@ -199,7 +211,7 @@ impl StatusResponse {
     /// caller must confirm with a request for `/v2/` that the registry is up.
     pub(crate) fn is_from_registry(&self) -> bool {
         match self.status {
-            StatusCode::NOT_FOUND => !self.body.is_page && (self.has_api_version || self.has_code(&UNKNOWN)),
+            status if is_missing(status) => !self.body.is_page && (self.has_api_version || self.has_code(&UNKNOWN)),
             status => self.is_impossible_name() || (status == StatusCode::UNAUTHORIZED && self.challenge.is_some()),
         }
     }
@@ -283,8 +295,12 @@ pub(crate) fn web_page() -> UpstreamFault {
 /// Whether the status may mean that access is denied. This includes 404, because some registries hide private content
 /// from anonymous clients.
 pub(crate) fn is_refusal(status: StatusCode) -> bool {
-    matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN | StatusCode::NOT_FOUND)
-        || is_policy_denial(status)
+    matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) || is_missing(status) || is_policy_denial(status)
+}
+
+/// Whether the status says that the content does not exist.
+pub(crate) fn is_missing(status: StatusCode) -> bool {
+    matches!(status, StatusCode::NOT_FOUND | StatusCode::GONE)
 }
 
 /// Whether a status denies the content with a reason: a policy or a legal demand.

@@ -17,7 +17,7 @@ use roadstead_proto::offload::offload;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::manifest_requests::{self, FetchedManifest};
+use super::manifest_requests::{self, FetchedManifest, Known, KnownMiss};
 use super::referrers_index;
 use super::send::UpstreamRequest;
 use super::tag_list_filter::TagListFilter;
@@ -145,18 +145,26 @@ fn tag_page_filter(unfiltered_bytes: &mut u64) -> impl FnMut(Bytes) -> Result<By
     }
 }
 
+/// What an upstream answered when it was last asked for the referrers of a manifest.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LastReferrers {
+    Unknown,
+    Listed,
+    Missing,
+}
+
 /// Fetches the referrers of a manifest as one image index, from the referrers API or else from the fallback tag.
 /// Returns `NotHere` if there are none.
 ///
 /// A 401, a 403 or an HTML page from the referrers API normally counts as "API not supported". If the upstream has
-/// listed referrers before (`has_listed`), it is more likely a temporary failure. It is then returned as an error
+/// listed referrers before, it is more likely a temporary failure. It is then returned as an error
 /// unless the fallback tag exists, so that the earlier list is kept.
 pub async fn referrers(
     client: &UpstreamClient,
     view: &UpstreamView,
     repository: &RepositoryName,
     subject: &Digest,
-    has_listed: bool,
+    last: LastReferrers,
     deadline: &Deadline,
 ) -> Result<UpstreamAnswer<FetchedManifest>> {
     let (mut pages, api_fault) = match referrers_by_api(client, view, repository, subject, deadline).await {
@@ -167,10 +175,22 @@ pub async fn referrers(
 
     if pages.is_empty() {
         let tag = Reference::Tag(Tag::referrers_fallback(subject));
+        // Docker asks for referrers in every pull, and a registry may count a GET as a pull even if it ends in 404.
+        if last == LastReferrers::Missing {
+            let miss = Some(KnownMiss { kind: MissKind::NotFound, needs_new_token: false });
+            let known = Known { has_fallback: true, miss };
+            let head = manifest_requests::head_again(client, view, repository, &tag, known, deadline).await?;
+            if let UpstreamAnswer::NotHere(miss) = head {
+                return Ok(UpstreamAnswer::NotHere(miss));
+            }
+        }
+
         match manifest_requests::get(client, view, repository, &tag, Purpose::Optional, deadline).await? {
             UpstreamAnswer::Here(index) => pages.push(index.bytes),
             UpstreamAnswer::NotHere(miss) => {
-                if has_listed && let Some(fault) = api_fault {
+                if last == LastReferrers::Listed
+                    && let Some(fault) = api_fault
+                {
                     return Err(fault);
                 }
                 return Ok(UpstreamAnswer::NotHere(miss));

@@ -11,6 +11,7 @@ use roadstead_proto::image::media_type::{MANIFEST_ACCEPT, MediaType};
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::limits;
 
+pub use super::send::KnownMiss;
 use super::send::UpstreamRequest;
 use crate::client::UpstreamClient;
 use crate::error::{Result, UpstreamAnswer, UpstreamDenial, UpstreamFault, UpstreamMiss};
@@ -44,6 +45,15 @@ pub struct ManifestHead {
     pub digest: Option<Digest>,
     /// The upstream's `ETag`.
     pub etag: Option<String>,
+}
+
+/// What the gateway already knows about the manifest that it sends a HEAD request for.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Known {
+    /// Whether the pull can be answered from the cache if the request fails. The request is then not repeated, and is
+    /// left out if the upstream limits its rate.
+    pub has_fallback: bool,
+    pub miss: Option<KnownMiss>,
 }
 
 /// Fetches a manifest, reads it to its end and hashes it. If the body breaks off, the manifest is requested once more,
@@ -145,7 +155,21 @@ pub async fn head(
     reference: &Reference,
     deadline: &Deadline,
 ) -> Result<UpstreamAnswer<ManifestHead>> {
-    let request = build_request(RequestKind::ManifestHead, Purpose::Pull, repository, reference, deadline);
+    head_again(client, view, repository, reference, Known::default(), deadline).await
+}
+
+/// Sends a HEAD request for a manifest that the upstream has been asked for before.
+pub async fn head_again(
+    client: &UpstreamClient,
+    view: &UpstreamView,
+    repository: &RepositoryName,
+    reference: &Reference,
+    known: Known,
+    deadline: &Deadline,
+) -> Result<UpstreamAnswer<ManifestHead>> {
+    let kind = if known.has_fallback { RequestKind::Revalidation } else { RequestKind::ManifestHead };
+    let mut request = build_request(kind, Purpose::Pull, repository, reference, deadline);
+    request.known_miss = known.miss;
     match request.send(client, view).await {
         Ok(UpstreamAnswer::Here(response)) => {
             let digest = header(&response.headers, &DOCKER_CONTENT_DIGEST).and_then(|text| text.parse().ok());

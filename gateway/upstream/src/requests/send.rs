@@ -36,7 +36,7 @@ use crate::protocol::deadline::slow_proxy_wait::SlowProxyWait;
 use crate::protocol::error_context::host_of;
 use crate::protocol::redirect_url::{self, RedirectChain, is_redirect};
 use crate::protocol::response_body::TrackedBody;
-use crate::protocol::status::{Responder, StatusResponse, check_content, is_broken_link, web_page};
+use crate::protocol::status::{Responder, StatusResponse, check_content, is_broken_link, is_missing, web_page};
 use crate::request_kind::{Purpose, RequestKind};
 
 /// How long a blob request without a response keeps its slot in the limit on concurrent sign-ins. This short time
@@ -49,6 +49,15 @@ type RequestResult = Result<UpstreamAnswer<HttpResponse>>;
 pub struct FinalHop {
     pub(super) chain: RedirectChain,
     pub(super) authorization: Option<Authorization>,
+}
+
+/// An upstream's earlier answer that it does not deliver a tag. If it gives the same answer to a HEAD request, that is
+/// believed without a GET.
+#[derive(Debug, Clone, Copy)]
+pub struct KnownMiss {
+    pub kind: MissKind,
+    /// Whether it is believed only for a new token. A cached one lacks the permissions that were granted since.
+    pub needs_new_token: bool,
 }
 
 pub(super) struct UpstreamRequest<'a> {
@@ -72,6 +81,9 @@ pub(super) struct UpstreamRequest<'a> {
     pub(super) is_redirected: AtomicBool,
     /// Set if a 429 would come from a known rate limit. It then does not make ranges and prefetches give way.
     expects_limit: AtomicBool,
+    pub(super) known_miss: Option<KnownMiss>,
+    /// Set once a revalidation has been counted as late.
+    is_late: AtomicBool,
 }
 
 impl<'a> UpstreamRequest<'a> {
@@ -91,6 +103,8 @@ impl<'a> UpstreamRequest<'a> {
             final_hop: OnceLock::new(),
             is_redirected: AtomicBool::new(false),
             expects_limit: AtomicBool::new(false),
+            known_miss: None,
+            is_late: AtomicBool::new(false),
         }
     }
 
@@ -157,7 +171,9 @@ impl<'a> UpstreamRequest<'a> {
             // A download that resumes has its own retries.
             let may_repeat = breaker_guard.expects_success && attempt == Attempt::First;
             let exchange = async {
-                if may_repeat {
+                if self.kind == RequestKind::Revalidation {
+                    self.revalidate(client, view).await
+                } else if may_repeat {
                     self.exchange_with_repeats(client, view).await
                 } else {
                     self.exchange(client, view).await
@@ -237,6 +253,35 @@ impl<'a> UpstreamRequest<'a> {
         );
     }
 
+    /// Sends the request once, and records whether a pull could wait for the answer.
+    async fn revalidate(&self, client: &UpstreamClient, view: &UpstreamView) -> RequestResult {
+        let answer = self.late_after(client.stale_timeout, client, view, Box::pin(self.exchange(client, view))).await;
+        if answer.is_ok() && !self.is_late.load(Ordering::Relaxed) {
+            let is_late = false;
+            client.breakers.record_latency(view, is_late, client.clock.monotonic());
+        }
+        answer
+    }
+
+    /// Runs `work` to its end. If that takes longer than `limit`, the request counts as late from then on.
+    async fn late_after<T>(
+        &self,
+        limit: Duration,
+        client: &UpstreamClient,
+        view: &UpstreamView,
+        mut work: BoxFuture<'_, T>,
+    ) -> T {
+        if let Ok(result) = tokio::time::timeout(limit, &mut work).await {
+            return result;
+        }
+
+        let is_late = true;
+        if !self.is_late.swap(is_late, Ordering::Relaxed) {
+            client.breakers.record_latency(view, is_late, client.clock.monotonic());
+        }
+        work.await
+    }
+
     /// Sends the request, and [repeats](super::repeats) it after a refusal that may be over in a moment.
     async fn exchange_with_repeats(&self, client: &UpstreamClient, view: &UpstreamView) -> RequestResult {
         let used_before = self.deadline.used();
@@ -288,7 +333,7 @@ impl<'a> UpstreamRequest<'a> {
         let sign_in = SignIn { client, view, repository, deadline: self.deadline };
         let authorization = sign_in.by_last_challenge().await?;
 
-        let is_head = matches!(self.kind, RequestKind::ManifestHead | RequestKind::BlobHead);
+        let is_head = self.kind.is_manifest_head() || self.is_head_probe();
         let mut next = NextRequest {
             original: self,
             authorization,
@@ -395,6 +440,11 @@ impl NextRequest<'_> {
     async fn send_hop(&self, hop: Hop<'_>, deadline: &Deadline) -> Result<HttpResponse> {
         let SignIn { client, view, .. } = self.sign_in;
         let authorization = self.authorization.as_ref();
+        if self.original.kind == RequestKind::Revalidation {
+            // A new image needs a second round trip within the same wait.
+            let sent = Box::pin(client.send_once(view, hop, authorization, deadline));
+            return self.original.late_after(client.stale_timeout / 2, client, view, sent).await;
+        }
         if self.original.expects_limit.load(Ordering::Relaxed) {
             return client.send_once(view, hop, authorization, deadline).await;
         }
@@ -468,6 +518,18 @@ impl NextRequest<'_> {
         self.sign_ins = 0;
     }
 
+    /// The upstream's earlier answer, if `response` repeats it and there is no reason to doubt it.
+    fn repeated_miss(&self, response: &StatusResponse) -> Option<UpstreamMiss> {
+        let known = self.original.known_miss?;
+        let is_reliable = match &self.authorization {
+            // A wrong password has to be noticed. Registries that hide private images answer it with 404.
+            Some(sent) if sent.is_password() => !response.may_refuse_password() && !sent.answers.is_hidden,
+            Some(token) => token.cached_at.is_none() || !known.needs_new_token,
+            None => response.challenge.is_none() && !self.sign_in.view.upstream.settings.has_account(),
+        };
+        if is_reliable { response.as_repeated(known.kind) } else { None }
+    }
+
     /// Handles an error response or an authentication challenge. Returns `None` if the request has to be sent again,
     /// for example with a token or as a GET.
     async fn handle_refusal(
@@ -490,6 +552,13 @@ impl NextRequest<'_> {
         let may_be_password = self.sends_password() && response.may_refuse_password();
         if self.original.is_head_probe() && !may_be_password && (sent.is_some() || response.challenge.is_none()) {
             return Ok(Some(UpstreamMiss::NOT_FOUND));
+        }
+
+        if let Some(miss) = self.repeated_miss(&response) {
+            if self.sends_password() {
+                client.guard.record_accepted(&self.account);
+            }
+            return Ok(Some(miss));
         }
 
         // The token was obtained with a remembered challenge, and the registry may have switched to Basic
@@ -531,7 +600,7 @@ impl NextRequest<'_> {
 
         // Like docker, repeat a HEAD as GET before the content counts as missing. Some proxies fetch uncached content
         // only for a GET.
-        let is_404 = response.status == StatusCode::NOT_FOUND;
+        let is_404 = is_missing(response.status);
         let is_unexplained_401 = response.status == StatusCode::UNAUTHORIZED && !self.sends_password();
         if self.method == Method::HEAD && (is_404 || is_unexplained_401) {
             self.method = Method::GET;

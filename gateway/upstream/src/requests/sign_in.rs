@@ -17,10 +17,10 @@ use crate::error::{Result, UpstreamAnswer, UpstreamFault, UpstreamMiss};
 use crate::protocol::challenge::{Challenge, SentChallenge};
 use crate::protocol::deadline::Deadline;
 use crate::protocol::redirect_url::{RedirectChain, is_redirect};
-use crate::protocol::status::{Responder, StatusResponse, is_refusal};
+use crate::protocol::status::{Responder, StatusResponse, is_missing, is_refusal};
 
-/// How long the challenge of a repository is remembered, unless answering it fails. This is longer than a cached tag
-/// normally stays fresh, so that revalidating the tag needs no extra round trip for a 401.
+/// How long the challenge of a repository is remembered, unless answering it fails. This is longer than the time between
+/// most pulls of a tag, so that revalidating the tag needs no extra round trip for a 401.
 const CHALLENGE_TTL: Duration = Duration::from_hours(7 * 24);
 
 pub(crate) struct SignIn<'a> {
@@ -173,7 +173,7 @@ impl SignIn<'_> {
     fn is_outdated(&self, token: &Authorization, status: StatusCode) -> bool {
         token.cached_at.is_some_and(|at| match status {
             // A 404 usually means that the image does not exist, so a new token is not fetched for every 404.
-            StatusCode::NOT_FOUND => {
+            _ if is_missing(status) => {
                 token.answers.is_hidden
                     || self.client.clock.monotonic().since(at) >= self.view.upstream.settings.not_here_ttl()
             }

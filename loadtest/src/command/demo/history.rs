@@ -11,7 +11,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use roadstead_metadata::GrpcMeta;
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
-use roadstead_proto::limits::{HALF_HOURS_KEPT_DAYS, TAG_TTL_DEFAULT};
+use roadstead_proto::limits::{GITLAB_TAG_TTL, HALF_HOURS_KEPT_DAYS};
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::records::statistics::{Counts, Series, StatisticsRow, account_label};
@@ -30,7 +30,7 @@ const PULLS_PER_HOUR_AT_PEAK: f64 = 1500.0;
 const DAILY_WEIGHT: f64 = 0.5;
 /// The bandwidth of a download from an upstream.
 const BYTES_PER_SECOND: u64 = 25_000_000;
-const TTL_HOURS: u64 = TAG_TTL_DEFAULT.as_secs() / 3600;
+const TTL_HOURS: u64 = GITLAB_TAG_TTL.as_secs() / 3600;
 /// The probability that a revalidation finds a new image.
 const REBUILT_PROBABILITY: f64 = 0.15;
 /// The fleet is in the time zone that has this hour when the demo starts, so that the demo begins in working hours.

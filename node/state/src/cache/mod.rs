@@ -8,6 +8,7 @@ pub(crate) mod last_used;
 pub(crate) mod protection;
 pub(crate) mod quota;
 pub(crate) mod references;
+pub(crate) mod rejections;
 pub(crate) mod removal;
 pub(crate) mod retention;
 pub(crate) mod tags;

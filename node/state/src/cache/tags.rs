@@ -41,7 +41,7 @@ pub(super) fn record_tag(
             }
 
             if let Some(tag_entry) = current {
-                let since = tag_entry.start_of_grace(now, upstream.settings.ttl, *forbidden);
+                let since = tag_entry.start_of_grace(now, &upstream.settings, *forbidden);
                 mark_gone(context, entry, tag, tag_entry, since)?;
             } else if tag.subject().is_some() {
                 MISSING_SIGNATURES.put(context.rows, key, &TagEntry::missing(upstream.epoch))?;

@@ -272,6 +272,9 @@ tables! {
 
     /// For a manifest with more tags than one command reads, the last tag that eviction has found not to protect it.
     PROTECTION_CURSORS: Table<(RegionId, Digest, EntryRef), Empty> = (60, ProtectionCursors, "protection cursors");
+
+    /// When an upstream first denied access to a repository or, under an empty name, first rejected its password.
+    REJECTIONS: Table<(UpstreamId, String), LastUse> = (61, Rejections, "rejections");
 }
 
 /// The runs that wait for their due time. They share the table of [`CHECK_QUEUE`], in lanes of their own.

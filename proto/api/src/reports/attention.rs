@@ -109,6 +109,8 @@ names! {
         CredentialsRefused = "credentials_refused",
         /// The last request to an upstream, or the last renewal of its password, has failed.
         UpstreamFailing = "upstream_failing",
+        /// An upstream is too slow or too limited to confirm every tag, so some are served without asking it.
+        TagsUnconfirmed = "tags_unconfirmed",
         /// An upstream's rate limit is nearly used up.
         PullLimitLow = "pull_limit_low",
         /// The last scheduled warm-up of a registry could not download all images.
@@ -166,6 +168,7 @@ impl AttentionKind {
             Self::NodeUnhealthy
             | Self::VoterNotConfigured
             | Self::MixedVersions
+            | Self::TagsUnconfirmed
             | Self::PullLimitLow
             | Self::WarmUpFailed
             | Self::RecentRecall

@@ -188,8 +188,8 @@ pub struct ManifestDownloads {
     pub upstream_id: Option<u64>,
     /// The group of the registry; null for the sum of all other groups that share the upstream.
     pub group_id: Option<u64>,
-    /// Who caused the downloads: `token:ci`, `job:group/project`, `anonymous`, or `background` for warm-ups and
-    /// refreshes. Null for other groups, and if too many were active on one day to record each separately.
+    /// Who caused the downloads: `token:ci`, `job:group/project`, `anonymous`, or `background` for downloads that
+    /// no client waited for. Null for other groups, and if too many were active on one day to record each separately.
     pub who: Option<String>,
     /// Manifests that the upstream sent, not counting indexes.
     pub manifest_downloads: u64,

@@ -1,4 +1,4 @@
-//! The defaults of a new upstream that depend on its other settings.
+//! The defaults that only a new upstream gets. A change that omits one of these settings keeps its stored value.
 //!
 //! The server chooses them once, when the v1 API or its own configuration creates the upstream. Clients send only what
 //! the user gave, so the same input creates the same upstream everywhere. The GitLab-compatible API does not use these
@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use roadstead_proto::configuration::token::Role;
-use roadstead_proto::configuration::upstream::{AuthMethod, UpstreamSettings, is_public_or_cloud};
+use roadstead_proto::configuration::upstream::{AuthMethod, OnNotFound, UpstreamSettings, is_public_or_cloud};
 use roadstead_proto::limits;
 
 use super::{KNOWN_REGISTRIES, KnownRegistry, UpstreamSpec};
@@ -21,13 +21,14 @@ const ECR_USERNAME: &str = "AWS";
 pub struct UpstreamDefaults {
     pub auth: AuthMethod,
     pub ttl: Duration,
+    pub on_not_found: OnNotFound,
     pub host_only: bool,
     pub hardened: bool,
 }
 
 impl UpstreamDefaults {
     /// The names of these settings in the API.
-    pub(super) const FIELDS: &[&str] = &["auth", "ttl_seconds", "host_only", "hardened"];
+    pub(super) const FIELDS: &[&str] = &["auth", "ttl_seconds", "on_not_found", "host_only", "hardened"];
 
     /// The defaults for the upstream that a caller with the role `by` creates from `spec`.
     ///
@@ -39,7 +40,8 @@ impl UpstreamDefaults {
 
         Ok(Self {
             auth: auth(&given, username, by),
-            ttl: ttl(&given),
+            ttl: limits::TAG_TTL_DEFAULT,
+            on_not_found: OnNotFound::Gone,
             // Strangers can register names at a public registry, so it is kept out of the search in order.
             host_only: !given.is_docker_hub() && given.namespaces().any(|host| is_public_or_cloud(&host)),
             hardened: KNOWN_REGISTRIES.iter().any(|known| known.hardened && known.is_at(&given.url)),
@@ -58,6 +60,7 @@ impl UpstreamSpec {
         self.host_only.get_or_insert(defaults.host_only);
         self.hardened.get_or_insert(defaults.hardened);
         self.ttl_seconds.get_or_insert(defaults.ttl.as_secs().cast_signed());
+        self.on_not_found.get_or_insert(defaults.on_not_found.into());
         self
     }
 }
@@ -81,15 +84,6 @@ fn auth(given: &UpstreamSettings, username: Option<&str>, by: Role) -> AuthMetho
     // Without stored keys, the gateway would sign in with its own identity, which only an admin may hand out.
     let is_permitted = username.is_some() || by == Role::Admin;
     if suits_cloud && is_permitted { cloud } else { AuthMethod::Password }
-}
-
-/// The company pushes to the names that an upstream owns, unless that upstream only mirrors another registry.
-fn ttl(given: &UpstreamSettings) -> Duration {
-    let is_mirror = given
-        .stands_for
-        .as_ref()
-        .is_some_and(|mirrored| given.url.namespace().is_none_or(|own| !own.is_same_registry(mirrored)));
-    if given.owns.patterns().is_empty() || is_mirror { limits::TAG_TTL_DEFAULT } else { limits::OWNED_TAG_TTL_DEFAULT }
 }
 
 #[cfg(test)]
@@ -135,19 +129,15 @@ mod tests {
     }
 
     #[test]
-    fn owned_names_are_fresh_for_a_second_unless_they_are_mirrored_or_a_ttl_is_given() {
-        for (fields, seconds) in [
-            (json!({}), 86_400),
-            (json!({ "owns": [] }), 86_400),
-            (json!({ "owns": ["acme/**"] }), 1),
-            (json!({ "owns": ["acme/**"], "stands_for": "" }), 1),
-            (json!({ "owns": ["acme/**"], "stands_for": "registry.example" }), 1),
-            (json!({ "owns": ["acme/**"], "stands_for": "docker.io" }), 86_400),
-            (json!({ "owns": ["acme/**"], "ttl_seconds": 86_400 }), 86_400),
-            (json!({ "owns": ["acme/**"], "ttl_seconds": 0 }), 0),
-            (json!({ "owns": ["acme/**"], "ttl_seconds": 86_400 }), 86_400),
+    fn a_new_upstream_follows_its_origin_unless_it_is_told_otherwise() {
+        for (fields, seconds, on_not_found) in [
+            (json!({}), 1, OnNotFound::Gone),
+            (json!({ "owns": ["acme/**"], "stands_for": "docker.io" }), 1, OnNotFound::Gone),
+            (json!({ "ttl_seconds": 86_400 }), 86_400, OnNotFound::Gone),
+            (json!({ "ttl_seconds": 0, "on_not_found": "stale" }), 0, OnNotFound::Stale),
         ] {
-            assert_eq!(completed(&fields, Role::Maintainer).ttl.as_secs(), seconds, "{fields}");
+            let settings = completed(&fields, Role::Maintainer);
+            assert_eq!((settings.ttl.as_secs(), settings.on_not_found), (seconds, on_not_found), "{fields}");
         }
     }
 

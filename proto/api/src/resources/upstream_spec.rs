@@ -89,14 +89,14 @@ pub struct UpstreamSpec {
     #[serde(flatten)]
     pub auth: AuthFields,
     /// The TTL: how long a cached tag is served without asking the upstream; 0 means forever. Default for a new
-    /// upstream: 1 second if it `owns` names and does not stand for another registry, otherwise 24 hours.
+    /// upstream: 1 second.
     pub ttl_seconds: Option<i64>,
     /// How much longer a tag is served while the upstream fails. Default: 100 years, which is no limit.
     pub stale_if_error_seconds: Option<i64>,
     /// Whether an upstream failure fails the pull (`stop`) or the next upstream is tried (`next`). Default: `stop`.
     pub on_error: Option<OnError>,
     /// Whether a cached tag is served for 24 more hours (`stale`) or no longer served (`gone`) when the upstream
-    /// responds with 404. Default: `stale`.
+    /// responds with 404. Default for a new upstream: `gone`.
     pub on_not_found: Option<OnNotFound>,
     /// The registry that this upstream mirrors, such as `docker.io`. An empty string removes it.
     #[schemars(length(max = limits::NAME_MAX))]

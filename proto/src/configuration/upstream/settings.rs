@@ -27,7 +27,7 @@ pub enum OnNotFound {
     /// once.
     #[default]
     Stale,
-    /// The cached copy is no longer served.
+    /// Clients get 404 too. The cached copy is kept for an outage, in case the 404 was its first sign.
     Gone,
 }
 
@@ -153,13 +153,16 @@ pub struct UpstreamSettings {
 impl UpstreamSettings {
     /// Returns how long a cached tag is fresh, and how much longer it is served while the upstream fails.
     ///
-    /// A signature tag (such as `sha256-<hex>.sig`) is fresh only briefly, because signatures can be added or withdrawn
-    /// at any time. During an outage it is served without a time limit, like the image that it signs when that is
-    /// pulled by digest.
+    /// Signatures can be added or withdrawn at any time, so they are fresh for a minute at most. Docker asks for a list of
+    /// referrers in every pull, which would cost a second round trip if that list expired with the tag. During an outage,
+    /// both are served without a time limit, like the image that they describe when that is pulled by digest.
     pub fn lifetime(&self, tag: &Tag) -> (Duration, Duration) {
-        match tag.subject() {
-            Some(_) => (limits::LIST_TTL, Duration::MAX),
-            None => (self.ttl, self.stale_if_error),
+        if tag.subject().is_none() {
+            (self.ttl, self.stale_if_error)
+        } else if tag.lists_referrers() || self.ttl.is_zero() {
+            (limits::LIST_TTL, Duration::MAX)
+        } else {
+            (self.ttl.min(limits::LIST_TTL), Duration::MAX)
         }
     }
 
@@ -262,7 +265,8 @@ impl UpstreamSettings {
         self.has_source_of(other) && self.owns == other.owns
     }
 
-    /// An anonymous upstream with default settings.
+    /// An anonymous upstream with the settings that the GitLab-compatible API gives it. The other interfaces replace some
+    /// of them with their own defaults.
     pub fn new(name: impl Into<String>, url: UpstreamUrl) -> Self {
         Self {
             url,
@@ -272,7 +276,7 @@ impl UpstreamSettings {
             auth: Auth::default(),
             host_only: false,
             token_host: None,
-            ttl: limits::TAG_TTL_DEFAULT,
+            ttl: limits::GITLAB_TAG_TTL,
             stale_if_error: STALE_IF_ERROR_DEFAULT,
             on_not_found: OnNotFound::default(),
             on_error: OnError::default(),

@@ -655,6 +655,7 @@ pub(super) fn source_status() -> impl Strategy<Value = SourceStatus> {
                 detail: format!("{origin}!"),
                 refuses_credentials: blobs.is_some(),
                 renewal_failed: blobs.is_none(),
+                delays_revalidations: blobs.is_some(),
             }),
             signed_in,
             recovered,

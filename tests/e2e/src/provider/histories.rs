@@ -23,7 +23,7 @@ fn upstream_values() -> Value {
         "description": [null, ["", null], ["text", "text"]],
         "username": [null, ["", null], ["a", "a"], ["b", "b"]],
         "token_host": [null, ["", null], ["Git.Example", "git.example"]],
-        "ttl_seconds": [86400, [0, 0], [90, 90]],
+        "ttl_seconds": [1, [0, 0], [90, 90]],
         "on_error": ["stop", ["next", "next"]],
         "stands_for": [null, ["Docker.IO", "docker.io"], ["quay.io", "quay.io"]],
         "host_only": [false, [true, true]],

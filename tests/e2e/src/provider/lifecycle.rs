@@ -141,6 +141,6 @@ resource "roadstead_upstream" "chosen" {
 
     project.terraform("apply -auto-approve -replace roadstead_upstream.own -replace roadstead_upstream.chosen");
     project.terraform("plan -detailed-exitcode");
-    assert_eq!(settings("own"), json!(["aws", 86_400, true]));
+    assert_eq!(settings("own"), json!(["aws", 1, true]));
     assert_eq!(settings("chosen"), json!(["password", 1, false]));
 }

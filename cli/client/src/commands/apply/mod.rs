@@ -41,7 +41,7 @@ kept unless you pass --prune. Settings that the file omits are left unchanged.
   [[upstream]]
   name = \"hub\"
   url = \"https://registry-1.docker.io\"
-  ttl = \"24h\"
+  ttl = \"5m\"
   username = \"example\"
   password_env = \"HUB_PASSWORD\"
   filters = [{ effect = \"deny\", image = \"internal/**\" }]

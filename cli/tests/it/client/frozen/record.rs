@@ -152,6 +152,11 @@ async fn add_passing_rows(env: &TestEnv) {
         }),
         Change::RetireObjects { region: region.clone(), objects: vec![SizedObject { object, size: 1 }] },
         Change::SignOut { owner: "token:2".to_owned(), ends_at: now.after(DAY) },
+        Change::SetRejection {
+            upstream: roadstead_proto::configuration::registry::UpstreamId(1),
+            repository: None,
+            is_rejected: true,
+        },
         Change::Sweep(now),
     ] {
         meta.propose(command).await.unwrap();

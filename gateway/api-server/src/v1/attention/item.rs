@@ -129,6 +129,7 @@ fn plural(kind: AttentionKind) -> &'static str {
         AttentionKind::MixedVersions => "outdated servers",
         AttentionKind::CredentialsRefused => "upstreams that refuse their credentials",
         AttentionKind::UpstreamFailing => "failing upstreams",
+        AttentionKind::TagsUnconfirmed => "upstreams whose tags are served unconfirmed",
         AttentionKind::PullLimitLow => "upstreams that are close to their rate limit",
         AttentionKind::WarmUpFailed => "failed warm-ups",
         AttentionKind::RecentRecall => "groups with recent recalls",

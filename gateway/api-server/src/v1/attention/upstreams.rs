@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use roadstead_api::AttentionKind::{CredentialsRefused, PullLimitLow, UpstreamFailing, WarmUpFailed};
+use roadstead_api::AttentionKind::{CredentialsRefused, PullLimitLow, TagsUnconfirmed, UpstreamFailing, WarmUpFailed};
 use roadstead_api::AttentionSeverity::{Error, Warning};
 use roadstead_api::{AttentionItem, PullLimit};
 use roadstead_proto::configuration::registry::{GroupId, RegistryId};
@@ -59,6 +59,8 @@ pub(super) fn failures(failing: &FailingSources, scope: &Scope<'_>, only: Option
     for visible in visible(scope, only) {
         if let Some(failure) = visible.failure(failing) {
             items.push(visible.as_subject_of(failure_item(scope, visible.upstream, &failure)));
+        } else if let Some(delay) = failing.delay_of(visible.upstream, |group| visible.groups.contains(&group)) {
+            items.push(visible.as_subject_of(delay_item(scope, visible.upstream, &delay)));
         }
     }
     items
@@ -104,8 +106,20 @@ fn failure_item(scope: &Scope<'_>, upstream: &Upstream, failure: &SourceFailure)
     let summary = format!("{} {state}.", title(scope, upstream));
     let cause =
         sentence(&format!("the last error at gateway `{}` was: {}", failure.gateway, failure.explain(scope.is_admin)));
-    let advice = format!("{cause} Cached images are still served, but other pulls may fail. {remedy}");
+    let duration = if failure.refuses_credentials { " for a day from the first rejection" } else { "" };
+    let advice =
+        format!("{cause} Cached images are still served, unconfirmed{duration}, but other pulls may fail. {remedy}");
     AttentionItem { command: (is_own && scope.is_maintainer).then_some(command), ..item(kind, Error, summary, advice) }
+}
+
+fn delay_item(scope: &Scope<'_>, upstream: &Upstream, delay: &SourceFailure) -> AttentionItem {
+    let summary = format!("{} {}, so cached tags are served unconfirmed.", title(scope, upstream), delay.cause);
+    let advice = format!(
+        "A pull at gateway `{}` may get the image from before a recent push. This item disappears when the upstream \
+         keeps up again. If it stays, give the upstream a longer TTL, so that it is asked less often.",
+        delay.gateway
+    );
+    item(TagsUnconfirmed, Warning, summary, advice)
 }
 
 fn pull_limit_item(scope: &Scope<'_>, upstream: &Upstream, limit: &PullLimit) -> Option<AttentionItem> {
@@ -117,7 +131,7 @@ fn pull_limit_item(scope: &Scope<'_>, upstream: &Upstream, limit: &PullLimit) ->
         0 => ("no more pulls".to_owned(), "Cached images are still served, but pulls of other images fail."),
         left => (
             format!("only {}", counted(left, "more pull")),
-            "Roadstead refreshes tags less often to save requests. Each image that is not cached yet uses the limit.",
+            "Cached images are not affected. Each image that is not cached yet uses the limit.",
         ),
     };
     let summary = format!("{} allows {pulls} until its rate limit resets.", title(scope, upstream));

@@ -75,7 +75,7 @@ async fn show(
 fn tag(call: &ReportCall, cached: &CachedEntry, pulls: Option<&ImagePulls>) -> Option<ImageTag> {
     let tag = cached.entry.reference.tag()?;
     let view = call.snapshot().upstream(cached.entry.upstream)?;
-    let ttl = call.services.client.ttl(&view, tag, cached.checked_at, call.now());
+    let (ttl, _) = view.upstream.settings.lifetime(tag);
     Some(ImageTag {
         tag: tag.to_string(),
         upstream_id: cached.entry.upstream.0,

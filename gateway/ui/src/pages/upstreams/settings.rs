@@ -22,8 +22,8 @@ pub const ON_ERROR: &[(&str, &str)] = &[
     ("next", "Try the next upstream – only if both upstreams have the same images"),
 ];
 pub const ON_NOT_FOUND: &[(&str, &str)] = &[
-    ("stale", "Serve it for 24 more hours – jobs keep running"),
     ("gone", "Stop serving it – deletions take effect immediately"),
+    ("stale", "Serve it for 24 more hours – jobs keep running"),
 ];
 
 /// The options of a setting that is on or off. A checkbox could not leave the choice to the server.
@@ -52,6 +52,8 @@ pub fn has_folded_error(form: &Form) -> bool {
 pub fn defaults() -> Fields {
     plain_upstream_settings()
         .fold(Fields::default(), |values, field| values.with(&field.name, text(field, &field.default)))
+        .with("ttl_seconds", roadstead_proto::limits::TAG_TTL_DEFAULT.as_secs())
+        .with("on_not_found", roadstead_api::OnNotFound::Gone)
 }
 
 /// The initial form values for a well-known upstream registry, such as Docker Hub.
@@ -121,15 +123,6 @@ pub fn password_hint(is_stored: bool) -> &'static str {
         "Leave empty to keep the stored password. You must enter it again if you change the URL or the token host."
     } else {
         "Stored encrypted and never shown again."
-    }
-}
-
-pub fn ttl_hint(is_new: impl Borrow<bool>) -> &'static str {
-    if *is_new.borrow() {
-        "After this time, Roadstead asks the upstream whether the tag has moved. Automatic is 1 second for an upstream \
-         with reserved names, unless it is a mirror, and otherwise 24 hours."
-    } else {
-        "After this time, Roadstead asks the upstream whether the tag has moved. That request does not count as a pull."
     }
 }
 

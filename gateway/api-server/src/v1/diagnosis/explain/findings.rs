@@ -193,7 +193,7 @@ impl Findings<'_> {
         freshness: api::Freshness,
     ) -> Option<Time> {
         let view = self.registry.upstream(upstream)?;
-        let ttl = call.services.client.ttl(view, self.reference.tag()?, entry.checked_at, call.now());
+        let (ttl, _) = view.upstream.settings.lifetime(self.reference.tag()?);
 
         // A cached tag is normally fresh until its TTL ends. If the upstream has deleted the tag, the copy
         // stopped being fresh when the gateway noticed the deletion (`gone_since`).

@@ -1,15 +1,16 @@
-//! Tags that the company pushes, at an upstream with a TTL of one second.
+//! Nearly every pull revalidates its tag. That has to be cheap, and must never cost a pull.
 
 use std::time::Duration;
 
+use roadstead_base::config::Timeouts;
 use roadstead_proto::configuration::registry::UpstreamId;
-use roadstead_proto::configuration::upstream::{OnNotFound, UpstreamSettings};
+use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_synthetic::image::Image;
-use roadstead_synthetic::registry::{Config, Fault, Kind};
+use roadstead_synthetic::registry::{Auth, Config, Effect, Fault, Kind, TokenAuth};
 use serde_json::json;
 
 use crate::support::api::ApiFixture;
-use crate::support::gateway::{GatewayFixture, eventually, manifest};
+use crate::support::gateway::{GatewayFixture, eventually, follow_origin, manifest, pause_time};
 use crate::support::lease_connection::LeaseConnection;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -147,12 +148,8 @@ async fn waiting_for_a_missing_tag_costs_the_writes_of_the_first_request_only() 
 }
 
 #[tokio::test]
-async fn a_move_or_a_deletion_is_shared_at_once() {
-    let gateway = GatewayFixture::with(vec![Config::default()], |settings| {
-        settings[0].ttl = SECOND;
-        settings[0].on_not_found = OnNotFound::Gone;
-    })
-    .await;
+async fn a_move_is_shared_at_once() {
+    let gateway = GatewayFixture::with_defaults(Config::default()).await;
     let other = gateway.second_gateway().await;
     let (here, there) = (gateway.url(&manifest("a", "x")), other.url(&manifest("a", "x")));
     let (old, new) = (image(1), image(2));
@@ -169,11 +166,120 @@ async fn a_move_or_a_deletion_is_shared_at_once() {
     let stale = gateway.get_url(&there).await;
     assert_eq!(stale.digest(), new.digest(), "{}", stale.header("cache-status"));
     assert!(stale.header("cache-status").contains("ttl=-"));
+}
 
-    gateway.upstream().set_faults([Fault::status(404, "MANIFEST_UNKNOWN").on_manifests()]);
-    gateway.clock.advance(10 * SECOND);
-    assert_eq!(gateway.get_url(&here).await.status, 404);
-    gateway.tag_recorded("a", "x").await;
-    gateway.upstream().set_faults([Fault::status(503, "UNAVAILABLE").on_manifests()]);
-    assert_eq!(gateway.get_url(&there).await.status, 502, "the deleted tag is not served as a stale copy");
+#[tokio::test]
+async fn an_unchanged_tag_is_recorded_as_rarely_with_any_ttl() {
+    for ttl in [3, 60] {
+        let gateway = GatewayFixture::with(vec![Config::default()], with_ttl(ttl)).await;
+        pulled(&gateway, "a", &image(1)).await;
+        let leases = LeaseConnection::of(&gateway);
+        let distant = gateway.peer_over(&leases, "distant").await;
+
+        pull_every_second(&gateway, &distant.url(&manifest("a", "x")), 130, 200).await;
+
+        assert_eq!((leases.writes(), gateway.upstream().counters().of(Kind::ManifestHead)), (0, 130 / ttl));
+    }
+}
+
+#[tokio::test]
+async fn an_unchanged_answer_costs_one_head_request_at_each_upstream() {
+    let with_tokens = Config { auth: Auth::Token(TokenAuth::default()), ..Config::default() };
+    let gateway = GatewayFixture::with(vec![with_tokens; 2], follow_origin).await;
+    gateway.upstreams[1].push("a", "x", &image(1));
+    let url = gateway.url(&manifest("a", "x"));
+    pull_every_second(&gateway, &url, 1, 200).await;
+    gateway.tag_recorded_at(UpstreamId(2), "a", "x").await;
+    let before: Vec<_> = gateway.upstreams.iter().map(|upstream| upstream.counters()).collect();
+
+    pull_every_second(&gateway, &url, 30, 200).await;
+
+    for (upstream, before) in gateway.upstreams.iter().zip(before) {
+        let after = upstream.counters();
+        let heads = after.of(Kind::ManifestHead) - before.of(Kind::ManifestHead);
+        assert_eq!((heads, after.total() - before.total()), (30, 30));
+    }
+}
+
+#[tokio::test]
+async fn the_missing_tag_of_referrers_is_asked_for_once_a_minute() {
+    let gateway = GatewayFixture::with_defaults(Config::default()).await;
+    let image = image(1);
+    pulled(&gateway, "a", &image).await;
+    let url = gateway.url(&manifest("a", &image.digest().replace(':', "-")));
+    pull_every_second(&gateway, &url, 1, 404).await;
+    let before = gateway.upstream().counters();
+
+    pull_every_second(&gateway, &url, 59, 404).await;
+    assert_eq!(gateway.upstream().counters().total(), before.total());
+
+    pull_every_second(&gateway, &url, 1, 404).await;
+    assert_eq!(gateway.upstream().counters().total(), before.total() + 1);
+}
+
+#[tokio::test]
+async fn revalidations_give_way_to_new_images_when_the_upstream_limits_its_rate() {
+    let api = ApiFixture::over(GatewayFixture::with_defaults(Config::default()).await).await;
+    let gateway = &api.gateway;
+    let repositories: Vec<_> = (0..20).map(|number| format!("team{number}/app")).collect();
+    for repository in &repositories {
+        pulled(gateway, repository, &image(1)).await;
+    }
+    let heads_of_one_round = async || {
+        gateway.clock.advance(2 * SECOND);
+        let before = gateway.upstream().counters().of(Kind::ManifestHead);
+        for repository in &repositories {
+            assert_eq!(gateway.get(&manifest(repository, "x")).await.status, 200);
+        }
+        gateway.upstream().counters().of(Kind::ManifestHead) - before
+    };
+
+    gateway.upstream().set_faults([Fault::status(429, "TOOMANYREQUESTS").on(Kind::ManifestHead).skip(10).times(2)]);
+    assert_eq!(heads_of_one_round().await, 12, "a refused revalidation is not repeated, and the rest is left out");
+    pulled(gateway, "new/app", &image(2)).await;
+    assert_eq!(heads_of_one_round().await, 6);
+
+    until_tags_are_shown_as_unconfirmed(&api).await;
+}
+
+#[tokio::test]
+async fn a_slow_upstream_is_waited_for_only_until_that_is_noticed() {
+    const PATIENCE: Duration = Duration::from_secs(8);
+    pause_time();
+    let timeouts = Timeouts { stale: PATIENCE, answer: 100 * PATIENCE, ..Timeouts::default() };
+    let gateway = GatewayFixture::with_timeouts_and_settings(vec![Config::default()], timeouts, follow_origin).await;
+    let (old, new) = (image(1), image(2));
+    for repository in ["a", "b", "c", "d"] {
+        pulled(&gateway, repository, &old).await;
+    }
+    gateway.clock.advance(2 * SECOND);
+    gateway.upstream().push("d", "x", &new);
+    gateway.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::ManifestHead)]);
+
+    let mut has_waited = Vec::new();
+    for repository in ["a", "b", "c", "d"] {
+        let began = tokio::time::Instant::now();
+        assert_eq!(gateway.get(&manifest(repository, "x")).await.digest(), old.digest());
+        has_waited.push(began.elapsed() >= PATIENCE);
+    }
+    assert_eq!(has_waited, [true, true, true, false]);
+
+    gateway.upstream().wait_for(|counters| counters.in_flight(Kind::ManifestHead) == 4).await;
+    gateway.upstream().set_faults([]);
+    gateway.upstream().release();
+    let has_moved = async || gateway.get(&manifest("d", "x")).await.digest() == new.digest();
+    eventually("the lookup in the background finds the new image", has_moved).await;
+}
+
+async fn pulled(gateway: &GatewayFixture, repository: &str, image: &Image) {
+    gateway.upstream().push(repository, "x", image);
+    assert_eq!(gateway.get(&manifest(repository, "x")).await.digest(), image.digest());
+    gateway.tag_recorded(repository, "x").await;
+}
+
+async fn until_tags_are_shown_as_unconfirmed(api: &ApiFixture) {
+    eventually("the status says so", async || {
+        api.admin().get("/api/v1/attention").await.body.to_string().contains("tags_unconfirmed")
+    })
+    .await;
 }
