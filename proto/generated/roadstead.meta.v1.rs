@@ -1591,6 +1591,8 @@ pub enum Role {
     Reader = 0,
     Maintainer = 1,
     Admin = 2,
+    Auditor = 3,
+    GlobalAuditor = 4,
 }
 impl Role {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1602,6 +1604,8 @@ impl Role {
             Self::Reader => "ROLE_READER",
             Self::Maintainer => "ROLE_MAINTAINER",
             Self::Admin => "ROLE_ADMIN",
+            Self::Auditor => "ROLE_AUDITOR",
+            Self::GlobalAuditor => "ROLE_GLOBAL_AUDITOR",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1610,6 +1614,8 @@ impl Role {
             "ROLE_READER" => Some(Self::Reader),
             "ROLE_MAINTAINER" => Some(Self::Maintainer),
             "ROLE_ADMIN" => Some(Self::Admin),
+            "ROLE_AUDITOR" => Some(Self::Auditor),
+            "ROLE_GLOBAL_AUDITOR" => Some(Self::GlobalAuditor),
             _ => None,
         }
     }

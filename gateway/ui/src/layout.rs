@@ -30,7 +30,7 @@ const MENU: [(&str, &[&str]); 8] = [
 pub fn menu(caller: &Caller) -> Vec<(&'static str, &'static [&'static str])> {
     let is_shown = |segment| match segment {
         "cluster" => caller.role == Role::Admin,
-        "audit" => caller.role != Role::Reader,
+        "audit" => caller.role >= Role::Auditor,
         _ => true,
     };
     MENU.into_iter().filter(|(_, segments)| is_shown(segments[0])).collect()

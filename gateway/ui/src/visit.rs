@@ -72,7 +72,12 @@ impl Visit {
     /// Whether the visitor may change the objects of its own group. This only decides what a page offers; the API
     /// enforces the role.
     pub fn is_maintainer(&self) -> bool {
-        self.caller.role != Role::Reader
+        self.caller.role >= Role::Maintainer
+    }
+
+    /// Whether the visitor may read the audit log, and who pulled what.
+    pub fn is_auditor(&self) -> bool {
+        self.caller.role >= Role::Auditor
     }
 
     /// Whether the visitor may change the objects of `group`. This only decides what a page offers; the API enforces

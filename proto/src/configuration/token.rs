@@ -31,15 +31,31 @@ impl TokenHash {
     }
 }
 
-/// The permissions of a token; each role includes the ones before it.
+/// The permissions of a token. Within the token's own group, each role includes the ones before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
     /// Pulls, lists and reads.
     Reader,
+    /// Reads the audit log of its group, and who pulled what.
+    Auditor,
+    /// Reads those of every group.
+    GlobalAuditor,
     /// Creates, changes and deletes in its group.
     Maintainer,
     /// Everything, in every group.
     Admin,
+}
+
+impl Role {
+    /// Whether the role reads the audit log of every group.
+    pub fn audits_all_groups(self) -> bool {
+        matches!(self, Self::GlobalAuditor | Self::Admin)
+    }
+
+    /// Whether the role has every permission of `other`, in all groups.
+    pub fn includes(self, other: Self) -> bool {
+        self >= other && (self.audits_all_groups() || !other.audits_all_groups())
+    }
 }
 
 /// The record of an access token. The token itself is not stored.

@@ -227,7 +227,7 @@ wire_enums! {
     OnError { Stop = Stop, Next = Next }
     OnNotFound { Stale = Stale, Gone = Gone }
     ProviderKind { Generic = Generic, GitLab = Gitlab, GitHub = Github, Kubernetes = Kubernetes }
-    Role { Reader = Reader, Maintainer = Maintainer, Admin = Admin }
+    Role { Reader = Reader, Auditor = Auditor, GlobalAuditor = GlobalAuditor, Maintainer = Maintainer, Admin = Admin }
 }
 
 impl WireField<i32> for Consistency {

@@ -33,8 +33,8 @@ pub enum ApiError {
     #[error("cannot {action}: {url} requires a token{advice}")]
     Unauthorized { action: String, url: String, advice: String },
     #[error(
-        "cannot {action}: the token's role is too low; changes and the audit log require the maintainer role, and \
-         tokens, keys and other server-wide settings require the admin role"
+        "cannot {action}: the token's role is too low; the audit log requires the auditor role, changes require the \
+         maintainer role, and tokens, keys and other server-wide settings require the admin role"
     )]
     Forbidden { action: String },
     #[error("cannot {action}: {missing}")]

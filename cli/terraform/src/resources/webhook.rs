@@ -113,7 +113,7 @@ impl Resource for Webhook {
 
     async fn list(&self, server: &Server<'_>) -> Result<Vec<Object>, Failure> {
         // Readers may export the configuration, but may not see webhooks.
-        if server.caller().await?.role == Role::Reader {
+        if server.caller().await?.role < Role::Maintainer {
             return Ok(Vec::new());
         }
 

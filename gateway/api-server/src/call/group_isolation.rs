@@ -5,6 +5,7 @@ use roadstead_api::{self as api, GroupName};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::decision::DigestDecision;
 use roadstead_proto::configuration::registry::{Group, GroupId, Registry, RegistryId, UpstreamId};
+use roadstead_proto::configuration::token::Role;
 use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings};
 use roadstead_proto::metadata::command::Command;
 
@@ -12,12 +13,20 @@ use super::{Call, find_group};
 use crate::error::ApiError;
 
 impl Call {
+    /// Whether the caller may make this call for any group. An admin may make every call, and a global auditor those
+    /// that require the auditor role.
+    pub(crate) fn covers_all_groups(&self) -> bool {
+        self.is_admin() || (self.role == Role::Auditor && self.caller.role.audits_all_groups())
+    }
+
     /// Checks that the caller can see the group (else 404) and has the role that the endpoint requires (else 403).
     pub(crate) fn authorise(&self, group: GroupId) -> Result<(), ApiError> {
         // Remembers the group for the audit record. Only the first group that a call checks is kept, because that is
         // the group of the changed object.
         let _ = self.about.set(group);
-        if !self.caller.can_see(group) {
+        if self.covers_all_groups() {
+            Ok(())
+        } else if !self.caller.can_see(group) {
             Err(ApiError::NotFound)
         } else if !self.caller.has_role(self.role, group) {
             Err(ApiError::Forbidden)
@@ -33,8 +42,7 @@ impl Call {
         Ok(group.clone())
     }
 
-    /// The group whose objects are listed: the requested one, else the caller's own. `None` means all groups, for
-    /// admins.
+    /// The group whose objects are listed: the requested one, else the caller's own. `None` means all groups.
     pub(crate) fn listed_group(
         &self,
         configuration: &Configuration,
@@ -42,12 +50,12 @@ impl Call {
     ) -> Result<Option<GroupId>, ApiError> {
         let group = match requested {
             Some(name) => find_group(configuration, name)?.id,
-            None if self.is_admin() => return Ok(None),
+            None if self.covers_all_groups() => return Ok(None),
             None => self.caller.group,
         };
 
         // This check is needed even for the caller's own group, because it also checks the caller's role. For example,
-        // the audit log requires the maintainer role.
+        // the audit log requires the auditor role.
         self.authorise(group)?;
         Ok(Some(group))
     }
@@ -114,7 +122,7 @@ impl Call {
     /// Whether the caller may see a decision that holds in its group. A recall for all groups is extended to platforms
     /// under the names of the repositories that have the index, and those may be private to other groups.
     pub(crate) fn may_see_decision(&self, decision: &DigestDecision) -> bool {
-        self.is_admin() || decision.name.is_none() || decision.group.or(decision.only_in).is_some()
+        self.covers_all_groups() || decision.name.is_none() || decision.group.or(decision.only_in).is_some()
     }
 
     /// Converts an upstream to its API form. The caller's group must own or use the upstream. The user name is removed

@@ -78,7 +78,7 @@ fn new_admin_tokens(before: &Configuration, after: &Configuration) -> Vec<String
 /// The most specific rule applies, so a narrow rule can be an exception to a wider one with a higher role.
 fn promotion(former: &Grant<'_>, grants: &[Grant<'_>]) -> Option<String> {
     let successor = grants.iter().filter(|grant| grant.covers(former)).max_by_key(|grant| grant.specificity())?;
-    let is_exception_lost = successor.role > former.role && successor.specificity() < former.specificity();
+    let is_exception_lost = !former.role.includes(successor.role) && successor.specificity() < former.specificity();
 
     is_exception_lost.then(|| {
         format!(
@@ -139,7 +139,7 @@ impl<'a> Grant<'a> {
     fn includes(&self, other: &Self) -> bool {
         (self.provider, self.kind, self.group) == (other.provider, other.kind, other.group)
             && self.claims == other.claims
-            && self.role >= other.role
+            && self.role.includes(other.role)
     }
 
     /// Whether this rule matches the clients of `narrower`, as far as the text of its patterns tells.
@@ -159,8 +159,8 @@ impl<'a> Grant<'a> {
         let mut risks = Vec::new();
         if !patterns.iter().any(names_someone) {
             risks.push(format!("Everyone at the provider gets the role {}", api::Role::from(self.role)));
-        } else if self.role == Role::Admin && !patterns.iter().any(|pattern| pattern.is_exact()) {
-            risks.push("Everyone who matches the wildcard gets the role admin".to_owned());
+        } else if self.role.audits_all_groups() && !patterns.iter().any(|pattern| pattern.is_exact()) {
+            risks.push(format!("Everyone who matches the wildcard gets the role {}", api::Role::from(self.role)));
         }
 
         if self.role == Role::Admin && self.kind != ProviderKind::Generic {
@@ -170,9 +170,11 @@ impl<'a> Grant<'a> {
             );
         }
         if self.kind == ProviderKind::Kubernetes && self.role != Role::Reader {
-            let risk = "containerd may send these tokens to other registries, which could then use them to change \
-                        Roadstead's configuration";
-            risks.push(risk.to_owned());
+            let power =
+                if self.role >= Role::Maintainer { "change Roadstead's configuration" } else { "read the audit log" };
+            risks.push(format!(
+                "containerd may send these tokens to other registries, which could then use them to {power}"
+            ));
         }
 
         let is_verified = self.pattern("email_verified").is_some_and(|pattern| pattern.as_str() == "true");
@@ -235,6 +237,7 @@ mod tests {
             ("", "reader email=a@example.com", Some("email_verified=true")),
             ("reader sub=*", "maintainer sub=*", Some("gets the role maintainer")),
             ("admin sub=*", "reader sub=*", None),
+            ("maintainer groups=a-*", "global_auditor groups=a-*", Some("gets the role global_auditor")),
             ("reader sub=*", "reader sub=*, reader sub=a", None),
             ("reader sub=a/b", "maintainer sub=a/b", None),
             ("maintainer sub=a/**, reader sub=a/b", "maintainer sub=a/**", Some("would get the role maintainer")),

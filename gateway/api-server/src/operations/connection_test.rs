@@ -276,7 +276,7 @@ async fn test_and_record(call: &SettingsCall, target: Target) -> ConnectionTest 
         view.label = Arc::clone(&saved.label);
     }
 
-    let key = (call.caller.group, call.caller.role == Role::Reader);
+    let key = (call.caller.group, call.caller.role < Role::Maintainer);
     let turn = call.services.connection_tests.take(&key);
     let Report { result, outcome, admin_outcome } = match tokio::time::timeout(CONNECTION_TEST_WAIT, turn).await {
         Ok(_turn) => connect(call, &view, with_details).await,

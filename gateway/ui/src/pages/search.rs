@@ -28,8 +28,8 @@ const HITS_MAX: usize = 6;
 const OTHER_PAGES: [(&str, &str); 2] =
     [("Why did my pull fail?", "/ui/why"), ("Help, documentation and keyboard shortcuts", "/ui/help")];
 
-const MAINTAINERS_ONLY: &str = "Pull history was not searched, because that requires the maintainer role. Ask a \
-                                maintainer to find out whether anyone pulled an affected image.";
+const AUDITORS_ONLY: &str = "Pull history was not searched, because that requires the auditor role. Ask an \
+                             auditor or a maintainer to find out whether anyone pulled an affected image.";
 
 pub fn routes() -> Router {
     Router::new().route("/ui/search", get(show).post(show))
@@ -138,7 +138,7 @@ async fn search(visit: &Visit, text: &str) -> Result<Hits> {
     Ok(Hits { found, offers: Vec::from_iter(Hit::manual(text)), caveat: None })
 }
 
-/// Leads a maintainer to who pulled a digest, whether or not it is cached. A reader gets the cached images.
+/// Leads an auditor to who pulled a digest, whether or not it is cached. A reader gets the cached images.
 async fn by_digest(visit: &Visit, text: &str) -> Result<Hits> {
     // Request IDs are hexadecimal too.
     let request = is_request_id(text.as_bytes()).then(|| Hit::why(text, "Explain this request"));
@@ -146,12 +146,12 @@ async fn by_digest(visit: &Visit, text: &str) -> Result<Hits> {
         return Ok(Hits { found: Vec::from_iter(request), ..Hits::default() });
     }
 
-    if !visit.is_maintainer() {
+    if !visit.is_auditor() {
         let digest = text.rsplit('@').next().map(str::to_owned);
         let query = ImageQuery { digest, ..ImageQuery::default() };
         let cached = visit.api.call(v1::LIST_IMAGES.fields(&query).page(1, HITS_MAX)).await?;
         let found = cached.images.iter().map(|image| Hit::cached(image, image.digest.as_deref())).collect();
-        let caveat = cached.images.is_empty().then_some(MAINTAINERS_ONLY);
+        let caveat = cached.images.is_empty().then_some(AUDITORS_ONLY);
         return Ok(Hits { found, offers: Vec::from_iter(request), caveat });
     }
 
@@ -176,16 +176,16 @@ async fn is_known_request(visit: &Visit, id: &str) -> bool {
 fn by_finding(visit: &Visit, id: &str) -> Hits {
     // A client may choose a request ID that looks like a finding.
     let offers = vec![Hit::why(id, "Search for a request with this ID")];
-    if !visit.is_maintainer() {
-        return Hits { found: Vec::new(), offers, caveat: Some(MAINTAINERS_ONLY) };
+    if !visit.is_auditor() {
+        return Hits { found: Vec::new(), offers, caveat: Some(AUDITORS_ONLY) };
     }
     Hits { found: vec![Hit::pullers(id, format!("Who pulled images with {id}"))], offers, caveat: None }
 }
 
-/// Leads to the page of an image. If the reference has a digest, a maintainer is led to who pulled it instead.
+/// Leads to the page of an image. If the reference has a digest, an auditor is led to who pulled it instead.
 async fn by_image(visit: &Visit, image: &ImageReference) -> Result<Hits> {
     let page = by_reference(visit, image).await?;
-    let Some(digest) = image.reference.as_ref().and_then(Reference::digest).filter(|_| visit.is_maintainer()) else {
+    let Some(digest) = image.reference.as_ref().and_then(Reference::digest).filter(|_| visit.is_auditor()) else {
         return Ok(Hits { found: vec![page], ..Hits::default() });
     };
 

@@ -20,10 +20,21 @@ names! {
     Role from domain::Role {
         /// May pull, list and read.
         Reader = "reader",
-        /// May also change the objects of its group.
+        /// May also read the audit log of its group, and who pulled what.
+        Auditor = "auditor",
+        /// Like `auditor`, for the audit log and the pulls of every group.
+        GlobalAuditor = "global_auditor",
+        /// May do what `auditor` may, and change the objects of its group.
         Maintainer = "maintainer",
         /// May do everything in every group.
         Admin = "admin",
+    }
+}
+
+impl Role {
+    /// Whether the role reads the audit log of every group.
+    pub fn audits_all_groups(self) -> bool {
+        domain::Role::from(self).audits_all_groups()
     }
 }
 

@@ -71,7 +71,13 @@ pub(super) fn kind() -> impl Strategy<Value = ContentKind> {
 }
 
 pub(super) fn role() -> impl Strategy<Value = Role> {
-    prop_oneof![Just(Role::Reader), Just(Role::Maintainer), Just(Role::Admin)]
+    prop_oneof![
+        Just(Role::Reader),
+        Just(Role::Auditor),
+        Just(Role::GlobalAuditor),
+        Just(Role::Maintainer),
+        Just(Role::Admin)
+    ]
 }
 
 pub(super) fn media() -> impl Strategy<Value = MediaType> {

@@ -33,7 +33,9 @@ async fn list(call: Call) -> Result<Reply<Vec<api::Group>>, ApiError> {
     let used = used_by(&configuration, call.caller.group);
     let upstreams = configuration.upstreams.iter().filter(|upstream| used.contains(&upstream.id));
     let sharing: HashSet<GroupId> = upstreams.map(|upstream| upstream.group).collect();
-    let is_visible = |group: &&Group| call.caller.can_see(group.id) || sharing.contains(&group.id);
+    let is_visible = |group: &&Group| {
+        call.caller.role.audits_all_groups() || call.caller.group == group.id || sharing.contains(&group.id)
+    };
     let visible = configuration.groups.iter().filter(is_visible);
     call.page_of(visible, api::Group::from)
 }

@@ -77,7 +77,7 @@ fn parse_query(common: &CommonServices, WhyQuery { text, cause, limit }: WhyQuer
 /// complete.
 pub(super) async fn search(call: &DiagnosisCall, mut query: StoryQuery) -> (FoundStories, bool) {
     let caller = &call.caller;
-    query.group = (caller.role != Role::Admin).then_some(caller.group);
+    query.group = (!caller.role.audits_all_groups()).then_some(caller.group);
     if caller.role == Role::Reader && !query.terms.is_specific() {
         query.account = Some(account(caller));
     }

@@ -84,7 +84,7 @@ impl<'a> DecisionRow<'a> {
             badge,
             reach,
             author: format::account(&decision.author),
-            pullers: visit.is_maintainer().then_some(pullers),
+            pullers: visit.is_auditor().then_some(pullers),
             may_undo: scope.may_change && (decision.group_id.is_some() || visit.is_admin()),
         }
     }

@@ -8,7 +8,9 @@ use crate::visit::Visit;
 /// The options of the field `role`.
 pub const ROLES: &[(&str, &str)] = &[
     ("reader", "Reader – can pull images and view reports"),
-    ("maintainer", "Maintainer – can also change registries and policy"),
+    ("auditor", "Auditor – can also read the audit log"),
+    ("global_auditor", "Global auditor – can read the audit log of the whole installation"),
+    ("maintainer", "Maintainer – can read the audit log, and change registries and policy"),
     ("admin", "Admin – has full access"),
 ];
 
@@ -17,7 +19,11 @@ pub fn group_and_role(visit: &Visit) -> Result<(GroupName, Role)> {
     let group =
         visit.form.optional("group_id").map_or(GroupName::Id(visit.caller.group_id), |text| text.as_str().into());
     let Some(name) = visit.form.optional("role") else { return Ok((group, Role::Reader)) };
-    Ok((group, name.parse().map_err(|()| PageError::field("role", "must be reader, maintainer or admin"))?))
+    Ok((
+        group,
+        name.parse()
+            .map_err(|()| PageError::field("role", "must be reader, auditor, global_auditor, maintainer or admin"))?,
+    ))
 }
 
 /// The groups that the visitor sees, by ID.
