@@ -101,7 +101,7 @@ impl TokenEndpoint {
         let response = refusal(&reason, &id);
         story.refuse(response.status());
         if matches!(reason, TokenRefusal::Credentials(AuthError::Malformed | AuthError::Unknown)) {
-            self.refused_sign_ins.add(client, &id).await;
+            self.refused_sign_ins.add(client, &id);
         }
         response
     }
@@ -201,7 +201,7 @@ impl TokenEndpoint {
                         // An access token of Docker Hub is no guess: Docker sends it to its mirror with every pull.
                         let is_of_hub = password.as_ref().is_ok_and(|password| password.expose().starts_with("dckr_"));
                         if matches!(error, AuthError::Malformed | AuthError::Unknown) && !is_of_hub {
-                            self.refused_sign_ins.add(client, id).await;
+                            self.refused_sign_ins.add(client, id);
                         }
                         Principal::Anonymous
                     }

@@ -209,7 +209,7 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
         Command::Status(_) => status::run(&own_or_installed_api()?, say).await?,
         Command::Ui(_) => say(login::ui::run(&api()?).await?),
         Command::Image(WithSubcommand { command, .. }) => image::run(&own_or_installed_api()?, command, say).await?,
-        Command::Audit(WithFlags { flags, .. }) => audit::run(&api()?, flags, say).await?,
+        Command::Audit(WithFlags { flags, .. }) => audit::run(&api()?, flags, access.output, say).await?,
         Command::Group(WithSubcommand { command, .. }) => say(group::run(&api()?, command).await?),
         Command::Team(WithSubcommand { command, .. }) => say(team::run(&api()?, command).await?),
         Command::Registry(WithSubcommand { command, .. }) => say(registry::run(&api()?, command).await?),

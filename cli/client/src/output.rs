@@ -165,11 +165,7 @@ pub(super) fn short_image(repository: &str, reference: &str) -> String {
 
 /// Formats a time for a table, relative to now: `5m ago` or `in 3d`.
 pub(super) fn age(at: &Time) -> String {
-    age_of_text(at.as_str())
-}
-
-/// Like [`age`], for an ISO 8601 time in UTC.
-pub(super) fn age_of_text(text: &str) -> String {
+    let text = at.as_str();
     let Ok(at) = humantime::parse_rfc3339_weak(&seconds(text)) else { return seconds(text) };
     match SystemTime::now().duration_since(at) {
         Ok(age) => format!("{} ago", rough_duration(age.as_secs())),
@@ -195,6 +191,11 @@ fn rough_duration(seconds: u64) -> String {
 /// Formats a time in UTC, without fractions of a second: `2027-01-15 08:00:00`.
 pub(super) fn time(at: &Time) -> String {
     seconds(at.as_str())
+}
+
+/// Formats a time that may serve as evidence, in a form that `--from` and `--to` accept: `2027-01-15T08:00:00Z`.
+pub(super) fn exact_time(at: &Time) -> String {
+    time(at).replace(' ', "T") + "Z"
 }
 
 /// Like [`time`], but returns `otherwise` if `at` is `None`.

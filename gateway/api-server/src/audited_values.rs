@@ -4,12 +4,15 @@
 //! The values come from comparing the configuration before and after the change. The configuration contains no
 //! unencrypted secret. If two changes of one object overlap, each record may also show the other change's values.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
 use roadstead_api::{self as api, FieldChange, HIDDEN, ObjectLine};
+use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::decision::DecisionKind;
 use roadstead_proto::configuration::registry::{GroupId, Registry, RegistryId, UpstreamId};
 use roadstead_proto::configuration::rule::{Effect, Rule};
+use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
@@ -47,6 +50,30 @@ pub(super) fn may_change_access(command: &Command) -> bool {
             | Command::UpdateCleanupPolicy(_)
             | Command::DeleteCleanupPolicy(_)
     )
+}
+
+/// Whether a command only recalls digests or adds `deny` rules. Such a response to an incident is never refused for lack
+/// of room in the audit log.
+pub(super) fn only_blocks(command: &Command, snapshot: &Snapshot) -> bool {
+    match command {
+        Command::ChangeDecisions { add, remove, .. } => {
+            remove.is_empty() && add.iter().all(|decision| decision.kind == DecisionKind::Recalled)
+        }
+        Command::ChangeRules { rules, unpinned, if_rules, .. } => {
+            unpinned.to_vec().is_empty() && only_adds_denials(&if_rules.to_vec(), &rules.to_vec())
+        }
+        Command::UpdateUpstream { id, settings, .. } => snapshot.upstream(*id).is_some_and(|view| {
+            let old = &view.upstream.settings;
+            *old == UpstreamSettings { rules: old.rules.clone(), ..settings.clone() }
+                && only_adds_denials(old.rules.as_slice(), settings.rules.as_slice())
+        }),
+        _ => false,
+    }
+}
+
+fn only_adds_denials(old: &[Rule], new: &[Rule]) -> bool {
+    let [old, new] = [old, new].map(HashSet::<_>::from_iter);
+    new.len() > old.len() && new.is_superset(&old) && new.difference(&old).all(|rule| rule.effect == Effect::Deny)
 }
 
 /// Adds names and the old and new values to `change`. `after` is `None` if the change failed or was refused.

@@ -4,5 +4,6 @@
 pub mod audit;
 pub mod metrics;
 pub mod pull_health;
+mod pull_request;
 pub mod statistics;
 pub mod story;

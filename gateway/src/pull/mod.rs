@@ -357,7 +357,7 @@ impl PullHandler {
         let mut unknown_host = None;
         match error {
             PullError::SignIn { reason: ChallengeReason::Invalid, .. } if !has_jwt(request.head) => {
-                Box::pin(self.refused_sign_ins.add(request.client, request.id)).await;
+                self.refused_sign_ins.add(request.client, request.id);
             }
             PullError::UnknownNamespace { registry_id, namespace, .. } => {
                 self.registry_metrics.mirror_request_refused(*registry_id, namespace);

@@ -1,13 +1,15 @@
 //! Audit records of pulls and changes, as a gateway writes them and its API returns them.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use reqwest::Method;
-use roadstead_proto::configuration::registry::{GroupId, GroupRef};
+use roadstead_proto::configuration::registry::{GroupId, GroupRef, RegistryId, UpstreamId};
 use roadstead_proto::configuration::token::{Role, TokenHash};
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::{Command, CreateRegistry, CreateToken};
 use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::records::statistics::{Counts, Series, StatisticsRow};
 use roadstead_synthetic::image::Image;
 use serde_json::{Value, json};
 
@@ -370,4 +372,120 @@ async fn a_pull_succeeds_when_records_cannot_be_written() {
     assert_eq!(gateway.request(Method::GET, &manifest("a/b", "x"), &[]).await.status, 200);
     let is_counted = async || gateway.counted("roadstead_audit_dropped_total", "disk").await;
     eventually("the dropped record is counted", is_counted).await;
+}
+
+async fn json(gateway: &GatewayFixture, token: &str, path: &str) -> Value {
+    let answer = api(gateway, token, path).await;
+    assert_eq!(answer.status, 200, "{path}: {}", String::from_utf8_lossy(&answer.body));
+    serde_json::from_slice(&answer.body).unwrap()
+}
+
+#[tokio::test]
+async fn an_auditor_reads_one_group_and_a_global_auditor_all_but_pulls_only_from_its_own() {
+    let (gateway, _) = with_image(GatewayFixture::closed().await, &[1000]).await;
+    gateway.meta.propose(Command::CreateGroup("other".parse().unwrap())).await.unwrap();
+    token(&gateway, 1, Role::Auditor, "rst_ours").await;
+    token(&gateway, 2, Role::Auditor, "rst_theirs").await;
+    token(&gateway, 2, Role::GlobalAuditor, "rst_global").await;
+    let pull = async |token: &str| {
+        let authorization = format!("Bearer {token}");
+        gateway.request(Method::GET, &manifest("a/b", "x"), &[("authorization", &authorization)]).await.status
+    };
+    assert_eq!(pull("rst_ours").await, 200);
+
+    for (auditor, count) in [("rst_ours", 1), ("rst_theirs", 0), ("rst_global", 1)] {
+        let events = json(&gateway, auditor, "/api/v1/audit/events?kind=pull").await;
+        let export = api(&gateway, auditor, "/api/v1/audit/export?kind=pull").await;
+        let pullers = json(&gateway, auditor, "/api/v1/pullers?image=a/b").await;
+
+        let lines = String::from_utf8_lossy(&export.body).lines().count();
+        let lengths = [events["events"].as_array().unwrap().len(), lines, pullers["pullers"].as_array().unwrap().len()];
+        assert_eq!(lengths, [count; 3], "{auditor}");
+    }
+    assert_eq!(pull("rst_global").await, 404);
+}
+
+#[tokio::test]
+async fn a_search_for_events_refuses_what_it_does_not_understand() {
+    let (gateway, _) = with_image(GatewayFixture::start().await, &[1000]).await;
+    for query in ["cursor=2", "client=10.0.0", "limit=0", "from=2027-02-01&to=2027-01-01", "page=2"] {
+        assert_eq!(api(&gateway, ADMIN, &format!("/api/v1/audit/events?{query}")).await.status, 400, "{query}");
+    }
+}
+
+#[tokio::test]
+async fn a_nearly_full_disk_keeps_changes_of_access_and_marks_the_lost_pulls() {
+    let (gateway, image) = with_image(GatewayFixture::start().await, &[1000]).await;
+    gateway.request(Method::GET, &manifest("a/b", "x"), &[]).await;
+    let gateway = gateway.with_full_disk().await;
+
+    let create = client().post(format!("{}/api/v1/tokens", gateway.base())).header("private-token", ADMIN);
+    let fields = json!({ "name": "new", "group_id": 1, "role": "admin" }).to_string();
+    let created = create.header("content-type", "application/json").body(fields).send().await.unwrap();
+    assert_eq!(created.status(), 201);
+    gateway.request(Method::GET, &manifest("a/b", "x"), &[("authorization", "Bearer rst_admin")]).await;
+
+    assert_eq!(list(&gateway, "kind=change").await[0]["action"], "token.create");
+    let pulls = json(&gateway, ADMIN, "/api/v1/audit/events?who=admin&kind=pull").await;
+    let outcome = "1 record of pulls is missing, because the server's disk was full or not working";
+    assert_eq!(pulls["events"][0]["records"][0]["outcome"], outcome, "{pulls}");
+    let who = json(&gateway, ADMIN, &format!("/api/v1/pullers?image={}&with_machines=true", image.digest())).await;
+    assert!(who["machines"]["missing"][0].as_str().unwrap().contains("were lost"), "{who}");
+}
+
+#[tokio::test]
+async fn a_period_lists_only_those_who_pulled_within_it() {
+    let (gateway, _) = with_image(GatewayFixture::start().await, &[1000]).await;
+    token(&gateway, 1, Role::Reader, "rst_around").await;
+    token(&gateway, 1, Role::Reader, "rst_always").await;
+    // The clock starts at 00:16:40.
+    for tokens in [&["rst_around", "rst_always"][..], &["rst_always"], &["rst_around", "rst_always"]] {
+        for token in tokens {
+            gateway.request(Method::GET, &manifest("a/b", "x"), &[("authorization", &format!("Bearer {token}"))]).await;
+        }
+        json(&gateway, ADMIN, "/api/v1/audit/events").await;
+        gateway.clock.advance(Duration::from_secs(5));
+    }
+    let who = async || {
+        let answer = json(&gateway, ADMIN, "/api/v1/pullers?from=1970-01-01T00:16:41Z&to=1970-01-01T00:16:49Z").await;
+        let names: Vec<_> = answer["pullers"].as_array().unwrap().iter().map(|puller| &puller["who"]).collect();
+        (json!(names), answer["missing"].to_string().contains("roadstead audit"))
+    };
+    assert_eq!(who().await, (json!(["token:rst_always"]), false));
+
+    for file in std::fs::read_dir(gateway.folder.path().join("audit/test")).unwrap() {
+        std::fs::remove_file(file.unwrap().path()).unwrap();
+    }
+    assert_eq!(who().await, (json!(["token:rst_always", "token:rst_around"]), true), "the log cannot tell");
+}
+
+#[tokio::test]
+async fn the_pages_and_the_csv_of_the_usage_have_every_row() {
+    const ROWS: usize = 10_050;
+    let (gateway, _) = with_image(GatewayFixture::start().await, &[1000]).await;
+    let row = |number: usize| StatisticsRow {
+        series: Series::Images,
+        registry: Some(RegistryId(1)),
+        upstream: Some(UpstreamId(1)),
+        repository: Some("a/b".parse().unwrap()),
+        tag: Some(format!("t{}", number % 100).parse().unwrap()),
+        account: Some(format!("token:{}", number / 100)),
+        counts: Counts { pulls: 1, lookups: 1, ..Counts::default() },
+        ..StatisticsRow::default()
+    };
+    gateway.meta.propose(Command::RecordStatistics((0..ROWS).map(row).collect())).await.unwrap();
+
+    let csv = api(&gateway, ADMIN, "/api/v1/usage?format=csv").await;
+    let text = String::from_utf8_lossy(&csv.body);
+    assert_eq!(text.lines().collect::<HashSet<_>>().len(), 1 + ROWS);
+    assert_eq!((text.lines().count(), csv.header("x-incomplete")), (1 + ROWS, ""));
+
+    // New pulls do not shift the pages of a client that has begun to read.
+    let mut rows = HashSet::new();
+    for page in 1..=ROWS.div_ceil(100) {
+        let entries = json(&gateway, ADMIN, &format!("/api/v1/usage?per_page=100&page={page}")).await;
+        rows.extend(entries.as_array().unwrap().iter().map(Value::to_string));
+        gateway.request(Method::GET, &manifest("a/b", "x"), &[]).await;
+    }
+    assert_eq!(rows.len(), ROWS);
 }

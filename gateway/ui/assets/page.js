@@ -10,7 +10,24 @@ function on(type, selector, listener) {
 }
 
 // The server writes times in the zone of the browser.
-document.cookie = `roadstead-zone=${-new Date().getTimezoneOffset()}; Path=/ui; Max-Age=31536000; SameSite=Lax`;
+function describeZone() {
+  const offsetAt = (seconds) => -Math.round(new Date(seconds * 1000).getTimezoneOffset());
+  const week = 7 * 86400;
+  const now = Math.floor(Date.now() / 1000);
+  let zone = `${offsetAt(now - 160 * week)}`;
+  for (let start = now - 160 * week; start < now + 60 * week; start += week) {
+    let [before, after] = [start, start + week];
+    if (offsetAt(before) === offsetAt(after)) continue;
+    while (after - before > 1) {
+      const middle = Math.floor((before + after) / 2);
+      if (offsetAt(middle) === offsetAt(before)) before = middle;
+      else after = middle;
+    }
+    zone += `~${after}:${offsetAt(after)}`;
+  }
+  return zone;
+}
+document.cookie = `roadstead-zone=${describeZone()}; Path=/ui; Max-Age=31536000; SameSite=Lax`;
 
 on("change", "#theme", (select) => {
   document.documentElement.dataset.theme = select.value;

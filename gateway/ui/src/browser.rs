@@ -12,13 +12,14 @@ use roadstead_proto::text::shell_word;
 
 use crate::fields::{Fields, escape};
 use crate::format::LocalClock;
+use crate::zone::Zone;
 
 /// The name of the cookie with the colour theme. In the browser, all cookie names have the prefix `roadstead-`.
 pub const THEME: &str = "theme";
 /// The name of the cookie that carries a message to the next page, such as the confirmation of a change. That page
 /// shows the message once.
 pub const NOTICE: &str = "notice";
-/// The name of the cookie with the browser's time zone, in minutes east of UTC. `page.js` sets it.
+/// The name of the cookie with the browser's time zone. `page.js` sets it.
 const ZONE: &str = "zone";
 /// Lifetime of the cookies that hold a visitor's preferences, such as the colour theme. 400 days is the longest that
 /// browsers accept.
@@ -41,14 +42,14 @@ pub struct Browser {
 
 impl Browser {
     pub fn new(backend: &Backend, head: &Parts, form: Fields, banner: Option<Arc<str>>) -> Self {
-        let zone = find_cookie(&head.headers, &format!("roadstead-{ZONE}")).and_then(|minutes| minutes.parse().ok());
+        let zone = find_cookie(&head.headers, &format!("roadstead-{ZONE}")).and_then(|text| Zone::parse(&text));
         Self {
             base_url: backend.public_url.of(head),
             uri: head.uri.clone(),
             headers: head.headers.clone(),
             query: Fields::parse(head.uri.query().unwrap_or_default().as_bytes()),
             form,
-            clock: LocalClock::new(backend.clock.now(), zone.unwrap_or(0)),
+            clock: LocalClock::new(backend.clock.now(), zone.unwrap_or_default()),
             backend: backend.clone(),
             banner,
         }

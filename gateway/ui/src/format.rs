@@ -5,11 +5,13 @@ use std::borrow::Borrow;
 use std::time::Duration;
 
 use askama::filters::Safe;
-use chrono::{DateTime, Datelike as _, FixedOffset, NaiveTime, Offset as _, Utc};
+use chrono::{DateTime, Datelike as _, FixedOffset, NaiveTime};
 use roadstead_api::Time;
 use roadstead_proto::text;
 pub use roadstead_proto::text::{abbreviated, account, count, counted, list, sentence, share, short_id, span};
 use roadstead_proto::time::Timestamp;
+
+use crate::zone::Zone;
 
 /// Formats a size in bytes, such as `1.00 TB`, `41.8 GB` or `412 MB`.
 pub fn bytes(number: impl Borrow<u64>) -> String {
@@ -53,20 +55,19 @@ pub fn timestamp(time: &Time) -> Timestamp {
 }
 
 /// The time of a request, and the time zone of its browser.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct LocalClock {
     pub now: Timestamp,
-    zone: FixedOffset,
+    pub zone: Zone,
 }
 
 impl LocalClock {
-    pub fn new(now: Timestamp, minutes_east: i16) -> Self {
-        Self { now, zone: FixedOffset::east_opt(i32::from(minutes_east) * 60).unwrap_or(Utc.fix()) }
+    pub fn new(now: Timestamp, zone: Zone) -> Self {
+        Self { now, zone }
     }
 
     fn local(&self, at: Timestamp) -> DateTime<FixedOffset> {
-        let millis = i64::try_from(at.0).unwrap_or_default();
-        DateTime::from_timestamp_millis(millis).unwrap_or_default().with_timezone(&self.zone)
+        self.zone.local(at)
     }
 
     /// Formats with a pattern of `strftime`.
@@ -76,7 +77,7 @@ impl LocalClock {
 
     /// The start of the day that contains `at`, in the browser's time zone.
     pub fn midnight(&self, at: Timestamp) -> Timestamp {
-        at.before((self.local(at).time() - NaiveTime::MIN).to_std().unwrap_or_default())
+        self.zone.timestamp(self.local(at).date_naive().and_time(NaiveTime::MIN))
     }
 
     /// The time `span` before now, in the form that API queries take.
@@ -112,12 +113,15 @@ impl LocalClock {
         self.element(at, &text)
     }
 
-    /// A `<time>` element with seconds, for logs.
+    /// Formats a time that may serve as evidence: `5 Jan 2027 09:07:12 UTC+1`.
+    pub fn exact_text(&self, at: Timestamp) -> String {
+        format!("{} {}", self.format(at, "%-d %b %Y %H:%M:%S"), self.zone.name_at(at))
+    }
+
+    /// A `<time>` element with [`Self::exact_text`].
     pub fn exact(&self, time: &Time) -> Safe<String> {
         let at = timestamp(time);
-        let is_today = self.midnight(at) == self.midnight(self.now);
-        let pattern = if is_today { "%H:%M:%S" } else { "%-d %b %H:%M:%S" };
-        self.element(at, &self.format(at, pattern))
+        self.element(at, &self.exact_text(at))
     }
 
     fn element(&self, at: Timestamp, text: &str) -> Safe<String> {
@@ -169,9 +173,26 @@ mod tests {
     }
 
     #[test]
+    fn an_exact_time_has_the_offset_that_applied_then() {
+        let zone = Zone::parse("60~1774746000:120~1792890000:60").unwrap();
+        let clock = LocalClock::new(Time::parse("2027-01-05").unwrap(), zone);
+        for (at, expected) in [
+            ("2026-03-29T00:59:59Z", "29 Mar 2026 01:59:59 UTC+1"),
+            ("2026-03-29T01:00:00Z", "29 Mar 2026 03:00:00 UTC+2"),
+            ("2026-10-25T00:30:00Z", "25 Oct 2026 02:30:00 UTC+2"),
+            ("2026-10-25T01:30:00Z", "25 Oct 2026 02:30:00 UTC+1"),
+        ] {
+            assert_eq!(clock.exact_text(Time::parse(at).unwrap()), expected);
+        }
+
+        let midnight = clock.midnight(Time::parse("2026-03-29T12:00:00Z").unwrap());
+        assert_eq!(Some(midnight), Time::parse("2026-03-28T23:00:00Z"));
+    }
+
+    #[test]
     fn today_is_the_day_in_the_zone_of_the_browser() {
         let at = |text| Time::from(Time::parse(text).unwrap());
-        let clock = LocalClock::new(timestamp(&at("2026-12-14T08:10:00Z")), 60);
+        let clock = LocalClock::new(timestamp(&at("2026-12-14T08:10:00Z")), Zone::parse("60").unwrap());
         assert_eq!(clock.text(&at("2026-12-13T23:30:00Z")), "00:30");
         assert_eq!(clock.text(&at("2026-12-13T22:30:00Z")), "13 December");
         assert_eq!(clock.text(&at("2027-03-03T12:00:00Z")), "3 March 2027");

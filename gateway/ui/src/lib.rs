@@ -25,6 +25,7 @@ mod security_headers;
 mod service;
 mod sign_in;
 mod visit;
+mod zone;
 
 pub use service::WebInterface;
 pub use sign_in::SignInLink;

@@ -74,17 +74,6 @@ impl<R> Page<R> {
         self.numeric_header("x-total")
     }
 
-    /// The oldest time that a search of the audit log has reached, if the server stopped the search early. Older
-    /// records were not searched.
-    pub fn looked_back_to(&self) -> Option<&str> {
-        self.headers.get("x-looked-back-to")?.to_str().ok()
-    }
-
-    /// The start of the period that a search of the audit log is about, even if the request named none.
-    pub fn period_start(&self) -> Option<&str> {
-        self.headers.get("x-period-start")?.to_str().ok()
-    }
-
     fn numeric_header(&self, header: &str) -> Option<usize> {
         self.headers.get(header)?.to_str().ok()?.parse().ok()
     }
@@ -132,6 +121,16 @@ impl<T: Transport> Client<T> {
     pub async fn lines<R>(&self, request: Request<Lines<R>>) -> Result<LineReader<T, R>, T::Error> {
         let body = self.send(request.read_as()).await?.into_body();
         Ok(LineReader { body, buffer: Vec::new(), line: PhantomData })
+    }
+
+    /// Reads a response that may be too long to hold in memory. `consume` gets each part, and returns whether to go on.
+    pub async fn stream(&self, request: Request<()>, mut consume: impl FnMut(&[u8]) -> bool) -> Result<(), T::Error> {
+        let mut body = self.send(request).await?.into_body();
+        let mut part = Vec::new();
+        while read_more::<T>(&mut body, &mut part).await? && consume(&part) {
+            part.clear();
+        }
+        Ok(())
     }
 
     /// Sends a request, and returns the response without reading its body. A status other than 2xx is an error.

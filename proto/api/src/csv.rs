@@ -13,6 +13,15 @@ pub fn line(cells: &[&dyn Display]) -> String {
     cells.join(",") + "\r\n"
 }
 
+/// A name that someone has chosen freely. It gets a leading apostrophe if a spreadsheet would turn it into a number, a
+/// date or a truth value, as it would `007`.
+pub fn name(name: &str) -> String {
+    let is_numeric = name.contains(|letter: char| letter.is_ascii_digit())
+        && name.chars().all(|letter| letter.is_ascii_digit() || " .,:/-%$()eE".contains(letter));
+    let is_truth_value = name.eq_ignore_ascii_case("true") || name.eq_ignore_ascii_case("false");
+    if is_numeric || is_truth_value { format!("'{name}") } else { name.to_owned() }
+}
+
 fn escaped(mut cell: String) -> String {
     if cell.trim_start().starts_with(['=', '+', '-', '@']) {
         cell.insert(0, '\'');
@@ -24,6 +33,16 @@ fn escaped(mut cell: String) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_name_never_becomes_a_number_or_a_date() {
+        for text in ["007", "1e5", "3.10", "2026-01", "TRUE"] {
+            assert_eq!(name(text), format!("'{text}"));
+        }
+        for text in ["ci", "e", "team-1", "4runner"] {
+            assert_eq!(name(text), text);
+        }
+    }
 
     #[test]
     fn a_cell_is_quoted_if_needed_and_is_never_a_formula() {

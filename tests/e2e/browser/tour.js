@@ -191,6 +191,24 @@ async function story({ newPage, inspect, step }) {
     await inspect(page, "late");
   });
 
+  await step("the audit log shows a period in the zone of the browser, also in summer time", async () => {
+    const berlin = await newPage({ timezoneId: "Europe/Berlin", storageState: await page.context().storageState() });
+    await berlin.goto("/ui/");
+    await berlin.goto("/ui/audit");
+    const year = new Date().getFullYear() - 1;
+    await berlin.getByLabel("From").fill(`${year}-01-15T08:00`);
+    await berlin.getByLabel("To (").fill(`${year}-07-15T08:00`);
+    await click("Apply filters", berlin);
+    await berlin.getByText(`between 15 Jan ${year} 08:00:00 UTC+1 and 15 Jul ${year} 08:00:00 UTC+2`).waitFor();
+
+    await berlin.getByLabel("To (").fill("");
+    await click("Apply filters", berlin);
+    await berlin.getByRole("table").waitFor();
+    await inspect(berlin, "audit-period");
+    const [download] = await Promise.all([berlin.waitForEvent("download"), click("Download CSV", berlin)]);
+    assert.match(readFileSync(await download.path(), "utf8"), /^time,who,what,.*\r\n\d{4}-/);
+  });
+
   await step("without JavaScript, a token signs in and an upstream moves", async () => {
     const plain = await newPage({ javaScriptEnabled: false });
     await plain.goto("/ui/registries/2");

@@ -134,6 +134,23 @@ impl Api {
         json.and_then(Received::decode).map_err(failed)
     }
 
+    /// Like [`Self::call`], but does not keep the response as JSON, which is slow for a long one.
+    pub async fn read<T: DeserializeOwned>(&self, action: impl Display, request: Request<T>) -> Result<T, ApiError> {
+        let failed = self.failure(action.to_string(), &request);
+        self.client.call(request).await.map_err(failed)
+    }
+
+    /// Passes the parts of a long response to `consume`, until that returns `false`.
+    pub async fn stream<T>(
+        &self,
+        action: impl Display,
+        request: Request<T>,
+        consume: impl FnMut(&[u8]) -> bool,
+    ) -> Result<(), ApiError> {
+        let failed = self.failure(action.to_string(), &request);
+        self.client.stream(request.read_as(), consume).await.map_err(failed)
+    }
+
     /// Reads all pages of a list.
     pub async fn list<T: DeserializeOwned>(
         &self,

@@ -68,3 +68,29 @@ async fn the_command_continues_until_it_has_every_record_once() {
     expected.sort_unstable();
     assert_eq!(references, expected);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn repeated_pulls_are_counted_once_with_their_time_and_address_across_pages() {
+    let console = Console::new().await;
+    for _ in 0..30 {
+        console.env.pull(&console.roadstead, TAG).await;
+    }
+
+    let mut pulls = 0;
+    let mut cursor = Vec::new();
+    loop {
+        let mut arguments = vec!["audit", "--client", "127.0.0.1", "--limit", "5"];
+        arguments.extend(cursor.iter().map(String::as_str));
+        let said = console.types(&arguments);
+        for line in said.out.lines() {
+            let (time, event) = line.split_once("  ").unwrap();
+            assert!(time.ends_with('Z') && roadstead_api::Time::parse(time).is_some(), "{line}");
+            assert!(event.starts_with("anonymous (127.0.0.1) pulled "), "{line}");
+            pulls += event.strip_suffix(" times").map_or(1, |rest| rest.rsplit(' ').next().unwrap().parse().unwrap());
+        }
+
+        let Some(flag) = said.err.split('`').nth(1) else { break };
+        cursor = flag.split(' ').map(str::to_owned).collect();
+    }
+    assert_eq!(pulls, 30);
+}

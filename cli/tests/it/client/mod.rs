@@ -3,6 +3,7 @@
 mod adoption;
 mod apply;
 mod audit;
+mod audit_export;
 mod client_config;
 mod concurrent_edits;
 mod confirmations;

@@ -14,15 +14,20 @@ use crate::test_env::{REPOSITORY, TAG};
 
 const COLUMNS: u16 = 80;
 
-/// Runs a command on a terminal of [`COLUMNS`] columns, and returns what the terminal shows.
-fn on_terminal(console: &Console, line: &str) -> String {
+/// Opens a terminal of [`COLUMNS`] columns. Returns the end that shows the output, and the end for a program.
+pub(super) fn open_terminal() -> (File, File) {
     let screen = pty::openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).unwrap();
     pty::unlockpt(&screen).unwrap();
     termios::tcsetwinsize(&screen, Winsize { ws_row: 24, ws_col: COLUMNS, ws_xpixel: 0, ws_ypixel: 0 }).unwrap();
     let path = pty::ptsname(&screen, Vec::new()).unwrap();
     let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
     let terminal = rustix::fs::open(path.as_c_str(), flags, Mode::empty()).unwrap();
+    (screen.into(), terminal.into())
+}
 
+/// Runs a command on a terminal, and returns what the terminal shows.
+fn on_terminal(console: &Console, line: &str) -> String {
+    let (mut screen, terminal) = open_terminal();
     let arguments: Vec<&str> = line.split(' ').collect();
     let mut command = console.with_test_environment(console.command(&arguments));
     // A dumb terminal gets no progress bars.
@@ -32,7 +37,7 @@ fn on_terminal(console: &Console, line: &str) -> String {
 
     // Reading ends with an error once the command has closed the terminal.
     let mut bytes = Vec::new();
-    let _ = File::from(screen).read_to_end(&mut bytes);
+    let _ = screen.read_to_end(&mut bytes);
     let shown = String::from_utf8(bytes).unwrap().replace('\r', "");
 
     assert!(child.wait().unwrap().success(), "{line}:\n{shown}");

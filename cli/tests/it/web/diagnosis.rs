@@ -27,6 +27,30 @@ async fn the_headline_and_the_csv_of_the_audit_log_follow_the_filter() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_auditor_pages_through_a_period_and_is_offered_no_change() {
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let auditor = Browser::with_role(&env, &roadstead, "auditor").await;
+    env.pull(&roadstead, TAG).await;
+    for number in 0..120 {
+        env.get(&roadstead, &format!("manifests/gone-{number}")).await;
+    }
+
+    let first = auditor.open("/ui/audit?client=127.0.0.1&from=2020-01-01").await.html;
+    let (before_link, _) = first.split_once("\">Older records").unwrap();
+    let second = auditor.open(&before_link.rsplit('"').next().unwrap().replace("&#38;", "&")).await.html;
+    assert_eq!([&first, &second].map(|html| html.matches("See why").count()), [100, 20]);
+    assert!(first.contains(r#"value="2020-01-01T00:00""#) && !second.contains("Older records"), "{first}");
+
+    let past = auditor.open("/ui/audit?from=2020-01-01&to=2020-01-31").await.html;
+    assert!(past.contains("No records between 1 Jan 2020 00:00:00 UTC and 1 Feb 2020 00:00:00 UTC."), "{past}");
+    assert!(auditor.open("/ui/audit?client=runner").await.html.contains("be an IP address"));
+
+    let who = auditor.open(&format!("/ui/who?image=sha256:{:064}", 1)).await.html;
+    assert!(who.contains("No pulls recorded") && !who.contains("Recall digest"), "{who}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_address_of_an_explanation_can_be_shared_and_has_no_secret_of_the_log() {
     let env = TestEnv::new().await;
     let roadstead = env.start();

@@ -35,7 +35,7 @@ use tracing::info;
 pub(crate) use self::edit::CHANGE_TRIES_MAX;
 pub(crate) use self::examination::PreviewState;
 use crate::audited_changes::{AuditedChange, created_id, described, recalled_repository};
-use crate::audited_values::{self, cut, may_change_access};
+use crate::audited_values::{self, cut, may_change_access, only_blocks};
 use crate::error::{ApiError, ErrorFormat};
 use crate::pagination::{ListExtent, PageParams};
 use crate::reply::Reply;
@@ -150,7 +150,7 @@ impl Call {
         async move {
             let has_lost_rights = |snapshot: &Snapshot| {
                 let current = caller.renewed(snapshot);
-                current.is_none_or(|current| current.role < caller.role || current.group != caller.group)
+                current.is_none_or(|current| !current.role.includes(caller.role) || current.group != caller.group)
             };
             tokio::select! {
                 () = common.draining.cancelled() => {}
@@ -236,6 +236,7 @@ impl Call {
         if let Some(group) = self.limited_group()
             && may_change_access(&command)
             && !self.common.audit.has_room_for_change(group, options.rules.is_some())
+            && !only_blocks(&command, &self.snapshot())
         {
             self.record(described(&command, None, &self.snapshot()), NO_ROOM_FOR_RECORDS.to_owned()).await;
             return Err(ApiError::field("base", NO_ROOM_FOR_RECORDS));
@@ -406,7 +407,9 @@ impl Call {
             },
         };
 
-        if changes_access {
+        // A group without room can still block images. Repeats of that are merged, so that they cannot fill the log.
+        let has_room = self.limited_group().is_none_or(|group| self.common.audit.has_room_for_change(group, false));
+        if changes_access && has_room {
             self.common.audit.access_change(record, self.limited_group()).await;
         } else {
             self.common.audit.change(record).await;

@@ -1,6 +1,7 @@
 //! Successful responses. Only this module can build one from bytes, so a body always comes from a value of the type that
 //! the endpoint declares.
 
+pub(crate) mod export;
 pub(crate) mod progress;
 
 use std::marker::PhantomData;
@@ -10,7 +11,8 @@ use axum::response::{IntoResponse as _, Response};
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use roadstead_api::endpoints::Operation;
-use roadstead_api::{Pullers, csv};
+use roadstead_api::{AuditEvents, Pullers, csv};
+use roadstead_records::audit;
 use roadstead_records::statistics::pullers;
 use serde::Serialize;
 
@@ -62,6 +64,14 @@ impl Reply<Pullers> {
     /// pullers that this matters.
     pub(crate) fn optimised_json(value: &Pullers) -> Result<Self, ApiError> {
         let body = pullers::to_json(value).map_err(ApiError::internal)?;
+        Ok(Self::new(body.into(), JSON))
+    }
+}
+
+impl Reply<AuditEvents> {
+    /// Like [`Self::json`], but serialises in a crate that the release profile optimises.
+    pub(crate) fn optimised_page(value: &AuditEvents) -> Result<Self, ApiError> {
+        let body = audit::export::page_to_json(value).map_err(ApiError::internal)?;
         Ok(Self::new(body.into(), JSON))
     }
 }

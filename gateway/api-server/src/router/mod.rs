@@ -328,7 +328,7 @@ async fn signed_in(
         )),
         Err(AuthError::NoRule(_)) => Err(ApiError::Unauthorized),
         Err(AuthError::Malformed | AuthError::Unknown) => {
-            services.router.refused_sign_ins.add(origin.client, &origin.id).await;
+            services.router.refused_sign_ins.add(origin.client, &origin.id);
             Err(ApiError::Unauthorized)
         }
     }

@@ -54,17 +54,17 @@ pub(super) const NOON: Timestamp = Timestamp(1_795_780_800_000);
 const TODAY: Day = Day(20_784);
 
 /// The audit log of a gateway, with an object store that fails on demand.
-struct Fixture {
-    log: Arc<AuditLog>,
-    tasks: AuditTasks,
-    reader: AuditReader,
+pub(super) struct Fixture {
+    pub(super) log: Arc<AuditLog>,
+    pub(super) tasks: AuditTasks,
+    pub(super) reader: AuditReader,
     retention: AuditRetention,
     /// The number of requests that the observer has seen.
     observed: Arc<AtomicU64>,
-    clock: Arc<ManualClock>,
+    pub(super) clock: Arc<ManualClock>,
     meta: Arc<InMemoryMeta>,
-    store: Arc<FaultyStore>,
-    segments: Segments,
+    pub(super) store: Arc<FaultyStore>,
+    pub(super) segments: Segments,
     telemetry: Telemetry,
     dir: Arc<TempDir>,
 }
@@ -76,7 +76,7 @@ impl RequestObserver for Arc<AtomicU64> {
 }
 
 /// Starts with registry 1 of group 1 and its upstream 1, `hub`.
-async fn fixture() -> Fixture {
+pub(super) async fn fixture() -> Fixture {
     let clock = Arc::new(ManualClock::at(NOON));
     let meta = Arc::new(InMemoryMeta::new(Arc::clone(&clock) as Arc<_>));
     let hub = UpstreamSettings::new("hub", "https://hub.example".parse().unwrap());
@@ -199,12 +199,18 @@ pub(super) fn change(at: Timestamp, action: &str, object: (&str, u64), text: usi
 }
 
 impl Fixture {
-    fn record_pull(&self, image: &str, bytes: u64) {
+    /// Another process on the same disk and the same object store.
+    pub(super) async fn process(&self, gateway: &str) -> Self {
+        let (clock, meta) = (Arc::clone(&self.clock), Arc::clone(&self.meta));
+        fixture_with(clock, meta, Arc::clone(&self.store), Arc::clone(&self.dir), gateway).await
+    }
+
+    pub(super) fn record_pull(&self, image: &str, bytes: u64) {
         self.log.pull(audited_pull(image, Method::GET), outcome(200, "hit"), bytes);
     }
 
     /// Writes the queued records.
-    async fn write(&mut self) {
+    pub(super) async fn write(&mut self) {
         let mut events = Vec::new();
         while let Ok(event) = self.tasks.events.try_recv() {
             events.push(event);
@@ -213,12 +219,12 @@ impl Fixture {
     }
 
     /// Lets the active file reach its maximum age, so that it is closed.
-    async fn close_active_file(&mut self) {
+    pub(super) async fn close_active_file(&mut self) {
         self.clock.advance(limits::AUDIT_SEGMENT_AGE);
         self.tasks.writer.tick().await;
     }
 
-    async fn upload(&self) -> bool {
+    pub(super) async fn upload(&self) -> bool {
         self.tasks.uploader.upload_closed_files().await.is_ok()
     }
 
@@ -226,7 +232,7 @@ impl Fixture {
         spool::files(&self.tasks.uploader.dir).unwrap().len()
     }
 
-    async fn stored(&self, day: Day) -> Vec<SegmentName> {
+    pub(super) async fn stored(&self, day: Day) -> Vec<SegmentName> {
         self.segments.of_day(day).await.unwrap().into_iter().map(|segment| segment.name).collect()
     }
 
@@ -287,7 +293,7 @@ async fn records_are_written_as_lines_of_json() {
             "principal": {"kind": "token", "id": 3, "name": "ci"}, "group_id": 1, "registry_id": 1,
             "operation": "manifest", "method": "GET", "image": "library/python", "reference": "3.11",
             "name": "hub.example/library/python",
-            "digest": "sha256:ab", "upstream_id": 1, "upstream": "hub", "cache": "hit", "status": 200, "bytes": 42,
+            "is_image": true, "digest": "sha256:ab", "upstream_id": 1, "upstream": "hub", "cache": "hit", "status": 200, "bytes": 42,
             "duration_ms": 0, "client": "10.0.0.7",
         })
     );
@@ -469,7 +475,7 @@ async fn files_of_an_earlier_process_are_uploaded_and_torn_lines_are_skipped() {
     second.write().await;
     second.tasks.writer.close().await;
     assert!(second.upload().await);
-    assert_eq!(second.stored(TODAY).await.len(), 2, "file names are unique");
+    assert_eq!(second.stored(TODAY).await.len(), 4, "file names are unique, and the crash leaves a gap of each kind");
 }
 
 #[tokio::test]
@@ -494,18 +500,20 @@ async fn a_file_is_deleted_only_after_its_upload() {
 async fn the_oldest_files_are_dropped_if_the_spool_is_full() {
     let mut fixture = fixture().await;
     for tag in ["1", "2", "3"] {
-        fixture.record_pull(&format!("a/b:{tag}"), 1);
-        fixture.record_pull(&format!("a/b:{tag}"), 1);
+        for _ in 0..3 {
+            fixture.record_pull(&format!("a/b:{tag}"), 1);
+        }
         fixture.write().await;
         fixture.close_active_file().await;
     }
     let files = spool::files(&fixture.tasks.uploader.dir).unwrap();
     let max_bytes = files[1].size + files[2].size;
-    assert_eq!(spool::limit_size(&files, max_bytes + 1), 2, "two records of the first");
+
+    assert_eq!(spool::limit_size(&files, max_bytes + 1, "gw"), 3, "the records of the first");
+
     let files = spool::files(&fixture.tasks.uploader.dir).unwrap();
-    assert_eq!((files.len(), fixture.spooled()), (2, 2));
-    assert_eq!(spool::limit_size(&files, max_bytes), 0);
-    assert_eq!(fixture.images().await, ["a/b:3", "a/b:3", "a/b:2", "a/b:2"]);
+    assert_eq!(spool::limit_size(&files, max_bytes, "gw"), 0);
+    assert_eq!(fixture.images().await, ["a/b:3", "a/b:3", "a/b:3", "a/b:2", "a/b:2", "a/b:2", "audit_log.gap"]);
 }
 
 #[tokio::test]
@@ -639,7 +647,7 @@ async fn repeated_pulls_are_counted_in_one_record() {
 }
 
 /// Stores a file of changes as a gateway with another secret key writes it.
-async fn put_unverified(fixture: &Fixture, gateway: &str, first: Timestamp, number: u64, lines: &[u8]) {
+pub(super) async fn put_unverified(fixture: &Fixture, gateway: &str, first: Timestamp, number: u64, lines: &[u8]) {
     let folder = SegmentFolder::of(SegmentKind::Changes, first);
     let name = SegmentName::new(folder, format!("{gateway}-{:015}-{number:016x}.jsonl.gz", first.0)).unwrap();
     let file = SegmentFormat::new(&Keyring::generate().unwrap()).encode(&name, lines).unwrap();
@@ -876,7 +884,7 @@ async fn a_filter_matches_the_fields_of_a_record() {
         );
         log.pull(pull, PullOutcome { upstream: Some(UpstreamId(upstream)), ..outcome(200, "hit") }, 1);
         match events.try_recv() {
-            Ok(super::queue::AuditEvent::Pull(pull)) => {
+            Ok(super::queue::QueuedEvent::Pull(pull)) => {
                 let names = ResolvedNames { group: Some(GroupId(1)), upstream: None, host: None };
                 serde_json::from_slice::<Record>(&pull.line("gw", names)).unwrap()
             }

@@ -20,12 +20,16 @@ use roadstead_storage::local_files::disk::LocalDisk;
 use roadstead_storage::object::{SegmentError, SegmentFolder, SegmentName, Segments};
 use tracing::{debug, warn};
 
-use super::repeated_events::MERGE_FOR;
 use super::segment::{SEGMENT_READ_MAX, SegmentFormat};
 use super::spool;
 use super::tail::SegmentTail;
 use crate::metrics::RecordMetrics;
 
+/// Number of concurrent requests of one query for small things: compressed files, and listings.
+pub(super) const CONCURRENT_REQUESTS: usize = 16;
+/// How many bytes at the end of an audit log file are cached in memory. This is about 200 records, enough for two pages
+/// of search results.
+pub(super) const TAIL_BYTES: usize = 128 * 1024;
 /// Memory budget, in bytes, for caching the last lines of audit log files.
 const TAILS_MEMORY: u64 = 8 * 1024 * 1024;
 /// Bytes of memory that the cached end of a file takes besides its lines.
@@ -58,7 +62,7 @@ pub enum AuditError {
 /// One file of the audit log, on the local disk or in the object store.
 #[derive(Debug, Clone)]
 pub(super) struct SegmentSource {
-    name: SegmentName,
+    pub(super) name: SegmentName,
     first_record_at: Timestamp,
     /// Set if the file is still on the local disk. It may be uploaded and removed before it is read.
     path: Option<PathBuf>,
@@ -86,7 +90,7 @@ impl SegmentSource {
     /// A lower bound for the times of all records in this file. It lies two minutes before the file's first record,
     /// because later lines can be older: a summary of repeated events is written up to a minute after its timestamp.
     fn start(&self) -> Timestamp {
-        self.first_record_at.before(2 * MERGE_FOR)
+        self.first_record_at.before(spool::LATE_LINES)
     }
 }
 
@@ -188,8 +192,7 @@ impl AuditFiles {
         }
     }
 
-    /// Reads a whole audit log file, and caches its last `kept_bytes`. `None` if the file was removed or is too large
-    /// to read.
+    /// Reads a whole audit log file, and caches its last `kept_bytes`. `None` if the file was removed.
     pub(super) async fn read_whole(
         &self,
         source: &SegmentSource,
@@ -229,7 +232,8 @@ impl AuditFiles {
         self.download(source, cache_tail).await
     }
 
-    /// Downloads and decodes a whole file from the object store. `None` if it was deleted or is too large to read.
+    /// Downloads and decodes a whole file from the object store. `None` if it was deleted. One that is too large to read
+    /// has no lines, and is not verified.
     async fn download(
         &self,
         source: &SegmentSource,
@@ -247,7 +251,7 @@ impl AuditFiles {
             }
             Err(error @ SegmentError::Large { .. }) => {
                 warn!(%error, "skipping an audit log segment");
-                return Ok(None);
+                return Ok(Some(Arc::default()));
             }
             Err(SegmentError::Store(error)) => return Err(error.into()),
         };

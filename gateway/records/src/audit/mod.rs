@@ -10,11 +10,19 @@
 //! A record is in the spool 20 ms after the pull ended, and synced to the disk a second later. A killed process loses
 //! those milliseconds, a power failure the last second, and a lost disk everything that was not uploaded: about a
 //! minute, if the object store is available. Records are dropped and counted if they arrive faster than they can be
-//! written, or if the object store is unavailable for so long that the spool is full.
+//! written, or if the object store is unavailable for so long that the spool is full. Each loss except that of a disk
+//! is marked in the log as a gap.
 
 pub mod audited_requests;
 pub mod body;
+pub mod events;
+pub mod export;
 mod files;
+mod filter;
+mod gaps;
+mod joining;
+mod lines;
+pub mod pullers;
 pub mod queue;
 pub mod read;
 pub mod record;
@@ -32,6 +40,8 @@ pub use retention::{AuditRetention, StoredDays};
 pub use space_limit::{AUDIT_MAX_BYTES, AuditSpace};
 pub use writer::{AuditStorage, AuditTasks, RequestObserver, open};
 
+#[cfg(test)]
+mod event_tests;
 #[cfg(test)]
 #[path = "audit_tests.rs"]
 mod tests;

@@ -2,16 +2,20 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use roadstead_access::authentication::Principal;
+use roadstead_api::UNKNOWN_PRINCIPAL;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::day::Day;
 use roadstead_proto::time::{Monotonic, Timestamp};
 use roadstead_storage::object::SegmentKind;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc, oneshot};
 
-use super::record::{AuditedPull, ChangeRecord, PullOutcome, PullRecord, UNKNOWN};
+use super::gaps::{GapCause, Losses};
+use super::record::{AuditedPull, ChangeRecord, PullOutcome, PullRecord};
 use super::space_limit::AuditSpace;
 use crate::metrics::RecordMetrics;
 
@@ -19,15 +23,18 @@ use crate::metrics::RecordMetrics;
 /// its record.
 pub(super) const AUDIT_QUEUE: usize = 16_384;
 
+/// How long a search waits for the writer. It then goes on with the records that are on the disk.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
 #[derive(Debug, Clone)]
-pub(super) enum AuditEvent {
+pub(super) enum QueuedEvent {
     Pull(Box<PullRecord>),
     Change(Box<ChangeRecord>),
     /// A change that affects access. It always gets its own record, and is never merged with others.
     AccessChange(Box<ChangeRecord>),
 }
 
-impl AuditEvent {
+impl QueuedEvent {
     pub(super) fn kind(&self) -> SegmentKind {
         match self {
             Self::Pull(_) => SegmentKind::Pulls,
@@ -45,7 +52,7 @@ impl AuditEvent {
     pub(super) fn is_signed_in(&self) -> bool {
         match self {
             Self::Pull(record) => matches!(record.pull.principal, Principal::Authenticated(_)),
-            Self::Change(record) | Self::AccessChange(record) => record.principal.kind != UNKNOWN,
+            Self::Change(record) | Self::AccessChange(record) => record.principal.kind != UNKNOWN_PRINCIPAL,
         }
     }
 
@@ -58,11 +65,20 @@ impl AuditEvent {
     }
 }
 
+#[derive(Debug, Default)]
+pub(super) struct Flushes {
+    pub(super) waiting: Mutex<Vec<oneshot::Sender<()>>>,
+    pub(super) requested: Notify,
+}
+
 /// Sends records to the writer task.
 pub struct AuditLog {
     /// Set when a record finds no room in the queue, until the writer has noticed.
     pub(super) has_dropped: Arc<AtomicBool>,
-    events: mpsc::Sender<AuditEvent>,
+    pub(super) losses: Arc<Losses>,
+    /// The searches that wait for the writer.
+    pub(super) flushes: Arc<Flushes>,
+    events: mpsc::Sender<QueuedEvent>,
     space: Arc<AuditSpace>,
     clock: Arc<dyn Clock>,
     metrics: RecordMetrics,
@@ -74,14 +90,33 @@ impl AuditLog {
         space: Arc<AuditSpace>,
         clock: Arc<dyn Clock>,
         metrics: RecordMetrics,
-    ) -> (Self, mpsc::Receiver<AuditEvent>) {
+    ) -> (Self, mpsc::Receiver<QueuedEvent>) {
         let (events, records) = mpsc::channel(AUDIT_QUEUE);
-        (Self { has_dropped: Arc::default(), events, space, clock, metrics }, records)
+        (
+            Self {
+                has_dropped: Arc::default(),
+                losses: Arc::default(),
+                flushes: Arc::default(),
+                events,
+                space,
+                clock,
+                metrics,
+            },
+            records,
+        )
     }
 
     /// The size of the log in the object store, and its limit.
     pub fn space(&self) -> &AuditSpace {
         &self.space
+    }
+
+    /// Waits until everything that this gateway has recorded or counted can be found by a search.
+    pub async fn flush(&self) {
+        let (sender, written) = oneshot::channel();
+        self.flushes.waiting.lock().push(sender);
+        self.flushes.requested.notify_one();
+        let _ = tokio::time::timeout(FLUSH_TIMEOUT, written).await;
     }
 
     /// Records the end of a pull. `bytes` were sent since its previous record.
@@ -97,7 +132,7 @@ impl AuditLog {
     fn record(&self, pull: AuditedPull, outcome: PullOutcome, bytes: u64, is_partial: bool) {
         let at = self.clock.now();
         let duration = pull.began.elapsed();
-        self.send(AuditEvent::Pull(Box::new(PullRecord { pull, outcome, at, bytes, duration, is_partial })));
+        self.send(QueuedEvent::Pull(Box::new(PullRecord { pull, outcome, at, bytes, duration, is_partial })));
     }
 
     /// The monotonic time of the clock that the audit log uses.
@@ -108,7 +143,7 @@ impl AuditLog {
     /// Records a change of the configuration. Such records are rare and must not be dropped, so this waits while the
     /// queue is full.
     pub async fn change(&self, record: ChangeRecord) {
-        self.send_change(AuditEvent::Change(Box::new(record))).await;
+        self.send_change(QueuedEvent::Change(Box::new(record))).await;
     }
 
     /// Records a configuration change that affects access. It is never merged with other records. Its size counts
@@ -118,7 +153,9 @@ impl AuditLog {
             let bytes = record.clone().line("").encode().len();
             self.space.add_access_change(Day::of(self.clock.now()), group, bytes as u64);
         }
-        self.send_change(AuditEvent::AccessChange(Box::new(record))).await;
+        self.send_change(QueuedEvent::AccessChange(Box::new(record))).await;
+        // The record must survive a crash that follows the response.
+        self.flush().await;
     }
 
     /// Whether a group (tenant) has enough of its daily audit quota left to record another change that affects access.
@@ -130,18 +167,20 @@ impl AuditLog {
         used < quota
     }
 
-    async fn send_change(&self, event: AuditEvent) {
+    async fn send_change(&self, event: QueuedEvent) {
         if self.events.send(event).await.is_err() {
             self.metrics.audit_dropped.add("queue", 1);
         }
     }
 
-    fn send(&self, event: AuditEvent) {
+    pub(super) fn send(&self, event: QueuedEvent) {
         // Anonymous pulls may fill only three quarters of the queue, so that they cannot crowd out the records of
         // signed-in clients.
         let has_room = event.is_signed_in() || self.events.capacity() > AUDIT_QUEUE / 4;
+        let (kind, at) = (event.kind(), event.at());
         if !has_room || self.events.try_send(event).is_err() {
-            self.has_dropped.store(true, Ordering::Relaxed);
+            self.has_dropped.fetch_or(kind == SegmentKind::Pulls, Ordering::Relaxed);
+            self.losses.add(kind, GapCause::Queue, at);
             self.metrics.audit_dropped.add("queue", 1);
         }
     }

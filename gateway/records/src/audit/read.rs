@@ -6,25 +6,25 @@
 //! continue with a query for earlier records. A query lists only the hours and the kinds of record that it needs, and
 //! every page covers some part of its period, so a client that continues reaches the end.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::StreamExt as _;
-use roadstead_api::{Record, RecordBody, RecordKind};
+use futures::stream::BoxStream;
+use roadstead_api::{AuditEvent, Record, RecordBody};
 use roadstead_proto::configuration::registry::GroupId;
-use roadstead_proto::configuration::team::Teams;
-use roadstead_proto::image::filter::ImageFilter;
 use roadstead_proto::limits;
 use roadstead_proto::offload::offload;
 use roadstead_proto::time::Timestamp;
 use roadstead_storage::local_files::disk::LocalDisk;
 use roadstead_storage::object::{SegmentFolder, SegmentKind, Segments};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
+use super::events::{Cursor, EventPage, EventSearch, Events};
 pub use super::files::AuditError;
-use super::files::{AuditFiles, SegmentSource};
-use super::record::SEVERAL;
+use super::files::{AuditFiles, CONCURRENT_REQUESTS, SegmentSource, TAIL_BYTES};
+pub use super::filter::AuditFilter;
 use super::segment::SegmentFormat;
 use super::tail::{SegmentTail, time_of};
 use crate::metrics::RecordMetrics;
@@ -44,19 +44,19 @@ const AUDIT_QUERIES_MAX: usize = 4;
 
 /// Number of audit log files that one query reads concurrently and holds in memory.
 const CONCURRENT_READS: usize = 2;
-/// Number of concurrent requests of one query for small things: compressed files, and listings of changes.
-const CONCURRENT_REQUESTS: usize = 16;
-/// How many bytes at the end of an audit log file are cached in memory. This is about 200 records, enough for two pages
-/// of search results.
-const TAIL_BYTES: usize = 128 * 1024;
 /// A query caches the last lines of only this many audit log files, beginning with the newest. For each older file it
 /// caches just the time of the newest record, so that later queries can tell whether to read the file.
 const TAILS_PER_QUERY: usize = 32;
 
+/// All events of a search, newest first, in batches.
+pub type EventStream = BoxStream<'static, Result<Vec<AuditEvent>, AuditError>>;
+
 pub struct AuditReader {
-    files: AuditFiles,
+    files: Arc<AuditFiles>,
     /// Limits concurrent queries by the group of the caller.
     slots: ConcurrencyLimits<GroupId>,
+    /// Exports have their own limit, because a slow client can make one last for hours.
+    export_slots: ConcurrencyLimits<GroupId>,
     /// The number of files after which a query stops.
     pub(super) files_max: usize,
 }
@@ -76,29 +76,6 @@ pub struct AuditSearch {
     pub is_one_per_machine: bool,
 }
 
-/// Conditions on a record. `None` matches everything.
-#[derive(Debug, Clone, Default)]
-pub struct AuditFilter {
-    pub kind: Option<RecordKind>,
-    pub group: Option<u64>,
-    pub registry: Option<u64>,
-    pub upstream: Option<u64>,
-    /// Filter by image. Only records of pulls can match.
-    pub image: Option<ImageFilter>,
-    /// Filter by principal. The text matches a part of the principal's name, or a person's whole subject identifier.
-    /// `team:NAME` matches a team.
-    pub principal: Option<String>,
-    /// The teams of each group, by its ID.
-    pub teams: BTreeMap<u64, Teams>,
-    /// Matches only pulls whose error contains this text. If `kind` is another one, it matches refused changes or
-    /// sign-ins whose outcome contains the text.
-    pub error: Option<String>,
-    /// Matches only the records of this token.
-    pub token: Option<u64>,
-    /// Matches only successful pulls of these digests, and merged records that may include one.
-    pub served: Option<BTreeSet<String>>,
-}
-
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct AuditPage {
     /// Newest first.
@@ -107,6 +84,8 @@ pub struct AuditPage {
     /// Set if the query stopped early, because it read too much or took too long: no record before this time was read.
     /// It is always earlier than the end of the searched period.
     pub looked_back_to: Option<Timestamp>,
+    /// The time of the newest gap in the searched part of the log, whatever the filter is.
+    pub gap_at: Option<Timestamp>,
 }
 
 impl AuditSearch {
@@ -127,104 +106,6 @@ impl AuditSearch {
     }
 }
 
-impl AuditFilter {
-    /// The kind of file that holds all matching records, if there is only one.
-    fn segment_kind(&self) -> Option<SegmentKind> {
-        Some(match self.kind? {
-            RecordKind::Pull => SegmentKind::Pulls,
-            RecordKind::Change | RecordKind::SignIn => SegmentKind::Changes,
-        })
-    }
-
-    pub fn matches(&self, record: &Record) -> bool {
-        let (registry, upstream) = match &record.body {
-            RecordBody::Pull(pull) => (Some(pull.registry_id), pull.upstream_id),
-            RecordBody::Change(change) => {
-                let id_of =
-                    |kind: &str| change.related.iter().chain([&change.object]).find(|object| object.kind == kind)?.id;
-                (id_of("registry"), id_of("upstream"))
-            }
-        };
-
-        let matches = |expected: Option<u64>, actual: Option<u64>| expected.is_none() || expected == actual;
-        self.kind.is_none_or(|expected| expected == record.kind())
-            && matches(self.group, record.group_id)
-            && matches(self.registry, registry)
-            && matches(self.upstream, upstream)
-            && self.image.as_ref().is_none_or(|image| matches_image(image, record))
-            && self.error.as_ref().is_none_or(|text| has_error(record, self.kind, text))
-            && matches(self.token, record.principal.id)
-            && self.served.as_ref().is_none_or(|digests| may_have_served(record, digests))
-            && self.principal.as_ref().is_none_or(|text| self.matches_principal(text, record))
-    }
-
-    fn matches_principal(&self, text: &str, record: &Record) -> bool {
-        let name = record.principal.short();
-        let Some(wanted) = text.strip_prefix("team:") else {
-            return record.principal.subject.as_deref() == Some(text)
-                || name.to_lowercase().contains(&text.to_lowercase());
-        };
-
-        // The name of a CI job is its account, a space and the job's number.
-        let account: &str =
-            if record.principal.kind == "job" { name.split(' ').next().unwrap_or(&name) } else { &name };
-        match record.group_id.and_then(|group| self.teams.get(&group)) {
-            Some(teams) => teams.of(account) == wanted,
-            None => Teams::default().of(account) == wanted,
-        }
-    }
-}
-
-fn has_error(record: &Record, wanted: Option<RecordKind>, text: &str) -> bool {
-    match &record.body {
-        RecordBody::Pull(pull) => pull.error.as_ref().is_some_and(|error| error.contains(text)),
-        RecordBody::Change(change) => wanted.is_some() && change.outcome != "ok" && change.outcome.contains(text),
-    }
-}
-
-fn may_have_served(record: &Record, digests: &BTreeSet<String>) -> bool {
-    let RecordBody::Pull(pull) = &record.body else { return false };
-    pull.reference == SEVERAL
-        || (pull.status < 400 && pull.digest.as_ref().is_some_and(|digest| digests.contains(digest)))
-}
-
-fn matches_image(image: &ImageFilter, record: &Record) -> bool {
-    let RecordBody::Pull(pull) = &record.body else { return false };
-    // The image is `*` in a record that sums up pulls of several images. Such a record matches every image filter.
-    if pull.image == SEVERAL {
-        return true;
-    }
-
-    let separator = if pull.reference.contains(':') { '@' } else { ':' };
-    let suffix = format!("{separator}{}", pull.reference);
-    let matches_with_suffix = |suffix: &str| match &pull.name {
-        Some(name) => image.matches_full_name(name, suffix),
-        None => image.matches(&pull.image, suffix),
-    };
-    if matches_with_suffix(&suffix) {
-        return true;
-    }
-
-    let filters_by_digest = image.as_str().contains("sha256:") || image.as_str().contains("sha512:");
-    if filters_by_digest
-        && let Some(digest) = &pull.digest
-        && matches_with_suffix(&format!("@{digest}"))
-    {
-        return true;
-    }
-
-    // If a rule replaced the image, the filter also matches the image that the client asked for.
-    let requested = pull.requested.as_deref().and_then(split_off_reference);
-    requested.is_some_and(|(name, suffix)| image.matches_full_name(name, suffix))
-}
-
-/// Splits `host/path:tag` or `host/path@digest` before the `:` or `@`. The colon of a port is skipped.
-fn split_off_reference(image: &str) -> Option<(&str, &str)> {
-    let path_start = image.find('/')?;
-    let path_length = image[path_start..].find([':', '@'])?;
-    image.split_at_checked(path_start + path_length)
-}
-
 /// Searches the lines of one audit log file, and adds the newest matching records to `found`. A line is parsed only if
 /// its time is new enough to make the result.
 async fn scan_lines(
@@ -243,13 +124,16 @@ async fn scan_lines(
     let scan = offload(move || {
         for (position, line) in tail.lines_backwards() {
             let Some(at) = time_of(line).filter(|at| (from..to).contains(at)) else { continue };
-            if Some(at) <= floor.max(newest.floor()) {
+            if Some(at) <= floor.max(newest.floor()) || !filter.may_match(line) {
                 continue;
             }
 
             // A line that does not parse is skipped. It is the incomplete last line of a file whose process was killed.
             let Ok(mut record) = serde_json::from_slice::<Record>(line) else { continue };
             record.is_unverified = !tail.is_verified;
+            if record.is_gap() {
+                newest.gap_at = newest.gap_at.max(Some(at));
+            }
             if filter.matches(&record) {
                 newest.add(at, source, position, record);
             }
@@ -267,6 +151,7 @@ struct NewestRecords {
     records: BTreeMap<RecordOrder, Record>,
     /// The newest record of each machine, if only that one is kept.
     by_machine: Option<HashMap<Machine, RecordOrder>>,
+    gap_at: Option<Timestamp>,
 }
 
 /// The time of a record, the inverted number of its file, and its position in that file.
@@ -276,7 +161,12 @@ type Machine = (Option<u64>, Option<String>);
 
 impl NewestRecords {
     fn new(max_records: usize, query: &AuditSearch) -> Self {
-        Self { max_records, records: BTreeMap::new(), by_machine: query.is_one_per_machine.then(HashMap::new) }
+        Self {
+            max_records,
+            records: BTreeMap::new(),
+            by_machine: query.is_one_per_machine.then(HashMap::new),
+            gap_at: None,
+        }
     }
 
     fn add(&mut self, at: Timestamp, source: usize, position: usize, record: Record) {
@@ -316,6 +206,7 @@ impl NewestRecords {
 
     /// Merges two sets and keeps the newest records of both.
     fn merge(&mut self, others: Self) {
+        self.gap_at = self.gap_at.max(others.gap_at);
         for (order, record) in others.records {
             self.insert(order, record);
         }
@@ -357,8 +248,82 @@ impl AuditReader {
         format: SegmentFormat,
         metrics: RecordMetrics,
     ) -> Self {
-        let slots = ConcurrencyLimits::new(AUDIT_QUERIES_MAX, AUDIT_QUERIES_PER_GROUP_MAX);
-        Self { files: AuditFiles::new(dir, disk, segments, format, metrics), slots, files_max: AUDIT_READ_FILES_MAX }
+        Self {
+            files: Arc::new(AuditFiles::new(dir, disk, segments, format, metrics)),
+            slots: ConcurrencyLimits::new(AUDIT_QUERIES_MAX, AUDIT_QUERIES_PER_GROUP_MAX),
+            export_slots: ConcurrencyLimits::new(AUDIT_QUERIES_MAX, AUDIT_QUERIES_PER_GROUP_MAX),
+            files_max: AUDIT_READ_FILES_MAX,
+        }
+    }
+
+    /// Returns the next `size` events of a search, or fewer if it has read too much or taken too long.
+    ///
+    /// # Errors
+    /// Like [`Self::read`].
+    pub async fn events(&self, group: GroupId, search: EventSearch, size: usize) -> Result<EventPage, AuditError> {
+        let slot = timeout(limits::SCAN_TIMEOUT, self.slots.take(&group));
+        let _slot = slot.await.map_err(|_| AuditError::Busy)?;
+
+        let deadline = Instant::now() + limits::SCAN_TIMEOUT;
+        let from = search.period.start;
+        let opening = timeout_at(deadline, Events::open(Arc::clone(&self.files), search));
+        let mut events = opening.await.map_err(|_| AuditError::Slow)??;
+        let start = events.reached;
+
+        // One event more than the page needs is collected, to find out whether another page follows.
+        let mut found = Vec::new();
+        let mut next = None;
+        while found.len() <= size && !events.is_finished() {
+            // The budget applies only once the search has left its margin. Otherwise it might be repeated forever.
+            if events.reached == start {
+                let step = timeout(limits::SCAN_TIMEOUT, events.step());
+                found.extend(step.await.map_err(|_| AuditError::Slow)??);
+                continue;
+            }
+
+            let has_budget = events.lines.files_read < self.files_max && events.lines.bytes_read < AUDIT_READ_BYTES_MAX;
+            let step = if has_budget { timeout_at(deadline, events.step()).await.ok() } else { None };
+            let Some(step) = step else {
+                next = Some(events.reached);
+                break;
+            };
+            found.extend(step?);
+        }
+
+        if found.len() > size {
+            found.truncate(size);
+            next = found.last().map(|(position, _)| *position);
+        }
+        let next = next.map(|before| Cursor { from, before });
+        Ok(EventPage { events: found.into_iter().map(|(_, event)| event).collect(), next })
+    }
+
+    /// Returns all events of a search in batches, some of which may be empty. They are read as they are taken.
+    ///
+    /// # Errors
+    /// Like [`Self::read`].
+    pub async fn export(&self, group: GroupId, search: EventSearch) -> Result<EventStream, AuditError> {
+        let slot = timeout(limits::SCAN_TIMEOUT, self.export_slots.take(&group));
+        let slot = slot.await.map_err(|_| AuditError::Busy)?;
+        let events = Events::open(Arc::clone(&self.files), search).await?;
+
+        let batches = futures::stream::try_unfold((events, slot), |(mut events, slot)| async move {
+            if events.is_finished() {
+                return Ok::<_, AuditError>(None);
+            }
+            let batch: Vec<_> = events.step().await?.into_iter().map(|(_, event)| event).collect();
+            Ok(Some((batch, (events, slot))))
+        });
+        Ok(batches.boxed())
+    }
+
+    /// The start of the oldest day that has records. Older ones may have been deleted.
+    ///
+    /// # Errors
+    /// If the local files or the object store cannot be listed.
+    pub async fn oldest_day(&self) -> Result<Option<Timestamp>, AuditError> {
+        let local = self.files.local().await?;
+        Ok(self.files.days(&local).await?.first().map(|day| day.start()))
     }
 
     /// Returns a page of the records that match `query`. `group` is the caller's tenant, whose concurrent queries are
@@ -380,7 +345,7 @@ impl AuditReader {
             Err(_) => false,
         };
 
-        let ScanState { newest: NewestRecords { mut records, .. }, back_to, .. } = state;
+        let ScanState { newest: NewestRecords { mut records, gap_at, .. }, back_to, .. } = state;
         if !is_complete {
             // The query stopped early. Records older than `back_to` are dropped, because files that were not read may
             // hold more records of that period.
@@ -389,7 +354,7 @@ impl AuditReader {
 
         let has_next = records.len() > query.skip.saturating_add(query.take);
         let records = records.into_values().rev().skip(query.skip).take(query.take).collect();
-        Ok(AuditPage { records, has_next, looked_back_to: (!is_complete).then_some(back_to) })
+        Ok(AuditPage { records, has_next, looked_back_to: (!is_complete).then_some(back_to), gap_at })
     }
 
     /// Searches the audit log files, newest first. Cancel safe: the progress is kept in `state`.

@@ -110,10 +110,6 @@ pub struct ChangeRecord {
 /// Placeholder in a merged record for a value that may differ between the merged events.
 pub const SEVERAL: &str = "*";
 
-/// The principal kind in the record of a sign-in with wrong credentials. The principal's name is then the client's
-/// address.
-pub const UNKNOWN: &str = "unknown";
-
 /// The fields of an audit log line that are not in the [`PullRecord`]. The writer task looks them up in the
 /// configuration.
 #[derive(Debug, Clone, Copy, Default)]
@@ -191,6 +187,8 @@ impl PullRecord {
             Some(digest) => line.text(r#"","digest":""#).text(text(digest)).text("\""),
             None => line.text(r#"","digest":null"#),
         };
+        let has_manifest = pull.operation == "manifest" && pull.method == Method::GET && outcome.status < 400;
+        let line = line.optional(r#","is_image":"#, has_manifest.then_some(outcome.is_image));
         let line = line.optional(r#","requested":"#, pull.requested.as_ref());
         let line = line.optional(r#","warning":"#, outcome.warning.as_ref().map(Notice::text));
 

@@ -7,15 +7,16 @@
 
 use std::collections::HashMap;
 use std::hash::BuildHasher as _;
+use std::net::IpAddr;
 use std::time::Duration;
 
-use roadstead_api::{Record, RecordBody, iso8601};
+use roadstead_api::{Record, RecordBody, UNKNOWN_PRINCIPAL, iso8601};
 use roadstead_base::headers::client_address::ClientNetwork;
 use roadstead_base::memory::hasher::SeededHasher;
 use roadstead_proto::day::Day;
 use roadstead_proto::time::Timestamp;
 
-use super::queue::AuditEvent;
+use super::queue::QueuedEvent;
 use super::record::SEVERAL;
 use super::spool::SpoolLine;
 
@@ -46,7 +47,7 @@ enum Detail {
 #[derive(Debug)]
 struct MergedEvents {
     /// The latest of the events. It is encoded only when the merged record is written.
-    last: AuditEvent,
+    last: QueuedEvent,
     count: u64,
     bytes: u64,
     first_at: Timestamp,
@@ -114,14 +115,14 @@ impl EventMerger {
     /// is the most bytes that the records of a day may take.
     pub(super) fn add(
         &mut self,
-        event: AuditEvent,
+        event: QueuedEvent,
         daily_max: u64,
-        encode: impl Fn(&AuditEvent) -> Vec<u8>,
+        encode: impl Fn(&QueuedEvent) -> Vec<u8>,
     ) -> Option<SpoolLine> {
         let at = event.at();
         let kind = event.kind();
-        if matches!(event, AuditEvent::AccessChange(_)) {
-            return Some(SpoolLine { kind, at, bytes: encode(&event) });
+        if matches!(event, QueuedEvent::AccessChange(_)) {
+            return Some(SpoolLine { kind, at, bytes: encode(&event), is_vital: true });
         }
 
         if Day::of(at) != self.day {
@@ -135,7 +136,8 @@ impl EventMerger {
         let client = client_hash(&event);
         let detail = self.bytes_of(&event).detail(client, daily_max);
         let equal = self.events.entry(event_hash(&event, client, detail)).or_default();
-        let own_records = if detail == Detail::Full { EQUAL_RECORDS } else { 1 };
+        let is_refused_sign_in = matches!(event, QueuedEvent::Change(_)) && !event.is_signed_in();
+        let own_records = if detail == Detail::Full && !is_refused_sign_in { EQUAL_RECORDS } else { 1 };
         if equal.recorded >= own_records {
             match &mut equal.merged {
                 Some(merged) => merged.add(event),
@@ -150,7 +152,7 @@ impl EventMerger {
             _ => MergedEvents::new(event.clone(), client, detail).line(encode),
         };
         self.bytes_of(&event).add(client, bytes.len());
-        Some(SpoolLine { kind, at, bytes })
+        Some(SpoolLine { kind, at, bytes, is_vital: false })
     }
 
     /// Whether it is time to write the merged records for the repeated events counted so far.
@@ -161,31 +163,43 @@ impl EventMerger {
     }
 
     /// Returns the merged records of all counted events, and starts counting afresh.
-    pub(super) fn take(&mut self, encode: impl Fn(&AuditEvent) -> Vec<u8>) -> Vec<SpoolLine> {
-        let merged = std::mem::take(&mut self.events).into_values().filter_map(|equal| equal.merged);
+    pub(super) fn take(&mut self, encode: impl Fn(&QueuedEvent) -> Vec<u8>) -> Vec<SpoolLine> {
+        let lines = self.take_counts(encode);
+        self.events = HashMap::default();
+        lines
+    }
+
+    /// Since when events may have been counted without being written.
+    pub(super) fn counting_since(&self) -> Option<Timestamp> {
+        (!self.events.is_empty()).then_some(self.began)
+    }
+
+    /// Returns the merged records of the events counted so far. Further repeats are still only counted.
+    pub(super) fn take_counts(&mut self, encode: impl Fn(&QueuedEvent) -> Vec<u8>) -> Vec<SpoolLine> {
+        let merged: Vec<_> = self.events.values_mut().filter_map(|equal| equal.merged.take()).collect();
         let mut lines = Vec::new();
         for merged in merged {
             let bytes = merged.line(&encode);
             self.bytes_of(&merged.last).add(merged.client, bytes.len());
-            lines.push(SpoolLine { kind: merged.last.kind(), at: merged.last.at(), bytes });
+            lines.push(SpoolLine { kind: merged.last.kind(), at: merged.last.at(), bytes, is_vital: false });
         }
 
         lines.sort_unstable_by_key(|line| line.at);
         lines
     }
 
-    fn bytes_of(&mut self, event: &AuditEvent) -> &mut DailyBytes {
-        let is_change = matches!(event, AuditEvent::Change(_));
+    fn bytes_of(&mut self, event: &QueuedEvent) -> &mut DailyBytes {
+        let is_change = matches!(event, QueuedEvent::Change(_));
         &mut self.bytes[usize::from(is_change)][usize::from(event.is_signed_in())]
     }
 }
 
 impl MergedEvents {
-    fn new(event: AuditEvent, client: u64, detail: Detail) -> Self {
+    fn new(event: QueuedEvent, client: u64, detail: Detail) -> Self {
         Self { count: 1, bytes: event.bytes(), first_at: event.at(), last: event, client, detail }
     }
 
-    fn add(&mut self, event: AuditEvent) {
+    fn add(&mut self, event: QueuedEvent) {
         self.count += 1;
         self.bytes += event.bytes();
         self.last = event;
@@ -193,7 +207,7 @@ impl MergedEvents {
 
     /// Encodes one audit record for all the counted repeats. It is the record of the last repeat, plus their number.
     /// Fields that may differ between the repeats are left out.
-    fn line(&self, encode: impl Fn(&AuditEvent) -> Vec<u8>) -> Vec<u8> {
+    fn line(&self, encode: impl Fn(&QueuedEvent) -> Vec<u8>) -> Vec<u8> {
         let line = encode(&self.last);
         let Ok(mut record) = serde_json::from_slice::<Record>(&line) else { return line };
         record.count = Some(self.count);
@@ -243,15 +257,19 @@ fn reduce_detail(body: &mut RecordBody, detail: Detail) {
 
 /// Identifies the client of an event by its principal and its network. Neither suffices alone: tokens are often shared,
 /// and so are the addresses of proxies.
-fn client_hash(event: &AuditEvent) -> u64 {
+fn client_hash(event: &QueuedEvent) -> u64 {
     let seeded = SeededHasher::default();
     match event {
-        AuditEvent::Pull(record) => {
+        QueuedEvent::Pull(record) => {
             let principal = record.pull.principal.name();
             let network = ClientNetwork::from(record.pull.client);
             seeded.hash_one((principal.kind, principal.token, principal.account, network))
         }
-        AuditEvent::Change(record) | AuditEvent::AccessChange(record) => seeded.hash_one((
+        // The name in a refused sign-in is the client's address.
+        QueuedEvent::Change(record) if record.principal.kind == UNKNOWN_PRINCIPAL => {
+            seeded.hash_one(record.principal.name.parse::<IpAddr>().ok().map(ClientNetwork::from))
+        }
+        QueuedEvent::Change(record) | QueuedEvent::AccessChange(record) => seeded.hash_one((
             // Each client has a limited share of the audit log. The system principal records changes for all groups
             // (tenants), so it counts as a separate client for each group. Otherwise one group's changes could use up
             // the share for all groups.
@@ -265,7 +283,7 @@ fn client_hash(event: &AuditEvent) -> u64 {
 
 /// Pulls or changes with the same hash can share one audit record. The hash is seeded, so that no client can cause a
 /// collision.
-fn event_hash(event: &AuditEvent, client: u64, detail: Detail) -> u64 {
+fn event_hash(event: &QueuedEvent, client: u64, detail: Detail) -> u64 {
     let seeded = SeededHasher::default();
     let is_full = detail == Detail::Full;
     // At the lowest level of detail, the events of all anonymous clients are merged together. Otherwise a client could
@@ -273,7 +291,7 @@ fn event_hash(event: &AuditEvent, client: u64, detail: Detail) -> u64 {
     let client = (detail != Detail::Client || event.is_signed_in()).then_some(client);
 
     match event {
-        AuditEvent::Pull(record) => {
+        QueuedEvent::Pull(record) => {
             let pull = &record.pull;
             let outcome = &record.outcome;
             let repository = (detail != Detail::Client).then_some((&pull.repository, &pull.name, outcome.upstream));
@@ -286,7 +304,7 @@ fn event_hash(event: &AuditEvent, client: u64, detail: Detail) -> u64 {
             let all = is_full.then_some((request, response, part, by_rules));
             seeded.hash_one((client, detail, pull.registry, repository, all))
         }
-        AuditEvent::Change(record) | AuditEvent::AccessChange(record) => {
+        QueuedEvent::Change(record) | QueuedEvent::AccessChange(record) => {
             let action = (detail != Detail::Client).then_some(&record.change.action);
             let all = is_full.then_some(&record.change);
             seeded.hash_one((client, detail, record.group, action, all))
@@ -307,11 +325,11 @@ mod tests {
     const DAILY_MAX: u64 = 1_000_000;
 
     /// A pull that ends `at` milliseconds after noon.
-    fn pull(image: &str, client: &str, at: u64) -> AuditEvent {
+    fn pull(image: &str, client: &str, at: u64) -> QueuedEvent {
         let pull = AuditedPull { client: client.parse().unwrap(), ..audited_pull(image, Method::GET) };
         let at = NOON.after(Duration::from_millis(at));
         let outcome = outcome(200, "hit");
-        AuditEvent::Pull(Box::new(PullRecord {
+        QueuedEvent::Pull(Box::new(PullRecord {
             pull,
             outcome,
             at,
@@ -321,10 +339,10 @@ mod tests {
         }))
     }
 
-    fn encode(event: &AuditEvent) -> Vec<u8> {
+    fn encode(event: &QueuedEvent) -> Vec<u8> {
         match event {
-            AuditEvent::Pull(pull) => pull.line("gw", ResolvedNames::default()),
-            AuditEvent::Change(change) | AuditEvent::AccessChange(change) => change.clone().line("gw").encode(),
+            QueuedEvent::Pull(pull) => pull.line("gw", ResolvedNames::default()),
+            QueuedEvent::Change(change) | QueuedEvent::AccessChange(change) => change.clone().line("gw").encode(),
         }
     }
 
@@ -374,7 +392,7 @@ mod tests {
 
         let other = merger.add(pull("secret/app:1", "10.0.0.1", 0), DAILY_MAX, encode);
         assert_eq!(images(&[other.expect("another client has its own record")]), [("secret/app:1".to_owned(), 1)]);
-        let changed = merger.add(AuditEvent::Change(Box::new(change(NOON, "x", ("x", 1), 1))), DAILY_MAX, encode);
+        let changed = merger.add(QueuedEvent::Change(Box::new(change(NOON, "x", ("x", 1), 1))), DAILY_MAX, encode);
         assert_eq!(images(&[changed.expect("changes have their own limit")]), [("x".to_owned(), 1)]);
 
         lines.extend(merger.take(encode));
@@ -390,7 +408,7 @@ mod tests {
     fn a_merged_record_never_has_the_name_of_another_host() {
         let at_host = |host: &str| {
             let mut event = pull("a/b:1", "10.0.0.1", 0);
-            if let AuditEvent::Pull(record) = &mut event {
+            if let QueuedEvent::Pull(record) = &mut event {
                 record.pull.name = Some(FullName::from_stored(format!("{host}/a/b")));
             }
             event
@@ -423,7 +441,7 @@ mod tests {
     #[test]
     fn repeated_changes_are_counted_too() {
         let mut merger = EventMerger::default();
-        let change = |object| AuditEvent::Change(Box::new(change(NOON, "upstream.update", ("upstream", object), 1)));
+        let change = |object| QueuedEvent::Change(Box::new(change(NOON, "upstream.update", ("upstream", object), 1)));
         let written = (0..1000).filter(|_| merger.add(change(1), DAILY_MAX, encode).is_some()).count();
         assert_eq!(written, EQUAL_RECORDS as usize);
         assert!(merger.add(change(2), DAILY_MAX, encode).is_some());
@@ -437,7 +455,7 @@ mod tests {
             let mut record = change(NOON, "upstream.sign_in", ("upstream", upstream), 255);
             record.principal = roadstead_api::PrincipalLine::system();
             record.group = Some(roadstead_proto::configuration::registry::GroupId(group));
-            let line = merger.add(AuditEvent::Change(Box::new(record)), DAILY_MAX, encode)?;
+            let line = merger.add(QueuedEvent::Change(Box::new(record)), DAILY_MAX, encode)?;
             serde_json::from_slice::<serde_json::Value>(&line.bytes).unwrap()["object"]["id"].as_u64()
         };
         assert!((0..2000).filter_map(|upstream| object_of_record(1, upstream)).count() < 1000);
@@ -449,7 +467,7 @@ mod tests {
         let mut merger = EventMerger::default();
         let anonymous = |number: u32| {
             let mut event = pull("a/b:1", &std::net::Ipv4Addr::from(number).to_string(), 0);
-            if let AuditEvent::Pull(record) = &mut event {
+            if let QueuedEvent::Pull(record) = &mut event {
                 record.pull.principal = roadstead_access::authentication::Principal::Anonymous;
             }
             event

@@ -7,15 +7,31 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io::{self, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use roadstead_proto::limits;
 use roadstead_proto::time::Timestamp;
 use roadstead_storage::local_files::free_space::FreeSpaceFloor;
 use roadstead_storage::object::{SegmentFolder, SegmentKind, SegmentName};
+
+use super::gaps::{Gap, GapCause};
+use super::tail::time_of;
+
+/// How much older than the first line of its file a line may be. Searches rely on this to skip files by their start time.
+pub(super) const LATE_LINES: Duration = Duration::from_mins(2);
+/// The file that exists while something is only in memory, such as the counts of repeated requests. It contains the time
+/// since when.
+const UNSAVED: &str = "unsaved";
+/// The file that takes up space until the disk is full, and is then deleted to make room for vital lines.
+const RESERVE: &str = "reserve";
+/// Enough for several hundred changes.
+const RESERVE_BYTES: usize = 256 * 1024;
+/// A file up to this size is not dropped from a full spool, because its gap would take as much room.
+const GAP_FILE_MAX: u64 = 1024;
 
 /// The names of the local audit log files that are currently being written. These must not be uploaded or removed.
 #[derive(Debug, Clone, Default)]
@@ -46,6 +62,7 @@ pub(super) struct AuditSpool {
     open: BTreeMap<SegmentKind, ActiveSpoolFile>,
     /// Whether a file was closed since the upload task was last notified.
     has_closed: bool,
+    has_reserve: bool,
 }
 
 #[derive(Debug)]
@@ -63,6 +80,9 @@ pub(super) struct SpoolLine {
     pub(super) kind: SegmentKind,
     pub(super) at: Timestamp,
     pub(super) bytes: Vec<u8>,
+    /// Set for a change that affects access, and for a gap. Such a line may use the space that the spool otherwise leaves
+    /// free, and is kept until it can be written.
+    pub(super) is_vital: bool,
 }
 
 impl SpoolLine {
@@ -78,33 +98,70 @@ impl AuditSpool {
         fs::create_dir_all(&dir)?;
         let gateway = sanitize(gateway);
         let active = ActiveSegments::default();
-        Ok(Self { dir, gateway, sequence, floor, active, open: BTreeMap::new(), has_closed: false })
+        let mut spool = Self {
+            dir,
+            gateway,
+            sequence,
+            floor,
+            active,
+            open: BTreeMap::new(),
+            has_closed: false,
+            has_reserve: false,
+        };
+        spool.reserve();
+        Ok(spool)
+    }
+
+    /// Does nothing if the disk has no room. It is tried again after the next ordinary line has been written.
+    fn reserve(&mut self) {
+        if !self.has_reserve {
+            self.has_reserve = fs::write(self.dir.join(RESERVE), vec![b'-'; RESERVE_BYTES]).is_ok();
+        }
+    }
+
+    /// Returns whether there was a reserve.
+    fn release_reserve(&mut self) -> bool {
+        self.has_reserve = false;
+        fs::remove_file(self.dir.join(RESERVE)).is_ok()
     }
 
     pub(super) fn active(&self) -> ActiveSegments {
         self.active.clone()
     }
 
-    /// Appends lines to the local audit log. Returns how many were written, and the error if not all of them were.
-    pub(super) fn append(&mut self, lines: &[SpoolLine]) -> (usize, Option<io::Error>) {
-        let mut written = 0;
-        while written < lines.len() {
-            match self.append_some(&lines[written..]) {
-                Ok(count) => written += count,
-                Err(error) => {
-                    // The failed write may have left an incomplete line, so the file is closed and later lines go into
-                    // a new one.
-                    self.close_file(lines[written].kind);
-                    return (written, Some(error));
+    /// Appends lines to the local audit log. Returns those that could not be written, and the last error.
+    pub(super) fn append(&mut self, lines: &[SpoolLine]) -> (Vec<SpoolLine>, Option<io::Error>) {
+        let mut refused = Vec::new();
+        let mut last_error = None;
+
+        for mut rest in lines.chunk_by(|left, right| left.is_vital == right.is_vital) {
+            while !rest.is_empty() {
+                match self.append_some(rest) {
+                    Ok(count) => {
+                        if !rest[0].is_vital {
+                            self.reserve();
+                        }
+                        rest = &rest[count..];
+                    }
+                    Err(error) if rest[0].is_vital && is_full(&error) && self.release_reserve() => {}
+                    Err(error) => {
+                        refused.extend_from_slice(std::mem::take(&mut rest));
+                        last_error = Some(error);
+                    }
                 }
             }
         }
-        (written, None)
+        (refused, last_error)
     }
 
     /// Appends as many lines as fit into one file, at least one.
     fn append_some(&mut self, lines: &[SpoolLine]) -> io::Result<usize> {
         let first = &lines[0];
+        if !first.is_vital && self.floor.0 > 0 {
+            let bytes = lines.iter().map(|line| line.bytes.len() as u64).sum();
+            self.floor.admit(File::open(&self.dir)?, bytes)?;
+        }
+
         if self.open.get(&first.kind).is_some_and(|open| !open.accepts(first)) {
             self.close_file(first.kind);
         }
@@ -117,7 +174,7 @@ impl AuditSpool {
         let mut batch = Vec::new();
         let mut count = 0;
         for line in lines {
-            if !open.accepts(line) {
+            if !open.accepts(line) || line.is_vital != first.is_vital {
                 break;
             }
             open.bytes += line.bytes.len() as u64;
@@ -126,8 +183,15 @@ impl AuditSpool {
         }
 
         open.is_synced = false;
-        self.floor.admit(&open.file, batch.len() as u64)?;
-        open.file.write_all(&batch)?;
+        if let Err(error) = open.file.write_all(&batch) {
+            // A part of the batch would be an incomplete line, or be written twice.
+            open.bytes -= batch.len() as u64;
+            let undone = open.file.set_len(open.bytes).and_then(|()| open.file.seek(SeekFrom::End(0)));
+            if undone.is_err() {
+                self.close_file(first.kind);
+            }
+            return Err(error);
+        }
         Ok(count)
     }
 
@@ -148,6 +212,23 @@ impl AuditSpool {
         self.sequence = number;
         File::open(&self.dir)?.sync_all()?;
         Ok(ActiveSpoolFile { file, folder, first, bytes: 0, is_synced: true })
+    }
+
+    /// Notes on the disk since when something is only in memory, so that the next process can mark a gap if this one is
+    /// killed.
+    pub(super) fn set_unsaved_since(&mut self, since: Option<Timestamp>) -> io::Result<()> {
+        let path = self.dir.join(UNSAVED);
+        let Some(since) = since else { return fs::remove_file(path) };
+
+        match fs::write(&path, since.0.to_string()) {
+            Err(error) if is_full(&error) && self.release_reserve() => fs::write(path, since.0.to_string()),
+            written => written,
+        }
+    }
+
+    /// What an earlier process has last passed to [`Self::set_unsaved_since`].
+    pub(super) fn unsaved_since(&self) -> Option<Timestamp> {
+        fs::read_to_string(self.dir.join(UNSAVED)).ok()?.parse().ok().map(Timestamp)
     }
 
     /// The kinds of the active files that should be closed: they have reached their maximum age, or the clock was set
@@ -188,6 +269,7 @@ impl AuditSpool {
     pub(super) fn close(&mut self) {
         self.close_file(SegmentKind::Pulls);
         self.close_file(SegmentKind::Changes);
+        self.release_reserve();
     }
 
     /// Syncs and closes an active file, so that it can be uploaded.
@@ -211,8 +293,13 @@ impl ActiveSpoolFile {
         let is_small = self.bytes + line.bytes.len() as u64 <= limits::AUDIT_SEGMENT_BYTES;
         // Every record must be less than `limits::AUDIT_SEGMENT_AGE` newer than the first record of its file. Searches
         // rely on this to skip files by their start time.
-        self.bytes == 0 || (is_small && line.at.since(self.first) < limits::AUDIT_SEGMENT_AGE)
+        let is_timely = line.at.since(self.first) < limits::AUDIT_SEGMENT_AGE && self.first.since(line.at) < LATE_LINES;
+        self.bytes == 0 || (is_small && is_timely)
     }
+}
+
+fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 /// Replaces the characters of a gateway's name that are not allowed in a file name.
@@ -225,6 +312,16 @@ fn sanitize(gateway: &str) -> String {
 /// The time of the first record in an audit log file, parsed from the file's name.
 pub(super) fn first_record_at(name: &SegmentName) -> Option<Timestamp> {
     name.file().rsplit('-').nth(1)?.parse().ok().map(Timestamp)
+}
+
+/// A number that tells a file from the others of its time. It grows from one file of a process to the next.
+pub(super) fn file_number(name: &SegmentName) -> u64 {
+    let mut parts = name.file().rsplitn(3, '-');
+    let digits = parts.next().and_then(|end| end.split('.').next()).unwrap_or_default();
+    let gateway = parts.nth(1).unwrap_or_default();
+
+    let of_gateway = gateway.bytes().fold(0_u64, |hash, byte| hash.wrapping_mul(65_599).wrapping_add(byte.into()));
+    u64::from_str_radix(digits, 16).unwrap_or_default().wrapping_add(of_gateway << 24)
 }
 
 /// The suffix of an audit log file's name in the object store. The local file is uncompressed and has no such suffix.
@@ -277,20 +374,29 @@ pub(super) fn closed_files(dir: &Path, active: &ActiveSegments) -> io::Result<Ve
     Ok(spool_files)
 }
 
-/// Removes the oldest files until the rest takes at most `max_bytes` bytes. Returns how many records were lost.
-pub(super) fn limit_size(files: &[SpoolFile], max_bytes: u64) -> u64 {
+/// Replaces the records of the oldest files with a gap, until all take at most `max_bytes` bytes. Changes go only after
+/// all pulls. Returns how many records were lost.
+pub(super) fn limit_size(files: &[SpoolFile], max_bytes: u64, gateway: &str) -> u64 {
+    let mut in_order: Vec<_> = files.iter().filter(|file| file.size > GAP_FILE_MAX).collect();
+    in_order.sort_by_key(|file| file.name.folder().kind() == SegmentKind::Changes);
+
     let mut lost = 0;
-    let mut total: u64 = files.iter().map(|file| file.size).sum();
-    for file in files {
+    let mut total: u64 = in_order.iter().map(|file| file.size).sum();
+    for file in in_order {
         if total <= max_bytes {
             break;
         }
-
-        let lines = fs::read(&file.path).map_or(0, |bytes| bytes.iter().filter(|byte| **byte == b'\n').count());
-        if fs::remove_file(&file.path).is_ok() {
-            lost += lines as u64;
-        }
         total -= file.size;
+
+        let content = fs::read(&file.path).unwrap_or_default();
+        let times: Vec<_> = content.split(|byte| *byte == b'\n').filter_map(time_of).collect();
+        let (Some(&first_at), Some(&last_at)) = (times.iter().min(), times.iter().max()) else { continue };
+
+        let kind = file.name.folder().kind();
+        let gap = Gap { kind, cause: GapCause::SpoolFull, first_at, last_at, records: times.len() as u64 };
+        if fs::write(&file.path, gap.line(gateway).bytes).is_ok() {
+            lost += gap.records;
+        }
     }
     lost
 }

@@ -31,6 +31,7 @@ const AUDIT_SPOOL_PART: u64 = 20;
 pub(super) struct Uploader {
     pub(super) dir: PathBuf,
     pub(super) disk: LocalDisk,
+    pub(super) gateway: String,
     pub(super) active: ActiveSegments,
     pub(super) segments: Segments,
     pub(super) format: SegmentFormat,
@@ -44,17 +45,18 @@ pub(super) struct Uploader {
 
 impl Uploader {
     /// Uploads the finished local audit log files, oldest first. If the remaining files then exceed their size limit,
-    /// the oldest are deleted and their records are lost.
+    /// the records of the oldest are replaced with a gap.
     pub(super) async fn upload_closed_files(&self) -> Result<(), AuditError> {
         let result = self.ship_all().await;
 
         let dir = self.dir.clone();
         let active = self.active.clone();
         let space = self.space.limit();
+        let gateway = self.gateway.clone();
         let limited = self.disk.sync(0, move || {
             let files = spool::closed_files(&dir, &active).unwrap_or_default();
             let volume = volume_of(&dir).map_or(u64::MAX, |volume| volume.total);
-            spool::limit_size(&files, AUDIT_SPOOL_MAX.min(volume / AUDIT_SPOOL_PART).min(space))
+            spool::limit_size(&files, AUDIT_SPOOL_MAX.min(volume / AUDIT_SPOOL_PART).min(space), &gateway)
         });
         if let Ok(lost) = limited.await
             && lost > 0

@@ -11,18 +11,20 @@ use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::limits;
+use roadstead_proto::time::Timestamp;
 use roadstead_storage::local_files::disk::LocalDisk;
 use roadstead_storage::local_files::free_space::FreeSpaceFloor;
-use roadstead_storage::object::Segments;
+use roadstead_storage::object::{SegmentKind, Segments};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::queue::{AUDIT_QUEUE, AuditEvent, AuditLog};
+use super::gaps::{Gap, GapCause, Losses};
+use super::queue::{AUDIT_QUEUE, AuditLog, Flushes, QueuedEvent};
 use super::read::AuditReader;
 use super::record::{PullRecord, ResolvedNames};
-use super::repeated_events::EventMerger;
+use super::repeated_events::{EventMerger, MERGE_FOR};
 use super::segment::SegmentFormat;
 use super::space_limit::AuditSpace;
 use super::spool::{AuditSpool, SpoolLine};
@@ -52,8 +54,8 @@ pub struct AuditStorage {
     /// The number at which the numbering of the audit log files starts. Random, so that no two processes use the same
     /// numbers.
     pub sequence: u64,
-    /// The free space to leave on the disk. Audit records are dropped if they would use it up, so that the metadata can
-    /// still be written to the same disk.
+    /// The free space to leave on the disk. Only changes that affect access may use it. Other records are
+    /// dropped, so that the metadata can still be written to the same disk.
     pub floor: FreeSpaceFloor,
 }
 
@@ -70,7 +72,7 @@ pub trait RequestObserver: Send + Sync {
 /// The background tasks of the audit log.
 pub struct AuditTasks {
     pub(super) writer: AuditWriter,
-    pub(super) events: mpsc::Receiver<AuditEvent>,
+    pub(super) events: mpsc::Receiver<QueuedEvent>,
     pub(super) uploader: Uploader,
 }
 
@@ -82,7 +84,8 @@ static UNWRITTEN: LogLimit = LogLimit::new();
 pub(super) struct AuditWriter {
     /// The local log files. Locked for as long as a write takes, so async code must not wait for the lock.
     spool: Arc<Mutex<AuditSpool>>,
-    /// The lines that no write has taken yet. They accumulate only while the disk is stalled.
+    /// The lines that no write has taken yet. They accumulate while the disk is stalled, and vital ones also while it
+    /// is full.
     unwritten: Arc<Mutex<Vec<SpoolLine>>>,
     disk: LocalDisk,
     merger: EventMerger,
@@ -90,6 +93,10 @@ pub(super) struct AuditWriter {
     gateway: String,
     observer: Box<dyn RequestObserver>,
     has_dropped: Arc<AtomicBool>,
+    losses: Arc<Losses>,
+    flushes: Arc<Flushes>,
+    /// What was last passed to [`AuditSpool::set_unsaved_since`].
+    noted_unsaved_since: Option<Timestamp>,
     snapshots: Arc<Snapshots>,
     clock: Arc<dyn Clock>,
     metrics: RecordMetrics,
@@ -116,6 +123,7 @@ pub fn open(
     let uploader = Uploader {
         dir,
         disk: disk.clone(),
+        gateway: gateway.clone(),
         active: spool.active(),
         segments,
         format,
@@ -125,8 +133,10 @@ pub fn open(
         last_upload_timeout: limits::LAST_EXPORT_TIMEOUT,
     };
 
+    let noted_unsaved_since = spool.unsaved_since();
+    let gaps = noted_unsaved_since.map(|since| gaps_of_killed_process(since, clock.now()));
+    let unwritten = Arc::new(Mutex::new(gaps.into_iter().flatten().map(|gap| gap.line(&gateway)).collect()));
     let spool = Arc::new(Mutex::new(spool));
-    let unwritten = Arc::default();
     let merger = EventMerger::default();
     let has_dropped = Arc::clone(&log.has_dropped);
     let writer = AuditWriter {
@@ -138,12 +148,27 @@ pub fn open(
         gateway,
         observer,
         has_dropped,
+        losses: Arc::clone(&log.losses),
+        flushes: Arc::clone(&log.flushes),
+        noted_unsaved_since,
         snapshots,
         clock,
         metrics,
         segment_closed,
     };
     Ok((Arc::new(log), AuditTasks { writer, events, uploader }, reader))
+}
+
+/// A process that was killed has lost the repeats that it had counted since `first_at`.
+fn gaps_of_killed_process(first_at: Timestamp, now: Timestamp) -> [Gap; 2] {
+    let last_at = first_at.after(MERGE_FOR).min(now).max(first_at);
+    [SegmentKind::Pulls, SegmentKind::Changes].map(|kind| Gap {
+        kind,
+        cause: GapCause::Killed,
+        first_at,
+        last_at,
+        records: 0,
+    })
 }
 
 impl AuditTasks {
@@ -165,16 +190,18 @@ impl AuditTasks {
 }
 
 impl AuditWriter {
-    async fn run(mut self, mut events: mpsc::Receiver<AuditEvent>, stop: CancellationToken) {
+    async fn run(mut self, mut events: mpsc::Receiver<QueuedEvent>, stop: CancellationToken) {
         let mut ticks = tokio::time::interval(AUDIT_SYNC_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut batch = Vec::with_capacity(BATCH);
+        let flushes = Arc::clone(&self.flushes);
 
         loop {
             tokio::select! {
                 biased;
                 _ = ticks.tick() => self.tick().await,
                 () = stop.cancelled() => break,
+                () = flushes.requested.notified() => self.flush(&mut events).await,
                 count = events.recv_many(&mut batch, BATCH) => {
                     // All senders were dropped.
                     if count == 0 {
@@ -200,10 +227,10 @@ impl AuditWriter {
         self.close().await;
     }
 
-    pub(super) async fn write(&mut self, events: Vec<AuditEvent>) {
+    pub(super) async fn write(&mut self, events: Vec<QueuedEvent>) {
         let pulls = events.iter().filter_map(|event| match event {
-            AuditEvent::Pull(pull) => Some(&**pull),
-            AuditEvent::Change(_) | AuditEvent::AccessChange(_) => None,
+            QueuedEvent::Pull(pull) => Some(&**pull),
+            QueuedEvent::Change(_) | QueuedEvent::AccessChange(_) => None,
         });
         let snapshot = self.snapshots.current();
         self.observer.observe(&pulls.collect::<Vec<_>>(), &snapshot);
@@ -212,7 +239,7 @@ impl AuditWriter {
         }
 
         let daily_max = self.space.daily_max();
-        let encode = |event: &AuditEvent| encode(event, &self.gateway, &snapshot);
+        let encode = |event: &QueuedEvent| encode(event, &self.gateway, &snapshot);
         let mut lines: Vec<SpoolLine> =
             events.into_iter().filter_map(|event| self.merger.add(event, daily_max, encode)).collect();
         if self.merger.is_due(self.clock.now()) {
@@ -220,6 +247,36 @@ impl AuditWriter {
         }
 
         self.append(lines).await;
+        self.note_unsaved().await;
+    }
+
+    /// Writes what is queued or counted, and then wakes the searches that wait for it.
+    async fn flush(&mut self, events: &mut mpsc::Receiver<QueuedEvent>) {
+        let waiting = std::mem::take(&mut *self.flushes.waiting.lock());
+        let queued = std::iter::from_fn(|| events.try_recv().ok()).take(AUDIT_QUEUE).collect();
+        self.write(queued).await;
+
+        let snapshot = self.snapshots.current();
+        let lines = self.merger.take_counts(|event| encode(event, &self.gateway, &snapshot));
+        self.append(lines).await;
+        self.mark(self.losses.take_all(self.clock.now())).await;
+        drop(waiting);
+    }
+
+    async fn mark(&mut self, gaps: Vec<Gap>) {
+        let lines = gaps.into_iter().map(|gap| gap.line(&self.gateway)).collect();
+        self.append(lines).await;
+    }
+
+    /// Keeps the spool's note of what would be lost with this process up to date.
+    async fn note_unsaved(&mut self) {
+        let oldest_unwritten = self.unwritten.lock().iter().map(|line| line.at).min();
+        let since = [self.merger.counting_since(), self.losses.since(), oldest_unwritten].into_iter().flatten().min();
+        if since != self.noted_unsaved_since && !self.disk.is_stalled() {
+            self.noted_unsaved_since = since;
+            // A disk that refuses this also refuses records, which is reported.
+            let _ = self.with_spool(move |spool| spool.set_unsaved_since(since)).await;
+        }
     }
 
     /// Writes the summary records for repeated events. If the same pull or configuration change occurs many times, its
@@ -230,12 +287,11 @@ impl AuditWriter {
         self.append(lines).await;
     }
 
-    async fn append(&mut self, mut lines: Vec<SpoolLine>) {
-        let room = AUDIT_QUEUE.saturating_sub(self.unwritten.lock().len());
-        if lines.len() > room && self.disk.is_stalled() {
-            self.metrics.audit_dropped.add("disk", (lines.len() - room) as u64);
-            lines.truncate(room);
-        }
+    async fn append(&mut self, lines: Vec<SpoolLine>) {
+        let waiting = self.unwritten.lock().len();
+        let is_overflowing = waiting + lines.len() > AUDIT_QUEUE && self.disk.is_stalled();
+        let vital_room = (2 * AUDIT_QUEUE).saturating_sub(waiting);
+        let mut lines = if is_overflowing { keep_vital(lines, vital_room, &self.losses, &self.metrics) } else { lines };
 
         self.unwritten.lock().append(&mut lines);
         self.write_unwritten().await;
@@ -247,13 +303,12 @@ impl AuditWriter {
         }
 
         let unwritten = Arc::clone(&self.unwritten);
+        let losses = Arc::clone(&self.losses);
         let metrics = self.metrics.clone();
         let write = self.with_spool(move |spool| {
             let lines = std::mem::take(&mut *unwritten.lock());
-            let (written, error) = spool.append(&lines);
-            if written < lines.len() {
-                metrics.audit_dropped.add("disk", (lines.len() - written) as u64);
-            }
+            let (refused, error) = spool.append(&lines);
+            unwritten.lock().extend(keep_vital(refused, AUDIT_QUEUE, &losses, &metrics));
             error
         });
 
@@ -271,7 +326,8 @@ impl AuditWriter {
             self.write_merged().await;
         }
 
-        self.write_unwritten().await;
+        self.mark(self.losses.take_due(now)).await;
+        self.note_unsaved().await;
 
         // Returns early if there is nothing to do. Otherwise an idle gateway would start a blocking task every second.
         if self.spool.try_lock().is_none_or(|spool| spool.is_idle(now)) {
@@ -296,6 +352,9 @@ impl AuditWriter {
     /// Writes the outstanding merged records, closes the current log files and wakes the upload task.
     pub(super) async fn close(&mut self) {
         self.write_merged().await;
+        self.mark(self.losses.take_all(self.clock.now())).await;
+        self.note_unsaved().await;
+
         self.with_spool(AuditSpool::close).await;
         self.segment_closed.notify_one();
     }
@@ -311,11 +370,25 @@ impl AuditWriter {
     }
 }
 
+/// Returns at most `room` of the vital lines, and counts all others as lost.
+fn keep_vital(lines: Vec<SpoolLine>, room: usize, losses: &Losses, metrics: &RecordMetrics) -> Vec<SpoolLine> {
+    let mut kept = Vec::new();
+    for line in lines {
+        if line.is_vital && kept.len() < room {
+            kept.push(line);
+        } else {
+            losses.add(line.kind, GapCause::Disk, line.at);
+            metrics.audit_dropped.add("disk", 1);
+        }
+    }
+    kept
+}
+
 /// The line of a record, with its line break.
-fn encode(event: &AuditEvent, gateway: &str, snapshot: &Snapshot) -> Vec<u8> {
+fn encode(event: &QueuedEvent, gateway: &str, snapshot: &Snapshot) -> Vec<u8> {
     match event {
-        AuditEvent::Pull(pull) => pull.line(gateway, resolve_names(snapshot, pull)),
-        AuditEvent::Change(change) | AuditEvent::AccessChange(change) => change.clone().line(gateway).encode(),
+        QueuedEvent::Pull(pull) => pull.line(gateway, resolve_names(snapshot, pull)),
+        QueuedEvent::Change(change) | QueuedEvent::AccessChange(change) => change.clone().line(gateway).encode(),
     }
 }
 

@@ -22,13 +22,14 @@ use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::records::statistics::{Counts, HalfHour, Series, StatisticsRow};
 use roadstead_proto::records::story::{Cause, Story};
+use roadstead_proto::time::Monotonic;
 
 use self::definition::Ending;
 pub(crate) use self::open_pulls::Part;
 use self::open_pulls::{OpenPulls, Request};
 use self::served_images::ServedImages;
 pub use self::window::Tally;
-use self::window::{Failure, Window};
+use self::window::{Failure, PULLS_COUNTED_FOR, Window};
 use crate::metrics::{RecordMetrics, server_causes};
 use crate::statistics::Statistics;
 
@@ -38,6 +39,7 @@ pub struct PullHealth {
     open_pulls: OpenPulls,
     served_images: ServedImages,
     statistics: Arc<Statistics>,
+    started_at: Monotonic,
     clock: Arc<dyn Clock>,
     metrics: RecordMetrics,
 }
@@ -49,6 +51,7 @@ impl PullHealth {
             open_pulls: OpenPulls::default(),
             served_images: ServedImages::default(),
             statistics,
+            started_at: clock.monotonic(),
             clock,
             metrics,
         }
@@ -116,6 +119,11 @@ impl PullHealth {
     /// Sums up the last five minutes, for one group or for all.
     pub fn tally(&self, group: Option<GroupId>) -> Tally {
         self.window.lock().tally(self.clock.monotonic(), group)
+    }
+
+    /// Whether this gateway has run for less than the five minutes that a tally covers otherwise.
+    pub fn has_just_started(&self) -> bool {
+        self.clock.monotonic().since(self.started_at) < PULLS_COUNTED_FOR
     }
 
     /// Updates `roadstead_recent_pulls`. One gateway among many may see too few pulls to judge, so the alert applies

@@ -20,7 +20,7 @@ use roadstead_proto::time::Monotonic;
 use super::definition::is_client_error;
 
 /// How long a pull is counted.
-const PULLS_COUNTED_FOR: Duration = Duration::from_mins(5);
+pub(super) const PULLS_COUNTED_FOR: Duration = Duration::from_mins(5);
 /// Pulls leave the window together if they ended within this time.
 const SLOT_LENGTH: Duration = Duration::from_secs(15);
 /// The most failures in one slot whose repository and client are kept. Clients can invent any number of names.

@@ -7,7 +7,7 @@
 mod batch_sender;
 mod client_requests;
 mod entry_usage;
-mod pull_definition;
+pub(crate) mod pull_definition;
 pub mod pullers;
 mod store;
 

@@ -7,7 +7,7 @@
 //!
 //! The two parts may reach different gateways. A gateway therefore reports both, and the metadata turns them into pulls
 //! with [`Counts::distinct_pulls`]. The gateway remembers recent lookups to learn which tag a download belongs to, and
-//! which request is the first of its pull.
+//! which request is the first of its pull. [`PullRequest`] decides which request continues which.
 
 use std::collections::VecDeque;
 
@@ -17,16 +17,17 @@ use roadstead_proto::limits;
 use roadstead_proto::records::statistics::Counts;
 
 use crate::audit::record::PullRecord;
+use crate::pull_request::{Likeness, PullRequest};
 
 /// Maximum number of lookups that are remembered in order to match them with the manifest download of the same
 /// pull. A small number suffices, because that download normally follows at once and removes the entry.
 const LOOKUPS_MAX: usize = 256;
 
 /// A request, with the amounts that it adds to the statistics (pulls, hits, refusals, bytes).
-pub(super) struct CountedRequest<'a> {
+pub(crate) struct CountedRequest<'a> {
     pub(super) record: &'a PullRecord,
     /// `pulls` is 1 if this is the first request of a pull that this gateway has seen.
-    pub(super) counts: Counts,
+    pub(crate) counts: Counts,
     /// The tag that this request named, or that the same client resolved just before it. `None` if there is none, or if
     /// it is a signature tag.
     pub(super) tag: Option<Tag>,
@@ -35,7 +36,7 @@ pub(super) struct CountedRequest<'a> {
 /// Recent lookups and recent refused HEAD requests, oldest first. A client usually follows such a request
 /// with a GET for the same image. Matching the two lets the statistics count them as one pull.
 #[derive(Default)]
-pub(super) struct OpenLookups(VecDeque<PullRecord>);
+pub(crate) struct OpenLookups(VecDeque<PullRecord>);
 
 /// Whether a cache status counts as a hit, which means that no upstream request was needed. `copied` content came from
 /// another region. A `stretched` tag had expired, but was served anyway to save the upstream's rate limit.
@@ -44,7 +45,7 @@ fn is_hit(cache: &str) -> bool {
 }
 
 fn has_failed(record: &PullRecord) -> bool {
-    record.outcome.status >= 400 || record.outcome.error.is_some()
+    PullRequest::of_record(record).has_failed
 }
 
 /// The part that a request plays in a pull.
@@ -59,25 +60,23 @@ enum RequestKind {
 }
 
 fn classify(record: &PullRecord) -> RequestKind {
-    let PullRecord { pull, outcome, .. } = record;
-    let is_signature = pull.reference.tag().is_some_and(is_signature_tag);
+    let outcome = &record.outcome;
+    let request = PullRequest::of_record(record);
 
     // A 429 asks the client to wait for a check, and does not end the pull.
     if outcome.refusal.is_some() && outcome.status != StatusCode::TOO_MANY_REQUESTS {
         RequestKind::Refusal
-    } else if record.is_partial || is_signature || has_failed(record) {
+    } else if record.is_partial || !request.is_pull() {
         RequestKind::BytesOnly
-    } else if pull.method == Method::GET && outcome.is_image && matches!(outcome.status, 200 | 304) {
+    } else if request.is_download() {
         RequestKind::Download
-    } else if pull.operation == "manifest" && is_lookup(record) {
-        RequestKind::Lookup
     } else {
-        RequestKind::BytesOnly
+        RequestKind::Lookup
     }
 }
 
 fn is_lookup(record: &PullRecord) -> bool {
-    record.pull.reference.tag().is_some() || record.pull.method == Method::HEAD
+    PullRequest::of_record(record).is_lookup()
 }
 
 fn is_signature_tag(tag: &Tag) -> bool {
@@ -86,18 +85,15 @@ fn is_signature_tag(tag: &Tag) -> bool {
 
 /// Whether `record` belongs to the same pull as the earlier request `lookup`.
 fn is_same_pull(lookup: &PullRecord, record: &PullRecord) -> bool {
-    let earlier = &lookup.pull;
-    let later = &record.pull;
-    let is_served_by_digest = later.reference.digest().is_some() && !has_failed(record);
-    let continues = if later.method == Method::GET {
-        is_served_by_digest || (earlier.method == Method::HEAD && earlier.reference == later.reference)
-    } else {
-        // Some clients check the digest that a tag has given them, or a platform of the index that they have read.
-        let is_from_lookup = earlier.method == Method::GET || lookup.outcome.digest == record.outcome.digest;
-        is_served_by_digest && earlier.reference.tag().is_some() && is_from_lookup
-    };
+    if !has_same_client(lookup, record) {
+        return false;
+    }
 
-    continues && has_failed(lookup) == has_failed(record) && has_same_client(lookup, record)
+    let likeness = Likeness {
+        has_same_reference: lookup.pull.reference == record.pull.reference,
+        has_same_digest: lookup.outcome.digest == record.outcome.digest,
+    };
+    PullRequest::of_record(record).continues(PullRequest::of_record(lookup), likeness).is_some()
 }
 
 /// Whether one client has sent both requests for the same repository, at about the same time.
@@ -112,7 +108,7 @@ fn has_same_client(lookup: &PullRecord, record: &PullRecord) -> bool {
 }
 
 impl OpenLookups {
-    pub(super) fn count<'a>(&mut self, record: &'a PullRecord) -> CountedRequest<'a> {
+    pub(crate) fn count<'a>(&mut self, record: &'a PullRecord) -> CountedRequest<'a> {
         let tag = record.pull.reference.tag().filter(|tag| !is_signature_tag(tag)).cloned();
         let mut request = CountedRequest { record, counts: Counts::default(), tag };
         if record.outcome.status < 400 {

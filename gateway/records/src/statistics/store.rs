@@ -2,10 +2,11 @@
 //! gateways.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
 use roadstead_base::memory::hasher::SeededHasher;
 use roadstead_proto::configuration::registry::GroupId;
@@ -18,6 +19,7 @@ use roadstead_proto::records::statistics::{
     Counts, Resolution, Series, StatisticsPage, StatisticsQuery, StatisticsRow,
 };
 use roadstead_proto::time::Timestamp;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::batch_sender::{BatchSender, Buffer};
@@ -34,6 +36,9 @@ const SLICED_SUMS_MAX: usize = 600_000;
 /// Maximum number of concurrent statistics queries. Each may make a metadata node read a million rows.
 const QUERIES_MAX: usize = 8;
 const QUERIES_OF_A_GROUP_MAX: usize = 4;
+/// How many reports are kept for their next page, and for how long. Each holds the sums of one day.
+const UNFINISHED_MAX: usize = 4;
+const UNFINISHED_KEPT: Duration = Duration::from_mins(1);
 
 /// Sends this gateway's counts to the statistics in the metadata, and queries the statistics of all gateways.
 pub struct Statistics {
@@ -41,6 +46,59 @@ pub struct Statistics {
     meta: Arc<dyn MetaStore>,
     queries: ConcurrencyLimits<GroupId>,
     metrics: RecordMetrics,
+    unfinished: Mutex<VecDeque<UnfinishedReport>>,
+}
+
+/// The sums of a query about images. They are computed one part at a time, and can only be read forwards.
+pub struct Report {
+    caller: GroupId,
+    unread_parts: VecDeque<StatisticsQuery>,
+    /// The sums of the current part that have not been read.
+    sums: VecDeque<StatisticsRow>,
+    /// How many sums have been read.
+    offset: u64,
+    is_cut: bool,
+}
+
+struct UnfinishedReport {
+    /// The query, without its page.
+    key: StatisticsQuery,
+    report: Report,
+    used_at: Instant,
+}
+
+impl Report {
+    /// Skips to `offset`, and returns the next `limit` sums.
+    async fn page(&mut self, statistics: &Statistics, offset: u64, limit: u64) -> Result<StatisticsPage, MetaError> {
+        let mut page = StatisticsPage::default();
+        loop {
+            page.has_next = self.fill(statistics).await?;
+            if !page.has_next || page.rows.len() as u64 >= limit {
+                return Ok(StatisticsPage { is_cut: self.is_cut, ..page });
+            }
+
+            let sum = self.sums.pop_front();
+            page.rows.extend(sum.filter(|_| self.offset >= offset));
+            self.offset += 1;
+        }
+    }
+
+    /// Returns the next `limit` sums.
+    pub async fn next_page(&mut self, statistics: &Statistics, limit: u64) -> Result<StatisticsPage, MetaError> {
+        self.page(statistics, self.offset, limit).await
+    }
+
+    /// Computes parts until there is a sum to read. Returns false if there is none left.
+    async fn fill(&mut self, statistics: &Statistics) -> Result<bool, MetaError> {
+        while self.sums.is_empty() {
+            let Some(part) = self.unread_parts.pop_front() else { return Ok(false) };
+            let mut sums = Vec::new();
+            self.is_cut |= !statistics.read_slices(self.caller, &part, |slice| sums.extend(slice)).await?;
+            merge(&mut sums, &part);
+            self.sums = sums.into();
+        }
+        Ok(true)
+    }
 }
 
 /// The counts that have not been sent yet. Each key is a row whose `counts` are zero.
@@ -68,7 +126,7 @@ impl Statistics {
     pub fn new(meta: Arc<dyn MetaStore>, metrics: RecordMetrics) -> Self {
         let queries = ConcurrencyLimits::new(QUERIES_MAX, QUERIES_OF_A_GROUP_MAX);
         let sender = Arc::new(BatchSender::new(Arc::clone(&meta), UnsentRows::default()));
-        Self { sender, meta, queries, metrics }
+        Self { sender, meta, queries, metrics, unfinished: Mutex::default() }
     }
 
     /// Adds the counts of a row to those with the same period and labels.
@@ -114,29 +172,52 @@ impl Statistics {
     /// Runs a statistics query, subject to the concurrency limit of the caller's group (tenant). If the raft group has
     /// no quorum, a single node answers with the data that it has.
     pub async fn read(&self, caller: GroupId, query: &StatisticsQuery) -> Result<StatisticsPage, MetaError> {
+        self.unfinished.lock().retain(|kept| kept.used_at.elapsed() < UNFINISHED_KEPT);
         if query.series.has_half_hours() {
             return self.ask_node(caller, query, &mut Consistency::Linearizable).await;
         }
 
-        let offset = usize::try_from(query.offset).unwrap_or(usize::MAX);
-        let limit = usize::try_from(query.limit).unwrap_or(usize::MAX);
-        let mut page = StatisticsPage::default();
-        let mut skipped = 0;
-        for part in self.parts(caller, query).await? {
-            let mut sums = Vec::new();
-            page.is_cut |= !self.read_slices(caller, &part, |slice| sums.extend(slice)).await?;
-            merge(&mut sums, query);
+        self.report(caller, query).await?.page(self, query.offset, query.limit).await
+    }
 
-            let before_page = sums.len().min(offset - skipped);
-            skipped += before_page;
-            page.rows.extend(sums.into_iter().skip(before_page));
-            if page.rows.len() > limit {
-                page.rows.truncate(limit);
-                page.has_next = true;
-                break;
+    /// Like [`Self::read`], for a client that reads the pages of a query about images in turn. A later page continues
+    /// where the one before it has ended, so that all pages together cost as much as one report, and agree with each other.
+    pub async fn read_page(&self, caller: GroupId, query: &StatisticsQuery) -> Result<StatisticsPage, MetaError> {
+        // These statistics are daily, and a period that ends now has another end in each request.
+        let to = Day::of(query.to.before(Duration::from_millis(1))).after(1).start();
+        let key = StatisticsQuery { from: Day::of(query.from).start(), to, offset: 0, limit: 0, ..query.clone() };
+
+        let mut report = match self.take_unfinished(caller, &key, query.offset) {
+            Some(report) => report,
+            None => {
+                self.flush().await;
+                self.report(caller, query).await?
             }
+        };
+        let page = report.page(self, query.offset, query.limit).await?;
+
+        if page.has_next {
+            let mut unfinished = self.unfinished.lock();
+            unfinished.truncate(UNFINISHED_MAX - 1);
+            unfinished.push_front(UnfinishedReport { key, report, used_at: Instant::now() });
         }
         Ok(page)
+    }
+
+    fn take_unfinished(&self, caller: GroupId, key: &StatisticsQuery, offset: u64) -> Option<Report> {
+        let mut unfinished = self.unfinished.lock();
+        unfinished.retain(|kept| kept.used_at.elapsed() < UNFINISHED_KEPT);
+
+        let is_continued =
+            |kept: &UnfinishedReport| kept.key == *key && kept.report.caller == caller && kept.report.offset == offset;
+        let index = unfinished.iter().position(is_continued)?;
+        Some(unfinished.remove(index)?.report)
+    }
+
+    /// Begins to read all sums of a query about images, whatever its `offset` and `limit`.
+    pub async fn report(&self, caller: GroupId, query: &StatisticsQuery) -> Result<Report, MetaError> {
+        let unread_parts = self.parts(caller, query).await?.into();
+        Ok(Report { caller, unread_parts, sums: VecDeque::new(), offset: 0, is_cut: false })
     }
 
     /// Splits a query for the images of each day into one query for each day that has pulls, the newest first. Only one

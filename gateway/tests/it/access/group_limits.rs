@@ -101,6 +101,31 @@ async fn a_group_that_has_used_its_part_of_the_log_is_refused_and_others_are_not
     assert_eq!(api.maintainer().patch(RULES, long_rules("deny", 0)).await.status, 200);
 }
 
+#[tokio::test]
+async fn a_group_without_room_in_the_log_can_still_block_images_and_that_is_recorded() {
+    let mut api = with_small_log().await;
+    let mut round = 0;
+    while api.maintainer().patch(RULES, long_rules("deny", round)).await.status == 200 {
+        round += 1;
+    }
+    while api.maintainer().patch(REGISTRY, json!({ "anonymous_pull": round % 2 == 0 })).await.status == 200 {
+        round += 1;
+        assert!(round < 5000, "the changes are not limited");
+    }
+
+    let digests = [format!("sha256:{:064}", 1)];
+    let recall = json!({ "digests": digests, "reason": "stolen" });
+    assert_eq!(api.maintainer().post("/api/v1/groups/1/decisions/recall", recall).await.status, 200);
+    let deny = json!({ "add": [{ "effect": "deny", "image": "**/a" }] });
+    assert_eq!(api.maintainer().patch(RULES, deny).await.status, 200);
+    let undo = api.maintainer().post("/api/v1/groups/1/decisions/undo", json!({ "digests": digests })).await;
+    assert_eq!(undo.status, 400);
+
+    let records = changes(&mut api).await;
+    assert!(records.iter().any(|record| record["rules"]["added"] == json!(["deny **/a"]) && record["outcome"] == "ok"));
+    assert!(records.iter().any(|record| record["action"].to_string().contains("recall") && record["outcome"] == "ok"));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn concurrent_changes_do_not_hide_the_values_of_each_other() {
     let mut api = ApiFixture::open().await;

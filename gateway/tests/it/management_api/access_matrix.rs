@@ -7,10 +7,10 @@ use roadstead_api::endpoints::Operation;
 use roadstead_api_server::endpoints;
 use roadstead_proto::configuration::cleanup_policy::CleanupSettings;
 use roadstead_proto::configuration::registry::{GroupId, GroupRef, LinkId, RegistryId, UpstreamId};
-use roadstead_proto::configuration::token::Role;
+use roadstead_proto::configuration::token::{Role, TokenHash};
 use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::metadata::MetaStore as _;
-use roadstead_proto::metadata::command::{Command, CreateRegistry, UpdateRegistry};
+use roadstead_proto::metadata::command::{Command, CreateRegistry, PutToken, UpdateRegistry};
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_synthetic::image::Image;
 use serde_json::{Value, json};
@@ -253,6 +253,9 @@ impl ApiFixture {
             "listRegistries" | "listUpstreams" | "listAuditRecords" | "listUsage" | "showStorage" => {
                 Case::new(Scope::Group, format!("{plain}?group_id={group}"), None)
             }
+            "listAuditEvents" | "exportAuditEvents" => {
+                Case::new(Scope::Group, format!("{plain}?group_id={group}"), None)
+            }
             "showTraffic" | "showSavings" | "showPullLimitUse" | "showRefusals" => {
                 Case::new(Scope::Group, format!("{plain}?group_id={group}"), None)
             }
@@ -325,6 +328,7 @@ fn expected(endpoint: &Operation, scope: Scope, role: Option<Role>, group: u64) 
         _ if role == Role::Admin => true,
         Scope::Everyone => role >= endpoint.role,
         Scope::Cluster => false,
+        Scope::Group if role == Role::GlobalAuditor && endpoint.role == Role::Auditor => true,
         Scope::Group if group != 1 => return 404,
         Scope::Group => role >= endpoint.role,
     };
@@ -334,9 +338,17 @@ fn expected(endpoint: &Operation, scope: Scope, role: Option<Role>, group: u64) 
 #[tokio::test]
 async fn every_role_has_exactly_its_permissions() {
     let api = ApiFixture::open().await;
+    for (text, role) in [("rst_auditor", Role::Auditor), ("rst_global_auditor", Role::GlobalAuditor)] {
+        let put = PutToken { name: text.into(), hash: TokenHash::of(text), group: GroupId(1), role, expires_at: None };
+        api.does(Command::PutToken(put)).await;
+        let is_known = async || api.client(Some(text)).get("/api/v1/whoami").await.status == 200;
+        crate::support::gateway::eventually("the gateway has received the token", is_known).await;
+    }
     let callers = [
         (None, None),
         (Some("rst_reader"), Some(Role::Reader)),
+        (Some("rst_auditor"), Some(Role::Auditor)),
+        (Some("rst_global_auditor"), Some(Role::GlobalAuditor)),
         (Some("rst_maintainer"), Some(Role::Maintainer)),
         (Some("rst_admin"), Some(Role::Admin)),
     ];

@@ -89,6 +89,11 @@ impl Form {
         self.field(Control::Input(if has_time { "text" } else { "date" }), name, label)
     }
 
+    /// A picker for a date and a time of day.
+    pub fn date_time<'a>(&'a self, name: &'a str, label: &'a str) -> Field<'a> {
+        self.field(Control::Input("datetime-local"), name, label)
+    }
+
     /// A field for a user name or password. It is masked if `name` is `password`. It is a `<textarea>`, because an
     /// `<input>` would remove the line breaks from a pasted key.
     pub fn credential<'a>(&'a self, name: &'a str, label: &'a str) -> Field<'a> {

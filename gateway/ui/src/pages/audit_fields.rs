@@ -82,10 +82,11 @@ mod tests {
     use roadstead_proto::time::Timestamp;
 
     use super::*;
+    use crate::zone::Zone;
 
     #[test]
     fn fields_get_labels_and_readable_values() {
-        let clock = LocalClock::new(Timestamp(0), 60);
+        let clock = LocalClock::new(Timestamp(0), Zone::parse("60").unwrap());
         for (field, recorded, expected) in [
             ("expires_at", "2027-04-01T21:38:00.000Z", "Expiry: 1 April 2027 at 22:38"),
             ("ttl_seconds", "3600", "TTL: 1 hour"),

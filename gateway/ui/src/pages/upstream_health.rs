@@ -33,10 +33,10 @@ impl UpstreamHealth {
         let query = TrafficQuery { group_by: Some(TrafficGrouping::Upstream), ..query };
         let traffic = visit.api.call(v1::SHOW_TRAFFIC.fields(&query)).await;
         let periods = traffic.map(|traffic| traffic.periods).unwrap_or_default();
-        upstreams.into_iter().map(|upstream| Self::new(upstream, &periods, visit.clock)).collect()
+        upstreams.into_iter().map(|upstream| Self::new(upstream, &periods, &visit.clock)).collect()
     }
 
-    fn new(upstream: FullUpstream, periods: &[TrafficPeriod], clock: LocalClock) -> Self {
+    fn new(upstream: FullUpstream, periods: &[TrafficPeriod], clock: &LocalClock) -> Self {
         let periods: Vec<&TrafficPeriod> =
             periods.iter().filter(|period| period.owner.upstream_id == Some(upstream.common.id)).collect();
 
@@ -78,7 +78,7 @@ fn current_state(upstream: &FullUpstream, periods: &[&TrafficPeriod]) -> State {
 }
 
 /// Marks each half hour with requests. It counts as an outage if requests were paused or more than half of them failed.
-fn failure_timeline(periods: &[&TrafficPeriod], clock: LocalClock) -> FailureTimeline {
+fn failure_timeline(periods: &[&TrafficPeriod], clock: &LocalClock) -> FailureTimeline {
     let current_half_hour = clock.now.0 / HALF_HOUR_MS;
 
     let mut bars = Vec::new();
@@ -129,7 +129,7 @@ pub struct PullsLeft {
 html_safe!(PullsLeft);
 
 impl PullsLeft {
-    pub fn new(limit: &PullLimit, clock: LocalClock) -> Self {
+    pub fn new(limit: &PullLimit, clock: &LocalClock) -> Self {
         let fill = if limit.is_low { "f-warn" } else { "f-accent" };
         let remaining = count(limit.remaining);
         let numbers = match limit.limit {

@@ -239,11 +239,11 @@ async fn failures_over_time(visit: &Visit, story: &Story) -> Option<Chart> {
         (start, period.map_or(0, |period| if is_rule { period.refused_pulls } else { period.failed_pulls }))
     });
     let name = if is_rule { "refused by a rule" } else { "failed for any reason" };
-    chart(name, &failures.collect::<Vec<_>>(), visit.clock)
+    chart(name, &failures.collect::<Vec<_>>(), &visit.clock)
 }
 
 /// The chart of failed requests per half hour. `None` if no request failed.
-fn chart(name: &'static str, failures: &[(Timestamp, u64)], clock: LocalClock) -> Option<Chart> {
+fn chart(name: &'static str, failures: &[(Timestamp, u64)], clock: &LocalClock) -> Option<Chart> {
     let time = |start: Timestamp| clock.format(start, "%H:%M");
     let (first, _) = failures.iter().find(|(_, count)| *count > 0)?;
     let total = format::counted(failures.iter().map(|(_, count)| count).sum::<u64>(), "request");

@@ -48,7 +48,7 @@ pub struct Endpoint<Id, Fields, Response> {
 /// An endpoint whose path ID and request fields have been set, so that it can be sent.
 pub type Request<Response> = Endpoint<(), (), Response>;
 
-/// A response with one JSON object on each line, which reports the progress of long work.
+/// A response with one JSON object on each line: the progress of long work, or the entries of an export.
 #[derive(Debug)]
 pub struct Lines<T>(PhantomData<T>);
 
@@ -230,6 +230,12 @@ impl<Id: 'static, Fields: JsonSchema + 'static, Response: JsonSchema + 'static> 
     const fn json_lines(mut self) -> Self {
         self.operation.success = StatusCode::OK;
         self.operation.media_types = &[JSON_LINES];
+        self
+    }
+
+    /// Declares that the endpoint streams a long list as JSON [`Lines`] or as CSV.
+    const fn json_lines_or_csv(mut self) -> Self {
+        self.operation.media_types = &[JSON_LINES, "text/csv"];
         self
     }
 

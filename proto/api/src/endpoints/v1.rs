@@ -9,19 +9,20 @@ use roadstead_proto::configuration::token::Role;
 use super::{Endpoint, Lines};
 use crate::hazard::{Preview, PreviewFields};
 use crate::{
-    AcceptRepository, Adoption, AdoptionQuery, Attention, AttentionQuery, AuditQuery, Backup, CacheEntry,
-    CacheEntryQuery, Caller, CheckClaim, CheckFilter, CheckHeartbeat, CheckQueue, CheckReport, CheckResult, CheckTask,
-    CleanupPolicy, CleanupPolicySpec, Cluster, ConnectionTest, ConnectionTestFields, DecisionEffects, DigestDecision,
-    Expiry, Explanation, ExplanationQuery, FilterList, FullRegistry, FullUpstream, Garbage, GarbageFields, GitLab,
-    GitLabChange, Group, GroupName, GroupQuery, GroupSpec, HoldReview, HoldsQuery, IdentityProvider,
-    IdentityProviderSpec, ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageQuery, Images, Link, LinkPosition,
-    LoginToken, Machines, NewToken, PullLimitUse, Pulled, PulledQuery, Pullers, PullersQuery, PurgedImage, Recall,
-    Record, Refusals, RegistryFields, RegistrySpec, Release, RepositoryHold, Resealed, Revocation, RotateToken,
-    RotatedToken, Rule, RuleChange, RuleTrial, RuleTrialQuery, Savings, SavingsQuery, ScheduledWarmUp, Scrub, Secrets,
-    SharedLinkFields, SignInRule, SignInRuleSpec, SigningKey, Storage, StorageQuery, StoredBackup, Teams, TeamsChange,
-    Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery, UndoDecisions, UnlinkedUpstreamFields, UpstreamOrder,
-    UpstreamSpec, Usage, UsageQuery, VoidChecks, VoidedChecks, WarmUpFields, WarmUpSpec, WarmedImage, Webhook,
-    WebhookChange, WebhookName, WebhookSecret, WebhookSpec, Why, WhyQuery, WithheldQuery, WithheldTags,
+    AcceptRepository, Adoption, AdoptionQuery, Attention, AttentionQuery, AuditEvent, AuditEventQuery, AuditEvents,
+    AuditExportQuery, AuditQuery, Backup, CacheEntry, CacheEntryQuery, Caller, CheckClaim, CheckFilter, CheckHeartbeat,
+    CheckQueue, CheckReport, CheckResult, CheckTask, CleanupPolicy, CleanupPolicySpec, Cluster, ConnectionTest,
+    ConnectionTestFields, DecisionEffects, DigestDecision, Expiry, Explanation, ExplanationQuery, FilterList,
+    FullRegistry, FullUpstream, Garbage, GarbageFields, GitLab, GitLabChange, Group, GroupName, GroupQuery, GroupSpec,
+    HoldReview, HoldsQuery, IdentityProvider, IdentityProviderSpec, ImageDetails, ImageDetailsQuery, ImagePurgeFields,
+    ImageQuery, Images, Link, LinkPosition, LoginToken, Machines, NewToken, PullLimitUse, Pulled, PulledQuery, Pullers,
+    PullersQuery, PurgedImage, Recall, Record, Refusals, RegistryFields, RegistrySpec, Release, RepositoryHold,
+    Resealed, Revocation, RotateToken, RotatedToken, Rule, RuleChange, RuleTrial, RuleTrialQuery, Savings,
+    SavingsQuery, ScheduledWarmUp, Scrub, Secrets, SharedLinkFields, SignInRule, SignInRuleSpec, SigningKey, Storage,
+    StorageQuery, StoredBackup, Teams, TeamsChange, Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery,
+    UndoDecisions, UnlinkedUpstreamFields, UpstreamOrder, UpstreamSpec, Usage, UsageQuery, VoidChecks, VoidedChecks,
+    WarmUpFields, WarmUpSpec, WarmedImage, Webhook, WebhookChange, WebhookName, WebhookSecret, WebhookSpec, Why,
+    WhyQuery, WithheldQuery, WithheldTags,
 };
 
 // Groups, and the caller.
@@ -29,7 +30,7 @@ use crate::{
 pub const LIST_GROUPS: Endpoint<(), (), Vec<Group>> = Endpoint::get(
     "listGroups",
     "/api/v1/groups",
-    "List the caller's group and the groups that share upstreams with it (all groups for an admin)",
+    "List the caller's group and the groups that share upstreams with it (all groups for an admin or a global auditor)",
 )
 .paginated()
 .outlives_quorum();
@@ -443,10 +444,21 @@ pub const DELETE_CLEANUP_POLICY: Endpoint<GroupName, (), ()> = Endpoint::delete(
 // The audit log, statistics and the cluster.
 
 pub const LIST_AUDIT_RECORDS: Endpoint<(), AuditQuery, Vec<Record>> =
-    Endpoint::get("listAuditRecords", "/api/v1/audit", "List pulls and changes, newest first")
-        .role(Role::Maintainer)
+    Endpoint::get("listAuditRecords", "/api/v1/audit", "List the stored requests and changes, newest first")
+        .role(Role::Auditor)
         .may_be_missing()
         .paginated();
+pub const LIST_AUDIT_EVENTS: Endpoint<(), AuditEventQuery, AuditEvents> =
+    Endpoint::get("listAuditEvents", "/api/v1/audit/events", "List whole pulls, changes and sign-ins, newest first")
+        .role(Role::Auditor)
+        .may_be_missing()
+        .unstable();
+pub const EXPORT_AUDIT_EVENTS: Endpoint<(), AuditExportQuery, Lines<AuditEvent>> =
+    Endpoint::get("exportAuditEvents", "/api/v1/audit/export", "Export all pulls, changes and sign-ins of a period")
+        .role(Role::Auditor)
+        .may_be_missing()
+        .json_lines_or_csv()
+        .unstable();
 pub const LIST_USAGE: Endpoint<(), UsageQuery, Vec<Usage>> =
     Endpoint::get("listUsage", "/api/v1/usage", "Show usage statistics")
         .may_be_missing()
@@ -455,7 +467,7 @@ pub const LIST_USAGE: Endpoint<(), UsageQuery, Vec<Usage>> =
         .unstable();
 pub const SHOW_PULLERS: Endpoint<(), PullersQuery, Pullers> =
     Endpoint::get("showPullers", "/api/v1/pullers", "Show who pulled each digest")
-        .role(Role::Maintainer)
+        .role(Role::Auditor)
         .may_be_missing()
         .also_csv()
         .unstable();

@@ -38,6 +38,8 @@ pub struct RecentPulls {
     pub is_failing: bool,
     /// The gateway that has counted them; null if the cluster has no other gateway.
     pub gateway: Option<String>,
+    /// Whether the gateway has run for less than five minutes. The counts then lack the pulls before its start.
+    pub has_just_started: bool,
 }
 
 /// A problem or recent event that someone should look at.
@@ -217,6 +219,11 @@ impl RecentPulls {
             (_, failed) => format!("{} of {total} failed", count(failed)),
         };
 
+        if self.has_just_started {
+            let server = self.gateway.as_ref().map_or("the server".to_owned(), |name| format!("gateway `{name}`"));
+            return format!("{result} since {server} started, less than 5 minutes ago.");
+        }
+
         let place = self.gateway.as_ref().map(|name| format!(" at gateway `{name}`")).unwrap_or_default();
         format!("{result} in the last 5 minutes{place}.")
     }
@@ -250,6 +257,13 @@ mod tests {
     #[test]
     fn a_kind_from_a_newer_server_can_be_read() {
         assert_eq!(serde_json::from_str::<AttentionKind>(r#""added_later""#).unwrap().name(), "other");
+    }
+
+    #[test]
+    fn a_summary_claims_nothing_about_the_time_before_a_restart() {
+        let after_restart = RecentPulls { has_just_started: true, ..RecentPulls::default() };
+        assert_eq!(after_restart.summary(), "No pulls since the server started, less than 5 minutes ago.");
+        assert_eq!(RecentPulls::default().summary(), "No pulls in the last 5 minutes.");
     }
 
     #[test]

@@ -45,6 +45,10 @@ pub enum RecordBody {
     Change(ChangeLine),
 }
 
+/// The principal kind in the record of a sign-in with wrong credentials. The principal's name is then the client's
+/// address.
+pub const UNKNOWN_PRINCIPAL: &str = "unknown";
+
 /// Who made a recorded request: a token, a CI job, a person, an anonymous client, or Roadstead itself.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 pub struct PrincipalLine {
@@ -78,6 +82,11 @@ pub struct PullLine {
     pub reference: String,
     /// The digest in the response.
     pub digest: Option<String>,
+    /// Whether a manifest that was sent is an image, rather than an index. This field is only stored, to tell where a
+    /// pull ends.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub is_image: Option<bool>,
     /// The full name of the image that the client named, if a rule has replaced it with `image`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub requested: Option<String>,
@@ -144,6 +153,9 @@ pub struct ChangeLine {
     #[schemars(skip)]
     pub admin_outcome: Option<String>,
 }
+
+/// The action of a record that says that other records were lost.
+pub const GAP_ACTION: &str = "audit_log.gap";
 
 /// Replaces the value of a password in audit records.
 pub const HIDDEN: &str = "(hidden)";
@@ -224,6 +236,17 @@ impl PrincipalLine {
     }
 }
 
+impl PullLine {
+    /// The full name of the image, or its repository if the upstream is unknown.
+    pub fn shown_name(&self) -> &str {
+        self.name.as_ref().unwrap_or(&self.image)
+    }
+
+    pub fn has_failed(&self) -> bool {
+        self.status >= 400 || self.error.is_some()
+    }
+}
+
 impl Record {
     /// Encodes the record as a line, with its line break.
     pub fn encode(&self) -> Vec<u8> {
@@ -245,5 +268,36 @@ impl Record {
 
     pub fn time(&self) -> Option<Timestamp> {
         iso8601::parse(&self.at)
+    }
+
+    pub fn pull(&self) -> Option<&PullLine> {
+        match &self.body {
+            RecordBody::Pull(pull) => Some(pull),
+            RecordBody::Change(_) => None,
+        }
+    }
+
+    pub fn is_gap(&self) -> bool {
+        matches!(&self.body, RecordBody::Change(change) if change.action == GAP_ACTION)
+    }
+
+    /// The address of the client. Only pulls and refused sign-ins record it.
+    pub fn client(&self) -> Option<&str> {
+        match &self.body {
+            RecordBody::Pull(pull) => pull.client.as_deref(),
+            RecordBody::Change(_) => (self.principal.kind == UNKNOWN_PRINCIPAL).then_some(&self.principal.name),
+        }
+    }
+
+    /// Removes the fields that are only stored. An admin gets the detailed outcome of a change.
+    pub fn prepare_for_reader(&mut self, is_admin: bool) {
+        match &mut self.body {
+            RecordBody::Pull(pull) => pull.is_image = None,
+            RecordBody::Change(change) => {
+                if let Some(outcome) = change.admin_outcome.take().filter(|_| is_admin) {
+                    change.outcome = outcome;
+                }
+            }
+        }
     }
 }

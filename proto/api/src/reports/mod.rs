@@ -3,7 +3,7 @@
 mod adoption;
 mod attention;
 mod audit;
-mod audit_row;
+mod audit_event;
 mod cache_entry;
 mod check;
 mod cluster;
@@ -20,7 +20,7 @@ mod withheld;
 pub use adoption::*;
 pub use attention::*;
 pub use audit::*;
-pub use audit_row::*;
+pub use audit_event::*;
 pub use cache_entry::*;
 pub use check::*;
 pub use cluster::*;

@@ -25,10 +25,10 @@ pub struct PullersQuery {
     pub team: Option<String>,
     /// Filter by group.
     pub group_id: Option<GroupName>,
-    /// Excludes anyone whose last pull was before this time or day. Default: 90 days ago.
+    /// Only those who pulled from this time or day on. Default: 90 days ago.
     #[schemars(length(max = TIME_MAX))]
     pub from: Option<String>,
-    /// Excludes anyone whose first pull was after this time or day.
+    /// Only those who pulled before this time, or up to this day. The counts and times of a row cover all its pulls.
     #[schemars(length(max = TIME_MAX))]
     pub to: Option<String>,
     /// For a digest, also search the audit log for the machines behind the tokens. This can take 10 seconds.

@@ -92,7 +92,7 @@ pub struct UsageQuery {
     pub group_id: Option<GroupName>,
     /// Sum by this field.
     pub group_by: Option<UsageGrouping>,
-    /// The format of the response. Default: JSON.
+    /// The format of the response. CSV has all rows, unless you ask for a page. Default: JSON.
     pub format: Option<UsageFormat>,
 }
 

@@ -11,7 +11,7 @@ use super::digests::group_of;
 use crate::confirmation::ensure_confirmed;
 use crate::consent::Consent;
 use crate::error::Result;
-use crate::output::{CommandOutput, cell, joined, time};
+use crate::output::{CommandOutput, cell, exact_time, joined};
 
 const NOT_REVIEWED: &str = "It omits tags that nobody has pulled, and what was served before the hold.";
 
@@ -104,7 +104,12 @@ fn describe(hold: &RepositoryHold) -> String {
     if let (Some(earliest), Some(reason)) = (recalls.first_mut(), &hold.reason) {
         *earliest = format!("{earliest} ({reason})");
     }
-    format!("{} has been held since {}.\nRecalled: {}\n", cell(&hold.name), time(&hold.since), cell(joined(recalls)))
+    format!(
+        "{} has been held since {}.\nRecalled: {}\n",
+        cell(&hold.name),
+        exact_time(&hold.since),
+        cell(joined(recalls))
+    )
 }
 
 fn findings(review: &HoldReview) -> String {
@@ -129,7 +134,7 @@ fn findings(review: &HoldReview) -> String {
 /// Lists images with their whole digests, which people compare with those of an advisory.
 pub(super) fn new_images(images: &[NewImage]) -> String {
     let lines = |new: &NewImage| {
-        format!("  {}, first seen {}\n    {}\n", cell(&new.image), time(&new.first_seen_at), cell(&new.digest))
+        format!("  {}, first seen {}\n    {}\n", cell(&new.image), exact_time(&new.first_seen_at), cell(&new.digest))
     };
     images.iter().map(lines).collect()
 }

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::digests::{Decisions, DigestArguments, ResolvedDigests};
 use crate::confirmation::ensure_confirmed;
 use crate::error::Result;
-use crate::output::{Column, CommandOutput, age, cell, rows_with_reasons};
+use crate::output::{Column, CommandOutput, cell, exact_time, rows_with_reasons};
 
 const RECALL_UNDONE: &str = "\
 Undid the recall. The image can be pulled again, unless a rule or another recall blocks it.
@@ -34,7 +34,7 @@ const COLUMNS: [Column<DigestDecision>; 4] = [
         }
         cell(words.join(" "))
     }),
-    ("WHEN", |decision| age(&decision.at)),
+    ("WHEN", |decision| exact_time(&decision.at)),
     ("BY", |decision| cell(&decision.author)),
 ];
 

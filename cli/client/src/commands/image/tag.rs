@@ -15,7 +15,7 @@ use crate::consent::{Consent, can_ask};
 use crate::error::Result;
 use crate::find::{ImageNames, Named as _};
 use crate::names::all_registries;
-use crate::output::{CommandOutput, age, cell, time};
+use crate::output::{CommandOutput, cell, exact_time};
 
 #[derive(Debug, clap::Args)]
 pub struct PinFlags {
@@ -347,7 +347,7 @@ pub(super) fn output(explained: Received<Explanation>, done: &str) -> CommandOut
 fn history_table(explained: &Explanation) -> String {
     let line = |(position, seen): (usize, &TagDigest)| {
         let is_served = Some(&seen.digest) == explained.digest.as_ref() && explained.refused.is_none();
-        let cooldown = seen.cooldown_until.as_ref().map(|until| format!("in cooldown until {}", time(until)));
+        let cooldown = seen.cooldown_until.as_ref().map(|until| format!("in cooldown until {}", exact_time(until)));
         let states = [
             (position == 0).then(|| "current".to_owned()),
             is_served.then(|| "served".to_owned()),
@@ -358,7 +358,7 @@ fn history_table(explained: &Explanation) -> String {
             seen.missing_check.as_ref().map(|check| format!("has not passed {}", cell(check))),
         ];
         let states: Vec<String> = states.into_iter().flatten().collect();
-        vec![cell(with_short_digests(&seen.digest)), age(&seen.first_seen_at), states.join(", ")]
+        vec![cell(with_short_digests(&seen.digest)), exact_time(&seen.first_seen_at), states.join(", ")]
     };
     aligned(&["DIGEST", "FIRST SEEN", "STATE"], explained.by_rules.history.iter().enumerate().map(line))
 }

@@ -14,7 +14,7 @@ use crate::error::Result;
 use crate::find::ImageNames;
 use crate::machines;
 use crate::names::Names;
-use crate::output::{Column, CommandOutput, age, cell, joined, rows, time};
+use crate::output::{Column, CommandOutput, cell, exact_time, joined, rows};
 
 // Not a doc comment: clap would print it.
 #[derive(Debug, clap::Args)]
@@ -83,14 +83,16 @@ async fn read(api: &Api, query: &PullersQuery) -> Result<Pullers> {
     Ok(answer)
 }
 
+const NO_PULLS: &str = "No pulls recorded in the last 90 days.\n";
+
 const COLUMNS: [Column<Puller>; 6] = [
     ("GROUP", |puller| puller.group_id.to_string()),
     // A token that belongs to no team counts as a team of its own.
     ("TEAM", |puller| if puller.team == puller.who { UNKNOWN.to_owned() } else { cell(&puller.team) }),
     ("WHO", |puller| cell(&puller.who)),
     ("PULLS", |puller| count(puller.pulls)),
-    ("FIRST", |puller| age(&puller.first_at)),
-    ("LAST", |puller| age(&puller.last_at)),
+    ("FIRST", |puller| exact_time(&puller.first_at)),
+    ("LAST", |puller| exact_time(&puller.last_at)),
 ];
 
 pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result<()> {
@@ -100,7 +102,7 @@ pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) ->
     if csv {
         eprint!("{}", incomplete(&answer));
     } else {
-        say(CommandOutput::early_text(report(api, &answer).await?));
+        say(CommandOutput::early_text(report(api, &query, &answer).await?));
     }
 
     let mut found = Machines::default();
@@ -147,8 +149,14 @@ async fn find_machines(
 }
 
 /// Everything but the machines.
-async fn report(api: &Api, answer: &Pullers) -> Result<String> {
+async fn report(api: &Api, query: &PullersQuery, answer: &Pullers) -> Result<String> {
     let mut report = text(answer);
+    if query.from.is_some() || query.to.is_some() {
+        report = report.replace(NO_PULLS, "No pulls recorded in this period.\n");
+        if !answer.pullers.is_empty() {
+            report += "\nThese clients pulled in the period. The counts and times cover all their pulls.\n";
+        }
+    }
     if let Some(scans) = answer.scans.as_ref().filter(|scans| scans.unscanned == 0) {
         report += &format!("\nImages in use: {}. Without a current scan: 0.\n", count(scans.images_in_use));
     }
@@ -159,7 +167,7 @@ async fn report(api: &Api, answer: &Pullers) -> Result<String> {
             Some(_) => String::new(),
             None => " in all groups".to_owned(),
         };
-        report += &format!("\nThe digest was {}{scope} at {}.\n", decision.kind, time(&decision.at));
+        report += &format!("\nThe digest was {}{scope} at {}.\n", decision.kind, exact_time(&decision.at));
     }
     Ok(report)
 }
@@ -196,7 +204,7 @@ fn incomplete(answer: &Pullers) -> String {
 pub(super) fn text(answer: &Pullers) -> String {
     let mut text = incomplete(answer);
     if answer.pullers.is_empty() {
-        text += "No pulls recorded in the last 90 days.\n";
+        text += NO_PULLS;
     } else {
         text += &format!("Pulled by {}:\n\n{}", answer.summary(), tables(&answer.pullers));
     }

@@ -3,7 +3,7 @@
 mod claims;
 pub mod code_flow;
 mod discovery;
-pub(crate) mod external_identity;
+pub mod external_identity;
 mod gitlab_job_tokens;
 mod jwks_cache;
 mod key_algorithms;

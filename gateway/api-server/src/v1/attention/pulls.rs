@@ -12,6 +12,7 @@ pub(super) struct Pulls {
     tally: Tally,
     /// `None` if the cluster has no other gateway.
     gateway: Option<String>,
+    has_just_started: bool,
 }
 
 impl Pulls {
@@ -19,12 +20,22 @@ impl Pulls {
         let group = if scope.is_admin { None } else { scope.caller.map(|caller| caller.group) };
         let session = &services.session;
         let gateway = (session.fleet().gateways.len() > 1).then(|| session.gateway().0.clone());
-        Self { tally: services.pull_health.tally(group), gateway }
+        Self {
+            tally: services.pull_health.tally(group),
+            gateway,
+            has_just_started: services.pull_health.has_just_started(),
+        }
     }
 
     pub(super) fn report(&self) -> RecentPulls {
         let Tally { served, failed, .. } = self.tally;
-        RecentPulls { served, failed, is_failing: self.tally.is_failing(), gateway: self.gateway.clone() }
+        RecentPulls {
+            served,
+            failed,
+            is_failing: self.tally.is_failing(),
+            gateway: self.gateway.clone(),
+            has_just_started: self.has_just_started,
+        }
     }
 
     pub(super) fn item(&self) -> Option<AttentionItem> {

@@ -1,8 +1,17 @@
-//! The handler that searches the audit log.
+//! The handlers that search and export the audit log.
 
+use std::net::IpAddr;
+
+use futures::{StreamExt as _, stream};
 use http::{HeaderName, HeaderValue};
-use roadstead_api::{AuditQuery, Record, RecordBody, iso8601, v1};
+use roadstead_api::endpoints::Lines;
+use roadstead_api::{
+    AUDIT_EVENTS_MAX, AuditEvent, AuditEventFilter, AuditEventQuery, AuditEvents, AuditExportQuery, AuditQuery,
+    ExportFormat, Record, iso8601, v1,
+};
 use roadstead_proto::limits;
+use roadstead_proto::time::Timestamp;
+use roadstead_records::audit::events::{Cursor, EventPage, EventSearch};
 use roadstead_records::audit::read::{AuditError, AuditFilter, AuditPage, AuditReader, AuditSearch};
 use tracing::warn;
 
@@ -10,7 +19,7 @@ use super::filters::{authorise, image, span};
 use crate::call::{Call, ReportCall};
 use crate::error::ApiError;
 use crate::pagination::ListExtent;
-use crate::reply::Reply;
+use crate::reply::{self, Reply};
 use crate::router::Route;
 
 /// The response header that says how far back in time the audit log was searched. To search older records, a client
@@ -20,30 +29,89 @@ const LOOKED_BACK_TO: HeaderName = HeaderName::from_static("x-looked-back-to");
 /// continues a search passes this value as the parameter `from`.
 const PERIOD_START: HeaderName = HeaderName::from_static("x-period-start");
 
+/// The number of events in a page, unless the request sets a limit.
+const EVENTS_DEFAULT: usize = 100;
+
 pub(crate) fn routes() -> Vec<Route> {
-    vec![Route::new(v1::LIST_AUDIT_RECORDS, list)]
+    vec![
+        Route::new(v1::LIST_AUDIT_RECORDS, list_records),
+        Route::new(v1::LIST_AUDIT_EVENTS, list_events),
+        Route::new(v1::EXPORT_AUDIT_EVENTS, export_events),
+    ]
 }
 
-async fn list(call: ReportCall, query: AuditQuery) -> Result<Reply<Vec<Record>>, ApiError> {
+async fn list_events(call: ReportCall, query: AuditEventQuery) -> Result<Reply<AuditEvents>, ApiError> {
+    let cursor = query.cursor.map(|text| text.parse::<Cursor>()).transpose();
+    let cursor =
+        cursor.map_err(|()| ApiError::invalid_because("cursor", "is not from an earlier page of this search"))?;
+    let size = query.limit.unwrap_or(EVENTS_DEFAULT).clamp(1, AUDIT_EVENTS_MAX);
+
+    let EventPage { events, next } = match event_search(&call, query.filter, cursor).await? {
+        Some(search) => call.services.audit_reader.events(call.caller.group, search, size).await.map_err(read_error)?,
+        None => EventPage::default(),
+    };
+
+    let next_cursor = next.map(|cursor| cursor.to_string());
+    let searched_back_to = next.map(|cursor| cursor.reached().into());
+    Reply::optimised_page(&AuditEvents { events, next_cursor, searched_back_to })
+}
+
+async fn export_events(call: ReportCall, query: AuditExportQuery) -> Result<Reply<Lines<AuditEvent>>, ApiError> {
+    let events = match event_search(&call, query.filter, None).await? {
+        Some(search) => call.services.audit_reader.export(call.caller.group, search).await.map_err(read_error)?,
+        None => stream::empty().boxed(),
+    };
+    Ok(reply::export::audit_events(events, query.format.unwrap_or(ExportFormat::JsonLines), call.until_end()))
+}
+
+/// `None` if the caller may see nothing of the period.
+async fn event_search(
+    call: &ReportCall,
+    AuditEventFilter { common, client }: AuditEventFilter,
+    cursor: Option<Cursor>,
+) -> Result<Option<EventSearch>, ApiError> {
+    let mut filter = record_filter(call, &common).await?;
+    let client = client.map(|text| text.trim().parse::<IpAddr>()).transpose();
+    let client = client.map_err(|_| ApiError::field("client", "must be an IP address, such as 10.0.0.7"))?;
+    filter.client = client.map(|address| address.to_canonical());
+
+    let (from, to) = span(call, common.from.as_deref(), common.to.as_deref())?;
+    if common.from.is_some() && common.to.is_some() && to < from {
+        return Err(ApiError::field("to", "must not be before the start of the period"));
+    }
+    let from = cursor.map_or(from, |cursor| cursor.from);
+    let Some(from) = confine(call, &mut filter, from, to) else { return Ok(None) };
+
+    if cursor.is_none() {
+        call.common.audit.flush().await;
+    }
+    Ok(Some(EventSearch { period: from..to, filter, is_for_admin: call.is_admin(), cursor }))
+}
+
+async fn record_filter(call: &ReportCall, query: &AuditQuery) -> Result<AuditFilter, ApiError> {
     let configuration = call.configuration().await?;
     let group = call.listed_group(&configuration, query.group_id.as_ref())?;
-    authorise(&call, &configuration, query.registry_id, query.upstream_id)?;
+    authorise(call, &configuration, query.registry_id, query.upstream_id)?;
 
-    let (from, to) = span(&call, query.from.as_deref(), query.to.as_deref())?;
-    let page = call.page;
-    let size = usize::try_from(page.per_page).unwrap_or(limits::PER_PAGE_MAX);
-    let filter = AuditFilter {
+    Ok(AuditFilter {
         kind: query.kind,
         group: group.map(|group| group.0),
         registry: query.registry_id,
         upstream: query.upstream_id,
-        image: image(&call, query.image.as_deref())?,
-        principal: query.who,
+        image: image(call, query.image.as_deref())?,
+        principal: query.who.clone(),
         teams: configuration.groups.iter().map(|group| (group.id.0, group.teams.clone())).collect(),
-        error: query.error,
+        error: query.error.clone(),
         ..AuditFilter::default()
-    };
+    })
+}
 
+async fn list_records(call: ReportCall, query: AuditQuery) -> Result<Reply<Vec<Record>>, ApiError> {
+    let filter = record_filter(&call, &query).await?;
+    let (from, to) = span(&call, query.from.as_deref(), query.to.as_deref())?;
+
+    let page = call.page;
+    let size = usize::try_from(page.per_page).unwrap_or(limits::PER_PAGE_MAX);
     let skip = usize::try_from(page.page - 1).unwrap_or(usize::MAX).saturating_mul(size);
     if skip.saturating_add(size) > limits::AUDIT_RECORDS_MAX {
         let most = limits::AUDIT_RECORDS_MAX;
@@ -56,12 +124,7 @@ async fn list(call: ReportCall, query: AuditQuery) -> Result<Reply<Vec<Record>>,
     let search = AuditSearch { from, to, filter, skip, take: size, is_one_per_machine: false };
     let mut found = read_visible(&call, &call.services.audit_reader, search).await.map_err(read_error)?;
     for record in &mut found.records {
-        if let RecordBody::Change(change) = &mut record.body
-            && let Some(outcome) = change.admin_outcome.take()
-            && call.is_admin()
-        {
-            change.outcome = outcome;
-        }
+        record.prepare_for_reader(call.is_admin());
     }
 
     let reply = call.paged(&found.records, ListExtent { has_next: found.has_next, total: None })?;
@@ -71,23 +134,28 @@ async fn list(call: ReportCall, query: AuditQuery) -> Result<Reply<Vec<Record>>,
     Ok(reply.with(headers.collect()))
 }
 
-/// Searches the records that the caller may see. Unless it is an admin, they are those of its group since the group was
-/// created. The log outlives the metadata, so after a restore or a fresh start, it may name other groups and registries by
-/// the same IDs.
+/// Searches the records that the caller may see.
 pub(crate) async fn read_visible(
     call: &Call,
     reader: &AuditReader,
     mut search: AuditSearch,
 ) -> Result<AuditPage, AuditError> {
-    let group = call.caller.group;
-    if !call.is_admin() {
-        let created_at = call.snapshot().groups.get(&group).map(|group| group.created_at);
-        let Some(created_at) = created_at.filter(|at| *at < search.to) else { return Ok(AuditPage::default()) };
+    let Some(from) = confine(call, &mut search.filter, search.from, search.to) else { return Ok(AuditPage::default()) };
+    reader.read(call.caller.group, &AuditSearch { from, ..search }).await
+}
 
-        search.from = search.from.max(created_at);
-        search.filter.group = Some(group.0);
+/// Narrows a search to what the caller may see, and returns its new start. `None` if nothing is left.
+///
+/// A caller that is confined to a group sees that group's records since the group was created. The log outlives the
+/// metadata, so after a restore or a fresh start, it may name other groups and registries by the same IDs.
+pub(super) fn confine(call: &Call, filter: &mut AuditFilter, from: Timestamp, to: Timestamp) -> Option<Timestamp> {
+    if call.covers_all_groups() {
+        return Some(from);
     }
-    reader.read(group, &search).await
+
+    let created_at = call.snapshot().groups.get(&call.caller.group)?.created_at;
+    filter.group = Some(call.caller.group.0);
+    (created_at < to).then_some(from.max(created_at))
 }
 
 pub(crate) fn read_error(error: AuditError) -> ApiError {

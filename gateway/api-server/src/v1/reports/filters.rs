@@ -40,7 +40,8 @@ pub(super) fn span(
 pub(super) fn image(call: &ReportCall, text: Option<&str>) -> Result<Option<ImageFilter>, ApiError> {
     let text = without_command(text.unwrap_or_default());
     let snapshot = call.snapshot();
-    let visible = snapshot.upstreams().filter(|view| call.caller.can_see(view.pulling_group()));
+    let visible =
+        snapshot.upstreams().filter(|view| call.covers_all_groups() || call.caller.can_see(view.pulling_group()));
     let splits = visible.filter_map(|view| {
         let rest = text.strip_prefix(&*view.host)?;
         let path = if ["", "/"].contains(&rest) { "**" } else { rest.strip_prefix('/')? };
@@ -57,14 +58,14 @@ pub(super) fn image(call: &ReportCall, text: Option<&str>) -> Result<Option<Imag
     Ok(Some(filter.at_host(host)))
 }
 
-/// Checks that the caller can see the registry and the upstream. Admins may also ask about deleted ones.
+/// Checks that the caller can see the registry and the upstream. Whoever sees all groups may also ask about deleted ones.
 pub(super) fn authorise(
     call: &ReportCall,
     configuration: &Configuration,
     registry: Option<u64>,
     upstream: Option<u64>,
 ) -> Result<(), ApiError> {
-    if call.is_admin() {
+    if call.covers_all_groups() {
         return Ok(());
     }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use roadstead_api::{Machine, Machines, Puller, Record, RecordBody, RecordKind, Time, v1};
 use roadstead_proto::configuration::registry::TokenId;
+use roadstead_proto::configuration::rule::time_text;
 use roadstead_proto::configuration::token::Token;
 use roadstead_proto::limits;
 use roadstead_proto::records::story::Cause;
@@ -128,6 +129,7 @@ struct LastPulls {
 async fn last_pulls(call: &ReportCall, filter: AuditFilter, from: Timestamp, to: Timestamp) -> LastPulls {
     let filter = AuditFilter { kind: Some(RecordKind::Pull), ..filter };
     let search = AuditSearch { from, to, filter, skip: 0, take: limits::AUDIT_RECORDS_MAX, is_one_per_machine: true };
+    call.common.audit.flush().await;
     let page = match read_visible(call, &call.services.audit_reader, search).await {
         Ok(page) => page,
         Err(error) => {
@@ -141,6 +143,16 @@ async fn last_pulls(call: &ReportCall, filter: AuditFilter, from: Timestamp, to:
     let oldest_listed = page.records.last().filter(|_| page.has_next).and_then(Record::time);
     let looked_back_to = oldest_listed.map(|at| at.after(Duration::from_millis(1))).or(page.looked_back_to);
 
+    let mut missing = Vec::from_iter(
+        page.gap_at
+            .map(|at| format!("Audit records from around {} were lost. `roadstead audit` shows why.", time_text(at))),
+    );
+    missing.extend(unseen_gateways(call, to));
+    LastPulls { records: page.records, looked_back_to: looked_back_to.map(Time::from), missing }
+}
+
+/// The reasons why this gateway cannot read all records that other gateways have written before `to`.
+pub(super) fn unseen_gateways(call: &ReportCall, to: Timestamp) -> Vec<String> {
     let mut missing = Vec::new();
     let session = &call.services.session;
     let fleet = session.fleet();
@@ -151,7 +163,7 @@ async fn last_pulls(call: &ReportCall, filter: AuditFilter, from: Timestamp, to:
     if fleet.gateways.len() > neighbours + 1 {
         missing.push("Only this region's audit log was searched. Ask a gateway in each other region too.".to_owned());
     }
-    LastPulls { records: page.records, looked_back_to: looked_back_to.map(Time::from), missing }
+    missing
 }
 
 fn machine_of(record: &Record) -> Option<Machine> {

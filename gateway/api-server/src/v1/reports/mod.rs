@@ -7,6 +7,7 @@ pub(crate) mod image;
 pub(crate) mod images;
 pub(crate) mod machines;
 pub(crate) mod pullers;
+mod pullers_in_period;
 mod savings;
 pub(crate) mod storage;
 pub(crate) mod traffic;

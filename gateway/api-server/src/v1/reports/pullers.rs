@@ -22,8 +22,8 @@ use tokio::time::Instant;
 
 use super::filters::{span, time};
 use super::images::listing_of_all;
-use super::machines;
 use super::usage::INCOMPLETE;
+use super::{machines, pullers_in_period};
 use crate::call::ReportCall;
 use crate::error::ApiError;
 use crate::reply::{CsvExport, Reply};
@@ -244,7 +244,7 @@ pub(crate) async fn pullers(
     digests: &[Digest],
     search: PullersQuery,
 ) -> Result<Pullers, ApiError> {
-    let _slot = call.services.usage_reports.take(&call.caller.group).await;
+    let slot = call.services.usage_reports.take(&call.caller.group).await;
     call.services.statistics.flush().await;
     let mut found = FoundPullers::default();
     let batches = queries(&search, digests, &Vec::from_iter(decisions(configuration, search.group)));
@@ -254,7 +254,10 @@ pub(crate) async fn pullers(
             break;
         }
     }
-    let page = found.page;
+    drop(slot);
+
+    let mut page = found.page;
+    let uncertainty = pullers_in_period::narrow(call, &mut page, &search).await;
 
     // No gateway has served a digest since its recall.
     let mut recalled_at = HashMap::new();
@@ -265,7 +268,8 @@ pub(crate) async fn pullers(
     }
     let ends = digests.iter().map(|digest| recalled_at.get(digest).copied().unwrap_or(search.to));
     let until = ends.max().unwrap_or(search.to);
-    let missing = reasons_for_gaps(call, &page, search.from, until);
+    let mut missing = reasons_for_gaps(call, &page, search.from, until);
+    missing.extend(uncertainty);
     let (pullers, refused) =
         (sum(page.rows, &page.recalled, configuration), sum(page.refusals, &page.recalled, configuration));
     Ok(Pullers { missing, digest: None, decision: None, scans: None, pullers, refused, machines: None })

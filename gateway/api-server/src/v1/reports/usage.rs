@@ -1,17 +1,21 @@
 //! Usage statistics as JSON and CSV.
 
-use http::HeaderValue;
+use std::sync::Arc;
+
+use futures::{StreamExt as _, stream};
 use http::header::HeaderName;
+use http::{HeaderMap, HeaderValue};
 use roadstead_api::{INCOMPLETE_HEADER, Usage, UsageFormat, UsageGrouping, UsageQuery, csv, v1};
+use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::limits;
-use roadstead_proto::records::statistics::{Resolution, Series, StatisticsPage, StatisticsQuery};
+use roadstead_proto::records::statistics::{Resolution, Series, StatisticsPage, StatisticsQuery, StatisticsRow};
 
 use super::filters::{authorise, image, span};
 use crate::call::ReportCall;
 use crate::error::ApiError;
 use crate::pagination::ListExtent;
-use crate::reply::{CsvExport, Reply};
+use crate::reply::{self, CsvExport, Reply};
 use crate::router::Route;
 
 /// The response header that is set if the usage report is incomplete because some data was not read.
@@ -52,8 +56,8 @@ async fn usage(call: ReportCall, query: UsageQuery) -> Result<Reply<Vec<Usage>>,
 
     let is_csv = query.format == Some(UsageFormat::Csv);
     let mut page = call.page;
-    if is_csv && !call.fields.iter().any(|name| name == "per_page") {
-        // A CSV export is not paginated, so the largest page size is used.
+    let has_field = |wanted: &str| call.fields.iter().any(|name| name == wanted);
+    if is_csv && !has_field("per_page") {
         page.per_page = limits::STATISTICS_PER_PAGE_MAX;
     }
 
@@ -78,29 +82,56 @@ async fn usage(call: ReportCall, query: UsageQuery) -> Result<Reply<Vec<Usage>>,
         ..StatisticsQuery::total(Series::Images, from, to)
     };
 
-    call.services.statistics.flush().await;
-    let StatisticsPage { rows, has_next, is_cut, .. } =
-        call.services.statistics.read(call.caller.group, &statistics_query).await?;
+    if is_csv && !has_field("per_page") && !has_field("page") {
+        return export(&call, &statistics_query, by_day).await;
+    }
 
+    let StatisticsPage { rows, has_next, is_cut, .. } =
+        call.services.statistics.read_page(call.caller.group, &statistics_query).await?;
+    let rows = named(rows, by_day, &snapshot);
+
+    let reply = if is_csv { Reply::csv(&rows) } else { Reply::json(&rows)? };
+    let pagination = page.headers(ListExtent { has_next, total: None }, &call.base, &call.uri);
+    Ok(reply.with(pagination).with(completeness(is_cut)))
+}
+
+/// Streams all rows as CSV.
+async fn export(call: &ReportCall, query: &StatisticsQuery, has_day: bool) -> Result<Reply<Vec<Usage>>, ApiError> {
+    let statistics = Arc::clone(&call.services.statistics);
+    statistics.flush().await;
+    let mut report = statistics.report(call.caller.group, query).await?;
+    let first = report.next_page(&statistics, limits::STATISTICS_PER_PAGE_MAX).await?;
+
+    let is_marked_as_cut = first.is_cut;
+    let others = stream::try_unfold((report, statistics), move |(mut report, statistics)| async move {
+        let page = report.next_page(&statistics, limits::STATISTICS_PER_PAGE_MAX).await;
+        let page = page.map_err(|_| "the metadata is unavailable".to_owned())?;
+        if page.is_cut && !is_marked_as_cut {
+            return Err("one day has too many rows; export each registry or group on its own".to_owned());
+        }
+        Ok((!page.rows.is_empty()).then_some((page.rows, (report, statistics))))
+    });
+
+    let snapshot = call.snapshot();
+    let pages = stream::iter([Ok(first.rows)]).chain(others).map(move |rows| Ok(named(rows?, has_day, &snapshot)));
+    Ok(reply::export::usage(pages.boxed(), call.until_end()).with(completeness(is_marked_as_cut)))
+}
+
+fn completeness(is_cut: bool) -> HeaderMap {
+    is_cut.then(|| (INCOMPLETE, HeaderValue::from_static("true"))).into_iter().collect()
+}
+
+fn named(rows: Vec<StatisticsRow>, has_day: bool, snapshot: &Snapshot) -> Vec<Usage> {
     let full_name = |row: &Usage| {
         let view = snapshot.registries.get(&RegistryId(row.registry_id?))?.upstream(UpstreamId(row.upstream_id?))?;
         Some(format!("{}/{}", view.host, row.image.as_ref()?))
     };
-    let named = |row: Usage| Usage { name: full_name(&row).or(row.image.clone()), ..row };
-    let rows: Vec<_> = rows.into_iter().map(|row| named(Usage::new(row, by_day))).collect();
-
-    let mut headers = page.headers(ListExtent { has_next, total: None }, &call.base, &call.uri);
-    if is_cut {
-        headers.insert(INCOMPLETE, HeaderValue::from_static("true"));
-    }
-    let reply = if is_csv { Reply::csv(&rows) } else { Reply::json(&rows)? };
-    Ok(reply.with(headers))
+    let with_name = |row: Usage| Usage { name: full_name(&row).or(row.image.clone()), ..row };
+    rows.into_iter().map(|row| with_name(Usage::new(row, has_day))).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use roadstead_proto::records::statistics::StatisticsRow;
-
     use super::*;
 
     #[test]

@@ -19,7 +19,10 @@ const PROJECTS_MAX: usize = 5;
 struct TeamPage<'a> {
     visit: &'a Visit,
     name: &'a str,
+    group: u64,
     weeks: u64,
+    /// The first day of the report, in UTC.
+    first_day: &'a str,
     title: String,
     badge: Badge,
     detail: String,
@@ -123,7 +126,9 @@ pub async fn show(visit: Visit) -> Result {
     let page = TeamPage {
         visit: &visit,
         name,
+        group,
         weeks,
+        first_day: adoption.weeks.first().map_or("", |week| &week.from),
         title: format::account(name),
         badge,
         detail,
@@ -142,7 +147,8 @@ impl TeamPage<'_> {
 
     fn audit_address(&self) -> String {
         let query = Fields::of("kind", "pull").with("who", audit::of_team(self.name));
-        query.with("days", self.weeks * 7).link("/ui/audit")
+        let group = if self.visit.has_groups() { self.group.to_string() } else { String::new() };
+        query.with("from", format!("{}T00:00:00Z", self.first_day)).with("group", group).link("/ui/audit")
     }
 
     /// Finds a registry through which the hardened replacement of `image` can be pulled. The registry that the team

@@ -14,7 +14,6 @@ use roadstead_api::{
 use roadstead_proto::image::name::{split_host, split_tag};
 use roadstead_proto::image_reference::ImageReference;
 
-use super::forecast::past_time;
 use super::new_images::NewImageTable;
 use super::status::decision_badge;
 use crate::components::{Badge, Form, ImageName, Pager, Sign, State};
@@ -101,8 +100,8 @@ pub async fn show(visit: Visit) -> Result {
 
 pub(super) async fn page(visit: &Visit, form: Form, effects: Option<DecisionEffects>) -> Result {
     let image = visit.query.text("image");
-    // An admin's search covers all groups. Otherwise a digest that only other groups have pulled would look unused.
-    let has_other_groups = visit.is_admin() && visit.has_groups();
+    // The search covers all groups that it can. Otherwise a digest that only other groups have pulled would look unused.
+    let has_other_groups = visit.caller.role.audits_all_groups() && visit.has_groups();
     let searched = if has_other_groups && !visit.query.has("group") { None } else { Some(group(visit)) };
     let query = PullersQuery {
         image: Some(image.to_owned()),
@@ -226,7 +225,7 @@ impl WhoPage<'_> {
         let answer = self.answer;
         let mut sentences = Vec::new();
         if let Some(decision) = self.decision() {
-            let when = past_time(&self.visit.clock, &decision.at);
+            let when = format!("on {}", self.visit.clock.exact_text(format::timestamp(&decision.at)));
             sentences.push(match decision.kind {
                 DecisionKind::Recalled => recall_sentence(decision, &when),
                 DecisionKind::Released => {
@@ -311,6 +310,11 @@ impl WhoPage<'_> {
     /// The images that appeared after the one that has just been recalled.
     fn later_images(&self) -> Option<NewImageTable<'_>> {
         NewImageTable::new(self.visit, self.group, &self.effects.as_ref()?.later)
+    }
+
+    /// Whether the page offers to recall or release a digest.
+    fn has_form(&self) -> bool {
+        self.answer.digest.is_some() && self.visit.is_maintainer()
     }
 
     fn is_release(&self) -> bool {

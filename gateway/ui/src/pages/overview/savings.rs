@@ -56,7 +56,7 @@ impl SavingsSection {
             return Ok(None);
         }
 
-        let chart = chart(&traffic.periods, visit.clock);
+        let chart = chart(&traffic.periods, &visit.clock);
         Ok(Some(Self { chart, today, month, price: Form::new(price) }))
     }
 
@@ -92,7 +92,7 @@ pub async fn set_price(visit: Visit) -> Result {
 
 /// The hourly chart of served and downloaded bytes. It begins with the first traffic. `None` until the traffic spans a
 /// day, because a few hours show no trend.
-fn chart(periods: &[TrafficPeriod], clock: LocalClock) -> Option<Chart> {
+fn chart(periods: &[TrafficPeriod], clock: &LocalClock) -> Option<Chart> {
     let hour_of = |period: &TrafficPeriod| timestamp(&period.start).0 / HOUR_MS;
     let first = hour_of(periods.first()?);
     let newest = hour_of(periods.last()?);

@@ -26,7 +26,7 @@ html_safe!(PullLimitSection);
 impl PullLimitSection {
     /// `None` if the upstream reports no limit.
     pub async fn read(visit: &Visit, upstream: &FullUpstream) -> Option<Self> {
-        let left = PullsLeft::new(upstream.pull_limit.as_ref()?, visit.clock);
+        let left = PullsLeft::new(upstream.pull_limit.as_ref()?, &visit.clock);
         let filter = TrafficFilter { upstream_id: Some(upstream.common.id), ..TrafficFilter::default() };
         let used = visit.api.call(v1::SHOW_PULL_LIMIT_USE.fields(&filter)).await;
         let since = used.as_ref().map(|used| visit.clock.text(&used.span.from)).unwrap_or_default();

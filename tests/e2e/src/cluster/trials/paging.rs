@@ -78,7 +78,7 @@ async fn errors_that_are_spread_thinly_over_the_gateways_of_a_region_page() {
 
     cluster.monitoring().until_pages_are(&["RoadsteadPullsFailing"]).await;
     let status = cluster.sandbox.run("roadstead status");
-    assert!(status.contains("4 of 44 pulls failed in the last 5 minutes at gateway `gateway1`"), "{status}");
+    assert!(status.contains("4 of 44 pulls failed") && status.contains("gateway `gateway1`"), "{status}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,106 +1,117 @@
-//! Turns audit records into readable rows, one for each pull or configuration change. The web interface, its CSV export
-//! and `roadstead audit` show the same rows.
+//! The events of the audit log: whole pulls, changes, sign-ins and gaps. The server joins the stored records into them.
+//! The web interface, the export and `roadstead audit` describe them in the same words.
 
 use roadstead_proto::cache::object::DEFAULT_GROUP;
 use roadstead_proto::image_reference::with_reference;
 use roadstead_proto::limits;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
-use super::audit::{ChangeLine, FieldChange, HIDDEN, PullLine, Record, RecordBody, RuleChanges};
+use super::audit::{ChangeLine, FieldChange, HIDDEN, PullLine, Record, RecordBody, RuleChanges, UNKNOWN_PRINCIPAL};
+use super::usage::AuditQuery;
+use crate::Time;
 
-/// One row of the audit log: a configuration change, or one pull. A pull can consist of several manifest requests: for
-/// the tag, for its index, and for the image of one platform.
-#[derive(Debug, Clone)]
-pub struct AuditRow {
-    /// The audit records that make up the row, oldest first. Never empty.
-    records: Vec<Record>,
-    /// Whether the client has begun to download layers. Later requests for manifests then belong to a new pull.
-    is_closed: bool,
+/// Most events in one response. The export has no limit.
+pub const AUDIT_EVENTS_MAX: usize = 5000;
+
+/// Selects events of the audit log.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct AuditEventFilter {
+    #[serde(flatten)]
+    pub common: AuditQuery,
+    /// Filter by the IP address of the client.
+    #[schemars(length(max = limits::NAME_MAX))]
+    pub client: Option<String>,
 }
 
-impl PullLine {
-    /// The full name of the image, or its repository if the upstream is unknown.
-    pub fn shown_name(&self) -> &str {
-        self.name.as_ref().unwrap_or(&self.image)
-    }
+/// Selects one page of events.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct AuditEventQuery {
+    #[serde(flatten)]
+    pub filter: AuditEventFilter,
+    /// Continues a search with the same filters: the value of `next_cursor` in the previous response.
+    #[schemars(length(max = limits::NAME_MAX))]
+    pub cursor: Option<String>,
+    /// The most events to return. Default: 100.
+    #[schemars(range(min = 1, max = AUDIT_EVENTS_MAX))]
+    pub limit: Option<usize>,
+}
 
-    fn has_failed(&self) -> bool {
-        self.status >= 400 || self.error.is_some()
+/// Selects the events of an export.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct AuditExportQuery {
+    #[serde(flatten)]
+    pub filter: AuditEventFilter,
+    /// The format of the response. Default: JSON Lines.
+    pub format: Option<ExportFormat>,
+}
+
+names! {
+    /// The format of an export.
+    ExportFormat {
+        Csv = "csv",
+        JsonLines = "jsonl",
     }
 }
 
-fn pull_of(record: &Record) -> Option<&PullLine> {
-    match &record.body {
-        RecordBody::Pull(pull) => Some(pull),
-        RecordBody::Change(_) => None,
+/// One page of events.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct AuditEvents {
+    /// The events, newest first. A search that takes long returns fewer than `limit`, or none.
+    pub events: Vec<AuditEvent>,
+    /// Continues the search; null once it has covered the period.
+    pub next_cursor: Option<String>,
+    /// How far back the search has got; null once it has covered the period.
+    pub searched_back_to: Option<Time>,
+}
+
+names! {
+    /// The kind of an event.
+    EventKind {
+        /// One client has asked for one image, however many requests that took.
+        Pull = "pull",
+        /// A pull that was refused or has failed.
+        FailedPull = "failed_pull",
+        /// Requests that count as no pull, such as those for a signature.
+        Request = "request",
+        /// A change, or a refused attempt at one.
+        Change = "change",
+        /// A sign-in or a sign-out, including a refused one.
+        SignIn = "sign_in",
+        /// Records were lost at this time. A search returns it whatever its filters are.
+        Gap = "gap",
     }
 }
 
-impl AuditRow {
-    /// Groups audit records into rows. Both the records and the rows are ordered newest first. Successful requests for
-    /// layers get no row.
-    pub fn all(records: &[Record]) -> Vec<Self> {
-        let mut rows: Vec<Self> = Vec::new();
-        for record in records.iter().rev() {
-            if let Some(pull) = pull_of(record) {
-                let mut open = rows.iter_mut().rev().filter(|row| row.is_open_for(record, pull));
-                if pull.operation == "blob" && !pull.has_failed() {
-                    for row in open {
-                        row.is_closed = true;
-                    }
-                    continue;
-                }
-                if let Some(row) = open.find(|row| row.first().count == record.count && row.continues_with(pull)) {
-                    row.records.push(record.clone());
-                    continue;
-                }
-            }
+/// A pull, a change, a sign-in or a gap.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct AuditEvent {
+    /// The time of its first request.
+    pub at: Time,
+    /// What kind of event it is.
+    pub kind: EventKind,
+    /// How many equal events it stands for. Usually 1.
+    pub count: u64,
+    /// The IP address of the client; null unless the event is a pull or a refused sign-in.
+    pub client: Option<String>,
+    /// The stored records, beginning with that of the first request. Layers that were served are left out. A merged
+    /// record can belong to several events.
+    pub records: Vec<Record>,
+}
 
-            rows.push(Self { records: vec![record.clone()], is_closed: false });
-        }
-
-        rows.reverse();
-        rows
-    }
-
-    fn is_open_for(&self, record: &Record, pull: &PullLine) -> bool {
-        let first = self.first();
-        let is_same = |own: &PullLine| {
-            (own.registry_id, &own.image, &own.client) == (pull.registry_id, &pull.image, &pull.client)
-        };
-        if self.is_closed || !pull_of(first).is_some_and(is_same) || first.principal != record.principal {
-            return false;
-        }
-
-        let (Some(first_at), Some(next_at)) = (first.time(), record.time()) else { return false };
-        next_at.distance(first_at) <= limits::SAME_PULL
-    }
-
-    fn continues_with(&self, next: &PullLine) -> bool {
-        let Some(last) = self.pulls().last() else { return false };
-        if next.method != "GET" || next.operation != "manifest" || next.has_failed() != last.has_failed() {
-            return false;
-        }
-
-        let is_same_manifest = next.reference == last.reference || Some(&next.reference) == last.digest.as_ref();
-        let may_be_platform = next.reference.contains(':') && !next.has_failed() && !is_same_manifest;
-        match self.pulls().filter(|pull| pull.method == "GET").count() {
-            0 => is_same_manifest || may_be_platform,
-            1 => may_be_platform,
-            _ => false,
-        }
-    }
-
-    pub fn records(&self) -> &[Record] {
-        &self.records
+impl AuditEvent {
+    /// `records` must not be empty.
+    pub fn new(at: Time, kind: EventKind, count: u64, records: Vec<Record>) -> Self {
+        Self { at, kind, count, client: records[0].client().map(str::to_owned), records }
     }
 
     pub fn first(&self) -> &Record {
         &self.records[0]
     }
 
-    /// The HTTP requests that make up this row's pull. Empty if the row is a configuration change.
+    /// The HTTP requests that make up a pull. Empty for other events.
     pub fn pulls(&self) -> impl Iterator<Item = &PullLine> {
-        self.records.iter().filter_map(pull_of)
+        self.records.iter().filter_map(Record::pull)
     }
 
     pub fn has_failed(&self) -> bool {
@@ -118,6 +129,7 @@ impl AuditRow {
             // The name of a GitLab job already contains the word "job", as in `shop/web job 1106`.
             ("job", None) if principal.name.contains(" job ") => principal.name.clone(),
             ("system", _) => "Roadstead".to_owned(),
+            (UNKNOWN_PRINCIPAL, _) => UNKNOWN_PRINCIPAL.to_owned(),
             (kind, Some(subject)) => format!("{kind} {} ({subject})", principal.name),
             (kind, None) => format!("{kind} {}", principal.name).trim_end().to_owned(),
         }
@@ -126,7 +138,13 @@ impl AuditRow {
     /// What happened, in three parts: the words before the name of the image or object, that name, and the words after it.
     pub fn phrase(&self) -> [String; 3] {
         let [verb, name, mut rest] = match &self.first().body {
+            RecordBody::Change(_) if self.kind == EventKind::Gap => {
+                ["has a gap in its audit log".to_owned(), String::new(), format!("until {}", self.first().at)]
+            }
             RecordBody::Change(change) => change_phrase(change),
+            RecordBody::Pull(pull) if self.kind == EventKind::Request => {
+                ["requested".to_owned(), with_reference(pull.shown_name(), &pull.reference), String::new()]
+            }
             RecordBody::Pull(pull) if pull.operation == "blob" => {
                 ["tried to pull a layer of".to_owned(), pull.shown_name().to_owned(), String::new()]
             }
@@ -137,10 +155,8 @@ impl AuditRow {
             }
         };
 
-        if let Some(count) = self.first().count
-            && count > 1
-        {
-            rest += &format!(" {count} times");
+        if self.count > 1 {
+            rest += &format!(" {} times", self.count);
         }
         [verb, name, rest.trim_start().to_owned()]
     }
@@ -171,8 +187,8 @@ impl AuditRow {
         }
     }
 
-    /// Rewords the row for an installation with one group. A group that has since been deleted is still named. The
-    /// row's records then differ from the stored ones, so they are only for display.
+    /// Rewords the event for an installation with one group. A group that has since been deleted is still named. The
+    /// event's records then differ from the stored ones, so they are only for display.
     pub fn omit_default_group(&mut self) {
         for record in &mut self.records {
             if let RecordBody::Change(change) = &mut record.body {
@@ -288,41 +304,16 @@ mod tests {
 
     use super::*;
 
-    /// A request such as `ci GET 1`. The tag `1` is the index `d:index`, and the tag `gone` does not exist.
-    fn record(request: &str) -> Record {
-        let [who, method, reference] = request.split(' ').collect::<Vec<_>>()[..] else { panic!("{request}") };
-        let record = json!({
-            "at": "2030-01-01T00:00:00.000Z", "gateway": "a", "request_id": "1", "kind": "pull", "registry_id": 1,
-            "principal": {"kind": "token", "name": who}, "method": method, "image": "a", "reference": reference,
-            "operation": if reference == "d:layer" { "blob" } else { "manifest" },
-            "digest": if reference == "1" { "d:index" } else { reference },
-            "status": if reference == "gone" { 404 } else { 200 }, "cache": "hit", "bytes": 0, "duration_ms": 0,
-        });
-        serde_json::from_value(record).unwrap()
-    }
-
     #[test]
     fn a_job_is_called_a_job_once() {
         for (name, expected) in [("shop/web job 1106", "shop/web job 1106"), ("shop/web", "job shop/web")] {
-            let mut record = record("ci GET 1");
-            record.principal = serde_json::from_value(json!({ "kind": "job", "name": name })).unwrap();
-            assert_eq!(AuditRow::all(&[record])[0].who(), expected);
-        }
-    }
-
-    #[test]
-    fn each_pull_has_one_row() {
-        for (requests, expected) in [
-            ("ci HEAD 1, ci GET d:index, ci GET d:image, ci GET d:layer", "pulled a:1"),
-            ("ci GET 1, ci GET 1, ci GET d:image, ci GET d:image", "pulled a:1, pulled a:1"),
-            ("ci HEAD 1, ci HEAD 1", "revalidated a:1, revalidated a:1"),
-            ("ci HEAD gone, ci GET gone", "tried to pull a:gone"),
-            ("ci GET 1, other GET d:image", "pulled a:1, pulled a@d:image"),
-            ("ci GET 1, ci GET d:layer, ci GET d:other", "pulled a:1, pulled a@d:other"),
-        ] {
-            let records: Vec<Record> = requests.rsplit(", ").map(record).collect();
-            let rows: Vec<String> = AuditRow::all(&records).iter().rev().map(AuditRow::what).collect();
-            assert_eq!(rows.join(", "), expected, "{requests}");
+            let record = json!({
+                "at": "2030-01-01T00:00:00.000Z", "gateway": "a", "request_id": "1", "kind": "change",
+                "principal": {"kind": "job", "name": name}, "action": "a", "object": {"type": "a"}, "fields": [],
+                "outcome": "ok",
+            });
+            let records = vec![serde_json::from_value(record).unwrap()];
+            assert_eq!(AuditEvent::new(Time::default(), EventKind::Change, 1, records).who(), expected);
         }
     }
 }

@@ -1,0 +1,65 @@
+//! Encodes events for clients. There can be millions, so this is not in the crate of the API's handlers, which
+//! `cargo build --release` does not optimise.
+
+use roadstead_api::{AuditEvent, AuditEvents, ExportFormat, csv};
+use serde_json::json;
+
+const COLUMNS: &str = "time,who,what,details,result,digests,request_id,verified,client,kind,count,group_id,image\r\n";
+
+/// What precedes the first event.
+pub fn head(format: ExportFormat) -> &'static str {
+    match format {
+        ExportFormat::Csv => COLUMNS,
+        ExportFormat::JsonLines => "",
+    }
+}
+
+/// One line for each event.
+pub fn lines(format: ExportFormat, events: &[AuditEvent]) -> Vec<u8> {
+    let mut lines = Vec::new();
+    for event in events {
+        match format {
+            ExportFormat::Csv => lines.extend_from_slice(csv_line(event).as_bytes()),
+            ExportFormat::JsonLines => {
+                // Writing text and numbers into memory cannot fail.
+                let _ = serde_json::to_writer(&mut lines, event);
+                lines.push(b'\n');
+            }
+        }
+    }
+    lines
+}
+
+/// The last line of an export that has failed.
+pub fn failure(format: ExportFormat, message: &str) -> String {
+    match format {
+        ExportFormat::Csv => csv::line(&[&"", &"", &message, &"", &"", &"", &"", &"", &"", &"error", &0, &"", &""]),
+        ExportFormat::JsonLines => format!("{}\n", json!({ "kind": "error", "message": message })),
+    }
+}
+
+pub fn page_to_json(page: &AuditEvents) -> serde_json::Result<Vec<u8>> {
+    serde_json::to_vec(page)
+}
+
+fn csv_line(event: &AuditEvent) -> String {
+    let first = event.first();
+    let mut digests: Vec<&str> = event.pulls().filter_map(|pull| pull.digest.as_deref()).collect();
+    digests.dedup();
+
+    csv::line(&[
+        &event.at,
+        &csv::name(&event.who()),
+        &event.what(),
+        &event.details().join("; "),
+        &event.result(),
+        &digests.join(" "),
+        &first.request_id,
+        &!event.is_unverified(),
+        &event.client.as_deref().unwrap_or_default(),
+        &event.kind,
+        &event.count,
+        &first.group_id.map(|id| id.to_string()).unwrap_or_default(),
+        &csv::name(first.pull().map_or("", |pull| pull.shown_name())),
+    ])
+}
