@@ -1,4 +1,4 @@
-//! The types and traits that all Roadstead crates share. Nothing here does I/O.
+//! The types and traits that all Roadstead crates share. Only [`text_file`] does I/O.
 //!
 //! Values are validated when they are created, so a function that takes a `Tag` or an `UpstreamUrl` need not check it.
 //! This crate defines the syntax and the defaults of values. The logic that applies commands to the metadata is in
@@ -44,6 +44,8 @@ pub mod pb;
 pub mod policy;
 pub mod records;
 pub mod text;
+pub mod text_file;
 pub mod time;
 pub mod trace;
+pub mod value_text;
 pub mod wire;

@@ -347,7 +347,7 @@ def test_the_rules_of_groups_are_declared_also_without_registries_and_upstreams(
 
 
 def test_sizes_are_those_of_the_program(directory):
-    for unit in ("B", "kB", "MB", "GB", "TB", "KiB", "MiB", "GiB", "TiB", "PB", "KB"):
+    for unit in ("B", "kB", "MB", "GB", "TB", "KiB", "MiB", "GiB", "TiB", "PB", "KB", "Gi", ".5TB", "XB"):
         check = [os.environ["ROADSTEAD_BIN"], "serve", "--min-free-space", f"1{unit}", "--check-config"]
         is_accepted = subprocess.run(check, cwd=directory, capture_output=True).returncode == 0
         try:

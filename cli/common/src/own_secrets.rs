@@ -67,7 +67,7 @@ pub fn is_own_variable(name: &str) -> bool {
 /// Returns the values of Roadstead's secret environment variables, such as `ROADSTEAD_ADMIN_TOKEN`. Unset variables are
 /// skipped.
 pub fn of_environment() -> impl Iterator<Item = Secret> {
-    VARIABLES.into_iter().filter_map(|name| std::env::var(name).ok()).map(|value| Secret::new(value.trim()))
+    VARIABLES.into_iter().filter_map(|name| std::env::var(name).ok()).map(|value| Secret::trimmed(&value))
 }
 
 /// Whether `path` is one of Roadstead's secret files, such as the admin token or a saved login. Symbolic links are

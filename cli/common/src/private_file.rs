@@ -2,21 +2,19 @@
 //! owner.
 
 use std::fs::{self, File, OpenOptions, Permissions};
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::text::shell_word;
+use roadstead_proto::text_file;
 use rustix::process::geteuid;
 
 /// Read and write for the owner, no access for others.
 const OWNER_ONLY: u32 = 0o600;
 /// Read and write for the owner, read for others.
 const PUBLIC: u32 = 0o644;
-/// Maximum number of bytes to read, in case the path names a large unrelated file. Every valid token or key file is
-/// smaller.
-const LENGTH_MAX: u64 = 64 * 1024;
 
 /// The content of a secret file, such as a token or a key, and whether its permissions are too open.
 #[derive(Debug, PartialEq, Eq)]
@@ -36,9 +34,7 @@ pub fn read(path: &Path) -> io::Result<Option<PrivateFile>> {
     };
 
     let open_to_others = file.metadata()?.permissions().mode() & 0o077 != 0;
-    let mut text = String::new();
-    file.take(LENGTH_MAX).read_to_string(&mut text)?;
-    Ok(Some(PrivateFile { content: Secret::new(text.trim()), open_to_others }))
+    Ok(Some(PrivateFile { content: text_file::secret(file)?, open_to_others }))
 }
 
 /// Restricts a secret file to its owner (mode 0600). Call it for a file that other users can access. Returns a warning

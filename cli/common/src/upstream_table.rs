@@ -15,6 +15,7 @@ use roadstead_api::{KnownRegistry, Rule, UpstreamSpec};
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::upstream::UpstreamUrl;
 use roadstead_proto::limits;
+use roadstead_proto::text_file;
 use serde::de::{DeserializeSeed, Error as _, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value, json};
@@ -63,7 +64,8 @@ impl UpstreamTable {
             let Some(written) = self.settings.get(field.key()) else { continue };
             let value = match written.as_str() {
                 Some(path) if field.name == "ca" && !path.is_empty() && !path.contains("-----BEGIN") => {
-                    std::fs::read_to_string(path)
+                    text_file::COMMENTED
+                        .open(path)
                         .map(Value::from)
                         .map_err(|error| format!("cannot read {path}: {error}"))
                 }
@@ -211,16 +213,12 @@ impl FromStr for UpstreamTable {
 #[error("{0} does not contain a valid password: it must be text of 1 to {max} bytes", max = limits::CREDENTIAL_MAX)]
 pub struct InvalidPassword(String);
 
-/// Extracts the password from the content of a file or variable. One trailing line break is removed, because editors
-/// and `echo` append it.
-pub fn parse_password(content: Vec<u8>, source: String) -> Result<Secret, InvalidPassword> {
-    let text = Secret::new(String::from_utf8(content).unwrap_or_default());
-    let text = text.expose();
-    let text = text.strip_suffix('\n').map_or(text, |text| text.strip_suffix('\r').unwrap_or(text));
-
+/// Checks the password that was read from `source`, which names a file or a variable.
+pub fn valid_password(password: Secret, source: String) -> Result<Secret, InvalidPassword> {
+    let text = password.expose();
     let is_binary = text.contains(|char: char| char.is_control() && !char.is_ascii_whitespace());
     let is_valid = (1..=limits::CREDENTIAL_MAX).contains(&text.len()) && !is_binary;
-    if is_valid { Ok(Secret::new(text)) } else { Err(InvalidPassword(source)) }
+    if is_valid { Ok(password) } else { Err(InvalidPassword(source)) }
 }
 
 #[cfg(test)]

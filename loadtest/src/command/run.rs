@@ -13,6 +13,7 @@ use roadstead_loadtest::driver::process::{describe_machine, processor_time};
 use roadstead_loadtest::driver::scenario::{BUILT_IN, Load, Scenario};
 use roadstead_loadtest::driver::units::Span;
 use roadstead_loadtest::puller::{ClientKind, ImageName};
+use roadstead_proto::text_file;
 use roadstead_synthetic::registry::{Config, Upstream};
 use tokio_util::sync::CancellationToken;
 
@@ -164,7 +165,7 @@ impl Args {
         if let Some((_, text)) = BUILT_IN.iter().find(|(name, _)| name == wanted) {
             return Ok((*text).to_owned());
         }
-        fs::read_to_string(wanted).with_context(|| {
+        text_file::SETTINGS.open(wanted).with_context(|| {
             format!("`{wanted}` is neither a built-in scenario (see `roadstead-loadtest scenario`) nor a readable file")
         })
     }

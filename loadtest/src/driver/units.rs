@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use roadstead_proto::value_text;
 use serde::{Deserialize, Serialize};
 
 /// The longest duration that a scenario may contain. A longer one is a mistake, and could overflow time arithmetic.
@@ -35,7 +36,7 @@ impl TryFrom<String> for Span {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        let duration = humantime::parse_duration(&text).ok().filter(|duration| *duration <= SPAN_MAX);
+        let duration = value_text::duration(&text).ok().filter(|duration| *duration <= SPAN_MAX);
         duration
             .map(Self)
             .ok_or_else(|| format!("`{text}` is not a valid duration: expected 250ms, 30s or 5m, up to 30 days"))
@@ -50,21 +51,8 @@ impl From<Span> for String {
 
 /// Parses a number of bytes with a decimal unit (`kB`, `MB`, `GB`), a binary unit (`KiB`, `MiB`, `GiB`) or none.
 pub fn size(text: &str) -> Result<u64, String> {
-    let malformed = || format!("`{text}` is not a valid size: expected a number of bytes such as 4096, 10MB or 4MiB");
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let unit = match unit.trim() {
-        "" | "B" => 1,
-        "kB" | "KB" => 1000,
-        "MB" => 1000 * 1000,
-        "GB" => 1000 * 1000 * 1000,
-        "KiB" => 1 << 10,
-        "MiB" => 1 << 20,
-        "GiB" => 1 << 30,
-        _ => return Err(malformed()),
-    };
-
-    number.parse::<u64>().ok().and_then(|number| number.checked_mul(unit)).ok_or_else(malformed)
+    value_text::size(text)
+        .ok_or_else(|| format!("`{text}` is not a valid size: expected a number of bytes such as 4096, 10MB or 4MiB"))
 }
 
 #[cfg(test)]
@@ -78,7 +66,7 @@ mod tests {
         for (text, bytes) in table {
             assert_eq!(size(text), Ok(bytes), "{text}");
         }
-        for text in ["", "MB", "1X", "-1", "99999999999GiB", "1.5MB"] {
+        for text in ["", "MB", "1X", "-1", "99999999999GiB", "1,5MB"] {
             assert!(size(text).is_err(), "{text}");
         }
     }

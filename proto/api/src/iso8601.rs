@@ -1,8 +1,9 @@
 //! Formats and parses timestamps in the management API: ISO 8601, UTC, milliseconds.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use roadstead_proto::time::Timestamp;
+use roadstead_proto::value_text;
 
 /// Formats a timestamp: `2026-11-27T21:15:48.123Z`. Times after the year 9999 become its end.
 #[inline] // Each pull writes one to the audit log, and the release profile does not optimise this crate.
@@ -14,10 +15,7 @@ pub fn format(at: Timestamp) -> String {
 
 /// Parses a timestamp of a request parameter. A date without a time means the beginning of that day.
 pub fn parse(text: &str) -> Option<Timestamp> {
-    let whole = if text.len() == 10 { format!("{text}T00:00:00Z") } else { text.to_owned() };
-    let at: SystemTime = humantime::parse_rfc3339_weak(&whole).ok()?;
-    let since = at.duration_since(UNIX_EPOCH).ok()?;
-    u64::try_from(since.as_millis()).ok().map(Timestamp)
+    value_text::time(text)
 }
 
 #[cfg(test)]

@@ -136,7 +136,12 @@ fn section(kind: &str, der: &[u8]) -> String {
 }
 
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, PemError> {
-    match CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>() {
+    // The library skips a certificate unless its first line is exact. Text that was pasted, or that Terraform has read
+    // from a file, may be indented or have a byte order mark.
+    let text = String::from_utf8_lossy(pem);
+    let lines: Vec<_> = text.lines().map(|line| line.trim_matches([' ', '\t', '\u{feff}'])).collect();
+
+    match CertificateDer::pem_slice_iter(lines.join("\n").as_bytes()).collect::<Result<Vec<_>, _>>() {
         Ok(found) if !found.is_empty() => Ok(found),
         _ => Err(PemError::NoCertificate),
     }

@@ -13,6 +13,11 @@ impl Secret {
         Self(Zeroizing::new(text.into()))
     }
 
+    /// A secret that a user has saved or typed. Editors, `echo` and pasting add white space around it.
+    pub fn trimmed(text: &str) -> Self {
+        Self::new(text.trim())
+    }
+
     /// Returns the secret in plain text. Call this method only where the plain text is needed.
     pub fn expose(&self) -> &str {
         &self.0

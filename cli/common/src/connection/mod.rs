@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 pub use roadstead_https::is_loopback;
 use roadstead_https::{Certificates, PemError};
 use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::text_file;
 use url::Url;
 
 use crate::arguments::Format;
@@ -137,7 +138,7 @@ impl Connection {
 
         let (token, origin) = match (access.token_file, set(TOKEN_VARIABLE)) {
             (Some(path), _) => (Some(read_existing(&path)?), TokenSource::File(path)),
-            (None, Some(text)) => (Some(Secret::new(text.to_string_lossy().trim())), TokenSource::Variable),
+            (None, Some(text)) => (Some(Secret::trimmed(&text.to_string_lossy())), TokenSource::Variable),
             (None, None) if let Some(login) = login => {
                 return Self::of_login(Login { url, ca: ca.or(login.ca), ..login });
             }
@@ -211,8 +212,8 @@ fn read_existing(path: &Path) -> Result<Secret, ServerAccessError> {
 
 fn read_authorities(path: &Path) -> Result<Certificates, ServerAccessError> {
     let failed = |reason: String| ServerAccessError::Authorities { path: path.to_owned(), reason };
-    let pem = std::fs::read(path).map_err(|error| failed(error.to_string()))?;
-    Certificates::from_pem(&pem).map_err(|error| failed(error.to_string()))
+    let pem = text_file::COMMENTED.open(path).map_err(|error| failed(error.to_string()))?;
+    Certificates::from_pem(pem.as_bytes()).map_err(|error| failed(error.to_string()))
 }
 
 /// Reads a token file; `None` if it does not exist. A permission error on the default admin token file also gives

@@ -4,6 +4,8 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
+use roadstead_proto::value_text;
+
 /// A duration: `30s`, `5m`, `24h`, `7d`, `1h 30m`, or `0`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DurationText(pub Duration);
@@ -14,15 +16,7 @@ impl FromStr for DurationText {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let error = || format!("`{text}` is not a duration; write a number and a unit, such as 30s, 5m, 24h or 7d");
-        let duration = humantime::parse_duration(text).map_err(|_| error())?;
-
-        // Fractions of a millisecond are rejected. Durations are stored in milliseconds, so a tiny value would become
-        // zero, which settings read as "for ever" or "never".
-        if !duration.subsec_nanos().is_multiple_of(1_000_000) {
-            return Err(error());
-        }
-        Ok(Self(duration))
+        value_text::duration(text).map(Self).map_err(|error| format!("`{text}` {error}"))
     }
 }
 

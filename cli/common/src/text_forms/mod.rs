@@ -11,7 +11,12 @@ macro_rules! serde_as_text {
 
         impl<'de> serde::Deserialize<'de> for $type {
             fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                <String as serde::Deserialize>::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+                let text = match <toml::Value as serde::Deserialize>::deserialize(deserializer)? {
+                    toml::Value::String(text) => text,
+                    // A number may be valid, as in `drain_delay = 0`. If not, the type's error says what is missing.
+                    other => other.to_string(),
+                };
+                text.parse().map_err(serde::de::Error::custom)
             }
         }
     };

@@ -3,7 +3,9 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// A number of bytes: `4096`, `64MiB`, `10GB`.
+use roadstead_proto::value_text;
+
+/// A number of bytes: `4096`, `64MiB`, `200Gi`, `1.5TB`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SizeText(pub u64);
 
@@ -13,7 +15,7 @@ serde_as_text!(SizeText);
 /// cause nearly all images to be evicted.
 pub const STORE_SIZE_MIN: u64 = 1 << 20;
 
-/// The binary units and then the decimal units, each from large to small.
+/// The units in which sizes are shown: the binary units and then the decimal units, each from large to small.
 const UNITS: [(&str, u64); 9] = [
     ("TiB", 1 << 40),
     ("GiB", 1 << 30),
@@ -31,15 +33,7 @@ impl FromStr for SizeText {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let error = || format!("`{text}` is not a size; write a number and a unit, such as 512MiB, 4GiB or 2TB");
-
-        let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-        let (number, unit) = text.split_at(digits);
-        let factor = match unit.trim_start() {
-            "" => 1,
-            unit => UNITS.iter().find(|(name, _)| *name == unit).ok_or_else(error)?.1,
-        };
-
-        number.parse::<u64>().ok().and_then(|number| number.checked_mul(factor)).map(Self).ok_or_else(error)
+        value_text::size(text).map(Self).ok_or_else(error)
     }
 }
 
@@ -79,7 +73,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_size_is_what_it_says_or_refused(number in "[0-9]{0,21}", space in " {0,2}", unit in "[kKMGT]?i?B?|[a-zé.-]{0,3}") {
+        fn a_size_is_what_it_says_or_refused(number in "[0-9]{0,20}", space in " {0,2}", unit in "([kMGT]|[KMGT]i)?B|[xyzé,-]{0,3}") {
             let text = format!("{number}{space}{unit}");
             prop_assert_eq!(text.parse::<SizeText>().ok(), meant(&number, &unit).map(SizeText), "{}", text);
         }
@@ -102,7 +96,7 @@ mod tests {
         for (text, bytes) in table {
             assert_eq!(text.parse(), Ok(SizeText(bytes)), "{text}");
         }
-        for text in ["", "MiB", "1X", "-1", "1.5GiB", "99999999999GiB"] {
+        for text in ["", "MiB", "1X", "-1", "1,5GiB", "99999999999GiB"] {
             assert!(text.parse::<SizeText>().unwrap_err().starts_with(&format!("`{text}` is not a size")));
         }
     }

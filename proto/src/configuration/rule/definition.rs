@@ -1,18 +1,18 @@
 //! The fields of a rule, and their validation.
 
 use std::fmt;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use super::patterns::{ImagePattern, Replacement, TagPattern};
 use crate::configuration::check_name::CheckName;
 use crate::configuration::team::TeamPattern;
-use crate::day::Day;
 use crate::image::digest::Digest;
 use crate::image::name::split_tag;
 use crate::image::pattern::PatternInput;
 use crate::limits;
 use crate::text::{DisplayName, Note};
 use crate::time::Timestamp;
+use crate::value_text::{self, DurationError};
 
 /// Most team patterns in one rule. Each is evaluated on every pull.
 const TEAMS_MAX: usize = 50;
@@ -76,7 +76,7 @@ pub struct RuleFields<'a> {
     pub reason: &'a str,
     pub teams: Vec<&'a str>,
     pub registry: &'a str,
-    /// A date, or an RFC 3339 time in UTC. `until` has the same format.
+    /// A date or a time, as [`value_text::time`] reads it. `until` has the same format.
     pub from: &'a str,
     pub until: &'a str,
     pub digest: &'a str,
@@ -144,15 +144,12 @@ impl Effect {
     }
 }
 
+/// Rules are written with whole seconds.
 fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
-    const INVALID: &str = "must be a date or a time in UTC, such as 2027-01-15 or 2027-01-15T08:00:00Z";
-    if let Ok(day) = text.parse::<Day>() {
-        return Ok(day.start());
-    }
-
-    let time = humantime::parse_rfc3339_weak(text).map_err(|_| INVALID)?;
-    let since_epoch = time.duration_since(UNIX_EPOCH).map_err(|_| INVALID)?;
-    Ok(Timestamp(since_epoch.as_secs() * 1000))
+    const INVALID: &str =
+        "must be a date or a time, such as 2027-01-15, 2027-01-15 08:00 (UTC) or 2027-01-15T08:00+02:00";
+    let Timestamp(millis) = value_text::time(text).ok_or(INVALID)?;
+    Ok(Timestamp(millis - millis % 1000))
 }
 
 fn parse_registry(text: &str) -> Result<String, &'static str> {
@@ -160,9 +157,12 @@ fn parse_registry(text: &str) -> Result<String, &'static str> {
     Ok(name.as_str().to_owned())
 }
 
-fn parse_delay(text: &str) -> Result<Duration, &'static str> {
-    let delay = humantime::parse_duration(text).ok().filter(|delay| delay.subsec_nanos() == 0);
-    delay.ok_or("must be a duration, such as 3d or 12h")
+fn parse_delay(text: &str) -> Result<Duration, String> {
+    match value_text::duration(text) {
+        Ok(delay) if delay.subsec_nanos() == 0 => Ok(delay),
+        Err(error @ DurationError::CapitalM) => Err(error.to_string()),
+        _ => Err("must be a duration, such as 3d or 12h".to_owned()),
+    }
 }
 
 impl Rule {

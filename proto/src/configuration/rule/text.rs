@@ -136,11 +136,13 @@ impl FromStr for Rule {
         let mut rest = read_effect_arguments(effect, rest, &mut fields).ok_or_else(malformed)?;
 
         let mut teams = String::new();
+        let mut from = String::new();
+        let mut until = String::new();
         while !rest.is_empty() {
             match rest {
                 ["in", name, after @ ..] if fields.registry.is_empty() => (fields.registry, rest) = (name, after),
-                ["from", time, after @ ..] if fields.from.is_empty() => (fields.from, rest) = (time, after),
-                ["until", time, after @ ..] if fields.until.is_empty() => (fields.until, rest) = (time, after),
+                ["from", date, after @ ..] if from.is_empty() => (from, rest) = with_time_of_day(date, after),
+                ["until", date, after @ ..] if until.is_empty() => (until, rest) = with_time_of_day(date, after),
                 ["for", after @ ..] if teams.is_empty() && !after.is_empty() => {
                     // `from` and `until` end the list of teams only if the next word starts with a digit, as a date
                     // does. Otherwise they are part of a team's name. That name can be a token's name, which may
@@ -155,11 +157,21 @@ impl FromStr for Rule {
                 _ => return Err(malformed()),
             }
         }
+        fields.from = &from;
+        fields.until = &until;
         if !teams.is_empty() {
             fields.teams = teams.split(',').collect();
         }
 
         Self::parse(effect, &fields).map_err(|error| RuleTextError::Field(error.to_string()))
+    }
+}
+
+/// Joins a date and the time of day that may follow it, as in `2027-01-15 08:00`. Also returns the remaining words.
+fn with_time_of_day<'text, 'words>(date: &str, words: &'words [&'text str]) -> (String, &'words [&'text str]) {
+    match words {
+        [time, rest @ ..] if time.starts_with(|char: char| char.is_ascii_digit()) => (format!("{date} {time}"), rest),
+        _ => (date.to_owned(), words),
     }
 }
 
@@ -221,6 +233,10 @@ mod tests {
             (
                 "replace a/* with b.io/c/*:1 until 2027-01-15T08:00:00Z",
                 "replace a/* with b.io/c/*:1 until 2027-01-15T08:00:00Z".into(),
+            ),
+            (
+                "deny a for shop from 2027-01-15 03:00 until 2027-01-16T02:00+02:00",
+                "deny a from 2027-01-15T03:00:00Z until 2027-01-16 for shop".into(),
             ),
             ("deny a.io:5000/b:1 for shop in ci", "deny a.io:5000/b:1 in ci for shop".into()),
             ("deny a for shop in \"images for CI\"", "deny a in \"images for CI\" for shop".into()),
