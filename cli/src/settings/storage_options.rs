@@ -66,7 +66,7 @@ pub(crate) struct S3Options {
     #[arg(id = "storage-s3-endpoint", long, value_name = "URL")]
     pub(crate) endpoint: Option<String>,
     /// Whether to use path-style URLs, with the bucket in the path instead of the host name [default: true with an
-    /// endpoint]
+    /// endpoint, or with a dot in the bucket's name]
     #[arg(id = "storage-s3-path-style", long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub(crate) path_style: Option<bool>,
     /// Whether to allow an endpoint without TLS
@@ -110,7 +110,7 @@ pub(crate) struct GcsOptions {
     /// File with additional CA certificates (PEM) to trust
     #[arg(id = "storage-gcs-ca", long, value_name = "FILE")]
     pub(crate) ca: Option<PathBuf>,
-    /// Service account key file [default: the application default credentials]
+    /// Service account key file [default: the application default credentials, except files of the type `external_account`]
     #[arg(id = "storage-gcs-credentials-file", long, value_name = "FILE")]
     pub(crate) credentials_file: Option<PathBuf>,
 }
@@ -164,7 +164,7 @@ pub(crate) struct RedirectOptions {
     /// Minimum blob size for redirects [default: 16MiB]
     #[arg(id = "storage-redirect-min-size", long, value_name = "SIZE")]
     pub(crate) min_size: SizeText,
-    /// How long a redirect URL is valid, from 10s to 24h [default: 5m]
+    /// How long a redirect URL is valid, from 10s to 24h; with an AWS role, it may end after 5m anyway [default: 5m]
     #[arg(id = "storage-redirect-expiry", long, value_name = "DURATION")]
     pub(crate) expiry: DurationText,
     /// URL of the bucket for clients, if it differs from the one that Roadstead uses

@@ -34,7 +34,10 @@ async fn report(bucket: &Cloud, storage: &StorageSettings) -> Result<String> {
 /// Fails unless `bucket` supports everything that the `storage` settings need.
 pub(super) async fn test(bucket: &Cloud, storage: &StorageSettings) -> Result<Capabilities> {
     let capabilities = test_bucket(bucket).await?;
-    if storage.redirects.is_some() && capabilities.signed_urls != CapabilityAnswer::Yes {
+    if storage.redirects.is_some() && capabilities.signed_urls == CapabilityAnswer::Unknown {
+        bail!("the object store kept failing when a signed URL was tested for [storage.redirect]; try again");
+    }
+    if storage.redirects.is_some() && capabilities.signed_urls == CapabilityAnswer::No {
         bail!(
             "[storage.redirect] is enabled, but the object store rejected a signed URL; set mode = \"never\", or use \
              credentials that can sign URLs"

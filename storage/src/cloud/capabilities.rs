@@ -12,6 +12,7 @@ use futures::TryStreamExt as _;
 use object_store::path::Path;
 use object_store::signer::{Method, Url};
 use object_store::{Error, ObjectStore, ObjectStoreExt as _, WriteMultipart};
+use reqwest::StatusCode;
 
 use super::client::Client;
 use crate::error::{Operation, StorageError};
@@ -20,6 +21,9 @@ use crate::paths;
 
 /// How long the signed URL for the capability test is valid. The URL is used at once.
 const PROBE_URL_TTL: Duration = Duration::from_mins(1);
+/// The pauses before a signed URL that has not worked is tried again.
+const RETRY_PAUSES: [Duration; 3] =
+    [Duration::from_millis(200), Duration::from_millis(600), Duration::from_millis(1500)];
 const TEXT: &[u8] = b"roadstead tests the capabilities of this store\n";
 
 /// The result of a capability probe.
@@ -111,6 +115,15 @@ pub(crate) async fn detect(client: &Client, http: &reqwest::Client) -> Result<Ca
     Ok(capabilities)
 }
 
+/// What a request for the signed URL of the test object has given.
+enum Fetched {
+    Object,
+    OtherContent,
+    Refused,
+    /// A temporary failure, which says nothing about signed URLs.
+    Failed,
+}
+
 struct CapabilityProbes<'a> {
     client: &'a Client,
     http: &'a reqwest::Client,
@@ -167,23 +180,48 @@ impl CapabilityProbes<'_> {
     async fn test_signed_urls(&self) -> (CapabilityAnswer, CapabilityAnswer) {
         let signed = self.client.signer.signed_url(Method::GET, &self.uploaded(), PROBE_URL_TTL).await;
         let Ok(url) = signed else { return (CapabilityAnswer::No, CapabilityAnswer::Unknown) };
-        let Some(tampered) = tampered(&url) else {
-            return (self.returns_object(url).await.into(), CapabilityAnswer::Unknown);
-        };
 
-        let (accepts_signed, accepts_tampered) =
-            futures::join!(self.returns_object(url), self.returns_object(tampered));
-        if !accepts_signed {
-            return (CapabilityAnswer::No, CapabilityAnswer::Unknown);
+        // The store may be throttling, or its clock may not have reached the start of the URL's validity.
+        let mut fetched = self.fetch(&url).await;
+        for pause in RETRY_PAUSES {
+            if !matches!(fetched, Fetched::Refused | Fetched::Failed) {
+                break;
+            }
+            tokio::time::sleep(pause).await;
+            fetched = self.fetch(&url).await;
         }
 
-        let checks_signatures = CapabilityAnswer::from(!accepts_tampered);
-        (CapabilityAnswer::Yes, checks_signatures)
+        match fetched {
+            Fetched::Object => (CapabilityAnswer::Yes, self.test_tampered_url(&url).await),
+            Fetched::OtherContent | Fetched::Refused => (CapabilityAnswer::No, CapabilityAnswer::Unknown),
+            Fetched::Failed => (CapabilityAnswer::Unknown, CapabilityAnswer::Unknown),
+        }
     }
 
-    async fn returns_object(&self, url: Url) -> bool {
-        let Ok(response) = self.http.get(url).send().await else { return false };
-        response.status().is_success() && response.bytes().await.is_ok_and(|bytes| bytes == TEXT)
+    async fn test_tampered_url(&self, signed: &Url) -> CapabilityAnswer {
+        let Some(url) = tampered(signed) else { return CapabilityAnswer::Unknown };
+        match self.fetch(&url).await {
+            Fetched::Object => CapabilityAnswer::No,
+            Fetched::OtherContent | Fetched::Refused => CapabilityAnswer::Yes,
+            Fetched::Failed => CapabilityAnswer::Unknown,
+        }
+    }
+
+    async fn fetch(&self, url: &Url) -> Fetched {
+        let Ok(response) = self.http.get(url.clone()).send().await else { return Fetched::Failed };
+        let status = response.status();
+        if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
+            return Fetched::Failed;
+        }
+        if !status.is_success() {
+            return Fetched::Refused;
+        }
+
+        match response.bytes().await {
+            Ok(bytes) if bytes == TEXT => Fetched::Object,
+            Ok(_) => Fetched::OtherContent,
+            Err(_) => Fetched::Failed,
+        }
     }
 
     /// Deletes the test object, whether or not its upload succeeded.

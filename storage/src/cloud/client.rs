@@ -3,6 +3,7 @@
 //! Credentials that are not in the settings come from the sources that the service's own tools use: the environment, a
 //! web identity, or the instance. Each setting takes precedence over its environment variable.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,11 +16,14 @@ use object_store::prefix::PrefixStore;
 use object_store::signer::Signer;
 use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
 use roadstead_proto::limits;
+use roadstead_proto::text_file;
 
+use super::azure_sas::{self, AzureSigner};
 use super::breaker::Breaker;
 use super::connector::Connector;
 use super::throttling::Throttling;
 use super::timeouts::{BACKGROUND_TIMEOUT, Limited, READ_TIMEOUT};
+use super::url_signer::UrlSigner;
 use crate::config::{Azure, Cloud, Gcs, S3, S3Credentials, Service};
 use crate::error::Cause;
 use crate::local_files::ca_file::CaFile;
@@ -40,6 +44,15 @@ pub enum ClientError {
     /// The service's settings are invalid or contradictory.
     #[error("invalid settings, certificates or credentials for the object store")]
     Settings(#[source] Cause),
+    /// The file with the key of a service account cannot be read.
+    #[error("cannot read the credentials of the object store from {}", path.display())]
+    KeyFile { path: PathBuf, source: std::io::Error },
+    /// The credentials for Google Cloud are invalid, or of a type that `object_store` does not read.
+    #[error(
+        "cannot use the credentials for Google Cloud; use the identity of the machine or pod, or the key of a service \
+         account, because files of the type `external_account` are not supported"
+    )]
+    GoogleCredentials(#[source] Cause),
     /// The file with certificate authorities is invalid.
     #[error("cannot use the certificate authorities of the object store")]
     Authorities(#[from] roadstead_https::PemError),
@@ -113,6 +126,16 @@ fn assemble<S: ObjectStore + MultipartStore + Signer>(
         Service::Azure(_) => None,
         Service::S3(_) | Service::Gcs(_) => Some(Arc::clone(&direct) as _),
     };
+
+    let signer_of = |store: Arc<dyn Signer>| -> Arc<dyn Signer> {
+        match &cloud.service {
+            Service::Azure(settings) => Arc::new(AzureSigner::new(store, settings)),
+            Service::S3(_) | Service::Gcs(_) => store,
+        }
+    };
+    let direct = signer_of(direct);
+    let transport = http.connect(&options(cloud)).map_err(|error| ClientError::Settings(plain_cause(&error)))?;
+    let signer = Arc::new(UrlSigner::new(signer_of(signer), Arc::clone(&direct), transport));
     Ok(Client { bucket: Bucket { objects, uploads, signer }, signer: direct })
 }
 
@@ -147,10 +170,11 @@ fn s3(settings: &S3, cloud: &Cloud, connection: Connection<'_>) -> Result<Amazon
     }
 
     // With a custom endpoint, the bucket is named in the URL's path by default, and not in the host name. The endpoint
-    // may come from the settings or from an environment variable.
+    // may come from the settings or from an environment variable. So is a bucket with a dot in its name, which the
+    // wildcard certificate of S3 does not cover.
     let endpoint_keys = [AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Endpoint];
     let has_endpoint = endpoint.is_some() || endpoint_keys.iter().any(|key| builder.get_config_value(key).is_some());
-    let path_style = path_style.unwrap_or(has_endpoint);
+    let path_style = path_style.unwrap_or(has_endpoint || bucket.contains('.'));
     builder = builder.with_virtual_hosted_style_request(!path_style);
     if let Some(endpoint) = endpoint {
         let endpoint = if path_style { endpoint.to_owned() } else { with_bucket(endpoint, bucket) };
@@ -178,7 +202,11 @@ fn gcs(
 ) -> Result<object_store::gcp::GoogleCloudStorage, ClientError> {
     let Gcs { bucket, credentials_file } = settings;
     let mut builder = match credentials_file {
-        Some(path) => GoogleCloudStorageBuilder::new().with_service_account_path(path.to_string_lossy()),
+        Some(path) => {
+            let key = text_file::secret_in(path);
+            let key = key.map_err(|source| ClientError::KeyFile { path: path.clone(), source })?;
+            GoogleCloudStorageBuilder::new().with_service_account_key(key.expose())
+        }
         None => GoogleCloudStorageBuilder::from_env(),
     };
     builder = builder
@@ -190,7 +218,7 @@ fn gcs(
         builder = builder.with_base_url(endpoint.trim_end_matches('/'));
     }
 
-    builder.build().map_err(|error| ClientError::Settings(plain_cause(&error)))
+    builder.build().map_err(|error| ClientError::GoogleCredentials(plain_cause(&error)))
 }
 
 fn azure(
@@ -206,6 +234,7 @@ fn azure(
     builder = builder
         .with_account(account)
         .with_container_name(container)
+        .with_crypto_provider(Arc::new(azure_sas::Crypto))
         .with_client_options(options(cloud))
         .with_retry(connection.retry())
         .with_http_connector(connection.connector);
@@ -230,7 +259,6 @@ fn options(cloud: &Cloud) -> ClientOptions {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a failed unwrap is a failed test")]
 
-    use std::path::PathBuf;
     use std::time::Duration;
 
     use object_store::signer::Method;
@@ -293,7 +321,7 @@ mod tests {
             let client = connect(&cloud).unwrap();
             let outside = if outside.is_empty() { inside } else { outside };
             assert_eq!(signed(&*client.signer).await, format!("https://{inside}/cache/eu/sha256/ab.1"), "{cloud}");
-            assert_eq!(signed(&*client.bucket.signer).await, format!("https://{outside}/cache/eu/sha256/ab.1"));
+            assert_eq!(signed(&*client.bucket.signer.public).await, format!("https://{outside}/cache/eu/sha256/ab.1"));
         }
     }
 
@@ -305,6 +333,39 @@ mod tests {
         assert!(connect(&Cloud { certificates: pem, ..cloud(s3(None)) }).is_err());
         let missing = Some(PathBuf::from("/nowhere/at/all"));
         let gcs = Service::Gcs(Gcs { bucket: "images".to_owned(), credentials_file: missing });
-        assert!(matches!(connect(&Cloud { endpoint: None, ..cloud(gcs) }), Err(ClientError::Settings(_))));
+        assert!(matches!(connect(&Cloud { endpoint: None, ..cloud(gcs) }), Err(ClientError::KeyFile { .. })));
+    }
+
+    #[tokio::test]
+    async fn a_bucket_with_a_dot_is_named_in_the_path() {
+        let Service::S3(settings) = s3(None) else { unreachable!() };
+        let service = Service::S3(S3 { bucket: "images.example".to_owned(), ..settings });
+
+        let client = connect(&Cloud { endpoint: None, ..cloud(service) }).unwrap();
+
+        assert!(signed(&*client.signer).await.starts_with("https://s3.eu-central-1.amazonaws.com/images.example/"));
+    }
+
+    #[tokio::test]
+    async fn a_url_for_azure_has_no_start_time() {
+        let signer = connect(&cloud(azure())).unwrap().bucket.signer;
+        signer.confirm();
+
+        let url = signer.working_url(&"sha256/ab.1".into(), Duration::from_secs(60)).await.unwrap().unwrap();
+
+        let mut names: Vec<_> = url.query_pairs().map(|(name, _)| name).collect();
+        names.sort();
+        assert_eq!(names, ["se", "sig", "sp", "sr", "sv"]);
+    }
+
+    #[test]
+    fn a_file_for_workload_identity_federation_is_refused_by_name() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, r#"{"type": "external_account"}"#).unwrap();
+        let gcs = Service::Gcs(Gcs { bucket: "images".to_owned(), credentials_file: Some(file.path().to_owned()) });
+
+        let error = connect(&cloud(gcs)).err().unwrap().to_string();
+
+        assert!(error.contains("`external_account` are not supported"), "{error}");
     }
 }

@@ -4,6 +4,7 @@
 //! retries, so that no operation can bypass them. The settings of a bucket are in [`crate::config`].
 
 mod aws_identity;
+mod azure_sas;
 mod breaker;
 pub(crate) mod bucket_test;
 pub mod capabilities;
@@ -12,5 +13,6 @@ mod connector;
 mod http;
 mod throttling;
 mod timeouts;
+pub(crate) mod url_signer;
 
 pub use self::aws_identity::aws_from_environment;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use roadstead_https::Certificates;
+use roadstead_proto::text_file;
 
 /// A PEM file with certificates to trust in addition to those of the system. Clones share its content.
 #[derive(Debug, Clone)]
@@ -26,7 +27,7 @@ impl Eq for CaFile {}
 impl CaFile {
     /// Reads the file. Its content is validated when a bucket is opened.
     pub fn read(path: PathBuf) -> io::Result<Self> {
-        let pem = Bytes::from(std::fs::read(&path)?);
+        let pem = Bytes::from(text_file::COMMENTED.open(&path)?);
         Ok(Self { path, pem: Arc::new(Mutex::new(pem)) })
     }
 
@@ -38,7 +39,7 @@ impl CaFile {
     /// Reads the file again, and returns whether it has changed. Later requests then use new connections. After an error,
     /// the previous content stays in use.
     pub fn reload(&self) -> io::Result<bool> {
-        let pem = Bytes::from(std::fs::read(&self.path)?);
+        let pem = Bytes::from(text_file::COMMENTED.open(&self.path)?);
         if pem == self.pem() {
             return Ok(false);
         }

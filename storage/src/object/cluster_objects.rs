@@ -57,9 +57,8 @@ impl ObjectTier {
 }
 
 impl ClusterObjects {
-    /// Makes [`ClusterObjects::test`] run `test`. No URLs are signed until it has shown that they work.
+    /// Makes [`ClusterObjects::test`] run `test`.
     pub(crate) fn with_bucket_test(self, test: BucketTest) -> Self {
-        self.inner.signs_urls.store(false, Ordering::Relaxed);
         Self { bucket_test: Some(Arc::new(test)), ..self }
     }
 
@@ -68,7 +67,11 @@ impl ClusterObjects {
     pub async fn test(&self) -> Result<(), OpenError> {
         let Some(test) = &self.bucket_test else { return Ok(()) };
         let capabilities = test.run().await?;
-        self.inner.signs_urls.store(capabilities.signed_urls == CapabilityAnswer::Yes, Ordering::Relaxed);
+        if let Some(signer) = &self.inner.signer
+            && capabilities.signed_urls == CapabilityAnswer::Yes
+        {
+            signer.confirm();
+        }
         Ok(())
     }
 

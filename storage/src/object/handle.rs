@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use object_store::multipart::MultipartStore;
-use object_store::signer::Signer;
 use object_store::{ObjectStore, ObjectStoreExt as _};
 use roadstead_proto::cache::entry::ObjectKey;
 use tokio::sync::Semaphore;
@@ -17,6 +16,7 @@ use super::local::LocalDirectory;
 use super::read_speed::ReadSpeed;
 use super::upload_concurrency::ObjectTierOptions;
 use crate::checksums::ChecksumKeys;
+use crate::cloud::url_signer::UrlSigner;
 use crate::error::{Operation, Result, StorageError};
 use crate::local_files::verified_files::VerifiedFiles;
 use crate::memory_use::buffer_pool::BufferPool;
@@ -29,9 +29,7 @@ pub(super) struct ObjectStoreState {
     /// crash. `None` if the store removes abandoned uploads itself.
     pub(super) uploads: Option<Arc<dyn MultipartStore>>,
     /// Signs URLs for clients.
-    pub(super) signer: Option<Arc<dyn Signer>>,
-    /// `false` while the bucket is not known to accept signed URLs.
-    pub(super) signs_urls: AtomicBool,
+    pub(super) signer: Option<Arc<UrlSigner>>,
     pub(super) local: Option<Arc<LocalDirectory>>,
     /// Whether this process only reads the store, for example because it belongs to another region.
     pub(super) is_read_only: bool,
@@ -52,7 +50,7 @@ impl ObjectStoreState {
     pub(super) fn new(
         store: Arc<dyn ObjectStore>,
         uploads: Option<Arc<dyn MultipartStore>>,
-        signer: Option<Arc<dyn Signer>>,
+        signer: Option<Arc<UrlSigner>>,
         local: Option<Arc<LocalDirectory>>,
         checksum_keys: ChecksumKeys,
         options: ObjectTierOptions,
@@ -61,7 +59,6 @@ impl ObjectStoreState {
             store,
             uploads,
             signer,
-            signs_urls: AtomicBool::new(true),
             local,
             is_read_only: false,
             is_write_protected: AtomicBool::new(false),

@@ -3,13 +3,11 @@
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
 use object_store::multipart::MultipartStore;
-use object_store::signer::{Method, Signer};
 use object_store::{ObjectStore, ObjectStoreExt as _};
 use roadstead_proto::cache::entry::ObjectKey;
 use roadstead_proto::offload::offload;
@@ -24,6 +22,7 @@ use super::upload_concurrency::ObjectTierOptions;
 use super::{list, multipart_upload, read, write};
 use crate::blob::{BlobStore, BlobStream, ListedObject, ListingScope, ObjectStat, PutBody, SignedUrl};
 use crate::checksums::ChecksumKeys;
+use crate::cloud::url_signer::UrlSigner;
 use crate::error::{Operation, Result, StorageError, TaskAborted};
 use crate::local_files::free_space::FreeSpaceFloor;
 use crate::local_files::temp_file::TempFile;
@@ -39,7 +38,7 @@ pub(crate) struct Bucket {
     /// crash. `None` for Azure, which removes abandoned uploads after a week.
     pub(crate) uploads: Option<Arc<dyn MultipartStore>>,
     /// Signs URLs for the public endpoint.
-    pub(crate) signer: Arc<dyn Signer>,
+    pub(crate) signer: Arc<UrlSigner>,
 }
 
 /// Implements [`BlobStore`] over an object store.
@@ -160,12 +159,12 @@ impl BlobStore for ObjectTier {
     async fn presign(&self, key: &ObjectKey, ttl: Duration) -> Result<Option<SignedUrl>> {
         let Some(signer) = &self.inner.signer else { return Ok(None) };
         // A redirected client could not turn to the upstream.
-        if !self.inner.signs_urls.load(Ordering::Relaxed) || self.inner.speed.is_slow() {
+        if self.inner.speed.is_slow() {
             return Ok(None);
         }
 
-        let signed = signer.signed_url(Method::GET, &paths::object_path(key), ttl).await;
-        signed.map(|url| Some(SignedUrl::new(url))).map_err(failed_to(Operation::Presign))
+        let signed = signer.working_url(&paths::object_path(key), ttl).await;
+        signed.map(|url| url.map(SignedUrl::new)).map_err(failed_to(Operation::Presign))
     }
 
     async fn probe(&self) -> Result<()> {
