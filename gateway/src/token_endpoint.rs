@@ -159,6 +159,9 @@ impl TokenEndpoint {
                 Cause::SignIn,
                 "The client's password is not a valid token: it is unknown, revoked or expired.",
             ),
+            TokenRefusal::Credentials(error @ AuthError::ExpiredIdToken) => {
+                Step::failure(Cause::SignIn, format!("The sign-in fails: {error}."))
+            }
             TokenRefusal::Credentials(AuthError::NoRule(job)) => return story.reject_job(job),
             _ => {
                 let (_, _, message) = describe(reason);
@@ -331,7 +334,7 @@ fn describe(refusal_reason: &TokenRefusal) -> (StatusCode, &'static str, String)
             "UNSUPPORTED",
             "only grant_type=password is supported: sign in with a Roadstead token as the password".to_owned(),
         ),
-        TokenRefusal::Credentials(error @ AuthError::NoRule(_)) => {
+        TokenRefusal::Credentials(error @ (AuthError::NoRule(_) | AuthError::ExpiredIdToken)) => {
             (StatusCode::UNAUTHORIZED, "UNAUTHORIZED", error.to_string())
         }
         TokenRefusal::Credentials(AuthError::Unavailable(_)) => (

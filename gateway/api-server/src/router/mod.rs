@@ -326,7 +326,7 @@ async fn signed_in(
         Err(AuthError::Unavailable(_)) => Err(ApiError::Unavailable(
             "the CI system that issued this token is unreachable, so the token cannot be verified",
         )),
-        Err(AuthError::NoRule(_)) => Err(ApiError::Unauthorized),
+        Err(AuthError::NoRule(_) | AuthError::ExpiredIdToken) => Err(ApiError::Unauthorized),
         Err(AuthError::Malformed | AuthError::Unknown) => {
             services.router.refused_sign_ins.add(origin.client, &origin.id);
             Err(ApiError::Unauthorized)

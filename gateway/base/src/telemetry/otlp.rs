@@ -18,6 +18,7 @@ use opentelemetry_sdk::trace::{
 };
 use roadstead_proto::limits;
 use roadstead_proto::records::story::Step;
+use roadstead_proto::text_file;
 use roadstead_proto::trace::{self, Exporter, SpanKind, SpanRecord, TraceContext, Value};
 use tokio::runtime::Handle;
 use tracing::{info, warn};
@@ -67,7 +68,10 @@ fn otlp_exporter() -> Result<opentelemetry_otlp::SpanExporter, TraceExportError>
     // The gRPC and the HTTP exporter both use the default crypto provider of the process.
     let _ = rustls::crypto::ring::default_provider().install_default();
 
-    let read = |path: String| std::fs::read(&path).map_err(|error| invalid(format!("cannot read {path}: {error}")));
+    let read = |path: String| match text_file::COMMENTED.open(&path) {
+        Ok(pem) => Ok(pem.into_bytes()),
+        Err(error) => Err(invalid(format!("cannot read {path}: {error}"))),
+    };
     let authority = setting("CERTIFICATE").map(read).transpose()?;
 
     let protocol = setting("PROTOCOL").map(|name| name.to_ascii_lowercase());

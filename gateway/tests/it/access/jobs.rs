@@ -203,6 +203,18 @@ async fn a_pull_token_expires_with_its_id_token() {
 }
 
 #[tokio::test]
+async fn only_the_owner_of_an_id_token_learns_that_it_has_expired() {
+    let jobs = JobFixture::start().await;
+    let claims = jobs.claims_with(json!({"exp": jobs.gateway.clock.now().0 / 1000 - 120}));
+
+    let (status, genuine) = jobs.refused(&jobs.key.sign(&claims)).await;
+    let (_, forged) = jobs.refused(&Key::new("first").sign(&claims)).await;
+
+    assert!(status == 401 && genuine.contains("the ID token has expired"), "{genuine}");
+    assert!(!forged.contains("the ID token has expired"), "{forged}");
+}
+
+#[tokio::test]
 async fn keys_can_have_a_configured_url() {
     let ci = Ci::start().await;
     let jwks = Jwks::Url(format!("{}/keys", ci.url).parse().unwrap());
@@ -470,6 +482,15 @@ async fn a_gitlab_job_pulls_with_its_job_token() {
     jobs.ci.end_job(JOB_TOKEN);
     jobs.advance_seconds(60);
     assert_eq!(jobs.status(JOB_TOKEN).await, 401, "the job has ended");
+}
+
+#[tokio::test]
+async fn a_job_signs_in_although_its_commit_has_a_long_message() {
+    let jobs = JobFixture::start().await;
+    jobs.ci.start_job(JOB_TOKEN, "platform/ci");
+    jobs.ci.set_commit_message(JOB_TOKEN, &"* a change\n".repeat(900_000));
+
+    assert_eq!(jobs.status(JOB_TOKEN).await, 200);
 }
 
 #[tokio::test]

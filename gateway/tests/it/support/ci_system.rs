@@ -80,6 +80,10 @@ impl Ci {
         self.state().jobs.remove(token).unwrap();
     }
 
+    pub(crate) fn set_commit_message(&self, token: &str, message: &str) {
+        self.state().jobs.get_mut(token).unwrap()["commit"] = json!({ "message": message });
+    }
+
     /// Number of requests for a path.
     pub(crate) fn request_count(&self, path: &str) -> usize {
         self.state().requests.get(path).copied().unwrap_or_default()

@@ -33,11 +33,13 @@ impl Endpoints {
         let is_dual_stack = host.contains(".dkr-ecr") || is_set("AWS_USE_DUALSTACK_ENDPOINT");
         let is_fips = host.contains("ecr-fips.") || is_set("AWS_USE_FIPS_ENDPOINT");
 
-        let domain = match (is_dual_stack, region.starts_with("cn-")) {
-            (false, false) => "amazonaws.com",
-            (false, true) => "amazonaws.com.cn",
-            (true, false) => "api.aws",
-            (true, true) => "api.amazonwebservices.com.cn",
+        let domain = match (is_dual_stack, region.split('-').next()) {
+            (false, Some("cn")) => "amazonaws.com.cn",
+            (false, Some("eusc")) => "amazonaws.eu",
+            (false, _) => "amazonaws.com",
+            (true, Some("cn")) => "api.amazonwebservices.com.cn",
+            (true, Some("eusc")) => "api.amazonwebservices.eu",
+            (true, _) => "api.aws",
         };
         let (ecr, sts) = match (is_fips, is_dual_stack) {
             (false, false) => ("api.ecr", "sts"),
@@ -164,6 +166,7 @@ mod tests {
             ("dkr.ecr-fips.us-east-1.amazonaws.com", "", "ecr-fips.R.amazonaws.com", "sts-fips.R.amazonaws.com"),
             ("dkr.ecr-fips.us-gov-west-1.amazonaws.com", "", "ecr-fips.R.amazonaws.com", "sts.R.amazonaws.com"),
             ("dkr-ecr.us-east-1.on.aws", "AWS_USE_FIPS_ENDPOINT", "ecr-fips.R.api.aws", "sts-fips.R.api.aws"),
+            ("dkr.ecr.eusc-de-east-1.amazonaws.eu", "", "api.ecr.R.amazonaws.eu", "sts.R.amazonaws.eu"),
             ("dkr.ecr.cn-north-1.amazonaws.com.cn", "", "api.ecr.R.amazonaws.com.cn", "sts.R.amazonaws.com.cn"),
         ] {
             let host = format!("123456789012.{registry}");

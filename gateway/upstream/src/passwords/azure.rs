@@ -68,12 +68,12 @@ async fn request_workload_identity_token(
     tenant: &str,
 ) -> Result<Value, String> {
     // The file is read each time, because the kubelet rotates the token in it.
-    let assertion = tokio::fs::read_to_string(file).await.map_err(|error| format!("{file} cannot be read: {error}"))?;
+    let assertion = super::read_secret(file.into()).await.map_err(|error| format!("{file} cannot be read: {error}"))?;
     let fields = [
         ("grant_type", "client_credentials"),
         ("client_id", &client_id.unwrap_or_default()),
         ("client_assertion_type", "urn:ietf:params:oauth:client-assertion-type:jwt-bearer"),
-        ("client_assertion", assertion.trim()),
+        ("client_assertion", assertion.expose()),
         ("scope", &format!("{RESOURCE}/.default")),
     ];
 

@@ -26,6 +26,7 @@ use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::upstream::{Auth, AuthMethod, SourceId};
 use roadstead_proto::limits;
+use roadstead_proto::text_file;
 use roadstead_proto::time::Monotonic;
 use tracing::{info, warn};
 
@@ -258,18 +259,22 @@ impl Passwords {
             return refused("it must be a regular file of at most 16 KiB");
         }
 
-        let text = tokio::fs::read_to_string(path).await?;
-        // The length check also rejects files in `/proc`, because they report a size of zero.
-        if text.len() as u64 != file.len() {
-            return refused("it changed while it was being read");
+        // Files in `/proc` report a size of zero, whatever they contain.
+        if file.len() == 0 {
+            return refused("it is empty");
         }
 
-        match text.trim_end_matches(['\r', '\n']) {
+        let password = read_secret(path.clone()).await?;
+        match password.expose() {
             "" => refused("it is empty"),
             text if (self.is_own_secret)(text) => refused("it contains one of Roadstead's own secrets"),
-            text => Ok(Secret::new(text)),
+            _ => Ok(password),
         }
     }
+}
+
+async fn read_secret(path: PathBuf) -> std::io::Result<Secret> {
+    tokio::task::spawn_blocking(|| text_file::secret_in(path)).await?
 }
 
 fn stored_login(view: &UpstreamView) -> Result<Option<Login>, String> {

@@ -53,7 +53,7 @@ impl AuthMethod {
         match host.split('.').collect::<Vec<_>>()[..] {
             ["gcr", "io"] | [_, "gcr", "io"] => Some(Self::Google),
             [location, "pkg", "dev"] if location.ends_with("-docker") => Some(Self::Google),
-            [_, "azurecr", "io"] => Some(Self::Azure),
+            [_, "azurecr", "io"] | [_, _, "geo", "azurecr", "io"] => Some(Self::Azure),
             _ => ecr_region(host).map(|_| Self::Aws),
         }
     }
@@ -69,6 +69,7 @@ pub fn is_public_or_cloud(host: &Namespace) -> bool {
 /// hosts in these domains: `123456789012.dkr.ecr.s3-eu-west-1.amazonaws.com` is an S3 bucket.
 pub fn ecr_region(host: &str) -> Option<&str> {
     let ([account, "dkr", "ecr" | "ecr-fips", region, "amazonaws", "com"]
+    | [account, "dkr", "ecr", region, "amazonaws", "eu"]
     | [account, "dkr", "ecr", region, "amazonaws", "com", "cn"]
     | [account, "dkr-ecr", region, "on", "amazonwebservices", "com", "cn"]
     | [account, "dkr-ecr" | "dkr-ecr-fips", region, "on", "aws"]) = host.split('.').collect::<Vec<_>>()[..]
@@ -76,7 +77,9 @@ pub fn ecr_region(host: &str) -> Option<&str> {
         return None;
     };
 
-    let (area, number) = region.rsplit_once('-')?;
+    // The regions of the European Sovereign Cloud have a prefix, as in `eusc-de-east-1`.
+    let name = if host.ends_with(".eu") { region.strip_prefix("eusc-")? } else { region };
+    let (area, number) = name.rsplit_once('-')?;
     let is_area = area.find('-') == Some(2) && area.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
     let is_region = is_area && number.parse::<u8>().is_ok();
     let is_account = account.len() == 12 && account.parse::<u64>().is_ok();
@@ -94,6 +97,9 @@ mod tests {
             ("https://123456789012.dkr-ecr.us-gov-west-1.on.aws", Some(AuthMethod::Aws)),
             ("https://europe-west3-docker.pkg.dev", Some(AuthMethod::Google)),
             ("https://shop.azurecr.io", Some(AuthMethod::Azure)),
+            ("https://shop.westeurope.geo.azurecr.io", Some(AuthMethod::Azure)),
+            ("https://123456789012.dkr.ecr.eusc-de-east-1.amazonaws.eu", Some(AuthMethod::Aws)),
+            ("https://123456789012.dkr.ecr.s3-eusc-de-east-1.amazonaws.eu", None),
             ("http://shop.azurecr.io", None),
             ("https://shop.azurecr.io.example", None),
             ("https://123456789012.dkr.ecr.s3.amazonaws.com", None),

@@ -217,7 +217,8 @@ impl CodeFlow {
             return Err(SignInError::Unavailable("too many sign-ins are waiting for the token endpoint".to_owned()));
         };
 
-        let response = request::send(&*self.exchange, &url, headers, Some(form)).await?;
+        let response =
+            request::send(&*self.exchange, &url, headers, Some(form), limits::IDENTITY_ANSWER_MAX_BYTES).await?;
         let TokenResponse { id_token, error } = serde_json::from_slice(&response.body).unwrap_or_default();
         let failed = |kind| Err(ProviderError::new(&url, kind).into());
         match (response.status, id_token, error) {

@@ -38,6 +38,8 @@ const JOB_STALE_IF_ERROR: Duration = Duration::from_mins(5);
 const JOBS_IN_MEMORY: u64 = 10_000;
 /// Concurrent requests to GitLab; further ones wait. This limits the load that invented tokens cause.
 const CONCURRENT_JOB_REQUESTS: usize = 16;
+/// GitLab's answer includes the commit's message, which may have 10 MB before it is escaped.
+const JOB_RESPONSE_MAX_BYTES: usize = 32 << 20;
 
 const JOB_TOKEN: HeaderName = HeaderName::from_static("job-token");
 
@@ -201,7 +203,7 @@ async fn request_job(
     let base = request::parse(instance)?;
     let url = request::below(base.clone(), &["api", "v4", "job"]);
     let ProviderResponse { status, body } =
-        request::send(exchange, &url, HeaderMap::from_iter([(JOB_TOKEN, value)]), None).await?;
+        request::send(exchange, &url, HeaderMap::from_iter([(JOB_TOKEN, value)]), None, JOB_RESPONSE_MAX_BYTES).await?;
 
     match status {
         StatusCode::OK => {

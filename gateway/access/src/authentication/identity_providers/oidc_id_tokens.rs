@@ -36,7 +36,7 @@ pub(super) struct IdTokens {
     pub(super) web_client: Option<OidcClient>,
 }
 
-/// Why a token is refused. The reason is logged and never sent to a client that presents a token.
+/// Why a token is refused. The reason is logged. A client learns only that its genuine token has expired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum IdTokenRefusal {
     #[error("it is not a JSON Web Token with a public-key signature")]
@@ -53,7 +53,9 @@ pub(super) enum IdTokenRefusal {
     Algorithm,
     #[error("its signature is invalid")]
     Signature,
-    #[error("it has expired, or has no expiry time")]
+    #[error("it has no expiry time")]
+    NoExpiry,
+    #[error("it has expired")]
     Expired,
     #[error("it is not valid yet")]
     NotYetValid,
@@ -72,6 +74,7 @@ impl IdTokenError {
     /// Returns the more informative of two errors.
     fn or(self, other: Self) -> Self {
         match (&self, &other) {
+            (Self::Refused(IdTokenRefusal::Expired), Self::Refused(_)) => self,
             (Self::Refused(_), _) | (_, Self::NoKeys(_)) => other,
             _ => self,
         }
@@ -87,6 +90,7 @@ impl From<IdTokenRefusal> for IdTokenError {
 impl From<IdTokenError> for AuthError {
     fn from(error: IdTokenError) -> Self {
         match error {
+            IdTokenError::Refused(IdTokenRefusal::Expired) => Self::ExpiredIdToken,
             IdTokenError::Refused(_) => Self::Unknown,
             IdTokenError::NoKeys(error) => Self::Unavailable(error.to_string()),
             IdTokenError::NoRule(name) => Self::NoRule(name),
@@ -246,7 +250,7 @@ fn validate_claims(claims: &Claims, provider: &IdentityProvider, now: Timestamp)
         return Err(IdTokenRefusal::Audience);
     }
 
-    let Ok(Some(expiry)) = time_claim(claims, "exp") else { return Err(IdTokenRefusal::Expired) };
+    let Ok(Some(expiry)) = time_claim(claims, "exp") else { return Err(IdTokenRefusal::NoExpiry) };
     let expiry = expiry.after(limits::CLOCK_LEEWAY);
     if now >= expiry {
         return Err(IdTokenRefusal::Expired);

@@ -23,8 +23,8 @@ pub(super) enum ProviderErrorKind {
     Exchange(#[from] ExchangeError),
     #[error("did not respond within {0:?}")]
     Timeout(std::time::Duration),
-    #[error("sent a response of more than {} bytes", limits::IDENTITY_ANSWER_MAX_BYTES)]
-    TooLong,
+    #[error("sent a response of more than {0} bytes")]
+    TooLong(usize),
     /// An unexpected status. This includes redirects, which are not followed because they lead away from the configured
     /// server.
     #[error("responded with status {0}")]
@@ -65,6 +65,7 @@ pub(super) async fn send(
     url: &Url,
     mut headers: HeaderMap,
     form: Option<String>,
+    bytes_max: usize,
 ) -> Result<ProviderResponse, ProviderError> {
     let is_post = form.is_some();
     if is_post {
@@ -89,7 +90,7 @@ pub(super) async fn send(
         let response = exchange.send(request).await?;
         let status = response.status;
         let body = if is_post || status == StatusCode::OK {
-            response.read_at_most(limits::IDENTITY_ANSWER_MAX_BYTES).await?.ok_or(ProviderErrorKind::TooLong)?
+            response.read_at_most(bytes_max).await?.ok_or(ProviderErrorKind::TooLong(bytes_max))?
         } else {
             Vec::new()
         };
@@ -105,7 +106,8 @@ pub(super) async fn send(
 /// serves its keys only as `application/jwk-set+json` (RFC 7517 section 8.5) and otherwise answers 406.
 pub(super) async fn get_ok(exchange: &dyn HttpExchange, url: &Url) -> Result<Vec<u8>, ProviderError> {
     let accept = HeaderValue::from_static("application/json, application/jwk-set+json, */*;q=0.1");
-    let ProviderResponse { status, body } = send(exchange, url, HeaderMap::from_iter([(ACCEPT, accept)]), None).await?;
+    let ProviderResponse { status, body } =
+        send(exchange, url, HeaderMap::from_iter([(ACCEPT, accept)]), None, limits::IDENTITY_ANSWER_MAX_BYTES).await?;
     if status == StatusCode::OK { Ok(body) } else { Err(ProviderError::new(url, ProviderErrorKind::Status(status))) }
 }
 

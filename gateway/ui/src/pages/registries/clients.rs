@@ -54,8 +54,8 @@ impl Clients {
                             registry. To make rules and recalls binding, use `--mode enforce`, with which such pulls fail.";
         let docker_text = format!("{install_text} This requires Docker 28 or later with the containerd image store.");
         let gitlab_text = format!("{docker_text} `.gitlab-ci.yml` needs no change.");
-        let github_text =
-            "Jobs log in with their ID token. An admin must first add GitHub as an identity provider in Settings.";
+        let github_text = "Jobs log in with their ID token, which lasts five minutes, so repeat the login in each step that pulls. An \
+             admin must first add GitHub as an identity provider in Settings.";
         let secret_text = "To cover whole nodes, see the containerd tab. For individual pods, create a pull secret.";
         let tabs = vec![
             tab("docker", "docker", example_advice(registry), [login("docker"), Some(pull)]),
