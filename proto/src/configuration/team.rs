@@ -3,6 +3,7 @@
 //! Statistics record accounts, such as `job:shop/checkout` or `token:ci`. The team of an account is decided when a report
 //! is read, so a new team has a past.
 
+use std::borrow::Cow;
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -17,30 +18,48 @@ pub const GITHUB_REPOSITORY: &str = "repo:";
 const TEAM_MAX: usize = 255;
 
 /// A pattern of teams, such as `shop` or `token:ci`, or of projects, such as `shop/web/**`.
+///
+/// Case counts in the names of teams and tokens. It does not in the paths of projects, because GitLab and GitHub ignore it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct TeamPattern(Pattern);
+pub struct TeamPattern {
+    written: Pattern,
+    lowercase: Pattern,
+}
 
 impl TeamPattern {
     /// The pattern as written.
     pub fn as_str(&self) -> &str {
-        self.0.as_str()
+        self.written.as_str()
     }
 
     /// Whether the pattern matches a client's token, namespace or project, or a group that the project is in. `shop` and
     /// `shop/*` both match the account `job:shop/checkout`.
     pub fn matches(&self, account: &str) -> bool {
         let path = path_of(account);
+        if !account.starts_with("job:") {
+            return self.written.matches(path);
+        }
+
+        let path = lowercase(path);
         let mut parents = path.match_indices('/').map(|(slash, _)| &path[..slash]);
-        (account.starts_with("job:") && parents.any(|parent| self.0.matches(parent))) || self.0.matches(path)
+        parents.any(|parent| self.lowercase.matches(parent)) || self.lowercase.matches(&path)
     }
 
     /// Whether the pattern matches a client's account, or the name of its team.
     pub fn selects(&self, account: &str, team: &str) -> bool {
-        self.0.matches(team) || self.matches(account)
+        self.written.matches(team) || self.matches(account)
+    }
+
+    /// One of `names` that the pattern would match if case did not count. `None` if it matches any of them as it is.
+    pub fn meant_in_other_case<'a>(&self, names: &'a [String]) -> Option<&'a String> {
+        if names.iter().any(|name| self.written.matches(name)) {
+            return None;
+        }
+        names.iter().find(|name| self.lowercase.matches(&lowercase(name)))
     }
 
     pub(crate) fn specificity(&self) -> Specificity {
-        self.0.specificity()
+        self.written.specificity()
     }
 }
 
@@ -49,8 +68,16 @@ impl FromStr for TeamPattern {
 
     /// Refuses commas, because they separate the teams in the text form of a rule.
     fn from_str(text: &str) -> Result<Self, PatternError> {
-        Pattern::parse(text.trim(), TEAM_MAX, |char| char != ',' && !crate::text::is_deceptive(char)).map(Self)
+        let written = Pattern::parse(text.trim(), TEAM_MAX, |char| char != ',' && !crate::text::is_deceptive(char))?;
+        let lowercase = Pattern::parse(&lowercase(written.as_str()), usize::MAX, |_| true)?;
+        Ok(Self { written, lowercase })
     }
+}
+
+/// Most names are in lower case already, and a pull compares its account with every pattern.
+fn lowercase(name: &str) -> Cow<'_, str> {
+    let may_change = name.bytes().any(|byte| byte.is_ascii_uppercase() || !byte.is_ascii());
+    if may_change { name.chars().flat_map(char::to_lowercase).collect() } else { name.into() }
 }
 
 /// A team that the group has named.
@@ -135,6 +162,18 @@ mod tests {
             ("anonymous:10.0.0.1", "anonymous"),
         ] {
             assert_eq!(Teams::default().of(account), expected);
+        }
+    }
+
+    #[test]
+    fn case_counts_only_for_tokens_and_named_teams() {
+        for (pattern, account, team, is_selected) in [
+            ("Shop", "job:shop/checkout", "shop", true),
+            ("acme/*", "job:repo:Acme/Web:ref:refs/heads/main", "Acme/Web", true),
+            ("token:CI", "token:ci", "token:ci", false),
+            ("Shop", "token:ci", "shop", false),
+        ] {
+            assert_eq!(pattern.parse::<TeamPattern>().unwrap().selects(account, team), is_selected, "{pattern}");
         }
     }
 

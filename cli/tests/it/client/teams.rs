@@ -141,3 +141,32 @@ async fn a_plan_shows_the_group_that_it_would_create() {
     let file = console.env.write("file.toml", "[[registry]]\ngroup = 'team-b'\nname = 'ci'\n");
     assert!(console.does(&["apply", "-f", &file, "--dry-run"]).starts_with("+ group team-b\n"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_name_that_misses_a_team_or_a_token_only_by_its_case_is_refused() {
+    let console = Console::new().await;
+    console.secret(&["create", "runner"]);
+    console.does(&["team", "create", "shop", "token:runner", "--yes"]);
+    console.env.write("chat.url", "https://chat.example/hook");
+    let rules = "[[group]]\npath = 'default'\nrules = [{ effect = 'deny', image = 'a.example/b', teams = ['Shop'] }]";
+    console.env.write("rules.toml", rules);
+
+    for (args, meant) in [
+        (&["rule", "create", "deny a.example/b for Shop", "--yes"][..], "shop"),
+        (&["rule", "create", "deny a.example/b for token:Runner", "--yes"], "token:runner"),
+        (&["apply", "--file", "rules.toml", "--yes"], "shop"),
+        (&["team", "create", "web", "token:RUN*", "--yes"], "token:runner"),
+        (&["webhook", "create", "chat", "--team", "SHOP", "--yes"], "shop"),
+    ] {
+        let mut command = console.command(args);
+        command.stdin(std::fs::File::open(console.env.path("chat.url")).unwrap());
+
+        let refused = said(command);
+
+        assert!(refused.code != Some(0) && refused.err.contains(&format!("from `{meant}` in case")), "{refused:?}");
+    }
+    assert!(!console.does(&["export"]).contains("a.example"));
+
+    console.does(&["team", "create", "Shop", "acme/**", "--yes"]);
+    console.does(&["apply", "--file", "rules.toml", "--yes"]);
+}

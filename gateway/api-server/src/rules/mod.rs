@@ -3,4 +3,5 @@
 pub(crate) mod admission_changes;
 pub(crate) mod completion;
 mod lint;
+pub(crate) mod team_case;
 pub(crate) mod trial;

@@ -15,6 +15,7 @@ use crate::call::{Call, ChangeOptions, find_group};
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
+use crate::rules::team_case;
 use crate::v1::settings::upstreams::used_by;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -100,6 +101,10 @@ fn teams_command(
     if patterns > TEAM_PATTERNS_MAX {
         return Err(ApiError::field("teams", format_args!("may have at most {TEAM_PATTERNS_MAX} patterns in total")));
     }
+
+    let stored: HashSet<_> = group.teams.as_slice().iter().flat_map(|team| &team.members).collect();
+    let new_members = teams.iter().flat_map(|team| &team.members).filter(|member| !stored.contains(member));
+    team_case::check_members(configuration, &group, new_members)?;
 
     Ok((Command::ChangeTeams { group: group.id, teams }, ChangeOptions::default()))
 }

@@ -15,6 +15,7 @@ use crate::call::{CHANGE_TRIES_MAX, Call, ChangeOptions, check_unchanged};
 use crate::error::ApiError;
 use crate::operations::upstreams::amend;
 use crate::router::Route;
+use crate::rules::team_case;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
@@ -70,6 +71,9 @@ async fn change(call: Call, group_name: GroupName, change: RuleChange) -> Result
 
         let options = ChangeOptions { rules: rule_changes(&before, &after), ..Default::default() };
         let [before, after] = [before, after].map(HashSet::<_>::from_iter);
+        let new_teams = after.difference(&before).flat_map(|rule| &rule.teams);
+        team_case::check_selection(&configuration, &group, new_teams)?;
+
         let command = Command::ChangeRules {
             group: group.id,
             rules: rules.filtered(|rule| rule.effect != Effect::Pin || !before.contains(rule)),

@@ -14,6 +14,7 @@ use crate::error::ApiError;
 use crate::router::Route;
 use crate::rules::admission_changes::admission_changes;
 use crate::rules::completion::RuleCheck;
+use crate::rules::team_case;
 use crate::rules::trial::{RuleTrialReport, with_rule};
 use crate::v1::reports::adoption::{WEEKS_DEFAULT, WEEKS_MAX, read_weeks, within};
 
@@ -38,6 +39,7 @@ async fn try_group_rule(call: ReportCall, group_name: GroupName, query: RuleTria
     let group = call.group(&configuration, &group_name)?;
     let rule = parse_rule(&query)?;
     check_registry(&configuration, group.id, &rule)?;
+    team_case::check_selection(&configuration, &group, &rule.teams)?;
 
     call.common.snapshots.wait_for(configuration.revision).await;
     let snapshot = call.snapshot();

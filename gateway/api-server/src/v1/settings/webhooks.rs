@@ -15,6 +15,7 @@ use roadstead_proto::records::notices::OutboxesQuery;
 use crate::call::{ChangeOptions, SettingsCall};
 use crate::error::ApiError;
 use crate::router::Route;
+use crate::rules::team_case;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
@@ -74,6 +75,7 @@ fn put_command(
     if_absent: bool,
 ) -> Result<(Command, ChangeOptions), ApiError> {
     let group = call.group(configuration, group_name)?;
+    team_case::check_selection(configuration, &group, &webhook.teams)?;
     match group.webhooks.iter().find(|former| former.name == webhook.name) {
         Some(_) if if_absent => {
             return Err(ApiError::field("name", "is taken: a webhook with this name already exists"));
@@ -105,7 +107,10 @@ async fn update_command(
     let (group, mut webhook) = find_webhook(call, &configuration, group_name, &name)?;
 
     if let Some(teams) = teams {
-        webhook.teams = parse_teams(&teams)?;
+        let teams = parse_teams(&teams)?;
+        let new_teams = teams.iter().filter(|team| !webhook.teams.contains(team));
+        team_case::check_selection(&configuration, &call.group(&configuration, group_name)?, new_teams)?;
+        webhook.teams = teams;
     }
     if let Some(reports_moves) = reports_moves {
         webhook.reports_moves = reports_moves;
