@@ -2,16 +2,13 @@
 //! command line, which every user of the machine can read.
 
 use std::ffi::OsString;
-use std::io::{self, Read as _};
+use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
 
 use roadstead_cli_common::own_secrets;
-use roadstead_cli_common::upstream_table::{InvalidPassword, parse_password};
+use roadstead_cli_common::upstream_table::{InvalidPassword, valid_password};
 use roadstead_proto::configuration::secret::Secret;
-
-/// Maximum number of bytes to read from a file or standard input, in case the input never ends. Every password is
-/// shorter.
-const INPUT_MAX: u64 = 64 * 1024;
+use roadstead_proto::text_file;
 
 // Not a doc comment: clap would print it instead of the description of the command that flattens this struct.
 #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
@@ -38,6 +35,8 @@ pub enum PasswordError {
     Input(#[source] io::Error),
     #[error("cannot read the password from the environment variable {0}, which is not set")]
     Variable(String),
+    #[error("cannot read the password from the environment variable {name}")]
+    Value { name: String, source: io::Error },
     /// The file or variable given for the password holds one of Roadstead's own secrets, such as the admin token. It is
     /// refused, because a password is sent to the upstream.
     #[error(
@@ -47,6 +46,16 @@ pub enum PasswordError {
     Own(String),
     #[error(transparent)]
     Invalid(#[from] InvalidPassword),
+}
+
+impl PasswordError {
+    /// Whether the file or variable exists, but its content is not text or is too long.
+    pub(crate) fn is_about_content(&self) -> bool {
+        match self {
+            Self::File { source, .. } | Self::Value { source, .. } => source.kind() == io::ErrorKind::InvalidData,
+            _ => false,
+        }
+    }
 }
 
 impl PasswordFlags {
@@ -77,23 +86,28 @@ impl PasswordFlags {
     }
 
     fn read_any(&self, variable: &impl Fn(&str) -> Option<OsString>) -> Result<Option<Secret>, PasswordError> {
-        let (bytes, from) = if self.password_stdin {
-            let mut bytes = Vec::new();
-            io::stdin().take(INPUT_MAX).read_to_end(&mut bytes).map_err(PasswordError::Input)?;
-            (bytes, "standard input".to_owned())
+        let (password, from) = if self.password_stdin {
+            (text_file::secret(io::stdin()).map_err(PasswordError::Input)?, "standard input".to_owned())
         } else if let Some(path) = &self.password_file {
             let failed = |source| PasswordError::File { path: path.clone(), source };
-            let mut bytes = Vec::new();
-            std::fs::File::open(path).and_then(|file| file.take(INPUT_MAX).read_to_end(&mut bytes)).map_err(failed)?;
-            (bytes, path.display().to_string())
+            (text_file::secret_in(path).map_err(failed)?, path.display().to_string())
         } else if let Some(name) = &self.password_env {
             let value = variable(name).ok_or_else(|| PasswordError::Variable(name.clone()))?;
-            (value.into_encoded_bytes(), name.clone())
+            let failed = |source| PasswordError::Value { name: name.clone(), source };
+            (text_file::secret(value.as_encoded_bytes()).map_err(failed)?, name.clone())
         } else {
             return Ok(None);
         };
-        Ok(Some(parse_password(bytes, from)?))
+        Ok(Some(valid_password(password, from)?))
     }
+}
+
+/// Reads a secret from standard input. A terminal shows `prompt`, and hides what is typed.
+pub(crate) fn ask(prompt: &str) -> io::Result<Secret> {
+    if io::stdin().is_terminal() {
+        return rpassword::prompt_password(prompt).map(|typed| Secret::trimmed(&typed));
+    }
+    text_file::secret(io::stdin())
 }
 
 #[cfg(test)]
@@ -133,7 +147,7 @@ mod tests {
     #[test]
     fn invalid_passwords_are_rejected_and_not_printed() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        for text in ["", "\n", "hunter2\0hunter3", &"hunter2".repeat(2400)] {
+        for text in ["", "\n", "hunter2\x01hunter3", &"hunter2".repeat(2400)] {
             std::fs::write(file.path(), text).unwrap();
             let flags = PasswordFlags { password_file: Some(file.path().to_owned()), ..PasswordFlags::default() };
             let refused = read(&flags).unwrap_err().to_string();

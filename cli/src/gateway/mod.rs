@@ -39,7 +39,16 @@ pub(crate) fn plan(
     afresh_code: Option<String>,
     variable: impl Fn(&str) -> Option<OsString>,
 ) -> Result<Plan> {
+    let is_check = options.is_check();
     let (settings, cluster) = settings::resolve(options.merge()?, &variable)?;
+    // A start reads these files once it has locked the data directory, where the key may be.
+    if is_check {
+        if let Some(file) = &cluster.options.secret_key_file {
+            secrets::key(settings.secret_key.as_ref(), None, file.clone())?;
+        }
+        secrets::admin_token(settings.admin_token.as_ref(), cluster.options.admin_token_file.as_deref())?;
+    }
+
     let clients = HttpClients::new(&settings.transport)?;
     Ok(Plan { settings, cluster, afresh_code, clients })
 }
@@ -65,7 +74,7 @@ pub(crate) fn backup_source(config: Option<&Path>, variable: Variable<'_>) -> Re
         );
     }
 
-    let key = variable(SECRET_KEY_VARIABLE).map(|key| Secret::new(key.to_string_lossy()));
+    let key = variable(SECRET_KEY_VARIABLE).map(|key| Secret::trimmed(&key.to_string_lossy()));
     let data_dir = pulls.data_dir.unwrap_or_else(|| settings::DEFAULTS.data_dir.into());
     let key_file = cluster.secret_key_file.unwrap_or_else(|| data_dir.join("secret-key"));
     BackupSource::new(storage.bucket, cluster.shared_directory.unwrap_or_default(), key.as_ref(), key_file)

@@ -7,6 +7,7 @@
 use std::io::Read;
 
 use anyhow::{Context as _, Result, bail};
+use roadstead_proto::text_file;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -19,7 +20,8 @@ struct Request {
 }
 
 pub(super) fn respond(input: impl Read) -> Result<Value> {
-    let Request { image, service_account_token } = serde_json::from_reader(input).context(
+    let request = text_file::secret(input).context("cannot read standard input")?;
+    let Request { image, service_account_token } = serde_json::from_str(request.expose()).context(
         "standard input does not contain a CredentialProviderRequest; this command is meant to be run by the \
          kubelet",
     )?;

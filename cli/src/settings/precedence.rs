@@ -4,7 +4,6 @@
 //! Each server command has one options struct for all these sources. clap derives the flags and variables from its
 //! fields, and serde derives the keys of the file and the defaults.
 
-use roadstead_cli_common::text_forms::toml_error;
 use std::ffi::OsStr;
 use std::fmt;
 use std::marker::PhantomData;
@@ -12,6 +11,8 @@ use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
+use roadstead_cli_common::text_forms::toml_error;
+use roadstead_proto::text_file;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -147,7 +148,7 @@ pub(crate) enum FileError {
 }
 
 fn read<T: DeserializeOwned>(path: &Path) -> Result<T, FileError> {
-    let text = std::fs::read_to_string(path).map_err(|source| FileError::Read { path: path.to_owned(), source })?;
+    let text = text_file::SETTINGS.open(path).map_err(|source| FileError::Read { path: path.to_owned(), source })?;
     parse(&text).map_err(|(line, message)| FileError::Content { path: path.to_owned(), line, message })
 }
 

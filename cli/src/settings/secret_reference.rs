@@ -6,6 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
 use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::text_file;
 
 /// Reads an environment variable.
 pub(crate) type Variable<'a> = &'a dyn Fn(&str) -> Option<OsString>;
@@ -24,14 +25,8 @@ pub(crate) struct SecretReference<'a> {
 impl SecretReference<'_> {
     /// Reads the secret, which must be a single non-empty line. `None` if neither a file nor a variable is configured.
     pub(crate) fn read(&self, variable: Variable<'_>) -> Result<Option<Secret>> {
-        let Some(bytes) = self.content(variable)? else { return Ok(None) };
-
-        // Trailing line breaks are removed, because editors and `echo` append one.
-        let secret = String::from_utf8(bytes).ok().map(|text| Secret::new(text.trim_end_matches(['\n', '\r'])));
-        if let Some(secret) = secret
-            && !secret.expose().is_empty()
-            && !secret.expose().contains(char::is_control)
-        {
+        let Some(secret) = self.content(variable)? else { return Ok(None) };
+        if !secret.expose().is_empty() && !secret.expose().contains(char::is_control) {
             return Ok(Some(secret));
         }
 
@@ -39,9 +34,8 @@ impl SecretReference<'_> {
         bail!("the {key} of {table} is not one line of text; check the file or variable that contains it")
     }
 
-    /// Returns the raw bytes of the file or environment variable that holds the secret. `None` if neither is
-    /// configured.
-    pub(crate) fn content(&self, variable: Variable<'_>) -> Result<Option<Vec<u8>>> {
+    /// Reads the secret, which may be empty or have several lines. `None` if neither a file nor a variable is configured.
+    pub(crate) fn content(&self, variable: Variable<'_>) -> Result<Option<Secret>> {
         let Self { table, key, .. } = self;
         if self.is_in_configuration {
             bail!(
@@ -53,11 +47,13 @@ impl SecretReference<'_> {
         match (self.file, self.env) {
             (None, None) => Ok(None),
             (Some(_), Some(_)) => bail!("{table} has both `{key}_file` and `{key}_env`; remove one"),
-            (Some(path), None) => std::fs::read(path)
+            (Some(path), None) => text_file::secret_in(path)
                 .map(Some)
                 .with_context(|| format!("cannot read the {key} of {table} from {}", path.display())),
             (None, Some(name)) => match variable(name) {
-                Some(value) => Ok(Some(value.into_encoded_bytes())),
+                Some(value) => text_file::secret(value.as_encoded_bytes())
+                    .map(Some)
+                    .with_context(|| format!("cannot read the {key} of {table} from the environment variable {name}")),
                 None => bail!("{table} reads its {key} from the environment variable {name}, which is not set"),
             },
         }

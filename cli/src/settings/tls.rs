@@ -7,6 +7,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, anyhow, bail};
 use roadstead_base::http_server::ServerCertificate;
 use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::text_file;
 use roadstead_rpc::{Identity, IdentityPem, ProcessRole};
 use rustls::RootCertStore;
 use rustls::client::WebPkiServerVerifier;
@@ -121,7 +122,7 @@ impl ServerTlsFiles {
 }
 
 fn read(flag: &'static str, path: &Path) -> Result<String> {
-    std::fs::read_to_string(path).with_context(|| format!("cannot read {flag} from {}", path.display()))
+    text_file::COMMENTED.open(path).with_context(|| format!("cannot read {flag} from {}", path.display()))
 }
 
 fn check_certificates(flag: &'static str, path: &Path, pem: &str) -> Result<()> {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::text_file;
 use roadstead_upstream::transport::connection_settings::{
     Certificates, ClientIdentity, ConnectionHost, ConnectionSettings, HttpVersion, OriginConnection, PemError,
 };
@@ -148,7 +149,9 @@ fn read_identity(host: &ConnectionHost, certificate: &Path, key: &Path) -> Resul
 }
 
 fn read_file(host: &ConnectionHost, key: &'static str, path: &Path) -> Result<Vec<u8>> {
-    std::fs::read(path)
+    text_file::COMMENTED
+        .open(path)
+        .map(String::into_bytes)
         .with_context(|| format!("cannot read {key} of [[upstream_connection]] `{host}` from {}", path.display()))
 }
 

@@ -6,7 +6,7 @@ use anyhow::{Result, anyhow, bail};
 use roadstead_api::spec::{self, FieldError};
 use roadstead_api::{KNOWN_REGISTRIES, UpstreamDefaults, check_auth};
 use roadstead_cli_common::own_secrets;
-use roadstead_cli_common::upstream_table::{UpstreamTable, parse_password};
+use roadstead_cli_common::upstream_table::{UpstreamTable, valid_password};
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::configuration::upstream::{UpstreamSettings, UpstreamUrl, UpstreamUrlError};
@@ -139,7 +139,7 @@ fn credentials(name: &str, table: &UpstreamTable, variable: Variable<'_>) -> Res
     }
 
     let password = match password.content(variable)? {
-        Some(content) => Some(parse_password(content, format!("the file or variable of upstream `{name}`"))?),
+        Some(content) => Some(valid_password(content, format!("the file or variable of upstream `{name}`"))?),
         None => None,
     };
     let username = table.username.as_ref().filter(|username| !username.is_empty());

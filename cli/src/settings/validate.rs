@@ -17,6 +17,7 @@ use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::upstream::UpstreamSettings;
 use roadstead_proto::limits;
+use roadstead_proto::text_file;
 use roadstead_upstream::transport::connection_settings::{Certificates, Transport};
 use roadstead_upstream::transport::private_addresses::NetworkPolicy;
 
@@ -174,14 +175,15 @@ fn public_url(text: String) -> Result<WebUrl> {
 }
 
 fn read_certificates(path: PathBuf) -> Result<Certificates> {
-    let pem = std::fs::read(&path)
+    let pem = text_file::COMMENTED
+        .open(&path)
         .context(format!("cannot read the certificates of --upstream-ca from {}", path.display()))?;
-    Certificates::from_pem(&pem)
+    Certificates::from_pem(pem.as_bytes())
         .map_err(|source| anyhow!("the certificates of --upstream-ca, {}: {source}", path.display()))
 }
 
 fn admin_token(text: OsString) -> Result<Secret> {
-    let token = text.into_string().ok().map(Secret::new).filter(is_token);
+    let token = text_file::secret(text.as_encoded_bytes()).ok().filter(is_token);
     let Some(token) = token else {
         bail!(
             "{ADMIN_TOKEN_VARIABLE} does not contain a token; set it to {RANDOM_TOKEN}, or unset it to use a generated token"
@@ -193,9 +195,8 @@ fn admin_token(text: OsString) -> Result<Secret> {
 /// Reads the token that `/metrics` requires.
 pub(crate) fn metrics_token(path: Option<&Path>) -> Result<Option<Secret>> {
     let Some(path) = path else { return Ok(None) };
-    let text =
-        std::fs::read_to_string(path).context(format!("cannot read --metrics-token-file from {}", path.display()))?;
-    let token = Secret::new(text.trim());
+    let token =
+        text_file::secret_in(path).context(format!("cannot read --metrics-token-file from {}", path.display()))?;
 
     if is_token(&token) && is_random_token(&token) {
         Ok(Some(token))
@@ -205,7 +206,8 @@ pub(crate) fn metrics_token(path: Option<&Path>) -> Result<Option<Secret>> {
 }
 
 fn secret_key(text: OsString) -> Result<Secret> {
-    match text.to_str().ok_or(SealError::Key).and_then(Keyring::from_hex) {
+    let key = text_file::secret(text.as_encoded_bytes()).map_err(|_| SealError::Key);
+    match key.and_then(|key| Keyring::from_hex(key.expose())) {
         Ok(keyring) => Ok(keyring.to_hex()),
         Err(error) => bail!(
             "{SECRET_KEY_VARIABLE} is invalid: {error}; set it to a valid key, or unset it to use a generated one"

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::io::{self, IsTerminal as _};
 
 use anyhow::bail;
 use roadstead_api::{GroupName, PullersQuery, Webhook, WebhookChange, WebhookName, WebhookSpec, v1};
@@ -17,6 +16,7 @@ use crate::consent::Consent;
 use crate::error::{ClientError, InputError, Result};
 use crate::find;
 use crate::output::{Column, CommandOutput, age_or, cell, joined, optional, time_or, yes_or_no};
+use crate::password;
 use crate::url_flag::{self, OwnAddress};
 
 #[derive(Debug, clap::Args)]
@@ -123,19 +123,13 @@ pub fn check_url_flag(
 }
 
 fn read_address() -> Result<Secret> {
-    let line = if io::stdin().is_terminal() {
-        rpassword::prompt_password("Webhook address: ")
-    } else {
-        io::stdin().lines().next().unwrap_or_else(|| Ok(String::new()))
-    };
-
-    let address = line.map_err(InputError::Stdin)?;
-    if address.trim().is_empty() {
+    let input = password::ask("Webhook address: ").map_err(InputError::Stdin)?;
+    let Some(address) = input.expose().lines().next() else {
         bail!(InputError::Invalid(
             "the webhook's address is a secret, so it is read from standard input; add `< FILE`".to_owned()
         ));
-    }
-    Ok(Secret::new(address))
+    };
+    Ok(Secret::trimmed(address))
 }
 
 /// One sentence for each pattern that selects neither a named team nor a client that has pulled, and is probably a typo.

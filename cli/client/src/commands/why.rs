@@ -1,7 +1,7 @@
 //! `roadstead why`: shows the cause of a failed or slow pull, and the timeline that the server recorded for it.
 
 use std::fmt::Write as _;
-use std::io::{IsTerminal as _, Read as _};
+use std::io::IsTerminal as _;
 
 use anyhow::ensure;
 use roadstead_api::{Cause, CauseCount, FailureGroup, Story, Why, WhyQuery, v1};
@@ -10,6 +10,7 @@ use roadstead_cli_common::arguments::named;
 use roadstead_cli_common::exit::progress;
 use roadstead_cli_common::text_forms::{UNKNOWN, terminal, with_short_digests, wrapped};
 use roadstead_proto::records::story::search_terms::SearchTerms;
+use roadstead_proto::text_file;
 
 use super::client_config::installed::{OUTAGE_REMEDY, is_enforced};
 use crate::error::{InputError, Result};
@@ -28,9 +29,6 @@ Examples:
   docker pull roadstead.example/all/library/alpine:3.20 2>&1 | roadstead why -
   roadstead why 40e5b180600ad678
   roadstead why alpine:3.20";
-
-/// Maximum number of bytes to read from standard input, which may be the whole log of a long CI job.
-const INPUT_MAX: u64 = 64 * 1024 * 1024;
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
@@ -52,12 +50,14 @@ fn search_terms(text: &[String]) -> Result<SearchTerms, InputError> {
         if input.is_terminal() {
             progress(format_args!("Paste the client's output, then press Ctrl-D."));
         }
-        let mut bytes = Vec::new();
-        input.take(INPUT_MAX).read_to_end(&mut bytes).map_err(InputError::Stdin)?;
-        text = String::from_utf8_lossy(&bytes).into_owned();
+        text = text_file::LOG.read(input).map_err(InputError::Stdin)?;
     }
 
     let terms = SearchTerms::of(&text);
+    if terms.is_empty() && text.contains('\0') {
+        let reason = "the input is binary, or UTF-16 without a byte order mark; unpack the log, or save it as UTF-8";
+        return Err(InputError::Invalid(reason.to_owned()));
+    }
     if has_text && terms.is_empty() {
         return Err(InputError::Invalid(
             "the text contains no request ID, image or known client error; pass the image instead, such as \

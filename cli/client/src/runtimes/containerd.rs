@@ -19,6 +19,10 @@ const SETTINGS_FILE: &str = "containerd/config.toml";
 /// The ID of the plugin that serves Kubernetes, and the table with its image settings in containerd 2 and 1.
 const CRI_PLUGIN: &str = "io.containerd.grpc.v1.cri";
 const CRI_TABLES: [&str; 2] = ["io.containerd.cri.v1.images", CRI_PLUGIN];
+/// What containerd reads if `config_path` is empty and there are no `mirrors`. `config dump` does not show this default.
+const DEFAULT_FOLDERS: &str = "/etc/containerd/certs.d:/etc/docker/certs.d";
+/// The version of the configuration format of containerd 2.3.
+const DEFAULT_FOLDERS_SINCE: i64 = 4;
 const DEFAULT_PAUSE_IMAGE: &str = "registry.k8s.io/pause";
 
 /// The image that holds the namespaces of every pod.
@@ -90,10 +94,14 @@ fn support_in(settings: &Table) -> FileSupport {
         return FileSupport::Supported;
     };
 
-    // Since 2.1, containerd takes a list for the name of one folder, unless it is told to pull as it did before.
-    let splits_list = table.get("use_local_image_pull").and_then(Value::as_bool).unwrap_or(true);
+    // Since 2.1, containerd takes a list for the name of one folder, unless it pulls as it did before.
+    let splits_list = pulls_locally(table, registry);
     let folder = format!("/etc/{CERTS_DIR}");
-    let config_path = registry.get("config_path").and_then(Value::as_str).unwrap_or_default();
+    let version = settings.get("version").and_then(Value::as_integer).unwrap_or_default();
+    let config_path = match registry.get("config_path").and_then(Value::as_str).unwrap_or_default() {
+        "" if version >= DEFAULT_FOLDERS_SINCE && !has_entries(registry, "mirrors") => DEFAULT_FOLDERS,
+        path => path,
+    };
     let reads_folder =
         config_path.split(|char| splits_list && char == ':').any(|path| path.trim_end_matches('/') == folder);
 
@@ -120,12 +128,26 @@ fn support_in(settings: &Table) -> FileSupport {
     ))
 }
 
+/// Whether the CRI plugin pulls by itself. It also does so if it has a setting that the transfer service lacks.
+fn pulls_locally(table: &Value, registry: &Value) -> bool {
+    let flag = |key| table.get(key).and_then(Value::as_bool);
+    flag("use_local_image_pull").unwrap_or(true)
+        || flag("discard_unpacked_layers") == Some(true)
+        || flag("image_pull_with_sync_fs") == Some(true)
+        || table.get("max_concurrent_downloads").and_then(Value::as_integer).is_some_and(|number| number != 3)
+        || ["configs", "auths"].into_iter().any(|key| has_entries(registry, key))
+}
+
+fn has_entries(registry: &Value, key: &str) -> bool {
+    registry.get(key).and_then(Value::as_table).is_some_and(|entries| !entries.is_empty())
+}
+
 /// The settings that keep the CRI plugin from loading once `config_path` is set.
 fn older_settings(registry: &Value) -> Vec<&'static str> {
     let entries = |key| registry.get(key).and_then(Value::as_table).into_iter().flat_map(Table::values);
 
     let mut names = Vec::new();
-    if entries("mirrors").next().is_some() {
+    if has_entries(registry, "mirrors") {
         names.push("`registry.mirrors`");
     }
     if entries("configs").any(|host| host.get("tls").is_some()) {
@@ -155,6 +177,10 @@ mod tests {
             (format!("[{VERSION_1}]\n{list}"), true),
             (format!("[{VERSION_2}]\nuse_local_image_pull = true\n{list}"), true),
             (format!("[{VERSION_2}]\nuse_local_image_pull = false\n{list}"), false),
+            (format!("[{VERSION_2}]\nuse_local_image_pull = false\ndiscard_unpacked_layers = true\n{list}"), true),
+            (format!("version = 3\n[{VERSION_2}]\nuse_local_image_pull = true\nregistry.config_path = ''"), false),
+            (format!("version = 4\n[{VERSION_2}]\nuse_local_image_pull = true\nregistry.config_path = ''"), true),
+            (format!("version = 4\n[{VERSION_2}]\nuse_local_image_pull = false\nregistry.config_path = ''"), false),
         ] {
             assert_eq!(support_in(&settings.parse().unwrap()) == FileSupport::Supported, is_supported, "{settings}");
         }

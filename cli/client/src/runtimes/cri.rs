@@ -6,6 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use roadstead_proto::text_file;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Endpoint;
@@ -46,7 +47,7 @@ pub(crate) fn has_kubelet(machine: &Machine) -> bool {
 
 /// The socket that the kubelet would use. It is configured as for `crictl`.
 pub(crate) fn socket(machine: &Machine) -> PathBuf {
-    let of_crictl = std::fs::read_to_string(machine.etc.join("crictl.yaml")).unwrap_or_default();
+    let of_crictl = text_file::COMMENTED.open(machine.etc.join("crictl.yaml")).unwrap_or_default();
     let in_file = of_crictl.lines().find_map(|line| line.strip_prefix("runtime-endpoint:"));
     let configured = machine.cri_endpoint.as_deref().and_then(Path::to_str).or(in_file);
 

@@ -6,10 +6,11 @@ use std::path::Path;
 use std::process::Command;
 
 use roadstead_proto::image::namespace::{HUB, Namespace};
+use roadstead_proto::text_file;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Address, ConfigurationSnippet, FileSupport, HostRoute, Machine, Mode, read_json};
+use super::{Address, ConfigurationSnippet, FileSupport, HostRoute, Machine, Mode, if_exists, parse_json};
 
 /// The folder with the `hosts.toml` files, relative to `/etc`.
 pub(crate) const CERTS_DIR: &str = "docker/certs.d";
@@ -59,7 +60,7 @@ pub(crate) struct InsecureRegistries {
 impl InsecureRegistries {
     /// Combines the `daemon.json` below `etc` with the settings of the running engine.
     pub(crate) fn of(etc: &Path, engine: Option<&DockerEngine>) -> io::Result<Self> {
-        let settings: Value = read_json(&etc.join(SETTINGS_FILE))?.unwrap_or_default();
+        let settings = read_settings(&etc.join(SETTINGS_FILE))?;
         let in_file = settings["insecure-registries"].as_array().into_iter().flatten().filter_map(Value::as_str);
         let mut entries: Vec<&str> =
             in_file.map(|entry| entry.split_once("://").map_or(entry, |(_, host)| host)).collect();
@@ -138,9 +139,15 @@ impl DockerEngine {
     }
 }
 
+/// Reads a `daemon.json`. To Docker, an empty file means the same as a missing one.
+fn read_settings(path: &Path) -> io::Result<Value> {
+    let text = if_exists(path, text_file::SETTINGS.open(path))?.unwrap_or_default();
+    if text.trim().is_empty() { Ok(Value::Null) } else { parse_json(path, &text) }
+}
+
 /// What the `daemon.json` of a machine image says about its support for `hosts.toml`.
 pub(crate) fn file_support_of_image(etc: &Path) -> io::Result<FileSupport> {
-    let settings: Value = read_json(&etc.join(SETTINGS_FILE))?.unwrap_or_default();
+    let settings = read_settings(&etc.join(SETTINGS_FILE))?;
     if settings["userns-remap"].as_str().is_some_and(|user| !user.is_empty()) {
         let reason =
             format!("Docker cannot use hosts.toml together with `userns-remap`. Instead, {USE_MIRROR_OR_PREFIX}");
@@ -185,7 +192,7 @@ pub(super) fn mirror_route(
         Some(home) if engine.is_some_and(DockerEngine::is_desktop) => home.join(".docker/daemon.json"),
         _ => machine.etc.join(SETTINGS_FILE),
     };
-    let settings: Value = read_json(&path)?.unwrap_or_default();
+    let settings = read_settings(&path)?;
 
     let mut mirrors = settings[MIRRORS_SETTING].as_array().into_iter().flatten().filter_map(Value::as_str);
     Ok(mirrors.find_map(|mirror| address.path_in(mirror)).map(|path| HostRoute {

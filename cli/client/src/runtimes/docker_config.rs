@@ -7,6 +7,7 @@ use anyhow::Context as _;
 use roadstead_cli_common::private_file;
 use roadstead_cli_common::private_folder::create_private;
 use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::text_file;
 use serde_json::{Map, Value, json};
 
 use super::hosts_toml::{decode_login, encode_login};
@@ -54,7 +55,7 @@ impl DockerConfig {
     }
 
     fn read(&self) -> Result<Value> {
-        let text = match std::fs::read_to_string(&self.path) {
+        let text = match text_file::SETTINGS.open(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             text => text.with_context(|| self.failure())?,
         };

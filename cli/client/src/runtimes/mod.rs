@@ -24,6 +24,7 @@ use roadstead_proto::configuration::prefix::{BY_NUMBER, FIRST, Prefix};
 use roadstead_proto::configuration::secret::Secret;
 pub(crate) use roadstead_proto::image::namespace::HUB;
 use roadstead_proto::image::namespace::Namespace;
+use roadstead_proto::text_file;
 use rustix::process::geteuid;
 use serde::de::DeserializeOwned;
 use url::Url;
@@ -371,13 +372,17 @@ fn broken(path: &Path, why: &str) -> io::Error {
 
 /// Reads a JSON file; `None` if it does not exist.
 pub(crate) fn read_json(path: &Path) -> io::Result<Option<serde_json::Value>> {
-    let Some(text) = if_exists(path, fs::read_to_string(path))? else { return Ok(None) };
-    serde_json::from_str(&text).map(Some).map_err(|error| broken(path, &format!("invalid JSON: {error}")))
+    let Some(text) = if_exists(path, text_file::COMMENTED.open(path))? else { return Ok(None) };
+    parse_json(path, &text).map(Some)
+}
+
+fn parse_json(path: &Path, text: &str) -> io::Result<serde_json::Value> {
+    serde_json::from_str(text).map_err(|error| broken(path, &format!("invalid JSON: {error}")))
 }
 
 /// Reads a TOML file; `None` if it does not exist.
 fn read_toml<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
-    let Some(text) = if_exists(path, fs::read_to_string(path))? else { return Ok(None) };
+    let Some(text) = if_exists(path, text_file::COMMENTED.open(path))? else { return Ok(None) };
     toml::from_str(&text).map(Some).map_err(|error: toml::de::Error| {
         let line = error.span().map_or(1, |span| text[..span.start].matches('\n').count() + 1);
         broken(path, &format!("invalid TOML: {} at line {line}", error.message()))

@@ -3,11 +3,11 @@
 //! podman reads none of its usual login files once a job names its own, as with `--authfile`. It does still ask the
 //! helpers in `registries.conf`. The helper is a script, so that pulls do not depend on the `roadstead` binary.
 
-use std::fs;
 use std::io;
 use std::path::Path;
 
 use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::text_file;
 use serde_json::{Value, json};
 
 use super::if_exists;
@@ -48,7 +48,7 @@ pub(crate) fn content(host: &str, token: &Secret) -> String {
 
 /// The login for `host` in `file`, if there is one.
 pub(super) fn read(file: &Path, host: &str) -> io::Result<Option<PodmanLogin>> {
-    let text = if_exists(file, fs::read_to_string(file))?.unwrap_or_default();
+    let text = if_exists(file, text_file::SETTINGS.open(file))?.unwrap_or_default();
     let answer: Value = text.lines().nth(2).and_then(|line| line.parse().ok()).unwrap_or_default();
 
     let token = answer["Secret"].as_str().filter(|_| answer["ServerURL"] == host);

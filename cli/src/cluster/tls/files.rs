@@ -1,11 +1,12 @@
 //! Files of the authority and its certificates. They are written once and never overwritten.
 
+use std::io;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use anyhow::{Error, Result, anyhow, bail};
 use roadstead_cli_common::private_file;
 use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::text_file;
 
 use crate::directory::prepare;
 
@@ -71,7 +72,7 @@ impl Files {
     }
 
     pub(crate) fn read_authority(&self) -> Result<(String, Secret)> {
-        let read = |path: PathBuf| match fs::read_to_string(&path) {
+        let read = |path: PathBuf| match text_file::COMMENTED.open(&path) {
             Ok(text) => Ok(text),
             Err(source) if source.kind() == io::ErrorKind::NotFound => {
                 bail!(

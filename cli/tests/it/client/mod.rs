@@ -22,6 +22,7 @@ mod one_group;
 mod resources;
 mod round_trip;
 mod rules;
+mod saved_files;
 mod sign_in;
 mod subcommands;
 mod teams;

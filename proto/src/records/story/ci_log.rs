@@ -2,7 +2,7 @@
 //! ignored.
 
 use super::Cause;
-use super::mentions::{certain_images_in, failed_digests, images_in, request_ids_in};
+use super::mentions::{certain_images_in, failed_digests, images_in, possible_images_in, request_ids_in};
 use super::symptom::{NO_FAILURE, Symptom, has_any, symptoms_in};
 use crate::image::name::Reference;
 use crate::image_reference::ImageReference;
@@ -12,6 +12,8 @@ use crate::image_reference::ImageReference;
 pub(super) const NO_ERROR: &str = "(no error)";
 /// The most entries in each of a [`Log`]'s lists of failures and images. Beyond that, the oldest are dropped.
 const REMEMBERED_MAX: usize = 32;
+/// Only this many bytes at the end of a line are read. Longer lines are dumps of data, or progress bars.
+const LINE_MAX: usize = 64 * 1024;
 
 // The phrases in the following lists are in lower case, because lines are lower-cased before they are compared.
 
@@ -149,8 +151,15 @@ pub(super) fn reduced(text: &str) -> Option<String> {
     }
 }
 
+/// Shortens the long lines of a text, and removes its colours.
+pub(super) fn cleaned(text: &str) -> String {
+    let ends =
+        text.split_inclusive('\n').map(|line| &line[line.ceil_char_boundary(line.len().saturating_sub(LINE_MAX))..]);
+    ends.map(without_colours).collect()
+}
+
 /// Removes the control sequences of terminals (ECMA-48, section 5.4).
-pub(super) fn without_colours(text: &str) -> String {
+fn without_colours(text: &str) -> String {
     let mut parts = text.split("\u{1b}[");
     let first = parts.next();
     let rest = parts.filter_map(|part| Some(part.split_once(|char: char| char.is_ascii_alphabetic())?.1));
@@ -183,12 +192,17 @@ fn is_signature(image: &ImageReference) -> bool {
 
 impl<'a> Line<'a> {
     fn parse(text: &'a str) -> Self {
+        let certain = certain_images_in(text);
+        let has_certain_image = !certain.is_empty();
+        let mut images = if has_certain_image { certain } else { possible_images_in(text) };
+        images.truncate(REMEMBERED_MAX);
+
         Self {
             text,
             lower: text.trim().to_lowercase(),
-            images: images_in(text),
+            images,
             symptoms: symptoms_in(text),
-            has_certain_image: !certain_images_in(text).is_empty(),
+            has_certain_image,
             has_id: request_ids_in(text).next().is_some(),
         }
     }
@@ -386,6 +400,7 @@ impl Log {
         if !names_content && self.is_pulling {
             failure.text = format!("{}\n{}", marks(&self.current), failure.text);
             failure.images.extend_from_slice(&self.current);
+            failure.images.truncate(REMEMBERED_MAX);
         }
 
         if names_content || failure.has_id {

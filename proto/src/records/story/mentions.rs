@@ -79,10 +79,10 @@ pub(super) fn failed_digests(line: &str) -> impl Iterator<Item = &str> {
 /// Finds the images in a line. If no word is certainly an image, returns the words that may be images.
 pub(super) fn images_in(line: &str) -> Vec<ImageReference> {
     let certain = certain_images_in(line);
-    if !certain.is_empty() {
-        return certain;
-    }
+    if certain.is_empty() { possible_images_in(line) } else { certain }
+}
 
+pub(super) fn possible_images_in(line: &str) -> Vec<ImageReference> {
     let is_about_pull = has_any(&line.to_lowercase(), &["pull", "image"]) || !symptoms_in(line).is_empty();
     if !is_about_pull {
         return Vec::new();
@@ -173,6 +173,8 @@ fn certain_image(words: &[Word<'_>]) -> Option<ImageReference> {
         (_, "manifest") | ("image" | "manifest" | "metadata", "for") | ("to", "solve") if text.contains([':', '/']) => {
             parse(text)
         }
+        // Most words of a long log end here, and parsing them would take most of the time.
+        _ if !text.contains('/') => None,
         _ => parse(text).filter(|image| {
             let has_all_parts = image.namespace.is_some() && image.reference.is_some();
             text.contains(BY_NUMBER) || (has_all_parts && !image.repository.has_one_segment())

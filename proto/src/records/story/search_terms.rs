@@ -54,7 +54,7 @@ fn last_distinct<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
 impl SearchTerms {
     /// Extracts the terms from a client's output, a pull command, an image, a digest or a request id.
     pub fn of(text: &str) -> Self {
-        let text = ci_log::without_colours(text);
+        let text = ci_log::cleaned(text);
         let text = text.trim();
         let word = if text.contains(char::is_whitespace) { None } else { Some(text) };
         let in_command = if text.contains('\n') { None } else { Some(without_command(text)) };

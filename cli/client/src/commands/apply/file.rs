@@ -1,6 +1,6 @@
 //! Parses the TOML file of `roadstead apply`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::ffi::OsString;
 use std::path::Path;
 
@@ -15,7 +15,9 @@ use roadstead_cli_common::text_forms::toml_error;
 use roadstead_cli_common::upstream_table::UpstreamTable;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::upstream::UpstreamUrl;
-use serde::Deserialize;
+use roadstead_proto::text_file;
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer};
 
 use super::tables::default_group;
 use super::tables::sign_in::{GitLabTable, Provider, ProviderTable};
@@ -44,11 +46,22 @@ struct File {
 #[serde(deny_unknown_fields)]
 pub(super) struct Group {
     pub(super) path: String,
-    #[serde(default, deserialize_with = "without_unknown_keys")]
+    #[serde(default, deserialize_with = "rules_with_dates")]
     pub(super) rules: Option<Vec<Rule>>,
     pub(super) teams: Option<BTreeMap<String, Vec<String>>>,
     #[serde(default, deserialize_with = "without_unknown_keys")]
     pub(super) cleanup_policy: Option<CleanupPolicySpec>,
+}
+
+/// Deserializes rules, whose `from` and `until` may be dates of TOML instead of strings.
+fn rules_with_dates<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<Rule>>, D::Error> {
+    let mut rules = Vec::<toml::Table>::deserialize(deserializer)?;
+    for (_, value) in rules.iter_mut().flat_map(toml::Table::iter_mut) {
+        if let Some(date) = value.as_datetime() {
+            *value = date.to_string().into();
+        }
+    }
+    without_unknown_keys(toml::Value::from(rules)).map_err(|error| D::Error::custom(error.message()))
 }
 
 /// One `[[registry]]` table. It repeats the fields of [`RegistrySpec`] instead of using `#[serde(flatten)]`, with which
@@ -179,8 +192,7 @@ pub(super) enum Password {
 }
 
 pub(crate) fn read(path: &Path, variable: &impl Fn(&str) -> Option<OsString>) -> Result<DesiredState, InputError> {
-    let text =
-        if path == Path::new("-") { std::io::read_to_string(std::io::stdin()) } else { std::fs::read_to_string(path) };
+    let text = text_file::DOCUMENT.open_argument(path);
     let text = text.map_err(|source| InputError::Read { path: path.to_owned(), source })?;
     parse(&text, variable).map_err(|reason| InputError::Invalid(format!("{}: {reason}", path.display())))
 }
@@ -238,8 +250,9 @@ fn parse_registry(table: RegistryTable) -> Result<Registry, String> {
         UpstreamEntry::OfGroup(upstream) => upstream,
     };
     let upstreams = upstreams.map(|entries| entries.into_iter().map(named).collect::<Vec<_>>());
-    for (at, upstream) in upstreams.iter().flatten().enumerate() {
-        if upstreams.iter().flatten().take(at).any(|other| other == upstream) {
+    let mut listed = HashSet::new();
+    for upstream in upstreams.iter().flatten() {
+        if !listed.insert((&upstream.group, &upstream.name)) {
             return Err(format!("registry `{}` lists upstream `{}` twice", shown(&name), shown(&upstream.name)));
         }
     }
@@ -268,6 +281,7 @@ fn parse_upstream(table: UpstreamTable, variable: &impl Fn(&str) -> Option<OsStr
     let password = match flags.read(variable) {
         Ok(password) => password.map_or(Password::Unnamed, Password::Known),
         Err(error @ (PasswordError::Invalid(_) | PasswordError::Own(_))) => return Err(format!("{object}: {error}")),
+        Err(error) if error.is_about_content() => return Err(format!("{object}: {:#}", anyhow::Error::new(error))),
         Err(error) => Password::Missing(error.to_string()),
     };
     if table.username.as_ref().is_none_or(String::is_empty) && password != Password::Unnamed {

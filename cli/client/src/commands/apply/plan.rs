@@ -5,6 +5,8 @@
 //!
 //! Any step can fail, and the steps before it stay in force. So no step may publish an account that is private at the end.
 
+use std::collections::{HashMap, HashSet};
+
 use anyhow::{Result, anyhow, bail};
 use roadstead_api::{AuthMethod, FullRegistryFields, FullUpstream, RegistryFields};
 use roadstead_cli_common::text_forms::shown;
@@ -21,7 +23,8 @@ use crate::error::ClientError;
 use crate::find::Named as _;
 
 pub fn plan(desired: &DesiredState, actual: &ServerState, permission: Permission) -> Result<Plan> {
-    let planner = Planner { desired, actual, permission };
+    let names = desired.upstreams.iter().map(|upstream| (actual.normalized(&upstream.group), upstream.name.clone()));
+    let planner = Planner { desired, actual, permission, declared_upstreams: names.zip(0..).collect() };
     planner.check_groups()?;
     planner.check_names()?;
 
@@ -32,7 +35,7 @@ pub fn plan(desired: &DesiredState, actual: &ServerState, permission: Permission
     steps.extend(desired.rules.iter().filter_map(|group| rules::step(group, actual, permission.prune)));
     steps.extend(planner.upstream_update_steps()?);
 
-    let mut created = Vec::new();
+    let mut created = HashSet::new();
     let mut later = Vec::new();
     for index in 0..desired.registries.len() {
         steps.extend(planner.upstream_list_steps(index, &mut created, &mut later)?);
@@ -65,6 +68,8 @@ struct Planner<'a> {
     desired: &'a DesiredState,
     actual: &'a ServerState,
     permission: Permission,
+    /// The index of each upstream in the file, by its group's path and its name.
+    declared_upstreams: HashMap<(String, String), usize>,
 }
 
 impl Planner<'_> {
@@ -115,8 +120,7 @@ impl Planner<'_> {
 
     fn current_upstream(&self, group: &str, name: &str) -> Result<Option<&FullUpstream>> {
         let Some(number) = self.actual.group(group) else { return Ok(None) };
-        let mut found =
-            self.actual.upstreams.iter().filter(|upstream| upstream.group() == number && upstream.name() == name);
+        let mut found = self.actual.upstreams_named(number, name);
         let first = found.next();
         match (first, found.next()) {
             (Some(first), Some(second)) => {
@@ -128,11 +132,7 @@ impl Planner<'_> {
     }
 
     fn new_upstream(&self, group: &str, name: &str) -> Option<usize> {
-        let group = self.actual.normalized(group);
-        self.desired
-            .upstreams
-            .iter()
-            .position(|upstream| self.actual.normalized(&upstream.group) == group && upstream.name == name)
+        self.declared_upstreams.get(&(self.actual.normalized(group), name.to_owned())).copied()
     }
 
     /// Creates the missing groups that have a `[[group]]` table.
@@ -148,13 +148,11 @@ impl Planner<'_> {
     /// Creates missing registries and updates existing ones, but opens none of those to anonymous pulls yet.
     fn registry_steps(&self) -> Vec<Step> {
         let mut steps = Vec::new();
+        let mut created_groups: HashSet<&String> = self.desired.rules.iter().map(|group| &group.path).collect();
         for (index, desired) in self.desired.registries.iter().enumerate() {
             let object = self.actual.object("registry", &desired.group, &desired.name);
             let Some(current) = self.actual.current_registry(&desired.group, &desired.name) else {
-                let earlier = &self.desired.registries[..index];
-                let is_new_group = self.actual.group(&desired.group).is_none()
-                    && self.desired.rules.iter().all(|group| group.path != desired.group)
-                    && earlier.iter().all(|other| other.group != desired.group);
+                let is_new_group = self.actual.group(&desired.group).is_none() && created_groups.insert(&desired.group);
 
                 let mut lines = Vec::new();
                 if is_new_group {
@@ -344,7 +342,12 @@ impl Planner<'_> {
     /// A new upstream is created by the steps for a registry of its own group. If this registry lists a new upstream of
     /// another group, that upstream may therefore not exist yet. The step that adds it is then appended to `later`
     /// instead of being returned. This registry's removals and moves go to `later` too.
-    fn upstream_list_steps(&self, index: usize, created: &mut Vec<usize>, later: &mut Vec<Step>) -> Result<Vec<Step>> {
+    fn upstream_list_steps(
+        &self,
+        index: usize,
+        created: &mut HashSet<usize>,
+        later: &mut Vec<Step>,
+    ) -> Result<Vec<Step>> {
         let registry = &self.desired.registries[index];
         let Some(names) = &registry.upstreams else { return Ok(Vec::new()) };
         let object = self.actual.object("registry", &registry.group, &registry.name);
@@ -395,7 +398,7 @@ impl Planner<'_> {
             let line = format!("+ {object}: upstream {}", shown(name));
             let step = match upstream {
                 ObjectRef::New(index) if !is_late(upstream) && !created.contains(index) => {
-                    created.push(*index);
+                    created.insert(*index);
                     self.create_upstream_step(*index, target, line)?
                 }
                 _ => self.link_step(registry, target, *upstream, line)?,
@@ -437,9 +440,8 @@ impl Planner<'_> {
         let fields = desired.all_fields().with_defaults(role);
         let auth = fields.auth.auth.unwrap_or_default();
 
-        self.actual.upstreams.iter().find(|other| {
-            (other.group(), &other.common.url) == (group, &desired.url)
-                && other.common.username.is_none()
+        self.actual.upstreams_at(group, &desired.url).find(|other| {
+            other.common.username.is_none()
                 && other.owns == fields.owns.as_deref().unwrap_or_default()
                 && [other.auth, auth] == [AuthMethod::default(); 2]
                 && self.new_upstream(&desired.group, other.name()).is_none()

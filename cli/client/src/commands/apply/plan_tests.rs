@@ -470,3 +470,23 @@ fn the_teams_of_a_group_become_those_of_the_file() {
     assert_eq!(serde_json::json!(change.teams), serde_json::json!({ "new": ["c"], "old": [], "same": ["b"] }));
     assert_eq!(plan.lines().count(), 2, "{plan}");
 }
+
+/// This would take minutes if each object were compared with every other.
+#[test]
+fn ten_thousand_registries_are_planned() {
+    let tables = |id: u64| {
+        format!(
+            "[[upstream]]\nname = 'u{id}'\nurl = 'https://u{id}.example'\n[[registry]]\nname = 'r{id}'\nupstreams = ['u{id}']\n"
+        )
+    };
+    let text: String = (1..=10_000).map(tables).collect();
+    let first_half = ServerState {
+        upstreams: (1..=5000).map(|id| upstream(id, &format!("u{id}"))).collect(),
+        registries: (1..=5000).map(|id| registry(id, 1, &format!("r{id}"), &[(id, id)])).collect(),
+        ..actual()
+    };
+
+    let plan = planned(&text, &first_half, Permission { prune: true, ..Permission::default() });
+
+    assert_eq!((plan.0.len(), plan.deletions()), (10_000, 0));
+}

@@ -1,5 +1,7 @@
 //! Plans the deletions of `roadstead apply --prune`.
 
+use std::collections::HashSet;
+
 use roadstead_api::{FullUpstream, RegistryUpstream};
 use roadstead_cli_common::text_forms::shown;
 
@@ -11,43 +13,17 @@ use crate::find::Named as _;
 /// Plans the deletion of the registries and upstreams that the file does not declare. Only groups that the file
 /// mentions are affected.
 pub(super) fn prune(desired: &DesiredState, actual: &ServerState) -> Vec<Step> {
-    let named = |group: u64| desired.groups().any(|other| actual.group(other) == Some(group));
+    let groups: HashSet<u64> = desired.groups().filter_map(|group| actual.group(group)).collect();
+    let named = |group: u64| groups.contains(&group);
+    let kept = kept_upstreams(desired, actual, &groups);
+    let is_declared = |upstream: &FullUpstream| kept.contains(&upstream.id());
 
-    // `--prune` keeps an upstream that one of the file's registries uses, even if the file has no `[[upstream]]` table
-    // for it: another file may declare it. If a registry's table has no `upstreams` key, the registry's current
-    // upstreams on the server count as used.
-    let is_declared = |upstream: &FullUpstream| {
-        let is_same =
-            |group: &str, name: &str| name == upstream.name() && actual.group(group) == Some(upstream.group());
-        let listed = desired
-            .registries
-            .iter()
-            .any(|registry| registry.upstreams.iter().flatten().any(|entry| is_same(&entry.group, &entry.name)));
-        let mut left_as_they_are = desired.registries.iter().filter(|registry| registry.upstreams.is_none());
-        let kept = left_as_they_are.any(|registry| {
-            let current = actual.current_registry(&registry.group, &registry.name);
-            current.is_some_and(|current| current.link_to(upstream.id()).is_some())
-        });
-
-        // `--prune` also keeps an upstream that is shared with a group outside this file. That group's registry would
-        // otherwise lose the upstream, and the group has no way to prevent this, because only the owner can declare an
-        // upstream.
-        let is_used_elsewhere = upstream.registry_upstreams.iter().any(|position| {
-            let registry = actual.registries.iter().find(|registry| registry.id() == position.registry_id);
-            registry.is_none_or(|registry| !named(registry.group()))
-        });
-
-        listed || kept || is_used_elsewhere || desired.upstreams.iter().any(|table| is_same(&table.group, &table.name))
-    };
+    let declared = desired.registries.iter().filter_map(|table| actual.current_registry(&table.group, &table.name));
+    let declared: HashSet<u64> = declared.map(|registry| registry.id()).collect();
+    let surplus =
+        actual.registries.iter().filter(|registry| named(registry.group()) && !declared.contains(&registry.id()));
 
     let mut steps = Vec::new();
-    let surplus = actual.registries.iter().filter(|registry| {
-        let declared = desired
-            .registries
-            .iter()
-            .any(|table| table.name == registry.name() && actual.group(&table.group) == Some(registry.group()));
-        named(registry.group()) && !declared
-    });
     for registry in surplus {
         let object = actual.object("registry", &registry.group().to_string(), registry.name());
         // Deleting a registry also deletes the upstreams that no other registry uses. The upstreams to keep are
@@ -69,6 +45,37 @@ pub(super) fn prune(desired: &DesiredState, actual: &ServerState) -> Vec<Step> {
         }
     }
     steps
+}
+
+/// The IDs of the upstreams that are not pruned. `groups` are those that the file mentions.
+fn kept_upstreams(desired: &DesiredState, actual: &ServerState, groups: &HashSet<u64>) -> HashSet<u64> {
+    // An upstream that one of the file's registries uses is kept even if the file has no `[[upstream]]` table for it:
+    // another file may declare it.
+    let tables = desired.upstreams.iter().map(|table| (&table.group, &table.name));
+    let listed = desired.registries.iter().flat_map(|registry| registry.upstreams.iter().flatten());
+    let mut kept = HashSet::new();
+    for (group, name) in tables.chain(listed.map(|entry| (&entry.group, &entry.name))) {
+        if let Some(group) = actual.group(group) {
+            kept.extend(actual.upstreams_named(group, name).map(|upstream| upstream.id()));
+        }
+    }
+
+    // If a registry's table has no `upstreams` key, the registry's current upstreams on the server count as used.
+    let unchanged = desired.registries.iter().filter(|table| table.upstreams.is_none());
+    for registry in unchanged.filter_map(|table| actual.current_registry(&table.group, &table.name)) {
+        kept.extend(registry.registry_upstreams.iter().map(|link| link.upstream_id));
+    }
+
+    // An upstream that is shared with a group outside this file is kept too. That group's registry would otherwise lose
+    // the upstream, and the group has no way to prevent this, because only the owner can declare an upstream.
+    let own = actual.registries.iter().filter(|registry| groups.contains(&registry.group()));
+    let own: HashSet<u64> = own.map(|registry| registry.id()).collect();
+    for upstream in &actual.upstreams {
+        if upstream.registry_upstreams.iter().any(|position| !own.contains(&position.registry_id)) {
+            kept.insert(upstream.id());
+        }
+    }
+    kept
 }
 
 /// The step that removes an upstream from the registry that the plan calls `object`.

@@ -1,6 +1,7 @@
 //! The objects that currently exist on the server, which `roadstead apply` compares with its file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::OnceLock;
 
 use roadstead_api::{
     CleanupPolicySpec, FullRegistry, FullUpstream, GitLabSpec, Group, GroupName, IdentityProvider, Role, Rule,
@@ -33,6 +34,39 @@ pub(crate) struct ServerState {
     pub(super) webhooks: Option<BTreeMap<u64, Vec<Webhook>>>,
     /// `None` unless the token is an admin's.
     pub(super) sign_in: Option<SignIn>,
+    /// Built by the first lookup.
+    pub(super) index: OnceLock<Index>,
+}
+
+/// Positions in the lists of a [`ServerState`]. A plan looks up every object, and there may be tens of thousands.
+#[derive(Debug, Default)]
+pub(super) struct Index {
+    groups_by_path: HashMap<String, usize>,
+    groups_by_id: HashMap<u64, usize>,
+    registries_by_name: HashMap<(u64, String), usize>,
+    upstreams_by_id: HashMap<u64, usize>,
+    upstreams_by_name: HashMap<(u64, String), Vec<usize>>,
+    upstreams_by_url: HashMap<(u64, String), Vec<usize>>,
+}
+
+impl Index {
+    fn of(state: &ServerState) -> Self {
+        let mut index = Self::default();
+        for (position, group) in state.groups.iter().enumerate() {
+            index.groups_by_path.insert(group.path.clone(), position);
+            index.groups_by_id.insert(group.id, position);
+        }
+        for (position, registry) in state.registries.iter().enumerate() {
+            index.registries_by_name.insert((registry.group(), registry.name().to_owned()), position);
+        }
+        for (position, upstream) in state.upstreams.iter().enumerate() {
+            let group = upstream.group();
+            index.upstreams_by_id.insert(upstream.id(), position);
+            index.upstreams_by_name.entry((group, upstream.name().to_owned())).or_default().push(position);
+            index.upstreams_by_url.entry((group, upstream.common.url.clone())).or_default().push(position);
+        }
+        index
+    }
 }
 
 /// The rules that admit the tokens of CI systems and identity providers.
@@ -111,7 +145,12 @@ impl ServerState {
             groups: groups.into_value(),
             registries: registries.into_value(),
             upstreams: upstreams.into_value(),
+            index: OnceLock::new(),
         })
+    }
+
+    fn index(&self) -> &Index {
+        self.index.get_or_init(|| Index::of(self))
     }
 
     /// Returns the ID of a group, given as an ID or as a path such as `team-a`. `None` if no group has that path yet.
@@ -120,7 +159,7 @@ impl ServerState {
         if let Ok(number) = name.parse() {
             return Some(number);
         }
-        self.groups.iter().find(|group| group.path == name).map(|group| group.id)
+        self.index().groups_by_path.get(name).map(|position| self.groups[*position].id)
     }
 
     /// Returns the path of a group that is given by ID or path, so that both forms can be compared.
@@ -142,17 +181,27 @@ impl ServerState {
     }
 
     pub(super) fn current_registry(&self, group: &str, name: &str) -> Option<&FullRegistry> {
-        let group = self.group(group)?;
-        self.registries.iter().find(|registry| registry.group() == group && registry.name() == name)
+        let position = self.index().registries_by_name.get(&(self.group(group)?, name.to_owned()))?;
+        Some(&self.registries[*position])
     }
 
     pub(super) fn upstream(&self, id: u64) -> Option<&FullUpstream> {
-        self.upstreams.iter().find(|upstream| upstream.id() == id)
+        self.index().upstreams_by_id.get(&id).map(|position| &self.upstreams[*position])
+    }
+
+    pub(super) fn upstreams_named(&self, group: u64, name: &str) -> impl Iterator<Item = &FullUpstream> + use<'_> {
+        let positions = self.index().upstreams_by_name.get(&(group, name.to_owned()));
+        positions.into_iter().flatten().map(|position| &self.upstreams[*position])
+    }
+
+    pub(super) fn upstreams_at(&self, group: u64, url: &str) -> impl Iterator<Item = &FullUpstream> + use<'_> {
+        let positions = self.index().upstreams_by_url.get(&(group, url.to_owned()));
+        positions.into_iter().flatten().map(|position| &self.upstreams[*position])
     }
 
     pub(super) fn path(&self, group: u64) -> String {
-        let found = self.groups.iter().find(|other| other.id == group);
-        found.map_or_else(|| group.to_string(), |group| group.path.clone())
+        let position = self.index().groups_by_id.get(&group);
+        position.map_or_else(|| group.to_string(), |position| self.groups[*position].path.clone())
     }
 
     /// The rules of a group; none if it does not exist yet.

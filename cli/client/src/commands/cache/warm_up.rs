@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use roadstead_api::{ScheduledWarmUp, WarmUpRun, WarmUpSpec, v1};
+use roadstead_api::{Platform, ScheduledWarmUp, WarmUpFields, WarmUpRun, WarmUpSpec, v1};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_cli_common::exit::progress;
 use roadstead_cli_common::text_forms::DurationText;
 use roadstead_proto::text::counted;
 use serde_json::json;
 
-use crate::commands::image::warm::{FoundImages, Target};
+use crate::commands::image::warm::{FoundImages, Target, image_count};
 use crate::error::Result;
 use crate::find;
 use crate::output::{CommandOutput, cell, time};
@@ -68,8 +68,9 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
 
 async fn update(api: &Api, schedule: Schedule, say: impl Fn(CommandOutput)) -> Result<()> {
     let Schedule { images, every, pulled, target } = schedule;
-    let FoundImages { registry, fields, unreadable, .. } = target.find(api, &images).await?;
-    let number = fields.images.len() + unreadable.len();
+    let FoundImages { registry, requests, platforms, unreadable, .. } = target.find(api, &images).await?;
+    let number = image_count(&requests) + unreadable.len();
+    let fields = with_common_platforms(requests, platforms);
     for (name, reason) in &unreadable {
         progress(format_args!("{} is skipped: {}", cell(name), cell(reason)));
     }
@@ -84,6 +85,27 @@ async fn update(api: &Api, schedule: Schedule, say: impl Fn(CommandOutput)) -> R
 
     ensure!(unreadable.is_empty(), "{} of {number} images could not be scheduled", unreadable.len());
     Ok(())
+}
+
+/// Joins the requests, because a schedule has one list of platforms. If they differ, those of the `flags` apply.
+fn with_common_platforms(mut requests: Vec<WarmUpFields>, flags: Option<Vec<String>>) -> WarmUpFields {
+    if requests.len() == 1 {
+        return requests.remove(0);
+    }
+
+    let scheduled = flags.clone().unwrap_or_else(|| vec![Platform::default().to_string()]);
+    for WarmUpFields { images, platforms } in &requests {
+        for platform in platforms.iter().flatten().filter(|platform| !scheduled.contains(platform)) {
+            for image in images {
+                progress(format_args!(
+                    "the platform {platform} of {} is skipped: a schedule has the same platforms for all images; list \
+                     them with --platform",
+                    cell(image)
+                ));
+            }
+        }
+    }
+    WarmUpFields { images: requests.into_iter().flat_map(|request| request.images).collect(), platforms: flags }
 }
 
 /// Parses the interval of `--every`. The server stores whole hours, and checks the allowed range itself.

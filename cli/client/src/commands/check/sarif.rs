@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 
 use roadstead_proto::records::checks::{FINDING_MAX, Finding, Severity};
+use roadstead_proto::text_file;
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -14,6 +15,8 @@ use serde_json::Value;
 pub(super) enum SarifError {
     #[error(transparent)]
     Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Text(#[from] std::io::Error),
     #[error("a result has no rule ID")]
     UnnamedResult,
     #[error("the report says that the scan failed")]
@@ -81,7 +84,7 @@ struct RunResult {
 /// Lists the findings of a report. A finding may occur more than once.
 pub(super) fn findings(sarif: &[u8]) -> Result<Vec<Finding>, SarifError> {
     let mut findings = Vec::new();
-    for run in serde_json::from_slice::<Log>(sarif)?.runs {
+    for run in serde_json::from_str::<Log>(&text_file::DOCUMENT.read(sarif)?)?.runs {
         if run.invocations.iter().flatten().any(|invocation| invocation.execution_successful == Some(false)) {
             return Err(SarifError::FailedScan);
         }

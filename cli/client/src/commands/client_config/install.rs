@@ -14,6 +14,7 @@ use roadstead_cli_common::saved_logins::host_of;
 use roadstead_cli_common::text_forms::{shown, terminal, wrapped};
 use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::text::list;
+use roadstead_proto::text_file;
 use rustix::process::geteuid;
 use serde_json::json;
 use url::Url;
@@ -460,7 +461,7 @@ fn read_certificates(path: &Path) -> Result<String> {
     const END: &str = "-----END CERTIFICATE-----";
 
     let pem =
-        std::fs::read_to_string(path).map_err(|source| InputError::Authorities { path: path.to_owned(), source })?;
+        text_file::COMMENTED.open(path).map_err(|source| InputError::Authorities { path: path.to_owned(), source })?;
     let bodies = pem.split(BEGIN).skip(1).filter_map(|block| block.split_once(END));
     Ok(bodies.map(|(body, _)| format!("{BEGIN}{body}{END}\n")).collect())
 }

@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
+use roadstead_proto::text_file;
 use serde::Serialize;
 
 use crate::error::Result;
@@ -101,8 +102,12 @@ impl Existing {
             return Ok(Self::Foreign);
         }
 
-        let Some(bytes) = if_exists(path, fs::read(path))? else { return Ok(Self::Nothing) };
-        let content = String::from_utf8_lossy(&bytes).into_owned();
+        let content = match if_exists(path, text_file::COMMENTED.open(path)) {
+            Ok(Some(content)) => content,
+            Ok(None) => return Ok(Self::Nothing),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => return Ok(Self::Foreign),
+            Err(error) => return Err(error),
+        };
         if !content.lines().take(2).any(|line| line.contains(MARKER)) {
             return Ok(Self::Foreign);
         }

@@ -4,12 +4,13 @@
 //! in another mode while the server is down, and `doctor` can find the server. All users can read it. The token is
 //! therefore in a second file, which only its owner can read.
 
+use std::io;
 use std::path::Path;
-use std::{fs, io};
 
 use anyhow::Context as _;
 use roadstead_cli_common::connection::{Connection, TokenSource};
 use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::text_file;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use url::Url;
@@ -73,7 +74,7 @@ impl Setup {
 
         if setup.options.has_token {
             let path = folder.join(TOKEN_FILE);
-            let text = if_exists(&path, fs::read_to_string(&path))?.unwrap_or_default();
+            let text = if_exists(&path, text_file::SETTINGS.open(&path))?.unwrap_or_default();
             let token = text.lines().nth(1).ok_or_else(|| damaged(folder, &format!("{TOKEN_FILE} is missing")))?;
             setup.options.token = Some(token.to_owned());
         }

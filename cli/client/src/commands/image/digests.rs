@@ -2,7 +2,7 @@
 //!
 //! A recall of the wrong digest would look like a success, so an argument with more than one meaning is an error.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context as _, bail, ensure};
 use roadstead_api::{DecisionKind, Explanation, GroupName, PullersQuery, PullersSubject, v1};
@@ -11,8 +11,8 @@ use roadstead_cli_common::exit::progress;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{split_host, split_tag};
 use roadstead_proto::image_reference::ImageReference;
+use roadstead_proto::text_file;
 
-use super::discovery::text_file;
 use super::tag::{self, FoundTag};
 use crate::error::{InputError, Result};
 use crate::find::{self, Named as _};
@@ -114,9 +114,9 @@ impl DigestArguments {
     pub(super) async fn resolve(self, api: &Api, undone: Option<Decisions>) -> Result<ResolvedDigests> {
         let Self { images: mut texts, file, group, registry, all_groups } = self;
         if let Some(path) = file {
-            let text = if path == Path::new("-") { text_file::read(std::io::stdin()) } else { text_file::open(&path) };
+            let text = text_file::IMAGE_SOURCE.open_argument(&path);
             let text = text.map_err(|source| InputError::Read { path, source })?;
-            let lines = text.trim_start_matches('\u{feff}').lines().filter_map(|line| line.split('#').next());
+            let lines = text.lines().filter_map(|line| line.split('#').next());
             texts.extend(lines.flat_map(str::split_whitespace).map(str::to_owned));
         }
         let arguments: Vec<_> = texts.iter().map(|text| Argument::parse(text)).collect::<Result<_, _>>()?;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::io::{self, Read as _};
+use std::io;
 use std::process::ExitCode;
 use std::sync::mpsc;
 use std::thread;
@@ -16,6 +16,8 @@ use roadstead_cli_common::connection::{Connection, ServerAccessError, is_loopbac
 use roadstead_cli_common::exit::{print, progress, sentence};
 use roadstead_cli_common::saved_logins::{Login, Logins, SavedToken};
 use roadstead_cli_common::text_forms::shown;
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::text_file;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use url::Url;
@@ -31,9 +33,6 @@ These clients run this program as docker-credential-roadstead. `roadstead login`
 
 /// The user name that is returned with a short-lived pull password. The server accepts any user name.
 const USERNAME: &str = "login-token";
-/// Maximum number of bytes to read from standard input. Every token is shorter, and so is every request that docker
-/// sends to a credential helper.
-const INPUT_MAX: u64 = 64 * 1024;
 /// The exact text by which a helper reports that it has no credentials. Clients then continue anonymously, but stop
 /// after any other error.
 const NOT_FOUND: &str = "credentials not found in native keychain";
@@ -109,7 +108,7 @@ fn without_credentials<T: Default>(error: HelperError) -> T {
 /// Answers the helper's `get` action: returns the credentials, as JSON, for the server named on standard input. `None`
 /// if the user is not signed in to that server.
 fn get(logins: Logins) -> Result<Option<String>, HelperError> {
-    let server_url = input()?.trim().to_owned();
+    let server_url = input()?.expose().to_owned();
     let host = host_in(&server_url).to_owned();
     let timeout = HelperError::Timeout(shown(&host));
 
@@ -144,7 +143,7 @@ fn list(logins: &Logins) -> Result<BTreeMap<String, &'static str>, HelperError> 
 }
 
 fn store(logins: &Logins) -> Result<(), HelperError> {
-    let Credentials { server_url, username, secret } = serde_json::from_str(&input()?)?;
+    let Credentials { server_url, username, secret } = serde_json::from_str(input()?.expose())?;
     // `docker login` without a password asks this helper for one, gets a short-lived password, and then asks the helper
     // to store it. That password is ignored, so that it does not replace the saved long-lived token.
     if username == USERNAME {
@@ -158,8 +157,8 @@ fn store(logins: &Logins) -> Result<(), HelperError> {
 }
 
 fn erase(logins: &Logins) -> Result<(), HelperError> {
-    let server = input()?;
-    let host = host_in(server.trim());
+    let server = input()?.expose().to_owned();
+    let host = host_in(&server);
     match logins.get(host) {
         Ok(None) => Ok(()),
         Ok(Some(login)) => Ok(logins.save(host, &Login { token: None, ..login })?),
@@ -169,10 +168,9 @@ fn erase(logins: &Logins) -> Result<(), HelperError> {
     }
 }
 
-pub(super) fn input() -> io::Result<String> {
-    let mut input = String::new();
-    io::stdin().take(INPUT_MAX).read_to_string(&mut input)?;
-    Ok(input)
+/// The request of the client, which may contain a token.
+fn input() -> io::Result<Secret> {
+    text_file::secret(io::stdin())
 }
 
 /// Extracts the host and port from a server address, which docker and podman pass with or without a scheme and a path.

@@ -5,7 +5,7 @@ pub mod credential_helper;
 pub(crate) mod ui;
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal as _};
+use std::io;
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 
@@ -23,6 +23,7 @@ use url::Url;
 use self::credential_helper::PROGRAM;
 use crate::error::Result;
 use crate::output::{CommandOutput, cell};
+use crate::password;
 use crate::runtimes::docker_config::DockerConfig;
 
 pub(crate) const LONG_ABOUT: &str = "\
@@ -112,12 +113,7 @@ pub async fn run(access: &ServerAccess, variable: &impl Fn(&str) -> Option<OsStr
 }
 
 fn read_input(host: &str) -> io::Result<String> {
-    let text = if io::stdin().is_terminal() {
-        rpassword::prompt_password(format!("Token for {host}: "))?
-    } else {
-        credential_helper::input()?
-    };
-    Ok(text.trim().to_owned())
+    Ok(password::ask(&format!("Token for {host}: "))?.expose().to_owned())
 }
 
 /// Runs `roadstead logout`: removes the saved token and the entry in docker's configuration.

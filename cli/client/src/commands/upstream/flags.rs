@@ -13,6 +13,7 @@ use roadstead_cli_common::upstream_table::whole_seconds;
 use roadstead_proto::configuration::counterpart::CounterpartException;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::text::abbreviated;
+use roadstead_proto::text_file;
 use serde_json::{Map, Value};
 
 use crate::error::InputError;
@@ -126,7 +127,7 @@ fn read_authorities(path: String) -> Result<String, InputError> {
     if path.is_empty() {
         return Ok(String::new());
     }
-    std::fs::read_to_string(&path).map_err(|source| InputError::Authorities { path: path.into(), source })
+    text_file::COMMENTED.open(&path).map_err(|source| InputError::Authorities { path: path.into(), source })
 }
 
 /// Reads the file of `--counterparts`. Each line names the hardened replacement of an image, as in `IMAGE =
@@ -137,7 +138,7 @@ fn read_counterparts(path: String) -> Result<Vec<String>, InputError> {
     }
 
     let invalid = |reason: String| InputError::Invalid(format!("cannot use the counterparts in {path}: {reason}"));
-    let text = std::fs::read_to_string(&path).map_err(|error| invalid(error.to_string()))?;
+    let text = text_file::COMMENTED.open(&path).map_err(|error| invalid(error.to_string()))?;
     let lines = text.lines().map(|line| line.split_once('#').map_or(line, |(before, _)| before).trim());
     let parse = |(number, line): (usize, &str)| match line.parse::<CounterpartException>() {
         Ok(exception) => Ok(exception.to_string()),

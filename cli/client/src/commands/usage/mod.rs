@@ -75,9 +75,9 @@ pub(super) fn time(text: &str) -> Result<String, &'static str> {
             Ok(humantime::format_rfc3339_seconds(start).to_string())
         }
         Err(_) if Time::parse(text).is_some() => Ok(text.to_owned()),
-        Err(_) => {
-            Err("expected a date such as 2026-11-01, a time such as 2026-11-01T08:00:00Z, or a duration such as 7d")
-        }
+        Err(_) => Err(
+            "expected a date such as 2026-11-01, a time such as 2026-11-01T08:00:00Z, or a duration such as 30m or 7d",
+        ),
     }
 }
 

@@ -71,6 +71,7 @@ impl SecretSource {
                     "{description} holds one of Roadstead's own secrets and cannot be used as the {key}"
                 ));
             }
+            Err(error) if error.is_about_content() => return Err(format!("{key}: {:#}", anyhow::Error::new(error))),
             read => read.ok().flatten(),
         };
         Ok(Some(Self { description, value }))

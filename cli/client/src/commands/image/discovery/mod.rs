@@ -3,18 +3,25 @@
 
 mod chart;
 mod dockerfile;
+mod dotenv;
 mod mention;
-pub(super) mod text_file;
 mod yaml;
 mod yaml_tree;
 
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::Path;
 
 use roadstead_api::WARM_UP_TEXT_MAX;
 use roadstead_proto::image_reference::{ImageReference, without_command};
+use roadstead_proto::text_file;
 
-use self::mention::Mention;
+use self::mention::{Mention, parse_platform};
+use self::yaml_tree::YamlError;
 
+/// Maximum number of images and errors in one list. It bounds the memory use.
+const ENTRIES_MAX: usize = 500_000;
+/// BuildKit does not read a larger Dockerfile.
+const DOCKERFILE_MAX_MIB: usize = 16;
 /// Folders that are not searched, because they contain third-party or generated files.
 const IGNORED_FOLDERS: [&str; 4] = [".terraform", "node_modules", "target", "vendor"];
 /// Container clients. The user may paste a pull command of one of them, such as `docker pull alpine`, without quotes.
@@ -26,6 +33,8 @@ const CLIENTS: [&str; 9] = ["buildah", "crictl", "ctr", "docker", "nerdctl", "or
 pub(crate) struct ImageList {
     /// The valid image references, without duplicates.
     pub(crate) images: Vec<String>,
+    /// The platforms that the files ask for, for each of `images`. `None` stands for a mention without a platform.
+    pub(crate) platforms: HashMap<String, BTreeSet<Option<String>>>,
     /// Possible image references that are not downloaded, each with the reason. These entries do not make the command
     /// fail.
     pub(crate) skipped: Vec<(String, &'static str)>,
@@ -56,7 +65,7 @@ impl ImageList {
         for argument in without_pull_command(arguments) {
             let path = Path::new(argument);
             if argument == "-" {
-                list.add_file(Path::new("standard input"), text_file::read(std::io::stdin()));
+                list.add_file(Path::new("standard input"), text_file::IMAGE_SOURCE.read(std::io::stdin()));
             } else if path.is_dir() {
                 list.add_folder(path);
                 if argument.parse::<ImageReference>().is_ok() {
@@ -66,13 +75,21 @@ impl ImageList {
                     );
                 }
             } else if is_file(path) {
-                list.add_file(path, text_file::open(path));
+                list.add_file(path, text_file::IMAGE_SOURCE.open(path));
             } else {
-                list.add_image(argument);
+                list.add_image(argument, None);
             }
         }
 
-        list.skipped.retain(|(text, _)| !list.images.contains(text));
+        if list.is_full() {
+            let reason = format!(
+                "it has more than {ENTRIES_MAX} images and errors; check that it is the right file, or split it"
+            );
+            return Self { unreadable: vec![(arguments.join(" "), reason)], ..Self::default() };
+        }
+
+        let mut seen = HashSet::new();
+        list.skipped.retain(|(text, _)| !list.platforms.contains_key(text) && seen.insert(text.clone()));
         if list.images.is_empty() && list.unreadable.is_empty() && !arguments.is_empty() {
             let reason = if list.skipped.is_empty() {
                 "it contains no image names"
@@ -84,10 +101,12 @@ impl ImageList {
         list
     }
 
+    fn is_full(&self) -> bool {
+        self.images.len() + self.skipped.len() + self.unreadable.len() > ENTRIES_MAX
+    }
+
     fn skip(&mut self, text: String, reason: &'static str) {
-        if self.skipped.iter().all(|(earlier, _)| *earlier != text) {
-            self.skipped.push((text, reason));
-        }
+        self.skipped.push((text, reason));
     }
 
     fn add_folder(&mut self, folder: &Path) {
@@ -107,7 +126,7 @@ impl ImageList {
             } else if path.is_file() && looks_like_list(&path) {
                 self.skip(path.display().to_string(), "pass this file explicitly if it is a list of images");
             } else if path.is_file() && (has_ending(&path, &["yaml", "yml", "json"]) || is_dockerfile(&path)) {
-                match text_file::open(&path) {
+                match text_file::IMAGE_SOURCE.open(&path) {
                     Ok(text) if has_ending(&path, &["json"]) && !text.contains("\"apiVersion\"") => {}
                     text => self.add_file(&path, text),
                 }
@@ -115,14 +134,22 @@ impl ImageList {
         }
     }
 
-    fn add_image(&mut self, text: &str) {
+    fn add_image(&mut self, text: &str, platform: Option<String>) {
+        if self.is_full() {
+            return;
+        }
+
         // If the text is a pull command, only its image is kept: the rest may contain a password, and must not be
         // printed.
         let image = without_command(text).to_owned();
         match image.parse::<ImageReference>() {
-            Ok(_) if self.images.contains(&image) => {}
             Ok(_) if image.len() > WARM_UP_TEXT_MAX => self.unreadable.push((image, "it is too long".to_owned())),
-            Ok(_) => self.images.push(image),
+            Ok(_) => {
+                if !self.platforms.contains_key(&image) {
+                    self.images.push(image.clone());
+                }
+                self.platforms.entry(image).or_default().insert(platform);
+            }
             Err(_) if image.contains('$') => {
                 let reason = "its variables have no values";
                 self.unreadable.push((image, reason.to_owned()));
@@ -138,40 +165,49 @@ impl ImageList {
             Err(error) => return self.unreadable.push((name(), format!("it cannot be read: {error}"))),
         };
 
-        // Byte order marks are removed everywhere, not only at the start, because the input may be several files joined
-        // by `cat`.
-        let text = &text.replace('\u{feff}', "");
-
-        let mut mentions = Vec::new();
-        match file_kind(path, text) {
-            FileKind::Dockerfile => mentions = dockerfile::mentions(text),
+        match file_kind(path, &text) {
+            FileKind::Dockerfile if text.len() > DOCKERFILE_MAX_MIB << 20 => {
+                self.unreadable
+                    .push((name(), format!("it exceeds the limit of {DOCKERFILE_MAX_MIB} MiB for a Dockerfile")));
+            }
+            FileKind::Dockerfile => self.add_mentions(path, dockerfile::mentions(&text)),
             FileKind::Yaml => {
-                for (number, (document, root)) in (1..).zip(yaml_tree::documents(text)) {
+                let of_compose = yaml::ComposeVariables::new();
+                for root in yaml_tree::documents(&text) {
                     match root {
-                        Ok(root) => mentions.extend(yaml::mentions(&root, path)),
-                        Err(_) if document.contains("{{") => self.skip(name(), yaml::OF_CHART),
-                        Err(error) => {
-                            self.unreadable.push((name(), format!("document {number} is not valid YAML: {error}")))
+                        _ if self.is_full() => break,
+                        Ok(root) => self.add_mentions(path, yaml::mentions(&root, path, &of_compose)),
+                        Err(YamlError { is_template: true, .. }) => self.skip(name(), yaml::OF_CHART),
+                        Err(YamlError { line, reason, .. }) => {
+                            self.unreadable.push((name(), format!("line {line} cannot be read as YAML: {reason}")));
                         }
                     }
                 }
             }
             FileKind::List => {
-                for line in content_lines(text) {
-                    self.add_image(line);
+                for line in content_lines(&text) {
+                    self.add_image(line, None);
                 }
             }
         }
+    }
 
+    fn add_mentions(&mut self, path: &Path, mentions: Vec<Mention>) {
         for mention in mentions {
             match mention {
-                // Docker and Kubernetes treat a name without a slash as an official image of Docker Hub, and request it
-                // from a mirror as `library/NAME`.
-                Mention::Image(image) if !image.contains(['/', '$', ' ']) => {
-                    self.add_image(&format!("library/{image}"))
+                Mention::Image { name, platform: written } => {
+                    let platform = parse_platform(&written).map(|platform| platform.to_string());
+                    if platform.is_none() && !written.is_empty() {
+                        self.skip(format!("the platform {written} of {name}"), "pass it with --platform OS/ARCH");
+                    }
+
+                    // Docker and Kubernetes treat a name without a slash as an official image of Docker Hub, and request
+                    // it from a mirror as `library/NAME`.
+                    let name = if name.contains(['/', '$', ' ']) { name } else { format!("library/{name}") };
+                    self.add_image(&name, platform);
                 }
-                Mention::Image(image) => self.add_image(&image),
                 Mention::Skipped(text, reason) => self.skip(text, reason),
+                Mention::Unreadable(reason) => self.unreadable.push((path.display().to_string(), reason)),
             }
         }
     }
@@ -220,7 +256,7 @@ fn looks_like_list(path: &Path) -> bool {
     has_ending(path, &["txt"])
         && !is_dockerfile(path)
         && (path.file_name().is_some_and(|name| name.to_string_lossy().contains("image"))
-            || text_file::open(path).is_ok_and(has_image))
+            || text_file::IMAGE_SOURCE.open(path).is_ok_and(has_image))
 }
 
 fn has_ending(path: &Path, endings: &[&str]) -> bool {
@@ -239,7 +275,7 @@ mod tests {
 
     fn list_of(text: &str) -> ImageList {
         let mut list = ImageList::default();
-        list.add_file(Path::new("file"), Ok(text.to_owned()));
+        list.add_file(Path::new("file"), text_file::IMAGE_SOURCE.read(text.as_bytes()));
         list
     }
 
@@ -345,6 +381,76 @@ mod tests {
     }
 
     #[test]
+    fn an_image_has_the_platform_that_its_file_asks_for() {
+        for (text, platform) in [
+            ("services: {a: {image: a/b, platform: linux/arm64/v8}}", Some("linux/arm64")),
+            ("services: {a: {image: a/b, platform: '${UNSET:-linux/x86_64}'}}", Some("linux/amd64")),
+            ("ARG CPU=arm/v7\nFROM --platform=linux/$CPU a/b", Some("linux/arm/v7")),
+            ("FROM --platform=$BUILDPLATFORM a/b", None),
+            ("job: {image: {name: a/b, docker: {platform: aarch64}}}", Some("linux/arm64")),
+            (
+                "kind: Pod\nspec: {containers: [{image: a/b}], nodeSelector: {kubernetes.io/arch: arm64}}",
+                Some("linux/arm64"),
+            ),
+        ] {
+            let list = list_of(text);
+            assert_eq!(list.platforms["a/b"], BTreeSet::from([platform.map(str::to_owned)]), "{text}");
+            assert_eq!(list.skipped, [], "{text}");
+        }
+
+        let unknown = list_of("services: {a: {image: a/b, platform: $UNSET}}");
+        assert_eq!(skipped(&unknown), ["the platform $UNSET of a/b"]);
+    }
+
+    #[test]
+    fn an_error_in_yaml_has_its_line_in_the_file() {
+        for (third_document, reason) in [
+            ("b: c: d", "mapping values are not allowed"),
+            ("b: [!tag, c]", "a tag such as"),
+            ("b: *unknown", "there is no anchor"),
+            ("b: \x07", "control characters"),
+            (&format!("b: {}", "[".repeat(200_000)), "it is nested too deeply"),
+            (&format!("b: {}", "{".repeat(200_000)), "it is nested too deeply"),
+        ] {
+            let list = list_of(&format!("a: 1\r\n---\r\n\t\n---\na: 1\n{third_document}\nc: 1\n"));
+
+            let [(_, error)] = &list.unreadable[..] else { panic!("{list:?}") };
+            assert!(error.starts_with(&format!("line 6 cannot be read as YAML: {reason}")), "{error}");
+        }
+    }
+
+    /// Each of these would take minutes if its cost grew with the square of its size.
+    #[test]
+    fn long_files_are_read() {
+        let repeated = |line: fn(usize) -> String| (0..80_000).map(line).collect::<String>();
+        let variables = repeated(|at| format!("  V{at}: 1\n"));
+        let jobs = repeated(|at| format!("j{at}: {{variables: {{A: 1}}}}\n"));
+
+        for (text, images) in [
+            (repeated(|at| format!("a/b:{at}\n")), 80_000),
+            (repeated(|at| format!("FROM a/b AS s{at}\nRUN cat <<E{at}\n")), 1),
+            (format!("FROM a/b\nRUN {}", repeated(|at| format!("<<E{at} "))), 1),
+            (format!("image: a/b\nvariables:\n{variables}{jobs}"), 1),
+        ] {
+            assert_eq!(list_of(&text).images.len(), images, "{text:.40}");
+        }
+    }
+
+    #[test]
+    fn a_file_that_would_use_up_the_memory_is_refused() {
+        let aliases = format!("a: &a {}\nb:\n{}", "x".repeat(1 << 20), "- *a\n".repeat(10_000));
+        for (text, limit) in [("!\n".repeat(ENTRIES_MAX + 1), "images and errors"), (aliases, "keys and values")] {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(&file, text).unwrap();
+
+            let list = ImageList::of(&[file.path().display().to_string()]);
+
+            let [(_, error)] = &list.unreadable[..] else { panic!("{} errors", list.unreadable.len()) };
+            assert!(error.contains(limit), "{error}");
+        }
+    }
+
+    #[test]
     fn aliases_are_bounded() {
         let repeated = |number: usize, line: fn(usize) -> String| (1..number).map(line).collect::<String>();
         let wide = repeated(60, |at| format!("a{at}: &a{at} [*a{0}, *a{0}]\n", at - 1));
@@ -428,7 +534,7 @@ mod tests {
             (
                 "image: a\n---\nb: [\n---\nimage: c\n",
                 &["library/a", "library/c"][..],
-                "file: document 2 is not valid YAML",
+                "file: line 3 cannot be read as YAML",
             ),
             (
                 "services: {a: {image: 'nginx:${UNSET?}'}, b: {image: b/c}}",

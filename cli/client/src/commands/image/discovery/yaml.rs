@@ -1,15 +1,48 @@
 //! Finds the image references in a compose file, a Kubernetes manifest, or a pipeline of GitLab CI or GitHub Actions.
 
+use std::cell::OnceCell;
 use std::collections::HashSet;
 use std::path::Path;
 
 use roadstead_proto::image_reference::{ImageReference, without_command};
 
-use super::mention::{Mention, Variables, assignment, expand};
-use super::yaml_tree::Node;
-use super::{chart, has_ending, text_file};
+use super::mention::{Mention, Variables, expand_with};
+use super::yaml_tree::{Node, weight};
+use super::{chart, dotenv, has_ending};
 
 pub(super) const OF_CHART: &str = "it belongs to a template; pass the output of `helm template` or `kustomize build`";
+
+/// Maximum number of entries that are searched in one document. An alias repeats those of its anchor.
+const SEARCHED_MAX: usize = 10_000_000;
+
+/// The variables for the Compose documents of one file, once they have been read.
+pub(super) type ComposeVariables = OnceCell<Result<Variables, String>>;
+
+/// What a node inherits from the mappings around it.
+#[derive(Clone, Copy, Default)]
+struct Scope<'a> {
+    variables: Option<&'a Variables>,
+    outer: Option<&'a Scope<'a>>,
+    /// The platform that images are pulled for, or empty.
+    platform: &'a str,
+}
+
+impl<'a> Scope<'a> {
+    fn variable(&self, name: &str) -> Option<&'a String> {
+        self.variables.and_then(|own| own.get(name)).or_else(|| self.outer?.variable(name))
+    }
+
+    fn expand(&self, text: &str) -> String {
+        expand_with(text, &|name| self.variable(name))
+    }
+}
+
+/// The platform that a pod or the image of a GitLab job asks for.
+fn platform_of(node: &Node) -> Option<&str> {
+    let of_pod = node.get("nodeSelector").map(|labels| labels.text_of("kubernetes.io/arch"));
+    let of_job = node.get("docker").map(|options| options.text_of("platform"));
+    of_pod.or(of_job).filter(|platform| !platform.is_empty())
+}
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Format {
@@ -34,7 +67,9 @@ struct Search {
     /// Image names that contain variables, before expansion.
     templates: Vec<String>,
     /// The names of the variables that are defined by individual CI jobs or by a build matrix.
-    set_by_jobs: Vec<String>,
+    set_by_jobs: HashSet<String>,
+    /// The number of entries that have been searched.
+    searched: usize,
 }
 
 fn detect_format(root: &Node) -> Format {
@@ -51,7 +86,7 @@ fn detect_format(root: &Node) -> Format {
     }
 }
 
-pub(super) fn mentions(root: &Node, path: &Path) -> Vec<Mention> {
+pub(super) fn mentions(root: &Node, path: &Path, of_compose: &ComposeVariables) -> Vec<Mention> {
     let format = detect_format(root);
     let is_unknown = format == Format::GitLab && !path.to_string_lossy().contains("gitlab-ci");
     let mut search = Search { format, is_unknown, ..Search::default() };
@@ -60,13 +95,19 @@ pub(super) fn mentions(root: &Node, path: &Path) -> Vec<Mention> {
         search.skip(&format!("`include` of {}", path.display()), "pass the included files too");
     }
     match root.get("services") {
-        Some(services) if format == Format::Compose => search.visit_compose_services(services, path),
-        _ => search.visit(root, "", &Variables::new()),
+        Some(services) if format == Format::Compose => match of_compose.get_or_init(|| dotenv::variables(path)) {
+            Ok(variables) => search.visit_compose_services(services, variables),
+            Err(reason) => return vec![Mention::Unreadable(reason.clone())],
+        },
+        _ => search.visit(root, "", &Scope::default()),
+    }
+    if search.searched > SEARCHED_MAX {
+        search.found.push(Mention::Unreadable(format!("its aliases repeat more than {SEARCHED_MAX} entries")));
     }
 
     for template in std::mem::take(&mut search.templates) {
         let mut words = template.split(['$', '{', '}', '-', '/', ':', '.']);
-        let depends_on_jobs = words.any(|word| search.set_by_jobs.iter().any(|name| name == word));
+        let depends_on_jobs = words.any(|word| search.set_by_jobs.contains(word));
         if depends_on_jobs {
             search.skip(
                 &format!("{template} with the variables of other jobs"),
@@ -89,8 +130,18 @@ impl Search {
         }
     }
 
-    fn image(&mut self, text: &str, variables: &Variables) {
-        let image = expand(text, variables);
+    /// Counts the entries of a node that is about to be searched. Returns `false` beyond the limit.
+    fn may_search(&mut self, node: &Node) -> bool {
+        if self.searched > SEARCHED_MAX {
+            return false;
+        }
+
+        self.searched += node.entries.iter().map(|(key, value)| weight(key).max(weight(&value.text))).sum::<usize>();
+        self.searched <= SEARCHED_MAX
+    }
+
+    fn image(&mut self, text: &str, scope: &Scope<'_>) {
+        let image = scope.expand(text);
         if image != text {
             self.templates.push(text.to_owned());
         }
@@ -102,66 +153,68 @@ impl Search {
         } else if self.is_unknown && !image.is_empty() && !may_be_image(&image) {
             self.skip(without_command(&image), "it is not the name of a container image");
         } else if !image.is_empty() {
-            self.found.push(Mention::Image(image));
+            self.found.push(Mention::Image { name: image, platform: scope.expand(scope.platform) });
         }
     }
 
-    fn visit_compose_services(&mut self, services: &Node, path: &Path) {
-        let of_file = text_file::open(&path.with_file_name(".env")).unwrap_or_default();
-        let of_process =
-            std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-        let variables =
-            of_file.trim_start_matches('\u{feff}').lines().filter_map(assignment).chain(of_process).collect();
+    fn visit_compose_services(&mut self, services: &Node, variables: &Variables) {
+        let default_platform = variables.get("DOCKER_DEFAULT_PLATFORM").map_or("", String::as_str);
 
         for (name, service) in &services.entries {
+            if !self.may_search(service) {
+                return;
+            }
+            let volumes = service.get("volumes").filter(|volumes| self.may_search(volumes));
+            let platform = service.get("platform").map_or(default_platform, |platform| &platform.text);
+            let scope = Scope { variables: Some(variables), outer: None, platform };
+
             let is_built = service.get("build").is_some_and(|build| !build.is_empty());
             let extends_file = service.get("extends").and_then(|base| base.get("file")).is_some();
             if is_built {
                 self.skip(&format!("the service {name}"), "it is built from source; pass its Dockerfile");
             } else if let Some(image) = service.get("image") {
-                self.image(&image.text, &variables);
+                self.image(&image.text, &scope);
             } else if extends_file {
                 self.skip(&format!("the service {name}"), "pass the file that it extends too");
             }
 
-            for (_, volume) in service.get("volumes").into_iter().flat_map(|volumes| &volumes.entries) {
+            for (_, volume) in volumes.into_iter().flat_map(|volumes| &volumes.entries) {
                 if volume.text_of("type") == "image" {
-                    self.image(volume.text_of("source"), &variables);
+                    self.image(volume.text_of("source"), &scope);
                 }
             }
         }
     }
 
     /// Searches `node` and its descendants for images. `parent` is the key of `node`, or of the list that contains it.
-    fn visit(&mut self, node: &Node, parent: &str, variables: &Variables) {
-        if !self.seen.insert((node, parent.to_owned())) {
+    fn visit(&mut self, node: &Node, parent: &str, outer: &Scope<'_>) {
+        if node.entries.is_empty() || !self.seen.insert((node, parent.to_owned())) || !self.may_search(node) {
             return;
         }
 
-        let with_own = node.get("variables").map(|own| {
-            let own = own
-                .entries
-                .iter()
-                .map(|(name, value)| (name.clone(), value.get("value").unwrap_or(value).text.clone()));
-            variables.clone().into_iter().chain(own).collect()
+        let own = node.get("variables").filter(|own| self.may_search(own));
+        let variables: Option<Variables> = own.map(|own| {
+            let entries = own.entries.iter();
+            entries.map(|(name, value)| (name.clone(), value.get("value").unwrap_or(value).text.clone())).collect()
         });
+        let platform = platform_of(node).unwrap_or(outer.platform);
+        let scope = &Scope { variables: variables.as_ref(), outer: Some(outer), platform };
 
         let inherits = !parent.is_empty() && node.get("image").is_none();
         let of_job = if parent == "matrix" {
             Some(node)
         } else if inherits {
-            node.get("variables")
+            own
         } else {
             None
         };
         let names = of_job.into_iter().flat_map(|own| &own.entries).map(|(name, _)| name.clone());
         self.set_by_jobs.extend(names.filter(|name| !name.is_empty()));
 
-        let variables = with_own.as_ref().unwrap_or(variables);
         let artifact = chart::artifact(node);
         match &artifact {
             Some(Ok(artifact)) => {
-                self.image(artifact, variables);
+                self.image(artifact, &Scope { platform: "", ..*scope });
                 self.skip(
                     &format!("the content of {artifact}"),
                     "pass the output of `helm template` to include its images",
@@ -182,8 +235,8 @@ impl Search {
                 | (_, "image", "name" | "reference")
                 | (Format::GitLab, "services", "" | "name")
                 | (Format::GitHub, _, "container")
-                | (Format::GitHub, "services", _) => self.image(text, variables),
-                (_, _, "uses") if let Some(image) = text.strip_prefix("docker://") => self.image(image, variables),
+                | (Format::GitHub, "services", _) => self.image(text, scope),
+                (_, _, "uses") if let Some(image) = text.strip_prefix("docker://") => self.image(image, scope),
                 _ if artifact.is_some() => {}
                 _ if text.contains("oci://") => {
                     let words = text.split(|char: char| char.is_whitespace() || "\"'=".contains(char));
@@ -216,7 +269,7 @@ impl Search {
             }
 
             let nearest_key = if key.is_empty() { parent } else { key.as_str() };
-            self.visit(value, nearest_key, variables);
+            self.visit(value, nearest_key, scope);
         }
     }
 }

@@ -4,21 +4,27 @@
 //! The parser has to accept the same files as Compose, kubectl and Helm, including many that the YAML specification
 //! forbids. Those tools use go-yaml, a port of libyaml, so this module uses a Rust port of libyaml.
 
+use std::cell::Cell;
 use std::collections::{HashMap, HashSet};
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{self, AssertUnwindSafe};
 use std::rc::Rc;
+use std::sync::Once;
 
-use libyaml_safer::{EventData, Parser};
+use libyaml_safer::{Event, EventData, Parser};
+use serde::de::IgnoredAny;
 
 /// Maximum nesting depth, including the depth that aliases add. The tree is searched recursively, so this bounds the
 /// stack.
 const DEPTH_MAX: usize = 200;
 /// Maximum number of mapping entries that the merge keys (`<<`) of one file may copy. It bounds the memory use.
 const MERGED_MAX: usize = 1_000_000;
+/// Maximum number of keys, values and collections in one file. It bounds the memory use to about a gigabyte.
+const NODES_MAX: usize = 8_000_000;
 /// Character sequences that are replaced before parsing, each with its replacement. Compose, kubectl and Helm accept
 /// these sequences, but the libyaml parser used here rejects them. They never occur in an image name, so the
 /// replacement does not affect the images that are found.
-const ONLY_IN_GO: [(&str, &str); 4] = [("\\'", "/'"), (":,", "_,"), (":]", "_]"), (":}", "_}")];
+const ONLY_IN_GO: [(&str, &str); 6] =
+    [("\\'", "/'"), ("\\ud", "_ud"), ("\\uD", "_uD"), (":,", "_,"), (":]", "_]"), (":}", "_}")];
 
 #[derive(Default)]
 pub(super) struct Node {
@@ -54,44 +60,106 @@ impl Node {
     }
 }
 
-/// Parses each YAML document of a file separately, so that an error in one document does not hide the later ones.
-/// Returns the text and the parse result of each document.
-pub(super) fn documents(text: &str) -> Vec<(String, Result<Rc<Node>, String>)> {
-    let mut reader = Reader::default();
-    let parse = |document: String| {
-        // libyaml's parser panics at a comma directly after a YAML tag (`!tag,`), so panics are caught.
-        let root = catch_unwind(AssertUnwindSafe(|| reader.parse(&document)));
-        (document, root.unwrap_or_else(|_| Err("the parser failed".to_owned())))
-    };
-    split(text).into_iter().map(parse).collect()
+/// How much a key or value counts towards the limits. A long one counts several times, because aliases repeat its text.
+pub(super) fn weight(text: &str) -> usize {
+    1 + text.len() / 128
 }
 
-fn split(text: &str) -> Vec<String> {
-    // Like kubectl, this accepts several JSON objects in a row, which is what jq prints. Each becomes a document.
-    let objects = serde_json::Deserializer::from_str(text).into_iter::<serde_json::Value>();
-    if let Ok(documents) = objects.map(|object| object.map(|object| object.to_string())).collect() {
-        return documents;
-    }
+/// Why a document cannot be read.
+pub(super) struct YamlError {
+    /// The line in the file, counted from 1.
+    pub(super) line: usize,
+    pub(super) reason: String,
+    /// Whether the document has placeholders such as `{{ .Values.image }}`, so that it is not meant to be YAML yet.
+    pub(super) is_template: bool,
+}
 
-    let text = ONLY_IN_GO.iter().fold(text.to_owned(), |text, (from, to)| text.replace(from, to));
-    let mut documents = Vec::new();
-    let mut document = String::new();
-    for line in text.lines() {
-        let marker = line.split([' ', '\t']).next().unwrap_or_default();
-        if matches!(marker, "---" | "...") && !document.is_empty() {
-            documents.push(std::mem::take(&mut document));
+/// Parses each YAML document of a file separately, so that an error in one document does not hide the later ones.
+pub(super) fn documents(text: &str) -> impl Iterator<Item = Result<Rc<Node>, YamlError>> {
+    let mut reader = Reader::default();
+    let mut lines_before = 0;
+    split(text).map_while(move |document| {
+        if reader.nodes > NODES_MAX {
+            return None;
         }
 
+        let root = reader.parse(&for_libyaml(document)).map_err(|reason| YamlError {
+            line: lines_before + (reader.line + 1).min(document.lines().count()),
+            reason,
+            is_template: document.contains("{{") && !reader.has_exceeded_limit,
+        });
+        lines_before += document.matches('\n').count();
+        Some(root)
+    })
+}
+
+/// Cuts a file into its documents, without leaving anything out.
+fn split(text: &str) -> impl Iterator<Item = &str> {
+    // Like kubectl, this accepts several JSON objects in a row, which is what jq prints. Each becomes a document.
+    let values = |text| serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>();
+    let is_json = values(text).all(|value| value.is_ok());
+
+    let mut rest = text;
+    std::iter::from_fn(move || {
+        let length = if is_json {
+            let mut values = values(rest);
+            values.next()?.ok()?;
+            values.byte_offset()
+        } else {
+            let mut lines = rest.split_inclusive('\n');
+            let first = lines.next()?;
+            first.len() + lines.take_while(|line| !matches!(marker(line), "---" | "...")).map(str::len).sum::<usize>()
+        };
+
+        let document;
+        (document, rest) = rest.split_at(length);
+        Some(document)
+    })
+}
+
+fn marker(line: &str) -> &str {
+    line.split([' ', '\t', '\r', '\n']).next().unwrap_or_default()
+}
+
+/// Rewrites what only go-yaml accepts. Every line keeps its number.
+fn for_libyaml(document: &str) -> String {
+    let mut text = String::with_capacity(document.len() + 1);
+    for line in document.lines() {
         // libyaml refuses a tab before a comment, and in an empty line.
         let (indent, content) = line.split_at(line.len() - line.trim_start().len());
         let is_blank = indent.contains('\t') && (content.is_empty() || content.starts_with('#'));
-        if !is_blank && !matches!(marker, "..." | "%YAML") {
-            document.push_str(line);
+        if !is_blank && !matches!(marker(line), "..." | "%YAML") {
+            text.push_str(line);
         }
-        document.push('\n');
+        text.push('\n');
     }
-    documents.push(document);
-    documents
+
+    for (from, to) in ONLY_IN_GO {
+        if text.contains(from) {
+            text = text.replace(from, to);
+        }
+    }
+    text
+}
+
+/// The next event of `parser`, or `Err` if it panics, as it does at a comma directly after a tag (`[!tag, b]`). Such a
+/// panic is a fault of the file, so it is not printed.
+fn next_event(parser: &mut Parser<&[u8]>) -> Result<Option<libyaml_safer::Result<Event>>, String> {
+    thread_local!(static IS_PARSING: Cell<bool> = const { Cell::new(false) });
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let print = panic::take_hook();
+        panic::set_hook(Box::new(move |panic| {
+            if !IS_PARSING.get() {
+                print(panic);
+            }
+        }));
+    });
+
+    IS_PARSING.set(true);
+    let event = panic::catch_unwind(AssertUnwindSafe(|| parser.next()));
+    IS_PARSING.set(false);
+    event.map_err(|_| "a tag such as `!name` must be followed by a space".to_owned())
 }
 
 /// Parser state that lasts for a whole file. As in go-yaml, an anchor stays valid in the later documents of the file.
@@ -99,12 +167,18 @@ fn split(text: &str) -> Vec<String> {
 struct Reader {
     anchors: HashMap<String, Rc<Node>>,
     merged: usize,
+    nodes: usize,
+    has_exceeded_limit: bool,
+    /// The line of the current document that the parser has reached, counted from 0.
+    line: usize,
 }
 
 impl Reader {
     /// Parses one document. Nodes with the YAML tag `!reset` (compose) or `!reference` (GitLab) become empty. Other
     /// tags are ignored.
     fn parse(&mut self, document: &str) -> Result<Rc<Node>, String> {
+        self.line = 0;
+        self.has_exceeded_limit = false;
         let mut parser = Parser::new();
         parser.set_input(document.as_bytes());
 
@@ -112,10 +186,15 @@ impl Reader {
         // and its children so far.
         let mut open = Vec::new();
         let mut root = Rc::default();
-        for event in parser {
-            let (anchor, tag, node) = match event.map_err(|error| error.to_string())?.data {
+        while let Some(event) = next_event(&mut parser)? {
+            let event = event.map_err(|error| self.syntax_error(&error, document))?;
+            self.line = event.start_mark.line as usize;
+
+            let (anchor, tag, node) = match event.data {
                 EventData::MappingStart { anchor, tag, .. } | EventData::SequenceStart { anchor, tag, .. } => {
                     open.push((anchor, tag, Vec::new()));
+                    // The parser's time for each character grows with the depth, so it is stopped at once.
+                    self.check_limits(open.len())?;
                     continue;
                 }
                 EventData::MappingEnd => {
@@ -129,14 +208,13 @@ impl Reader {
                 }
                 EventData::Scalar { anchor, tag, value, .. } => (anchor, tag, Rc::new(Node::scalar(&value))),
                 EventData::Alias { anchor } => {
-                    let node = self.anchors.get(&anchor).ok_or_else(|| format!("it has no anchor `{anchor}`"))?;
+                    let node = self.anchors.get(&anchor).ok_or_else(|| format!("there is no anchor `{anchor}`"))?;
                     (None, None, Rc::clone(node))
                 }
                 _ => continue,
             };
-            if open.len() + node.depth > DEPTH_MAX {
-                return Err("it is nested too deeply".to_owned());
-            }
+            self.nodes += weight(&node.text);
+            self.check_limits(open.len() + node.depth)?;
 
             let node = if matches!(tag.as_deref(), Some("!reset" | "!reference")) { Rc::default() } else { node };
             if let Some(anchor) = anchor {
@@ -148,6 +226,34 @@ impl Reader {
             }
         }
         Ok(root)
+    }
+
+    fn check_limits(&mut self, depth: usize) -> Result<(), String> {
+        let reason = if depth > DEPTH_MAX {
+            format!("it is nested too deeply; the limit is {DEPTH_MAX} levels")
+        } else if self.nodes > NODES_MAX {
+            format!("the file has more than {NODES_MAX} keys and values; split it")
+        } else if self.merged > MERGED_MAX {
+            format!("its merge keys copy more than {MERGED_MAX} entries")
+        } else {
+            return Ok(());
+        };
+
+        self.has_exceeded_limit = true;
+        Err(reason)
+    }
+
+    /// Moves to the line of the error, and describes it. The library's own text counts lines within the document.
+    fn syntax_error(&mut self, error: &libyaml_safer::Error, document: &str) -> String {
+        self.line = match error.problem_mark() {
+            Some(mark) => mark.line as usize,
+            // The library checks the characters ahead of its position, and does not say where.
+            None => {
+                let is_forbidden = |char: char| char.is_control() && !char.is_whitespace();
+                document.lines().position(|line| line.contains(is_forbidden)).unwrap_or(self.line)
+            }
+        };
+        format!("{} {}", error.problem(), error.context().unwrap_or_default()).trim_end().to_owned()
     }
 
     /// Builds a mapping and resolves its merge keys (`<<`). If a key is written twice, the last value wins. If several
@@ -171,10 +277,8 @@ impl Reader {
         for entry in merged.iter().flat_map(|(_, value)| &value.entries) {
             let (key, item) = entry;
             let copied = if key.is_empty() { &item.entries[..] } else { std::slice::from_ref(entry) };
-            self.merged += copied.len().max(1);
-            if self.merged > MERGED_MAX {
-                return Err("its merge keys copy too many entries".to_owned());
-            }
+            self.merged += copied.iter().map(|(key, _)| weight(key)).sum::<usize>().max(1);
+            self.check_limits(0)?;
             entries.extend(copied.iter().map(|(key, value)| (key, value)).filter(|(key, _)| keys.insert(*key)));
         }
         Ok(Node::collection(entries.into_iter().map(|(key, value)| (key.clone(), Rc::clone(value))).collect()))
