@@ -45,6 +45,8 @@ type PathParameters = Result<Path<HashMap<String, String>>, PathRejection>;
 pub(super) struct AnonymousCall {
     pub(super) common: Arc<CommonServices>,
     pub(super) services: Arc<DiagnosisServices>,
+    /// The URL at which the caller reaches this gateway.
+    pub(super) base: String,
     pub(super) client: IpAddr,
     /// Whether the gateway-wide setting for anonymous pulls lets this client pull without a token.
     pub(super) is_anonymous_pull_on: bool,
@@ -198,6 +200,7 @@ async fn answer(
         let call = AnonymousCall {
             common: Arc::clone(&services.common),
             services: Arc::clone(&services.diagnosis),
+            base: services.router.public_url.of(&head),
             client: origin.client,
             is_anonymous_pull_on: services.common.anonymous_pull.applies(&head),
         };

@@ -68,7 +68,7 @@ impl FoundStories {
 
     /// Cuts the groups to the query's limit. This must wait until all records are counted.
     pub fn finish(&mut self, query: &StoryQuery) {
-        self.groups.truncate(query, query.limit.min(STORIES_FOUND_MAX));
+        self.groups.truncate(query.limit.min(STORIES_FOUND_MAX), query.now, |story| query.order(story));
     }
 
     /// Adds records that a gateway is still sending to the metadata, and that this finished result may therefore
@@ -155,7 +155,7 @@ impl StoryQuery {
         self.cause.is_none_or(|cause| cause == story.cause) && (self.terms.names(story) || self.terms.fit(story))
     }
 
-    pub(super) fn order(&self, story: &Story) -> (bool, (bool, Reverse<Timestamp>)) {
+    fn order(&self, story: &Story) -> (bool, (bool, Reverse<Timestamp>)) {
         (story.is_unauthorized(), self.order_of_authorized(story.has_token(), story.at))
     }
 
@@ -180,6 +180,7 @@ impl StoryQuery {
 mod tests {
     use super::*;
     use crate::configuration::team::ANONYMOUS;
+    use crate::records::story::groups::StoryGroup;
 
     fn found(query: &StoryQuery, stories: &[Story]) -> Vec<String> {
         let mut found = FoundStories::default();
@@ -225,5 +226,64 @@ mod tests {
         ] {
             assert_eq!(found(&query, &story), [""; 0], "{query:?}");
         }
+    }
+
+    fn story(at: u64, repository: &str, reference: &str) -> Story {
+        Story {
+            name: None,
+            repository: repository.parse().ok(),
+            reference: reference.parse().ok(),
+            ..Story::sample(&format!("id-{at}"), Timestamp(at))
+        }
+    }
+
+    fn search(stories: &[Story], limit: usize) -> (StoryQuery, FoundStories) {
+        let query = StoryQuery { now: Timestamp(1000), limit, ..StoryQuery::default() };
+        let mut found = FoundStories::default();
+        for story in stories {
+            found.search(&query, [story.clone()]);
+        }
+        found.finish(&query);
+        (query, found)
+    }
+
+    fn rows(found: &FoundStories) -> Vec<String> {
+        let row =
+            |group: &StoryGroup| format!("{} {} {}", group.image().unwrap(), group.pulls, group.latest.request_id);
+        found.groups.sorted().into_iter().map(row).collect()
+    }
+
+    #[test]
+    fn a_pull_counts_once_and_the_layers_of_a_repository_share_a_group() {
+        let layer = |at: u64, is_failed_pull| Story { is_failed_pull, ..story(at, "a", &format!("sha256:{at:064}")) };
+        let slow = Story { is_failed_pull: false, has_failed: false, cause: Cause::Slow, ..story(9, "a", "1") };
+
+        let (_, found) = search(&[layer(1, true), layer(2, false), layer(3, true), layer(4, false), slow], 20);
+
+        assert_eq!(rows(&found), ["a 2 id-3", "a:1 0 id-9"]);
+        assert!(!found.groups.is_truncated);
+    }
+
+    #[test]
+    fn a_flood_in_one_repository_does_not_hide_the_others() {
+        let mut stories = vec![story(1, "a", "1"), story(2, "b", "1")];
+        stories.extend((10..200).map(|at| story(at, "flood", &format!("commit-{at}"))));
+        stories.extend((200..400).map(|at| story(at, "flood", "latest")));
+
+        let (_, found) = search(&stories, 4);
+
+        assert_eq!(rows(&found), ["flood:latest 200 id-399", "flood:commit-199 1 id-199", "b:1 1 id-2", "a:1 1 id-1"]);
+        assert!(found.groups.is_truncated);
+    }
+
+    #[test]
+    fn a_story_that_is_both_stored_and_unconfirmed_counts_once() {
+        let stories = [story(1, "a", "1"), story(2, "a", "1"), story(3, "a", "1")];
+        let (query, mut found) = search(&stories[..2], 20);
+
+        found.merge_unconfirmed(&query, stories[1..].to_vec());
+
+        assert_eq!(rows(&found), ["a:1 3 id-3"]);
+        assert_eq!(found.causes[&stories[0].cause].requests, 3);
     }
 }

@@ -11,7 +11,8 @@ use super::symptom::{SYMPTOMS, Symptom, has_any, symptoms_in};
 use super::{Cause, Story};
 use crate::configuration::registry::RegistryId;
 use crate::image::digest::Digest;
-use crate::image::name::Reference;
+use crate::image::name::{Reference, split_host};
+use crate::image::namespace::Namespace;
 use crate::image_reference::{ImageReference, without_command};
 
 /// Most search terms of each kind (request ids, images, digests). If a text has more, the last ones are kept.
@@ -29,6 +30,8 @@ pub struct SearchTerms {
     images: Vec<ImageReference>,
     /// The image with its host, if the text is only a name or a pull command.
     full_name: Option<String>,
+    /// The host of the image in an error. It may be that of Roadstead.
+    host: Option<Namespace>,
     digests: Vec<Digest>,
     symptoms: Vec<Symptom>,
     /// Whether the images were taken from a log in which no pull error was recognised.
@@ -69,10 +72,13 @@ impl SearchTerms {
         let digests = text.lines().flat_map(failed_digests).chain(marked(text, "(digest ")).chain(word);
         let named = marked(text, "(image ").chain(in_command).filter(|name| name.parse::<Digest>().is_err());
         let in_lines = text.lines().filter(|line| !line.contains("(image ")).flat_map(images_in);
-        let images = in_lines.chain(named.filter_map(|name| name.parse().ok()));
+        let images = last_distinct(in_lines.chain(named.filter_map(|name| name.parse().ok())));
+        let host = marked(text, "(host ").next().and_then(|host| host.parse().ok());
+        let host = host.or_else(|| images.iter().rev().find_map(|image| image.namespace.clone()));
 
-        // Hosts are dropped, because they may be that of Roadstead. Only that of a single image is kept as a preference.
-        let images = most_exact(last_distinct(images.map(|image| ImageReference { namespace: None, ..image })));
+        // Hosts do not select records, because they may be that of Roadstead. They only rank them, or cast doubt on one.
+        let without_hosts = images.into_iter().map(|image| ImageReference { namespace: None, ..image });
+        let images = most_exact(last_distinct(without_hosts));
         let of_command =
             in_command.and_then(|name| name.parse::<ImageReference>().ok()).filter(|image| image.namespace.is_some());
         let full_name = marked(text, "(name ").next().map(str::to_owned).or(of_command.map(|image| image.name()));
@@ -82,6 +88,7 @@ impl SearchTerms {
             is_from_docker_hub: false,
             request_ids: last_distinct(request_ids.map(str::to_owned)),
             images,
+            host: if full_name.is_some() { None } else { host },
             full_name,
             digests: last_distinct(digests.filter_map(|digest| digest.parse().ok())),
             symptoms: symptoms_in(text),
@@ -98,6 +105,26 @@ impl SearchTerms {
         let images = self.images.into_iter().map(|image| image.with_prefix(&registry_of).unwrap_or(image));
         self.images = most_exact(last_distinct(images));
         self
+    }
+
+    /// Forgets the host of the image if it is `own`, the address of Roadstead.
+    #[must_use]
+    pub fn without_host(mut self, own: &str) -> Self {
+        self.host.take_if(|host| host.as_str() == own);
+        self
+    }
+
+    /// The host that the error names, if the recorded request was for an image at another one, and the name has no
+    /// prefix that shows the host to be Roadstead's.
+    pub fn other_host(&self, story: &Story) -> Option<&Namespace> {
+        let host = self.host.as_ref()?;
+        let (of_story, _) = split_host(story.name.as_ref()?.as_str())?;
+        let is_same = of_story.parse().is_ok_and(|of_story| host.is_same_registry(&of_story));
+        let is_through_roadstead = self.images.iter().any(|image| {
+            image.registry.is_some()
+                || split_host(image.repository.as_str()).is_some_and(|(first, _)| first == of_story)
+        });
+        (!is_same && !is_through_roadstead && !self.names(story)).then_some(host)
     }
 
     /// Search terms that match all recorded requests for the repository of `image`, and for its tag if it has one.
@@ -196,11 +223,12 @@ impl SearchTerms {
     }
 
     /// Whether the recorded request certainly belongs to the pull whose output the user has pasted. A matching request
-    /// id proves that. A matching image or digest is enough only if the output shows an error and has no request id.
+    /// id proves that. A matching image or digest is enough only if the output shows an error, has no request id, and
+    /// names no other host.
     pub fn identify(&self, story: &Story) -> bool {
         let has_error = !self.has_no_error && !self.shows_no_failure();
         let may_be_meant = has_error && self.request_ids.iter().all(|id| self.may_be_image(id));
-        self.names(story) || (may_be_meant && self.have_content_of(story))
+        self.names(story) || (may_be_meant && self.have_content_of(story) && self.other_host(story).is_none())
     }
 
     /// Whether the recorded request was for one of the images in the search terms. If the terms have no image, their
@@ -303,6 +331,9 @@ impl fmt::Display for SearchTerms {
         }
         if let Some(name) = &self.full_name {
             write!(f, "(name {name}) ")?;
+        }
+        if let Some(host) = &self.host {
+            write!(f, "(host {host}) ")?;
         }
         for digest in &self.digests {
             write!(f, "(digest {digest}) ")?;

@@ -1,6 +1,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::image::full_name::FullName;
 use crate::time::Timestamp;
 
 const PREFIX: &str = "virtual_registries/container/1";
@@ -60,8 +61,7 @@ const TEXTS: [(&str, &str); 22] = [
 #[test]
 fn the_messages_of_clients_are_reduced_to_their_terms() {
     for (text, expected) in TEXTS {
-        let terms = SearchTerms::of(&expanded(text));
-        assert_eq!(terms.to_string().trim(), expanded(expected), "{text}");
+        assert_eq!(terms_of(&[text]).to_string().trim(), expanded(expected), "{text}");
     }
 }
 
@@ -89,8 +89,9 @@ fn a_story_fits_its_image_and_its_symptom() {
 const NOT_FOUND: &str = "manifest for c/~/a:cache not found: manifest unknown (request 1f)";
 const FAILED: &str = r#"failed to resolve reference "c/~/a:1": 502 Bad Gateway"#;
 
+/// The terms that select requests. The host only casts doubt on one.
 fn terms_of(lines: &[&str]) -> SearchTerms {
-    SearchTerms::of(&expanded(&lines.join("\n")))
+    SearchTerms { host: None, ..SearchTerms::of(&expanded(&lines.join("\n"))) }
 }
 
 #[test]
@@ -152,6 +153,22 @@ fn a_story_that_fits_may_be_of_another_pull() {
     ] {
         let terms = SearchTerms::of(&expanded(text));
         assert_eq!((terms.fit(story), terms.identify(story)), (fits, is_identified), "{text}");
+    }
+}
+
+#[test]
+fn an_error_that_names_another_host_identifies_no_story() {
+    let story = Story::sample("1f", Timestamp(0));
+    let story = Story { name: Some(FullName::from_stored("docker.io/library/alpine")), ..story };
+
+    for (image, is_identified) in [
+        ("docker.io/library/alpine:3", true),
+        ("own.example/library/alpine:3", true),
+        ("balancer.example/~/library/alpine:3", true),
+        ("registry.example.com/library/alpine:3", false),
+    ] {
+        let error = expanded(&format!("failed to resolve reference \"{image}\": 502 Bad Gateway"));
+        assert_eq!(SearchTerms::of(&error).without_host("own.example").identify(&story), is_identified, "{image}");
     }
 }
 

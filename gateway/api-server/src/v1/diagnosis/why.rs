@@ -61,10 +61,17 @@ fn account(caller: &AuthenticatedPrincipal) -> String {
     caller.name().with_kind(caller.name().account)
 }
 
-fn parse_query(common: &CommonServices, WhyQuery { text, cause, limit }: WhyQuery) -> Result<StoryQuery, ApiError> {
+/// `base` is the URL at which the caller reaches this gateway.
+fn parse_query(
+    common: &CommonServices,
+    base: &str,
+    WhyQuery { text, cause, limit }: WhyQuery,
+) -> Result<StoryQuery, ApiError> {
     let (now, snapshot) = (common.clock.now(), common.snapshots.current());
     let text = text.unwrap_or_default();
-    let terms = SearchTerms::of(&text).with_prefixes(|prefix| snapshot.prefixes.get(prefix).copied());
+    let own_host = base.split('/').nth(2).unwrap_or_default();
+    let terms =
+        SearchTerms::of(&text).without_host(own_host).with_prefixes(|prefix| snapshot.prefixes.get(prefix).copied());
     if terms.is_empty() && !text.trim().is_empty() {
         return Err(ApiError::field("text", "does not contain a request ID, an image name or a known client error"));
     }
@@ -87,7 +94,7 @@ pub(super) async fn search(call: &DiagnosisCall, mut query: StoryQuery) -> (Foun
 }
 
 async fn why(call: DiagnosisCall, query: WhyQuery) -> Result<Why, ApiError> {
-    let query = parse_query(&call.common, query)?;
+    let query = parse_query(&call.common, &call.base, query)?;
     let mut why = find_cause(query, Some(&call.caller), |query| search(&call, query)).await;
     if let Some(advice) = digest_of_another_image(&call, &why).await {
         why.advice = advice;
@@ -123,7 +130,7 @@ async fn digest_of_another_image(call: &DiagnosisCall, why: &Why) -> Option<Stri
 }
 
 async fn why_without_token(call: AnonymousCall, query: WhyQuery) -> Result<Why, ApiError> {
-    let query = parse_query(&call.common, query)?;
+    let query = parse_query(&call.common, &call.base, query)?;
     let terms = &query.terms;
     let needs_no_story = terms.cause_at_client().is_some() || terms.is_unauthorized() || terms.shows_no_failure();
     if !terms.is_specific() && !needs_no_story {
@@ -172,8 +179,15 @@ async fn find_cause<F: Future<Output = (FoundStories, bool)>>(
         }
     }
 
+    let other_host = found.stories.first().and_then(|story| query.terms.other_host(story));
+    let doubt = other_host.map(|host| {
+        format!(
+            " The error names {host}, which this request did not. The failed pull may not have used Roadstead at all."
+        )
+    });
     let why = build_answer(&query.terms, found, is_complete, caller);
-    Why { is_certain: why.is_certain && !is_from_hub, advice: why.advice + hint, ..why }
+    let doubt = doubt.filter(|_| !why.stories.is_empty()).unwrap_or_default();
+    Why { is_certain: why.is_certain && !is_from_hub, advice: why.advice + hint + &doubt, ..why }
 }
 
 /// If `retry` was refused for lack of a token, finds the request before it in which the same machine has sent one.
