@@ -547,6 +547,8 @@ pub enum DeliveryState {
     /// The receiver objects to the content, for example to its length.
     Rejected = 2,
     Failed = 3,
+    /// A test message was sent. The step names no message, and has an error if the test failed.
+    Tested = 4,
 }
 impl DeliveryState {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -559,6 +561,7 @@ impl DeliveryState {
             Self::Accepted => "DELIVERY_STATE_ACCEPTED",
             Self::Rejected => "DELIVERY_STATE_REJECTED",
             Self::Failed => "DELIVERY_STATE_FAILED",
+            Self::Tested => "DELIVERY_STATE_TESTED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -568,6 +571,7 @@ impl DeliveryState {
             "DELIVERY_STATE_ACCEPTED" => Some(Self::Accepted),
             "DELIVERY_STATE_REJECTED" => Some(Self::Rejected),
             "DELIVERY_STATE_FAILED" => Some(Self::Failed),
+            "DELIVERY_STATE_TESTED" => Some(Self::Tested),
             _ => None,
         }
     }
@@ -3720,6 +3724,8 @@ pub struct EntryQuery {
     pub reserved: bool,
     #[prost(string, optional, tag = "6")]
     pub repository: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bytes = "vec", tag = "7")]
+    pub after: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct EntryPage {
@@ -3731,6 +3737,8 @@ pub struct EntryPage {
     pub total: ::core::option::Option<u64>,
     #[prost(bool, tag = "4")]
     pub is_cut: bool,
+    #[prost(bytes = "vec", tag = "5")]
+    pub end: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EntryView {

@@ -9,6 +9,7 @@
 pub mod adoption;
 mod audited_changes;
 mod audited_values;
+pub mod bookmarks;
 mod call;
 mod confirmation;
 mod error;

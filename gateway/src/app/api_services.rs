@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use roadstead_access::authentication::challenge::PublicUrl;
 use roadstead_api_server::adoption::tag_lists::TagLists;
+use roadstead_api_server::bookmarks::{BOOKMARKS_MAX, Bookmarks};
 use roadstead_api_server::limit_readings::LimitReadings;
 use roadstead_api_server::node_certificates::NodeCertificates;
 use roadstead_api_server::report_cache::ReportCache;
@@ -77,6 +78,7 @@ pub(super) fn api_services(services: &Services) -> api::Services {
             failures: Arc::clone(&services.failures),
             mirror_registry: config.mirror_registry,
             webhooks: Arc::clone(&services.webhooks),
+            entry_bookmarks: Bookmarks::new(BOOKMARKS_MAX, Arc::clone(&clock)),
         }),
         access: Arc::new(api::AccessServices {
             keyring: Arc::clone(&services.keyring),

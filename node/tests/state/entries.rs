@@ -399,8 +399,7 @@ fn a_page_has_at_most_a_hundred_entries() {
     for number in 0..=limits::PER_PAGE_MAX as u64 {
         state.pull(&by_digest(UPSTREAM, "a", &number.to_be_bytes()), &number.to_be_bytes(), BLOB);
     }
-    let query =
-        EntryQuery { upstream: UPSTREAM, repository: None, search: None, reserved: false, page: 1, per_page: 5_000 };
+    let query = EntryQuery::first(UPSTREAM, 5_000);
     let page = read::entries(&state.rows, &query).unwrap();
     assert_eq!((page.entries.len(), page.has_next), (limits::PER_PAGE_MAX, true));
 }

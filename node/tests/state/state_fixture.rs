@@ -266,8 +266,11 @@ impl StateFixture {
     /// A page of the list of an upstream.
     pub(crate) fn page(&self, upstream: UpstreamId, search: Option<&str>, page: u64, per_page: usize) -> EntryPage {
         let search = search.map(str::to_owned);
-        read::entries(&self.rows, &EntryQuery { upstream, repository: None, search, reserved: false, page, per_page })
-            .unwrap()
+        read::entries(
+            &self.rows,
+            &EntryQuery { upstream, repository: None, search, reserved: false, page, per_page, after: Vec::new() },
+        )
+        .unwrap()
     }
 
     /// The paths of the first hundred entries.

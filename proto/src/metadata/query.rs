@@ -248,6 +248,15 @@ pub struct EntryQuery {
     pub page: u64,
     /// Limited to [`PER_PAGE_MAX`](crate::limits::PER_PAGE_MAX).
     pub per_page: usize,
+    /// The [`EntryPage::end`] of the previous page, which saves reading the earlier pages again. Empty if it is unknown.
+    pub after: Vec<u8>,
+}
+
+impl EntryQuery {
+    /// Asks for the newest `count` entries of an upstream.
+    pub fn first(upstream: UpstreamId, count: usize) -> Self {
+        Self { upstream, repository: None, search: None, reserved: false, page: 1, per_page: count, after: Vec::new() }
+    }
 }
 
 /// A page of cache entries.
@@ -262,6 +271,8 @@ pub struct EntryPage {
     /// Whether the query stopped after [`ENTRIES_SCAN_MAX`](crate::limits::ENTRIES_SCAN_MAX) rows, so that it may have
     /// missed entries.
     pub is_cut: bool,
+    /// The position of the page's last entry. Empty if there is none, or if the query names a repository.
+    pub end: Vec<u8>,
 }
 
 /// The number of cache entries of each upstream. Counts are not reset when an upstream's cache is cleared. So the

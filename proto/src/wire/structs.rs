@@ -151,8 +151,8 @@ field_by_field! {
     ContentQuery { upstreams, repository, digest, region }
     ContentView { revision, location, upstreams, elsewhere }
     UpstreamContent { upstream, access, descriptor, reusable_from }
-    EntryQuery { upstream, search, page, per_page, reserved, repository }
-    EntryPage { entries, has_next, total, is_cut }
+    EntryQuery { upstream, search, page, per_page, reserved, repository, after }
+    EntryPage { entries, has_next, total, is_cut, end }
 
     // The runs of checks, their queues and their findings.
     CheckRun {

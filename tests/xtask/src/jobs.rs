@@ -207,7 +207,7 @@ pub const JOBS: &[Job] = &[
     job("advisories", Long, "known vulnerabilities of crates; needs the internet", &[".ci/tools linters", "cargo deny --workspace --locked check advisories"]),
 
     job("e2e", Task, "the end-to-end tests whose names contain an argument", &[".ci/tools e2e terraform", BUILD, e2e!("not test(/^gitea::|^renovate::|^runners::|^year::|emulated|minio|act_runs|replace_each_other/)")]),
-    job("bench", Task, "a benchmark by name: admission, scale, fleet_week, latency, tiered, failover or collection", &[r#"cargo bench --workspace --locked --bench "$1" -- "${@:2}""#]),
+    job("bench", Task, "a benchmark by name: admission, scale, growth, fleet_week, latency, tiered, failover or collection", &[r#"cargo bench --workspace --locked --bench "$1" -- "${@:2}""#]),
     job("docker-pulls", Task, "`docker pull`, direct and cached; the arguments are those of loadtest/docker-pulls", &[".ci/tools e2e docker", "loadtest/docker-pulls \"$@\""]),
     job("first-pulls", Task, "first pulls over real TCP; the arguments are those of loadtest/first-pulls", &["loadtest/first-pulls \"$@\""]),
     job("compare", Task, "Roadstead against other caches; the arguments are those of loadtest/compare", &["loadtest/compare \"$@\""]),

@@ -34,6 +34,7 @@ use roadstead_upstream::health::cluster_failures::ClusterFailures;
 pub use self::common::CommonServices;
 pub(crate) use self::common::usage_query;
 use crate::adoption::tag_lists::TagLists;
+use crate::bookmarks::Bookmarks;
 use crate::image_listing::ImageListing;
 use crate::limit_readings::LimitReadings;
 use crate::node_certificates::NodeCertificates;
@@ -76,6 +77,7 @@ pub struct SettingsServices {
     /// The virtual registry that serves pulls whose path has no registry prefix.
     pub mirror_registry: Option<RegistryId>,
     pub webhooks: Arc<WebhookClient>,
+    pub entry_bookmarks: Bookmarks,
 }
 
 /// The services for the handlers that manage tokens, keys and identity providers.

@@ -98,6 +98,32 @@ async fn entries_can_be_searched_and_paginated() {
 }
 
 #[tokio::test]
+async fn each_page_continues_where_the_previous_one_ended() {
+    let api = ApiFixture::open().await;
+    api.pulled("team/app", 1).await;
+    api.pulled("team/web", 2).await;
+
+    for search in ["", "team", "manifests"] {
+        let all = api.entries(&format!("?search={search}")).await;
+        let mut paged = Vec::new();
+        for number in 1..=all.len() / 2 {
+            let page = api.reader().get(&v4(&format!("{ENTRIES}?search={search}&per_page=2&page={number}"))).await;
+            assert_eq!(page.headers["x-total"], all.len().to_string(), "page {number} of `{search}`");
+            paged.extend(page.body.as_array().unwrap().clone());
+        }
+        assert_eq!(paged, all, "{search}");
+    }
+
+    // Counting from the start would skip an entry after a deletion.
+    let all = api.entries("").await;
+    api.entries("?per_page=2").await;
+    let layer = all[..2].iter().find(|entry| entry["relative_path"].as_str().unwrap().contains("/blobs/")).unwrap();
+    let deleted = api.maintainer().delete(&v4(&format!("cache_entries/{}", layer["id"].as_str().unwrap()))).await;
+    assert_eq!(deleted.status, 204);
+    assert_eq!(api.entries("?per_page=2&page=2").await, all[2..4]);
+}
+
+#[tokio::test]
 async fn a_deleted_entry_is_requested_again() {
     let api = ApiFixture::open().await;
     let image = api.pulled("team/app", 1).await;

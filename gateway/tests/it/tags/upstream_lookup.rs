@@ -231,8 +231,7 @@ async fn tag_lists_and_other_registries_do_not_use_the_lower_upstream_either() {
         gateway.upstreams[1].push("a", tag, &public);
     }
     gateway.upstreams[0].set_faults([Fault::status(404, "NAME_UNKNOWN")]);
-    let query =
-        EntryQuery { upstream: UpstreamId(1), repository: None, search: None, reserved: false, page: 1, per_page: 1 };
+    let query = EntryQuery::first(UpstreamId(1), 1);
     let is_listed = async || gateway.meta.query(&query, Consistency::Local).await.unwrap().total == Some(2);
     eventually("its entries are listed", is_listed).await;
     let list = gateway.get("a/tags/list").await;

@@ -20,7 +20,7 @@ pub async fn load(meta: Arc<dyn MetaStore>, snapshot: Arc<Snapshot>, client: Arc
     let views_by_id: BTreeMap<_, _> = views.map(|view| (view.upstream.id, view)).collect();
 
     for (upstream, view) in views_by_id {
-        let query = EntryQuery { upstream, repository: None, search: None, reserved: false, page: 1, per_page: 1 };
+        let query = EntryQuery::first(upstream, 1);
         let Ok(page) = meta.query(&query, Consistency::Local).await else { return };
         if let Some(newest) = page.entries.first() {
             client.add_known_repository(view, &newest.entry.repository);

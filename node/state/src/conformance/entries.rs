@@ -17,6 +17,7 @@ async fn page<S: MetaStore>(store: &S, upstream: u64, search: Option<&str>, numb
         reserved: false,
         page: number,
         per_page,
+        after: Vec::new(),
     };
     store.query(&query, Consistency::Linearizable).await.expect("a page")
 }
@@ -52,8 +53,7 @@ pub(super) async fn entries_are_listed<S: MetaStore + Leases>(store: &S) {
     assert_eq!(page(store, 2, None, 1, 20).await.total, Some(0), "upstreams do not share entries");
 
     let repository = Some(entry.repository.clone());
-    let query =
-        EntryQuery { upstream: UpstreamId(1), repository, search: None, reserved: false, page: 1, per_page: 20 };
+    let query = EntryQuery { repository, ..EntryQuery::first(UpstreamId(1), 20) };
     let of_repository = store.query(&query, Consistency::Linearizable).await;
     assert_eq!(of_repository, Ok(page(store, 1, Some("/library/x/"), 1, 20).await), "the same as a search finds");
 

@@ -36,6 +36,7 @@ pub fn entries(rows: &dyn Rows, query: &EntryQuery) -> Result<EntryPage, RowsErr
         skip: query.page.saturating_sub(1).saturating_mul(per_page as u64),
         take: per_page,
         reserved: query.reserved,
+        after: (!query.after.is_empty()).then(|| query.after.clone()),
     };
 
     let matches = match &query.repository {
@@ -58,6 +59,7 @@ pub fn entries(rows: &dyn Rows, query: &EntryQuery) -> Result<EntryPage, RowsErr
         has_next: matches.count > filter.skip.saturating_add(per_page as u64),
         total,
         is_cut: matches.is_cut,
+        end: matches.end,
     })
 }
 
@@ -66,6 +68,8 @@ struct EntryFilter {
     skip: u64,
     take: usize,
     reserved: bool,
+    /// The key after which the page begins, if that is known.
+    after: Option<Vec<u8>>,
 }
 
 impl EntryFilter {
@@ -112,6 +116,8 @@ impl EntryFilter {
 #[derive(Default)]
 struct EntryMatches {
     page: Vec<EntryRef>,
+    /// The key of the last row in `page`.
+    end: Vec<u8>,
     /// Number of matching entries so far, on all pages.
     count: u64,
     /// Whether the whole list was examined.
@@ -122,9 +128,10 @@ struct EntryMatches {
 
 impl EntryMatches {
     /// Whether the scan can stop early: the requested page is full, and one further entry shows that there is a next
-    /// page. A filtered query never stops early, because it has to count all matches.
+    /// page. A filtered query has to count all matches, unless it continues an earlier one.
     fn is_enough(&self, filter: &EntryFilter) -> bool {
-        !filter.selects() && self.count > filter.skip.saturating_add(filter.take as u64)
+        let counts_all = filter.selects() && filter.after.is_none();
+        !counts_all && self.count > filter.skip.saturating_add(filter.take as u64)
     }
 }
 
@@ -144,8 +151,8 @@ fn find_in_table<K: Key, V: Value>(
     filter: &EntryFilter,
     matching_entry: impl Fn(&Row<K, V>) -> Result<Option<EntryRef>, RowsError>,
 ) -> Result<EntryMatches, RowsError> {
-    let mut matches = EntryMatches::default();
-    let mut after = None::<Vec<u8>>;
+    let mut after = filter.after.clone();
+    let mut matches = EntryMatches { count: if after.is_some() { filter.skip } else { 0 }, ..EntryMatches::default() };
     let mut scanned = 0;
     loop {
         let size = filter.chunk_size(&matches);
@@ -157,6 +164,7 @@ fn find_in_table<K: Key, V: Value>(
             } else if let Some(found) = matching_entry(row)? {
                 if is_on_page(&matches) {
                     matches.page.push(found);
+                    row.key_bytes().clone_into(&mut matches.end);
                 }
                 matches.count += 1;
             }
@@ -214,7 +222,7 @@ fn find_in_repository(
     let count = found.len() as u64;
     let page = found.into_iter().skip(usize::try_from(filter.skip).unwrap_or(usize::MAX)).take(filter.take);
     let is_cut = scanned >= limits::ENTRIES_SCAN_MAX;
-    Ok(EntryMatches { page: page.map(|(_, entry)| entry).collect(), count, is_all: !is_cut, is_cut })
+    Ok(EntryMatches { page: page.map(|(_, entry)| entry).collect(), end: Vec::new(), count, is_all: !is_cut, is_cut })
 }
 
 /// Decodes and visits rows, and counts them in `scanned`, until that reaches [`limits::ENTRIES_SCAN_MAX`].

@@ -342,9 +342,9 @@ proptest! {
         assert_round_trip(&EntryCounts(vec![(UpstreamId(upstream), EntryCount { epoch: Epoch(page), entries: upstream, descriptors: page, tags: page, other_groups_tags: [(GroupId(upstream), page)].into(), other_groups: [].into() })]));
         assert_query_round_trip(AnyQuery::EntryCounts(EntryCountsQuery));
         assert_query_round_trip(AnyQuery::Allowances(AllowancesQuery));
-        assert_query_round_trip(AnyQuery::Entries(EntryQuery { upstream: UpstreamId(upstream), repository: entries.first().map(|cached| cached.entry.repository.clone()), search, reserved: page % 2 == 0, page, per_page }));
+        assert_query_round_trip(AnyQuery::Entries(EntryQuery { upstream: UpstreamId(upstream), repository: entries.first().map(|cached| cached.entry.repository.clone()), search, reserved: page % 2 == 0, page, per_page, after: page.to_be_bytes().to_vec() }));
         assert_round_trip(&AnyAnswer::Entry(entries.first().cloned()));
-        assert_round_trip(&AnyAnswer::Entries(EntryPage { entries, has_next, total, is_cut }));
+        assert_round_trip(&AnyAnswer::Entries(EntryPage { entries, has_next, total, is_cut, end: page.to_be_bytes().to_vec() }));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use roadstead_api::{CacheEntry, CacheEntryQuery, FullUpstream, v1};
 use roadstead_cli_common::api::Api;
+use roadstead_cli_common::exit::progress;
 use roadstead_proto::image_reference::{ImageReference, without_registry};
 use serde_json::json;
 
@@ -111,6 +112,10 @@ pub(crate) async fn list(api: &Api, flags: ListFlags) -> Result {
                     page => page?,
                 };
                 entries.extend(page.entries.iter().filter(|entry| layers || parts(entry).1 != "blobs").cloned());
+                if entries.len() < most && page.next().is_none() && page.total().is_none() {
+                    let name = names.upstream(source.id());
+                    progress(format_args!("`{name}` has too many entries to search them all, so some may be missing."));
+                }
                 if entries.len() >= most || page.next().is_none() {
                     break;
                 }

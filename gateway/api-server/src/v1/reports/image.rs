@@ -103,12 +103,10 @@ async fn entries(
 ) -> Result<(Vec<CachedEntry>, bool), ApiError> {
     let folder = if kind == EntryKind::Blobs { "blobs" } else { "manifests" };
     let mut query = EntryQuery {
-        upstream,
         repository: Some(repository.clone()),
         search: Some(format!("/{repository}/{folder}/")),
         reserved: kind == EntryKind::ReservedTags,
-        page: 1,
-        per_page: limits::PER_PAGE_MAX,
+        ..EntryQuery::first(upstream, limits::PER_PAGE_MAX)
     };
 
     let mut entries = Vec::new();
