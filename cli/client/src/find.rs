@@ -6,6 +6,7 @@ use anyhow::bail;
 use roadstead_api::{FullRegistry, GroupName, v1};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_proto::configuration::upstream::is_public_or_cloud;
+use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::image_reference::ImageReference;
 use roadstead_proto::text::shell_word;
 
@@ -123,15 +124,16 @@ impl<'a> ImageNames<'a> {
     }
 
     /// Chooses one virtual registry for a list of image names. This is `selected`, if set. Otherwise it is the registry
-    /// of the first name with a registry prefix, or else the default registry. Also returns the names with the server's
-    /// host and the chosen registry's prefix removed.
+    /// of the first name with a registry prefix, or else one that serves the names' hosts, or else the default registry.
+    /// Also returns the names with the server's host and the chosen registry's prefix removed.
     pub(super) async fn in_registry(
         &self,
         selected: Option<String>,
         names: &[String],
     ) -> Result<(Received<FullRegistry>, Vec<String>)> {
         let of_name = || names.iter().find_map(|name| Some(self.parse(name)?.registry?.to_string()));
-        let registry = registry(self.api, selected.or_else(of_name).as_deref()).await?;
+        let of_hosts = || self.serving_hosts(names).map(|registry| registry.id().to_string());
+        let registry = registry(self.api, selected.or_else(of_name).or_else(of_hosts).as_deref()).await?;
 
         let below = |name: &String| match self.parse(name) {
             Some(image) if image.registry.is_some_and(|id| id.0 == registry.id()) => {
@@ -142,6 +144,34 @@ impl<'a> ImageNames<'a> {
         };
         let names = names.iter().map(below).collect();
         Ok((registry, names))
+    }
+
+    /// The registry that a command uses if nothing selects one. `None` if there is no obvious choice.
+    pub(super) fn default_registry(&self) -> Option<&FullRegistry> {
+        match &self.registries[..] {
+            [only] => Some(only),
+            all => all.iter().find(|registry| registry.id() == FIRST_REGISTRY),
+        }
+    }
+
+    /// The first registry that serves the hosts of all `names`. Only the default registry's group is searched, so that a
+    /// name alone never makes a command act on another group.
+    fn serving_hosts(&self, names: &[String]) -> Option<&FullRegistry> {
+        let hosts: Vec<_> = names.iter().map(|name| self.parse(name)?.namespace).collect::<Option<_>>()?;
+        let group = self.default_registry().or(self.registries.first())?.group();
+        if hosts.is_empty() || (self.default_registry().is_none() && self.has_several_groups()) {
+            return None;
+        }
+
+        let serves = |registry: &FullRegistry, host: &Namespace| {
+            registry.mirrors.iter().any(|served| served.split('/').next() == Some(host.as_str()))
+        };
+        let of_group = self.registries.iter().filter(|registry| registry.group() == group);
+        of_group.filter(|registry| hosts.iter().all(|host| serves(registry, host))).min_by_key(|registry| registry.id())
+    }
+
+    fn has_several_groups(&self) -> bool {
+        self.registries.windows(2).any(|pair| pair[0].group() != pair[1].group())
     }
 }
 

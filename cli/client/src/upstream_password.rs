@@ -42,7 +42,7 @@ impl PasswordTest {
             Some(failure) => match failure.code {
                 ConnectionFailureCode::CredentialsRefused => Self::Rejected(cell(&failure.reason)),
                 ConnectionFailureCode::LayersUnreachable => Self::Accepted,
-                _ => Self::Inconclusive(cell(&failure.reason)),
+                _ => Self::Inconclusive(cell(failure.explained())),
             },
         }))
     }

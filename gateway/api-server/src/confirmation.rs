@@ -14,6 +14,7 @@ use roadstead_rpc::pb::admin::v1::NodeStatus;
 use tokio::time::{Instant, sleep};
 
 use crate::call::ReportCall;
+use crate::services::CommonServices;
 
 /// How long a change waits for the gateways. They normally confirm within two keep-alives.
 const CONFIRMATION_WAIT: Duration = Duration::from_secs(8);
@@ -49,8 +50,10 @@ pub(crate) async fn unconfirmed_gateways(call: &ReportCall, revision: Revision) 
     let stale_nodes = stale_nodes.unwrap_or_default();
     let lost = before.into_iter().chain(after).flatten();
 
-    let mut unconfirmed: BTreeSet<String> =
-        lost.filter(|lost| may_serve(call, &fleet, lost, !stale_nodes.is_empty())).map(|lost| lost.gateway).collect();
+    let mut unconfirmed: BTreeSet<String> = lost
+        .filter(|lost| may_serve(&call.common, &fleet, lost, !stale_nodes.is_empty()))
+        .map(|lost| lost.gateway)
+        .collect();
     for member in &fleet.gateways {
         let name = &member.registration.gateway.0;
         if has_applied(member, revision) {
@@ -137,7 +140,7 @@ async fn wait_for_gateways(call: &ReportCall, revision: Revision) -> Arc<Fleet> 
 /// It is assumed to be gone once it would have stopped accepting tokens. That does not hold if it may still reach a
 /// node that lacks the change: a member that is cut off, or a node from before a restore. Nor does it hold if its whole
 /// region is silent, because no gateway can have replaced it then.
-fn may_serve(call: &ReportCall, fleet: &Fleet, lost: &LostGateway, has_stale_node: bool) -> bool {
+pub(crate) fn may_serve(common: &CommonServices, fleet: &Fleet, lost: &LostGateway, has_stale_node: bool) -> bool {
     if lost.is_accounted_for {
         return false;
     }
@@ -145,8 +148,8 @@ fn may_serve(call: &ReportCall, fleet: &Fleet, lost: &LostGateway, has_stale_nod
         return true;
     }
 
-    let serves_for = LOST_GATEWAY_SERVES.max(call.common.snapshots.contact().grace_period());
-    let has_region_contact = lost.region == *call.services.session.region()
-        || fleet.gateways.iter().any(|member| member.registration.region == lost.region);
-    !has_region_contact || call.now().since(lost.at) < serves_for
+    let serves_for = LOST_GATEWAY_SERVES.max(common.snapshots.contact().grace_period());
+    let has_region_contact =
+        lost.region == common.region || fleet.gateways.iter().any(|member| member.registration.region == lost.region);
+    !has_region_contact || common.clock.now().since(lost.at) < serves_for
 }

@@ -125,3 +125,20 @@ fn an_announced_event_is_forgotten_when_its_time_is_up() {
         assert_eq!(chat.state.rows_in(TableId::AnnouncedEvents), rows);
     }
 }
+
+#[test]
+fn a_test_message_shows_a_failure_but_hides_none_of_a_waiting_message() {
+    let mut chat = WebhookFixture::new();
+    let test = |chat: &mut WebhookFixture, error: Option<&str>| {
+        let step = DeliveryStep::of_test(chat.group, "chat".to_owned(), error.map(str::to_owned));
+        chat.state.propose(Command::RecordDelivery(step)).unwrap();
+        chat.outbox().error
+    };
+    assert_eq!(test(&mut chat, Some("500")).as_deref(), Some("500"));
+    assert_eq!(test(&mut chat, None), None);
+
+    chat.add([1], false);
+    test(&mut chat, Some("500"));
+    assert_eq!(test(&mut chat, None).as_deref(), Some("500"));
+    assert_eq!(chat.outbox().pending(), 1);
+}

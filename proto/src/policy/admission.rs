@@ -452,10 +452,18 @@ impl ImageRules {
 
     /// The pin of a tag, unless its digest is recalled.
     pub fn pin(&self, tag: &Tag) -> Option<Pin<'_>> {
+        self.stated_pin(tag).filter(|pin| self.recall(pin.digest).is_none())
+    }
+
+    /// The pin of a tag that has no effect, because its digest is recalled.
+    pub fn overruled_pin(&self, tag: &Tag) -> Option<&GroupRule> {
+        self.stated_pin(tag).filter(|pin| self.recall(pin.digest).is_some()).map(|pin| pin.rule)
+    }
+
+    fn stated_pin(&self, tag: &Tag) -> Option<Pin<'_>> {
         let is_of_tag = |pin: &&GroupRule| pin.rule.tag.as_ref().is_some_and(|pinned| pinned.as_str() == tag.as_str());
         let rule = self.pins().find(is_of_tag)?;
-        let digest = rule.rule.digest?;
-        self.recall(digest).is_none().then_some(Pin { digest, rule })
+        Some(Pin { digest: rule.rule.digest?, rule })
     }
 
     fn is_pinned(&self, digest: Digest) -> bool {

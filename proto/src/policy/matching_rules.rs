@@ -308,6 +308,15 @@ impl ImageRules {
         self.matching().any(|entry| !entry.rule.teams.is_empty())
     }
 
+    /// The rules for particular teams that affect what a pull of the tag gets now.
+    pub fn of_teams(&self, tag: Option<&Tag>) -> Vec<&GroupRule> {
+        let tag = input(tag);
+        let affects_pull = |GroupRule { rule, .. }: &&GroupRule| {
+            rule.effect != Effect::Warn && rule.is_in_force(self.now()) && rule.matches_tag(tag.as_ref())
+        };
+        self.matching().filter(|entry| !entry.rule.teams.is_empty()).filter(affects_pull).collect()
+    }
+
     /// The rules that will deny, replace or hold the tag from their future dates.
     pub fn coming(&self, tag: Option<&Tag>) -> Vec<&GroupRule> {
         let is_coming = |entry: &&GroupRule| {

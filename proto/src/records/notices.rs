@@ -128,6 +128,13 @@ pub struct DeliveryStep {
     pub error: Option<String>,
 }
 
+impl DeliveryStep {
+    /// The result of a test message.
+    pub fn of_test(group: GroupId, webhook: String, error: Option<String>) -> Self {
+        Self { group, webhook, message: 0, notices: 0, attempts: 0, state: DeliveryState::Tested, error }
+    }
+}
+
 /// Asks for the outboxes of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutboxesQuery {

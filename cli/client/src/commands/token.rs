@@ -240,10 +240,19 @@ fn recent_use(token: &Token, now: Timestamp) -> Option<String> {
 async fn revoke(api: &Api, token: &str, consent: Consent, say: impl Fn(CommandOutput)) -> Result<()> {
     let token = identify::<Token>(api, token).await?;
 
+    let found = api.call(format!("show token {token}"), v1::SHOW_TOKEN.id(token.id)).await?;
+    let now = SystemClock.now();
+    let mut lockout = None;
+    if found.role == Role::Admin {
+        let all = api.list("list the tokens", v1::LIST_TOKENS.unfiltered()).await?;
+        lockout = found.lockout_warning(&all, now);
+    }
+
     // A script is never refused, because a leaked token is always in use.
     if can_ask() && !consent.yes {
-        let found = api.call(format!("show token {token}"), v1::SHOW_TOKEN.id(token.id)).await?;
-        consent.ask(recent_use(&found, SystemClock.now()))?;
+        consent.ask(lockout.map(str::to_owned).into_iter().chain(recent_use(&found, now)))?;
+    } else if let Some(warning) = lockout {
+        progress(format_args!("{warning}"));
     }
 
     let revoked = api.call(format!("revoke token {token}"), v1::REVOKE_TOKEN.id(token.id)).await?;

@@ -1,6 +1,5 @@
 //! `roadstead webhook`: creates, lists, changes, tests and deletes the receivers of a group's notices.
 
-use std::collections::BTreeSet;
 use std::ffi::OsString;
 
 use anyhow::bail;
@@ -8,7 +7,6 @@ use roadstead_api::{GroupName, PullersQuery, Webhook, WebhookChange, WebhookName
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::connection::ServerAccess;
 use roadstead_proto::configuration::secret::Secret;
-use roadstead_proto::configuration::team::TeamPattern;
 use roadstead_proto::text::{count, shell_word};
 use serde_json::json;
 
@@ -79,9 +77,6 @@ pub enum Command {
     Delete(Target),
 }
 
-/// A longer list of teams would not help to spot a typo.
-const TEAMS_SHOWN_MAX: usize = 50;
-
 const LIST_COLUMNS: [Column<Webhook>; 5] = [
     ("NAME", |webhook| cell(&webhook.name)),
     ("HOST", |webhook| cell(&webhook.host)),
@@ -132,39 +127,15 @@ fn read_address() -> Result<Secret> {
     Ok(Secret::trimmed(address))
 }
 
-/// One sentence for each pattern that selects neither a named team nor a client that has pulled, and is probably a typo.
 async fn unknown_teams(api: &Api, group: &GroupName, patterns: &[String]) -> Result<Vec<String>> {
-    if patterns.is_empty() {
+    let named = api.call("list the teams", v1::LIST_TEAMS.id(group.clone())).await?;
+    if roadstead_api::unknown_teams(patterns, &named, &[]).is_empty() {
         return Ok(Vec::new());
     }
 
-    let named = api.call("list the teams", v1::LIST_TEAMS.id(group.clone())).await?.into_value().teams;
     let query = PullersQuery { group_id: Some(group.clone()), ..PullersQuery::default() };
-    let pullers =
-        api.call("list the teams that have pulled", v1::SHOW_PULLERS.fields(&query)).await?.into_value().pullers;
-    let is_known = |pattern: &TeamPattern| {
-        named.keys().any(|team| pattern.selects(team, team))
-            || pullers.iter().any(|puller| pattern.selects(&puller.who, &puller.team))
-    };
-
-    let known: BTreeSet<_> = named.keys().chain(pullers.iter().map(|puller| &puller.team)).collect();
-    let hint = if known.is_empty() || known.len() > TEAMS_SHOWN_MAX {
-        String::new()
-    } else {
-        format!(" The known teams are {}.", joined(known))
-    };
-
-    // The server reports invalid patterns.
-    let valid = patterns.iter().filter_map(|text| text.parse::<TeamPattern>().ok());
-    let unknown = valid.filter(|pattern| !is_known(pattern));
-    Ok(unknown
-        .map(|pattern| {
-            format!(
-                "No known team, project or token matches `{}`, so the webhook would receive no notices for it.{hint}",
-                pattern.as_str()
-            )
-        })
-        .collect())
+    let pulled = api.call("list the teams that have pulled", v1::SHOW_PULLERS.fields(&query)).await?;
+    Ok(roadstead_api::unknown_teams(patterns, &named, &pulled.pullers).iter().map(cell).collect())
 }
 
 pub async fn run(api: &Api, command: Command) -> Result {

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::cluster_fixture::Cluster;
 use crate::test_env::{REPOSITORY, TAG};
-use roadstead_testkit::{Roadstead, TIMEOUT, command};
+use roadstead_testkit::{Roadstead, TIMEOUT, command, eventually};
 
 const ADMIN: &str = "rst_1111111111111111111111111111111111111111111111111111111111111111";
 
@@ -144,4 +144,32 @@ async fn a_revocation_is_unconfirmed_while_a_learner_lacks_it() {
 
     cluster.ask(&voter, &["remove", "--id", "2"]);
     assert!(create_and_revoke("third").status.success());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_killed_gateway_needs_attention_until_it_is_removed() {
+    let cluster = Cluster::new().await;
+    let node = cluster.create();
+    let [running, killed, stopped] = ["gw-running", "gw-killed", "gw-stopped"].map(|name| {
+        let mut command = cluster.private_gateway(name, &[&node]);
+        command.env("ROADSTEAD_ADMIN_TOKEN", ADMIN);
+        Roadstead::start(command)
+    });
+    let lost_gateways = async || {
+        let request = cluster.env.client.get(format!("{}/api/v1/attention", running.url)).bearer_auth(ADMIN);
+        let mut items = json_of(request).await["items"].as_array().unwrap().clone();
+        items.retain(|item| item["kind"] == "gateway_lost");
+        items
+    };
+
+    stopped.stop();
+    killed.kill();
+
+    eventually("the gateway is reported", async || !lost_gateways().await.is_empty()).await;
+    let [item] = &lost_gateways().await[..] else { panic!("only the killed gateway is lost") };
+    let name = item["command"].as_str().unwrap().strip_prefix("roadstead cluster remove --gateway ").unwrap();
+    assert!(name.contains("gw-killed"), "{item}");
+
+    cluster.ask(&node, &["remove", "--gateway", name]);
+    eventually("the gateway is forgotten", async || lost_gateways().await.is_empty()).await;
 }

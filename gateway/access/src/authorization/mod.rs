@@ -19,4 +19,4 @@ pub use denial::{CheckProgress, Denial, RuleRefusal};
 pub use ongoing_permit::OngoingPermit;
 pub use permit::Permit;
 pub use registry_access::{AccessError, RegistryAccess, is_open, registry_access};
-pub use routing::{NoCandidate, before_rules, candidates, full_name};
+pub use routing::{NoCandidate, before_rules, candidates, full_name, past_meanings};

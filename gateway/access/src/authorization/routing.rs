@@ -131,6 +131,24 @@ pub fn before_rules(registry: &Arc<RegistryView>, request: &ImageRequest) -> Vec
     all
 }
 
+/// Like [`before_rules`], but also with the upstreams that filters and `owns` exclude today, and with Docker Hub's image
+/// for a name without a host, which is what clients of a mirror mean by it. Pulls may have got any of them in the past.
+pub fn past_meanings(registry: &Arc<RegistryView>, request: &ImageRequest) -> Vec<(Arc<UpstreamView>, RepositoryName)> {
+    let Ok((written, official)) = repositories(registry, request) else { return Vec::new() };
+    let at_hub = if request.host.is_none() { registry.for_host(HUB, &request.repository) } else { None };
+    let at_hub = at_hub.map(|(view, repository)| (Arc::clone(view), repository));
+
+    let mut all: Vec<(Arc<UpstreamView>, RepositoryName)> = Vec::new();
+    for (view, repository) in std::iter::once(written).chain(official).chain(at_hub) {
+        for upstream in &view.upstreams {
+            if !all.iter().any(|(other, name)| other.upstream.id == upstream.upstream.id && *name == repository) {
+                all.push((Arc::clone(upstream), repository.clone()));
+            }
+        }
+    }
+    all
+}
+
 /// The full name of a requested image, whether or not it exists. `None` if the name may mean images at several hosts.
 pub fn full_name(registry: &Arc<RegistryView>, request: &ImageRequest) -> Option<FullName> {
     let mut names = before_rules(registry, request).into_iter().map(|(view, repository)| view.full_name(&repository));

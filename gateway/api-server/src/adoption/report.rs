@@ -107,7 +107,9 @@ impl<'a> AdoptionReport<'a> {
             pulled.image.repository.as_str().starts_with("library/") || self.lookups.contains_key(&pulled.image)
         });
         self.look_up(&week.pulls).await;
-        week.pulls.retain(|pulled| matches!(self.lookups.get(&pulled.image), Some(Lookup::Found(_))));
+        // A request counts unless its image is known to have no counterpart. Otherwise an outage of the hardened upstream
+        // would raise the share of hardened pulls.
+        week.pulls.retain(|pulled| !matches!(self.lookups.get(&pulled.image), None | Some(Lookup::Absent)));
         self.count(position, week);
     }
 

@@ -87,9 +87,9 @@ fn explain(TestFailure { fault, at }: &TestFailure, insight: Insight) -> Connect
             )
         }
         FailedHost::SignIn(host) if insight != Insight::Answers && !is_answer(fault) && !cause.contains(host) => {
-            (failure_code(fault), format!("{cause} (host {host})"))
+            (failure_code(fault, at), format!("{cause} (host {host})"))
         }
-        FailedHost::SignIn(_) | FailedHost::Registry => (failure_code(fault), cause),
+        FailedHost::SignIn(_) | FailedHost::Registry | FailedHost::Entrance => (failure_code(fault, at), cause),
     };
     ConnectionFailure { code, reason }
 }
@@ -106,21 +106,19 @@ fn failed(failure: ConnectionFailure) -> ConnectionTest {
     ConnectionTest { success: false, result: Some(result), details: None, failure: Some(failure) }
 }
 
-fn failure_code(fault: &UpstreamFault) -> Code {
+fn failure_code(fault: &UpstreamFault, at: &FailedHost) -> Code {
     match fault {
         UpstreamFault::Connection(error) if error.kind == ConnectionErrorKind::Certificate => Code::CertificateRejected,
         // An unknown host and a forbidden one share their code, for the reason given at `NOWHERE`.
         UpstreamFault::Connection(_) | UpstreamFault::ForbiddenAddress(_) => Code::ConnectionFailed,
         UpstreamFault::Timeout(_) => Code::Timeout,
-        UpstreamFault::Status { status, .. }
-        | UpstreamFault::CredentialsRefused(status, _)
-        | UpstreamFault::RedirectTarget(status, _) => {
-            if matches!(status.as_u16(), 401 | 403) {
-                Code::CredentialsRefused
-            } else {
-                Code::UnexpectedStatus
-            }
-        }
+        UpstreamFault::CredentialsRefused(..) => Code::CredentialsRefused,
+        UpstreamFault::Status { status, .. } | UpstreamFault::RedirectTarget(status, _) => match status.as_u16() {
+            // The registry has asked for credentials, and has got none that it accepts.
+            401 if !matches!(at, FailedHost::Entrance) => Code::CredentialsRefused,
+            401 | 403 | 407 | 451 => Code::Blocked,
+            _ => Code::UnexpectedStatus,
+        },
         UpstreamFault::RateLimited { .. } => Code::UnexpectedStatus,
         UpstreamFault::ForeignRealm(_) => Code::TokenHostNotAllowed,
         UpstreamFault::NotRenewed(_) => Code::RenewalFailed,
@@ -297,8 +295,7 @@ async fn test_and_record(call: &SettingsCall, target: Target) -> ConnectionTest 
 async fn known_layer(call: &SettingsCall, upstream: UpstreamId) -> Option<(RepositoryName, Digest)> {
     let view = call.snapshot().upstream(upstream)?;
     let search = Some("/manifests/sha256:".to_owned());
-    let query =
-        EntryQuery { upstream, repository: None, search, reserved: false, page: 1, per_page: MANIFESTS_FOR_A_LAYER };
+    let query = EntryQuery { search, ..EntryQuery::first(upstream, MANIFESTS_FOR_A_LAYER) };
 
     let found = call.common.newest_available(&query).await.ok()?;
     for cached in found.entries {
@@ -394,6 +391,7 @@ mod tests {
                 Code::CredentialsRefused,
                 "Error: 403 - Forbidden",
             ),
+            (status(StatusCode::FORBIDDEN), Code::Blocked, "Error: 403 - Forbidden"),
             (status(StatusCode::SERVICE_UNAVAILABLE), Code::UnexpectedStatus, "Error: 503 - Service Unavailable"),
             (UpstreamFault::timeout(Duration::from_secs(1)), Code::Timeout, "Error: Connection timeout"),
             (connection(ConnectionErrorKind::Certificate), Code::CertificateRejected, "Error: Connection failed: why"),

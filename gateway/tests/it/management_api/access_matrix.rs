@@ -246,7 +246,7 @@ impl ApiFixture {
             }
             "createLoginToken" => Case::new(Scope::Everyone, plain, Some(json!({}))),
             "explainFailedPull" => Case::new(Scope::Everyone, plain, None),
-            "explainImage" | "showPulled" => {
+            "explainImage" | "showImageHistory" | "showPulled" => {
                 let path = format!("{plain}?registry_id={registry}&image=library/alpine:3.20");
                 Case::new(Scope::Group, path, None)
             }

@@ -114,3 +114,14 @@ async fn a_pull_is_forgotten_after_90_days_and_an_older_period_is_called_incompl
     let answer = api.maintainer().get("/api/v1/pullers?from=1970-01-02").await.body;
     assert_eq!(answer["missing"], json!(["Pull records are kept for only 90 days."]));
 }
+
+#[tokio::test]
+async fn an_index_leads_to_the_clients_that_got_only_one_of_its_platforms() {
+    let api = with_one_upstream().await;
+    api.pull_after_a_night_with(&image(1)).await;
+    api.check_as(DATA, image(1).images()[0].digest()).await;
+
+    let of_index = format!("image={}", image(1).digest());
+    let has_client = async || api.who(&of_index).await.iter().any(|line| line.starts_with("token:rst_maintainer"));
+    eventually("the client of the platform is listed", has_client).await;
+}

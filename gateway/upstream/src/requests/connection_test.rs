@@ -53,6 +53,8 @@ pub struct TestFailure {
 #[derive(Debug)]
 pub enum FailedHost {
     Registry,
+    /// Whatever answers at the registry's address, before it has asked for credentials.
+    Entrance,
     /// Another host that the sign-in needs.
     SignIn(String),
     /// The sign-in works, and the registry redirects layers to this host.
@@ -67,7 +69,8 @@ pub async fn run(
     layer: Option<&(RepositoryName, Digest)>,
     deadline: &Deadline,
 ) -> Result<Option<String>, TestFailure> {
-    let result = tokio::time::timeout(deadline.remaining(), sign_in_once(client, view, deadline)).await;
+    let mut at = FailedHost::Entrance;
+    let result = tokio::time::timeout(deadline.remaining(), sign_in_once(client, view, deadline, &mut at)).await;
     if let Err(fault) = result.unwrap_or_else(|_| Err(deadline.over())) {
         if view.upstream.id != UNSAVED_UPSTREAM {
             client.guard.record(&UpstreamAccount::of(view), &Err::<(), _>(fault.clone()));
@@ -77,7 +80,7 @@ pub async fn run(
         let registry_host = host_of(&view.upstream.settings.url.api(""));
         let at = match deadline.host() {
             Some(host) if host != registry_host => FailedHost::SignIn(host),
-            _ => FailedHost::Registry,
+            _ => at,
         };
         return Err(TestFailure { fault, at });
     }
@@ -143,7 +146,13 @@ pub async fn ask_for_time(client: &UpstreamClient, view: &UpstreamView) {
     }
 }
 
-async fn sign_in_once(client: &UpstreamClient, view: &UpstreamView, deadline: &Deadline) -> Result<(), UpstreamFault> {
+/// Advances `at` once the registry has asked for credentials.
+async fn sign_in_once(
+    client: &UpstreamClient,
+    view: &UpstreamView,
+    deadline: &Deadline,
+    at: &mut FailedHost,
+) -> Result<(), UpstreamFault> {
     if let UpstreamCredentials::Sealed(reason) = &view.sign_in {
         return Err(UpstreamFault::CredentialsSealed(reason.clone()));
     }
@@ -155,6 +164,7 @@ async fn sign_in_once(client: &UpstreamClient, view: &UpstreamView, deadline: &D
         return refused;
     }
 
+    *at = FailedHost::Registry;
     let answer = client.tokens.answer(view, &challenge, "", None, deadline).await?;
     let UpstreamAnswer::Here(sent) = answer else { return Ok(()) };
     // A token need not be valid for `/v2/`, so only a password is checked there.

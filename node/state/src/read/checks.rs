@@ -10,6 +10,7 @@ use roadstead_proto::records::checks::{
 };
 use roadstead_proto::time::Timestamp;
 
+use crate::configuration::decisions;
 use crate::rows::{Rows, RowsError};
 use crate::table::{
     CHECK_LIST, CHECK_QUEUE, CHECK_SCHEDULE, CHECK_STATES, CHECKS, DIGEST_FACTS, FINDINGS, Lane, LaneKey,
@@ -108,6 +109,13 @@ pub(crate) fn queue(rows: &dyn Rows, query: &CheckQueueQuery) -> Result<CheckQue
             if counted.insert(key.clone()) {
                 runs.push(DueRun { key, priority, due_at });
             }
+        }
+    }
+
+    // A released digest is served without its check, and a recalled one is refused whatever the result.
+    for run in runs.iter_mut().filter(|run| matches!(run.priority, CheckPriority::Refused | CheckPriority::Requested)) {
+        if decisions::kind_under(rows, run.key.group, &run.key.name, &run.key.digest)?.is_some() {
+            run.priority = CheckPriority::Background;
         }
     }
 

@@ -50,18 +50,22 @@ pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPag
     let named: BTreeSet<Digest> = query.digests.iter().copied().collect();
     let unknown = BTreeSet::from([UNKNOWN_DIGEST]);
 
-    // A runner that only checks a tag gets the digest of the index, and runs the platform.
+    // A runner that only checks a tag gets the digest of the index, and runs the platform. A client with a lock file may
+    // get only the platform, and runs the same image as those that got the index.
     let mut with_named = BTreeSet::new();
     let mut indexes_of = HashMap::<Digest, Vec<Digest>>::new();
+    let mut parts: BTreeSet<Digest> = query.recalled_too.iter().copied().collect();
     for digest in &named {
         for place in related.places(digest)? {
             with_named.insert(place.repository.clone());
             let indexes = related.indexes(&place, digest)?.into_iter().filter(|index| !named.contains(index));
             indexes_of.entry(*digest).or_default().extend(indexes);
+            let platforms = RelatedManifests::nested_platforms(rows, &place, digest)?;
+            parts.extend(platforms.into_iter().filter(|platform| !named.contains(platform)));
         }
     }
 
-    let all_others: BTreeSet<&Digest> = indexes_of.values().flatten().chain(&query.recalled_too).collect();
+    let all_others: BTreeSet<&Digest> = indexes_of.values().flatten().chain(&parts).collect();
     let mut cached_others = HashMap::<RepositoryName, BTreeSet<Digest>>::new();
     for digest in all_others {
         for place in related.places(digest)? {
@@ -85,7 +89,7 @@ pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPag
             let mut found = read_repository(rows, group, &repository, &named, &mut room)?;
             let mut others = cached_others.get(&repository).cloned().unwrap_or_default();
             if !found.is_empty() || !others.is_empty() {
-                others.extend(&query.recalled_too);
+                others.extend(&parts);
             }
             for same in found.chunk_by(is_same_manifest) {
                 others.extend(indexes_of.get(&same[0].key.digest).into_iter().flatten());

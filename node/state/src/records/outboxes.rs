@@ -132,6 +132,15 @@ pub(crate) fn record_delivery(context: &mut Context<'_>, step: &DeliveryStep) ->
     let key = (step.group, &step.webhook);
     let mut outbox = OUTBOXES.get(context.rows, key)?.ok_or(Refusal::Changed)?;
 
+    if step.state == DeliveryState::Tested {
+        // A receiver that accepts the test may still reject the messages that are waiting.
+        if step.error.is_some() || outbox.messages.is_empty() {
+            outbox.error.clone_from(&step.error);
+        }
+        OUTBOXES.put(context.rows, key, &outbox)?;
+        return Ok(Outcome::Done);
+    }
+
     let is_unchanged = |message: &OutboxMessage| {
         (message.number, message.notices.len(), message.attempts)
             == (step.message, step.notices as usize, step.attempts)
@@ -155,6 +164,7 @@ pub(crate) fn record_delivery(context: &mut Context<'_>, step: &DeliveryStep) ->
             outbox.error.clone_from(&step.error);
             drop_expired(&mut outbox, now);
         }
+        DeliveryState::Tested => {}
     }
 
     OUTBOXES.put(context.rows, key, &outbox)?;

@@ -15,7 +15,7 @@ use crate::{
     ConnectionTestFields, DecisionEffects, DigestDecision, Expiry, Explanation, ExplanationQuery, FilterList,
     FullRegistry, FullUpstream, Garbage, GarbageFields, GitLab, GitLabChange, Group, GroupName, GroupQuery, GroupSpec,
     HoldReview, HoldsQuery, IdentityProvider, IdentityProviderSpec, ImageDetails, ImageDetailsQuery, ImagePurgeFields,
-    ImageQuery, Images, Link, LinkPosition, LoginToken, Machines, NewToken, PullLimitUse, Pulled, PulledQuery, Pullers,
+    HistoryQuery, ImageQuery, Images, KnownImage, Link, LinkPosition, LoginToken, Machines, NewToken, PullLimitUse, Pulled, PulledQuery, Pullers,
     PullersQuery, PurgedImage, Recall, Record, Refusals, RegistryFields, RegistrySpec, Release, RepositoryHold,
     Resealed, Revocation, RotateToken, RotatedToken, Rule, RuleChange, RuleTrial, RuleTrialQuery, Savings,
     SavingsQuery, ScheduledWarmUp, Scrub, Secrets, SharedLinkFields, SignInRule, SignInRuleSpec, SigningKey, Storage,
@@ -347,6 +347,10 @@ pub const DELETE_GITLAB: Endpoint<(), (), ()> =
 
 pub const EXPLAIN: Endpoint<(), ExplanationQuery, Explanation> =
     Endpoint::get("explainImage", "/api/v1/explain", "Explain where an image would come from, and who may pull it")
+        .may_be_missing()
+        .unstable();
+pub const SHOW_HISTORY: Endpoint<(), HistoryQuery, Vec<KnownImage>> =
+    Endpoint::get("showImageHistory", "/api/v1/history", "List the images known under a name, whatever the rules say")
         .may_be_missing()
         .unstable();
 pub const SHOW_PULLED: Endpoint<(), PulledQuery, Pulled> =

@@ -51,6 +51,11 @@ pub struct Adoption {
 }
 
 impl Adoption {
+    /// Whether every image has been looked up, so that one which is not listed as replaceable has no counterpart.
+    pub fn is_conclusive(&self) -> bool {
+        self.failed_images == 0 && self.unchecked_images == 0 && self.is_complete
+    }
+
     /// The number of images that could be replaced by a hardened one. An image that is pulled through several
     /// registries counts once.
     pub fn image_count(&self) -> u64 {

@@ -91,6 +91,8 @@ names! {
         MetadataUnavailable = "metadata_unavailable",
         /// The gateway reaches no node. It refuses all tokens once its grace period has ended.
         GatewayCutOff = "gateway_cut_off",
+        /// Another gateway has lost contact without shutting down, and may still be serving. Only admins see it.
+        GatewayLost = "gateway_lost",
         /// A node does not respond, reports a problem or lags behind. Only admins see it.
         NodeUnhealthy = "node_unhealthy",
         /// A node belongs to the cluster from before the last restore. Only admins see it.
@@ -169,6 +171,7 @@ impl AttentionKind {
             | Self::PreviousSecretInUse => true,
             Self::NodeUnhealthy
             | Self::VoterNotConfigured
+            | Self::GatewayLost
             | Self::MixedVersions
             | Self::TagsUnconfirmed
             | Self::PullLimitLow
@@ -191,6 +194,7 @@ impl AttentionKind {
             self,
             Self::MetadataUnavailable
                 | Self::GatewayCutOff
+                | Self::GatewayLost
                 | Self::NodeUnhealthy
                 | Self::NodeOutdated
                 | Self::VoterNotConfigured

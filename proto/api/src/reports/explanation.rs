@@ -1,3 +1,4 @@
+use roadstead_proto::image::name::split_tag;
 use roadstead_proto::image_reference::with_reference;
 use roadstead_proto::limits;
 use schemars::JsonSchema;
@@ -74,6 +75,18 @@ impl Explanation {
         self.by_rules.replaces.clone().unwrap_or(name)
     }
 
+    /// The full name and the tag or digest of the requested image, if a rule replaces it.
+    pub fn replaced(&self) -> Option<(&str, &str)> {
+        let requested = self.by_rules.replaces.as_deref()?;
+        let (name, tag) = split_tag(requested);
+        requested.split_once('@').or(tag.map(|tag| (name, tag)))
+    }
+
+    /// The full name and tag of the image that a pull gets instead of the requested one, if a rule replaces that.
+    pub fn replacement(&self) -> Option<String> {
+        self.by_rules.replaces.is_some().then(|| with_reference(&self.name, &self.reference))
+    }
+
     /// The rule that pins the tag, if there is one.
     pub fn pin(&self) -> Option<&Rule> {
         self.by_rules.selected_by.as_ref().map(|deciding| &deciding.rule).filter(|rule| rule.effect == Effect::Pin)
@@ -99,6 +112,14 @@ pub struct RuleOutcome {
     pub recall: Option<DigestDecision>,
     /// The kind of reason for which the pull is refused; null unless `refused` is set.
     pub refusal_state: Option<TagState>,
+    /// The rules for particular teams that apply to the image. Those teams may get another result.
+    #[serde(default)]
+    pub team_rules: Vec<Rule>,
+    /// The pin of the requested tag, if it has no effect because its digest is recalled.
+    pub overruled_pin: Option<Rule>,
+    /// Whether the requested repository is held after a recall.
+    #[serde(default)]
+    pub is_held: bool,
 }
 
 /// A digest that a tag has pointed to.

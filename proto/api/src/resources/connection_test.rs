@@ -67,7 +67,9 @@ names! {
         CertificateRejected = "certificate_rejected",
         /// The server responded with an error status that is not about the credentials.
         UnexpectedStatus = "unexpected_status",
-        /// The registry responded with 401 or 403.
+        /// The request was refused whatever the credentials are, for example by a firewall or a web filter.
+        Blocked = "blocked",
+        /// The registry rejected the credentials, or requires some.
         CredentialsRefused = "credentials_refused",
         /// The credentials were not sent, because the token endpoint is on a host that `token_host` does not allow.
         TokenHostNotAllowed = "token_host_not_allowed",
@@ -77,6 +79,20 @@ names! {
         LayersUnreachable = "layers_unreachable",
         /// Any other failure.
         Other = "other",
+    }
+}
+
+impl ConnectionFailure {
+    /// The reason in a form for people. It adds what a bare status does not say.
+    pub fn explained(&self) -> String {
+        let reason = &self.reason;
+        if self.code != ConnectionFailureCode::Blocked {
+            return reason.clone();
+        }
+        format!(
+            "the request was blocked ({reason}), probably by a firewall, a proxy or the registry's CDN; ask for the \
+             gateway's access to this host to be allowed"
+        )
     }
 }
 

@@ -132,6 +132,12 @@ impl From<&domain::Rule> for Rule {
 }
 
 impl Rule {
+    /// The full name with the tag, if this rule pins it to `digest`.
+    pub fn tag_pinned_to(&self, digest: &str) -> Option<String> {
+        let tag = self.tag.as_ref()?;
+        (self.digest.as_deref() == Some(digest)).then(|| format!("{}:{tag}", self.image))
+    }
+
     /// All filters of an upstream, in order.
     pub fn list(rules: &domain::Rules) -> Vec<Self> {
         rules.as_slice().iter().map(Self::from).collect()

@@ -63,6 +63,21 @@ pub struct Token {
     pub previous_expires_at: Option<Time>,
 }
 
+impl Token {
+    /// The warning before the token is revoked, if it is the last one among `all` that has the admin role and works.
+    pub fn lockout_warning(&self, all: &[Self], now: Timestamp) -> Option<&'static str> {
+        let is_admin = |token: &Self| {
+            let end = token.expires_at.as_ref().and_then(|end| Time::parse(end.as_str()));
+            token.role == Role::Admin && end.is_none_or(|end| now < end)
+        };
+        let is_last = is_admin(self) && !all.iter().any(|other| other.id != self.id && is_admin(other));
+        is_last.then_some(
+            "This is the only admin token. Without it, only a sign-in rule can give anyone the admin role. To recover, \
+             delete the `admin-token` file and restart `roadstead serve`, or restart a gateway with a new admin token.",
+        )
+    }
+}
+
 /// Rotates a token's secret.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct RotateToken {

@@ -219,6 +219,28 @@ impl UpstreamSpec {
         })
     }
 
+    /// Explains why this change of `stored` was refused as a duplicate, and what to do instead. Passwords are not
+    /// reported, so several of `all` upstreams may be the one.
+    pub fn duplicate_advice(&self, stored: &FullUpstream, all: &[FullUpstream]) -> String {
+        let connection = &self.common.connection;
+        let url = connection.parsed_url().ok().flatten().or_else(|| stored.common.url.parse().ok());
+        let username = connection.username.as_deref().or(stored.common.username.as_deref()).unwrap_or_default();
+        let is_same = |other: &&FullUpstream| {
+            other.common.id != stored.common.id
+                && other.common.group_id == stored.common.group_id
+                && other.common.username.as_deref().unwrap_or_default() == username
+                && url.as_ref().is_some_and(|url| other.common.url.parse().is_ok_and(|own| url.is_same_address(&own)))
+        };
+
+        let names: Vec<_> = all.iter().filter(is_same).map(|other| format!("`{}`", other.common.name)).collect();
+        let other =
+            if names.is_empty() { "another upstream".to_owned() } else { format!("upstream {}", names.join(" or ")) };
+        format!(
+            "{other} already has the same URL and credentials. Add that upstream to this one's registries and delete \
+             this one, or use another account"
+        )
+    }
+
     /// The names of the settings that would be lost if the upstream `existing` were reused instead of creating this
     /// one. A setting is listed if its value here is neither a default nor the value in `existing`.
     pub fn differences(&self, existing: &FullUpstream) -> Vec<&'static str> {

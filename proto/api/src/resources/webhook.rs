@@ -1,9 +1,15 @@
+use std::collections::BTreeSet;
+
 use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::configuration::team::TeamPattern;
 use roadstead_proto::limits;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Time;
+use crate::{Puller, Teams, Time};
+
+/// A longer list of teams would not help to spot a typo.
+const TEAMS_SHOWN_MAX: usize = 50;
 
 /// An HTTP endpoint that receives notices.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -84,4 +90,32 @@ pub struct WebhookName {
 pub struct WebhookSecret {
     /// The signing secret, as defined by Standard Webhooks. No other response contains it.
     pub secret: String,
+}
+
+/// One sentence for each pattern that selects neither a named team nor one of the `pullers`, and is probably a typo.
+pub fn unknown_teams(patterns: &[String], named: &Teams, pullers: &[Puller]) -> Vec<String> {
+    let is_known = |pattern: &TeamPattern| {
+        named.teams.keys().any(|team| pattern.selects(team, team))
+            || pullers.iter().any(|puller| pattern.selects(&puller.who, &puller.team))
+    };
+
+    let known = named.teams.keys().chain(pullers.iter().map(|puller| &puller.team));
+    let known: BTreeSet<&str> = known.map(String::as_str).collect();
+    let hint = if known.is_empty() || known.len() > TEAMS_SHOWN_MAX {
+        String::new()
+    } else {
+        format!(" The known teams are {}.", Vec::from_iter(known).join(", "))
+    };
+
+    // The server reports invalid patterns.
+    let valid = patterns.iter().filter_map(|text| text.parse::<TeamPattern>().ok());
+    let unknown = valid.filter(|pattern| !is_known(pattern));
+    unknown
+        .map(|pattern| {
+            format!(
+                "No known team, project or token matches `{}`, so the webhook would receive no notices for it.{hint}",
+                pattern.as_str()
+            )
+        })
+        .collect()
 }

@@ -4,14 +4,16 @@ use std::collections::BTreeSet;
 
 use anyhow::bail;
 use roadstead_api::entry_id::{entry_id, entry_of_id};
-use roadstead_api::{CacheEntry, CacheEntryQuery, ExplanationQuery, FullUpstream, v1};
-use roadstead_cli_common::api::{Api, ApiError};
+use roadstead_api::{CacheEntry, CacheEntryQuery, FullUpstream, v1};
+use roadstead_cli_common::api::Api;
 use roadstead_cli_common::exit::progress;
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::name::{Reference, RepositoryName};
+use roadstead_proto::image_reference::ImageReference;
 use serde_json::json;
 
+use super::lookup;
 use crate::consent::Consent;
 use crate::error::{ClientError, Result};
 use crate::find::{self, ImageNames, Named as _};
@@ -98,25 +100,20 @@ async fn delete_image(
 
     // The image name is resolved in all registries before anything is deleted. Registries share upstreams, so a
     // deletion in one registry could change the result of the lookup in the next.
-    let mut places = BTreeSet::new();
     let named = [selected, image.registry.map(|id| id.0)];
-    for registry in names.registries.iter().filter(|registry| named.iter().flatten().all(|id| *id == registry.id())) {
-        let query = ExplanationQuery { registry_id: registry.id(), image: image.to_string(), team: None };
-        let explained = match api.call(&action, v1::EXPLAIN.fields(&query)).await {
-            // No upstream of this registry serves the host in the image name, so there is nothing to delete here.
-            Err(ApiError::Refused { .. }) => continue,
-            explained => explained?,
-        };
-        // The group's rules may substitute another image, so the repository and tag that would really be served are
-        // deleted.
-        let served = (explained.repository.clone(), explained.reference.clone());
-        places.extend(explained.upstreams.iter().map(|upstream| (UpstreamId(upstream.id), served.clone())));
+    let mut known = lookup::history(api, &ImageReference { registry: None, ..image.clone() }, None).await?;
+    known.retain(|found| named.iter().flatten().all(|id| *id == found.registry_id));
+
+    // In each registry, a short name means the first repository that has it, at all upstreams.
+    let mut places = BTreeSet::new();
+    for of_registry in known.chunk_by(|left, right| left.registry_id == right.registry_id) {
+        let meant = of_registry.iter().filter(|found| found.repository == of_registry[0].repository);
+        places.extend(meant.map(|found| (UpstreamId(found.upstream_id), &found.repository)));
     }
 
-    for (upstream, (repository, reference)) in places {
-        let (Ok(repository), Ok(reference)) = (repository.parse(), reference.parse()) else { continue };
-        let reference = image.reference.is_some().then_some(&reference);
-        let entries = entry_ids(api, &action, upstream, &repository, reference).await?;
+    for (upstream, repository) in places {
+        let Ok(repository) = repository.parse() else { continue };
+        let entries = entry_ids(api, &action, upstream, &repository, image.reference.as_ref()).await?;
         delete_entries(api, &action, entries, deleted).await?;
     }
     Ok(())

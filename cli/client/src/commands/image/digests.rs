@@ -13,7 +13,7 @@ use roadstead_proto::image::name::{split_host, split_tag};
 use roadstead_proto::image_reference::ImageReference;
 use roadstead_proto::text_file;
 
-use super::tag::{self, FoundTag};
+use super::lookup::{self, Change, Scope};
 use crate::error::{InputError, Result};
 use crate::find::{self, Named as _};
 use crate::output::cell;
@@ -32,7 +32,7 @@ pub struct DigestArguments {
     /// The group, by ID or path [default: the registry's group]
     #[arg(long)]
     pub(super) group: Option<GroupName>,
-    /// The registry to look up tags in, by ID or name [default: `all`, or the token's only registry]
+    /// The registry to look up tags in, by ID or name [default: the first that knows the tag]
     #[arg(long)]
     pub(super) registry: Option<String>,
     /// Apply to all groups (admins only)
@@ -143,18 +143,21 @@ impl DigestArguments {
                     (cell(&digits), expand(api, &digits, (!all_groups).then(|| group.clone())).await?, None)
                 }
                 Argument::Tag(image) => {
-                    let found = tag::look_up(api, &image, registry.clone(), None).await?;
-                    if registry.is_none() {
-                        tag::ensure_one_meaning(api, &image, &found, tag::Change::Decision).await?;
-                    }
-
-                    let FoundTag { group: found_in, explained, .. } = found;
                     let group_id = api.call("find the group", v1::SHOW_GROUP.id(group.clone())).await?.id;
+                    let scope = Scope { registry: registry.clone(), group: Some(group_id), team: None };
+                    let found = lookup::look_up(api, &image, scope).await?;
+                    found.ensure_one_meaning(api, &image, Change::Decision).await?;
                     ensure!(
-                        all_groups || found_in == group_id,
+                        all_groups || found.group == group_id,
                         "{} was looked up in a registry of another group; select one with --registry",
                         cell(&image)
                     );
+                    if let Some(replacement) = found.pull.replacement() {
+                        let (image, replacement) = (cell(&image), cell(replacement));
+                        progress(format_args!("A rule replaces {image} with {replacement}, which is not affected."));
+                    }
+
+                    let explained = found.named;
                     let digest = match undone {
                         Some(decisions) => decided_digest(&image, &explained, decisions)?,
                         None => digest_of_tag(&image, &explained)?,
@@ -181,7 +184,8 @@ pub(super) async fn group_of(api: &Api, group: Option<GroupName>, registry: Opti
 /// repositories in which the digest is seen.
 async fn full_name(api: &Api, image: &str, registry: Option<String>) -> Option<String> {
     let (given, _) = split_tag(image.split_once('@')?.0);
-    let name = match tag::look_up(api, image, registry, None).await.map(|found| found.explained.into_value()) {
+    let found = lookup::look_up(api, image, Scope { registry, ..Scope::default() }).await;
+    let name = match found.map(|found| found.named) {
         Ok(explained)
             if split_host(given).is_some() || explained.answered_by.is_some() || explained.upstreams.len() == 1 =>
         {
@@ -212,11 +216,6 @@ async fn expand(api: &Api, digits: &str, group_id: Option<GroupName>) -> Result<
 /// recall the good image that the tag now serves.
 fn digest_of_tag(image: &str, explained: &Explanation) -> Result<String> {
     let image = cell(image);
-    ensure!(
-        explained.by_rules.replaces.is_none(),
-        "a rule replaces {image} with {}, so the tag is ambiguous; specify a digest",
-        cell(&explained.name)
-    );
     let Some(newest) = explained.by_rules.history.first() else {
         bail!(
             "{image} has not been pulled through this registry; specify its digest, or select another registry with \

@@ -96,6 +96,12 @@ fn explanation_text(explained: &Explanation, names: &Names) -> String {
     if let Some(warning) = &explained.by_rules.warning {
         line("warning", cell(warning));
     }
+    if let Some(pin) = &explained.by_rules.overruled_pin {
+        line("overruled", format!("{}, because that digest is recalled", cell(pin)));
+    }
+    for rule in &explained.by_rules.team_rules {
+        line("some teams", cell(rule));
+    }
     if let Some(media_type) = &explained.media_type {
         let size = explained.size.map_or_else(|| UNKNOWN.to_owned(), size);
         line("manifest", format!("{}, {size}", cell(media_type)));

@@ -7,6 +7,7 @@ mod digests;
 mod discovery;
 mod explain;
 mod list;
+mod lookup;
 mod recall;
 mod release;
 mod tag;

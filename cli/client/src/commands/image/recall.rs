@@ -89,8 +89,9 @@ async fn recall(api: &Api, resolved: ResolvedDigests, request: &Recall, say: imp
 
         let holds =
             if request.no_hold && effects.holds.is_empty() { NOT_HELD.to_owned() } else { holds(&effects, &options) };
+        let pins = overruled_pins(api, &group, batch).await;
         let text = format!(
-            "Recalled {} in {scope}.\n{}\n{}\n{holds}{undo}\n",
+            "Recalled {} in {scope}.\n{}{pins}\n{}\n{holds}{undo}\n",
             counted(batch.len() as u64, "digest"),
             report(&effects),
             who::text(&effects.pulled)
@@ -108,6 +109,16 @@ async fn recall(api: &Api, resolved: ResolvedDigests, request: &Recall, say: imp
         joined(incomplete)
     );
     ensure_confirmed(&unconfirmed)
+}
+
+/// One line for each tag that is pinned to one of the `recalled` digests.
+async fn overruled_pins(api: &Api, group: &GroupName, recalled: &[ResolvedDigest]) -> String {
+    // The result of the recall must be shown even if the rules cannot be read.
+    let Ok(rules) = api.call("list the rules", v1::LIST_GROUP_RULES.id(group.clone())).await else {
+        return String::new();
+    };
+    let tags = recalled.iter().flat_map(|one| rules.iter().filter_map(|rule| rule.tag_pinned_to(&one.digest)));
+    tags.map(|tag| format!("The recall overrules the pin of {}.\n", cell(tag))).collect()
 }
 
 /// Names the group if there are several, and says if the caller knows of others, which a recall does not reach.

@@ -7,6 +7,7 @@ use roadstead_proto::text::{Note, short_id};
 
 use super::decisions;
 use super::digests::{Decisions, DigestArguments, group_of};
+use super::lookup::{self, Scope};
 use super::tag::{self, find_by_prefix, name};
 use crate::consent::Consent;
 use crate::error::{InputError, Result};
@@ -29,7 +30,7 @@ pub struct Flags {
     /// Undo a release; this never lifts a recall
     #[arg(long, conflicts_with_all = ["reason", "team"])]
     undo: bool,
-    /// The registry, by ID or name [default: the one in the image name, then `all`, or the token's only registry]
+    /// The registry, by ID or name [default: the one in the image name, or the first that knows the image]
     #[arg(long)]
     registry: Option<String>,
     /// The team or project whose rules to apply when resolving the name, such as shop
@@ -57,19 +58,19 @@ pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) ->
     }
     ensure!(group.is_none(), InputError::Invalid("to release an image, use --registry instead of --group".to_owned()));
 
-    let found = tag::look_up(api, &image, registry, team).await?;
-    let digest = held_digest(&found.explained, digest.as_ref())?;
-    consent.ask(skipped_hold(&found.explained, digest).into_iter().chain(skipped_checks(&found.explained, digest)))?;
+    let found = lookup::look_up(api, &image, Scope { registry, group: None, team }).await?;
+    found.ensure_not_replaced("release")?;
+    let digest = held_digest(&found.named, digest.as_ref())?;
+    consent.ask(skipped_hold(&found.named, digest).into_iter().chain(skipped_checks(&found.named, digest)))?;
 
     let group = GroupName::Id(found.group);
-    let images = vec![format!("{}@{digest}", found.explained.name)];
+    let images = vec![format!("{}@{digest}", found.named.name)];
     let request = Release { images, reason: reason.as_ref().map(Note::to_string) };
     api.call("release the digest", v1::RELEASE_IMAGES.id(group.clone()).fields(&request)).await?;
 
     let group = find::group_option(api, &group).await;
     let undo = format!("roadstead image release --undo {}{group}", cell(short_id(digest)));
-    let explained = tag::explain(api, &found.query).await?;
-    say(tag::output(explained, &format!("The digest is released.\nTo undo this, run: {undo}\n\n")));
+    say(tag::output(&found.reload(api).await?, &format!("The digest is released.\nTo undo this, run: {undo}\n\n")));
     Ok(())
 }
 

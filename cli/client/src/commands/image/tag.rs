@@ -1,19 +1,19 @@
 //! `roadstead image history`, `pin` and `unpin`: show the digests that a tag has pointed to, and pin it to one of them.
 
 use anyhow::{bail, ensure};
-use roadstead_api::{Explanation, ExplanationQuery, Freshness, GroupName, Rule, RuleChange, TagDigest, v1};
-use roadstead_cli_common::api::{Api, Received};
+use roadstead_api::{Explanation, Freshness, GroupName, Rule, RuleChange, TagDigest, v1};
+use roadstead_cli_common::api::Api;
 use roadstead_cli_common::exit::progress;
 use roadstead_cli_common::text_forms::{aligned, with_short_digests};
 use roadstead_proto::configuration::rule::{self as domain, RuleFields};
-use roadstead_proto::image::namespace::HUB;
 use roadstead_proto::image_reference::with_reference;
 use roadstead_proto::text::{Note, shell_word, short_id};
+use serde_json::json;
 
+use super::lookup::{self, Change, FoundTag, Scope, begins};
 use crate::commands::rule;
 use crate::consent::{Consent, can_ask};
 use crate::error::Result;
-use crate::find::{ImageNames, Named as _};
 use crate::names::all_registries;
 use crate::output::{CommandOutput, cell, exact_time};
 
@@ -38,7 +38,7 @@ pub struct PinFlags {
 pub struct Image {
     /// The image as written for `docker pull`, such as python:3.13
     image: String,
-    /// The registry, by ID or name [default: the one in the image name, then `all`, or the token's only registry]
+    /// The registry, by ID or name [default: the one in the image name, or the first that knows the image]
     #[arg(long)]
     registry: Option<String>,
     /// The team or project whose rules to apply when resolving the name, such as shop
@@ -48,33 +48,36 @@ pub struct Image {
 
 impl Image {
     pub(super) async fn look_up(&self, api: &Api) -> Result<FoundTag> {
-        look_up(api, &self.image, self.registry.clone(), self.team.clone()).await
+        let scope = Scope { registry: self.registry.clone(), group: None, team: self.team.clone() };
+        lookup::look_up(api, &self.image, scope).await
     }
 }
 
 pub(super) async fn history(api: &Api, image: Image) -> Result {
-    Ok(output(image.look_up(api).await?.explained, ""))
+    Ok(output(&image.look_up(api).await?, ""))
 }
 
 pub(super) async fn pin(api: &Api, flags: PinFlags) -> Result {
     let found = flags.image.look_up(api).await?;
-    if flags.image.registry.is_none() {
-        let change = flags.digest.as_deref().map_or(Change::Rollback, Change::PinTo);
-        ensure_one_meaning(api, &flags.image.image, &found, change).await?;
-    }
+    found.ensure_not_replaced("pin")?;
+    let change = flags.digest.as_deref().map_or(Change::Rollback, Change::PinTo);
+    found.ensure_one_meaning(api, &flags.image.image, change).await?;
 
-    let FoundTag { query, group, explained } = found;
-    let pin = pin_rule(&flags, &explained)?;
-    confirm_rollback(&flags, &explained, pin.digest.as_deref())?;
+    let pin = pin_rule(&flags, &found.named)?;
+    confirm_rollback(&flags, &found.named, pin.digest.as_deref())?;
 
     let change = RuleChange { add: vec![pin.clone()], ..RuleChange::default() };
-    api.call("change the rules", rule::change(GroupName::Id(group), &change)).await?;
+    api.call("change the rules", rule::change(GroupName::Id(found.group), &change)).await?;
 
-    let explained = explain(api, &query).await?;
+    let found = found.reload(api).await?;
+    let explained = &found.named;
+    if explained.refused.is_some() && explained.by_rules.recall.is_none() {
+        return Ok(output(&found, "The tag is pinned, but the pin has no effect while pulls of it are refused.\n\n"));
+    }
     ensure!(
         explained.digest == pin.digest,
         "the pin was added, but another rule or a recall takes precedence for {}; see `roadstead image history`",
-        name(&explained)
+        name(explained)
     );
     let done = if explained.freshness == Freshness::Absent {
         "The tag is pinned, but this digest is not in the cache, so pulls will fail if the upstream has deleted it. \
@@ -82,127 +85,26 @@ pub(super) async fn pin(api: &Api, flags: PinFlags) -> Result {
     } else {
         &format!(
             "{} is pinned in {}. To undo this, run `roadstead image unpin`.\n\n",
-            name(&explained),
+            name(explained),
             all_registries(api).await
         )
     };
-    Ok(output(explained, done))
+    Ok(output(&found, done))
 }
 
 pub(super) async fn unpin(api: &Api, image: Image) -> Result {
-    let FoundTag { query, group, explained } = image.look_up(api).await?;
+    let found = image.look_up(api).await?;
+    let (explained, group) = (&found.named, GroupName::Id(found.group));
 
     // The explanation lacks a pin whose digest is recalled.
-    let rules = api.call("list the rules", v1::LIST_GROUP_RULES.id(GroupName::Id(group))).await?;
+    let rules = api.call("list the rules", v1::LIST_GROUP_RULES.id(group.clone())).await?;
     let is_of_tag = |rule: &&Rule| rule.image == explained.name && rule.tag.as_ref() == Some(&explained.reference);
     let pin = rules.iter().filter(is_of_tag).find(|rule| rule.digest.is_some());
-    let Some(pin) = pin else { bail!("{} is not pinned; see `roadstead rule list`", name(&explained)) };
+    let Some(pin) = pin else { bail!("{} is not pinned; see `roadstead rule list`", name(explained)) };
 
     let change = RuleChange { remove: vec![pin.to_string()], ..RuleChange::default() };
-    api.call("change the rules", rule::change(GroupName::Id(group), &change)).await?;
-    Ok(output(explain(api, &query).await?, "The pin was removed.\n\n"))
-}
-
-/// What the server knows about a tag.
-pub(super) struct FoundTag {
-    /// The query that has found the tag.
-    pub(super) query: ExplanationQuery,
-    /// The group of the registry in which it was looked up.
-    pub(super) group: u64,
-    pub(super) explained: Received<Explanation>,
-}
-
-pub(super) async fn look_up(
-    api: &Api,
-    image: &str,
-    registry: Option<String>,
-    team: Option<String>,
-) -> Result<FoundTag> {
-    let (registry, mut names) = ImageNames::load(api).await?.in_registry(registry, &[image.to_owned()]).await?;
-    let group = registry.group();
-    let is_known = |explained: &Explanation| !explained.by_rules.history.is_empty() || explained.pin().is_some();
-
-    let query = ExplanationQuery { registry_id: registry.id(), image: names.remove(0), team };
-    let explained = explain(api, &query).await?;
-    if !is_known(&explained) {
-        // The fleet may pull a short name through mirrors only, where it means Docker Hub.
-        let at_hub = ExplanationQuery { image: format!("{HUB}/{}", query.image), ..query.clone() };
-        if let Some(found) = explain(api, &at_hub).await.ok().filter(|found| is_known(found)) {
-            return Ok(FoundTag { query: at_hub, group, explained: found });
-        }
-    }
-    Ok(FoundTag { query, group, explained })
-}
-
-/// The change for which a tag was looked up.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Change<'a> {
-    /// A recall, release or acceptance. It applies to a digest under all of its names.
-    Decision,
-    /// A pin to the previous digest. A pin applies to one full name, so it misses a copy under another name.
-    Rollback,
-    /// A pin to the digest that begins with this text.
-    PinTo(&'a str),
-}
-
-/// Fails if another registry of the group has a different image under this name. For example, `python:3.13` may be
-/// Docker Hub's image in one registry, and a hardened image in another. Two upstreams for one host can differ too.
-pub(super) async fn ensure_one_meaning(api: &Api, image: &str, found: &FoundTag, change: Change<'_>) -> Result<()> {
-    let names = ImageNames::load(api).await?;
-    let parsed = names.parse(image);
-    if parsed.as_ref().is_some_and(|image| image.registry.is_some()) {
-        return Ok(());
-    }
-    let host = parsed.and_then(|image| image.namespace).map(|host| host.to_string());
-
-    for registry in &names.registries {
-        let serves_name = host.as_ref().is_none_or(|host| registry.mirrors.contains(host));
-        if !serves_name || registry.group() != found.group || registry.id() == found.query.registry_id {
-            continue;
-        }
-
-        let query =
-            ExplanationQuery { registry_id: registry.id(), image: api.without_own_host(image).to_owned(), team: None };
-        let other = explain(api, &query).await?;
-        let has_same_name = other.name == found.explained.name;
-        if newest_digest(&other).is_none() || (host.is_some() && !has_same_name) {
-            continue;
-        }
-
-        let has_same_digest = newest_digest(&other) == newest_digest(&found.explained);
-        let is_clear = match change {
-            Change::Decision => has_same_digest,
-            Change::Rollback => has_same_digest && has_same_name,
-            Change::PinTo(digest) => has_same_name || find_by_prefix(&other, digest).is_err(),
-        };
-        let advice = match change {
-            Change::Decision => "specify a digest or --registry",
-            Change::Rollback | Change::PinTo(_) => "run the command with --registry for each one that you want to pin",
-        };
-        ensure!(
-            is_clear,
-            "{} is ambiguous: it can mean {}, or {} in registry `{}`; {advice}",
-            cell(image),
-            newest_image(&found.explained),
-            newest_image(&other),
-            cell(registry.name())
-        );
-    }
-    Ok(())
-}
-
-fn newest_digest(explained: &Explanation) -> Option<&str> {
-    explained.by_rules.history.first().map(|seen| seen.digest.as_str())
-}
-
-/// The full name with the newest digest, such as `dhi.io/python (2fab5dd4e55d)`.
-fn newest_image(explained: &Explanation) -> String {
-    let digest = newest_digest(explained).map_or_else(|| "never pulled".to_owned(), short_id);
-    format!("{} ({})", cell(&explained.name), cell(digest))
-}
-
-pub(super) async fn explain(api: &Api, query: &ExplanationQuery) -> Result<Received<Explanation>> {
-    Ok(api.call(format!("look up {}", query.image), v1::EXPLAIN.fields(query)).await?)
+    api.call("change the rules", rule::change(group, &change)).await?;
+    Ok(output(&found.reload(api).await?, "The pin was removed.\n\n"))
 }
 
 pub(super) fn name(explained: &Explanation) -> String {
@@ -211,9 +113,7 @@ pub(super) fn name(explained: &Explanation) -> String {
 
 /// The digest in the tag's history that begins with `start`.
 pub(super) fn find_by_prefix<'a>(explained: &'a Explanation, start: &str) -> Result<&'a TagDigest> {
-    let mut found = explained.by_rules.history.iter().filter(|seen| {
-        seen.digest.starts_with(start) || seen.digest.split_once(':').is_some_and(|(_, hex)| hex.starts_with(start))
-    });
+    let mut found = explained.by_rules.history.iter().filter(|seen| begins(&seen.digest, start));
     match (found.next(), found.next()) {
         (Some(seen), None) => Ok(seen),
         _ => bail!(
@@ -262,7 +162,7 @@ fn pin_rule(flags: &PinFlags, explained: &Explanation) -> Result<Rule> {
 /// keep the current image. A person at a terminal has to confirm. Scripts are not asked.
 fn confirm_rollback(flags: &PinFlags, explained: &Explanation, target: Option<&str>) -> Result<()> {
     let PinFlags { image, digest: None, reason, until, consent } = flags else { return Ok(()) };
-    let newest = newest_digest(explained);
+    let newest = explained.by_rules.history.first().map(|seen| seen.digest.as_str());
     let (Some(current), Some(target)) = (explained.digest.as_deref().or(newest), target) else { return Ok(()) };
     if explained.pin().is_some() {
         return Ok(());
@@ -322,10 +222,14 @@ fn pin_options(image: &Image, reason: &str, until: &str) -> String {
     given.collect::<Vec<_>>().join(" ")
 }
 
-pub(super) fn output(explained: Received<Explanation>, done: &str) -> CommandOutput {
-    let mut text = format!("{done}{}", name(&explained));
-    if let Some(requested) = &explained.by_rules.replaces {
-        text.push_str(&format!(", which replaces {}", cell(requested)));
+pub(super) fn output(found: &FoundTag, done: &str) -> CommandOutput {
+    let explained = &found.named;
+    let mut text = format!("{done}{}", name(explained));
+    if let Some(registry) = &found.other_registry {
+        text.push_str(&format!("\nRegistry: {}", cell(registry)));
+    }
+    if let Some(replacement) = found.pull.replacement() {
+        text.push_str(&format!("\nReplaced: pulls get {} instead", cell(replacement)));
     }
     if let Some(selected) = &explained.by_rules.selected_by {
         text.push_str(&format!("\nRule: {}", cell(&selected.rule)));
@@ -333,14 +237,26 @@ pub(super) fn output(explained: Received<Explanation>, done: &str) -> CommandOut
     if let Some(reason) = &explained.refused {
         text.push_str(&format!("\nRefused: {}", cell(reason)));
     }
+    if let Some(pin) = &explained.by_rules.overruled_pin {
+        text.push_str(&format!("\nOverruled by a recall: {}", cell(pin)));
+    }
+    if explained.by_rules.is_held {
+        text.push_str("\nHeld: the repository gets no new images until you run `roadstead image accept`");
+    }
+    for rule in &explained.by_rules.team_rules {
+        text.push_str(&format!("\nFor some teams: {}", cell(rule)));
+    }
 
     text.push_str("\n\n");
     if explained.by_rules.history.is_empty() {
         text.push_str("No history yet. A tag's history starts with its first pull.\n");
     } else {
-        text.push_str(&history_table(&explained));
+        text.push_str(&history_table(explained));
     }
-    CommandOutput::new(text, explained.into_json())
+
+    let mut json = json!(explained);
+    json["replaced_by"] = json!(found.pull.replacement());
+    CommandOutput::new(text, json)
 }
 
 /// Renders a table of the digests that the tag has pointed to. The currently served digest is marked.

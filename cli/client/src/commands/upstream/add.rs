@@ -171,7 +171,7 @@ pub(super) fn failure(test: &ConnectionTest) -> Option<String> {
     // A proxy may have removed the header that asks for `failure`.
     let Some(failure) = &test.failure else { return test.result.as_ref().map(cell) };
 
-    let reason = cell(&failure.reason);
+    let reason = cell(failure.explained());
     Some(match failure.code {
         ConnectionFailureCode::CredentialsRefused => format!("the upstream rejected the credentials ({reason})"),
         _ => reason,

@@ -10,6 +10,7 @@ mod lookup_order;
 use std::ffi::OsString;
 
 use anyhow::bail;
+use roadstead_api::error::ApiErrorCode;
 use roadstead_api::{
     ConnectionFields, ConnectionTestFields, FullRegistry, FullUpstream, GroupName, GroupQuery, UpstreamSpec,
     cache_is_lost, v1,
@@ -29,7 +30,7 @@ use crate::shared_upstreams::own_upstream;
 use crate::upstream_failure;
 use crate::upstream_password::PasswordTest;
 use crate::url_flag::{self, OwnAddress};
-use roadstead_cli_common::api::{Api, Received};
+use roadstead_cli_common::api::{Api, ApiError, Received};
 use roadstead_cli_common::connection::ServerAccess;
 
 #[derive(Debug, clap::Subcommand)]
@@ -280,7 +281,14 @@ async fn update(api: &Api, upstream: &str, mut fields: UpstreamSpec, no_test: bo
     }
 
     let request = v1::UPDATE_UPSTREAM.id(upstream.id).fields(&fields);
-    let changed = acceptance.call(api, format!("change upstream {upstream}"), request).await?;
+    let is_duplicate = |error: &ApiError| error.is_refused_with(ApiErrorCode::DuplicateUpstream);
+    let changed = match acceptance.call(api, format!("change upstream {upstream}"), request).await {
+        Err(error) if error.downcast_ref::<ApiError>().is_some_and(is_duplicate) => {
+            let all = api.list("list the upstreams", v1::LIST_UPSTREAMS.unfiltered()).await?;
+            bail!("nothing was changed, because {}", cell(fields.duplicate_advice(&stored, &all)));
+        }
+        changed => changed?,
+    };
 
     let next = format!("Next: roadstead upstream test {}", shell_word(&changed.common.name));
     let note = match test {
@@ -332,6 +340,7 @@ fn advice(code: roadstead_api::ConnectionFailureCode) -> &'static str {
         Code::UnexpectedStatus => "; unless the upstream is down, correct its URL with `roadstead upstream update`",
         Code::CredentialsRefused => "; store new ones with `roadstead upstream update`",
         Code::NotTested
+        | Code::Blocked
         | Code::CertificateRejected
         | Code::TokenHostNotAllowed
         | Code::RenewalFailed

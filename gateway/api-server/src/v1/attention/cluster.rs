@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use roadstead_api::AttentionKind::{
-    BackupOverdue, CertificateExpiring, ClockSkew, GatewayCutOff, MetadataUnavailable, MixedVersions, NodeOutdated,
-    NodeUnhealthy, StorageUnavailable, StoreOfOtherCluster, VoterNotConfigured,
+    BackupOverdue, CertificateExpiring, ClockSkew, GatewayCutOff, GatewayLost, MetadataUnavailable, MixedVersions,
+    NodeOutdated, NodeUnhealthy, StorageUnavailable, StoreOfOtherCluster, VoterNotConfigured,
 };
 use roadstead_api::AttentionSeverity::{Error, Info, Warning};
 use roadstead_api::{AttentionItem, Cluster, ClusterNode, NODE_LAG_MAX, Region, Time};
 use roadstead_cache::stored_objects::StoredObjects;
 use roadstead_metadata::contact::Contact;
 use roadstead_proto::limits::EXPIRY_WARNING_DAYS;
+use roadstead_proto::records::statistics::LostGateway;
 use roadstead_proto::text::{count, counted, list, sentence, shell_word};
 use roadstead_proto::time::Timestamp;
 
@@ -42,6 +43,18 @@ pub(super) fn gateway_cut_off(contact: &Contact) -> Option<AttentionItem> {
     let advice = "Check the nodes, the network and the cluster certificate. Do not restart the gateway, because it \
                   cannot start without a node.";
     Some(item(GatewayCutOff, Error, summary, advice))
+}
+
+pub(super) fn lost_gateway(lost: &LostGateway, now: Timestamp) -> AttentionItem {
+    let name = &lost.gateway;
+    let summary = format!("Gateway `{name}` lost contact {} ago, without shutting down.", roughly(now.since(lost.at)));
+    let advice = "It may still be serving clients, so recalls and revocations report it as unconfirmed, and their \
+                  commands fail. Restart it or restore its connection. If it is gone for good, remove it.";
+    AttentionItem {
+        subject: subject(None, None, name),
+        command: Some(format!("roadstead cluster remove --gateway {}", shell_word(name))),
+        ..item(GatewayLost, Warning, summary, advice)
+    }
 }
 
 pub(super) fn findings(cluster: &Cluster, now: Timestamp) -> Findings {

@@ -121,6 +121,7 @@ fn plural(kind: AttentionKind) -> &'static str {
         AttentionKind::MetadataUnavailable | AttentionKind::GatewayCutOff | AttentionKind::NodeUnhealthy => {
             "problems with nodes"
         }
+        AttentionKind::GatewayLost => "gateways that have lost contact",
         AttentionKind::NodeOutdated => "nodes from before the last restore",
         AttentionKind::VoterNotConfigured => "voters that this gateway does not use",
         AttentionKind::ClockSkew => "clocks that are out of sync",

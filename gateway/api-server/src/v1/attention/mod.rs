@@ -74,7 +74,13 @@ async fn show(call: AllServicesCall, query: AttentionQuery) -> Result<Attention,
 
     // Each source requires the same role as the endpoint that shows its data.
     let reader = ClusterReader::of(services);
-    let servers = async { Ok(cluster::findings(&reader.without_usage(reader.nodes().await), scope.now)) };
+    let servers = async {
+        let nodes = reader.nodes().await;
+        let lost = reader.lost_gateways(&nodes).await;
+        let mut found = cluster::findings(&reader.without_usage(nodes), scope.now);
+        found.items.extend(lost.iter().map(|lost| cluster::lost_gateway(lost, scope.now)));
+        Ok(found)
+    };
     let readings = &services.diagnosis.limit_readings;
     let (servers, checks, tags, webhooks, limits) = tokio::join!(
         read(&call, Role::Admin, "the cluster", servers),

@@ -1,5 +1,7 @@
 //! Reports the regions, gateways and nodes of the cluster.
 
+use std::time::Duration;
+
 use futures::future::join_all;
 use roadstead_api::{Backups, Cluster, ClusterGateway, ClusterNode, Region, v1};
 use roadstead_metadata::{NodeProbe, NodeProbes};
@@ -7,15 +9,20 @@ use roadstead_proto::cache::object::StoreUsage;
 use roadstead_proto::configuration::registry::RegionId;
 use roadstead_proto::metadata::MetaStoreExt as _;
 use roadstead_proto::metadata::fleet::FleetMember;
-use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::query::{Consistency, ImagesQuery};
+use roadstead_proto::records::statistics::LostGateway;
 use roadstead_proto::time::{Timestamp, millis};
 use roadstead_rpc::pb::admin::v1::{NodeRole, NodeStatus};
 use roadstead_upkeep::store_space::EvictionThresholds;
 
 use crate::call::DiagnosisCall;
+use crate::confirmation::may_serve;
 use crate::error::ApiError;
 use crate::router::Route;
 use crate::services::{CommonServices, DiagnosisServices, Services, usage_query};
+
+/// How long the list of lost gateways may take. The state of the nodes must be reported even if none of them answers.
+const LOST_GATEWAYS_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![Route::new(v1::SHOW_CLUSTER, show)]
@@ -47,6 +54,24 @@ impl<'a> ClusterReader<'a> {
         let mut nodes = merge_probes(probes);
         self.services.node_certificates.complete(&mut nodes);
         nodes
+    }
+
+    /// The gateways that have lost contact without signing off, and that recalls and revocations report as unconfirmed.
+    /// Empty if the metadata cannot be read, which is reported by itself.
+    pub(crate) async fn lost_gateways(&self, nodes: &[ClusterNode]) -> Vec<LostGateway> {
+        let query = ImagesQuery::default();
+        let read = tokio::time::timeout(LOST_GATEWAYS_TIMEOUT, self.common.meta.query(&query, Consistency::Local));
+        let Ok(Ok(view)) = read.await else { return Vec::new() };
+
+        let fleet = self.services.session.fleet();
+        let has_stale_node = nodes.iter().any(|node| node.is_voter.is_some() && node.error.is_some());
+        let is_connected = |lost: &LostGateway| {
+            lost.gateway == self.services.session.gateway().0
+                || fleet.gateways.iter().any(|member| member.registration.gateway.0 == lost.gateway)
+        };
+        let mut lost = view.lost_gateways;
+        lost.retain(|lost| !is_connected(lost) && may_serve(self.common, &fleet, lost, has_stale_node));
+        lost
     }
 
     /// The state of the cluster with these nodes. It lacks the space that the stores use, which is in the metadata.

@@ -10,7 +10,8 @@ use roadstead_proto::configuration::team::TeamPattern;
 use roadstead_proto::configuration::webhook::Webhook;
 use roadstead_proto::limits::WEBHOOKS_MAX;
 use roadstead_proto::metadata::command::Command;
-use roadstead_proto::records::notices::OutboxesQuery;
+use roadstead_proto::records::notices::{DeliveryStep, OutboxesQuery};
+use tracing::warn;
 
 use crate::call::{ChangeOptions, SettingsCall};
 use crate::error::ApiError;
@@ -149,6 +150,11 @@ async fn test(call: SettingsCall, group_name: GroupName, WebhookName { name }: W
     let (group, webhook) = find_webhook(&call, &call.configuration().await?, &group_name, &name)?;
     let is_reader = false;
     let _slot = call.services.connection_tests.take(&(group, is_reader)).await;
-    call.services.webhooks.send_test(group, &webhook).await.map_err(|reason| ApiError::field("base", reason))?;
-    Ok(())
+    let sent = call.services.webhooks.send_test(group, &webhook).await;
+
+    let step = DeliveryStep::of_test(group, name, sent.clone().err());
+    if let Err(error) = call.common.meta.propose(Command::RecordDelivery(step)).await {
+        warn!(%error, "the result of a webhook's test could not be recorded");
+    }
+    sent.map_err(|reason| ApiError::field("base", reason))
 }

@@ -3,6 +3,7 @@
 
 mod findings;
 mod hidden_upstreams;
+mod history;
 mod pullers;
 mod rule_effects;
 mod stored_images;
@@ -11,7 +12,7 @@ use std::sync::Arc;
 
 use roadstead_access::authentication::Principal;
 use roadstead_access::authorization::{self, Denial, NoCandidate, Permit};
-use roadstead_api::{self as api, Explanation, ExplanationQuery, v1};
+use roadstead_api::{self as api, Explanation, ExplanationQuery, Rule, v1};
 use roadstead_base::telemetry::steps;
 use roadstead_cache::resolve::PullForecast;
 use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
@@ -19,12 +20,16 @@ use roadstead_proto::cache::entry::Freshness;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::image::digest::Digest;
-use roadstead_proto::image::name::{Reference, RepositoryName};
+use roadstead_proto::image::full_name::FullName;
+use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::image::namespace::{HUB, Namespace};
 use roadstead_proto::image::tag_history::TagHistory;
 use roadstead_proto::image_reference::{ImageReference, with_reference};
 use roadstead_proto::metadata::MetaStoreExt as _;
 use roadstead_proto::metadata::query::{Consistency, ContentView, TagEntryQuery};
+use roadstead_proto::policy::ClientRules;
+use roadstead_proto::text::shell_word;
+use roadstead_proto::time::Timestamp;
 
 use self::findings::{Findings, TagCopy};
 use self::hidden_upstreams::hidden_upstreams;
@@ -35,10 +40,11 @@ use super::recent_activity::{last_deletion, last_failure};
 use crate::call::DiagnosisCall;
 use crate::error::ApiError;
 use crate::router::Route;
+use crate::v1::policy::holds;
 use crate::v1::settings::upstreams::failure;
 
 pub(crate) fn routes() -> Vec<Route> {
-    vec![Route::new(v1::EXPLAIN, explain)]
+    vec![Route::new(v1::EXPLAIN, explain), history::route()]
 }
 
 async fn explain(
@@ -71,6 +77,8 @@ async fn explain(
         last_failure,
         ..explained
     };
+    body.by_rules.team_rules = team_rules(view, &body, call.now());
+    add_effects_of_recalls(&call, view, &mut body);
     if may_see && body.upstreams.iter().all(|upstream| !upstream.cached && !upstream.evicted) {
         body.deletion = last_deletion(&call, view, &repository, &reference).await;
     }
@@ -81,6 +89,52 @@ async fn explain(
         explained.failure = upstream.and_then(|view| failure(&call, &configuration, &failing, &view.upstream));
     }
     Ok(body)
+}
+
+/// The rules for particular teams that match the requested image or its replacement.
+fn team_rules(view: &RegistryView, explained: &Explanation, now: Timestamp) -> Vec<Rule> {
+    let all = ClientRules::of_all_clients(&view.rules, now);
+    let images = explained.replaced().into_iter().chain([(explained.name.as_str(), explained.reference.as_str())]);
+
+    let mut found = Vec::new();
+    for (name, reference) in images {
+        let rules = all.of_image(&FullName::from_stored(name));
+        for entry in rules.of_teams(reference.parse::<Tag>().ok().as_ref()) {
+            let rule = Rule::from(&entry.rule);
+            let is_of_registry = entry.rule.registry.as_ref().is_none_or(|only| *only == view.registry.name);
+            if is_of_registry && !found.contains(&rule) {
+                found.push(rule);
+            }
+        }
+    }
+    found
+}
+
+/// Adds what a recall has done to the requested image besides blocking a digest.
+fn add_effects_of_recalls(call: &DiagnosisCall, view: &RegistryView, explained: &mut Explanation) {
+    let (name, reference) = explained.replaced().unwrap_or((&explained.name, &explained.reference));
+    let rules = view.rules_for(String::new, call.now()).of_image(&FullName::from_stored(name));
+    let pin = reference.parse::<Tag>().ok().and_then(|tag| rules.overruled_pin(&tag));
+
+    explained.by_rules.overruled_pin = pin.map(|pin| Rule::from(&pin.rule));
+    explained.by_rules.is_held = rules.open_hold().is_some_and(|hold| holds::is_visible(hold, call.is_admin()));
+}
+
+/// Says why a registry cannot serve a host. If another registry serves it, the advice to add an upstream would be wrong:
+/// it could open private images to the clients of this one.
+fn unknown_host(call: &DiagnosisCall, snapshot: &Snapshot, view: &RegistryView, host: &Namespace) -> String {
+    let serves_host = |other: &&Arc<RegistryView>| {
+        let mut hosts = other.hosts.keys();
+        call.caller.can_see(other.registry.group) && hosts.any(|served| served.split('/').next() == Some(host.as_str()))
+    };
+    let others = snapshot.registries.values().filter(|other| other.registry.id != view.registry.id);
+    match others.filter(serves_host).min_by_key(|other| other.registry.id.0) {
+        Some(other) => {
+            let registry = snapshot.registry_argument(other.registry.id);
+            format!("{} is served by another registry; select it with `--registry {registry}`", shell_word(host))
+        }
+        None => api::unknown_host(host, &snapshot.registry_argument(view.registry.id)),
+    }
 }
 
 /// Explains what a pull of `image` would get, without asking an upstream. Also returns the repository name under which
@@ -100,7 +154,7 @@ async fn explain_name(
     let candidates = match authorization::candidates(&access.with_account(account), request.clone(), call.now()) {
         Ok(candidates) => candidates,
         Err(NoCandidate::UnknownHost(host)) => {
-            let reason = api::unknown_host(&host, &snapshot.registry_argument(view.registry.id));
+            let reason = unknown_host(call, snapshot, view, &host);
             return Err(ApiError::field("image", format!("cannot be pulled: {reason}")));
         }
         Err(NoCandidate::Denied(denial)) => {

@@ -172,7 +172,7 @@ fn required_checks<'a>(rules: &'a ImageRules, tag: &Tag) -> Vec<&'a CheckName> {
 }
 
 /// The state of one digest of a tag's history, and a sentence that says why the tag does not get it.
-fn describe(
+pub(super) fn describe(
     rules: &ImageRules,
     tag: &Tag,
     seen: &SeenDigest,

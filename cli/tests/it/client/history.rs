@@ -1,0 +1,91 @@
+//! The commands that show an image's past or act on it ignore today's rules, and find the image's registry.
+
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Config, Upstream};
+
+use super::console::Console;
+use super::rules::{IMAGE, with_moved_tag};
+use crate::test_env::{REPOSITORY, TAG};
+
+fn recalled(console: &Console) -> String {
+    console.json(&["image", "recall", "--list"]).to_string()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_denied_image_keeps_its_history_and_can_be_recalled_and_deleted() {
+    for denial in [&["rule", "create"][..], &["upstream", "filter", "create", "local"]] {
+        let (console, newer) = with_moved_tag().await;
+        console.does(&[denial, &["deny library/demo", "--yes"]].concat());
+
+        let history = console.does(&["image", "history", IMAGE]);
+        assert!(history.contains(&newer[..19]) && history.contains("Refused"), "{history}");
+
+        console.does(&["image", "recall", IMAGE, "--reason", "it is poisoned"]);
+        assert!(recalled(&console).contains(&newer), "{denial:?}");
+
+        console.does(&["image", "delete", IMAGE, "--yes"]);
+        assert!(!console.json(&["cache", "list"]).to_string().contains("manifests/1\""), "{denial:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_act_on_a_replaced_image_and_not_on_its_replacement() {
+    let (console, original) = with_moved_tag().await;
+    let replacement = Image::builder(5).layers(&[100]).build();
+    console.env.upstream.push("acme/demo", TAG, &replacement);
+    let [from, to] = [REPOSITORY, "acme/demo"].map(|name| console.env.full_name(name));
+    console.does(&["rule", "create", &format!("replace {from} with {to}"), "--yes"]);
+    console.does(&["image", "warm", IMAGE]);
+    console.until(|| console.json(&["image", "history", "acme/demo:1"])["history"][0].is_object()).await;
+
+    let history = console.does(&["image", "history", IMAGE]);
+    assert!(history.contains(&original[..19]) && !history.contains(&replacement.digest()[..19]), "{history}");
+    assert!(history.contains(&format!("pulls get {to}:1 instead")), "{history}");
+    assert!(console.fails(1, &["image", "pin", IMAGE, "--reason", "it crashes"]).contains("a rule replaces"));
+
+    console.does(&["image", "recall", IMAGE, "--reason", "it is poisoned"]);
+    assert!(recalled(&console).contains(&original) && !recalled(&console).contains(replacement.digest()));
+
+    console.does(&["image", "delete", IMAGE, "--yes"]);
+    let cached = console.json(&["cache", "list"]).to_string();
+    assert!(cached.contains("acme/demo/manifests/1") && !cached.contains("library/demo/manifests/1\""), "{cached}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_name_finds_the_only_registry_that_has_served_it() {
+    let console = Console::new().await;
+    let private = Upstream::start(Config::default()).await.unwrap();
+    let image = Image::builder(5).layers(&[100]).build();
+    private.push("shop/web", "41", &image);
+    console.does(&["registry", "create", "dev"]);
+    let url = private.url();
+    console.does(&["upstream", "create", "own", &url, "--registry=dev", "--stands-for=corp.example", "--yes"]);
+    let full = "corp.example/shop/web:41";
+    console.does(&["image", "warm", full]);
+    console.until(|| console.json(&["image", "history", full, "--registry=dev"])["history"][0].is_object()).await;
+
+    for name in [full, "shop/web:41"] {
+        let history = console.does(&["image", "history", name]);
+        assert!(history.contains(&image.digest()[..19]) && history.contains("Registry: dev"), "{history}");
+    }
+    let advice = console.fails(1, &["image", "explain", full, "--registry=all"]);
+    assert!(advice.contains("--registry dev") && !advice.contains("upstream create"), "{advice}");
+
+    console.does(&["image", "recall", full, "--reason", "it corrupts orders", "--no-hold"]);
+    assert!(recalled(&console).contains(image.digest()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_history_names_the_rules_of_teams_and_what_a_recall_has_done() {
+    let (console, _) = with_moved_tag().await;
+    console.does(&["rule", "create", "cooldown ** 3d for shop", "--yes"]);
+    console.does(&["image", "pin", IMAGE, "--reason", "it crashes"]);
+
+    let printed = console.does(&["image", "recall", console.env.image.digest(), "--reason", "it is poisoned"]);
+
+    assert!(printed.contains("overrules the pin of"), "{printed}");
+    let history = console.does(&["image", "history", IMAGE]);
+    for expected in ["For some teams: cooldown", "Overruled by a recall: pin", "Held:"] {
+        assert!(history.contains(expected), "{expected}: {history}");
+    }
+}
