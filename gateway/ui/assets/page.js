@@ -58,6 +58,16 @@ addEventListener("keydown", (event) => {
 on("toggle", "#palette", (palette, { newState }) => {
   if (newState === "open") palette.querySelector("input").focus();
 });
+// A field of one line would join the lines of a pasted log, so that one pull's error could be taken for another's.
+on("paste", '[action="/ui/search"] input[name=q], [action="/ui/images"] input[name=q]', (_, event) => {
+  const text = event.clipboardData.getData("text").trim();
+  if (!text.includes("\n")) return;
+  event.preventDefault();
+  const form = Object.assign(document.createElement("form"), { method: "post", action: "/ui/search", hidden: true });
+  form.append(Object.assign(document.createElement("textarea"), { name: "q", value: text }));
+  document.body.append(form);
+  form.submit();
+});
 // The form keeps a pasted error out of the address.
 on("click", '#hits a[href^="/ui/why?"][href*="%20"]', (link, event) => {
   event.preventDefault();

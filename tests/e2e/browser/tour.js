@@ -158,9 +158,37 @@ async function story({ newPage, inspect, step }) {
     await inspect(page, "why");
   });
 
+  await step("a pasted log keeps its lines", async () => {
+    await page.context().grantPermissions(["clipboard-read", "clipboard-write"]);
+    await page.goto("/ui/images");
+    const log = `Status: Downloaded newer image for alpine:3.20\n${printed.trim()}`;
+    await page.evaluate((text) => navigator.clipboard.writeText(text), log);
+    await page.getByLabel("Search images").focus();
+    const sent = page.waitForRequest((request) => request.isNavigationRequest() && request.url().endsWith("/ui/search"));
+    await page.keyboard.press("Control+v");
+    assert.equal(new URLSearchParams((await sent).postData()).get("q").replaceAll("\r", ""), log);
+    await page.getByText("The pull failed because “dhi” rejected Roadstead’s credentials.").waitFor();
+  });
+
+  await step("on a phone, a form shows its warning or its mistake without scrolling", async () => {
+    async function isShownOnPhone(name, submit, text) {
+      await page.setViewportSize({ width: 390, height: 800 });
+      await submit();
+      const shown = await page.getByText(text).first().elementHandle();
+      await page.waitForFunction((element) => element.getBoundingClientRect().top < innerHeight && scrollY > 0, shown);
+      await inspect(page, name);
+    }
+    await page.goto("/ui/policy/rule?effect=deny");
+    await page.getByLabel("Images", { exact: true }).fill("unknown.example/app");
+    await isShownOnPhone("rule-warning", () => click("Save rule"), "No upstream serves the host");
+    await page.goto("/ui/upstreams/1");
+    await page.getByLabel("New filter").fill("refuse library/alpine");
+    await isShownOnPhone("filter-invalid", () => click("Add filter…"), "Correct the marked field");
+  });
+
   await step("all other pages", async () => {
     const settings = await page.goto("/ui/settings").then(() => page.locator(".filters a").evaluateAll((links) => links.map((link) => link.pathname)));
-    const others = ["adoption", "adoption/team?name=anonymous", "policy", "policy/withheld", "policy/checks", "policy/recalls", "policy/rule", "policy/rule?effect=pin", "cluster", "audit", "upstreams", "registries/2/add", "registries/2/add?kind=ecr", "registries/2/edit", "registries/2/warm-up", "images?q=none", "settings/teams/form", "settings/webhooks/form", "settings/tokens/worker", "settings/tokens/2/rotate", "settings/groups", "docs/search?q=rotate+token", "docs/reference/limits.md", "help", "gone"];
+    const others = ["adoption", "adoption/team?name=anonymous", "policy", "policy/withheld", "policy/checks", "policy/recalls", "policy/rule", "policy/rule?effect=pin", "cluster", "audit", "upstreams", "registries/2/add", "registries/2/add?kind=ecr", "registries/2/edit", "registries/2/warm-up", "images?q=none", "settings/teams/form", "settings/webhooks/form", "settings/tokens/worker", "settings/tokens/2/rotate", "settings/groups", "docs/search?q=rotate+token", "docs/reference/limits.md", "docs/SECURITY.md", "help", "gone"];
     for (const path of [...others.map((path) => `/ui/${path}`), ...settings]) {
       assert.equal((await page.goto(path)).status(), path === "/ui/gone" ? 404 : 200, path);
       await inspect(page, path.slice("/ui/".length).replace(/\W+/g, "-"));

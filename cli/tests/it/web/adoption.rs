@@ -2,7 +2,7 @@
 
 use reqwest::Method;
 use reqwest::header::CONTENT_DISPOSITION;
-use roadstead_synthetic::registry::{Config, Upstream};
+use roadstead_synthetic::registry::{Config, Fault, Upstream};
 
 use super::browser::Browser;
 use crate::test_env::{TAG, TestEnv};
@@ -52,4 +52,11 @@ async fn a_pulled_image_with_a_counterpart_is_shown_and_a_rule_is_tried_on_it() 
         assert!(html.contains("It would have refused 1 pull by 1 team"), "{html}");
         assert_eq!(html.contains("Save rule"), may_add);
     }
+
+    // The tags of the hardened upstream are forgotten at a restart.
+    hardened.set_faults([Fault::bare_status(503, "down")]);
+    roadstead.stop();
+    let roadstead = env.start();
+    let team = Browser::admin(&env, &roadstead).await.open("/ui/adoption/team?name=anonymous").await;
+    assert_eq!(team.headline(), "anonymous Not fully checked");
 }

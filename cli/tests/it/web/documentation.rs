@@ -39,7 +39,8 @@ async fn without_a_token_every_link_leads_to_a_page_and_its_heading() {
 
     assert!(pages["/ui/docs/fixing/my-pull-fails.md"].contains("<table>"));
     assert!(pages["/ui/docs/start/demo.md"].contains("<a href=\"/ui/policy/recalls\">"));
-    assert!(pages.contains_key("/ui/docs/images/why.png"));
+    assert!(pages.contains_key("/ui/docs/images/why.png") && pages.contains_key("/ui/docs/SECURITY.md"));
+    assert!(pages["/ui/docs/running/helm.md"].contains("<code>deploy/helm/values.yaml</code>"));
     assert_eq!(stranger.open("/ui/docs/book.toml").await.status, 404);
 }
 

@@ -153,3 +153,47 @@ async fn only_an_admin_accepts_a_repository_that_is_held_in_all_groups() {
     assert_eq!(admin.send(&form, &all_groups).await.location, RECALLS);
     assert!(admin.open(&form).await.headline().ends_with("is not held"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_recall_of_a_pinned_digest_mentions_the_pin_and_the_hold() {
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
+    compromise(&env, &roadstead, &admin).await;
+    let image = env.full_name("library/demo:1");
+    let pin =
+        [("effect", "pin"), ("image", image.as_str()), ("digest", env.image.digest()), ("reason", "x"), ("add", "new")];
+    assert_eq!(admin.send("/ui/policy/rule", &pin).await.status, 303);
+
+    let page = digest_page(&env, &env.image);
+    assert!(admin.open(&page).await.html.contains("A recall would overrule the pin"));
+    assert!(admin.send(&page, &RECALL).await.html.contains("The recall overrules the pin"));
+
+    let html = admin.open(TAG_PAGE).await.html;
+    for expected in ["the pin has no effect", "is held after a recall", "Unpin…"] {
+        assert!(html.contains(expected), "{expected}: {html}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_page_of_a_replaced_image_shows_and_recalls_the_original() {
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
+    env.pull(&roadstead, TAG).await;
+    env.until_recorded(&roadstead).await;
+    let replacement = Image::builder(5).layers(&[100]).build();
+    env.upstream.push("acme/demo", TAG, &replacement);
+    let [from, to] = [REPOSITORY, "acme/demo"].map(|name| env.full_name(name));
+    let text = format!("replace {from} with {to}");
+    let rule = [("effect", "replace"), ("image", &*from), ("instead", &*to), ("add", &*text)];
+    assert_eq!(admin.send("/ui/policy/rule", &rule).await.status, 303);
+    until_served(&env, &roadstead, &replacement).await;
+    env.until_recorded(&roadstead).await;
+
+    let html = admin.open(TAG_PAGE).await.html;
+
+    assert!(links_to(&html, &digest_page(&env, &env.image)), "{html}");
+    assert!(!html.contains(&format!("@{}", replacement.digest())), "{html}");
+    assert!(html.contains(&format!("effect=deny&#38;image={from}")), "{html}");
+}

@@ -7,6 +7,7 @@ pub(crate) mod browser;
 mod cluster;
 mod diagnosis;
 mod documentation;
+mod feedback;
 mod holds;
 mod images;
 mod issuer;

@@ -69,9 +69,13 @@ async fn a_tag_that_waits_for_a_check_is_listed_and_released() {
 
     let release = format!("{WITHHELD}/release?image={}@{}", env.full_name(REPOSITORY), env.image.digest());
     assert_eq!(reader.send(&release, &[]).await.status, 403);
+    let blocks_a_pull = async || admin.open(CHECKS).await.html.contains("oldest: ");
+    assert!(env.get(&roadstead, "manifests/1").await.error_for_status().is_err());
+    eventually("the check blocks a pull", blocks_a_pull).await;
     assert_eq!(admin.send(&release, &[("reason", "verified by hand")]).await.location, WITHHELD);
     assert!(admin.open(WITHHELD).await.html.contains("No images are withheld"));
     assert!(admin.open(RECALLS).await.html.contains("verified by hand"));
+    assert!(!blocks_a_pull().await);
     env.pull(&roadstead, TAG).await;
 }
 

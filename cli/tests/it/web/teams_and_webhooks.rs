@@ -50,7 +50,8 @@ async fn deleting_a_team_warns_about_the_webhooks_and_rules_that_name_it() {
     let maintainer = Browser::with_role(&env, &roadstead, "maintainer").await;
     maintainer.send(TEAM_FORM, &[("name", "shop"), ("members", "acme/web")]).await;
     for (name, team) in [("shop-chat", "shop"), ("data-chat", "data")] {
-        maintainer.send(WEBHOOK_FORM, &[("name", name), ("address", "http://127.0.0.1:1/"), ("team", team)]).await;
+        let webhook = [("name", name), ("address", "http://127.0.0.1:1/"), ("team", team), ("confirmed", "yes")];
+        maintainer.send(WEBHOOK_FORM, &webhook).await;
     }
     let rule = [("effect", "deny"), ("image", "**"), ("team", "shop"), ("add", "deny ** for shop")];
     assert_eq!(maintainer.send("/ui/policy/rule", &rule).await.status, 303);
@@ -74,7 +75,7 @@ async fn a_webhook_keeps_its_secret_url_when_it_is_edited() {
     let address = start_receiver().await;
     let [edit, test, delete] = ["form", "test", "delete"].map(|action| format!("{WEBHOOKS}/{action}?name=chat"));
 
-    let webhook = [("name", "chat"), ("address", address.as_str()), ("teams", "shop")];
+    let webhook = [("name", "chat"), ("address", address.as_str()), ("teams", "shop"), ("confirmed", "yes")];
     assert!(maintainer.send(WEBHOOK_FORM, &webhook).await.html.contains("whsec_"));
     assert_eq!(maintainer.send(WEBHOOK_FORM, &webhook).await.status, 400, "the name is taken");
     for page in [WEBHOOKS, edit.as_str()] {

@@ -7,7 +7,7 @@ use crate::test_env::{TAG, TestEnv};
 use roadstead_testkit::TIMEOUT;
 
 /// The fields that the form of an upstream always has, and the button that skips the test.
-const SETTINGS: [(&str, &str); 6] = [
+pub(super) const SETTINGS: [(&str, &str); 6] = [
     ("ttl_seconds", "60"),
     ("stale_if_error_seconds", "60"),
     ("host_only", "true"),

@@ -70,9 +70,11 @@ impl Form {
         self.error.as_ref().and_then(|error| error.field.as_deref()).is_some_and(|field| names.contains(&field))
     }
 
-    /// The alert box that shows the form's error above its fields.
+    /// The alert box above the fields. An error about one of them is shown at that field, under its label, because the
+    /// error knows only the API's name for it.
     pub fn alert(&self) -> Alert<'_> {
-        Alert(self.error.as_ref())
+        let is_at_field = self.values.iter().any(|(name, _)| self.refuses_any(&[name]));
+        Alert { error: self.error.as_ref(), is_at_field }
     }
 
     pub fn text<'a>(&'a self, name: &'a str, label: &'a str) -> Field<'a> {
@@ -126,7 +128,8 @@ impl Form {
 
     fn field<'a>(&'a self, control: Control, name: &'a str, label: &'a str) -> Field<'a> {
         let error = self.error.as_ref().filter(|error| error.field.as_deref() == Some(name));
-        let error = error.map(|error| sentence(&error.message));
+        let error =
+            error.map(|error| sentence(error.message.strip_prefix(&format!("{name} ")).unwrap_or(&error.message)));
         Field {
             control,
             name,
@@ -186,10 +189,14 @@ impl<'a> Field<'a> {
 #[derive(Template)]
 #[template(
     ext = "html",
-    source = r#"{% if let Some(error) = self.0 %}<p class="state bad" role="alert">{{ super::Sign::Bad }}<span>
-        {%- if error.status.is_server_error() %}The request failed. {% endif %}{{ error.reason() }}</span></p>{% endif %}"#
+    source = r#"{% if let Some(error) = error %}<p class="state bad"{% if !is_at_field %} tabindex="-1" autofocus{% endif %} role="alert">{{ super::Sign::Bad }}<span>
+        {%- if is_at_field %}Correct the marked field.
+        {%- else %}{% if error.status.is_server_error() %}The request failed. {% endif %}{{ error.reason() }}{% endif %}</span></p>{% endif %}"#
 )]
-pub struct Alert<'a>(Option<&'a PageError>);
+pub struct Alert<'a> {
+    error: Option<&'a PageError>,
+    is_at_field: bool,
+}
 
 #[derive(Template)]
 #[template(

@@ -1,5 +1,5 @@
 //! Serves the pages of `docs/`, which are part of the program. They need no sign-in, because people who only pull may
-//! have no token. An address is the path of the Markdown file, so the links between the pages work as they are written.
+//! have no token. An address is the path of the Markdown file.
 
 mod search;
 pub mod tour;
@@ -15,6 +15,7 @@ use axum::{Extension, Router};
 use http::header::CONTENT_TYPE;
 use include_dir::{Dir, include_dir};
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd, html};
+use url::{Position, Url};
 
 use crate::browser::Browser;
 use crate::error::{PageError, Result};
@@ -28,8 +29,16 @@ const SEARCH: &str = "/ui/docs/search";
 
 static FILES: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/../../docs");
 
-static PAGES: LazyLock<HashMap<&Path, Page>> =
-    LazyLock::new(|| markdown_files().map(|(path, markdown)| (path, Page::new(path, markdown))).collect());
+/// The pages at the top of the repository to which the manual refers.
+const TOP_PAGES: [(&str, &str); 2] = [
+    ("SECURITY.md", include_str!("../../../../SECURITY.md")),
+    ("CHANGELOG.md", include_str!("../../../../CHANGELOG.md")),
+];
+
+static PAGES: LazyLock<HashMap<&Path, Page>> = LazyLock::new(|| {
+    let of_manual = markdown_files().map(|(path, text)| (path, Page::new(&format!("docs/{}", path.display()), text)));
+    of_manual.chain(TOP_PAGES.map(|(name, text)| (Path::new(name), Page::new(name, text)))).collect()
+});
 
 #[derive(Template)]
 #[template(path = "documentation.html")]
@@ -99,11 +108,26 @@ fn is_page(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "md")
 }
 
-/// Whether a link in the page `from` leads to another site, or to a page. Others lead to source files.
-fn is_served(from: &Path, link: &str) -> bool {
-    let path = link.split('#').next().unwrap_or_default();
-    let leaves = path.matches("../").count() >= from.components().count();
-    link.contains("://") || path.is_empty() || (is_page(Path::new(path)) && !leaves)
+/// Where a link leads.
+enum Target {
+    Address(String),
+    /// A file that is not served, with its path in the repository.
+    Source(String),
+}
+
+impl Target {
+    /// `from` is the path of the link's page in the repository.
+    fn of(from: &str, link: &str) -> Self {
+        let resolved = Url::parse(&format!("file:///{from}")).and_then(|page| page.join(link)).ok();
+        let Some(url) = resolved.filter(|url| url.scheme() == "file") else { return Self::Address(link.to_owned()) };
+
+        let path = url.path().trim_start_matches('/');
+        let at_top = TOP_PAGES.iter().any(|(name, _)| *name == path).then_some(path);
+        match path.strip_prefix("docs/").filter(|page| is_page(Path::new(page))).or(at_top) {
+            Some(page) => Self::Address(format!("{PREFIX}{page}{}", &url[Position::AfterPath..])),
+            None => Self::Source(path.to_owned()),
+        }
+    }
 }
 
 /// The anchor that GitHub and mdBook give to a heading.
@@ -112,11 +136,11 @@ fn anchor(title: &str) -> String {
 }
 
 impl Page {
-    fn new(path: &Path, markdown: &str) -> Self {
+    fn new(path: &str, markdown: &str) -> Self {
         let mut parsed = Parser::new_ext(markdown, Options::ENABLE_TABLES);
         let mut events = Vec::new();
         let mut titles = Vec::new();
-        let mut is_link = false;
+        let mut source_file = None;
         while let Some(event) = parsed.next() {
             match event {
                 Event::Start(Tag::Heading { level, classes, attrs, .. }) => {
@@ -135,14 +159,24 @@ impl Page {
                 // A link's title can name a page of this interface, which then replaces the link's target. Elsewhere,
                 // such as on GitHub, there is no interface, and the link leads to that page's documentation.
                 Event::Start(Tag::Link { link_type, title, id, .. }) if title.starts_with("/ui/") => {
-                    is_link = true;
                     events.push(Event::Start(Tag::Link { link_type, dest_url: title, title: "".into(), id }));
                 }
-                Event::Start(Tag::Link { ref dest_url, .. }) => {
-                    is_link = is_served(path, dest_url);
-                    events.extend(is_link.then_some(event));
-                }
-                Event::End(TagEnd::Link) => events.extend(is_link.then_some(event)),
+                Event::Start(Tag::Link { link_type, dest_url, title, id }) => match Target::of(path, &dest_url) {
+                    Target::Address(address) => {
+                        events.push(Event::Start(Tag::Link { link_type, dest_url: address.into(), title, id }));
+                    }
+                    Target::Source(file) => source_file = Some(file),
+                },
+                Event::End(TagEnd::Link) => match source_file.take() {
+                    Some(file) if matches!(events.last(), Some(Event::Text(text) | Event::Code(text)) if **text == file) =>
+                        {}
+                    Some(file) => events.extend([
+                        Event::Text(" (".into()),
+                        Event::Code(file.into()),
+                        Event::Text(" in the source)".into()),
+                    ]),
+                    None => events.push(event),
+                },
                 // A wide table scrolls by itself on a phone. `tabindex` lets keyboard users scroll it.
                 Event::Start(Tag::Table(_)) => {
                     events.extend([Event::Html(r#"<div class="table" tabindex="0">"#.into()), event]);

@@ -76,6 +76,7 @@ fn action(visit: &Visit, item: &AttentionItem) -> Option<Action> {
         AttentionKind::MetadataUnavailable if !visit.is_admin() => return None,
         AttentionKind::MetadataUnavailable
         | AttentionKind::GatewayCutOff
+        | AttentionKind::GatewayLost
         | AttentionKind::NodeUnhealthy
         | AttentionKind::NodeOutdated
         | AttentionKind::VoterNotConfigured

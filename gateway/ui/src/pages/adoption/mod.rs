@@ -196,6 +196,13 @@ fn summarise(adoption: &Adoption, weeks: u64) -> (Badge, String) {
         0 => Badge::new(Sign::Dot, "No hardened pulls"),
         _ => Badge::new(Sign::Well, format!("{} hardened", percent(hardened_pulls, pulls))),
     };
+    if replaceable_pulls == 0 && !adoption.is_conclusive() {
+        let pulls = counted(pulls, "pull");
+        return (
+            badge,
+            format!("Based on {pulls} in the last {period}. Which images could be replaced is not known yet."),
+        );
+    }
     if replaceable_pulls == 0 {
         return (badge, format!("Based on {} in the last {period}.", counted(pulls, "pull")));
     }

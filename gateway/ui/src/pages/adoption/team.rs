@@ -108,6 +108,10 @@ pub async fn show(visit: Visit) -> Result {
     let badge = match (team, to_replace) {
         (None, _) => Badge::new(Sign::Dot, "No pulls"),
         (_, 0) if !has_hardened => Badge::new(Sign::Dot, "No hardened upstream"),
+        (_, 0) if !adoption.is_conclusive() => Badge::new(Sign::Warn, "Not fully checked"),
+        (_, images) if !adoption.is_conclusive() => {
+            Badge::new(Sign::Warn, format!("At least {} to replace", counted(images, "image")))
+        }
         (_, 0) => Badge::new(Sign::Well, "Nothing to replace"),
         (_, images) => Badge::new(Sign::Warn, format!("{} to replace", counted(images, "image"))),
     };

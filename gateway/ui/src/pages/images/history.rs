@@ -142,7 +142,7 @@ impl<'a> History<'a> {
     }
 
     fn who(&self, seen: &TagDigest) -> String {
-        super::pullers::address(self.group, &format!("{}@{}", self.explained.name, seen.digest))
+        super::who_address(self.group, &format!("{}@{}", self.explained.name, seen.digest))
     }
 
     fn page_of(&self, seen: &TagDigest) -> String {
@@ -165,8 +165,12 @@ impl<'a> History<'a> {
 
     /// The URL of the form that ends the repository's hold, if an image waits for that and the visitor may use it.
     fn accept_link(&self) -> Option<String> {
-        let is_waiting = self.explained.by_rules.history.iter().any(|seen| seen.awaits_acceptance);
-        (self.may_change && is_waiting).then(|| accept_address(self.group, &self.explained.name))
+        self.may_change.then(|| accept_address(self.group, &self.explained.name))
+    }
+
+    fn is_held(&self) -> bool {
+        let by_rules = &self.explained.by_rules;
+        by_rules.is_held || by_rules.history.iter().any(|seen| seen.awaits_acceptance)
     }
 }
 

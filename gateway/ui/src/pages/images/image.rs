@@ -4,14 +4,11 @@ use askama::Template;
 use axum::extract::Path;
 use futures::future::join_all;
 use roadstead_api::{
-    CheckResult, CheckState, Explanation, ExplanationQuery, FullRegistry, ImageDetails, ImageDetailsQuery, ImageTag,
-    Rule, TeamPulls, Time, Usage, v1,
+    CheckResult, CheckState, Explanation, ExplanationQuery, FullRegistry, HistoryQuery, ImageDetails,
+    ImageDetailsQuery, ImageTag, Rule, TeamPulls, Time, Usage, v1,
 };
-use roadstead_proto::configuration::rule::GroupRules;
-use roadstead_proto::image::full_name::FullName;
-use roadstead_proto::image::name::{Tag, split_host};
+use roadstead_proto::image::name::split_host;
 use roadstead_proto::image_reference::{ImageReference, with_reference};
-use roadstead_proto::policy::ClientRules;
 
 use super::forecast::{self, Reason};
 use super::history::{History, pin_address};
@@ -49,8 +46,10 @@ struct ImagePage<'a> {
     registry: &'a FullRegistry,
     /// All registries of the group that owns the shown registry.
     registries: Vec<&'a FullRegistry>,
+    /// What a pull gets. It is about another image if a rule replaces this one.
     explained: &'a Explanation,
-    rules: Vec<Rule>,
+    /// The image itself. Everything that shows its past or acts on it uses this.
+    named: &'a Explanation,
     badge: Badge,
     summary: String,
     reasons: Vec<Reason>,
@@ -113,6 +112,13 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
         explained = visit.api.call(explain(&details)).await?;
     }
 
+    let query = HistoryQuery { image: explained.image.clone(), registry_id: Some(id) };
+    let known = visit.api.call(v1::SHOW_HISTORY.fields(&query)).await?;
+    let named = explained.of_named_image(&known);
+    if named.name != explained.name {
+        (details, failure) = details_of(&named.name).await;
+    }
+
     let attachments = details.tags.iter().filter(|tag| is_attachment(&tag.tag)).count();
     details.tags.retain(|tag| visit.query.has("attachments") || !is_attachment(&tag.tag));
 
@@ -122,8 +128,7 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
     let (requested_repository, _) = split_reference(&name);
     let contents =
         join_all(served.map(|digest| read_size_and_platforms(&visit, id, requested_repository, digest))).await;
-    let rules = rule_form::rules_in(&visit, registry).await?;
-    let history = History::read(&visit, registry, &name, &explained).await;
+    let history = History::read(&visit, registry, &name, &named).await;
 
     let of_group = registries.iter().filter(|other| other.common.group_id == registry.common.group_id);
     let page = ImagePage {
@@ -132,7 +137,7 @@ pub async fn show(visit: Visit, Path(name): Path<String>) -> Result {
         registry,
         registries: of_group.collect(),
         explained: &explained,
-        rules,
+        named: &named,
         badge: status::badge(&explained),
         summary: status::summary(&explained, &visit.clock),
         reasons: forecast::reasons(&explained, &visit.clock),
@@ -175,7 +180,7 @@ fn served_digest<'a>(explained: &'a Explanation, tag: &'a ImageTag) -> &'a str {
 }
 
 /// Chooses the registry for which the image is shown: the one in the URL's query, or else one that has cached the
-/// image, or else the first one.
+/// image, or else one that serves its host, or else the first one.
 async fn choose_registry<'a>(
     visit: &Visit,
     registries: &'a [FullRegistry],
@@ -185,6 +190,9 @@ async fn choose_registry<'a>(
     if wanted.is_none() && registries.len() > 1 {
         let cached = super::named(visit, repository, 20).await;
         wanted = cached.ok().and_then(|cached| cached.images.iter().find_map(|image| image.registry_id));
+        let serves_host =
+            |registry: &&FullRegistry| registry.mirrors.iter().any(|host| repository.starts_with(&format!("{host}/")));
+        wanted = wanted.or_else(|| registries.iter().find(serves_host).map(|registry| registry.common.id));
     }
 
     let mut registries = registries.iter();
@@ -206,47 +214,57 @@ impl ImagePage<'_> {
     }
 
     fn who(&self, digest: Option<&str>) -> String {
-        let name = &self.explained.name;
+        let name = &self.named.name;
         let image = match digest {
             Some(digest) => with_reference(name, digest),
             None => name.clone(),
         };
-        super::pullers::address(self.registry.common.group_id, &image)
+        super::who_address(self.registry.common.group_id, &image)
+    }
+
+    /// The tag's pin, even if a recall overrules it.
+    fn stated_pin(&self) -> Option<&Rule> {
+        self.named.pin().or(self.named.by_rules.overruled_pin.as_ref())
     }
 
     /// The form that pins the tag to the digest that it serves. `None` if there is nothing to pin.
     fn pin_address(&self) -> Option<String> {
-        let digest = status::served(self.explained).filter(|_| self.history.is_some())?;
-        Some(pin_address(self.registry.common.id, self.explained, digest, self.name))
+        let digest = status::served(self.named).filter(|_| self.history.is_some())?;
+        Some(pin_address(self.registry.common.id, self.named, digest, self.name))
     }
 
     /// The label and URL of the link to the recall. It is for the served digest, or else for the newest one. During an
     /// incident, the served digest is the previous one, which a second responder must not recall by mistake.
     fn recall_link(&self) -> Option<(&'static str, String)> {
-        let explained = self.explained;
+        let explained = self.named;
+        let newest = explained.by_rules.history.first();
         let recall = explained.by_rules.recall.as_ref();
         let (label, digest) = match (status::served(explained), recall) {
             (Some(digest), _) if !self.is_fallback(digest) => ("Recall…", digest),
             (_, Some(recall)) => ("View recall", recall.digest.as_str()),
             (Some(_), None) => return None,
-            (None, None) => ("Recall…", explained.digest.as_deref()?),
+            (None, None) => match newest {
+                Some(seen) if seen.is_recalled() => ("View recall", seen.digest.as_str()),
+                Some(seen) => ("Recall…", seen.digest.as_str()),
+                None => ("Recall…", explained.digest.as_deref()?),
+            },
         };
         Some((label, self.who(Some(digest))))
     }
 
     /// Whether the tag gets `served` because a recall or a hold keeps a newer digest from it.
     fn is_fallback(&self, served: &str) -> bool {
-        let mut newer = self.explained.by_rules.history.iter().take_while(|seen| seen.digest != served);
+        let mut newer = self.named.by_rules.history.iter().take_while(|seen| seen.digest != served);
         newer.any(|seen| seen.is_recalled() || seen.awaits_acceptance || seen.awaits_confirmation)
     }
 
     /// The check results that are shown in full. Those of a tag's digests are in its table, unless they have failed.
     fn detailed_checks(&self) -> Vec<&CheckResult> {
         let is_in_table = |result: &CheckResult| {
-            self.explained.by_rules.required_checks.contains(&result.check)
+            self.named.by_rules.required_checks.contains(&result.check)
                 && !matches!(result.state, CheckState::Failed | CheckState::Accepted)
         };
-        self.explained.by_rules.checks.iter().filter(|result| !is_in_table(result)).collect()
+        self.named.by_rules.checks.iter().filter(|result| !is_in_table(result)).collect()
     }
 
     /// The label and URL of the link that shows or hides signature tags. `None` if the image has none.
@@ -263,7 +281,7 @@ impl ImagePage<'_> {
     /// The form for a group rule that denies all tags of the image. An upstream's filter would not be enough, because
     /// the next upstream could still serve the name.
     fn deny_address(&self) -> String {
-        rule_form::address(self.registry.common.id, &Fields::of("effect", "deny").with("image", &self.explained.name))
+        rule_form::address(self.registry.common.id, &Fields::of("effect", "deny").with("image", &self.named.name))
     }
 
     fn address_in(&self, registry: &FullRegistry) -> String {
@@ -314,24 +332,8 @@ impl ImagePage<'_> {
         is_explained(self.explained, tag)
     }
 
-    /// The rules that refuse or replace this image for some teams. They are listed separately, because the page's
-    /// summary describes only what the visitor's own pull would get.
-    fn team_rules(&self) -> Vec<String> {
-        let name = match self.explained.by_rules.replaces.as_deref() {
-            Some(replaced) => split_reference(replaced).0,
-            None => &*self.explained.name,
-        };
-        let (_, reference) = split_reference(self.name);
-        let tag = reference.and_then(|text| text.parse::<Tag>().ok());
-
-        let text_if_matching = |rule: &Rule| {
-            let of_teams = rule.to_domain().ok().filter(|rule| !rule.teams.is_empty())?;
-            let rules = GroupRules::new(vec![of_teams]).ok()?;
-            let rules =
-                ClientRules::of_all_clients(&rules, self.visit.clock.now).of_image(&FullName::from_stored(name));
-            rules.denying_or_replacing(tag.as_ref()).map(|_| rule.to_string())
-        };
-        self.rules.iter().filter_map(text_if_matching).collect()
+    fn replacement(&self) -> Option<ImageName> {
+        Some(ImageName::new(&self.explained.replacement()?).linked(Some(self.registry.common.id)))
     }
 
     fn counterpart(&self) -> Option<ImageName> {
@@ -390,17 +392,20 @@ impl ImagePage<'_> {
     /// The cached copies of the shown tag or digest, each as `<upstream ID>/<repository>:<tag>`. The form that removes
     /// them from the cache submits these values.
     fn cached_copies(&self) -> Vec<String> {
-        let cached =
-            self.explained.upstreams.iter().filter(|upstream| upstream.cached || upstream.reserved || upstream.evicted);
-        let own =
-            cached.filter_map(|upstream| self.details.stored.iter().find(|stored| stored.upstream_id == upstream.id));
+        let is_cached = |id: u64| {
+            let has_tag = self.details.tags.iter().any(|tag| tag.upstream_id == id && tag.tag == self.named.reference);
+            let mut asked = self.explained.upstreams.iter().filter(|upstream| upstream.id == id);
+            let has_copy = asked.any(|upstream| upstream.cached || upstream.reserved || upstream.evicted);
+            has_tag || (has_copy && self.explained.by_rules.replaces.is_none())
+        };
+        let own = self.details.stored.iter().filter(|stored| is_cached(stored.upstream_id));
         let reference = &self.name[self.repository().len()..];
         own.map(|stored| format!("{}/{}{reference}", stored.upstream_id, stored.image)).collect()
     }
 
     /// The image's tag, or its digest in shortened form.
     fn reference(&self) -> String {
-        let reference = &self.explained.reference;
+        let reference = &self.named.reference;
         if reference.contains(':') { short_id(reference) } else { reference.clone() }
     }
 }

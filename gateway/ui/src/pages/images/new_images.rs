@@ -4,7 +4,7 @@ use askama::Template;
 use roadstead_api::{NewImage, NewImages};
 use roadstead_proto::image::name::split_tag;
 
-use super::pullers::{address, search_address};
+use super::{search_address, who_address};
 use crate::components::ImageName;
 use crate::visit::Visit;
 
@@ -29,6 +29,6 @@ impl<'a> NewImageTable<'a> {
     /// The URL of the page on which the image can be recalled.
     fn digest_address(&self, new: &NewImage) -> String {
         let image = format!("{}@{}", split_tag(&new.image).0, new.digest);
-        self.group.map_or_else(|| search_address(&image), |group| address(group, &image))
+        self.group.map_or_else(|| search_address(&image), |group| who_address(group, &image))
     }
 }

@@ -16,14 +16,13 @@ use roadstead_proto::image_reference::ImageReference;
 
 use super::new_images::NewImageTable;
 use super::status::decision_badge;
+use super::{WHO_PATH as PATH, search_address, who_address};
 use crate::components::{Badge, Form, ImageName, Pager, Sign, State};
 use crate::error::Result;
-use crate::fields::Fields;
 use crate::format::{self, counted, short_id};
 use crate::pages::holds::{accept_address, holds_of};
 use crate::visit::Visit;
 
-pub(super) const PATH: &str = "/ui/who";
 /// The most refused clients that the page lists.
 const REFUSED_SHOWN: usize = 100;
 /// The number of digests that are shown at first for an image or a finding.
@@ -52,6 +51,8 @@ struct WhoPage<'a> {
     effects: Option<DecisionEffects>,
     /// The full names of the held repositories that the page is about.
     held: Vec<String>,
+    /// The tags that are pinned to the digest.
+    pinned_tags: Vec<String>,
 }
 
 /// Replaces the answer if the API cannot tell which digest or image is meant.
@@ -62,16 +63,6 @@ struct UnresolvedPage<'a> {
     /// Completes a sentence whose subject is `text`.
     reason: &'a str,
     group: &'a str,
-}
-
-/// The URL of the page for an image or a digest in one group.
-pub(super) fn address(group: u64, image: &str) -> String {
-    Fields::of("group", group).with("image", image).link(PATH)
-}
-
-/// The URL of the page for a digest or a finding, in all groups that the visitor can see.
-pub fn search_address(subject: &str) -> String {
-    Fields::of("image", subject).link(PATH)
 }
 
 /// The group in which the page's forms recall or release a digest.
@@ -154,6 +145,7 @@ pub(super) async fn page(visit: &Visit, form: Form, effects: Option<DecisionEffe
         machine_rows: Pager::page(PATH, &visit.query, "machines", machines),
         form,
         held: held_repositories(visit, effects.as_ref()).await,
+        pinned_tags: pinned_tags(visit, answer.digest.as_deref()).await,
         effects,
     };
     visit.page(&title, &page)
@@ -169,6 +161,13 @@ async fn held_repositories(visit: &Visit, effects: Option<&DecisionEffects>) -> 
     let Some(name) = repository(visit) else { return Vec::new() };
     let holds = holds_of(visit, group(visit), name).await.unwrap_or_default();
     holds.into_iter().take(1).map(|hold| hold.name).collect()
+}
+
+async fn pinned_tags(visit: &Visit, digest: Option<&str>) -> Vec<String> {
+    let Some(digest) = digest else { return Vec::new() };
+    // The page is still needed for a recall if the rules cannot be read.
+    let rules = visit.api.call(v1::LIST_GROUP_RULES.id(GroupName::Id(group(visit)))).await.unwrap_or_default();
+    rules.iter().filter_map(|rule| rule.tag_pinned_to(digest)).collect()
 }
 
 /// Keeps the most recent row of each digest in each group, the most recently pulled digest first.
@@ -210,7 +209,7 @@ impl WhoPage<'_> {
     fn partial_recall(&self) -> Option<String> {
         let decision = self.answer.decision.as_ref().filter(|decision| decision.kind == DecisionKind::Recalled)?;
         let group = decision.group_id.filter(|_| self.group.is_none())?;
-        Some(address(group, &decision.digest))
+        Some(who_address(group, &decision.digest))
     }
 
     fn badges(&self) -> Vec<Badge> {
@@ -328,5 +327,5 @@ impl WhoPage<'_> {
 
 /// The URL of the page for the digest that a client pulled.
 fn digest_address(puller: &Puller) -> String {
-    address(puller.group_id, &format!("{}@{}", puller.name, puller.digest))
+    who_address(puller.group_id, &format!("{}@{}", puller.name, puller.digest))
 }

@@ -6,23 +6,21 @@ use askama::Template;
 use axum::Router;
 use axum::response::{Html, IntoResponse as _};
 use axum::routing::{get, post};
+use http::StatusCode;
 use roadstead_api::{AttentionQuery, FullRegistry, RecentPulls, v1};
 
 use self::savings::SavingsSection;
 use super::attention::AttentionList;
 use super::registries::install_command;
 use super::upstream_health::{UpstreamHealth, UpstreamTable};
-use crate::components::{Badge, Command, Prose, Sign, Unavailable};
+use crate::components::{Badge, Command, Form, Prose, Sign, Unavailable};
 use crate::error::Result;
 use crate::visit::Visit;
 
 const UPSTREAMS_SHOWN: usize = 20;
 
 pub fn routes() -> Router {
-    Router::new()
-        .route("/ui/", get(show))
-        .route("/ui/status", get(show_status))
-        .route("/ui/price", post(savings::set_price))
+    Router::new().route("/ui/", get(show)).route("/ui/status", get(show_status)).route("/ui/price", post(set_price))
 }
 
 #[derive(Template)]
@@ -105,9 +103,25 @@ async fn show_status(visit: Visit) -> Result {
 }
 
 async fn show(visit: Visit) -> Result {
+    render(&visit, None).await
+}
+
+async fn set_price(visit: Visit) -> Result {
+    let refused = match savings::set_price(&visit) {
+        Ok(response) => return Ok(response),
+        Err(error) => Form::refused(&visit.form, error)?,
+    };
+    Ok((StatusCode::BAD_REQUEST, render(&visit, Some(refused)).await?).into_response())
+}
+
+async fn render(visit: &Visit, price: Option<Form>) -> Result {
     // The status is shown even if the rest cannot be read, as in an outage of the metadata.
-    let (status, savings, upstreams, registries) =
-        tokio::join!(Status::read(&visit), SavingsSection::read(&visit), upstream_health(&visit), visit.registries());
+    let (status, savings, upstreams, registries) = tokio::join!(
+        Status::read(visit),
+        SavingsSection::read(visit, price),
+        upstream_health(visit),
+        visit.registries()
+    );
 
     let (savings, registry) = match (savings, registries) {
         (Ok(None), Ok(all)) => {
@@ -123,7 +137,7 @@ async fn show(visit: Visit) -> Result {
     upstreams.truncate(UPSTREAMS_SHOWN);
     let upstreams = UpstreamTable { rows: upstreams };
 
-    visit.page("Overview", &Overview { visit: &visit, status, savings, registry, upstreams, upstream_count })
+    visit.page("Overview", &Overview { visit, status, savings, registry, upstreams, upstream_count })
 }
 
 async fn upstream_health(visit: &Visit) -> Result<Vec<UpstreamHealth>> {

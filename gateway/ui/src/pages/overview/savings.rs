@@ -24,22 +24,27 @@ pub struct SavingsSection {
     chart: Option<Chart>,
     today: Saved,
     month: Saved,
-    price: Form,
+    /// The price and the currency of the estimates.
+    price: Fields,
+    form: Form,
 }
 
 html_safe!(SavingsSection);
 
 impl SavingsSection {
-    /// `None` if nothing was pulled in 30 days.
-    pub async fn read(visit: &Visit) -> Result<Option<Self>> {
+    /// `None` if nothing was pulled in 30 days. `refused` is the form for the price, if that was invalid.
+    pub async fn read(visit: &Visit, refused: Option<Form>) -> Result<Option<Self>> {
         let price = match visit.cookie(PRICE).map(|text| Fields::parse(text.as_bytes())) {
-            Some(stored) if price_of(&stored).is_some() => stored,
+            Some(stored) if price_of(&stored).is_ok() => stored,
             _ => Fields::of("currency", "$"),
         };
 
         let saved_since = async |from: Time| {
-            let query =
-                SavingsQuery { filter: TrafficFilter::since(from), group_by: None, price_per_gb: price_of(&price) };
+            let query = SavingsQuery {
+                filter: TrafficFilter::since(from),
+                group_by: None,
+                price_per_gb: price_of(&price).ok(),
+            };
             visit.api.call(v1::SHOW_SAVINGS.fields(&query)).await.map(|savings| savings.total)
         };
         let month_ago = visit.clock.before(30 * DAY);
@@ -57,11 +62,12 @@ impl SavingsSection {
         }
 
         let chart = chart(&traffic.periods, &visit.clock);
-        Ok(Some(Self { chart, today, month, price: Form::new(price) }))
+        let form = refused.unwrap_or_else(|| Form::new(price.clone()));
+        Ok(Some(Self { chart, today, month, price, form }))
     }
 
     fn money(&self, saved: &Saved) -> Option<String> {
-        Some(format::money(saved.saved_money?, self.price.values.text("currency")))
+        Some(format::money(saved.saved_money?, self.price.text("currency")))
     }
 
     fn rows(&self) -> [(&'static str, &Saved); 2] {
@@ -74,17 +80,16 @@ fn saved_bytes(saved: &Saved) -> u64 {
     u64::try_from(saved.saved_bytes).unwrap_or(0)
 }
 
-fn price_of(fields: &Fields) -> Option<f64> {
+fn price_of(fields: &Fields) -> Result<f64> {
     if fields.text("currency").chars().count() > 3 {
-        return None;
+        return Err(PageError::field("currency", "enter at most three characters, such as $ or EUR"));
     }
-    fields.parsed("price").filter(|price| (0.0..=1e6).contains(price))
+    let price = fields.parsed("price").filter(|price| (0.0..=1e6).contains(price));
+    price.ok_or_else(|| PageError::field("price", "enter a number with a decimal point, such as 0.05"))
 }
 
-pub async fn set_price(visit: Visit) -> Result {
-    let refusal = "enter the price as a number such as 0.05, and a currency of at most three characters";
-    let price = price_of(&visit.form).ok_or_else(|| PageError::field("price", refusal))?;
-
+pub fn set_price(visit: &Visit) -> Result {
+    let price = price_of(&visit.form)?;
     let value = Fields::of("price", price).with("currency", visit.form.text("currency")).link("");
     let cookie = visit.set_cookie(PRICE, value.trim_start_matches('?'), PREFERENCE_LIFETIME);
     Ok(([(SET_COOKIE, cookie)], Redirect::to("/ui/")).into_response())

@@ -28,7 +28,8 @@ struct ChecksTab<'a> {
     require_check: String,
     failed_tags: String,
     void: String,
-    blank: Form,
+    /// The form that voids the results of a revoked token.
+    form: Form,
 }
 
 struct QueueRow {
@@ -48,7 +49,10 @@ struct ResultRow {
 }
 
 pub async fn show(visit: Visit) -> Result {
-    let scope = Scope::of(&visit).await?;
+    render(&visit, &Scope::of(&visit).await?, Form::default()).await
+}
+
+async fn render(visit: &Visit, scope: &Scope, form: Form) -> Result {
     let queues = visit.api.call(v1::LIST_CHECK_QUEUES.id(scope.id())).await?;
 
     let number = visit.query.parsed::<usize>("results").unwrap_or(1).max(1);
@@ -64,19 +68,19 @@ pub async fn show(visit: Visit) -> Result {
     let worker_pager = Pager::first(10, CHECKS, &visit.query, "workers", workers.len());
 
     let tab = ChecksTab {
-        visit: &visit,
-        scope: &scope,
-        queues: queues.into_iter().map(|queue| QueueRow::new(&visit, &scope, queue)).collect(),
+        visit,
+        scope,
+        queues: queues.into_iter().map(|queue| QueueRow::new(visit, scope, queue)).collect(),
         workers: worker_pager.of(&workers).to_vec(),
         worker_pager,
         results: results.entries.into_iter().map(ResultRow::new).collect(),
         result_pager,
-        require_check: scope.require_check(&visit),
+        require_check: scope.require_check(visit),
         failed_tags: scope.link_with(WITHHELD, Fields::of("state", "failed_check")),
         void: scope.link(VOID),
-        blank: Form::default(),
+        form,
     };
-    scope.tab(&visit, CHECKS, &tab)
+    scope.tab(visit, CHECKS, &tab)
 }
 
 /// An example of the command that starts a worker for `check`, with its token in the file `worker.token`.
@@ -139,12 +143,28 @@ impl ResultRow {
 pub async fn void(visit: Visit) -> Result {
     visit.check_admin()?;
     let scope = Scope::of(&visit).await?;
+    match void_results(&visit, &scope).await {
+        Ok(response) => Ok(response),
+        Err(error) => render(&visit, &scope, Form::refused(&visit.form, error)?).await,
+    }
+}
+
+async fn void_results(visit: &Visit, scope: &Scope) -> Result {
     let worker = visit.form.optional("worker").ok_or_else(|| PageError::field("worker", "can't be blank"))?;
+    let tokens = visit.list(v1::LIST_TOKENS.fields(&GroupQuery { group_id: Some(scope.id()) })).await?;
+    let exists = tokens.iter().any(|token| token.check.is_some() && token.name == worker);
+    let doubt = if exists {
+        ""
+    } else {
+        "There is no worker token with this name. Check it, unless you have revoked the token. "
+    };
 
     let question = Question::new(
         format!("Void the results of “{worker}”?"),
-        "Every digest that this worker passed is checked again, and is not served until it passes. Tags serve \
-         an earlier image, or fail if they have none. If the token is compromised, revoke it first.",
+        format!(
+            "{doubt}Every digest that this worker passed is checked again, and is not served until it passes. Tags \
+             serve an earlier image, or fail if they have none. If the token is compromised, revoke it first."
+        ),
         scope.link(CHECKS),
     );
     if let Some(page) = visit.ask(question)? {
@@ -153,6 +173,10 @@ pub async fn void(visit: Visit) -> Result {
 
     let request = VoidChecks { worker: Some(worker), check: None };
     let voided = visit.api.call(v1::VOID_CHECKS.id(scope.id()).fields(&request)).await?;
+    if voided.requeued == 0 && voided.passes == 0 {
+        return Err(PageError::field("worker", "no token with this name has passed an image, so nothing was voided"));
+    }
+
     let requeued = counted(voided.requeued, "check");
     visit.done(&scope.link(CHECKS), format!("Queued {requeued} again. Passes voided: {}.", voided.passes))
 }

@@ -4,10 +4,11 @@ use askama::Template;
 use axum::extract::Path;
 use futures::stream;
 use roadstead_api::{FullRegistry, ScheduledWarmUp, WARM_UP_HOURS_DEFAULT, WarmUpFields, WarmUpSpec, WarmedImage, v1};
+use roadstead_proto::image_reference::{ImageReference, without_command};
 
 use super::address;
 use crate::components::{Form, ImageName, Prose, Sign};
-use crate::error::{Result, optional};
+use crate::error::{PageError, Result, optional};
 use crate::fields::Fields;
 use crate::format;
 use crate::progress;
@@ -73,11 +74,6 @@ pub async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
 
 async fn run_action(visit: &Visit, id: u64) -> Result {
     let form = &visit.form;
-    let warm_up = WarmUpFields {
-        images: form.words("images"),
-        platforms: form.has("platforms").then(|| form.words("platforms")),
-    };
-
     match form.text("action") {
         "stop" => {
             visit.api.call(v1::DELETE_WARM_UP.id(id)).await?;
@@ -86,13 +82,32 @@ async fn run_action(visit: &Visit, id: u64) -> Result {
         "schedule" => {
             Form::check_current(form, &values(scheduled(visit, id).await?.as_ref()))?;
             let pulled_days = form.has("pulled_days").then(|| form.parsed("pulled_days").unwrap_or(0));
-            let fields =
-                WarmUpSpec { warm_up, pulled_days, every_hours: Some(form.parsed("every_hours").unwrap_or(0)) };
+            let fields = WarmUpSpec {
+                warm_up: requested(form)?,
+                pulled_days,
+                every_hours: Some(form.parsed("every_hours").unwrap_or(0)),
+            };
             visit.api.call(v1::SCHEDULE_WARM_UP.id(id).fields(&fields)).await?;
             visit.done(&address(id), "Saved the warm-up schedule.")
         }
-        _ => download_now(visit, id, warm_up).await,
+        _ => download_now(visit, id, requested(form)?).await,
     }
+}
+
+/// Reads the list of images. It may be pasted from a file or a script, so it can have comments and pull commands.
+fn requested(form: &Fields) -> Result<WarmUpFields> {
+    let mut images = Vec::new();
+    for (number, line) in (1..).zip(form.text("images").lines()) {
+        let content = line.split('#').next().unwrap_or_default();
+        for image in without_command(content).split(',').map(str::trim).filter(|image| !image.is_empty()) {
+            if image.parse::<ImageReference>().is_err() {
+                let reason = format!("line {number} is neither an image name nor a command that pulls one image");
+                return Err(PageError::field("images", reason));
+            }
+            images.push(image.to_owned());
+        }
+    }
+    Ok(WarmUpFields { images, platforms: form.has("platforms").then(|| form.words("platforms")) })
 }
 
 /// Starts the downloads, and returns a page that shows the result of each image as it arrives.

@@ -3,7 +3,7 @@
 
 use askama::Template;
 use axum::extract::Path;
-use roadstead_api::{Backups, Resealed, Secrets, SigningKey, v1};
+use roadstead_api::{Backups, Resealed, Secrets, SigningKey, StoredBackup, v1};
 
 use super::frame::{Headline, MAINTENANCE};
 use crate::components::{Pager, Question, Sign, State, Unavailable};
@@ -16,8 +16,9 @@ use crate::visit::Visit;
 struct MaintenancePage<'a> {
     visit: &'a Visit,
     headline: Headline,
-    /// `None` if they are turned off.
-    backups: Result<Option<Backups>>,
+    /// `None` if scheduled backups are turned off.
+    schedule: Option<Backups>,
+    last_backup: Result<Option<StoredBackup>>,
     secrets: Secrets,
     keys: Result<Vec<SigningKey>>,
     rows: Pager,
@@ -28,9 +29,11 @@ pub async fn show(visit: Visit) -> Result {
     let keys = visit.api.call(v1::LIST_SIGNING_KEYS).await;
     let keys = keys.map(|keys| keys.into_iter().rev().collect::<Vec<_>>());
     let rows = Pager::page(MAINTENANCE.path, &visit.query, "keys", keys.as_ref().map_or(0, Vec::len));
-    let backups = visit.api.call(v1::SHOW_CLUSTER).await.map(|cluster| cluster.regions.into_iter().next()?.backups);
+    let schedule = visit.api.call(v1::SHOW_CLUSTER).await?.regions.into_iter().next().and_then(|own| own.backups);
+    let last_backup = visit.api.call(v1::LIST_BACKUPS).await.map(|all| all.into_iter().next());
 
-    let page = MaintenancePage { visit: &visit, headline: headline(&secrets), backups, secrets, keys, rows };
+    let page =
+        MaintenancePage { visit: &visit, headline: headline(&secrets), schedule, last_backup, secrets, keys, rows };
     MAINTENANCE.frame(&visit).await.page(&page)
 }
 

@@ -285,9 +285,11 @@ pub async fn revoke(visit: Visit, Path(id): Path<u64>) -> Result {
         Some(at) => format!("This token was last used on {}.", visit.clock.format(timestamp(at), "%-d %B %Y at %H:%M")),
         None => "This token has never been used.".to_owned(),
     };
+    let all = if token.role == Role::Admin { visit.list(v1::LIST_TOKENS.unfiltered()).await? } else { Vec::new() };
+    let lockout = token.lockout_warning(&all, visit.clock.now).map(|text| format!("{text} ")).unwrap_or_default();
     let question = Question::new(
         format!("Revoke “{}”?", token.name),
-        format!("{last_use} Pulls and API requests that use it will fail. You cannot undo this."),
+        format!("{lockout}{last_use} Pulls and API requests that use it will fail. You cannot undo this."),
         TOKENS.path,
     )
     .must_type(&token.name);

@@ -4,7 +4,7 @@
 
 use askama::Template;
 use http::StatusCode;
-use roadstead_api::{Webhook, WebhookChange, WebhookName, WebhookSpec, v1};
+use roadstead_api::{PullersQuery, Webhook, WebhookChange, WebhookName, WebhookSpec, unknown_teams, v1};
 use roadstead_proto::configuration::secret::Secret;
 
 use super::frame::{Headline, WEBHOOKS};
@@ -170,6 +170,14 @@ pub async fn save(visit: Visit) -> Result {
     let scope = changeable_scope(&visit).await?;
     let teams = picked_values(visit.form.all("team").chain(visit.form.text("teams").split(',')));
 
+    let doubts = doubts_about_new(&visit, &scope, &teams).await?;
+    if !doubts.is_empty()
+        && let Some(page) =
+            visit.ask(Question::new("Save the webhook?", doubts.join(" "), scope.link(WEBHOOKS.path)))?
+    {
+        return Ok(page);
+    }
+
     let saved = match visit.query.optional("name") {
         Some(name) => update(&visit, &scope, &name, &teams).await,
         None => create(&visit, &scope, &teams).await,
@@ -178,6 +186,20 @@ pub async fn save(visit: Visit) -> Result {
         Ok(response) => Ok(response),
         Err(error) => render_form(&visit, &scope, Form::refused(&visit.form, error)?, teams).await,
     }
+}
+
+/// Questions the teams that the webhook does not have yet, and that match no one.
+async fn doubts_about_new(visit: &Visit, scope: &Scope, teams: &[String]) -> Result<Vec<String>> {
+    let stored = if visit.query.has("name") { read_named(visit, scope).await?.teams } else { Vec::new() };
+    let added: Vec<String> = teams.iter().filter(|team| !stored.contains(team)).cloned().collect();
+    let named = visit.api.call(v1::LIST_TEAMS.id(scope.id())).await?;
+    if unknown_teams(&added, &named, &[]).is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let query = PullersQuery { group_id: Some(scope.id()), ..PullersQuery::default() };
+    let pulled = visit.api.call(v1::SHOW_PULLERS.fields(&query)).await?;
+    Ok(unknown_teams(&added, &named, &pulled.pullers))
 }
 
 async fn create(visit: &Visit, scope: &Scope, teams: &[String]) -> Result {

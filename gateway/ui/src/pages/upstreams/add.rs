@@ -87,10 +87,9 @@ async fn create(visit: &Visit, registry: &FullRegistry) -> Result<String> {
         Err(error) if error.has_code(ApiErrorCode::DuplicateUpstream) => error,
         created => {
             let created = created?.common;
-            if visit.form.text("action") == "force" {
-                test_saved(visit, created.id).await;
-            }
-            return Ok(format!("Added “{}” at the end of the list.", created.name));
+            let is_forced = visit.form.text("action") == "force";
+            let problem = if is_forced { test_saved(visit, created.id).await } else { String::new() };
+            return Ok(format!("Added “{}” at the end of the list.{problem}", created.name));
         }
     };
 

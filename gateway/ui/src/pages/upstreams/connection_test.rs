@@ -70,7 +70,7 @@ impl TestResult {
             Err(error) => return Ok(Self { refusal: Form::refused(&visit.form, error)?.error, ..Self::default() }),
         };
 
-        let (code, error) = test.failure.map(|failure| (failure.code, failure.reason)).unzip();
+        let (code, error) = test.failure.map(|failure| (failure.code, failure.explained())).unzip();
         let error = error.unwrap_or_default();
         if code == Some(Code::NotTested) {
             return Ok(Self { refusal: Some(PageError::new(StatusCode::TOO_MANY_REQUESTS, error)), ..Self::default() });
@@ -137,6 +137,7 @@ impl TestResult {
     /// The result as a badge for the page's title. `None` before a test.
     pub fn badge(&self) -> Option<Badge> {
         let failure = match self.passed? {
+            CONNECT if self.code == Some(Code::Blocked) => "Blocked",
             CONNECT => "Unreachable",
             CERTIFICATE => "Certificate rejected",
             REGISTRY => "Not a registry",
@@ -149,10 +150,17 @@ impl TestResult {
     }
 }
 
-/// Tests an upstream again after it was saved in spite of a failed test. Only a failure with the stored settings is
-/// recorded, so this second test makes the failure appear on all pages.
-pub async fn test_saved(visit: &Visit, id: u64) {
-    drop(visit.api.call(v1::TEST_UPSTREAM.id(id).fields(&ConnectionTestFields::default())).await);
+/// Tests an upstream that was saved without a passed test. Only a failure with the stored settings is recorded, so this
+/// test makes the failure appear on all pages. Returns a sentence for the next page, which is empty if the test passes.
+pub async fn test_saved(visit: &Visit, id: u64) -> String {
+    let tested = visit.api.call(v1::TEST_UPSTREAM.id(id).fields(&ConnectionTestFields::default())).await;
+    match tested.map(|test| test.failure) {
+        Ok(None) => String::new(),
+        Ok(Some(failure)) if failure.code != Code::NotTested => {
+            format!(" Its connection test failed: {}.", failure.explained().trim_end_matches('.'))
+        }
+        Ok(Some(_)) | Err(_) => " Its connection could not be tested.".to_owned(),
+    }
 }
 
 fn facts(visit: &Visit, details: &ConnectionDetails) -> [String; 5] {
@@ -169,7 +177,7 @@ fn facts(visit: &Visit, details: &ConnectionDetails) -> [String; 5] {
 /// The index in [`STEPS`] of the step that has failed.
 fn failed_step(code: Code) -> usize {
     match code {
-        Code::NotTested | Code::ConnectionFailed | Code::Timeout | Code::Other => CONNECT,
+        Code::NotTested | Code::ConnectionFailed | Code::Blocked | Code::Timeout | Code::Other => CONNECT,
         Code::CertificateRejected => CERTIFICATE,
         Code::UnexpectedStatus => REGISTRY,
         Code::CredentialsRefused | Code::TokenHostNotAllowed | Code::RenewalFailed => SIGN_IN,

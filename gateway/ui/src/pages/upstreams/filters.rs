@@ -38,8 +38,7 @@ impl RuleText {
     }
 }
 
-pub async fn add(visit: Visit, Path(id): Path<u64>) -> Result {
-    let upstream = visit.upstream(id).await?;
+pub async fn add(visit: &Visit, upstream: &FullUpstream) -> Result {
     visit.check_may_change(upstream.common.group_id)?;
 
     let form = &visit.form;
@@ -56,8 +55,8 @@ pub async fn add(visit: Visit, Path(id): Path<u64>) -> Result {
         ..Rule::from(&parsed)
     };
 
-    let consequence = consequence(&visit, &upstream, &rule).await;
-    let question = Question::new(format!("Add the filter “{rule}”?"), consequence, address(id));
+    let consequence = consequence(visit, upstream, &rule).await;
+    let question = Question::new(format!("Add the filter “{rule}”?"), consequence, address(upstream.common.id));
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
@@ -65,7 +64,18 @@ pub async fn add(visit: Visit, Path(id): Path<u64>) -> Result {
     let notice = format!("Added the filter “{rule}”.");
     let mut rules = rules_except(&upstream.filters, &rule.to_string());
     rules.push(rule);
-    save(&visit, &upstream, rules, notice).await
+    save(visit, upstream, rules, notice).await.map_err(at_its_field)
+}
+
+/// The API validates the whole list of filters, whereas the form has only the new one.
+fn at_its_field(error: PageError) -> PageError {
+    let Some(invalid) = error.invalid_rule() else { return error };
+    match invalid.field.as_deref() {
+        Some("reason") => PageError::field("message", &invalid.reason),
+        Some("instead") => PageError::field("instead", &invalid.reason),
+        Some(part) => PageError::field("filter", format!("its {part} {}", invalid.reason)),
+        None => PageError::field("filter", &invalid.reason),
+    }
 }
 
 async fn consequence(visit: &Visit, upstream: &FullUpstream, rule: &Rule) -> String {

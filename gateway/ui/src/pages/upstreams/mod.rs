@@ -10,7 +10,10 @@ mod settings;
 use askama::Template;
 use axum::Router;
 use axum::extract::Path;
+use axum::response::IntoResponse as _;
 use axum::routing::{get, post};
+use http::StatusCode;
+use roadstead_api::error::ApiErrorCode;
 use roadstead_api::{FullRegistry, FullUpstream, v1};
 
 use self::connection_test::{TestResult, test_saved};
@@ -29,7 +32,7 @@ pub fn routes() -> Router {
         .route("/ui/upstreams/{id}", get(show).post(submit))
         .route("/ui/registries/{id}/add", get(add::show).post(add::submit))
         .route("/ui/registries/{id}/share", post(add::share))
-        .route("/ui/upstreams/{id}/filters", post(filters::add))
+        .route("/ui/upstreams/{id}/filters", post(add_filter))
         .route("/ui/upstreams/{id}/filters/delete", post(filters::delete))
         .route("/ui/upstreams/{id}/remove", post(remove::remove))
         .route("/ui/upstreams/{id}/purge", post(remove::purge))
@@ -84,6 +87,7 @@ struct UpstreamPage<'a> {
     remark: String,
     form: Form,
     test: TestResult,
+    filter_form: Form,
     pull_limit: Option<PullLimitSection>,
 }
 
@@ -97,21 +101,26 @@ async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
 }
 
 async fn render(visit: &Visit, upstream: &FullUpstream, form: Form, test: TestResult) -> Result {
-    let name = &upstream.common.name;
-    let may_change = visit.may_change(upstream.common.group_id);
-    let (status, remark) = status(visit, upstream, &test);
+    visit.page(&upstream.common.name, &UpstreamPage::read(visit, upstream, form, test).await?)
+}
 
-    let mut registries = Vec::new();
-    for registry in visit.registries().await? {
-        if registry.link_to(upstream.common.id).is_some() {
-            let may_change_registry = visit.may_change(registry.common.group_id);
-            registries.push((registry, may_change_registry));
+impl<'a> UpstreamPage<'a> {
+    async fn read(visit: &'a Visit, upstream: &'a FullUpstream, form: Form, test: TestResult) -> Result<Self> {
+        let may_change = visit.may_change(upstream.common.group_id);
+        let (status, remark) = status(visit, upstream, &test);
+
+        let mut registries = Vec::new();
+        for registry in visit.registries().await? {
+            if registry.link_to(upstream.common.id).is_some() {
+                let may_change_registry = visit.may_change(registry.common.group_id);
+                registries.push((registry, may_change_registry));
+            }
         }
-    }
 
-    let pull_limit = PullLimitSection::read(visit, upstream).await;
-    let page = UpstreamPage { visit, upstream, registries, may_change, status, remark, form, test, pull_limit };
-    visit.page(name, &page)
+        let pull_limit = PullLimitSection::read(visit, upstream).await;
+        let filter_form = Form::default();
+        Ok(Self { visit, upstream, registries, may_change, status, remark, form, test, filter_form, pull_limit })
+    }
 }
 
 /// The badge beside the upstream's name, and the sentence below it. They report the connection test if one was run, and
@@ -145,14 +154,16 @@ fn status(visit: &Visit, upstream: &FullUpstream, test: &TestResult) -> (Badge, 
 }
 
 /// Handles the form of an upstream, which either tests the connection or saves the settings. A new URL or new
-/// credentials are tested before they are saved, unless the visitor has already seen that test fail.
+/// credentials are tested before they are saved, unless the visitor has already seen that test fail. Otherwise the test
+/// comes afterwards, so that an outage does not prevent a change of other settings.
 async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
     let upstream = visit.upstream(id).await?;
     let form = &visit.form;
     let connection = settings::connection(form, Some(&upstream));
     let action = form.text("action");
 
-    if action == "test" || visit.is_partial() || (action == "save" && connection != Default::default()) {
+    let is_tested_first = action == "save" && connection != Default::default();
+    if action == "test" || visit.is_partial() || is_tested_first {
         let test = TestResult::run(&visit, v1::TEST_UPSTREAM.id(id), &connection, settings::auth(&visit.form)).await?;
         if visit.is_partial() {
             return test.update();
@@ -162,19 +173,34 @@ async fn submit(visit: Visit, Path(id): Path<u64>) -> Result {
         }
     }
 
-    let saved = save(&visit, &upstream).await;
-    if saved.is_ok() && action == "force" {
-        test_saved(&visit, id).await;
+    if let Err(error) = save(&visit, &upstream).await {
+        return render(&visit, &upstream, Form::refused(form, error)?, TestResult::default()).await;
     }
 
-    match saved {
-        Ok(()) => visit.done(&address(id), format!("Saved “{}”.", form.text("name"))),
-        Err(error) => render(&visit, &upstream, Form::refused(form, error)?, TestResult::default()).await,
-    }
+    let problem = if is_tested_first { String::new() } else { test_saved(&visit, id).await };
+    visit.done(&address(id), format!("Saved “{}”.{problem}", form.text("name")))
 }
 
 async fn save(visit: &Visit, upstream: &FullUpstream) -> Result<()> {
     Form::check_current(&visit.form, &settings::values(upstream))?;
     let fields = settings::fields(&visit.form, Some(upstream))?;
-    visit.api.call(v1::UPDATE_UPSTREAM.id(upstream.common.id).fields(&fields)).await.map(drop)
+    match visit.api.call(v1::UPDATE_UPSTREAM.id(upstream.common.id).fields(&fields)).await {
+        Err(error) if error.has_code(ApiErrorCode::DuplicateUpstream) => {
+            Err(PageError::new(error.status, fields.duplicate_advice(upstream, &visit.upstreams().await?)))
+        }
+        saved => saved.map(drop),
+    }
+}
+
+async fn add_filter(visit: Visit, Path(id): Path<u64>) -> Result {
+    let upstream = visit.upstream(id).await?;
+    let filter_form = match filters::add(&visit, &upstream).await {
+        Ok(response) => return Ok(response),
+        Err(error) => Form::refused(&visit.form, error)?,
+    };
+
+    let form = Form::editing(settings::values(&upstream));
+    let page =
+        UpstreamPage { filter_form, ..UpstreamPage::read(&visit, &upstream, form, TestResult::default()).await? };
+    Ok((StatusCode::BAD_REQUEST, visit.page(&upstream.common.name, &page)?).into_response())
 }
