@@ -9,6 +9,8 @@ use crate::time::Timestamp;
 
 /// The number of digits of `u64::MAX`.
 const SIZE_DIGITS_MAX: usize = 20;
+/// The end of the year 9999 in UTC. A later time could not be written again.
+pub const LAST_TIME: Timestamp = Timestamp(253_402_300_799_999);
 
 /// Why a text is not a duration. The messages follow the text, or the name of its field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -62,7 +64,7 @@ pub fn time(text: &str) -> Option<Timestamp> {
         minutes -= i64::from(ahead);
     }
 
-    u64::try_from(minutes * 60_000 + millis).ok().map(Timestamp)
+    u64::try_from(minutes * 60_000 + millis).ok().map(Timestamp).filter(|time| *time <= LAST_TIME)
 }
 
 #[cfg(test)]
@@ -112,6 +114,7 @@ mod tests {
         ] {
             assert_eq!(time(text), Some(three), "{text}");
         }
+        assert_eq!(time("9999-12-31T23:00-02:00"), None);
         assert_eq!(time("2027-01-05"), Some(three.before(Duration::from_hours(3))));
 
         for text in ["03:00", "05/01/2027", "2027-02-30", "2027-01-05 25:00", "2027-01-05 03:00 CET", "1969-12-31"] {

@@ -178,8 +178,14 @@ fn with_time_of_day<'text, 'words>(date: &str, words: &'words [&'text str]) -> (
 /// Splits a rule at `in "REGISTRY"`, into the text before it, the registry's name, and the text after it.
 fn split_quoted_registry(text: &str) -> Option<(&str, &str, &str)> {
     let (before, quoted) = text.split_once(" in \"")?;
-    let (registry, after) = quoted.rsplit_once('"')?;
-    Some((before, registry, after))
+
+    // The names of the registry and of the teams may contain quotes too.
+    let is_closing = |at: &usize| {
+        let after = &quoted[at + 1..];
+        after.starts_with(' ') && matches!(after.split_whitespace().next(), Some("from" | "until" | "for"))
+    };
+    let end = quoted.match_indices('"').map(|(at, _)| at).find(is_closing).or(quoted.rfind('"'))?;
+    Some((before, &quoted[..end], &quoted[end + 1..]))
 }
 
 /// Reads the arguments that `effect` requires, such as `to DIGEST`, into `fields`. Returns the remaining words, or
@@ -240,6 +246,7 @@ mod tests {
             ),
             ("deny a.io:5000/b:1 for shop in ci", "deny a.io:5000/b:1 in ci for shop".into()),
             ("deny a for shop in \"images for CI\"", "deny a in \"images for CI\" for shop".into()),
+            (r#"deny a for token:"b" in "c d""#, r#"deny a in "c d" for token:"b""#.into()),
             ("cooldown ** 72h strict", "cooldown ** 3d strict".into()),
             ("cooldown a:nightly 90m", "cooldown a:nightly 90m".into()),
             ("require a/** passes signed for shop", "require a/** passes signed for shop".into()),
