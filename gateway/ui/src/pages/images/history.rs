@@ -61,7 +61,7 @@ impl<'a> History<'a> {
             group,
             page,
             explained,
-            pullers: if may_change { read_pullers(visit, group, &explained.name).await } else { None },
+            pullers: if visit.is_auditor() { read_pullers(visit, group, &explained.name).await } else { None },
             rows: Pager::first(DIGESTS_SHOWN, visit.uri.path(), &visit.query, "digests", count),
             may_change,
         })
@@ -131,7 +131,7 @@ impl<'a> History<'a> {
         let text = match &self.pullers {
             Some(answer) if answer.missing.is_empty() => return None,
             Some(answer) => format!("The number of teams may be too low. {}", answer.missing.join(" ")),
-            None if self.may_change => "The number of teams could not be loaded. Reload to try again.".to_owned(),
+            None if self.visit.is_auditor() => "The number of teams could not be loaded. Reload to try again.".to_owned(),
             None => return None,
         };
         Some(State::new(Sign::Warn, text))
