@@ -3,7 +3,6 @@
 //! The query parameter `tour` selects a step. A cookie then keeps that step in view while the visitor follows links and
 //! submits forms.
 
-use std::path::Path;
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -50,7 +49,7 @@ impl Step {
         Some(Self {
             number: number.parse().ok()?,
             title,
-            html: Page::new(Path::new(SOURCE), text).html,
+            html: Page::new(SOURCE, text).html,
             address: format!("{page}{separator}{TOUR}={number}"),
         })
     }

@@ -131,7 +131,9 @@ impl<'a> History<'a> {
         let text = match &self.pullers {
             Some(answer) if answer.missing.is_empty() => return None,
             Some(answer) => format!("The number of teams may be too low. {}", answer.missing.join(" ")),
-            None if self.visit.is_auditor() => "The number of teams could not be loaded. Reload to try again.".to_owned(),
+            None if self.visit.is_auditor() => {
+                "The number of teams could not be loaded. Reload to try again.".to_owned()
+            }
             None => return None,
         };
         Some(State::new(Sign::Warn, text))
