@@ -64,8 +64,17 @@ impl ServedImages {
 
     /// Whether a request that found nothing has asked for something that clients should be able to get.
     pub(super) fn is_lost(&self, story: &Story, upstreams: &Upstreams) -> bool {
-        let was_served = |served| self.contains(story, &served);
+        let names_host = upstreams.of_other_hosts.is_some();
+        let was_served = |served| self.contains(story, names_host, &served);
         let has_source = |among: &[UpstreamId]| among.iter().any(|upstream| was_served(Served::From(*upstream)));
+
+        // A repository of the same name at another host is another image, such as a company's private copy.
+        if let Some(others) = &upstreams.of_other_hosts {
+            let own: Vec<_> = upstreams.linked.iter().filter(|upstream| !others.contains(upstream)).copied().collect();
+            if !own.is_empty() && has_source(others) && !has_source(&own) {
+                return false;
+            }
+        }
 
         // Other upstreams deny access to every repository that they lack.
         if has_source(&upstreams.denying) {
@@ -82,12 +91,16 @@ impl ServedImages {
         }
     }
 
-    fn contains(&self, story: &Story, served: &Served<'_>) -> bool {
+    fn contains(&self, story: &Story, names_host: bool, served: &Served<'_>) -> bool {
         let Some(repository) = &story.repository else { return false };
 
-        // If a registry's prefix no longer exists, it is taken for the start of the repository's name.
+        // If a registry's prefix no longer exists, it is taken for the start of the repository's name. A client
+        // that names a host puts the prefix before that host, so `ghcr.io/acme/bitnami/redis` has none.
         let name = repository.as_str();
-        let without_prefix = name.match_indices('/').map(|(at, _)| &name[at + 1..]).filter(|rest| rest.contains('/'));
+        let may_be_prefix =
+            |start: &str| !names_host || start.rsplit('/').next().is_some_and(|last| last.contains('.'));
+        let ends_of_prefixes = name.match_indices('/').map(|(at, _)| at).filter(|at| may_be_prefix(&name[..*at]));
+        let without_prefix = ends_of_prefixes.map(|at| &name[at + 1..]).filter(|rest| rest.contains('/'));
         let official = repository.official();
 
         let mut names = [name].into_iter().chain(without_prefix).chain(official.as_ref().map(RepositoryName::as_str));
@@ -139,7 +152,12 @@ mod tests {
     }
 
     fn upstreams(linked: &[UpstreamId], eligible: &[UpstreamId], denying: &[UpstreamId]) -> Upstreams {
-        Upstreams { linked: linked.to_vec(), eligible: eligible.to_vec(), denying: denying.to_vec() }
+        Upstreams {
+            linked: linked.to_vec(),
+            eligible: eligible.to_vec(),
+            denying: denying.to_vec(),
+            of_other_hosts: None,
+        }
     }
 
     #[test]
@@ -156,6 +174,24 @@ mod tests {
         ] {
             let is_lost = served.is_lost(&request(group, repository, Some(tag)), &upstreams(&[HUB], &[HUB], &[]));
             assert_eq!(is_lost, expected, "{group:?} {repository}:{tag}");
+        }
+    }
+
+    #[test]
+    fn a_private_copy_of_a_served_image_is_not_lost() {
+        let served = with_alpine();
+        let at_host_of =
+            |own, other| Upstreams { of_other_hosts: Some(vec![other]), ..upstreams(&[HUB, OTHER], &[own], &[own]) };
+
+        for (repository, upstreams, expected) in [
+            ("acme/library/alpine", at_host_of(OTHER, HUB), false),
+            ("acme/library/alpine", at_host_of(HUB, OTHER), false),
+            ("library/alpine", at_host_of(OTHER, HUB), false),
+            ("library/alpine", at_host_of(HUB, OTHER), true),
+            ("ci/docker.io/library/alpine", at_host_of(HUB, OTHER), true),
+        ] {
+            let is_lost = served.is_lost(&request(Some(1), repository, Some("3")), &upstreams);
+            assert_eq!(is_lost, expected, "{repository} {upstreams:?}");
         }
     }
 

@@ -351,6 +351,12 @@ impl RunningStory {
         let linked = registry.iter().flat_map(|registry| &registry.upstreams).map(|view| view.upstream.id).collect();
 
         let mut upstreams = Upstreams { linked, ..Upstreams::default() };
+        if let Some(host) = self.request.image.as_ref().and_then(|image| image.host.as_ref()) {
+            let linked = registry.iter().flat_map(|registry| &registry.upstreams).map(|view| &view.upstream);
+            let others = linked.filter(|upstream| !upstream.settings.serves(host));
+            upstreams.of_other_hosts = Some(others.map(|upstream| upstream.id).collect());
+        }
+
         for candidate in self.candidates.iter().flat_map(Candidates::all) {
             for view in &candidate.permit.registry().upstreams {
                 let name = Some(&view.upstream.settings.name);
