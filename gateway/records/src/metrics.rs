@@ -59,7 +59,7 @@ static PULLS: Family = Family::new(
 static HITS: Family = Family::new(
     Counter,
     "roadstead_registry_hits_total",
-    "Pulls that a virtual registry has served from the cache, without contacting an upstream",
+    "Pulls that a virtual registry has served from the cache, including those whose tag was revalidated or stale",
 )
 .starting_at_zero();
 static BYTES: Family = Family::new(

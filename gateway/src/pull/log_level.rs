@@ -14,7 +14,7 @@ const LOGGED_PATH_MAX: usize = 600;
 pub(super) fn answered(RequestHead { head, id, .. }: RequestHead<'_>, status: StatusCode, cache: &str) {
     let path = head.uri.path().get(..LOGGED_PATH_MAX).unwrap_or(head.uri.path());
     let status = status.as_u16();
-    if cache == CacheStatus::Hit.label() {
+    if CacheStatus::is_hit(cache) {
         debug!(request = ?id, method = %head.method, path, status, cache, "pull");
     } else {
         info!(request = ?id, method = %head.method, path, status, cache, "pull");

@@ -195,7 +195,9 @@ impl Session {
         if let Some(status) = response.headers().get("cache-status").and_then(|value| value.to_str().ok()) {
             let mut tally = self.options.tally.lock();
             tally.cache_answers += 1;
-            tally.hits += u64::from(status.split([';', ',']).any(|parameter| parameter.trim() == "hit"));
+            let is_hit =
+                |parameter: &str| matches!(parameter.trim(), "hit" | "detail=revalidated" | "detail=known_digest");
+            tally.hits += u64::from(status.split([';', ',']).any(is_hit));
         }
         Ok(response)
     }

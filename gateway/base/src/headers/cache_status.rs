@@ -66,6 +66,17 @@ impl CacheStatus {
         if rank(other) > rank(self) { other } else { self }
     }
 
+    /// Whether the copy is served because its upstream has given no usable answer.
+    pub fn is_outage(self) -> bool {
+        matches!(self, Self::Stale { reason, .. } if reason != "not-found")
+    }
+
+    /// Whether a response with this [`label`](Self::label) is a cache hit: its content was not downloaded from an upstream,
+    /// although the upstream may have been asked whether it is current.
+    pub fn is_hit(label: &str) -> bool {
+        matches!(label, "hit" | "revalidated" | "stale" | "copied")
+    }
+
     /// The value for metrics and logs.
     pub const fn label(self) -> &'static str {
         match self {

@@ -12,6 +12,7 @@
 use std::collections::VecDeque;
 
 use http::{Method, StatusCode};
+use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_proto::image::name::Tag;
 use roadstead_proto::limits;
 use roadstead_proto::records::statistics::Counts;
@@ -36,12 +37,6 @@ pub(super) struct CountedRequest<'a> {
 /// with a GET for the same image. Matching the two lets the statistics count them as one pull.
 #[derive(Default)]
 pub(super) struct OpenLookups(VecDeque<PullRecord>);
-
-/// Whether a cache status counts as a hit, which means that no upstream request was needed. `copied` content came from
-/// another region. A `stretched` tag had expired, but was served anyway to save the upstream's rate limit.
-fn is_hit(cache: &str) -> bool {
-    matches!(cache, "hit" | "stretched" | "copied")
-}
 
 fn has_failed(record: &PullRecord) -> bool {
     record.outcome.status >= 400 || record.outcome.error.is_some()
@@ -158,7 +153,7 @@ impl OpenLookups {
             request.tag = lookup.pull.reference.tag().cloned();
         } else {
             request.counts.pulls = 1;
-            request.counts.hits = is_hit(record.outcome.cache).into();
+            request.counts.hits = CacheStatus::is_hit(record.outcome.cache).into();
             request.counts.lookups = is_lookup(record).into();
         }
         lookup

@@ -37,7 +37,7 @@ fn label(field: &str) -> String {
         "on_not_found" => "If a cached tag is deleted",
         "owns" => "Reserved names",
         "previous_expires_at" => "Expiry of the previous secret",
-        "stale_if_error_seconds" => "During an outage, serve expired tags for",
+        "stale_if_error_seconds" => "During an outage, serve cached tags for",
         "stands_for" => "Mirror of",
         "url" => "URL",
         "warm_up_every_hours" => "Warm-up interval",

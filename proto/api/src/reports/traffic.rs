@@ -106,7 +106,7 @@ pub struct TrafficPeriod {
     pub owner: TrafficOwner,
     /// Pulls, including those of clients that already had the image.
     pub pulls: u64,
-    /// Pulls served without contacting an upstream.
+    /// Pulls served from the cache, including those whose tag was revalidated or stale.
     pub hits: u64,
     /// Pulls that failed, excluding those that a rule refused.
     pub failed_pulls: u64,
@@ -157,7 +157,7 @@ pub struct SavingsPart {
 pub struct Saved {
     /// Pulls, including those of clients that already had the image.
     pub pulls: u64,
-    /// Pulls served without contacting an upstream.
+    /// Pulls served from the cache, including those whose tag was revalidated or stale.
     pub hits: u64,
     /// Bytes that clients received, including downloads that were redirected to the object store.
     pub served_bytes: u64,

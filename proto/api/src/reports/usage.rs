@@ -34,7 +34,7 @@ pub struct Usage {
     pub who: Option<String>,
     /// Pulls, including those of clients that already had the image.
     pub pulls: u64,
-    /// Pulls served without contacting an upstream.
+    /// Pulls served from the cache, including those whose tag was revalidated or stale.
     pub hits: u64,
     /// Bytes sent, including layers.
     pub bytes: u64,

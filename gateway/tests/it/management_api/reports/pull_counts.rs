@@ -166,3 +166,22 @@ async fn all_reports_count_a_runner_that_only_revalidates_like_one_that_download
     })
     .await;
 }
+
+#[tokio::test]
+async fn an_image_that_is_not_downloaded_again_is_a_hit_whether_its_tag_is_revalidated_or_stale() {
+    let (api, ..) = with_images().await;
+    let pull_a_day_later = async || {
+        api.gateway.all_recorded().await;
+        api.gateway.clock.advance(std::time::Duration::from_hours(24));
+        api.gateway.get(&manifest("a", "single")).await
+    };
+
+    api.gateway.get(&manifest("a", "single")).await;
+    assert!(pull_a_day_later().await.header("cache-status").ends_with("revalidated"));
+    api.gateway.upstream().stop().await;
+    assert!(pull_a_day_later().await.header("cache-status").ends_with("connection"));
+
+    eventually("three pulls are counted", async || api.gateway.counted("roadstead_registry_pulls_total", "} 3").await)
+        .await;
+    assert!(api.gateway.counted("roadstead_registry_hits_total", "} 2").await);
+}

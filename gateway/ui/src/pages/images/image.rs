@@ -351,14 +351,13 @@ impl ImagePage<'_> {
         Pager::first(TAGS_SHOWN, self.visit.uri.path(), &self.visit.query, "tags", self.details.tags.len())
     }
 
-    /// Says when a cached tag's TTL expires, or when it did. An expired TTL is not shown as a warning, because
-    /// it is normal for a tag that is rarely pulled.
+    /// Says when the upstream is next asked for a cached tag. With the default TTL, that is nearly always the next pull.
     fn freshness(&self, tag: &ImageTag) -> String {
         let time = |until: &Time| forecast::near_time(&self.visit.clock, until);
         match &tag.fresh_until {
-            None => "No expiry".to_owned(),
+            None => "Never".to_owned(),
             Some(until) if timestamp(until) > self.visit.clock.now => time(until),
-            Some(until) => format!("Expired since {}", time(until)),
+            Some(_) => "On the next pull".to_owned(),
         }
     }
 

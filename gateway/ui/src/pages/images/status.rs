@@ -122,10 +122,17 @@ pub fn summary(explained: &Explanation, clock: &LocalClock) -> String {
     }
 
     let causes: Vec<String> = recall.into_iter().chain(delay_sentence(explained, &time)).collect();
-    let is_cached = explained.freshness == Freshness::Fresh && complete_images(explained).next().is_some();
+    let is_complete = complete_images(explained).next().is_some();
+    let first = explained.upstreams.iter().find(|upstream| Some(upstream.id) == explained.asked_first);
+    let will_confirm = first.is_some_and(|upstream| upstream.failure.is_none() && !upstream.not_here);
     match digest {
         Some(digest) if !causes.is_empty() => sentences.push(format!("Serving {digest}.")),
-        Some(digest) if is_cached => sentences.push(format!("Serving {digest} from the cache.")),
+        Some(digest) if is_complete && explained.freshness == Freshness::Fresh => {
+            sentences.push(format!("Serving {digest} from the cache."));
+        }
+        Some(digest) if is_complete && explained.freshness == Freshness::Stale && will_confirm => {
+            sentences.push(format!("Serving {digest} from the cache. The next pull checks whether the tag has moved."));
+        }
         _ => {
             let (answer, detail) = availability(explained, &time);
             sentences.push(format!("The image {answer} {detail}"));
