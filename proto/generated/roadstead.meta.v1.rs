@@ -3193,7 +3193,7 @@ pub struct ReadRequest {
     pub consistency: i32,
     #[prost(
         oneof = "read_request::Query",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 70, 14, 15, 16, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 40"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 70, 14, 15, 16, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 40, 45"
     )]
     pub query: ::core::option::Option<read_request::Query>,
 }
@@ -3268,6 +3268,8 @@ pub mod read_request {
         MovedTags(super::MovedTagsQuery),
         #[prost(message, tag = "40")]
         DryRun(super::DryRunQuery),
+        #[prost(message, tag = "45")]
+        StoredTags(super::StoredTagsQuery),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -3338,7 +3340,7 @@ pub struct AllQuery {}
 pub struct QueryResponse {
     #[prost(
         oneof = "query_response::Response",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 70, 13, 14, 15, 17, 18, 19, 20, 21, 22, 23, 24, 25, 35, 26, 30, 31, 32, 33, 40"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 70, 13, 14, 15, 17, 18, 19, 20, 21, 22, 23, 24, 25, 35, 26, 30, 31, 32, 33, 40, 45"
     )]
     pub response: ::core::option::Option<query_response::Response>,
 }
@@ -3410,6 +3412,8 @@ pub mod query_response {
         Clients(super::ClientsPage),
         #[prost(message, tag = "40")]
         DryRun(super::DryRun),
+        #[prost(message, tag = "45")]
+        StoredTags(super::StoredTags),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -3541,6 +3545,25 @@ pub struct MovedTagsQuery {
     pub repository: ::prost::alloc::string::String,
     #[prost(uint64, tag = "3")]
     pub after: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StoredTagsQuery {
+    #[prost(uint64, tag = "1")]
+    pub upstream: u64,
+    #[prost(string, tag = "2")]
+    pub repository: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StoredTags {
+    #[prost(message, repeated, tag = "1")]
+    pub tags: ::prost::alloc::vec::Vec<StoredTag>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StoredTag {
+    #[prost(string, tag = "1")]
+    pub tag: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub entry: ::core::option::Option<TagEntry>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TagViews {

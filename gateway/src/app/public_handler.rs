@@ -12,7 +12,7 @@ use roadstead_base::headers::client_address::TrustedProxies;
 use roadstead_base::headers::loop_detection::{self, ClusterNames, LoopDetected};
 use roadstead_base::http_server::{IncomingRequest, RequestHandler};
 use roadstead_base::oci::pull_path::{ApiBase, NO_REGISTRY};
-use roadstead_cache::admission::held_images::HeldImages;
+use roadstead_cache::admission::newer_images::NewerImages;
 use roadstead_cache::fetch::prefetch::Prefetcher;
 use roadstead_cache::listing::Lister;
 use roadstead_cache::shared_content::SharedContent;
@@ -84,7 +84,7 @@ fn pull_handler(services: &Services) -> PullHandler {
         resolver: Arc::clone(&services.resolver),
         admission: Arc::clone(&warm_up.admission),
         manifests: ManifestResponder {
-            held: HeldImages::new(Arc::clone(warm_up), clock),
+            newer_images: NewerImages::new(Arc::clone(warm_up), clock, prefetcher.is_some()),
             prefetcher: prefetcher.clone(),
             shared: Arc::clone(&shared),
             usage: Arc::clone(usage),

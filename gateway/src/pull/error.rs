@@ -160,13 +160,15 @@ struct OciError<'a> {
 }
 
 /// A possible reason why an image was not found.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub(super) enum Hint {
     /// A mistake in the name or the configuration that explains the outcome.
     Correction(String),
     /// An upstream was not asked, although others were. This is normal for most names.
     SkippedUpstream(String),
     MayBePrivate,
+    /// The origin that the client has named denies access to the repository.
+    AccessDenied,
     /// An index of the repository lists the manifest.
     Listed,
 }
@@ -176,6 +178,9 @@ impl Hint {
         match self {
             Self::Correction(text) | Self::SkippedUpstream(text) => text,
             Self::Listed => "an index lists this manifest, so the upstream may have deleted it",
+            Self::AccessDenied => {
+                "the image is private or does not exist: ask an admin for an upstream whose account can read it"
+            }
             Self::MayBePrivate => {
                 "if the image is private, Roadstead needs an upstream with an account that can read it, because it \
                  does not use the job's own login"
@@ -338,6 +343,13 @@ fn describe(error: &PullError) -> ErrorResponse {
             // it as a failure, and not as "not found".
             ErrorResponse { message, ..describe_not_found(*content, name, None, &FetchError::NotFound) }
                 .retry_after(None)
+        }
+        // Docker and containerd print the status line of a 403, but only "not found" for a 404.
+        PullError::Fetch { name, hints, .. } if hints.contains(&Hint::AccessDenied) => {
+            let hints: Vec<&str> = hints.iter().filter(|hint| **hint != Hint::AccessDenied).map(Hint::text).collect();
+            let message = format!("the upstream denies access to {name}, or does not have it; {}", hints.join("; "));
+            ErrorResponse::plain(StatusCode::FORBIDDEN, OciCode::Denied, message)
+                .with_summary(Hint::AccessDenied.text())
         }
         PullError::Fetch { content, name, hints, stale_limit, error } => {
             let hints: Vec<&str> = hints.iter().map(Hint::text).collect();

@@ -9,7 +9,7 @@ use http::request::Parts;
 use http::{HeaderValue, Method};
 use roadstead_access::authorization::{Candidate, Candidates};
 use roadstead_cache::admission::Served;
-use roadstead_cache::admission::held_images::HeldImages;
+use roadstead_cache::admission::newer_images::NewerImages;
 use roadstead_cache::fetch::error::FetchError;
 use roadstead_cache::fetch::prefetch::{PrefetchScope, Prefetcher};
 use roadstead_cache::resolve::ServeError;
@@ -23,7 +23,7 @@ use super::response::{OtherImage, PullResponse};
 
 /// Responds to requests for manifests.
 pub(crate) struct ManifestResponder {
-    pub(crate) held: HeldImages,
+    pub(crate) newer_images: NewerImages,
     /// `None` if prefetching is off.
     pub(crate) prefetcher: Option<Arc<Prefetcher>>,
     pub(crate) shared: Arc<SharedContent>,
@@ -36,15 +36,15 @@ impl ManifestResponder {
         &self,
         candidates: &Candidates,
         candidate: &Candidate,
-        Served { resolved, is_selected, notice, previous, .. }: Served,
+        served: Served,
         Parts { method, headers, .. }: &Parts,
     ) -> Result<PullResponse, ServeError> {
+        self.newer_images.served(served.previous.as_deref().unwrap_or(candidate), &served);
+
+        let Served { resolved, notice, previous, .. } = served;
         let candidate = previous.as_deref().unwrap_or(candidate);
         let permit = &candidate.permit;
         let reference = candidate.reference.as_ref().ok_or(FetchError::NotFound)?;
-        if is_selected {
-            self.held.served(candidate, reference, &resolved);
-        }
 
         let entry = permit.entry(resolved.upstream, reference.clone());
         let digest = entry.reference.digest().copied();

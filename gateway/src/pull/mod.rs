@@ -102,6 +102,14 @@ fn may_fall_back(pull: &Pull, headers: &HeaderMap) -> bool {
     (pull.is_to_mirror || pull.namespace.is_some()) && !headers.contains_key(NO_FALLBACK_HEADER)
 }
 
+/// Whether the client is told that the origin has denied access, and not only that the image was not found.
+///
+/// If containerd falls back to the origin and does not find the tag there, it reports a mirror's 403 in place of that 404.
+/// It names the origin with `?ns=`.
+fn reports_denied_access(pull: &Pull, headers: &HeaderMap) -> bool {
+    pull.with_host.is_some() || (pull.namespace.is_some() && !may_fall_back(pull, headers))
+}
+
 /// Whether the `renewed` candidates would also give `response`, which came from `used`, a candidate of an older list.
 fn is_still_allowed(response: &PullResponse, used: &Candidate, renewed: &Candidates) -> bool {
     if !renewed.still_allows(used, response.upstream) {
@@ -316,6 +324,14 @@ impl PullHandler {
                 }
                 Some(Reference::Digest(digest)) if self.resolver.is_known(permit, &digest) => {
                     *hints = [Hint::Listed].into()
+                }
+                Some(reference)
+                    if matches!(error, FetchError::NotFound)
+                        && hints.contains(&Hint::MayBePrivate)
+                        && reports_denied_access(pull, &head.headers)
+                        && Box::pin(self.resolver.is_access_denied(permit, &reference)).await =>
+                {
+                    *hints = std::mem::take(hints).into_iter().chain([Hint::AccessDenied]).collect();
                 }
                 _ => {}
             }

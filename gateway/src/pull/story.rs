@@ -103,7 +103,7 @@ impl<'a> PullStory<'a> {
             match hint {
                 Hint::SkippedUpstream(text) => running.trace().add_step(Step::new(StepKind::Routing, sentence(text))),
                 Hint::Listed => running.is_listed = true,
-                Hint::Correction(_) | Hint::MayBePrivate => {}
+                Hint::Correction(_) | Hint::MayBePrivate | Hint::AccessDenied => {}
             }
         }
         let step = not_found_step(*content, hints, &running.trace().steps());

@@ -1,9 +1,9 @@
 //! The tags of a repository, in pages (distribution specification, "Listing Tags").
 
 use http::HeaderValue;
-use http::header::LINK;
+use http::header::{CACHE_CONTROL, LINK, WARNING};
 use roadstead_access::authorization::Candidate;
-use roadstead_cache::listing::Lister;
+use roadstead_cache::listing::{ListPart, Lister};
 use roadstead_cache::resolve::ServeError;
 use roadstead_proto::image::media_type::JSON;
 use roadstead_proto::image::name::{RepositoryName, Tag};
@@ -13,6 +13,9 @@ use serde::Serialize;
 use super::respond;
 use super::response::PullResponse;
 use super::route::ListPage;
+
+/// The distribution specification ("Warnings") has clients show this to their users.
+const INCOMPLETE: &str = r#"299 - "the upstream is unavailable, so this list may be incomplete or out of date""#;
 
 #[derive(Serialize)]
 struct TagList<'a> {
@@ -29,13 +32,18 @@ pub(super) async fn respond(
     path: &str,
     namespace: Option<&Namespace>,
 ) -> Result<PullResponse, ServeError> {
-    let list = lister.tags(candidate).await?;
+    let part = if page.after.is_some() { ListPart::Continuation } else { ListPart::Start };
+    let list = lister.tags(candidate, part).await?;
     let (tags, next) = select_page(&list.tags, page);
 
     let body = body(candidate.permit.repository(), tags);
     let mut response = respond::list(body.into(), JSON, list.status);
     if let Some(link) = next.and_then(|last| link(path, page.limit, namespace, last)) {
         response.headers_mut().insert(LINK, link);
+    }
+    if list.status.is_outage() {
+        response.headers_mut().insert(WARNING, HeaderValue::from_static(INCOMPLETE));
+        response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     }
     Ok(PullResponse::new(response, list.status, None))
 }

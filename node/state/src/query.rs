@@ -19,6 +19,7 @@ pub fn run(rows: &dyn Rows, query: &AnyQuery, revision: Revision) -> Result<AnyA
         }
         AnyQuery::Rejections(query) => query.answer(crate::cache::rejections::read(rows, query)?),
         AnyQuery::MovedTags(query) => query.answer(read::facts::moved_tags(rows, query)?),
+        AnyQuery::StoredTags(query) => query.answer(read::stored_tags::of_repository(rows, query)?),
         AnyQuery::NewestTags(query) => query.answer(read::facts::newest_tags(rows, query.upstream, &query.repository)?),
         AnyQuery::Facts(query) => query.answer(read::facts::search(rows, query, revision)?),
         AnyQuery::FactsCount(query) => query.answer(read::facts::count(rows, query.0)?),

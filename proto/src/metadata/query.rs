@@ -5,7 +5,9 @@ use super::command::Proposal;
 use super::outcome::Outcome;
 use super::refusal::Refusal;
 use super::row::EntryCount;
-use crate::cache::entry::{BlobLocation, CachedEntry, ContentAccess, Descriptor, EntryRef, ObjectKey, TagKey};
+use crate::cache::entry::{
+    BlobLocation, CachedEntry, ContentAccess, Descriptor, EntryRef, ObjectKey, TagEntry, TagKey,
+};
 use crate::configuration::Configuration;
 use crate::configuration::registry::{GroupId, RegionId, UpstreamId};
 use crate::configuration::token::Token;
@@ -139,6 +141,21 @@ pub struct MovedTagsQuery {
     pub upstream: UpstreamId,
     pub repository: RepositoryName,
     pub after: Timestamp,
+}
+
+/// Asks for the tags of a repository whose manifests are cached. The answer has at most 10,000 tags, and no signature
+/// tags.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StoredTagsQuery {
+    pub upstream: UpstreamId,
+    pub repository: RepositoryName,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StoredTag {
+    pub tag: Tag,
+    /// Without its history.
+    pub entry: TagEntry,
 }
 
 /// Asks whether an upstream ever delivered any content of a repository, even before its URL or credentials changed.

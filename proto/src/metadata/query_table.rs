@@ -4,7 +4,7 @@ use super::query::{
     AllowancesQuery, CachedEntryQuery, ConfigurationQuery, ContentQuery, ContentView, DryRun, DryRunQuery, EntryCounts,
     EntryCountsQuery, EntryPage, EntryQuery, EntryUsageQuery, FactsCountQuery, FetchedFromQuery, ImagesQuery,
     ImagesView, MovedTagsQuery, NewNoticesQuery, NewestTagsQuery, Rejections, RejectionsQuery, RouteQuery,
-    SignOutQuery, TagEntryQuery, TagView, TokenView, TokensQuery, UnknownObjectsQuery,
+    SignOutQuery, StoredTag, StoredTagsQuery, TagEntryQuery, TagView, TokenView, TokensQuery, UnknownObjectsQuery,
 };
 use crate::cache::entry::{CachedEntry, ObjectKey, Route, TagEntry, Usage};
 use crate::cache::object::{ObjectsPage, ObjectsQuery, StorageQuery, StorageView};
@@ -120,6 +120,7 @@ queries! {
     TagEntry(TagEntryQuery) -> Option<TagEntry>,
     NewestTags(NewestTagsQuery) -> Vec<TagView>,
     MovedTags(MovedTagsQuery) -> Vec<TagView>,
+    StoredTags(StoredTagsQuery) -> Vec<StoredTag>,
     FetchedFrom(FetchedFromQuery) -> bool,
     Rejections(RejectionsQuery) -> Rejections,
     Content(ContentQuery) -> ContentView,
@@ -179,6 +180,7 @@ impl AnyQuery {
             | Self::Allowances(_)
             | Self::NewestTags(_)
             | Self::MovedTags(_)
+            | Self::StoredTags(_)
             | Self::Images(_)
             | Self::Entries(_)
             | Self::EntryCounts(_)

@@ -142,7 +142,11 @@ impl<'a> Basis<'a> {
 
     /// What has selected the digest, to follow "by" in a sentence.
     pub fn reason(&self) -> String {
-        self.rule().map_or_else(|| "a recall".to_owned(), ToString::to_string)
+        match (self.rule(), self.fallback()) {
+            (Some(rule), _) => rule.to_string(),
+            (None, Some(Obstacle::Unavailable)) => "an outage".to_owned(),
+            (None, _) => "a recall".to_owned(),
+        }
     }
 
     /// The warning for the client. Clients are not warned of a fallback, which is the normal work of a cooldown.

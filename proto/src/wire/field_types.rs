@@ -43,7 +43,7 @@ use crate::image::tag_history::TagHistory;
 use crate::metadata::fleet::Report;
 use crate::metadata::query::{
     AllowancesQuery, CachedEntryQuery, ConfigurationQuery, Consistency, DryRun, EntryCountsQuery, EntryUsageQuery,
-    FactsCountQuery, NewNoticesQuery, RouteQuery, TagView, TokenView,
+    FactsCountQuery, NewNoticesQuery, RouteQuery, StoredTag, TagView, TokenView,
 };
 use crate::metadata::row::EntryCount;
 use crate::pb::meta::v1 as pb;
@@ -172,6 +172,7 @@ wire_fields! {
     Option<Route> => pb::RouteView: |route| pb::RouteView { route: route.to_wire() }, |m| valid(m.route);
     Option<TagEntry> => pb::TagEntryView: |entry| pb::TagEntryView { entry: entry.to_wire() }, |m| valid(m.entry);
     Option<Usage> => pb::UsageView: |usage| pb::UsageView { usage: usage.to_wire() }, |m| valid(m.usage);
+    Vec<StoredTag> => pb::StoredTags: |tags| pb::StoredTags { tags: list(tags) }, |m| valid(m.tags);
     Vec<TagView> => pb::TagViews: |tags| pb::TagViews { tags: list(tags) }, |m| valid(m.tags);
     Vec<TokenView> => pb::TokensView: |tokens| pb::TokensView { tokens: list(tokens) }, |m| valid(m.tokens);
     Vec<ObjectKey> => pb::ObjectKeys:

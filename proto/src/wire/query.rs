@@ -4,7 +4,7 @@ use super::codec::{DecodeError, Record};
 use super::field_types::WireField;
 use crate::metadata::query::{
     Consistency, DryRun, DryRunQuery, FetchedFromQuery, ImagesQuery, MovedTagsQuery, NewestTagsQuery, Rejections,
-    RejectionsQuery, SignOutQuery, TagEntryQuery, TokensQuery, UnknownObjectsQuery,
+    RejectionsQuery, SignOutQuery, StoredTag, StoredTagsQuery, TagEntryQuery, TokensQuery, UnknownObjectsQuery,
 };
 use crate::metadata::{AnyAnswer, AnyQuery};
 use crate::pb::meta::v1 as pb;
@@ -24,6 +24,8 @@ field_by_field! {
     TagEntryQuery { upstream, repository, tag }
     NewestTagsQuery { upstream, repository }
     MovedTagsQuery { upstream, repository, after }
+    StoredTagsQuery { upstream, repository }
+    StoredTag { tag, entry }
     FetchedFromQuery { upstream, repository }
     RejectionsQuery { upstream, repository }
     Rejections { password, repository }

@@ -130,6 +130,12 @@ impl<'a> Inquiry<'a> {
         self.found.current = Some(current);
     }
 
+    /// Makes the decision do without all other images of the tag.
+    pub(super) fn consider_only(&mut self, digest: Digest) {
+        let others = self.history.iter().flat_map(|history| history.iter()).filter(|seen| seen.digest != digest);
+        self.found.unavailable.extend(others.map(|seen| seen.digest));
+    }
+
     pub(super) fn decide(&self) -> Decision<'a> {
         self.rules.decide(self.reference, self)
     }

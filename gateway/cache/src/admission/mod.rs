@@ -5,12 +5,14 @@
 //! that its history stays current.
 
 pub mod checks;
+mod complete_images;
 mod confirmation;
 pub mod facts;
-pub mod held_images;
 mod inquiry;
+pub mod newer_images;
 mod predecessor;
 mod revalidation;
+mod tag_use;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +31,7 @@ use roadstead_proto::records::facts::FactsKey;
 use roadstead_proto::trace;
 
 use self::checks::CheckRequests;
+use self::complete_images::CompleteImages;
 use self::confirmation::Confirmations;
 use self::facts::FactsCache;
 use self::inquiry::{Inquiry, Mode};
@@ -49,6 +52,7 @@ pub struct Admission {
     confirmations: Arc<Confirmations>,
     checks: CheckRequests,
     revalidations: Revalidations,
+    complete_images: CompleteImages,
     /// The tag that has last resolved to a digest, for images of which only some tags are allowed. It lets a pull complete
     /// while the metadata cannot record the tag.
     resolved_tags: Cache<FactsKey, Tag>,
@@ -100,6 +104,7 @@ impl Admission {
             confirmations: Arc::new(Confirmations::new(Arc::clone(&manifests), Arc::clone(&meta), patience)),
             checks: CheckRequests::new(meta, Arc::clone(clock), patience),
             revalidations: Revalidations::new(Arc::clone(&resolver), Arc::clone(clock), patience),
+            complete_images: CompleteImages::new(Arc::clone(&manifests), patience),
             resolved_tags: Cache::new(RESOLVED_TAGS_IN_MEMORY),
             resolver,
             manifests,
@@ -164,7 +169,36 @@ impl Admission {
         {
             return Ok(served);
         }
-        result
+
+        match result {
+            Ok(served) if served.resolved.status.is_outage() => {
+                Ok(Box::pin(self.admit_complete_image(candidates, candidate, &served)).await.unwrap_or(served))
+            }
+            result => result,
+        }
+    }
+
+    /// In an outage, finds an earlier image of the tag that the rules admit, if `served` is not stored completely.
+    async fn admit_complete_image(
+        &self,
+        candidates: &Candidates,
+        candidate: &Candidate,
+        served: &Served,
+    ) -> Option<Served> {
+        let (candidate, mode) = match served.previous.as_deref() {
+            Some(previous) => (previous, Mode::Predecessor),
+            None => (candidate, Mode::Pull),
+        };
+        let tag = candidate.tag().filter(|tag| tag.subject().is_none())?;
+
+        for digest in self.complete_images.better_than(&candidate.permit, tag, &served.resolved).await {
+            let mut inquiry = self.inquire(candidates, candidate, served.resolved.clone(), mode).ok()?;
+            inquiry.consider_only(digest);
+            if let Ok(complete) = inquiry.serve().await {
+                return Some(Served { is_selected: served.is_selected, previous: served.previous.clone(), ..complete });
+            }
+        }
+        None
     }
 
     /// Tries a digest that is refused under its name at the upstream `refused` under the other names that are known to have

@@ -1,10 +1,11 @@
-//! The tag lists and referrer lists of a repository. A list is cached for a minute, requested once for all clients, and
+//! The tag lists and referrer lists of a repository. A list is cached briefly, requested once for all clients, and
 //! served stale while its upstream is unavailable.
 //!
 //! How many tags and pages an upstream may return is limited in `roadstead_upstream::requests::list_requests`.
 //! `roadstead_gateway::pull::tag_list` divides the list into pages for clients.
 
 mod referrers;
+mod stored_tags;
 mod tag_filter;
 mod tags;
 
@@ -20,7 +21,8 @@ use roadstead_proto::metadata::MetaStore;
 use roadstead_proto::records::facts::FactsKey;
 use roadstead_upstream::UpstreamClient;
 use tag_filter::NewestTags;
-use tags::ListCache;
+pub use tags::ListPart;
+use tags::{ListCache, ListKey, Tags};
 
 use crate::metadata_cache::MetadataCache;
 use crate::resolve::Resolver;
@@ -31,7 +33,10 @@ pub struct Lister {
     metadata: Arc<MetadataCache>,
     resolver: Arc<Resolver>,
     meta: Arc<dyn MetaStore>,
+    clock: Arc<dyn Clock>,
     tags: ListCache,
+    /// The tags that can be pulled in an outage.
+    stored: TtlCache<ListKey, Tags>,
     /// The newest tags of repositories whose rules may refuse tags.
     newest: TtlCache<(GroupId, UpstreamId, RepositoryName), Arc<NewestTags>>,
     /// Limits the referrer lists that are merged at once.
@@ -57,7 +62,9 @@ impl Lister {
             resolver,
             meta,
             newest: TtlCache::new(NEWEST_IN_MEMORY, Arc::clone(&clock)),
-            tags: ListCache::new(clock),
+            stored: TtlCache::new(NEWEST_IN_MEMORY, Arc::clone(&clock)),
+            tags: ListCache::new(Arc::clone(&clock)),
+            clock,
             unions: ConcurrencyLimits::new(CONCURRENT_UNIONS, CONCURRENT_UNIONS),
         }
     }
@@ -78,5 +85,6 @@ impl Lister {
     /// which is needed when this gateway has missed change notifications.
     pub fn forget(&self, purged: Option<UpstreamId>) {
         self.tags.forget(purged);
+        self.stored.clear();
     }
 }

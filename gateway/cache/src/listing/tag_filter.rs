@@ -12,7 +12,7 @@ use roadstead_proto::metadata::query::{Consistency, NewestTagsQuery, TagView};
 use roadstead_proto::policy::{Decision, StoredEvidence};
 
 use super::Lister;
-use super::tags::TagsList;
+use super::tags::{ListPart, TagsList};
 use crate::admission::facts;
 use crate::resolve::ServeError;
 
@@ -27,8 +27,8 @@ pub(super) struct NewestTags {
 
 impl Lister {
     /// The tags of a candidate, without denied tags, and without those that a cooldown, a check or a recall is known to refuse.
-    pub async fn tags(&self, candidate: &Candidate) -> Result<TagsList, ServeError> {
-        let list = self.all_tags(&candidate.permit).await?;
+    pub async fn tags(&self, candidate: &Candidate, part: ListPart) -> Result<TagsList, ServeError> {
+        let list = self.all_tags(&candidate.permit, part).await?;
         if let Some(denial) = candidate.denial_at(list.upstream) {
             return Err(denial.into());
         }

@@ -1,5 +1,6 @@
-//! The tags of a repository, from the first upstream that has the repository. A list is fresh for a minute. After that
-//! it is requested again, once for all clients, and served stale if the upstream fails.
+//! The tags of a repository, from the first upstream that has the repository. A list is fresh for the
+//! upstream's TTL, but at most a minute. After that it is requested again, once for all clients, and served stale if the
+//! upstream fails.
 //!
 //! The list is fetched completely, then sorted and paginated by the gateway, because registries paginate differently.
 
@@ -17,6 +18,7 @@ use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::CredentialId;
 use roadstead_proto::epoch::Epoch;
 use roadstead_proto::image::name::{RepositoryName, Tag};
+use roadstead_proto::time::Monotonic;
 use roadstead_proto::{limits, trace};
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::error::{MissKind, UpstreamAnswer, UpstreamDenial, UpstreamFault};
@@ -30,9 +32,9 @@ use crate::fetch::fallthrough::{NamedBy, ask_in_order, unless_fetched_before};
 /// Bytes of memory for all lists.
 const LISTING_MEMORY: u64 = 16 * 1024 * 1024;
 
-type ListKey = (UpstreamId, Epoch, RepositoryName);
+pub(super) type ListKey = (UpstreamId, Epoch, RepositoryName);
 /// The tags of a repository, sorted bytewise and without duplicates.
-type Tags = Arc<[Tag]>;
+pub(super) type Tags = Arc<[Tag]>;
 
 #[derive(Debug, Clone)]
 pub struct TagsList {
@@ -43,14 +45,40 @@ pub struct TagsList {
     pub status: CacheStatus,
 }
 
+/// Which part of a list a client requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ListPart {
+    Start,
+    /// A later page. It comes from the list that the client has begun to read, so that the upstream's whole list is not
+    /// fetched again for each page.
+    Continuation,
+}
+
+/// An upstream's answer to the request for a list.
+#[derive(Clone)]
+struct FetchedList {
+    answer: UpstreamAnswer<Tags>,
+    /// A list is stale once the credentials have changed.
+    credential: CredentialId,
+    asked_at: Monotonic,
+}
+
 impl Lister {
     /// All tags of a repository, from a single upstream. Tags of different upstreams are never mixed, because they may
     /// name different images.
-    pub(super) async fn all_tags(&self, permit: &Permit) -> Result<TagsList, FetchError> {
+    pub(super) async fn all_tags(&self, permit: &Permit, part: ListPart) -> Result<TagsList, FetchError> {
+        match self.upstream_tags(permit, part).await {
+            Ok(list) if list.status.is_outage() => Ok(self.with_stored_tags(permit, list).await),
+            Ok(list) => Ok(list),
+            Err(error) => self.only_stored_tags(permit, &error).await.ok_or(error),
+        }
+    }
+
+    async fn upstream_tags(&self, permit: &Permit, part: ListPart) -> Result<TagsList, FetchError> {
         let repository = permit.repository();
         let upstreams = &permit.registry().upstreams;
         ask_in_order(NamedBy::Tag, upstreams, |position, view| async move {
-            match self.tags.get_or_fetch(&self.client, permit, view).await? {
+            match self.tags.get_or_fetch(&self.client, permit, view, part).await? {
                 (UpstreamAnswer::Here(tags), status) => {
                     Ok(UpstreamAnswer::Here(TagsList { tags, upstream: view.upstream.id, status }))
                 }
@@ -79,7 +107,7 @@ fn list_denied(view: &UpstreamView) -> FetchError {
     upstream_fault(view, UpstreamFault::Denied(Box::new(denial)))
 }
 
-fn sorted(mut tags: Vec<Tag>) -> Tags {
+pub(super) fn sorted(mut tags: Vec<Tag>) -> Tags {
     tags.sort_unstable();
     tags.dedup();
     tags.into()
@@ -87,9 +115,7 @@ fn sorted(mut tags: Vec<Tag>) -> Tags {
 
 /// Caches the tag lists of repositories, separately for each upstream.
 pub(super) struct ListCache {
-    /// The cached lists, each with the credentials that it was fetched with. A list is stale once the credentials have
-    /// changed.
-    cached: TtlCache<ListKey, (UpstreamAnswer<Tags>, CredentialId)>,
+    cached: TtlCache<ListKey, FetchedList>,
     /// Recent failures to fetch a tag list. They are cached so that a client's rapid retries do not all reach the
     /// upstream.
     failures: TtlCache<(ListKey, CredentialId), FetchError>,
@@ -102,7 +128,7 @@ const OVERHEAD: usize = 400;
 
 impl ListCache {
     pub(super) fn new(clock: Arc<dyn Clock>) -> Self {
-        let weigh = |_: &ListKey, (answer, _): &(UpstreamAnswer<Tags>, CredentialId)| {
+        let weigh = |_: &ListKey, FetchedList { answer, .. }: &FetchedList| {
             let tags = if let UpstreamAnswer::Here(tags) = answer { &tags[..] } else { &[] };
             // The 32 bytes are the overhead of a reference-counted string: two counters and a fat pointer.
             let content: usize = tags.iter().map(|tag| tag.as_str().len() + 32).sum();
@@ -122,7 +148,7 @@ impl ListCache {
 
     /// Drops the cached answer for a repository if that answer is "not found".
     pub(super) fn forget_missing(&self, list: &ListKey) {
-        if let Some((UpstreamAnswer::NotHere(_), _)) = self.cached.get(list) {
+        if let Some(FetchedList { answer: UpstreamAnswer::NotHere(_), .. }) = self.cached.get(list) {
             self.cached.remove(list);
         }
     }
@@ -133,25 +159,27 @@ impl ListCache {
         client: &Arc<UpstreamClient>,
         permit: &Permit,
         view: &Arc<UpstreamView>,
+        part: ListPart,
     ) -> Result<(UpstreamAnswer<Tags>, CacheStatus), FetchError> {
         let list = (view.upstream.id, view.upstream.epoch, permit.repository().clone());
         let key = (list.clone(), view.source.credential);
         let credential = view.source.credential;
-        if let Some((answer, fetched_with)) = self.cached.get(&list)
-            && fetched_with == credential
+        let now = self.clock.monotonic();
+        if let Some(fetched) = self.cached.get(&list)
+            && fetched.credential == credential
+            && (part == ListPart::Continuation || now.since(fetched.asked_at) < fresh_for(view))
         {
-            return Ok((answer, CacheStatus::Hit));
+            return Ok((fetched.answer, CacheStatus::Hit));
         }
 
         // An expired tag list may be served if the upstream fails. An expired "not found" is never served.
         let stale = || {
-            let cached = self.cached.last(&list)?;
-            if !matches!(cached.answer, (UpstreamAnswer::Here(_), _)) {
+            let FetchedList { answer, asked_at, .. } = self.cached.last(&list)?.answer;
+            if !matches!(answer, UpstreamAnswer::Here(_)) {
                 return None;
             }
 
-            let by = self.clock.monotonic().since(cached.until());
-            let (answer, _) = cached.answer;
+            let by = self.clock.monotonic().since(asked_at.after(fresh_for(view)));
             (by < view.upstream.settings.stale_if_error).then_some((answer, by))
         };
 
@@ -167,7 +195,10 @@ impl ListCache {
                 let answer = list_requests::tags(&client, &view, repository, &deadline).await;
                 let answer = answer.map(|answer| answer.map(sorted)).map_err(|fault| upstream_fault(&view, fault));
                 match &answer {
-                    Ok(answer) => cached.insert(list, (answer.clone(), credential), ttl(&view, answer)),
+                    Ok(answer) => {
+                        let fetched = FetchedList { answer: answer.clone(), credential, asked_at: now };
+                        cached.insert(list, fetched, ttl(&view, answer));
+                    }
                     Err(error) if error.applies_to_others() => {
                         if error.denial().is_some() {
                             cached.remove(&list);
@@ -206,6 +237,12 @@ impl ListCache {
             None => Err(error),
         }
     }
+}
+
+/// A pushed tag must not stay out of the list for longer than a moved tag stays outdated.
+fn fresh_for(view: &UpstreamView) -> Duration {
+    let ttl = view.upstream.settings.ttl;
+    if ttl.is_zero() { limits::LIST_TTL } else { ttl.min(limits::LIST_TTL) }
 }
 
 fn ttl(view: &UpstreamView, answer: &UpstreamAnswer<Tags>) -> Duration {

@@ -26,8 +26,12 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
-use roadstead_proto::metadata::query::{Consistency, ContentQuery, FetchedFromQuery, RouteQuery, TagEntryQuery};
+use roadstead_proto::metadata::query::{
+    Consistency, ContentQuery, EntryUsageQuery, FetchedFromQuery, RouteQuery, TagEntryQuery,
+};
 use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
+use roadstead_proto::time::Timestamp;
+use roadstead_upstream::error::MissKind;
 
 use self::recent_failures::RecentFailures;
 pub use self::recent_failures::RequestKey;
@@ -484,6 +488,33 @@ impl MetadataCache {
         }
         let query = FetchedFromQuery { upstream: view.upstream.id, repository: repository.clone() };
         self.meta.query(&query, Consistency::Local).await
+    }
+
+    /// Whether the last upstream has just denied access to a manifest, and no upstream has ever served its repository.
+    pub async fn is_access_denied(&self, permit: &Permit, reference: &Reference) -> bool {
+        let upstreams = &permit.registry().upstreams;
+        let Some(last) = upstreams.last() else { return false };
+        let entry = permit.entry(last.upstream.id, reference.clone());
+        let key = RequestKey { entry, kind: ContentKind::Manifest, is_named: false };
+        if self.failures.last_miss(last, &key).is_none_or(|miss| miss.kind == MissKind::NotFound) {
+            return false;
+        }
+
+        for view in upstreams {
+            if self.has_fetched_from(view, permit.repository()).await.unwrap_or(false) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// When a client last downloaded a cache entry, as far as the gateways have reported it.
+    ///
+    /// # Errors
+    /// If the metadata is unavailable.
+    pub async fn downloaded_at(&self, entry: EntryRef) -> Result<Option<Timestamp>, MetaError> {
+        let usage = self.meta.query(&EntryUsageQuery(entry), Consistency::Local).await?;
+        Ok(usage.map(|usage| usage.downloaded_at))
     }
 
     /// Drops the cached rows of evicted entries. Other rows stay, because a full store evicts continually and clearing

@@ -88,7 +88,7 @@ pub(super) fn shown_age(view: &UpstreamView, age: Duration) -> Option<Duration> 
 }
 
 /// Whether the cached entry of a tag may be served at all: as fresh, or as stale while its upstream fails.
-pub(super) fn is_usable(view: &UpstreamView, tag: &Tag, entry: &TagEntry, now: Timestamp) -> bool {
+pub(crate) fn is_usable(view: &UpstreamView, tag: &Tag, entry: &TagEntry, now: Timestamp) -> bool {
     let (ttl, stale_if_error) = view.upstream.settings.lifetime(tag);
     let survives_deletion = |since| match view.upstream.settings.on_not_found {
         _ if tag.subject().is_some() => false,

@@ -43,7 +43,9 @@ use self::stale_wait::StaleWait;
 use crate::fetch::manifests::{Manifest, Manifests};
 use crate::metrics::CacheMetrics;
 pub use candidates::{CandidateLoop, Recheck};
+pub(crate) use freshness::is_usable;
 pub use result::{ResolveResult, Resolved, ServeError};
+pub(crate) use stale_if_error::is_outage;
 pub use tag::PullForecast;
 use tag::TagResolver;
 use upstream_lookup::UpstreamLookups;
@@ -169,6 +171,11 @@ impl Resolver {
     /// Whether a digest is cached for the repository, or listed by one of its manifests. Looks only in memory.
     pub fn is_known(&self, permit: &Permit, digest: &Digest) -> bool {
         self.tags.copies.metadata.knows(permit, digest)
+    }
+
+    /// Whether a manifest was not found because the upstream denies access to a repository that it has never served.
+    pub async fn is_access_denied(&self, permit: &Permit, reference: &Reference) -> bool {
+        self.tags.copies.metadata.is_access_denied(permit, reference).await
     }
 
     /// Predicts how a pull of a tag would be answered, without a request to any upstream.

@@ -65,7 +65,7 @@ fn serve_stale(request: TagRequest<'_>, copy: CachedCopy, reason: &'static str, 
 
 /// Whether an error is an outage, as opposed to a "not found" or a refusal of the image. A stale copy may then be
 /// served.
-pub(super) fn is_outage(error: &FetchError) -> bool {
+pub(crate) fn is_outage(error: &FetchError) -> bool {
     error.denial().is_none()
         && !error.is_lasting_rejection()
         && !matches!(error, FetchError::NotFound | FetchError::Withdrawn { .. })

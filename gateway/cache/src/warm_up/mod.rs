@@ -4,7 +4,7 @@
 //! running, so that clients come first.
 
 mod error;
-mod platform;
+pub(crate) mod platform;
 mod platforms_in_use;
 mod rate_limit;
 
@@ -46,7 +46,7 @@ use crate::resolve::{Recheck, Resolved, Resolver, ServeError};
 use crate::stored_objects::{StoreAs, StoredObjects};
 
 /// Maximum number of manifests that are fetched for one image. An index has one for each platform variant.
-const MANIFESTS_MAX: usize = 64;
+pub(crate) const MANIFESTS_MAX: usize = 64;
 /// A warm-up download waits until the gateway has few other downloads running, but at most this long. It then starts
 /// anyway, because the gateway may stay busy.
 const QUIET_WAIT: Duration = Duration::from_secs(30);
@@ -57,7 +57,7 @@ const ROOM_WAIT: Duration = Duration::from_mins(1);
 const ATTEMPTS: usize = 3;
 /// Largest blob of a signature or attestation that is downloaded. Larger referrers are converted images or source
 /// archives, and are skipped.
-const SIGNATURE_MAX_BYTES: u64 = 64 * 1024 * 1024;
+pub(crate) const SIGNATURE_MAX_BYTES: u64 = 64 * 1024 * 1024;
 /// How many blobs of one image are downloaded concurrently.
 const DOWNLOADS: usize = 4;
 
@@ -114,7 +114,7 @@ pub(crate) struct ImageContent<'a> {
     manifests: Vec<Digest>,
     blobs: Vec<Descriptor>,
     /// The manifests of the attestations that the index lists for these platforms. They have not been fetched.
-    attestations: BTreeSet<Digest>,
+    pub(crate) attestations: BTreeSet<Digest>,
     /// A requested platform that the image does not have.
     missing: Option<&'a Platform>,
 }
@@ -220,7 +220,7 @@ impl WarmUp {
         futures::stream::iter(downloads).buffer_unordered(DOWNLOADS).try_collect::<()>().await?;
 
         if newest != manifest.digest {
-            attestations.extend(self.held_image(&permit, newest, request.platforms).await?.attestations);
+            attestations.extend(self.newer_image(&permit, newest, request.platforms).await?.attestations);
         }
         if let Some(platform) = missing {
             return Err(WarmUpError::NoPlatform(platform.to_string()));
@@ -242,7 +242,7 @@ impl WarmUp {
 
     /// Fetches an attestation. Since version 29.1, Docker pulls it and its referrers with the image, and fails if it
     /// cannot get them.
-    async fn fetch_attestation(&self, permit: &Permit, digest: Digest) -> Result<(), WarmUpError> {
+    pub(crate) async fn fetch_attestation(&self, permit: &Permit, digest: Digest) -> Result<(), WarmUpError> {
         let download = async {
             let manifest = self.fetch_manifest(permit, &Reference::Digest(digest)).await?.manifest;
             self.attached_blobs(permit, manifest::remote_blobs(&manifest.bytes)).await
@@ -258,7 +258,12 @@ impl WarmUp {
 
     /// Fetches the referrers of an attestation in both ways in which Docker asks for them: from the API of `source`,
     /// the upstream that has the image, and by their tag, which is looked up in the `whole` registry.
-    async fn fetch_referrers(&self, whole: &Permit, source: &Permit, attestation: Digest) -> Result<(), WarmUpError> {
+    pub(crate) async fn fetch_referrers(
+        &self,
+        whole: &Permit,
+        source: &Permit,
+        attestation: Digest,
+    ) -> Result<(), WarmUpError> {
         for tag in Tag::signatures(&attestation).filter(Tag::lists_referrers) {
             let permit = if tag.is_referrers() { source } else { whole };
             if !self.resolver.tags.is_known_missing(permit, &tag).await {
@@ -296,10 +301,9 @@ impl WarmUp {
         Ok(())
     }
 
-    /// Downloads an image that a rule still withholds from clients because it is too new. It is then fully cached by
-    /// the time that clients may pull it. Attestations are left to the caller, because they cost requests that only
-    /// some clients need.
-    pub(crate) async fn held_image<'a>(
+    /// Downloads an image that clients have not pulled yet, because its tag has just moved or a rule withholds it.
+    /// Attestations are left to the caller, because they cost requests that only some clients need.
+    pub(crate) async fn newer_image<'a>(
         &self,
         permit: &Permit,
         digest: Digest,
@@ -430,7 +434,7 @@ impl WarmUp {
     }
 
     /// Fetches these [signature tags](Tag::signatures) with their content. If one does not exist, that answer is cached.
-    async fn fetch_signatures(&self, permit: &Permit, tags: Vec<Tag>) -> Result<(), WarmUpError> {
+    pub(crate) async fn fetch_signatures(&self, permit: &Permit, tags: Vec<Tag>) -> Result<(), WarmUpError> {
         for tag in tags {
             match self.fetch_signature(permit, &tag).await {
                 Ok(()) | Err(WarmUpError::Fetch(FetchError::NotFound)) => {}

@@ -17,7 +17,7 @@ fn includes(wanted: &Platform, stated: &EntryPlatform) -> bool {
 
 /// The entries of an index that a client of the wanted platform may pull. As in containerd, entries without a platform
 /// count only if no entry states the wanted platform.
-pub(super) fn select(wanted: &Platform, entries: &[IndexEntry]) -> Vec<Digest> {
+pub(crate) fn select(wanted: &Platform, entries: &[IndexEntry]) -> Vec<Digest> {
     let mut matching = Vec::new();
     let mut without_platform = Vec::new();
     for entry in entries {
@@ -32,7 +32,7 @@ pub(super) fn select(wanted: &Platform, entries: &[IndexEntry]) -> Vec<Digest> {
 }
 
 /// The attestations that an index lists for the `selected` entries.
-pub(super) fn attestations(selected: &[Digest], entries: &[IndexEntry]) -> Vec<Digest> {
+pub(crate) fn attestations(selected: &[Digest], entries: &[IndexEntry]) -> Vec<Digest> {
     let is_attestation = |entry: &&IndexEntry| entry.subject.is_some_and(|subject| selected.contains(&subject));
     entries.iter().filter(is_attestation).map(|entry| entry.digest).collect()
 }

@@ -10,6 +10,7 @@ mod guarantees;
 mod helpers;
 mod holds;
 mod limits;
+mod moved_tags;
 mod notices;
 mod pins;
 mod pullers;

@@ -109,6 +109,65 @@ async fn tag_lists_are_cached_for_a_minute_and_served_stale() {
 }
 
 #[tokio::test]
+async fn a_list_follows_a_short_ttl_but_its_later_pages_are_not_fetched_again() {
+    let second = Duration::from_secs(1);
+    let gateway = GatewayFixture::with(vec![Config::default()], |settings| settings[0].ttl = second).await;
+    let gateway = with_tags(gateway, 2).await;
+    assert_eq!(tags_of(&gateway.get("a/b/tags/list?n=1").await), ["v0"]);
+
+    gateway.upstream().push("a/b", "v2", &Image::builder(2).build());
+    gateway.clock.advance(second);
+
+    assert_eq!(tags_of(&gateway.get("a/b/tags/list?last=v0").await), ["v1"]);
+    let answer = gateway.get("a/b/tags/list").await;
+    assert_eq!((tags_of(&answer), answer.header("warning")), (tag_numbers(3), ""));
+}
+
+#[tokio::test]
+async fn an_outage_lists_the_stored_tags_and_says_that_the_list_may_be_incomplete() {
+    let mut gateway = with_tags(GatewayFixture::start().await, 2).await;
+    gateway.get("a/b/tags/list").await;
+    gateway.upstream().push("a/b", "v2", &Image::builder(2).build());
+    for tag in ["v1", "v2"] {
+        gateway.get(&manifest("a/b", tag)).await;
+    }
+    gateway.all_recorded().await;
+
+    gateway.upstream().stop().await;
+    gateway.clock.advance(MINUTE);
+    let outdated = gateway.get("a/b/tags/list").await;
+    gateway.restart().await;
+    let stored = gateway.get("a/b/tags/list").await;
+
+    assert_eq!(tags_of(&outdated), ["v0", "v1", "v2"]);
+    assert_eq!(tags_of(&stored), ["v1", "v2"]);
+    for answer in [outdated, stored] {
+        assert!(answer.header("warning").contains("may be incomplete"), "{answer:?}");
+        assert_eq!(answer.header("cache-control"), "no-store");
+    }
+    assert_eq!(gateway.get("other/tags/list").await.status, StatusCode::BAD_GATEWAY);
+}
+
+#[tokio::test]
+async fn an_outage_lists_the_tags_of_a_lower_upstream_only_if_the_registry_has_served_them() {
+    let mut gateway = GatewayFixture::with(vec![Config::default(), Config::default()], |settings| {
+        settings[1].stands_for = "public.example".parse().ok();
+    })
+    .await;
+    for repository in ["served", "planted"] {
+        gateway.upstreams[1].push(repository, "x", &Image::builder(1).build());
+    }
+    assert_eq!(gateway.get(&manifest("served", "x")).await.status, 200);
+    assert_eq!(gateway.get(&manifest("planted", "x?ns=public.example")).await.status, 200);
+
+    gateway.restart().await;
+    gateway.upstreams[0].stop().await;
+
+    assert_eq!(tags_of(&gateway.get("served/tags/list").await), ["x"]);
+    assert_eq!(gateway.get("planted/tags/list").await.status, StatusCode::BAD_GATEWAY);
+}
+
+#[tokio::test]
 async fn a_purge_of_another_upstream_does_not_invalidate_lists() {
     let gateway = GatewayFixture::with(vec![Config::default(), Config::default()], |_| {}).await;
     let image = Image::builder(1).build();

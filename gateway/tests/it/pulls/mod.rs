@@ -7,6 +7,7 @@ mod crowds;
 pub(crate) mod docker_hub;
 mod listing;
 mod names;
+mod private_images;
 mod protocol;
 mod ranges;
 mod redirects;

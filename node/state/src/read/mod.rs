@@ -12,6 +12,7 @@ pub(crate) mod related_manifests;
 mod shared_content;
 mod single;
 pub mod statistics;
+pub(crate) mod stored_tags;
 mod takeovers;
 
 pub use entries::{entries, entry, entry_counts};

@@ -165,10 +165,10 @@ async fn a_private_image_is_listed_in_fallback_mode_and_explained_in_enforce_mod
     sandbox.run("roadstead client-config mode enforce");
     let [docker, cri, podman] = failed_pulls(&sandbox, &image);
 
-    // The page for developers has a row for both forms. Docker and containerd drop the reason of a 404.
+    // Docker and containerd print only the status line.
     assert!(podman.contains("if the image is private"), "{podman}");
     for log in [docker, cri] {
-        assert!(log.contains("not found") && !log.contains("image is private"), "{log}");
+        assert!(log.contains("image is private") && log.contains("ask an admin"), "{log}");
         sandbox.write("job.log", &log);
         assert!(
             sandbox.json("roadstead why - --output json <job.log")["advice"].to_string().contains("image is private")

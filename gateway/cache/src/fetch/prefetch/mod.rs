@@ -43,6 +43,7 @@ use tokio_util::task::TaskTracker;
 use tracing::debug;
 
 use self::plan::PlannedBlob;
+pub(crate) use self::plan::has_image_layers;
 use super::blob_target::BlobTarget;
 use super::blobs::Blobs;
 use super::error::FetchError;

@@ -98,6 +98,11 @@ pub(super) fn plan(manifest: &[u8]) -> Vec<PlannedBlob> {
     planned
 }
 
+/// Whether a manifest is that of an image, all of whose layers a client needs.
+pub(crate) fn has_image_layers(manifest: &[u8]) -> bool {
+    !plan(manifest).is_empty()
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -1,0 +1,205 @@
+//! A tag that has moved can be pulled in an outage, for every platform that clients have pulled under it.
+
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::index::Index;
+use roadstead_synthetic::registry::{Config, Fault, Kind, RateLimit};
+
+use super::helpers::{DAY, image};
+use crate::support::api::ApiFixture;
+use crate::support::gateway::{GatewayFixture, blob, eventually, manifest};
+
+const AMD64: usize = 0;
+const ARM64: usize = 1;
+
+async fn prefetching(config: Config) -> GatewayFixture {
+    GatewayFixture::with(vec![config], |_| {}).await.prefetching(4).await
+}
+
+async fn download(gateway: &GatewayFixture, image: &Image) {
+    assert_eq!(gateway.get(&manifest("app", image.digest())).await.status, 200);
+    for part in image.blobs() {
+        assert_eq!(gateway.get(&blob("app", part.digest())).await.status, 200);
+    }
+    until_stored(gateway, image).await;
+}
+
+async fn until_stored(gateway: &GatewayFixture, image: &Image) {
+    for part in image.blobs() {
+        gateway.settle(part.digest()).await;
+    }
+    gateway.all_recorded().await;
+}
+
+async fn look_up(gateway: &GatewayFixture) -> String {
+    let answer = gateway.head(&manifest("app", "1")).await;
+    gateway.all_recorded().await;
+    answer.header("docker-content-digest").to_owned()
+}
+
+/// Pulls some entries of `index` under `app:1`, which must lead to it.
+async fn pull(gateway: &GatewayFixture, index: &Index, entries: &[usize]) {
+    assert_eq!(look_up(gateway).await, index.digest());
+    for entry in entries {
+        download(gateway, &index.images()[*entry]).await;
+    }
+}
+
+/// The restart records the pulls so far, and shows that nothing depends on the gateway's memory.
+async fn restart_after(gateway: &mut GatewayFixture, days: u32) {
+    gateway.restart().await;
+    gateway.clock.advance(days * DAY);
+}
+
+async fn move_tag(gateway: &mut GatewayFixture, index: &Index) {
+    restart_after(gateway, 1).await;
+    gateway.upstream().push("app", "1", index);
+}
+
+async fn begin_outage(gateway: &mut GatewayFixture) {
+    gateway.upstream().stop().await;
+    restart_after(gateway, 1).await;
+}
+
+/// Downloads for moved tags start in order. This moves another tag, and waits for its download.
+async fn wait_for_earlier_downloads(gateway: &GatewayFixture) {
+    let [old, new] = [91, 92].map(|seed| Image::builder(seed).layers(&[10]).build());
+    gateway.upstream().push("free/marker", "1", &old);
+    gateway.get(&manifest("free/marker", "1")).await;
+    until_stored(gateway, &old).await;
+    gateway.get(&blob("free/marker", old.config().digest())).await;
+
+    gateway.upstream().push("free/marker", "1", &new);
+    gateway.clock.advance(DAY);
+    gateway.head(&manifest("free/marker", "1")).await;
+    until_stored(gateway, &new).await;
+}
+
+#[tokio::test]
+async fn a_lookup_downloads_the_new_image_for_the_platforms_in_use_only() {
+    let mut gateway = prefetching(Config::default()).await;
+    gateway.upstream().push("app", "1", &image(1));
+    pull(&gateway, &image(1), &[ARM64]).await;
+
+    move_tag(&mut gateway, &image(2)).await;
+    look_up(&gateway).await;
+    until_stored(&gateway, &image(2).images()[ARM64]).await;
+    assert_eq!(gateway.upstream().counters().manifest_requests("app", image(2).images()[AMD64].digest()), 0);
+
+    begin_outage(&mut gateway).await;
+    pull(&gateway, &image(2), &[ARM64]).await;
+}
+
+#[tokio::test]
+async fn a_platform_stays_in_use_while_only_another_one_is_pulled() {
+    let mut gateway = prefetching(Config::default()).await;
+    gateway.upstream().push("app", "1", &image(1));
+    pull(&gateway, &image(1), &[AMD64, ARM64]).await;
+
+    for seed in 2..5 {
+        move_tag(&mut gateway, &image(seed)).await;
+        pull(&gateway, &image(seed), &[AMD64]).await;
+        until_stored(&gateway, &image(seed).images()[ARM64]).await;
+    }
+
+    begin_outage(&mut gateway).await;
+    pull(&gateway, &image(4), &[AMD64, ARM64]).await;
+}
+
+#[tokio::test]
+async fn an_attestation_and_its_referrers_are_downloaded_if_clients_pulled_them() {
+    let mut gateway = prefetching(Config::default()).await;
+    let [old, new] = [1, 2].map(|seed| Index::attested(Image::builder(seed).layers(&[100]).build()));
+    let referrers = |index: &Index| manifest("app", &index.images()[1].digest().replace(':', "-"));
+    gateway.upstream().push("app", "1", &old);
+    pull(&gateway, &old, &[0, 1]).await;
+    assert_eq!(gateway.get(&referrers(&old)).await.status, 404);
+
+    move_tag(&mut gateway, &new).await;
+    look_up(&gateway).await;
+    let tag = new.images()[1].digest().replace(':', "-");
+    eventually("the referrers are requested", async || {
+        gateway.upstream().counters().manifest_requests("app", &tag) > 0
+    })
+    .await;
+    gateway.all_recorded().await;
+
+    begin_outage(&mut gateway).await;
+    pull(&gateway, &new, &[0, 1]).await;
+    assert_eq!(gateway.get(&referrers(&new)).await.status, 404);
+}
+
+#[tokio::test]
+async fn a_tag_that_is_only_looked_up_is_not_downloaded_for_ever_and_keeps_its_last_complete_image() {
+    let mut gateway = prefetching(Config::default()).await;
+    gateway.upstream().push("app", "1", &image(1));
+    pull(&gateway, &image(1), &[AMD64]).await;
+    move_tag(&mut gateway, &image(2)).await;
+    look_up(&gateway).await;
+    until_stored(&gateway, &image(2).images()[AMD64]).await;
+
+    restart_after(&mut gateway, 5).await;
+    move_tag(&mut gateway, &image(3)).await;
+    assert_eq!(look_up(&gateway).await, image(3).digest());
+    wait_for_earlier_downloads(&gateway).await;
+    assert_eq!(gateway.upstream().counters().manifest_requests("app", image(3).images()[AMD64].digest()), 0);
+
+    begin_outage(&mut gateway).await;
+    pull(&gateway, &image(2), &[AMD64]).await;
+    restart_after(&mut gateway, 200).await;
+    pull(&gateway, &image(2), &[AMD64]).await;
+}
+
+#[tokio::test]
+async fn the_last_quarter_of_the_pull_limit_is_left_to_clients() {
+    let rate_limit = RateLimit { spent: 80, window_seconds: 30 * DAY.as_secs(), ..RateLimit::default() };
+    let mut gateway = prefetching(Config { rate_limit: Some(rate_limit), ..Config::default() }).await;
+    gateway.upstream().push("app", "1", &image(1));
+    pull(&gateway, &image(1), &[AMD64, ARM64]).await;
+
+    restart_after(&mut gateway, 5).await;
+    gateway.upstream().push("app", "1", &image(2));
+    pull(&gateway, &image(2), &[AMD64]).await;
+    assert_eq!(gateway.upstream().counters().manifest_requests("app", image(2).images()[ARM64].digest()), 0);
+
+    begin_outage(&mut gateway).await;
+    pull(&gateway, &image(1), &[AMD64, ARM64]).await;
+}
+
+#[tokio::test]
+async fn an_outage_serves_the_previous_image_of_a_single_platform_until_the_new_one_is_stored() {
+    let mut gateway = prefetching(Config::default()).await;
+    let [old, new] = [1, 2].map(|seed| Image::builder(seed).layers(&[100]).build());
+    gateway.upstream().push("app", "1", &old);
+    look_up(&gateway).await;
+    download(&gateway, &old).await;
+
+    restart_after(&mut gateway, 1).await;
+    gateway.upstream().push("app", "1", &new);
+    gateway.upstream().set_faults([Fault::status(503, "UNAVAILABLE").on(Kind::BlobGet)]);
+    assert_eq!(look_up(&gateway).await, new.digest());
+
+    begin_outage(&mut gateway).await;
+    assert_eq!(look_up(&gateway).await, old.digest());
+
+    gateway.upstream().set_faults([]);
+    gateway.upstream().resume().await.unwrap();
+    restart_after(&mut gateway, 1).await;
+    assert_eq!(look_up(&gateway).await, new.digest());
+    until_stored(&gateway, &new).await;
+}
+
+#[tokio::test]
+async fn an_outage_does_not_go_back_to_a_recalled_image() {
+    let mut api = ApiFixture::open().await;
+    api.gateway.upstream().push("app", "1", &image(1));
+    pull(&api.gateway, &image(1), &[AMD64]).await;
+    move_tag(&mut api.gateway, &image(2)).await;
+    look_up(&api.gateway).await;
+    begin_outage(&mut api.gateway).await;
+    assert_eq!(look_up(&api.gateway).await, image(1).digest());
+
+    api.gateway.restart().await;
+    api.recall_without_hold(image(1).digest()).await;
+
+    assert_eq!(look_up(&api.gateway).await, image(2).digest());
+}
