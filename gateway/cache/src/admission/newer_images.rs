@@ -26,8 +26,9 @@ use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, Tag};
-use roadstead_proto::image::tag_history::TagHistory;
+use roadstead_proto::image::tag_history::{SeenDigest, TagHistory};
 use roadstead_proto::limits;
+use roadstead_proto::time::Timestamp;
 use roadstead_upstream::health::source::Circuit;
 use tracing::warn;
 
@@ -45,6 +46,8 @@ const RETRY_AFTER: Duration = Duration::from_mins(5);
 /// A moved tag is followed for this long after a client has last downloaded one of its images. Without a limit, a tag
 /// that is only looked up would be downloaded for ever.
 const FOLLOWED_FOR: Duration = Duration::from_hours(7 * 24);
+/// The time within which every gateway reports its downloads to the metadata.
+const PULLS_REPORTED_WITHIN: Duration = Duration::from_secs(6);
 /// The most attestations that are downloaded for one platform. Real images have one.
 const ATTESTATIONS_MAX: usize = 8;
 /// The maximum number of tags per group whose images are downloaded concurrently.
@@ -53,13 +56,15 @@ const TAGS_AT_ONCE: usize = 2;
 /// queued when it is next requested.
 const PENDING_MAX: usize = 1000;
 
+/// A tag, the served manifest, and where and when the tag has last moved.
+type Key = (EntryRef, Digest, Option<(Digest, Timestamp)>);
+
 pub struct NewerImages {
     warm_up: Arc<WarmUp>,
     /// Whether moved tags are followed, and not only those whose newest image a rule withholds.
     follows_moves: bool,
-    /// Remembers recently started background downloads, so that not every pull starts one. The key consists of the tag,
-    /// the served manifest and the tag's newest digest.
-    started: TtlCache<(EntryRef, Digest, Option<Digest>), ()>,
+    /// Remembers recently started background downloads, so that not every pull starts one.
+    started: TtlCache<Key, ()>,
     pending: ConcurrencyLimits<GroupId>,
     running: ConcurrencyLimits<GroupId>,
 }
@@ -72,7 +77,7 @@ struct TagDownload {
     view: Arc<UpstreamView>,
     history: TagHistory,
     served: Digest,
-    /// Whether a rule has selected `served` in place of `images`.
+    /// Whether clients get `served` in place of `images`.
     is_withheld: bool,
     /// The oldest first, because a cooldown admits that one first.
     images: Vec<Digest>,
@@ -93,16 +98,20 @@ impl NewerImages {
     /// Returns without waiting.
     pub fn served(&self, candidate: &Candidate, Served { resolved, is_selected, .. }: &Served) {
         let history = resolved.history.as_deref().unwrap_or_default();
+        let served = resolved.manifest.digest;
+        let newest = history.first().map(|newest| newest.digest);
+        // Without a rule, that happens while an upstream is too slow to be waited for. No client would then ever download
+        // the newest image.
+        let is_withheld = newest.is_some_and(|newest| newest != served);
         let is_followed = self.follows_moves && history.len() > 1;
-        if !is_selected && !is_followed {
+        if !is_selected && !is_withheld && !is_followed {
             return;
         }
         let Some(tag) = candidate.tag().filter(|tag| tag.subject().is_none()) else { return };
 
         let permit = &candidate.permit;
-        let served = resolved.manifest.digest;
-        let newest = history.first().map(|newest| newest.digest);
-        let key = (permit.entry(resolved.upstream, Reference::Tag(tag.clone())), served, newest);
+        let last_move = newest.zip(moved_at(history));
+        let key = (permit.entry(resolved.upstream, Reference::Tag(tag.clone())), served, last_move);
         if self.started.get(&key).is_some() {
             return;
         }
@@ -141,19 +150,38 @@ impl NewerImages {
 
         let permit = permit.at(view).for_client(ClientKey::Background, None);
         let view = Arc::clone(view);
-        let download = TagDownload { warm_up, permit, view, history, served, is_withheld: *is_selected, images };
+        let download = TagDownload { warm_up, permit, view, history, served, is_withheld, images };
         let started = self.started.clone();
         let running = self.running.clone();
         tokio::spawn(loop_detection::carried(async move {
-            let _slots = (place, running.take(&download.permit.group()).await);
-            if let Some(pause) = Box::pin(download.run()).await {
+            let _place = place;
+            let mut pause = download.run_in_turn(&running).await;
+            if download.has_just_moved() {
+                tokio::time::sleep(PULLS_REPORTED_WITHIN).await;
+                pause = download.run_in_turn(&running).await;
+            }
+            if let Some(pause) = pause {
                 started.insert(key, (), pause);
             }
         }));
     }
 }
 
+fn moved_at(history: &[SeenDigest]) -> Option<Timestamp> {
+    history.first().map(|newest| newest.returned_at.unwrap_or(newest.first_seen_at))
+}
+
 impl TagDownload {
+    /// Whether other gateways may not have reported the last pulls of the previous image yet.
+    fn has_just_moved(&self) -> bool {
+        moved_at(&self.history).is_some_and(|at| self.warm_up.clock.now().since(at) < PULLS_REPORTED_WITHIN)
+    }
+
+    async fn run_in_turn(&self, running: &ConcurrencyLimits<GroupId>) -> Option<Duration> {
+        let _slot = running.take(&self.permit.group()).await;
+        Box::pin(self.run()).await
+    }
+
     /// If something is left to do, returns the pause before the next attempt.
     async fn run(&self) -> Option<Duration> {
         let WarmUp { resolver, client, usage, clock, .. } = &*self.warm_up;
@@ -164,7 +192,10 @@ impl TagDownload {
         }
 
         // The previous image may have been pulled only a moment ago.
-        usage.send().await;
+        if self.has_just_moved() {
+            usage.send().await;
+        }
+
         let manifests = resolver.manifests();
         let stored = StoredImages { manifests: &manifests, permit: &self.permit, view: &self.view };
         let Ok(mut tag_use) = stored.tag_use(&self.history, self.served).await else { return Some(RETRY_AFTER) };

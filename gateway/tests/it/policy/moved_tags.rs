@@ -12,7 +12,7 @@ const AMD64: usize = 0;
 const ARM64: usize = 1;
 
 async fn prefetching(config: Config) -> GatewayFixture {
-    GatewayFixture::with(vec![config], |_| {}).await.prefetching(4).await
+    GatewayFixture::with_defaults(config).await.prefetching(4).await
 }
 
 async fn download(gateway: &GatewayFixture, image: &Image) {
@@ -189,8 +189,25 @@ async fn an_outage_serves_the_previous_image_of_a_single_platform_until_the_new_
 }
 
 #[tokio::test]
+async fn an_upstream_that_fails_only_for_tags_does_not_keep_clients_on_the_previous_image() {
+    let mut gateway = GatewayFixture::with_defaults(Config::default()).await;
+    gateway.upstream().push("app", "1", &image(1));
+    pull(&gateway, &image(1), &[AMD64]).await;
+    move_tag(&mut gateway, &image(2)).await;
+    look_up(&gateway).await;
+
+    gateway.upstream().set_faults([Fault::bare_status(403, "<html>blocked").of("1")]);
+    restart_after(&mut gateway, 30).await;
+    assert_eq!(look_up(&gateway).await, image(1).digest());
+    until_stored(&gateway, &image(2).images()[AMD64]).await;
+
+    restart_after(&mut gateway, 1).await;
+    pull(&gateway, &image(2), &[AMD64]).await;
+}
+
+#[tokio::test]
 async fn an_outage_does_not_go_back_to_a_recalled_image() {
-    let mut api = ApiFixture::open().await;
+    let mut api = ApiFixture::over(GatewayFixture::with_defaults(Config::default()).await).await;
     api.gateway.upstream().push("app", "1", &image(1));
     pull(&api.gateway, &image(1), &[AMD64]).await;
     move_tag(&mut api.gateway, &image(2)).await;
