@@ -242,6 +242,19 @@ tests:
         exp_samples:
           - { labels: '{alertname="RoadsteadNeedsAttention", severity="critical", kind="gateway_cut_off"}', value: 1 }
 
+  - name: a rejected password pages, and an outage that the cache covers does not
+    interval: 1m
+    input_series:
+      - { series: 'roadstead_attention_errors{instance="g", kind="credentials_refused"}', values: 1x60 }
+      - { series: 'roadstead_attention_errors{instance="g", kind="upstream_failing"}', values: 1x60 }
+      - { series: 'roadstead_recent_pulls{instance="g", outcome="served"}', values: 500x60 }
+    promql_expr_test:
+      - expr: sum without (alertstate) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - { labels: '{alertname="RoadsteadNeedsAttention", severity="critical", kind="credentials_refused"}', value: 1 }
+          - { labels: '{alertname="RoadsteadNeedsAttention", severity="warning", kind="upstream_failing"}', value: 1 }
+
   # Values near the limits, faults that are too short, and faults of other programs.
   - name: healthy
     interval: 1m

@@ -1,7 +1,7 @@
 # Prometheus alerting rules for nodes and gateways. Each has a test in alerts.test.yaml, and an entry in the runbook.
 #
-# An alert is critical if users are affected or will be within an hour, if no node has a leader, or if a recall is
-# incomplete. Everything else is a warning.
+# An alert is critical if users are affected or will be within an hour, if no node has a leader, if a recall is
+# incomplete, or if an upstream rejects its password. Everything else is a warning.
 #
 # The target labels `cluster` and `namespace` identify a cluster, and `region` one of its regions. All are optional. If
 # every gateway would report the same cause, an alert combines them.

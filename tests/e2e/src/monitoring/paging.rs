@@ -6,9 +6,9 @@ use futures::future::join_all;
 use reqwest::{Method, StatusCode};
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::index::Index;
-use roadstead_synthetic::registry::{Config, Effect, Fault, Kind, Upstream};
+use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind, Upstream};
 use roadstead_testkit::cluster::ADMIN_TOKEN;
-use roadstead_testkit::{Roadstead, Sandbox};
+use roadstead_testkit::{Roadstead, Sandbox, eventually};
 use tokio::time::timeout;
 
 use super::fleet::{Fleet, apps};
@@ -71,6 +71,19 @@ impl Company {
             format!("{repository}:{tag}")
         };
         (0..20).map(push).collect()
+    }
+
+    /// Waits until a pull of each image has found that the upstream does not confirm it.
+    async fn until_unconfirmed(&self, images: &[String]) {
+        for image in images {
+            let path = image.replace(':', "/manifests/");
+            eventually("the tag is served unconfirmed", async || {
+                let response = self.fleet.send(Method::HEAD, &self.token, &path).await.unwrap();
+                assert_eq!(response.status(), 200, "{image}");
+                response.headers()["cache-status"].to_str().unwrap().contains("ttl=")
+            })
+            .await;
+        }
     }
 
     fn restart(&mut self) {
@@ -353,6 +366,32 @@ async fn an_upstream_that_is_down_pages_nobody_while_the_cache_serves_nearly_eve
 
     company.assert_nobody_is_paged().await;
     company.monitoring().until_alerts_are(&["RoadsteadNeedsAttention/upstream_failing"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_outage_pages_nobody_when_every_tag_is_served_unconfirmed() {
+    let company = Company::start().await;
+
+    company.hub.set_faults([Fault::status(503, "UNAVAILABLE")]);
+    company.until_unconfirmed(&apps(0..5)).await;
+    company.pull(&apps(0..5), 20, 200).await;
+
+    company.monitoring().until_alerts_are(&["RoadsteadNeedsAttention/upstream_failing"]).await;
+    assert_eq!(company.monitoring().pages().await, [""; 0]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rejected_password_pages_although_every_pull_is_served() {
+    let company = Company::start().await;
+    company.hub.set_auth(Auth::Basic(Credentials::new("robot", "secret")));
+    company.sandbox.write("password", "secret");
+    company.sandbox.run("roadstead upstream update hub --username robot --password-file password --yes");
+    company.pull(&apps(0..5), 1, 200).await;
+
+    company.hub.set_auth(Auth::Basic(Credentials::new("robot", "another")));
+    company.until_unconfirmed(&apps(0..5)).await;
+
+    company.monitoring().until_pages_are(&["RoadsteadNeedsAttention/credentials_refused"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
