@@ -48,6 +48,12 @@ pub fn is_denied(explained: &Explanation) -> bool {
     has_delivered(denying) || allowed.all(|other| other.not_here)
 }
 
+/// Whether pulls fail although a copy is cached, because the upstream no longer has the tag.
+pub fn is_gone(explained: &Explanation) -> bool {
+    let source = find_upstream(explained, explained.answered_by);
+    explained.freshness == Freshness::Expired && source.is_some_and(|source| source.not_here)
+}
+
 /// The upstream whose rules deny the image, preferably one that has delivered the image before. `None` if a pull would
 /// be answered from the cache, or if an upstream that allows the image has delivered it.
 fn denying_upstream(explained: &Explanation) -> Option<&ExplainedUpstream> {
@@ -144,12 +150,19 @@ pub fn availability(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> 
     let is_partial = !explained.stored_images.is_empty() && complete_images(explained).next().is_none();
     let failing = find_upstream(explained, explained.asked_first).filter(|first| first.failure.is_some());
     let (answer, consequence) = match (explained.freshness, failing, &explained.fresh_until) {
+        _ if is_gone(explained) => {
+            (format!("is no longer available at “{}”.", source.name), " Pulls fail until it is available there again.")
+        }
         (Freshness::Expired, Some(first), _) => {
             (format!("has expired, and “{}” is failing.", first.name), " The cached copy is too old to be served.")
         }
         (Freshness::Stale, Some(first), _) => (
             format!("is cached, but “{}” is failing.", first.name),
             " Pulls get the cached copy, which may be out of date.",
+        ),
+        (Freshness::Stale, ..) if source.not_here => (
+            format!("is cached, but “{}” no longer serves it.", source.name),
+            " Pulls get the cached copy for up to a day.",
         ),
         _ if is_partial => ("is partly cached.".to_owned(), " The next pull will download the missing layers."),
         (Freshness::Fresh, _, Some(until)) => (format!("is cached, and its TTL lasts until {}.", time(until)), ""),
@@ -254,6 +267,7 @@ mod tests {
         let failure = json!({ "at": "2030-01-02T08:00:00Z", "gateway": "", "cause": "", "refuses_credentials": true, "renewal_failed": false });
         let fresh = json!({ "answered_by": 1, "freshness": "fresh", "fresh_until": "2030-01-03T08:02:00Z" });
         let stale = json!({ "answered_by": 1, "freshness": "stale" });
+        let expired = json!({ "answered_by": 1, "freshness": "expired" });
         let partial = json!({ "answered_by": 1, "freshness": "fresh", "stored_images": [{ "blobs": 2, "stored_blobs": 1, "bytes": 0 }] });
 
         for (changes, of_upstream, expected) in [
@@ -264,6 +278,8 @@ mod tests {
             (fresh, json!({}), "is cached, and its TTL lasts until 08:02."),
             (partial, json!({}), "is partly cached."),
             (stale.clone(), json!({}), "is cached, and the next pull will revalidate it."),
+            (stale.clone(), json!({ "not_here": true }), "is cached, but “hub” no longer serves it."),
+            (expired, json!({ "not_here": true }), "is no longer available at “hub”."),
             (stale, json!({ "failure": failure }), "is cached, but “hub” is failing."),
         ] {
             assert_eq!(

@@ -51,6 +51,28 @@ async fn an_image_is_downloaded_listed_and_purged_after_a_question() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_tag_is_shown_as_served_after_its_ttl_but_not_after_its_deletion() {
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    env.pull(&roadstead, TAG).await;
+    env.until_recorded(&roadstead).await;
+    let admin = Browser::admin(&env, &roadstead).await;
+    let name = env.full_name("library/demo");
+
+    eventually("the TTL has ended", async || admin.open(PAGE).await.html.contains("The next pull checks")).await;
+    let page = admin.open(PAGE).await;
+    assert_eq!(page.headline(), format!("{name}:1 Serving"));
+    assert!(!page.html.to_lowercase().contains("expired"), "{}", page.html);
+
+    env.upstream.remove("library/demo", TAG);
+    assert_eq!(env.get(&roadstead, "manifests/1").await.status(), 404);
+    eventually("the tag is marked", async || admin.open(PAGE).await.html.contains("gone at the upstream")).await;
+    let page = admin.open(PAGE).await;
+    assert_eq!(page.headline(), format!("{name}:1 Not found"));
+    assert!(page.html.contains("is no longer available at") && !page.html.contains("Serving"), "{}", page.html);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_list_has_a_column_of_tags_and_no_filter_without_images() {
     let env = TestEnv::new().await;
     let roadstead = env.start();

@@ -17,6 +17,7 @@ use roadstead_proto::policy::{
     Basis, Decision, Evidence, ImageRules, Lookup, ManifestTraits, Obstacle, is_on_probation,
 };
 use roadstead_proto::records::facts::{DigestFacts, FactsKey, FactsQuery};
+use roadstead_proto::time::Timestamp;
 use roadstead_proto::trace;
 
 use super::{Admission, Served, facts};
@@ -412,6 +413,14 @@ impl<'a> Inquiry<'a> {
     pub(super) async fn revalidate(&self) -> Option<Resolved> {
         let resolved = self.admission.revalidations.run_if_due(self).await?;
         (resolved.manifest.digest != self.history().first()?.digest).then_some(resolved)
+    }
+
+    /// When the upstream last answered for the tag. The history has only the answers that were recorded.
+    pub(super) fn checked_at(&self) -> Option<Timestamp> {
+        let recorded = self.history().first()?.last_seen_at;
+        let cached =
+            self.admission.manifests.metadata.tag(self.view, self.candidate.permit.repository(), self.image_tag()?);
+        Some(cached.entry().map_or(recorded, |entry| entry.checked_at))
     }
 
     /// The requested tag, unless it is a signature tag.

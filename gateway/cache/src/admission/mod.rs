@@ -93,6 +93,17 @@ fn is_not_admitted(result: &Result<Served, ServeError>) -> bool {
     matches!(result, Err(ServeError::Refused(_) | ServeError::Fetch(FetchError::FactsUnavailable)))
 }
 
+/// Whether the candidate's tag is under a cooldown, a check or a hold at `upstream`, or has had a recalled image.
+pub fn is_protected(candidate: &Candidate, upstream: UpstreamId, history: &TagHistory) -> bool {
+    let Some(tag) = candidate.tag().filter(|tag| tag.subject().is_none()) else { return false };
+    let Some(rules) = candidate.rules_at(upstream) else { return false };
+
+    rules.cooldown(tag).is_some()
+        || rules.required(Some(tag), rules.now()).next().is_some()
+        || rules.open_hold().is_some()
+        || history.iter().any(|seen| rules.recall(seen.digest).is_some())
+}
+
 impl Admission {
     /// `patience` is how long a pull waits for an answer that it can do without.
     pub fn new(resolver: Arc<Resolver>, meta: Arc<dyn MetaStore>, patience: Duration) -> Self {
@@ -259,20 +270,14 @@ impl Admission {
             let source = error.source_of_unusable_manifest()?;
             entries.find(|(view, _)| view.upstream.settings.name == source)?
         };
-        let rules = candidate.rules_at(view.upstream.id)?;
-
-        let is_protected = rules.cooldown(tag).is_some()
-            || rules.required(Some(tag), rules.now()).next().is_some()
-            || rules.open_hold().is_some()
-            || entry.history.iter().any(|seen| rules.recall(seen.digest).is_some());
-        if !is_protected || tag.subject().is_some() {
+        if !is_protected(candidate, view.upstream.id, &entry.history) {
             return None;
         }
 
         for seen in entry.history.iter() {
             if let Some(manifest) = self.manifests.cached(permit, view, &seen.digest).await {
                 let (ttl, _) = view.upstream.settings.lifetime(tag);
-                let by = rules.now().since(entry.checked_at).saturating_sub(ttl);
+                let by = self.manifests.clock.now().since(entry.checked_at).saturating_sub(ttl);
                 let reason = if is_deleted { "not-found" } else { error.reason() };
                 let status = CacheStatus::Stale { reason, by };
                 let history = Some(entry.history.clone());

@@ -10,7 +10,6 @@ use roadstead_base::memory::ttl_cache::TtlCache;
 use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::limits;
-use roadstead_proto::policy::Evidence as _;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
@@ -32,7 +31,7 @@ impl Revalidations {
     /// Starts a revalidation in the background, unless the upstream has just been asked for the tag.
     pub(super) fn begin_if_due(&self, inquiry: &Inquiry<'_>) -> Option<JoinHandle<ResolveResult>> {
         let tag = inquiry.image_tag()?.clone();
-        let checked_at = inquiry.history().first()?.last_seen_at;
+        let checked_at = inquiry.checked_at()?;
         if inquiry.rules.now().since(checked_at) < limits::NOT_HERE_TTL || self.started.get(&inquiry.entry()).is_some()
         {
             return None;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::StatusCode;
+use roadstead_access::authorization::Permit;
 use roadstead_base::memory::ttl_cache::TtlCache;
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::configuration::registry::UpstreamId;
@@ -21,7 +22,7 @@ use roadstead_upstream::error::{UpstreamAnswer, UpstreamFault};
 use tokio_util::task::TaskTracker;
 use tracing::debug;
 
-use super::freshness::CachedCopies;
+use super::freshness::{CachedCopies, CachedCopy};
 use super::tag_request::{TagRequest, TagResult};
 use crate::fetch::error::FetchError;
 
@@ -91,8 +92,7 @@ impl RejectionWatch {
 
         let since = self.first_rejection(key, rejected).await;
         let Some(copy) = &state.copy else { return answer };
-        // A success that has not been recorded yet also ends a rejection.
-        if self.copies.clock.now().since(since.max(copy.entry.checked_at)) < limits::TAG_GRACE {
+        if !self.is_past_grace(since, copy) {
             return answer;
         }
 
@@ -101,6 +101,18 @@ impl RejectionWatch {
             Rejected::Password => FetchError::PasswordRejected { upstream },
             Rejected::Repository => FetchError::AccessRejected { upstream },
         })
+    }
+
+    /// Whether a recorded rejection keeps `copy` from being served until its upstream confirms it.
+    pub(super) async fn has_lasted(&self, permit: &Permit, copy: &CachedCopy) -> bool {
+        let key = (copy.view.upstream.id, permit.repository().clone());
+        let Rejections { password, repository } = self.read(&key).await.unwrap_or_default();
+        password.into_iter().chain(repository).any(|since| self.is_past_grace(since, copy))
+    }
+
+    fn is_past_grace(&self, rejected_since: Timestamp, copy: &CachedCopy) -> bool {
+        // A success that has not been recorded yet also ends a rejection.
+        self.copies.clock.now().since(rejected_since.max(copy.entry.checked_at)) >= limits::TAG_GRACE
     }
 
     /// When the upstream began to reject this. That is now, unless an earlier time is known.

@@ -38,6 +38,8 @@ pub struct PullForecast {
     pub copy: Option<(Freshness, UpstreamId, TagEntry)>,
     /// The upstreams that last answered that they do not have the tag.
     pub not_here: Vec<UpstreamId>,
+    /// Whether `copy` is that of a deleted tag, which is served only if its upstream fails.
+    pub is_kept_for_outages: bool,
 }
 
 pub(crate) struct TagResolver {
@@ -219,14 +221,25 @@ impl TagResolver {
         let mut fetched = None;
         for (view, cached) in &state.upstreams {
             let answers = cached.get(permit.registry_id());
-            if absence(permit, view, &answers).is_some() || copies.has_just_missed(permit, view, tag) {
+            let is_deleted = answers.entry.is_some() && cached.is_missing(view.upstream.epoch);
+            if is_deleted || absence(permit, view, &answers).is_some() || copies.has_just_missed(permit, view, tag) {
                 forecast.not_here.push(view.upstream.id);
             }
             fetched = fetched.or(answers.entry.map(|entry| (view, entry)));
         }
 
         let now = copies.clock.now();
-        forecast.copy = match state.copy.clone().filter(CachedCopy::is_served) {
+        let mut copy = state.copy.clone();
+        if let Some(stored) = &copy
+            && forecast.asks.is_some()
+            && tag.subject().is_none()
+            && self.lookups.rejections.has_lasted(permit, stored).await
+        {
+            copy = None;
+        }
+
+        forecast.is_kept_for_outages = copy.take_if(|copy| !copy.is_served()).is_some();
+        forecast.copy = match copy {
             Some(CachedCopy { view, entry, .. }) if copies.is_fresh(permit, &view, tag, &entry, now) => {
                 forecast.asks.is_none().then_some((Freshness::Fresh, view.upstream.id, entry))
             }

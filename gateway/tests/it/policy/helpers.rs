@@ -15,7 +15,7 @@ use roadstead_synthetic::registry::Config;
 use serde_json::{Value, json};
 
 use crate::support::api::{ApiFixture, of_group};
-use crate::support::gateway::{Answer, GatewayFixture, eventually};
+use crate::support::gateway::{Answer, GatewayFixture, eventually, follow_origin};
 
 pub(super) const DAY: Duration = Duration::from_secs(24 * 3600);
 pub(super) const RULES: &str = "/api/v1/groups/1/rules";
@@ -28,10 +28,12 @@ pub(super) const DATA: &str = "rst_maintainer";
 pub(super) const HUB: usize = 0;
 pub(super) const HARDENED: usize = 1;
 
-/// One upstream, at which the full name of `app` is `corp.example/app`.
+/// One upstream with the default settings, at which the full name of `app` is `corp.example/app`.
 pub(super) async fn with_one_upstream() -> ApiFixture {
-    let gateway =
-        GatewayFixture::with(vec![Config::default()], |settings| settings[0].stands_for = "corp.example".parse().ok());
+    let gateway = GatewayFixture::with(vec![Config::default()], |settings| {
+        follow_origin(settings);
+        settings[0].stands_for = "corp.example".parse().ok();
+    });
     ApiFixture::over(gateway.await).await
 }
 

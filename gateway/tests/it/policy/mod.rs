@@ -16,6 +16,7 @@ mod pins;
 mod pullers;
 mod recalls;
 mod replacements;
+mod revalidation;
 mod rule_scopes;
 mod rule_trials;
 mod tags_in_use;

@@ -156,6 +156,9 @@ pub struct ImageTag {
     pub digest: String,
     /// When the cached tag stops being fresh; null if never.
     pub fresh_until: Option<Time>,
+    /// Whether the upstream last answered that it no longer has the tag. Absent if false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_gone: bool,
     /// The number of pulls of the tag in the last 30 days.
     pub pulls: u64,
     /// The hardened image to use instead, as its full name with a tag; null if none is known.

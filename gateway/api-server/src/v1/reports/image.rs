@@ -1,15 +1,15 @@
 //! The handlers for one repository: show its tags and pulls, and delete it from the cache.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use roadstead_api::{ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageTag, PurgedImage, TeamPulls, v1};
 use roadstead_proto::cache::entry::{CachedEntry, EntryRef};
 use roadstead_proto::configuration::registry::UpstreamId;
-use roadstead_proto::image::name::RepositoryName;
+use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::image_reference::without_registry;
 use roadstead_proto::limits;
-use roadstead_proto::metadata::query::EntryQuery;
+use roadstead_proto::metadata::query::{EntryQuery, StoredTagsQuery};
 
 use super::images::{listing_of_image, shown};
 use crate::call::ReportCall;
@@ -62,7 +62,8 @@ async fn show(
         manifests.retain(|cached| cached.content.is_some());
         details.is_complete &= is_complete;
         details.newest_digest = details.newest_digest.or(manifests.first().map(|cached| cached.digest.to_string()));
-        details.tags.extend(manifests.iter().filter_map(|cached| tag(&call, cached, pulls)));
+        let gone = gone_tags(&call, link.upstream, repository).await?;
+        details.tags.extend(manifests.iter().filter_map(|cached| tag(&call, cached, pulls, &gone)));
     }
 
     details.tags.sort_by_key(|tag| Reverse(tag.pulls));
@@ -71,8 +72,18 @@ async fn show(
     Ok(details)
 }
 
+/// The cached tags that their upstream no longer has.
+async fn gone_tags(
+    call: &ReportCall,
+    upstream: UpstreamId,
+    repository: RepositoryName,
+) -> Result<BTreeSet<Tag>, ApiError> {
+    let stored = call.common.newest_available(&StoredTagsQuery { upstream, repository }).await?;
+    Ok(stored.into_iter().filter(|stored| stored.entry.gone_since.is_some()).map(|stored| stored.tag).collect())
+}
+
 /// The API form of a cached tag. `None` if the cache entry is for a digest, or if its upstream is unknown.
-fn tag(call: &ReportCall, cached: &CachedEntry, pulls: Option<&ImagePulls>) -> Option<ImageTag> {
+fn tag(call: &ReportCall, cached: &CachedEntry, pulls: Option<&ImagePulls>, gone: &BTreeSet<Tag>) -> Option<ImageTag> {
     let tag = cached.entry.reference.tag()?;
     let view = call.snapshot().upstream(cached.entry.upstream)?;
     let (ttl, _) = view.upstream.settings.lifetime(tag);
@@ -81,6 +92,7 @@ fn tag(call: &ReportCall, cached: &CachedEntry, pulls: Option<&ImagePulls>) -> O
         upstream_id: cached.entry.upstream.0,
         digest: cached.digest.to_string(),
         fresh_until: (!ttl.is_zero()).then(|| cached.checked_at.after(ttl).into()),
+        is_gone: gone.contains(tag),
         pulls: pulls.and_then(|pulls| pulls.tags.get(tag)).copied().unwrap_or_default(),
         counterpart: pulls.and_then(|pulls| pulls.counterparts.get(tag.as_str())).cloned(),
     })

@@ -19,7 +19,7 @@ use super::ledger::{Check, Ledger, Publication, Quality, RULES, Repository, Team
 use super::random::Random;
 use crate::policy::helpers::{self, image, rule};
 use crate::support::api::ApiFixture;
-use crate::support::gateway::{Answer, GatewayFixture, OtherGateway, eventually};
+use crate::support::gateway::{Answer, GatewayFixture, OtherGateway, eventually, follow_origin};
 use crate::support::webhook_receiver::Receiver;
 
 pub(super) const TAG: &str = "1";
@@ -63,6 +63,10 @@ pub(super) struct Cluster {
 impl Cluster {
     pub(super) async fn start(seed: u64, random: Random) -> Self {
         let gateway = GatewayFixture::with(vec![Config::default(); 2], |settings| {
+            // The other seeds have a TTL of a day.
+            if seed.is_multiple_of(2) {
+                follow_origin(settings);
+            }
             settings[0].stands_for = "corp.example".parse().ok();
             settings[1].stands_for = "stranger.example".parse().ok();
         });

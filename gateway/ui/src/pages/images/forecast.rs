@@ -78,6 +78,9 @@ fn reason(explained: &Explanation, upstream: &ExplainedUpstream, clock: &LocalCl
         (_, _, Some(failure)) if !is_fresh => {
             (Sign::Warn, format!("Requests are failing. {}", sentence(&failure.cause)))
         }
+        _ if Some(upstream.id) == explained.answered_by && upstream.not_here => {
+            plain(Sign::No, "The cached copy came from this upstream, which no longer serves the tag.")
+        }
         _ if Some(upstream.id) == explained.answered_by => {
             let checked =
                 explained.checked_at.as_ref().map(|at| format!(" Last revalidated: {}.", near_time(clock, at)));

@@ -3,7 +3,9 @@
 //!
 //! This module also decides the colour of tags, digests and check results for all pages. Red means that pulls fail.
 
-use roadstead_api::forecast::{availability, complete_images, delay_sentence, is_denied, obstacle, recall_sentence};
+use roadstead_api::forecast::{
+    availability, complete_images, delay_sentence, is_denied, is_gone, obstacle, recall_sentence,
+};
 use roadstead_api::{CheckState, DecisionKind, Eligibility, Explanation, Freshness, TagState, Time};
 
 use super::forecast::{near_time, past_time};
@@ -51,9 +53,9 @@ pub fn in_state(subject: &str, state: TagState) -> String {
     format!("{subject} {}", state.label().to_lowercase())
 }
 
-/// The digest that pulls get. `None` if they are refused, or if the digest is not known yet.
+/// The digest that pulls get. `None` if they are refused, if the tag is gone, or if the digest is not known yet.
 pub fn served(explained: &Explanation) -> Option<&str> {
-    let digest = explained.digest.as_deref().filter(|_| !is_denied(explained))?;
+    let digest = explained.digest.as_deref().filter(|_| !is_denied(explained) && !is_gone(explained))?;
     let is_recalled = explained.by_rules.history.iter().any(|seen| seen.digest == digest && seen.is_recalled());
     (!is_recalled).then_some(digest)
 }
@@ -67,6 +69,9 @@ pub fn badge(explained: &Explanation) -> Badge {
     }
     if explained.pin().is_some() {
         return state_badge(TagState::Pinned);
+    }
+    if is_gone(explained) {
+        return Badge::new(Sign::Warn, "Not found");
     }
     if let Some(state) = explained.by_rules.history.first().and_then(|newest| obstacle(explained, newest)) {
         return Badge::new(withheld_sign(state, true), in_state("Newest image", state));

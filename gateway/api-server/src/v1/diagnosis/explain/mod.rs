@@ -10,16 +10,17 @@ mod stored_images;
 use std::sync::Arc;
 
 use roadstead_access::authentication::Principal;
-use roadstead_access::authorization::{self, Denial, NoCandidate, Permit};
+use roadstead_access::authorization::{self, Candidate, Denial, NoCandidate, Permit};
 use roadstead_api::{self as api, Explanation, ExplanationQuery, v1};
 use roadstead_base::telemetry::steps;
+use roadstead_cache::admission;
 use roadstead_cache::resolve::PullForecast;
 use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
 use roadstead_proto::cache::entry::Freshness;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::image::digest::Digest;
-use roadstead_proto::image::name::{Reference, RepositoryName};
+use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::image::namespace::{HUB, Namespace};
 use roadstead_proto::image::tag_history::TagHistory;
 use roadstead_proto::image_reference::{ImageReference, with_reference};
@@ -167,8 +168,8 @@ async fn gather_findings<'a>(
     let mut tagged = Vec::new();
     let mut histories = Vec::new();
     if let Reference::Tag(tag) = reference {
-        if let Ok(permit) = &permit {
-            foreseen = visible_forecast(call.services.resolver.forecast(permit, tag).await, permit, &hidden);
+        if let Ok(Explained { candidate, .. }) = allowed {
+            foreseen = visible_forecast(forecast(call, candidate, tag).await, &candidate.permit, &hidden);
         }
 
         for view in shown(&registry.upstreams) {
@@ -260,6 +261,24 @@ async fn gather_findings<'a>(
         content,
         image,
     })
+}
+
+/// The resolver's forecast, and the two cases in which a tag is served although its upstream has deleted it.
+async fn forecast(call: &DiagnosisCall, candidate: &Candidate, tag: &Tag) -> PullForecast {
+    let permit = &candidate.permit;
+    let mut forecast = call.services.resolver.forecast(permit, tag).await;
+    if let Some((freshness, upstream, entry)) = &mut forecast.copy
+        && let Some(view) = permit.registry().upstream(*upstream)
+        && entry.gone_since.is_some()
+    {
+        let failure = call.services.failures.sources().of(&view.upstream, |group| group == permit.group());
+        let is_protected =
+            entry.is_in_grace(call.now()) && admission::is_protected(candidate, *upstream, &entry.history);
+        if is_protected || (failure.is_some() && forecast.is_kept_for_outages) {
+            *freshness = Freshness::Stale;
+        }
+    }
+    forecast
 }
 
 /// Removes from a forecast the cached copy of a hidden upstream.
