@@ -9,7 +9,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::response::Response;
 use futures::{StreamExt as _, stream};
-use roadstead_model::{ADMIN_TOKEN, Environment, GATEWAYS, Plan, judge, play};
+use roadstead_model::{ADMIN_TOKEN, Environment, GATEWAYS, Plan, judge, play, play_with_defaults};
 use roadstead_testkit::cluster::{Cluster, NodeProcess};
 use roadstead_testkit::{Roadstead, Sandbox, built, eventually, files, run, wait_until};
 use tokio::net::{TcpListener, TcpStream};
@@ -34,14 +34,23 @@ fn the_simulation_is_deterministic_and_its_invariants_hold() {
     println!("{}", run(Sandbox::new().program(built("roadstead-sim")).args(["--seeds", "0..1", "--scenarios", "mix"])));
 }
 
-/// `ROADSTEAD_TEST_SEED` runs one seed, and prints its history.
 #[tokio::test]
 async fn real_processes_keep_the_promises_of_the_model() {
+    keep_promises(in_short_and_long(6, 60), |seed| Some(Plan::from_seed(seed))).await;
+}
+
+#[tokio::test]
+async fn real_processes_keep_the_promises_of_the_default_settings() {
+    keep_promises(in_short_and_long(3, 30), |_| None).await;
+}
+
+/// A seed without a plan runs with the default settings. `ROADSTEAD_TEST_SEED` runs one seed, and prints its history.
+async fn keep_promises(seeds: u64, plan: fn(u64) -> Option<Plan>) {
     let sandbox = Sandbox::new();
     let only: Option<u64> = std::env::var("ROADSTEAD_TEST_SEED").ok().map(|seed| seed.parse().unwrap());
-    let seeds = only.map_or(0..in_short_and_long(6, 60), |seed| seed..seed + 1);
+    let seeds = only.map_or(0..seeds, |seed| seed..seed + 1);
     let runs = stream::iter(seeds).map(async |seed| {
-        let (history, violations) = play_with_processes(&sandbox, seed).await;
+        let (history, violations) = play_with_processes(&sandbox, seed, plan(seed)).await;
         if only.is_some() || !violations.is_empty() {
             println!("--- history of seed {seed} ---\n{history}");
         }
@@ -51,20 +60,23 @@ async fn real_processes_keep_the_promises_of_the_model() {
     assert!(violations.is_empty(), "{violations}");
 }
 
-async fn play_with_processes(sandbox: &Sandbox, seed: u64) -> (String, Vec<String>) {
-    let plan = Plan::from_seed(seed);
+async fn play_with_processes(sandbox: &Sandbox, seed: u64, plan: Option<Plan>) -> (String, Vec<String>) {
     let folder = format!("seed-{seed}");
     sandbox.run(&format!("mkdir -p {folder}/blobs"));
     let cluster = Cluster::without_tls(sandbox.path(&folder));
     let (node, cluster) = spawn_blocking(|| (cluster.create(), cluster)).await.unwrap();
-    let processes = Processes { sandbox, seed, cluster, node, prefetch: plan.prefetch, gateways: Default::default() };
+    let prefetch = plan.as_ref().map(|plan| plan.prefetch);
+    let processes = Processes { sandbox, seed, cluster, node, prefetch, gateways: Default::default() };
     for gateway in 0..GATEWAYS {
         roadstead_model::Cluster::restart(&processes, gateway).await.unwrap();
     }
     let listener = TcpListener::bind("0.0.0.0:0").await.unwrap();
     let env = Arc::new(Environment::new(listener.local_addr().unwrap().port()));
     let registries = tokio::spawn(serve_registries(listener, Arc::clone(&env)));
-    let history = play(&plan, &env, &processes).await.unwrap();
+    let history = match plan {
+        Some(plan) => play(&plan, &env, &processes).await.unwrap(),
+        None => play_with_defaults(seed, Duration::from_secs(10), &env, &processes).await.unwrap(),
+    };
 
     for (gateway, descriptors) in processes.gateways.into_iter().filter_map(RefCell::into_inner) {
         for gauge in ["roadstead_downloads_running", "roadstead_unrecorded"] {
@@ -106,7 +118,7 @@ struct Processes<'a> {
     seed: u64,
     cluster: Cluster,
     node: NodeProcess,
-    prefetch: usize,
+    prefetch: Option<usize>,
     /// Each with the number of its descriptors after the start.
     gateways: [RefCell<Option<(Roadstead, usize)>>; GATEWAYS],
 }
@@ -131,9 +143,9 @@ impl roadstead_model::Cluster for Processes<'_> {
         }
         let (name, host) = (format!("seed-{}-gateway-{gateway}", self.seed), self.host(gateway));
         let options = format!(
-            "--listen {host}:8080 --admin-listen {host}:8081 --peer-listen {host}:8082 --shared-directory blobs --prefetch {} \
+            "--listen {host}:8080 --admin-listen {host}:8081 --peer-listen {host}:8082 --shared-directory blobs {} \
              --anonymous-pull false --allow-upstream-network 127.0.0.0/8 --drain-delay 0s --drain-timeout 10s",
-            self.prefetch
+            self.prefetch.map(|prefetch| format!("--prefetch {prefetch}")).unwrap_or_default()
         );
         let mut command = self.cluster.gateway_of(&name, &[&self.node.address]);
         command.args(options.split_whitespace()).env("ROADSTEAD_ADMIN_TOKEN", ADMIN_TOKEN);

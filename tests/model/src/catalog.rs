@@ -34,6 +34,12 @@ impl Catalog {
         self.add_image(Image::builder(seed).base(&base).layers(&[size]).form(form).build())
     }
 
+    /// A new image for an architecture.
+    pub fn image_for(&mut self, architecture: &str) -> usize {
+        let seed = self.objects.len() as u64 + 1;
+        self.add_image(Image::builder(seed).layers(&[16, 32]).platform("linux", architecture).build())
+    }
+
     /// A signature that depends only on the seed and the subject.
     pub fn signature(&mut self, seed: u64, subject: &Manifest) -> usize {
         self.add_image(Image::artifact(seed, "application/vnd.example.signature", subject, 16))

@@ -6,6 +6,7 @@ use std::ops::Range;
 use http::Method;
 
 use crate::names::NamedPull;
+use crate::origin::Visit;
 use crate::plan::{Change, Product};
 use crate::rules::RuledPull;
 use crate::settings::{Repository, Seconds, Settings};
@@ -117,12 +118,13 @@ pub struct History {
     pub(crate) answers: Vec<Answer>,
     pub(crate) named_pulls: Vec<NamedPull>,
     pub(crate) ruled_pulls: Vec<RuledPull>,
+    pub(crate) visits: Vec<Visit>,
 }
 
 impl History {
     /// The number of answers to clients.
     pub fn answers(&self) -> usize {
-        self.answers.len()
+        self.answers.len() + self.visits.len()
     }
 }
 
@@ -165,7 +167,8 @@ impl fmt::Display for History {
         let statements = self.statements.iter().map(|statement| (statement.at, statement.to_string()));
         let answers = self.answers.iter().map(|answer| (answer.ended, answer.to_string()));
         let ruled = self.ruled_pulls.iter().map(|pull| (pull.ended, pull.to_string()));
-        let mut lines: Vec<_> = steps.chain(statements).chain(answers).chain(ruled).collect();
+        let visits = self.visits.iter().map(|visit| (visit.ended, visit.to_string()));
+        let mut lines: Vec<_> = steps.chain(statements).chain(answers).chain(ruled).chain(visits).collect();
         lines.sort_by(|a, b| a.0.total_cmp(&b.0));
         lines.iter().try_for_each(|(_, line)| writeln!(f, "{line}"))
     }

@@ -203,7 +203,7 @@ fn name(random: &mut StdRng) -> Name {
 }
 
 fn ttl(random: &mut StdRng) -> Seconds {
-    pick(random, &[3.0, 8.0, 30.0, 100.0, 86_400.0, Seconds::INFINITY])
+    pick(random, &[1.0, 8.0, 30.0, 100.0, 86_400.0, Seconds::INFINITY])
 }
 
 impl Plan {
@@ -268,7 +268,7 @@ fn upstream(random: &mut StdRng, number: usize) -> Upstream {
     }
 }
 
-fn product(random: &mut StdRng) -> Product {
+pub(crate) fn product(random: &mut StdRng) -> Product {
     use {Quirk::*, SignIn::*};
     Product {
         sign_in: pick(random, &[Open, AnonymousToken, Basic, Hidden, Hidden, Token, TokenPerRepository]),

@@ -14,10 +14,10 @@ use roadstead_synthetic::registry::{
 
 use crate::catalog::Catalog;
 use crate::history::{Fault, Meaning, Target};
-use crate::plan::{BodyFault, Disturbance, Product, Quirk, RegistryChange, SignIn};
+use crate::plan::{BodyFault, Disturbance, Name, Product, Quirk, RegistryChange, SignIn};
 use crate::settings::{Repository, Seconds};
 
-pub(crate) const BUDGET_WINDOW: Seconds = 10.0;
+const BUDGET_WINDOW: Seconds = 10.0;
 /// The size of a layer that is not pushed for its size.
 pub(crate) const SMALL_LAYER: u64 = 32;
 
@@ -126,7 +126,21 @@ impl Registry {
         self.repositories.entry(name).or_default()
     }
 
-    fn tag(&mut self, repository: Repository, tag: usize, platforms: Vec<usize>, catalog: &mut Catalog) {
+    /// Makes the registry answer as if it had no repositories.
+    pub fn lose_content(&self) {
+        self.server.clear();
+    }
+
+    /// The index that a tag points to.
+    pub fn image(&self, (repository, tag): Name) -> Option<usize> {
+        self.repositories.get(repository)?.tags.get(&tag).copied()
+    }
+
+    pub fn tags(&self, repository: Repository) -> Option<Vec<usize>> {
+        Some(self.repositories.get(repository)?.tags.keys().copied().chain([900 + self.number]).collect())
+    }
+
+    pub fn tag(&mut self, repository: Repository, tag: usize, platforms: Vec<usize>, catalog: &mut Catalog) {
         self.server.push(repository, &format!("v{tag}"), &catalog.index_of(&platforms));
         self.repository(repository).tags.insert(tag, catalog.index(platforms));
     }

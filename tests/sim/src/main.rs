@@ -99,7 +99,7 @@ fn main() -> ExitCode {
 
 fn run_one(run_args: &RunArgs) -> ExitCode {
     let scenario = scenario::of(&run_args.scenario, run_args.seed);
-    if scenario.is_none() && run_args.scenario != scenario::PROMISES {
+    if scenario.is_none() && ![scenario::PROMISES, scenario::DEFAULTS].contains(&run_args.scenario.as_str()) {
         eprintln!("unknown scenario `{}`: expected one of {}", run_args.scenario, scenario::NAMES.join(", "));
         return ExitCode::from(64);
     }
@@ -151,7 +151,8 @@ fn run_promises(run_args: &RunArgs, trace: Option<trace::Trace>, folder: &Folder
     }));
     let history = {
         let _clocks = mad_turmoil::time::SimClocksGuard::init();
-        promises::run(run_args.seed, run_args.sabotage.as_deref().and_then(sabotage::named)).expect("the run failed")
+        let sabotage = run_args.sabotage.as_deref().and_then(sabotage::named);
+        promises::run(&run_args.scenario, run_args.seed, sabotage).expect("the run failed")
     };
     let text = history.to_string();
     if let Some(path) = &run_args.history_to {

@@ -1,4 +1,4 @@
-//! The scenario `promises`: the model of [`roadstead_model`] against real gateways.
+//! The scenarios `promises` and `defaults`: the model of [`roadstead_model`] against real gateways.
 //!
 //! A run lasts three minutes, which turmoil's steps of a millisecond and raft's heartbeats would make expensive. So the
 //! gateways share one paused runtime and the metadata in memory, and their connections are pipes.
@@ -16,7 +16,7 @@ use roadstead_base::config::{AnonymousPull, Config, Prefetch, SpaceSettings};
 use roadstead_base::http_exchange::{ExchangeError, ForbiddenAddress, HttpExchange, HttpRequest, HttpResponse};
 use roadstead_base::http_server::Listener;
 use roadstead_gateway::Gateway;
-use roadstead_model::{ADMIN_TOKEN, Cluster, Environment, GATEWAYS, History, Plan, play};
+use roadstead_model::{ADMIN_TOKEN, Cluster, Environment, GATEWAYS, History, Plan, play, play_with_defaults};
 use roadstead_node::testing::pipes::{Incoming, Pipes};
 use roadstead_proto::clock::RuntimeClock;
 use roadstead_proto::configuration::registry::GroupId;
@@ -38,16 +38,21 @@ use crate::hosts::{ADMIN_PORT, GATEWAY_PORT, PEER_PORT, gateway_name};
 use crate::net::Accepted;
 use crate::recording::Recording;
 use crate::sabotage::Sabotage;
+use crate::scenario::DEFAULTS;
 use crate::upstream::{received, request_head};
 
 /// What the latency of registries and of offloaded work may add to a promised time.
 pub(crate) const TOLERANCE: Duration = Duration::from_millis(300);
 
+/// The default of `--prefetch`.
+const DEFAULT_PREFETCH: usize = 4;
+
 /// Runs the plan of `seed`, in the current directory.
-pub(crate) fn run(seed: u64, sabotage: Option<Sabotage>) -> io::Result<History> {
+pub(crate) fn run(scenario: &str, seed: u64, sabotage: Option<Sabotage>) -> io::Result<History> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build()?;
     runtime.block_on(async {
-        let plan = Plan::from_seed(seed);
+        let plan = (scenario != DEFAULTS).then(|| Plan::from_seed(seed));
+        let prefetch = plan.as_ref().map_or(DEFAULT_PREFETCH, |plan| plan.prefetch);
         let clock = Arc::new(RuntimeClock::at(Timestamp(BEGINNING_MS.unsigned_abs())));
         let cluster = Gateways {
             env: Arc::new(Environment::new(5000)),
@@ -56,7 +61,7 @@ pub(crate) fn run(seed: u64, sabotage: Option<Sabotage>) -> io::Result<History> 
             sabotage,
             bucket: FaultyStore::in_memory_bucket(),
             pipes: Arc::default(),
-            prefetch: NonZeroUsize::new(plan.prefetch).map(|at_once| Prefetch { at_once }),
+            prefetch: NonZeroUsize::new(prefetch).map(|at_once| Prefetch { at_once }),
             running: Default::default(),
         };
         let bootstrap = Bootstrap { group_path: "default".into(), registry_name: "default".into(), upstreams: vec![] };
@@ -68,7 +73,10 @@ pub(crate) fn run(seed: u64, sabotage: Option<Sabotage>) -> io::Result<History> 
         for gateway in 0..GATEWAYS {
             cluster.restart(gateway).await?;
         }
-        play(&plan, &cluster.env, &cluster).await
+        match plan {
+            Some(plan) => play(&plan, &cluster.env, &cluster).await,
+            None => play_with_defaults(seed, Duration::from_hours(1), &cluster.env, &cluster).await,
+        }
     })
 }
 

@@ -66,7 +66,7 @@ pub(crate) struct Scenario {
 }
 
 /// The names of all scenarios.
-pub(crate) const NAMES: [&str; 11] = [
+pub(crate) const NAMES: [&str; 12] = [
     "smoke",
     "herd",
     "leader_loss",
@@ -78,10 +78,13 @@ pub(crate) const NAMES: [&str; 11] = [
     "restore",
     "mix",
     PROMISES,
+    DEFAULTS,
 ];
 
 /// The scenario that runs the model of the promises. It has no [`Scenario`].
 pub(crate) const PROMISES: &str = "promises";
+/// Like [`PROMISES`], but with the default settings, and compared with the origin.
+pub(crate) const DEFAULTS: &str = "defaults";
 
 fn base() -> Scenario {
     Scenario {

@@ -18,6 +18,11 @@ fn the_promises_of_the_documentation_are_kept() {
     assert_succeeds(&["--scenarios", "promises", "--seeds", "0..1"]);
 }
 
+#[test]
+fn the_default_settings_give_the_answers_of_the_origin_and_survive_its_outages() {
+    assert_succeeds(&["--scenarios", "defaults", "--seeds", "0..4"]);
+}
+
 /// In this seed, a gateway stops while the upstream of its download fails.
 #[test]
 fn no_download_outlives_the_drain_of_its_gateway() {

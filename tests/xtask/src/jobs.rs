@@ -85,7 +85,7 @@ pub const JOBS: &[Job] = &[
         "the model of the promises, simulated and against real processes", &[
         TOOLS,
         BUILD,
-        r#""$TARGET/debug/roadstead-sim" --seeds 0..20 --scenarios promises"#,
+        r#""$TARGET/debug/roadstead-sim" --seeds 0..20 --scenarios promises,defaults"#,
         e2e!("test(real_processes_keep)"),
         "ROADSTEAD_TEST_SEED=2,3 cargo test --workspace --locked --test it guarantees_hold_with_the_requested_seeds",
     ]),
@@ -151,7 +151,7 @@ pub const JOBS: &[Job] = &[
     job("long-model", Long, "the model of the promises: 1,000 seeds simulated, and 60 with processes", &[
         TOOLS,
         BUILD_RELEASE,
-        r#""$TARGET/release/roadstead-sim" --seeds 0..1000 --scenarios promises"#,
+        r#""$TARGET/release/roadstead-sim" --seeds 0..1000 --scenarios promises,defaults"#,
         long_e2e!("test(real_processes_keep)"),
     ]),
     job("long-faults", Long, "a blob of 2 GB, and half an hour of evictions", &[TOOLS, BUILD_RELEASE, long_e2e!("test(/^disks::/)")]),

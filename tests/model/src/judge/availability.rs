@@ -13,16 +13,19 @@ use crate::history::{Answer, Fault, Meaning, Target};
 use crate::plan::{Change, RegistryChange};
 use crate::settings::{Seconds, Upstream};
 
+/// The shortest TTL with which gateways share each confirmation.
+const SHARED_TTL_MIN: Seconds = 5.0 * MINUTE;
+
 pub(super) const PROMISES: &[AnswerPromise] = &[
     Promise {
         name: "not found",
-        quote: "Not cached, and no upstream has it | 404, which is cached for 10 seconds … \
+        quote: "the next upstream's response, or 404 after the last upstream … \
                 If the image has moved to another upstream, delete the old cache entry",
         check: not_found,
     },
     Promise {
         name: "fault",
-        quote: "Not cached, and an upstream fails | 429, 502, 503 or 504 with `Retry-After` … \
+        quote: "Without one, 429, 502, 503 or 504 … \
                 cannot differ, so after a fault Roadstead takes it from the next upstream that has it … \
                 404 with `Retry-After` if it was the last upstream … New credentials are used immediately. … \
                 If a sign-in with the existing credentials succeeds … \
@@ -47,14 +50,14 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     },
     Promise {
         name: "copy of a tag",
-        quote: "The cached copy, [for as long as it fails] … The cached copy, for a day (`on_not_found`) … \
+        quote: "The stored image, for as long as that lasts. … `stale` serves a deleted tag for another day … \
                 If a higher upstream fails during that lookup, the cached copy is served. … \
                 On every pull, it chooses among these copies according to the current order and rules.",
         check: copy_of_tag,
     },
     Promise {
         name: "copy by digest",
-        quote: "Content that is addressed by digest never becomes stale and is not revalidated. … \
+        quote: "Content that is addressed by digest never changes, and is not revalidated. … \
                 Roadstead confirms that Quay has the layer, and records the layer as cached for both upstreams",
         check: copy_by_digest,
     },
@@ -65,7 +68,7 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     },
     Promise {
         name: "copy of a list",
-        quote: "While an upstream is unavailable, its last list is served",
+        quote: "a tag list has the tags that are cached, and those of the last list that the gateway has in memory",
         check: copy_of_list,
     },
     Promise {
@@ -73,10 +76,15 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
         quote: "the last response is served indefinitely, even after a restart",
         check: copy_of_referrers,
     },
-    Promise { name: "hit", quote: "Fresh | Served from the cache, without an upstream request | `hit`", check: hit },
+    Promise {
+        name: "hit",
+        quote: "during which the tag is *fresh* and `Cache-Status` is `hit` … \
+ With a TTL of five minutes or more, the gateways share each answer.",
+        check: hit,
+    },
     Promise {
         name: "short wait",
-        quote: "If a stale copy exists, a request waits at most two seconds for the upstream, or four seconds",
+        quote: "A pull waits at most two seconds, or four when many requests are queued.",
         check: |case| {
             only_if(case.is_for_tag() && case.answer.cache_status.contains("ttl="))?;
             let waited = case.answer.ended - case.answer.began;
@@ -243,11 +251,16 @@ fn copy_of_referrers(case: &Case<'_>) -> Option<bool> {
 }
 
 fn hit(case: &Case<'_>) -> Option<bool> {
-    // While a gateway extends the TTL, it does not look for the later confirmation of another one.
-    let is_hit = matches!(case.answer.cache_status.as_str(), "hit" | "hit; detail=rate_budget");
-    only_if(case.is_for_tag() && !is_hit && !matches!(case.answer.status, 0 | 401))?;
+    only_if(case.is_for_tag() && case.answer.cache_status != "hit" && !matches!(case.answer.status, 0 | 401))?;
     let first = case.candidates.first()?;
-    let confirmed = case.deliveries(first).next()?.1.at;
+    let (delivery, said) = case.deliveries(first).next()?;
+    let mut confirmed = said.at;
+    // With a short TTL, each gateway has only its own confirmations.
+    if first.ttl < SHARED_TTL_MIN {
+        let is_own = delivery.question.gateway == case.question.gateway && delivery.cache_status.starts_with("fwd=");
+        only_if(is_own && said.at >= delivery.began)?;
+        confirmed = delivery.began;
+    }
     only_if(confirmed > case.unchanged_since() && case.last_said(first, |said| !is_here(said)) < confirmed)?;
     // A gateway counts from the start of the lookup, which other upstreams may have delayed.
     let was_delayed =

@@ -3,7 +3,6 @@
 use crate::environment::SILENCE;
 use crate::history::{Answer, Fault, History, Meaning, Question, Statement, Step, Target};
 use crate::plan::Change;
-use crate::registry::BUDGET_WINDOW;
 use crate::settings::{Seconds, Settings, Upstream};
 
 pub(super) const NEVER: Seconds = Seconds::NEG_INFINITY;
@@ -206,19 +205,6 @@ impl<'a> Case<'a> {
 
     pub fn budget(&self, upstream: &Upstream) -> u32 {
         self.history.products[upstream.number].budget.unwrap_or(100)
-    }
-
-    /// The TTL of tags, extended by a low rate budget that the upstream has reported within its window.
-    pub fn ttl(&self, upstream: &Upstream) -> Seconds {
-        let reports = |said: &Statement| {
-            said.registry == upstream.registry && said.at <= self.answer.ended && self.is_within(BUDGET_WINDOW, said.at)
-        };
-        match self.budget(upstream) {
-            25.. => upstream.ttl,
-            _ if !self.history.statements.iter().any(reports) => upstream.ttl,
-            0 => upstream.ttl + upstream.stale_if_error,
-            left => upstream.ttl * (4.0 - 3.0 * Seconds::from(left) / 25.0),
-        }
     }
 
     pub fn faults(&self, upstream: &Upstream) -> impl Iterator<Item = (Seconds, Fault)> {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use self::case::Case;
 use crate::history::{Answer, History};
+use crate::origin;
 use crate::plan::Change;
 
 struct Promise<F> {
@@ -44,6 +45,10 @@ pub fn judge(history: &History, tolerance: Duration) -> Vec<String> {
     for Promise { name, quote, check } in upstream_requests::PROMISES {
         let broken = history.statements.iter().find(|statement| check(history, statement, tolerance) == Some(false));
         violations.extend(broken.map(|statement| format!("{name}: {statement}\n  \"{quote}\"")));
+    }
+    for (name, quote, check) in origin::PROMISES {
+        let broken = history.visits.iter().enumerate().find(|(at, visit)| !check(visit, &history.visits[..*at]));
+        violations.extend(broken.map(|(_, visit)| format!("{name}: {visit}\n  \"{quote}\"")));
     }
     let not_meant = history.named_pulls.iter().find(|pull| !pull.is_meant());
     violations.extend(not_meant.map(|pull| format!("names: {pull}\n  \"{NAMES}\"")));
@@ -82,6 +87,7 @@ mod tests {
         let of_answers = safety::PROMISES.iter().chain(availability::PROMISES).map(|promise| promise.quote);
         let quotes = of_answers
             .chain(upstream_requests::PROMISES.iter().map(|promise| promise.quote))
+            .chain(origin::PROMISES.map(|(_, quote, _)| quote))
             .chain([NAMES, HOSTS, RULES, WARNINGS]);
         let missing: Vec<_> = quotes.flat_map(|quote| quote.split(" … ")).filter(|part| !text.contains(part)).collect();
         assert!(missing.is_empty(), "change the model together with the documentation: {missing:#?}");

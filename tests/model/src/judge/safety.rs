@@ -8,7 +8,6 @@ use super::case::{
 use super::{AnswerPromise, Promise, only_if};
 use crate::history::{Answer, Fault, Meaning, Statement, Target};
 use crate::plan::{Change, SignIn};
-use crate::registry::BUDGET_WINDOW;
 use crate::settings::{Seconds, Upstream};
 
 pub(super) const PROMISES: &[AnswerPromise] = &[
@@ -19,7 +18,7 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     },
     Promise {
         name: "allowed source",
-        quote: "from the first upstream that has it … asks only this upstream for these images",
+        quote: "Roadstead tries a virtual registry's upstreams in order. … asks only this upstream for these images",
         check: allowed_source,
     },
     Promise {
@@ -30,24 +29,18 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     },
     Promise {
         name: "fresh",
-        quote: "A tag stays fresh for the TTL that is set on its upstream, \
-                counted from when the upstream last confirmed the tag's digest. … \
-                Expired, and the upstream fails or is slow | The cached copy, \
-                [for as long as it fails] … \
-                Expired, and the upstream has deleted it | The cached copy, for a day … \
-                extends the TTL of tags, up to four times its configured value",
+        quote: "An answer is reused for the upstream's *TTL* … \
+                The stored image, for as long as that lasts. … \
+                The stored image for a day from the first rejection … \
+                `stale` serves a deleted tag for another day … \
+                It is served again if the upstream then fails",
         check: fresh,
     },
     Promise {
         name: "age",
-        quote: "The `Age` header is the number of seconds since the upstream last confirmed the tag's digest. … \
-                For a deleted tag, `Age` may count from the upstream's first 404.",
+        quote: "The `Age` header is the number of seconds since the upstream last confirmed the tag's digest, \
+                or since its first 404.",
         check: age,
-    },
-    Promise {
-        name: "used-up budget",
-        quote: "If the rate limit is exhausted, the TTL is extended until it resets.",
-        check: used_up_budget,
     },
     Promise {
         name: "deleted image",
@@ -63,7 +56,8 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     },
     Promise {
         name: "no going back",
-        quote: "Two seconds later, none of them serves the earlier image, not even as a stale copy.",
+        quote: "Two seconds later, none of them serves the earlier image, \
+                unless the upstream fails before the new one is stored completely.",
         check: no_going_back,
     },
     Promise {
@@ -84,19 +78,20 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     },
     Promise {
         name: "higher upstream",
-        quote: "Roadstead keeps asking the higher upstreams for it in the background: after 5 seconds, \
+        quote: "keeps asking the higher upstreams in the background while clients pull the tag: after 5 seconds, \
                 and then at intervals that double … \
                 As soon as a higher upstream has the tag, its image is served.",
         check: higher_upstream,
     },
     Promise {
         name: "tag list",
-        quote: "cached for a minute … the complete, sorted list of the first upstream that has the repository",
+        quote: "A tag list is cached for its upstream's TTL, but at most a minute. … \
+                the complete, sorted list of the first upstream that has the repository",
         check: tag_list,
     },
     Promise {
         name: "referrers",
-        quote: "cached for a minute … `referrers` returns the combined results of all the registry's upstreams. … \
+        quote: "cached for at most a minute … `referrers` returns the combined results of all the registry's upstreams. … \
                 the list contains the other upstreams' results and has `Cache-Control: no-store` … \
                 If an upstream's referrers API responds with 401, 403 … Roadstead keeps the list that it has stored.",
         check: referrers,
@@ -118,6 +113,8 @@ fn allowed_source(case: &Case<'_>) -> Option<bool> {
     let Some(content) = case.answer.content.clone().map(Meaning::Here) else { return Some(false) };
     // The size of a blob is also known from the manifest that names it.
     let is_size = case.is_for_digest() && case.question.method == Method::HEAD;
+    // In an outage, a list also has the stored tags.
+    only_if(!(case.question.target == Target::Tags && is_stale(case.answer)))?;
     only_if(!is_size && !matches!(case.question.target, Target::Referrers(_)))?;
     Some(case.candidates.iter().any(|upstream| {
         case.last_said(upstream, |said| *said == content) > case.last_change(upstream, empties_cache).start
@@ -128,37 +125,26 @@ fn fresh(case: &Case<'_>) -> Option<bool> {
     let (source, confirmed) = tag_source(case)?;
     if !is_stale(case.answer) {
         let password_changed = case.last_change(source, |change| change == Change::MistypePassword).start;
-        return Some(case.is_within(case.ttl(source), confirmed) && confirmed > password_changed);
+        return Some(case.is_within(source.ttl, confirmed) && confirmed > password_changed);
     }
-    let gone = if source.serves_deleted { case.last_said(source, |said| *said == Meaning::NotHere) } else { NEVER };
+    let gone = case.last_said(source, is_not_here);
     if case.answer.cache_status.ends_with("not-found") {
-        return Some(case.is_within(NOT_HERE_CACHED, gone));
+        return Some(source.serves_deleted && case.is_within(NOT_HERE_CACHED, gone));
     }
     // Another lookup may replace the copy while a request waits.
     only_if(confirmed < case.answer.began)?;
-    let may_be_stale = case.is_within(source.ttl + source.stale_if_error, confirmed.max(gone));
-    Some(case.lookup_fails(source) && may_be_stale)
-}
 
-/// A window in which the TTL is extended is followed by one in which tags are checked.
-fn used_up_budget(case: &Case<'_>) -> Option<bool> {
-    let is_extended = |answer: &Answer| answer.cache_status.contains("rate_budget");
-    let (source, _) = tag_source(case).filter(|(source, _)| is_extended(case.answer) && case.budget(source) == 0)?;
-    let mut first = case.answer;
-    for (earlier, _) in case.deliveries(source).take_while(|(earlier, _)| earlier.began > case.unchanged_since()) {
-        let is_same_window = first.ended - earlier.began < BUDGET_WINDOW - case.tolerance;
-        if is_same_window && is_extended(earlier) && earlier.question.gateway == case.question.gateway {
-            first = earlier;
-        }
-    }
-    Some(case.is_within(BUDGET_WINDOW, first.ended))
+    // The times are those of the tag's newest image, even if an earlier one is served in its place.
+    let may_be_stale = case.is_within(source.ttl + source.stale_if_error, case.last_said(source, is_here).max(gone));
+    let is_rejected = case.answer.cache_status.ends_with("unauthorized") && case.lacks(source);
+    Some((case.lookup_fails(source) || is_rejected) && may_be_stale)
 }
 
 fn age(case: &Case<'_>) -> Option<bool> {
     let age = case.answer.age?;
     let (source, confirmed) = case.source()?;
-    let gone = if is_stale(case.answer) { case.last_said(source, is_not_here) } else { NEVER };
-    Some(case.is_within(age + 1.0, confirmed.max(gone)) && !case.is_for_digest())
+    let answered = if is_stale(case.answer) { case.last_said(source, |_| true) } else { confirmed };
+    Some(case.is_within(age + 1.0, answered) && !case.is_for_digest())
 }
 
 fn deleted_image(case: &Case<'_>) -> Option<bool> {
@@ -186,6 +172,8 @@ fn denied_copy(case: &Case<'_>) -> Option<bool> {
 
 fn no_going_back(case: &Case<'_>) -> Option<bool> {
     let (source, confirmed) = tag_source(case)?;
+    // The scenario `defaults` knows which images are complete, and judges these answers.
+    only_if(!is_stale(case.answer) || case.answer.cache_status.ends_with("not-found"))?;
     Some(
         case.deliveries(source)
             .take_while(|(earlier, _)| earlier.ended > confirmed)
@@ -208,7 +196,7 @@ fn order(case: &Case<'_>) -> Option<bool> {
     // A route is valid from the end of its lookup.
     let was_slow =
         case.candidates.iter().flat_map(|upstream| case.faults(upstream)).any(|(_, fault)| fault == Fault::Timeout);
-    let valid = (case.ttl(source) + if was_slow { LOOKUP } else { 0.0 }).min(case.answer.ended - rerouted.start);
+    let valid = (source.ttl + if was_slow { LOOKUP } else { 0.0 }).min(case.answer.ended - rerouted.start);
     Some(case.above(source).all(|higher| {
         let not_here = case.last_said(higher, is_not_here);
         let has_route = not_here > rerouted.start - NOT_HERE_CACHED && case.answer.cache_status.starts_with("hit");
@@ -235,7 +223,7 @@ fn delivered_name(case: &Case<'_>) -> Option<bool> {
 /// No earlier pull at this gateway came after a request to a higher upstream was due.
 fn higher_upstream(case: &Case<'_>) -> Option<bool> {
     let (source, _) = tag_source(case)?;
-    only_if(case.above(source).all(|higher| case.faults(higher).next().is_none() && case.budget(higher) >= 25))?;
+    only_if(case.above(source).all(|higher| case.faults(higher).next().is_none()))?;
     let place = |answer: &Answer| (answer.question.gateway, answer.question.virtual_registry);
     let (pull, _) = case.deliveries(source).find(|(earlier, _)| place(earlier) == place(case.answer))?;
     only_if(pull.began > case.unchanged_since() && !is_stale(pull))?;
@@ -247,7 +235,8 @@ fn higher_upstream(case: &Case<'_>) -> Option<bool> {
 
 /// Whether a list that an upstream sent at a time may be served.
 fn is_list_usable(case: &Case<'_>, upstream: &Upstream, sent: Seconds) -> bool {
-    case.is_within(MINUTE, sent) || (case.fails(upstream) && case.is_within(MINUTE + upstream.stale_if_error, sent))
+    let ttl = upstream.ttl.min(MINUTE);
+    case.is_within(ttl, sent) || (case.fails(upstream) && case.is_within(ttl + upstream.stale_if_error, sent))
 }
 
 fn tag_list(case: &Case<'_>) -> Option<bool> {
@@ -270,16 +259,14 @@ fn referrers(case: &Case<'_>) -> Option<bool> {
             case.is_within(MINUTE, case.last_said(upstream, is_not_here)) || (case.answer.is_partial && is_left_out);
         let is_part = |said: &Meaning| *said == Meaning::Here(part.clone()) || (part.is_empty() && is_not_here(said));
         let sent = case.last_said(upstream, is_part);
-        // A low rate budget extends the minute up to fourfold, and a used-up one for as long as it is used up.
-        let fresh_for = if case.budget(upstream) < 25 { 4.0 * MINUTE } else { MINUTE };
         // A 401 or 403 withdraws no stored list. Some registries also answer so for a repository that was deleted.
         let sign_in = case.history.products[upstream.number].sign_in;
         let may_hide_missing = matches!(sign_in, SignIn::AnonymousToken | SignIn::TokenPerRepository)
             && case.answer.cache_status.ends_with("forbidden");
         let forbids = |said: &Meaning| *said == Meaning::Forbidden || (may_hide_missing && is_not_here(said));
         let is_forbidden = case.is_within(FAULT_CACHED, case.last_said(upstream, forbids));
-        let is_not_asked = case.fails(upstream) || is_forbidden || case.budget(upstream) == 0;
-        (part.is_empty() && may_be_empty) || case.is_within(fresh_for, sent) || (is_not_asked && sent > NEVER)
+        let is_not_asked = case.fails(upstream) || is_forbidden;
+        (part.is_empty() && may_be_empty) || case.is_within(MINUTE, sent) || (is_not_asked && sent > NEVER)
     });
     Some(are_parts_right && rest.is_empty())
 }
