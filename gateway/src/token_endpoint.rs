@@ -179,7 +179,7 @@ impl TokenEndpoint {
         self.snapshots.wait_for_signing_key().await;
         let snapshot = self.snapshots.current();
         let now = self.clock.now();
-        let anonymous_pull = self.anonymous_pull.applies(head);
+        let anonymous_pull = self.anonymous_pull.for_request(head);
 
         let principal = match &request.password {
             None => Principal::Anonymous,
@@ -241,7 +241,7 @@ impl TokenEndpoint {
         snapshot: &Snapshot,
         principal: &Principal,
         requested: &Scopes,
-        anonymous_pull: bool,
+        anonymous_pull: AnonymousPull,
     ) -> Scopes {
         // In an image name such as `team/app`, `team` may be a virtual registry's path prefix or part of the repository
         // name. Only the pull decides which it is, so the token gets a scope for both.
@@ -254,7 +254,7 @@ impl TokenEndpoint {
     }
 
     /// Whether the request names images, and anonymous clients may pull all of them.
-    fn are_open(&self, snapshot: &Snapshot, scopes: &Scopes, anonymous_pull: bool) -> bool {
+    fn are_open(&self, snapshot: &Snapshot, scopes: &Scopes, anonymous_pull: AnonymousPull) -> bool {
         let mut addresses = scopes.iter().map(|address| by_prefix(snapshot, address, self.mirror_registry)).peekable();
         addresses.peek().is_some()
             && addresses.all(|address| self.may_pull(snapshot, &Principal::Anonymous, &address, anonymous_pull))
@@ -267,7 +267,7 @@ impl TokenEndpoint {
         snapshot: &Snapshot,
         principal: &Principal,
         address: &RepositoryAddress,
-        anonymous_pull: bool,
+        anonymous_pull: AnonymousPull,
     ) -> bool {
         let Some(registry) = address.registry.or(self.mirror_registry) else { return false };
         authorization::registry_access(snapshot, principal, registry, anonymous_pull).is_ok()

@@ -13,11 +13,13 @@ pub(crate) fn is_local(settings: &Settings, listen: SocketAddr) -> bool {
 }
 
 /// Decides whether clients may pull without a token. Without an explicit setting, they may only if the server is
-/// reachable from this machine alone.
+/// reachable from this machine alone, and has no client certificate with which their pulls would reach private images.
 pub(crate) fn anonymous_pull_at(settings: &Settings, listen: SocketAddr) -> AnonymousPull {
+    let has_certificate = settings.transport.connections.iter().any(|origin| origin.settings.identity.is_some());
+
     match settings.options.anonymous_pull {
         Some(true) => AnonymousPull::On,
-        None if is_local(settings, listen) => AnonymousPull::Local,
+        None if is_local(settings, listen) && !has_certificate => AnonymousPull::Local,
         Some(false) | None => AnonymousPull::Off,
     }
 }

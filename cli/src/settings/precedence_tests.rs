@@ -271,7 +271,7 @@ configuration file, the command line, the web interface, `roadstead apply`, Terr
 |---|---|
 | `ttl`, `on_not_found` | `1s` and `gone`, so that a pull gets [what the upstream would give](cache.md#freshness). |
 | `auth` | `file` if `auth_file` is set. `aws` at a private ECR address, unless the user name is `AWS`. The cloud's method at a cloud's address, if `auth_as` is set or the upstream is named `gar` or `acr`. Otherwise `password`. |
-| `host_only` | On for the registries of the clouds, and for well-known public registries other than Docker Hub. Off in a server's configuration, whose list is the lookup order. |
+| `host_only` | On, unless the upstream is Docker Hub, stands for it, or `owns` names. A server's configuration lists the lookup order, so there it is on only for an upstream with an account that follows a public registry. |
 | `hardened` | On for `dhi.io`. |
 
 Without a password, a cloud's method uses the gateway's own identity. Roadstead chooses that only for an admin, or for
@@ -311,8 +311,8 @@ If you reach Docker Hub through another server, such as `https://nexus.example.c
 
 ### Choosing an upstream's images
 
-Roadstead normally tries a virtual registry's upstreams in order, until one has the image. For a private registry, list
-all of its images in `owns`. For example, with `owns = ["platform/**"]`, Roadstead asks only this upstream for the
+To pull a private registry's images [without its host in their names](names.md#which-upstreams-are-asked), list
+all of them in `owns`. For example, with `owns = ["platform/**"]`, Roadstead asks only this upstream for the
 images below `platform/`, and asks it for nothing else. An attacker then cannot
 [replace your image with a public one of the same name](cache.md#lookup-order-and-dependency-confusion), and an outage
 of the private registry does not block public images.

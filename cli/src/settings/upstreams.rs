@@ -30,6 +30,13 @@ pub(crate) struct InitialUpstream {
     pub(crate) defaults: UpstreamDefaults,
 }
 
+impl InitialUpstream {
+    fn is_public_and_gets_all_names(&self) -> bool {
+        let settings = &self.settings;
+        settings.is_public_registry() && !settings.host_only && settings.owns.patterns().is_empty()
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct UpstreamPassword {
     pub(crate) username: String,
@@ -52,7 +59,7 @@ pub(crate) fn resolve(
 
     let mut upstreams: Vec<InitialUpstream> = Vec::new();
     for (number, table) in (1..).zip(tables) {
-        let upstream = resolve_one(number, table, ttl, variable)?;
+        let upstream = resolve_one(number, table, &upstreams, ttl, variable)?;
         if upstreams.iter().any(|other| other.settings.name == upstream.settings.name) {
             bail!("two upstreams have the name `{}`; give each a unique one", upstream.settings.name);
         }
@@ -64,6 +71,7 @@ pub(crate) fn resolve(
 fn resolve_one(
     number: usize,
     table: &UpstreamTable,
+    earlier: &[InitialUpstream],
     ttl: Option<Duration>,
     variable: Variable<'_>,
 ) -> Result<InitialUpstream> {
@@ -106,9 +114,13 @@ fn resolve_one(
     let invalid = |reason: FieldError| anyhow!("upstream `{name}`: {reason}");
     let defaults = UpstreamDefaults::of(&spec, Role::Admin).map_err(invalid)?;
 
-    // The operator has listed these upstreams as the lookup order, so none is taken out of it unasked. Otherwise a server
-    // with `--upstream quay=https://quay.io` would have no upstream for names without a host.
-    let defaults = UpstreamDefaults { host_only: false, ..defaults };
+    // The operator has listed these upstreams as the lookup order. Without them, a server with
+    // `--upstream quay=https://quay.io` would have no upstream for names without a host. An upstream is taken out of
+    // that order only if a public registry would learn its private names, and could serve other images under them.
+    let given = spec.clone().with_defaults(Role::Admin).new_settings(Role::Admin).map_err(invalid)?;
+    let has_account = credentials.is_some() || given.has_account();
+    let is_exposed = has_account && earlier.iter().any(InitialUpstream::is_public_and_gets_all_names);
+    let defaults = UpstreamDefaults { host_only: defaults.host_only && is_exposed, ..defaults };
     spec.host_only.get_or_insert(defaults.host_only);
 
     let mut settings = spec.with_defaults(Role::Admin).new_settings(Role::Admin).map_err(invalid)?;

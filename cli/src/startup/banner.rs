@@ -59,8 +59,9 @@ impl Banner {
     ) -> Self {
         let (registry, upstreams) = first_registry(configuration).unzip();
         let upstreams = upstreams.unwrap_or_default();
+        let has_account = upstreams.iter().any(|upstream| upstream.settings.has_account());
         let named = |Upstream { settings, .. }: &&Upstream| {
-            let remark = if settings.host_only { "  (for names with this host)" } else { "" };
+            let remark = if settings.needs_host() { "  (for names with this host)" } else { "" };
             (settings.name.clone(), format!("{}{remark}", settings.url))
         };
 
@@ -73,7 +74,7 @@ impl Banner {
             registry: registry.map(Registry::pull_prefix),
             upstreams: upstreams.iter().map(named).collect(),
             has_docker_hub: upstreams.iter().any(|upstream| upstream.settings.is_docker_hub()),
-            anonymous_pull: anonymous_pull_at(settings, listen).is_possible()
+            anonymous_pull: anonymous_pull_at(settings, listen).allows_all(has_account)
                 || registry.is_some_and(|registry| registry.anonymous_pull),
             token: None,
             sign_in_link: None,

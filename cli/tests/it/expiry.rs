@@ -109,7 +109,7 @@ async fn renewed_files_for_an_upstream_are_used_without_a_restart() {
     let settings = format!(
         "[[upstream_connection]]\nhost = '{host}'\nca = 'all.pem'\nclient_certificate = 'all.pem'\nclient_key = 'all.pem'"
     );
-    let settings = env.write("serve.toml", &settings);
+    let settings = env.write("serve.toml", &format!("anonymous_pull = true\n{settings}"));
     let roadstead = Roadstead::start(env.serve(&["--upstream", &env.upstream_arg(), "--config", &settings]));
 
     write(&authority);

@@ -75,7 +75,13 @@ async fn a_configured_client_certificate_is_used() {
     let table = format!("host = \"{host}\"\nca = \"ca.pem\"\nclient_certificate = \"client.pem\"\n");
     assert!(said.contains(&table) && !said.contains("PRIVATE"), "{said}");
 
-    let with_certificate = Roadstead::start(env.serve(&["--upstream", &env.upstream_arg(), "--config", &with]));
+    // The certificate is an account, so being local is not enough for a pull.
+    let arguments = ["--upstream", &env.upstream_arg(), "--config", &with];
+    let closed = Roadstead::start(env.serve(&arguments));
+    assert_eq!(env.get(&closed, &format!("manifests/{TAG}")).await.status(), 401);
+    closed.stop();
+
+    let with_certificate = Roadstead::start(env.serve(&[&arguments[..], &["--anonymous-pull", "true"]].concat()));
     env.pull(&with_certificate, TAG).await;
     let counters = env.upstream.counters();
     assert!(counters.client_certificates() > 0);

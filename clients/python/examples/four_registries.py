@@ -1,5 +1,7 @@
 """Creates a virtual registry with four upstreams, pulls an image through each, and lists the cache entries.
 
+Run `docker login` first: one upstream has an account, so pulls need a token even on the server's own machine.
+
 The script also works with GitLab's container virtual registry. Only the environment variables differ:
 
 - GITLAB_URL and GITLAB_TOKEN: the server and the token.

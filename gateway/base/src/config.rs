@@ -236,21 +236,26 @@ impl Default for Limits {
 pub enum AnonymousPull {
     Off,
     /// Anonymous pulls are allowed only for programs on this machine. Requests that come through a proxy or from a web
-    /// page, or that name another host, do not qualify.
+    /// page, or that name another host, do not qualify. Not every proxy can be recognised, so these pulls never use an
+    /// upstream's account.
     Local,
     On,
 }
 
 impl AnonymousPull {
-    /// Whether the setting applies to a request.
-    pub fn applies(self, head: &Parts) -> bool {
-        match self {
-            Self::Off => false,
-            // If an upstream's URL points at this cluster, the gateway sends requests to itself. Such a request looks
-            // local, but a remote client may have caused it, so it is excluded.
-            Self::Local => is_local(head) && passed_clusters().is_none_or(|passed| !passed.has_returned),
-            Self::On => true,
-        }
+    /// The setting as it applies to a request: `Off` in place of `Local`, unless the request is local.
+    #[must_use]
+    pub fn for_request(self, head: &Parts) -> Self {
+        // If an upstream's URL points at this cluster, the gateway sends requests to itself. Such a request looks
+        // local, but a remote client may have caused it, so it is excluded.
+        let qualifies = || is_local(head) && passed_clusters().is_none_or(|passed| !passed.has_returned);
+        if self == Self::Local && !qualifies() { Self::Off } else { self }
+    }
+
+    /// Whether a local program needs no token for any image of a registry. `has_account` is whether one of the
+    /// registry's upstreams has an account.
+    pub fn allows_all(self, has_account: bool) -> bool {
+        self == Self::On || (self == Self::Local && !has_account)
     }
 
     /// Whether the setting allows anonymous pulls for at least some requests.

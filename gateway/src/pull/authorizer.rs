@@ -77,8 +77,7 @@ impl PullAuthorizer {
     /// Whether the principal may pull from the registry at all, whichever image it asks for.
     pub(super) fn has_access(&self, principal: &Principal, registry: RegistryId, head: &Parts) -> bool {
         let snapshot = self.snapshots.current();
-        let allows_anonymous = self.anonymous_pull.applies(head);
-        authorization::registry_access(&snapshot, principal, registry, allows_anonymous).is_ok()
+        authorization::registry_access(&snapshot, principal, registry, self.anonymous_pull.for_request(head)).is_ok()
     }
 
     /// Wraps the authorisation (`permit`) of a blob request, so that it can be checked again during a long download.
@@ -91,7 +90,8 @@ impl PullAuthorizer {
         head: &Parts,
     ) -> OngoingPermit {
         let snapshots = Arc::clone(&self.snapshots);
-        OngoingPermit::new(candidates, permit.clone(), snapshots, principal.clone(), self.anonymous_pull.applies(head))
+        let anonymous_pull = self.anonymous_pull.for_request(head);
+        OngoingPermit::new(candidates, permit.clone(), snapshots, principal.clone(), anonymous_pull)
     }
 
     /// Handles `/v2/`, whose response tells a client whether to authenticate. After a 401 challenge, a client without
@@ -99,15 +99,17 @@ impl PullAuthorizer {
     /// uses this request to check a password.
     ///
     /// With `AnonymousPull::Local`, local clients may pull without credentials. They are challenged nevertheless if a
-    /// token other than the admin token exists. Otherwise docker and podman would never send such a token, and their
-    /// pulls would count as anonymous.
+    /// token other than the admin token exists, or if an upstream has an account. Otherwise docker and podman would never
+    /// send their token, and their pulls would count as anonymous.
     pub(super) async fn ping(&self, registry: Option<RegistryId>, request: RequestHead<'_>) -> Result<(), PullError> {
         let RequestHead { head, client, .. } = request;
         let snapshot = self.snapshots.current();
         let registry = registry.and_then(|id| snapshot.registries.get(&id));
-        let allows_anonymous =
-            self.anonymous_pull.applies(head) || registry.is_some_and(|view| view.registry.anonymous_pull);
-        let asks_for_token = self.anonymous_pull == AnonymousPull::Local && snapshot.tokens.all().nth(1).is_some();
+        let allows_anonymous = self.anonymous_pull.for_request(head).is_possible()
+            || registry.is_some_and(|view| view.registry.anonymous_pull);
+        let asks_for_token = self.anonymous_pull == AnonymousPull::Local
+            && (snapshot.tokens.all().nth(1).is_some()
+                || snapshot.upstreams().any(|view| view.upstream.settings.has_account()));
 
         match self.principal(&snapshot, head, client).await? {
             Principal::Anonymous if !allows_anonymous => Err(self.challenge(self.missing_credentials(), head)),
@@ -195,8 +197,8 @@ impl PullAuthorizer {
         head: &Parts,
     ) -> Result<Candidates, PullError> {
         let registry = self.registry_of(pull).unwrap_or(NO_REGISTRY);
-        let allows_anonymous = self.anonymous_pull.applies(head);
-        let access = match authorization::registry_access(snapshot, principal, registry, allows_anonymous) {
+        let anonymous_pull = self.anonymous_pull.for_request(head);
+        let access = match authorization::registry_access(snapshot, principal, registry, anonymous_pull) {
             Ok(access) => access,
             Err(AccessError::UnknownRegistry) => return Err(PullError::UnknownRegistry),
             Err(AccessError::SignIn) => return Err(self.challenge(self.missing_credentials(), head)),
@@ -209,6 +211,7 @@ impl PullAuthorizer {
         }
 
         authorization::candidates(&access, pull.image_request(), self.clock.now()).map_err(|error| match error {
+            NoCandidate::NeedsToken => self.challenge(ChallengeReason::UsesAccount, head),
             NoCandidate::Denied(denial) => PullError::Denied { name: pull.name(&pull.repository), denial },
             NoCandidate::UnknownHost(host) if pull.with_host.is_some() => {
                 PullError::UnknownHost(host, snapshot.registry_argument(registry))

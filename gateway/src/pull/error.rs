@@ -273,6 +273,12 @@ fn describe(error: &PullError) -> ErrorResponse {
             },
         )
         .with_header(WWW_AUTHENTICATE, challenge),
+        PullError::SignIn { reason: reason @ ChallengeReason::UsesAccount, challenge, .. } => ErrorResponse::plain(
+            StatusCode::UNAUTHORIZED,
+            OciCode::Unauthorized,
+            format!("{}: run `roadstead login` or `docker login`", reason.as_str()),
+        )
+        .with_header(WWW_AUTHENTICATE, challenge),
         PullError::SignIn { reason, challenge, is_runner: false, .. } => ErrorResponse::plain(
             StatusCode::UNAUTHORIZED,
             OciCode::Unauthorized,

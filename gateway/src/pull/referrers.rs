@@ -1,6 +1,5 @@
 //! The referrers of a manifest (distribution specification, "Listing Referrers").
 
-use http::header::CACHE_CONTROL;
 use http::{HeaderName, HeaderValue};
 use roadstead_access::authorization::Permit;
 use roadstead_cache::listing::Lister;
@@ -24,9 +23,6 @@ pub(super) async fn respond(
     let mut response = list(referrers.index.into(), OCI_INDEX, referrers.status);
     if artifact_type.is_some() {
         response.headers_mut().insert(FILTERS_APPLIED, HeaderValue::from_static("artifactType"));
-    }
-    if referrers.partial {
-        response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     }
 
     Ok(PullResponse::new(response, referrers.status, None))

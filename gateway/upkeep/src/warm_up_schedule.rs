@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use roadstead_access::authentication::Principal;
 use roadstead_api::Platform;
+use roadstead_base::config::AnonymousPull;
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
 use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_metadata::snapshot::UpstreamView;
@@ -170,8 +171,12 @@ impl WarmUpSchedule {
             self.snapshots.current().registries.get(&registry).map(|view| Arc::clone(&view.label)).unwrap_or_default();
         // The gateway itself requests these images, and has no token. So anonymous pulls are allowed here, whatever the
         // registry's setting.
-        let request =
-            WarmUpRequest { principal: &Principal::Anonymous, anonymous_pull: true, registry, platforms: &platforms };
+        let request = WarmUpRequest {
+            principal: &Principal::Anonymous,
+            anonymous_pull: AnonymousPull::On,
+            registry,
+            platforms: &platforms,
+        };
 
         let mut failures = Failures::default();
         let mut report_failure = |image: &str, error: WarmUpError| {

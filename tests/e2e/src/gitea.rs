@@ -35,7 +35,7 @@ async fn an_unreadable_organization_does_not_pause_the_upstream_but_a_wrong_pass
     sandbox.write("password", PASSWORD);
     let upstream = format!("name = 'gitea'\nurl = 'http://{ADDRESS}'\nusername = 'member'\npassword_file = 'password'");
     sandbox.write("roadstead.toml", &format!("[[upstream]]\n{upstream}"));
-    let roadstead = sandbox.serve("--config roadstead.toml");
+    let roadstead = sandbox.serve("--config roadstead.toml --anonymous-pull true");
     let pull = |image: &str| format!("skopeo copy --src-tls-verify=false docker://{PREFIX}/{image} dir:pulled");
     let is_paused = async || roadstead.metric("roadstead_upstream_credentials_refused").await > 0.0;
     sandbox.run(&pull("platform/first:1"));

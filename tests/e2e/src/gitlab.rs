@@ -21,6 +21,39 @@ const HOST: &str = "images.example:8080";
 const GROUP: u64 = 785_414;
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_example_script_works_with_a_local_server_after_a_login() {
+    let sandbox = Sandbox::new();
+    let _upstreams = public_registries::start(&sandbox).await;
+    sandbox.set("ROADSTEAD_ADMIN_TOKEN", ADMIN_TOKEN);
+    let _roadstead = sandbox.serve(&format!("--upstream-ca {CA_FILE}"));
+    let _docker = start_docker(&sandbox, "{}");
+    sandbox.run(&format!("docker login -u admin --password-stdin 127.0.0.1:8080 <<<{ADMIN_TOKEN}"));
+
+    let listed = sandbox.run(&example_script("127.0.0.1:8080"));
+    assert!(listed.contains("python/manifests/3.13"), "{listed}");
+
+    sandbox.run("docker logout 127.0.0.1:8080");
+    let refused = sandbox.fails("docker pull 127.0.0.1:8080/virtual_registries/container/2/python:3.13");
+    assert!(refused.contains("`roadstead login`"), "{refused}");
+    sandbox.run("docker pull 127.0.0.1:8080/all/library/alpine:3.20");
+
+    sandbox.run(&format!(
+        "ln -s roadstead bin/docker-credential-roadstead
+         ROADSTEAD_TOKEN={ADMIN_TOKEN} roadstead login
+         docker pull 127.0.0.1:8080/virtual_registries/container/2/python:3.13"
+    ));
+}
+
+/// The command that runs `four_registries.py`.
+fn example_script(host: &str) -> String {
+    format!(
+        "GITLAB_URL=http://{host} GITLAB_TOKEN={ADMIN_TOKEN} DHI_USERNAME=user DHI_PASSWORD=secret PYTHONPATH='{0}/src' \
+         python3 -B '{0}/examples/four_registries.py'",
+        repository("clients/python").display()
+    )
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_script_sets_up_four_registries_and_jobs_pull_from_them() {
     let sandbox = Sandbox::new();
     let upstreams = public_registries::start(&sandbox).await;
@@ -37,11 +70,7 @@ async fn a_script_sets_up_four_registries_and_jobs_pull_from_them() {
     };
 
     sandbox.run(&login(ADMIN_TOKEN, HOST));
-    let listed = sandbox.run(&format!(
-        "GITLAB_URL=http://{HOST} GITLAB_TOKEN={ADMIN_TOKEN} DHI_USERNAME=user DHI_PASSWORD=secret PYTHONPATH='{0}/src' \
-         python3 -B '{0}/examples/four_registries.py'",
-        repository("clients/python").display()
-    ));
+    let listed = sandbox.run(&example_script(HOST));
 
     let entries = public_registries::images().map(|image| format!("   {}", image.replace(':', "/manifests/")));
     for expected in entries

@@ -59,7 +59,7 @@ async fn layers_are_downloaded_from_a_private_host_that_the_operator_has_named()
 
     // An upstream at that host cannot reuse the open connection. It is accepted only while its name does not resolve.
     sandbox.hosts("");
-    let upstream = json!({ "name": "two", "url": format!("http://layers.example:{port}") });
+    let upstream = json!({ "name": "two", "url": format!("http://layers.example:{port}"), "host_only": false });
     api(&sandbox, "POST", "/api/v1/registries/1/upstreams", upstream);
     storage.push("app", "inner", &image);
     assert!(!pulls("manifests/inner"));

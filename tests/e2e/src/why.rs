@@ -207,7 +207,9 @@ impl DiagnosisFixture {
         let upstream = Upstream::start(config).await.unwrap();
         let image = Image::builder(id).layers(&[size]).tar().build();
         upstream.push(&format!("{name}/app"), "1", &image);
-        self.sandbox.run(&format!("roadstead upstream create {name} {} --registry {id} {options}", upstream.url()));
+        let url = upstream.url();
+        self.sandbox
+            .run(&format!("roadstead upstream create {name} {url} --registry {id} --host-only false {options}"));
         // `explain` waits until its gateway uses the current configuration for pulls, and sends no request to the upstream.
         for (_, address) in GATEWAYS {
             self.sandbox.run(&format!(

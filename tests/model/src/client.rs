@@ -159,7 +159,6 @@ impl<C: Cluster> Session<'_, C> {
                 .replace("; detail=disk", ""),
             age: header(headers, "age").parse().ok(),
             retry_after: header(headers, "retry-after").parse().ok(),
-            is_partial: header(headers, "cache-control").contains("no-store"),
             is_damaged: flaw == Some(Flaw::BeforeCheck),
             error,
             content,

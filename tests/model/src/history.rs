@@ -93,8 +93,6 @@ pub(crate) struct Answer {
     pub cache_status: String,
     pub age: Option<Seconds>,
     pub retry_after: Option<Seconds>,
-    /// Whether it has `Cache-Control: no-store`.
-    pub is_partial: bool,
     pub error: String,
 }
 

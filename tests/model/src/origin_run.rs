@@ -48,7 +48,7 @@ pub async fn play_with_defaults(
     let sign_in = if seed.is_multiple_of(2) { SignIn::Open } else { SignIn::AnonymousToken };
     let product = Product { sign_in, budget: None, ..plan::product(&mut random) };
     let registry = Registry::new(env.port, 0, 0, product);
-    let fields = json!({ "name": "origin", "url": registry.url });
+    let fields = json!({ "name": "origin", "url": registry.url, "host_only": false });
     env.state().registries.push(registry);
     env.state().history.products.push(product);
 

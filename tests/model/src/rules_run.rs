@@ -98,7 +98,7 @@ async fn play_rounds(
         humantime::format_rfc3339_seconds(UNIX_EPOCH + seconds).to_string()
     };
     let second = run.call("POST", path, json!({ "name": REGISTRIES[1] })).await?;
-    let fields = json!({ "name": "ruled", "url": url, "stands_for": HOST, "ttl_seconds": 1 });
+    let fields = json!({ "name": "ruled", "url": url, "stands_for": HOST, "host_only": false, "ttl_seconds": 1 });
     let shared = run.call("POST", &format!("v1/registries/{}/upstreams", created["id"]), fields).await?;
     run.call("POST", "v1/registry_upstreams", json!({ "registry_id": second["id"], "upstream_id": shared["id"] }))
         .await?;

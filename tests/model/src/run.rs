@@ -74,6 +74,7 @@ impl<C: Cluster> Operator<'_, C> {
             let mut fields = self.new_address(upstream.number);
             fields["name"] = json!(format!("u{}", upstream.number));
             fields["stands_for"] = json!(HOSTS[upstream.number]);
+            fields["host_only"] = json!(false);
             fields["ttl_seconds"] = seconds(upstream.ttl);
             fields["stale_if_error_seconds"] = seconds(upstream.stale_if_error);
             fields["on_not_found"] = json!(if upstream.serves_deleted { "stale" } else { "gone" });

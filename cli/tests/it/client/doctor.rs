@@ -63,7 +63,7 @@ async fn doctor_warns_about_a_private_upstream_until_it_owns_its_names() {
     let password = console.env.path("password");
     std::fs::write(&password, "secret").unwrap();
     run(&["upstream", "update", "1", "--username", "robot", "--password-file", password.to_str().unwrap()]);
-    run(&["upstream", "add", "public", "http://127.0.0.1:1", "--registry", "1"]);
+    run(&["upstream", "add", "public", "http://127.0.0.1:1", "--registry", "1", "--host-only", "false"]);
     assert!(console.doctor(&[]).out.contains("list its images in `owns`"));
     run(&["upstream", "update", "1", "--owns", "platform/**", "--accept", "pulls_refused"]);
     assert!(!console.doctor(&[]).out.contains("`owns`"));
@@ -273,7 +273,8 @@ async fn all_commands_say_that_an_upstream_refuses_its_password() {
     console.does(&["upstream", "update", "hub", "--username", "robot", "--password-file", &password, "--no-test"]);
     console.does(&["registry", "create", "ci", "--group", "team-a"]);
     console.does(&["upstream", "add", "hub", "http://127.0.0.1:1", "--registry", "ci"]);
-    assert_eq!(console.env.client.get(console.manifest()).send().await.unwrap().status(), 502);
+    let pull = console.env.client.get(console.manifest()).bearer_auth(console.env.admin_token());
+    assert_eq!(pull.send().await.unwrap().status(), 502);
 
     let sentence = "upstream `default/hub` is failing: refused the stored credentials (401 Unauthorized)";
     let told = console.doctor(&[]);

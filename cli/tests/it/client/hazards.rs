@@ -20,7 +20,7 @@ struct Case {
 
 /// Adds an upstream that is asked before `local`, but denies the image in use.
 const FILTERED_FIRST: &[&[&str]] = &[
-    &["upstream", "create", "first", "http://127.0.0.1:1", "--filter", "deny library/**"],
+    &["upstream", "create", "first", "http://127.0.0.1:1", "--filter", "deny library/**", "--host-only", "false"],
     &["upstream", "move", "first", "1"],
 ];
 
@@ -59,7 +59,7 @@ fn case(kind: HazardKind) -> Case {
         },
         HazardKind::SourceChanged => Case {
             kind,
-            setup: &[&["upstream", "create", "second", "http://127.0.0.1:1"]],
+            setup: &[&["upstream", "create", "second", "http://127.0.0.1:1", "--host-only", "false"]],
             command: &["upstream", "move", "second", "1"],
             file: "[[registry]]\nname = 'all'\nupstreams = ['second', 'local']",
             page: "/ui/registries/1/move",

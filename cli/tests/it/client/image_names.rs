@@ -1,5 +1,6 @@
 //! An image has the same names in all commands, and a name that cannot be read stops no other.
 
+use reqwest::Method;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Auth, Config, Credentials, Fault, Upstream};
 
@@ -75,7 +76,17 @@ async fn commands_act_on_the_image_that_a_pull_gets_and_name_it() {
     let (console, official) = with_nginx().await;
     let hardened = Upstream::start(Config::default()).await.unwrap();
     hardened.push("nginx", "1.27", &Image::builder(8).layers(&[1000]).build());
-    console.does(&["upstream", "add", "hardened", &hardened.url(), "--registry", "all", "--yes"]);
+    console.does(&[
+        "upstream",
+        "add",
+        "hardened",
+        &hardened.url(),
+        "--registry",
+        "all",
+        "--host-only",
+        "false",
+        "--yes",
+    ]);
 
     let warmed = console.json(&["image", "warm", "library/nginx:1.27", "nginx:1.27"]);
     assert_eq!([&warmed[1]["repository"], &warmed[1]["upstream"]], ["nginx", "hardened"]);
@@ -122,7 +133,7 @@ async fn a_host_gets_a_second_upstream_only_for_another_account() {
 async fn an_upstream_that_would_take_names_of_one_word_needs_a_confirmation() {
     let (console, _) = with_nginx().await;
     console.use_the_image().await;
-    let add = ["upstream", "add", "own", "http://127.0.0.1:1", "--registry", "1"];
+    let add = ["upstream", "add", "own", "http://127.0.0.1:1", "--registry", "1", "--host-only", "false"];
     let refused = console.fails(1, &add);
     assert!(refused.contains("single-word names") && refused.contains("--yes"), "{refused}");
     assert_eq!(console.json(&["upstream", "list"]).as_array().unwrap().len(), 1);
@@ -204,6 +215,8 @@ async fn the_advice_for_a_missing_password_file_is_to_correct_the_file() {
         &file,
     ]);
 
-    assert!(!console.env.get(&console.roadstead, "manifests/1").await.status().is_success());
+    let pull =
+        console.env.request(Method::GET, &console.roadstead, "manifests/1").bearer_auth(console.env.admin_token());
+    assert!(!pull.send().await.unwrap().status().is_success());
     console.until(|| console.types(&["why", "library/demo:1"]).out.contains("keys, role or password file")).await;
 }

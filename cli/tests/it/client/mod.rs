@@ -18,6 +18,7 @@ mod image_names;
 mod login;
 mod machines;
 mod one_group;
+mod private_images;
 mod resources;
 mod round_trip;
 mod rules;

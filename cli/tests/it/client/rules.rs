@@ -128,7 +128,7 @@ async fn a_short_name_is_completed_unless_it_can_mean_several_images() {
     let removed = console.does(&["rule", "remove", "deny demo:1 in all"]);
     assert!(removed.starts_with("Removed: deny docker.io/library/demo:1 in all\n"), "{removed}");
 
-    console.does(&["upstream", "add", "own.example", "http://127.0.0.1:1", "--yes"]);
+    console.does(&["upstream", "add", "own.example", "http://127.0.0.1:1", "--host-only", "false", "--yes"]);
     let refused = console.fails(1, &["rule", "add", "deny team/app", "--yes"]);
     assert!(refused.contains("write docker.io/team/app or own.example/team/app"), "{refused}");
 }
@@ -397,7 +397,7 @@ async fn a_recall_or_rollback_does_not_guess_if_a_name_means_different_images_in
     console.env.upstream.push("hardened/library/demo", TAG, &Image::builder(78).layers(&[100]).build());
     console.does(&["registry", "create", "empty"]);
     console.does(&["registry", "create", "ci"]);
-    console.does(&["upstream", "create", "hardened", &url, "--registry", "ci"]);
+    console.does(&["upstream", "create", "hardened", &url, "--registry", "ci", "--host-only", "false"]);
     console.does(&["image", "warm", IMAGE, "--registry", "ci"]);
     console.until(|| console.json(&["image", "history", IMAGE, "--registry", "ci"])["history"][0].is_object()).await;
 
@@ -415,7 +415,7 @@ async fn a_copy_under_another_name_is_ambiguous_for_a_pin_but_not_for_a_recall()
     let console = Console::new().await;
     let url = format!("{}/v2/copies", console.env.upstream.url());
     console.does(&["registry", "create", "ci"]);
-    console.does(&["upstream", "create", "copies", &url, "--registry", "ci"]);
+    console.does(&["upstream", "create", "copies", &url, "--registry", "ci", "--host-only", "false"]);
     console.env.pull(&console.roadstead, TAG).await;
 
     let newer = Image::builder(77).layers(&[100]).build();

@@ -13,7 +13,7 @@ const DAY: u64 = 86_400;
 fn cases() -> Vec<(Map<String, Value>, Value)> {
     let ecr = |account: u8| format!("https://{account:012}.dkr.ecr.eu-west-1.amazonaws.com");
     let cases = [
-        ("plain", "https://plain.example".to_owned(), json!({}), json!(["password", DAY, false, false])),
+        ("plain", "https://plain.example".to_owned(), json!({}), json!(["password", DAY, true, false])),
         ("own", "https://own.example".to_owned(), json!({ "owns": ["own/**"] }), json!(["password", 1, false, false])),
         (
             "chosen",
@@ -215,6 +215,7 @@ async fn through_apply_and_export() {
 
     // A key that the file omits keeps its value, whatever its default is.
     console.does(&["upstream", "update", "own", "--ttl", "5m"]);
+    console.does(&["upstream", "update", "plain", "--host-only", "false", "--yes"]);
     assert!(!console.does(&["apply", "-f", "declared.toml"]).contains("~ upstream "));
 }
 
@@ -222,8 +223,9 @@ async fn through_apply_and_export() {
 async fn through_the_configuration_file() {
     let console = configured_server().await;
     for (given, mut expected) in cases() {
-        // The file lists the lookup order, so `host_only` is off unless it is set.
-        expected[2] = json!(false);
+        // The file lists the lookup order, so `host_only` is on only for an account that follows a public registry.
+        let has_account = given.contains_key("username") || expected[0] != "password";
+        expected[2] = json!(has_account);
         assert_eq!(chosen(&console, &given), expected, "{given:?}");
     }
 

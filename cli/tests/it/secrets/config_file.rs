@@ -9,7 +9,7 @@ use roadstead_testkit::{Roadstead, refused};
 fn configured(env: &TestEnv, source: &str) -> String {
     let text =
         format!("[[upstream]]\nname = 'guarded'\nurl = '{}'\nusername = '{USER}'\n{source}\n", env.upstream.url());
-    env.write("serve.toml", &text)
+    env.write("serve.toml", &format!("anonymous_pull = true\n{text}"))
 }
 
 fn with_password_file(env: &TestEnv) -> String {
@@ -82,7 +82,7 @@ async fn a_wrong_secret_key_prevents_the_start() {
     assert!(!env.data("secret-key").exists(), "a new key would hide that the old one is lost");
 
     // The key may also come from the environment.
-    let mut command = env.serve(&[]);
+    let mut command = env.serve(&["--anonymous-pull", "true"]);
     command.env("ROADSTEAD_SECRET_KEY", key.trim());
     let roadstead = Roadstead::start(command);
     env.pull(&roadstead, TAG).await;

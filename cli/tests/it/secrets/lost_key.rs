@@ -34,7 +34,7 @@ fn client(env: &TestEnv, server: &Roadstead, line: &str) -> Command {
 }
 
 fn serve(env: &TestEnv) -> Command {
-    let mut command = env.serve(&["--upstream", &env.upstream_arg()]);
+    let mut command = env.serve(&["--upstream", &env.upstream_arg(), "--anonymous-pull", "true"]);
     command.env("ROADSTEAD_ADMIN_TOKEN", ADMIN_TOKEN);
     command
 }

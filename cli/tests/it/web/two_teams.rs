@@ -27,7 +27,7 @@ impl Installation {
         let roadstead = env.start();
         let admin = Browser::admin(&env, &roadstead).await;
         let site = Self { roadstead, env, hardened, admin };
-        site.run(&format!("upstream add dhi {} --registry 1 --hardened true", site.hardened.url()));
+        site.run(&format!("upstream add dhi {} --registry 1 --hardened true --host-only false", site.hardened.url()));
         let group = site.admin.send("/ui/settings/groups", &[("path", "shop"), ("registry", "all")]).await;
         assert_eq!(group.location, "/ui/registries/2", "a new group has a registry");
         site.run("upstream link local --registry 2");

@@ -51,6 +51,8 @@ pub enum ChallengeReason {
     /// The request has no credentials. The gateway allows anonymous pulls only for programs on its own machine, and
     /// this client is not such a program.
     NotLocal,
+    /// The client is admitted only because it is local, and the pull would use an upstream's account.
+    UsesAccount,
     /// The token is unknown, revoked, expired or malformed.
     Invalid,
     /// The token is valid, but its scopes do not include the requested repository.
@@ -66,6 +68,7 @@ impl ChallengeReason {
                 "authentication is required, except for programs on this machine that pull from `localhost` or `127.0.0.1` without a \
                  proxy"
             }
+            Self::UsesAccount => "this image's upstream has an account, so the pull needs a token",
             Self::Invalid => "the credentials are unknown, revoked, expired or malformed",
             Self::InsufficientScope => "the token is not valid for this image",
         }
@@ -79,7 +82,7 @@ pub fn bearer(base_url: &str, reason: ChallengeReason, pull: Option<&RepositoryA
         value.push_str(&format!(",scope=\"repository:{address}:pull\""));
     }
     match reason {
-        ChallengeReason::Missing | ChallengeReason::NotLocal => {}
+        ChallengeReason::Missing | ChallengeReason::NotLocal | ChallengeReason::UsesAccount => {}
         ChallengeReason::Invalid => value.push_str(",error=\"invalid_token\""),
         ChallengeReason::InsufficientScope => value.push_str(",error=\"insufficient_scope\""),
     }

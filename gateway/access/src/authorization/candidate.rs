@@ -84,6 +84,11 @@ impl Candidate {
         self.reference.as_ref()?.tag()
     }
 
+    /// Whether any of the upstreams has an account.
+    pub(super) fn uses_account(&self) -> bool {
+        self.permit.registry().upstreams.iter().any(|view| view.upstream.settings.has_account())
+    }
+
     /// The rules for the full name at one of the upstreams. `None` if the group has no rules.
     pub fn rules_at(&self, upstream: UpstreamId) -> Option<&ImageRules> {
         let position = self.permit.registry().upstreams.iter().position(|view| view.upstream.id == upstream)?;

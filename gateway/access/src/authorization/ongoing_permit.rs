@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use roadstead_base::config::AnonymousPull;
 use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::time::Timestamp;
@@ -23,8 +24,8 @@ pub struct OngoingPermit {
     requested_at: Timestamp,
     snapshots: Arc<Snapshots>,
     principal: Principal,
-    /// Whether the gateway's `anonymous_pull` setting applies to the request.
-    anonymous_pull: bool,
+    /// The gateway's setting, as it applies to the request.
+    anonymous_pull: AnonymousPull,
 }
 
 impl OngoingPermit {
@@ -34,7 +35,7 @@ impl OngoingPermit {
         permit: Permit,
         snapshots: Arc<Snapshots>,
         principal: Principal,
-        anonymous_pull: bool,
+        anonymous_pull: AnonymousPull,
     ) -> Self {
         let Candidates { request, revision, now, .. } = candidates;
         Self {

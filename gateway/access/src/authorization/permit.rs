@@ -60,7 +60,13 @@ impl Permit {
     /// Returns a copy that allows only `upstream`.
     #[must_use]
     pub fn at(&self, upstream: &Arc<UpstreamView>) -> Self {
-        Self { registry: self.registry.narrowed(vec![Arc::clone(upstream)]), ..self.clone() }
+        self.among(vec![Arc::clone(upstream)])
+    }
+
+    /// Returns a copy that allows only `upstreams`.
+    #[must_use]
+    pub fn among(&self, upstreams: Vec<Arc<UpstreamView>>) -> Self {
+        Self { registry: self.registry.narrowed(upstreams), ..self.clone() }
     }
 
     /// Attributes the work for this pull to a client, so that queues can serve clients fairly. Without this call, it

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use roadstead_base::config::AnonymousPull;
 use roadstead_metadata::snapshot::{RegistryView, Snapshot};
 use roadstead_proto::configuration::registry::{Registry, RegistryId};
 use roadstead_proto::configuration::rule::CheckName;
@@ -24,28 +25,37 @@ pub struct RegistryAccess<'a> {
     pub registry: &'a Arc<RegistryView>,
     principal: &'a Principal,
     as_account: Option<&'a str>,
-    /// Whether this client could also pull from the registry without credentials.
-    pub(super) is_open: bool,
+    /// What this client could pull from the registry without credentials.
+    pub(super) without_token: AnonymousPull,
+    /// Whether the client may use the accounts of upstreams. It may not if it is admitted only because it is local.
+    pub(super) may_use_accounts: bool,
     pub(super) revision: Revision,
 }
 
-/// Decides whether a principal may pull from a registry. If `anonymous_pull` is true, this client needs no credentials
-/// for any registry. That setting is meant for gateways that listen only on loopback.
+/// Decides whether a principal may pull from a registry. `anonymous_pull` is the gateway-wide setting, as it applies to
+/// this client.
 pub fn registry_access<'a>(
     snapshot: &'a Snapshot,
     principal: &'a Principal,
     registry: RegistryId,
-    anonymous_pull: bool,
+    anonymous_pull: AnonymousPull,
 ) -> Result<RegistryAccess<'a>, AccessError> {
-    let registry = match (principal, snapshot.registries.get(&registry)) {
-        (_, Some(view)) if is_open(&view.registry, anonymous_pull) => view,
-        (Principal::Authenticated(signed), Some(view)) if signed.can_see(view.registry.group) => view,
-        // An anonymous client must not learn whether a registry exists.
-        (Principal::Anonymous, _) if !anonymous_pull => return Err(AccessError::SignIn),
-        _ => return Err(AccessError::UnknownRegistry),
+    // An anonymous client must not learn whether a registry exists.
+    let refusal = match principal {
+        Principal::Anonymous if !anonymous_pull.is_possible() => AccessError::SignIn,
+        _ => AccessError::UnknownRegistry,
     };
-    let is_open = is_open(&registry.registry, anonymous_pull);
-    Ok(RegistryAccess { registry, principal, as_account: None, is_open, revision: snapshot.revision })
+    let registry = snapshot.registries.get(&registry).ok_or(refusal)?;
+
+    let without_token = if registry.registry.anonymous_pull { AnonymousPull::On } else { anonymous_pull };
+    let is_member = matches!(principal, Principal::Authenticated(signed) if signed.can_see(registry.registry.group));
+    if !is_member && !without_token.is_possible() {
+        return Err(refusal);
+    }
+
+    let may_use_accounts = is_member || without_token == AnonymousPull::On;
+    let revision = snapshot.revision;
+    Ok(RegistryAccess { registry, principal, as_account: None, without_token, may_use_accounts, revision })
 }
 
 /// Whether a registry allows anonymous pulls. `anonymous_pull` is the gateway-wide setting that allows them for all
@@ -59,6 +69,12 @@ impl<'a> RegistryAccess<'a> {
     #[must_use]
     pub fn with_account(self, as_account: Option<&'a str>) -> Self {
         Self { as_account, ..self }
+    }
+
+    /// The access that this client would have without its token, if it would have any.
+    pub(super) fn anonymous(&self) -> Option<Self> {
+        let may_use_accounts = self.without_token == AnonymousPull::On;
+        self.without_token.is_possible().then_some(Self { may_use_accounts, ..*self })
     }
 
     /// The check of a worker. Outside of its group, it is a client like any other.
@@ -130,7 +146,8 @@ mod tests {
             (&token(1, Role::Admin), 2, false, false, Some(UnknownRegistry)),
         ] {
             let registry = RegistryId(registry);
-            let refusal = registry_access(&snapshot(open_registry), principal, registry, open_gateway).err();
+            let setting = if open_gateway { AnonymousPull::On } else { AnonymousPull::Off };
+            let refusal = registry_access(&snapshot(open_registry), principal, registry, setting).err();
             assert_eq!(refusal, expected, "{principal:?} on {registry}");
         }
     }

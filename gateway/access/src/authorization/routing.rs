@@ -17,6 +17,8 @@
 //! - A client requests the layers of a replacement under the original name. So a request by digest also has all
 //!   replacements of the name as candidates.
 //! - The worker of a check gets only digests and signatures, of the images for which a rule requires its check.
+//! - A client that is admitted only because it is local gets no list with an upstream that has an account. Skipping that
+//!   upstream instead would hand its names to the next one.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -44,6 +46,8 @@ pub enum NoCandidate {
     UnknownHost(Namespace),
     /// Rules deny all images that the name could mean.
     Denied(Arc<Denial>),
+    /// The name may mean an image at an upstream with an account, which this client may not use.
+    NeedsToken,
 }
 
 /// Lists the images that a request may mean.
@@ -67,9 +71,9 @@ pub fn candidates(
     }
 
     // Its program may also need other images, such as a vulnerability database.
-    if access.is_open
+    if let Some(anonymous) = access.anonymous()
         && let Ok(candidates) =
-            candidates_under(access, request.clone(), &registry.rules_for(|| ANONYMOUS.to_owned(), now), now)
+            candidates_under(&anonymous, request.clone(), &registry.rules_for(|| ANONYMOUS.to_owned(), now), now)
     {
         return Ok(candidates);
     }
@@ -96,7 +100,7 @@ fn candidates_under(
     {
         let _ = list.add(candidate(official), rules);
     }
-    list.add_replacements_for_digest(rules);
+    list.add_replacements_for_digest(rules, access.may_use_accounts);
 
     let ListBuilder { mut candidates, has_allowed, denied, excluded, .. } = list;
     if !has_allowed {
@@ -104,6 +108,10 @@ fn candidates_under(
             return Err(NoCandidate::Denied(denial));
         }
         candidates.push(candidate((registry.narrowed(Vec::new()), request.repository.clone())));
+    }
+
+    if !access.may_use_accounts && candidates.iter().any(Candidate::uses_account) {
+        return Err(NoCandidate::NeedsToken);
     }
 
     let revision = access.revision;
@@ -284,10 +292,12 @@ impl<'a> ListBuilder<'a> {
 
     /// Adds the replacements for a request by digest. The number of their upstreams is limited, so that no
     /// configuration makes a request expensive.
-    fn add_replacements_for_digest(&mut self, rules: &ClientRules) {
+    ///
+    /// A client that may not use accounts has got no image from a replacement that needs one, so that is left out.
+    fn add_replacements_for_digest(&mut self, rules: &ClientRules, may_use_accounts: bool) {
         let mut upstreams = 0;
         for replacement in std::mem::take(&mut self.replacements).into_iter().filter_map(|(_, found)| found) {
-            if upstreams < limits::UPSTREAMS_PER_REGISTRY {
+            if upstreams < limits::UPSTREAMS_PER_REGISTRY && (may_use_accounts || !replacement.uses_account()) {
                 upstreams += replacement.permit.registry().upstreams.len();
                 let _ = self.add(replacement, &rules.without_replacements());
             }

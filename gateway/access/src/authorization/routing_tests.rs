@@ -1,3 +1,4 @@
+use roadstead_base::config::AnonymousPull;
 use roadstead_metadata::snapshot::{Snapshot, UpstreamCredentials};
 use roadstead_proto::configuration::registry::{GroupId, Registry, RegistryId, UpstreamId};
 use roadstead_proto::configuration::rule::{GroupRules, OwnedImages};
@@ -38,7 +39,7 @@ fn snapshot(rules: &[&str]) -> Snapshot {
 /// The full names that `name` may mean, with `|` between the candidates. `mirror NAME` is a request without a prefix.
 fn meanings(rules: &[&str], name: &str) -> String {
     let snapshot = snapshot(rules);
-    let access = registry_access(&snapshot, &Principal::Anonymous, RegistryId(1), true).unwrap();
+    let access = registry_access(&snapshot, &Principal::Anonymous, RegistryId(1), AnonymousPull::On).unwrap();
     let (_, request) = request_for(&snapshot, access.registry, name.trim_start_matches("mirror ").parse().unwrap());
     let request = ImageRequest { is_to_mirror: name.starts_with("mirror "), ..request };
     let names = |candidate: &Candidate| {
@@ -49,6 +50,7 @@ fn meanings(rules: &[&str], name: &str) -> String {
     match candidates(&access, request, Timestamp(0)) {
         Ok(found) => found.all().iter().map(names).collect::<Vec<_>>().join(" | "),
         Err(NoCandidate::UnknownHost(_)) => "unknown".to_owned(),
+        Err(NoCandidate::NeedsToken) => "needs a token".to_owned(),
         Err(NoCandidate::Denied(_)) => "denied".to_owned(),
     }
 }

@@ -2,11 +2,12 @@
 //! client or endpoint makes the change.
 //!
 //! What matters only to images in use is a hazard only if there are any. Setting up a registry with new upstreams
-//! therefore asks nothing, unless it publishes an account or gives up owned names.
+//! therefore asks nothing, unless it publishes an account, gives up owned names or puts them under a cooldown.
 
 mod access;
 pub(crate) mod admission;
 mod lineup;
+mod owned_names;
 mod replacements;
 mod rules;
 mod usage;
@@ -28,6 +29,7 @@ use roadstead_proto::metadata::query::{Consistency, EntryCountsQuery};
 use roadstead_proto::metadata::{MetaError, MetaStoreExt as _};
 
 use self::lineup::Lineup;
+use self::owned_names::OwnedNames;
 use self::replacements::Lookups;
 use self::usage::Usage;
 use crate::services::CommonServices;
@@ -56,6 +58,7 @@ impl Examiner {
         // Only admins may change or see who signs in.
         let mut found = if self.caller.role == Role::Admin { access::hazards(before, after) } else { Vec::new() };
         let (old_lineups, new_lineups) = (Lineup::all(before), Lineup::all(after));
+        let owned = OwnedNames::all(&old_lineups);
         let mut renamed = Vec::new();
         for (id, new) in &new_lineups {
             let Some(old) = old_lineups.get(id) else { continue };
@@ -66,6 +69,11 @@ impl Examiner {
                 found.extend(self.published_accounts(old, new, open_shared_upstreams));
                 found.extend(lineup::lost_ownership(old, new));
                 found.extend(self.changed_pulls(old, new).await);
+
+                let group = after.groups.iter().find(|group| group.id == new.registry.group);
+                if let Some(group) = group.filter(|group| self.caller.can_see(group.id)) {
+                    found.extend(owned_names::in_cooldown(&owned, new, group, self.common.clock.now()));
+                }
             }
         }
 

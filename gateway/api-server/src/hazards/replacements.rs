@@ -10,6 +10,7 @@ use futures::{StreamExt as _, stream};
 use roadstead_access::authentication::Principal;
 use roadstead_access::authorization::{self, Candidate, ImageRequest, NoCandidate};
 use roadstead_api::hazard::{Hazard, HazardKind};
+use roadstead_base::config::AnonymousPull;
 use roadstead_base::limits::concurrency::Requester;
 use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
 use roadstead_proto::configuration::Configuration;
@@ -177,7 +178,8 @@ fn new_target(rules: &[ClientRules; 2], name: &FullName, tag: &Tag) -> Option<St
 
 /// `None` if the registry does not serve the original name.
 fn route(snapshot: &Snapshot, pull: &ReplacedPull, now: Timestamp) -> Option<Route> {
-    let access = authorization::registry_access(snapshot, &Principal::Anonymous, pull.registry, true).ok()?;
+    let access =
+        authorization::registry_access(snapshot, &Principal::Anonymous, pull.registry, AnonymousPull::On).ok()?;
     let registry = access.registry;
     let request = serving(registry, &pull.name)?;
     let request = ImageRequest { reference: Some(Reference::Tag(pull.tag.clone())), ..request };
@@ -192,7 +194,7 @@ fn route(snapshot: &Snapshot, pull: &ReplacedPull, now: Timestamp) -> Option<Rou
     match authorization::candidates(&access.with_account(Some(&pull.account)), request, now) {
         Ok(candidates) => candidates.all().iter().find(|found| found.replaced.is_some()).cloned().map(Route::Asks),
         Err(NoCandidate::Denied(denial)) => Some(Route::Refused(format!("The replacement is refused: {denial}"))),
-        Err(NoCandidate::UnknownHost(_)) => None,
+        Err(NoCandidate::UnknownHost(_) | NoCandidate::NeedsToken) => None,
     }
 }
 

@@ -20,6 +20,7 @@ use roadstead_access::authentication::AuthenticatedPrincipal;
 use roadstead_access::authentication::error::AuthError;
 use roadstead_api::endpoints::{Endpoint, Operation, Parameter};
 use roadstead_api::hazard::{ACCEPT_HAZARDS, AcceptedHazards, PreviewStep};
+use roadstead_base::config::AnonymousPull;
 use roadstead_base::http_server::{Authentication, Authorized, IncomingRequest, request_body};
 use roadstead_base::limits::buffer_memory::{Buffer, BufferOwner};
 use roadstead_proto::configuration::token::Role;
@@ -46,8 +47,8 @@ pub(super) struct AnonymousCall {
     pub(super) common: Arc<CommonServices>,
     pub(super) services: Arc<DiagnosisServices>,
     pub(super) client: IpAddr,
-    /// Whether the gateway-wide setting for anonymous pulls lets this client pull without a token.
-    pub(super) is_anonymous_pull_on: bool,
+    /// The gateway-wide setting for anonymous pulls, as it applies to this client.
+    pub(super) anonymous_pull: AnonymousPull,
 }
 
 /// An endpoint and its handler.
@@ -199,7 +200,7 @@ async fn answer(
             common: Arc::clone(&services.common),
             services: Arc::clone(&services.diagnosis),
             client: origin.client,
-            is_anonymous_pull_on: services.common.anonymous_pull.applies(&head),
+            anonymous_pull: services.common.anonymous_pull.for_request(&head),
         };
         return handler(call, services, JsonArguments::new(parameters))?.await;
     }

@@ -6,6 +6,7 @@ use futures::future::join_all;
 use roadstead_access::authentication::Principal;
 use roadstead_access::authorization::{self, ImageRequest, NoCandidate};
 use roadstead_api::DeniedImage;
+use roadstead_base::config::AnonymousPull;
 use roadstead_metadata::snapshot::RegistryView;
 use roadstead_proto::configuration::rule::{Effect, ImagePattern, Rule};
 use roadstead_proto::image::name::{Reference, Tag, split_tag};
@@ -82,13 +83,14 @@ impl RuleCheck<'_> {
     /// and also if an upstream fails or is slow, because an outage must not block a change.
     async fn why_missing(&self, registry: &RegistryView, name: &str, reference: Option<Reference>) -> Option<String> {
         let caller = Principal::Authenticated(self.call.caller.clone());
-        let access = authorization::registry_access(self.snapshot, &caller, registry.registry.id, false).ok()?;
+        let access =
+            authorization::registry_access(self.snapshot, &caller, registry.registry.id, AnonymousPull::Off).ok()?;
         let (_, request) = authorization::request_for(self.snapshot, registry, name.parse().ok()?);
         let request = ImageRequest { reference, ..request };
         let candidates = match authorization::candidates(&access, request, self.call.now()) {
             Ok(candidates) => candidates,
             Err(NoCandidate::Denied(denial)) => return Some(format!("is denied: {denial}")),
-            Err(NoCandidate::UnknownHost(_)) => return None,
+            Err(NoCandidate::UnknownHost(_) | NoCandidate::NeedsToken) => return None,
         };
 
         let candidate = &candidates.all()[0];

@@ -257,7 +257,7 @@ impl TagDownload {
                 if !stored.has_attestation(attestation).await {
                     self.spare_rate_limit()?;
                     warm_up.fetch_attestation(permit, attestation).await?;
-                    warm_up.fetch_referrers(permit, permit, attestation).await?;
+                    warm_up.fetch_referrers(permit, attestation).await?;
                 }
             }
         }

@@ -29,7 +29,7 @@ pub(crate) enum NamedBy {
 /// If an upstream does not have the content, the next one is asked. If an upstream fails, the next one is asked only if
 /// it is sure to have the same content: because a digest names the content, or because the operator says so
 /// (`on_error = "next"`). If an upstream refuses the request, the search ends, because a later upstream might serve the
-/// forbidden content.
+/// forbidden content. The failure of a private upstream never passes a request on to a public registry.
 pub(crate) async fn ask_in_order<'a, T, F>(
     named_by: NamedBy,
     upstreams: &'a [Arc<UpstreamView>],
@@ -39,12 +39,18 @@ where
     F: Future<Output = Result<UpstreamAnswer<T>, FetchError>>,
 {
     let mut skipped = None;
+    let mut failed: Vec<&UpstreamView> = Vec::new();
     for (position, view) in upstreams.iter().enumerate() {
+        if failed.iter().any(|failed| failed.is_private_towards(view)) {
+            continue;
+        }
+
         match ask(position, view).await {
             Ok(UpstreamAnswer::Here(found)) => return Ok(found),
             Ok(UpstreamAnswer::NotHere(miss)) => trace::step(|| miss.step(&view.upstream.settings.name)),
             Err(error) if error.is_fault() && (named_by == NamedBy::Digest || may_be_skipped(view)) => {
                 skipped.get_or_insert(error);
+                failed.push(view);
             }
             // This upstream no longer has the content. If an earlier upstream failed, that failure is reported instead,
             // because the earlier upstream may still have it.

@@ -39,11 +39,11 @@ pub struct Lister {
     stored: TtlCache<ListKey, Tags>,
     /// The newest tags of repositories whose rules may refuse tags.
     newest: TtlCache<(GroupId, UpstreamId, RepositoryName), Arc<NewestTags>>,
-    /// Limits the referrer lists that are merged at once.
-    unions: ConcurrencyLimits<Requester>,
+    /// Limits the referrer lists that are filtered at once.
+    filters: ConcurrencyLimits<Requester>,
 }
 
-const CONCURRENT_UNIONS: usize = 4;
+const CONCURRENT_FILTERS: usize = 4;
 /// The number of repositories whose newest tags are kept in memory. Each takes up to 500 kB.
 const NEWEST_IN_MEMORY: u64 = 100;
 
@@ -65,7 +65,7 @@ impl Lister {
             stored: TtlCache::new(NEWEST_IN_MEMORY, Arc::clone(&clock)),
             tags: ListCache::new(Arc::clone(&clock)),
             clock,
-            unions: ConcurrencyLimits::new(CONCURRENT_UNIONS, CONCURRENT_UNIONS),
+            filters: ConcurrencyLimits::new(CONCURRENT_FILTERS, CONCURRENT_FILTERS),
         }
     }
 

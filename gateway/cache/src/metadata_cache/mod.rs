@@ -336,11 +336,34 @@ impl MetadataCache {
         })
     }
 
-    /// Returns all upstreams of the registry, with those most likely to have `digest` first. An upstream is likely to
-    /// have it if one of its manifests refers to the digest, or if it has served the digest before. No upstream is left
-    /// out, because a manifest can refer to content that only another upstream has.
+    /// The upstreams that have served `digest` in the repository, or else those with a manifest that refers to it.
+    pub fn sources(&self, permit: &Permit, digest: &Digest, lookup: &DigestLookup) -> Vec<Arc<UpstreamView>> {
+        let (upstreams, repository) = (permit.registry().upstreams.iter(), permit.repository());
+
+        // Content that was fetched a moment ago may be only in memory.
+        let has_served = |view: &&Arc<UpstreamView>| {
+            lookup.access(view).is_some() || self.cached(view, repository, digest).is_some()
+        };
+        let served: Vec<_> = upstreams.clone().filter(has_served).cloned().collect();
+        if !served.is_empty() {
+            return served;
+        }
+        upstreams.filter(|view| self.descriptor(view, repository, digest).is_some()).cloned().collect()
+    }
+
+    /// Returns the upstreams to ask for `digest`, with those most likely to have it first. An upstream is likely to have
+    /// it if one of its manifests refers to the digest, or if it has served the digest before. The others follow, because
+    /// a manifest can refer to content that only another upstream has. But public registries are not asked for the
+    /// content of a private image.
     pub fn likely_first(&self, permit: &Permit, digest: &Digest, lookup: &DigestLookup) -> Vec<Arc<UpstreamView>> {
+        let sources = self.sources(permit, digest, lookup);
         let mut views = permit.registry().upstreams.clone();
+        views.retain(|view| {
+            let is_likely =
+                lookup.access(view).is_some() || self.descriptor(view, permit.repository(), digest).is_some();
+            let is_source = sources.iter().any(|source| source.upstream.id == view.upstream.id);
+            is_likely || is_source || !sources.iter().any(|source| source.is_private_towards(view))
+        });
         views.sort_by_cached_key(|view| {
             (self.descriptor(view, permit.repository(), digest).is_none(), lookup.access(view).is_none())
         });

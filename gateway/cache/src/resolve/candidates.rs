@@ -24,6 +24,7 @@ use super::result::ServeError;
 use super::stale_if_error::is_outage;
 use super::stale_wait::StaleWait;
 use crate::fetch::error::FetchError;
+use crate::metadata_cache::DigestLookup;
 
 /// Whether upstreams that lacked a tag are asked for it again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -172,7 +173,7 @@ impl CandidateLoop {
     /// The candidates in the order in which they are tried. Signatures and referrers come only from the candidate that
     /// has their manifest, because the others would answer that there are none.
     async fn attempt_order<'a>(&self, candidates: &'a Candidates) -> Vec<&'a Candidate> {
-        let mut order: Vec<_> = candidates.all().iter().collect();
+        let order: Vec<_> = candidates.all().iter().collect();
         let Some(digest) = candidates.request.digest() else { return order };
         if order.len() <= 1 {
             return order;
@@ -191,8 +192,16 @@ impl CandidateLoop {
             }
         }
 
-        order.sort_by_cached_key(|candidate| !is_known(candidate));
-        order
+        let (mut known, others): (Vec<_>, Vec<_>) = order.into_iter().partition(|candidate| is_known(candidate));
+        let mut sources = Vec::new();
+        for candidate in &known {
+            sources.extend(self.copies.metadata.sources(&candidate.permit, &digest, &DigestLookup::default()));
+        }
+
+        // Public registries are not asked for the content of a private image.
+        let would_leak = |view: &Arc<UpstreamView>| sources.iter().any(|source| source.is_private_towards(view));
+        known.extend(others.into_iter().filter(|other| !other.permit.registry().upstreams.iter().any(would_leak)));
+        known
     }
 
     /// Asks the metadata which candidate has a digest. Another gateway may have served the client's request for the tag.

@@ -12,6 +12,7 @@ mod higher_upstreams;
 mod rejections;
 mod result;
 mod revalidation;
+mod signatures;
 mod stale_if_error;
 mod stale_wait;
 mod tag;
@@ -112,23 +113,9 @@ impl Resolver {
     /// Resolves a reference, with requests to the upstreams if necessary.
     pub async fn manifest(&self, permit: &Permit, reference: &Reference) -> ResolveResult {
         match reference {
-            Reference::Tag(tag) => {
-                if !tag.is_referrers()
-                    && let Some(subject) = tag.subject()
-                {
-                    self.cache_subject(permit, &subject).await;
-                }
-                self.tags.resolve(permit, tag).await
-            }
+            Reference::Tag(tag) => self.tags.resolve(&self.permit_for(permit, tag).await, tag).await,
             Reference::Digest(digest) => self.digests.resolve(permit, digest, Purpose::Pull).await,
         }
-    }
-
-    /// Called when a client asks for the signatures of a manifest. Caches that manifest, if it exists. A Kubernetes
-    /// admission controller asks for signatures before the image is pulled, and the answer "there is no signature" is
-    /// stored only if the manifest is cached. A slow lookup continues in the background.
-    pub async fn cache_subject(&self, permit: &Permit, subject: &Digest) {
-        self.digests.probe(permit, subject, self.tags.stale_wait.timeout).await;
     }
 
     /// Fetches a manifest by digest, unless the metadata says that it is stored. Used to replace a manifest that was

@@ -17,6 +17,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use roadstead_access::authentication::Principal;
 use roadstead_access::authorization::{self, Candidate, Candidates, ImageRequest, NoCandidate, Permit};
 use roadstead_api::Platform;
+use roadstead_base::config::AnonymousPull;
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::oci::manifest;
 use roadstead_base::telemetry::log_limit::LogLimit;
@@ -39,7 +40,6 @@ use self::rate_limit::within_rate_limit;
 use crate::admission::{Admission, Served};
 use crate::fetch::blobs::Blobs;
 use crate::fetch::error::{FetchError, upstream_fault};
-use crate::fetch::fallthrough::may_be_skipped;
 use crate::fetch::manifests::Manifest;
 use crate::metadata_cache::MetadataCache;
 use crate::resolve::{Recheck, Resolved, Resolver, ServeError};
@@ -93,8 +93,8 @@ pub struct WarmUpProgress {
 #[derive(Debug, Clone, Copy)]
 pub struct WarmUpRequest<'a> {
     pub principal: &'a Principal,
-    /// Whether the gateway allows this request to pull anonymously, whatever the registry's own setting says.
-    pub anonymous_pull: bool,
+    /// What the gateway allows this request to pull anonymously, whatever the registry's own setting says.
+    pub anonymous_pull: AnonymousPull,
     pub registry: RegistryId,
     pub platforms: &'a [Platform],
 }
@@ -198,12 +198,11 @@ impl WarmUp {
             self.record_use(&permit, upstream, used);
         }
 
-        // The layers and other parts of the image are fetched only from the upstream that served its manifest. The
-        // image then stays complete if the cache of another upstream is cleared.
-        let whole = permit;
-        let permit = match whole.registry().upstream(upstream) {
-            Some(view) => whole.at(view),
-            None => whole.clone(),
+        // The layers, signatures and other parts of the image are fetched only from the upstream that served its
+        // manifest. The image then stays complete if the cache of another upstream is cleared.
+        let permit = match permit.registry().upstream(upstream) {
+            Some(view) => permit.at(view),
+            None => permit.clone(),
         };
         let ImageContent { manifests, blobs, mut attestations, missing } =
             self.content(&permit, &manifest, request.platforms).await?;
@@ -231,10 +230,10 @@ impl WarmUp {
 
         for attestation in attestations.into_iter().take(MANIFESTS_MAX) {
             self.fetch_attestation(&permit, attestation).await?;
-            self.fetch_referrers(&whole, &permit, attestation).await?;
+            self.fetch_referrers(&permit, attestation).await?;
         }
         if pulled != Some(manifest.digest) {
-            self.fetch_signatures_from_upstreams(&whole, upstream, &manifests).await?;
+            self.fetch_signatures(&permit, manifests.iter().flat_map(Tag::signatures).collect()).await?;
         }
 
         Ok(WarmImage { progress: progress(bytes), permit, first_blob: blobs.first().map(|blob| blob.digest) })
@@ -256,46 +255,11 @@ impl WarmUp {
         }
     }
 
-    /// Fetches the referrers of an attestation in both ways in which Docker asks for them: from the API of `source`,
-    /// the upstream that has the image, and by their tag, which is looked up in the `whole` registry.
-    pub(crate) async fn fetch_referrers(
-        &self,
-        whole: &Permit,
-        source: &Permit,
-        attestation: Digest,
-    ) -> Result<(), WarmUpError> {
+    /// Fetches the referrers of an attestation in both ways in which Docker asks for them: from the API, and by their tag.
+    pub(crate) async fn fetch_referrers(&self, permit: &Permit, attestation: Digest) -> Result<(), WarmUpError> {
         for tag in Tag::signatures(&attestation).filter(Tag::lists_referrers) {
-            let permit = if tag.is_referrers() { source } else { whole };
             if !self.resolver.tags.is_known_missing(permit, &tag).await {
                 self.fetch_signatures(permit, vec![tag]).await?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Fetches the signatures of an image's manifests from the registry's upstreams. Only a failure of `source`, the
-    /// upstream that served the image, is an error.
-    async fn fetch_signatures_from_upstreams(
-        &self,
-        permit: &Permit,
-        source: UpstreamId,
-        manifests: &[Digest],
-    ) -> Result<(), WarmUpError> {
-        for view in &permit.registry().upstreams {
-            let is_source = view.upstream.id == source;
-            let tags = manifests.iter().flat_map(Tag::signatures).collect();
-            match self.fetch_signatures(&permit.at(view), tags).await {
-                Err(error) if is_source => return Err(error),
-                Err(_) if !NO_SIGNATURES.allows() => {}
-                Err(error) => {
-                    warn!(upstream = %view.label, repository = %permit.repository(), error = error.detail(), "failed \
-                         to fetch the signatures of an image from an upstream")
-                }
-                // The image came from an upstream that is accessed with credentials, so the image may be private. Do
-                // not ask the later upstreams for its signatures. A normal pull of this image never reaches them, and
-                // the request would reveal the image's name.
-                Ok(()) if is_source && view.upstream.settings.has_account() && !may_be_skipped(view) => break,
-                Ok(()) => {}
             }
         }
         Ok(())
@@ -337,6 +301,7 @@ impl WarmUp {
         }
 
         authorization::candidates(&access, image, self.clock.now()).map_err(|error| match error {
+            NoCandidate::NeedsToken => WarmUpError::NoRegistry,
             NoCandidate::Denied(denial) => WarmUpError::Denied(denial),
             NoCandidate::UnknownHost(host) => {
                 WarmUpError::NoUpstream(host, snapshot.registry_argument(request.registry))
@@ -373,7 +338,9 @@ impl WarmUp {
     async fn fetch_manifest(&self, permit: &Permit, reference: &Reference) -> Result<Resolved, FetchError> {
         let request = || async move {
             match reference {
-                Reference::Tag(tag) => self.resolver.tags.check(permit, tag).await,
+                Reference::Tag(tag) => {
+                    self.resolver.tags.check(&self.resolver.permit_for(permit, tag).await, tag).await
+                }
                 Reference::Digest(_) => self.resolver.manifest(permit, reference).await,
             }
         };
@@ -574,7 +541,7 @@ impl WarmUp {
             let (_, request) = authorization::request_for(&snapshot, whole, name);
 
             // The gateway pulls on its own behalf, so anonymous access is granted regardless of the registry's setting.
-            let anonymous_pull = true;
+            let anonymous_pull = AnonymousPull::On;
             let access =
                 authorization::registry_access(&snapshot, &Principal::Anonymous, *registry, anonymous_pull).ok()?;
 

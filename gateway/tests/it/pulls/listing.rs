@@ -351,25 +351,19 @@ async fn referrers_under_the_fallback_tag_are_at_most_a_minute_old() {
 }
 
 #[tokio::test]
-async fn incomplete_referrers_are_not_cacheable() {
+async fn referrers_depend_only_on_the_upstream_that_supplied_the_image() {
     let gateway = GatewayFixture::with(vec![Config::default(), Config::default()], |_| {}).await;
-    let (image, signature, _) = signed(40);
+    let (image, signature, materials) = signed(40);
+    gateway.upstreams[0].push("a", "sbom", &materials);
     gateway.upstreams[1].push("a", "1", &image);
     gateway.upstreams[1].push("a", "sig", &signature);
     gateway.get(&manifest("a", "1")).await;
     gateway.settle(image.digest()).await;
     let path = format!("a/referrers/{}", image.digest());
 
-    gateway.upstreams[0].set_faults([Fault::status(500, "UNKNOWN").on(Kind::Referrers)]);
-    let part = gateway.get(&path).await;
-    assert_eq!((part.status, digests_of(&part)), (StatusCode::OK, vec![signature.digest().to_owned()]));
-    assert_eq!(part.header("cache-control"), "no-store");
+    assert_eq!(digests_of(&gateway.get(&path).await), [signature.digest()]);
+    assert_eq!(gateway.upstreams[0].counters().of(Kind::Referrers), 0);
     gateway.all_recorded().await;
-
-    gateway.upstreams[0].set_faults([]);
-    gateway.clock.advance(FAULT_TTL);
-    let whole = gateway.get(&path).await;
-    assert_eq!((whole.header("cache-control"), digests_of(&whole).len()), ("", 1));
 
     gateway.clock.advance(MINUTE);
     gateway.upstreams[1].set_faults([Fault::status(500, "UNKNOWN").on(Kind::Referrers)]);

@@ -8,6 +8,7 @@ pub(crate) mod docker_hub;
 mod listing;
 mod names;
 mod private_images;
+mod private_names;
 mod protocol;
 mod ranges;
 mod redirects;

@@ -182,7 +182,7 @@ async fn defect_07_a_fault_at_priority_one_serves_no_other_image_from_priority_t
 }
 
 #[tokio::test]
-async fn defect_08_referrers_are_asked_of_every_upstream_the_subjects_own_first() {
+async fn defect_08_referrers_come_from_the_upstream_of_their_subject() {
     let gateway = two().await;
     let image = Image::builder(30).layers(&[100]).build();
     let signature = Image::artifact(31, "application/x-signature", image.manifest(), 50);
@@ -200,10 +200,8 @@ async fn defect_08_referrers_are_asked_of_every_upstream_the_subjects_own_first(
     let index: Value = serde_json::from_slice(&answer.body).unwrap();
     let listed: Vec<&str> =
         index["manifests"].as_array().unwrap().iter().map(|entry| entry["digest"].as_str().unwrap()).collect();
-    assert_eq!(listed, [signature.digest(), materials.digest()]);
-    for artifact in [&signature, &materials] {
-        assert_eq!(&gateway.get(&manifest("a", artifact.digest())).await.body, artifact.manifest().bytes());
-    }
+    assert_eq!(listed, [signature.digest()]);
+    assert_eq!(&gateway.get(&manifest("a", signature.digest())).await.body, signature.manifest().bytes());
 }
 
 #[tokio::test]

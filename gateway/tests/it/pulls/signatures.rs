@@ -90,17 +90,6 @@ async fn a_warm_up_stores_signatures_and_that_there_are_none() {
 }
 
 #[tokio::test]
-async fn a_warm_up_stores_signatures_that_another_upstream_has() {
-    let mut api = ApiFixture::over(GatewayFixture::with(vec![Config::default(); 2], |_| {}).await).await;
-    let image = image(12);
-    api.gateway.upstreams[0].push("a", "x", &image);
-    push_signed(&api.gateway, "x", &image, 60);
-    api.maintainer().post("/api/v1/registries/1/warm_up", json!({ "images": ["a:x"] })).await;
-    restart_in_a_long_outage(&mut api.gateway).await;
-    assert_eq!(verify(&api.gateway, &image).await, 2);
-}
-
-#[tokio::test]
 async fn a_firewall_in_front_of_the_referrers_withdraws_no_signature() {
     let gateway = GatewayFixture::start().await;
     let image = image(13);

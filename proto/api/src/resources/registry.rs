@@ -45,7 +45,8 @@ pub struct FullRegistry {
     pub common: Registry,
     /// Whether pulls are allowed without a token.
     pub anonymous_pull: bool,
-    /// Whether pulls need a token. This follows from `anonymous_pull` and from the gateway's own setting.
+    /// Whether pulls need a token. This follows from `anonymous_pull` and from the gateway's own setting. If the gateway
+    /// allows only local pulls without a token, it is true as soon as one of the upstreams has an account.
     pub needs_token: bool,
     /// Whether clients on other machines can also pull without a token.
     pub is_public: bool,
@@ -209,10 +210,8 @@ impl RegistryUpstream {
 /// `registry` is the value for `--registry`.
 pub fn unknown_host(host: &Namespace, registry: &str) -> String {
     let word = shell_word(host);
-    // An upstream that is not public joins the search for names without a host, unless it is `--host-only`.
-    let option = if host.is_public() { "" } else { " --host-only true" };
     format!(
         "the registry has no upstream for {host}: add it with `roadstead upstream create {word} --registry \
-         {registry}{option}`, or mark a mirror of it with `--stands-for {word}`"
+         {registry}`, or mark a mirror of it with `--stands-for {word}`"
     )
 }

@@ -42,8 +42,7 @@ impl UpstreamDefaults {
             auth: auth(&given, username, by),
             ttl: limits::TAG_TTL_DEFAULT,
             on_not_found: OnNotFound::Gone,
-            // Strangers can register names at a public registry, so it is kept out of the search in order.
-            host_only: !given.is_docker_hub() && given.namespaces().any(|host| is_public_or_cloud(&host)),
+            host_only: host_only(&given),
             hardened: KNOWN_REGISTRIES.iter().any(|known| known.hardened && known.is_at(&given.url)),
         })
     }
@@ -63,6 +62,15 @@ impl UpstreamSpec {
         self.on_not_found.get_or_insert(defaults.on_not_found.into());
         self
     }
+}
+
+/// A name without a host is sent to one upstream after the other. Docker Hub would learn the names of a private registry
+/// that way, and strangers can register any name at a public one. So only Docker Hub takes part by default.
+///
+/// Owned names override the setting. It stays on for a public registry, in case they are removed.
+fn host_only(given: &UpstreamSettings) -> bool {
+    let is_public = given.namespaces().any(|host| is_public_or_cloud(&host));
+    !given.is_docker_hub() && (given.owns.patterns().is_empty() || is_public)
 }
 
 fn auth(given: &UpstreamSettings, username: Option<&str>, by: Role) -> AuthMethod {
@@ -138,6 +146,21 @@ mod tests {
         ] {
             let settings = completed(&fields, Role::Maintainer);
             assert_eq!((settings.ttl.as_secs(), settings.on_not_found), (seconds, on_not_found), "{fields}");
+        }
+    }
+
+    #[test]
+    fn names_without_a_host_go_only_to_docker_hub_and_to_their_owner() {
+        for (fields, needs_host) in [
+            (json!({}), true),
+            (json!({ "username": "robot" }), true),
+            (json!({ "stands_for": "quay.io" }), true),
+            (json!({ "stands_for": "docker.io" }), false),
+            (json!({ "owns": ["acme/**"] }), false),
+            (json!({ "url": "https://ghcr.io", "owns": ["acme/**"] }), false),
+            (json!({ "host_only": false }), false),
+        ] {
+            assert_eq!(completed(&fields, Role::Maintainer).needs_host(), needs_host, "{fields}");
         }
     }
 

@@ -102,7 +102,7 @@ pub struct UpstreamSpec {
     #[schemars(length(max = limits::NAME_MAX))]
     pub stands_for: Option<String>,
     /// Whether the upstream is used only for pulls that include its host, such as `PREFIX/ghcr.io/org/app`.
-    /// Default for a new upstream: true at a cloud's registry or a well-known public one other than Docker Hub.
+    /// Default for a new upstream: true, unless it is Docker Hub, stands for it, or owns names.
     pub host_only: Option<bool>,
     /// A token endpoint host on another domain that may receive the credentials. An empty string removes it. Unless an
     /// admin makes the change, a new host clears the stored credentials, as a new URL does.

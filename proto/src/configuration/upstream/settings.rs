@@ -188,6 +188,11 @@ impl UpstreamSettings {
         self.namespaces().any(|own| own.is_docker_hub())
     }
 
+    /// Whether the upstream is a well-known public registry, where anyone can register a name, or a mirror of one.
+    pub fn is_public_registry(&self) -> bool {
+        self.namespaces().any(|own| own.is_docker_hub() || own.is_public())
+    }
+
     /// The start of the full names of this upstream's images: `stands_for`, else the public registry at its address, else
     /// its name if that is a host, else its address with port and path, as in `harbor.example:8443/proxy`.
     pub fn host(&self) -> String {

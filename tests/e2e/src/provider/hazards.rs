@@ -14,6 +14,7 @@ resource "roadstead_upstream" "used" {
   group_id = 1
   name = "used"
   url = "URL"
+  host_only = false
 }
 resource "roadstead_upstream" "private" {
   group_id = 1
@@ -29,6 +30,7 @@ resource "roadstead_upstream" "other" {
   name = "other"
   url = "http://127.0.0.1:2"
   stands_for = "other.example"
+  host_only = false
   filters = [{ effect = "deny", image = "library/**" }]
 }
 resource "roadstead_registry" "ci" {

@@ -121,6 +121,11 @@ resource "roadstead_upstream" "chosen" {
   ttl_seconds = 86400
   host_only = false
 }
+resource "roadstead_upstream" "private" {
+  group_id = 1
+  name = "private"
+  url = "https://registry.example"
+}
 "#,
     );
 
@@ -132,8 +137,10 @@ resource "roadstead_upstream" "chosen" {
     project.apply();
     assert_eq!(settings("own"), json!(["aws", 1, true]));
     assert_eq!(settings("chosen"), json!(["password", 86_400, false]));
+    assert_eq!(settings("private")[2], true);
 
     project.edit(r#"owns = ["team/**"]"#, "");
+    project.edit("host_only = false", "");
     project.edit("ttl_seconds = 86400", "");
     assert_contains(&project.apply(), "0 added, 1 changed, 0 destroyed");
     assert_eq!(settings("own"), json!(["aws", 1, true]));

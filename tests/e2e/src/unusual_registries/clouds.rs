@@ -60,10 +60,10 @@ async fn pulls_from_emulated_clouds_go_on_over_ten_expiries() {
         sandbox.start("clouds", &format!("python3 {} {} http://127.0.0.1:9001", script.display(), upstream.url()));
     sandbox.until(&format!("curl -sS http://127.0.0.1:9001 {STATE} --fail-early"));
 
-    let roadstead = sandbox.serve("--upstream-ca cloud.pem --auth-file-dir secrets");
+    let roadstead = sandbox.serve("--upstream-ca cloud.pem --auth-file-dir secrets --anonymous-pull true");
     sandbox.set("ROADSTEAD_TOKEN", sandbox.read(ADMIN_TOKEN_FILE).trim());
     for (host, options) in REGISTRIES {
-        sandbox.run(&format!("roadstead upstream create {host} --registry all --host-only true {options}"));
+        sandbox.run(&format!("roadstead upstream create {host} --registry all --accept account_published {options}"));
         sandbox.until(&format!("roadstead upstream test {host}"));
     }
 

@@ -93,7 +93,8 @@ fn a_connection_takes_an_authority_and_a_client_certificate_of_version_1() {
     let registry = Registry::start(&sandbox, &[unusual()], Oddities { tls, ..Oddities::default() });
     let host = &registry.host;
     let settings = format!(
-        "[[upstream_connection]]\nhost = '{host}'\nca = '{ca}'\nclient_certificate = '{client}'\nclient_key = '{key}'"
+        "anonymous_pull = true\n\
+         [[upstream_connection]]\nhost = '{host}'\nca = '{ca}'\nclient_certificate = '{client}'\nclient_key = '{key}'"
     );
     assert!(pulls(&sandbox, "", &settings, host));
 }

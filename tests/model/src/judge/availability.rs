@@ -27,6 +27,7 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
         name: "fault",
         quote: "Without one, 429, 502, 503 or 504 … \
                 cannot differ, so after a fault Roadstead takes it from the next upstream that has it … \
+                a public registry is not asked after a private one has failed … \
                 404 with `Retry-After` if it was the last upstream … New credentials are used immediately. … \
                 If a sign-in with the existing credentials succeeds … \
                 the pause ends on all gateways within two seconds … \
@@ -107,7 +108,8 @@ fn not_found(case: &Case<'_>) -> Option<bool> {
     only_if(matches!(case.answer.status, 403 | 404) && case.answer.retry_after.is_none() && !is_refusal(case))?;
     // If a rule has excluded an upstream, the client is told so.
     let has_rule = case.settings.upstreams.iter().any(|upstream| upstream.denies == Some(case.question.repository));
-    let lacking: Vec<_> = case.candidates.iter().take_while(|upstream| case.lacks(upstream)).collect();
+    let lacking: Vec<_> =
+        case.candidates.iter().take_while(|upstream| case.lacks(upstream) || case.is_spared(upstream)).collect();
     let is_missing =
         lacking.len() == case.candidates.len() || lacking.iter().any(|upstream| case.may_hold_name(upstream));
     Some(is_missing && (case.answer.status == 404 || has_rule))
@@ -131,7 +133,9 @@ fn fault(case: &Case<'_>) -> Option<bool> {
     };
     // A request may join a lookup that has passed an upstream before.
     let is_passed = |upstream: &Upstream| {
-        case.failed_within(LOOKUP, upstream) || case.is_within(MINUTE, case.last_said(upstream, is_not_here))
+        case.failed_within(LOOKUP, upstream)
+            || case.is_within(MINUTE, case.last_said(upstream, is_not_here))
+            || case.is_spared(upstream)
     };
     let passed: Vec<_> = case.candidates.iter().take_while(|upstream| is_passed(upstream)).collect();
     let is_unavoidable = passed.len() == case.candidates.len()

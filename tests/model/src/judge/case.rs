@@ -2,6 +2,7 @@
 
 use crate::environment::SILENCE;
 use crate::history::{Answer, Fault, History, Meaning, Question, Statement, Step, Target};
+use crate::names::HOSTS;
 use crate::plan::Change;
 use crate::settings::{Seconds, Settings, Upstream};
 
@@ -118,6 +119,15 @@ impl<'a> Case<'a> {
     /// Whether a gateway may assume that an upstream does not have the name.
     pub fn lacks(&self, upstream: &Upstream) -> bool {
         self.is_within(NOT_HERE_CACHED, self.last_said(upstream, is_not_here))
+    }
+
+    /// Whether an upstream is Docker Hub, and may be left out because the digest could belong to a private image.
+    pub fn is_spared(&self, upstream: &Upstream) -> bool {
+        let is_hub = |upstream: &Upstream| HOSTS[upstream.number] == "docker.io";
+        let may_be_source = |other: &&Upstream| {
+            !is_hub(other) && !other.skips_faults && (self.fails(other) || self.statements(other).next().is_some())
+        };
+        self.is_for_digest() && is_hub(upstream) && self.candidates.iter().any(may_be_source)
     }
 
     /// The last statement before an answer for this name that has its content. No two registries have the same image or

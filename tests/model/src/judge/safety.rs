@@ -91,8 +91,7 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     },
     Promise {
         name: "referrers",
-        quote: "cached for at most a minute … `referrers` returns the combined results of all the registry's upstreams. … \
-                the list contains the other upstreams' results and has `Cache-Control: no-store` … \
+        quote: "cached for at most a minute … `referrers` returns the list of the upstream that supplied the image. … \
                 If an upstream's referrers API responds with 401, 403 … Roadstead keeps the list that it has stored.",
         check: referrers,
     },
@@ -248,17 +247,10 @@ fn tag_list(case: &Case<'_>) -> Option<bool> {
 
 fn referrers(case: &Case<'_>) -> Option<bool> {
     only_if(matches!(case.question.target, Target::Referrers(_)))?;
-    let mut rest = case.answer.content.clone()?;
-    let are_parts_right = case.candidates.iter().all(|upstream| {
-        let lists = |referrer: &usize, said: &Meaning| matches!(said, Meaning::Here(list) if list.contains(referrer));
-        let part: Vec<_> =
-            rest.extract_if(.., |referrer| case.last_said(upstream, |said| lists(referrer, said)) > NEVER).collect();
-        let is_left_out =
-            case.fails(upstream) || case.is_within(NOT_HERE_CACHED, case.last_said(upstream, |said| !is_here(said)));
-        let may_be_empty =
-            case.is_within(MINUTE, case.last_said(upstream, is_not_here)) || (case.answer.is_partial && is_left_out);
-        let is_part = |said: &Meaning| *said == Meaning::Here(part.clone()) || (part.is_empty() && is_not_here(said));
-        let sent = case.last_said(upstream, is_part);
+    let list = case.answer.content.as_ref()?;
+    let has_sent = |upstream: &Upstream| {
+        let is_list = |said: &Meaning| *said == Meaning::Here(list.clone()) || (list.is_empty() && is_not_here(said));
+        let sent = case.last_said(upstream, is_list);
         // A 401 or 403 withdraws no stored list. Some registries also answer so for a repository that was deleted.
         let sign_in = case.history.products[upstream.number].sign_in;
         let may_hide_missing = matches!(sign_in, SignIn::AnonymousToken | SignIn::TokenPerRepository)
@@ -266,7 +258,11 @@ fn referrers(case: &Case<'_>) -> Option<bool> {
         let forbids = |said: &Meaning| *said == Meaning::Forbidden || (may_hide_missing && is_not_here(said));
         let is_forbidden = case.is_within(FAULT_CACHED, case.last_said(upstream, forbids));
         let is_not_asked = case.fails(upstream) || is_forbidden;
-        (part.is_empty() && may_be_empty) || case.is_within(MINUTE, sent) || (is_not_asked && sent > NEVER)
-    });
-    Some(are_parts_right && rest.is_empty())
+        case.is_within(MINUTE, sent) || (is_not_asked && sent > NEVER)
+    };
+    Some(if case.candidates.is_empty() {
+        list.is_empty()
+    } else {
+        case.candidates.iter().any(|upstream| has_sent(upstream))
+    })
 }

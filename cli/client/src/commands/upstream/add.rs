@@ -13,7 +13,7 @@ use roadstead_proto::configuration::upstream::AuthMethod;
 use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::text::shell_word;
 
-use super::lookup_order;
+use super::{NEEDS_TOKEN, lookup_order};
 use crate::consent::Acceptance;
 use crate::error::{InputError, Result};
 use crate::find::{Named as _, find, identify};
@@ -28,8 +28,8 @@ pub(super) fn long_about() -> String {
     format!(
         "Create an upstream at the end of a registry's lookup order, or reuse an identical upstream\n\nIf \
          you provide a password, it is tested, and the upstream is kept only if the test succeeds.\n\nIf the name is \
-         a host, such as public.ecr.aws, you can omit the URL. Well-known public registries other than Docker Hub \
-         are used only for image names that include their host, unless --host-only is false. These names are \
+         a host, such as public.ecr.aws, you can omit the URL. An upstream serves only image names that \
+         include its host, unless it is Docker Hub, stands for it, has --owns, or --host-only is false. These names are \
          preconfigured:\n{}",
         KNOWN_REGISTRIES.iter().map(line).collect::<String>()
     )
@@ -116,7 +116,8 @@ pub(super) async fn run(
                 let tested = test_password(api, &created, no_test).await?;
                 let by_host = lookup_order::host_note(&created, &registry.pull_prefix).unwrap_or_default();
                 let result = format!("Created upstream `{}` for {}.", cell(created.name()), cell(&created.common.url));
-                return Ok((created, format!("{result}\n{joined}{}{tested}", by_host.trim_start())));
+                let sign_in = if created.account().is_some() && !registry.is_public { NEEDS_TOKEN } else { "" };
+                return Ok((created, format!("{result}\n{joined}{}{sign_in}{tested}", by_host.trim_start())));
             }
         }
     };

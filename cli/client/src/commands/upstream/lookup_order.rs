@@ -4,6 +4,7 @@ use roadstead_api::{
     FullRegistry, FullUpstream, Link, LinkFields, LinkPosition, SharedLinkFields, Upstream, UpstreamPosition, v1,
 };
 use roadstead_cli_common::api::{Api, Received};
+use roadstead_proto::image::name::split_host;
 use roadstead_proto::text::{abbreviated, shell_word};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -18,8 +19,21 @@ use crate::upstream_failure;
 /// Says which image names an upstream serves, if they have to include its host.
 pub(super) fn host_note(upstream: &FullUpstream, pull_prefix: &str) -> Option<String> {
     let naming = upstream.naming().filter(|naming| naming.needs_host())?;
-    let host = naming.namespaces().next()?;
-    Some(format!("\nIt serves the image names that begin with {pull_prefix}/{}/.\n", host.without_port()))
+    let owns = format!("roadstead upstream update {} --owns 'NAMESPACE/**'", shell_word(upstream.name()));
+
+    // An image name has no port. Without it, a host such as `registry:5000` would be read as an account at Docker Hub.
+    let address = naming.host() + "/";
+    let (host, path) = address.split_once('/')?;
+    let start = format!("{}/{path}", host.split(':').next()?);
+    if split_host(&start).is_none() {
+        return Some(format!("\nIts host cannot be part of an image name, so list the names that it serves: {owns}\n"));
+    }
+
+    let mut note = format!("\nIt serves the image names that begin with {pull_prefix}/{start}.\n");
+    if !naming.is_public_registry() {
+        note += &format!("To omit the host, list its names: {owns}\n");
+    }
+    Some(note)
 }
 
 /// Adds an upstream to a registry, as the last one.
@@ -47,9 +61,8 @@ pub(super) async fn add(
     if !upstream.owns.is_empty() {
         notes += &format!("It owns {}, so later upstreams are not asked for these names.\n", upstream.owns.join(", "));
     }
-    // Warns if the registry allows anonymous pulls. They can be enabled for this registry or for the whole server.
-    // `needs_token` covers both cases, whereas the registry's `anonymous_pull` field covers only the first.
-    if !before.needs_token {
+    // Anonymous pulls can be enabled for this registry or for the whole server. Local ones never use an account.
+    if before.is_public || (!before.needs_token && upstream.account().is_none()) {
         let with_account = if upstream.account().is_some() { ", using its credentials" } else { "" };
         notes += &format!("Clients without a token can now pull its images through this registry{with_account}.\n");
     }

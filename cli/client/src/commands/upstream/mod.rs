@@ -32,6 +32,10 @@ use crate::url_flag::{self, OwnAddress};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_cli_common::connection::ServerAccess;
 
+/// Printed when an upstream gets an account, unless its registries allow anonymous pulls.
+const NEEDS_TOKEN: &str =
+    "Pulls that use its account need a token, even on the server's own machine. Sign in with `roadstead login`.\n";
+
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
     /// List upstreams
@@ -293,8 +297,16 @@ async fn update(api: &Api, upstream: &str, mut fields: UpstreamSpec, no_test: bo
         None => String::new(),
     };
     let failures = failures(api, std::slice::from_ref(&changed)).await?;
-    let text = format!("Updated upstream `{}`.\n{failures}{note}", cell(&changed.common.name));
+    let has_new_account = stored.account().is_none() && changed.account().is_some();
+    let sign_in = if has_new_account && is_in_closed_registry(api, &changed).await? { NEEDS_TOKEN } else { "" };
+    let text = format!("Updated upstream `{}`.\n{failures}{sign_in}{note}", cell(&changed.common.name));
     Ok(CommandOutput::new(text, changed.into_json()))
+}
+
+/// Whether a registry that does not allow anonymous pulls uses the upstream.
+async fn is_in_closed_registry(api: &Api, upstream: &FullUpstream) -> Result<bool> {
+    let registries = crate::names::all::<FullRegistry>(api).await?;
+    Ok(registries.iter().any(|registry| !registry.is_public && registry.link_to(upstream.id()).is_some()))
 }
 
 async fn test_connection(

@@ -213,11 +213,10 @@ fn rejected_token(story: &story::Story) -> Option<String> {
 }
 
 async fn search_anonymous(call: &AnonymousCall, query: StoryQuery) -> (FoundStories, bool) {
-    let AnonymousCall { client, is_anonymous_pull_on, .. } = *call;
+    let AnonymousCall { client, anonymous_pull, .. } = *call;
     let snapshot = call.common.snapshots.current();
-    let is_open = |registry| {
-        authorization::registry_access(&snapshot, &Principal::Anonymous, registry, is_anonymous_pull_on).is_ok()
-    };
+    let is_open =
+        |registry| authorization::registry_access(&snapshot, &Principal::Anonymous, registry, anonymous_pull).is_ok();
     if !query.terms.is_specific() || !snapshot.registries.keys().copied().any(is_open) {
         return (FoundStories::default(), true);
     }
@@ -229,7 +228,7 @@ async fn search_anonymous(call: &AnonymousCall, query: StoryQuery) -> (FoundStor
 
     // An anonymous caller gets only the failed pulls from its own IP address, but clients behind a proxy can share that
     // address. The result is therefore also limited to registries that allow anonymous pulls.
-    stories.retain(|story| story.registry.map_or(is_anonymous_pull_on, is_open));
+    stories.retain(|story| story.registry.map_or(anonymous_pull.is_possible(), is_open));
     (FoundStories { stories, ..FoundStories::default() }, is_complete)
 }
 

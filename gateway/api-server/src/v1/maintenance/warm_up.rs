@@ -33,7 +33,7 @@ async fn download(call: MaintenanceCall, id: u64, fields: WarmUpFields) -> Resul
         let warm_up = &call.services.warm_up;
         let request = WarmUpRequest {
             principal: &Principal::Authenticated(call.caller.clone()),
-            anonymous_pull: call.common.anonymous_pull.is_possible(),
+            anonymous_pull: call.common.anonymous_pull,
             registry,
             platforms: &platforms,
         };

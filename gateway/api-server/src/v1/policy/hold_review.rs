@@ -223,7 +223,7 @@ async fn current_digest(
 
         let request = WarmUpRequest {
             principal: &principal,
-            anonymous_pull: call.common.anonymous_pull.is_possible(),
+            anonymous_pull: call.common.anonymous_pull,
             registry: source.registry.registry.id,
             platforms: &[],
         };

@@ -34,10 +34,13 @@ pub(crate) fn routes() -> Vec<Route> {
 
 /// All settings of a registry, as this gateway serves it.
 fn full_registry(call: &SettingsCall, configuration: &Configuration, registry: &Registry) -> FullRegistry {
+    let mut upstreams = configuration.links_of(registry.id).filter_map(|link| configuration.upstream(link.upstream));
+    let has_account = upstreams.any(|upstream| upstream.settings.has_account());
+
     FullRegistry {
         common: registry.into(),
         anonymous_pull: registry.anonymous_pull,
-        needs_token: !authorization::is_open(registry, call.common.anonymous_pull.is_possible()),
+        needs_token: !authorization::is_open(registry, call.common.anonymous_pull.allows_all(has_account)),
         is_public: authorization::is_open(registry, call.common.anonymous_pull == AnonymousPull::On),
         registry_upstreams: RegistryUpstream::list(configuration, registry.id),
         pull_prefix: registry.pull_prefix(),

@@ -155,7 +155,7 @@ async fn the_story_of_a_joined_download_names_no_upstream_of_another_group() {
     let gateway = &api.gateway;
     let image = Image::builder(1).layers(&[300_000]).build();
     gateway.upstream().push("a", "1", &image);
-    let own = json!({ "name": "ours", "url": gateway.upstream().url() });
+    let own = json!({ "name": "ours", "url": gateway.upstream().url(), "host_only": false });
     assert_eq!(api.other_maintainer().post("/api/v1/registries/2/upstreams", own).await.status, 201);
 
     gateway.upstream().set_faults([Fault::new(Effect::Hang { after: 200_000 }).on(Kind::BlobGet)]);

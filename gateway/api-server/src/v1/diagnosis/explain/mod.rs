@@ -12,6 +12,7 @@ use std::sync::Arc;
 use roadstead_access::authentication::Principal;
 use roadstead_access::authorization::{self, Candidate, Denial, NoCandidate, Permit};
 use roadstead_api::{self as api, Explanation, ExplanationQuery, v1};
+use roadstead_base::config::AnonymousPull;
 use roadstead_base::telemetry::steps;
 use roadstead_cache::admission;
 use roadstead_cache::resolve::PullForecast;
@@ -59,6 +60,7 @@ async fn explain(
 
     let group = configuration.groups.iter().find(|group| group.id == registry.group).ok_or(ApiError::NotFound)?;
     let account = team.map(|team| group.example_account(&team));
+    let needs_token = needs_token(&call, &snapshot, view, named.clone());
     let (repository, explained, digests) = explain_name(&call, &snapshot, view, named, account.as_deref()).await?;
 
     let may_see = call.caller.has_role(Role::Maintainer, registry.group);
@@ -67,7 +69,7 @@ async fn explain(
         if may_see { last_failure(&call, registry.id, &repository, &references, &explained).await } else { None };
     let mut body = Explanation {
         image,
-        needs_token: !authorization::is_open(&registry, call.common.anonymous_pull.is_possible()),
+        needs_token,
         who_may_pull: may_see.then(|| who_may_pull(&call, &configuration, registry.group)),
         last_failure,
         ..explained
@@ -84,6 +86,17 @@ async fn explain(
     Ok(body)
 }
 
+/// Whether even a program on the server's machine needs a token to pull `image`.
+fn needs_token(call: &DiagnosisCall, snapshot: &Snapshot, view: &RegistryView, image: ImageReference) -> bool {
+    let setting = call.common.anonymous_pull;
+    let Ok(access) = authorization::registry_access(snapshot, &Principal::Anonymous, view.registry.id, setting) else {
+        return true;
+    };
+
+    let (_, request) = authorization::request_for(snapshot, view, image);
+    matches!(authorization::candidates(&access, request, call.now()), Err(NoCandidate::NeedsToken))
+}
+
 /// Explains what a pull of `image` would get, without asking an upstream. Also returns the repository name under which
 /// failed pulls are recorded, and the known digests of the image's manifests and blobs.
 async fn explain_name(
@@ -95,8 +108,8 @@ async fn explain_name(
 ) -> Result<(RepositoryName, Explanation, Vec<Digest>), ApiError> {
     let requested = image.reference_or_latest();
     let asker = Principal::Authenticated(call.caller.clone());
-    let access =
-        authorization::registry_access(snapshot, &asker, view.registry.id, false).map_err(|_| ApiError::NotFound)?;
+    let access = authorization::registry_access(snapshot, &asker, view.registry.id, AnonymousPull::Off)
+        .map_err(|_| ApiError::NotFound)?;
     let (_, request) = authorization::request_for(snapshot, view, image);
     let candidates = match authorization::candidates(&access.with_account(account), request.clone(), call.now()) {
         Ok(candidates) => candidates,
@@ -104,6 +117,7 @@ async fn explain_name(
             let reason = api::unknown_host(&host, &snapshot.registry_argument(view.registry.id));
             return Err(ApiError::field("image", format!("cannot be pulled: {reason}")));
         }
+        Err(NoCandidate::NeedsToken) => return Err(ApiError::NotFound),
         Err(NoCandidate::Denied(denial)) => {
             let official =
                 request.repository.has_one_segment() && view.search(&request.repository).upstreams.is_empty();
