@@ -58,11 +58,23 @@ async fn a_fleet_pulls_anonymously_through_the_mirror_and_by_name_with_the_prefi
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn private_images_reach_only_their_group() {
+async fn private_images_reach_only_their_team_and_their_group() {
     let installation = Installation::start().await;
+    let sandbox = &installation.sandbox;
+    sandbox.run("roadstead token create runners --out runners.token");
     installation.follow("guides/private-registries");
+
+    sandbox.run(
+        "docker login -u ci --password-stdin images.example.com <runners.token
+         docker pull images.example.com/all/library/alpine:3.20",
+    );
+    for name in ["platform/app:1.0", "registry.example.com/platform/app:1.0"] {
+        let refused = sandbox.fails(&format!("docker pull images.example.com/all/{name}"));
+        assert!(refused.contains("deny registry.example.com/**"), "{refused}");
+    }
+
     installation.follow("guides/groups");
-    let refused = installation.sandbox.fails("docker pull images.example.com/dev/platform/app:1.0");
+    let refused = sandbox.fails("docker pull images.example.com/all/platform/app:1.0");
     assert!(refused.contains("the virtual registry does not exist"), "{refused}");
 }
 
