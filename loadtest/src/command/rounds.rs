@@ -11,7 +11,7 @@ use roadstead_loadtest::driver::scenario::{Event, Load, Scenario};
 use roadstead_loadtest::driver::units::Span;
 use roadstead_loadtest::driver::{Job, Sample, Work};
 use roadstead_loadtest::puller::Tally;
-use roadstead_synthetic::registry::{Change, Upstream};
+use roadstead_synthetic::registry::{Change, Kind, Upstream};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -255,6 +255,7 @@ impl Turn<'_> {
         self.read_monitors(&client, &mut readings, &mut cost).await;
         if let Some(counters) = self.upstream.map(|upstream| upstream.counters()) {
             (cost.upstream_bytes, cost.upstream_requests) = (Some(counters.bytes()), Some(counters.total()));
+            cost.upstream_manifest_gets = Some(counters.of(Kind::ManifestGet));
         }
         cost.seconds = began.elapsed().as_secs_f64();
         cost.pulls = display.total.latencies.count();

@@ -3,6 +3,7 @@
 use super::scenario::{ImageFamily, Scenario};
 use roadstead_synthetic::content::digest_of;
 use roadstead_synthetic::image::Image;
+use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::Upstream;
 
 /// All synthetic images of a load test scenario, in one version. Each rebuild in the scenario produces a new
@@ -14,6 +15,8 @@ pub struct ImageSet {
     pub tag: String,
     /// Each image, with the name of its `[[image]]` entry in the scenario file, and its repository.
     images: Vec<(String, String, Image)>,
+    /// The names of the `[[image]]` entries whose images have attestations.
+    attested: Vec<String>,
 }
 
 impl ImageSet {
@@ -38,7 +41,7 @@ impl ImageSet {
     fn rebuilt(&self, families: &[ImageFamily], seed: u64, only: Option<&String>) -> Self {
         let mut images: Vec<(String, String, Image)> = Vec::new();
         let mut changed: Vec<_> = only.into_iter().collect();
-        for ImageFamily { name, layers, count, base } in families {
+        for ImageFamily { name, layers, count, base, .. } in families {
             if only.is_some() && !changed.contains(&name) && base.as_ref().is_none_or(|base| !changed.contains(&base)) {
                 images.extend(self.images.iter().filter(|(family, ..)| family == name).cloned());
                 continue;
@@ -58,7 +61,8 @@ impl ImageSet {
         }
 
         let digests: String = images.iter().map(|(.., image)| image.digest()).collect();
-        Self { tag: digest_of(digests.as_bytes())["sha256:".len()..][..12].to_owned(), images }
+        let attested = families.iter().filter(|family| family.attested).map(|family| family.name.clone()).collect();
+        Self { tag: digest_of(digests.as_bytes())["sha256:".len()..][..12].to_owned(), images, attested }
     }
 
     /// The repository names of the images to pull, the most popular first. `families` selects `[[image]]` entries of
@@ -74,8 +78,12 @@ impl ImageSet {
     }
 
     pub fn push(&self, upstream: &Upstream) {
-        for (_, repository, image) in &self.images {
-            upstream.push(repository, &self.tag, image);
+        for (family, repository, image) in &self.images {
+            if self.attested.contains(family) {
+                upstream.push(repository, &self.tag, &Index::attested(image.clone()));
+            } else {
+                upstream.push(repository, &self.tag, image);
+            }
         }
     }
 }

@@ -34,6 +34,7 @@ pub const BUILT_IN: &[(&str, &str)] = built_in!(
     "bucket",
     "first-pull",
     "slow-link",
+    "revalidation",
     "upstream-faults"
 );
 
@@ -61,6 +62,9 @@ pub struct ImageFamily {
     /// The name of an earlier `[[image]]` entry in the scenario file. The layers of its first image become the base
     /// layers of these images.
     pub base: Option<String>,
+    /// Whether each image is published in an index with an attestation, like Docker's official images.
+    #[serde(default)]
+    pub attested: bool,
 }
 
 /// One load of a scenario: a group of simulated clients (runners) that all behave in the same way. The report has a

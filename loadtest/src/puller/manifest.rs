@@ -1,5 +1,6 @@
 //! Parses manifests and selects a platform.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
@@ -12,6 +13,8 @@ pub(super) struct Descriptor {
     pub(super) digest: String,
     pub(super) size: u64,
     platform: Option<Platform>,
+    #[serde(default)]
+    annotations: BTreeMap<String, String>,
 }
 
 /// The platform of an image, written as `OS/ARCHITECTURE`, such as `linux/amd64`.
@@ -86,6 +89,12 @@ pub(super) fn next(bytes: &[u8], platform: &Platform) -> Result<Next, ManifestEr
     chosen.cloned().map(Next::Manifest).ok_or_else(|| ManifestError::NoSuchPlatform(platform.clone()))
 }
 
+/// The entry of an index that holds the attestation of `image`.
+pub(super) fn attestation(index: &[u8], image: &Descriptor) -> Result<Option<Descriptor>, ManifestError> {
+    let mut entries = serde_json::from_slice::<Document>(index)?.manifests.into_iter().flatten();
+    Ok(entries.find(|entry| entry.annotations.get("vnd.docker.reference.digest") == Some(&image.digest)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -116,6 +125,14 @@ mod tests {
         assert_eq!(chosen.digest, index.images()[1].digest());
         let other = "plan9/mips".parse().unwrap();
         assert!(matches!(next(index.manifest().bytes(), &other), Err(ManifestError::NoSuchPlatform(_))));
+    }
+
+    #[test]
+    fn the_attestation_of_an_image_is_found_in_its_index() {
+        let index = Index::attested(Image::builder(1).platform("linux", "arm64").build());
+        let bytes = index.manifest().bytes();
+        let Next::Manifest(image) = next(bytes, &linux()).unwrap() else { panic!("no index") };
+        assert_eq!(attestation(bytes, &image).unwrap().unwrap().digest, index.images()[1].digest());
     }
 
     #[test]

@@ -3,8 +3,9 @@
 use std::collections::HashSet;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use reqwest::{Client, StatusCode};
 
-use super::manifest::{Descriptor, ManifestError, Next, next};
+use super::manifest::{Descriptor, ManifestError, Next, attestation, next};
 use super::name::ImageName;
 use super::session::{ClientKind, Session, accept};
 use super::transfer::Transfer;
@@ -24,7 +25,9 @@ impl Session {
     /// When a manifest or blob of the image is missing, incomplete or wrong.
     pub async fn pull(&mut self, names: &[ImageName]) -> Result<(), PullError> {
         match self.options.client {
-            ClientKind::Docker | ClientKind::Containerd | ClientKind::Ranges => self.pull_image(names).await,
+            ClientKind::Docker | ClientKind::Containerd | ClientKind::Docker29 | ClientKind::Ranges => {
+                self.pull_image(names).await
+            }
             ClientKind::Manifests => {
                 let manifest = self.manifest(names, names[0].reference(), None).await?;
                 if self.options.verify {
@@ -77,11 +80,35 @@ impl Session {
 
         for _ in 0..=MAX_NESTED_INDEXES {
             match next(&manifest, &self.options.access.platform)? {
-                Next::Manifest(entry) => manifest = self.manifest(names, &entry.digest, Some(entry.size)).await?,
+                Next::Manifest(entry) => {
+                    if self.options.client == ClientKind::Docker29
+                        && let Some(attestation) = attestation(&manifest, &entry)?
+                    {
+                        self.pull_attestation(names, &attestation).await?;
+                    }
+                    manifest = self.manifest(names, &entry.digest, Some(entry.size)).await?;
+                }
                 Next::Blobs { config, layers } => return Ok((config, layers)),
             }
         }
         Err(ManifestError::TooDeep(MAX_NESTED_INDEXES).into())
+    }
+
+    async fn pull_attestation(&self, names: &[ImageName], attestation: &Descriptor) -> Result<(), PullError> {
+        let manifest = self.manifest(names, &attestation.digest, Some(attestation.size)).await?;
+        if let Next::Blobs { config, layers } = next(&manifest, &self.options.access.platform)? {
+            for blob in [&config].into_iter().chain(&layers) {
+                self.blob(names, blob).await?;
+            }
+        }
+
+        let referrers = attestation.digest.replace(':', "-");
+        let request =
+            |client: &Client, name: &ImageName| client.get(name.manifest(&referrers)).header("accept", accept());
+        match self.send(Kind::Resolve, names, request).await {
+            Ok(_) | Err(PullError::Refused { status: StatusCode::NOT_FOUND, .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     async fn manifest(&self, names: &[ImageName], reference: &str, size: Option<u64>) -> Result<Vec<u8>, PullError> {

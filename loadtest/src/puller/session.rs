@@ -34,6 +34,8 @@ pub enum ClientKind {
     Docker,
     /// Pull complete images, reusing connections within each pull.
     Containerd,
+    /// Pull as containerd does, and also fetch the image's attestation and look up its referrers.
+    Docker29,
     /// Pull complete images, downloading each large layer as eight parallel ranges.
     Ranges,
     /// Request only manifests, by tag, over a single connection.
@@ -44,7 +46,7 @@ pub enum ClientKind {
 
 impl ClientKind {
     pub fn pulls_images(self) -> bool {
-        matches!(self, Self::Docker | Self::Containerd | Self::Ranges)
+        matches!(self, Self::Docker | Self::Containerd | Self::Docker29 | Self::Ranges)
     }
 }
 

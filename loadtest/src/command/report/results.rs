@@ -64,6 +64,8 @@ pub struct Cost {
     pub seconds: f64,
     pub upstream_bytes: Option<u64>,
     pub upstream_requests: Option<u64>,
+    /// The requests that Docker Hub counts towards its pull limit.
+    pub upstream_manifest_gets: Option<u64>,
     pub server_processor_seconds: Option<f64>,
     /// The peak resident memory of all monitored processes together.
     pub server_memory_bytes: Option<u64>,
@@ -176,6 +178,7 @@ impl Cost {
         self.seconds += other.seconds;
         self.upstream_bytes = sum(self.upstream_bytes, other.upstream_bytes);
         self.upstream_requests = sum(self.upstream_requests, other.upstream_requests);
+        self.upstream_manifest_gets = sum(self.upstream_manifest_gets, other.upstream_manifest_gets);
         self.server_processor_seconds = sum(self.server_processor_seconds, other.server_processor_seconds);
         self.server_memory_bytes = self.server_memory_bytes.max(other.server_memory_bytes);
         self.driver_processor_seconds += other.driver_processor_seconds;

@@ -23,9 +23,10 @@ const NUMBERS: [Column<Measurement>; 11] = [
     ("Hit rate", "n p2", |row| row.hit_percent.map(|percent| format!("{}\u{a0}%", number(percent)))),
 ];
 
-const UPSTREAM: [Column<Cost>; 2] = [
+const UPSTREAM: [Column<Cost>; 3] = [
     ("Data sent", "n", |cost| cost.upstream_bytes.map(|sum| bytes(sum as f64))),
     ("Requests", "n p3", |cost| cost.upstream_requests.map(|sum| number(sum as f64))),
+    ("Manifest GETs", "n p3", |cost| cost.upstream_manifest_gets.map(|sum| number(sum as f64))),
 ];
 
 const COSTS: [Column<Cost>; 5] = [
