@@ -38,6 +38,8 @@ pub(super) enum Revalidation {
     Unchanged(TagResult),
     /// The tag names a manifest that is not cached.
     NewImage,
+    /// The upstream has just said that it no longer has the tag, and has confirmed that with a GET.
+    Deleted(KnownMiss),
     /// There is no previous answer, or the new one has to be recorded.
     Unknown,
 }
@@ -80,6 +82,9 @@ impl Revalidator {
             }
             (Ok(UpstreamAnswer::NotHere(miss)), _) if miss.kind.is_rejection() => {
                 Revalidation::Unchanged(Ok(UpstreamAnswer::NotHere(miss)))
+            }
+            (Ok(UpstreamAnswer::NotHere(miss)), _) if miss.kind == MissKind::NotFound => {
+                Revalidation::Deleted(KnownMiss { kind: miss.kind, needs_new_token: false })
             }
             (Ok(_), _) => Revalidation::Unknown,
             (Err(fault), _) => match upstream_fault(view, fault) {

@@ -15,7 +15,7 @@ use roadstead_proto::time::Timestamp;
 use roadstead_upstream::error::{MissKind, UpstreamAnswer, UpstreamFault};
 use roadstead_upstream::health::source::Circuit;
 use roadstead_upstream::protocol::deadline::Deadline;
-use roadstead_upstream::requests::manifest_requests::Known;
+use roadstead_upstream::requests::manifest_requests::{Known, KnownMiss};
 use tracing::info;
 
 use super::freshness::{CachedCopies, CachedCopy, TagState, absence, is_settled_by_next_miss, is_usable};
@@ -128,16 +128,26 @@ impl TagRequest<'_> {
                     && state.tag.subject().is_none()
                     && copies.client.is_available(view, Circuit::Manifests, permit.repository())
         };
-        self.send_in_turn(may_be_cached, deadline).await
+        self.send_in_turn(may_be_cached, None, deadline).await
     }
 
     /// Fetches the manifest of a tag that has just been seen to name one which is not cached.
     pub(super) async fn fetch_new_image(&self, deadline: &Deadline) -> TagResult {
-        self.send_in_turn(|| false, deadline).await
+        self.send_in_turn(|| false, None, deadline).await
+    }
+
+    /// Records that a tag has just been seen to be gone, if one more HEAD request in this gateway's turn says the same.
+    pub(super) async fn record_deletion(&self, miss: KnownMiss, deadline: &Deadline) -> TagResult {
+        self.send_in_turn(|| true, Some(miss), deadline).await
     }
 
     /// `may_be_cached` is called when it is this gateway's turn, and says whether a HEAD could make the GET unnecessary.
-    async fn send_in_turn(&self, may_be_cached: impl Fn() -> bool, deadline: &Deadline) -> TagResult {
+    async fn send_in_turn(
+        &self,
+        may_be_cached: impl Fn() -> bool,
+        miss: Option<KnownMiss>,
+        deadline: &Deadline,
+    ) -> TagResult {
         let Self { copies, permit, state, position, .. } = *self;
         let CachedCopies { metadata, manifests, .. } = &**copies;
         let upstream @ (view, cached) = &state.upstreams[position];
@@ -155,7 +165,8 @@ impl TagRequest<'_> {
             return Ok(UpstreamAnswer::Here(resolved));
         }
 
-        let answer = if may_be_cached() { self.head_or_get(&mut request).await } else { self.get(&mut request).await };
+        let answer =
+            if may_be_cached() { self.head_or_get(&mut request, miss).await } else { self.get(&mut request).await };
 
         match &answer {
             Ok(UpstreamAnswer::NotHere(_)) if self.is_first_missing_signature().await && request.may_add_entry() => {
@@ -175,9 +186,9 @@ impl TagRequest<'_> {
         answer
     }
 
-    async fn head_or_get(&self, request: &mut ManifestRequest<'_>) -> TagResult {
+    async fn head_or_get(&self, request: &mut ManifestRequest<'_>, miss: Option<KnownMiss>) -> TagResult {
         let (view, cached) = &self.state.upstreams[self.position];
-        let head = match request.head(Known { has_fallback: self.has_fallback(), miss: None }).await {
+        let head = match request.head(Known { has_fallback: miss.is_none() && self.has_fallback(), miss }).await {
             Ok(UpstreamAnswer::Here(head)) => head,
             Ok(UpstreamAnswer::NotHere(miss)) => return Ok(UpstreamAnswer::NotHere(miss)),
             Err(error) if self.may_retry_with_get(&error) => return self.get(request).await,

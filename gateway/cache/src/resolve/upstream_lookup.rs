@@ -133,6 +133,7 @@ impl UpstreamLookups {
             match Box::pin(self.revalidator.revalidate(request, deadline)).await {
                 Revalidation::Unchanged(answer) => answer,
                 Revalidation::Unknown => request.send(deadline).await,
+                Revalidation::Deleted(miss) => request.record_deletion(miss, deadline).await,
                 Revalidation::NewImage => request.fetch_new_image(deadline).await,
             }
         };
