@@ -93,7 +93,7 @@ pub(crate) struct PullOptions {
     pub(crate) allow_upstream_networks: Vec<Network>,
 
     /// How long Roadstead serves a cached tag before it asks the upstream again, such as `30m` or `7d`; 0 means
-    /// forever. Applies only to the upstreams that the server creates when it first starts [default: 1s]
+    /// forever. Applies only to the upstreams that the server creates when it first starts [default: 1 second]
     #[arg(long, value_name = "DURATION")]
     pub(crate) ttl: Option<DurationText>,
 

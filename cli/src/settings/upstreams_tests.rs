@@ -66,7 +66,7 @@ fn a_file_may_say_more() {
     assert_eq!((credentials.username.as_str(), credentials.password.expose()), ("me", "hunter2"));
     assert_eq!((upstream.settings.ttl, upstream.settings.stale_if_error), (Duration::from_secs(3600), Duration::ZERO));
     assert_eq!((upstream.settings.on_not_found, upstream.settings.on_error), (OnNotFound::Gone, OnError::Next));
-    assert_eq!(in_file("").unwrap().settings.ttl, DAY);
+    assert_eq!(in_file("").unwrap().settings.ttl, Duration::from_secs(1));
 
     let upstream = in_file(
         "group = 'default'\ndescription = 'images of our teams'\nttl = '2h'\n\

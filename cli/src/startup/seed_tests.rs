@@ -71,7 +71,7 @@ async fn a_setting_that_is_not_in_effect_is_named() {
     let changes: [(Change, &str); 5] = [
         (|upstreams| upstreams[0].settings.name.push('x'), "docker-hubx is not stored"),
         (|upstreams| upstreams[0].settings.url = "https://other.example".parse().unwrap(), "a different url"),
-        (|upstreams| upstreams[0].settings.ttl = Duration::from_secs(1), "a different ttl"),
+        (|upstreams| upstreams[0].settings.ttl = Duration::from_secs(2), "a different ttl"),
         (|upstreams| upstreams[0].settings.on_error = OnError::Next, "a different on_error"),
         (|upstreams| upstreams[1].credentials.as_mut().unwrap().password = Secret::new("other"), "or password"),
     ];

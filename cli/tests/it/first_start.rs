@@ -135,10 +135,10 @@ async fn it_pulls_an_image() {
     let env = TestEnv::new().await;
     let roadstead = env.start();
     env.pull(&roadstead, "1").await;
-    let asked = env.upstream.counters().total();
+    let downloads = env.downloads();
     env.pull(&roadstead, "1").await;
     env.pull(&roadstead, env.image.digest()).await;
-    assert_eq!(env.upstream.counters().total(), asked, "the second pull does not leave the cache");
+    assert_eq!(env.downloads(), downloads, "the second pull is served from the cache");
     roadstead.stop();
 }
 

@@ -6,7 +6,7 @@ use std::process::Command;
 use reqwest::{Client, Method, RequestBuilder, Response};
 use roadstead_synthetic::content::digest_of;
 use roadstead_synthetic::image::Image;
-use roadstead_synthetic::registry::{Config, Upstream};
+use roadstead_synthetic::registry::{Config, Kind, Upstream};
 use tempfile::TempDir;
 
 use roadstead_testkit::{Roadstead, TIMEOUT, command, http_client};
@@ -103,6 +103,12 @@ impl TestEnv {
             assert_eq!(response.status(), 200);
             assert_eq!(digest_of(&response.bytes().await.unwrap()), blob.digest());
         }
+    }
+
+    /// How many manifests and blobs the upstream has been asked to send.
+    pub(crate) fn downloads(&self) -> u64 {
+        let counters = self.upstream.counters();
+        counters.of(Kind::ManifestGet) + counters.of(Kind::BlobGet)
     }
 
     /// Waits until everything that was pulled is recorded.

@@ -235,13 +235,13 @@ async fn an_image_is_explained_before_and_after_its_pull() {
     assert!(explained.contains("is not cached."), "{explained}");
     console.env.pull(&console.roadstead, TAG).await;
     let explains = |part: &str| console.does(&["image", "explain", &image]).contains(part);
-    console.until(|| explains("its TTL lasts until") && explains("from “local”")).await;
+    console.until(|| explains(" is cached") && explains("from “local”")).await;
     assert!(explains("Pulls do not require a token."), "this server listens on this machine only");
 
     console.does(&["upstream", "filter", "create", "local", "deny never/pulled"]);
     let whole = format!("{}{image}", console.roadstead.prefix);
     let explained = console.does(&["image", "explain", &whole]);
-    assert!(explained.contains("its TTL lasts until") && explained.contains("from “local”"), "{explained}");
+    assert!(explained.contains(" is cached") && explained.contains("from “local”"), "{explained}");
     assert!(console.fails(1, &["image", "explain", "Not/An image"]).contains("such as library/alpine:3.20"));
 }
 

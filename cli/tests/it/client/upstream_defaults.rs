@@ -13,7 +13,7 @@ const DAY: u64 = 86_400;
 fn cases() -> Vec<(Map<String, Value>, Value)> {
     let ecr = |account: u8| format!("https://{account:012}.dkr.ecr.eu-west-1.amazonaws.com");
     let cases = [
-        ("plain", "https://plain.example".to_owned(), json!({}), json!(["password", DAY, true, false])),
+        ("plain", "https://plain.example".to_owned(), json!({}), json!(["password", 1, true, false])),
         ("own", "https://own.example".to_owned(), json!({ "owns": ["own/**"] }), json!(["password", 1, false, false])),
         (
             "chosen",
@@ -25,20 +25,15 @@ fn cases() -> Vec<(Map<String, Value>, Value)> {
             "mirror",
             "https://mirror.example".to_owned(),
             json!({ "owns": ["mirrored/**"], "stands_for": "other.example" }),
-            json!(["password", DAY, false, false]),
+            json!(["password", 1, false, false]),
         ),
-        ("public", "https://quay.io".to_owned(), json!({}), json!(["password", DAY, true, false])),
-        (
-            "searched",
-            "https://ghcr.io".to_owned(),
-            json!({ "host_only": false }),
-            json!(["password", DAY, false, false]),
-        ),
-        ("machine", ecr(1), json!({}), json!(["aws", DAY, true, false])),
-        ("basic", ecr(2), json!({ "auth": "password" }), json!(["password", DAY, true, false])),
-        ("login", ecr(3), json!({ "username": "AWS" }), json!(["password", DAY, true, false])),
-        ("keys", ecr(4), json!({ "username": "AKIAEXAMPLE" }), json!(["aws", DAY, true, false])),
-        ("catalogue", "https://dhi.io".to_owned(), json!({ "username": "me" }), json!(["password", DAY, true, true])),
+        ("public", "https://quay.io".to_owned(), json!({}), json!(["password", 1, true, false])),
+        ("searched", "https://ghcr.io".to_owned(), json!({ "host_only": false }), json!(["password", 1, false, false])),
+        ("machine", ecr(1), json!({}), json!(["aws", 1, true, false])),
+        ("basic", ecr(2), json!({ "auth": "password" }), json!(["password", 1, true, false])),
+        ("login", ecr(3), json!({ "username": "AWS" }), json!(["password", 1, true, false])),
+        ("keys", ecr(4), json!({ "username": "AKIAEXAMPLE" }), json!(["aws", 1, true, false])),
+        ("catalogue", "https://dhi.io".to_owned(), json!({ "username": "me" }), json!(["password", 1, true, true])),
     ];
 
     let complete = |(name, url, mut given, expected): (&str, String, Value, Value)| {

@@ -185,15 +185,15 @@ async fn a_new_cluster_is_restored_from_a_snapshot() {
     assert_eq!(code, Some(1), "{told}");
     assert!(told.contains("node-1 is not empty"), "{told}");
 
-    // The gateway finds the new cluster at the old address, and knows the pulled images without asking the upstream.
+    // The gateway finds the new cluster at the old address, and knows the pulled images without downloading them again.
     let first = cluster.start_node_at(1, &address);
     let new = cluster.status_once(&first, |status| status["gateways"].as_array().is_some_and(|all| all.len() == 1));
     assert_ne!(new["cluster"], old["cluster"]);
-    let asked = cluster.env.upstream.counters().total();
+    let downloads = cluster.env.downloads();
     gateway.stop();
     let gateway = Roadstead::start(cluster.gateway("gw-b", &[&first]));
     cluster.env.pull(&gateway, TAG).await;
-    assert_eq!(cluster.env.upstream.counters().total(), asked);
+    assert_eq!(cluster.env.downloads(), downloads);
     let second = cluster.start_node(2);
     cluster.add(&first, 2, &second);
     gateway.stop();

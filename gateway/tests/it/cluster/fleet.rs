@@ -73,22 +73,15 @@ async fn all_gateways_respect_the_retry_after_of_a_token_endpoint() {
 }
 
 #[tokio::test]
-async fn a_low_rate_budget_extends_ttl_at_all_gateways() {
+async fn all_gateways_learn_of_a_low_rate_budget() {
     let image = Image::builder(2).build();
     let (gateway, second) = two(&image).await;
-    gateway.clock.advance(TTL * 3);
     let left = [("ratelimit-limit", "100;w=21600"), ("ratelimit-remaining", "5;w=21600")];
     gateway.upstream().set_faults(left.map(|(name, value)| Fault::header(name, value).on_manifests()));
     gateway.upstream().push("b", "cold", &Image::builder(3).build());
     assert_eq!(gateway.get(&manifest("b", "cold")).await.status.as_u16(), 200);
     let knows = async || second.counted("roadstead_upstream_rate_remaining", "} 5").await;
     eventually("the other gateway has received the report", knows).await;
-    let answer = gateway.get_url(&second.url(&manifest("a", "x"))).await;
-    assert_eq!(
-        (answer.header("cache-status"), answer.digest().as_str()),
-        ("roadstead; hit; detail=rate_budget", image.digest())
-    );
-    assert_eq!(gateway.upstream().counters().of(Kind::ManifestHead), 0);
 }
 
 #[tokio::test]

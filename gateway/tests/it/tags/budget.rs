@@ -118,10 +118,13 @@ async fn stale_copies_are_served_while_their_namespace_is_paused() {
     gateway.clock.advance(TTL);
     gateway.upstream().set_faults(limited("60"));
     assert_eq!(gateway.get(&manifest("a", "cold")).await.status.as_u16(), 429);
+    // HEAD requests may have a limit of their own, so one is tried.
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
+    gateway.clock.advance(limits::FAULT_TTL);
     let requests = gateway.upstream().counters().total();
     let answer = gateway.get(&manifest("a", "x")).await;
     assert_eq!((answer.status.as_u16(), answer.digest().as_str()), (200, image.digest()));
-    assert_eq!(answer.header("cache-status"), "roadstead; hit; ttl=0; detail=breaker_rate_limited");
+    assert_eq!(answer.header("cache-status"), "roadstead; hit; ttl=-5; detail=breaker_rate_limited");
     assert_eq!(gateway.upstream().counters().total(), requests);
     assert!(gateway.counted("roadstead_stale_answers_total", "reason=\"breaker_rate_limited\"").await);
 }

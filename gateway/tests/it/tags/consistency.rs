@@ -37,6 +37,14 @@ async fn both_have_served(gateway: &GatewayFixture, upstream: usize, image: &Ima
     other
 }
 
+/// Like [`both_have_served`], but the tag is then fresh only at the second gateway, which has revalidated it on its own.
+async fn fresh_only_at_second(gateway: &GatewayFixture, image: &Image) -> OtherGateway {
+    let other = both_have_served(gateway, 0, image).await;
+    gateway.clock.advance(Duration::from_secs(2));
+    assert_eq!(gateway.get_url(&other.url(&manifest("a", "x"))).await.digest(), image.digest());
+    other
+}
+
 /// What the second gateway serves first, after the first one has found a new image at the first upstream.
 async fn first_answer_after_push(gateway: &GatewayFixture, other: &OtherGateway, new: &Image) -> String {
     gateway.upstream().push("a", "x", new);
@@ -72,19 +80,18 @@ async fn no_gateway_goes_back_to_the_image_of_a_lower_upstream() {
 
 #[tokio::test]
 async fn no_gateway_goes_back_to_the_previous_image_of_a_tag() {
-    let gateway = GatewayFixture::start().await;
-    let other = both_have_served(&gateway, 0, &image(1)).await;
-    gateway.clock.advance(TTL - Duration::from_secs(60));
+    let gateway = GatewayFixture::with_defaults(Config::default()).await;
+    let other = fresh_only_at_second(&gateway, &image(1)).await;
     assert_eq!(first_answer_after_push(&gateway, &other, &image(2)).await, image(2).digest());
 }
 
 #[tokio::test]
 async fn no_gateway_goes_back_while_the_store_takes_no_manifests() {
     let store = FaultyStore::in_memory();
-    let gateway = GatewayFixture::start().await.with_store(StoreKind::Bucket(Arc::clone(&store))).await;
-    let other = both_have_served(&gateway, 0, &image(1)).await;
+    let gateway = GatewayFixture::with_defaults(Config::default()).await;
+    let gateway = gateway.with_store(StoreKind::Bucket(Arc::clone(&store))).await;
+    let other = fresh_only_at_second(&gateway, &image(1)).await;
     store.fail_everything();
-    gateway.clock.advance(TTL - Duration::from_secs(60));
     assert_eq!(first_answer_after_push(&gateway, &other, &image(2)).await, image(2).digest());
 }
 

@@ -51,8 +51,9 @@ fn gitea(to: To, sent: &str, token_endpoint: Reply) -> Reply {
 /// The beginning of a row, whether credentials are stored, and an upstream that the row describes.
 #[rustfmt::skip]
 const EXAMPLES: &[(&str, bool, Script)] = &[
-    ("404 from the registry", false, |_, _| Pass),
-    ("404 from the registry", false, |to, _| open(to, Text(404, "not found"))),
+    ("404 or 410 from the registry", false, |_, _| Pass),
+    ("404 or 410 from the registry", false, |to, _| open(to, Text(404, "not found"))),
+    ("404 or 410 from the registry", false, |to, _| open(to, Code(410, "MANIFEST_UNKNOWN"))),
     ("400 with the code `NAME_INVALID`", false, |to, _| open(to, Code(400, "NAME_INVALID"))),
     ("403 with the code `DENIED` or `FORBIDDEN` to an anonymous", false, |to, _| open(to, Code(403, "DENIED"))),
     ("401 for this repository", false, |to, _| tokens(to, Issue("a"), Issue("a"))),

@@ -106,14 +106,15 @@ async fn an_earlier_token_does_not_hide_granted_access() {
         }
     }
 
-    let scripts: [(Script, Script); 2] =
-        [(registry::<403, false>, registry::<403, true>), (registry::<404, false>, registry::<404, true>)];
-    for (before, after) in scripts {
+    // A repeated 404 is doubted only once a minute, because that costs a sign-in and a GET.
+    let scripts: [(Script, Script, u32); 2] =
+        [(registry::<403, false>, registry::<403, true>, 11), (registry::<404, false>, registry::<404, true>, 60)];
+    for (before, after, seconds) in scripts {
         let gateway = start_gateway().await;
         let (proxy, proxied) = ScriptedProxy::start(&gateway, before).await;
         assert_eq!(pull(&gateway, &proxied, "a").await, 404);
         proxy.set(after);
-        gateway.clock.advance(11 * SECOND);
+        gateway.clock.advance(seconds * SECOND);
         assert_eq!(pull(&gateway, &proxied, "a").await, 200);
     }
 }

@@ -11,14 +11,14 @@ use rand::{RngExt as _, SeedableRng as _};
 use roadstead_metadata::GrpcMeta;
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
-use roadstead_proto::limits::{GITLAB_TAG_TTL, HALF_HOURS_KEPT_DAYS};
+use roadstead_proto::limits::HALF_HOURS_KEPT_DAYS;
 use roadstead_proto::metadata::MetaStore as _;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::records::statistics::{Counts, Series, StatisticsRow, account_label};
 use roadstead_proto::time::Timestamp;
 use roadstead_rpc::Dialer;
 
-use super::catalogue::{INTERNAL, ORIGINS, Published};
+use super::catalogue::{HUB, ORIGINS, Published};
 use super::company::Job;
 
 const DAYS: u64 = 12 * 7;
@@ -30,7 +30,8 @@ const PULLS_PER_HOUR_AT_PEAK: f64 = 1500.0;
 const DAILY_WEIGHT: f64 = 0.5;
 /// The bandwidth of a download from an upstream.
 const BYTES_PER_SECOND: u64 = 25_000_000;
-const TTL_HOURS: u64 = GITLAB_TAG_TTL.as_secs() / 3600;
+/// The TTL of the demo's Docker Hub, and how often a publisher may have rebuilt an image.
+const TTL_HOURS: u64 = 24;
 /// The probability that a revalidation finds a new image.
 const REBUILT_PROBABILITY: f64 = 0.15;
 /// The fleet is in the time zone that has this hour when the demo starts, so that the demo begins in working hours.
@@ -162,18 +163,17 @@ impl<'a> Simulation<'a> {
     fn serve(&mut self, image: &'a Published, pulls: u64, hour: u64) -> Counts {
         let served = Counts { pulls, hits: pulls, served_bytes: pulls * image.real_bytes(), ..Counts::default() };
         let key = (image.repository.as_str(), image.tag);
-        let misses = match self.validated_in.get(&key) {
-            // An upstream that owns its names has a TTL of one second.
-            _ if image.origin == INTERNAL => pulls,
-            Some(validated) if hour - validated < TTL_HOURS => return served,
-            _ => 1,
-        };
+        let is_due = self.validated_in.get(&key).is_none_or(|validated| hour - validated >= TTL_HOURS);
 
-        let mut counts = Counts { hits: pulls - misses, ..served };
-        counts.add(requests(image, misses));
+        let mut counts = served;
+        counts.add(requests(image, if image.origin == HUB { is_due.into() } else { pulls }));
+        if !is_due {
+            return counts;
+        }
 
         let is_new = self.validated_in.insert(key, hour).is_none();
         if is_new || self.random.random_bool(REBUILT_PROBABILITY) {
+            counts.hits -= 1;
             counts.add(download(image));
         }
         counts

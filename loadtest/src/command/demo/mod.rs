@@ -53,7 +53,8 @@ async fn serve() -> anyhow::Result<()> {
     let upstreams = Upstreams::start().await?;
     publish_first_builds(&upstreams, &jobs);
     let hub = upstreams.fill_in("--upstream=docker-hub={docker-hub}");
-    let options = format!(r#"{hub} --anonymous-pull=false --ui-banner "{BANNER}""#);
+    // The tour's corrected image is published in advance, and must not be found before the recall.
+    let options = format!(r#"{hub} --ttl 24h --anonymous-pull=false --ui-banner "{BANNER}""#);
     let (mut roadstead, node) = LocalRoadstead::start_cluster(&options).await?;
     configure(&roadstead, &upstreams, &stand_ins::start().await?).await?;
     start_worker(&mut roadstead).await?;

@@ -11,6 +11,7 @@ mod hardened_images;
 mod job_tokens;
 mod other_users;
 mod probe;
+mod pushes;
 mod restart;
 
 use roadstead_testkit::Sandbox;

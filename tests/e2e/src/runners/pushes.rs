@@ -1,0 +1,59 @@
+//! With the default settings, a job gets what it has just pushed.
+
+use roadstead_testkit::Sandbox;
+
+use super::fixture::{PASSWORD, RunnerFixture, USER};
+use super::{ENGINES, run};
+use crate::support::engines::remove_images;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_engine_gets_an_image_two_seconds_after_its_push() {
+    const IMAGE: &str = "ghcr.io/org/app:main";
+    let sandbox = Sandbox::new();
+    let runner = RunnerFixture::start(&sandbox);
+    runner.registry.push_image("org/base", &["amd64"]).await;
+    runner.enforce();
+    sandbox.run(&format!("docker login -u {USER} -p {PASSWORD} ghcr.io"));
+
+    for mode in ["enforce", "fallback"] {
+        runner.install(mode);
+        for build in ["first", "second"] {
+            let greeting = format!("the {build} build in {mode} mode");
+            sandbox.write("app/greeting.txt", &greeting);
+            sandbox.write("app/Dockerfile", "FROM ghcr.io/org/base:1\nCOPY greeting.txt /srv/\n");
+            sandbox.run(&format!("docker build --push -t {IMAGE} app; sleep 2"));
+
+            for engine in ENGINES {
+                sandbox.run(remove_images(engine));
+                assert_eq!(sandbox.run(&run(engine, IMAGE)), greeting, "{engine}");
+            }
+        }
+    }
+    let is_download = |line: &&String| line.starts_with("GET") && line.contains("/org/app/blobs/sha");
+    assert_eq!(runner.direct_requests().iter().find(is_download), None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_next_build_uses_a_cache_that_was_just_pushed() {
+    const CACHE: &str = "type=registry,ref=ghcr.io/org/app:cache";
+    let sandbox = Sandbox::new();
+    let runner = RunnerFixture::start(&sandbox);
+    runner.registry.push_image("org/base", &["amd64"]).await;
+    runner.enforce();
+    sandbox.run(&format!("docker login -u {USER} -p {PASSWORD} ghcr.io"));
+    sandbox.write("app/Dockerfile", "FROM ghcr.io/org/base:1\nCOPY version /\n");
+
+    let is_cached = |options: &str| {
+        sandbox.run(&format!("{}; docker buildx prune -af", remove_images("docker")));
+        let printed =
+            sandbox.run(&format!("docker buildx build --progress plain --cache-from {CACHE} {options} app 2>&1"));
+        let step = printed.lines().find(|line| line.ends_with("COPY version /")).unwrap().split(' ').next().unwrap();
+        printed.contains(&format!("{step} CACHED"))
+    };
+    for version in ["1", "2"] {
+        sandbox.write("app/version", version);
+        assert!(!is_cached(&format!("--cache-to {CACHE},mode=max")), "{version}");
+        sandbox.run("sleep 2");
+        assert!(is_cached(""), "{version}");
+    }
+}
