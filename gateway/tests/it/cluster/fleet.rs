@@ -11,8 +11,6 @@ use roadstead_synthetic::registry::{Auth, Effect, Fault, Kind, TokenAuth};
 
 use crate::support::gateway::{GatewayFixture, OtherGateway, blob, eventually, manifest, read};
 
-const TTL: Duration = Duration::from_secs(24 * 3600);
-
 /// Two gateways, of which the second has sent a request to the upstream. Its gauges have the upstream's name only
 /// after that.
 async fn two(image: &Image) -> (GatewayFixture, OtherGateway) {
