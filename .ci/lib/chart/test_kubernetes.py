@@ -1,8 +1,10 @@
 """Tests on a real Kubernetes. Each has a release of its own."""
 
+import contextlib
 import json
 import os
 import re
+import threading
 
 from installed import BUCKET, KUBERNETES_DIR, MACHINE, PROGRAMS, UPSTREAM, Release, bucket_and_upstream, loop_of_pulls, pull, run, wait_until
 from releases import PAGES, documented, merged
@@ -17,6 +19,23 @@ def create_token(release):
 def add_host(address, name):
     with open(KUBERNETES_DIR / "hosts", "a") as hosts:
         hosts.write(f"{address} {name}\n")
+
+
+@contextlib.contextmanager
+def watch_for_removal(file):
+    done, missing = threading.Event(), threading.Event()
+
+    def watch():
+        while not done.wait(0.01):
+            if not file.exists():
+                missing.set()
+
+    threading.Thread(target=watch, daemon=True).start()
+    try:
+        yield
+    finally:
+        done.set()
+    assert file.exists() and not missing.is_set(), f"{file} was removed"
 
 
 def test_no_pull_fails_in_an_upgrade_a_rollback_a_lost_leader_and_scaling(directory):
@@ -106,6 +125,13 @@ def test_a_pod_without_a_secret_is_pulled_through_it(directory):
         # No rule admits this namespace.
         release.kubectl("run", "refused", "--image", "busybox:1.37", "--image-pull-policy", "Always")
         wait_until(lambda: "401 Unauthorized" in release.kubectl("events", "--for", "pod/refused"), "the pull is refused")
+
+        # An upgrade replaces the pod that has written the file.
+        with watch_for_removal(hosts / "docker.io/hosts.toml"):
+            machine_pods = lambda: release.kubectl("get", "pods", "--selector", "app.kubernetes.io/component=machine", "--output", "name").split()
+            (old_pod,) = machine_pods()
+            release.upgrade({"machines": {"tolerations": [{"operator": "Exists"}, {"key": "new", "operator": "Exists"}]}})
+            wait_until(lambda: old_pod not in machine_pods(), "the successor has replaced the pod")
 
         release.helm("uninstall")
         wait_until(lambda: not any(hosts.iterdir()), "containerd's configuration is removed")

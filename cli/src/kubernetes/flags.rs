@@ -22,7 +22,7 @@ pub(crate) enum Command {
     /// Fail if nodes that a release is about to stop are still members of the cluster
     #[command(hide = true)]
     Check(Check),
-    /// Write containerd's hosts.toml for the given registries, and remove it on SIGTERM
+    /// Write containerd's hosts.toml for the given registries, and remove it on SIGTERM unless a successor is running
     #[command(hide = true)]
     Mirror(Mirror),
 }

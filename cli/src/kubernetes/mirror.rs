@@ -2,7 +2,11 @@
 //!
 //! The `hosts.toml` files have no fallback to the original registry, so they are removed at shutdown. If they stayed
 //! after Roadstead is uninstalled, the machine could not pull from these registries any more.
+//!
+//! Without the files, the machine would bypass every rule and recall. In an upgrade, the chart therefore starts the
+//! successor first, and only the last process on a machine removes them.
 
+use std::fs::{File, TryLockError};
 use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -16,20 +20,43 @@ use tokio_util::sync::CancellationToken;
 use super::flags::Mirror;
 use crate::startup::signals;
 
-/// The first line of each `hosts.toml` that this command writes. Files without it are never replaced or removed.
-const MARK: &str = "# Written by `roadstead kubernetes mirror`, which removes this file when it ends.\n";
+/// The start of each `hosts.toml` that this command writes. Files without it are never replaced or removed.
+const MARK: &str = "# Written by `roadstead kubernetes mirror`";
 const FILE: &str = "hosts.toml";
 
 pub(super) async fn run(flags: &Mirror) -> Result<()> {
     let shutdown = CancellationToken::new();
     signals::watch(shutdown.clone()).context("cannot watch for signals")?;
 
+    let presence = Presence::announce(&flags.directory).context(cannot_change(&flags.directory))?;
     let url = resolve_service_name(flags.url.clone())?;
     write_hosts_files(&flags.directory, &flags.registries, &url)?;
     progress(format_args!("containerd pulls from {} through {url}", flags.registries.join(", ")));
 
     shutdown.cancelled().await;
-    remove_except(&flags.directory, &[]).context(cannot_change(&flags.directory))
+    presence.leave(&flags.directory).context(cannot_change(&flags.directory))
+}
+
+/// A shared lock on containerd's directory, by which the processes on a machine know of each other.
+struct Presence(File);
+
+impl Presence {
+    fn announce(directory: &Path) -> io::Result<Self> {
+        std::fs::create_dir_all(directory)?;
+        let lock = File::open(directory)?;
+        lock.lock_shared()?;
+        Ok(Self(lock))
+    }
+
+    /// Removes the files, unless another process still needs them.
+    fn leave(self, directory: &Path) -> io::Result<()> {
+        self.0.unlock()?;
+        match self.0.try_lock() {
+            Ok(()) => remove_except(directory, &[]),
+            Err(TryLockError::WouldBlock) => Ok(()),
+            Err(TryLockError::Error(error)) => Err(error),
+        }
+    }
 }
 
 /// Replaces the DNS name of a Kubernetes Service by its IP address, because containerd does not use the cluster's DNS.
@@ -56,7 +83,8 @@ fn write_hosts_files(directory: &Path, registries: &[String], url: &Url) -> Resu
 
     for registry in registries {
         // A pod's login is a token for Roadstead.
-        let content = format!("{MARK}{}", HostsToml::enforced(registry, url.as_str()).without_origin());
+        let hosts = HostsToml::enforced(registry, url.as_str()).without_origin();
+        let content = format!("{MARK}. Uninstalling the Helm chart removes this file.\n{hosts}");
         let folder = directory.join(registry);
         replace(&folder, &content).context(cannot_change(&folder))?;
     }
@@ -102,6 +130,20 @@ fn is_own(file: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_last_process_on_a_machine_removes_the_files() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path();
+        let file = directory.join("docker.io").join(FILE);
+        let [old, new] = [(); 2].map(|()| Presence::announce(directory).unwrap());
+        write_hosts_files(directory, &["docker.io".to_owned()], &"http://10.96.0.7/all".parse().unwrap()).unwrap();
+
+        old.leave(directory).unwrap();
+        assert!(file.exists());
+        new.leave(directory).unwrap();
+        assert!(!file.exists());
+    }
 
     #[test]
     fn only_its_own_files_are_replaced_and_removed() {

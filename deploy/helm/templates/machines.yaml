@@ -6,6 +6,11 @@ metadata:
   name: {{ include "roadstead.name" . }}-machine
   labels: {{- include "roadstead.labels" . | nindent 4 }}
 spec:
+  # A pod removes hosts.toml when it stops, unless its successor is already running.
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate: {maxSurge: 25%, maxUnavailable: 0}
+  minReadySeconds: 10
   selector:
     matchLabels:
       {{- include "roadstead.component" (list . "machine") | nindent 6 }}
