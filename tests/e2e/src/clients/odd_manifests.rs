@@ -107,6 +107,8 @@ struct Payload {
     config: Blob,
     config_base64: String,
     empty: Blob,
+    /// The configuration that cosign would write if `layer` were a signature.
+    of_cosign: Blob,
     layer: Blob,
     image: Manifest,
     /// Where the upstream serves the blobs.
@@ -135,6 +137,11 @@ impl Payload {
         let config = json!({ "os": "linux", "architecture": architecture, "rootfs": rootfs }).to_string();
         sandbox.write("config.json", &config);
 
+        let never = r#""created":"0001-01-01T00:00:00Z""#;
+        let rootfs = format!(r#"{{"type":"layers","diff_ids":["{}"]}}"#, digest_of(&archive));
+        let of_cosign =
+            format!(r#"{{"architecture":"",{never},"history":[{{{never}}}],"os":"","rootfs":{rootfs},"config":{{}}}}"#);
+
         let config = Blob::new(CONFIG, Content::literal(config));
         let layer = Blob::new(TAR, Content::literal(archive));
         let image = manifest(&describe_blob(CONFIG, &config), &[describe_blob(TAR, &layer)]);
@@ -142,6 +149,7 @@ impl Payload {
             config,
             config_base64: sandbox.run("base64 -w0 config.json"),
             empty: Blob::new(EMPTY, Content::literal("{}")),
+            of_cosign: Blob::new(COSIGN, Content::literal(of_cosign)),
             layer,
             image: Manifest::raw(MANIFEST, image.to_string()),
             blobs_url: format!("{}/v2/{OPEN}/blobs", upstream.url()),
@@ -205,6 +213,7 @@ impl Payload {
             describe_blob(CONFIG, &self.config),
             describe_blob(EMPTY, &self.config),
             describe_blob(COSIGN, &self.config),
+            describe_blob(COSIGN, &self.of_cosign),
             describe_blob(CONFIG, &self.empty),
             describe_blob(EMPTY, &self.empty),
             describe_blob(NOTARY, &self.empty),
@@ -236,7 +245,7 @@ impl Payload {
     }
 
     fn publish(&self, upstream: &Upstream, repository: &str, variants: &[Manifest]) {
-        let blobs = [&self.config, &self.empty, &self.layer].map(Blob::clone);
+        let blobs = [&self.config, &self.empty, &self.of_cosign, &self.layer].map(Blob::clone);
         upstream.push(repository, "latest", blobs.into_iter().fold(Bundle::from(&self.image), Bundle::with_blob));
         for variant in variants {
             upstream.push(repository, "latest", variant);
@@ -299,6 +308,12 @@ async fn neither_containerd_nor_podman_gets_to_run_an_exempt_manifest() {
     let digests: BTreeSet<&str> = exempt.iter().map(|variant| variant.digest()).collect();
     for control in payload.controls() {
         assert!(!digests.contains(control.digest()), "a manifest that runs is exempt: {}", text(&control));
+    }
+
+    for (config, is_exempt) in [(&payload.of_cosign, true), (&payload.config, false)] {
+        let (config, layer) = (describe_blob(COSIGN, config), describe_blob(SIGNATURE, &payload.layer));
+        let signature = payload.variant(MANIFEST, &config, &layer, Disguise::Plain);
+        assert_eq!(digests.contains(signature.digest()), is_exempt, "{}", text(&signature));
     }
 
     // After a 404, containerd requests the digest as a blob, which no rule refuses.
