@@ -91,6 +91,24 @@ pub struct CheckRun {
     /// Roadstead's own requests count as client 0, and so does an empty list.
     #[prost(fixed64, repeated, tag = "23")]
     pub clients: ::prost::alloc::vec::Vec<u64>,
+    /// For the scan of an index: its images, whose runs decide its result.
+    #[prost(message, repeated, tag = "24")]
+    pub platforms: ::prost::alloc::vec::Vec<ScannedPlatform>,
+    /// Whether its passes leave each platform to its own run.
+    #[prost(bool, tag = "25")]
+    pub is_per_platform: bool,
+}
+/// An image that an index lists, and that is scanned on its own.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScannedPlatform {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub digest: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub is_required: bool,
+    #[prost(bool, tag = "4")]
+    pub has_failed: bool,
 }
 /// Describes the `Findings` that are stored for a run.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -200,6 +218,9 @@ pub struct CheckReport {
     /// The time until a digest with a conclusive result is checked again.
     #[prost(uint64, tag = "5")]
     pub again_ms: u64,
+    /// If not empty, the run has no result of its own, and these images are scanned instead.
+    #[prost(message, repeated, tag = "6")]
+    pub platforms: ::prost::alloc::vec::Vec<ScannedPlatform>,
 }
 /// Removes the results of a token or a check, and queues their digests again. Each command examines one batch of runs.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3102,6 +3123,8 @@ pub struct DigestFacts {
     pub indexes: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
     #[prost(bytes = "vec", repeated, tag = "7")]
     pub platforms: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    #[prost(string, repeated, tag = "8")]
+    pub served_tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FactsQuery {
@@ -3545,6 +3568,8 @@ pub struct MovedTagsQuery {
     pub repository: ::prost::alloc::string::String,
     #[prost(uint64, tag = "3")]
     pub after: u64,
+    #[prost(uint64, optional, tag = "4")]
+    pub group: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StoredTagsQuery {

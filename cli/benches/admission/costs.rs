@@ -125,7 +125,14 @@ impl Driver {
 
             let run = claimed.filter(|run| !run.has_passed()).ok_or("no first check is due")?;
             let claim = CheckClaim::new(run.key(), "worker".into());
-            let report = CheckReport { claim, has_passed: true, output: String::new(), findings: None, interval: DAY };
+            let report = CheckReport {
+                claim,
+                has_passed: true,
+                output: String::new(),
+                findings: None,
+                interval: DAY,
+                platforms: Vec::new(),
+            };
             self.meta.propose(Command::ReportCheck(report)).await?;
         }
         Ok(())

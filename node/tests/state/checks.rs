@@ -11,8 +11,8 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::{AnyAnswer, AnyQuery};
 use roadstead_proto::records::checks::{
-    CLAIM, CheckClaim, CheckPriority, CheckReport, CheckRequest, CheckRun, ChecksQuery, Finding, Findings, Severity,
-    VoidResults,
+    CLAIM, CheckClaim, CheckPriority, CheckReport, CheckRequest, CheckRun, ChecksQuery, Finding, Findings,
+    ScannedPlatform, Severity, VoidResults,
 };
 use roadstead_proto::records::statistics::{Counts, Series, StatisticsRow};
 use roadstead_proto::time::{DAY, Timestamp};
@@ -150,6 +150,7 @@ impl CheckFixture {
             output: String::new(),
             findings: Some(Findings::new(findings.collect())),
             interval: DAY,
+            platforms: Vec::new(),
         }))
     }
 
@@ -493,4 +494,119 @@ fn a_run_whose_registry_is_deleted_is_not_given_to_a_worker() {
     checks.queue("app/1", CheckPriority::Refused);
     checks.state.propose(Command::DeleteRegistry(checks.registry)).unwrap();
     assert_eq!(checks.claim(WORKER), None);
+}
+
+/// Indexes, whose images are named like `app/old-arm64`. The first `required` of [`ARCHITECTURES`] are in use.
+impl CheckFixture {
+    fn publish_index(&mut self, index: &str) {
+        self.wait(MINUTE);
+        let images = ARCHITECTURES.map(|architecture| format!("{index}-{architecture}"));
+        let children = images.each_ref().map(String::as_bytes);
+        self.state.pull_index(&tag(self.upstream, repository(index), "1"), index.as_bytes(), &children);
+        self.queue(index, CheckPriority::Refused);
+    }
+
+    /// Does what a gateway does when a scanner claims `index`.
+    #[track_caller]
+    fn split(&mut self, index: &str, required: usize) {
+        let claim = self.claim(WORKER).expect("a run is due");
+        assert_eq!(claim.digest, digest(index).to_string(), "{index} is next");
+
+        let platform = |(position, architecture)| ScannedPlatform {
+            name: format!("linux/{architecture}"),
+            digest: digest(&format!("{index}-{architecture}")),
+            is_required: position < required,
+            has_failed: false,
+        };
+        let platforms = ARCHITECTURES.into_iter().enumerate().map(platform).collect();
+        let report =
+            CheckReport { claim, has_passed: false, output: String::new(), findings: None, interval: DAY, platforms };
+        self.state.propose(Command::ReportCheck(report)).unwrap();
+    }
+
+    /// Scans all that is due, as a scanner that fails the images with `findings`. Each image has its own worker.
+    fn scan_all(&mut self, findings: &[(&str, &[&str])]) {
+        for worker in (0..).map(|number| format!("worker{number}")) {
+            let Some(claim) = self.claim(&worker) else { return };
+            let (_, ids) = findings.iter().find(|(image, _)| claim.digest == digest(image).to_string()).unwrap();
+            self.report(claim, if ids.is_empty() { Ok(*ids) } else { Err(*ids) }).unwrap();
+        }
+    }
+}
+
+const ARCHITECTURES: [&str; 2] = ["amd64", "arm64"];
+
+#[test]
+fn an_index_passes_once_all_platforms_in_use_have_and_loses_its_pass_with_any_of_them() {
+    let mut checks = CheckFixture::new();
+    checks.publish_index("app/old");
+    checks.split("app/old", 2);
+
+    for (worker, is_admitted) in [("first", false), ("second", true)] {
+        let claim = checks.claim(worker).unwrap();
+        checks.report(claim, Ok(&[])).unwrap();
+        assert_eq!(checks.is_admitted("app/old"), is_admitted);
+    }
+    assert!(checks.run("app/old").passes()[0].is_per_platform);
+
+    checks.void("first");
+    assert!(!checks.is_admitted("app/old"));
+}
+
+#[test]
+fn each_platform_is_compared_with_its_own_baseline() {
+    let mut checks = CheckFixture::new();
+    checks.publish_index("app/old");
+    checks.split("app/old", 2);
+    while let Some(claim) = checks.claim(WORKER) {
+        let is_amd64 = claim.digest == digest("app/old-amd64").to_string();
+        checks.report(claim, Ok(if is_amd64 { &["CVE-1"] } else { &["CVE-2"] })).unwrap();
+    }
+
+    checks.publish_index("app/same");
+    checks.split("app/same", 2);
+    checks.scan_all(&[("app/same-amd64", &["CVE-1"]), ("app/same-arm64", &["CVE-2"])]);
+    assert!(checks.is_admitted("app/same"));
+
+    checks.publish_index("app/worse");
+    checks.split("app/worse", 2);
+    checks.scan_all(&[
+        ("app/worse-amd64", &["CVE-1"]),
+        ("app/worse-arm64", &["CVE-1", "CVE-2"]),
+        ("app/same-arm64", &["CVE-2"]),
+    ]);
+    assert!(!checks.is_admitted("app/worse"));
+    assert_eq!(checks.run("app/worse").failure().unwrap(), "CVE-1 on linux/arm64");
+}
+
+#[test]
+fn a_platform_that_was_refused_at_its_first_pull_is_no_baseline() {
+    let mut checks = CheckFixture::new();
+    for index in ["app/old", "app/new"] {
+        let (amd64, arm64) = (format!("{index}-amd64"), format!("{index}-arm64"));
+        checks.publish_index(index);
+        checks.split(index, 1);
+        checks.finish(&amd64, Ok(&[]));
+
+        checks.queue(&arm64, CheckPriority::Refused);
+        checks.finish(&arm64, Err(&["CVE-1"]));
+        assert!(checks.is_admitted(index) && !checks.run(&arm64).admits(None), "{index}");
+    }
+}
+
+#[test]
+fn the_pass_of_a_whole_index_stays_valid_and_its_platforms_become_baselines() {
+    let mut checks = CheckFixture::new();
+    checks.publish_index("app/old");
+    checks.finish("app/old", Ok(&["CVE-1"]));
+
+    checks.publish_index("app/new");
+    checks.split("app/new", 1);
+    checks.finish("app/new-amd64", Err(&["CVE-1"]));
+    assert!(!checks.is_admitted("app/new"), "the findings of the whole index may be those of another platform");
+
+    checks.split("app/old", 1);
+    checks.finish("app/old-amd64", Err(&["CVE-1"]));
+    assert!(checks.is_admitted("app/new") && checks.is_admitted("app/old"));
+    assert!(!checks.run("app/old").passes()[0].is_per_platform);
 }

@@ -71,7 +71,14 @@ impl Repository {
             Command::ClaimCheck { group: self.group, check: "signed".parse().unwrap(), worker: claim.worker.clone() };
         self.state.propose(take).unwrap();
 
-        let report = CheckReport { claim, has_passed: true, output: String::new(), findings: None, interval: DAY };
+        let report = CheckReport {
+            claim,
+            has_passed: true,
+            output: String::new(),
+            findings: None,
+            interval: DAY,
+            platforms: Vec::new(),
+        };
         self.state.apply(Command::ReportCheck(report)).changes.into_iter().map(|change| change.kind).collect()
     }
 

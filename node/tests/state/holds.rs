@@ -158,7 +158,8 @@ fn a_large_repository_needs_no_more_rows_and_its_waiting_image_is_found() {
         let after = incident.state.now;
         incident.state.now = after.after(DAY);
         incident.state.pull_index(&tag(incident.upstream, "app", "latest"), b"worse", &[]);
-        let query = MovedTagsQuery { upstream: incident.upstream, repository: "app".parse().unwrap(), after };
+        let query =
+            MovedTagsQuery { upstream: incident.upstream, repository: "app".parse().unwrap(), after, group: None };
         assert_eq!(read::facts::moved_tags(&incident.state.rows, &query).unwrap().len(), 1);
 
         let configuration = incident.state.configuration();

@@ -141,6 +141,8 @@ pub struct MovedTagsQuery {
     pub upstream: UpstreamId,
     pub repository: RepositoryName,
     pub after: Timestamp,
+    /// Selects only the tags that clients of this group have requested.
+    pub group: Option<GroupId>,
 }
 
 /// Asks for the tags of a repository whose manifests are cached. The answer has at most 10,000 tags, and no signature

@@ -6,8 +6,9 @@
 //!
 //! - A **tag** gets its pinned digest, or else the newest digest of its history that has no [`Obstacle`].
 //! - A **digest** is served unless it is recalled, lacks a check, or is held by a strict cooldown. An index that meets a
-//!   requirement meets it for the manifests that it lists. A rule that names a tag can only exempt a digest, so a client
-//!   can always fetch by digest what it got by tag. It exempts only the digests of that tag, and their platforms.
+//!   requirement meets it for the manifests that it lists, except that each image needs its own scan. A rule that names a
+//!   tag can only exempt a digest, so a client can always fetch by digest what it got by tag. It exempts only the digests
+//!   of that tag, and their platforms.
 
 use std::sync::Arc;
 
@@ -58,7 +59,7 @@ pub enum Basis<'a> {
 pub enum Obstacle<'a> {
     /// The digest is recalled, or lists a manifest that is.
     Recalled(&'a DigestDecision),
-    /// The repository is held, and the tag could not have served the digest when the hold began.
+    /// The repository is held, and the digest is not one that the tag had served when the hold began.
     Unaccepted {
         hold: &'a Hold,
         /// The earliest recall behind the hold.
@@ -314,10 +315,12 @@ impl ImageRules {
             return served();
         }
 
-        let Some(obstacle) = self.obstacle_by_digest(None, &lineage, evidence).transpose() else { return served() };
+        let Some(obstacle) = self.obstacle_by_digest(None, kind, &lineage, evidence).transpose() else {
+            return served();
+        };
         let mut lookup = lineage.lookup.or(obstacle.err());
         for tag in lineage.facts.iter().flat_map(|facts| &facts.tags) {
-            match self.obstacle_by_digest(Some(tag), &lineage, evidence) {
+            match self.obstacle_by_digest(Some(tag), kind, &lineage, evidence) {
                 Ok(None) => return served(),
                 Ok(Some(_)) => {}
                 Err(needed) => lookup = lookup.or(Some(needed)),
@@ -344,12 +347,18 @@ impl ImageRules {
     fn obstacle_by_digest<'a>(
         &'a self,
         tag: Option<&Tag>,
+        kind: ManifestKind,
         lineage: &Lineage,
         evidence: &dyn Evidence<'a>,
     ) -> Result<Option<Obstacle<'a>>, Lookup> {
+        let digest = lineage.digests[0];
         for (rule, check) in self.required(tag, self.now()) {
-            if !lineage.facts.iter().any(|facts| facts.has_passed(check, None)) {
-                return Ok(Some(Obstacle::Unchecked { rule, check, digest: lineage.digests[0] }));
+            // Docker pulls the attestations that an index lists, and they have nothing to scan.
+            let counts = |facts: &DigestFacts| {
+                facts.digest == digest || kind == ManifestKind::Statements || facts.covers_platforms(check)
+            };
+            if !lineage.facts.iter().any(|facts| facts.has_passed(check, None) && counts(facts)) {
+                return Ok(Some(Obstacle::Unchecked { rule, check, digest }));
             }
         }
 
@@ -456,10 +465,14 @@ impl ImageRules {
 
     /// The pin of a tag, unless its digest is recalled.
     pub fn pin(&self, tag: &Tag) -> Option<Pin<'_>> {
+        self.stated_pin(tag).filter(|pin| self.recall(pin.digest).is_none())
+    }
+
+    /// The pin of a tag, even if its digest is recalled.
+    pub(super) fn stated_pin(&self, tag: &Tag) -> Option<Pin<'_>> {
         let is_of_tag = |pin: &&GroupRule| pin.rule.tag.as_ref().is_some_and(|pinned| pinned.as_str() == tag.as_str());
         let rule = self.pins().find(is_of_tag)?;
-        let digest = rule.rule.digest?;
-        self.recall(digest).is_none().then_some(Pin { digest, rule })
+        Some(Pin { digest: rule.rule.digest?, rule })
     }
 
     fn is_pinned(&self, digest: Digest) -> bool {

@@ -79,7 +79,7 @@ fn statement(text: &str) -> Option<(&str, Digest)> {
 }
 
 /// Evidence from statements about the digests of [`seen`]: `signed 2`, `3 days ago: signed 4`, `scanned 2`, `deleted 2`, `evicted 2`, `attachment 2`,
-/// `tag edge 2`, `resolved edge 2`, `unread 2`, `truncated 2`, and `9 lists 2`.
+/// `tag edge 2`, `resolved edge 2`, `unread 2`, `truncated 2`, `unserved 2`, `scanned per platform 9`, `statements 2`, and `9 lists 2`.
 struct Known<'t> {
     texts: &'t [&'t str],
     history: Vec<SeenDigest>,
@@ -104,7 +104,9 @@ impl<'t> Known<'t> {
         let pass = |words: &str| {
             let (since, check) =
                 words.split_once(" days ago: ").map_or((Timestamp(0), words), |(days, check)| (days_ago(days), check));
-            ["signed", "scanned"].contains(&check).then(|| Pass { since, ..check.parse().unwrap() })
+            let (check, is_per_platform) =
+                check.strip_suffix(" per platform").map_or((check, false), |name| (name, true));
+            ["signed", "scanned"].contains(&check).then(|| Pass { since, is_per_platform, ..check.parse().unwrap() })
         };
         DigestFacts {
             first_seen_at: all().find(|seen| seen.digest == digest).map(|seen| seen.first_seen_at),
@@ -112,6 +114,7 @@ impl<'t> Known<'t> {
             tags: self.about(digest).filter_map(|words| words.strip_prefix("tag ")).map(tag).collect(),
             platforms: all().map(|seen| seen.digest).filter(|listed| self.indexes(*listed).contains(&digest)).collect(),
             indexes: self.indexes(digest),
+            served_tags: if self.says("unserved", digest) { Vec::new() } else { vec![tag("1")] },
             ..DigestFacts::unseen(digest)
         }
     }
@@ -131,7 +134,8 @@ impl<'a> Evidence<'a> for Known<'_> {
     }
 
     fn manifest(&self, digest: Digest) -> Result<Arc<ManifestTraits>, Lookup> {
-        let kind = if self.says("attachment", digest) { ManifestKind::Attachment } else { ManifestKind::MayRun };
+        let kinds = [("attachment", ManifestKind::Attachment), ("statements", ManifestKind::Statements)];
+        let kind = kinds.into_iter().find(|(words, _)| self.says(words, digest)).unwrap_or_default().1;
         let platforms = self.facts_of(digest).platforms;
         let is_index = |listed: &Digest| !self.facts_of(*listed).platforms.is_empty();
         let inner_indexes = platforms.iter().copied().filter(is_index).collect();
@@ -419,6 +423,21 @@ fn an_allowed_tag_opens_only_its_own_digests() {
 }
 
 #[test]
+fn the_scan_of_an_index_covers_its_attestations_but_not_its_images() {
+    for (texts, expected) in [
+        (&["scanned per platform 9"][..], "not scanned"),
+        (&["scanned per platform 9", "scanned 2"], "2"),
+        (&["scanned per platform 9", "statements 2"], "2"),
+        (&["statements 2"], "not scanned"),
+        (&["scanned 9"], "2"),
+    ] {
+        let texts = [&[SCANNED, "9 lists 2"], texts].concat();
+        let (rules, known) = (rules_of(&texts, "a.io/b"), Known::new(&texts, &[]));
+        assert_eq!(outcome(&rules.decide(&Reference::Digest(seen(2).digest), &known)), expected, "{texts:?}");
+    }
+}
+
+#[test]
 fn a_tag_does_not_move_to_an_index_that_may_hide_a_recalled_image() {
     for (texts, expected) in [
         (&["1 lists 20", "20 lists 30", "30 lists 40", "recalled 40"][..], "5"),
@@ -432,9 +451,9 @@ fn a_tag_does_not_move_to_an_index_that_may_hide_a_recalled_image() {
 }
 
 #[test]
-fn a_held_tag_gets_only_what_it_could_have_served_when_the_hold_began() {
+fn a_held_tag_gets_only_what_it_had_served_when_the_hold_began() {
     const HELD: &str = "held from 9";
-    let pin = format!("pin a.io/b:1 to {}", seen(2).digest);
+    let [pin, old_pin] = [2, 12].map(|days| format!("pin a.io/b:1 to {}", seen(days).digest));
 
     for (texts, history, expected) in [
         (&[HELD][..], &[2, 8, 20][..], "20"),
@@ -455,6 +474,13 @@ fn a_held_tag_gets_only_what_it_could_have_served_when_the_hold_began() {
         (&[HELD, "30 days ago: released 8"], &[8, 20], "20"),
         (&[HELD, COOLDOWN, "10 days ago: released 10"], &[10, 20], "10"),
         (&[HELD, &pin], &[1, 2, 20], "2"),
+        // Whatever kept an image from clients, it does not matter that it is gone.
+        (&[HELD, "unserved 10"], &[10, 20], "20"),
+        (&[HELD, "unserved 10"], &[10], "unaccepted"),
+        (&[HELD, "unserved 10", "10 days ago: released 10"], &[10, 20], "20"),
+        (&[HELD, "unserved 12", "recalled 10"], &[10, 12, 20], "20"),
+        // Other teams may have got what a pin kept from this one.
+        (&[HELD, &old_pin, "recalled 12"], &[10, 12, 20], "20"),
     ] {
         let (rules, known) = (rules_of(texts, "a.io/b"), Known::new(texts, history));
         assert_eq!(outcome(&rules.decide(&Reference::Tag(tag("1")), &known)), expected, "{texts:?} {history:?}");
@@ -506,16 +532,18 @@ fn the_confirmation_of_a_digest_for_another_groups_cooldown_does_not_confirm_it_
 
 #[test]
 fn no_number_of_pushes_displaces_the_image_that_a_held_tag_serves() {
-    for (texts, expected) in [(&["held from 90"][..], "91"), (&["held from 90", COOLDOWN], "93")] {
-        let rules = rules_of(texts, "a.io/b");
+    for (texts, expected) in
+        [(&["held from 90"][..], "91"), (&["held from 90", COOLDOWN], "93"), (&["held from 90", "unserved 91"], "92")]
+    {
+        let (rules, known) = (rules_of(texts, "a.io/b"), Known::new(texts, &[]));
         let mut history: TagHistory = [91, 92, 93, 99].into_iter().map(seen).collect();
         for days in (0..90).rev() {
             history = history.with(seen(days));
-            let stored = |digest| Ok::<_, ()>(StoredDigest { facts: DigestFacts::unseen(digest), is_cached: true });
+            let stored = |digest| Ok::<_, ()>(StoredDigest { facts: known.facts_of(digest), is_cached: true });
             history = history.trimmed(&rules.selectable(&tag("1"), &history, stored).unwrap(), TODAY.start());
         }
 
-        let known = Known { texts: &[], history: history.to_vec() };
+        let known = Known { texts, history: history.to_vec() };
         assert_eq!(outcome(&rules.decide(&Reference::Tag(tag("1")), &known)), expected, "{texts:?}");
     }
 }

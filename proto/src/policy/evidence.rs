@@ -36,6 +36,11 @@ pub trait Evidence<'a> {
 
     fn manifest(&self, digest: Digest) -> Result<Arc<ManifestTraits>, Lookup>;
 
+    /// Whether a client has got the digest under `tag`.
+    fn was_served_as(&self, tag: &Tag, digest: Digest) -> Result<bool, Lookup> {
+        Ok(self.facts(digest)?.was_served_as(tag))
+    }
+
     /// Indexes that are known to list the digest, whether or not its facts name them.
     fn indexes(&self, digest: Digest) -> Vec<Digest>;
 

@@ -1,8 +1,10 @@
 //! Decides which images a [`Hold`] keeps from a tag.
 //!
-//! An image *waits* unless the tag could have served it when the hold began. It waits until the hold has ended and the
-//! upstream has named it for the tag since. Nothing here depends on the present time or on other images, so neither a
-//! push nor a further recall lets a waiting image through.
+//! An image *waits* unless clients have got it under the tag. It waits until the hold has ended and the upstream has named
+//! it for the tag since. Being known is not enough: a pin or a rule may have withheld the image, or only a warm-up or
+//! another group may have seen it. So no push, further recall or change of the rules lets such an image through.
+//!
+//! Pulls are recorded for a whole group. An image also waits for a team whose own rules withheld it when the hold began.
 
 use super::admission::{Obstacle, end_of_cooldown, is_first_image};
 use super::evidence::{Evidence, Lookup};
@@ -64,7 +66,7 @@ impl ImageRules {
         named_at >= ended_at && begun_earlier.all(|other| other.ended_at.is_some_and(|end| end <= named_at))
     }
 
-    /// Whether the tag could have served the digest when the hold began, or a person has released it since.
+    /// Whether the tag had served the digest when the hold began, or a person has released it since.
     fn is_exempt_from<'a>(
         &'a self,
         hold: &Hold,
@@ -76,6 +78,20 @@ impl ImageRules {
             return Ok(is_exempt);
         }
 
+        let had_met_rules = self.is_released(seen.digest) || self.had_met_rules(hold, tag, seen, evidence)?;
+        Ok(had_met_rules
+            && !self.is_newer_than_recalled_pin(tag, seen, evidence)?
+            && evidence.was_served_as(tag, seen.digest)?)
+    }
+
+    /// Whether the digest had passed this client's checks and cooldown when the hold began.
+    fn had_met_rules<'a>(
+        &'a self,
+        hold: &Hold,
+        tag: &Tag,
+        seen: &SeenDigest,
+        evidence: &dyn Evidence<'a>,
+    ) -> Result<bool, Lookup> {
         for (_, check) in self.required(Some(tag), hold.since) {
             if !evidence.facts(seen.digest)?.had_passed(check, Some(tag), hold.since) {
                 return Ok(false);
@@ -94,13 +110,25 @@ impl ImageRules {
         }
     }
 
-    /// Like [`Self::is_exempt_from`]. `None` if that depends on cooldowns and checks.
+    /// Whether the tag's pin kept the digest from this client until the pinned image was recalled.
+    fn is_newer_than_recalled_pin<'a>(
+        &'a self,
+        tag: &Tag,
+        seen: &SeenDigest,
+        evidence: &dyn Evidence<'a>,
+    ) -> Result<bool, Lookup> {
+        let Some(pin) = self.stated_pin(tag) else { return Ok(false) };
+        let pinned = evidence.history().iter().find(|other| other.digest == pin.digest);
+        let is_newer = pinned.is_some_and(|pinned| pinned.first_seen_at < seen.first_seen_at);
+        Ok(is_newer && self.recall_within(pin.digest, evidence)?.is_some())
+    }
+
+    /// Like [`Self::is_exempt_from`]. `None` if that depends on rules and pulls.
     pub(super) fn is_exempt_under_any_rules(&self, hold: &Hold, seen: &SeenDigest) -> Option<bool> {
-        let was_known = seen.first_seen_at <= hold.since;
-        match self.release(seen.digest) {
-            Some(release) => Some(was_known || release.at >= hold.since),
-            None => (!was_known).then_some(false),
+        if self.release(seen.digest).is_some_and(|release| release.at >= hold.since) {
+            return Some(true);
         }
+        (seen.first_seen_at > hold.since).then_some(false)
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::evidence::{Evidence, Lookup};
 use super::matching_rules::{Audience, ImageRules, input};
-use crate::configuration::rule::{CheckName, Effect, GroupRule};
+use crate::configuration::rule::{CheckName, Effect, GroupRule, Rule};
 use crate::image::digest::Digest;
 use crate::image::name::Tag;
 use crate::records::facts::DigestFacts;
@@ -57,6 +57,15 @@ impl ImageRules {
                 && (entry.rule.tag.is_none() || entry.rule.matches_tag(input(tag).as_ref()))
         };
         self.check_rules().filter(applies).take_while(|(_, check)| !check.is_nothing())
+    }
+
+    /// Whether some client needs the check for a tag, but not for the digests that it requests next.
+    pub fn requires_only_of_tags(&self, check: &CheckName) -> bool {
+        let rules = || self.check_rules().filter(|(_, own)| *own == check).map(|(entry, _)| &entry.rule);
+        let is_for_all = |rule: &Rule| {
+            rule.tag.is_none() && rule.teams.is_empty() && rule.registry.is_none() && rule.is_in_force(self.now())
+        };
+        rules().any(|rule| rule.tag.is_some()) && !rules().any(is_for_all)
     }
 
     /// The checks that a digest lacks under a tag, including those of rules with a future date.

@@ -47,7 +47,8 @@ impl ImageRules {
         mut stored: impl FnMut(Digest) -> Result<StoredDigest, E>,
     ) -> Result<Vec<Digest>, E> {
         let rules = self.demanding_rules_for(tag);
-        let needs_facts = self.has_recalls() || rules.iter().any(|rule| rule.rule.check.is_some());
+        let needs_facts =
+            self.has_recalls() || !self.holds().is_empty() || rules.iter().any(|rule| rule.rule.check.is_some());
         let first = first_image(history).map(|seen| seen.digest);
 
         let mut selectable: Vec<(Digest, Vec<bool>)> = Vec::new();
@@ -72,9 +73,12 @@ impl ImageRules {
             for hold in self.holds() {
                 let is_confirmed = self.is_confirmed_after(hold, seen, is_current);
                 let is_exempt = if is_confirmed { Some(true) } else { self.is_exempt_under_any_rules(hold, seen) };
-                let was_met = |rule: &&GroupRule| was_met_at_start(hold, rule, tag, seen, &facts, is_first);
+                let was_met = |rule: &&GroupRule| {
+                    self.is_released(seen.digest) || was_met_at_start(hold, rule, tag, seen, &facts, is_first)
+                };
 
                 met.push(is_exempt != Some(false));
+                met.push(is_exempt.unwrap_or_else(|| facts.was_served_as(tag)));
                 met.extend(rules.iter().map(|rule| is_exempt.unwrap_or_else(|| was_met(rule))));
             }
             // An earlier digest that has been evicted may turn out to list a recalled manifest.

@@ -17,7 +17,7 @@ pub enum TagState {
     /// A rule or an upstream's filter denies the tag.
     Denied,
     Recalled,
-    /// The repository is held, and the tag could not have served the digest when the hold began.
+    /// The repository is held, and the digest is not one that the tag had served when the hold began.
     WaitingForAcceptance,
     /// The latest run of a required check has failed.
     FailedCheck,

@@ -104,6 +104,24 @@ pub struct CheckRun {
     pub blocking: Option<FindingsSummary>,
     /// Set if the digest has failed, but was found to be no regression.
     pub acceptance: Option<Acceptance>,
+
+    /// For the scan of an index: its images. A scanner examines only one of them, so each has a run of its own, and the
+    /// results of this run sum up those of the required ones.
+    pub platforms: Vec<ScannedPlatform>,
+    /// See [`Pass::is_per_platform`]. It stays unset for an index that had a pass before it had `platforms`.
+    pub is_per_platform: bool,
+}
+
+/// An image that an index lists, and that is scanned on its own.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ScannedPlatform {
+    /// Such as `linux/arm64`. Empty if the index does not say.
+    pub name: String,
+    pub digest: Digest,
+    /// Whether the index needs it to pass. Any other platform is scanned at its first pull.
+    pub is_required: bool,
+    /// Whether the failure of the index is that of this platform.
+    pub has_failed: bool,
 }
 
 /// Describes the [`Findings`] that are stored for a run.
@@ -226,6 +244,8 @@ pub struct CheckReport {
     pub findings: Option<Findings>,
     /// The time until a digest with a conclusive result is checked again.
     pub interval: Duration,
+    /// If not empty, the digest is an index whose images are to be scanned instead, and the result is ignored.
+    pub platforms: Vec<ScannedPlatform>,
 }
 
 /// Removes the results of a token or a check, and queues their digests again. Each command examines one batch of runs.
@@ -389,6 +409,8 @@ impl CheckRun {
             scan: None,
             blocking: None,
             acceptance: None,
+            platforms: Vec::new(),
+            is_per_platform: false,
         }
     }
 
@@ -409,6 +431,17 @@ impl CheckRun {
 
     pub fn has_passed(&self) -> bool {
         !self.passed_by.is_empty()
+    }
+
+    /// Whether the results of this run are those of its [`Self::platforms`].
+    pub fn is_split(&self) -> bool {
+        !self.platforms.is_empty()
+    }
+
+    /// The name of the platform to which the last failure is due.
+    pub fn failed_platform(&self) -> Option<&str> {
+        let failed = self.platforms.iter().find(|platform| platform.has_failed)?;
+        (!failed.name.is_empty()).then_some(&failed.name)
     }
 
     /// The clients in whose turns the run may be served. Never empty.
@@ -437,7 +470,9 @@ impl CheckRun {
             Some(acceptance) if acceptance.tags.is_empty() => vec![PassScope::Digest],
             Some(acceptance) => acceptance.tags.iter().cloned().map(PassScope::Tag).collect(),
         };
-        scopes.into_iter().map(|scope| Pass { check: self.check.clone(), scope, since: Timestamp(0) }).collect()
+        let is_per_platform = self.is_per_platform;
+        let pass = |scope| Pass { check: self.check.clone(), scope, since: Timestamp(0), is_per_platform };
+        scopes.into_iter().map(pass).collect()
     }
 
     /// Whether the digest meets the check for a request by `tag`, or by digest.
@@ -458,7 +493,11 @@ impl CheckRun {
         if self.failures == 0 {
             return None;
         }
-        Some(self.blocking.as_ref().map_or_else(|| self.last_line(), ToString::to_string))
+        Some(match (&self.blocking, self.failed_platform()) {
+            (Some(findings), Some(platform)) => format!("{findings} on {platform}"),
+            (Some(findings), None) => findings.to_string(),
+            (None, _) => self.last_line(),
+        })
     }
 
     /// The last line of the output, shortened. Programs print their conclusion there.

@@ -20,6 +20,10 @@ use crate::time::Timestamp;
 
 /// An image is *in use* for this long after a client last pulled it, so its users are always known.
 pub const IN_USE: Duration = crate::limits::PULLERS_KEPT;
+/// The most tags that the row of a digest remembers.
+pub const REMEMBERED_TAGS: usize = 8;
+/// Ends the stored form of a pass that [is per platform](Pass::is_per_platform).
+const PER_PLATFORM: &str = " per-platform";
 
 /// Identifies the facts about one digest.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -36,6 +40,8 @@ pub struct Pass {
     pub scope: PassScope,
     /// Since when the digest has had a pass for this check. The metadata sets it when it stores the pass.
     pub since: Timestamp,
+    /// Whether it is the pass of an index whose images each need a pass of their own, as they do in a scan.
+    pub is_per_platform: bool,
 }
 
 /// The requests for which a [`Pass`] holds. Every pass holds for requests by digest.
@@ -86,6 +92,8 @@ pub struct DigestFacts {
     pub indexes: Vec<Digest>,
     /// The manifests that the digest lists, if it is a cached index, and those of its cached inner indexes. See [`FactsQuery::with_platforms`].
     pub platforms: Vec<Digest>,
+    /// The tags under which clients of the group have got the digest, up to [`REMEMBERED_TAGS`].
+    pub served_tags: Vec<Tag>,
 }
 
 /// Asks for the facts about digests of one repository.
@@ -180,14 +188,16 @@ impl PassScope {
     }
 }
 
-/// The stored form: `signed`, `scanned:3.13` or `scanned@`, followed by a space and the time in milliseconds.
+/// The stored form: `signed`, `scanned:3.13` or `scanned@`, followed by a space, the time in milliseconds, and
+/// perhaps [`PER_PLATFORM`].
 impl fmt::Display for Pass {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.scope {
             PassScope::All => write!(f, "{} {}", self.check, self.since.0),
             PassScope::Tag(tag) => write!(f, "{}:{tag} {}", self.check, self.since.0),
             PassScope::Digest => write!(f, "{}@ {}", self.check, self.since.0),
-        }
+        }?;
+        f.write_str(if self.is_per_platform { PER_PLATFORM } else { "" })
     }
 }
 
@@ -199,6 +209,7 @@ impl FromStr for Pass {
     type Err = PassError;
 
     fn from_str(text: &str) -> Result<Self, PassError> {
+        let (text, is_per_platform) = text.strip_suffix(PER_PLATFORM).map_or((text, false), |rest| (rest, true));
         let (text, since) = text.split_once(' ').unwrap_or((text, "0"));
         let since = Timestamp(since.parse().map_err(|_| PassError)?);
 
@@ -209,7 +220,7 @@ impl FromStr for Pass {
         } else {
             (text, PassScope::All)
         };
-        Ok(Self { check: check.parse().map_err(|_| PassError)?, scope, since })
+        Ok(Self { check: check.parse().map_err(|_| PassError)?, scope, since, is_per_platform })
     }
 }
 
@@ -255,6 +266,17 @@ impl DigestFacts {
         self.passed.iter().any(|pass| pass.check == *check && pass.scope.covers(tag) && pass.since <= at)
     }
 
+    /// Whether the digest is an index whose pass of a check also counts for the images that it lists.
+    pub fn covers_platforms(&self, check: &CheckName) -> bool {
+        self.passed.iter().any(|pass| pass.check == *check && !pass.is_per_platform)
+    }
+
+    /// Whether a client has got the digest under `tag`. That is assumed for a digest that clients have got under more
+    /// tags than are remembered.
+    pub fn was_served_as(&self, tag: &Tag) -> bool {
+        self.served_tags.contains(tag) || self.served_tags.len() >= REMEMBERED_TAGS
+    }
+
     /// The facts about a digest that the metadata has never seen.
     pub fn unseen(digest: Digest) -> Self {
         Self {
@@ -265,6 +287,7 @@ impl DigestFacts {
             tags: Vec::new(),
             indexes: Vec::new(),
             platforms: Vec::new(),
+            served_tags: Vec::new(),
         }
     }
 }

@@ -23,7 +23,7 @@ field_by_field! {
     ReadRequest { query, consistency }
     TagEntryQuery { upstream, repository, tag }
     NewestTagsQuery { upstream, repository }
-    MovedTagsQuery { upstream, repository, after }
+    MovedTagsQuery { upstream, repository, after, group }
     StoredTagsQuery { upstream, repository }
     StoredTag { tag, entry }
     FetchedFromQuery { upstream, repository }

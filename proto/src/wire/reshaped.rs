@@ -57,8 +57,8 @@ reshaped! {
         RecordAccess { entry, upstream_epoch, began, region, media_type, kind, group },
 
     // The results of checks.
-    [CheckReport { claim, has_passed, output, findings, interval: again_ms }] =
-        CheckReport { claim, has_passed, output, findings, again_ms },
+    [CheckReport { claim, has_passed, output, findings, interval: again_ms, platforms }] =
+        CheckReport { claim, has_passed, output, findings, again_ms, platforms },
 
     // Types that track the objects in the blob store.
     [BlobLocation { key: ObjectKey { digest, token }, size, stored_at }] =

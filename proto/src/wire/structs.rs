@@ -35,8 +35,8 @@ use crate::pb::meta::v1 as pb;
 use crate::records::allowances::{Allowances, GroupAllowances};
 use crate::records::checks::{
     Acceptance, CheckClaim, CheckListQuery, CheckQueue, CheckQueueQuery, CheckRun, CheckState, ChecksPage, ChecksQuery,
-    DueRuns, Finding, FindingPage, FindingQuery, Findings, FindingsSummary, RepositoryTurn, RequiredPeriod, Turns,
-    VoidResults,
+    DueRuns, Finding, FindingPage, FindingQuery, Findings, FindingsSummary, RepositoryTurn, RequiredPeriod,
+    ScannedPlatform, Turns, VoidResults,
 };
 use crate::records::facts::{
     DigestFacts, DigestRecord, FactsKey, FactsPage, FactsQuery, ImageInUse, InUsePage, InUseQuery, PassesChanged,
@@ -157,8 +157,10 @@ field_by_field! {
     // The runs of checks, their queues and their findings.
     CheckRun {
         group, check, name, digest, registry, upstream, repository, tag, priority, clients, queued_at, wanted_at,
-        refused_at, due_at, is_ready, claimed_by, checked_at, failures, output, passed_by, scan, blocking, acceptance
+        refused_at, due_at, is_ready, claimed_by, checked_at, failures, output, passed_by, scan, blocking, acceptance,
+        platforms, is_per_platform
     }
+    ScannedPlatform { name, digest, is_required, has_failed }
     Acceptance { tags, workers }
     Finding { id, severity }
     Findings { findings, is_truncated }
@@ -183,7 +185,7 @@ field_by_field! {
         first_seen_at, confirmed_at, first_used_at, last_used_at, platform_used_at, passed, indexes, tags, upstream, repository
     }
     FactsKey { group, name, digest }
-    DigestFacts { digest, first_seen_at, confirmed_at, passed, tags, indexes, platforms }
+    DigestFacts { digest, first_seen_at, confirmed_at, passed, tags, indexes, platforms, served_tags }
     FactsQuery { group, name, upstreams, repository, digests, with_lineage, with_platforms }
     FactsPage { revision, facts }
     PassesChanged { key, passed, revision }

@@ -65,6 +65,7 @@ struct Found {
     confirmations: Vec<(Digest, bool)>,
     predecessor: Option<PredecessorEntry>,
     has_whole_history: bool,
+    has_unreadable_facts: bool,
     unavailable: Vec<Digest>,
     /// The first lookup that has failed. A refusal may be due to it, so the client gets this error instead.
     failure: Option<FetchError>,
@@ -218,6 +219,7 @@ impl<'a> Inquiry<'a> {
                 let older = self.history().iter().map(|seen| seen.digest).skip_while(|newer| *newer != digest).skip(1);
                 let digests: Vec<_> = [digest].into_iter().chain(older).take(FACTS_AT_ONCE).collect();
                 if let Err(error) = self.read_facts(digests.clone(), Consistency::Local).await {
+                    self.found.has_unreadable_facts = true;
                     for unknown in digests {
                         if self.facts(unknown).is_err() {
                             self.give_up(unknown, error.clone());
@@ -468,6 +470,16 @@ impl<'a> Evidence<'a> for Inquiry<'a> {
     fn manifest(&self, digest: Digest) -> Result<Arc<ManifestTraits>, Lookup> {
         let own = self.found.manifests.iter().find(|(found, _)| *found == digest).map(|(_, traits)| Arc::clone(traits));
         own.or_else(|| self.admission.manifests.memory.traits(&digest)).ok_or(Lookup::Manifest(digest))
+    }
+
+    /// Pulls are not announced, so the facts in memory are trusted only if they know of one, or cannot be read again.
+    fn was_served_as(&self, tag: &Tag, digest: Digest) -> Result<bool, Lookup> {
+        let was_served = self.facts(digest)?.was_served_as(tag);
+        let has_read = self.found.facts.iter().any(|facts| facts.digest == digest);
+        if was_served || has_read || self.found.has_unreadable_facts || self.is_without_leader() {
+            return Ok(was_served);
+        }
+        Err(Lookup::Facts(digest))
     }
 
     fn indexes(&self, digest: Digest) -> Vec<Digest> {

@@ -7,6 +7,7 @@ mod error;
 pub(crate) mod platform;
 mod platforms_in_use;
 mod rate_limit;
+mod scanned_platforms;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;

@@ -4,13 +4,17 @@ use roadstead_api::Platform;
 use roadstead_base::oci::manifest::{EntryPlatform, IndexEntry};
 use roadstead_proto::image::digest::Digest;
 
-fn includes(wanted: &Platform, stated: &EntryPlatform) -> bool {
-    // If an index entry states no CPU variant, the usual variant of its architecture is assumed.
-    let usual = match stated.architecture.as_str() {
+/// The CPU variant that is assumed if an index entry states none.
+pub(super) fn usual_variant(architecture: &str) -> Option<&'static str> {
+    match architecture {
         "arm64" => Some("v8"),
         "arm" => Some("v7"),
         _ => None,
-    };
+    }
+}
+
+fn includes(wanted: &Platform, stated: &EntryPlatform) -> bool {
+    let usual = usual_variant(&stated.architecture);
     let is_variant = wanted.variant.is_none() || wanted.variant.as_deref() == stated.variant.as_deref().or(usual);
     wanted.os == stated.os && wanted.architecture == stated.architecture && is_variant
 }

@@ -8,6 +8,7 @@ use roadstead_synthetic::index::Index;
 use serde_json::{Value, json};
 
 use super::helpers::{DATA, RULES, SHOP, image, with_one_upstream, with_python};
+use super::recalls::platform;
 use crate::support::api::{ApiClient, ApiFixture};
 use crate::support::gateway::{eventually, pause_time};
 
@@ -17,11 +18,16 @@ pub(super) struct Worker<'a> {
     api: &'a ApiFixture,
     check: &'static str,
     token: &'static str,
+    reports_findings: bool,
 }
 
 impl<'a> Worker<'a> {
     pub(super) async fn of(api: &'a ApiFixture, check: &'static str) -> Self {
-        Self { api, check, token: api.worker_token(check).await }
+        Self { api, check, token: api.worker_token(check).await, reports_findings: false }
+    }
+
+    async fn scanner(api: &'a ApiFixture) -> Self {
+        Self { reports_findings: true, ..Self::of(api, "scanned").await }
     }
 
     pub(super) fn api(&self) -> ApiClient<'_> {
@@ -29,19 +35,37 @@ impl<'a> Worker<'a> {
     }
 
     pub(super) async fn claim(&self) -> Value {
-        self.api().post("/api/v1/checks/claim", json!({ "check": self.check })).await.body
+        self.api()
+            .post("/api/v1/checks/claim", json!({ "check": self.check, "reports_findings": self.reports_findings }))
+            .await
+            .body
     }
 
-    /// Waits for the next task, which must be about this image.
+    /// Waits for the next task, which must be about this image, or for a scanner about its first platform.
     pub(super) async fn take(&self, image: &Index) -> Value {
+        let task = self.next_task().await;
+        assert_eq!(task["digest"], if self.reports_findings { image.images()[0].digest() } else { image.digest() });
+        task
+    }
+
+    async fn next_task(&self) -> Value {
         let mut task = Value::Null;
         eventually("a digest is due", async || {
             task = self.claim().await;
             !task.is_null()
         })
         .await;
-        assert_eq!(task["digest"], image.digest());
         task
+    }
+
+    /// Scans the next `count` images. Only the `vulnerable` ones fail.
+    async fn scan(&self, count: usize, vulnerable: &[&str]) {
+        for _ in 0..count {
+            let task = self.next_task().await;
+            let is_vulnerable = vulnerable.contains(&task["digest"].as_str().unwrap());
+            let findings: &[&str] = if is_vulnerable { &["CVE-2027-1234"] } else { &[] };
+            assert_eq!(self.report(&task, !is_vulnerable, findings).await, 204);
+        }
     }
 
     pub(super) async fn finish(&self, image: &Index, has_passed: bool, findings: &[&str]) {
@@ -52,6 +76,7 @@ impl<'a> Worker<'a> {
     /// Returns the status of the response.
     pub(super) async fn report(&self, task: &Value, has_passed: bool, findings: &[&str]) -> u16 {
         let output = if has_passed { "verified" } else { "a first line\nno signatures found" };
+        let findings = self.reports_findings.then_some(findings);
         let report = json!({
             "name": task["name"], "digest": task["digest"], "has_passed": has_passed, "output": output, "findings": findings,
         });
@@ -61,8 +86,17 @@ impl<'a> Worker<'a> {
 
 /// `app:1` needs the check `signed`, which image 1 has passed while its first pull waited.
 pub(super) async fn with_a_passed_image(api: &ApiFixture) -> Worker<'_> {
-    api.add_rule("require corp.example/app passes signed").await;
-    let (worker, good) = (Worker::of(api, "signed").await, image(1));
+    pass_first_image(api, Worker::of(api, "signed").await).await
+}
+
+/// Like [`with_a_passed_image`], for the check `scanned`.
+pub(super) async fn with_a_scanned_image(api: &ApiFixture) -> Worker<'_> {
+    pass_first_image(api, Worker::scanner(api).await).await
+}
+
+async fn pass_first_image<'a>(api: &ApiFixture, worker: Worker<'a>) -> Worker<'a> {
+    api.add_rule(&format!("require corp.example/app passes {}", worker.check)).await;
+    let good = image(1);
     let (digest, ()) = tokio::join!(api.pull_after_a_night_with(&good), worker.finish(&good, true, &[]));
     assert_eq!(digest, good.digest());
     worker
@@ -206,7 +240,7 @@ async fn a_worker_pulls_only_the_digests_of_its_check_and_passes_no_other() {
 #[tokio::test]
 async fn a_finding_after_a_pass_blocks_nothing_and_who_names_the_teams() {
     let api = with_one_upstream().await;
-    let worker = with_a_passed_image(&api).await;
+    let worker = with_a_scanned_image(&api).await;
     api.wait_days(1).await;
     worker.finish(&image(1), false, &["CVE-2027-1234"]).await;
     assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
@@ -299,7 +333,7 @@ async fn a_worker_may_pull_a_database_that_a_rule_exempts() {
 #[tokio::test]
 async fn a_scan_admits_a_rebuild_that_fixes_some_findings_and_names_those_of_a_worse_one() {
     let api = with_one_upstream().await;
-    let worker = with_a_passed_image(&api).await;
+    let worker = with_a_scanned_image(&api).await;
     let publish = async |seed| {
         api.gateway.upstream().push("app", "1", &image(seed));
         api.maintainer().post("/api/v1/registries/1/warm_up", json!({ "images": ["app:1"] })).await;
@@ -311,7 +345,7 @@ async fn a_scan_admits_a_rebuild_that_fixes_some_findings_and_names_those_of_a_w
     worker.finish(&image(2), false, &["CVE-2027-1001", "CVE-2027-2000"]).await;
     assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
     let refused = api.by_digest(image(2).digest()).await;
-    assert!(refused.message().contains("has failed the check `signed` (CVE-2027-2000)"), "{refused:?}");
+    assert!(refused.message().contains("has failed the check `scanned` (CVE-2027-2000 on linux/amd64)"), "{refused:?}");
 
     publish(3).await;
     worker.finish(&image(3), false, &["CVE-2027-1001"]).await;
@@ -325,7 +359,7 @@ async fn a_scan_admits_a_rebuild_that_fixes_some_findings_and_names_those_of_a_w
 #[tokio::test]
 async fn a_search_for_a_finding_counts_the_images_without_a_current_scan() {
     let api = with_one_upstream().await;
-    with_a_passed_image(&api).await;
+    with_a_scanned_image(&api).await;
     let scans = async || api.maintainer().get("/api/v1/pullers?image=CVE-2027-1234").await.body["scans"].clone();
     eventually("the pull is counted", async || scans().await == json!({ "images_in_use": 1, "unscanned": 0 })).await;
 
@@ -336,7 +370,7 @@ async fn a_search_for_a_finding_counts_the_images_without_a_current_scan() {
 #[tokio::test]
 async fn an_improvement_reaches_all_tags_that_have_moved_to_it() {
     let api = with_one_upstream().await;
-    let worker = with_a_passed_image(&api).await;
+    let worker = with_a_scanned_image(&api).await;
     api.gateway.upstream().push("app", "latest", &image(1));
     api.pull_as(SHOP, "app:latest").await;
     api.wait_days(1).await;
@@ -355,4 +389,58 @@ async fn an_improvement_reaches_all_tags_that_have_moved_to_it() {
     for name in names {
         eventually(name, async || api.pull_as(SHOP, name).await.digest() == image(2).digest()).await;
     }
+}
+
+#[tokio::test]
+async fn a_platform_is_scanned_at_its_first_pull_and_then_before_the_tag_moves() {
+    let api = with_one_upstream().await;
+    let scanner = with_a_scanned_image(&api).await;
+    let [old_arm64, new_arm64] = [1, 2].map(|seed| platform(&image(seed), 1));
+
+    let (first_pull, task) = tokio::join!(api.by_digest(&old_arm64), async {
+        let task = scanner.next_task().await;
+        scanner.report(&task, true, &[]).await;
+        task
+    });
+    assert_eq!(task["digest"], old_arm64);
+    assert_eq!(first_pull.status, 200);
+    let pullers = async || api.maintainer().get(&format!("/api/v1/pullers?image={old_arm64}")).await.body.to_string();
+    eventually("the pull is counted", async || pullers().await.contains(SHOP)).await;
+
+    api.gateway.upstream().push("app", "1", &image(2));
+    api.maintainer().post("/api/v1/registries/1/warm_up", json!({ "images": ["app:1"] })).await;
+    scanner.scan(2, &[&new_arm64]).await;
+
+    assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+    let refused = api.by_digest(image(2).digest()).await;
+    assert!(refused.message().contains("CVE-2027-1234 on linux/arm64"), "{refused:?}");
+}
+
+#[tokio::test]
+async fn a_rule_that_names_a_tag_needs_the_scans_of_all_platforms() {
+    let api = with_one_upstream().await;
+    api.add_rule("require corp.example/app:1 passes scanned").await;
+    api.gateway.upstream().push("app", "1", &image(1));
+    let (scanner, arm64) = (Worker::scanner(&api).await, platform(&image(1), 1));
+
+    let (refused, ()) = tokio::join!(api.by_digest("1"), async { scanner.scan(2, &[&arm64]).await });
+
+    assert!(refused.message().contains("CVE-2027-1234 on linux/arm64"), "{refused:?}");
+}
+
+#[tokio::test]
+async fn the_scan_of_a_whole_index_passes_none_of_its_platforms() {
+    let api = with_one_upstream().await;
+    api.add_rule("require corp.example/app passes scanned").await;
+    api.gateway.upstream().push("app", "1", &image(1));
+    let unannounced = Worker::of(&api, "scanned").await;
+    let scanner = Worker { reports_findings: true, ..unannounced };
+
+    let (refused, ()) = tokio::join!(api.by_digest("1"), async {
+        let task = unannounced.take(&image(1)).await;
+        assert_eq!(scanner.report(&task, true, &[]).await, 204);
+        scanner.finish(&image(1), false, &["CVE-2027-1234"]).await;
+    });
+
+    assert!(refused.message().contains("CVE-2027-1234 on linux/amd64"), "{refused:?}");
 }

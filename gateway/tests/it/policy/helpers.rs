@@ -66,6 +66,11 @@ impl ApiFixture {
         assert_eq!(added.status, 200, "{}", added.body);
     }
 
+    pub(super) async fn remove_rule(&self, text: &str) {
+        let removed = self.maintainer().patch(RULES, json!({ "remove": [text] })).await;
+        assert_eq!(removed.status, 200, "{}", removed.body);
+    }
+
     /// Changes the decisions of the group, and returns the effects.
     pub(super) async fn judge(&self, action: &str, change: Value) -> Value {
         let changed = self.maintainer().post(&format!("{DECISIONS}/{action}"), change).await;

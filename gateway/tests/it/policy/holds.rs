@@ -143,6 +143,52 @@ async fn recalling_the_last_good_image_releases_nothing() {
 }
 
 #[tokio::test]
+async fn an_image_that_a_pin_has_withheld_waits_whatever_becomes_of_the_pin() {
+    let api = with_poison().await;
+    let pin = format!("pin {APP}:1 to {}", image(2).digest());
+    api.add_rule(&pin).await;
+    assert_eq!(api.served_after_push("1", 3).await, Some(2));
+    api.wait(MOMENT).await;
+
+    api.recall(image(2).digest()).await;
+    assert_eq!(api.served("1").await, Some(1));
+
+    api.remove_rule(&pin).await;
+    assert_eq!(api.served("1").await, Some(1));
+
+    api.accept_app().await;
+    assert_eq!(api.served("1").await, Some(3));
+}
+
+#[tokio::test]
+async fn an_image_that_a_rule_has_withheld_waits_after_the_rule_is_removed() {
+    let api = with_poison().await;
+    let rule = format!("require {APP} passes signed");
+    api.add_rule(&rule).await;
+    api.release(&image(2)).await;
+    assert_eq!(api.served_after_push("1", 3).await, Some(2));
+    api.wait(MOMENT).await;
+    api.hold_app(9).await;
+
+    api.remove_rule(&rule).await;
+
+    assert_eq!(api.served("1").await, Some(2));
+}
+
+#[tokio::test]
+async fn an_image_that_only_a_warm_up_has_fetched_waits() {
+    let api = with_poison().await;
+    api.gateway.upstream().push("app", "1", &image(3));
+    api.maintainer().post("/api/v1/registries/1/warm_up", json!({ "images": ["app:1"] })).await;
+    api.until_recorded(&image(3)).await;
+    api.wait(MOMENT).await;
+
+    api.recall(image(2).digest()).await;
+
+    assert_eq!(api.served("1").await, Some(1));
+}
+
+#[tokio::test]
 async fn a_hold_covers_all_tags_but_neither_digests_nor_signatures() {
     let api = with_poison().await;
     assert_eq!(api.served_after_push("latest", 4).await, Some(4));
@@ -150,7 +196,7 @@ async fn a_hold_covers_all_tags_but_neither_digests_nor_signatures() {
 
     assert_eq!(api.served_after_push("latest", 3).await, Some(4));
     assert_eq!(api.served_after_push("new", 3).await, None);
-    assert_eq!(api.served_after_push("copy", 1).await, None, "the tag could not have served it before");
+    assert_eq!(api.served_after_push("copy", 1).await, None, "the tag had not served it before");
     assert_eq!(api.by_digest("missing").await.status, 404);
 
     assert_eq!(api.served(image(3).digest()).await, Some(3));
@@ -196,6 +242,8 @@ async fn a_repository_is_held_once_when_the_recalled_digest_first_appears_in_it(
     let mut api = with_one_upstream().await;
     assert_eq!(api.recall(image(2).digest()).await["holds"], json!([]));
     assert_eq!(api.served_after_push("1", 1).await, Some(1));
+    let pullers = async || api.maintainer().get("/api/v1/pullers").await.body.to_string();
+    eventually("the pull is counted", async || pullers().await.contains(SHOP)).await;
 
     assert_eq!(api.served_after_push("1", 2).await, Some(1));
     eventually("the repository is held", async || api.held_repositories().await == [APP]).await;
@@ -444,6 +492,26 @@ async fn the_review_finds_a_second_tag_that_moved_within_its_ttl() {
     assert_eq!(column(&review["waiting"], "digest"), [image(4).digest()]);
     assert_eq!((&review["checked_tags"], &review["gaps"]), (&json!(2), &json!([])));
     assert_eq!(api.served("other").await, Some(3));
+}
+
+#[tokio::test]
+async fn the_review_neither_names_nor_moves_the_tag_of_another_group() {
+    let api = with_poison().await;
+    api.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
+    let path = "virtual_registries/container/2/app/manifests/theirs";
+    let served_to_others = async || api.request_as("rst_admin", path).await.digest();
+    api.gateway.upstream().push("app", "theirs", &image(1));
+    assert_eq!(served_to_others().await, image(1).digest());
+    api.recall(image(2).digest()).await;
+    for tag in ["1", "theirs"] {
+        api.gateway.upstream().push("app", tag, &image(3));
+    }
+
+    let review = api.review_app().await;
+
+    assert_eq!(column(&review["waiting"], "image"), ["corp.example/app:1"]);
+    assert_eq!(review["checked_tags"], 1);
+    assert_eq!(served_to_others().await, image(1).digest());
 }
 
 #[tokio::test]

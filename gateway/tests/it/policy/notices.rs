@@ -9,7 +9,7 @@ use ring::hmac;
 use roadstead_synthetic::registry::Fault as UpstreamFault;
 use serde_json::{Value, json};
 
-use super::checks::{fail_a_new_image, with_a_passed_image};
+use super::checks::{fail_a_new_image, with_a_passed_image, with_a_scanned_image};
 use super::helpers::{DATA, SHOP, image, with_one_upstream};
 use crate::support::api::ApiFixture;
 use crate::support::gateway::{eventually, pause_time};
@@ -103,7 +103,7 @@ async fn a_receiver_that_hangs_redirects_or_is_down_for_an_hour_gets_its_notice_
 async fn a_failed_check_and_a_new_finding_are_each_told_once() {
     pause_time();
     let api = with_one_upstream().await;
-    let worker = with_a_passed_image(&api).await;
+    let worker = with_a_scanned_image(&api).await;
     let receiver = api.add_webhook(json!({ "name": "chat" })).await;
     fail_a_new_image(&api, &worker).await;
     api.wait(MINUTE).await;

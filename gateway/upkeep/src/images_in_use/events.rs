@@ -66,6 +66,8 @@ pub(super) struct ImageUse<'a> {
     pub evidence: &'a StoredEvidence,
     /// The runs of the checks of `digest`.
     pub runs: &'a [CheckRun],
+    /// Those of the indexes that list `digest`, and that sum up the scans of their platforms.
+    pub index_runs: &'a [&'a CheckRun],
     /// Those of the tag's current digest.
     pub newest_runs: &'a [CheckRun],
     /// Whether an earlier digest of the tag is about to be scanned, which may show that the current one is no regression.
@@ -126,8 +128,9 @@ fn advice(rule: &Rule) -> String {
 
 /// Completes "has failed". It names the findings, but not the program's output, which a publisher could influence.
 fn failed_check(run: &CheckRun) -> String {
+    let platform = run.failed_platform().map(|platform| format!(" on {platform}")).unwrap_or_default();
     match &run.blocking {
-        Some(findings) => format!("the check `{}` because of {findings}", run.check),
+        Some(findings) => format!("the check `{}` because of {findings}{platform}", run.check),
         None => format!("the check `{}`", run.check),
     }
 }
@@ -230,16 +233,29 @@ impl ImageUse<'_> {
         for run in self.runs {
             let Some(scan) = &run.scan else { continue };
             let Some(AddedFindings { summary, at }) = &scan.added else { continue };
+            if self.summing_up(run).filter_map(|index| index.scan.as_ref()).any(|summed| summed.added == scan.added) {
+                continue;
+            }
+
             let predicate = format!("({}) has new findings in the check `{}`: {summary}", short(), run.check);
             let event = self.event(EventKind::Finding, format!("{digest} {} {}", run.check, at.0), predicate);
             events.push(Event { at: Some(*at), ..event });
         }
 
         for run in self.blocking_runs(digest, self.runs) {
+            if self.summing_up(run).any(|index| index.has_failed_persistently()) {
+                continue;
+            }
+
             let predicate = format!("({}) has failed {}", short(), failed_check(run));
             events.push(self.event(EventKind::Failed, format!("{digest} {}", run.check), predicate));
         }
         events
+    }
+
+    /// The runs of indexes that include the result of a platform's `run`. Their events name the tag, and replace its own.
+    fn summing_up(&self, run: &CheckRun) -> impl Iterator<Item = &CheckRun> {
+        self.index_runs.iter().copied().filter(|index| index.check == run.check)
     }
 
     /// The hold of the repository. It is the same event for all of its images.

@@ -79,11 +79,15 @@ impl Repository<'_> {
         let newest_runs = entry.map_or(&[][..], |entry| self.runs_of(entry.digest));
 
         let earlier = entry.into_iter().flat_map(|entry| entry.history.iter().skip(1));
-        let mut earlier_runs = earlier.flat_map(|seen| self.runs_of(seen.digest));
-        let is_baseline_pending = earlier_runs.any(|run| run.priority == CheckPriority::Requested);
+        let earlier_runs = earlier.flat_map(|seen| self.runs_of(seen.digest));
+        let platforms = earlier_runs.clone().flat_map(|run| &run.platforms);
+        let mut baseline_runs = earlier_runs.chain(platforms.flat_map(|platform| self.runs_of(platform.digest)));
+        let is_baseline_pending = baseline_runs.any(|run| run.priority == CheckPriority::Requested);
 
         let is_covered = tag.is_none() && !image.facts.indexes.is_empty();
         let runs = self.runs_of(digest);
+        let index_runs = image.facts.indexes.iter().flat_map(|index| self.runs_of(*index));
+        let index_runs: Vec<_> = index_runs.filter(|run| run.is_split()).collect();
         ImageUse {
             name: &self.name,
             tag,
@@ -93,6 +97,7 @@ impl Repository<'_> {
             rules,
             evidence: &evidence,
             runs,
+            index_runs: &index_runs,
             newest_runs,
             is_baseline_pending,
             takeovers: &takeovers.unwrap_or_default(),

@@ -133,16 +133,15 @@ pub(crate) fn with_finding(rows: &dyn Rows, query: &FindingQuery) -> Result<Find
             continue;
         }
 
-        let mut has_current_scan = false;
+        let runs = CHECKS.values(rows, (key.group, key.digest, &key.name))?;
+        let has_current_scan = runs.iter().filter_map(|run| run.scan.as_ref()).any(|scan| query.now < scan.expires_at);
+
         let mut is_truncated = false;
         for row in FINDINGS.scan(rows, (key.group, key.digest, &key.name), None, usize::MAX)? {
             let findings = row.value()?;
             if findings.contains(&query.id) {
                 page.digests.push(key.digest);
             }
-
-            let scan = CHECKS.get(rows, &row)?.and_then(|run| run.scan);
-            has_current_scan |= scan.is_some_and(|scan| query.now < scan.expires_at);
             is_truncated |= findings.is_truncated;
         }
 
@@ -150,8 +149,8 @@ pub(crate) fn with_finding(rows: &dyn Rows, query: &FindingQuery) -> Result<Find
         if facts.indexes.is_empty() {
             page.images += 1;
             page.unscanned += u64::from(!has_current_scan);
-            page.truncated += u64::from(is_truncated);
         }
+        page.truncated += u64::from(is_truncated);
     }
 
     if batch.len() == BATCH {

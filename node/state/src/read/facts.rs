@@ -21,7 +21,7 @@ use roadstead_proto::time::Timestamp;
 use super::related_manifests::{RelatedManifests, parents};
 use super::takeovers::TakeoverFinder;
 use crate::rows::{Rows, RowsError};
-use crate::table::{CONTENT_ACCESS, DIGEST_FACTS, FACTS_COUNTS, GROUPS, PARENTS, ReferenceKind, Row, TAGS};
+use crate::table::{CONTENT_ACCESS, DIGEST_FACTS, ENTRY_USES, FACTS_COUNTS, GROUPS, PARENTS, ReferenceKind, Row, TAGS};
 
 /// The most tags that are read for one digest, and the most that a list of tags has.
 const TAGS_MAX: usize = 100;
@@ -105,6 +105,7 @@ fn of_record(digest: Digest, row: Option<DigestRecord>) -> DigestFacts {
         confirmed_at: row.confirmed_at.max(row.last_used_at),
         passed: row.passed,
         indexes: row.indexes,
+        served_tags: row.tags.clone(),
         tags: row.tags,
         ..DigestFacts::unseen(digest)
     }
@@ -169,18 +170,45 @@ fn deciding_tags(
     Ok(tags)
 }
 
-/// Adds what the cache entries of one upstream say about a digest: its tags, and when it was seen there.
+/// Whether clients of a group have requested a cached tag. At a shared upstream, the others belong to other groups.
+fn is_tag_of(rows: &dyn Rows, group: GroupId, tag: &EntryRef) -> Result<bool, RowsError> {
+    Ok(ENTRY_USES.get(rows, tag)?.is_some_and(|used| used.groups.contains(&group)))
+}
+
+/// Like [`tags_of`], but only the tags of the group. Those of other groups do not count towards the limit.
+fn own_tags(
+    rows: &dyn Rows,
+    place: &NamedRepository<'_>,
+    upstream: UpstreamId,
+    digest: Digest,
+) -> Result<Vec<Tag>, RowsError> {
+    let mut tags = Vec::new();
+    for row in PARENTS.rows_under(rows, (upstream, place.repository, &digest, ReferenceKind::Tag), TAGS_MAX) {
+        let (.., Reference::Tag(tag)) = row?.key()? else { continue };
+        let entry = EntryRef { upstream, repository: place.repository.clone(), reference: Reference::Tag(tag.clone()) };
+        if tag.subject().is_none() && is_tag_of(rows, place.group, &entry)? {
+            tags.push(tag);
+        }
+        if tags.len() == TAGS_MAX {
+            break;
+        }
+    }
+    Ok(tags)
+}
+
+/// Adds what the cache entries of one upstream say about a digest: which of `tags` it has, and when it was seen there.
 fn add_cache_entries(
     rows: &dyn Rows,
     place: &NamedRepository<'_>,
     upstream: UpstreamId,
+    tags: &[Tag],
     facts: &mut DigestFacts,
 ) -> Result<(), RowsError> {
     let digest = facts.digest;
     let repository = place.repository;
     let mut sightings = Vec::from_iter(cached_at(rows, upstream, repository, &digest)?);
 
-    for tag in &deciding_tags(rows, place, upstream, digest)? {
+    for tag in tags {
         let entry = TAGS.get(rows, (upstream, repository, tag))?;
         let Some(seen) = entry.iter().flat_map(|entry| entry.history.iter()).find(|seen| seen.digest == digest) else {
             continue;
@@ -213,7 +241,8 @@ pub fn search(rows: &dyn Rows, query: &FactsQuery, revision: Revision) -> Result
                 facts.platforms = RelatedManifests::nested_platforms(rows, &entry, &digest)?;
             }
             if query.with_lineage {
-                add_cache_entries(rows, &place, *upstream, &mut facts)?;
+                let tags = deciding_tags(rows, &place, *upstream, digest)?;
+                add_cache_entries(rows, &place, *upstream, &tags, &mut facts)?;
             }
         }
 
@@ -247,7 +276,8 @@ pub fn in_use(rows: &dyn Rows, query: &InUseQuery) -> Result<InUsePage, RowsErro
         let repository = row.repository.clone();
         let mut facts = of_record(key.digest, Some(row));
         let place = NamedRepository { group: key.group, name: &key.name, repository: &repository };
-        add_cache_entries(rows, &place, upstream, &mut facts)?;
+        let tags = own_tags(rows, &place, upstream, key.digest)?;
+        add_cache_entries(rows, &place, upstream, &tags, &mut facts)?;
 
         let mut tag_entries = Vec::new();
         for tag in &facts.tags {
@@ -264,7 +294,7 @@ pub fn in_use(rows: &dyn Rows, query: &InUseQuery) -> Result<InUsePage, RowsErro
 
 /// The tags that have got a digest after the query's time, the most recent first.
 pub fn moved_tags(rows: &dyn Rows, query: &MovedTagsQuery) -> Result<Vec<TagView>, RowsError> {
-    latest_tags(rows, query.upstream, &query.repository, |tag| {
+    latest_tags(rows, query.upstream, &query.repository, query.group, |tag| {
         tag.history.iter().map(|seen| seen.first_seen_at).max().filter(|moved_at| *moved_at > query.after)
     })
 }
@@ -275,25 +305,30 @@ pub fn newest_tags(
     upstream: UpstreamId,
     repository: &RepositoryName,
 ) -> Result<Vec<TagView>, RowsError> {
-    latest_tags(rows, upstream, repository, |tag| {
+    latest_tags(rows, upstream, repository, None, |tag| {
         Some(first_image(&tag.history).map(|seen| seen.first_seen_at).unwrap_or_default())
     })
 }
 
-/// The tags of a repository with the latest times, the latest first. Signature tags and those without a time are left
-/// out.
+/// The tags of a repository with the latest times, the latest first. Signature tags, those without a time, and those
+/// that `group` has not requested are left out.
 fn latest_tags(
     rows: &dyn Rows,
     upstream: UpstreamId,
     repository: &RepositoryName,
+    group: Option<GroupId>,
     time_of: impl Fn(&TagView) -> Option<Timestamp>,
 ) -> Result<Vec<TagView>, RowsError> {
     let mut tags = Vec::new();
     for page in TAGS.pages(rows, (upstream, repository), None, TAGS_PAGE) {
         for row in page? {
             let (upstream, repository, tag) = row.key()?;
-            if tag.subject().is_none() {
-                let entry = EntryRef { upstream, repository, reference: Reference::Tag(tag) };
+            if tag.subject().is_some() {
+                continue;
+            }
+
+            let entry = EntryRef { upstream, repository, reference: Reference::Tag(tag) };
+            if group.map_or(Ok(true), |group| is_tag_of(rows, group, &entry))? {
                 tags.push(TagView { entry, history: row.value()?.history });
             }
         }

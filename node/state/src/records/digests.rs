@@ -10,7 +10,7 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Tag;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::Outcome;
-use roadstead_proto::records::facts::{DigestRecord, FactsCount, FactsKey, IN_USE};
+use roadstead_proto::records::facts::{DigestRecord, FactsCount, FactsKey, IN_USE, REMEMBERED_TAGS};
 use roadstead_proto::time::Timestamp;
 
 use super::checks::{baseline, runs};
@@ -24,8 +24,6 @@ use crate::{ApplyError, Context, read};
 const USE_INTERVAL: Duration = Duration::from_hours(1);
 /// The most indexes that the row of a platform remembers.
 const REMEMBERED_INDEXES: usize = 4;
-/// The most tags that the row of a digest remembers.
-const REMEMBERED_TAGS: usize = 8;
 /// A group that is close to its limit keeps the rows of unserved digests for this long, so that their checks can end.
 const UNSERVED_KEPT: Duration = Duration::from_hours(1);
 

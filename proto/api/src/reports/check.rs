@@ -37,6 +37,8 @@ pub struct CheckResult {
     pub blocking: Vec<Finding>,
     /// The total number of blocking findings.
     pub blocking_count: u32,
+    /// For the scan of an image with several platforms: the one whose failure is shown.
+    pub failed_platform: Option<String>,
 }
 
 names! {
@@ -149,6 +151,9 @@ pub struct CheckClaim {
     /// The check that the worker token was created for.
     #[schemars(length(max = 40))]
     pub check: String,
+    /// Whether the worker reports findings. It is then given the platforms of an image instead of its index.
+    #[serde(default)]
+    pub reports_findings: bool,
 }
 
 /// A digest for a worker to check. It is reassigned to another worker after 30 seconds without a heartbeat.
@@ -186,7 +191,8 @@ pub struct CheckReport {
     #[serde(default)]
     #[schemars(length(max = checks::OUTPUT_MAX))]
     pub output: String,
-    /// All findings of a completed scan. The 1,000 most severe ones are kept.
+    /// All findings of a completed scan. The 1,000 most severe ones are kept. Omit this unless the check is a
+    /// scan, because an index that is reported with findings gets no result. Its platforms are queued instead.
     pub findings: Option<Vec<ReportedFinding>>,
     /// Seconds until the digest is rechecked if it is still in use; at most 30 days. Default: one day.
     pub again_in_seconds: Option<u32>,
@@ -247,6 +253,7 @@ impl CheckResult {
 
         let has_passed = run.has_passed();
         let passed_by = run.passing_workers().to_vec();
+        let failed_platform = run.failed_platform().map(str::to_owned);
         let blocking = run.blocking.unwrap_or_default();
         Self {
             check: run.check.to_string(),
@@ -262,6 +269,7 @@ impl CheckResult {
             findings: run.scan.map(|scan| scan.findings),
             blocking: blocking.worst.into_iter().map(Into::into).collect(),
             blocking_count: blocking.total,
+            failed_platform,
         }
     }
 
@@ -286,6 +294,7 @@ impl CheckResult {
     pub fn blocked_by(&self) -> Option<String> {
         let worst = self.blocking.iter().cloned().map(Into::into).collect();
         let summary = checks::FindingsSummary { worst, total: self.blocking_count };
-        (summary.total > 0).then(|| summary.to_string())
+        let platform = self.failed_platform.as_ref().map(|platform| format!(" on {platform}")).unwrap_or_default();
+        (summary.total > 0).then(|| format!("{summary}{platform}"))
     }
 }

@@ -29,6 +29,10 @@ fn finding() -> pb::Finding {
     pb::Finding { id: "CVE-2027-1234".into(), severity: pb::Severity::High.into() }
 }
 
+fn platform() -> pb::ScannedPlatform {
+    pb::ScannedPlatform { name: "linux/arm64".into(), digest: digest(), is_required: true, has_failed: true }
+}
+
 fn request() -> pb::CheckRun {
     pb::CheckRun {
         group: 1,
@@ -79,6 +83,8 @@ fn a_run_keeps_all_its_results() {
         scan: Some(scan),
         blocking: Some(summary),
         acceptance: Some(pb::Acceptance { tags: vec!["1".into()], workers: vec!["d".into()] }),
+        platforms: vec![platform()],
+        is_per_platform: true,
         ..request()
     });
 }
@@ -116,8 +122,14 @@ fn commands_keep_the_malformed_texts_that_gateways_pass_on() {
             worker: "a".into(),
         };
         let findings = Some(pb::Findings { findings: vec![finding()], is_truncated: true });
-        let report =
-            pb::CheckReport { claim: Some(claim), has_passed: true, output: text.into(), findings, again_ms: 2 };
+        let report = pb::CheckReport {
+            claim: Some(claim),
+            has_passed: true,
+            output: text.into(),
+            findings,
+            again_ms: 2,
+            platforms: vec![platform()],
+        };
         assert_eq!(round_trip::<CheckReport>(&report).claim.key(), None);
 
         round_trip::<VoidResults>(&pb::VoidResults { group: 1, check: text.into(), worker: text.into(), after: None });

@@ -3,9 +3,9 @@
 use roadstead_synthetic::content::digest_of;
 use roadstead_testkit::documentation::page;
 use roadstead_testkit::{Process, Roadstead, Sandbox, eventually, repository};
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::support::distribution::{ADDRESS, AS_UPSTREAM, CONFIG, Distribution, manifest, with};
+use crate::support::distribution::{ADDRESS, AS_UPSTREAM, CONFIG, Distribution, digest, index, manifest, with};
 use crate::support::engines::{start_containerd, start_docker};
 use crate::support::{ADMIN_TOKEN_FILE, GATEWAY, PREFIX, start_webhook_receiver};
 
@@ -143,14 +143,20 @@ async fn the_first_pull_of_each_engine_waits_for_a_scan_of_twenty_seconds() {
 
 /// Pushes `team/app:1`, whose only package is the one that `trivy_database.py` knows.
 async fn push_alpine(sandbox: &Sandbox, registry: &Distribution<'_>) {
+    let image = alpine(sandbox, registry, "amd64", "1.0-r0").await;
+    registry.push_manifest("team/app", Some("1"), &image).await;
+}
+
+/// Pushes the blobs of an image with this version of the package, and returns its manifest. Version 2 has the fixes.
+async fn alpine(sandbox: &Sandbox, registry: &Distribution<'_>, architecture: &str, version: &str) -> Value {
     sandbox.write("alpine/etc/alpine-release", "3.20.0\n");
-    sandbox.write("alpine/lib/apk/db/installed", "P:demo\nV:1.0-r0\no:demo\n\n");
+    sandbox.write("alpine/lib/apk/db/installed", &format!("P:demo\nV:{version}\no:demo\n\n"));
     sandbox.run("tar -C alpine -cf layer.tar etc lib");
     let layer = std::fs::read(sandbox.path("layer.tar")).unwrap();
-    let config = json!({ "os": "linux", "architecture": "amd64", "rootfs": { "type": "layers", "diff_ids": [digest_of(&layer)] } });
+    let config = json!({ "os": "linux", "architecture": architecture, "rootfs": { "type": "layers", "diff_ids": [digest_of(&layer)] } });
     let config = registry.push_blob("team/app", CONFIG, config.to_string()).await;
     let layer = registry.push_blob("team/app", "application/vnd.oci.image.layer.v1.tar", layer).await;
-    registry.push_manifest("team/app", Some("1"), &manifest(&config, &[layer])).await;
+    manifest(&config, &[layer])
 }
 
 /// The arguments of `check run` under a heading of the guide, for `start_worker`.
@@ -221,4 +227,42 @@ async fn a_later_finding_of_trivy_blocks_nothing_gives_one_notice_and_names_the_
     let messages = messages.lock().unwrap();
     assert_eq!((messages.len(), messages[0]["notices"].as_array().unwrap().len()), (1, 1), "{messages:?}");
     assert!(messages[0]["text"].to_string().contains("CVE-2027-1234 (critical). Used by token:shop."), "{messages:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn trivy_blocks_an_image_whose_only_new_vulnerability_is_in_its_arm64_platform() {
+    let sandbox = Sandbox::new();
+    let registry = Distribution::start(&sandbox);
+    sandbox.run(&format!("python3 {} trivy CVE-2027-1234", repository("tests/e2e/trivy_database.py").display()));
+    let publish = async |amd64: &str, arm64: &str| {
+        let mut entries = Vec::new();
+        for (architecture, version) in [("amd64", amd64), ("arm64", arm64)] {
+            let image = alpine(&sandbox, &registry, architecture, version).await;
+            let pushed = registry.push_manifest("team/app", None, &image).await;
+            entries.push(with(&pushed, json!({ "platform": { "os": "linux", "architecture": architecture } })));
+        }
+        let pushed = registry.push_manifest("team/app", Some("1"), &index(&entries)).await;
+        format!("team/app@{}", digest(&pushed))
+    };
+    let pull_for =
+        |architecture: &str| pull("team/app:1").replace("skopeo", &format!("skopeo --override-arch {architecture}"));
+
+    let _roadstead = serve(&sandbox, "scanned");
+    let _worker = start_worker(&sandbox, "worker", &documented_worker("### 3. Gate"));
+
+    // While no client uses arm64, the tag does not wait for it, and its first pull is refused.
+    let first = publish("2.0-r0", "1.0-r0").await;
+    sandbox.until(&format!("{} | grep {first}", pull_for("amd64")));
+    sandbox.until(&format!("({} 2>&1 || true) | grep CVE-2027-1234", pull_for("arm64")));
+
+    let fixed = publish("2.0-r0", "2.0-r0").await;
+    sandbox.until(&format!("roadstead image warm team/app:1 && {} | grep {fixed}", pull_for("arm64")));
+
+    // Once it is in use, the tag keeps its image for all platforms.
+    publish("2.1-r0", "1.1-r0").await;
+    sandbox.output("roadstead image warm team/app:1");
+    sandbox.until("roadstead check list | grep 'CVE-2027-1234 (critical) on linux/arm64'");
+    for architecture in ["amd64", "arm64"] {
+        assert_eq!(sandbox.run(&pull_for(architecture)), fixed);
+    }
 }

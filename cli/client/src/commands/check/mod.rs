@@ -88,7 +88,7 @@ pub struct Void {
 pub struct Worker {
     /// The name of the check, as used in the rule `require IMAGE passes NAME`
     name: CheckName,
-    /// Read findings from the program's standard output
+    /// Treat the program as a scanner: read findings from its standard output, and run it for each platform in use
     #[arg(long, value_name = "FORMAT", value_parser = ["sarif"])]
     findings: Option<String>,
     /// Timeout after which the program is killed and the digest fails the check; at most 1h
@@ -207,7 +207,7 @@ impl Worker {
             bail!(InputError::Invalid("--every must be at most 30d".to_owned()));
         }
 
-        let claim = CheckClaim { check: self.name.to_string() };
+        let claim = CheckClaim { check: self.name.to_string(), reports_findings: self.findings.is_some() };
         let mut last_error: Option<String> = None;
         progress(format_args!("Waiting for digests that need the check `{}`.", self.name));
         loop {

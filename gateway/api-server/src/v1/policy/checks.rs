@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use roadstead_access::authentication::Principal;
 use roadstead_access::authorization::split_host;
 use roadstead_api::{
     CheckClaim, CheckFilter, CheckHeartbeat, CheckQueue, CheckReport, CheckResult, CheckTask, Finding, GroupName,
     VoidChecks, VoidedChecks, v1,
 };
+use roadstead_cache::warm_up::{WarmUpError, WarmUpRequest};
 use roadstead_metadata::snapshot::RegistryView;
 use roadstead_proto::configuration::rule::CheckName;
 use roadstead_proto::metadata::MetaStoreExt as _;
@@ -14,13 +16,14 @@ use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::records::checks::{
-    self, CheckListQuery, CheckQueueQuery, CheckRun, FINDING_MAX, Findings, INTERVAL_MAX, OUTPUT_MAX, VoidResults,
-    WORKER_SEEN_EVERY,
+    self, CheckListQuery, CheckQueueQuery, CheckRun, ChecksQuery, FINDING_MAX, Findings, INTERVAL_MAX, OUTPUT_MAX,
+    ScannedPlatform, VoidResults, WORKER_SEEN_EVERY,
 };
 use roadstead_proto::text::is_deceptive;
 use roadstead_proto::time::DAY;
+use tokio::time::timeout;
 
-use crate::call::{Call, ReportCall};
+use crate::call::{Call, MaintenanceCall, ReportCall};
 use crate::error::ApiError;
 use crate::pagination::ListExtent;
 use crate::reply::Reply;
@@ -29,6 +32,10 @@ use crate::v1::access::tokens::login_token;
 
 /// The most due runs that are counted for each priority.
 const COUNTED_MAX: u64 = 100_000;
+/// The most indexes that one claim replaces with their platforms before it tells the worker to ask again.
+const SPLITS_MAX: usize = 10;
+/// How long a claim waits to learn whether its digest is an index.
+const SPLIT_WAIT: Duration = Duration::from_secs(2);
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![
@@ -117,12 +124,43 @@ fn check_of_worker(call: &Call) -> Result<&CheckName, ApiError> {
     call.caller.check().ok_or(ApiError::Forbidden)
 }
 
-async fn claim(call: Call, CheckClaim { check: name }: CheckClaim) -> Result<Option<CheckTask>, ApiError> {
-    let group = call.caller.group;
-    let check = check_of_worker(&call)?.clone();
-    if name != check.as_str() {
+async fn claim(call: MaintenanceCall, request: CheckClaim) -> Result<Option<CheckTask>, ApiError> {
+    let check = check_of_worker(&call)?;
+    if request.check != check.as_str() {
         return Err(ApiError::field("check", format_args!("must be `{check}`, for which the token was created")));
     }
+
+    for _ in 0..SPLITS_MAX {
+        let Some(run) = claim_run(&call, check).await? else { break };
+        // This saves a needless scan. If the manifest cannot be read now, `report` still finds that it is an index.
+        if request.reports_findings
+            && let Ok(Ok(platforms)) = timeout(SPLIT_WAIT, scanned_platforms(&call, &run)).await
+            && !platforms.is_empty()
+        {
+            let claim = claim_of(&call, run.name.into(), run.digest.to_string())?;
+            let split = checks::CheckReport {
+                claim,
+                has_passed: false,
+                output: String::new(),
+                findings: None,
+                interval: DAY,
+                platforms,
+            };
+            call.common.meta.propose(Command::ReportCheck(split)).await?;
+            continue;
+        }
+
+        let snapshot = call.snapshot();
+        let Some(registry) = snapshot.registries.get(&run.registry) else { break };
+        let reference = pull_reference(registry, &run);
+        let password = login_token(&call).await?.token;
+        return Ok(Some(CheckTask { name: run.name.into(), digest: run.digest.to_string(), reference, password }));
+    }
+    Ok(None)
+}
+
+async fn claim_run(call: &Call, check: &CheckName) -> Result<Option<CheckRun>, ApiError> {
+    let group = call.caller.group;
 
     // A claim records that a worker is alive. While the queue is empty, one is made only every few minutes.
     let query = CheckQueueQuery { group, check: check.clone(), now: call.now(), limit: 1 };
@@ -132,18 +170,38 @@ async fn claim(call: Call, CheckClaim { check: name }: CheckClaim) -> Result<Opt
     }
 
     let worker = call.caller.name().name.to_owned();
-    let run = match call.common.meta.propose(Command::ClaimCheck { group, check, worker }).await? {
-        Outcome::CheckClaimed(run) => run,
-        other => return Err(ApiError::unexpected(&other)),
+    match call.common.meta.propose(Command::ClaimCheck { group, check: check.clone(), worker }).await? {
+        Outcome::CheckClaimed(run) => Ok(run.map(|run| *run)),
+        other => Err(ApiError::unexpected(&other)),
+    }
+}
+
+/// The images to scan in place of the run's digest. Empty unless it is an index.
+async fn scanned_platforms(call: &MaintenanceCall, run: &CheckRun) -> Result<Vec<ScannedPlatform>, WarmUpError> {
+    let request = WarmUpRequest {
+        principal: &Principal::Authenticated(call.caller.clone()),
+        anonymous_pull: call.common.anonymous_pull.is_possible(),
+        registry: run.registry,
+        platforms: &[],
     };
+    call.services.warm_up.scanned_platforms(request, run).await
+}
 
-    let snapshot = call.snapshot();
-    let claimed = run.and_then(|run| Some((snapshot.registries.get(&run.registry)?, run)));
-    let Some((registry, run)) = claimed else { return Ok(None) };
+/// A scanner that was given an index has examined only one of its images, so the report asks for a scan of each.
+async fn of_scan(call: &MaintenanceCall, report: checks::CheckReport) -> Result<checks::CheckReport, ApiError> {
+    // The metadata refuses a report that matches no claimed run.
+    let Some(key) = report.claim.key() else { return Ok(report) };
+    let query = ChecksQuery { group: key.group, digests: vec![key.digest] };
+    let runs = call.common.meta.query(&query, Consistency::Linearizable).await?.runs;
+    let Some(run) = runs.iter().find(|run| run.key() == key) else { return Ok(report) };
 
-    let reference = pull_reference(registry, &run);
-    let password = login_token(&call).await?.token;
-    Ok(Some(CheckTask { name: run.name.into(), digest: run.digest.to_string(), reference, password }))
+    Ok(match scanned_platforms(call, run).await {
+        Ok(platforms) => checks::CheckReport { platforms, ..report },
+        Err(error) => {
+            let output = printable(&format!("cannot read which platforms the image has: {error}"), OUTPUT_MAX);
+            checks::CheckReport { has_passed: false, output, findings: None, ..report }
+        }
+    })
 }
 
 /// A name cannot contain a port. The host is left out if it would mean another one without its port.
@@ -165,7 +223,7 @@ async fn heartbeat(call: Call, CheckHeartbeat { name, digest }: CheckHeartbeat) 
     Ok(())
 }
 
-async fn report(call: Call, report: CheckReport) -> Result<(), ApiError> {
+async fn report(call: MaintenanceCall, report: CheckReport) -> Result<(), ApiError> {
     let CheckReport { name, digest, has_passed, output, findings, again_in_seconds } = report;
     let findings = findings.map(|reported| {
         let findings = reported.into_iter().map(Finding::from);
@@ -181,7 +239,9 @@ async fn report(call: Call, report: CheckReport) -> Result<(), ApiError> {
         output: printable(&output, OUTPUT_MAX),
         findings,
         interval: interval.min(INTERVAL_MAX),
+        platforms: Vec::new(),
     };
+    let report = if report.findings.is_some() { of_scan(&call, report).await? } else { report };
     call.common.meta.propose(Command::ReportCheck(report)).await?;
     Ok(())
 }

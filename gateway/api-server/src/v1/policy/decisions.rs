@@ -324,7 +324,7 @@ async fn later_images(
                     && !recalled.contains(&seen.digest)
                     && rules.decision_on(seen.digest).is_none()
             };
-            let query = MovedTagsQuery { upstream: view.upstream.id, repository, after };
+            let query = MovedTagsQuery { upstream: view.upstream.id, repository, after, group };
             for tag in call.common.newest_available(&query).await? {
                 for seen in tag.history.iter().filter(is_later) {
                     let image = format!("{}:{}", hold.name, tag.entry.reference);

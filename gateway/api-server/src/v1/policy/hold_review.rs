@@ -102,15 +102,16 @@ async fn known_tags(
 ) -> Result<Tags, ApiError> {
     let mut tags = Tags::new();
 
-    let upstreams: BTreeMap<_, _> = sources.iter().map(|source| (source.view.upstream.id, source)).collect();
-    for (&upstream, source) in &upstreams {
-        // The cache of a shared upstream would reveal what other groups pull.
+    // At a shared upstream, the tags of a group without this hold must be neither revealed nor moved.
+    let upstreams: BTreeMap<_, _> =
+        sources.iter().map(|source| ((source.view.upstream.id, source.registry.registry.group), source)).collect();
+    for (&(upstream, group), source) in &upstreams {
         if !call.caller.can_see(source.view.upstream.group) {
             gaps.push("At a shared upstream, only the tags that your group has pulled were reviewed.".to_owned());
-            continue;
         }
 
-        let query = MovedTagsQuery { upstream, repository: source.repository.clone(), after: Timestamp(0) };
+        let repository = source.repository.clone();
+        let query = MovedTagsQuery { upstream, repository, after: Timestamp(0), group: Some(group) };
         let moved = call.common.newest_available(&query).await?;
         if moved.len() >= MOVED_TAGS_MAX {
             gaps.push(format!(
@@ -130,7 +131,7 @@ async fn known_tags(
             InUseQuery { group, name: Some(name.clone()), now: call.now(), with_platforms: true, after: None };
         loop {
             let page = call.common.newest_available(&query).await?;
-            for image in page.images.into_iter().filter(|image| upstreams.contains_key(&image.upstream)) {
+            for image in page.images.into_iter().filter(|image| upstreams.contains_key(&(image.upstream, group))) {
                 for cached in image.tag_entries.into_iter().filter(|cached| cached.tag.subject().is_none()) {
                     let new = KnownTag { history: cached.entry.history, pulled_at: image.last_used_at };
                     let known = tags.entry((image.upstream, cached.tag)).or_insert(new);

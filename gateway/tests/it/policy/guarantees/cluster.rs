@@ -187,6 +187,7 @@ impl Cluster {
         invariants::an_image_that_waited_needs_confirmation(&self.ledger, &pull);
         invariants::what_worked_keeps_working(&mut self.ledger, &pull);
         invariants::nothing_unchecked_or_held_is_served(&self.ledger, &pull);
+        self.ledger.served.extend(pull.served.clone().map(|digest| (repository, reference.to_owned(), digest)));
         pull
     }
 
@@ -421,17 +422,21 @@ impl Cluster {
     pub(super) async fn drain_queues(&mut self) {
         for Worker { check, token } in &self.workers {
             let api = self.api.client(Some(*token));
+            let is_scan = *check == Check::Scanned;
             loop {
-                let claimed = api.post("/api/v1/checks/claim", json!({ "check": check.name() })).await;
+                let claim = json!({ "check": check.name(), "reports_findings": is_scan });
+                let claimed = api.post("/api/v1/checks/claim", claim).await;
                 assert!(claimed.status < 300, "{claimed:?}");
                 let Some(digest) = claimed.body["digest"].as_str() else { break };
 
+                // Only indexes are signed.
+                let position = if is_scan { self.ledger.origin(digest) } else { self.ledger.position(digest) };
+                let quality = position.map(|position| self.ledger.publications[position].quality);
                 let has_passed = self.ledger.result(digest, *check).is_none()
-                    && self.ledger.publication(digest).is_some_and(|image| image.quality.passes(*check));
-                let findings = self.ledger.position(digest).filter(|position| {
-                    *check == Check::Scanned && self.ledger.publications[*position].quality == Quality::Vulnerable
-                });
-                let findings = Vec::from_iter(findings.map(|position| format!("CVE-2027-{}", 1000 + position)));
+                    && quality.is_some_and(|quality| quality.passes(*check));
+                let finding = position.filter(|_| quality == Some(Quality::Vulnerable));
+                let findings =
+                    is_scan.then(|| Vec::from_iter(finding.map(|position| format!("CVE-2027-{}", 1000 + position))));
                 let report = json!({
                     "name": claimed.body["name"], "digest": digest, "has_passed": has_passed,
                     "output": "", "findings": findings,

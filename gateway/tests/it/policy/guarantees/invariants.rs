@@ -3,7 +3,7 @@
 use roadstead_proto::time::Timestamp;
 use serde_json::Value;
 
-use super::ledger::{COOLDOWN, Hold, Ledger, Publication, Repository, Team, Usage};
+use super::ledger::{COOLDOWN, Check, Hold, Ledger, Publication, Repository, Team, Usage};
 
 /// Every history puts each guarantee at stake at least this often.
 const EXERCISED_MIN: usize = 20;
@@ -53,7 +53,7 @@ pub(super) fn a_recall_is_permanent(ledger: &mut Ledger, pull: &Pull) {
 /// Guarantee 1, for a held repository: no push, further recall or passage of time gives a tag another image.
 pub(super) fn a_hold_admits_no_new_image(ledger: &Ledger, pull: &Pull) {
     let is_broken = holds_against(ledger, pull).any(|hold| hold.is_open);
-    check(ledger, 1, !is_broken, "a tag served an image that it could not have served when the hold began");
+    check(ledger, 1, !is_broken, "a tag served an image that it had not served when the hold began");
 }
 
 /// Guarantee 1, for a repository whose hold has ended.
@@ -116,7 +116,10 @@ pub(super) fn nothing_unchecked_or_held_is_served(ledger: &Ledger, pull: &Pull) 
     check(ledger, 5, !ledger.withdrawn.contains(served), "an image that was deleted during its cooldown was served");
 
     for required in pull.repository.required_checks(pull.team) {
-        let has_passed = covering.iter().any(|image| ledger.result(&image.digest, *required) == Some(true));
+        let has_passed = match required {
+            Check::Signed => covering.iter().any(|image| ledger.result(&image.digest, *required) == Some(true)),
+            Check::Scanned => ledger.result(served, *required) == Some(true),
+        };
         check(ledger, 5, has_passed, &format!("a manifest was served without the check `{}`", required.name()));
     }
 

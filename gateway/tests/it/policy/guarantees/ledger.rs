@@ -8,13 +8,15 @@ use roadstead_proto::time::Timestamp;
 use crate::policy::helpers::{DATA, SHOP};
 
 /// The rules of the group. [`Repository::Free`] has none.
-pub(super) const RULES: [&str; 6] = [
+pub(super) const RULES: [&str; 7] = [
     "cooldown corp.example/app 3d",
     "require corp.example/app passes signed",
     "require corp.example/app passes scanned for token:rst_reader",
     "cooldown corp.example/web 3d",
     "cooldown corp.example/db 3d strict",
     "cooldown corp.example/taken 3d",
+    // This makes the scan cover all platforms, so that none has to wait at its first pull.
+    "require corp.example/app:1 passes scanned for token:rst_reader",
 ];
 /// Takes the place of the third rule. No client belongs to the added team.
 pub(super) const WIDER_SCAN: &str = "require corp.example/app passes scanned for token:rst_reader, token:bank";
@@ -90,7 +92,7 @@ pub(super) struct Hold {
     pub(super) is_open: bool,
     /// The recalls behind it that have not been undone.
     recalls: BTreeSet<String>,
-    /// The images that a team's tags could have served when it began, as tags and digests.
+    /// The images that tags had served when it began, and that the team's rules admitted, as tags and digests.
     servable_before: BTreeSet<(Team, String, String)>,
     /// What the upstream has had under each tag since it ended, while the repository was not held.
     offered_since: BTreeSet<(String, String)>,
@@ -114,6 +116,8 @@ pub(super) struct Ledger {
     pub(super) holds: Vec<Hold>,
     /// The first result of each check of a digest: whether it passed.
     pub(super) results: BTreeMap<(String, Check), bool>,
+    /// The tags and digests that any team has got.
+    pub(super) served: BTreeSet<(Repository, String, String)>,
     pub(super) last_used: BTreeMap<Usage, Timestamp>,
     /// The digests that each tag has resolved to for each team.
     pub(super) resolved: BTreeMap<(Repository, Team), BTreeSet<String>>,
@@ -200,8 +204,9 @@ impl Ledger {
 
         let mut servable_before = BTreeSet::new();
         for push in self.pushes.iter().filter(|push| push.repository == repository) {
+            let was_served = self.served.contains(&(repository, push.tag.clone(), push.digest.clone()));
             for team in Team::ALL {
-                if self.meets_rules(team, repository, &push.digest, now) {
+                if was_served && self.meets_rules(team, repository, &push.digest, now) {
                     servable_before.insert((team, push.tag.clone(), push.digest.clone()));
                 }
             }
@@ -273,9 +278,20 @@ impl Ledger {
         self.recalled.contains(digest) || platforms.any(|platform| self.recalled.contains(platform))
     }
 
-    /// The first result of a check. `None` if it has not run.
+    /// The position of the publication that has introduced an index or a platform.
+    pub(super) fn origin(&self, digest: &str) -> Option<usize> {
+        self.publications.iter().position(|image| image.manifests().any(|manifest| manifest == digest))
+    }
+
+    /// The first result of a check. `None` if it has not run. An index passes a scan if all its platforms do.
     pub(super) fn result(&self, digest: &str, check: Check) -> Option<bool> {
-        self.results.get(&(digest.to_owned(), check)).copied()
+        let own = |digest: &str| self.results.get(&(digest.to_owned(), check)).copied();
+        match self.publication(digest) {
+            Some(index) if check == Check::Scanned && !index.platforms.is_empty() => {
+                index.platforms.iter().try_fold(true, |have_passed, platform| Some(own(platform)? && have_passed))
+            }
+            _ => own(digest),
+        }
     }
 
     /// Whether the team has pulled the manifest recently enough for it to be in use.

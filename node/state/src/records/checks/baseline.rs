@@ -5,33 +5,39 @@
 //! latest scan of its baseline. An image from before the rule is its own baseline, so turning a gate on blocks nothing
 //! that is in use.
 //!
+//! Each platform of an index has its own baseline: the same platform in the newest such digest that has served it.
+//!
 //! "Before a rule required the check" means before any rule did, for any team, since when the image has been covered
 //! without a gap. A change that widens a gate therefore accepts nothing that the gate has blocked.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::configuration::decision::DecisionKind;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::rule::{GroupRules, Rule};
 use roadstead_proto::image::digest::Digest;
-use roadstead_proto::image::name::Tag;
+use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::records::checks::{
-    CheckKey, CheckPriority, CheckRequest, CheckRun, CheckState, Findings, RequiredPeriod,
+    CheckKey, CheckPriority, CheckRequest, CheckRun, CheckState, Findings, RequiredPeriod, ScannedPlatform,
 };
 use roadstead_proto::records::facts::FactsKey;
 use roadstead_proto::time::Timestamp;
 
 use super::requests::request_run;
-use super::runs;
+use super::{platforms, runs};
 use crate::configuration::decisions;
 use crate::read::checks::state;
+use crate::read::related_manifests::RelatedManifests;
 use crate::rows::{Rows, RowsError};
 use crate::table::{CHECK_STATES, CHECKS, FINDINGS};
 use crate::{Context, read};
 
 /// The most periods that are remembered for one check. Those that ended first are dropped.
 const PERIODS_MAX: usize = 500;
+/// The most tags whose histories are examined for one result. Any other is examined when a pull asks for its check.
+const WALKED_TAGS_MAX: usize = 100;
 
 /// Remembers when each check has been required for which images. Rules do not record when they were added.
 pub(crate) fn rules_changed(
@@ -107,26 +113,56 @@ pub(crate) fn first_served(context: &mut Context<'_>, key: &FactsKey) -> Result<
 }
 
 /// Compares the failed scans in the histories of all tags of `run`'s digest with their baselines. That digest may be
-/// one that has failed, or the baseline of one.
+/// one that has failed, the baseline of one, or a platform of either. Then updates the indexes that list it.
 pub(super) fn review(context: &mut Context<'_>, run: &CheckRun) -> Result<(), RowsError> {
-    if run.scan.is_none() {
-        return Ok(());
+    let indexes = platforms::indexes_of(context.rows, run)?;
+    if run.scan.is_some() || run.is_split() {
+        compare_with_baselines(context, run, &indexes)?;
     }
 
+    for digest in indexes {
+        platforms::sum_up(context, CheckKey { digest, ..run.key() })?;
+    }
+    Ok(())
+}
+
+fn compare_with_baselines(context: &mut Context<'_>, run: &CheckRun, indexes: &[Digest]) -> Result<(), RowsError> {
     let mut periods = state(context.rows, run.group, &run.check)?.periods;
     periods.retain(|period| period.image.matches_name(&run.name));
     let review = Review { run, periods };
 
-    if let Some(required_since) = review.required_since(None, context.counters.now)
-        && review.was_pulled_before(context.rows, run.digest, required_since)?
-    {
-        review.compare(context, run.digest, run.digest, None)?;
+    let mut tags = Vec::new();
+    for &image in [run.digest].iter().chain(indexes) {
+        if let Some(required_since) = review.required_since(None, context.counters.now)
+            && review.was_pulled_before(context.rows, image, required_since)?
+        {
+            review.compare_image(context, image, &Baselines { images: vec![image], tag: None, required_since })?;
+        }
+
+        for tag in read::facts::tags_of(context.rows, run.upstream, &run.repository, image)? {
+            if tags.len() < WALKED_TAGS_MAX && !tags.contains(&tag) {
+                tags.push(tag);
+            }
+        }
     }
 
-    for tag in read::facts::tags_of(context.rows, run.upstream, &run.repository, run.digest)? {
-        review.walk_history(context, &tag)?;
-    }
-    Ok(())
+    tags.iter().try_for_each(|tag| review.walk_history(context, tag))
+}
+
+/// The images that can be baselines for a request by `tag`, or by digest.
+struct Baselines<'a> {
+    /// The oldest first.
+    images: Vec<Digest>,
+    tag: Option<&'a Tag>,
+    required_since: Timestamp,
+}
+
+/// What a failed scan is compared with.
+#[derive(Clone, Copy)]
+struct Baseline {
+    digest: Digest,
+    /// Whether it is an index that has to be split before its platform is known. Its own findings may be another one's.
+    awaits_split: bool,
 }
 
 /// One check in one repository.
@@ -171,30 +207,109 @@ impl Review<'_> {
         let Some(tag_entry) = read::tag_entry(context.rows, *upstream, repository, tag)? else { return Ok(()) };
         let Some(required_since) = self.required_since(Some(tag), context.counters.now) else { return Ok(()) };
 
-        let mut baseline = None;
+        let mut baselines = Baselines { images: Vec::new(), tag: Some(tag), required_since };
         for seen in tag_entry.history.iter().rev() {
             match decisions::kind_under(context.rows, self.run.group, &self.run.name, &seen.digest)? {
                 Some(DecisionKind::Recalled) => continue,
                 Some(DecisionKind::Released) => {
-                    baseline = Some(seen.digest);
+                    baselines.images.push(seen.digest);
                     continue;
                 }
                 None => {}
             }
-            if seen.first_seen_at < required_since
-                && self.was_pulled_before(context.rows, seen.digest, required_since)?
-            {
-                baseline = Some(seen.digest);
+
+            let is_from_before = seen.first_seen_at < required_since
+                && self.was_pulled_before(context.rows, seen.digest, required_since)?;
+            let run = self.load(context.rows, seen.digest)?;
+            let is_own_baseline =
+                is_from_before || run.is_some_and(|run| !run.is_per_platform && run.admits(Some(tag)));
+            if is_own_baseline {
+                baselines.images.push(seen.digest);
             }
 
-            if let Some(baseline) = baseline {
-                self.compare(context, seen.digest, baseline, Some(tag))?;
-            }
-            if self.load(context.rows, seen.digest)?.is_some_and(|run| run.admits(Some(tag))) {
-                baseline = Some(seen.digest);
+            self.compare_image(context, seen.digest, &baselines)?;
+            if !is_own_baseline && self.load(context.rows, seen.digest)?.is_some_and(|run| run.admits(Some(tag))) {
+                baselines.images.push(seen.digest);
             }
         }
         Ok(())
+    }
+
+    /// Compares an image with its baseline, or each failed platform of an index with its own.
+    fn compare_image(
+        &self,
+        context: &mut Context<'_>,
+        image: Digest,
+        baselines: &Baselines<'_>,
+    ) -> Result<(), RowsError> {
+        let Some(run) = self.load(context.rows, image)? else { return Ok(()) };
+        if !run.is_split() {
+            return match self.baseline_of(context.rows, None, baselines)? {
+                Some(baseline) => self.compare(context, image, baseline, baselines.tag),
+                None => Ok(()),
+            };
+        }
+
+        for platform in &run.platforms {
+            if self.load(context.rows, platform.digest)?.is_some_and(|run| run.blocking.is_some())
+                && let Some(baseline) = self.baseline_of(context.rows, Some(platform), baselines)?
+            {
+                self.compare(context, platform.digest, baseline, baselines.tag)?;
+            }
+        }
+        platforms::sum_up(context, run.key())
+    }
+
+    /// The baseline of a platform, or of an image that is not split.
+    fn baseline_of(
+        &self,
+        rows: &dyn Rows,
+        platform: Option<&ScannedPlatform>,
+        baselines: &Baselines<'_>,
+    ) -> Result<Option<Baseline>, RowsError> {
+        for &digest in baselines.images.iter().rev() {
+            let Some(index) = self.load(rows, digest)?.filter(CheckRun::is_split) else {
+                let awaits_split = platform.is_some() && self.is_index(rows, digest)?;
+                return Ok(Some(Baseline { digest, awaits_split }));
+            };
+
+            let listed = || index.platforms.iter();
+            let counterpart = match platform {
+                Some(own) => listed()
+                    .find(|other| other.digest == own.digest)
+                    .or_else(|| listed().find(|other| other.name == own.name)),
+                None => listed().find(|other| other.is_required),
+            };
+            if let Some(counterpart) = counterpart
+                && self.is_served(rows, &index, counterpart, baselines)?
+            {
+                return Ok(Some(Baseline { digest: counterpart.digest, awaits_split: false }));
+            }
+        }
+        Ok(None)
+    }
+
+    fn is_index(&self, rows: &dyn Rows, digest: Digest) -> Result<bool, RowsError> {
+        let CheckRun { upstream, repository, .. } = self.run;
+        let entry =
+            EntryRef { upstream: *upstream, repository: repository.clone(), reference: Reference::Digest(digest) };
+        Ok(!RelatedManifests::platforms(rows, &entry, &digest)?.is_empty())
+    }
+
+    /// Whether clients could get a platform of an `index` among the `baselines`. One that was refused or never scanned
+    /// must not excuse the same findings in a later image.
+    fn is_served(
+        &self,
+        rows: &dyn Rows,
+        index: &CheckRun,
+        platform: &ScannedPlatform,
+        baselines: &Baselines<'_>,
+    ) -> Result<bool, RowsError> {
+        Ok(platform.is_required
+            || !index.is_per_platform
+            || self.load(rows, platform.digest)?.is_some_and(|run| run.admits(baselines.tag))
+            || self.was_pulled_before(rows, platform.digest, baselines.required_since)?
+            || decisions::kind_under(rows, index.group, &index.name, &index.digest)? == Some(DecisionKind::Released))
     }
 
     /// Accepts `digest` for `tag` if it has failed with findings that `baseline` has too. Otherwise notes which findings
@@ -203,7 +318,7 @@ impl Review<'_> {
         &self,
         context: &mut Context<'_>,
         digest: Digest,
-        baseline: Digest,
+        Baseline { digest: baseline, awaits_split }: Baseline,
         tag: Option<&Tag>,
     ) -> Result<(), RowsError> {
         let Some(mut failed) = self.load(context.rows, digest)? else { return Ok(()) };
@@ -217,8 +332,8 @@ impl Review<'_> {
 
         let reference = self.load(context.rows, baseline)?;
         let known = match &reference {
-            Some(reference) => FINDINGS.get(context.rows, reference.key())?.unwrap_or_default(),
-            None => Findings::default(),
+            Some(reference) if !awaits_split => FINDINGS.get(context.rows, reference.key())?.unwrap_or_default(),
+            _ => Findings::default(),
         };
 
         match (findings.not_in(&known), &reference) {
@@ -250,7 +365,7 @@ impl Review<'_> {
 
         let found_at = failed.scan.as_ref().map(|scan| scan.changed_at);
         let is_under_way = run.is_claimed() || run.priority <= CheckPriority::Requested;
-        if run.checked_at >= found_at || is_under_way {
+        if run.checked_at >= found_at || is_under_way || run.is_split() {
             return Ok(());
         }
 

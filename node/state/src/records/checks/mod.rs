@@ -2,10 +2,12 @@
 //!
 //! A run stays in the [`queue`] of its check for as long as the digest has facts. Workers claim runs and report their
 //! [`results`]. A scan that fails is compared with its [`baseline`], so that it blocks only regressions.
+//! The scan of an index is the sum of the scans of its [`platforms`].
 //!
 //! Two modules lie below these: [`requests`] creates runs for gateways and for baselines, and [`runs`] writes their rows.
 
 pub(crate) mod baseline;
+mod platforms;
 pub(crate) mod queue;
 mod requests;
 pub(crate) mod results;

@@ -10,9 +10,8 @@ use roadstead_proto::records::checks::{
 };
 use roadstead_proto::time::{DAY, Timestamp};
 
-use super::baseline;
 use super::requests::{PROMPT_RETRIES, URGENT_RETRY};
-use super::runs;
+use super::{baseline, platforms, runs};
 use crate::read::checks::state;
 use crate::rows::RowsError;
 use crate::table::{CHECK_STATES, CHECKS, FINDINGS, Row};
@@ -50,6 +49,12 @@ pub(crate) fn report(context: &mut Context<'_>, report: &CheckReport) -> Result<
     let mut run = claimed_run(context, claim)?;
     let now = context.counters.now;
     let interval = report.interval;
+
+    if !report.platforms.is_empty() {
+        platforms::split(context, &mut run, &report.platforms, interval)?;
+        baseline::review(context, &run)?;
+        return Ok(Outcome::Done);
+    }
 
     // A failure with an empty list is a fault of the scanner. It says nothing about the image, so the last scan stays.
     let findings = report.findings.as_ref().filter(|list| report.has_passed || !list.findings.is_empty());
@@ -124,6 +129,8 @@ fn record_pass(run: &mut CheckRun, worker: &str) {
     run.failures = 0;
     run.acceptance = None;
     run.clients.clear();
+    run.platforms.clear();
+    run.is_per_platform = false;
 
     run.passed_by.retain(|earlier| earlier != worker);
     run.passed_by.insert(0, worker.to_owned());
@@ -197,6 +204,10 @@ pub(crate) fn void(context: &mut Context<'_>, void: &VoidResults) -> Result<Outc
 /// A run without all that relies on the untrusted workers. A pass stays if another worker has also reported one.
 fn without_results(run: &CheckRun, is_untrusted: impl Fn(&str) -> bool) -> CheckRun {
     let mut run = run.clone();
+    // The workers of a split index have each scanned only a part of it.
+    if run.is_per_platform && run.passed_by.iter().any(|worker| is_untrusted(worker)) {
+        run.passed_by.clear();
+    }
     run.passed_by.retain(|worker| !is_untrusted(worker));
     run.acceptance.take_if(|acceptance| acceptance.workers.iter().any(|worker| is_untrusted(worker)));
     run.scan.take_if(|scan| is_untrusted(&scan.worker));
