@@ -68,8 +68,9 @@ prune: false
 # cannot tell them apart, but only after the first sync.
 alwaysCheckStorage: false
 
-# The kinds of risky change to allow: account_published, ownership_lost, source_changed, cache_lost, pulls_refused,
-# check_skipped or access_widened. If a change has a hazard that is not listed here, the Job fails and logs the reason.
+# The kinds of risky change to allow: account_published, ownership_lost, source_changed, cache_lost, pinned_image_lost,
+# pulls_refused, check_skipped or access_widened. If a change has a hazard that is not listed here, the Job fails
+# and logs the reason.
 acceptHazards: []
 
 # Restore the metadata from a backup in the bucket: either `newest` or a backup's name. The nodes need new volumes.

@@ -2147,6 +2147,9 @@ pub struct Proposal {
     /// Refuses the command if the configuration has changed after this revision. Only read if `quota` is set.
     #[prost(uint64, optional, tag = "90")]
     pub if_unchanged_since: ::core::option::Option<u64>,
+    /// Whether secrets that the command revokes or replaces are refused from then on. Only read if `quota` is set.
+    #[prost(bool, tag = "96")]
+    pub remembers_revocations: bool,
     #[prost(
         oneof = "proposal::Command",
         tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 58, 59, 60, 61, 85, 62, 95, 63, 84, 64, 65, 66, 67, 69, 70, 80, 81, 82, 83"

@@ -5,14 +5,17 @@ use std::fmt::Display;
 use std::io::{self, IsTerminal as _, Write as _};
 
 use anyhow::{bail, ensure};
-use roadstead_api::hazard::{AcceptedHazards, Hazard, PreviewFields};
+use roadstead_api::hazard::{AcceptedHazards, Hazard, PreviewFields, PreviewStep, fingerprint};
 use roadstead_api::{Request, v1};
-use roadstead_cli_common::api::{Api, Received};
+use roadstead_cli_common::api::{Api, ApiError, Received};
+use roadstead_cli_common::exit::progress;
 use roadstead_cli_common::implied_server;
 use roadstead_cli_common::text_forms::{fitted, shown, terminal};
 use serde::de::DeserializeOwned;
 
 use crate::error::{InputError, Result};
+
+const CHANGED: &str = "Something has changed on the server since that question.";
 
 // Not a doc comment: clap would print it instead of the description of the command that flattens this struct.
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
@@ -26,6 +29,28 @@ impl Consent {
     /// Succeeds if there is no consequence, or if the user accepts all. Each consequence is a sentence.
     pub(crate) fn ask(self, consequences: impl IntoIterator<Item = String>) -> Result<()> {
         self.ask_or_advise(consequences, "--yes")
+    }
+
+    /// Like [`Self::ask`], for consequences that depend on the server's state. A prompt can stay open for hours, so they are
+    /// read again after the answer, and the user is asked again if they have changed.
+    pub(crate) async fn ask_about(self, consequences: impl AsyncFn() -> Result<Vec<String>>) -> Result<()> {
+        if self.yes {
+            return Ok(());
+        }
+
+        let mut confirmed = Vec::new();
+        loop {
+            let current = consequences().await?;
+            let fingerprints: Vec<String> = current.iter().map(|sentence| fingerprint(sentence)).collect();
+            if fingerprints.iter().all(|one| confirmed.contains(one)) {
+                return Ok(());
+            }
+            if !confirmed.is_empty() {
+                progress(format_args!("{CHANGED}"));
+            }
+            self.ask(current)?;
+            confirmed = fingerprints;
+        }
     }
 
     /// `flags` is the advice for a script.
@@ -105,13 +130,55 @@ impl Acceptance {
         action: impl Display,
         request: Request<T>,
     ) -> Result<Received<T>> {
-        let error = match api.accepting(self.accepted()).call(&action, request.clone()).await {
-            Err(error) if !error.hazards().is_empty() => error,
-            result => return Ok(result?),
-        };
+        self.call_accepting(api, self.accepted(), action, request).await
+    }
 
-        let accepted = self.confirm(Vec::new(), error.hazards())?;
-        Ok(api.accepting(accepted).call(action, request).await?)
+    /// An answer covers only the hazards that were shown. If others have appeared meanwhile, the user is asked again.
+    pub(crate) async fn call_accepting<T: DeserializeOwned>(
+        &self,
+        api: &Api,
+        mut accepted: AcceptedHazards,
+        action: impl Display,
+        request: Request<T>,
+    ) -> Result<Received<T>> {
+        loop {
+            let error = match api.accepting(accepted.clone()).call(&action, request.clone()).await {
+                Err(error) if error.hazards().iter().any(|hazard| !accepted.accepts(hazard)) => error,
+                result => return Ok(result?),
+            };
+
+            self.confirm(Vec::new(), error.hazards())?;
+            accepted = accepted.and_shown(error.hazards());
+        }
+    }
+
+    /// Prepares a command that makes several changes. Fails if the server would refuse one of them, and asks about their
+    /// hazards, so that the command stops before its first request. Returns the hazards that the requests may have.
+    pub(crate) async fn check_all(&self, api: &Api, action: &str, steps: Vec<PreviewStep>) -> Result<AcceptedHazards> {
+        let preview = api.call(action, v1::PREVIEW_CHANGES.fields(&PreviewFields { steps })).await?.into_value();
+        if let Some(refusal) = preview.refusal {
+            return Err(ApiError::of_preview(action, refusal.error).into());
+        }
+
+        self.confirm(Vec::new(), &preview.hazards)?;
+        Ok(self.accepted().and_shown(&preview.hazards))
+    }
+
+    /// Asks once about the consequences and the hazards of several requests. Returns the hazards that they may have.
+    pub(crate) async fn ask_about_all(
+        &self,
+        api: &Api,
+        consequences: Vec<String>,
+        action: impl Display,
+        steps: Vec<PreviewStep>,
+    ) -> Result<AcceptedHazards> {
+        if self.accepted().is_all() {
+            return Ok(AcceptedHazards::all());
+        }
+
+        let preview = api.call(action, v1::PREVIEW_CHANGES.fields(&PreviewFields { steps })).await?;
+        self.confirm(consequences, &preview.hazards)?;
+        Ok(self.accepted().and_shown(&preview.hazards))
     }
 
     /// Makes a change that needs a confirmation even without hazards. Those are previewed, so that one question is enough.
@@ -126,9 +193,7 @@ impl Acceptance {
             return self.call(api, action, request).await;
         }
 
-        let fields = PreviewFields { steps: vec![request.clone().into()] };
-        let preview = api.call(&action, v1::PREVIEW_CHANGES.fields(&fields)).await?;
-        let accepted = self.confirm(consequences, &preview.hazards)?;
-        Ok(api.accepting(accepted).call(action, request).await?)
+        let accepted = self.ask_about_all(api, consequences, &action, vec![request.clone().into()]).await?;
+        self.call_accepting(api, accepted, action, request).await
     }
 }

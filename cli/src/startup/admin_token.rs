@@ -23,7 +23,7 @@ pub(crate) async fn put_admin_token(meta: &dyn MetaStore, token: &Secret) -> Res
         Ok(_) => return Ok(None),
         Err(MetaError::Refused(Refusal::FormerAdminToken)) => "was replaced or revoked, and is no longer accepted",
         Err(MetaError::Refused(Refusal::TokenTaken)) => {
-            "is already used by another token, so it cannot become the admin token"
+            "is used by another token or was revoked, so it cannot become the admin token"
         }
         Err(MetaError::Refused(Refusal::NoGroup(_))) => return Err(ConfigureError::NoGroup),
         Err(error) => return Err(error.into()),

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use roadstead_api::hazard::{PreviewFields, PreviewStep};
 use roadstead_api::{Caller, Request, v1};
 use roadstead_cli_common::api::{Api, ApiError};
 use roadstead_cli_common::text_forms::shown;
@@ -33,6 +34,17 @@ pub(super) trait Resource: Sync {
     /// Rejects a Terraform plan that cannot be applied, before anything is changed. Write-only values such as passwords
     /// are only in `_config`, not in `_planned`.
     fn check_plan(&self, _prior: Option<&Object>, _planned: &Values, _config: &Values) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    /// Rejects a plan to create or replace an object that the server would refuse. Terraform deletes the old object first.
+    /// `prior` is `None` for a new object, and also when Terraform plans the second half of a replacement.
+    async fn check_creation(
+        &self,
+        _server: &Server<'_>,
+        _prior: Option<&Object>,
+        _config: &Values,
+    ) -> Result<(), Failure> {
         Ok(())
     }
 
@@ -123,6 +135,15 @@ impl Server<'_> {
         match self.call(request).await {
             Err(error) if error.is_not_found() => Ok(()),
             deleted => Ok(deleted.map(drop)?),
+        }
+    }
+
+    /// Fails if the server would refuse one of these requests, so that the earlier ones need not be sent in vain.
+    pub(super) async fn check_all(&self, steps: Vec<PreviewStep>) -> Result<(), Failure> {
+        let preview = self.call(v1::PREVIEW_CHANGES.fields(&PreviewFields { steps })).await?;
+        match preview.into_error(self.api.accepted()) {
+            Some(error) => Err(ApiError::of_preview(&self.action, error).into()),
+            None => Ok(()),
         }
     }
 

@@ -82,17 +82,22 @@ impl Provider {
     }
 
     pub(super) async fn plan(self: Arc<Self>, request: ChangeRequest) -> PlanResponse {
-        let plan = || {
+        let plan = async {
             let resource = resources::find(&request.type_name)?;
             let prior = Values::decode(request.prior_state.as_ref())?.map(|prior| prior.known);
             let config = decode(request.config.as_ref())?;
             let mut plan = state::plan(&resource.schema(), prior.as_ref(), &config);
             resource.complete_plan(&mut plan.values, &config);
             resource.check_plan(prior.as_ref(), &plan.values, &config)?;
+
+            let creates = prior.is_none() || !plan.replaced_by.is_empty();
+            if creates && let Ok(server) = self.server("create", &resource.schema()) {
+                resource.check_creation(&server, prior.as_ref(), &config).await?;
+            }
             Ok(plan)
         };
 
-        match plan() {
+        match plan.await {
             Ok(plan) => PlanResponse {
                 planned_state: Some(plan.values.encode()),
                 requires_replace: plan.replaced_by.into_iter().map(AttributePath::of).collect(),

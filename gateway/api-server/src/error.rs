@@ -97,6 +97,11 @@ impl ApiError {
         FieldError::new(field, reason.to_string()).into()
     }
 
+    /// The error for a request that was meant for an earlier state of its object.
+    pub(super) fn outdated(reason: impl Display) -> Self {
+        Self::Refused(ApiErrorCode::ConcurrentChange, FieldError::new(WHOLE_OBJECT, reason))
+    }
+
     /// The error for a command that the state machine has refused, explained by `reason`.
     pub(super) fn refusal(refusal: Refusal, reason: impl Display) -> Self {
         Self::Refused(refusal_code(refusal), FieldError::new(refusal.field().unwrap_or(WHOLE_OBJECT), reason))
@@ -224,11 +229,7 @@ impl ApiError {
                 ..ErrorBody::new(ApiErrorCode::PasswordUnreadable, format!("cannot be read ({why})"))
             },
             Self::Changed => ErrorBody::new(ApiErrorCode::ConcurrentChange, Refusal::Changed.to_string()),
-            Self::Hazards(hazards) => {
-                let messages: Vec<&str> = hazards.iter().map(|hazard| hazard.message.as_str()).collect();
-                let body = ErrorBody::new(ApiErrorCode::HazardsNotAccepted, messages.join(" "));
-                ErrorBody { hazards: hazards.clone(), ..body }
-            }
+            Self::Hazards(hazards) => ErrorBody::of_hazards(hazards.clone()),
             Self::Body(BodyError::TooLarge) => {
                 ErrorBody::new(ApiErrorCode::BodyTooLarge, format!("Body longer than {} bytes", limits::API_BODY_MAX))
             }

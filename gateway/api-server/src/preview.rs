@@ -4,7 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_api::hazard::{Preview, PreviewFields};
+use http::{Method, StatusCode};
+use roadstead_api::hazard::{Preview, PreviewFields, RefusedStep};
 use roadstead_api::v1;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
@@ -32,20 +33,32 @@ async fn preview(call: AllServicesCall, routes: Arc<[Route]>, fields: PreviewFie
     let call = Call { preview: Some(Arc::clone(&state)), ..Call::clone(&call) };
 
     let mut is_complete = true;
-    for step in fields.steps {
+    let mut refusal = None;
+    for (index, step) in fields.steps.into_iter().enumerate() {
         let Some(route) = routes.iter().find(|route| route.endpoint.id == step.operation) else {
             return Err(ApiError::field(
                 "steps",
-                "may only create groups, or change rules, teams, registries, upstreams, links and sign-in rules",
+                "may only create groups, purge caches, or change rules, teams, registries, upstreams, links and sign-in rules",
             ));
         };
-        let running = timeout_at(deadline, route.run_step(call.clone(), services, step));
-        if Instant::now() > deadline || !running.await.is_ok_and(|result| result.is_ok()) {
+        if Instant::now() > deadline {
             is_complete = false;
             break;
         }
+
+        let error = match timeout_at(deadline, route.run_step(call.clone(), services, step)).await {
+            Ok(Ok(_)) => continue,
+            // An earlier step may have deleted the object along with another one.
+            Ok(Err(ApiError::NotFound)) if route.endpoint.method == Method::DELETE => continue,
+            Ok(Err(error)) => Some(error.body()),
+            Err(_) => None,
+        };
+        let is_refusal = |status| [StatusCode::BAD_REQUEST, StatusCode::FORBIDDEN].contains(&status);
+        refusal = error.filter(|error| is_refusal(error.code.status())).map(|error| RefusedStep { index, error });
+        is_complete = false;
+        break;
     }
 
     let hazards = std::mem::take(&mut state.lock().await.hazards);
-    Ok(Preview { hazards, is_complete })
+    Ok(Preview { hazards, is_complete, refusal })
 }

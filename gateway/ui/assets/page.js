@@ -54,6 +54,13 @@ on("keydown", "#palette", (palette, event) => {
   stops.at((stops.indexOf(document.activeElement) + step) % stops.length).focus();
 });
 
+// ---------- A double click sends a form once ----------
+let lastSent = {};
+on("submit", 'form:has([name="submission"])', (form, event) => {
+  if (lastSent.form === form && event.timeStamp - lastSent.at < 2000) return event.preventDefault();
+  lastSent = { form, at: event.timeStamp };
+});
+
 // ---------- Late answers: after 300 ms, the button says that it works ----------
 on("submit", "form", (_, { submitter }) => {
   if (submitter?.dataset.busy) setTimeout(() => {

@@ -3,6 +3,7 @@
 use std::str::FromStr;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use roadstead_api::Time;
 
 /// Maximum number of fields that are parsed. It bounds the cost of the linear search by name.
 const FIELDS_MAX: usize = 500;
@@ -61,6 +62,10 @@ impl Fields {
 
     pub fn parsed<T: FromStr>(&self, name: &str) -> Option<T> {
         self.text(name).parse().ok()
+    }
+
+    pub fn time(&self, name: &str) -> Option<Time> {
+        Time::parse(self.text(name)).map(Time::from)
     }
 
     /// The non-empty lines of the field `name`, each trimmed.

@@ -24,6 +24,7 @@ mod search_text;
 mod security_headers;
 mod service;
 mod sign_in;
+mod submissions;
 mod visit;
 
 pub use service::WebInterface;

@@ -26,6 +26,7 @@ use crate::csrf::is_same_origin;
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::sign_in::{self, SignInLink};
+use crate::submissions::Submissions;
 use crate::visit::Visit;
 use crate::{assets, banner, documentation, layout, pages, security_headers};
 
@@ -43,6 +44,7 @@ const PUBLIC_FORM_MAX: usize = 16 * 1024;
 pub struct WebInterface {
     backend: Backend,
     router: Router,
+    submissions: Submissions,
     /// The operator's message, as HTML.
     banner: Option<Arc<str>>,
 }
@@ -60,7 +62,12 @@ impl WebInterface {
             .merge(sign_in)
             .merge(documentation::routes())
             .route("/ui/theme", axum::routing::post(set_theme));
-        Self { backend, router: router.fallback(|_: Visit| async { PageError::not_found() }), banner: None }
+        Self {
+            backend,
+            router: router.fallback(|_: Visit| async { PageError::not_found() }),
+            submissions: Submissions::default(),
+            banner: None,
+        }
     }
 
     /// Shows a message in Markdown at the top of every page, including those that need no sign-in.
@@ -95,7 +102,12 @@ impl WebInterface {
         }
         head.extensions.insert(api);
         head.extensions.insert(Arc::clone(&browser));
-        let Ok(mut response) = self.router.clone().oneshot(Request::from_parts(head, Body::empty())).await;
+        let routed = self.router.clone().oneshot(Request::from_parts(head, Body::empty()));
+        let handler = Box::pin(async move {
+            let Ok(response) = routed.await;
+            response
+        });
+        let mut response = self.submissions.once(&browser, handler).await.into_response();
 
         match response.extensions_mut().remove::<PageError>() {
             Some(error) => error_page(&browser, caller.as_ref(), &error),

@@ -11,7 +11,8 @@ use axum::response::{IntoResponse as _, Redirect, Response};
 use http::StatusCode;
 use http::header::{CONTENT_DISPOSITION, SET_COOKIE};
 use http::request::Parts;
-use roadstead_api::hazard::PreviewFields;
+use roadstead_api::client::ResponseError;
+use roadstead_api::hazard::{PreviewFields, PreviewStep};
 use roadstead_api::{
     Caller, FullRegistry, FullUpstream, Group, INCOMPLETE_HEADER, LinkFields, Request, Role, SharedLinkFields, v1,
 };
@@ -20,7 +21,7 @@ use serde::de::DeserializeOwned;
 
 use crate::api::{Api, LIST_MAX};
 use crate::browser::{Browser, NOTICE};
-use crate::components::{Question, also_accepting};
+use crate::components::{Question, accepted_hazards};
 use crate::error::{PageError, Result};
 use crate::layout;
 
@@ -167,7 +168,7 @@ impl Visit {
         if question.is_answered(&self.form) {
             return Ok(None);
         }
-        self.page(&question.title, &question.page(&self.form)).map(Some)
+        self.page(&question.title, &question.page(&self.form, &[])).map(Some)
     }
 
     /// Returns the confirmation page for `question`. Once the visitor has confirmed, sends `request` instead, and
@@ -187,17 +188,25 @@ impl Visit {
     }
 
     /// Returns the confirmation page for `question`, with the hazards of `request`.
-    pub async fn ask_about<T>(&self, mut question: Question, request: Request<T>) -> Result {
+    pub async fn ask_about<T>(&self, question: Question, request: Request<T>) -> Result {
         if !request.operation.can_be_previewed() {
-            return self.page(&question.title, &question.page(&self.form));
+            return self.page(&question.title, &question.page(&self.form, &[]));
         }
+        self.ask_about_all(question, vec![request.into()]).await
+    }
 
-        let fields = PreviewFields { steps: vec![request.into()] };
-        let hazards = self.api.call(v1::PREVIEW_CHANGES.fields(&fields)).await?.hazards;
-        for hazard in &hazards {
-            question.consequence.push(' ');
-            question.consequence.push_str(&hazard.message);
+    /// Returns the confirmation page for `question`, with the hazards of several requests.
+    pub async fn ask_about_all(&self, question: Question, steps: Vec<PreviewStep>) -> Result {
+        let hazards = self.api.call(v1::PREVIEW_CHANGES.fields(&PreviewFields { steps })).await?.hazards;
+        self.page(&question.title, &question.page(&self.form, &hazards))
+    }
+
+    /// Fails if the API would refuse one of these requests, so that a refused form has sent none of them.
+    pub async fn check_all(&self, steps: Vec<PreviewStep>) -> Result<()> {
+        let preview = self.api.call(v1::PREVIEW_CHANGES.fields(&PreviewFields { steps })).await?;
+        match preview.into_error(&accepted_hazards(&self.form)) {
+            Some(error) => Err(ResponseError::Api(Box::new(error)).into()),
+            None => Ok(()),
         }
-        self.page(&question.title, &question.page(&also_accepting(&self.form, &hazards)))
     }
 }

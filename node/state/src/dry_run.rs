@@ -1,13 +1,13 @@
 //! Applies commands to a copy of the configuration, so that a gateway can examine their result before it proposes them.
 
 use roadstead_proto::epoch::Revision;
-use roadstead_proto::metadata::command::Proposal;
+use roadstead_proto::metadata::command::{Command, Proposal};
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::query::{DRY_RUN_IDS, DryRun};
 use roadstead_proto::metadata::row::Counters;
 
 use crate::rows::{MemoryRows, Rows, RowsError, RowsMut as _};
-use crate::table::{COUNTERS, TableId};
+use crate::table::{ADMIN_TOKENS, COUNTERS, FORMER_SECRETS, REVOKED_SECRETS, TableId};
 use crate::{apply, read};
 
 /// The tables that decide the outcome of a change that can have hazards.
@@ -34,6 +34,10 @@ pub(crate) fn run(rows: &dyn Rows, proposals: &[Proposal]) -> Result<DryRun, Row
         }
     }
 
+    for proposal in proposals {
+        copy_secret(rows, &mut copy, &proposal.command)?;
+    }
+
     let changed_at = read::counters(rows)?.configuration;
     let counters = Counters {
         last_group: DRY_RUN_IDS,
@@ -53,4 +57,21 @@ pub(crate) fn run(rows: &dyn Rows, proposals: &[Proposal]) -> Result<DryRun, Row
         outcome = apply(&mut copy, proposal, Revision(revision))?.outcome;
     }
     Ok(DryRun { configuration: read::configuration(&copy, changed_at)?, outcome })
+}
+
+/// Copies what is known about the secret of a new token. These tables can be too large to copy whole.
+fn copy_secret(rows: &dyn Rows, copy: &mut MemoryRows, command: &Command) -> Result<(), RowsError> {
+    match command {
+        Command::Within { command, .. } => copy_secret(rows, copy, command),
+        Command::CreateToken(create) => {
+            let key = REVOKED_SECRETS.key_bytes(create.hash);
+            for table in [REVOKED_SECRETS.id(), FORMER_SECRETS.id(), ADMIN_TOKENS.id()] {
+                if let Some(value) = rows.get(table, &key)? {
+                    copy.put(table, &key, &value)?;
+                }
+            }
+            Ok(())
+        }
+        _ => Ok(()),
+    }
 }

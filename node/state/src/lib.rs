@@ -62,6 +62,8 @@ struct Context<'a> {
     quota: Option<ConfigurationQuota>,
     /// Whether this command may allow anonymous pulls from an upstream that belongs to another group (tenant).
     may_open_shared_upstreams: bool,
+    /// Whether secrets that this command revokes or replaces are refused from then on.
+    remembers_revocations: bool,
 }
 
 impl Context<'_> {
@@ -145,8 +147,15 @@ pub fn apply(rows: &mut dyn RowsMut, proposal: &Proposal, revision: Revision) ->
     let is_set_back = counters.now.since(proposal.at) > CLOCK_TOLERANCE;
     counters.now = if is_set_back { proposal.at } else { counters.now.max(proposal.at) };
 
-    let mut context =
-        Context { rows, revision, counters, changes: Vec::new(), quota: None, may_open_shared_upstreams: true };
+    let mut context = Context {
+        rows,
+        revision,
+        counters,
+        changes: Vec::new(),
+        quota: None,
+        may_open_shared_upstreams: true,
+        remembers_revocations: false,
+    };
     let outcome = match dispatch(&mut context, &proposal.command) {
         Ok(outcome) => Ok(outcome),
         Err(ApplyError::Refused(refusal)) => Err(refusal),
@@ -168,13 +177,14 @@ pub fn apply(rows: &mut dyn RowsMut, proposal: &Proposal, revision: Revision) ->
 
 fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, ApplyError> {
     match command {
-        Command::Within { quota, open_shared_upstreams, if_unchanged_since, command } => {
+        Command::Within { quota, open_shared_upstreams, if_unchanged_since, remembers_revocations, command } => {
             if if_unchanged_since.is_some_and(|examined| context.counters.configuration > examined) {
                 return Err(Refusal::Changed.into());
             }
 
             context.quota = Some(*quota);
             context.may_open_shared_upstreams = *open_shared_upstreams;
+            context.remembers_revocations = *remembers_revocations;
             dispatch(context, command)
         }
         Command::Bootstrap(bootstrap) => first_start::bootstrap(context, bootstrap),

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use roadstead_proto::cache::entry::{EntryRef, TagEntry, TagKey};
 use roadstead_proto::configuration::registry::{Link, UpstreamId};
+use roadstead_proto::configuration::token::REVOKED_SECRET_KEPT;
 use roadstead_proto::day::Day;
 use roadstead_proto::epoch::Epoch;
 use roadstead_proto::image::name::Reference;
@@ -31,8 +32,8 @@ use crate::records::{digests, pullers, stories};
 use crate::rows::{InvalidKey, RawRow, RowsError};
 use crate::table::{
     self, ANNOUNCED_EVENTS, CONTENT_ACCESS, DESCRIPTORS, DIGEST_FACTS, DIGEST_ORIGINS, ENTRY_COUNTS, ENTRY_USES,
-    LOCATIONS, LOST_GATEWAYS, MISSING_SIGNATURES, PULLERS, PURGES, REGISTRIES, REJECTIONS, ROUTES, SIGN_OUTS,
-    STATISTICS_BY_DAY, STORIES, SWEEP, TAGS, TOKENS, TableId, UPSTREAMS, USAGE,
+    LOCATIONS, LOST_GATEWAYS, MISSING_SIGNATURES, PULLERS, PURGES, REGISTRIES, REJECTIONS, REVOKED_SECRETS, ROUTES,
+    SIGN_OUTS, STATISTICS_BY_DAY, STORIES, SWEEP, TAGS, TOKENS, TableId, UPSTREAMS, USAGE,
 };
 use crate::{ApplyError, Context, read};
 
@@ -58,7 +59,7 @@ const UNCACHED_USE_KEPT: Duration = Duration::from_hours(24);
 
 /// The tables that the daily sweep examines, in order. `Routes`, `Usage` and `EntryUses` come after `Tags`, because
 /// their rows become obsolete when their tag is removed.
-const TABLES: [TableId; 19] = [
+const TABLES: [TableId; 20] = [
     TableId::StatisticsByDay,
     TableId::StatisticsByHalfHour,
     TableId::StatisticsByWeek,
@@ -78,6 +79,7 @@ const TABLES: [TableId; 19] = [
     TableId::LostGateways,
     TableId::DigestFacts,
     TableId::AnnouncedEvents,
+    TableId::RevokedSecrets,
 ];
 
 /// Examines the next batch of rows, and removes the obsolete ones. If the previous sweep is complete and began on
@@ -237,6 +239,7 @@ impl Sweep {
                 }
                 is_obsolete
             }
+            TableId::RevokedSecrets => self.confirmed.since(REVOKED_SECRETS.row(raw).value()?.at) > REVOKED_SECRET_KEPT,
             TableId::SignOuts => SIGN_OUTS.row(raw).key()?.ends_at < self.confirmed,
             TableId::EntryCounts => !UPSTREAMS.contains(context.rows, ENTRY_COUNTS.row(raw).key()?)?,
             TableId::Purges => {

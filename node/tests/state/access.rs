@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use roadstead_proto::configuration::ConfigurationQuota;
 use roadstead_proto::configuration::gitlab_project_rules::{ProjectRule, ProjectRules};
 use roadstead_proto::configuration::identity_provider::{
     Claim, Claims, Jwks, ProviderKind, ProviderSettings, SignInRuleSettings,
@@ -16,6 +17,7 @@ use roadstead_proto::metadata::query::TokenView;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::time::Timestamp;
 use roadstead_state::read;
+use roadstead_state::table::{FORMER_SECRETS, REVOKED_SECRETS};
 
 use crate::state_fixture::{MANY, StateFixture, sealed};
 
@@ -363,4 +365,45 @@ fn an_admin_token_that_was_replaced_or_revoked_is_never_stored_again() {
     state.assert_refused(set_admin("second"), Refusal::FormerAdminToken);
     state.token(TWO, "ci", "of a reader");
     state.assert_refused(set_admin("of a reader"), Refusal::TokenTaken);
+}
+
+/// A command as gateways send it.
+fn from_gateway(command: Command) -> Command {
+    command.within(ConfigurationQuota { per_group: u64::MAX, total: u64::MAX })
+}
+
+#[test]
+fn a_revoked_or_rotated_secret_is_refused_for_more_than_a_year() {
+    let mut state = groups();
+    let [revoked, rotated] = ["revoked", "rotated"].map(|name| state.token(ONE, name, name));
+    let rotation =
+        Command::RotateToken { id: rotated, hash: TokenHash::of("new"), expires_at: None, overlap: Duration::ZERO };
+    for command in [Command::RevokeToken(revoked), rotation] {
+        state.propose(from_gateway(command)).unwrap();
+    }
+
+    state.sweep_after_days(370);
+    state.sweep_after_days(2);
+    // A revocation deletes the former secrets that are older than a week.
+    let late = state.token(ONE, "late", "late");
+    state.propose(from_gateway(Command::RevokeToken(late))).unwrap();
+    assert!(!FORMER_SECRETS.contains(&state.rows, TokenHash::of("revoked")).unwrap());
+
+    for secret in ["revoked", "rotated"] {
+        state.assert_refused(from_gateway(create_token(TWO, "again", secret)), Refusal::TokenTaken);
+        state.assert_refused(Command::SetAdminToken(TokenHash::of(secret)), Refusal::TokenTaken);
+    }
+
+    state.sweep_after_days(30);
+    state.sweep_after_days(2);
+    assert!(!REVOKED_SECRETS.contains(&state.rows, TokenHash::of("revoked")).unwrap());
+}
+
+#[test]
+fn a_secret_that_version_0_1_has_revoked_is_refused_too() {
+    let mut state = groups();
+    let token = state.token(ONE, "ci", "leaked");
+    state.propose(Command::RevokeToken(token)).unwrap();
+
+    state.assert_refused(from_gateway(create_token(ONE, "ci", "leaked")), Refusal::TokenTaken);
 }

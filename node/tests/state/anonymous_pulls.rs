@@ -23,7 +23,13 @@ fn share(registry: RegistryId, upstream: UpstreamId) -> Command {
 
 /// A command that an admin confirmed.
 fn confirmed(command: Command) -> Command {
-    Command::Within { quota: QUOTA, open_shared_upstreams: true, if_unchanged_since: None, command: Box::new(command) }
+    Command::Within {
+        quota: QUOTA,
+        open_shared_upstreams: true,
+        if_unchanged_since: None,
+        remembers_revocations: true,
+        command: Box::new(command),
+    }
 }
 
 /// A registry of a group, and an upstream of another one.

@@ -186,7 +186,13 @@ fn an_index_is_recalled_even_if_there_is_no_room_for_its_platforms() {
             Box::new(Command::ChangeDecisions { group: Some(app.group), add, remove: Vec::new(), hold: Vec::new() });
         let quota = ConfigurationQuota { per_group, total: 1 << 20 };
         app.state
-            .propose(Command::Within { quota, open_shared_upstreams: false, if_unchanged_since: None, command })
+            .propose(Command::Within {
+                quota,
+                open_shared_upstreams: false,
+                if_unchanged_since: None,
+                remembers_revocations: true,
+                command,
+            })
             .unwrap();
 
         let decisions = app.state.configuration().decisions;

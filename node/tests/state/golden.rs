@@ -761,7 +761,13 @@ fn the_limits_are_separate_fields_of_the_proposal() {
     let quota = ConfigurationQuota { per_group: 2, total: 3 };
     for open_shared_upstreams in [false, true] {
         let command = Box::new(Command::DeleteUpstream(UpstreamId(1)));
-        let command = Command::Within { quota, open_shared_upstreams, if_unchanged_since: None, command };
+        let command = Command::Within {
+            quota,
+            open_shared_upstreams,
+            if_unchanged_since: None,
+            remembers_revocations: false,
+            command,
+        };
         golden.add(&Proposal { at: Timestamp(0), command });
     }
 }

@@ -139,7 +139,13 @@ fn a_recall_without_room_for_its_holds_is_incomplete() {
     let mut recall_within = |per_group| {
         let command = Box::new(recall(Some(incident.group), b"copied", true));
         let quota = ConfigurationQuota { per_group, total: 1 << 20 };
-        incident.run(Command::Within { quota, open_shared_upstreams: false, if_unchanged_since: None, command });
+        incident.run(Command::Within {
+            quota,
+            open_shared_upstreams: false,
+            if_unchanged_since: None,
+            remembers_revocations: true,
+            command,
+        });
         (incident.held().len(), incident.state.configuration().decisions[0].is_incomplete)
     };
     assert_eq!(recall_within(1000), (0, true));

@@ -133,6 +133,13 @@ impl ErrorBody {
         Self { code, field: None, reason: reason.into(), rule: None, hazards: Vec::new() }
     }
 
+    /// The refusal of a change with these hazards.
+    pub fn of_hazards(hazards: Vec<Hazard>) -> Self {
+        let messages: Vec<&str> = hazards.iter().map(|hazard| hazard.message.as_str()).collect();
+        let body = Self::new(ApiErrorCode::HazardsNotAccepted, messages.join(" "));
+        Self { hazards, ..body }
+    }
+
     /// The reason together with its subject, as in `name has already been taken`.
     pub fn message(&self) -> String {
         // The API words this error as GitLab does, with the group as its subject.

@@ -4,11 +4,13 @@ use std::fmt;
 use std::str::FromStr;
 
 use http::HeaderName;
+use roadstead_proto::image::digest::Digest;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::endpoints::{Operation, Request};
+use crate::error::ErrorBody;
 use crate::{v1, v4};
 
 /// The request header with the [`AcceptedHazards`].
@@ -25,6 +27,8 @@ names! {
         SourceChanged = "source_changed",
         /// The cached images of an upstream would be deleted.
         CacheLost = "cache_lost",
+        /// The cached copy of a pinned image would be deleted.
+        PinnedImageLost = "pinned_image_lost",
         /// Images in use would be refused.
         PullsRefused = "pulls_refused",
         /// Clients would get an image that a required check holds back.
@@ -43,38 +47,77 @@ pub struct Hazard {
     pub message: String,
 }
 
-/// A set of hazard kinds, written as a comma-separated list of names, `all` or `none`.
+impl Hazard {
+    /// Identifies this hazard among those of its kind. `None` for the kinds that describe current pulls, which may change
+    /// between any question and its answer.
+    fn id(&self) -> Option<String> {
+        let follows_pulls = matches!(self.kind, HazardKind::SourceChanged | HazardKind::PullsRefused);
+        (!follows_pulls).then(|| format!("{}:{}", self.kind, fingerprint(&self.message)))
+    }
+}
+
+/// A short hash of what a question says, to tell whether it still says the same when it is answered. Counts, sizes and
+/// times are left out, because they change all the time.
+pub fn fingerprint(question: &str) -> String {
+    let words: Vec<&str> = question.split_whitespace().filter(|word| word.contains(char::is_alphabetic)).collect();
+    Digest::sha256(words.join(" ").as_bytes()).to_string()["sha256:".len()..][..12].to_owned()
+}
+
+/// The hazards that a change may have, written as a comma-separated list of kinds, `all` or `none`. An entry
+/// `KIND:FINGERPRINT` accepts only the one hazard that a person was shown.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct AcceptedHazards(Vec<HazardKind>);
+pub struct AcceptedHazards {
+    kinds: Vec<HazardKind>,
+    shown: Vec<String>,
+}
 
 impl AcceptedHazards {
     pub fn all() -> Self {
-        Self(HazardKind::ALL.to_vec())
+        HazardKind::ALL.iter().copied().collect()
     }
 
     pub fn is_all(&self) -> bool {
-        self.0 == HazardKind::ALL
+        self.kinds == HazardKind::ALL
     }
 
+    /// Whether every hazard of this kind is accepted.
     pub fn contains(&self, kind: HazardKind) -> bool {
-        self.0.contains(&kind)
+        self.kinds.contains(&kind)
     }
 
-    /// These kinds, and those of `hazards`.
+    pub fn accepts(&self, hazard: &Hazard) -> bool {
+        self.contains(hazard.kind) || hazard.id().is_some_and(|id| self.shown.contains(&id))
+    }
+
+    /// These hazards, and all of the kinds of `hazards`.
     #[must_use]
     pub fn and(&self, hazards: &[Hazard]) -> Self {
-        self.kinds().chain(hazards.iter().map(|hazard| hazard.kind)).collect()
+        let kinds: Self = self.kinds().chain(hazards.iter().map(|hazard| hazard.kind)).collect();
+        Self { shown: self.shown.clone(), ..kinds }
+    }
+
+    /// These hazards, and those that a person has confirmed. Another one that appears later needs a new confirmation.
+    #[must_use]
+    pub fn and_shown(&self, hazards: &[Hazard]) -> Self {
+        let mut accepted = self.clone();
+        for hazard in hazards.iter().filter(|hazard| !self.accepts(hazard)) {
+            match hazard.id() {
+                Some(id) => accepted.shown.push(id),
+                None => accepted = accepted.and(std::slice::from_ref(hazard)),
+            }
+        }
+        accepted
     }
 
     pub fn kinds(&self) -> impl Iterator<Item = HazardKind> {
-        self.0.iter().copied()
+        self.kinds.iter().copied()
     }
 }
 
 impl FromIterator<HazardKind> for AcceptedHazards {
     fn from_iter<I: IntoIterator<Item = HazardKind>>(kinds: I) -> Self {
         let given = Vec::from_iter(kinds);
-        Self(HazardKind::ALL.iter().copied().filter(|kind| given.contains(kind)).collect())
+        Self { kinds: HazardKind::ALL.iter().copied().filter(|kind| given.contains(kind)).collect(), shown: Vec::new() }
     }
 }
 
@@ -82,25 +125,33 @@ impl FromStr for AcceptedHazards {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        let is_id = |(kind, hash): (&str, &str)| {
+            kind.parse::<HazardKind>().is_ok() && hash.bytes().all(|byte| byte.is_ascii_hexdigit())
+        };
+
         let mut kinds = Vec::new();
+        let mut shown = Vec::new();
         for name in text.split(',').map(str::trim) {
             match (name, name.parse::<HazardKind>()) {
                 (_, Ok(kind)) => kinds.push(kind),
                 ("all", _) => kinds.extend_from_slice(HazardKind::ALL),
                 ("none" | "", _) => {}
+                _ if name.split_once(':').is_some_and(is_id) => shown.push(name.to_owned()),
                 _ => return Err(format!("must be `all`, `none`, or one or more of {}", Self::all())),
             }
         }
-        Ok(kinds.into_iter().collect())
+        Ok(Self { shown, ..kinds.into_iter().collect() })
     }
 }
 
 impl fmt::Display for AcceptedHazards {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.0.is_empty() {
+        let mut entries: Vec<&str> = self.kinds().map(HazardKind::name).collect();
+        entries.extend(self.shown.iter().map(String::as_str));
+        if entries.is_empty() {
             return f.write_str("none");
         }
-        f.write_str(&self.kinds().map(HazardKind::name).collect::<Vec<_>>().join(","))
+        f.write_str(&entries.join(","))
     }
 }
 
@@ -114,7 +165,7 @@ pub struct PreviewFields {
     pub steps: Vec<PreviewStep>,
 }
 
-/// A request that creates a group, or changes rules, teams, a registry, an upstream, a link or who may sign in.
+/// A request that creates a group, purges a cache, or changes rules, teams, a registry, an upstream, a link or who may sign in.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct PreviewStep {
     /// The operation ID of the endpoint, such as `updateUpstream`.
@@ -134,6 +185,30 @@ pub struct Preview {
     pub hazards: Vec<Hazard>,
     /// False if the later steps were not tried, because one was refused or the preview took too long.
     pub is_complete: bool,
+    /// The step that the server would refuse. Absent if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<RefusedStep>,
+}
+
+/// A step of a preview that the server would refuse.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RefusedStep {
+    /// The position of the step, counted from 0.
+    pub index: usize,
+    /// The error that the request would get.
+    pub error: ErrorBody,
+}
+
+impl Preview {
+    /// The error that one of the requests would get from a client that accepts these hazards.
+    pub fn into_error(mut self, accepted: &AcceptedHazards) -> Option<ErrorBody> {
+        if let Some(refusal) = self.refusal {
+            return Some(refusal.error);
+        }
+
+        self.hazards.retain(|hazard| !accepted.accepts(hazard));
+        (!self.hazards.is_empty()).then(|| ErrorBody::of_hazards(self.hazards))
+    }
 }
 
 impl<Response> From<Request<Response>> for PreviewStep {
@@ -144,8 +219,8 @@ impl<Response> From<Request<Response>> for PreviewStep {
 }
 
 impl Operation {
-    /// Whether the endpoint changes groups, rules, teams, registries, upstreams, their order or who may sign in, and
-    /// does nothing else. Only such a change can be part of a preview.
+    /// Whether the endpoint changes groups, rules, teams, registries, upstreams, their order or who may sign in, or
+    /// purges a cache, and does nothing else. Only such a change can be part of a preview.
     pub fn can_be_previewed(&self) -> bool {
         [
             v1::CHANGE_GROUP_RULES.operation.id,
@@ -162,7 +237,11 @@ impl Operation {
             v1::DELETE_LINK.operation.id,
             v1::DELETE_REGISTRY.operation.id,
             v1::DELETE_UPSTREAM.operation.id,
+            v1::DELETE_CACHE_ENTRY.operation.id,
             v1::MOVE_LINK.operation.id,
+            v1::PURGE_IMAGE.operation.id,
+            v1::PURGE_REGISTRY.operation.id,
+            v1::PURGE_UPSTREAM.operation.id,
             v1::REPLACE_SIGN_IN_RULE.operation.id,
             v1::REPLACE_FILTERS.operation.id,
             v1::REPLACE_GITLAB.operation.id,
@@ -192,6 +271,16 @@ mod tests {
         assert_eq!(written("").as_deref(), Some("none"));
         assert_eq!(written("cache"), None);
         assert!("all".parse::<AcceptedHazards>().unwrap().is_all());
+    }
+
+    #[test]
+    fn a_confirmation_covers_only_the_hazard_that_was_shown() {
+        let hazard = |message: &str| Hazard { kind: HazardKind::AccountPublished, message: message.to_owned() };
+        let confirmed = AcceptedHazards::default().and_shown(&[hazard("Opens `corp1` to 3 teams.")]);
+        let confirmed: AcceptedHazards = confirmed.to_string().parse().unwrap();
+
+        assert!(confirmed.accepts(&hazard("Opens `corp1` to 4 teams.")));
+        assert!(!confirmed.accepts(&hazard("Opens `corp2` to 3 teams.")));
     }
 
     #[test]

@@ -19,6 +19,10 @@ pub const ADMIN_TOKEN_NAME: &str = "admin";
 /// later has been abandoned, or is not one of the operator's.
 pub const FORMER_SECRET_KEPT: Duration = Duration::from_hours(7 * 24);
 
+/// How long a revoked or replaced secret cannot be given to a token again. It may have leaked, and still be in a
+/// configuration that a pipeline applies.
+pub const REVOKED_SECRET_KEPT: Duration = Duration::from_hours(400 * 24);
+
 /// The SHA-256 hash of an access token. A slow password hash is not needed, because a generated token has 256 random
 /// bits. The hash is therefore cheap enough to compute on every pull.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

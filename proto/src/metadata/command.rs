@@ -52,6 +52,9 @@ pub enum Command {
         /// The revision at which the command was examined for hazards. If the configuration has changed since, the
         /// command is refused with `Refusal::Changed`.
         if_unchanged_since: Option<Revision>,
+        /// Whether secrets that the command revokes or replaces are refused for
+        /// [`REVOKED_SECRET_KEPT`](crate::configuration::token::REVOKED_SECRET_KEPT). False in the logs of version 0.1.
+        remembers_revocations: bool,
         command: Box<Command>,
     },
     /// Creates the initial configuration: the first group, with one virtual registry and its upstreams. Does nothing if

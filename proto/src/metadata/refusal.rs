@@ -90,8 +90,8 @@ pub enum Refusal {
     /// A group cannot be deleted while CI jobs are assigned to it.
     #[error("is still used by a sign-in rule for ID tokens or GitLab jobs; delete those rules first")]
     HasJobRules,
-    /// A token with this hash exists.
-    #[error("has already been taken")]
+    /// A token has this secret, or had it until it was revoked or replaced.
+    #[error("has already been taken by a current or revoked token; choose a new value")]
     TokenTaken,
     /// The token was the admin token, and has been replaced or revoked.
     #[error("this admin token was replaced or revoked, and cannot be used again")]

@@ -50,7 +50,13 @@ impl Command {
     /// could then pull from an upstream of another group.
     #[must_use]
     pub fn within(self, quota: ConfigurationQuota) -> Self {
-        Self::Within { quota, open_shared_upstreams: false, if_unchanged_since: None, command: Box::new(self) }
+        Self::Within {
+            quota,
+            open_shared_upstreams: false,
+            if_unchanged_since: None,
+            remembers_revocations: true,
+            command: Box::new(self),
+        }
     }
 }
 

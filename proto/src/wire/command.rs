@@ -141,18 +141,18 @@ impl Record for Proposal {
     type Message = pb::Proposal;
 
     fn to_message(&self) -> pb::Proposal {
-        let (quota, open_shared_upstreams, if_unchanged_since) = match self.command {
-            Command::Within { quota, open_shared_upstreams, if_unchanged_since, .. } => {
-                (Some(quota.to_message()), open_shared_upstreams, if_unchanged_since.map(|revision| revision.0))
+        let plain = pb::Proposal { at: self.at.0, command: self.command.to_wire(), ..pb::Proposal::default() };
+        match self.command {
+            Command::Within { quota, open_shared_upstreams, if_unchanged_since, remembers_revocations, .. } => {
+                pb::Proposal {
+                    quota: Some(quota.to_message()),
+                    open_shared_upstreams,
+                    if_unchanged_since: if_unchanged_since.map(|revision| revision.0),
+                    remembers_revocations,
+                    ..plain
+                }
             }
-            _ => (None, false, None),
-        };
-        pb::Proposal {
-            at: self.at.0,
-            command: self.command.to_wire(),
-            quota,
-            open_shared_upstreams,
-            if_unchanged_since,
+            _ => plain,
         }
     }
 
@@ -163,6 +163,7 @@ impl Record for Proposal {
                 quota: Record::from_message(quota)?,
                 open_shared_upstreams: m.open_shared_upstreams,
                 if_unchanged_since: m.if_unchanged_since.map(Revision),
+                remembers_revocations: m.remembers_revocations,
                 command: Box::new(command),
             },
             None => command,

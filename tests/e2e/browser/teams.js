@@ -41,7 +41,7 @@ async function story({ newPage, inspect, step }) {
     await click("Sign in");
     await headline("Tokens");
     await field("Name").fill("shop-ci");
-    await click("Create token");
+    await page.getByRole("button", { name: "Create token" }).dblclick();
     await headline("Token “shop-ci” Created");
 
     await click("Teams");

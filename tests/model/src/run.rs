@@ -206,7 +206,7 @@ impl<C: Cluster> Operator<'_, C> {
             Change::Restart(gateway) => return self.connections.cluster.restart(gateway).await.map(|()| true),
             Change::DeleteEntry(name) => return self.delete_entry(&id, name).await.map(|()| true),
             Change::Purge => {
-                return self.call("DELETE", &format!("{V4}/upstreams/{id}/cache"), json!({})).await.map(|_| true);
+                return self.call("DELETE", &format!("v1/upstreams/{id}/cache"), json!({})).await.map(|_| true);
             }
             Change::TestConnection => {
                 return Ok(self.call("POST", &format!("{V4}/upstreams/{id}/test"), json!({})).await?["success"] == true);
@@ -249,7 +249,7 @@ impl<C: Cluster> Operator<'_, C> {
             let query = format!("search={repository}/manifests/v{tag}&reserved={reserved}");
             let path = format!("{V4}/upstreams/{upstream}/cache_entries?{query}");
             if let Some(id) = self.call("GET", &path, json!({})).await?[0]["id"].as_str() {
-                self.call("DELETE", &format!("{V4}/cache_entries/{id}"), json!({})).await?;
+                self.call("DELETE", &format!("v1/cache_entries/{id}"), json!({})).await?;
             }
         }
         Ok(())

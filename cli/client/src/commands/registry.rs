@@ -2,12 +2,15 @@
 
 use anyhow::bail;
 use roadstead_api::cache_is_lost;
+use roadstead_api::hazard::{AcceptedHazards, PreviewFields};
 use roadstead_api::{
-    FullRegistry, FullRegistryFields, FullUpstream, GroupName, GroupQuery, RegistryFields, UpstreamOrder, v1,
+    FullRegistry, FullRegistryFields, FullUpstream, GroupName, GroupQuery, RegistryFields, RegistrySpec, Request,
+    UpstreamOrder, v1,
 };
 use roadstead_cli_common::api::{Api, Received};
-use roadstead_cli_common::exit::progress;
+use roadstead_proto::metadata::query::DRY_RUN_IDS;
 use roadstead_proto::text::shell_word;
+use serde::de::IgnoredAny;
 use serde_json::json;
 
 use super::upstream::in_lookup_order;
@@ -84,7 +87,7 @@ pub enum Command {
         /// The ID or name
         registry: String,
         #[command(flatten)]
-        consent: Consent,
+        acceptance: Acceptance,
     },
 }
 
@@ -134,22 +137,9 @@ pub async fn run(api: &Api, command: Command) -> Result {
             let registry = identify::<FullRegistry>(api, &registry).await?;
             let before = api.call(format!("show registry {registry}"), v1::SHOW_REGISTRY.id(registry.id)).await?;
             let fields = RegistryFields { name, description: settings.description.clone() };
-            // The name and the description are sent first, in a request of their own. If the server refuses the new
-            // name, the command fails before any other setting, such as anonymous pulls, has changed.
-            let is_renamed = fields != RegistryFields::default();
-            if is_renamed {
-                api.call(
-                    format!("change registry {registry}"),
-                    v1::UPDATE_REGISTRY.id(registry.id).fields(&fields.into()),
-                )
-                .await?;
-            }
-
-            let changed = with_settings(api, &registry, &settings, &acceptance).await.inspect_err(|_| {
-                if is_renamed {
-                    progress(format_args!("The name and description were saved, but the other settings were not."));
-                }
-            })?;
+            let request =
+                v1::UPDATE_REGISTRY.id(registry.id).fields(&RegistrySpec { common: fields, access: access(&settings) });
+            let changed = acceptance.call(api, format!("change registry {registry}"), request).await?;
             let note = prefix_change(&before, &changed);
             properties_of(api, changed).await?.and(&note)
         }
@@ -158,9 +148,18 @@ pub async fn run(api: &Api, command: Command) -> Result {
             let goes = |name| {
                 format!("The upstream `{name}` will also be deleted, along with its password and cached images.")
             };
-            let upstreams = unshared_upstreams(api, &registry).await?.into_iter().map(goes);
-            consent.ask([format!("All pulls from registry {registry} will fail.")].into_iter().chain(upstreams))?;
-            api.call(format!("delete registry {registry}"), v1::DELETE_REGISTRY.id(registry.id)).await?;
+            let (action, request) = (format!("delete registry {registry}"), v1::DELETE_REGISTRY.id(registry.id));
+            let consequences = async || {
+                let mut all = vec![format!("All pulls from registry {registry} will fail.")];
+                all.extend(unshared_upstreams(api, &registry).await?.into_iter().map(goes));
+
+                let fields = PreviewFields { steps: vec![request.clone().into()] };
+                let preview = api.call(&action, v1::PREVIEW_CHANGES.fields(&fields)).await?.into_value();
+                all.extend(preview.hazards.into_iter().map(|hazard| hazard.message));
+                Ok(all)
+            };
+            consent.ask_about(consequences).await?;
+            api.accepting(AcceptedHazards::all()).call(action, request).await?;
             CommandOutput::new(format!("Deleted registry {registry}.\n"), json!({"deleted": registry.id}))
         }
         Command::ReleasePrefix { prefix, consent } => {
@@ -168,10 +167,11 @@ pub async fn run(api: &Api, command: Command) -> Result {
             api.call(format!("release the prefix {}", cell(&prefix)), v1::RELEASE_PREFIX.id(prefix.clone())).await?;
             CommandOutput::new(format!("Released the prefix {prefix}.\n"), json!({"released": prefix}))
         }
-        Command::Purge { registry, consent } => {
+        Command::Purge { registry, acceptance } => {
             let registry = identify::<FullRegistry>(api, &registry).await?;
-            consent.ask(unshared_upstreams(api, &registry).await?.iter().map(|name| cache_is_lost(name)))?;
-            api.call(format!("purge registry {registry}"), v1::PURGE_REGISTRY.id(registry.id)).await?;
+            let lost = unshared_upstreams(api, &registry).await?.iter().map(|name| cache_is_lost(name)).collect();
+            let request = v1::PURGE_REGISTRY.id(registry.id);
+            acceptance.ask_and_call(api, lost, format!("purge registry {registry}"), request).await?;
             let text = format!("Deleted the cache of the upstreams that only registry {registry} uses.\n");
             CommandOutput::new(text, json!({"purged": registry.id}))
         }
@@ -196,24 +196,40 @@ async fn create(
         (None, None) => GroupName::Id(api.call("identify the caller", v1::WHOAMI).await?.group_id),
     };
     let fields = RegistryFields { name: Some(name), description: settings.description.clone() };
-    let created = api.call("create the registry", v1::CREATE_REGISTRY.id(group).fields(&fields)).await?;
-    let registry = identify::<FullRegistry>(api, &created.id().to_string()).await?;
+    let creation = v1::CREATE_REGISTRY.id(group).fields(&fields);
+    if let Some(model) = &model {
+        settings.official_images.get_or_insert(model.official_images);
+    }
 
-    let configure = async {
-        if let Some(model) = &model {
-            settings.official_images.get_or_insert(model.official_images);
-            let upstream_ids = model.registry_upstreams.iter().map(|link| link.upstream_id).collect();
-            let order = UpstreamOrder { upstream_ids, if_upstream_ids: Some(Vec::new()), open_shared_upstreams: None };
-            acceptance
-                .call(api, "add the upstreams", v1::REPLACE_REGISTRY_UPSTREAMS.id(registry.id).fields(&order))
-                .await?;
+    let (access, model_upstreams) = (access(&settings), model.as_ref().map(upstreams_of));
+    let further_requests = |id: u64| {
+        let upstreams = model_upstreams.iter().map(|order| v1::REPLACE_REGISTRY_UPSTREAMS.id(id).fields(order));
+        let mut requests: Vec<Request<IgnoredAny>> = upstreams.map(Request::read_as).collect();
+        if access != FullRegistryFields::default() {
+            requests.push(v1::UPDATE_REGISTRY.id(id).fields(&access.clone().into()).read_as());
         }
-        with_settings(api, &registry, &settings, acceptance).await
+        requests
+    };
+
+    let mut steps = vec![creation.clone().into()];
+    steps.extend(further_requests(DRY_RUN_IDS + 1).into_iter().map(Into::into));
+    let accepted = if steps.len() > 1 {
+        acceptance.check_all(api, "create the registry", steps).await?
+    } else {
+        acceptance.accepted()
+    };
+
+    let created = api.call("create the registry", creation).await?;
+    let registry = identify::<FullRegistry>(api, &created.id().to_string()).await?;
+    let configure = async {
+        for request in further_requests(registry.id) {
+            acceptance.call_accepting(api, accepted.clone(), "configure the new registry", request).await?;
+        }
+        anyhow::Ok(api.call(format!("show registry {registry}"), v1::SHOW_REGISTRY.id(registry.id)).await?)
     };
     let created = configure.await;
     if created.is_err() {
-        // The server refused the settings, so the new registry is deleted again. Otherwise its name would be taken
-        // when the user repeats the command.
+        // The new registry is deleted again. Otherwise its name would be taken when the user repeats the command.
         drop(api.call("delete the new registry", v1::DELETE_REGISTRY.id(registry.id)).await);
     }
     let created = created?;
@@ -257,25 +273,20 @@ async fn unshared_upstreams(api: &Api, registry: &ResolvedObject) -> Result<Vec<
     Ok(all.into_iter().map(|upstream| upstream.common.name).collect())
 }
 
-/// Sends the registry settings other than the name and the description. Returns the registry with all its fields.
-async fn with_settings(
-    api: &Api,
-    registry: &ResolvedObject,
-    settings: &Settings,
-    acceptance: &Acceptance,
-) -> Result<Received<FullRegistry>> {
-    let fields = FullRegistryFields {
+/// The registry settings other than the name and the description.
+fn access(settings: &Settings) -> FullRegistryFields {
+    FullRegistryFields {
         anonymous_pull: settings.anonymous_pull,
         prefix: settings.prefix.clone(),
         official_images: settings.official_images,
         open_shared_upstreams: settings.open_shared_upstreams.then_some(true),
-    };
-    if fields == FullRegistryFields::default() {
-        return Ok(api.call(format!("show registry {registry}"), v1::SHOW_REGISTRY.id(registry.id)).await?);
     }
-    acceptance
-        .call(api, format!("change registry {registry}"), v1::UPDATE_REGISTRY.id(registry.id).fields(&fields.into()))
-        .await
+}
+
+/// The request fields that give a new registry the upstreams of `model`.
+fn upstreams_of(model: &FullRegistry) -> UpstreamOrder {
+    let upstream_ids = model.registry_upstreams.iter().map(|link| link.upstream_id).collect();
+    UpstreamOrder { upstream_ids, if_upstream_ids: Some(Vec::new()), open_shared_upstreams: None }
 }
 
 pub(super) const LIST_COLUMNS: &[NamedColumn<FullRegistry>] = COLUMNS.split_at(COLUMNS.len() - 2).0;

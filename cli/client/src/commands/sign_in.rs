@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, bail, ensure};
-use roadstead_api::hazard::PreviewFields;
 use roadstead_api::{
     GITHUB_ISSUER, GitLab, GitLabChange, GitLabSpec, GroupName, IdentityProviderKind, IdentityProviderSpec,
     ProjectRule, Role, SignInRuleSpec, v1,
@@ -249,8 +248,7 @@ async fn add(api: &Api, flags: Flags) -> Result<()> {
 
     // The user is asked before the provider is created, so that a refusal leaves nothing behind.
     let steps = vec![create_provider.clone().into(), create_rule(DRY_RUN_IDS + 1).into()];
-    let preview = api.call("add the rule", v1::PREVIEW_CHANGES.fields(&PreviewFields { steps })).await?;
-    let accepted = acceptance.confirm(Vec::new(), &preview.hazards)?;
+    let accepted = acceptance.check_all(api, "add the rule", steps).await?;
 
     let provider_id = api.call("add the identity provider", create_provider).await?.id;
     let created = api.accepting(accepted).call("add the rule", create_rule(provider_id)).await;

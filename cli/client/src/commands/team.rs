@@ -137,7 +137,8 @@ async fn edit(
         match accepting.call("change the team", v1::CHANGE_TEAMS.id(group).fields(&fields)).await {
             Err(error) if error.is_refused_with(ApiErrorCode::ConcurrentChange) => {}
             Err(error) if may_ask && !error.hazards().is_empty() => {
-                confirmed = Some(acceptance.confirm(Vec::new(), error.hazards())?);
+                acceptance.confirm(Vec::new(), error.hazards())?;
+                confirmed = Some(acceptance.accepted().and_shown(error.hazards()));
             }
             result => {
                 let mut teams = result?.into_value().teams;

@@ -266,6 +266,7 @@ async fn rotate(api: &Api, flags: RotateFlags, say: impl Fn(CommandOutput)) -> R
             overlap_seconds: overlap.map(|overlap| seconds(overlap).unsigned_abs()),
             expires_in_seconds: expires_in.and_then(Lifetime::seconds),
             never_expires: Some(matches!(expires_in, Some(Lifetime::Unlimited))),
+            if_issued_at: None,
         };
         v1::ROTATE_TOKEN.id(identify::<Token>(api, &token).await?.id).fields(&fields)
     };

@@ -65,6 +65,15 @@ impl ApiError {
         Self::Refused { action: action.into(), reason: reason.into(), body: None }
     }
 
+    /// The error that a preview has predicted for a request.
+    pub fn of_preview(action: impl Into<String>, body: ErrorBody) -> Self {
+        let action = action.into();
+        if body.code == ApiErrorCode::Forbidden {
+            return Self::Forbidden { action };
+        }
+        Self::Refused { action, reason: shown(&body.message()), body: Some(Box::new(body)) }
+    }
+
     /// The code and the details with which the server has refused the request.
     pub fn refusal(&self) -> Option<&ErrorBody> {
         if let Self::Refused { body, .. } = self { body.as_deref() } else { None }

@@ -118,6 +118,10 @@ impl Api {
         Self { client: Client { transport }, origin: self.origin.clone(), ..*self }
     }
 
+    pub fn accepted(&self) -> &AcceptedHazards {
+        &self.client.transport.accepted
+    }
+
     /// Whether an additional certificate authority is configured for the server. Container clients then probably need
     /// that authority too.
     pub fn has_private_authority(&self) -> bool {

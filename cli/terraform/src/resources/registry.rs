@@ -57,8 +57,21 @@ fn name_and_description(settings: &Object) -> Value {
     json!({ "name": settings["name"], "description": settings["description"].as_str().unwrap_or_default() })
 }
 
-fn image_naming_fields(settings: &Object) -> Value {
-    json!({ "prefix": field(settings, "prefix").as_str().unwrap_or_default(), "official_images": settings["official_images"] })
+/// The settings that differ from those of `registry`. The API clears a text if it is empty, and keeps it if it is null.
+fn changed_settings(registry: &Object, settings: &Object) -> Object {
+    let requested = |object: &Object, name: &str| match field(object, name) {
+        Value::Null => Value::from(""),
+        value => value.clone(),
+    };
+
+    let mut changed = Object::new();
+    for name in ["name", "description", "prefix", "official_images", "anonymous_pull"] {
+        let wanted = requested(settings, name);
+        if wanted != requested(registry, name) {
+            changed.insert(name.to_owned(), wanted);
+        }
+    }
+    changed
 }
 
 #[async_trait]
@@ -123,44 +136,45 @@ impl Resource for Registry {
     async fn complete(&self, server: &Server<'_>, created: &Object, settings: &Object) -> Result<Object, Failure> {
         let id = id(created, "id");
         let mut registry = existing(self, server, id).await?;
-        if image_naming_fields(&registry) != image_naming_fields(settings) {
-            registry = server
-                .send(v1::UPDATE_REGISTRY.id(id).unchecked_fields(image_naming_fields(settings)))
-                .await
-                .map(with_upstream_ids)?;
-        }
-
-        let access = json!({ "anonymous_pull": settings["anonymous_pull"], "open_shared_upstreams": settings["open_shared_upstreams"] });
-        let access = v1::UPDATE_REGISTRY.id(id).unchecked_fields(access);
-        let access_changes = *field(&registry, "anonymous_pull") != settings["anonymous_pull"];
-        if access_changes && settings["anonymous_pull"] == false {
-            registry = server.send(access.clone()).await.map(with_upstream_ids)?;
-        }
 
         let mut ids = upstream_ids(settings);
         for (index, id) in added_by_admin(server, &registry, &ids).await? {
             ids.insert(index.min(ids.len()), id);
         }
+
+        let mut changed = changed_settings(&registry, settings);
+        let update = |fields: Object| v1::UPDATE_REGISTRY.id(id).unchecked_fields(Value::Object(fields));
+        let mut requests = Vec::new();
         if upstream_ids(&registry) != ids {
+            let (opening, rest): (Object, Object) = changed.into_iter().partition(|(_, value)| *value == true);
+            requests.extend((!rest.is_empty()).then(|| update(rest)));
+            changed = opening;
+
             let order = json!({
                 "upstream_ids": ids,
                 "if_upstream_ids": upstream_ids(&registry),
                 "open_shared_upstreams": settings["open_shared_upstreams"],
             });
-            let replaced = server.send(v1::REPLACE_REGISTRY_UPSTREAMS.id(id).unchecked_fields(order)).await;
-            registry = replaced.map_err(|failure| failure.about("upstream_ids"))?;
+            requests.push(v1::REPLACE_REGISTRY_UPSTREAMS.id(id).unchecked_fields(order));
+        }
+        if !changed.is_empty() {
+            changed.insert("open_shared_upstreams".to_owned(), settings["open_shared_upstreams"].clone());
+            requests.push(update(changed));
         }
 
-        if access_changes && settings["anonymous_pull"] == true {
-            registry = server.send(access.clone()).await?;
+        if requests.len() > 1 {
+            let steps = requests.iter().cloned().map(Into::into).collect();
+            server.check_all(steps).await?;
+        }
+        for request in requests {
+            let is_list = request.operation.id == v1::REPLACE_REGISTRY_UPSTREAMS.operation.id;
+            let sent = server.send(request).await;
+            registry = sent.map_err(|failure| if is_list { failure.about("upstream_ids") } else { failure })?;
         }
         Ok(registry)
     }
 
-    async fn update(&self, server: &Server<'_>, id: u64, prior: &Object, settings: &Object) -> Result<Object, Failure> {
-        if name_and_description(prior) != name_and_description(settings) {
-            server.send(v1::UPDATE_REGISTRY.id(id).unchecked_fields(name_and_description(settings))).await?;
-        }
+    async fn update(&self, server: &Server<'_>, _: u64, prior: &Object, settings: &Object) -> Result<Object, Failure> {
         self.complete(server, prior, settings).await
     }
 

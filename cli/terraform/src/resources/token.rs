@@ -1,6 +1,7 @@
 //! The resource `roadstead_token`: an access token for pulls and for the management API.
 
 use async_trait::async_trait;
+use roadstead_api::error::ApiErrorCode;
 use roadstead_api::{Role, Time, TokenSpec, spec, v1};
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use serde_json::{Value, json};
@@ -11,6 +12,12 @@ use crate::schema::{Attribute, Schema, Type};
 use crate::values::{Object, Values, field};
 
 pub(super) struct Token;
+
+const TAKEN: &str = "has already been taken by a current or revoked token, and a secret works for one token only. \
+                     Replacing a token revokes its secret. Set a new value and give it to the token's clients, or undo \
+                     the change that replaces the token.";
+const MAY_BE_THE_SAME: &str = "is not known until the apply, so it may be the secret that this replacement revokes. \
+                               Give it a new value, and change token_wo_version to confirm that.";
 
 /// Ignores an expiry time that the server has chosen. It would otherwise show as drift, and every apply would replace
 /// the token.
@@ -43,13 +50,13 @@ impl Resource for Token {
                 Attribute::write_only(
                     "token_wo",
                     "The secret: `rst_` followed by 32 to 128 random letters and digits. It is sent only when the \
-                     token is created.",
+                     token is created. A secret works for one token only, so every replacement needs a new one.",
                 )
                 .parser(|token| TokenSpec::check_value(token.as_str().unwrap_or_default()).map(|()| token.clone())),
                 Attribute::optional(
                     "token_wo_version",
                     Type::Number,
-                    "Change this number to revoke the token and create a new one.",
+                    "Change this number, together with `token_wo`, to revoke the token and create a new one.",
                 )
                 .replaces(),
                 Attribute::computed(
@@ -84,6 +91,30 @@ impl Resource for Token {
             return Err(Failure::invalid("expires_at", "must be in the future"));
         }
         Ok(())
+    }
+
+    /// Fails the plan if it would send a secret that is in use or was revoked. A replacement would revoke the token, and
+    /// then be refused.
+    async fn check_creation(
+        &self,
+        server: &Server<'_>,
+        prior: Option<&Object>,
+        config: &Values,
+    ) -> Result<(), Failure> {
+        let keeps_version = |prior| config.known.get("token_wo_version") == Some(field(prior, "token_wo_version"));
+        if config.unknown.contains_key("token_wo") && prior.is_some_and(keeps_version) {
+            return Err(Failure::invalid("token_wo", MAY_BE_THE_SAME));
+        }
+
+        let Some(secret) = field(&config.known, "token_wo").as_str() else { return Ok(()) };
+        match server.call(v1::CHECK_SECRET.unchecked_fields(json!({ "token": secret }))).await {
+            Err(error) if error.is_refused_with(ApiErrorCode::AlreadyExists) => {
+                Err(Failure::invalid("token_wo", TAKEN))
+            }
+            // The same run may create the server, or the plan may be made with a weaker token than the apply.
+            Err(_) if prior.is_none() => Ok(()),
+            checked => Ok(checked?),
+        }
     }
 
     async fn list(&self, server: &Server<'_>) -> Result<Vec<Object>, Failure> {

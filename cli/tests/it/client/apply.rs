@@ -138,7 +138,7 @@ async fn address_and_filters_are_applied_together() {
     console.env.write("closed.toml", &text.replace(&url, "http://10.0.0.1"));
     let before = shown();
     let refused = console.fails(1, &["apply", "-f", "closed.toml"]);
-    assert!(refused.contains("0 of 1 steps were completed") && refused.contains("Remaining:\n~ upstream"), "{refused}");
+    assert!(refused.contains("Nothing was changed") && refused.contains("cannot apply `~ upstream"), "{refused}");
     assert_eq!(shown(), before);
 
     console.does(&["apply", "-f", "moved.toml"]);

@@ -105,23 +105,65 @@ async fn an_account_is_not_opened_to_anonymous_clients_unasked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_file_that_fails_halfway_leaves_no_account_public() {
+async fn a_file_with_a_step_that_the_server_refuses_changes_nothing() {
     let console = with_a_private_upstream().await;
     console.does(&words("registry update all --anonymous-pull"));
     let refused = "[[upstream]]\nname = 'refused'\nurl = 'http://10.0.0.1'";
     let url = console.env.upstream.url();
     let account =
         format!("[[upstream]]\nname = 'local'\nurl = '{url}'\nusername = 'robot'\npassword_file = 'password'");
+    let before = console.does(&["export"]);
     for change in [
         "[[registry]]\nname = 'ci'\nanonymous_pull = true\nupstreams = ['refused']",
         &format!("{account}\n[[registry]]\nname = 'all'\nupstreams = ['refused']"),
     ] {
         console.env.write("change.toml", &format!("{refused}\n{change}"));
         let failure = console.fails(1, &words("apply -f change.toml --accept none"));
-        assert!(failure.contains("steps were completed"), "{failure}");
-        let doctor = console.types(&["doctor"]).out;
-        assert!(!doctor.contains("allows anonymous pulls, so its clients can pull"), "{change}: {doctor}");
+        assert!(failure.contains("Nothing was changed"), "{failure}");
+        assert_eq!(console.does(&["export"]), before, "{change}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_command_makes_none_of_its_changes() {
+    let console = with_a_private_upstream().await;
+    let configuration = || [console.does(&["export"]), console.does(&words("group list"))];
+    let before = configuration();
+
+    for line in [
+        "registry update ci --name all --anonymous-pull --yes",
+        "registry update ci --name renamed --anonymous-pull",
+        "registry create open --from ci --anonymous-pull",
+        "registry create shop --group new --prefix Invalid!",
+    ] {
+        assert_ne!(console.types(&words(line)).code, Some(0), "{line}");
+        assert_eq!(configuration(), before, "{line}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_names_the_pinned_image_that_it_would_take() {
+    let console = Console::new().await;
+    console.env.pull(&console.roadstead, TAG).await;
+    console.env.until_recorded(&console.roadstead).await;
+    console.does(&words(&format!("image pin library/demo:1 {} --reason certified", console.env.image.digest())));
+    console.env.write("pruned.toml", "[[registry]]\nname = 'all'\nupstreams = []");
+
+    for line in [
+        "image delete library/demo:1",
+        "image delete library/demo",
+        "upstream purge local",
+        "upstream delete local",
+        "registry purge all",
+        "registry delete all",
+        "apply -f pruned.toml --prune",
+    ] {
+        let refusal = console.fails(1, &words(line)).split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(refusal.contains("library/demo:1 is pinned to"), "{line}: {refusal}");
+    }
+
+    let deleted = console.json(&words("image delete library/demo:1 --accept pinned_image_lost"));
+    assert_ne!(deleted["deleted"], serde_json::json!([]), "{deleted}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

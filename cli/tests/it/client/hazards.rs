@@ -75,6 +75,7 @@ fn case(kind: HazardKind) -> Case {
             form: upstream_form(&[("name", "local"), ("url", "URL/other")]),
             message: "are deleted, including those that the upstream no longer has",
         },
+        HazardKind::PinnedImageLost => unreachable!("a file cannot cause it alone; see `confirmations.rs`"),
         HazardKind::PullsRefused => Case {
             kind,
             setup: &[],
@@ -185,7 +186,8 @@ fn cases() -> impl Iterator<Item = Case> {
         form: vec![("project", "a/fork"), ("confirmed", "yes")],
         message: "those who match it would get the role maintainer",
     };
-    HazardKind::ALL.iter().copied().map(case).chain(lost_sources).chain([denied_image, lost_exception])
+    let kinds = HazardKind::ALL.iter().copied().filter(|kind| *kind != HazardKind::PinnedImageLost);
+    kinds.map(case).chain(lost_sources).chain([denied_image, lost_exception])
 }
 
 impl Console {
@@ -270,7 +272,10 @@ async fn a_form_needs_each_hazard_accepted() {
         for (name, _) in &form {
             assert!(html.contains(&format!("type=\"hidden\" name=\"{name}\"")), "{kind}: the page repeats {name}");
         }
-        assert!(html.contains(&format!("value=\"{kind}\"")), "{kind}: {html}");
+        let (_, accepted) = html.split_once("name=\"accept_hazards\" value=\"").unwrap();
+        let accepted = accepted.split('"').next().unwrap();
+        assert!(accepted.starts_with(kind.name()), "{kind}: {accepted}");
+        *form.last_mut().unwrap() = ("accept_hazards", accepted);
         assert_eq!(admin.send(case.page, &form).await.status, 303, "{kind}");
         assert_ne!(console.does(&["export"]), before, "{kind}");
     }
@@ -284,7 +289,7 @@ async fn the_question_before_a_removal_includes_its_hazards() {
 
     for page in ["/ui/upstreams/2/remove", "/ui/upstreams/2/delete"] {
         let html = admin.send(page, &[("registry", "1")]).await.html;
-        assert!(html.contains(case.message) && html.contains("value=\"ownership_lost\""), "{page}: {html}");
+        assert!(html.contains(case.message) && html.contains("value=\"ownership_lost:"), "{page}: {html}");
     }
 }
 

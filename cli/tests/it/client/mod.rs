@@ -15,6 +15,7 @@ mod getting_started;
 mod hazards;
 mod holds;
 mod image_names;
+mod interrupted_apply;
 mod login;
 mod machines;
 mod one_group;

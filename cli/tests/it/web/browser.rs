@@ -74,6 +74,14 @@ impl Page {
         Self { status, location: location.unwrap_or_default(), html: response.text().await.unwrap() }
     }
 
+    /// The hidden fields of the form that contains this text.
+    pub(super) fn hidden_fields(&self, text: &str) -> Vec<(&str, &str)> {
+        let mut forms = self.html.split("<form").skip(1).filter_map(|rest| rest.split("</form>").next());
+        let form = forms.find(|form| form.contains(text)).unwrap_or_else(|| panic!("{text}: {}", self.html));
+        let inputs = form.split(r#"<input type="hidden" name=""#).skip(1);
+        inputs.filter_map(|rest| rest.split("\">").next()?.split_once(r#"" value=""#)).collect()
+    }
+
     /// The text of the `<h1>`, without elements in it and with plain spaces.
     pub(super) fn headline(&self) -> String {
         let (_, rest) =

@@ -153,3 +153,42 @@ async fn only_an_admin_accepts_a_repository_that_is_held_in_all_groups() {
     assert_eq!(admin.send(&form, &all_groups).await.location, RECALLS);
     assert!(admin.open(&form).await.headline().ends_with("is not held"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_review_from_before_another_recall_does_not_end_the_hold() {
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
+    let first = compromise(&env, &roadstead, &admin).await;
+    admin.send(&digest_page(&env, &first), &RECALL).await;
+    let form = accept_form(&env);
+    let review = admin.open(&form).await;
+
+    let second = publish(&env, &admin, 3).await;
+    admin.send(&digest_page(&env, &second), &RECALL).await;
+    let refused = admin.send(&form, &review.hidden_fields("Accept repository")).await;
+
+    assert!(refused.html.contains("still held") && refused.html.contains(second.digest()), "{}", refused.html);
+    assert_eq!(admin.send(&form, &refused.hidden_fields("Accept repository")).await.location, RECALLS);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_form_from_before_a_newer_recall_does_not_undo_it() {
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
+    let target = digest_page(&env, &compromise(&env, &roadstead, &admin).await);
+    admin.send(&target, &RECALL).await;
+    let pages = [admin.open(&target).await, admin.open(&target).await];
+    let [sent, left_open] =
+        pages.each_ref().map(|page| [page.hidden_fields("Undo recall"), vec![("change", "undo")]].concat());
+    admin.send(&target, &sent).await;
+    assert!(!admin.open(&target).await.html.contains("Undo recall"));
+
+    admin.send(&target, &RECALL).await;
+    admin.send(&target, &sent).await;
+    let refused = admin.send(&target, &left_open).await.html;
+
+    assert!(refused.contains("has been recalled again"), "{refused}");
+    assert!(admin.open(&target).await.html.contains("Undo recall"));
+}

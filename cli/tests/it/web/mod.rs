@@ -5,6 +5,7 @@ mod attention;
 mod banner;
 pub(crate) mod browser;
 mod cluster;
+mod confirmations;
 mod diagnosis;
 mod documentation;
 mod holds;

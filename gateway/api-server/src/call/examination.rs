@@ -33,6 +33,12 @@ impl PreviewState {
         let configuration = call.configuration().await?;
         Ok(Self { examiner: call.examiner(), proposals: Vec::new(), configuration, hazards: Vec::new() })
     }
+
+    pub(super) fn report(&mut self, hazard: Hazard) {
+        if !self.hazards.contains(&hazard) {
+            self.hazards.push(hazard);
+        }
+    }
 }
 
 /// Whether a command can have a hazard. The match has no wildcard, so that a new command needs a decision here.
@@ -62,6 +68,9 @@ fn may_be_hazardous(command: &Command) -> bool {
         | Command::MoveLink { .. }
         | Command::Unlink(_) => true,
 
+        // This also deletes the upstreams that no other registry uses, which may have pinned images.
+        Command::DeleteRegistry(_) => true,
+
         // These decide who signs in, and with which role. Without a sign-in rule, its clients may match a wider one.
         Command::CreateToken(CreateToken { role, .. }) | Command::PutToken(PutToken { role, .. }) => {
             *role == Role::Admin
@@ -81,9 +90,8 @@ fn may_be_hazardous(command: &Command) -> bool {
         | Command::RetireSigningKey(_)
         | Command::SignOut { .. } => false,
 
-        // These delete exactly what they name, and nothing takes its place.
+        // These delete exactly what they name, and nothing takes its place. `protect_pins` examines purges.
         Command::DeleteGroup(_)
-        | Command::DeleteRegistry(_)
         | Command::ReleasePrefix(_)
         | Command::DeleteIdentityProvider(_)
         | Command::DeleteGitLab
@@ -169,7 +177,8 @@ impl Call {
             }
 
             let mut hazards = examiner.hazards(&before, &after, open_shared_upstreams).await?;
-            hazards.retain(|hazard| !self.accepted.contains(hazard.kind));
+            hazards.extend(self.pins_lost_between(&before, &after).await?);
+            hazards.retain(|hazard| !self.accepted.accepts(hazard));
             if !hazards.is_empty() {
                 return Err(ApiError::Hazards(hazards));
             }
@@ -185,6 +194,13 @@ impl Call {
             }
         }
         Err(ApiError::Changed)
+    }
+
+    /// Fails if the state machine would refuse a command. Changes nothing.
+    pub(crate) async fn dry_run(&self, command: &Command) -> Result<(), ApiError> {
+        let proposal = Proposal { at: self.now(), command: self.limited(command, false, None) };
+        self.common.newest_available(&DryRunQuery(vec![proposal])).await?.outcome?;
+        Ok(())
     }
 
     /// Adds a command to a preview. Returns the outcome and the configuration that the command would have.
@@ -206,10 +222,11 @@ impl Call {
         let outcome = outcome?;
 
         if may_be_hazardous(&command) {
-            for hazard in state.examiner.hazards(&state.configuration, &configuration, open_shared_upstreams).await? {
-                if !state.hazards.contains(&hazard) {
-                    state.hazards.push(hazard);
-                }
+            let mut hazards =
+                state.examiner.hazards(&state.configuration, &configuration, open_shared_upstreams).await?;
+            hazards.extend(self.pins_lost_between(&state.configuration, &configuration).await?);
+            for hazard in hazards {
+                state.report(hazard);
             }
         }
 

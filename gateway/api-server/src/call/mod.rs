@@ -3,6 +3,7 @@
 mod edit;
 mod examination;
 mod group_isolation;
+mod pinned_images;
 
 use std::net::IpAddr;
 use std::ops::Deref;
@@ -34,6 +35,7 @@ use tracing::info;
 
 pub(crate) use self::edit::CHANGE_TRIES_MAX;
 pub(crate) use self::examination::PreviewState;
+pub(crate) use self::pinned_images::Purged;
 use crate::audited_changes::{AuditedChange, created_id, described, recalled_repository};
 use crate::audited_values::{self, cut, may_change_access};
 use crate::error::{ApiError, ErrorFormat};
@@ -229,6 +231,13 @@ impl Call {
         based_on: Option<Revision>,
     ) -> Result<(Outcome, Configuration), ApiError> {
         self.protect_other_groups(&command).await?;
+        if let Some(purged) = Purged::by(&command) {
+            self.protect_pins(purged).await?;
+            // A purge changes nothing that the later steps of a preview depend on.
+            if self.preview.is_some() {
+                return Ok((Outcome::Done, self.configuration().await?));
+            }
+        }
         if let Some(preview) = &self.preview {
             return self.preview_change(preview, command, options.open_shared_upstreams).await;
         }
@@ -324,6 +333,7 @@ impl Call {
             quota: ConfigurationQuota { per_group, total },
             open_shared_upstreams: open_shared_upstreams && self.is_admin(),
             if_unchanged_since,
+            remembers_revocations: true,
             command: Box::new(command.clone()),
         }
     }

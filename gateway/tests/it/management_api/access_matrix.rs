@@ -269,6 +269,7 @@ impl ApiFixture {
             "createSigningKey" | "resealSecrets" | "collectGarbage" | "rotateAdminToken" => {
                 admins(plain, Some(json!({})))
             }
+            "checkSecret" => admins(plain, Some(json!({ "token": format!("rst_{number:032}") }))),
             "createToken" => admins(plain, Some(token(number, group))),
             "revokeToken" | "showToken" | "showOutdatedMachines" => {
                 admins(filled(&self.made("/api/v1/tokens", token(number, group)).await.to_string()), None)

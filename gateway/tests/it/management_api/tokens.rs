@@ -189,3 +189,21 @@ async fn an_admin_may_choose_a_value_that_is_long_and_was_never_the_admin_token(
         assert!(refused.body["message"]["token"].is_array(), "{token}: {refused:?}");
     }
 }
+
+#[tokio::test]
+async fn a_secret_that_is_in_use_or_was_revoked_is_refused_and_can_be_checked_in_advance() {
+    let api = ApiFixture::open().await;
+    let admin = api.admin();
+    let secret = format!("rst_{}", "a1".repeat(16));
+    let body = json!({ "name": "ci", "group_id": 1, "role": "reader", "token": secret });
+    let check = async || admin.post("/api/v1/secret_checks", json!({ "token": secret })).await;
+    let taken = "has already been taken by a current or revoked token; choose a new value";
+
+    assert_eq!(check().await.status, 204);
+    let id = admin.post("/api/v1/tokens", body.clone()).await.id();
+    check().await.refused("token", taken);
+
+    admin.delete(&format!("/api/v1/tokens/{id}")).await;
+    check().await.refused("token", taken);
+    admin.post("/api/v1/tokens", body).await.refused("token", taken);
+}

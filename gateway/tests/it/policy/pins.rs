@@ -1,13 +1,14 @@
 //! The history of a tag, and pins.
 
 use futures::StreamExt as _;
+use reqwest::Method;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::Fault;
 use serde_json::json;
 
 use super::helpers::{DAY, HARDENED, HUB, RULES, SHOP, image, rule, with_one_upstream, with_python};
-use crate::support::api::ApiFixture;
+use crate::support::api::{ApiFixture, Reply, v4};
 use crate::support::gateway::{blob, eventually};
 
 /// `app:1` has pointed to image 1, and points to image 2.
@@ -157,4 +158,51 @@ async fn an_upstream_keeps_its_host_while_a_rule_names_it() {
     let refused = api.admin().patch("/api/v1/upstreams/2", json!({ "stands_for": "quay.io" })).await;
     assert!(refused.status == 400 && refused.body.to_string().contains("deny dhi.io/python"), "{refused:?}");
     assert_eq!(api.admin().patch("/api/v1/upstreams/2", json!({ "name": "renamed" })).await.status, 200);
+}
+
+/// Sends a request that accepts no hazard.
+async fn unconfirmed(api: &ApiFixture, method: Method, path: &str) -> Reply {
+    let url = format!("{}{path}", api.gateway.base());
+    Reply::of(api.gateway.send_body(method, &url, &[("private-token", "rst_admin")], String::new()).await.unwrap())
+        .await
+}
+
+#[tokio::test]
+async fn no_deletion_takes_a_pinned_image_unasked() {
+    let api = with_two_digests().await;
+    api.add_rule(&pin()).await;
+    let (pinned, other) = (image(1), image(2));
+    let platform = &pinned.images()[0];
+    let purge_image = "/api/v1/upstreams/1/purge_image?image=app";
+    let purge =
+        async |reference: &str| unconfirmed(&api, Method::POST, &format!("{purge_image}&reference={reference}")).await;
+
+    let mut refusals = vec![unconfirmed(&api, Method::POST, purge_image).await];
+    for digest in [pinned.digest(), platform.digest(), platform.layers()[0].digest()] {
+        refusals.push(purge(digest).await);
+    }
+    for path in ["upstreams/1/cache", "registries/1/cache", "upstreams/1", "registries/1"] {
+        refusals.push(unconfirmed(&api, Method::DELETE, &format!("/api/v1/{path}")).await);
+    }
+    refusals.push(unconfirmed(&api, Method::PATCH, "/api/v1/upstreams/1?username=other&password=secret").await);
+    for (index, refused) in refusals.iter().enumerate() {
+        let mut hazards = refused.body["hazards"].as_array().into_iter().flatten();
+        assert!(hazards.any(|hazard| hazard["kind"] == "pinned_image_lost"), "{index}: {}", refused.body);
+    }
+
+    for path in [v4("upstreams/1/cache"), v4("registries/1/cache")] {
+        let refused = unconfirmed(&api, Method::DELETE, &path).await;
+        assert!(refused.status == 400 && refused.body.to_string().contains("is pinned"), "{path}: {}", refused.body);
+    }
+
+    // The tag itself points to the other image.
+    for reference in ["1", other.digest()] {
+        assert_eq!(purge(reference).await.status, 200);
+    }
+    api.gateway.upstream().set_faults([Fault::status(404, "MANIFEST_UNKNOWN")]);
+    assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), pinned.digest());
+
+    assert_eq!(api.admin().delete("/api/v1/upstreams/1/cache").await.status, 204);
+    let is_gone = async || api.request_as(SHOP, "app/manifests/1").await.status == 404;
+    eventually("the confirmed purge has deleted the image", is_gone).await;
 }

@@ -1,12 +1,15 @@
 //! The pages that ask for confirmation: before a destructive action, and when the server reports hazards.
 
 use askama::Template;
-use roadstead_api::hazard::{AcceptedHazards, Hazard};
+use roadstead_api::hazard::{AcceptedHazards, Hazard, fingerprint};
 
 use crate::fields::Fields;
+use crate::submissions::SUBMISSION;
 
 const ANSWER: &str = "confirmed";
-/// The field of any form that lists the kinds of hazards which the visitor has accepted.
+/// The field with a fingerprint of the question that was shown.
+const ASKED: &str = "asked";
+/// The field of any form that lists the hazards which the visitor has accepted.
 const ACCEPTED: &str = "accept_hazards";
 
 pub struct Question {
@@ -24,7 +27,15 @@ pub struct Question {
 #[template(path = "components/question.html")]
 pub struct QuestionPage<'a> {
     question: &'a Question,
-    form: &'a Fields,
+    hazards: &'a [Hazard],
+    form: Fields,
+    is_outdated: bool,
+}
+
+impl QuestionPage<'_> {
+    fn is_mistyped(&self) -> bool {
+        self.form.has(ANSWER) && !self.question.has_answer(&self.form)
+    }
 }
 
 impl Question {
@@ -39,12 +50,28 @@ impl Question {
         Self { typed: Some(name.to_owned()), ..self }
     }
 
+    /// Whether the visitor has confirmed this very question, and not one that said something else.
     pub fn is_answered(&self, form: &Fields) -> bool {
+        self.has_answer(form) && !self.is_outdated(form)
+    }
+
+    fn has_answer(&self, form: &Fields) -> bool {
         form.text(ANSWER) == self.typed.as_deref().map_or("yes", str::trim)
     }
 
-    pub fn page<'a>(&'a self, form: &'a Fields) -> QuestionPage<'a> {
-        QuestionPage { question: self, form }
+    fn is_outdated(&self, form: &Fields) -> bool {
+        form.has(ASKED) && form.text(ASKED) != self.fingerprint()
+    }
+
+    fn fingerprint(&self) -> String {
+        fingerprint(&format!("{} {}", self.title, self.consequence))
+    }
+
+    /// The page that asks this question. Its answer also accepts `hazards`.
+    pub fn page<'a>(&'a self, form: &Fields, hazards: &'a [Hazard]) -> QuestionPage<'a> {
+        let is_outdated = self.is_outdated(form);
+        let form = also_accepting(form, hazards).with(ASKED, self.fingerprint());
+        QuestionPage { question: self, hazards, form, is_outdated }
     }
 }
 
@@ -52,9 +79,9 @@ pub fn accepted_hazards(form: &Fields) -> AcceptedHazards {
     form.parsed(ACCEPTED).unwrap_or_default()
 }
 
-/// The form again, accepting the kinds of `hazards` too.
-pub fn also_accepting(form: &Fields, hazards: &[Hazard]) -> Fields {
-    form.clone().with(ACCEPTED, accepted_hazards(form).and(hazards))
+/// The form again, accepting `hazards` too.
+fn also_accepting(form: &Fields, hazards: &[Hazard]) -> Fields {
+    form.clone().with(ACCEPTED, accepted_hazards(form).and_shown(hazards))
 }
 
 /// Shows the hazards for which a form was refused, and offers to submit it again.

@@ -7,6 +7,7 @@ use roadstead_proto::image::digest::Digest;
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::format::sentence;
+use crate::submissions::{self, SUBMISSION};
 
 /// The hidden field with a fingerprint of the stored values that a form was opened with.
 const VERSION: &str = "version";
@@ -55,6 +56,11 @@ impl Form {
     /// The hidden field for [`Form::check_current`].
     pub fn version(&self) -> Version<'_> {
         Version(self.values.text(VERSION))
+    }
+
+    /// The hidden field of a form that must not run twice, because it answers with a secret or makes a decision.
+    pub fn once() -> Once {
+        Once(submissions::new_id())
     }
 
     /// Builds the form again from the submitted values and their error, so that the visitor can correct them. Returns
@@ -193,4 +199,8 @@ pub struct Alert<'a>(Option<&'a PageError>);
 )]
 pub struct Version<'a>(&'a str);
 
-html_safe!(Field<'_>, Alert<'_>, Version<'_>);
+#[derive(Template)]
+#[template(ext = "html", source = r#"<input type="hidden" name="{{ SUBMISSION }}" value="{{ self.0 }}">"#)]
+pub struct Once(String);
+
+html_safe!(Field<'_>, Alert<'_>, Version<'_>, Once);

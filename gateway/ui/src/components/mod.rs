@@ -19,7 +19,7 @@ mod status_mark;
 
 pub use bar::{Bar, FailureTimeline};
 pub use chart::{Chart, Series};
-pub use confirmation::{HazardPage, Question, accepted_hazards, also_accepting};
+pub use confirmation::{HazardPage, Question, accepted_hazards};
 pub use form::Form;
 pub use names::{Command, ImageName, Prose};
 pub use pagination::Pager;

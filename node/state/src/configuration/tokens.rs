@@ -20,7 +20,7 @@ use roadstead_proto::metadata::row::LastUse;
 use roadstead_proto::time::Timestamp;
 
 use super::size_limit;
-use crate::table::{ADMIN_TOKENS, Empty, FORMER_SECRETS, TOKEN_USES, TOKENS};
+use crate::table::{ADMIN_TOKENS, Empty, FORMER_SECRETS, REVOKED_SECRETS, TOKEN_USES, TOKENS};
 use crate::{ApplyError, Context};
 
 /// The most former secrets that are kept, about 100 bytes each. Gateways load them with the configuration, and a script
@@ -53,11 +53,14 @@ pub(crate) fn create(context: &mut Context<'_>, create: &CreateToken) -> Result<
     Ok(Outcome::TokenCreated(token.id))
 }
 
-/// Tokens are looked up by their hash, so a hash must be unique. A former admin token is refused too, because it may
-/// have been replaced after a leak.
+/// Tokens are looked up by their hash, so a hash must be unique. A revoked or replaced secret is refused too, because it
+/// may have leaked.
 fn ensure_unused(context: &Context<'_>, tokens: &[Token], hash: &TokenHash) -> Result<(), ApplyError> {
+    // Version 0.1 has recorded its revocations only among the former secrets.
+    let was_revoked = REVOKED_SECRETS.contains(context.rows, hash)?
+        || (context.remembers_revocations && FORMER_SECRETS.contains(context.rows, hash)?);
     let was_admin_token = ADMIN_TOKENS.contains(context.rows, hash)?;
-    if was_admin_token || tokens.iter().any(|token| token.has_secret(hash)) {
+    if was_revoked || was_admin_token || tokens.iter().any(|token| token.has_secret(hash)) {
         return Err(Refusal::TokenTaken.into());
     }
     Ok(())
@@ -95,6 +98,7 @@ pub(crate) fn rotate(
     let token = Token { hash, expires_at, rotation: Some(rotation), ..before.clone() };
     size_limit::check(context, None, Some(before), &token)?;
     context.store_change(&token)?;
+    refuse_from_now_on(context, before)?;
     remember_secrets(context, before.with_each_secret().filter(|secret| !token.has_secret(&secret.hash)))?;
     Ok(Outcome::Done)
 }
@@ -115,9 +119,7 @@ pub(crate) fn set_admin(context: &mut Context<'_>, hash: TokenHash) -> Result<Ou
     if ADMIN_TOKENS.contains(context.rows, hash)? {
         return Err(Refusal::FormerAdminToken.into());
     }
-    if tokens.iter().any(|token| token.has_secret(&hash)) {
-        return Err(Refusal::TokenTaken.into());
-    }
+    ensure_unused(context, &tokens, &hash)?;
 
     if let Some(current) = current {
         // Issued JWTs refer to a token by its id. The new token gets another id, so that the JWTs of the old one become
@@ -134,9 +136,30 @@ pub(crate) fn revoke(context: &mut Context<'_>, id: TokenId) -> Result<Outcome, 
 
     TOKENS.delete(context.rows, id)?;
     TOKEN_USES.delete(context.rows, id)?;
+    refuse_from_now_on(context, &token)?;
     remember_secrets(context, token.with_each_secret())?;
     context.configuration_changed();
     Ok(Outcome::Done)
+}
+
+/// Keeps the secrets of a revoked or rotated token from being given to a token again.
+fn refuse_from_now_on(context: &mut Context<'_>, token: &Token) -> Result<(), ApplyError> {
+    if !context.remembers_revocations {
+        return Ok(());
+    }
+
+    let revocation = LastUse { at: context.counters.now };
+    for secret in token.with_each_secret() {
+        REVOKED_SECRETS.put(context.rows, secret.hash, &revocation)?;
+    }
+
+    // Those that version 0.1 has revoked would otherwise be forgotten with the former secrets.
+    for former in FORMER_SECRETS.values(context.rows, ())? {
+        if !REVOKED_SECRETS.contains(context.rows, former.hash)? {
+            REVOKED_SECRETS.put(context.rows, former.hash, &revocation)?;
+        }
+    }
+    Ok(())
 }
 
 /// Adds secrets that have just been removed from a token to the former secrets, and deletes the obsolete ones.

@@ -275,6 +275,9 @@ tables! {
 
     /// When an upstream first denied access to a repository or, under an empty name, first rejected its password.
     REJECTIONS: Table<(UpstreamId, String), LastUse> = (61, Rejections, "rejections");
+
+    /// When each secret was revoked or replaced. Unlike [`FORMER_SECRETS`], gateways do not load them, so all are kept.
+    REVOKED_SECRETS: Table<TokenHash, LastUse> = (65, RevokedSecrets, "revoked secrets");
 }
 
 /// The runs that wait for their due time. They share the table of [`CHECK_QUEUE`], in lanes of their own.

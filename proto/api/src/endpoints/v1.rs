@@ -15,13 +15,13 @@ use crate::{
     Expiry, Explanation, ExplanationQuery, FilterList, FullRegistry, FullUpstream, Garbage, GarbageFields, GitLab,
     GitLabChange, Group, GroupName, GroupQuery, GroupSpec, HoldReview, HoldsQuery, IdentityProvider,
     IdentityProviderSpec, ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageQuery, Images, Link, LinkPosition,
-    LoginToken, Machines, NewToken, PullLimitUse, Pulled, PulledQuery, Pullers, PullersQuery, PurgedImage, Recall,
-    Record, Refusals, RegistryFields, RegistrySpec, Release, RepositoryHold, Resealed, Revocation, RotateToken,
-    RotatedToken, Rule, RuleChange, RuleTrial, RuleTrialQuery, Savings, SavingsQuery, ScheduledWarmUp, Scrub, Secrets,
-    SharedLinkFields, SignInRule, SignInRuleSpec, SigningKey, Storage, StorageQuery, StoredBackup, Teams, TeamsChange,
-    Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery, UndoDecisions, UnlinkedUpstreamFields, UpstreamOrder,
-    UpstreamSpec, Usage, UsageQuery, VoidChecks, VoidedChecks, WarmUpFields, WarmUpSpec, WarmedImage, Webhook,
-    WebhookChange, WebhookName, WebhookSecret, WebhookSpec, Why, WhyQuery, WithheldQuery, WithheldTags,
+    LoginToken, Machines, NewToken, ProposedSecret, PullLimitUse, Pulled, PulledQuery, Pullers, PullersQuery,
+    PurgedImage, Recall, Record, Refusals, RegistryFields, RegistrySpec, Release, RepositoryHold, Resealed, Revocation,
+    RotateToken, RotatedToken, Rule, RuleChange, RuleTrial, RuleTrialQuery, Savings, SavingsQuery, ScheduledWarmUp,
+    Scrub, Secrets, SharedLinkFields, SignInRule, SignInRuleSpec, SigningKey, Storage, StorageQuery, StoredBackup,
+    Teams, TeamsChange, Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery, UndoDecisions, UnlinkedUpstreamFields,
+    UpstreamOrder, UpstreamSpec, Usage, UsageQuery, VoidChecks, VoidedChecks, WarmUpFields, WarmUpSpec, WarmedImage,
+    Webhook, WebhookChange, WebhookName, WebhookSecret, WebhookSpec, Why, WhyQuery, WithheldQuery, WithheldTags,
 };
 
 // Groups, and the caller.
@@ -249,6 +249,10 @@ pub const CREATE_TOKEN: Endpoint<(), TokenSpec, NewToken> =
     Endpoint::post("createToken", "/api/v1/tokens", "Create a token; its value is shown only once")
         .role(Role::Admin)
         .may_be_missing();
+pub const CHECK_SECRET: Endpoint<(), ProposedSecret, ()> =
+    Endpoint::post("checkSecret", "/api/v1/secret_checks", "Check that a new token could have a secret")
+        .role(Role::Admin)
+        .success(StatusCode::NO_CONTENT);
 pub const SHOW_TOKEN: Endpoint<u64, (), Token> =
     Endpoint::get("showToken", "/api/v1/tokens/{id}", "Show a token").role(Role::Admin);
 pub const SHOW_OUTDATED_MACHINES: Endpoint<u64, (), Machines> = Endpoint::get(

@@ -76,6 +76,9 @@ pub struct RepositoryHold {
     pub reason: Option<String>,
     /// When the hold began.
     pub since: Time,
+    /// Changes whenever the hold's recalls do. See `if_versions` of the request that accepts a repository.
+    #[serde(default)]
+    pub version: String,
 }
 
 /// What accepting a held repository would release. A tag can still move after the review.
@@ -126,6 +129,10 @@ pub struct AcceptRepository {
     /// Whether to end a hold that covers all groups. Requires the admin role.
     #[serde(default)]
     pub all_groups: bool,
+    /// Guards against a newer recall: the request is refused unless this lists the `version` of every hold of the
+    /// repository.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub if_versions: Option<Vec<String>>,
 }
 
 /// The images to release.
@@ -150,6 +157,9 @@ pub struct UndoDecisions {
     /// Whether to undo recalls that were made for all groups. Requires the admin role.
     #[serde(default)]
     pub all_groups: bool,
+    /// Guards against undoing a newer recall: the request is refused if a digest was recalled after this time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub if_recalled_by: Option<Time>,
 }
 
 /// The result of making or undoing decisions.

@@ -43,6 +43,9 @@ pub struct Token {
     pub check: Option<String>,
     /// When the token was created.
     pub created_at: Time,
+    /// When the token was last rotated. Absent if it still has its first secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rotated_at: Option<Time>,
     /// When the token expires; null if never.
     pub expires_at: Option<Time>,
     /// When the token was last used, to within a few seconds; null if never.
@@ -63,6 +66,19 @@ pub struct RotateToken {
     pub expires_in_seconds: Option<i64>,
     /// Whether the new secret stays valid until it is revoked. Cannot be combined with an expiry time.
     pub never_expires: Option<bool>,
+    /// Guards against a repeated or concurrent rotation: it is refused unless the current secret was issued at this time,
+    /// which is the token's `rotated_at`, or else its `created_at`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub if_issued_at: Option<Time>,
+}
+
+/// A secret that a caller wants to give to a new token.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct ProposedSecret {
+    /// The secret value: `rst_` followed by 32 to 128 random letters and digits.
+    #[serde(with = "crate::secret_field")]
+    #[schemars(with = "String")]
+    pub token: Option<Secret>,
 }
 
 /// A token with its new secret.
@@ -221,6 +237,7 @@ impl Token {
             role: token.role.into(),
             check: token.check.as_ref().map(ToString::to_string),
             created_at: token.created_at.into(),
+            rotated_at: token.rotation.as_ref().map(|rotation| rotation.at.into()),
             expires_at: token.expires_at.map(Time::from),
             last_used_at: last_used_at.map(Time::from),
             previous_expires_at: token.previous_secrets().iter().map(|secret| secret.expires_at).max().map(Time::from),

@@ -109,7 +109,8 @@ impl ImagePattern {
         self.matches_input(&PatternInput::new(name))
     }
 
-    pub(super) fn specificity(&self) -> Specificity {
+    /// Decides which of two matching rules wins.
+    pub fn specificity(&self) -> Specificity {
         self.qualified.as_ref().unwrap_or(&self.written).specificity()
     }
 }

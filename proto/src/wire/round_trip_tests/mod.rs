@@ -115,12 +115,13 @@ fn no_decoding_panics(bytes: &[u8]) {
 
 proptest! {
     #[test]
-    fn commands_survive_a_round_trip(at in time(), command in command(), quota in option::of(any::<(u64, u64, bool, Option<u64>)>())) {
+    fn commands_survive_a_round_trip(at in time(), command in command(), quota in option::of(any::<(u64, u64, bool, Option<u64>, bool)>())) {
         let command = match quota {
-            Some((per_group, total, open_shared_upstreams, revision)) => {
+            Some((per_group, total, open_shared_upstreams, revision, remembers_revocations)) => {
                 let if_unchanged_since = revision.map(Revision);
                 let quota = ConfigurationQuota { per_group, total };
-                Command::Within { quota, open_shared_upstreams, if_unchanged_since, command: Box::new(command) }
+                let command = Box::new(command);
+                Command::Within { quota, open_shared_upstreams, if_unchanged_since, remembers_revocations, command }
             }
             None => command,
         };

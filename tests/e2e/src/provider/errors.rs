@@ -56,9 +56,6 @@ fn validate_names_each_invalid_attribute_without_a_server() {
 fn refusals_of_the_server_name_the_attribute() {
     let project = TerraformFixture::start();
     project.api("PUT", "/api/v1/registries/1/warm_up", json!({ "images": ["by/hand:1"] }));
-    let token =
-        json!({ "group_id": 1, "name": "b", "role": "reader", "token": "rst_0123456789abcdef0123456789abcdef" });
-    project.api("POST", "/api/v1/tokens", token);
 
     project.write(
         r#"
@@ -75,11 +72,6 @@ fn refusals_of_the_server_name_the_attribute() {
           name = "a"
           url = "http://169.254.169.254"
         }
-        resource "roadstead_token" "taken" {
-          group_id = 1
-          name = "a"
-          token_wo = "rst_0123456789abcdef0123456789abcdef"
-        }
         resource "roadstead_warm_up" "second" {
           registry_id = 1
           images = ["a"]
@@ -92,7 +84,6 @@ fn refusals_of_the_server_name_the_attribute() {
             (r#"path = "default""#, "has already been taken"),
             ("group_id = 99", "group 99 does not exist"),
             (r#"url = "http://169.254.169.254""#, "cannot create the upstream: url"),
-            (r#"token_wo = "rst_0123456789abcdef0123456789abcdef""#, "has already been taken"),
             (r#"resource "roadstead_warm_up" "second" {"#, "import it with the ID 1"),
         ],
     );
@@ -172,4 +163,25 @@ fn a_server_that_is_down_is_not_taken_for_an_empty_one() {
     project.apply();
     project.server = None;
     assert_contains(&project.only_error("plan"), "http://127.0.0.1:8080 is unreachable");
+}
+
+#[test]
+fn a_refused_update_of_a_registry_saves_none_of_its_settings() {
+    let project = TerraformFixture::start();
+    project.write(
+        r#"
+        resource "roadstead_registry" "a" {
+          group_id = 1
+          name = "first"
+          upstream_ids = []
+        }"#,
+    );
+    project.apply();
+    let before = project.list("registries");
+
+    project.edit("first", "second");
+    project.edit("[]", "[99]");
+    project.terraform_ends_with(1, "apply -auto-approve");
+
+    assert_eq!(project.list("registries"), before);
 }

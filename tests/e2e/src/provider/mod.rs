@@ -12,3 +12,4 @@ mod rules;
 mod teams;
 mod teams_and_webhooks;
 mod terraform_fixture;
+mod tokens;

@@ -4,12 +4,12 @@
 use std::cell::RefCell;
 use std::collections::HashMap;
 
-use roadstead_api::hazard::{AcceptedHazards, Hazard, PreviewFields, PreviewStep};
+use roadstead_api::hazard::{AcceptedHazards, Hazard, Preview, PreviewFields, PreviewStep, RefusedStep};
 use roadstead_api::{
-    FullRegistryFields, GitLabChange, GroupName, GroupSpec, LinkFields, LinkPosition, RegistryFields, RegistrySpec,
-    Request, SharedLinkFields, UnlinkedUpstreamFields, UpstreamSpec, WebhookName, v1,
+    FullRegistryFields, GitLabChange, GroupName, GroupSpec, LinkFields, LinkPosition, RegistrySpec, Request,
+    SharedLinkFields, UnlinkedUpstreamFields, UpstreamSpec, WebhookName, v1,
 };
-use roadstead_cli_common::api::{Api, ApiError, Received};
+use roadstead_cli_common::api::{Api, ApiError};
 use roadstead_cli_common::exit::progress;
 use roadstead_proto::metadata::query::DRY_RUN_IDS;
 use serde::de::DeserializeOwned;
@@ -77,24 +77,41 @@ impl Target<'_> {
     }
 }
 
-/// Asks the server for the hazards of the plan. If the preview is incomplete, the server still refuses each step with a
-/// hazard that was not accepted, but the earlier steps then stay in force.
-pub(crate) async fn hazards(api: &Api, desired: &DesiredState, actual: &ServerState, plan: &Plan) -> Vec<Hazard> {
-    let preview = async {
-        let steps = RefCell::default();
-        let mut numbers = ServerIds::of(actual);
-        for step in &plan.0 {
-            execute_step(&Target::Preview(&steps), desired, step, &mut numbers).await?;
-        }
-        let fields = PreviewFields { steps: steps.into_inner() };
-        api.call("preview the changes", v1::PREVIEW_CHANGES.fields(&fields)).await
-    };
+/// What the server says about a plan before any step is executed.
+#[derive(Default)]
+pub(super) struct Forecast {
+    pub(super) hazards: Vec<Hazard>,
+    /// The error of the first step that the server would refuse.
+    pub(super) refusal: Option<ApiError>,
+    /// If false, the server still refuses each step that is invalid or has a hazard that was not accepted, but the
+    /// earlier steps then stay in force.
+    pub(super) is_complete: bool,
+}
 
-    let preview = preview.await.map(Received::into_value).unwrap_or_default();
-    if !preview.is_complete {
-        progress(format_args!("Some steps could not be previewed, so the plan may have additional hazards."));
-    }
-    preview.hazards
+pub(super) async fn forecast(api: &Api, desired: &DesiredState, actual: &ServerState, plan: &Plan) -> Forecast {
+    let preview = async {
+        let requests = RefCell::<Vec<PreviewStep>>::default();
+        let mut numbers = ServerIds::of(actual);
+        let mut step_of_request = Vec::new();
+        for step in &plan.0 {
+            execute_step(&Target::Preview(&requests), desired, step, &mut numbers).await?;
+            step_of_request.resize(requests.borrow().len(), step);
+        }
+
+        let fields = PreviewFields { steps: requests.into_inner() };
+        let preview = api.call("preview the changes", v1::PREVIEW_CHANGES.fields(&fields)).await?;
+        let Preview { hazards, is_complete, refusal } = preview.into_value();
+        let refusal = refusal.and_then(|RefusedStep { index, error }| {
+            Some(ApiError::of_preview(action_of(step_of_request.get(index)?), error))
+        });
+        Ok::<_, ApiError>(Forecast { hazards, refusal, is_complete })
+    };
+    preview.await.unwrap_or_default()
+}
+
+/// Names a step in an error message.
+fn action_of(step: &Step) -> String {
+    format!("apply `{}`", step.lines.first().map_or("", String::as_str))
 }
 
 /// Executes the steps of the plan in order. If one fails, prints the steps that remain.
@@ -128,7 +145,7 @@ async fn execute_step(
     step: &Step,
     numbers: &mut ServerIds,
 ) -> Result<(), ApiError> {
-    let action = &format!("apply `{}`", step.lines.first().map_or("", String::as_str));
+    let action = &action_of(step);
     match &step.action {
         Action::CreateGroup { path } => {
             api.call(action, v1::CREATE_GROUP.fields(&GroupSpec { path: path.clone() })).await?;
@@ -150,10 +167,8 @@ async fn execute_step(
             set_further_fields(api, action, id, access).await?;
         }
         Action::UpdateRegistry { id, fields, further } => {
-            if *fields != RegistryFields::default() {
-                api.call(action, v1::UPDATE_REGISTRY.id(*id).fields(&fields.clone().into())).await?;
-            }
-            set_further_fields(api, action, *id, further).await?;
+            let spec = RegistrySpec { common: fields.clone(), access: further.clone() };
+            api.call(action, v1::UPDATE_REGISTRY.id(*id).fields(&spec)).await?;
         }
         Action::CreateUpstream { index, registry } => {
             let desired = &desired.upstreams[*index];

@@ -5,6 +5,7 @@ mod deletions;
 mod diff;
 mod execute;
 mod file;
+mod order;
 pub(crate) mod passwords;
 mod plan;
 mod prune;
@@ -20,11 +21,14 @@ mod webhooks;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
+use anyhow::ensure;
 use roadstead_api::{Effect, Rule};
-use roadstead_cli_common::api::Api;
+use roadstead_cli_common::api::{Api, ApiError};
+use roadstead_cli_common::exit::progress;
 use serde_json::json;
 
-use self::execute::{execute, hazards};
+use self::execute::{Forecast, execute, forecast};
+use self::file::DesiredState;
 use self::plan::plan;
 use self::server_state::ServerState;
 use self::steps::{Permission, Plan};
@@ -92,19 +96,22 @@ pub async fn run(
 ) -> Result<()> {
     let Flags { file, dry_run, permission, acceptance } = flags;
     let desired = file::read(&file, variable)?;
-    let mut actual = ServerState::fetch(api).await?;
-    // The file may create the second group.
-    actual.is_only_group &= desired.all_groups().all(|group| actual.normalized(group) == tables::default_group());
-
-    let plan = plan(&desired, &actual, permission)?;
+    let (actual, plan) = compare(api, &desired, permission).await?;
     if plan.0.is_empty() {
         say(CommandOutput::new("Nothing to do.\n", json!({"changes": [], "applied": true})));
         return Ok(());
     }
 
     let mut consequences = deletions::of_plan(&actual, &plan);
-    let needs_preview = dry_run || !acceptance.accepted().is_all();
-    let hazards = if needs_preview { hazards(api, &desired, &actual, &plan).await } else { Vec::new() };
+    let Forecast { hazards, refusal, is_complete } = forecast(api, &desired, &actual, &plan).await;
+    // A dry run may use a token that cannot make the changes.
+    if let Some(error) = refusal.filter(|error| !(dry_run && matches!(error, ApiError::Forbidden { .. }))) {
+        progress(format_args!("{plan}\nNothing was changed, because the server would refuse a step of this plan.\n"));
+        return Err(error.into());
+    }
+    if !is_complete && (dry_run || !acceptance.accepted().is_all()) {
+        progress(format_args!("Some steps could not be previewed, so the plan may have additional hazards."));
+    }
 
     // The server tries the rules without the new upstreams and registries. It would miss their hosts and the
     // replacements that they serve, and report false doubts.
@@ -133,6 +140,16 @@ pub async fn run(
         say(plan_output(&plan, Stage::Planned, ""));
     }
     let accepted = acceptance.confirm(consequences, &hazards)?;
+    if needs_confirmation {
+        let (actual, current) = compare(api, &desired, permission).await?;
+        let current_hazards = forecast(api, &desired, &actual, &current).await.hazards;
+        let confirmed = acceptance.accepted().and_shown(&hazards);
+        ensure!(
+            current == plan && current_hazards.iter().all(|hazard| confirmed.accepts(hazard)),
+            "nothing was changed, because the server's configuration has changed since the plan was shown; run the \
+             command again to see the new plan"
+        );
+    }
 
     passwords::test(api, &desired, &actual, &plan).await?;
     execute(&api.accepting(accepted), &desired, &actual, &plan).await?;
@@ -141,6 +158,16 @@ pub async fn run(
     let remaining_doubts = rules::doubts(api, &desired.rules, &actual, every_rule).await;
     say(applied_output(&plan, &remaining_doubts));
     Ok(())
+}
+
+/// Reads the server's configuration, and plans the steps that make it match the file.
+async fn compare(api: &Api, desired: &DesiredState, permission: Permission) -> Result<(ServerState, Plan)> {
+    let mut actual = ServerState::fetch(api).await?;
+    // The file may create the second group.
+    actual.is_only_group &= desired.all_groups().all(|group| actual.normalized(group) == tables::default_group());
+
+    let plan = plan(desired, &actual, permission)?;
+    Ok((actual, plan))
 }
 
 /// Whether the steps of a plan have been executed.

@@ -3,7 +3,8 @@
 //! Additions come before removals, because deleting a registry also deletes its unshared upstreams. To move an upstream
 //! to another registry, the plan must therefore add it there first.
 //!
-//! Any step can fail, and the steps before it stay in force. So no step may publish an account that is private at the end.
+//! Any step can fail, and the steps before it stay in force. So the plan restricts first and loosens last: see
+//! [`order`].
 
 use anyhow::{Result, anyhow, bail};
 use roadstead_api::{AuthMethod, FullRegistryFields, FullUpstream, RegistryFields};
@@ -14,9 +15,10 @@ use roadstead_proto::text::abbreviated;
 use super::diff::{ObjectDiff, settings};
 use super::file::{self, DesiredState, Password, UpstreamName};
 use super::prune::{prune, unlink};
+use super::rules::RuleSteps;
 use super::server_state::ServerState;
-use super::steps::{Action, ObjectRef, Permission, Plan, Step, order_address_changes};
-use super::{rules, schedules, sign_in, webhooks};
+use super::steps::{Action, ObjectRef, Permission, Plan, Step};
+use super::{order, rules, schedules, sign_in, webhooks};
 use crate::error::ClientError;
 use crate::find::Named as _;
 
@@ -25,39 +27,42 @@ pub fn plan(desired: &DesiredState, actual: &ServerState, permission: Permission
     planner.check_groups()?;
     planner.check_names()?;
 
+    let updates = planner.upstream_update_steps()?;
+    let (loosening, restricting): (Vec<_>, Vec<_>) =
+        updates.into_iter().partition(|step| order::may_loosen(step, actual));
+
+    let mut sign_ins = sign_in::steps(desired, actual, permission.prune)?;
+    let mut middle: Vec<Step> = desired.rules.iter().filter_map(|group| rules::teams_step(group, actual)).collect();
+    // A job that runs `apply` may end its own access, so its changes to sign-in rules have to come last.
+    if !actual.is_read_by_job {
+        middle.append(&mut sign_ins);
+    }
+    middle.extend(planner.upstream_steps()?);
+    if permission.prune {
+        middle.extend(prune(desired, actual));
+    }
+    middle.extend(loosening);
+
     let mut steps = planner.group_steps();
     steps.extend(planner.registry_steps());
-    steps.extend(desired.rules.iter().filter_map(|group| rules::teams_step(group, actual)));
-    // Rules come after the registries that they name, and before those get new upstreams.
-    steps.extend(desired.rules.iter().filter_map(|group| rules::step(group, actual, permission.prune)));
-    steps.extend(planner.upstream_update_steps()?);
+    steps.extend(restricting);
 
-    let mut created = Vec::new();
-    let mut later = Vec::new();
-    for index in 0..desired.registries.len() {
-        steps.extend(planner.upstream_list_steps(index, &mut created, &mut later)?);
+    // Rules come after the registries that they name.
+    let mut last_rules = Vec::new();
+    for group in &desired.rules {
+        let RuleSteps { first, last } = rules::steps(group, actual, permission.prune, &middle);
+        steps.extend(first);
+        last_rules.extend(last);
     }
-    for (index, upstream) in desired.upstreams.iter().enumerate() {
-        if planner.current_upstream(&upstream.group, &upstream.name)?.is_none() && !created.contains(&index) {
-            let object = actual.object("upstream", &upstream.group, &upstream.name);
-            let place = if actual.is_only_group { "" } else { " in its group" };
-            let lines = vec![planner.new_upstream_line(index)?, format!("+ {object}: not used by any registry{place}")];
-            steps.push(Step { action: Action::CreateUnlinkedUpstream { index }, lines });
-        }
-    }
-    steps.extend(later);
+    steps.extend(order::with_prerequisites_first(middle, desired, actual));
+    steps.extend(last_rules);
 
     for registry in &desired.registries {
-        steps.extend(planner.allow_anonymous_pulls(registry, &steps)?);
+        steps.extend(planner.open_registry(registry, &steps)?);
     }
     steps.extend(schedules::steps(desired, actual));
     steps.extend(webhooks::steps(desired, actual, permission)?);
-    if permission.prune {
-        steps.extend(prune(desired, actual));
-    }
-    steps.extend(sign_in::steps(desired, actual, permission.prune)?);
-
-    steps.sort_by_key(|step| !planner.keeps_new_account_private(step));
+    steps.extend(sign_ins);
     Ok(Plan(steps))
 }
 
@@ -135,6 +140,28 @@ impl Planner<'_> {
             .position(|upstream| self.actual.normalized(&upstream.group) == group && upstream.name == name)
     }
 
+    /// Creates the new upstreams, and gives each registry its list of upstreams.
+    fn upstream_steps(&self) -> Result<Vec<Step>> {
+        let mut steps = Vec::new();
+        let mut created = Vec::new();
+        let mut later = Vec::new();
+        for index in 0..self.desired.registries.len() {
+            steps.extend(self.upstream_list_steps(index, &mut created, &mut later)?);
+        }
+
+        for (index, upstream) in self.desired.upstreams.iter().enumerate() {
+            if self.current_upstream(&upstream.group, &upstream.name)?.is_none() && !created.contains(&index) {
+                let object = self.actual.object("upstream", &upstream.group, &upstream.name);
+                let place = if self.actual.is_only_group { "" } else { " in its group" };
+                let lines =
+                    vec![self.new_upstream_line(index)?, format!("+ {object}: not used by any registry{place}")];
+                steps.push(Step { action: Action::CreateUnlinkedUpstream { index }, lines });
+            }
+        }
+        steps.extend(later);
+        Ok(steps)
+    }
+
     /// Creates the missing groups that have a `[[group]]` table.
     fn group_steps(&self) -> Vec<Step> {
         let missing = self.desired.rules.iter().filter(|group| self.actual.group(&group.path).is_none());
@@ -145,7 +172,7 @@ impl Planner<'_> {
         missing.map(step).collect()
     }
 
-    /// Creates missing registries and updates existing ones, but opens none of those to anonymous pulls yet.
+    /// Creates missing registries and updates existing ones, but opens none of those yet.
     fn registry_steps(&self) -> Vec<Step> {
         let mut steps = Vec::new();
         for (index, desired) in self.desired.registries.iter().enumerate() {
@@ -178,7 +205,7 @@ impl Planner<'_> {
                 official_images: difference.field(
                     "official_images",
                     &current.official_images,
-                    official_images.as_ref(),
+                    official_images.filter(|is_on| !is_on).as_ref(),
                 ),
                 open_shared_upstreams: None,
             };
@@ -189,21 +216,24 @@ impl Planner<'_> {
         steps
     }
 
-    /// Opens an existing registry to anonymous pulls, after the `earlier` steps have given it its final upstreams.
-    fn allow_anonymous_pulls(&self, desired: &file::Registry, earlier: &[Step]) -> Result<Option<Step>> {
+    /// Opens an existing registry to anonymous pulls and to Docker's official images, after the `earlier` steps have given
+    /// it its final upstreams.
+    fn open_registry(&self, desired: &file::Registry, earlier: &[Step]) -> Result<Option<Step>> {
         let Some(current) = self.actual.current_registry(&desired.group, &desired.name) else { return Ok(None) };
-        if current.anonymous_pull || desired.settings.access.anonymous_pull != Some(true) {
-            return Ok(None);
-        }
-
         let mut difference = ObjectDiff::new(self.actual.object("registry", &desired.group, &desired.name));
-        let further = FullRegistryFields {
-            anonymous_pull: difference.field("anonymous_pull", &false, Some(&true)),
-            open_shared_upstreams: self.permission.open_shared_upstreams.then_some(true),
-            ..FullRegistryFields::default()
+        let mut opened = |name, before: bool, wanted: Option<bool>| {
+            difference.field(name, &before, wanted.filter(|is_on| *is_on).as_ref())
         };
 
-        for link in &current.registry_upstreams {
+        let access = &desired.settings.access;
+        let further = FullRegistryFields {
+            anonymous_pull: opened("anonymous_pull", current.anonymous_pull, access.anonymous_pull),
+            official_images: opened("official_images", current.official_images, access.official_images),
+            open_shared_upstreams: self.permission.open_shared_upstreams.then_some(true),
+            prefix: None,
+        };
+
+        for link in current.registry_upstreams.iter().filter(|_| further.anonymous_pull.is_some()) {
             let stays = earlier.iter().all(|step| step.action != Action::Unlink { link: link.id });
             if stays && let Some(line) = self.exposure_warning(desired, ObjectRef::Known(link.upstream_id))? {
                 difference.add(&line);
@@ -211,19 +241,6 @@ impl Planner<'_> {
         }
 
         Ok(difference.step(Action::UpdateRegistry { id: current.id(), fields: RegistryFields::default(), further }))
-    }
-
-    /// Whether the step takes an upstream that gets a new account out of a public registry. Such steps come first.
-    fn keeps_new_account_private(&self, step: &Step) -> bool {
-        let gets_account = |stored: &FullUpstream| {
-            let table = self.new_upstream(&stored.group().to_string(), stored.name());
-            table.is_some_and(|index| self.desired.upstreams[index].all_fields().has_new_account(stored))
-        };
-
-        let public = self.actual.registries.iter().filter(|registry| registry.is_public);
-        let mut links = public.flat_map(|registry| &registry.registry_upstreams);
-        let removed = links.find(|link| step.action == Action::Unlink { link: link.id });
-        removed.and_then(|link| self.actual.upstream(link.upstream_id)).is_some_and(gets_account)
     }
 
     /// The name of an upstream, if it belongs to another group than the registry.
@@ -280,7 +297,7 @@ impl Planner<'_> {
             fields.common.connection.url = url;
             steps.extend(difference.step(Action::UpdateUpstream { id: current.id(), fields, credentials_of }));
         }
-        Ok(order_address_changes(steps, &self.actual.upstreams))
+        Ok(steps)
     }
 
     /// Returns whether the update of an upstream has to include its user name and password. The server never reveals
@@ -376,9 +393,8 @@ impl Planner<'_> {
         let mut order = Vec::new();
         for link in current.map_or(&[][..], |current| &current.registry_upstreams) {
             let upstream = ObjectRef::Known(link.upstream_id);
-            if desired.iter().any(|(desired, _)| *desired == upstream) {
-                order.push(upstream);
-            } else {
+            order.push(upstream);
+            if desired.iter().all(|(desired, _)| *desired != upstream) {
                 unlinks.push(unlink(self.actual, &object, link));
             }
         }
@@ -404,10 +420,10 @@ impl Planner<'_> {
         }
 
         let moves = if late.is_empty() { &mut steps } else { later };
-        // Upstreams are removed after the new ones are added, so that the registry keeps its old upstreams if the
-        // server refuses a new one.
-        moves.extend(unlinks);
+        // Upstreams are removed once the others are in their final order, and from the end. Until then, every image comes
+        // from either its old or its new upstream.
         moves.extend(move_steps(target, &object, order, &desired));
+        moves.extend(unlinks.into_iter().rev());
         Ok(steps)
     }
 
@@ -475,13 +491,19 @@ impl Planner<'_> {
     }
 }
 
-/// Plans the moves that turn the `order` of a registry's upstreams into the `desired` one.
+/// Plans the moves that turn the `order` of a registry's upstreams into the `desired` one, apart from the upstreams that
+/// will be removed.
 fn move_steps(
     registry: ObjectRef,
     object: &str,
     mut order: Vec<ObjectRef>,
     desired: &[(ObjectRef, &str)],
 ) -> Vec<Step> {
+    let wanted = || desired.iter().map(|(upstream, _)| upstream);
+    if order.iter().filter(|upstream| wanted().any(|other| other == *upstream)).eq(wanted()) {
+        return Vec::new();
+    }
+
     let mut steps = Vec::new();
     for (index, (upstream, name)) in desired.iter().enumerate() {
         if order[index] == *upstream {

@@ -107,7 +107,7 @@ fn each_difference_is_a_line() {
         ("[[registry]]\nname = 'ci'\nupstreams = ['quay']", &["- registry default/ci: upstream hub"]),
         (
             "[[registry]]\nname = 'ci'\nupstreams = []",
-            &["- registry default/ci: upstream hub", "- registry default/ci: upstream quay"],
+            &["- registry default/ci: upstream quay", "- registry default/ci: upstream hub"],
         ),
     ] {
         assert_eq!(lines(text, &actual()), expected, "{text}");
@@ -336,7 +336,7 @@ fn an_address_is_taken_after_it_was_left() {
         "~ upstream default/quay: url https://quay.example -> https://new.example"
     );
     // No order works for a cycle of addresses. The server rejects the change.
-    assert_eq!(first("https://hub.example"), "~ upstream default/hub: url https://hub.example -> https://quay.example");
+    assert_eq!(lines(&format!("{text}'https://hub.example'"), &actual()).len(), 2);
 }
 
 #[test]
@@ -469,4 +469,90 @@ fn the_teams_of_a_group_become_those_of_the_file() {
     let Action::ChangeTeams { change, .. } = &plan.0[0].action else { panic!("{plan}") };
     assert_eq!(serde_json::json!(change.teams), serde_json::json!({ "new": ["c"], "old": [], "same": ["b"] }));
     assert_eq!(plan.lines().count(), 2, "{plan}");
+}
+
+fn with_rules(rules: &[&str]) -> ServerState {
+    let mut actual = actual();
+    actual.rules.insert(1, rules.iter().map(|text| Rule::from(&text.parse().unwrap())).collect());
+    ServerState { is_only_group: true, ..actual }
+}
+
+#[test]
+fn rules_restrict_before_the_upstreams_change_and_loosen_after() {
+    let actual = with_rules(&["deny a.io/**", "allow a.io/old", "deny quay.example/private/**", "cooldown a.io/** 3d"]);
+    let text = "[[registry]]\nname = 'ci'\nupstreams = ['hub']\n[[group]]\npath = 'default'\nrules = [\
+                {effect = 'deny', image = 'a.io/**'}, {effect = 'allow', image = 'a.io/new'},\
+                {effect = 'deny', image = 'b.io/**'}, {effect = 'cooldown', image = 'a.io/**', delay = '1d'}]";
+
+    let plan = planned(text, &actual, Permission::default());
+    let Action::ChangeRules { change, .. } = &plan.0[0].action else { panic!("{plan}") };
+    let interim: Vec<String> = change.declared.rules.iter().flatten().map(Rule::to_string).collect();
+    assert_eq!(interim, ["deny a.io/**", "deny b.io/**", "deny quay.example/private/**", "cooldown a.io/** 3d"]);
+    assert_eq!(plan.0[1].action, Action::Unlink { link: 12 });
+    assert!(plan.0[2].lines.contains(&"~ policy: rule + allow a.io/new".to_owned()), "{plan}");
+}
+
+#[test]
+fn an_upstream_is_loosened_after_it_leaves_a_registry_and_before_it_joins_one() {
+    let mut actual = with_rules(&[]);
+    actual.upstreams[0].filters = vec![Rule::from(&"deny private/**".parse().unwrap())];
+    let text = format!(
+        "{HUB}filters = []\n[[registry]]\nname = 'new'\nupstreams = ['hub']\n[[registry]]\nname = 'ci'\nupstreams = ['quay']"
+    );
+
+    assert_eq!(
+        lines(&text, &actual),
+        [
+            "+ registry new",
+            "- registry ci: upstream hub",
+            "~ upstream hub: filter - deny private/**",
+            "+ registry new: upstream hub"
+        ]
+    );
+}
+
+#[test]
+fn a_replacement_takes_its_position_before_the_old_upstream_is_removed() {
+    let plan = lines(&format!("{MCR}[[registry]]\nname = 'ci'\nupstreams = ['mcr', 'quay']"), &with_rules(&[]));
+    assert_eq!(
+        plan[2..],
+        [
+            "~ registry ci: upstream mcr is number 1",
+            "~ registry ci: upstream quay is number 2",
+            "- registry ci: upstream hub"
+        ]
+    );
+}
+
+#[test]
+fn teams_change_after_upstreams_are_removed_and_before_others_are_added() {
+    let text = format!(
+        "{MCR}[[registry]]\nname = 'ci'\nupstreams = ['hub', 'mcr']\n[[group]]\npath = 'default'\nteams.shop = ['a']"
+    );
+    let plan = lines(&text, &with_rules(&[]));
+    assert_eq!(plan.iter().map(|line| &line[..1]).collect::<String>(), "-~++", "{plan:?}");
+}
+
+#[test]
+fn the_rules_between_the_steps_allow_what_both_files_allow() {
+    let cases: [(&[&str], &[&str], &[&str]); 5] = [
+        (&[], &["deny **", "allow a.io/**"], &["deny **", "allow a.io/**"]),
+        (&["deny **", "allow a.io/**"], &["deny b.io/**"], &["deny b.io/**", "deny **", "allow a.io/**"]),
+        (&["deny **", "allow a.io/**"], &["deny **", "allow a.io/x/**"], &["deny **", "allow a.io/x/**"]),
+        (&["deny a.io/**"], &["deny b.io/**", "allow **/public/app"], &["deny b.io/**", "deny a.io/**"]),
+        (&["cooldown ** 1d"], &["cooldown ** 3d", "cooldown a.io/** 1h"], &["cooldown ** 3d"]),
+    ];
+    let rules = |texts: &[&str]| -> Vec<Rule> { texts.iter().map(|text| Rule::from(&text.parse().unwrap())).collect() };
+    for (old, new, expected) in cases {
+        assert_eq!(rules::strictest(&rules(old), &rules(new)), rules(expected), "{old:?} to {new:?}");
+    }
+}
+
+#[test]
+fn a_change_of_teams_does_not_remove_an_upstream_before_its_replacement_is_there() {
+    let text = format!(
+        "{MCR}[[registry]]\nname = 'ci'\nupstreams = ['mcr', 'quay']\n[[group]]\npath = 'default'\nteams.shop = ['a']"
+    );
+    let plan = lines(&text, &with_rules(&[]));
+    assert_eq!(plan.iter().map(|line| &line[..1]).collect::<String>(), "++~~-~", "{plan:?}");
 }

@@ -17,6 +17,8 @@ use crate::find::Named as _;
 pub(crate) struct ServerState {
     /// The ID of the only group that the caller's API token may change. `None` if the token may change all groups.
     pub(super) confined_to: Option<u64>,
+    /// Whether the caller has signed in through a sign-in rule, and not with an API token.
+    pub(super) is_read_by_job: bool,
     pub(crate) groups: Vec<Group>,
     /// Whether plans and exports leave the group out, because there is no other.
     pub(super) is_only_group: bool,
@@ -101,6 +103,7 @@ impl ServerState {
 
         Ok(Self {
             confined_to,
+            is_read_by_job: caller.token_id.is_none(),
             is_only_group: caller.is_only_group,
             rules,
             teams,

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::fmt;
 
 use roadstead_api::{
-    CleanupPolicySpec, FullRegistryFields, FullUpstream, GitLabSpec, IdentityProviderSpec, RegistryFields, RuleChange,
+    CleanupPolicySpec, FullRegistryFields, GitLabSpec, IdentityProviderSpec, RegistryFields, RuleChange,
     SignInRuleSpec, TeamsChange, UpstreamSpec, WarmUpSpec, WebhookChange, WebhookSpec,
 };
 
@@ -62,8 +62,6 @@ pub(super) enum Action {
     CreateRegistry {
         index: usize,
     },
-    /// Updates a registry with up to two requests: first `fields`, then `further`. A request without any field is
-    /// skipped.
     UpdateRegistry {
         id: u64,
         fields: RegistryFields,
@@ -204,26 +202,4 @@ impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.lines().try_for_each(|line| writeln!(f, "{line}"))
     }
-}
-
-/// Orders updates so that an upstream gives up its URL before another upstream takes it, because the server rejects two
-/// upstreams with the same URL. If upstreams swap their URLs, no order works, and the server reports the conflict.
-pub(super) fn order_address_changes(steps: Vec<Step>, current: &[FullUpstream]) -> Vec<Step> {
-    /// If the step sets the URL of an upstream, returns the upstream's ID and the new URL.
-    fn moves(step: &Step) -> Option<(u64, &str)> {
-        let Action::UpdateUpstream { id, fields, .. } = &step.action else { return None };
-        Some((*id, fields.common.connection.url.as_deref()?))
-    }
-
-    let (mut moving, mut ordered): (Vec<Step>, Vec<Step>) = steps.into_iter().partition(|step| moves(step).is_some());
-    while !moving.is_empty() {
-        let is_at =
-            |id: u64, url: &str| current.iter().any(|upstream| upstream.common.id == id && upstream.common.url == url);
-        let is_free = |step: &Step| {
-            moves(step).is_none_or(|(_, url)| !moving.iter().filter_map(moves).any(|(other, _)| is_at(other, url)))
-        };
-        let next = moving.iter().position(is_free).unwrap_or(0);
-        ordered.push(moving.remove(next));
-    }
-    ordered
 }

@@ -52,7 +52,8 @@ pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) ->
         bail!("{name} is held in all groups, so only an admin can accept it, with --all-groups");
     }
 
-    let request = AcceptRepository { repository: earliest.name.clone(), all_groups };
+    let if_versions = Some(holds.iter().map(|hold| hold.version.clone()).collect());
+    let request = AcceptRepository { repository: earliest.name.clone(), all_groups, if_versions };
     let review = api.call("review the repository", v1::REVIEW_HOLD.id(group.clone()).fields(&request)).await?;
     progress(format_args!("{}\n{}", describe(earliest), findings(&review)));
     consent.ask([format!("Clients will get whatever the publisher of {name} pushes, now and later. If a listed image is the attacker's, see who else uses it with `roadstead image who`, and recall it first.")])?;

@@ -67,7 +67,7 @@ pub(super) async fn undo(
     let mut unconfirmed = Vec::new();
     for batch in digests.chunks(limits::DIGESTS_MAX) {
         let digests = batch.iter().map(|resolved| resolved.digest.clone()).collect();
-        let undo = UndoDecisions { digests, kind: Some(kind), all_groups };
+        let undo = UndoDecisions { digests, kind: Some(kind), all_groups, if_recalled_by: None };
         let effects = api.call(action, v1::UNDO_DECISIONS.id(group.clone()).fields(&undo)).await?;
         unconfirmed.clone_from(&effects.unconfirmed_gateways);
 

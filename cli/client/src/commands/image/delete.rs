@@ -12,34 +12,47 @@ use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::name::{Reference, RepositoryName};
 use serde_json::json;
 
-use crate::consent::Consent;
+use crate::consent::Acceptance;
 use crate::error::{ClientError, Result};
 use crate::find::{self, ImageNames, Named as _};
 use crate::names::{self, Names};
 use crate::output::CommandOutput;
 use crate::shared_upstreams;
 
+/// The most entries whose deletion is previewed, so that the request stays small. The server still refuses to delete a
+/// later one that belongs to a pinned image.
+const PREVIEWED_MAX: usize = 500;
+
 pub(crate) async fn delete(
     api: &Api,
     images: &[String],
     registry: Option<String>,
-    consent: Consent,
+    acceptance: &Acceptance,
     say: impl Fn(CommandOutput),
 ) -> Result<()> {
     let registry = find::registry_id(api, registry).await?;
     let image_names = ImageNames::load(api).await?;
     let names = images.iter().map(|image| api.without_own_host(image)).filter(|name| entry_of_id(name).is_none());
     let without_tag = names.filter(|name| image_names.parse(name).is_some_and(|image| image.reference.is_none()));
-    consent.ask(without_tag.map(|name| {
+    let consequences = without_tag.map(|name| {
         format!("All cached tags of {name} will be deleted, including any that its upstream no longer has.")
-    }))?;
+    });
+
+    // All names are resolved first, so that a wrong one or a pinned image stops the command before it deletes anything.
+    let mut found = Vec::new();
+    for image in images.iter().map(|image| api.without_own_host(image)) {
+        found.push((image, entries_of(api, &image_names, registry, image).await?));
+    }
+    let all = found.iter().flat_map(|(_, entries)| entries).take(PREVIEWED_MAX);
+    let steps = all.map(|entry| v1::DELETE_CACHE_ENTRY.id(entry.clone()).into()).collect();
+    let api = &api.accepting(acceptance.ask_about_all(api, consequences.collect(), "delete the images", steps).await?);
 
     let mut deleted = Vec::new();
     let mut missing = Vec::new();
     let mut ended = Ok(());
-    for image in images.iter().map(|image| api.without_own_host(image)) {
+    for (image, entries) in found {
         let before = deleted.len();
-        ended = delete_image(api, &image_names, registry, image, &mut deleted).await;
+        ended = delete_entries(api, &format!("delete {image}"), entries, &mut deleted).await;
         if ended.is_err() {
             break;
         }
@@ -78,21 +91,14 @@ pub(crate) async fn delete(
     bail!("not cached from any upstream that the token may manage: {missing}")
 }
 
-/// Deletes an image or a single cache entry. `name` is an image name or the ID of an entry.
+/// The IDs of the cache entries to delete for `name`, which is an image name or the ID of an entry.
 ///
 /// An image is deleted from all virtual registries, unless one is selected by `selected` or by a registry prefix in
-/// `name`. The ID of each explicitly deleted entry is added to `deleted`. The server may also remove dependent entries,
-/// such as layers, and those are not added.
-async fn delete_image(
-    api: &Api,
-    names: &ImageNames<'_>,
-    selected: Option<u64>,
-    name: &str,
-    deleted: &mut Vec<String>,
-) -> Result<()> {
+/// `name`. The server may also remove dependent entries, such as layers.
+async fn entries_of(api: &Api, names: &ImageNames<'_>, selected: Option<u64>, name: &str) -> Result<Vec<String>> {
     let action = format!("delete {name}");
     if entry_of_id(name).is_some() {
-        return delete_entries(api, &action, vec![name.to_owned()], deleted).await;
+        return Ok(vec![name.to_owned()]);
     }
     let image = names.parse(name).ok_or_else(|| ClientError::NoImage(name.to_owned()))?;
 
@@ -113,13 +119,13 @@ async fn delete_image(
         places.extend(explained.upstreams.iter().map(|upstream| (UpstreamId(upstream.id), served.clone())));
     }
 
+    let mut entries = Vec::new();
     for (upstream, (repository, reference)) in places {
         let (Ok(repository), Ok(reference)) = (repository.parse(), reference.parse()) else { continue };
         let reference = image.reference.is_some().then_some(&reference);
-        let entries = entry_ids(api, &action, upstream, &repository, reference).await?;
-        delete_entries(api, &action, entries, deleted).await?;
+        entries.extend(entry_ids(api, &action, upstream, &repository, reference).await?);
     }
-    Ok(())
+    Ok(entries)
 }
 
 /// Returns the IDs of an image's cache entries at one upstream. If `reference` is `None`, lists all entries of the

@@ -17,7 +17,7 @@ mod withheld;
 use roadstead_cli_common::api::Api;
 
 use self::discovery::without_pull_command;
-use crate::consent::Consent;
+use crate::consent::Acceptance;
 use crate::error::Result;
 use crate::output::CommandOutput;
 
@@ -72,7 +72,7 @@ pub enum Command {
         #[arg(long)]
         registry: Option<String>,
         #[command(flatten)]
-        consent: Consent,
+        acceptance: Acceptance,
     },
 }
 
@@ -90,8 +90,8 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
         Command::Accept(flags) => accept::run(api, flags, say).await,
         Command::Recall(flags) => recall::run(api, flags, say).await,
         Command::Warm(flags) => warm::run(api, flags, say).await,
-        Command::Delete { images, registry, consent } => {
-            delete::delete(api, without_pull_command(&images), registry, consent, say).await
+        Command::Delete { images, registry, acceptance } => {
+            delete::delete(api, without_pull_command(&images), registry, &acceptance, say).await
         }
     }
 }

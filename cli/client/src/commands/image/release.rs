@@ -57,9 +57,14 @@ pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) ->
     }
     ensure!(group.is_none(), InputError::Invalid("to release an image, use --registry instead of --group".to_owned()));
 
-    let found = tag::look_up(api, &image, registry, team).await?;
+    let look_up = || tag::look_up(api, &image, registry.clone(), team.clone());
+    let found = look_up().await?;
     let digest = held_digest(&found.explained, digest.as_ref())?;
-    consent.ask(skipped_hold(&found.explained, digest).into_iter().chain(skipped_checks(&found.explained, digest)))?;
+    let skipped = async || {
+        let explained = look_up().await?.explained;
+        Ok(skipped_hold(&explained, digest).into_iter().chain(skipped_checks(&explained, digest)).collect())
+    };
+    consent.ask_about(skipped).await?;
 
     let group = GroupName::Id(found.group);
     let images = vec![format!("{}@{digest}", found.explained.name)];

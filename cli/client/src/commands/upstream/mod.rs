@@ -20,7 +20,7 @@ use serde_json::json;
 use self::columns::{COLUMNS, LIST_COLUMNS};
 use self::flags::{PasswordArguments, Settings, connection, connection_update};
 pub(super) use self::lookup_order::in_lookup_order;
-use crate::consent::{Acceptance, Consent};
+use crate::consent::Acceptance;
 use crate::error::{InputError, Result};
 use crate::find::{Named as _, find, number};
 use crate::names::Names;
@@ -109,7 +109,7 @@ pub enum Command {
         /// The ID or name
         upstream: String,
         #[command(flatten)]
-        consent: Consent,
+        acceptance: Acceptance,
     },
     /// Test the connection to an upstream, optionally with different settings
     Test {
@@ -222,10 +222,10 @@ pub async fn run(
             acceptance.ask_and_call(api, deleted, format!("delete upstream {upstream}"), request).await?;
             CommandOutput::new(format!("Deleted upstream {upstream}.\n"), json!({"deleted": upstream.id}))
         }
-        Command::Purge { upstream, consent } => {
+        Command::Purge { upstream, acceptance } => {
             let upstream = own_upstream(api, &upstream).await?;
-            consent.ask([cache_is_lost(&upstream.name)])?;
-            api.call(format!("purge upstream {upstream}"), v1::PURGE_UPSTREAM.id(upstream.id)).await?;
+            let (lost, request) = (vec![cache_is_lost(&upstream.name)], v1::PURGE_UPSTREAM.id(upstream.id));
+            acceptance.ask_and_call(api, lost, format!("purge upstream {upstream}"), request).await?;
             CommandOutput::new(format!("Deleted the cache of upstream {upstream}.\n"), json!({"purged": upstream.id}))
         }
         Command::Link { upstream, registry, open_shared_upstreams, acceptance } => {

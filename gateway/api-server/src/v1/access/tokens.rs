@@ -1,23 +1,25 @@
 //! The handlers that list, create, show, rotate and revoke tokens, issue short-lived login tokens, and rotate the admin token.
 
+use std::future::ready;
 use std::time::Duration;
 
 use roadstead_access::authentication::jwt::{self, JwtGrant};
 use roadstead_api::spec::name;
 use roadstead_api::{
-    GroupQuery, LoginToken, NewToken, Revocation, RotateToken, RotatedToken, Token, TokenSpec, iso8601, v1,
+    GroupQuery, LoginToken, NewToken, ProposedSecret, Revocation, RotateToken, RotatedToken, Token, TokenSpec, iso8601,
+    v1,
 };
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::TokenId;
 use roadstead_proto::configuration::secret::Secret;
-use roadstead_proto::configuration::token::{TOKEN_PREFIX, TokenHash};
+use roadstead_proto::configuration::token::{Role, TOKEN_PREFIX, TokenHash};
 use roadstead_proto::image::digest::encode_hex;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::{Command, CreateToken};
 use roadstead_proto::metadata::query::TokensQuery;
 use roadstead_proto::time::{DAY, Timestamp};
 
-use crate::call::{Call, ReportCall, find_group};
+use crate::call::{Call, ChangeOptions, ReportCall, find_group};
 use crate::confirmation::unconfirmed_gateways;
 use crate::error::ApiError;
 use crate::reply::Reply;
@@ -27,6 +29,7 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         Route::new(v1::LIST_TOKENS, list),
         Route::new(v1::CREATE_TOKEN, create),
+        Route::new(v1::CHECK_SECRET, check_secret),
         Route::new(v1::SHOW_TOKEN, show),
         Route::new(v1::ROTATE_TOKEN, rotate),
         Route::new(v1::REVOKE_TOKEN, revoke),
@@ -82,6 +85,19 @@ fn validate_chosen_secret(token: &Secret) -> Result<Secret, ApiError> {
     Ok(token.clone())
 }
 
+async fn check_secret(call: Call, ProposedSecret { token }: ProposedSecret) -> Result<(), ApiError> {
+    let secret = validate_chosen_secret(&token.ok_or_else(|| ApiError::missing("token"))?)?;
+    ensure_unused(&call, TokenHash::of(secret.expose())).await
+}
+
+/// Fails if no new token can have this secret. A dry run lets the state machine decide that.
+async fn ensure_unused(call: &Call, hash: TokenHash) -> Result<(), ApiError> {
+    let free_name = name(generate_secret()?.expose())?;
+    let group = call.caller.group;
+    let create = CreateToken { name: free_name, hash, group, role: Role::Reader, expires_at: None, check: None };
+    call.dry_run(&Command::CreateToken(create)).await
+}
+
 async fn create(call: Call, fields: TokenSpec) -> Result<NewToken, ApiError> {
     let configuration = call.configuration().await?;
     let now = call.now();
@@ -104,6 +120,7 @@ async fn create(call: Call, fields: TokenSpec) -> Result<NewToken, ApiError> {
     if let Some(expired) = same_name
         && expired.expires_at.is_some_and(|at| at <= now)
     {
+        ensure_unused(&call, create.hash).await?;
         match call.change(Command::RevokeToken(expired.id)).await {
             Ok(_) | Err(ApiError::NotFound) => {}
             Err(error) => return Err(error),
@@ -115,12 +132,29 @@ async fn create(call: Call, fields: TokenSpec) -> Result<NewToken, ApiError> {
 }
 
 async fn rotate(call: ReportCall, id: u64, fields: RotateToken) -> Result<RotatedToken, ApiError> {
-    let configuration = call.configuration().await?;
     let id = TokenId(id);
+    let secret = generate_secret()?;
+    let hash = TokenHash::of(secret.expose());
+
+    let configuration = call.edit(|configuration| ready(rotation(&call, &configuration, id, hash, &fields))).await?;
+    rotated(&call, &configuration, id, &secret).await
+}
+
+fn rotation(
+    call: &Call,
+    configuration: &Configuration,
+    id: TokenId,
+    hash: TokenHash,
+    fields: &RotateToken,
+) -> Result<(Command, ChangeOptions), ApiError> {
     let token = configuration.tokens.iter().find(|token| token.id == id).ok_or(ApiError::NotFound)?;
     if configuration.admin_token() == Some(token) {
         let reason = "the admin token is rotated without an overlap; use `roadstead token rotate admin`";
         return Err(ApiError::field("base", reason));
+    }
+
+    if fields.if_issued_at.as_ref().is_some_and(|at| iso8601::parse(at.as_str()) != Some(token.issued_at())) {
+        return Err(ApiError::outdated("the token has been rotated in the meantime, so it was not rotated again"));
     }
 
     let overlap = fields.overlap_seconds.map_or(limits::TOKEN_OVERLAP_DEFAULT, Duration::from_secs);
@@ -136,10 +170,7 @@ async fn rotate(call: ReportCall, id: u64, fields: RotateToken) -> Result<Rotate
         (false, None) => token.expires_at.map(|at| now.after(at.since(token.issued_at()))),
     };
 
-    let secret = generate_secret()?;
-    let hash = TokenHash::of(secret.expose());
-    let (_, configuration) = call.change(Command::RotateToken { id, hash, expires_at, overlap }).await?;
-    rotated(&call, &configuration, id, &secret).await
+    Ok((Command::RotateToken { id, hash, expires_at, overlap }, ChangeOptions::default()))
 }
 
 async fn rotate_admin(call: ReportCall) -> Result<RotatedToken, ApiError> {

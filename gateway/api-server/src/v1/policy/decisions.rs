@@ -9,7 +9,7 @@ use std::future::ready;
 use roadstead_api::spec::WHOLE_OBJECT;
 use roadstead_api::{
     DecisionEffects, DecisionKind, DigestDecision, GroupName, NewImage, NewImages, Puller, Pullers, Recall,
-    RecalledTag, Release, UndoDecisions, v1,
+    RecalledTag, Release, Time, UndoDecisions, v1,
 };
 use roadstead_cache::admission::facts::tag_evidence;
 use roadstead_metadata::snapshot::Snapshot;
@@ -190,6 +190,13 @@ fn undo_command(
     };
     if undone.is_empty() {
         return Err(nothing_to_undo(configuration, group, digests[0], missing));
+    }
+
+    if let Some(shown) = &request.if_recalled_by {
+        let shown = Time::parse(shown.as_str()).ok_or_else(|| ApiError::invalid("if_recalled_by"))?;
+        if undone.iter().any(|decision| decision.name.is_none() && decision.at > shown) {
+            return Err(ApiError::outdated("the recall was not undone, because the digest has been recalled again"));
+        }
     }
 
     let found: BTreeSet<Digest> = undone.iter().map(|decision| decision.digest).collect();

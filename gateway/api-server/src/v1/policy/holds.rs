@@ -1,15 +1,19 @@
 //! The handlers that list and end the holds of repositories.
 
+use std::future::ready;
+
 use roadstead_api::{AcceptRepository, DecisionEffects, GroupName, HoldsQuery, RepositoryHold, v1};
 use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::hold::Hold;
 use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::metadata::command::Command;
+use roadstead_proto::text::short_id;
 
-use crate::call::{Call, ReportCall};
+use crate::call::{Call, ChangeOptions, ReportCall};
 use crate::confirmation::unconfirmed_gateways;
 use crate::error::ApiError;
 use crate::reply::Reply;
@@ -43,14 +47,32 @@ async fn accept(
     group_name: GroupName,
     request: AcceptRepository,
 ) -> Result<DecisionEffects, ApiError> {
-    let configuration = call.configuration().await?;
-    let group = call.group(&configuration, &group_name)?.id;
-    let name = holds_to_end(&call, &configuration, group, &request)?[0].name.clone();
-
-    let (_, configuration) =
-        call.change(Command::AcceptRepository { group, name, all_groups: request.all_groups }).await?;
+    let configuration =
+        call.edit(|configuration| ready(acceptance(&call, &configuration, &group_name, &request))).await?;
     let unconfirmed_gateways = unconfirmed_gateways(&call, configuration.revision).await;
     Ok(DecisionEffects { unconfirmed_gateways, ..DecisionEffects::default() })
+}
+
+/// The command ends whichever holds the repository has, so it must be applied only to this `configuration`.
+fn acceptance(
+    call: &Call,
+    configuration: &Configuration,
+    group_name: &GroupName,
+    request: &AcceptRepository,
+) -> Result<(Command, ChangeOptions), ApiError> {
+    let group = call.group(configuration, group_name)?.id;
+    let name = holds_to_end(call, configuration, group, request)?[0].name.clone();
+    Ok((Command::AcceptRepository { group, name, all_groups: request.all_groups }, ChangeOptions::default()))
+}
+
+/// Tells a hold from a later one, and from itself after another recall. A digest that is recalled again has a new time.
+fn version(configuration: &Configuration, hold: &Hold) -> String {
+    let recalls = configuration.decisions.iter().filter(|decision| {
+        decision.group == hold.group && decision.name.is_none() && hold.recalls.contains(&decision.digest)
+    });
+    let mut parts = vec![hold.since.0.to_string(), hold.only_group().map_or(0, |group| group.0).to_string()];
+    parts.extend(recalls.map(|recall| format!("{}@{}", recall.digest, recall.at.0)));
+    short_id(&Digest::sha256(parts.join(" ").as_bytes()).to_string()).to_string()
 }
 
 /// The holds that `request` would end, of which there is at least one. Fails unless the caller may end them all.
@@ -68,6 +90,12 @@ pub(super) fn holds_to_end<'a>(
         open_holds(call, configuration, group).filter(|hold| hold.name.as_str() == request.repository).collect();
     if holds.is_empty() {
         return Err(ApiError::field("repository", "is not held"));
+    }
+    let is_reviewed =
+        |versions: &Vec<String>| holds.iter().all(|hold| versions.contains(&version(configuration, hold)));
+    if !request.if_versions.as_ref().is_none_or(is_reviewed) {
+        let reason = "the repository is still held, because its recalls have changed since the review; review it again";
+        return Err(ApiError::outdated(reason));
     }
     if !request.all_groups && holds.iter().any(|hold| hold.group.is_none()) {
         let reason = "is held in all groups, so only an admin can accept it, with --all-groups";
@@ -104,6 +132,7 @@ pub(super) fn shown(configuration: &Configuration, hold: &Hold) -> RepositoryHol
         recalls: hold.recalls.iter().map(ToString::to_string).collect(),
         reason: earliest.and_then(|recall| recall.reason.as_ref()).map(ToString::to_string),
         since: hold.since.into(),
+        version: version(configuration, hold),
     }
 }
 

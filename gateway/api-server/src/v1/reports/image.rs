@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use roadstead_api::hazard::AcceptedHazards;
 use roadstead_api::{ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageTag, PurgedImage, TeamPulls, v1};
 use roadstead_proto::cache::entry::{CachedEntry, EntryRef};
 use roadstead_proto::configuration::registry::UpstreamId;
@@ -12,7 +13,7 @@ use roadstead_proto::limits;
 use roadstead_proto::metadata::query::{EntryQuery, StoredTagsQuery};
 
 use super::images::{listing_of_image, shown};
-use crate::call::ReportCall;
+use crate::call::{Call, Purged, ReportCall};
 use crate::error::ApiError;
 use crate::image_listing::ImagePulls;
 use crate::router::Route;
@@ -150,7 +151,14 @@ async fn purge(
         return Ok(PurgedImage { entries, is_complete: true });
     }
 
+    // The pins are examined before the first entry is deleted, so that a refusal changes nothing.
+    call.protect_pins(Purged::Repository(upstream, &repository)).await?;
     let mut purged = PurgedImage { entries: 0, is_complete: true };
+    if call.preview.is_some() {
+        return Ok(purged);
+    }
+
+    let confirmed = Call { accepted: AcceptedHazards::all(), ..Call::clone(&call) };
     for kind in [EntryKind::Manifests, EntryKind::Blobs, EntryKind::ReservedTags] {
         let (mut entries, is_complete) = entries(&call, upstream, &repository, kind).await?;
         // Tags are deleted first. That also deletes their manifests and layers, and the audit log then shows tag names
@@ -158,7 +166,7 @@ async fn purge(
         entries.sort_by_key(|cached| cached.entry.reference.tag().is_none());
         purged.is_complete &= is_complete;
         for cached in entries {
-            purged.entries += u64::from(call.purge_entry(cached.entry).await?);
+            purged.entries += u64::from(confirmed.purge_entry(cached.entry).await?);
         }
     }
     Ok(purged)

@@ -8,7 +8,8 @@ use askama::Template;
 use axum::extract::Path;
 use http::StatusCode;
 use parking_lot::Mutex;
-use roadstead_api::{Image, ImageDetailsQuery, ImagePurgeFields, WarmUpFields, WarmedImage, v1};
+use roadstead_api::hazard::PreviewStep;
+use roadstead_api::{Image, ImageDetailsQuery, ImagePurgeFields, PurgedImage, Request, WarmUpFields, WarmedImage, v1};
 use roadstead_proto::image_reference::with_reference;
 use tokio::sync::Semaphore;
 
@@ -46,6 +47,12 @@ impl SelectedImage<'_> {
             None => self.stored.name.clone(),
         }
     }
+
+    fn purge_request(&self) -> Request<PurgedImage> {
+        let fields =
+            ImagePurgeFields { image: self.stored.image.clone(), reference: self.reference.map(str::to_owned) };
+        v1::PURGE_IMAGE.id(self.stored.upstream_id).fields(&fields)
+    }
 }
 
 #[derive(Template)]
@@ -70,10 +77,13 @@ pub async fn change_chosen(visit: Visit) -> Result {
 
     match visit.form.text("change") {
         "download" => download_again(&visit, &chosen, next).await,
-        "purge" => match visit.ask(purge_question(&chosen, address("back").unwrap_or(next)))? {
-            Some(page) => Ok(page),
-            None => purge(&visit, &chosen, next).await,
-        },
+        "purge" => {
+            let question = purge_question(&chosen, address("back").unwrap_or(next));
+            if question.is_answered(&visit.form) {
+                return purge(&visit, &chosen, next).await;
+            }
+            visit.ask_about_all(question, purge_steps(&chosen)).await
+        }
         _ => Err(PageError::field("change", "must be `download` or `purge`")),
     }
 }
@@ -124,16 +134,21 @@ fn purge_question(chosen: &[SelectedImage<'_>], back: &str) -> Question {
     let them = if chosen.len() == 1 { "it" } else { "them" };
     Question::new(
         format!("Purge {}?", subject(chosen)),
-        format!("{effect} Purging does not block pulls: the next pull downloads {them} again."),
+        format!("{effect} The next pull downloads {them} again from the upstream."),
         back,
     )
 }
 
+fn purge_steps(chosen: &[SelectedImage<'_>]) -> Vec<PreviewStep> {
+    chosen.iter().map(|image| image.purge_request().into()).collect()
+}
+
 async fn purge(visit: &Visit, chosen: &[SelectedImage<'_>], next: &str) -> Result {
+    visit.check_all(purge_steps(chosen)).await?;
+
     let mut is_complete = true;
-    for SelectedImage { stored, reference } in chosen {
-        let fields = ImagePurgeFields { image: stored.image.clone(), reference: reference.map(str::to_owned) };
-        is_complete &= visit.api.call(v1::PURGE_IMAGE.id(stored.upstream_id).fields(&fields)).await?.is_complete;
+    for image in chosen {
+        is_complete &= visit.api.call(image.purge_request()).await?.is_complete;
     }
 
     let subject = subject(chosen);

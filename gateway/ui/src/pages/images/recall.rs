@@ -11,7 +11,12 @@ pub async fn change(visit: Visit) -> Result {
     let digests = Vec::from_iter(digest(&visit));
     let (reason, all_groups) = (visit.form.optional("reason"), visit.form.has("all"));
     let request = match visit.form.text("change") {
-        "undo" => v1::UNDO_DECISIONS.fields(&UndoDecisions { digests, kind: Some(DecisionKind::Recalled), all_groups }),
+        "undo" => v1::UNDO_DECISIONS.fields(&UndoDecisions {
+            digests,
+            kind: Some(DecisionKind::Recalled),
+            all_groups,
+            if_recalled_by: visit.form.time("recalled_at"),
+        }),
         "release" => v1::RELEASE_IMAGES.fields(&Release { images: vec![visit.query.text("image").to_owned()], reason }),
         _ => {
             // With its name, the repository is held even if Roadstead has not seen the digest there.

@@ -46,7 +46,8 @@ async fn page(visit: &Visit, scope: &Scope, form: Form) -> Result {
 
     let covers_all_groups = holds.iter().any(|hold| hold.group_id.is_none());
     let may_accept = !holds.is_empty() && (!covers_all_groups || visit.is_admin());
-    let request = AcceptRepository { repository: repository.to_owned(), all_groups: covers_all_groups };
+    let request =
+        AcceptRepository { repository: repository.to_owned(), all_groups: covers_all_groups, if_versions: None };
     let HoldReview { waiting, returned, checked_tags, gaps } = if may_accept {
         visit.api.call(v1::REVIEW_HOLD.id(scope.id()).fields(&request)).await?
     } else {
@@ -70,7 +71,11 @@ async fn page(visit: &Visit, scope: &Scope, form: Form) -> Result {
 pub async fn accept(visit: Visit) -> Result {
     let scope = Scope::of(&visit).await?;
     let repository = visit.query.text("repository");
-    let request = AcceptRepository { repository: repository.to_owned(), all_groups: visit.form.has("all_groups") };
+    let request = AcceptRepository {
+        repository: repository.to_owned(),
+        all_groups: visit.form.has("all_groups"),
+        if_versions: visit.form.has("versions").then(|| visit.form.words("versions")),
+    };
 
     match visit.api.call(v1::ACCEPT_REPOSITORY.id(scope.id()).fields(&request)).await {
         Ok(effects) => visit.done(

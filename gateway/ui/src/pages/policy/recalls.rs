@@ -110,7 +110,12 @@ pub async fn undo(visit: Visit) -> Result {
         return Ok(page);
     }
 
-    let undo = UndoDecisions { digests: vec![digest.to_owned()], kind, all_groups: visit.form.has("all_groups") };
+    let undo = UndoDecisions {
+        digests: vec![digest.to_owned()],
+        kind,
+        all_groups: visit.form.has("all_groups"),
+        if_recalled_by: visit.form.time("recalled_at"),
+    };
     let effects = visit.api.call(v1::UNDO_DECISIONS.id(scope.id()).fields(&undo)).await?;
     visit.done(&scope.link(RECALLS), format!("Undid {subject}.{}", format::unconfirmed(&effects.unconfirmed_gateways)))
 }

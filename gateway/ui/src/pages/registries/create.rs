@@ -1,11 +1,14 @@
 //! The form that creates a registry, and adds the public upstreams that the visitor selects.
 
 use askama::Template;
+use roadstead_api::hazard::PreviewStep;
 use roadstead_api::{
-    ConnectionFields, FullUpstream, GroupName, KNOWN_REGISTRIES, KnownRegistry, Registry, RegistryFields,
-    UpstreamFields, UpstreamSpec, v1,
+    ConnectionFields, FullUpstream, GroupName, KNOWN_REGISTRIES, KnownRegistry, LinkFields, Registry, RegistryFields,
+    Request, SharedLinkFields, UpstreamFields, UpstreamSpec, v1,
 };
 use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::metadata::query::DRY_RUN_IDS;
+use serde::de::IgnoredAny;
 
 use super::address;
 use crate::components::Form;
@@ -53,7 +56,7 @@ pub async fn create(visit: Visit) -> Result {
 
     let mut notice = format!("Created “{}”.", registry.name);
     for public in public_upstreams().filter(|public| form.has(public.name)) {
-        if let Err(error) = add_public_upstream(&visit, registry.id, public, &existing).await {
+        if let Err(error) = visit.api.call(addition(&visit, registry.id, public, &existing)).await {
             notice += &format!(" {} could not be added: {}.", public.name, error.message);
         }
     }
@@ -71,8 +74,14 @@ async fn create_registry(visit: &Visit, group: u64, existing: &[FullUpstream]) -
     }
 
     let fields = RegistryFields { name: Some(form.text("name").to_owned()), description: form.optional("description") };
-    let created = visit.api.call(v1::CREATE_REGISTRY.id(GroupName::Id(group)).fields(&fields)).await?;
-    Ok(created.common)
+    let request = v1::CREATE_REGISTRY.id(GroupName::Id(group)).fields(&fields);
+
+    let chosen = public_upstreams().filter(|public| form.has(public.name));
+    let mut steps = vec![request.clone().into()];
+    steps.extend(chosen.map(|public| PreviewStep::from(addition(visit, DRY_RUN_IDS + 1, public, existing))));
+    visit.check_all(steps).await?;
+
+    Ok(visit.api.call(request).await?.common)
 }
 
 fn existing_upstream_id(public: &KnownRegistry, existing: &[FullUpstream]) -> Option<u64> {
@@ -81,16 +90,12 @@ fn existing_upstream_id(public: &KnownRegistry, existing: &[FullUpstream]) -> Op
     found.map(|upstream| upstream.common.id)
 }
 
-/// Adds a public upstream to the registry. If the group already has an upstream with this URL, that upstream is reused
-/// with its cache and credentials.
-async fn add_public_upstream(
-    visit: &Visit,
-    registry_id: u64,
-    public: &KnownRegistry,
-    existing: &[FullUpstream],
-) -> Result<()> {
+/// The request that adds a public upstream to the registry. If the group already has an upstream with this URL, that
+/// upstream is reused with its cache and credentials.
+fn addition(visit: &Visit, registry_id: u64, public: &KnownRegistry, existing: &[FullUpstream]) -> Request<IgnoredAny> {
     if let Some(upstream_id) = existing_upstream_id(public, existing) {
-        return visit.link_upstream(registry_id, upstream_id).await;
+        let fields = SharedLinkFields { common: LinkFields { registry_id, upstream_id }, open_shared_upstreams: None };
+        return v1::CREATE_LINK.fields(&fields).read_as();
     }
 
     let credential = |name| if public.hardened { visit.form.optional(name) } else { None };
@@ -105,5 +110,5 @@ async fn add_public_upstream(
     let name = if is_taken { public.url.trim_start_matches("https://") } else { public.name };
     let common = UpstreamFields { connection, name: Some(name.to_owned()), ..UpstreamFields::default() };
     let fields = UpstreamSpec { common, ..UpstreamSpec::default() };
-    visit.api.call(v1::CREATE_UPSTREAM.id(registry_id).fields(&fields)).await.map(drop)
+    v1::CREATE_UPSTREAM.id(registry_id).fields(&fields).read_as()
 }

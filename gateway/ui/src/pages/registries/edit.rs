@@ -2,7 +2,7 @@
 
 use askama::Template;
 use axum::extract::Path;
-use roadstead_api::{FullRegistry, FullRegistryFields, RegistryFields, v1};
+use roadstead_api::{FullRegistry, FullRegistryFields, RegistryFields, RegistrySpec, v1};
 
 use super::address;
 use crate::components::{Badge, Form, Question, Sign};
@@ -51,23 +51,17 @@ async fn update_registry(visit: &Visit, registry: &FullRegistry) -> Result<()> {
         (now != before).then_some(now)
     };
     let changes_prefix = visit.is_admin() && form.optional("prefix") != registry.prefix;
-    let fields = FullRegistryFields {
+    let access = FullRegistryFields {
         anonymous_pull: changed("anonymous_pull", registry.anonymous_pull),
         official_images: changed("official_images", registry.official_images),
         prefix: changes_prefix.then(|| form.text("prefix").to_owned()),
         open_shared_upstreams: form.parsed("open_shared_upstreams"),
     };
-
-    if fields != FullRegistryFields::default() {
-        visit.api.call(v1::UPDATE_REGISTRY.id(id).fields(&fields.into())).await?;
-    }
-
-    // The name comes last, so that nothing has changed yet if the visitor has to accept a hazard.
-    let fields = RegistryFields {
+    let common = RegistryFields {
         name: Some(form.text("name").to_owned()),
         description: Some(form.text("description").to_owned()),
     };
-    visit.api.call(v1::UPDATE_REGISTRY.id(id).fields(&fields.into())).await?;
+    visit.api.call(v1::UPDATE_REGISTRY.id(id).fields(&RegistrySpec { common, access })).await?;
     Ok(())
 }
 

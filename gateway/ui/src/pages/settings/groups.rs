@@ -68,22 +68,25 @@ async fn list(visit: &Visit, form: &Form) -> Result {
 }
 
 pub async fn create(visit: Visit) -> Result {
-    let fields = GroupSpec { path: visit.form.text("path").to_owned() };
-    let Group { id, path, .. } = match visit.api.call(v1::CREATE_GROUP.fields(&fields)).await {
-        Ok(group) => group,
-        Err(error) => return list(&visit, &Form::refused(&visit.form, error)?).await,
-    };
-
-    let name = visit.form.optional("registry").unwrap_or_else(|| path.clone());
-    let fields = RegistryFields { name: Some(name), description: None };
-    match visit.api.call(v1::CREATE_REGISTRY.id(GroupName::Id(id)).fields(&fields)).await {
+    let path = visit.form.text("path");
+    match create_with_registry(&visit, path).await {
         Ok(registry) => visit.done(
-            &format!("/ui/registries/{}", registry.common.id),
+            &format!("/ui/registries/{registry}"),
             format!("Created group “{path}” with this registry. Add a token or a sign-in rule to give people access."),
         ),
-        Err(error) => {
-            visit.done(GROUPS.path, format!("Created group “{path}”, but not its registry. {}", error.reason()))
-        }
+        Err(error) => list(&visit, &Form::refused(&visit.form, error)?).await,
+    }
+}
+
+/// Returns the ID of the registry. One request creates both, but it would also accept a group that exists.
+async fn create_with_registry(visit: &Visit, path: &str) -> Result<u64> {
+    visit.check_all(vec![v1::CREATE_GROUP.fields(&GroupSpec { path: path.to_owned() }).into()]).await?;
+
+    let name = visit.form.optional("registry").unwrap_or_else(|| path.to_owned());
+    let fields = RegistryFields { name: Some(name), description: None };
+    match visit.api.call(v1::CREATE_REGISTRY.id(path.into()).fields(&fields)).await {
+        Err(error) if error.field.as_deref() == Some("name") => Err(PageError::field("registry", error.message)),
+        created => Ok(created?.common.id),
     }
 }
 

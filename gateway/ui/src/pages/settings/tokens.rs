@@ -4,7 +4,7 @@
 use askama::Template;
 use axum::extract::Path;
 use http::header::SET_COOKIE;
-use roadstead_api::{GroupName, GroupQuery, NewToken, Role, RotateToken, RotatedToken, Token, TokenSpec, v1};
+use roadstead_api::{GroupName, GroupQuery, NewToken, Role, RotateToken, RotatedToken, Time, Token, TokenSpec, v1};
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::token::ADMIN_TOKEN_NAME;
 use roadstead_proto::day::Day;
@@ -103,6 +103,8 @@ struct WorkerPage<'a> {
 #[derive(Template)]
 #[template(path = "settings/rotate_token.html")]
 struct RotatePage<'a> {
+    /// When the secret that the form replaces was issued.
+    issued_at: &'a Time,
     headline: Headline,
     form: &'a Form,
 }
@@ -309,13 +311,18 @@ pub async fn show_rotation(visit: Visit, Path(id): Path<u64>) -> Result {
          so that you have time to update your clients.",
     );
     let form = Form::new(Fields::of("overlap_seconds", limits::TOKEN_OVERLAP_DEFAULT.as_secs()));
-    TOKENS.frame(&visit).await.page(&RotatePage { headline, form: &form })
+    let issued_at = token.rotated_at.as_ref().unwrap_or(&token.created_at);
+    TOKENS.frame(&visit).await.page(&RotatePage { issued_at, headline, form: &form })
 }
 
 pub async fn rotate(visit: Visit, Path(id): Path<u64>) -> Result {
     // The rotation may invalidate the visitor's own secret, so the API is not called after it.
     let frame = TOKENS.frame(&visit).await;
-    let fields = RotateToken { overlap_seconds: visit.form.parsed("overlap_seconds"), ..RotateToken::default() };
+    let fields = RotateToken {
+        overlap_seconds: visit.form.parsed("overlap_seconds"),
+        if_issued_at: visit.form.time("issued_at"),
+        ..RotateToken::default()
+    };
     let RotatedToken { new, unconfirmed_gateways } = visit.api.call(v1::ROTATE_TOKEN.id(id).fields(&fields)).await?;
 
     let overlap_end = new.common.previous_expires_at.as_ref().map(timestamp);
@@ -361,7 +368,6 @@ pub async fn replace_admin(visit: Visit) -> Result {
 
 #[cfg(test)]
 mod tests {
-    use roadstead_api::Time;
     use roadstead_proto::time::DAY;
 
     use super::*;
@@ -379,6 +385,7 @@ mod tests {
             expires_at: end.map(|end| day(end).into()),
             last_used_at: None,
             previous_expires_at: None,
+            rotated_at: None,
         };
 
         for (ends, expected) in [

@@ -1,0 +1,80 @@
+//! A secret works for one token only, and Terraform finds that out before it revokes anything.
+
+use serde_json::Value;
+
+use super::terraform_fixture::{TerraformFixture, assert_contains};
+use crate::support::api::request;
+
+const FIRST: &str = "rst_a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1";
+const SECOND: &str = "rst_b2b2b2b2b2b2b2b2b2b2b2b2b2b2b2b2";
+const CODE: &str = r#"
+variable "secret" {
+  ephemeral = true
+}
+resource "roadstead_token" "fleet" {
+  group_id = 1
+  name = "runners"
+  expires_at = "2998-01-01"
+  token_wo = var.secret
+  token_wo_version = 1
+}"#;
+
+fn applied() -> TerraformFixture {
+    let project = TerraformFixture::start();
+    project.sandbox.set("TF_VAR_secret", FIRST);
+    project.write(CODE);
+    project.apply();
+    project
+}
+
+fn works(project: &TerraformFixture, secret: &str) -> bool {
+    request(&project.sandbox, secret, "GET", "/api/v1/whoami", &Value::Null).0 == 200
+}
+
+#[test]
+fn a_replacement_with_the_same_secret_is_rejected_before_the_token_is_revoked() {
+    let project = applied();
+    for (old, new, options) in [
+        ("2998", "2999", ""),
+        ("runners", "renamed", ""),
+        ("version = 1", "version = 2", ""),
+        ("fleet", "moved", ""),
+        ("fleet", "fleet", " -replace=roadstead_token.fleet"),
+    ] {
+        project.write(&CODE.replace(old, new));
+        assert_contains(&project.only_error(&format!("apply -auto-approve{options}")), "Set a new value");
+        assert!(works(&project, FIRST), "{new}{options}");
+    }
+
+    project.edit("2998", "2999");
+    project.sandbox.set("TF_VAR_secret", SECOND);
+    project.apply();
+    assert_eq!([FIRST, SECOND].map(|secret| works(&project, secret)), [false, true]);
+}
+
+#[test]
+fn a_replacement_whose_secret_is_not_known_yet_needs_a_new_version() {
+    let project = applied();
+    let source = format!("resource \"terraform_data\" \"secret\" {{ input = \"{SECOND}\" }}");
+    project.write(&format!("{source}{}", CODE.replace("var.secret", "terraform_data.secret.output")));
+    project.edit("2998", "2999");
+
+    assert_contains(&project.only_error("apply -auto-approve"), "change token_wo_version");
+    assert!(works(&project, FIRST));
+
+    project.edit("version = 1", "version = 2");
+    project.apply();
+    assert!(works(&project, SECOND));
+}
+
+#[test]
+fn a_token_that_was_revoked_by_hand_comes_back_only_with_a_new_secret() {
+    let project = applied();
+    project.sandbox.run("roadstead token revoke runners --yes");
+
+    assert_contains(&project.only_error("plan"), "Set a new value");
+
+    project.sandbox.set("TF_VAR_secret", SECOND);
+    project.apply();
+    assert_eq!([FIRST, SECOND].map(|secret| works(&project, secret)), [false, true]);
+}
