@@ -186,7 +186,7 @@ impl Scenario {
     fn check_images(&self) -> anyhow::Result<()> {
         let mut total_images = 0_u64;
         let mut total_bytes = 0_u64;
-        for (index, ImageFamily { name, layers, count, base }) in self.images.iter().enumerate() {
+        for (index, ImageFamily { name, layers, count, base, .. }) in self.images.iter().enumerate() {
             let earlier = &self.images[..index];
             ensure!(
                 is_valid_image_name(name),

@@ -180,7 +180,7 @@ async fn claim_run(call: &Call, check: &CheckName) -> Result<Option<CheckRun>, A
 async fn scanned_platforms(call: &MaintenanceCall, run: &CheckRun) -> Result<Vec<ScannedPlatform>, WarmUpError> {
     let request = WarmUpRequest {
         principal: &Principal::Authenticated(call.caller.clone()),
-        anonymous_pull: call.common.anonymous_pull.is_possible(),
+        anonymous_pull: call.common.anonymous_pull,
         registry: run.registry,
         platforms: &[],
     };
