@@ -6,11 +6,11 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use roadstead_access::authorization::Permit;
 use roadstead_base::headers::cache_status::CacheStatus;
-use roadstead_base::limits::concurrency::Requesters;
+use roadstead_base::limits::concurrency::{ConcurrencyLimits, Requesters};
 use roadstead_base::single_flight::SingleFlight;
 use roadstead_base::telemetry::steps;
 use roadstead_metadata::snapshot::UpstreamView;
-use roadstead_proto::cache::entry::ContentKind;
+use roadstead_proto::cache::entry::{ContentKind, EntryRef};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Reference;
 use roadstead_proto::trace;
@@ -32,11 +32,20 @@ pub(crate) struct DigestResolver {
     /// How long one upstream may take to answer.
     timeout: Duration,
     running: SingleFlight<LookupKey, ResolveResult>,
+    /// Lookups with different upstream lists can want the same manifest, as a pull and a background download do. A lease
+    /// keeps out only other gateways.
+    turns: ConcurrencyLimits<EntryRef>,
 }
 
 impl DigestResolver {
     pub(super) fn new(metadata: Arc<MetadataCache>, manifests: Arc<Manifests>, timeout: Duration) -> Self {
-        Self { metadata, manifests, timeout, running: SingleFlight::default() }
+        Self {
+            metadata,
+            manifests,
+            timeout,
+            running: SingleFlight::default(),
+            turns: ConcurrencyLimits::new(usize::MAX, 1),
+        }
     }
 
     pub(crate) fn in_memory(&self, permit: &Permit, digest: &Digest) -> Option<Resolved> {
@@ -139,6 +148,14 @@ impl DigestResolver {
         }
 
         let deadline = Deadline::of(requesters, self.timeout);
+        let patience = self.manifests.takeover.min(deadline.remaining() / 2);
+        let _turn = tokio::time::timeout(patience, self.turns.take(&key.entry)).await;
+        if let Some(content) = metadata.cached(view, permit.repository(), digest)
+            && let Some(resolved) = self.load_cached(permit, view, digest, &content).await
+        {
+            return Ok(UpstreamAnswer::Here(Resolved { status: CacheStatus::Collapsed, ..resolved }));
+        }
+
         let mut request = self.manifests.request(permit, view, reference, &deadline).await?;
         request.purpose = purpose;
         let answer = request.get(|_| None, Supersedes::Nothing).await?;

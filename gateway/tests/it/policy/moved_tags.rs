@@ -1,5 +1,7 @@
 //! A tag that has moved can be pulled in an outage, for every platform that clients have pulled under it.
 
+use std::time::Duration;
+
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::{Config, Fault, Kind, RateLimit};
@@ -103,6 +105,20 @@ async fn a_platform_stays_in_use_while_only_another_one_is_pulled() {
 
     begin_outage(&mut gateway).await;
     pull(&gateway, &image(4), &[AMD64, ARM64]).await;
+}
+
+#[tokio::test]
+async fn a_pull_and_the_background_download_share_their_request_for_a_manifest() {
+    let mut gateway = prefetching(Config::default()).await;
+    gateway.upstream().push("app", "1", &image(1));
+    pull(&gateway, &image(1), &[AMD64]).await;
+    move_tag(&mut gateway, &image(2)).await;
+    let platform = image(2).images()[AMD64].digest().to_owned();
+    gateway.upstream().set_faults([Fault::latency(Duration::from_millis(500)).of(&platform)]);
+
+    pull(&gateway, &image(2), &[AMD64]).await;
+
+    assert_eq!(gateway.upstream().counters().manifest_requests("app", &platform), 1);
 }
 
 #[tokio::test]
