@@ -84,6 +84,19 @@ async fn a_minute_of_404_or_401_does_not_cost_the_image_in_the_outage_that_follo
 }
 
 #[tokio::test]
+async fn the_page_of_a_firewall_is_not_taken_for_a_repeated_404() {
+    let gateway = GatewayFixture::with_defaults(Config::default()).await;
+    pulled(&gateway, &image(1)).await;
+    gateway.upstream().set_faults([Fault::status(404, "MANIFEST_UNKNOWN").on_manifests()]);
+    assert_eq!(status_after(&gateway, 2 * SECOND).await, 404);
+    gateway.all_recorded().await;
+
+    gateway.upstream().set_faults([Fault::bare_status(404, "<html>not now")]);
+
+    assert_eq!(status_after(&gateway, 2 * SECOND).await, 200);
+}
+
+#[tokio::test]
 async fn a_tag_that_is_still_missing_after_a_day_does_not_return_in_an_outage() {
     let gateway = GatewayFixture::with_defaults(Config::default()).await;
     pulled(&gateway, &image(1)).await;

@@ -61,6 +61,7 @@ pub(crate) struct StatusResponse {
     pub(crate) challenge: Option<Challenge>,
     retry_after: Option<Duration>,
     has_api_version: bool,
+    is_json: bool,
     responder: Responder,
     body: ErrorBody,
     /// `None` if the response has no message, or one that must not be shown.
@@ -123,6 +124,7 @@ impl StatusResponse {
 
         let challenge = challenge::choose(&headers);
         let retry_after = retry_after(&headers, now);
+        let is_json = content_type.starts_with("application/json");
         let has_api_version = headers.contains_key(API_VERSION.0);
 
         let explanation = match responder {
@@ -132,7 +134,7 @@ impl StatusResponse {
             Responder::Registry(_) if !body.is_of_api && !has_api_version => body.explanation(None),
             Responder::Registry(owner) | Responder::TokenEndpoint(owner) => body.explanation(Some(owner)),
         };
-        Self { status, challenge, retry_after, has_api_version, responder, body, explanation }
+        Self { status, challenge, retry_after, has_api_version, is_json, responder, body, explanation }
     }
 
     fn miss(&self, kind: MissKind) -> UpstreamMiss {
@@ -176,7 +178,10 @@ impl StatusResponse {
                 self.may_refuse_password() && !self.challenge.as_ref().is_some_and(Challenge::is_invalid_token)
             }
         };
-        (is_same && !self.body.is_page).then(|| self.miss(kind))
+
+        // Without a body, only the headers can tell a registry from a firewall.
+        let is_of_registry = self.has_api_version || self.is_json || self.challenge.is_some();
+        (is_same && is_of_registry && !self.body.is_page).then(|| self.miss(kind))
     }
 
     /// Classifies the error response of a token endpoint as "not found or no access" (`Ok`) or as a failure (`Err`).
