@@ -111,7 +111,9 @@ fn survives_outage(visit: &Visit, earlier: &[Visit]) -> bool {
         Action::Pull(_) => pulls.iter().any(|pull| pull.action == visit.action),
         Action::List => false,
     };
-    if matches!(visit.health, Health::Up | Health::Empty) || !is_promised {
+    // A token from before the denial still gets 404 for a deleted tag.
+    let is_still_deleted = visit.health == Health::Denying && visit.at_origin == Outcome::NotFound;
+    if matches!(visit.health, Health::Up | Health::Empty) || is_still_deleted || !is_promised {
         return true;
     }
 

@@ -11,17 +11,19 @@ use serde_json::{Value, json};
 
 use crate::cluster::{ADMIN_TOKEN, Cluster, Connections, GATEWAYS};
 use crate::environment::{Environment, SILENCE, State};
-use crate::history::{History, Meaning, Statement, Target};
+use crate::history::{History, Meaning, Statement, Step, Target};
 use crate::origin::{Action, Health, Outcome, PLATFORMS, Visit};
-use crate::plan::{self, DURATION, Disturbance, Name, Product, Quirk, RegistryChange, SignIn, names, pick};
+use crate::plan::{self, Change, DURATION, Disturbance, Name, Product, Quirk, RegistryChange, SignIn, names, pick};
 use crate::registry::{Registry, header};
-use crate::settings::Seconds;
+use crate::settings::{Seconds, Settings, Upstream};
 
 /// How long after a change at the origin the clients begin.
 const AFTER_CHANGE: Seconds = 2.0;
 const VISITS_PER_ROUND: usize = 3;
 /// The gateways' first pause after a failure, which a 429 of the origin asks for too, and a second to spare.
 const FIRST_PAUSE: u16 = 6;
+/// After a 429, a gateway rations its revalidations. By this time, the ration is enough for the clients of a run.
+const RATION_RECOVERS_IN: Seconds = 15.0;
 
 struct Run<'a, C> {
     env: &'a Environment,
@@ -58,6 +60,7 @@ pub async fn play_with_defaults(
 
     let has_digest_in_head = !matches!(product.quirk, Some(Quirk::NoHead | Quirk::NoDigest));
     let mut run = Run { env, connections, random, pushed: BTreeMap::new(), has_digest_in_head, health: Health::Up };
+    run.record(Change::Create, 0.0);
     for share in [0.3, 0.7, 0.95] {
         while env.now() < share * DURATION {
             run.round().await?;
@@ -99,7 +102,27 @@ impl<C: Cluster> Run<'_, C> {
     }
 
     async fn restart(&mut self) -> io::Result<()> {
-        self.connections.cluster.restart(self.random.random_range(..GATEWAYS)).await
+        let (began, gateway) = (self.env.now(), self.random.random_range(..GATEWAYS));
+        self.connections.cluster.restart(gateway).await?;
+        self.record(Change::Restart(gateway), began);
+        Ok(())
+    }
+
+    /// Records a step of the operator, for the promises about upstream requests.
+    fn record(&self, change: Change, began: Seconds) {
+        let upstream = Upstream {
+            number: 0,
+            registry: 0,
+            ttl: 1.0,
+            stale_if_error: Seconds::INFINITY,
+            serves_deleted: false,
+            skips_faults: false,
+            denies: None,
+            owns: None,
+        };
+        let settings = Settings { upstreams: vec![upstream], orders: [vec![0], Vec::new()] };
+        let step = Step { began, ended: self.env.now(), upstream: 0, change, settings };
+        self.env.state().history.steps.push(step);
     }
 
     /// One change, and some clients. The first of them asks for the tag that has changed.
@@ -151,8 +174,12 @@ impl<C: Cluster> Run<'_, C> {
         self.change(RegistryChange::Disturb(None));
         self.health = Health::Up;
         // A pause doubles each time, so it is at most as long as the outage so far, plus the first one.
-        let hanging = if disturbance == Silence { 2.0 * SILENCE } else { 0.0 };
-        let pause = Seconds::from(FIRST_PAUSE) + (self.env.now() - began) + hanging;
+        let aftermath = match disturbance {
+            Silence => 2.0 * SILENCE,
+            RateLimit(_) => RATION_RECOVERS_IN,
+            _ => 0.0,
+        };
+        let pause = Seconds::from(FIRST_PAUSE) + (self.env.now() - began) + aftermath;
         self.env.wait_until(self.env.now() + pause).await;
         Ok(())
     }

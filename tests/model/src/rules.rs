@@ -291,8 +291,12 @@ impl RuledPull {
         let earlier =
             (0..=ROUNDS * 2).map(|step| self.began - step as Seconds * ROUND / 2.0).filter(|_| self.is_in_outage);
         let confirmed: Vec<_> = earlier.chain([Seconds::INFINITY]).collect();
+        // In an outage, a tag goes back to an earlier image if the newer ones are not stored completely.
+        let may_go_back = self.is_in_outage && self.digest.is_none() && matches!(self.outcome, Outcome::Image(_));
+        let sightings = self.seen.iter().map(|seen| seen.2).filter(|_| may_go_back);
+        let known: Vec<_> = times.iter().copied().chain(sightings).collect();
         let is_expected = |at| {
-            times
+            known
                 .iter()
                 .any(|known| confirmed.iter().any(|until| self.expected(at, *known, *until) == Some(self.outcome)))
         };

@@ -102,9 +102,9 @@ async fn the_next_push_waits_until_the_repository_is_accepted() {
 async fn a_hold_ends_when_its_last_recall_is_undone() {
     let api = with_waiting_image().await;
     api.hold_app(9).await;
-    api.wait(MOMENT).await;
 
     for (undone, expected) in [(2, 2), (9, 3)] {
+        api.wait(MOMENT).await;
         api.judge("undo", json!({ "digests": [image(undone).digest()] })).await;
         assert_eq!(api.served("1").await, Some(expected));
     }
@@ -402,7 +402,7 @@ async fn an_image_that_waited_does_not_get_through_by_being_pushed_again_during_
     let api = with_waiting_image().await;
     assert_eq!(api.served_after_push("1", 4).await, Some(1));
     api.accept_app().await;
-    assert_eq!(api.served_after_push("1", 5).await, Some(5));
+    assert_eq!(api.pull_after_a_night_with(&image(5)).await, image(5).digest());
 
     api.hold_app(9).await;
 

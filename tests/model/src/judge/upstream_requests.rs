@@ -37,8 +37,6 @@ pub(super) const PROMISES: &[TrafficPromise] = &[
 
 fn not_asked(history: &History, said: &Statement, tolerance: Seconds) -> Option<bool> {
     let repository = said.repository?;
-    // A run with the default settings has one upstream, and no steps.
-    only_if(!history.steps.is_empty())?;
     // A request keeps its settings while it waits for the two other upstreams.
     let steps = &history.steps[steps_between(&history.steps, said.at - 2.0 * LOOKUP - tolerance, said.at)];
     let mut allowed =
