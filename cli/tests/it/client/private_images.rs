@@ -126,7 +126,7 @@ async fn owned_names_are_not_put_under_a_cooldown_unasked() {
     assert!(page.html.contains("previous image"), "{}", page.html);
     assert_eq!(console.does(&["export"]), before);
 
-    console.does(&["rule", "create", "cooldown own.example:5000/platform/** 0s"]);
+    console.does(&["rule", "create", "cooldown own.example:5000/platform/** 0s", "--yes"]);
     console.does(&create);
     console.does(&words("upstream update later --owns team/** --accept source_changed"));
     console.does(&words("registry create copy --from all"));
