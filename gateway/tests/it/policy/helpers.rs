@@ -71,6 +71,12 @@ impl ApiFixture {
         assert_eq!(removed.status, 200, "{}", removed.body);
     }
 
+    /// Lets pulls go without asking the first upstream for a day.
+    pub(super) async fn use_long_ttl(&self) {
+        let changed = self.admin().patch("/api/v1/upstreams/1", json!({ "ttl_seconds": DAY.as_secs() })).await;
+        assert_eq!(changed.status, 200, "{}", changed.body);
+    }
+
     /// Changes the decisions of the group, and returns the effects.
     pub(super) async fn judge(&self, action: &str, change: Value) -> Value {
         let changed = self.maintainer().post(&format!("{DECISIONS}/{action}"), change).await;

@@ -482,6 +482,7 @@ async fn a_recall_lists_the_later_images_and_the_review_lists_those_that_wait() 
 #[tokio::test]
 async fn the_review_finds_a_second_tag_that_moved_within_its_ttl() {
     let api = with_poison().await;
+    api.use_long_ttl().await;
     assert_eq!(api.served_after_push("other", 3).await, Some(3));
     api.recall(image(2).digest()).await;
     api.gateway.upstream().push("app", "other", &image(4));
@@ -497,6 +498,7 @@ async fn the_review_finds_a_second_tag_that_moved_within_its_ttl() {
 #[tokio::test]
 async fn the_review_neither_names_nor_moves_the_tag_of_another_group() {
     let api = with_poison().await;
+    api.use_long_ttl().await;
     api.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
     let path = "virtual_registries/container/2/app/manifests/theirs";
     let served_to_others = async || api.request_as("rst_admin", path).await.digest();

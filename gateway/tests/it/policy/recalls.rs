@@ -274,6 +274,7 @@ async fn the_recall_of_an_image_id_fails_with_an_explanation_unless_it_is_forced
 #[tokio::test]
 async fn a_tag_that_a_recall_leaves_without_an_image_gets_the_corrected_one_before_its_ttl_ends() {
     let api = with_one_upstream().await;
+    api.use_long_ttl().await;
     api.pull_after_a_night_with(&image(1)).await;
     api.recall_without_hold(image(1).digest()).await;
     assert_eq!(api.by_digest("1").await.status, 403);

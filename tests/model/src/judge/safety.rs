@@ -18,7 +18,7 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     },
     Promise {
         name: "allowed source",
-        quote: "Roadstead tries a virtual registry's upstreams in order. … asks only this upstream for these images",
+        quote: "Roadstead tries the upstreams that are not … in order. … asks only this upstream for these images",
         check: allowed_source,
     },
     Promise {
