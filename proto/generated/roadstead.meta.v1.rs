@@ -91,6 +91,24 @@ pub struct CheckRun {
     /// Roadstead's own requests count as client 0, and so does an empty list.
     #[prost(fixed64, repeated, tag = "23")]
     pub clients: ::prost::alloc::vec::Vec<u64>,
+    /// For the scan of an index: its images, whose runs decide its result.
+    #[prost(message, repeated, tag = "24")]
+    pub platforms: ::prost::alloc::vec::Vec<ScannedPlatform>,
+    /// Whether its passes leave each platform to its own run.
+    #[prost(bool, tag = "25")]
+    pub is_per_platform: bool,
+}
+/// An image that an index lists, and that is scanned on its own.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScannedPlatform {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub digest: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub is_required: bool,
+    #[prost(bool, tag = "4")]
+    pub has_failed: bool,
 }
 /// Describes the `Findings` that are stored for a run.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -200,6 +218,9 @@ pub struct CheckReport {
     /// The time until a digest with a conclusive result is checked again.
     #[prost(uint64, tag = "5")]
     pub again_ms: u64,
+    /// If not empty, the run has no result of its own, and these images are scanned instead.
+    #[prost(message, repeated, tag = "6")]
+    pub platforms: ::prost::alloc::vec::Vec<ScannedPlatform>,
 }
 /// Removes the results of a token or a check, and queues their digests again. Each command examines one batch of runs.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2136,6 +2157,9 @@ pub struct Proposal {
     /// Refuses the command if the configuration has changed after this revision. Only read if `quota` is set.
     #[prost(uint64, optional, tag = "90")]
     pub if_unchanged_since: ::core::option::Option<u64>,
+    /// Whether secrets that the command revokes or replaces are refused from then on. Only read if `quota` is set.
+    #[prost(bool, tag = "96")]
+    pub remembers_revocations: bool,
     #[prost(
         oneof = "proposal::Command",
         tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 58, 59, 60, 61, 85, 62, 95, 63, 84, 64, 65, 66, 67, 69, 70, 80, 81, 82, 83"
@@ -3112,6 +3136,8 @@ pub struct DigestFacts {
     pub indexes: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
     #[prost(bytes = "vec", repeated, tag = "7")]
     pub platforms: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    #[prost(string, repeated, tag = "8")]
+    pub served_tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FactsQuery {
@@ -3203,7 +3229,7 @@ pub struct ReadRequest {
     pub consistency: i32,
     #[prost(
         oneof = "read_request::Query",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 70, 14, 15, 16, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 40"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 70, 14, 15, 16, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 40, 45"
     )]
     pub query: ::core::option::Option<read_request::Query>,
 }
@@ -3278,6 +3304,8 @@ pub mod read_request {
         MovedTags(super::MovedTagsQuery),
         #[prost(message, tag = "40")]
         DryRun(super::DryRunQuery),
+        #[prost(message, tag = "45")]
+        StoredTags(super::StoredTagsQuery),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -3348,7 +3376,7 @@ pub struct AllQuery {}
 pub struct QueryResponse {
     #[prost(
         oneof = "query_response::Response",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 70, 13, 14, 15, 17, 18, 19, 20, 21, 22, 23, 24, 25, 35, 26, 30, 31, 32, 33, 40"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 70, 13, 14, 15, 17, 18, 19, 20, 21, 22, 23, 24, 25, 35, 26, 30, 31, 32, 33, 40, 45"
     )]
     pub response: ::core::option::Option<query_response::Response>,
 }
@@ -3420,6 +3448,8 @@ pub mod query_response {
         Clients(super::ClientsPage),
         #[prost(message, tag = "40")]
         DryRun(super::DryRun),
+        #[prost(message, tag = "45")]
+        StoredTags(super::StoredTags),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -3551,6 +3581,27 @@ pub struct MovedTagsQuery {
     pub repository: ::prost::alloc::string::String,
     #[prost(uint64, tag = "3")]
     pub after: u64,
+    #[prost(uint64, optional, tag = "4")]
+    pub group: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StoredTagsQuery {
+    #[prost(uint64, tag = "1")]
+    pub upstream: u64,
+    #[prost(string, tag = "2")]
+    pub repository: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StoredTags {
+    #[prost(message, repeated, tag = "1")]
+    pub tags: ::prost::alloc::vec::Vec<StoredTag>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StoredTag {
+    #[prost(string, tag = "1")]
+    pub tag: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub entry: ::core::option::Option<TagEntry>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TagViews {

@@ -34,6 +34,7 @@ pub const BUILT_IN: &[(&str, &str)] = built_in!(
     "bucket",
     "first-pull",
     "slow-link",
+    "revalidation",
     "upstream-faults"
 );
 
@@ -61,6 +62,9 @@ pub struct ImageFamily {
     /// The name of an earlier `[[image]]` entry in the scenario file. The layers of its first image become the base
     /// layers of these images.
     pub base: Option<String>,
+    /// Whether each image is published in an index with an attestation, like Docker's official images.
+    #[serde(default)]
+    pub attested: bool,
 }
 
 /// One load of a scenario: a group of simulated clients (runners) that all behave in the same way. The report has a
@@ -182,7 +186,7 @@ impl Scenario {
     fn check_images(&self) -> anyhow::Result<()> {
         let mut total_images = 0_u64;
         let mut total_bytes = 0_u64;
-        for (index, ImageFamily { name, layers, count, base }) in self.images.iter().enumerate() {
+        for (index, ImageFamily { name, layers, count, base, .. }) in self.images.iter().enumerate() {
             let earlier = &self.images[..index];
             ensure!(
                 is_valid_image_name(name),

@@ -34,6 +34,8 @@ pub enum ClientKind {
     Docker,
     /// Pull complete images, reusing connections within each pull.
     Containerd,
+    /// Pull as containerd does, and also fetch the image's attestation and look up its referrers.
+    Docker29,
     /// Pull complete images, downloading each large layer as eight parallel ranges.
     Ranges,
     /// Request only manifests, by tag, over a single connection.
@@ -44,7 +46,7 @@ pub enum ClientKind {
 
 impl ClientKind {
     pub fn pulls_images(self) -> bool {
-        matches!(self, Self::Docker | Self::Containerd | Self::Ranges)
+        matches!(self, Self::Docker | Self::Containerd | Self::Docker29 | Self::Ranges)
     }
 }
 
@@ -195,7 +197,9 @@ impl Session {
         if let Some(status) = response.headers().get("cache-status").and_then(|value| value.to_str().ok()) {
             let mut tally = self.options.tally.lock();
             tally.cache_answers += 1;
-            tally.hits += u64::from(status.split([';', ',']).any(|parameter| parameter.trim() == "hit"));
+            let is_hit =
+                |parameter: &str| matches!(parameter.trim(), "hit" | "detail=revalidated" | "detail=known_digest");
+            tally.hits += u64::from(status.split([';', ',']).any(is_hit));
         }
         Ok(response)
     }

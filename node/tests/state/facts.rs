@@ -71,7 +71,14 @@ impl Repository {
             Command::ClaimCheck { group: self.group, check: "signed".parse().unwrap(), worker: claim.worker.clone() };
         self.state.propose(take).unwrap();
 
-        let report = CheckReport { claim, has_passed: true, output: String::new(), findings: None, interval: DAY };
+        let report = CheckReport {
+            claim,
+            has_passed: true,
+            output: String::new(),
+            findings: None,
+            interval: DAY,
+            platforms: Vec::new(),
+        };
         self.state.apply(Command::ReportCheck(report)).changes.into_iter().map(|change| change.kind).collect()
     }
 
@@ -179,7 +186,13 @@ fn an_index_is_recalled_even_if_there_is_no_room_for_its_platforms() {
             Box::new(Command::ChangeDecisions { group: Some(app.group), add, remove: Vec::new(), hold: Vec::new() });
         let quota = ConfigurationQuota { per_group, total: 1 << 20 };
         app.state
-            .propose(Command::Within { quota, open_shared_upstreams: false, if_unchanged_since: None, command })
+            .propose(Command::Within {
+                quota,
+                open_shared_upstreams: false,
+                if_unchanged_since: None,
+                remembers_revocations: true,
+                command,
+            })
             .unwrap();
 
         let decisions = app.state.configuration().decisions;

@@ -74,6 +74,7 @@ impl<C: Cluster> Operator<'_, C> {
             let mut fields = self.new_address(upstream.number);
             fields["name"] = json!(format!("u{}", upstream.number));
             fields["stands_for"] = json!(HOSTS[upstream.number]);
+            fields["host_only"] = json!(false);
             fields["ttl_seconds"] = seconds(upstream.ttl);
             fields["stale_if_error_seconds"] = seconds(upstream.stale_if_error);
             fields["on_not_found"] = json!(if upstream.serves_deleted { "stale" } else { "gone" });
@@ -205,7 +206,7 @@ impl<C: Cluster> Operator<'_, C> {
             Change::Restart(gateway) => return self.connections.cluster.restart(gateway).await.map(|()| true),
             Change::DeleteEntry(name) => return self.delete_entry(&id, name).await.map(|()| true),
             Change::Purge => {
-                return self.call("DELETE", &format!("{V4}/upstreams/{id}/cache"), json!({})).await.map(|_| true);
+                return self.call("DELETE", &format!("v1/upstreams/{id}/cache"), json!({})).await.map(|_| true);
             }
             Change::TestConnection => {
                 return Ok(self.call("POST", &format!("{V4}/upstreams/{id}/test"), json!({})).await?["success"] == true);
@@ -248,7 +249,7 @@ impl<C: Cluster> Operator<'_, C> {
             let query = format!("search={repository}/manifests/v{tag}&reserved={reserved}");
             let path = format!("{V4}/upstreams/{upstream}/cache_entries?{query}");
             if let Some(id) = self.call("GET", &path, json!({})).await?[0]["id"].as_str() {
-                self.call("DELETE", &format!("{V4}/cache_entries/{id}"), json!({})).await?;
+                self.call("DELETE", &format!("v1/cache_entries/{id}"), json!({})).await?;
             }
         }
         Ok(())

@@ -20,7 +20,7 @@ struct Case {
 
 /// Adds an upstream that is asked before `local`, but denies the image in use.
 const FILTERED_FIRST: &[&[&str]] = &[
-    &["upstream", "create", "first", "http://127.0.0.1:1", "--filter", "deny library/**"],
+    &["upstream", "create", "first", "http://127.0.0.1:1", "--filter", "deny library/**", "--host-only", "false"],
     &["upstream", "move", "first", "1"],
 ];
 
@@ -59,7 +59,7 @@ fn case(kind: HazardKind) -> Case {
         },
         HazardKind::SourceChanged => Case {
             kind,
-            setup: &[&["upstream", "create", "second", "http://127.0.0.1:1"]],
+            setup: &[&["upstream", "create", "second", "http://127.0.0.1:1", "--host-only", "false"]],
             command: &["upstream", "move", "second", "1"],
             file: "[[registry]]\nname = 'all'\nupstreams = ['second', 'local']",
             page: "/ui/registries/1/move",
@@ -75,6 +75,7 @@ fn case(kind: HazardKind) -> Case {
             form: upstream_form(&[("name", "local"), ("url", "URL/other")]),
             message: "are deleted, including those that the upstream no longer has",
         },
+        HazardKind::PinnedImageLost => unreachable!("a file cannot cause it alone; see `confirmations.rs`"),
         HazardKind::PullsRefused => Case {
             kind,
             setup: &[],
@@ -185,7 +186,8 @@ fn cases() -> impl Iterator<Item = Case> {
         form: vec![("project", "a/fork"), ("confirmed", "yes")],
         message: "those who match it would get the role maintainer",
     };
-    HazardKind::ALL.iter().copied().map(case).chain(lost_sources).chain([denied_image, lost_exception])
+    let kinds = HazardKind::ALL.iter().copied().filter(|kind| *kind != HazardKind::PinnedImageLost);
+    kinds.map(case).chain(lost_sources).chain([denied_image, lost_exception])
 }
 
 impl Console {
@@ -270,7 +272,10 @@ async fn a_form_needs_each_hazard_accepted() {
         for (name, _) in &form {
             assert!(html.contains(&format!("type=\"hidden\" name=\"{name}\"")), "{kind}: the page repeats {name}");
         }
-        assert!(html.contains(&format!("value=\"{kind}\"")), "{kind}: {html}");
+        let (_, accepted) = html.split_once("name=\"accept_hazards\" value=\"").unwrap();
+        let accepted = accepted.split('"').next().unwrap();
+        assert!(accepted.starts_with(kind.name()), "{kind}: {accepted}");
+        *form.last_mut().unwrap() = ("accept_hazards", accepted);
         assert_eq!(admin.send(case.page, &form).await.status, 303, "{kind}");
         assert_ne!(console.does(&["export"]), before, "{kind}");
     }
@@ -284,7 +289,7 @@ async fn the_question_before_a_removal_includes_its_hazards() {
 
     for page in ["/ui/upstreams/2/remove", "/ui/upstreams/2/delete"] {
         let html = admin.send(page, &[("registry", "1")]).await.html;
-        assert!(html.contains(case.message) && html.contains("value=\"ownership_lost\""), "{page}: {html}");
+        assert!(html.contains(case.message) && html.contains("value=\"ownership_lost:"), "{page}: {html}");
     }
 }
 

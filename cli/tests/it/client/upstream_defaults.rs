@@ -13,7 +13,7 @@ const DAY: u64 = 86_400;
 fn cases() -> Vec<(Map<String, Value>, Value)> {
     let ecr = |account: u8| format!("https://{account:012}.dkr.ecr.eu-west-1.amazonaws.com");
     let cases = [
-        ("plain", "https://plain.example".to_owned(), json!({}), json!(["password", DAY, false, false])),
+        ("plain", "https://plain.example".to_owned(), json!({}), json!(["password", 1, true, false])),
         ("own", "https://own.example".to_owned(), json!({ "owns": ["own/**"] }), json!(["password", 1, false, false])),
         (
             "chosen",
@@ -25,20 +25,15 @@ fn cases() -> Vec<(Map<String, Value>, Value)> {
             "mirror",
             "https://mirror.example".to_owned(),
             json!({ "owns": ["mirrored/**"], "stands_for": "other.example" }),
-            json!(["password", DAY, false, false]),
+            json!(["password", 1, false, false]),
         ),
-        ("public", "https://quay.io".to_owned(), json!({}), json!(["password", DAY, true, false])),
-        (
-            "searched",
-            "https://ghcr.io".to_owned(),
-            json!({ "host_only": false }),
-            json!(["password", DAY, false, false]),
-        ),
-        ("machine", ecr(1), json!({}), json!(["aws", DAY, true, false])),
-        ("basic", ecr(2), json!({ "auth": "password" }), json!(["password", DAY, true, false])),
-        ("login", ecr(3), json!({ "username": "AWS" }), json!(["password", DAY, true, false])),
-        ("keys", ecr(4), json!({ "username": "AKIAEXAMPLE" }), json!(["aws", DAY, true, false])),
-        ("catalogue", "https://dhi.io".to_owned(), json!({ "username": "me" }), json!(["password", DAY, true, true])),
+        ("public", "https://quay.io".to_owned(), json!({}), json!(["password", 1, true, false])),
+        ("searched", "https://ghcr.io".to_owned(), json!({ "host_only": false }), json!(["password", 1, false, false])),
+        ("machine", ecr(1), json!({}), json!(["aws", 1, true, false])),
+        ("basic", ecr(2), json!({ "auth": "password" }), json!(["password", 1, true, false])),
+        ("login", ecr(3), json!({ "username": "AWS" }), json!(["password", 1, true, false])),
+        ("keys", ecr(4), json!({ "username": "AKIAEXAMPLE" }), json!(["aws", 1, true, false])),
+        ("catalogue", "https://dhi.io".to_owned(), json!({ "username": "me" }), json!(["password", 1, true, true])),
     ];
 
     let complete = |(name, url, mut given, expected): (&str, String, Value, Value)| {
@@ -215,6 +210,7 @@ async fn through_apply_and_export() {
 
     // A key that the file omits keeps its value, whatever its default is.
     console.does(&["upstream", "update", "own", "--ttl", "5m"]);
+    console.does(&["upstream", "update", "plain", "--host-only", "false", "--yes"]);
     assert!(!console.does(&["apply", "-f", "declared.toml"]).contains("~ upstream "));
 }
 
@@ -222,8 +218,9 @@ async fn through_apply_and_export() {
 async fn through_the_configuration_file() {
     let console = configured_server().await;
     for (given, mut expected) in cases() {
-        // The file lists the lookup order, so `host_only` is off unless it is set.
-        expected[2] = json!(false);
+        // The file lists the lookup order, so `host_only` is on only for an account that follows a public registry.
+        let has_account = given.contains_key("username") || expected[0] != "password";
+        expected[2] = json!(has_account);
         assert_eq!(chosen(&console, &given), expected, "{given:?}");
     }
 

@@ -17,6 +17,7 @@ use roadstead_proto::policy::{
     Basis, Decision, Evidence, ImageRules, Lookup, ManifestTraits, Obstacle, is_on_probation,
 };
 use roadstead_proto::records::facts::{DigestFacts, FactsKey, FactsQuery};
+use roadstead_proto::time::Timestamp;
 use roadstead_proto::trace;
 
 use super::{Admission, Served, facts};
@@ -64,6 +65,7 @@ struct Found {
     confirmations: Vec<(Digest, bool)>,
     predecessor: Option<PredecessorEntry>,
     has_whole_history: bool,
+    has_unreadable_facts: bool,
     unavailable: Vec<Digest>,
     /// The first lookup that has failed. A refusal may be due to it, so the client gets this error instead.
     failure: Option<FetchError>,
@@ -128,6 +130,12 @@ impl<'a> Inquiry<'a> {
         self.found.manifests.push((current.manifest.digest, Arc::clone(&current.manifest.traits)));
         self.set_history(current.history.clone());
         self.found.current = Some(current);
+    }
+
+    /// Makes the decision do without all other images of the tag.
+    pub(super) fn consider_only(&mut self, digest: Digest) {
+        let others = self.history.iter().flat_map(|history| history.iter()).filter(|seen| seen.digest != digest);
+        self.found.unavailable.extend(others.map(|seen| seen.digest));
     }
 
     pub(super) fn decide(&self) -> Decision<'a> {
@@ -211,6 +219,7 @@ impl<'a> Inquiry<'a> {
                 let older = self.history().iter().map(|seen| seen.digest).skip_while(|newer| *newer != digest).skip(1);
                 let digests: Vec<_> = [digest].into_iter().chain(older).take(FACTS_AT_ONCE).collect();
                 if let Err(error) = self.read_facts(digests.clone(), Consistency::Local).await {
+                    self.found.has_unreadable_facts = true;
                     for unknown in digests {
                         if self.facts(unknown).is_err() {
                             self.give_up(unknown, error.clone());
@@ -408,6 +417,14 @@ impl<'a> Inquiry<'a> {
         (resolved.manifest.digest != self.history().first()?.digest).then_some(resolved)
     }
 
+    /// When the upstream last answered for the tag. The history has only the answers that were recorded.
+    pub(super) fn checked_at(&self) -> Option<Timestamp> {
+        let recorded = self.history().first()?.last_seen_at;
+        let cached =
+            self.admission.manifests.metadata.tag(self.view, self.candidate.permit.repository(), self.image_tag()?);
+        Some(cached.entry().map_or(recorded, |entry| entry.checked_at))
+    }
+
     /// The requested tag, unless it is a signature tag.
     pub(super) fn image_tag(&self) -> Option<&'a Tag> {
         self.reference.tag().filter(|tag| tag.subject().is_none())
@@ -453,6 +470,16 @@ impl<'a> Evidence<'a> for Inquiry<'a> {
     fn manifest(&self, digest: Digest) -> Result<Arc<ManifestTraits>, Lookup> {
         let own = self.found.manifests.iter().find(|(found, _)| *found == digest).map(|(_, traits)| Arc::clone(traits));
         own.or_else(|| self.admission.manifests.memory.traits(&digest)).ok_or(Lookup::Manifest(digest))
+    }
+
+    /// Pulls are not announced, so the facts in memory are trusted only if they know of one, or cannot be read again.
+    fn was_served_as(&self, tag: &Tag, digest: Digest) -> Result<bool, Lookup> {
+        let was_served = self.facts(digest)?.was_served_as(tag);
+        let has_read = self.found.facts.iter().any(|facts| facts.digest == digest);
+        if was_served || has_read || self.found.has_unreadable_facts || self.is_without_leader() {
+            return Ok(was_served);
+        }
+        Err(Lookup::Facts(digest))
     }
 
     fn indexes(&self, digest: Digest) -> Vec<Digest> {

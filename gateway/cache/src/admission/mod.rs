@@ -5,12 +5,14 @@
 //! that its history stays current.
 
 pub mod checks;
+mod complete_images;
 mod confirmation;
 pub mod facts;
-pub mod held_images;
 mod inquiry;
+pub mod newer_images;
 mod predecessor;
 mod revalidation;
+mod tag_use;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +31,7 @@ use roadstead_proto::records::facts::FactsKey;
 use roadstead_proto::trace;
 
 use self::checks::CheckRequests;
+use self::complete_images::CompleteImages;
 use self::confirmation::Confirmations;
 use self::facts::FactsCache;
 use self::inquiry::{Inquiry, Mode};
@@ -49,6 +52,7 @@ pub struct Admission {
     confirmations: Arc<Confirmations>,
     checks: CheckRequests,
     revalidations: Revalidations,
+    complete_images: CompleteImages,
     /// The tag that has last resolved to a digest, for images of which only some tags are allowed. It lets a pull complete
     /// while the metadata cannot record the tag.
     resolved_tags: Cache<FactsKey, Tag>,
@@ -89,6 +93,17 @@ fn is_not_admitted(result: &Result<Served, ServeError>) -> bool {
     matches!(result, Err(ServeError::Refused(_) | ServeError::Fetch(FetchError::FactsUnavailable)))
 }
 
+/// Whether the candidate's tag is under a cooldown, a check or a hold at `upstream`, or has had a recalled image.
+pub fn is_protected(candidate: &Candidate, upstream: UpstreamId, history: &TagHistory) -> bool {
+    let Some(tag) = candidate.tag().filter(|tag| tag.subject().is_none()) else { return false };
+    let Some(rules) = candidate.rules_at(upstream) else { return false };
+
+    rules.cooldown(tag).is_some()
+        || rules.required(Some(tag), rules.now()).next().is_some()
+        || rules.open_hold().is_some()
+        || history.iter().any(|seen| rules.recall(seen.digest).is_some())
+}
+
 impl Admission {
     /// `patience` is how long a pull waits for an answer that it can do without.
     pub fn new(resolver: Arc<Resolver>, meta: Arc<dyn MetaStore>, patience: Duration) -> Self {
@@ -100,6 +115,7 @@ impl Admission {
             confirmations: Arc::new(Confirmations::new(Arc::clone(&manifests), Arc::clone(&meta), patience)),
             checks: CheckRequests::new(meta, Arc::clone(clock), patience),
             revalidations: Revalidations::new(Arc::clone(&resolver), Arc::clone(clock), patience),
+            complete_images: CompleteImages::new(Arc::clone(&manifests), patience),
             resolved_tags: Cache::new(RESOLVED_TAGS_IN_MEMORY),
             resolver,
             manifests,
@@ -164,7 +180,36 @@ impl Admission {
         {
             return Ok(served);
         }
-        result
+
+        match result {
+            Ok(served) if served.resolved.status.is_outage() => {
+                Ok(Box::pin(self.admit_complete_image(candidates, candidate, &served)).await.unwrap_or(served))
+            }
+            result => result,
+        }
+    }
+
+    /// In an outage, finds an earlier image of the tag that the rules admit, if `served` is not stored completely.
+    async fn admit_complete_image(
+        &self,
+        candidates: &Candidates,
+        candidate: &Candidate,
+        served: &Served,
+    ) -> Option<Served> {
+        let (candidate, mode) = match served.previous.as_deref() {
+            Some(previous) => (previous, Mode::Predecessor),
+            None => (candidate, Mode::Pull),
+        };
+        let tag = candidate.tag().filter(|tag| tag.subject().is_none())?;
+
+        for digest in self.complete_images.better_than(&candidate.permit, tag, &served.resolved).await {
+            let mut inquiry = self.inquire(candidates, candidate, served.resolved.clone(), mode).ok()?;
+            inquiry.consider_only(digest);
+            if let Ok(complete) = inquiry.serve().await {
+                return Some(Served { is_selected: served.is_selected, previous: served.previous.clone(), ..complete });
+            }
+        }
+        None
     }
 
     /// Tries a digest that is refused under its name at the upstream `refused` under the other names that are known to have
@@ -225,20 +270,14 @@ impl Admission {
             let source = error.source_of_unusable_manifest()?;
             entries.find(|(view, _)| view.upstream.settings.name == source)?
         };
-        let rules = candidate.rules_at(view.upstream.id)?;
-
-        let is_protected = rules.cooldown(tag).is_some()
-            || rules.required(Some(tag), rules.now()).next().is_some()
-            || rules.open_hold().is_some()
-            || entry.history.iter().any(|seen| rules.recall(seen.digest).is_some());
-        if !is_protected || tag.subject().is_some() {
+        if !is_protected(candidate, view.upstream.id, &entry.history) {
             return None;
         }
 
         for seen in entry.history.iter() {
             if let Some(manifest) = self.manifests.cached(permit, view, &seen.digest).await {
                 let (ttl, _) = view.upstream.settings.lifetime(tag);
-                let by = rules.now().since(entry.checked_at).saturating_sub(ttl);
+                let by = self.manifests.clock.now().since(entry.checked_at).saturating_sub(ttl);
                 let reason = if is_deleted { "not-found" } else { error.reason() };
                 let status = CacheStatus::Stale { reason, by };
                 let history = Some(entry.history.clone());

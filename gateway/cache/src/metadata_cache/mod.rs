@@ -26,8 +26,12 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
-use roadstead_proto::metadata::query::{Consistency, ContentQuery, FetchedFromQuery, RouteQuery, TagEntryQuery};
+use roadstead_proto::metadata::query::{
+    Consistency, ContentQuery, EntryUsageQuery, FetchedFromQuery, RouteQuery, TagEntryQuery,
+};
 use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
+use roadstead_proto::time::Timestamp;
+use roadstead_upstream::error::MissKind;
 
 use self::recent_failures::RecentFailures;
 pub use self::recent_failures::RequestKey;
@@ -332,11 +336,34 @@ impl MetadataCache {
         })
     }
 
-    /// Returns all upstreams of the registry, with those most likely to have `digest` first. An upstream is likely to
-    /// have it if one of its manifests refers to the digest, or if it has served the digest before. No upstream is left
-    /// out, because a manifest can refer to content that only another upstream has.
+    /// The upstreams that have served `digest` in the repository, or else those with a manifest that refers to it.
+    pub fn sources(&self, permit: &Permit, digest: &Digest, lookup: &DigestLookup) -> Vec<Arc<UpstreamView>> {
+        let (upstreams, repository) = (permit.registry().upstreams.iter(), permit.repository());
+
+        // Content that was fetched a moment ago may be only in memory.
+        let has_served = |view: &&Arc<UpstreamView>| {
+            lookup.access(view).is_some() || self.cached(view, repository, digest).is_some()
+        };
+        let served: Vec<_> = upstreams.clone().filter(has_served).cloned().collect();
+        if !served.is_empty() {
+            return served;
+        }
+        upstreams.filter(|view| self.descriptor(view, repository, digest).is_some()).cloned().collect()
+    }
+
+    /// Returns the upstreams to ask for `digest`, with those most likely to have it first. An upstream is likely to have
+    /// it if one of its manifests refers to the digest, or if it has served the digest before. The others follow, because
+    /// a manifest can refer to content that only another upstream has. But public registries are not asked for the
+    /// content of a private image.
     pub fn likely_first(&self, permit: &Permit, digest: &Digest, lookup: &DigestLookup) -> Vec<Arc<UpstreamView>> {
+        let sources = self.sources(permit, digest, lookup);
         let mut views = permit.registry().upstreams.clone();
+        views.retain(|view| {
+            let is_likely =
+                lookup.access(view).is_some() || self.descriptor(view, permit.repository(), digest).is_some();
+            let is_source = sources.iter().any(|source| source.upstream.id == view.upstream.id);
+            is_likely || is_source || !sources.iter().any(|source| source.is_private_towards(view))
+        });
         views.sort_by_cached_key(|view| {
             (self.descriptor(view, permit.repository(), digest).is_none(), lookup.access(view).is_none())
         });
@@ -484,6 +511,33 @@ impl MetadataCache {
         }
         let query = FetchedFromQuery { upstream: view.upstream.id, repository: repository.clone() };
         self.meta.query(&query, Consistency::Local).await
+    }
+
+    /// Whether the last upstream has just denied access to a manifest, and no upstream has ever served its repository.
+    pub async fn is_access_denied(&self, permit: &Permit, reference: &Reference) -> bool {
+        let upstreams = &permit.registry().upstreams;
+        let Some(last) = upstreams.last() else { return false };
+        let entry = permit.entry(last.upstream.id, reference.clone());
+        let key = RequestKey { entry, kind: ContentKind::Manifest, is_named: false };
+        if self.failures.last_miss(last, &key).is_none_or(|miss| miss.kind == MissKind::NotFound) {
+            return false;
+        }
+
+        for view in upstreams {
+            if self.has_fetched_from(view, permit.repository()).await.unwrap_or(false) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// When a client last downloaded a cache entry, as far as the gateways have reported it.
+    ///
+    /// # Errors
+    /// If the metadata is unavailable.
+    pub async fn downloaded_at(&self, entry: EntryRef) -> Result<Option<Timestamp>, MetaError> {
+        let usage = self.meta.query(&EntryUsageQuery(entry), Consistency::Local).await?;
+        Ok(usage.map(|usage| usage.downloaded_at))
     }
 
     /// Drops the cached rows of evicted entries. Other rows stay, because a full store evicts continually and clearing

@@ -4,9 +4,10 @@
 //! running, so that clients come first.
 
 mod error;
-mod platform;
+pub(crate) mod platform;
 mod platforms_in_use;
 mod rate_limit;
+mod scanned_platforms;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use roadstead_access::authentication::Principal;
 use roadstead_access::authorization::{self, Candidate, Candidates, ImageRequest, NoCandidate, Permit};
 use roadstead_api::Platform;
+use roadstead_base::config::AnonymousPull;
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::oci::manifest;
 use roadstead_base::telemetry::log_limit::LogLimit;
@@ -39,14 +41,13 @@ use self::rate_limit::within_rate_limit;
 use crate::admission::{Admission, Served};
 use crate::fetch::blobs::Blobs;
 use crate::fetch::error::{FetchError, upstream_fault};
-use crate::fetch::fallthrough::may_be_skipped;
 use crate::fetch::manifests::Manifest;
 use crate::metadata_cache::MetadataCache;
 use crate::resolve::{Recheck, Resolved, Resolver, ServeError};
 use crate::stored_objects::{StoreAs, StoredObjects};
 
 /// Maximum number of manifests that are fetched for one image. An index has one for each platform variant.
-const MANIFESTS_MAX: usize = 64;
+pub(crate) const MANIFESTS_MAX: usize = 64;
 /// A warm-up download waits until the gateway has few other downloads running, but at most this long. It then starts
 /// anyway, because the gateway may stay busy.
 const QUIET_WAIT: Duration = Duration::from_secs(30);
@@ -57,7 +58,7 @@ const ROOM_WAIT: Duration = Duration::from_mins(1);
 const ATTEMPTS: usize = 3;
 /// Largest blob of a signature or attestation that is downloaded. Larger referrers are converted images or source
 /// archives, and are skipped.
-const SIGNATURE_MAX_BYTES: u64 = 64 * 1024 * 1024;
+pub(crate) const SIGNATURE_MAX_BYTES: u64 = 64 * 1024 * 1024;
 /// How many blobs of one image are downloaded concurrently.
 const DOWNLOADS: usize = 4;
 
@@ -93,8 +94,8 @@ pub struct WarmUpProgress {
 #[derive(Debug, Clone, Copy)]
 pub struct WarmUpRequest<'a> {
     pub principal: &'a Principal,
-    /// Whether the gateway allows this request to pull anonymously, whatever the registry's own setting says.
-    pub anonymous_pull: bool,
+    /// What the gateway allows this request to pull anonymously, whatever the registry's own setting says.
+    pub anonymous_pull: AnonymousPull,
     pub registry: RegistryId,
     pub platforms: &'a [Platform],
 }
@@ -114,7 +115,7 @@ pub(crate) struct ImageContent<'a> {
     manifests: Vec<Digest>,
     blobs: Vec<Descriptor>,
     /// The manifests of the attestations that the index lists for these platforms. They have not been fetched.
-    attestations: BTreeSet<Digest>,
+    pub(crate) attestations: BTreeSet<Digest>,
     /// A requested platform that the image does not have.
     missing: Option<&'a Platform>,
 }
@@ -198,12 +199,11 @@ impl WarmUp {
             self.record_use(&permit, upstream, used);
         }
 
-        // The layers and other parts of the image are fetched only from the upstream that served its manifest. The
-        // image then stays complete if the cache of another upstream is cleared.
-        let whole = permit;
-        let permit = match whole.registry().upstream(upstream) {
-            Some(view) => whole.at(view),
-            None => whole.clone(),
+        // The layers, signatures and other parts of the image are fetched only from the upstream that served its
+        // manifest. The image then stays complete if the cache of another upstream is cleared.
+        let permit = match permit.registry().upstream(upstream) {
+            Some(view) => permit.at(view),
+            None => permit.clone(),
         };
         let ImageContent { manifests, blobs, mut attestations, missing } =
             self.content(&permit, &manifest, request.platforms).await?;
@@ -220,7 +220,7 @@ impl WarmUp {
         futures::stream::iter(downloads).buffer_unordered(DOWNLOADS).try_collect::<()>().await?;
 
         if newest != manifest.digest {
-            attestations.extend(self.held_image(&permit, newest, request.platforms).await?.attestations);
+            attestations.extend(self.newer_image(&permit, newest, request.platforms).await?.attestations);
         }
         if let Some(platform) = missing {
             return Err(WarmUpError::NoPlatform(platform.to_string()));
@@ -231,10 +231,10 @@ impl WarmUp {
 
         for attestation in attestations.into_iter().take(MANIFESTS_MAX) {
             self.fetch_attestation(&permit, attestation).await?;
-            self.fetch_referrers(&whole, &permit, attestation).await?;
+            self.fetch_referrers(&permit, attestation).await?;
         }
         if pulled != Some(manifest.digest) {
-            self.fetch_signatures_from_upstreams(&whole, upstream, &manifests).await?;
+            self.fetch_signatures(&permit, manifests.iter().flat_map(Tag::signatures).collect()).await?;
         }
 
         Ok(WarmImage { progress: progress(bytes), permit, first_blob: blobs.first().map(|blob| blob.digest) })
@@ -242,7 +242,7 @@ impl WarmUp {
 
     /// Fetches an attestation. Since version 29.1, Docker pulls it and its referrers with the image, and fails if it
     /// cannot get them.
-    async fn fetch_attestation(&self, permit: &Permit, digest: Digest) -> Result<(), WarmUpError> {
+    pub(crate) async fn fetch_attestation(&self, permit: &Permit, digest: Digest) -> Result<(), WarmUpError> {
         let download = async {
             let manifest = self.fetch_manifest(permit, &Reference::Digest(digest)).await?.manifest;
             self.attached_blobs(permit, manifest::remote_blobs(&manifest.bytes)).await
@@ -256,11 +256,9 @@ impl WarmUp {
         }
     }
 
-    /// Fetches the referrers of an attestation in both ways in which Docker asks for them: from the API of `source`,
-    /// the upstream that has the image, and by their tag, which is looked up in the `whole` registry.
-    async fn fetch_referrers(&self, whole: &Permit, source: &Permit, attestation: Digest) -> Result<(), WarmUpError> {
+    /// Fetches the referrers of an attestation in both ways in which Docker asks for them: from the API, and by their tag.
+    pub(crate) async fn fetch_referrers(&self, permit: &Permit, attestation: Digest) -> Result<(), WarmUpError> {
         for tag in Tag::signatures(&attestation).filter(Tag::lists_referrers) {
-            let permit = if tag.is_referrers() { source } else { whole };
             if !self.resolver.tags.is_known_missing(permit, &tag).await {
                 self.fetch_signatures(permit, vec![tag]).await?;
             }
@@ -268,38 +266,9 @@ impl WarmUp {
         Ok(())
     }
 
-    /// Fetches the signatures of an image's manifests from the registry's upstreams. Only a failure of `source`, the
-    /// upstream that served the image, is an error.
-    async fn fetch_signatures_from_upstreams(
-        &self,
-        permit: &Permit,
-        source: UpstreamId,
-        manifests: &[Digest],
-    ) -> Result<(), WarmUpError> {
-        for view in &permit.registry().upstreams {
-            let is_source = view.upstream.id == source;
-            let tags = manifests.iter().flat_map(Tag::signatures).collect();
-            match self.fetch_signatures(&permit.at(view), tags).await {
-                Err(error) if is_source => return Err(error),
-                Err(_) if !NO_SIGNATURES.allows() => {}
-                Err(error) => {
-                    warn!(upstream = %view.label, repository = %permit.repository(), error = error.detail(), "failed \
-                         to fetch the signatures of an image from an upstream")
-                }
-                // The image came from an upstream that is accessed with credentials, so the image may be private. Do
-                // not ask the later upstreams for its signatures. A normal pull of this image never reaches them, and
-                // the request would reveal the image's name.
-                Ok(()) if is_source && view.upstream.settings.has_account() && !may_be_skipped(view) => break,
-                Ok(()) => {}
-            }
-        }
-        Ok(())
-    }
-
-    /// Downloads an image that a rule still withholds from clients because it is too new. It is then fully cached by
-    /// the time that clients may pull it. Attestations are left to the caller, because they cost requests that only
-    /// some clients need.
-    pub(crate) async fn held_image<'a>(
+    /// Downloads an image that clients have not pulled yet, because its tag has just moved or a rule withholds it.
+    /// Attestations are left to the caller, because they cost requests that only some clients need.
+    pub(crate) async fn newer_image<'a>(
         &self,
         permit: &Permit,
         digest: Digest,
@@ -333,6 +302,7 @@ impl WarmUp {
         }
 
         authorization::candidates(&access, image, self.clock.now()).map_err(|error| match error {
+            NoCandidate::NeedsToken => WarmUpError::NoRegistry,
             NoCandidate::Denied(denial) => WarmUpError::Denied(denial),
             NoCandidate::UnknownHost(host) => {
                 WarmUpError::NoUpstream(host, snapshot.registry_argument(request.registry))
@@ -369,7 +339,9 @@ impl WarmUp {
     async fn fetch_manifest(&self, permit: &Permit, reference: &Reference) -> Result<Resolved, FetchError> {
         let request = || async move {
             match reference {
-                Reference::Tag(tag) => self.resolver.tags.check(permit, tag).await,
+                Reference::Tag(tag) => {
+                    self.resolver.tags.check(&self.resolver.permit_for(permit, tag).await, tag).await
+                }
                 Reference::Digest(_) => self.resolver.manifest(permit, reference).await,
             }
         };
@@ -430,7 +402,7 @@ impl WarmUp {
     }
 
     /// Fetches these [signature tags](Tag::signatures) with their content. If one does not exist, that answer is cached.
-    async fn fetch_signatures(&self, permit: &Permit, tags: Vec<Tag>) -> Result<(), WarmUpError> {
+    pub(crate) async fn fetch_signatures(&self, permit: &Permit, tags: Vec<Tag>) -> Result<(), WarmUpError> {
         for tag in tags {
             match self.fetch_signature(permit, &tag).await {
                 Ok(()) | Err(WarmUpError::Fetch(FetchError::NotFound)) => {}
@@ -570,7 +542,7 @@ impl WarmUp {
             let (_, request) = authorization::request_for(&snapshot, whole, name);
 
             // The gateway pulls on its own behalf, so anonymous access is granted regardless of the registry's setting.
-            let anonymous_pull = true;
+            let anonymous_pull = AnonymousPull::On;
             let access =
                 authorization::registry_access(&snapshot, &Principal::Anonymous, *registry, anonymous_pull).ok()?;
 

@@ -4,20 +4,24 @@ use roadstead_api::Platform;
 use roadstead_base::oci::manifest::{EntryPlatform, IndexEntry};
 use roadstead_proto::image::digest::Digest;
 
-fn includes(wanted: &Platform, stated: &EntryPlatform) -> bool {
-    // If an index entry states no CPU variant, the usual variant of its architecture is assumed.
-    let usual = match stated.architecture.as_str() {
+/// The CPU variant that is assumed if an index entry states none.
+pub(super) fn usual_variant(architecture: &str) -> Option<&'static str> {
+    match architecture {
         "arm64" => Some("v8"),
         "arm" => Some("v7"),
         _ => None,
-    };
+    }
+}
+
+fn includes(wanted: &Platform, stated: &EntryPlatform) -> bool {
+    let usual = usual_variant(&stated.architecture);
     let is_variant = wanted.variant.is_none() || wanted.variant.as_deref() == stated.variant.as_deref().or(usual);
     wanted.os == stated.os && wanted.architecture == stated.architecture && is_variant
 }
 
 /// The entries of an index that a client of the wanted platform may pull. As in containerd, entries without a platform
 /// count only if no entry states the wanted platform.
-pub(super) fn select(wanted: &Platform, entries: &[IndexEntry]) -> Vec<Digest> {
+pub(crate) fn select(wanted: &Platform, entries: &[IndexEntry]) -> Vec<Digest> {
     let mut matching = Vec::new();
     let mut without_platform = Vec::new();
     for entry in entries {
@@ -32,7 +36,7 @@ pub(super) fn select(wanted: &Platform, entries: &[IndexEntry]) -> Vec<Digest> {
 }
 
 /// The attestations that an index lists for the `selected` entries.
-pub(super) fn attestations(selected: &[Digest], entries: &[IndexEntry]) -> Vec<Digest> {
+pub(crate) fn attestations(selected: &[Digest], entries: &[IndexEntry]) -> Vec<Digest> {
     let is_attestation = |entry: &&IndexEntry| entry.subject.is_some_and(|subject| selected.contains(&subject));
     entries.iter().filter(is_attestation).map(|entry| entry.digest).collect()
 }

@@ -15,7 +15,7 @@ use roadstead_synthetic::registry::Config;
 use serde_json::{Value, json};
 
 use crate::support::api::{ApiFixture, of_group};
-use crate::support::gateway::{Answer, GatewayFixture, eventually};
+use crate::support::gateway::{Answer, GatewayFixture, eventually, follow_origin};
 
 pub(super) const DAY: Duration = Duration::from_secs(24 * 3600);
 pub(super) const RULES: &str = "/api/v1/groups/1/rules";
@@ -28,10 +28,12 @@ pub(super) const DATA: &str = "rst_maintainer";
 pub(super) const HUB: usize = 0;
 pub(super) const HARDENED: usize = 1;
 
-/// One upstream, at which the full name of `app` is `corp.example/app`.
+/// One upstream with the default settings, at which the full name of `app` is `corp.example/app`.
 pub(super) async fn with_one_upstream() -> ApiFixture {
-    let gateway =
-        GatewayFixture::with(vec![Config::default()], |settings| settings[0].stands_for = "corp.example".parse().ok());
+    let gateway = GatewayFixture::with(vec![Config::default()], |settings| {
+        follow_origin(settings);
+        settings[0].stands_for = "corp.example".parse().ok();
+    });
     ApiFixture::over(gateway.await).await
 }
 
@@ -62,6 +64,17 @@ impl ApiFixture {
     pub(crate) async fn add_rule(&self, text: &str) {
         let added = self.maintainer().patch(RULES, json!({ "add": [rule(text)] })).await;
         assert_eq!(added.status, 200, "{}", added.body);
+    }
+
+    pub(super) async fn remove_rule(&self, text: &str) {
+        let removed = self.maintainer().patch(RULES, json!({ "remove": [text] })).await;
+        assert_eq!(removed.status, 200, "{}", removed.body);
+    }
+
+    /// Lets pulls go without asking the first upstream for a day.
+    pub(super) async fn use_long_ttl(&self) {
+        let changed = self.admin().patch("/api/v1/upstreams/1", json!({ "ttl_seconds": DAY.as_secs() })).await;
+        assert_eq!(changed.status, 200, "{}", changed.body);
     }
 
     /// Changes the decisions of the group, and returns the effects.

@@ -7,6 +7,8 @@ mod crowds;
 pub(crate) mod docker_hub;
 mod listing;
 mod names;
+mod private_images;
+mod private_names;
 mod protocol;
 mod ranges;
 mod redirects;

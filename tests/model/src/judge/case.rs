@@ -2,8 +2,8 @@
 
 use crate::environment::SILENCE;
 use crate::history::{Answer, Fault, History, Meaning, Question, Statement, Step, Target};
+use crate::names::HOSTS;
 use crate::plan::Change;
-use crate::registry::BUDGET_WINDOW;
 use crate::settings::{Seconds, Settings, Upstream};
 
 pub(super) const NEVER: Seconds = Seconds::NEG_INFINITY;
@@ -121,6 +121,15 @@ impl<'a> Case<'a> {
         self.is_within(NOT_HERE_CACHED, self.last_said(upstream, is_not_here))
     }
 
+    /// Whether an upstream is Docker Hub, and may be left out because the digest could belong to a private image.
+    pub fn is_spared(&self, upstream: &Upstream) -> bool {
+        let is_hub = |upstream: &Upstream| HOSTS[upstream.number] == "docker.io";
+        let may_be_source = |other: &&Upstream| {
+            !is_hub(other) && !other.skips_faults && (self.fails(other) || self.statements(other).next().is_some())
+        };
+        self.is_for_digest() && is_hub(upstream) && self.candidates.iter().any(may_be_source)
+    }
+
     /// The last statement before an answer for this name that has its content. No two registries have the same image or
     /// tag list, so it shows where these came from.
     pub fn confirmation(&self, answer: &Answer) -> Option<&'a Statement> {
@@ -206,19 +215,6 @@ impl<'a> Case<'a> {
 
     pub fn budget(&self, upstream: &Upstream) -> u32 {
         self.history.products[upstream.number].budget.unwrap_or(100)
-    }
-
-    /// The TTL of tags, extended by a low rate budget that the upstream has reported within its window.
-    pub fn ttl(&self, upstream: &Upstream) -> Seconds {
-        let reports = |said: &Statement| {
-            said.registry == upstream.registry && said.at <= self.answer.ended && self.is_within(BUDGET_WINDOW, said.at)
-        };
-        match self.budget(upstream) {
-            25.. => upstream.ttl,
-            _ if !self.history.statements.iter().any(reports) => upstream.ttl,
-            0 => upstream.ttl + upstream.stale_if_error,
-            left => upstream.ttl * (4.0 - 3.0 * Seconds::from(left) / 25.0),
-        }
     }
 
     pub fn faults(&self, upstream: &Upstream) -> impl Iterator<Item = (Seconds, Fault)> {

@@ -58,10 +58,16 @@ pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) ->
     }
     ensure!(group.is_none(), InputError::Invalid("to release an image, use --registry instead of --group".to_owned()));
 
-    let found = lookup::look_up(api, &image, Scope { registry, group: None, team }).await?;
+    let look_up =
+        || lookup::look_up(api, &image, Scope { registry: registry.clone(), group: None, team: team.clone() });
+    let found = look_up().await?;
     found.ensure_not_replaced("release")?;
     let digest = held_digest(&found.named, digest.as_ref())?;
-    consent.ask(skipped_hold(&found.named, digest).into_iter().chain(skipped_checks(&found.named, digest)))?;
+    let skipped = async || {
+        let named = look_up().await?.named;
+        Ok(skipped_hold(&named, digest).into_iter().chain(skipped_checks(&named, digest)).collect())
+    };
+    consent.ask_about(skipped).await?;
 
     let group = GroupName::Id(found.group);
     let images = vec![format!("{}@{digest}", found.named.name)];

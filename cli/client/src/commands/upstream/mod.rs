@@ -21,7 +21,7 @@ use serde_json::json;
 use self::columns::{COLUMNS, LIST_COLUMNS};
 use self::flags::{PasswordArguments, Settings, connection, connection_update};
 pub(super) use self::lookup_order::in_lookup_order;
-use crate::consent::{Acceptance, Consent};
+use crate::consent::Acceptance;
 use crate::error::{InputError, Result};
 use crate::find::{Named as _, find, number};
 use crate::names::Names;
@@ -32,6 +32,10 @@ use crate::upstream_password::PasswordTest;
 use crate::url_flag::{self, OwnAddress};
 use roadstead_cli_common::api::{Api, ApiError, Received};
 use roadstead_cli_common::connection::ServerAccess;
+
+/// Printed when an upstream gets an account, unless its registries allow anonymous pulls.
+const NEEDS_TOKEN: &str =
+    "Pulls that use its account need a token, even on the server's own machine. Sign in with `roadstead login`.\n";
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -106,7 +110,7 @@ pub enum Command {
         /// The ID or name
         upstream: String,
         #[command(flatten)]
-        consent: Consent,
+        acceptance: Acceptance,
     },
     /// Test the connection to an upstream, optionally with different settings
     Test {
@@ -219,10 +223,10 @@ pub async fn run(
             acceptance.ask_and_call(api, deleted, format!("delete upstream {upstream}"), request).await?;
             CommandOutput::new(format!("Deleted upstream {upstream}.\n"), json!({"deleted": upstream.id}))
         }
-        Command::Purge { upstream, consent } => {
+        Command::Purge { upstream, acceptance } => {
             let upstream = own_upstream(api, &upstream).await?;
-            consent.ask([cache_is_lost(&upstream.name)])?;
-            api.call(format!("purge upstream {upstream}"), v1::PURGE_UPSTREAM.id(upstream.id)).await?;
+            let (lost, request) = (vec![cache_is_lost(&upstream.name)], v1::PURGE_UPSTREAM.id(upstream.id));
+            acceptance.ask_and_call(api, lost, format!("purge upstream {upstream}"), request).await?;
             CommandOutput::new(format!("Deleted the cache of upstream {upstream}.\n"), json!({"purged": upstream.id}))
         }
         Command::Link { upstream, registry, open_shared_upstreams, acceptance } => {
@@ -301,8 +305,16 @@ async fn update(api: &Api, upstream: &str, mut fields: UpstreamSpec, no_test: bo
         None => String::new(),
     };
     let failures = failures(api, std::slice::from_ref(&changed)).await?;
-    let text = format!("Updated upstream `{}`.\n{failures}{note}", cell(&changed.common.name));
+    let has_new_account = stored.account().is_none() && changed.account().is_some();
+    let sign_in = if has_new_account && is_in_closed_registry(api, &changed).await? { NEEDS_TOKEN } else { "" };
+    let text = format!("Updated upstream `{}`.\n{failures}{sign_in}{note}", cell(&changed.common.name));
     Ok(CommandOutput::new(text, changed.into_json()))
+}
+
+/// Whether a registry that does not allow anonymous pulls uses the upstream.
+async fn is_in_closed_registry(api: &Api, upstream: &FullUpstream) -> Result<bool> {
+    let registries = crate::names::all::<FullRegistry>(api).await?;
+    Ok(registries.iter().any(|registry| !registry.is_public && registry.link_to(upstream.id()).is_some()))
 }
 
 async fn test_connection(

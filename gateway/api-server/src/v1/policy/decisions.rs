@@ -9,7 +9,7 @@ use std::future::ready;
 use roadstead_api::spec::WHOLE_OBJECT;
 use roadstead_api::{
     DecisionEffects, DecisionKind, DigestDecision, GroupName, NewImage, NewImages, Puller, Pullers, Recall,
-    RecalledTag, Release, UndoDecisions, v1,
+    RecalledTag, Release, Time, UndoDecisions, v1,
 };
 use roadstead_cache::admission::facts::tag_evidence;
 use roadstead_metadata::snapshot::Snapshot;
@@ -192,6 +192,13 @@ fn undo_command(
         return Err(nothing_to_undo(configuration, group, digests[0], missing));
     }
 
+    if let Some(shown) = &request.if_recalled_by {
+        let shown = Time::parse(shown.as_str()).ok_or_else(|| ApiError::invalid("if_recalled_by"))?;
+        if undone.iter().any(|decision| decision.name.is_none() && decision.at > shown) {
+            return Err(ApiError::outdated("the recall was not undone, because the digest has been recalled again"));
+        }
+    }
+
     let found: BTreeSet<Digest> = undone.iter().map(|decision| decision.digest).collect();
     let remove = digests.into_iter().filter(|digest| found.contains(digest)).collect();
     Ok((Command::ChangeDecisions { group, add: Vec::new(), remove, hold: Vec::new() }, ChangeOptions::default()))
@@ -324,7 +331,7 @@ async fn later_images(
                     && !recalled.contains(&seen.digest)
                     && rules.decision_on(seen.digest).is_none()
             };
-            let query = MovedTagsQuery { upstream: view.upstream.id, repository, after };
+            let query = MovedTagsQuery { upstream: view.upstream.id, repository, after, group };
             for tag in call.common.newest_available(&query).await? {
                 for seen in tag.history.iter().filter(is_later) {
                     let image = format!("{}:{}", hold.name, tag.entry.reference);

@@ -1,18 +1,19 @@
 //! The handlers for one repository: show its tags and pulls, and delete it from the cache.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use roadstead_api::hazard::AcceptedHazards;
 use roadstead_api::{ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageTag, PurgedImage, TeamPulls, v1};
 use roadstead_proto::cache::entry::{CachedEntry, EntryRef};
 use roadstead_proto::configuration::registry::UpstreamId;
-use roadstead_proto::image::name::RepositoryName;
+use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::image_reference::without_registry;
 use roadstead_proto::limits;
-use roadstead_proto::metadata::query::EntryQuery;
+use roadstead_proto::metadata::query::{EntryQuery, StoredTagsQuery};
 
 use super::images::{listing_of_image, shown};
-use crate::call::ReportCall;
+use crate::call::{Call, Purged, ReportCall};
 use crate::error::ApiError;
 use crate::image_listing::ImagePulls;
 use crate::router::Route;
@@ -62,7 +63,8 @@ async fn show(
         manifests.retain(|cached| cached.content.is_some());
         details.is_complete &= is_complete;
         details.newest_digest = details.newest_digest.or(manifests.first().map(|cached| cached.digest.to_string()));
-        details.tags.extend(manifests.iter().filter_map(|cached| tag(&call, cached, pulls)));
+        let gone = gone_tags(&call, link.upstream, repository).await?;
+        details.tags.extend(manifests.iter().filter_map(|cached| tag(&call, cached, pulls, &gone)));
     }
 
     details.tags.sort_by_key(|tag| Reverse(tag.pulls));
@@ -71,8 +73,18 @@ async fn show(
     Ok(details)
 }
 
+/// The cached tags that their upstream no longer has.
+async fn gone_tags(
+    call: &ReportCall,
+    upstream: UpstreamId,
+    repository: RepositoryName,
+) -> Result<BTreeSet<Tag>, ApiError> {
+    let stored = call.common.newest_available(&StoredTagsQuery { upstream, repository }).await?;
+    Ok(stored.into_iter().filter(|stored| stored.entry.gone_since.is_some()).map(|stored| stored.tag).collect())
+}
+
 /// The API form of a cached tag. `None` if the cache entry is for a digest, or if its upstream is unknown.
-fn tag(call: &ReportCall, cached: &CachedEntry, pulls: Option<&ImagePulls>) -> Option<ImageTag> {
+fn tag(call: &ReportCall, cached: &CachedEntry, pulls: Option<&ImagePulls>, gone: &BTreeSet<Tag>) -> Option<ImageTag> {
     let tag = cached.entry.reference.tag()?;
     let view = call.snapshot().upstream(cached.entry.upstream)?;
     let (ttl, _) = view.upstream.settings.lifetime(tag);
@@ -81,6 +93,7 @@ fn tag(call: &ReportCall, cached: &CachedEntry, pulls: Option<&ImagePulls>) -> O
         upstream_id: cached.entry.upstream.0,
         digest: cached.digest.to_string(),
         fresh_until: (!ttl.is_zero()).then(|| cached.checked_at.after(ttl).into()),
+        is_gone: gone.contains(tag),
         pulls: pulls.and_then(|pulls| pulls.tags.get(tag)).copied().unwrap_or_default(),
         counterpart: pulls.and_then(|pulls| pulls.counterparts.get(tag.as_str())).cloned(),
     })
@@ -136,7 +149,14 @@ async fn purge(
         return Ok(PurgedImage { entries, is_complete: true });
     }
 
+    // The pins are examined before the first entry is deleted, so that a refusal changes nothing.
+    call.protect_pins(Purged::Repository(upstream, &repository)).await?;
     let mut purged = PurgedImage { entries: 0, is_complete: true };
+    if call.preview.is_some() {
+        return Ok(purged);
+    }
+
+    let confirmed = Call { accepted: AcceptedHazards::all(), ..Call::clone(&call) };
     for kind in [EntryKind::Manifests, EntryKind::Blobs, EntryKind::ReservedTags] {
         let (mut entries, is_complete) = entries(&call, upstream, &repository, kind).await?;
         // Tags are deleted first. That also deletes their manifests and layers, and the audit log then shows tag names
@@ -144,7 +164,7 @@ async fn purge(
         entries.sort_by_key(|cached| cached.entry.reference.tag().is_none());
         purged.is_complete &= is_complete;
         for cached in entries {
-            purged.entries += u64::from(call.purge_entry(cached.entry).await?);
+            purged.entries += u64::from(confirmed.purge_entry(cached.entry).await?);
         }
     }
     Ok(purged)

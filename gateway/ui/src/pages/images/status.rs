@@ -3,7 +3,9 @@
 //!
 //! This module also decides the colour of tags, digests and check results for all pages. Red means that pulls fail.
 
-use roadstead_api::forecast::{availability, complete_images, delay_sentence, is_denied, obstacle, recall_sentence};
+use roadstead_api::forecast::{
+    availability, complete_images, delay_sentence, is_denied, is_gone, obstacle, recall_sentence,
+};
 use roadstead_api::{CheckState, DecisionKind, Eligibility, Explanation, Freshness, TagState, Time};
 
 use super::forecast::{near_time, past_time};
@@ -51,9 +53,9 @@ pub fn in_state(subject: &str, state: TagState) -> String {
     format!("{subject} {}", state.label().to_lowercase())
 }
 
-/// The digest that pulls get. `None` if they are refused, or if the digest is not known yet.
+/// The digest that pulls get. `None` if they are refused, if the tag is gone, or if the digest is not known yet.
 pub fn served(explained: &Explanation) -> Option<&str> {
-    let digest = explained.digest.as_deref().filter(|_| !is_denied(explained))?;
+    let digest = explained.digest.as_deref().filter(|_| !is_denied(explained) && !is_gone(explained))?;
     let is_recalled = explained.by_rules.history.iter().any(|seen| seen.digest == digest && seen.is_recalled());
     (!is_recalled).then_some(digest)
 }
@@ -67,6 +69,9 @@ pub fn badge(explained: &Explanation) -> Badge {
     }
     if explained.pin().is_some() {
         return state_badge(TagState::Pinned);
+    }
+    if is_gone(explained) {
+        return Badge::new(Sign::Warn, "Not found");
     }
     if let Some(state) = explained.by_rules.history.first().and_then(|newest| obstacle(explained, newest)) {
         return Badge::new(withheld_sign(state, true), in_state("Newest image", state));
@@ -122,10 +127,17 @@ pub fn summary(explained: &Explanation, clock: &LocalClock) -> String {
     }
 
     let causes: Vec<String> = recall.into_iter().chain(delay_sentence(explained, &time)).collect();
-    let is_cached = explained.freshness == Freshness::Fresh && complete_images(explained).next().is_some();
+    let is_complete = complete_images(explained).next().is_some();
+    let first = explained.upstreams.iter().find(|upstream| Some(upstream.id) == explained.asked_first);
+    let will_confirm = first.is_some_and(|upstream| upstream.failure.is_none() && !upstream.not_here);
     match digest {
         Some(digest) if !causes.is_empty() => sentences.push(format!("Serving {digest}.")),
-        Some(digest) if is_cached => sentences.push(format!("Serving {digest} from the cache.")),
+        Some(digest) if is_complete && explained.freshness == Freshness::Fresh => {
+            sentences.push(format!("Serving {digest} from the cache."));
+        }
+        Some(digest) if is_complete && explained.freshness == Freshness::Stale && will_confirm => {
+            sentences.push(format!("Serving {digest} from the cache. The next pull checks whether the tag has moved."));
+        }
         _ => {
             let (answer, detail) = availability(explained, &time);
             sentences.push(format!("The image {answer} {detail}"));

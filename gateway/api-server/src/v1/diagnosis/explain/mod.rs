@@ -11,9 +11,11 @@ mod stored_images;
 use std::sync::Arc;
 
 use roadstead_access::authentication::Principal;
-use roadstead_access::authorization::{self, Denial, NoCandidate, Permit};
+use roadstead_access::authorization::{self, Candidate, Denial, NoCandidate, Permit};
 use roadstead_api::{self as api, Explanation, ExplanationQuery, Rule, v1};
+use roadstead_base::config::AnonymousPull;
 use roadstead_base::telemetry::steps;
+use roadstead_cache::admission;
 use roadstead_cache::resolve::PullForecast;
 use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
 use roadstead_proto::cache::entry::Freshness;
@@ -64,6 +66,7 @@ async fn explain(
 
     let group = configuration.groups.iter().find(|group| group.id == registry.group).ok_or(ApiError::NotFound)?;
     let account = team.map(|team| group.example_account(&team));
+    let needs_token = needs_token(&call, &snapshot, view, named.clone());
     let (repository, explained, digests) = explain_name(&call, &snapshot, view, named, account.as_deref()).await?;
 
     let may_see = call.caller.has_role(Role::Maintainer, registry.group);
@@ -72,7 +75,7 @@ async fn explain(
         if may_see { last_failure(&call, registry.id, &repository, &references, &explained).await } else { None };
     let mut body = Explanation {
         image,
-        needs_token: !authorization::is_open(&registry, call.common.anonymous_pull.is_possible()),
+        needs_token,
         who_may_pull: may_see.then(|| who_may_pull(&call, &configuration, registry.group)),
         last_failure,
         ..explained
@@ -137,6 +140,17 @@ fn unknown_host(call: &DiagnosisCall, snapshot: &Snapshot, view: &RegistryView, 
     }
 }
 
+/// Whether even a program on the server's machine needs a token to pull `image`.
+fn needs_token(call: &DiagnosisCall, snapshot: &Snapshot, view: &RegistryView, image: ImageReference) -> bool {
+    let setting = call.common.anonymous_pull;
+    let Ok(access) = authorization::registry_access(snapshot, &Principal::Anonymous, view.registry.id, setting) else {
+        return true;
+    };
+
+    let (_, request) = authorization::request_for(snapshot, view, image);
+    matches!(authorization::candidates(&access, request, call.now()), Err(NoCandidate::NeedsToken))
+}
+
 /// Explains what a pull of `image` would get, without asking an upstream. Also returns the repository name under which
 /// failed pulls are recorded, and the known digests of the image's manifests and blobs.
 async fn explain_name(
@@ -148,8 +162,8 @@ async fn explain_name(
 ) -> Result<(RepositoryName, Explanation, Vec<Digest>), ApiError> {
     let requested = image.reference_or_latest();
     let asker = Principal::Authenticated(call.caller.clone());
-    let access =
-        authorization::registry_access(snapshot, &asker, view.registry.id, false).map_err(|_| ApiError::NotFound)?;
+    let access = authorization::registry_access(snapshot, &asker, view.registry.id, AnonymousPull::Off)
+        .map_err(|_| ApiError::NotFound)?;
     let (_, request) = authorization::request_for(snapshot, view, image);
     let candidates = match authorization::candidates(&access.with_account(account), request.clone(), call.now()) {
         Ok(candidates) => candidates,
@@ -157,6 +171,7 @@ async fn explain_name(
             let reason = unknown_host(call, snapshot, view, &host);
             return Err(ApiError::field("image", format!("cannot be pulled: {reason}")));
         }
+        Err(NoCandidate::NeedsToken) => return Err(ApiError::NotFound),
         Err(NoCandidate::Denied(denial)) => {
             let official =
                 request.repository.has_one_segment() && view.search(&request.repository).upstreams.is_empty();
@@ -221,8 +236,8 @@ async fn gather_findings<'a>(
     let mut tagged = Vec::new();
     let mut histories = Vec::new();
     if let Reference::Tag(tag) = reference {
-        if let Ok(permit) = &permit {
-            foreseen = visible_forecast(call.services.resolver.forecast(permit, tag).await, permit, &hidden);
+        if let Ok(Explained { candidate, .. }) = allowed {
+            foreseen = visible_forecast(forecast(call, candidate, tag).await, &candidate.permit, &hidden);
         }
 
         for view in shown(&registry.upstreams) {
@@ -314,6 +329,24 @@ async fn gather_findings<'a>(
         content,
         image,
     })
+}
+
+/// The resolver's forecast, and the two cases in which a tag is served although its upstream has deleted it.
+async fn forecast(call: &DiagnosisCall, candidate: &Candidate, tag: &Tag) -> PullForecast {
+    let permit = &candidate.permit;
+    let mut forecast = call.services.resolver.forecast(permit, tag).await;
+    if let Some((freshness, upstream, entry)) = &mut forecast.copy
+        && let Some(view) = permit.registry().upstream(*upstream)
+        && entry.gone_since.is_some()
+    {
+        let failure = call.services.failures.sources().of(&view.upstream, |group| group == permit.group());
+        let is_protected =
+            entry.is_in_grace(call.now()) && admission::is_protected(candidate, *upstream, &entry.history);
+        if is_protected || (failure.is_some() && forecast.is_kept_for_outages) {
+            *freshness = Freshness::Stale;
+        }
+    }
+    forecast
 }
 
 /// Removes from a forecast the cached copy of a hidden upstream.
