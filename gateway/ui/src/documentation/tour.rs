@@ -49,7 +49,7 @@ impl Step {
         Some(Self {
             number: number.parse().ok()?,
             title,
-            html: Page::new(SOURCE, text).html,
+            html: Page::new(&format!("docs/{SOURCE}"), text).html,
             address: format!("{page}{separator}{TOUR}={number}"),
         })
     }
