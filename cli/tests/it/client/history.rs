@@ -59,7 +59,8 @@ async fn a_name_finds_the_only_registry_that_has_served_it() {
     private.push("shop/web", "41", &image);
     console.does(&["registry", "create", "dev"]);
     let url = private.url();
-    console.does(&["upstream", "create", "own", &url, "--registry=dev", "--stands-for=corp.example", "--yes"]);
+    let options = ["--registry=dev", "--stands-for=corp.example", "--owns=shop/**", "--yes"];
+    console.does(&[&["upstream", "create", "own", url.as_str()][..], &options[..]].concat());
     let full = "corp.example/shop/web:41";
     console.does(&["image", "warm", full]);
     console.until(|| console.json(&["image", "history", full, "--registry=dev"])["history"][0].is_object()).await;
