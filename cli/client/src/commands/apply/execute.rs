@@ -47,7 +47,21 @@ impl ServerIds {
 /// Where the requests of the steps go, so that a preview has exactly those that are sent later.
 enum Target<'a> {
     Server(&'a Api),
-    Preview(&'a RefCell<Vec<PreviewStep>>),
+    Preview(&'a RefCell<PreviewedRequests>),
+}
+
+#[derive(Default)]
+struct PreviewedRequests {
+    steps: Vec<PreviewStep>,
+    /// The number of steps of each operation.
+    counts: HashMap<&'static str, u64>,
+}
+
+impl PreviewedRequests {
+    fn push<T>(&mut self, request: Request<T>) {
+        *self.counts.entry(request.operation.id).or_default() += 1;
+        self.steps.push(request.into());
+    }
 }
 
 impl Target<'_> {
@@ -55,7 +69,7 @@ impl Target<'_> {
     async fn call<T: DeserializeOwned>(&self, action: &str, request: Request<T>) -> Result<Option<T>, ApiError> {
         match self {
             Self::Server(api) => return Ok(Some(api.call(action, request).await?.into_value())),
-            Self::Preview(steps) if request.operation.can_be_previewed() => steps.borrow_mut().push(request.into()),
+            Self::Preview(steps) if request.operation.can_be_previewed() => steps.borrow_mut().push(request),
             Self::Preview(_) => {}
         }
         Ok(None)
@@ -63,9 +77,10 @@ impl Target<'_> {
 
     /// The ID that the preview gives to the latest object that one of these operations has created.
     fn previewed_id(&self, operations: &[&str]) -> u64 {
-        let Self::Preview(steps) = self else { return 0 };
-        let created = steps.borrow().iter().filter(|step| operations.contains(&step.operation.as_str())).count();
-        DRY_RUN_IDS + created as u64
+        let Self::Preview(requests) = self else { return 0 };
+        let requests = requests.borrow();
+        let created: u64 = operations.iter().filter_map(|operation| requests.counts.get(*operation)).sum();
+        DRY_RUN_IDS + created
     }
 
     fn previewed_upstream(&self) -> u64 {
@@ -90,15 +105,15 @@ pub(super) struct Forecast {
 
 pub(super) async fn forecast(api: &Api, desired: &DesiredState, actual: &ServerState, plan: &Plan) -> Forecast {
     let preview = async {
-        let requests = RefCell::<Vec<PreviewStep>>::default();
+        let requests = RefCell::<PreviewedRequests>::default();
         let mut numbers = ServerIds::of(actual);
         let mut step_of_request = Vec::new();
         for step in &plan.0 {
             execute_step(&Target::Preview(&requests), desired, step, &mut numbers).await?;
-            step_of_request.resize(requests.borrow().len(), step);
+            step_of_request.resize(requests.borrow().steps.len(), step);
         }
 
-        let fields = PreviewFields { steps: requests.into_inner() };
+        let fields = PreviewFields { steps: requests.into_inner().steps };
         let preview = api.call("preview the changes", v1::PREVIEW_CHANGES.fields(&fields)).await?;
         let Preview { hazards, is_complete, refusal } = preview.into_value();
         let refusal = refusal.and_then(|RefusedStep { index, error }| {

@@ -4,6 +4,8 @@
 //! A plan restricts first and loosens last. The steps in between do both, such as replacing a registry's upstreams. They
 //! keep the order in which they were planned, except that a step's prerequisites are moved before it.
 
+use std::collections::{HashMap, VecDeque};
+
 use roadstead_api::{Effect, FullUpstream, UpstreamSpec};
 
 use super::file::DesiredState;
@@ -32,17 +34,59 @@ fn only_adds_denials(fields: &UpstreamSpec, current: &FullUpstream) -> bool {
 }
 
 pub(super) fn with_prerequisites_first(steps: Vec<Step>, desired: &DesiredState, actual: &ServerState) -> Vec<Step> {
-    let mut order = Order { desired, actual, pending: steps, done: Vec::new() };
-    while !order.pending.is_empty() {
-        order.take(0);
+    let mut links = HashMap::new();
+    for registry in &actual.registries {
+        for (from_end, link) in registry.registry_upstreams.iter().rev().enumerate() {
+            let place = LinkPlace { registry: registry.common.id, upstream: link.upstream_id, is_last: from_end == 0 };
+            links.insert(link.id, place);
+        }
+    }
+
+    let mut order = Order { desired, actual, links, by_effect: HashMap::new(), pending: Vec::new(), done: Vec::new() };
+    for (index, step) in steps.into_iter().enumerate() {
+        for effect in order.effects(&step.action) {
+            order.by_effect.entry(effect).or_default().push_back(index);
+        }
+        order.pending.push(Some(step));
+    }
+
+    for index in 0..order.pending.len() {
+        order.take(index);
     }
     order.done
+}
+
+/// Something that a step does, and that other steps may have to wait for.
+#[derive(PartialEq, Eq, Hash)]
+enum StepEffect {
+    /// Clients that a change admits must not get what the new file takes away.
+    RemovesImages,
+    /// Without its replacement, the names of a removed upstream would be looked up at the next one.
+    ArrangesRegistry(u64),
+    /// An upstream's new settings are not for its old registries.
+    UnlinksUpstream(u64),
+    /// An upstream's old settings are not for its new registries.
+    UpdatesUpstream(u64),
+    /// The server refuses two upstreams with the same URL.
+    MayFreeUrl(String),
+}
+
+struct LinkPlace {
+    registry: u64,
+    upstream: u64,
+    /// Whether the upstream is the last in the registry's lookup order.
+    is_last: bool,
 }
 
 struct Order<'a> {
     desired: &'a DesiredState,
     actual: &'a ServerState,
-    pending: Vec<Step>,
+    /// The existing links, by their IDs.
+    links: HashMap<u64, LinkPlace>,
+    /// The indexes of the steps that have each effect, in ascending order.
+    by_effect: HashMap<StepEffect, VecDeque<usize>>,
+    /// `None` stands for a step that has been taken.
+    pending: Vec<Option<Step>>,
     done: Vec<Step>,
 }
 
@@ -50,52 +94,58 @@ impl Order<'_> {
     /// Schedules a pending step after its prerequisites. If upstreams swap their URLs, no order works, and the server
     /// reports the conflict.
     fn take(&mut self, index: usize) {
-        let step = self.pending.remove(index);
-        while let Some(earlier) = self.pending.iter().position(|other| self.must_precede(&other.action, &step.action)) {
+        let Some(step) = self.pending[index].take() else { return };
+        let prerequisites = self.prerequisites(&step.action);
+        while let Some(earlier) = prerequisites.iter().filter_map(|effect| self.first_pending(effect)).min() {
             self.take(earlier);
         }
         self.done.push(step);
     }
 
-    fn must_precede(&self, earlier: &Action, later: &Action) -> bool {
-        match (earlier, later) {
-            // Clients that a change admits must not get what the new file takes away.
-            (Action::Unlink { .. } | Action::DeleteRegistry { .. }, _) if changes_clients(later) => true,
-            // Without its replacement, the names of a removed upstream would be looked up at the next one.
-            (
-                Action::CreateUpstream { registry, .. } | Action::Link { registry, .. } | Action::Move { registry, .. },
-                Action::Unlink { link },
-            ) => self.has_later_upstream(*registry, *link),
-            // An upstream's old settings are only for its old registries, and its new settings only for its new ones.
-            (Action::Unlink { link }, Action::UpdateUpstream { id, .. }) => self.upstream_of(*link) == Some(*id),
-            (Action::UpdateUpstream { id, .. }, Action::Link { upstream, .. }) => *upstream == ObjectRef::Known(*id),
-            // The server refuses two upstreams with the same URL.
-            (Action::UpdateUpstream { id, .. }, _) => self
-                .actual
-                .upstream(*id)
-                .is_some_and(|current| self.new_url(later) == Some(current.common.url.as_str())),
-            _ => false,
+    fn first_pending(&mut self, effect: &StepEffect) -> Option<usize> {
+        let indexes = self.by_effect.get_mut(effect)?;
+        while self.pending[*indexes.front()?].is_none() {
+            indexes.pop_front();
+        }
+        indexes.front().copied()
+    }
+
+    fn effects(&self, action: &Action) -> Vec<StepEffect> {
+        match action {
+            Action::DeleteRegistry { .. } => vec![StepEffect::RemovesImages],
+            Action::Unlink { link } => {
+                let of_upstream = self.links.get(link).map(|place| StepEffect::UnlinksUpstream(place.upstream));
+                of_upstream.into_iter().chain([StepEffect::RemovesImages]).collect()
+            }
+            Action::CreateUpstream { registry: ObjectRef::Known(id), .. }
+            | Action::Link { registry: ObjectRef::Known(id), .. }
+            | Action::Move { registry: ObjectRef::Known(id), .. } => vec![StepEffect::ArrangesRegistry(*id)],
+            Action::UpdateUpstream { id, .. } => {
+                let of_url =
+                    self.actual.upstream(*id).map(|current| StepEffect::MayFreeUrl(current.common.url.clone()));
+                of_url.into_iter().chain([StepEffect::UpdatesUpstream(*id)]).collect()
+            }
+            _ => Vec::new(),
         }
     }
 
-    /// Whether `link` belongs to `registry`, and is not the last in its lookup order.
-    fn has_later_upstream(&self, registry: ObjectRef, link: u64) -> bool {
-        let current = self.actual.registries.iter().find(|other| ObjectRef::Known(other.common.id) == registry);
-        current.is_some_and(|current| current.registry_upstreams.iter().rev().skip(1).any(|other| other.id == link))
-    }
-
-    fn upstream_of(&self, link: u64) -> Option<u64> {
-        let mut links = self.actual.registries.iter().flat_map(|registry| &registry.registry_upstreams);
-        links.find(|other| other.id == link).map(|link| link.upstream_id)
-    }
-
-    fn new_url<'a>(&'a self, action: &'a Action) -> Option<&'a str> {
+    /// The effects of the steps that must precede `action`.
+    fn prerequisites(&self, action: &Action) -> Vec<StepEffect> {
         match action {
-            Action::CreateUpstream { index, .. } | Action::CreateUnlinkedUpstream { index } => {
-                Some(&self.desired.upstreams[*index].url)
+            _ if changes_clients(action) => vec![StepEffect::RemovesImages],
+            Action::Unlink { link } => match self.links.get(link) {
+                Some(place) if !place.is_last => vec![StepEffect::ArrangesRegistry(place.registry)],
+                _ => Vec::new(),
+            },
+            Action::UpdateUpstream { id, fields, .. } => {
+                let of_url = fields.common.connection.url.clone().map(StepEffect::MayFreeUrl);
+                of_url.into_iter().chain([StepEffect::UnlinksUpstream(*id)]).collect()
             }
-            Action::UpdateUpstream { fields, .. } => fields.common.connection.url.as_deref(),
-            _ => None,
+            Action::Link { upstream: ObjectRef::Known(id), .. } => vec![StepEffect::UpdatesUpstream(*id)],
+            Action::CreateUpstream { index, .. } | Action::CreateUnlinkedUpstream { index } => {
+                vec![StepEffect::MayFreeUrl(self.desired.upstreams[*index].url.clone())]
+            }
+            _ => Vec::new(),
         }
     }
 }

@@ -19,7 +19,7 @@ use crate::upstream_password::PasswordTest;
 pub(super) async fn test(api: &Api, desired: &DesiredState, actual: &ServerState, plan: &Plan) -> Result<()> {
     for step in &plan.0 {
         let Action::UpdateUpstream { id, fields, credentials_of: Some(index) } = &step.action else { continue };
-        let Some(stored) = actual.upstreams.iter().find(|upstream| upstream.common.id == *id) else { continue };
+        let Some(stored) = actual.upstream(*id) else { continue };
 
         let change = desired.upstreams[*index].with_credentials(fields);
         let Some(PasswordTest::Rejected(reason)) = PasswordTest::run(api, stored, &change).await? else { continue };

@@ -60,13 +60,22 @@ pub fn plan(desired: &DesiredState, actual: &ServerState, permission: Permission
     steps.extend(order::with_prerequisites_first(middle, desired, actual));
     steps.extend(last_rules);
 
+    let unlinked = removed_links(&steps);
     for registry in &desired.registries {
-        steps.extend(planner.open_registry(registry, &steps)?);
+        steps.extend(planner.open_registry(registry, &unlinked)?);
     }
     steps.extend(schedules::steps(desired, actual));
     steps.extend(webhooks::steps(desired, actual, permission)?);
     steps.extend(sign_ins);
     Ok(Plan(steps))
+}
+
+fn removed_links(steps: &[Step]) -> HashSet<u64> {
+    let removed = |step: &Step| match step.action {
+        Action::Unlink { link } => Some(link),
+        _ => None,
+    };
+    steps.iter().filter_map(removed).collect()
 }
 
 struct Planner<'a> {
@@ -214,9 +223,9 @@ impl Planner<'_> {
         steps
     }
 
-    /// Opens an existing registry to anonymous pulls and to Docker's official images, after the `earlier` steps have given
+    /// Opens an existing registry to anonymous pulls and to Docker's official images, after the earlier steps have given
     /// it its final upstreams.
-    fn open_registry(&self, desired: &file::Registry, earlier: &[Step]) -> Result<Option<Step>> {
+    fn open_registry(&self, desired: &file::Registry, unlinked: &HashSet<u64>) -> Result<Option<Step>> {
         let Some(current) = self.actual.current_registry(&desired.group, &desired.name) else { return Ok(None) };
         let mut difference = ObjectDiff::new(self.actual.object("registry", &desired.group, &desired.name));
         let mut opened = |name, before: bool, wanted: Option<bool>| {
@@ -232,7 +241,7 @@ impl Planner<'_> {
         };
 
         for link in current.registry_upstreams.iter().filter(|_| further.anonymous_pull.is_some()) {
-            let stays = earlier.iter().all(|step| step.action != Action::Unlink { link: link.id });
+            let stays = !unlinked.contains(&link.id);
             if stays && let Some(line) = self.exposure_warning(desired, ObjectRef::Known(link.upstream_id))? {
                 difference.add(&line);
             }
