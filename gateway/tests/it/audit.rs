@@ -341,7 +341,8 @@ async fn records_survive_a_restart_and_usage_is_counted() {
     gateway.restart().await;
     let day = gateway.folder.path().join("blobs/audit/1970-01-01");
     assert_eq!(std::fs::read_dir(day).unwrap().count(), 1, "it is in the store");
-    assert_eq!(std::fs::read_dir(gateway.folder.path().join("audit/test")).unwrap().count(), 0);
+    let local = std::fs::read_dir(gateway.folder.path().join("audit/test")).unwrap();
+    assert_eq!(Vec::from_iter(local.map(|file| file.unwrap().file_name())), ["reserve"]);
     let pages: Vec<_> = [1, 2].map(|page| format!("per_page=2&page={page}")).into();
     let lengths = [list(&gateway, &pages[0]).await.len(), list(&gateway, &pages[1]).await.len()];
     assert_eq!(lengths, [2, 1]);

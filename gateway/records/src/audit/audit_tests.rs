@@ -475,7 +475,7 @@ async fn files_of_an_earlier_process_are_uploaded_and_torn_lines_are_skipped() {
     second.write().await;
     second.tasks.writer.close().await;
     assert!(second.upload().await);
-    assert_eq!(second.stored(TODAY).await.len(), 4, "file names are unique, and the crash leaves a gap of each kind");
+    assert_eq!(second.stored(TODAY).await.len(), 3, "file names are unique, and one has only the crash's gap");
 }
 
 #[tokio::test]
