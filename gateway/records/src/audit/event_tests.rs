@@ -300,6 +300,19 @@ async fn pulls_that_overlap_for_minutes_add_up() {
 }
 
 #[tokio::test]
+async fn a_merged_record_takes_the_platform_that_an_overlapping_pull_has_left() {
+    let (timeline, expected) = timeline(&[
+        Pull { step_ms: 1003, repeats_every_ms: 1794, gateways: 102, ..pull(2, 3, 118_000, 3) },
+        pull(0, 0, 0, 1),
+        Pull { step_ms: 1, repeats_every_ms: 1911, gateways: 162, ..pull(2, 1, 37_075, 33) },
+        Pull { step_ms: 769, ..pull(2, 1, 119_025, 1) },
+    ]);
+    let fixture = recorded(&timeline).await;
+
+    assert_eq!(tally(&exported(&fixture, AuditFilter::default()).await), expected);
+}
+
+#[tokio::test]
 async fn a_filter_selects_whole_pulls() {
     let (timeline, _) = timeline(&[pull(1, 0, 0, 1), pull(10, 1, 0, 1)]);
     let fixture = recorded(&timeline).await;

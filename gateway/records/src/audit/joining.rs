@@ -36,7 +36,8 @@ const WAITING_MAX: usize = 8192;
 const CANDIDATES_MAX: usize = 256;
 /// How much the clocks of two gateways may differ before Roadstead reports it.
 const CLOCK_SKEW: Duration = Duration::from_secs(5);
-/// If a record does not say whether a digest is an index, only a request that follows this quickly is for its platform.
+/// How quickly the requests of a pull usually follow each other. If a record does not say whether a digest is an index,
+/// only a request that follows this quickly is for its platform.
 const AT_ONCE: Duration = Duration::from_secs(5);
 
 /// A record on its way to becoming an event, or a part of one.
@@ -57,6 +58,9 @@ struct Links {
     untaken: u64,
     /// How many of them are not continued by another.
     spare: u64,
+    /// Whether a request just before it could have taken it, but took a nearer one. Their pulls have then overlapped, and
+    /// the request that owns the nearer one needs this one instead.
+    is_passed_over: bool,
     continuations: Vec<Arc<Entry>>,
 }
 
@@ -165,6 +169,12 @@ impl Joiner {
 
         if !entry.position.is_single {
             let nearby = candidates.range(candidates.len().saturating_sub(CANDIDATES_MAX)..);
+            for later in nearby.clone().filter(|later| !Arc::ptr_eq(later, entry)) {
+                let is_passed_over = later.links.lock().is_passed_over;
+                if is_passed_over {
+                    entry.take(later, evidence);
+                }
+            }
             for later in entry.equal_continuations(nearby, evidence) {
                 entry.take(later, evidence);
             }
@@ -172,11 +182,18 @@ impl Joiner {
         }
 
         for index in (0..candidates.len()).rev().take(CANDIDATES_MAX) {
-            if entry.links.lock().spare == 0 && !request.has_failed {
-                break;
+            let later = &candidates[index];
+            let is_satisfied = entry.links.lock().spare == 0 && !request.has_failed;
+            if is_satisfied {
+                if evidence == Evidence::Weak || later.last_at.since(entry.last_at) > AT_ONCE {
+                    break;
+                }
+                if entry.position.is_single && !Arc::ptr_eq(later, entry) && entry.is_continued_by(later, evidence) {
+                    later.links.lock().is_passed_over = true;
+                }
+                continue;
             }
 
-            let later = &candidates[index];
             if !Arc::ptr_eq(later, entry) && entry.take(later, evidence) && later.links.lock().untaken == 0 {
                 candidates.remove(index);
             }
@@ -225,7 +242,8 @@ impl Entry {
         let request = line.map(PullRequest::of_line);
 
         let count = record.count.unwrap_or(1);
-        let links = Mutex::new(Links { untaken: count, spare: count, continuations: Vec::new() });
+        let links =
+            Mutex::new(Links { untaken: count, spare: count, is_passed_over: false, continuations: Vec::new() });
         Self { record, position, last_at, request, client, links }
     }
 
