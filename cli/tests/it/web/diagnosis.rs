@@ -77,3 +77,20 @@ async fn the_explanation_of_a_refusal_begins_with_the_message_of_the_rule() {
     let (answer, _) = html.split_once("Timeline of request").unwrap();
     assert!(answer.contains("ask the platform team"), "{answer}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_pulls_of_a_team_are_shown_with_the_period_of_its_adoption_report() {
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let auditor = Browser::with_role(&env, &roadstead, "auditor").await;
+    env.pull(&roadstead, TAG).await;
+
+    let team = auditor.open("/ui/adoption/team?name=anonymous").await.html;
+    let (before_link, _) = team.split_once("\">View pulls").unwrap();
+    let link = before_link.rsplit('"').next().unwrap().replace("&#38;", "&");
+    let pulls = auditor.open(&link).await.html.replace('\u{a0}', " ");
+
+    let first_day = &link.split_once("from=").unwrap().1[.."2027-01-01".len()];
+    assert!(pulls.contains(&format!(r#"value="{first_day}T00:00""#)), "{pulls}");
+    assert!(pulls.contains("<p>1 pull by "), "{pulls}");
+}

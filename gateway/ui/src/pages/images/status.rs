@@ -8,9 +8,9 @@ use roadstead_api::forecast::{
 };
 use roadstead_api::{CheckState, DecisionKind, Eligibility, Explanation, Freshness, TagState, Time};
 
-use super::forecast::{near_time, past_time};
+use super::forecast::near_time;
 use crate::components::{Badge, Sign};
-use crate::format::{LocalClock, sentence, short_id};
+use crate::format::{LocalClock, sentence, short_id, timestamp};
 
 /// The sign for a digest in this state. Cooldowns and pins are normal operation, so they are not warnings.
 fn sign_of(state: TagState) -> Sign {
@@ -101,7 +101,10 @@ pub fn badge(explained: &Explanation) -> Badge {
 pub fn summary(explained: &Explanation, clock: &LocalClock) -> String {
     let by_rules = &explained.by_rules;
     let time = |at: &Time| near_time(clock, at);
-    let recall = by_rules.recall.as_ref().map(|recall| recall_sentence(recall, &past_time(clock, &recall.at)));
+    let recall = by_rules
+        .recall
+        .as_ref()
+        .map(|recall| recall_sentence(recall, &format!("on {}", clock.exact_text(timestamp(&recall.at)))));
     let mut sentences = Vec::new();
 
     if let Some(reason) = &explained.refused {
