@@ -294,8 +294,9 @@ async fn failing_lists_and_signatures_pause_no_pulls() {
         let of_tag = Fault { reference: Some(tag.clone()), ..failing.clone() };
         gateway.upstream().set_faults([of_tag, failing.on(Kind::Tags).on(Kind::Referrers)]);
         let signature = format!("manifests/{tag}");
-        for path in ["tags/list".to_owned(), format!("referrers/{digest}"), signature] {
-            assert_eq!(gateway.get(&format!("a{seed}/{path}")).await.status, StatusCode::BAD_GATEWAY);
+        // The list falls back on the stored tags.
+        for (path, status) in [("tags/list".to_owned(), 200), (format!("referrers/{digest}"), 502), (signature, 502)] {
+            assert_eq!(gateway.get(&format!("a{seed}/{path}")).await.status, status, "{path}");
         }
     }
 

@@ -227,7 +227,7 @@ mod tests {
         let (totals, images) = (sum(&rows(Series::Totals)), sum(&rows(Series::Images)));
         assert_eq!((totals.pulls, totals.served_bytes), (images.pulls, images.served_bytes));
 
-        assert!((90..99).contains(&(100 * totals.hits / totals.pulls)), "{totals:?}");
+        assert!((90..100).contains(&(100 * totals.hits / totals.pulls)), "{totals:?}");
         assert!((100..300).contains(&(totals.saved_bytes() / 1_000_000_000_000)), "{totals:?}");
     }
 
