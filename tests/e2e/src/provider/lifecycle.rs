@@ -149,5 +149,5 @@ resource "roadstead_upstream" "private" {
     project.terraform("apply -auto-approve -replace roadstead_upstream.own -replace roadstead_upstream.chosen");
     project.terraform("plan -detailed-exitcode");
     assert_eq!(settings("own"), json!(["aws", 1, true]));
-    assert_eq!(settings("chosen"), json!(["password", 1, false]));
+    assert_eq!(settings("chosen"), json!(["password", 1, true]));
 }
