@@ -137,15 +137,16 @@ async fn pull_in_all_states(client: Client) {
     assert!(!downloads.is_empty());
 
     pull_all(PREFIX, other).await;
-    // Docker 29 looks for signatures, whose absence is cached only briefly.
+    // Tags are revalidated. Docker 29 also looks for signatures, whose absence is cached only briefly.
     let requests_for_images = async || {
         let mut later = registry.requests().await.split_off(requests.len());
+        later.retain(|request| !(request.starts_with("HEAD") && request.contains("/manifests/")));
         later.retain(|request| {
             client != Client::Docker || (!request.contains("/referrers/") && !request.contains("/manifests/sha256-"))
         });
         later
     };
-    assert_eq!(requests_for_images().await, [""; 0], "a full cache sends no request");
+    assert_eq!(requests_for_images().await, [""; 0], "a full cache downloads nothing");
     if client.is_engine() {
         let multi = expected.iter().find(|image| image.by_tag == MULTI).unwrap();
         for name in ["all/library/multi:1", "all/docker.io/multi:1", "all/multi:1"] {
