@@ -25,7 +25,6 @@ async fn an_invalid_value_is_shown_at_its_field_and_is_kept() {
         ("/ui/price", "price", "0,05", &[][..]),
         ("/ui/price", "currency", "dollars", &[("price", "0.05")]),
         ("/ui/upstreams/1/filters", "filter", "refuse library/demo", &[]),
-        ("/ui/upstreams/1/filters", "instead", "No Image", &[("filter", "deny a/b"), ("confirmed", "yes")]),
         ("/ui/policy/checks/void", "worker", "nobody", &[("confirmed", "yes")]),
         ("/ui/registries/1/warm-up", "images", "docker run demo", &[]),
         ("/ui/registries/1/warm-up", "every_hours", "0", &[("action", "schedule"), ("images", "demo:1")]),

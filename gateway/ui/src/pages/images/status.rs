@@ -143,7 +143,8 @@ pub fn summary(explained: &Explanation, clock: &LocalClock) -> String {
         }
         _ => {
             let (answer, detail) = availability(explained, &time);
-            sentences.push(format!("The image {answer} {detail}"));
+            let subject = if by_rules.replaces.is_some() { "The replacement" } else { "The image" };
+            sentences.push(format!("{subject} {answer} {detail}"));
         }
     }
     sentences.extend(causes);
