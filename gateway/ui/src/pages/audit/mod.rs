@@ -136,7 +136,7 @@ async fn group_path(visit: &Visit) -> Option<String> {
 fn summary(visit: &Visit, period: &Period, found: &AuditEvents) -> String {
     let query = &visit.query;
     let mut counts: Vec<String> = Vec::new();
-    for wanted in ["pull", "failed pull", "change", "other event", "gap"] {
+    for wanted in ["pull", "failed pull", "change", "other event"] {
         let number: u64 = found.events.iter().filter(|event| noun(event) == wanted).map(|event| event.count).sum();
         if number > 0 {
             counts.push(counted(number, wanted));
@@ -158,7 +158,9 @@ fn summary(visit: &Visit, period: &Period, found: &AuditEvents) -> String {
 
     let is_all = found.next_cursor.is_none() && !query.has("cursor");
     let scope = if is_all { period.phrase(&visit.clock) } else { "on this page".to_owned() };
-    format!("{events}{filters} {scope}.")
+    let has_gap = found.events.iter().any(|event| event.kind == EventKind::Gap);
+    let caveat = if has_gap { " The log has a gap in this time, so there may have been more." } else { "" };
+    format!("{events}{filters} {scope}.{caveat}")
 }
 
 fn noun(event: &AuditEvent) -> &'static str {
