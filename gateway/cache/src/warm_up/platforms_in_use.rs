@@ -28,8 +28,6 @@ const INDEXES_MAX: usize = 100;
 pub struct PlatformsInUse {
     /// Empty if no client has pulled a platform of an index that is still cached.
     pub platforms: Vec<Platform>,
-    /// Whether clients pull the attestations that indexes list.
-    pub has_attestations: bool,
 }
 
 /// The entries of one index that are in use.
@@ -42,7 +40,6 @@ struct PulledEntries {
 impl PlatformsInUse {
     fn add(&mut self, entry: IndexEntry) {
         if entry.subject.is_some() {
-            self.has_attestations = true;
             return;
         }
 
