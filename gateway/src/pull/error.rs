@@ -182,8 +182,8 @@ impl Hint {
                 "the image is private or does not exist: ask an admin for an upstream whose account can read it"
             }
             Self::MayBePrivate => {
-                "if the image is private, Roadstead needs an upstream with an account that can read it, because it \
-                 does not use the job's own login"
+                "it may have been removed, or its name may be wrong; if the image is private, check that its upstream \
+                 has an account that can read it, because Roadstead does not use the job's own login"
             }
         }
     }

@@ -67,7 +67,12 @@ pub(super) fn pull_error(
 
     let mut hints = Vec::new();
     if has_hint {
-        hints.extend(hint(snapshot, candidates, candidate));
+        if let Some(correction) = correction(snapshot, candidates, candidate) {
+            hints.push(correction);
+        } else {
+            hints.extend(missing_host(candidates, candidate));
+            hints.extend(search_hint(candidates, candidate));
+        }
         hints.extend(may_be_private(candidate).then_some(Hint::MayBePrivate));
     }
     PullError::Fetch { content, name, hints: hints.into(), stale_limit: None, error }
@@ -84,8 +89,8 @@ fn is_signature(candidate: &Candidate) -> bool {
     candidate.tag().is_some_and(|tag| tag.subject().is_some())
 }
 
-/// Suggests why an image was not found.
-fn hint(snapshot: &Snapshot, candidates: &Candidates, candidate: &Candidate) -> Option<Hint> {
+/// Names an owner of the name or a mistake in the client's configuration, either of which makes other hints pointless.
+fn correction(snapshot: &Snapshot, candidates: &Candidates, candidate: &Candidate) -> Option<Hint> {
     let repository = candidate.permit.repository();
     if let Some(owner) = candidate.permit.registry().upstreams.iter().find(|view| view.policy.owns(repository)) {
         return Some(Hint::Correction(format!(
@@ -114,12 +119,17 @@ fn hint(snapshot: &Snapshot, candidates: &Candidates, candidate: &Candidate) -> 
             )));
         }
     }
+    None
+}
 
+/// Suggests Docker Hub's official image, or names an upstream that the search has skipped.
+fn search_hint(candidates: &Candidates, candidate: &Candidate) -> Option<Hint> {
+    let repository = candidate.permit.repository();
+    let request = &candidates.request;
     let considered = match &request.host {
         Some(host) => candidates.registry.for_host(host.as_str(), repository)?.0,
         None => &candidates.registry,
     };
-    let upstreams = || considered.upstreams.iter().map(|view| (view, &view.upstream.settings));
 
     // Only the docker client expands `alpine` to `library/alpine`. If the request names Docker Hub as its host, the
     // name has already been expanded.
@@ -131,19 +141,21 @@ fn hint(snapshot: &Snapshot, candidates: &Candidates, candidate: &Candidate) -> 
         )));
     }
 
-    if let Some((_, owner)) = upstreams().find(|(view, _)| view.policy.excludes(repository)) {
-        let text =
-            format!("upstream `{}` was skipped, because its `owns` setting does not include this name", owner.name);
-        let is_decisive = candidate.permit.registry().upstreams.is_empty();
-        return Some(if is_decisive { Hint::Correction(text) } else { Hint::SkippedUpstream(text) });
-    }
+    let owner = &considered.upstreams.iter().find(|view| view.policy.excludes(repository))?.upstream.settings;
+    let text = format!("upstream `{}` was skipped, because its `owns` setting does not include this name", owner.name);
+    let is_decisive = candidate.permit.registry().upstreams.is_empty();
+    Some(if is_decisive { Hint::Correction(text) } else { Hint::SkippedUpstream(text) })
+}
 
+/// Suggests adding the host of an upstream that is asked only for names with its host.
+fn missing_host(candidates: &Candidates, candidate: &Candidate) -> Option<Hint> {
+    let repository = candidate.permit.repository();
     // Names under `library/` are Docker Hub's official images, so another host would not help.
-    if request.host.is_some() || repository.as_str().starts_with("library/") {
+    if candidates.request.host.is_some() || repository.as_str().starts_with("library/") {
         return None;
     }
 
-    let (other, _) = upstreams().find(|(view, _)| !candidate.permit.allows(view.upstream.id) && !view.is_hub())?;
+    let other = candidates.registry.upstreams.iter().find(|view| view.upstream.settings.needs_host())?;
     Some(Hint::Correction(format!(
         "for images from other registries, include the host in the name, as in {}",
         other.full_name(repository)

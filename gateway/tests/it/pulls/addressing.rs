@@ -179,6 +179,20 @@ async fn a_missing_name_of_one_word_at_a_mirror_points_to_library() {
 }
 
 #[tokio::test]
+async fn the_host_is_suggested_together_with_library() {
+    let gateway = GatewayFixture::with(vec![Config::default(), Config::default()], |settings| {
+        settings[0].stands_for = "docker.io".parse().ok();
+        settings[1].stands_for = "quay.io".parse().ok();
+        settings[1].host_only = true;
+    })
+    .await;
+
+    let message = gateway.get(&manifest("redis", "7")).await.message();
+
+    assert!(message.contains("as in quay.io/redis") && message.contains("did you mean library/redis?"), "{message}");
+}
+
+#[tokio::test]
 async fn library_is_suggested_only_without_a_host_and_if_an_upstream_may_mirror_docker_hub() {
     for (name, host_only, has_hint) in [
         ("mirror.example", false, true),
