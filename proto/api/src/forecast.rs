@@ -150,9 +150,10 @@ pub fn availability(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> 
     let is_partial = !explained.stored_images.is_empty() && complete_images(explained).next().is_none();
     let failing = find_upstream(explained, explained.asked_first).filter(|first| first.failure.is_some());
     let (answer, consequence) = match (explained.freshness, failing, &explained.fresh_until) {
-        _ if is_gone(explained) => {
-            (format!("is no longer available at “{}”.", source.name), " Pulls fail until it is available there again.")
-        }
+        _ if is_gone(explained) => (
+            format!("is no longer available at “{}”.", source.name),
+            " Pulls fail, but may get the cached copy while that upstream is down.",
+        ),
         (Freshness::Expired, Some(first), _) => {
             (format!("has expired, and “{}” is failing.", first.name), " The cached copy is too old to be served.")
         }

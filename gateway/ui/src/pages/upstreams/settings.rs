@@ -22,7 +22,7 @@ pub const ON_ERROR: &[(&str, &str)] = &[
     ("next", "Try the next upstream – only if both upstreams have the same images"),
 ];
 pub const ON_NOT_FOUND: &[(&str, &str)] = &[
-    ("gone", "Stop serving it – deletions take effect immediately"),
+    ("gone", "Stop serving it – the cached image may return while the upstream is down"),
     ("stale", "Serve it for 24 more hours – jobs keep running"),
 ];
 
