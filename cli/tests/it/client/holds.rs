@@ -43,6 +43,19 @@ async fn a_recall_names_the_held_repository_its_later_images_and_the_way_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_recall_of_a_pinned_image_names_the_pin() {
+    let (console, _) = with_moved_tag().await;
+    console.does(&["image", "pin", IMAGE, "--reason", "it crashes"]);
+
+    let printed = console.does(&["image", "recall", console.env.image.digest(), "--reason", "it is poisoned"]);
+
+    assert!(printed.contains("is refused") && !printed.contains("still served"), "{printed}");
+    assert!(printed.contains("is pinned to a recalled image"), "{printed}");
+    let unpin = printed.lines().find_map(|line| line.strip_prefix("  roadstead image unpin ")).unwrap();
+    console.does(&["image", "unpin", unpin.trim_matches('\'')]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_recall_distrusts_the_previous_image_and_mentions_mirrors_only_if_pulls_are_refused() {
     let (console, poisoned) = with_moved_tag().await;
 

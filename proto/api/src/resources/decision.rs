@@ -179,8 +179,8 @@ pub struct DecisionEffects {
     pub has_more_tags: bool,
     /// The repositories that are held because of the recalled digests.
     pub holds: Vec<RepositoryHold>,
-    /// The images that appeared in those repositories after a recalled one, and before the hold. They are still served, and
-    /// may have to be recalled too.
+    /// The images that appeared in those repositories after a recalled one, and before the hold. They are not recalled, and
+    /// may still be served.
     pub later: NewImages,
     /// The gateways that have not confirmed the change, and may still serve the digests.
     pub unconfirmed_gateways: Vec<String>,

@@ -89,8 +89,9 @@ async fn recall(api: &Api, resolved: ResolvedDigests, request: &Recall, say: imp
 
         let holds =
             if request.no_hold && effects.holds.is_empty() { NOT_HELD.to_owned() } else { holds(&effects, &options) };
+        let pins = recalled_pins(api, &group, batch, &effects).await;
         let text = format!(
-            "Recalled {} in {scope}.\n{}\n{}\n{holds}{undo}\n",
+            "Recalled {} in {scope}.\n{}{pins}\n{}\n{holds}{undo}\n",
             counted(batch.len() as u64, "digest"),
             report(&effects),
             who::text(&effects.pulled)
@@ -138,11 +139,36 @@ fn undo_advice(recalled: &ResolvedDigests, options: &str) -> String {
     format!("To undo this, run: roadstead image recall --undo {}{options}", cell(short_id(&only.digest)))
 }
 
-/// Says which repositories are held, and which of their images are suspect but still served.
+/// Names the group's pins to a recalled image. During a hold, they keep their tags from newer images.
+async fn recalled_pins(api: &Api, group: &GroupName, batch: &[ResolvedDigest], effects: &DecisionEffects) -> String {
+    if effects.holds.is_empty() || effects.tags.is_empty() {
+        return String::new();
+    }
+    // The recall has been made, so its report must not be lost.
+    let Ok(rules) = api.call("list the rules", v1::LIST_GROUP_RULES.id(group.clone())).await else {
+        return "The pins could not be checked. `roadstead rule list` shows them.\n".to_owned();
+    };
+
+    let mut text = String::new();
+    for rule in rules.iter() {
+        let (Some(tag), Some(digest)) = (&rule.tag, &rule.digest) else { continue };
+        let is_recalled = batch.iter().any(|given| given.digest == *digest) || effects.also_recalled.contains(digest);
+        if is_recalled && effects.holds.iter().any(|hold| hold.name == rule.image) {
+            let image = format!("{}:{tag}", rule.image);
+            let _ = writeln!(text, "{} is pinned to a recalled image.", cell(&image));
+            text += "During the hold, the pin keeps the tag from newer images. To allow those that it\n\
+                     has served before, check them, and then run:\n";
+            let _ = writeln!(text, "  roadstead image unpin {}", cell(shell_word(&image)));
+        }
+    }
+    text
+}
+
+/// Says which repositories are held, and which of their images are suspect but not recalled.
 fn holds(effects: &DecisionEffects, options: &str) -> String {
     let mut text = String::new();
     if !effects.later.images.is_empty() || effects.later.has_more {
-        text += "These images appeared after a recalled one, and are still served. Check them,\nand recall them too if needed:\n";
+        text += "These images appeared after a recalled one, and are not recalled. Check them,\nand recall them too if needed:\n";
         text += &accept::new_images(&effects.later.images);
         if effects.later.has_more {
             text += "  This list is incomplete. `roadstead image history` shows any tag's images.\n";
