@@ -315,6 +315,24 @@ async fn deleting_the_last_allow_filter_publishes_the_account() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn passing_an_image_in_use_to_the_next_upstream_changes_its_source() {
+    let console = Console::new().await;
+    console.use_the_image().await;
+    console.does(&["upstream", "create", "next", "http://127.0.0.1:1", "--host-only", "false", "--yes"]);
+
+    let commands: [&[&str]; 2] = [
+        &["upstream", "update", "local", "--owns", "corp/**", "--accept", "pulls_refused"],
+        &["upstream", "filter", "create", "local", "deny library/**", "--accept", "pulls_refused"],
+    ];
+    for command in commands {
+        let refusal = console.fails(1, command).split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(refusal.contains("source_changed") && refusal.contains("at `next` instead of `local`"), "{refusal}");
+    }
+
+    console.does(&["upstream", "update", "local", "--owns", "corp/**", "--owns", "library/**"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn routine_changes_of_a_registry_in_use_ask_nothing() {
     let console = Console::new().await;
     console.use_the_image().await;

@@ -36,7 +36,8 @@ impl Installation {
         site.pull_manifest(1, "library/old", &site.token("ci", "default", "reader")).await;
         site.pull_manifest(2, REPOSITORY, &site.token("checkout", "shop", "reader")).await;
         site.env.until_recorded(&site.roadstead).await;
-        let filter = [("filter", "deny library/old"), ("confirmed", "yes"), ("accept_hazards", "pulls_refused")];
+        let filter =
+            [("filter", "deny library/old"), ("confirmed", "yes"), ("accept_hazards", "pulls_refused,source_changed")];
         site.admin.send("/ui/upstreams/1/filters", &filter).await;
         until_it_shows(&site.admin, "/ui/adoption", "checkout (token)").await;
         site

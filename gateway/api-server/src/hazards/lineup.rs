@@ -164,6 +164,24 @@ pub(super) fn moved_images(old: &Lineup<'_>, new: &Lineup<'_>, pulled: &[&Pulled
         }
     }
 
+    // Names that an upstream no longer serves pass to the upstreams after it. Owned names have a hazard of their own.
+    for (former, kept) in changed_filters(old, new).into_iter().filter(|(former, _)| is_searched(former)) {
+        let (before, after) = (former.settings.policy(), kept.settings.policy());
+        let later = new.upstreams.iter().copied().skip(new.position(kept.id) + 1);
+        for other in later.filter(|other| is_searched(other) && new.naming(other).host() != old.naming(former).host()) {
+            let next = other.settings.policy();
+            let is_passed_on = |image: &PulledImage| {
+                let (repository, tag) = (&image.repository, image.tag.as_ref());
+                image.upstream == former.id
+                    && before.allows(repository, tag)
+                    && !after.allows(repository, tag)
+                    && next.allows(repository, tag)
+            };
+            let effect = format!("would be looked up at `{}` instead of `{}`", other.settings.name, kept.settings.name);
+            add(HazardKind::SourceChanged, &is_passed_on, effect);
+        }
+    }
+
     for owner in new_owners(old, new) {
         let (host, policy) = (new.naming(owner).host(), owner.settings.policy());
         let is_taken = |image: &PulledImage| {
