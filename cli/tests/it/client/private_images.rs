@@ -71,6 +71,24 @@ async fn the_token_of_another_group_does_not_help_but_the_operator_can_allow_ano
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_explanation_lists_only_those_whom_the_rules_let_pull() {
+    let console = Console::new().await;
+    console.does(&words("token create insider --out insider.token"));
+    console.does(&words("token create outsider --out outsider.token"));
+    console.does(&words("team create platform token:insider"));
+    console.does(&["rule", "create", "deny **", "--yes"]);
+    console.does(&["rule", "create", "allow ** for platform", "--yes"]);
+
+    let explained = console.json(&words("image explain library/demo:1"));
+
+    let pullers = explained["who_may_pull"].as_array().unwrap();
+    let names: Vec<_> = pullers.iter().map(|puller| puller["name"].as_str().unwrap()).collect();
+    assert_eq!(names, ["insider"]);
+    assert_eq!(explained["needs_token"], true);
+    assert_ne!(get(&console, "all/library/demo/manifests/1", None).await.0, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_new_account_closes_an_upstream_to_local_pulls() {
     let console = Console::new().await;
     console.env.write("password", "secret");

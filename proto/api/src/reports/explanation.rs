@@ -50,7 +50,7 @@ pub struct Explanation {
     pub stored_images: Vec<StoredImage>,
     /// The upstreams in lookup order.
     pub upstreams: Vec<ExplainedUpstream>,
-    /// Whether a pull needs a token, according to the settings of the registry and the gateway.
+    /// Whether the rules, or the settings of the registry and the gateway, refuse a pull without a token.
     pub needs_token: bool,
     /// The tokens and CI jobs that may pull the image; null unless the caller is a maintainer or an admin.
     pub who_may_pull: Option<Vec<PermittedPuller>>,

@@ -207,7 +207,7 @@ impl GroupRules {
     }
 
     /// The rules without the pins, the most specific first.
-    pub(crate) fn by_precedence(&self) -> &[GroupRule] {
+    pub fn by_precedence(&self) -> &[GroupRule] {
         self.0.as_ref().map_or(&[], |prepared| &prepared.rules)
     }
 

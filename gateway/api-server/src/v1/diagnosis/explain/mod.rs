@@ -30,7 +30,7 @@ use roadstead_proto::metadata::query::{Consistency, ContentView, TagEntryQuery};
 
 use self::findings::{Findings, TagCopy};
 use self::hidden_upstreams::hidden_upstreams;
-use self::pullers::who_may_pull;
+use self::pullers::Pull;
 use self::rule_effects::{Explained, RuleEffects};
 use self::stored_images::{ImageContent, stored_content};
 use super::recent_activity::{last_deletion, last_failure};
@@ -60,20 +60,17 @@ async fn explain(
 
     let group = configuration.groups.iter().find(|group| group.id == registry.group).ok_or(ApiError::NotFound)?;
     let account = team.map(|team| group.example_account(&team));
-    let needs_token = needs_token(&call, &snapshot, view, named.clone());
+    let (_, request) = authorization::request_for(&snapshot, view, named.clone());
     let (repository, explained, digests) = explain_name(&call, &snapshot, view, named, account.as_deref()).await?;
 
     let may_see = call.caller.has_role(Role::Maintainer, registry.group);
     let references: Vec<_> = digests.into_iter().map(Reference::Digest).chain([reference.clone()]).collect();
     let last_failure =
         if may_see { last_failure(&call, registry.id, &repository, &references, &explained).await } else { None };
-    let mut body = Explanation {
-        image,
-        needs_token,
-        who_may_pull: may_see.then(|| who_may_pull(&call, &configuration, registry.group)),
-        last_failure,
-        ..explained
-    };
+    let pull = Pull { call: &call, snapshot: &snapshot, registry: registry.id, request, explained: &explained };
+    let needs_token = pull.needs_token();
+    let who_may_pull = may_see.then(|| pull.who_may_pull(&configuration, group));
+    let mut body = Explanation { image, needs_token, who_may_pull, last_failure, ..explained };
     if may_see && body.upstreams.iter().all(|upstream| !upstream.cached && !upstream.evicted) {
         body.deletion = last_deletion(&call, view, &repository, &reference).await;
     }
@@ -84,17 +81,6 @@ async fn explain(
         explained.failure = upstream.and_then(|view| failure(&call, &configuration, &failing, &view.upstream));
     }
     Ok(body)
-}
-
-/// Whether even a program on the server's machine needs a token to pull `image`.
-fn needs_token(call: &DiagnosisCall, snapshot: &Snapshot, view: &RegistryView, image: ImageReference) -> bool {
-    let setting = call.common.anonymous_pull;
-    let Ok(access) = authorization::registry_access(snapshot, &Principal::Anonymous, view.registry.id, setting) else {
-        return true;
-    };
-
-    let (_, request) = authorization::request_for(snapshot, view, image);
-    matches!(authorization::candidates(&access, request, call.now()), Err(NoCandidate::NeedsToken))
 }
 
 /// Explains what a pull of `image` would get, without asking an upstream. Also returns the repository name under which
