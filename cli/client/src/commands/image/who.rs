@@ -14,7 +14,7 @@ use crate::error::Result;
 use crate::find::ImageNames;
 use crate::machines;
 use crate::names::Names;
-use crate::output::{Column, CommandOutput, cell, exact_time, joined, rows};
+use crate::output::{Column, CommandOutput, cell, exact_time, joined, rows, time};
 
 // Not a doc comment: clap would print it.
 #[derive(Debug, clap::Args)]
@@ -91,8 +91,8 @@ const COLUMNS: [Column<Puller>; 6] = [
     ("TEAM", |puller| if puller.team == puller.who { UNKNOWN.to_owned() } else { cell(&puller.team) }),
     ("WHO", |puller| cell(&puller.who)),
     ("PULLS", |puller| count(puller.pulls)),
-    ("FIRST", |puller| exact_time(&puller.first_at)),
-    ("LAST", |puller| exact_time(&puller.last_at)),
+    ("FIRST (UTC)", |puller| time(&puller.first_at)),
+    ("LAST (UTC)", |puller| time(&puller.last_at)),
 ];
 
 pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result<()> {
