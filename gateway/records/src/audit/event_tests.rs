@@ -313,6 +313,17 @@ async fn a_merged_record_takes_the_platform_that_an_overlapping_pull_has_left() 
 }
 
 #[tokio::test]
+async fn an_index_does_not_take_the_manifest_that_another_pull_has_looked_up() {
+    let (timeline, expected) = timeline(&[
+        Pull { step_ms: 187, repeats_every_ms: 3382, ..pull(0, 0, 0, 19) },
+        Pull { step_ms: 887, repeats_every_ms: 3746, ..pull(0, 2, 240, 17) },
+    ]);
+    let fixture = recorded(&timeline).await;
+
+    assert_eq!(tally(&exported(&fixture, AuditFilter::default()).await), expected);
+}
+
+#[tokio::test]
 async fn a_filter_selects_whole_pulls() {
     let (timeline, _) = timeline(&[pull(1, 0, 0, 1), pull(10, 1, 0, 1)]);
     let fixture = recorded(&timeline).await;

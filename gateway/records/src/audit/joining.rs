@@ -8,8 +8,9 @@
 //! that many others from its first request on. It takes the farthest first: while a client's pulls keep overlapping, the
 //! last requests would otherwise wait for the first ones, until these are too far away.
 //!
-//! What remains is tried again a minute later with weaker evidence. After another minute nothing can change, and each
-//! request that was not taken becomes an event.
+//! The strongest evidence comes first. A HEAD takes the manifest that it has named at once. A minute later, an index takes
+//! a platform among those that are left, and after another minute, weaker evidence counts. After a third minute nothing
+//! can change, and each request that was not taken becomes an event.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::BuildHasher as _;
@@ -29,9 +30,9 @@ use crate::pull_request::{Content, Continuation, Likeness, PullRequest};
 /// How far from a pull's first request the records can be that decide about it: a pull has two steps after that request,
 /// and each of its three records may be merged from the requests of a minute.
 pub(super) const REACH: Duration = Duration::from_mins(5);
-/// Most records that wait for each of the two minutes. This bounds the memory, however busy the gateways were. The
+/// Most records that wait for each of the three minutes. This bounds the memory, however busy the gateways were. The
 /// requests of a pull follow each other too quickly for that many others to come between them.
-const WAITING_MAX: usize = 8192;
+const WAITING_MAX: usize = 6000;
 /// How many requests of the same client for the same repository are examined to find a continuation.
 const CANDIDATES_MAX: usize = 256;
 /// How much the clocks of two gateways may differ before Roadstead reports it.
@@ -66,7 +67,10 @@ struct Links {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Evidence {
+    /// Both requests are for the same manifest.
     Strong,
+    /// An image follows an index.
+    Platform,
     Weak,
 }
 
@@ -76,9 +80,8 @@ pub(super) struct Joiner {
     candidates: HashMap<u64, VecDeque<Arc<Entry>>, SeededHasher>,
     /// The merged records whose first request has not been reached.
     merged: BTreeMap<Position, Arc<Entry>>,
-    /// The records that wait for their second attempt, and those that wait for their release. The newest are in front.
-    first_minute: VecDeque<Arc<Entry>>,
-    second_minute: VecDeque<Arc<Entry>>,
+    /// The records in their first, second and third minute. The newest are in front.
+    waiting: [VecDeque<Arc<Entry>>; 3],
     /// The finished events, newest first.
     pub(super) events: Vec<(Position, AuditEvent)>,
     /// All events from this place on are finished.
@@ -116,50 +119,49 @@ impl Joiner {
     /// Notes that there are no further records.
     pub(super) fn finish(&mut self) {
         self.advance(Timestamp(0));
-        while let Some(entry) = self.first_minute.pop_front() {
-            self.retry(entry);
-        }
-        while let Some(entry) = self.second_minute.pop_front() {
-            self.release(&entry);
-        }
+        self.run_due(Timestamp(0));
     }
 
     fn begin(&mut self, entry: &Arc<Entry>) {
         self.take_continuations(entry, Evidence::Strong);
-        self.first_minute.push_back(Arc::clone(entry));
+        self.waiting[0].push_back(Arc::clone(entry));
     }
 
     fn expire(&mut self, end: Timestamp) {
-        let retry_from = end.after(SAME_PULL);
-        loop {
-            let is_full = self.first_minute.len() > WAITING_MAX;
-            let Some(entry) = self.first_minute.pop_front_if(|entry| is_full || entry.position.at >= retry_from) else {
-                break;
-            };
-            self.retry(entry);
-        }
-
-        let release_from = retry_from.after(SAME_PULL);
-        self.release_from(release_from);
+        let release_from = end.after(3 * SAME_PULL);
+        self.run_due(release_from);
         if self.finished_from.is_none_or(|position| position.at > release_from) {
             self.finished_from = Some(Position::start_of(release_from));
         }
     }
 
-    fn retry(&mut self, entry: Arc<Entry>) {
-        self.release_from(entry.position.at.after(SAME_PULL + Duration::from_millis(1)));
-        self.take_continuations(&entry, Evidence::Weak);
-        self.second_minute.push_back(entry);
+    /// Moves records on until all from `release_from` on are released.
+    fn run_due(&mut self, release_from: Timestamp) {
+        while let Some(minute) = self.next_due(release_from)
+            && let Some(entry) = self.waiting[minute].pop_front()
+        {
+            match minute {
+                0 => self.take_continuations(&entry, Evidence::Platform),
+                1 => self.take_continuations(&entry, Evidence::Weak),
+                _ => self.release(&entry),
+            }
+            if let Some(next) = self.waiting.get_mut(minute + 1) {
+                next.push_back(entry);
+            }
+        }
     }
 
-    fn release_from(&mut self, from: Timestamp) {
-        loop {
-            let is_full = self.second_minute.len() > WAITING_MAX;
-            let Some(entry) = self.second_minute.pop_front_if(|entry| is_full || entry.position.at >= from) else {
-                break;
-            };
-            self.release(&entry);
+    /// The minute whose newest record moves on next. The order does not depend on how many records are due at once.
+    fn next_due(&self, release_from: Timestamp) -> Option<usize> {
+        if let Some(full) = self.waiting.iter().position(|entries| entries.len() > WAITING_MAX) {
+            return Some(full);
         }
+
+        let mut next: Option<(Timestamp, usize)> = None;
+        for (minute, lead) in [2 * SAME_PULL, SAME_PULL, Duration::ZERO].into_iter().enumerate() {
+            next = next.max(self.waiting[minute].front().map(|entry| (entry.position.at.after(lead), minute)));
+        }
+        next.filter(|(at, _)| *at >= release_from).map(|(_, minute)| minute)
     }
 
     fn take_continuations(&mut self, entry: &Arc<Entry>, evidence: Evidence) {
@@ -167,8 +169,15 @@ impl Joiner {
         let may_be_continued = request.is_head || request.is_index() || request.has_failed;
         let Some(candidates) = self.candidates.get_mut(&entry.client).filter(|_| may_be_continued) else { return };
 
+        let skew = if evidence == Evidence::Weak { CLOCK_SKEW } else { Duration::ZERO };
+        let earliest = entry.position.at.before(skew);
+        let nearest = |candidates: &VecDeque<Arc<Entry>>| {
+            let end = candidates.partition_point(|later| later.last_at >= earliest);
+            end.saturating_sub(CANDIDATES_MAX)..end
+        };
+
         if !entry.position.is_single {
-            let nearby = candidates.range(candidates.len().saturating_sub(CANDIDATES_MAX)..);
+            let nearby = candidates.range(nearest(candidates));
             for later in nearby.clone().filter(|later| !Arc::ptr_eq(later, entry)) {
                 let is_passed_over = later.links.lock().is_passed_over;
                 if is_passed_over {
@@ -181,14 +190,17 @@ impl Joiner {
             candidates.retain(|later| later.links.lock().untaken > 0);
         }
 
-        for index in (0..candidates.len()).rev().take(CANDIDATES_MAX) {
+        for index in nearest(candidates).rev() {
             let later = &candidates[index];
             let is_satisfied = entry.links.lock().spare == 0 && !request.has_failed;
             if is_satisfied {
                 if evidence == Evidence::Weak || later.last_at.since(entry.last_at) > AT_ONCE {
                     break;
                 }
-                if entry.position.is_single && !Arc::ptr_eq(later, entry) && entry.is_continued_by(later, evidence) {
+                if entry.position.is_single
+                    && entry.is_close_before(later, evidence)
+                    && entry.is_continued_by(later, evidence)
+                {
                     later.links.lock().is_passed_over = true;
                 }
                 continue;
@@ -314,6 +326,7 @@ impl Entry {
             None => false,
             Some(Continuation::SameManifest) => true,
             Some(Continuation::Presumed) => evidence == Evidence::Weak,
+            Some(Continuation::Platform) if evidence == Evidence::Strong => false,
             Some(Continuation::Platform) if likeness.has_same_digest && !next.is_head => false,
             Some(Continuation::Platform) if request.content == Content::Index => true,
             // This may be an image instead, and the later request the start of another pull.
@@ -321,7 +334,7 @@ impl Entry {
                 let began = later.position.at.before(Duration::from_millis(next_line.duration_ms));
                 let is_prompt = later.last_at >= self.last_at && began.since(self.last_at) <= AT_ONCE;
                 let is_index = !next.is_head && !later.links.lock().continuations.is_empty();
-                evidence == Evidence::Strong && !is_index && (request.is_by_tag || is_prompt)
+                evidence == Evidence::Platform && !is_index && (request.is_by_tag || is_prompt)
             }
         }
     }
