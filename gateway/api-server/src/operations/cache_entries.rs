@@ -21,7 +21,11 @@ pub(crate) async fn list(
     id: u64,
     CacheEntryQuery { search, reserved }: CacheEntryQuery,
 ) -> Result<Reply<Vec<CacheEntry>>, ApiError> {
-    let upstream = call.load_upstream(id).await?;
+    // Reading the newest configuration for every page would make a long list cost more as the configuration grows.
+    let upstream = match call.upstream(&call.common.snapshots.configuration(), id) {
+        Ok(upstream) if call.page.page > 1 => upstream,
+        _ => call.load_upstream(id).await?,
+    };
     let per_page = usize::try_from(call.page.per_page).unwrap_or(limits::PER_PAGE_MAX);
     let query = EntryQuery {
         search,
