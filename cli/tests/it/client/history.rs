@@ -24,7 +24,7 @@ async fn a_denied_image_keeps_its_history_and_can_be_recalled_and_deleted() {
         assert!(recalled(&console).contains(&newer), "{denial:?}");
 
         console.does(&["image", "delete", IMAGE, "--yes"]);
-        assert!(!console.json(&["cache", "list"]).to_string().contains("manifests/1\""), "{denial:?}");
+        assert!(!console.json(&["cache", "list"]).to_string().contains(&format!("manifests/{newer}")), "{denial:?}");
     }
 }
 
@@ -48,7 +48,8 @@ async fn commands_act_on_a_replaced_image_and_not_on_its_replacement() {
 
     console.does(&["image", "delete", IMAGE, "--yes"]);
     let cached = console.json(&["cache", "list"]).to_string();
-    assert!(cached.contains("acme/demo/manifests/1") && !cached.contains("library/demo/manifests/1\""), "{cached}");
+    let is_cached = |digest: &str| cached.contains(&format!("manifests/{digest}"));
+    assert!(is_cached(replacement.digest()) && !is_cached(&original), "{cached}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -280,11 +280,11 @@ async fn a_warm_up_downloads_the_held_image_too() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn deleting_a_replaced_name_deletes_the_tag_of_the_replacement() {
-    let (console, _) = with_moved_tag().await;
+async fn deleting_a_replaced_name_leaves_the_replacement_alone() {
+    let (console, newer) = with_moved_tag().await;
     console.does(&["rule", "add", &format!("replace old/app:7 with {IMAGE}")]);
-    console.does(&["image", "delete", "old/app:7"]);
-    console.until(|| console.json(&["image", "history", IMAGE])["history"][0].is_null()).await;
+    assert!(console.fails(1, &["image", "delete", "old/app:7"]).contains("not cached"));
+    assert_eq!(console.json(&["image", "history", IMAGE])["history"][0]["digest"], newer);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::bail;
 use roadstead_api::entry_id::{entry_id, entry_of_id};
-use roadstead_api::{CacheEntry, CacheEntryQuery, FullUpstream, v1};
+use roadstead_api::{CacheEntry, CacheEntryQuery, ExplanationQuery, FullUpstream, KnownImage, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::exit::progress;
 use roadstead_proto::cache::entry::EntryRef;
@@ -110,10 +110,10 @@ async fn entries_of(api: &Api, names: &ImageNames<'_>, selected: Option<u64>, na
     let mut known = lookup::history(api, &ImageReference { registry: None, ..image.clone() }, None).await?;
     known.retain(|found| named.iter().flatten().all(|id| *id == found.registry_id));
 
-    // In each registry, a short name means the first repository that has it, at all upstreams.
     let mut places = BTreeSet::new();
     for of_registry in known.chunk_by(|left, right| left.registry_id == right.registry_id) {
-        let meant = of_registry.iter().filter(|found| found.repository == of_registry[0].repository);
+        let repository = meant_repository(api, &action, &image, of_registry).await?;
+        let meant = of_registry.iter().filter(|found| found.repository == repository);
         places.extend(meant.map(|found| (UpstreamId(found.upstream_id), &found.repository)));
     }
 
@@ -123,6 +123,21 @@ async fn entries_of(api: &Api, names: &ImageNames<'_>, selected: Option<u64>, na
         entries.extend(entry_ids(api, &action, upstream, &repository, image.reference.as_ref()).await?);
     }
     Ok(entries)
+}
+
+/// The repository that a name means in one registry, which has the `known` images under it. A short name may have
+/// several. It means the one that a pull gets, or would get without a rule, so that a repeated command deletes no other.
+async fn meant_repository(api: &Api, action: &str, image: &ImageReference, known: &[KnownImage]) -> Result<String> {
+    let first = &known[0];
+    let query = ExplanationQuery { registry_id: first.registry_id, image: image.to_string(), team: None };
+    let pull = api.call(action, v1::EXPLAIN.fields(&query)).await?.into_value();
+
+    let name = match pull.replaced() {
+        Some((original, _)) => original,
+        None if pull.refused.is_some() => pull.name.as_str(),
+        None => return Ok(pull.repository.clone()),
+    };
+    Ok(known.iter().find(|found| found.name == name).unwrap_or(first).repository.clone())
 }
 
 /// Returns the IDs of an image's cache entries at one upstream. If `reference` is `None`, lists all entries of the
