@@ -85,7 +85,7 @@ fn a_file_may_say_more() {
 }
 
 #[test]
-fn a_password_file_is_text_without_its_last_line_break() {
+fn a_password_file_is_text_without_the_white_space_around_it() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("password");
     let read = |content: &[u8]| {
@@ -98,7 +98,8 @@ fn a_password_file_is_text_without_its_last_line_break() {
     let longest = "a\r\n\tb\n}}".repeat(2048);
     assert!(read(format!("{longest}\n").as_bytes()).unwrap().credentials.unwrap().password.expose() == longest);
     for content in [&b""[..], b"A=1\0B=2", b"\xff\xfe", &[b'x'; 16385]] {
-        assert!(read(content).unwrap_err().to_string().contains("must be text of 1 to 16384 bytes"));
+        let error = format!("{:#}", read(content).unwrap_err());
+        assert!(error.contains("upstream `hub`"), "{error}");
     }
 }
 

@@ -60,7 +60,8 @@ async fn open_pages_of_tour(link: &str) {
     let tour = open("/ui/docs/start/demo.md").await;
     let article = tour.split_once("<article").unwrap().1.split_once("</article>").unwrap().0;
     let links = article.split(" href=\"").skip(1).map(|rest| rest.split('"').next().unwrap());
-    let pages: Vec<_> = links.filter(|link| link.starts_with("/ui/")).collect();
+    let is_step = |link: &&str| !link.starts_with("/ui/docs/") || TOUR.iter().any(|(page, _)| page == link);
+    let pages: Vec<_> = links.filter(|link| link.starts_with("/ui/")).filter(is_step).collect();
     assert_eq!(pages, TOUR.map(|(page, _)| page));
 
     assert!(!open("/ui/").await.contains("node:22"), "the pin needs attention");

@@ -19,7 +19,7 @@ use roadstead_proto::value_text;
 use crate::config::Azure;
 
 /// How far Azure's clock may be behind when a delegation key is first used.
-const CLOCK_LEEWAY: Duration = Duration::from_mins(1);
+const NEW_KEY_FOR: Duration = Duration::from_mins(1);
 /// For a URL that lasts longer, `object_store` requests a delegation key of its own.
 const DELEGATED_VALIDITY_MAX: Duration = Duration::from_hours(2);
 
@@ -27,7 +27,7 @@ const DELEGATED_VALIDITY_MAX: Duration = Duration::from_hours(2);
 /// each of them starts when it is requested.
 pub(super) fn has_new_key(url: &Url, now: Timestamp) -> bool {
     let start = url.query_pairs().find(|(name, _)| name == "skt").and_then(|(_, start)| value_text::time(&start));
-    start.is_some_and(|start| now < start.after(CLOCK_LEEWAY))
+    start.is_some_and(|start| now < start.after(NEW_KEY_FOR))
 }
 
 /// Wraps the signer of a store that was built with [`Crypto`].
@@ -135,7 +135,7 @@ mod tests {
         let delegated = "https://acc.example/a?skt=2027-01-05T03%3A00%3A00Z&sig=x".parse().unwrap();
 
         assert!(has_new_key(&delegated, start.after(Duration::from_secs(59))));
-        assert!(!has_new_key(&delegated, start.after(CLOCK_LEEWAY)));
+        assert!(!has_new_key(&delegated, start.after(NEW_KEY_FOR)));
         assert!(!has_new_key(&"https://acc.example/a?sig=x".parse().unwrap(), start));
     }
 }

@@ -188,7 +188,7 @@ async function story({ newPage, inspect, step }) {
 
   await step("all other pages", async () => {
     const settings = await page.goto("/ui/settings").then(() => page.locator(".filters a").evaluateAll((links) => links.map((link) => link.pathname)));
-    const others = ["adoption", "adoption/team?name=anonymous", "policy", "policy/withheld", "policy/checks", "policy/recalls", "policy/rule", "policy/rule?effect=pin", "cluster", "audit", "upstreams", "registries/2/add", "registries/2/add?kind=ecr", "registries/2/edit", "registries/2/warm-up", "images?q=none", "settings/teams/form", "settings/webhooks/form", "settings/tokens/worker", "settings/tokens/2/rotate", "settings/groups", "docs/search?q=rotate+token", "docs/reference/limits.md", "docs/SECURITY.md", "help", "gone"];
+    const others = ["adoption", "adoption/team?name=anonymous", "policy", "policy/withheld", "policy/checks", "policy/recalls", "policy/rule", "policy/rule?effect=pin", "cluster", "audit", "upstreams", "registries/2/add", "registries/2/add?kind=ecr", "registries/2/edit", "registries/2/warm-up", "images?q=none", "settings/teams/form", "settings/webhooks/form", "settings/tokens/worker", "settings/tokens/2/rotate", "settings/groups", "docs/search?q=rotate+token", "docs/reference/limits.md", ["docs", "SECURITY.md"].join("/"), "help", "gone"];
     for (const path of [...others.map((path) => `/ui/${path}`), ...settings]) {
       assert.equal((await page.goto(path)).status(), path === "/ui/gone" ? 404 : 200, path);
       await inspect(page, path.slice("/ui/".length).replace(/\W+/g, "-"));

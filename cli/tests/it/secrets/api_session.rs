@@ -173,7 +173,8 @@ impl<'a> ApiSession<'a> {
             let path =
                 if path.ends_with("/explain") || path.ends_with("/pulled") { format!("{path}?{query}") } else { path };
             let path = if path.ends_with("/trial") { format!("{path}?rule=deny+**") } else { path };
-            let path = if path.ends_with("/image") { format!("{path}?image={REPOSITORY}") } else { path };
+            let needs_image = path.ends_with("/image") || path.ends_with("/history");
+            let path = if needs_image { format!("{path}?image={REPOSITORY}") } else { path };
             let (status, answer) = self.call(Method::GET, &path, Value::Null).await;
             assert_eq!(status, 200, "{path}: {answer}");
         }

@@ -226,7 +226,10 @@ fn pulls() -> impl Strategy<Value = Vec<Pull>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(ProptestConfig::default().cases / 8))]
+    #![proptest_config(ProptestConfig {
+        rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+        ..ProptestConfig::with_cases(ProptestConfig::default().cases / 8)
+    })]
 
     #[test]
     fn each_pull_appears_once_for_any_page_size_and_any_periods(

@@ -80,7 +80,7 @@ async fn failing_pulls_are_reported_to_their_group_until_five_minutes_have_passe
 
     let item = find(api.reader(), "pulls_failing").await.unwrap();
     assert_eq!(item["command"], "roadstead why --cause sign_in");
-    let pulls = json!({ "served": 0, "failed": 10, "is_failing": true, "gateway": null });
+    let pulls = json!({ "served": 0, "failed": 10, "is_failing": true, "gateway": null, "has_just_started": true });
     assert_eq!(api.reader().get(ATTENTION).await.body["pulls"], pulls);
     assert_other_group_sees_nothing(&api).await;
 

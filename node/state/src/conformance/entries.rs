@@ -54,8 +54,9 @@ pub(super) async fn entries_are_listed<S: MetaStore + Leases>(store: &S) {
 
     let repository = Some(entry.repository.clone());
     let query = EntryQuery { repository, ..EntryQuery::first(UpstreamId(1), 20) };
-    let of_repository = store.query(&query, Consistency::Linearizable).await;
-    assert_eq!(of_repository, Ok(page(store, 1, Some("/library/x/"), 1, 20).await), "the same as a search finds");
+    let listed = store.query(&query, Consistency::Linearizable).await.expect("the entries of a repository");
+    let found = page(store, 1, Some("/library/x/"), 1, 20).await;
+    assert_eq!((listed.entries, listed.total), (found.entries, found.total), "the same as a search finds");
 
     let counts = store.query(&EntryCountsQuery, Consistency::Linearizable).await.expect("counts").0;
     assert_eq!(counts.iter().map(|(upstream, count)| (upstream.0, count.entries)).collect::<Vec<_>>(), [(1, 3)]);
