@@ -102,6 +102,8 @@ pub(super) async fn linked_pages(browser: &Browser) -> Vec<(String, Page)> {
         if path.starts_with("/ui/") && paths.insert(path.to_owned()) {
             let page = browser.open(&target).await;
             let links = page.html.split("href=\"").skip(1).filter_map(|rest| rest.split('"').next());
+            // The manual also links to the pages of the demo.
+            let links = links.filter(|_| !target.starts_with("/ui/docs/"));
             targets.extend(links.map(|link| link.replace("&#38;", "&")).chain([page.location.clone()]));
             pages.push((target, page));
         }

@@ -92,9 +92,6 @@ async fn each_role_can_open_all_its_links_and_reads_nothing_false() {
         assert!(pages.len() > 15, "{role} of {group} has only {} pages", pages.len());
         for (target, page) in pages {
             assert!(page.status < 400, "{role} of {group} gets {} at {target}", page.status);
-            if target.starts_with("/ui/docs/") {
-                continue;
-            }
             for text in ["No image is cached", "Nothing is stored", "$0.00", ">ever<"] {
                 assert!(!page.html.contains(text), "{role} of {group} reads “{text}” at {target}");
             }
