@@ -99,6 +99,8 @@ async fn a_tag_is_rolled_back_held_and_released() {
             .until(&format!("roadstead image history library/python:3.13 --output json | grep {digest}"));
         digests.push(digest);
     }
+    // The fix is published in advance, and must be found only where the guide looks for it.
+    installation.sandbox.run("roadstead upstream update docker-hub --ttl 24h");
     let fixed = installation.rebuild_python(32);
     let printed = installation.follow("guides/cooldown-and-rollback");
     assert_eq!(pulled(&printed), [&digests[0], &digests[1], &digests[0], &fixed]);
