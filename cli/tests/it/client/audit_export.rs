@@ -40,7 +40,9 @@ async fn with_pulls(pulls: u64) -> (Console, Timestamp) {
             }
         }
         let name = format!("audit/{day}.pulls-{:02}.old-{start:015}-{minute:016x}.jsonl", minute / 60);
-        std::fs::write(console.env.data(&name), lines).unwrap();
+        // The running server would upload a file that is only partly written.
+        std::fs::write(console.env.data("whole"), lines).unwrap();
+        std::fs::rename(console.env.data("whole"), console.env.data(&name)).unwrap();
     }
 
     // The server uploads the files. It is then started once more, so that this does not count towards its memory.
