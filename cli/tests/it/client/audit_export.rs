@@ -125,7 +125,7 @@ async fn an_export_that_the_server_aborts_fails() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes"]
+#[ignore = "writes two million records, which is too slow for the gate; run it with --ignored"]
 async fn a_million_pulls_need_no_more_memory_than_a_few() {
     let (console, start) = with_pulls(1_000_000).await;
 
