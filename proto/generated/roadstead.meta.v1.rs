@@ -926,6 +926,9 @@ pub struct UpstreamSettings {
     pub auth_as: ::prost::alloc::string::String,
     #[prost(string, tag = "21")]
     pub auth_file: ::prost::alloc::string::String,
+    /// absent: the same as `hardened`
+    #[prost(bool, optional, tag = "22")]
+    pub fall_through: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Upstream {
@@ -1218,6 +1221,47 @@ pub struct Route {
     pub routing: u64,
     #[prost(message, optional, tag = "4")]
     pub previous: ::core::option::Option<EntryRef>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SourceKey {
+    #[prost(uint64, tag = "1")]
+    pub registry: u64,
+    #[prost(string, tag = "2")]
+    pub repository: ::prost::alloc::string::String,
+}
+/// The host that serves a name without a host in a virtual registry.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RepositorySource {
+    #[prost(message, optional, tag = "1")]
+    pub current: ::core::option::Option<SourceHost>,
+    #[prost(message, repeated, tag = "2")]
+    pub former: ::prost::alloc::vec::Vec<SourceHost>,
+    #[prost(uint64, repeated, tag = "3")]
+    pub passed: ::prost::alloc::vec::Vec<u64>,
+    #[prost(bool, tag = "4")]
+    pub is_private: bool,
+    #[prost(uint32, tag = "5")]
+    pub used_on: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SourceHost {
+    #[prost(string, tag = "1")]
+    pub host: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub upstream: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SourceCount {
+    #[prost(uint64, tag = "1")]
+    pub sources: u64,
+}
+/// How far the sources have been derived from the data of an earlier release.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SourceDerivation {
+    #[prost(message, optional, tag = "1")]
+    pub after: ::core::option::Option<SourceKey>,
+    #[prost(bool, tag = "2")]
+    pub is_complete: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Absence {
@@ -2181,7 +2225,7 @@ pub struct Proposal {
     pub remembers_removals: bool,
     #[prost(
         oneof = "proposal::Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 58, 59, 60, 61, 85, 62, 95, 63, 84, 64, 65, 66, 67, 69, 70, 80, 81, 82, 83"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 58, 59, 60, 61, 85, 62, 95, 100, 101, 102, 63, 84, 64, 65, 66, 67, 69, 70, 80, 81, 82, 83"
     )]
     pub command: ::core::option::Option<proposal::Command>,
 }
@@ -2309,6 +2353,12 @@ pub mod proposal {
         ConfirmDigest(super::ConfirmDigest),
         #[prost(message, tag = "95")]
         SetRejection(super::SetRejection),
+        #[prost(message, tag = "100")]
+        RecordSource(super::RecordSource),
+        #[prost(message, tag = "101")]
+        ForgetSources(super::ForgetSources),
+        #[prost(message, tag = "102")]
+        DeriveSources(super::DeriveSources),
         #[prost(message, tag = "63")]
         ExpireSessions(super::EndSessions),
         #[prost(message, tag = "84")]
@@ -2485,6 +2535,26 @@ pub struct ConfirmDigest {
     #[prost(uint64, tag = "3")]
     pub group: u64,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecordSource {
+    #[prost(message, optional, tag = "1")]
+    pub key: ::core::option::Option<SourceKey>,
+    #[prost(message, optional, tag = "2")]
+    pub source: ::core::option::Option<RepositorySource>,
+    #[prost(string, optional, tag = "3")]
+    pub replaces: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "4")]
+    pub limit: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ForgetSources {
+    #[prost(uint64, tag = "1")]
+    pub registry: u64,
+    #[prost(string, repeated, tag = "2")]
+    pub repositories: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeriveSources {}
 /// An upstream has rejected its account, or has accepted it again.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetRejection {
@@ -3251,7 +3321,7 @@ pub struct ReadRequest {
     pub consistency: i32,
     #[prost(
         oneof = "read_request::Query",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 70, 14, 15, 16, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 40, 45"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 70, 75, 76, 14, 15, 16, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 40, 45"
     )]
     pub query: ::core::option::Option<read_request::Query>,
 }
@@ -3285,6 +3355,10 @@ pub mod read_request {
         FetchedFrom(super::FetchedFromQuery),
         #[prost(message, tag = "70")]
         Rejections(super::RejectionsQuery),
+        #[prost(message, tag = "75")]
+        Source(super::SourceKey),
+        #[prost(message, tag = "76")]
+        Sources(super::SourcesQuery),
         #[prost(message, tag = "14")]
         Storage(super::StorageQuery),
         #[prost(message, tag = "15")]
@@ -3398,7 +3472,7 @@ pub struct AllQuery {}
 pub struct QueryResponse {
     #[prost(
         oneof = "query_response::Response",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 70, 13, 14, 15, 17, 18, 19, 20, 21, 22, 23, 24, 25, 35, 26, 30, 31, 32, 33, 40, 45"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 70, 75, 76, 13, 14, 15, 17, 18, 19, 20, 21, 22, 23, 24, 25, 35, 26, 30, 31, 32, 33, 40, 45"
     )]
     pub response: ::core::option::Option<query_response::Response>,
 }
@@ -3432,6 +3506,10 @@ pub mod query_response {
         FetchedFrom(bool),
         #[prost(message, tag = "70")]
         Rejections(super::Rejections),
+        #[prost(message, tag = "75")]
+        Source(super::SourceView),
+        #[prost(message, tag = "76")]
+        Sources(super::SourcesPage),
         #[prost(message, tag = "13")]
         Storage(super::StorageView),
         #[prost(message, tag = "14")]
@@ -3565,6 +3643,32 @@ pub struct TagEntryQuery {
     pub repository: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub tag: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SourceView {
+    #[prost(message, optional, tag = "1")]
+    pub source: ::core::option::Option<RepositorySource>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SourcesQuery {
+    #[prost(uint64, tag = "1")]
+    pub registry: u64,
+    #[prost(string, tag = "2")]
+    pub after: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SourcesPage {
+    #[prost(message, repeated, tag = "1")]
+    pub sources: ::prost::alloc::vec::Vec<NamedSource>,
+    #[prost(string, tag = "2")]
+    pub next: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NamedSource {
+    #[prost(string, tag = "1")]
+    pub repository: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub source: ::core::option::Option<RepositorySource>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RejectionsQuery {
@@ -3883,7 +3987,7 @@ pub struct TagChanged {
 pub struct Change {
     #[prost(uint64, tag = "1")]
     pub revision: u64,
-    #[prost(oneof = "change::Kind", tags = "2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "change::Kind", tags = "2, 3, 4, 5, 6, 7, 8")]
     pub kind: ::core::option::Option<change::Kind>,
 }
 /// Nested message and enum types in `Change`.
@@ -3902,7 +4006,17 @@ pub mod change {
         Passes(super::PassesChanged),
         #[prost(message, tag = "7")]
         Image(super::ImageChanged),
+        #[prost(message, tag = "8")]
+        Source(super::SourceChanged),
     }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SourceChanged {
+    #[prost(message, optional, tag = "1")]
+    pub key: ::core::option::Option<SourceKey>,
+    /// absent: it was forgotten
+    #[prost(message, optional, tag = "2")]
+    pub source: ::core::option::Option<RepositorySource>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ImageChanged {
@@ -3922,7 +4036,7 @@ pub struct EntriesEvicted {
 pub struct Outcome {
     #[prost(
         oneof = "outcome::Outcome",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22"
     )]
     pub outcome: ::core::option::Option<outcome::Outcome>,
 }
@@ -3972,6 +4086,8 @@ pub mod outcome {
         CheckClaimed(super::ChecksPage),
         #[prost(message, tag = "21")]
         ResultsVoided(super::ResultsVoided),
+        #[prost(message, tag = "22")]
+        SourcesDerived(super::SourcesDerived),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3993,6 +4109,11 @@ pub struct InvalidatedDropped {
     pub entries: u64,
     #[prost(bool, tag = "2")]
     pub complete: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SourcesDerived {
+    #[prost(bool, tag = "1")]
+    pub is_complete: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Swept {

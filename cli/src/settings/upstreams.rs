@@ -33,7 +33,7 @@ pub(crate) struct InitialUpstream {
 impl InitialUpstream {
     fn is_public_and_gets_all_names(&self) -> bool {
         let settings = &self.settings;
-        settings.is_public_registry() && !settings.host_only && settings.owns.patterns().is_empty()
+        settings.is_public() && !settings.host_only && settings.owns.patterns().is_empty()
     }
 }
 

@@ -156,6 +156,8 @@ pub struct UpstreamView {
     /// Identifies the remote registry and the account that is used there.
     pub source: SourceId,
     pub sign_in: UpstreamCredentials,
+    /// The result of `UpstreamSettings::is_public`, which pulls need.
+    pub is_public: bool,
 }
 
 /// The stored credentials of an upstream, decrypted. For a cloud registry, they are the keys with which passwords are
@@ -280,7 +282,8 @@ impl RegistryView {
         if upstreams.len() < self.upstreams.len() { Arc::new(self.with_upstreams(upstreams)) } else { Arc::clone(self) }
     }
 
-    fn with_upstreams(&self, upstreams: Vec<Arc<UpstreamView>>) -> Self {
+    /// The registry with other upstreams, or with another order.
+    pub fn with_upstreams(&self, upstreams: Vec<Arc<UpstreamView>>) -> Self {
         Self {
             registry: Arc::clone(&self.registry),
             label: Arc::clone(&self.label),
@@ -419,7 +422,8 @@ impl UpstreamView {
     pub fn new(upstream: Upstream, label: Arc<Label>, sign_in: UpstreamCredentials) -> Self {
         let policy = Arc::new(upstream.settings.policy());
         let host = upstream.settings.host().into();
-        Self { source: upstream.source(), sign_in, upstream, host, policy, label, other_group: None }
+        let is_public = upstream.settings.is_public();
+        Self { source: upstream.source(), sign_in, upstream, host, policy, label, other_group: None, is_public }
     }
 
     /// Whether the upstream stands for Docker Hub.
@@ -431,8 +435,8 @@ impl UpstreamView {
     /// different, public registry. An operator who has set `on_error = "next"` has declared that both have the same images.
     pub fn is_private_towards(&self, other: &Self) -> bool {
         let settings = &self.upstream.settings;
-        let may_be_private = settings.has_account() || !settings.is_public_registry();
-        let is_elsewhere = other.upstream.settings.is_public_registry() && other.host != self.host;
+        let may_be_private = settings.has_account() || !settings.is_public();
+        let is_elsewhere = other.upstream.settings.is_public() && other.host != self.host;
         may_be_private && is_elsewhere && settings.on_error == OnError::Stop
     }
 
@@ -465,7 +469,8 @@ impl UpstreamView {
         let upstream = self.upstream.used_by(group);
         let host = upstream.naming_for(group).host().into();
         let policy = Arc::new(self.upstream.settings.shared_policy());
-        Arc::new(Self { other_group: Some(group), host, upstream, policy, ..Self::clone(self) })
+        let is_public = upstream.settings.is_public();
+        Arc::new(Self { other_group: Some(group), host, upstream, policy, is_public, ..Self::clone(self) })
     }
 
     fn has_rules(&self) -> bool {

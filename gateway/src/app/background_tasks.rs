@@ -21,7 +21,7 @@ use roadstead_upkeep::images_in_use::{ImageChanges, ImagesInUse};
 use roadstead_upkeep::limit_watch::LimitWatch;
 use roadstead_upkeep::store_space::SpaceManager;
 use roadstead_upkeep::warm_up_schedule::WarmUpSchedule;
-use roadstead_upkeep::{credential_alerts, expiry_watch, sweep};
+use roadstead_upkeep::{credential_alerts, expiry_watch, source_derivation, sweep};
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::authentication::known_repositories;
 use tokio_util::sync::CancellationToken;
@@ -60,6 +60,7 @@ pub(super) fn start(
     spawn(until(stop, first_signing_key::run(Arc::clone(meta), Arc::clone(snapshots), Arc::clone(keyring))));
     spawn(until(stop, known_repositories::load(Arc::clone(meta), snapshots.current(), Arc::clone(client))));
     spawn(until(stop, Arc::clone(&services.pull_health).load()));
+    spawn(until(stop, source_derivation::run(Arc::clone(meta))));
 
     // Tasks that write the audit log, statistics and backups, and that warn about credentials, limits, clocks and
     // the object store.
@@ -112,7 +113,7 @@ fn update_caches(
         image_changes.observe(&snapshots.current(), changed.as_ref());
 
         let purged = match changed {
-            Some(Changed::Image { .. }) => return,
+            Some(Changed::Image { .. } | Changed::Source(..)) => return,
             Some(Changed::Tag(entry, row)) => {
                 lister.tag_changed(&entry, &row);
                 metadata.tag_changed(entry, *row);

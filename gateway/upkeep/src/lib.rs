@@ -10,6 +10,7 @@ pub mod facts_quota;
 pub mod images_in_use;
 pub mod limit_watch;
 pub mod metrics;
+pub mod source_derivation;
 pub mod store_space;
 pub mod sweep;
 pub mod warm_up_schedule;

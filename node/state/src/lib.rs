@@ -286,6 +286,11 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::RetireObjects { region, objects } => stored::objects::retire_objects(context, region, objects),
         Command::ForgetRetired { region, objects } => stored::objects::forget(context, region, objects),
         Command::RecordRoute(key, route) => cache::tags::record_route(context, key, route),
+        Command::RecordSource { key, source, replaces, limit } => {
+            cache::sources::record(context, key, source, replaces.as_deref(), *limit)
+        }
+        Command::ForgetSources { registry, repositories } => cache::sources::forget(context, *registry, repositories),
+        Command::DeriveSources => cache::sources::derive_next(context),
         Command::DropInvalidated => cache::invalidated_entries::drop_next(context),
         Command::Sweep(confirmed) => sweep::step(context, *confirmed),
         Command::RecordUsage { region, touches } => cache::entries::record_usage(context, region, touches),

@@ -5,7 +5,6 @@ use roadstead_proto::metadata::{AnyAnswer, AnyQuery, Query as _};
 
 use crate::records::{outboxes, stories};
 use crate::rows::{Rows, RowsError};
-use crate::table::{CONTENT_ACCESS, TAGS};
 use crate::{dry_run, read, sign_outs};
 
 /// Runs a query. `rows` must be a consistent view of the metadata at the raft log index `revision`.
@@ -13,6 +12,8 @@ pub fn run(rows: &dyn Rows, query: &AnyQuery, revision: Revision) -> Result<AnyA
     Ok(match query {
         AnyQuery::Configuration(query) => query.answer(read::configuration(rows, revision)?),
         AnyQuery::DryRun(query) => query.answer(Box::new(dry_run::run(rows, &query.0)?)),
+        AnyQuery::Source(query) => query.answer(crate::cache::sources::read(rows, &query.0)?),
+        AnyQuery::Sources(query) => query.answer(crate::cache::sources::page(rows, query)?),
         AnyQuery::Route(query) => query.answer(read::route(rows, &query.0)?),
         AnyQuery::TagEntry(query) => {
             query.answer(read::tag_entry(rows, query.upstream, &query.repository, &query.tag)?)
@@ -33,11 +34,7 @@ pub fn run(rows: &dyn Rows, query: &AnyQuery, revision: Revision) -> Result<AnyA
         AnyQuery::Outboxes(query) => query.answer(outboxes::search(rows, query)?),
         AnyQuery::NewNotices(query) => query.answer(outboxes::new_notices(rows, &query.0)?),
         AnyQuery::Clients(query) => query.answer(read::pullers::clients(rows, query)?),
-        AnyQuery::FetchedFrom(query) => {
-            let prefix = (query.upstream, &query.repository);
-            let has_tag = TAGS.first(rows, prefix, None)?.is_some();
-            query.answer(has_tag || CONTENT_ACCESS.first(rows, prefix, None)?.is_some())
-        }
+        AnyQuery::FetchedFrom(query) => query.answer(read::has_repository(rows, query.upstream, &query.repository)?),
         AnyQuery::IsSignedOut(query) => query.answer(sign_outs::contain(rows, &query.owner, query.ends_at)?),
         AnyQuery::Content(query) => query.answer(read::content(rows, query, revision)?),
         AnyQuery::Usage(query) => query.answer(read::usage(rows, &query.0)?),

@@ -25,8 +25,7 @@ use roadstead_proto::records::statistics::Series;
 use roadstead_proto::records::story::{STORY_KEPT, Story};
 use roadstead_proto::time::Timestamp;
 
-use crate::cache::tags;
-use crate::cache::{last_used, rejections, removal};
+use crate::cache::{last_used, rejections, removal, sources, tags};
 use crate::configuration::tokens;
 use crate::records::{digests, pullers, stories};
 use crate::rows::{InvalidKey, RawRow, RowsError};
@@ -93,7 +92,7 @@ pub(super) fn step(context: &mut Context<'_>, confirmed: Timestamp) -> Result<Ou
     let is_current = |progress: &SweepProgress| progress.day == today && progress.confirmed_day >= Day::of(confirmed);
     let progress = match SWEEP.get(context.rows, ())? {
         Some(progress) if progress.table != 0 => progress,
-        Some(progress) if is_current(&progress) => return remove_routes_of_deleted_registries(context),
+        Some(progress) if is_current(&progress) => return remove_rows_of_deleted_registries(context),
         _ => SweepProgress { day: today, confirmed_day: Day::of(confirmed), table: TABLES[0].id().into(), after: None },
     };
 
@@ -160,12 +159,11 @@ fn day_of_statistics(context: &Context<'_>, confirmed: Timestamp) -> Result<Day,
     Ok(today)
 }
 
-/// Removes the next batch of routes that belong to a deleted virtual registry. A route records which upstream serves a
-/// tag.
+/// Removes the next batch of routes or sources that belong to a deleted virtual registry.
 ///
 /// This does not wait for the daily sweep, because no quota limits routes. A tenant could otherwise fill the metadata
 /// by repeatedly creating, using and deleting registries.
-fn remove_routes_of_deleted_registries(context: &mut Context<'_>) -> Result<Outcome, ApplyError> {
+fn remove_rows_of_deleted_registries(context: &mut Context<'_>) -> Result<Outcome, ApplyError> {
     let mut after = None;
     while let Some(first) = ROUTES.first(context.rows, (), after.as_deref())? {
         let registry = first.key()?.registry;
@@ -181,7 +179,8 @@ fn remove_routes_of_deleted_registries(context: &mut Context<'_>) -> Result<Outc
         after = Some(ROUTES.end_of((registry,)));
     }
 
-    Ok(Outcome::Swept { rows: 0, is_complete: true })
+    let rows = sources::remove_those_of_deleted_registry(context)?;
+    Ok(Outcome::Swept { rows, is_complete: rows == 0 })
 }
 
 /// The parts of the configuration that one step of the sweep needs.
@@ -269,7 +268,9 @@ impl Sweep {
             TableId::Rejections => rejections::is_obsolete(context.rows, REJECTIONS.row(raw).key()?)?,
             TableId::Routes => {
                 let row = ROUTES.row(raw);
-                !REGISTRIES.contains(context.rows, row.key()?.registry)? || !tags::leads_to_tag(context, &row.value()?)?
+                let (key, route) = (row.key()?, row.value()?);
+                let is_needed = tags::leads_to_tag(context, &route)? || sources::needs(context.rows, &key, &route)?;
+                !REGISTRIES.contains(context.rows, key.registry)? || !is_needed
             }
             TableId::Usage => {
                 let row = USAGE.row(raw);

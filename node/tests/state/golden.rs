@@ -3,7 +3,7 @@
 //! `UPDATE_GOLDEN=1` writes the files in `tests/golden` instead of comparing them.
 
 use roadstead_proto::cache::entry::{
-    BlobLocation, ContentAccess, ContentKind, EntryRef, ObjectKey, Route, TagEntry, TagKey,
+    BlobLocation, ContentAccess, ContentKind, EntryRef, ObjectKey, Route, TagAnswer, TagEntry, TagKey,
 };
 use roadstead_proto::cache::lease::{AcquireRequest, Completion, FetchedContent, LeaseKey, SessionId};
 use roadstead_proto::cache::object::{
@@ -310,7 +310,7 @@ fn rows() {
         created_at: Timestamp(2),
         updated_at: Timestamp(3),
         upstream_etag: Some("e".into()),
-        gone_since: Some(Timestamp(4)),
+        answer: TagAnswer::Gone { since: Timestamp(4) },
         upstream_epoch: Epoch(5),
         history: [SeenDigest {
             digest: digest(),

@@ -140,14 +140,30 @@ pub struct TagEntry {
     /// The upstream's own `ETag`, for information: it is not always the digest, and is never compared with an `ETag` of
     /// the gateway.
     pub upstream_etag: Option<String>,
-    /// Set if the upstream no longer has the tag: the time at which it first reported the tag as missing.
-    pub gone_since: Option<Timestamp>,
+    pub answer: TagAnswer,
     /// The upstream's cache generation (epoch) when the tag was recorded. Purging the upstream's cache, or changing its
     /// URL or user name, raises the epoch and so invalidates this entry.
     pub upstream_epoch: Epoch,
     /// The digests that the tag has pointed to, beginning with the current one. The history is kept when the cache is
     /// purged, because rules that delay new digests (cooldowns) need to know the age of each digest.
     pub history: TagHistory,
+}
+
+/// What an upstream last said about a tag.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TagAnswer {
+    /// The tag names the entry's digest.
+    Image,
+    /// The upstream no longer has the tag, or no longer lets its account read it. The image is kept for an outage,
+    /// because a registry that is about to fail may say so first.
+    Gone {
+        /// When the upstream first said so.
+        since: Timestamp,
+    },
+    /// The tag is gone for good, or the upstream blocks it. The image is not served for it again.
+    Withdrawn,
+    /// The upstream has never had this signature tag. The entry's other fields are placeholders.
+    Missing,
 }
 
 /// Whether a cached tag may be served.
@@ -184,7 +200,7 @@ impl TagEntry {
             created_at: before.map_or(now, |before| before.created_at),
             updated_at,
             upstream_etag: None,
-            gone_since: None,
+            answer: TagAnswer::Image,
             upstream_epoch,
         }
     }
@@ -193,15 +209,15 @@ impl TagEntry {
     /// never delivered.
     pub fn missing(upstream_epoch: Epoch) -> Self {
         Self {
-            gone_since: Some(Timestamp(0)),
+            answer: TagAnswer::Missing,
             history: TagHistory::default(),
             ..Self::confirmed(None, Digest::sha256(b""), upstream_epoch, Timestamp(0))
         }
     }
 
-    /// Whether this entry is only a placeholder that caches a 404 (see [`TagEntry::missing`]).
-    pub fn is_missing(&self) -> bool {
-        self.gone_since.is_some() && self.created_at == Timestamp(0)
+    /// Whether the upstream had the tag when it was last asked.
+    pub fn exists(&self) -> bool {
+        self.answer == TagAnswer::Image
     }
 }
 
@@ -279,7 +295,7 @@ mod tests {
             created_at: Timestamp(0),
             updated_at: Timestamp(0),
             upstream_etag: None,
-            gone_since: None,
+            answer: TagAnswer::Image,
             upstream_epoch: Epoch(0),
             history: TagHistory::default(),
         };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::entry::{Freshness, TagEntry};
+use super::entry::{Freshness, TagAnswer, TagEntry};
 use crate::configuration::upstream::{OnNotFound, UpstreamSettings};
 use crate::limits;
 use crate::time::Timestamp;
@@ -31,19 +31,22 @@ impl TagEntry {
         self.freshness(now, ttl, RECENT_AFTER_TTL) != Freshness::Expired
     }
 
-    /// The value for `gone_since` when the upstream answers at `now` that it does not serve the tag. Zero means that
-    /// the copy is not served again: the upstream denies access to it, or its day of grace may have ended long ago.
-    pub fn start_of_grace(&self, now: Timestamp, settings: &UpstreamSettings, is_forbidden: bool) -> Timestamp {
-        match self.gone_since {
-            _ if is_forbidden => Timestamp(0),
-            Some(since) => since.min(now),
-            None if settings.on_not_found == OnNotFound::Gone || self.is_recent(now, settings.ttl) => now,
-            None => Timestamp(0),
+    /// The answer to store when the upstream says at `now` that it does not serve the tag. `is_final` means that the
+    /// image must not be served for it again.
+    pub fn answer_after_miss(&self, now: Timestamp, settings: &UpstreamSettings, is_final: bool) -> TagAnswer {
+        match self.answer {
+            _ if is_final => TagAnswer::Withdrawn,
+            TagAnswer::Gone { since } => TagAnswer::Gone { since: since.min(now) },
+            // With `OnNotFound::Stale`, the day of grace of an older copy may have ended long ago.
+            TagAnswer::Image if settings.on_not_found == OnNotFound::Gone || self.is_recent(now, settings.ttl) => {
+                TagAnswer::Gone { since: now }
+            }
+            TagAnswer::Image | TagAnswer::Withdrawn | TagAnswer::Missing => TagAnswer::Withdrawn,
         }
     }
 
     /// Whether the upstream first reported the tag as missing less than a day ago.
     pub fn is_in_grace(&self, now: Timestamp) -> bool {
-        self.gone_since.is_some_and(|since| since != Timestamp(0) && now.since(since) < limits::TAG_GRACE)
+        matches!(self.answer, TagAnswer::Gone { since } if now.since(since) < limits::TAG_GRACE)
     }
 }

@@ -46,6 +46,11 @@ impl RepositoryName {
         &self.0
     }
 
+    /// Whether the name is that of an official image at Docker Hub, where nobody else can publish it.
+    pub fn is_official(&self) -> bool {
+        self.as_str().starts_with("library/")
+    }
+
     /// Whether the name has no `/`, such as `alpine`.
     pub fn has_one_segment(&self) -> bool {
         !self.0.contains('/')

@@ -1,8 +1,11 @@
 //! Commands that change the metadata.
 
+use std::sync::Arc;
+
 use crate::cache::entry::{EntryRef, ObjectKey, Route, TagKey, Touch};
 use crate::cache::lease::{AccessByHead, AcquireRequest, Completion, LeaseKey, SessionId};
 use crate::cache::object::{EvictObjects, ProtectedImages, SizedObject};
+use crate::cache::source::{RepositorySource, SourceKey};
 use crate::configuration::ConfigurationQuota;
 use crate::configuration::cleanup_policy::{Cadence, CleanupSettings, KeepDays};
 use crate::configuration::decision::DigestDecision;
@@ -380,6 +383,24 @@ pub enum Command {
     /// a tag that needs no download, because another virtual registry with the same upstream has cached it. Does
     /// nothing if the tag is not cached.
     RecordRoute(TagKey, Route),
+    /// Records the source of a name, unless another gateway has just recorded a different one.
+    RecordSource {
+        key: SourceKey,
+        source: RepositorySource,
+        /// The host of the source that the gateway knew. If another one is stored by now, that stays the source.
+        replaces: Option<Arc<str>>,
+        /// The most sources that the registry may have.
+        limit: u64,
+    },
+    /// Forgets the sources of some names, so that the order of the upstreams decides again. Callers send at most
+    /// [`REMOVAL_STEP`](crate::limits::REMOVAL_STEP) names at once.
+    ForgetSources {
+        registry: RegistryId,
+        repositories: Vec<RepositoryName>,
+    },
+    /// Derives the next batch of sources from the data of a release that did not record them. Does nothing once that
+    /// is complete.
+    DeriveSources,
     /// Adds a gateway's download counts and last-use times to the cache entries.
     RecordUsage {
         /// The region of the gateway that reports the downloads.

@@ -3,6 +3,7 @@
 use crate::cache::entry::{BlobLocation, EntryRef, TagEntry};
 use crate::cache::lease::{Acquired, SessionId};
 use crate::cache::object::Evicted;
+use crate::cache::source::{RepositorySource, SourceKey};
 use crate::configuration::registry::{
     GroupId, IdentityProviderId, LinkId, RegistryId, SignInRuleId, SigningKeyId, TokenId, UpstreamId,
 };
@@ -78,6 +79,10 @@ pub enum Outcome {
         /// Whether today's scan for obsolete rows has finished.
         is_complete: bool,
     },
+    /// The result of `Command::DeriveSources`.
+    SourcesDerived {
+        is_complete: bool,
+    },
     /// The result of `Command::OpenSession`.
     SessionOpened(SessionId),
     /// The result of `Command::Acquire`.
@@ -119,6 +124,8 @@ pub enum Changed {
     /// A tag was added, moved to another digest, disappeared from its upstream, or reappeared there. Gateways replace
     /// their cached row of the tag with this one.
     Tag(EntryRef, Box<TagEntry>),
+    /// A name has a new source, or no longer has one.
+    Source(SourceKey, Option<RepositorySource>),
     /// A digest has passed a check, or its passes were voided or have expired. Gateways update their copy of its facts.
     Passes(PassesChanged),
     /// An image with this full name has a new client, has new findings or has failed a check. The gateway that sends

@@ -8,6 +8,7 @@ use super::query::{
 };
 use crate::cache::entry::{CachedEntry, ObjectKey, Route, TagEntry, Usage};
 use crate::cache::object::{ObjectsPage, ObjectsQuery, StorageQuery, StorageView};
+use crate::cache::source::{RepositorySource, SourceQuery, SourcesPage, SourcesQuery};
 use crate::configuration::Configuration;
 use crate::image::tag_history::HISTORY_MAX;
 use crate::pb::meta::v1::{query_response, read_request};
@@ -116,6 +117,8 @@ queries! {
     Allowances(AllowancesQuery) -> Allowances,
 
     // Cache entries.
+    Source(SourceQuery) -> Option<RepositorySource>,
+    Sources(SourcesQuery) -> SourcesPage,
     Route(RouteQuery) -> Option<Route>,
     TagEntry(TagEntryQuery) -> Option<TagEntry>,
     NewestTags(NewestTagsQuery) -> Vec<TagView>,
@@ -160,6 +163,7 @@ impl AnyQuery {
     pub fn scans(&self) -> bool {
         match self {
             Self::IsSignedOut(_)
+            | Self::Source(_)
             | Self::Route(_)
             | Self::TagEntry(_)
             | Self::FetchedFrom(_)
@@ -178,6 +182,7 @@ impl AnyQuery {
             | Self::DryRun(_)
             | Self::Tokens(_)
             | Self::Allowances(_)
+            | Self::Sources(_)
             | Self::NewestTags(_)
             | Self::MovedTags(_)
             | Self::StoredTags(_)

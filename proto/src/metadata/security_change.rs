@@ -117,6 +117,9 @@ impl Command {
             | Self::DropInvalidated
             | Self::Sweep(_)
             | Self::RecordRoute(..)
+            | Self::RecordSource { .. }
+            | Self::ForgetSources { .. }
+            | Self::DeriveSources
             | Self::RecordUsage { .. }
             | Self::RecordStories(_)
             | Self::RecordStatistics(_) => None,

@@ -89,6 +89,9 @@ variant_by_variant! {
         [Command::RetireObjects { region, objects }] = RetireObjects { region, objects },
         [Command::ForgetRetired { region, objects }] = ForgetRetired { region, objects },
         [Command::DropInvalidated] = DropInvalidated {},
+        [Command::RecordSource { key, source, replaces, limit }] = RecordSource { key, source, replaces, limit },
+        [Command::ForgetSources { registry, repositories }] = ForgetSources { registry, repositories },
+        [Command::DeriveSources] = DeriveSources {},
         [Command::Sweep(confirmed)] = Sweep { confirmed },
     }
     values {

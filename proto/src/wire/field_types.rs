@@ -11,6 +11,7 @@ use crate::cache::entry::{
 };
 use crate::cache::lease::{GatewayId, LeaseKey, SessionId};
 use crate::cache::object::{EvictionPosition, ProtectedImages, StoreUsage, StoredObject};
+use crate::cache::source::{RepositorySource, SourceHost, SourceKey, SourceQuery};
 use crate::configuration::cleanup_policy::{Cadence, CleanupSettings, KeepDays};
 use crate::configuration::counterpart::CounterpartExceptions;
 use crate::configuration::decision::DecisionKind;
@@ -164,6 +165,8 @@ wire_fields! {
     // Queries without arguments or with a single one, and answers that are a list or an optional value.
     AllowancesQuery, ConfigurationQuery, EntryCountsQuery => pb::AllQuery: |_| pb::AllQuery {}, |_| Some(Self);
     CachedEntryQuery, EntryUsageQuery => pb::EntryRef: |query| query.0.to_wire(), |m| valid(m).map(Self);
+    SourceQuery => pb::SourceKey: |query| query.0.to_wire(), |m| valid(m).map(Self);
+    Option<RepositorySource> => pb::SourceView: |source| pb::SourceView { source: source.to_wire() }, |m| valid(m.source);
     RouteQuery => pb::TagQuery: |query| query.0.to_wire(), |m| valid(m).map(Self);
     NewNoticesQuery => pb::NoticeKeys: |query| query.0.to_wire(), |m| valid(m).map(Self);
     FactsCountQuery => u64: |query| query.0.to_wire(), |group| valid(group).map(Self);
@@ -276,7 +279,7 @@ macro_rules! required_messages {
 required_messages! {
     Allowance, BlobLocation, CheckClaim, SignInRuleSettings, CleanupSettings, ContentAccess, Counts, DigestFacts,
     EntryCount, EntryRef, FactsKey, LeaseKey, NoticeKey, ProviderSettings, Reference, Report, Route, SealedSecret,
-    StoreUsage, StoredObject, TagEntry, Token, UpstreamSettings, Usage
+    RepositorySource, SourceHost, SourceKey, StoreUsage, StoredObject, TagEntry, Token, UpstreamSettings, Usage
 }
 
 impl<R: Record> WireField<R::Message> for R {

@@ -19,6 +19,8 @@ mod query;
 mod reshaped;
 mod statistics;
 mod structs;
+mod tag_entry;
+mod upstream_settings;
 
 pub use codec::{DecodeError, Record};
 pub(crate) use field_types::WireField;

@@ -100,6 +100,7 @@ variant_by_variant! {
         [Ok(Outcome::Linked { link, position })] = Linked { link, position },
         [Ok(Outcome::InvalidatedDropped { entries, is_complete: complete })] = InvalidatedDropped { entries, complete },
         [Ok(Outcome::Swept { rows, is_complete: complete })] = Swept { rows, complete },
+        [Ok(Outcome::SourcesDerived { is_complete })] = SourcesDerived { is_complete },
         [Ok(Outcome::UnusedDropped { next })] = UnusedDropped { next },
     }
     values {
@@ -146,6 +147,7 @@ variant_by_variant! {
         [Changed::Configuration] = Configuration as ConfigurationChanged {},
         [Changed::Evicted(entries)] = Evicted as EntriesEvicted { entries },
         [Changed::Image { group, name }] = Image as ImageChanged { group, name },
+        [Changed::Source(key, source)] = Source as SourceChanged { key, source },
         [Changed::Tag(entry, row)] = Tag as TagChanged { entry, row },
     }
     values {

@@ -7,7 +7,7 @@ use crate::cache::lease::{AccessByHead, Completion, FetchedContent};
 use crate::cache::object::{Retired, SizedObject};
 use crate::configuration::cleanup_policy::CleanupSettings;
 use crate::configuration::identity_provider::ProviderSettings;
-use crate::configuration::upstream::{ApprovedSettings, Auth, SourceId, UpstreamSettings};
+use crate::configuration::upstream::SourceId;
 use crate::metadata::command::UpdateCleanupPolicy;
 use crate::metadata::fleet::{
     FleetMember, OutdatedSecretUse, RateReading, Registration, RetryAfter, SourceFailure, SourceStatus,
@@ -20,19 +20,7 @@ use crate::records::notices::NewNotice;
 use crate::records::story::{Explanation, Step};
 
 reshaped! {
-    // Types of the configuration, such as the settings of upstreams and cleanup policies.
-    [UpstreamSettings {
-        url, name, description, credentials, token_host, on_not_found, on_error, rules, owns, ca, stands_for, hardened,
-        host_only, counterparts,
-        ttl: ttl_ms,
-        stale_if_error: stale_if_error_ms,
-        approved: ApprovedSettings { stands_for: stands_for_is_approved, hardened: hardened_is_approved },
-        auth: Auth { method: auth_method, account: auth_as, file: auth_file }
-    }] = UpstreamSettings {
-        url, name, description, credentials, token_host, on_not_found, on_error, rules, owns, ca, stands_for, hardened,
-        host_only, counterparts, ttl_ms, stale_if_error_ms, stands_for_is_approved, hardened_is_approved,
-        auth_method, auth_as, auth_file
-    },
+    // Types of the configuration.
     [ProviderSettings { name, kind, issuer, audience, jwks: jwks_url }] =
         ProviderSettings { name, kind, issuer, audience, jwks_url },
     [CleanupSettings { enabled, keep: keep_days, cadence: cadence_days, notify_on_success, notify_on_failure }] =

@@ -2,12 +2,15 @@
 
 use super::codec::{DecodeError, Record};
 use super::field_types::WireField;
-use crate::cache::entry::{CachedEntry, ContentAccess, Descriptor, EntryRef, Route, TagEntry, Touch, Usage};
+use crate::cache::entry::{CachedEntry, ContentAccess, Descriptor, EntryRef, Route, Touch, Usage};
 use crate::cache::lease::Holder;
 use crate::cache::object::{
     EvictObjects, ObjectsPage, ObjectsQuery, RetiredObject, StorageQuery, StorageView, StoreUsage, StoredObject,
 };
 use crate::cache::recheck_interval::Absence;
+use crate::cache::source::{
+    NamedSource, RepositorySource, SourceCount, SourceDerivation, SourceHost, SourceKey, SourcesPage, SourcesQuery,
+};
 use crate::configuration::cleanup_policy::{CleanupPolicy, CleanupRun};
 use crate::configuration::decision::DigestDecision;
 use crate::configuration::gitlab_project_rules::ProjectRule;
@@ -140,7 +143,14 @@ field_by_field! {
     Route { served, not_here, routing, previous }
     Absence { upstream, asked_at, times }
     ContentAccess { size, media_type, kind, created_at, create_revision, upstream_epoch }
-    TagEntry { digest, checked_at, created_at, updated_at, upstream_etag, gone_since, upstream_epoch, history }
+    SourceKey { registry, repository }
+    RepositorySource { current, former, passed, is_private, used_on }
+    SourceHost { host, upstream }
+    SourceCount { sources }
+    SourceDerivation { after, is_complete }
+    SourcesQuery { registry, after }
+    SourcesPage { sources, next }
+    NamedSource { repository, source }
     SeenDigest { digest, first_seen_at, last_seen_at, left_at, returned_at }
     ImagesView { tags, platforms, lost_gateways, uncached, indexes, blobs, has_more_tags }
     TagView { entry, history }

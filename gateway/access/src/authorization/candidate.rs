@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use roadstead_base::limits::concurrency::{ClientKey, RequestSlots};
 use roadstead_base::telemetry::steps;
-use roadstead_metadata::snapshot::RegistryView;
+use roadstead_metadata::snapshot::{RegistryView, UpstreamView};
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::rule::Notice;
 use roadstead_proto::epoch::Revision;
@@ -18,6 +18,7 @@ use roadstead_proto::time::Timestamp;
 
 use super::denial::Denial;
 use super::permit::Permit;
+use super::plan::Restriction;
 
 /// What a client asks a virtual registry for.
 #[derive(Debug, Clone)]
@@ -50,6 +51,8 @@ pub struct Candidate {
 pub struct AppliedReplacement {
     /// The full name that the rule has matched.
     pub original: FullName,
+    /// The upstream that would have been asked for that name.
+    pub(super) upstream: Arc<UpstreamView>,
     pub(super) notice: Notice,
 }
 
@@ -62,6 +65,10 @@ pub struct Candidates {
     pub(super) list: Vec<Candidate>,
     /// The rule that keeps an upstream off the list. If no candidate exists, this is the reason to report.
     pub denial: Option<Arc<Denial>>,
+    /// Whether the name has no host, so that the order of the upstreams or the name's source decides where it comes from.
+    pub is_searched: bool,
+    /// Why the [plan](Self::planned) leaves upstreams out, if it does.
+    pub restriction: Option<Restriction>,
     /// The configuration revision that the list was built from.
     pub revision: Revision,
     /// Whether the client is the worker of a check, whose pulls are excluded from usage statistics.

@@ -9,10 +9,23 @@ use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::name::{Reference, RepositoryName};
 
+/// Why an upstream is on the [plan](super::Candidates::planned) for a name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Standing {
+    /// It is asked in its turn. After a miss the next upstream is asked, and after a fault only if `on_error` says so.
+    InOrder,
+    /// It has never served the name, but may take it over. Whatever else it answers, the next upstream is asked.
+    Challenger,
+    /// It is asked for digests and layers, but only for those tags that the registry has served from it.
+    Former,
+}
+
 /// Permission to pull one repository through one virtual registry.
 #[derive(Debug, Clone)]
 pub struct Permit {
     pub(super) registry: Arc<RegistryView>,
+    /// The standing of each upstream. `None` if all are [`Standing::InOrder`].
+    pub(super) standings: Option<Arc<[Standing]>>,
     repository: RepositoryName,
     client: ClientKey,
     /// The concurrency slots (like semaphore permits) of the client's request. They are not released while this value
@@ -22,7 +35,7 @@ pub struct Permit {
 
 impl Permit {
     pub(super) fn new(registry: Arc<RegistryView>, repository: RepositoryName) -> Self {
-        Self { registry, repository, client: ClientKey::Background, held: None }
+        Self { registry, standings: None, repository, client: ClientKey::Background, held: None }
     }
 
     /// The registry, with the allowed upstreams in lookup order.
@@ -57,6 +70,12 @@ impl Permit {
         self.registry.upstream(upstream).is_some()
     }
 
+    pub fn standing(&self, upstream: UpstreamId) -> Standing {
+        let Some(standings) = &self.standings else { return Standing::InOrder };
+        let position = self.registry.upstreams.iter().position(|view| view.upstream.id == upstream);
+        position.map_or(Standing::InOrder, |position| standings[position])
+    }
+
     /// Returns a copy that allows only `upstream`.
     #[must_use]
     pub fn at(&self, upstream: &Arc<UpstreamView>) -> Self {
@@ -66,7 +85,7 @@ impl Permit {
     /// Returns a copy that allows only `upstreams`.
     #[must_use]
     pub fn among(&self, upstreams: Vec<Arc<UpstreamView>>) -> Self {
-        Self { registry: self.registry.narrowed(upstreams), ..self.clone() }
+        Self { registry: self.registry.narrowed(upstreams), standings: None, ..self.clone() }
     }
 
     /// Attributes the work for this pull to a client, so that queues can serve clients fairly. Without this call, it

@@ -1,6 +1,6 @@
 //! Decides which images a name may mean, and in which order they are tried. This is a pure function of the
 //! configuration, the client, the name and the time. Pulls, warm-ups, explanations and the completion of short names
-//! all use it.
+//! all use it. For a name without a host, [the plan](super::plan) then keeps the images that its source allows.
 //!
 //! | the request has | candidates |
 //! |---|---|
@@ -95,6 +95,7 @@ fn candidates_under(
         rules: Vec::new(),
     };
     let (written, official) = repositories(registry, &request)?;
+    let is_searched = !written.0.is_narrowed;
     if list.add(candidate(written), rules).is_continue()
         && let Some(official) = official
     {
@@ -121,6 +122,8 @@ fn candidates_under(
         registry: Arc::clone(registry),
         list: candidates,
         denial: excluded,
+        is_searched,
+        restriction: None,
         revision,
         is_for_worker,
         now,
@@ -252,14 +255,14 @@ impl<'a> ListBuilder<'a> {
             }
 
             if self.is_by_digest {
-                self.collect_replacements(&whole, &name, &of_image);
+                self.collect_replacements(&whole, upstream, &of_image);
             }
 
             let of_list = if whole.reference.is_none() { of_image.replacing_all_tags() } else { None };
             match of_list.or_else(|| of_image.denying_or_replacing(tag)) {
                 Some(rule) if rule.rule.replacement_name().is_some() => {
                     self.push_some(&whole, &view, asked);
-                    match replacement(self.registry, &whole, &name, rule, &of_image) {
+                    match replacement(self.registry, &whole, upstream, rule, &of_image) {
                         Some(replacement) => drop(self.add(replacement, &rules.without_replacements())),
                         None => self.excluded = Some(Arc::new(Denial::of_group(rule, Some(upstream.upstream.id)))),
                     }
@@ -295,14 +298,14 @@ impl<'a> ListBuilder<'a> {
         ControlFlow::Continue(())
     }
 
-    /// For a request by digest, remembers the replacements of `whole`, which has the full name `name`.
-    fn collect_replacements(&mut self, whole: &Candidate, name: &FullName, rules: &ImageRules) {
+    /// For a request by digest, remembers the replacements of `whole` at `upstream`.
+    fn collect_replacements(&mut self, whole: &Candidate, upstream: &Arc<UpstreamView>, rules: &ImageRules) {
         for rule in rules.replacing() {
             if self.replacements.len() < limits::REPLACEMENTS_MAX
-                && let Some(target) = rule.replacement(name)
+                && let Some(target) = rule.replacement(&upstream.full_name(whole.permit.repository()))
                 && self.replacements.iter().all(|(known, _)| *known != target)
             {
-                let candidate = replacement(self.registry, whole, name, rule, rules);
+                let candidate = replacement(self.registry, whole, upstream, rule, rules);
                 self.replacements.push((target, candidate));
             }
         }
@@ -340,16 +343,17 @@ impl<'a> ListBuilder<'a> {
     }
 }
 
-/// The candidate that `rule` puts in place of `original`, which has the full name `name` and the rules `rules`. `None`
-/// if no upstream stands for the replacement's host.
+/// The candidate that `rule` puts in place of `original` at `upstream`, where it has the rules `rules`. `None` if no
+/// upstream stands for the replacement's host.
 fn replacement(
     registry: &RegistryView,
     original: &Candidate,
-    name: &FullName,
+    upstream: &Arc<UpstreamView>,
     rule: &GroupRule,
     rules: &ImageRules,
 ) -> Option<Candidate> {
-    let target = rule.replacement(name)?;
+    let name = upstream.full_name(original.permit.repository());
+    let target = rule.replacement(&name)?;
     let (host, path) = target.split_once('/')?;
     let (view, repository) = registry.for_host(host, &path.parse().ok()?)?;
 
@@ -359,7 +363,7 @@ fn replacement(
     Some(Candidate {
         permit: Permit::new(Arc::clone(view), repository),
         reference: other_tag.or_else(|| original.reference.clone()),
-        replaced: Some(Arc::new(AppliedReplacement { original: name.clone(), notice })),
+        replaced: Some(Arc::new(AppliedReplacement { original: name, upstream: Arc::clone(upstream), notice })),
         rules: Vec::new(),
     })
 }

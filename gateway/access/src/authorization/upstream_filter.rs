@@ -41,7 +41,7 @@ pub(super) fn apply(
         let settings = &upstream.upstream.settings;
         if owns && !(is_owned_in_group && upstream.other_group.is_some()) {
             is_owned = true;
-        } else if is_owned || !settings.owns.patterns().is_empty() || (has_owner && settings.is_public_registry()) {
+        } else if is_owned || !settings.owns.patterns().is_empty() || (has_owner && upstream.is_public) {
             continue;
         }
         match upstream.policy.decide(repository, tag) {

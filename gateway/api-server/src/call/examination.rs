@@ -107,6 +107,7 @@ pub(super) fn may_be_hazardous(command: &Command) -> bool {
         | Command::PurgeRegistry(_)
         | Command::PurgeUpstream(_)
         | Command::PurgeEntry(_)
+        | Command::ForgetSources { .. }
         | Command::CreateCleanupPolicy { .. }
         | Command::UpdateCleanupPolicy(_)
         | Command::DeleteCleanupPolicy(_)
@@ -148,6 +149,8 @@ pub(super) fn may_be_hazardous(command: &Command) -> bool {
         | Command::DropInvalidated
         | Command::Sweep(_)
         | Command::RecordRoute(..)
+        | Command::RecordSource { .. }
+        | Command::DeriveSources
         | Command::RecordUsage { .. }
         | Command::RecordStories(_)
         | Command::RecordStatistics(_) => false,

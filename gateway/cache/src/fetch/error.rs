@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::error::ErrorCode;
-use roadstead_proto::image::digest::DigestMismatch;
+use roadstead_proto::image::digest::{Digest, DigestMismatch};
 use roadstead_proto::records::story::{Cause, Step};
 use roadstead_storage::error::BodyError;
 use roadstead_upstream::error::{UpstreamDenial, UpstreamFault};
@@ -29,6 +29,14 @@ pub enum FetchError {
     Withdrawn {
         /// Display name of the upstream.
         upstream: String,
+    },
+    /// An upstream no longer has a tag whose image is still stored.
+    #[error("upstream `{upstream}` served it before but no longer has it")]
+    Deleted {
+        /// Display name of the upstream.
+        upstream: String,
+        /// The image that the tag last had.
+        digest: Digest,
     },
     /// A private upstream serves the repository but lacks the content, and the name is kept from a public one.
     #[error(
@@ -111,7 +119,9 @@ impl FetchError {
     /// The error code that determines the HTTP response.
     pub fn code(&self) -> ErrorCode {
         match self {
-            Self::NotFound | Self::Withdrawn { .. } | Self::KeptPrivate { .. } => ErrorCode::NotFound,
+            Self::NotFound | Self::Withdrawn { .. } | Self::Deleted { .. } | Self::KeptPrivate { .. } => {
+                ErrorCode::NotFound
+            }
             Self::Upstream { fault, .. } => fault.code(),
             Self::Abandoned => ErrorCode::Internal,
             _ => ErrorCode::Unavailable,
@@ -139,7 +149,7 @@ impl FetchError {
                 Step::failure(Cause::Storage, format!("The download fails: {self}.")).with_detail(self.detail())
             }
             Self::NotFound => Step::failure(Cause::NotFound, "No upstream has the requested image or layer."),
-            Self::Withdrawn { .. } | Self::KeptPrivate { .. } => {
+            Self::Withdrawn { .. } | Self::Deleted { .. } | Self::KeptPrivate { .. } => {
                 Step::failure(Cause::NotFound, format!("The image was not found: {self}."))
             }
             Self::PasswordRejected { upstream } => {
@@ -195,7 +205,11 @@ impl FetchError {
     /// an upstream request that failed because of this gateway.
     pub(crate) fn is_fault(&self) -> bool {
         match self {
-            Self::NotFound | Self::Withdrawn { .. } | Self::KeptPrivate { .. } | Self::Unconfirmed { .. } => false,
+            Self::NotFound
+            | Self::Withdrawn { .. }
+            | Self::Deleted { .. }
+            | Self::KeptPrivate { .. }
+            | Self::Unconfirmed { .. } => false,
             Self::Upstream { fault, .. } => !fault.is_own() && self.denial().is_none(),
             _ => true,
         }
@@ -207,7 +221,7 @@ impl FetchError {
         match self {
             Self::Upstream { fault: UpstreamFault::Status { status, .. }, .. } => matches!(status.as_u16(), 502..=504),
             Self::Upstream { fault, .. } => fault.may_be_local() || !fault.applies_to_others(),
-            Self::NotFound | Self::Withdrawn { .. } | Self::KeptPrivate { .. } => false,
+            Self::NotFound | Self::Withdrawn { .. } | Self::Deleted { .. } | Self::KeptPrivate { .. } => false,
             other => !other.is_lasting_rejection(),
         }
     }

@@ -374,7 +374,7 @@ impl MetadataCache {
 
     /// Updates a tag in memory after the metadata has notified this gateway of a change.
     pub fn tag_changed(&self, entry: EntryRef, row: TagEntry) {
-        if row.gone_since.is_none() {
+        if row.exists() {
             self.failures.forget_tag(&entry);
         }
 

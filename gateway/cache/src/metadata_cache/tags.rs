@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use parking_lot::RwLock;
-use roadstead_proto::cache::entry::TagEntry;
+use roadstead_proto::cache::entry::{TagAnswer, TagEntry};
 use roadstead_proto::cache::recheck_interval::Absence;
 use roadstead_proto::configuration::registry::{Registry, RegistryId};
 use roadstead_proto::epoch::{Epoch, Revision};
@@ -66,7 +66,7 @@ impl SharedTag {
     }
 
     fn has_answer_of(&self, other: &TagEntry) -> bool {
-        let answer = |entry: &TagEntry| (entry.digest, entry.upstream_epoch, entry.gone_since);
+        let answer = |entry: &TagEntry| (entry.digest, entry.upstream_epoch, entry.answer);
         self.entry.as_ref().is_some_and(|entry| answer(entry) == answer(other))
     }
 }
@@ -123,7 +123,7 @@ impl CachedTag {
     pub fn is_missing(&self, epoch: Epoch) -> bool {
         let shared = self.0.read();
         match &shared.entry {
-            Some(entry) if entry.upstream_epoch == epoch => entry.gone_since.is_some(),
+            Some(entry) if entry.upstream_epoch == epoch => !entry.exists(),
             _ => shared.missing == Some(epoch),
         }
     }
@@ -199,7 +199,7 @@ impl CachedTag {
         entry.upstream_etag = None;
 
         let mut answers = self.0.write();
-        if entry.is_missing() {
+        if entry.answer == TagAnswer::Missing {
             answers.missing = Some(entry.upstream_epoch);
         } else if answers.entry.as_ref().is_none_or(|known| is_later(&entry, known)) {
             if !answers.has_answer_of(&entry) {

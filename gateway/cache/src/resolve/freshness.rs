@@ -13,7 +13,7 @@ use std::time::Duration;
 use roadstead_access::authorization::Permit;
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_metadata::snapshot::UpstreamView;
-use roadstead_proto::cache::entry::{Freshness, TagEntry};
+use roadstead_proto::cache::entry::{Freshness, TagAnswer, TagEntry};
 use roadstead_proto::cache::recheck_interval::Absence;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::upstream::{OnNotFound, UpstreamSettings};
@@ -44,13 +44,15 @@ impl CachedCopy {
     /// Time since the upstream last confirmed that the tag names this digest. A check that did not find the tag is not
     /// a confirmation.
     fn age(&self, now: Timestamp) -> Duration {
-        let TagEntry { gone_since, checked_at, .. } = self.entry;
-        now.since(gone_since.map_or(checked_at, |missing| missing.min(checked_at)))
+        match self.entry.answer {
+            TagAnswer::Gone { since } => now.since(since.min(self.entry.checked_at)),
+            _ => now.since(self.entry.checked_at),
+        }
     }
 
     /// Whether this copy is served while its upstream repeats its last answer. Otherwise it is only kept for outages.
     pub(super) fn is_served(&self) -> bool {
-        self.entry.gone_since.is_none() || self.view.upstream.settings.on_not_found == OnNotFound::Stale
+        self.entry.exists() || self.view.upstream.settings.on_not_found == OnNotFound::Stale
     }
 
     /// Whether the next upstream is preferred to this copy while the copy's own upstream fails. A mirror that never
@@ -90,21 +92,21 @@ pub(super) fn shown_age(view: &UpstreamView, age: Duration) -> Option<Duration> 
 /// Whether the cached entry of a tag may be served at all: as fresh, or as stale while its upstream fails.
 pub(crate) fn is_usable(view: &UpstreamView, tag: &Tag, entry: &TagEntry, now: Timestamp) -> bool {
     let (ttl, stale_if_error) = view.upstream.settings.lifetime(tag);
-    let survives_deletion = |since| match view.upstream.settings.on_not_found {
+    let survives_deletion = || match view.upstream.settings.on_not_found {
         _ if tag.subject().is_some() => false,
         OnNotFound::Stale => entry.is_in_grace(now),
         // A registry that is about to fail may answer 404 first. The copy is given up only if the upstream says so again
         // after the day of grace, so that an outage which began within that day is covered for as long as it lasts.
-        OnNotFound::Gone => since != Timestamp(0),
+        OnNotFound::Gone => entry.answer != TagAnswer::Withdrawn,
     };
     entry.upstream_epoch == view.upstream.epoch
         && entry.freshness(now, ttl, stale_if_error) != Freshness::Expired
-        && entry.gone_since.is_none_or(survives_deletion)
+        && (entry.exists() || survives_deletion())
 }
 
 /// Whether the copy of a deleted tag is still kept for outages, but is given up if the upstream repeats its "not found".
 pub(super) fn is_settled_by_next_miss(view: &UpstreamView, tag: &Tag, entry: &TagEntry, now: Timestamp) -> bool {
-    entry.gone_since.is_some() && !entry.is_in_grace(now) && is_usable(view, tag, entry, now)
+    !entry.exists() && !entry.is_in_grace(now) && is_usable(view, tag, entry, now)
 }
 
 /// How often an unchanged answer of this upstream is written to the metadata. Other gateways count `stale_if_error` from
@@ -263,7 +265,7 @@ impl CachedCopies {
         let (view, entry) = state.upstreams.iter().find_map(|(view, cached)| Some((view, cached.entry()?)))?;
         let (ttl, stale_if_error) = view.upstream.settings.lifetime(&state.tag);
         let is_too_old = entry.upstream_epoch == view.upstream.epoch
-            && entry.gone_since.is_none()
+            && entry.exists()
             && entry.freshness(self.clock.now(), ttl, stale_if_error) == Freshness::Expired;
         (is_too_old && self.load(permit, state, view, entry).await.is_some()).then_some(view)
     }
@@ -356,7 +358,7 @@ impl CachedCopies {
 
         // A tag that has disappeared upstream is never fresh, so every pull checks it again. The upstream's "not found"
         // is cached separately for a few seconds.
-        if entry.gone_since.is_some() {
+        if !entry.exists() {
             return false;
         }
 

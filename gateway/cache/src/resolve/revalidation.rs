@@ -112,7 +112,7 @@ impl Revalidator {
 
         match answers.entry.filter(|entry| entry.upstream_epoch == view.upstream.epoch) {
             Some(entry) if is_settled_by_next_miss(view, tag, &entry, now) => None,
-            Some(entry) if entry.gone_since.is_some() || kind.is_rejection() => Some(miss),
+            Some(entry) if !entry.exists() || kind.is_rejection() => Some(miss),
             Some(entry) => {
                 let awaits_confirmation = predates_end_of_hold(permit, view, cached.shared_at()?);
                 let is_shared = awaits_confirmation || shares_confirmations(view, tag) || tag.is_referrers();
@@ -218,7 +218,7 @@ async fn record(request: TagRequest<'_>, confirmed: TagEntry, etag: Option<Strin
     }
 
     let TagEntry { digest, upstream_epoch, checked_at, .. } = confirmed;
-    let current = cached.entry().filter(|entry| entry.digest == digest && entry.gone_since.is_none())?;
+    let current = cached.entry().filter(|entry| entry.digest == digest && entry.exists())?;
     cached.set_entry(TagEntry::confirmed(Some(&current), digest, upstream_epoch, checked_at));
     request.record_digest(&mut lease, digest, etag, copies.clock.now().since(checked_at));
     Some(())

@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use roadstead_access::authorization::Permit;
 use roadstead_base::headers::cache_status::CacheStatus;
-use roadstead_proto::cache::entry::TagEntry;
+use roadstead_proto::cache::entry::{TagAnswer, TagEntry};
 use roadstead_proto::cache::lease::TagOutcome;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Reference;
 use roadstead_proto::metadata::query::Consistency;
-use roadstead_proto::time::Timestamp;
 use roadstead_upstream::error::{MissKind, UpstreamAnswer, UpstreamFault};
 use roadstead_upstream::health::source::Circuit;
 use roadstead_upstream::protocol::deadline::Deadline;
@@ -101,7 +100,7 @@ impl TagRequest<'_> {
     /// signature does not exist, or the image that a name has when all these upstreams lack it.
     pub(super) fn has_fallback(&self) -> bool {
         let Self { permit, state, .. } = *self;
-        let has_image = state.copy.as_ref().is_some_and(|copy| copy.entry.gone_since.is_none());
+        let has_image = state.copy.as_ref().is_some_and(|copy| copy.entry.exists());
         let mut upstreams = state.upstreams.iter();
         let all_lack_it =
             upstreams.all(|(view, cached)| absence(permit, view, &cached.get(permit.registry_id())).is_some());
@@ -288,16 +287,16 @@ impl TagRequest<'_> {
 
         // A copy that has already expired is marked too. Otherwise, an admin who later raises the TTL or
         // `stale_if_error` would make the image available again.
-        let has_expired = entry.gone_since.is_none() && !is_usable(view, &self.state.tag, &entry, now);
+        let has_expired = entry.exists() && !is_usable(view, &self.state.tag, &entry, now);
         let has_used_grace = is_settled_by_next_miss(view, &self.state.tag, &entry, now);
         let forbidden = is_denied || has_expired || has_used_grace;
         let is_new_refusal =
-            forbidden && entry.upstream_epoch == view.upstream.epoch && entry.gone_since != Some(Timestamp(0));
+            forbidden && entry.upstream_epoch == view.upstream.epoch && entry.answer != TagAnswer::Withdrawn;
         if !is_usable(view, &self.state.tag, &entry, now) && !is_new_refusal {
             return;
         }
 
-        entry.gone_since = Some(entry.start_of_grace(now, &view.upstream.settings, forbidden));
+        entry.answer = entry.answer_after_miss(now, &view.upstream.settings, forbidden);
         if !is_usable(view, &self.state.tag, &entry, now) {
             info!(
                 repository = %self.permit.repository(), tag = %self.state.tag, upstream = %view.label, is_denied,

@@ -292,7 +292,7 @@ impl ImageUse<'_> {
         let (Some(tag), Some(entry)) = (self.tag, self.entry) else { return Vec::new() };
 
         let mut events = Vec::new();
-        if entry.gone_since.is_some() && self.rules.pin(tag).is_none() {
+        if !entry.exists() && self.rules.pin(tag).is_none() {
             let predicate =
                 "has been removed from its upstream; use `roadstead image pin` to keep the cached image".to_owned();
             events.push(self.event(EventKind::Vanished, format!("{tag} {}", entry.digest), predicate));

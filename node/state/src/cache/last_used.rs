@@ -146,7 +146,7 @@ fn record_image(
         let Some(Children(mut named)) = children(context, &entry, &digest)? else { continue };
         for tag in Tag::signatures(&digest) {
             let row = TAGS.get(context.rows, (entry.upstream, &entry.repository, &tag))?;
-            if let Some(row) = row.filter(|row| row.gone_since.is_none()) {
+            if let Some(row) = row.filter(|row| row.exists()) {
                 record(context, &EntryRef { reference: Reference::Tag(tag), ..entry.clone() }, at, group)?;
                 named.push(row.digest);
             }

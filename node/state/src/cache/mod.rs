@@ -11,4 +11,5 @@ pub(crate) mod references;
 pub(crate) mod rejections;
 pub(crate) mod removal;
 pub(crate) mod retention;
+pub(crate) mod sources;
 pub(crate) mod tags;

@@ -10,8 +10,8 @@ use roadstead_proto::metadata::row::{Children, Purge};
 
 use super::entries::digest_entry;
 use super::entry_index::{self, IndexPosition};
-use super::images;
 use super::retention::KeepingRules;
+use super::{images, sources};
 use crate::cache::references;
 use crate::table::{
     BLOB_PARENTS, CHILDREN, CONTENT_ACCESS, DESCRIPTORS, ENTRY_USES, PARENTS, PURGES, ROUTES, TAGS, USAGE, parent_key,
@@ -115,8 +115,10 @@ fn steered_digest(context: &Context<'_>, entry: &EntryRef, links: &[Link]) -> Re
 fn remove_routes(context: &mut Context<'_>, entry: &EntryRef, tag: &Tag, links: &[Link]) -> Result<(), ApplyError> {
     for link in links.iter().filter(|link| link.upstream == entry.upstream) {
         let key = TagKey { registry: link.registry, repository: entry.repository.clone(), tag: tag.clone() };
-        let route = ROUTES.get(context.rows, &key)?;
-        if route.is_some_and(|route| route.served == *entry) {
+        if let Some(route) = ROUTES.get(context.rows, &key)?
+            && route.served == *entry
+            && !sources::needs(context.rows, &key, &route)?
+        {
             ROUTES.delete(context.rows, &key)?;
         }
     }

@@ -1,6 +1,6 @@
 //! Records an upstream's answer for a tag, the tag's history, and which upstream serves a name in a virtual registry.
 
-use roadstead_proto::cache::entry::{ContentKind, EntryRef, Route, TagEntry, TagKey};
+use roadstead_proto::cache::entry::{ContentKind, EntryRef, Route, TagAnswer, TagEntry, TagKey};
 use roadstead_proto::cache::lease::{LeaseKey, TagOutcome};
 use roadstead_proto::cache::recheck_interval::Absence;
 use roadstead_proto::configuration::registry::{GroupId, Link, UpstreamId};
@@ -41,8 +41,8 @@ pub(super) fn record_tag(
             }
 
             if let Some(tag_entry) = current {
-                let since = tag_entry.start_of_grace(now, &upstream.settings, *forbidden);
-                mark_gone(context, entry, tag, tag_entry, since)?;
+                let answer = tag_entry.answer_after_miss(now, &upstream.settings, *forbidden);
+                mark_gone(context, entry, tag, tag_entry, answer)?;
             } else if tag.subject().is_some() {
                 MISSING_SIGNATURES.put(context.rows, key, &TagEntry::missing(upstream.epoch))?;
             }
@@ -72,7 +72,7 @@ pub(super) fn record_tag(
                 PARENTS.put(context.rows, parent_key(digest, entry), &Empty)?;
             }
 
-            if moved || current.is_some_and(|tag| tag.gone_since.is_some()) {
+            if moved || current.is_some_and(|tag| !tag.exists()) {
                 context.changed(Changed::Tag(entry.clone(), Box::new(tag_entry.clone())));
             }
 
@@ -95,17 +95,16 @@ pub(super) fn record_tag(
     Ok(())
 }
 
-/// Records that the upstream no longer has a cached tag. The cached copy may be served for a grace period after
-/// `since`.
+/// Records that the upstream no longer has a cached tag.
 fn mark_gone(
     context: &mut Context<'_>,
     entry: &EntryRef,
     tag: &Tag,
     mut tag_entry: TagEntry,
-    since: Timestamp,
+    answer: TagAnswer,
 ) -> Result<(), ApplyError> {
     tag_entry.checked_at = context.counters.now;
-    if tag_entry.gone_since.replace(since) != Some(since) {
+    if std::mem::replace(&mut tag_entry.answer, answer) != answer {
         context.changed(Changed::Tag(entry.clone(), Box::new(tag_entry.clone())));
     }
     Ok(TAGS.put(context.rows, (entry.upstream, &entry.repository, tag), &tag_entry)?)

@@ -1,5 +1,6 @@
 //! Checks what a completed download records, and which repositories get access to the downloaded content.
 
+use roadstead_proto::cache::entry::TagAnswer;
 use roadstead_proto::cache::entry::{ContentKind, EntryRef, TagKey, Touch};
 use roadstead_proto::cache::lease::{
     AccessByHead, Acquired, Completion, FetchedContent, LeaseKey, SessionId, TagOutcome,
@@ -261,7 +262,7 @@ pub(super) async fn a_tag_that_was_deleted_upstream_is_marked<S: MetaStore + Lea
     store.complete(manifest_completion(key, token, &entry)).await.expect("recorded");
     let (key, token) = acquire(store, session, &entry).await;
     let Reference::Tag(name) = &entry.reference else { unreachable!("made from a tag") };
-    let gone_since = async |key, token, forbidden| {
+    let answer_after_miss = async |key, token, forbidden| {
         let tag = Some(TagOutcome::NotHere { forbidden, registry: None });
         let not_here = Completion { fetched: None, tag, ..completion(key, token, &entry) };
         assert_eq!(store.complete(not_here).await, Ok(CompletionResult::Live(None)));
@@ -269,11 +270,11 @@ pub(super) async fn a_tag_that_was_deleted_upstream_is_marked<S: MetaStore + Lea
         let tag_entry = store.query(&query, Consistency::Linearizable).await;
         let tag_entry = tag_entry.expect("a response").expect("an entry");
         assert_eq!(tag_entry.digest, digest());
-        tag_entry.gone_since
+        tag_entry.answer
     };
-    assert!(gone_since(key, token, false).await.is_some_and(|since| since > Timestamp(0)));
+    assert!(matches!(answer_after_miss(key, token, false).await, TagAnswer::Gone { .. }));
     let (key, token) = acquire(store, session, &entry).await;
-    assert_eq!(gone_since(key, token, true).await, Some(Timestamp(0)), "a cached copy must not be served");
+    assert_eq!(answer_after_miss(key, token, true).await, TagAnswer::Withdrawn, "a cached copy must not be served");
 }
 
 pub(super) async fn a_route_counts_negative_answers_and_is_removed_by_a_purge<S: MetaStore + Leases>(store: &S) {

@@ -24,8 +24,8 @@ pub use statistics::statistics;
 use crate::resource_tables::load_resources;
 use crate::rows::{Rows, RowsError};
 use crate::table::{
-    DECISIONS, DESCRIPTORS, FORMER_SECRETS, GITLAB, HOLDS, LEASES, MISSING_SIGNATURES, PINS, PREFIXES, PURGES, ROUTES,
-    SESSIONS, TAGS, TOKEN_USES,
+    CONTENT_ACCESS, DECISIONS, DESCRIPTORS, FORMER_SECRETS, GITLAB, HOLDS, LEASES, MISSING_SIGNATURES, PINS, PREFIXES,
+    PURGES, ROUTES, SESSIONS, TAGS, TOKEN_USES,
 };
 use roadstead_proto::cache::entry::{EntryRef, Route, TagEntry, TagKey};
 use roadstead_proto::cache::lease::{LeaseKey, SessionId};
@@ -74,6 +74,12 @@ pub fn configuration(rows: &dyn Rows, revision: Revision) -> Result<Configuratio
         decisions: DECISIONS.values(rows, ())?,
         holds: HOLDS.values(rows, ())?,
     })
+}
+
+/// Whether an upstream has a cache entry of the repository.
+pub(crate) fn has_repository(rows: &dyn Rows, id: UpstreamId, repository: &RepositoryName) -> Result<bool, RowsError> {
+    let has_tag = TAGS.first(rows, (id, repository), None)?.is_some();
+    Ok(has_tag || CONTENT_ACCESS.first(rows, (id, repository), None)?.is_some())
 }
 
 pub fn route(rows: &dyn Rows, key: &TagKey) -> Result<Option<Route>, RowsError> {

@@ -86,7 +86,7 @@ impl<'a> TakeoverFinder<'a> {
         let mut successors = Vec::new();
         for upstream in upstreams.filter(|upstream| upstream.id != entry.upstream) {
             let other = super::tag_entry(self.rows, upstream.id, &entry.repository, tag)?;
-            if other.is_some_and(|other| began(&other) > began(stored) && other.gone_since.is_none()) {
+            if other.is_some_and(|other| began(&other) > began(stored) && other.exists()) {
                 successors.push(EntryRef { upstream: upstream.id, ..entry.clone() });
             }
         }

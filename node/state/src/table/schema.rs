@@ -7,6 +7,7 @@ use roadstead_proto::cache::entry::{
 };
 use roadstead_proto::cache::lease::{LeaseKey, SessionId};
 use roadstead_proto::cache::object::{GroupUsage, RetiredObject, StoreUsage, StoredObject};
+use roadstead_proto::cache::source::{RepositorySource, SourceCount, SourceDerivation};
 use roadstead_proto::configuration::cleanup_policy::CleanupPolicy;
 use roadstead_proto::configuration::decision::DigestDecision;
 use roadstead_proto::configuration::hold::Hold;
@@ -19,6 +20,7 @@ use roadstead_proto::configuration::registry::{
 use roadstead_proto::configuration::rule::{CheckName, Rule};
 use roadstead_proto::configuration::token::{SigningKey, Token, TokenHash};
 use roadstead_proto::configuration::upstream::{RegistryBaseUrl, Upstream};
+use roadstead_proto::day::Day;
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
@@ -278,6 +280,18 @@ tables! {
 
     /// When each secret was revoked or replaced. Unlike [`FORMER_SECRETS`], gateways do not load them, so all are kept.
     REVOKED_SECRETS: Table<TokenHash, LastUse> = (65, RevokedSecrets, "revoked secrets");
+
+    /// Which host serves a name without a host in a virtual registry.
+    SOURCES: Table<(RegistryId, RepositoryName), RepositorySource> = (66, Sources, "sources");
+
+    /// An index of [`SOURCES`] in the order in which they are dropped: by whether the name is private, and by its last use.
+    SOURCE_ORDER: Table<(RegistryId, bool, Day, RepositoryName), Empty> = (67, SourceOrder, "source order");
+
+    /// The number of each registry's rows in [`SOURCES`].
+    SOURCE_COUNTS: Table<RegistryId, SourceCount> = (68, SourceCounts, "source counts");
+
+    /// The progress of deriving [`SOURCES`] from the data of an earlier release.
+    SOURCE_DERIVATION: Table<(), SourceDerivation> = (69, SourceDerivation, "source derivation");
 }
 
 /// The runs that wait for their due time. They share the table of [`CHECK_QUEUE`], in lanes of their own.

@@ -131,6 +131,8 @@ pub struct UpstreamSettings {
     pub on_not_found: OnNotFound,
     /// What happens to a pull when this upstream fails: the pull fails, or the next upstream is asked.
     pub on_error: OnError,
+    /// Whether later upstreams are asked for a tag that this one lacks, even if it is the repository's source.
+    pub fall_through: bool,
     /// The rules that decide which images may be pulled through the upstream.
     pub rules: Rules,
     /// Patterns of the images that are reserved for this upstream. No other upstream is asked for these images. If the
@@ -188,9 +190,9 @@ impl UpstreamSettings {
         self.namespaces().any(|own| own.is_docker_hub())
     }
 
-    /// Whether the upstream is a well-known public registry, where anyone can register a name, or a mirror of one.
-    pub fn is_public_registry(&self) -> bool {
-        self.namespaces().any(|own| own.is_docker_hub() || own.is_public())
+    /// Whether the upstream is *public*: it is, or stands for, a well-known registry where anyone can register a name.
+    pub fn is_public(&self) -> bool {
+        self.namespaces().any(|own| own.is_public())
     }
 
     /// The start of the full names of this upstream's images: `stands_for`, else the public registry at its address, else
@@ -214,6 +216,11 @@ impl UpstreamSettings {
     /// from this upstream even when a client omits the host.
     pub fn needs_host(&self) -> bool {
         self.host_only && self.owns.patterns().is_empty()
+    }
+
+    /// Whether the upstream takes part in the search for every name without a host.
+    pub fn is_searched(&self) -> bool {
+        !self.host_only && self.owns.patterns().is_empty()
     }
 
     /// Whether the upstream uses any credentials, and is not accessed anonymously.
@@ -285,6 +292,7 @@ impl UpstreamSettings {
             stale_if_error: STALE_IF_ERROR_DEFAULT,
             on_not_found: OnNotFound::default(),
             on_error: OnError::default(),
+            fall_through: false,
             rules: Rules::default(),
             owns: OwnedImages::default(),
             ca: None,

@@ -13,7 +13,9 @@ use proptest::prelude::*;
 
 use self::strategies::*;
 use super::*;
-use crate::cache::entry::{BlobLocation, ContentAccess, Descriptor, EntryRef, Route, TagEntry, TagKey, Usage};
+use crate::cache::entry::{
+    BlobLocation, ContentAccess, Descriptor, EntryRef, Route, TagAnswer, TagEntry, TagKey, Usage,
+};
 use crate::cache::lease::{GatewayId, LeaseKey, SessionId};
 use crate::cache::object::{
     EvictObjects, EvictionPosition, GroupUsage, Retired, RetiredObject, StorageQuery, StorageView, StoreUsage,
@@ -195,7 +197,13 @@ proptest! {
         let checked_at = Timestamp(size);
         let upstream_etag = etag.clone();
         let history = [SeenDigest { digest, first_seen_at: created_at, last_seen_at: checked_at, left_at: Some(created_at), returned_at: Some(checked_at) }].into_iter().collect();
-        let row = TagEntry { digest, checked_at, created_at, updated_at, upstream_etag, gone_since, upstream_epoch, history };
+        let answer = match gone_since {
+            None => TagAnswer::Image,
+            Some(Timestamp(0)) if created_at == Timestamp(0) => TagAnswer::Missing,
+            Some(Timestamp(0)) => TagAnswer::Withdrawn,
+            Some(since) => TagAnswer::Gone { since },
+        };
+        let row = TagEntry { digest, checked_at, created_at, updated_at, upstream_etag, answer, upstream_epoch, history };
         assert_round_trip(&row);
         let tag = EntryRef { upstream: UpstreamId(1), repository: "a".parse().unwrap(), reference: "x".parse().unwrap() };
         assert_round_trip(&WatchEvent::Changed(Change { revision: Revision(7), kind: Changed::Tag(tag.clone(), Box::new(row)) }));

@@ -166,6 +166,7 @@ pub(super) fn settings() -> impl Strategy<Value = UpstreamSettings> {
             },
             token_host: next.then(|| "git.example:8443".parse().expect("a host")),
             hardened: next,
+            fall_through: gone,
             counterparts: CounterpartExceptions::parse(&["a:* = b:1", "c = none"][..2 * usize::from(gone)])
                 .expect("exceptions"),
         },

@@ -30,7 +30,7 @@ pub(super) fn host_note(upstream: &FullUpstream, pull_prefix: &str) -> Option<St
     }
 
     let mut note = format!("\nIt serves the image names that begin with {pull_prefix}/{start}.\n");
-    if !naming.is_public_registry() {
+    if !naming.is_public() {
         note += &format!("To omit the host, list its names: {owns}\n");
     }
     Some(note)

@@ -96,7 +96,7 @@ async fn gone_tags(
     repository: RepositoryName,
 ) -> Result<BTreeSet<Tag>, ApiError> {
     let stored = call.common.newest_available(&StoredTagsQuery { upstream, repository }).await?;
-    Ok(stored.into_iter().filter(|stored| stored.entry.gone_since.is_some()).map(|stored| stored.tag).collect())
+    Ok(stored.into_iter().filter(|stored| !stored.entry.exists()).map(|stored| stored.tag).collect())
 }
 
 /// The API form of a cached tag. `None` if the cache entry is for a digest, or if its upstream is unknown.

@@ -7,14 +7,13 @@ use roadstead_api::{self as api, DecidingRule, Eligibility, ExplainedUpstream, E
 use roadstead_base::telemetry::steps;
 use roadstead_cache::resolve::PullForecast;
 use roadstead_metadata::snapshot::{RegistryView, UpstreamView};
-use roadstead_proto::cache::entry::{ContentAccess, Freshness, TagEntry};
+use roadstead_proto::cache::entry::{ContentAccess, Freshness, TagAnswer, TagEntry};
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::metadata::query::ContentView;
 use roadstead_proto::records::story::Step;
-use roadstead_proto::time::Timestamp;
 
 use super::is_in_a_region;
 use super::rule_effects::RuleEffects;
@@ -198,12 +197,12 @@ impl Findings<'_> {
         let (ttl, _) = view.upstream.settings.lifetime(self.reference.tag()?);
 
         // A cached tag is normally fresh until its TTL ends. If the upstream has deleted the tag, the copy
-        // stopped being fresh when the gateway noticed the deletion (`gone_since`).
-        let until = match entry.gone_since {
-            Some(Timestamp(0)) => return None,
-            Some(gone_since) => gone_since,
-            None if ttl.is_zero() => return None,
-            None => entry.checked_at.after(ttl),
+        // stopped being fresh when the gateway noticed the deletion.
+        let until = match entry.answer {
+            TagAnswer::Withdrawn | TagAnswer::Missing => return None,
+            TagAnswer::Gone { since } => since,
+            TagAnswer::Image if ttl.is_zero() => return None,
+            TagAnswer::Image => entry.checked_at.after(ttl),
         };
 
         // A copy can become stale before `until`, for example because the upstream's password has changed. A stale copy

@@ -335,7 +335,7 @@ async fn forecast(call: &DiagnosisCall, candidate: &Candidate, tag: &Tag) -> Pul
     let permit = &candidate.permit;
     let mut forecast = call.services.resolver.forecast(permit, tag).await;
     if let Some((freshness, upstream, entry)) = &mut forecast.copy
-        && entry.gone_since.is_some()
+        && !entry.exists()
     {
         let is_protected =
             entry.is_in_grace(call.now()) && admission::is_protected(candidate, *upstream, &entry.history);
