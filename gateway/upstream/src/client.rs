@@ -1,5 +1,5 @@
-//! The client that all requests to upstreams share. It holds the HTTP transport, the concurrency limits, the circuit
-//! breakers, and cached tokens and challenges.
+//! The client that all requests to upstreams share. It holds the HTTP transport, the concurrency limits, the health of
+//! the upstreams, and cached tokens and challenges.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +32,7 @@ use crate::authentication::credential_guard::{CredentialGuard, RefusedCredential
 use crate::authentication::token::{Authorization, UpstreamTokens};
 use crate::error::{Result, UpstreamFault};
 use crate::health::rate_budget::RateLimitStatus;
-use crate::health::source::{Circuit, CircuitBreakers, REPORTED_SOURCES_MAX};
+use crate::health::source::{Circuit, HealthRecords, REPORTED_SOURCES_MAX};
 use crate::passwords::Passwords;
 use crate::protocol::accounting::{RequestCounter, StatisticsSink};
 use crate::protocol::challenge::SentChallenge;
@@ -84,9 +84,9 @@ pub struct UpstreamClient {
     /// For each upstream, the origin that served its last blob: the registry itself, or the target of its redirect.
     pub(super) blob_origins: Cache<SourceId, Origin>,
     pub(super) guard: Arc<CredentialGuard>,
-    pub(super) breakers: CircuitBreakers,
+    pub(super) health: HealthRecords,
     pub(super) metrics: UpstreamMetrics,
-    /// How long a pull waits for the revalidation of its tag.
+    /// How long a response may take and still count as prompt.
     pub(super) stale_timeout: Duration,
     buffers: Arc<BufferBudget>,
     statistics: StatisticsSink,
@@ -121,7 +121,7 @@ impl UpstreamClient {
 
         let challenges = TtlCache::new(limits::TOKENS_IN_MEMORY, Arc::clone(&clock));
         let without_ranges = TtlCache::new(limits::TOKENS_IN_MEMORY, Arc::clone(&clock));
-        let breakers = CircuitBreakers::new(stagger, metrics.clone());
+        let health = HealthRecords::new(stagger, metrics.clone());
 
         let client = Self {
             requests,
@@ -134,7 +134,7 @@ impl UpstreamClient {
             hosts: Cache::new(limits::TOKENS_IN_MEMORY),
             blob_origins: Cache::new(limits::TOKENS_IN_MEMORY),
             guard,
-            breakers,
+            health,
             metrics,
             stale_timeout: timeouts.stale,
             buffers,
@@ -158,8 +158,15 @@ impl UpstreamClient {
         self.exchange.reveals_network(url).await
     }
 
-    /// If downloads from the repository are paused, returns the error for such a request. The refusal is then also
-    /// counted in the metrics and statistics.
+    /// Returns a fault while `circuit` is failing for the repository, or while a rate limit pauses its revalidations or
+    /// its blobs. A pull then gets what is stored, without waiting. This call has no effect: the caller still starts its
+    /// revalidation, which may be the probe that ends the state.
+    pub fn failure(&self, view: &UpstreamView, circuit: Circuit, repository: &RepositoryName) -> Option<UpstreamFault> {
+        self.health.failure(view, circuit, repository, self.clock.monotonic())
+    }
+
+    /// If no request of `circuit` for the repository would be sent now, not even as a probe, returns the error for such a
+    /// request. The refusal is then also counted in the metrics and statistics.
     pub fn open_fault(
         &self,
         view: &UpstreamView,
@@ -167,7 +174,12 @@ impl UpstreamClient {
         repository: &RepositoryName,
         requester: &Requester,
     ) -> Option<UpstreamFault> {
-        let fault = self.breakers.refusal(view, circuit, repository, self.clock.monotonic())?;
+        let now = self.clock.monotonic();
+        let fault = match circuit {
+            Circuit::Blobs => self.health.refusal(view, circuit, repository, now)?,
+            // A rate limit on GET requests for manifests does not stop a HEAD.
+            Circuit::Manifests => self.health.outage(view, circuit, repository, now)?,
+        };
         self.metrics.request_not_sent(view.upstream.id, circuit.label(), fault.exact_reason());
 
         // No request is sent, but the pull's trace shows one that was sent and failed. Users can read the trace, and
@@ -179,20 +191,20 @@ impl UpstreamClient {
         Some(fault)
     }
 
-    /// Whether downloads from the repository are sent normally: they are not paused, and would not be trials.
+    /// Whether downloads from the repository are sent normally: it is not failing, and has not just met a rate limit.
     pub fn is_available(&self, view: &UpstreamView, circuit: Circuit, repository: &RepositoryName) -> bool {
-        self.breakers.is_available(view, circuit, repository, self.clock.monotonic())
+        self.health.is_available(view, circuit, repository, self.clock.monotonic())
     }
 
     /// What the upstream last reported about its rate limit. `None` if the time window of that report has ended.
     pub fn rate_budget(&self, view: &UpstreamView) -> Option<RateLimitStatus> {
-        self.breakers.rate_budget(view).filter(|budget| budget.is_valid(self.clock.monotonic()))
+        self.health.rate_budget(view).filter(|budget| budget.is_valid(self.clock.monotonic()))
     }
 
     /// Whether the upstream's rate limit is nearly reached. Optional requests should then be skipped, to leave the rest
     /// of the limit to the pulls of clients.
     pub fn is_rate_budget_low(&self, view: &UpstreamView) -> bool {
-        self.breakers.rate_budget(view).is_some_and(|budget| budget.is_low(self.clock.monotonic()))
+        self.health.rate_budget(view).is_some_and(|budget| budget.is_low(self.clock.monotonic()))
     }
 
     /// Whether the upstream reports that no request is left in the current window of its rate limit.
@@ -202,12 +214,12 @@ impl UpstreamClient {
 
     /// Whether downloads from the repository are paused.
     pub fn is_paused(&self, view: &UpstreamView, circuit: Circuit, repository: &RepositoryName) -> bool {
-        self.breakers.refusal(view, circuit, repository, self.clock.monotonic()).is_some()
+        self.health.refusal(view, circuit, repository, self.clock.monotonic()).is_some()
     }
 
-    /// Whether the upstream or any of its namespaces is paused.
+    /// Whether any part of the upstream is failing, or has just met a rate limit.
     pub(super) fn has_pause(&self, view: &UpstreamView, circuit: Circuit) -> bool {
-        self.breakers.has_pause(view, circuit, self.clock.monotonic())
+        self.health.has_pause(view, circuit, self.clock.monotonic())
     }
 
     /// Notes a repository that the upstream served before this gateway started. It is used to test the upstream's
@@ -220,18 +232,13 @@ impl UpstreamClient {
 
     /// Whether the repository's blobs are paused because of the upstream's rate limit.
     pub fn is_rate_limited(&self, view: &UpstreamView, repository: &RepositoryName) -> bool {
-        let fault = self.breakers.refusal(view, Circuit::Blobs, repository, self.clock.monotonic());
+        let fault = self.health.refusal(view, Circuit::Blobs, repository, self.clock.monotonic());
         fault.is_some_and(|fault| fault.code() == ErrorCode::ResourceExhausted)
     }
 
     /// Whether requests of `group` to this upstream are queued because of a concurrency limit.
     pub fn has_queue(&self, group: GroupId, view: &UpstreamView) -> bool {
         self.guard.has_queue(&view.source) || self.requests.has_queue(group, &view.source)
-    }
-
-    /// Whether the upstream has recently been so slow to revalidate tags that pulls should not wait for it.
-    pub fn is_slow(&self, view: &UpstreamView) -> bool {
-        self.breakers.is_slow(view, self.clock.monotonic())
     }
 
     /// Whether the upstream has accepted its password at this gateway, and has not rejected it since.
@@ -243,7 +250,7 @@ impl UpstreamClient {
     /// recoveries from outages, and successful sign-ins.
     pub fn source_statuses(&self) -> Vec<SourceStatus> {
         let now = self.clock.monotonic();
-        self.breakers.report(now).into_iter().chain(self.guard.report(now)).take(REPORTED_SOURCES_MAX).collect()
+        self.health.report(now).into_iter().chain(self.guard.report(now)).take(REPORTED_SOURCES_MAX).collect()
     }
 
     /// The upstream accounts whose last request or sign-in failed at this gateway, or whose tags it serves unconfirmed.
@@ -281,8 +288,8 @@ impl UpstreamClient {
         // Credential failures are limited to half of the report's entries. They stay listed for days, and could
         // otherwise crowd out a current outage.
         let refusals = self.guard.failures(now).chain(self.tokens.passwords.failures()).take(REPORTED_SOURCES_MAX / 2);
-        let failures = refusals.chain(self.breakers.failures(now)).map(status);
-        failures.chain(self.breakers.delays(now).map(delay)).take(REPORTED_SOURCES_MAX).collect()
+        let failures = refusals.chain(self.health.failures(now)).map(status);
+        failures.chain(self.health.delays(now).map(delay)).take(REPORTED_SOURCES_MAX).collect()
     }
 
     /// Adopts what other gateways have learnt about upstreams, such as rate limits and recoveries. `requested_at` is
@@ -291,7 +298,7 @@ impl UpstreamClient {
         for status in statuses {
             self.guard.apply(status, requested_at);
         }
-        self.breakers.apply(statuses, requested_at, self.clock.monotonic());
+        self.health.apply(statuses, requested_at, self.clock.monotonic());
     }
 
     /// The memory budget for responses that are read whole.

@@ -91,9 +91,10 @@ pub enum UpstreamFault {
     /// No response in time.
     #[error("did not respond; {ASK_ADMIN}")]
     Timeout(String),
-    /// The upstream responded with 429 Too Many Requests.
-    #[error("responded with 429 Too Many Requests")]
+    /// The upstream responded with 429 Too Many Requests, or has named a rate limit in another refusal.
+    #[error("responded with {status}{}", if .status.as_u16() == 429 { "" } else { " because of a rate limit" })]
     RateLimited {
+        status: StatusCode,
         scope: LimitScope,
         /// The wait from `Retry-After`.
         retry_after: Option<Duration>,
@@ -196,7 +197,7 @@ impl UpstreamFault {
     pub fn explained(status: StatusCode, retry_after: Option<Duration>, explanation: Option<Box<Explanation>>) -> Self {
         match status {
             StatusCode::TOO_MANY_REQUESTS => {
-                Self::RateLimited { scope: LimitScope::Namespace, retry_after, explanation }
+                Self::RateLimited { status, scope: LimitScope::Namespace, retry_after, explanation }
             }
             _ => Self::Status { status, retry_after, explanation },
         }

@@ -16,10 +16,12 @@ pub(crate) enum RequestKind {
     BlobRange,
     TagsList,
     Referrers,
+    /// A request for referrers whose stored answer can be served instead.
+    ReferrersRevalidation,
 }
 
 /// Why a request is sent. This decides which of its faults count for the circuit breaker.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
     /// A request that a pull cannot do without. Its failures count towards opening the circuit breaker.
     Pull,
@@ -43,12 +45,20 @@ impl RequestKind {
             Self::BlobProbe => "blob_probe",
             Self::BlobRange => "blob_range",
             Self::TagsList => "tags_list",
-            Self::Referrers => "referrers",
+            Self::Referrers | Self::ReferrersRevalidation => "referrers",
         }
     }
 
     pub(crate) fn is_manifest_head(self) -> bool {
         matches!(self, Self::ManifestHead | Self::Revalidation)
+    }
+
+    pub(crate) fn is_revalidation(self) -> bool {
+        matches!(self, Self::Revalidation | Self::ReferrersRevalidation)
+    }
+
+    pub(crate) fn is_for_referrers(self) -> bool {
+        matches!(self, Self::Referrers | Self::ReferrersRevalidation)
     }
 
     pub(crate) fn is_for_blob(self) -> bool {
@@ -59,7 +69,7 @@ impl RequestKind {
     pub(crate) fn purpose(self) -> Purpose {
         match self {
             Self::ManifestGet | Self::ManifestHead | Self::Revalidation | Self::BlobGet => Purpose::Pull,
-            Self::TagsList | Self::Referrers => Purpose::Optional,
+            Self::TagsList | Self::Referrers | Self::ReferrersRevalidation => Purpose::Optional,
             Self::BlobHead | Self::BlobProbe | Self::BlobRange => Purpose::Probe,
         }
     }

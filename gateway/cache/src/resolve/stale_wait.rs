@@ -52,14 +52,20 @@ impl StaleWait {
 
     /// How long a request that has an answer to fall back on waits for these upstreams.
     pub(super) fn patience(&self, upstreams: &[Arc<UpstreamView>]) -> Duration {
-        if upstreams.iter().any(|view| self.client.is_slow(view)) { self.brief() } else { self.timeout }
+        if upstreams.iter().any(|view| self.client.has_queue(view.pulling_group(), view)) {
+            self.brief()
+        } else {
+            self.timeout
+        }
     }
 
     /// Whether a lookup is expected to be slow. It asks the upstreams of `permit` down to `holder`, which has the copy.
     pub(super) fn is_slow(&self, permit: &Permit, key: &LookupKey, holder: &UpstreamView) -> bool {
         let mut higher = permit.registry().upstreams.iter().take_while(|view| view.upstream.id != holder.upstream.id);
-        self.client.is_slow(holder)
-            || higher.any(|view| self.client.is_slow(view))
+        self.client
+            .failure(holder, roadstead_upstream::health::source::Circuit::Manifests, permit.repository())
+            .is_some()
+            || higher.any(|view| self.client.has_queue(view.pulling_group(), view))
             || self.slow_lookups.get(key).is_some()
     }
 
@@ -76,7 +82,7 @@ impl StaleWait {
         // If requests to the upstream are queued inside this gateway, the delay may not be the upstream's fault. The
         // request then waits for one more `timeout`.
         let has_queue = || self.client.has_queue(permit.group(), holder);
-        if has_queue() && !self.client.is_slow(holder) {
+        if has_queue() {
             tokio::time::sleep(self.timeout).await;
         }
         if has_queue() {

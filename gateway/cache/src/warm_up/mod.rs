@@ -350,7 +350,7 @@ impl WarmUp {
             if !matches!(resolved.status, CacheStatus::Stale { .. }) {
                 return None;
             }
-            let fault = self.client.open_fault(view, Circuit::Manifests, permit.repository(), &permit.requester())?;
+            let fault = self.client.failure(view, Circuit::Manifests, permit.repository())?;
             Some(upstream_fault(view, fault))
         };
         within_rate_limit(request, behind_stale_copy).await

@@ -97,7 +97,7 @@ lines! {
         .with_faults([on_get(Effect::Truncate { after: MISSED }).times(1), status(503, "UNAVAILABLE").skip(1).times(2)])
         .requests(gets(4)).sending_at_most(100),
     too_many_requests => case("429").with_faults([status(429, "TOOMANYREQUESTS")]).expect(ClientResult::Error(429, "TOOMANYREQUESTS"))
-        .requests(gets(5)),
+        .requests(gets(8)),
     too_many_requests_in_the_middle => case("429 with `Retry-After: 1` when the download is resumed, once")
         .with_faults([
             on_get(Effect::Truncate { after: MISSED }).times(1),

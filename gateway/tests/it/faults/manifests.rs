@@ -56,7 +56,7 @@ lines! {
     a_manifest_is_unavailable => tag("503 with a plain-text body", [Fault::bare_status(503, "later").on_manifests()])
         .expect(BAD_GATEWAY).requests([(Kind::ManifestGet, 3)]),
     manifests_are_limited => tag("429", [status(429, "TOOMANYREQUESTS")])
-        .expect(ClientResult::Error(429, "TOOMANYREQUESTS")).requests([(Kind::ManifestGet, 5)]),
+        .expect(ClientResult::Error(429, "TOOMANYREQUESTS")).requests([(Kind::ManifestGet, 8)]),
     a_manifest_request_times_out => tag("no response", [Fault::new(Effect::Hold)]).short_timeouts()
         .expect(ClientResult::Error(504, "UNAVAILABLE")),
     a_manifest_body_stalls => tag("the body stalls", [on_get(Effect::Hang { after: 10 })]).short_timeouts()

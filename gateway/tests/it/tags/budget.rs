@@ -7,7 +7,7 @@ use roadstead_proto::limits;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Config, Effect, Fault, Kind};
 
-use crate::support::gateway::{GatewayFixture, blob, eventually, manifest, pause_time, read};
+use crate::support::gateway::{GatewayFixture, blob, manifest, pause_time, read};
 
 const TTL: Duration = Duration::from_secs(24 * 3600);
 
@@ -118,9 +118,11 @@ async fn stale_copies_are_served_while_their_namespace_is_paused() {
     gateway.clock.advance(TTL);
     gateway.upstream().set_faults(limited("60"));
     assert_eq!(gateway.get(&manifest("a", "cold")).await.status.as_u16(), 429);
-    // HEAD requests may have a limit of their own, so one is tried.
-    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
-    gateway.clock.advance(limits::FAULT_TTL);
+    // HEAD requests may have a limit of their own, so three are tried.
+    for _ in 0..3 {
+        assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
+    }
+    gateway.clock.advance(Duration::from_secs(5));
     let requests = gateway.upstream().counters().total();
     let answer = gateway.get(&manifest("a", "x")).await;
     assert_eq!((answer.status.as_u16(), answer.digest().as_str()), (200, image.digest()));
@@ -135,18 +137,18 @@ async fn consecutive_faults_open_the_circuit_breaker_and_one_probe_closes_it() {
     let image = image(9);
     gateway.upstream().push("a", "x", &image);
     gateway.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
-    for number in 0..5 {
+    for number in 0..2 {
         assert_eq!(gateway.get(&manifest("a", &format!("v{number}"))).await.status.as_u16(), 502);
     }
     let refused = gateway.get(&manifest("a", "x")).await;
     assert_eq!((refused.status.as_u16(), refused.header("retry-after")), (502, "5"));
-    assert_eq!(gateway.upstream().counters().total(), 7, "only the first request is repeated");
+    assert_eq!(gateway.upstream().counters().total(), 6, "two pulls make three attempts each");
 
     gateway.clock.advance(Duration::from_secs(5));
     gateway.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::ManifestGet)]);
     let path = manifest("a", "x");
     let others = async {
-        gateway.upstream().wait_for(|counters| counters.total() == 8).await;
+        gateway.upstream().wait_for(|counters| counters.total() == 7).await;
         for number in 0..5 {
             let refused = gateway.get(&manifest("a", &format!("v{number}"))).await;
             assert_eq!((refused.status.as_u16(), refused.header("retry-after")), (502, "1"), "one asks for all");
@@ -187,6 +189,7 @@ async fn missing_content_and_slow_blobs_do_not_open_the_circuit_breaker() {
 
 #[tokio::test]
 async fn manifests_and_blobs_have_separate_circuit_breakers() {
+    pause_time();
     let gateway = GatewayFixture::start().await;
     let images: Vec<Image> = (20..27).map(image).collect();
     for (number, image) in images.iter().enumerate() {
@@ -196,7 +199,7 @@ async fn manifests_and_blobs_have_separate_circuit_breakers() {
     for image in &images {
         assert_eq!(gateway.get(&blob("a", image.layers()[0].digest())).await.status.as_u16(), 502);
     }
-    assert_eq!(gateway.upstream().counters().of(Kind::BlobGet), 7, "left alone after five faults and two repeats");
+    assert_eq!(gateway.upstream().counters().of(Kind::BlobGet), 6, "left alone after two failed downloads");
     assert_eq!(gateway.get(&manifest("a", "v0")).await.digest(), images[0].digest());
 
     gateway.clock.advance(Duration::from_secs(60));
@@ -216,12 +219,13 @@ async fn a_running_download_continues_while_its_namespace_is_paused() {
     let running = large.layers()[0].digest();
     let refused = small.layers()[0].digest();
     let hang = Fault::new(Effect::Hang { after: 1_000_000 }).of(running).times(1);
-    gateway.upstream().set_faults([hang, Fault::status(429, "TOOMANYREQUESTS").of(refused)]);
+    let limit = limited("30").into_iter().map(|fault| fault.of(refused));
+    gateway.upstream().set_faults(limit.chain([hang]));
 
     let body = gateway.begin(&blob("a", running)).await;
     assert_eq!(gateway.get(&blob("a", refused)).await.status.as_u16(), 429);
     assert_eq!(gateway.get(&blob("a", refused)).await.status.as_u16(), 429);
-    assert_eq!(gateway.upstream().counters().blob_gets(refused), 5, "left alone after four repeats");
+    assert_eq!(gateway.upstream().counters().blob_gets(refused), 1, "the namespace is paused");
 
     // The connection of the running download breaks, and the gateway requests the rest.
     gateway.upstream().stop().await;
@@ -229,8 +233,7 @@ async fn a_running_download_continues_while_its_namespace_is_paused() {
     assert_eq!(roadstead_synthetic::content::digest_of(&read(body).await.unwrap()), running);
 
     gateway.upstream().set_faults([]);
-    let open = async || gateway.get(&blob("a", refused)).await.status.as_u16() == 200;
-    eventually("the pause has ended", open).await;
+    assert_eq!(gateway.get(&blob("a", refused)).await.status.as_u16(), 200, "the resumed download has ended the pause");
 }
 
 #[tokio::test]

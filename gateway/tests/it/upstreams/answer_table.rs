@@ -4,7 +4,7 @@ use reqwest::Method;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::Config;
 
-use crate::support::gateway::{GatewayFixture, blob, manifest};
+use crate::support::gateway::{GatewayFixture, blob, manifest, pause_time};
 use crate::support::scripted_proxy::Reply::{
     self, AskForPassword, AskForToken, Code, Disconnect, Issue, Page, Pass, Redirect, Silence, Text,
 };
@@ -13,6 +13,7 @@ use crate::support::scripted_proxy::{Script, ScriptedProxy};
 
 const PAGE: &str = include_str!("../../../../docs/reference/cache.md");
 const SCHEMA_1: &str = r#"{"schemaVersion":1,"name":"a","tag":"x","fsLayers":[],"signatures":[{"protected":"e30"}]}"#;
+const THROTTLED: &str = r#"{"errors":[{"code":"DENIED","message":"You have exceeded a secondary rate limit"}]}"#;
 
 /// A registry without sign-in, whose `/v2/` works.
 fn open(to: To, repository: Reply) -> Reply {
@@ -66,10 +67,15 @@ const EXAMPLES: &[(&str, bool, Script)] = &[
     ("403 with the code `DENIED` or `FORBIDDEN` for this", true, |to, sent| basic(to, sent, Pass, Code(403, "FORBIDDEN"))),
     ("403 with the code `DENIED` or `FORBIDDEN` to an anonymous", false, |to, _| open(to, Code(403, "FORBIDDEN"))),
     ("the token endpoint refuses", false, |to, _| tokens(to, Issue("a"), Code(403, "DENIED"))),
+    ("the token endpoint rejects", true, |to, _| tokens(to, Issue("a"), Code(400, "BAD_REQUEST"))),
+    ("the token endpoint rejects", true, |to, _| tokens(to, Text(400, "a scope is required"), Code(402, "EXPIRED"))),
+    ("the token endpoint rejects", false, |to, _| tokens(to, Issue("a"), Code(400, "BAD_REQUEST"))),
+    ("403 with the code `DENIED` or `FORBIDDEN` for this", true, |to, _| tokens(to, Code(400, "NO_SCOPE"), Code(403, "DENIED"))),
     ("412, 451", false, |_, _| Code(451, "DENIED")),
     ("508", false, |_, _| Code(508, "UNSUPPORTED")),
     ("a signed schema 1", false, |_, _| Text(200, SCHEMA_1)),
     ("429 for a repository", false, |_, _| Page(429)),
+    ("429 for a repository", true, |to, sent| basic(to, sent, Pass, Text(403, THROTTLED))),
     ("429 from the token", false, |to, _| tokens(to, Page(429), Page(429))),
     ("429 from the token", true, |to, _| if to == Root { Page(429) } else { Code(404, "NAME_UNKNOWN") }),
     ("5xx", false, |_, _| Page(503)),
@@ -80,6 +86,8 @@ const EXAMPLES: &[(&str, bool, Script)] = &[
     ("the stored credentials", true, |to, sent| gitea(to, sent, Text(401, "Failed to authenticate user"))),
     ("the stored credentials", true, |to, _| tokens(to, Code(403, "DENIED"), Code(403, "DENIED"))),
     ("the stored credentials", true, |to, _| if to == Root { AskForPassword } else { Code(404, "NAME_UNKNOWN") }),
+    ("the stored credentials", true, |to, _| tokens(to, Code(403, "FORBIDDEN"), Code(400, "BAD_REQUEST"))),
+    ("the stored credentials", true, |to, _| tokens(to, Code(400, "BAD_REQUEST"), Code(400, "BAD_REQUEST"))),
     ("any other 401 or 403", false, |_, _| Code(403, "DENIED")),
     ("any other 401 or 403", true, |to, sent| basic(to, sent, Page(403), Page(403))),
     ("any other 401 or 403", true, |to, _| tokens(to, Page(401), Page(401))),
@@ -92,6 +100,8 @@ const EXAMPLES: &[(&str, bool, Script)] = &[
     ("200 with", false, |_, _| Page(200)),
     ("200 with", false, |_, _| Text(200, r#"{"status":"maintenance"}"#)),
     ("200 with", true, |to, _| if to == Root { Page(200) } else { Code(404, "NAME_UNKNOWN") }),
+    ("anything else", true, |to, _| tokens(to, Code(408, "TIMEOUT"), Code(408, "TIMEOUT"))),
+    ("anything else", true, |to, _| tokens(to, Page(400), Page(400))),
     ("anything else", false, |to, _| open(to, if to == RedirectTarget { Text(404, "") } else { Redirect })),
 ];
 
@@ -137,6 +147,7 @@ async fn deviation(row: &[&str], has_credentials: bool, script: Script, path: &s
 
 #[tokio::test]
 async fn every_answer_means_what_the_table_says() {
+    pause_time();
     let rows = rows();
     let mut deviations = Vec::new();
     for row in &rows {

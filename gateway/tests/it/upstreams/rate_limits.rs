@@ -26,7 +26,7 @@ async fn without_pulls_left() -> GatewayFixture {
 async fn exempt_namespaces_are_served_while_fifty_clients_retry_five_hundred_limited_ones() {
     const NAMESPACES: u64 = 500;
     const CLIENTS: u64 = 50;
-    const ROUNDS: u64 = 4;
+    const ROUNDS: u64 = 2;
     let gateway = without_pulls_left().await;
     let exempt = format!("{}/app", Profile::EXEMPT_NAMESPACE);
     let limited: Vec<String> = (0..NAMESPACES).map(|number| format!("team{number}/app")).collect();
@@ -51,11 +51,8 @@ async fn exempt_namespaces_are_served_while_fifty_clients_retry_five_hundred_lim
         gateway.clock.advance(Duration::from_secs(5));
     }
 
-    // Each namespace is asked once, and each client's first request may also get a challenge. Trials are rationed as
-    // soon as one of them has been refused.
-    assert!(gets_by_round[0] <= NAMESPACES + CLIENTS, "{gets_by_round:?}");
-    assert!(gets_by_round[1] <= CLIENTS, "{gets_by_round:?}");
-    assert_eq!(gets_by_round[2..], [1, 1]);
+    // Each namespace is asked once after each pause, and a client's first request may also get a challenge.
+    assert!(gets_by_round.iter().all(|gets| *gets <= NAMESPACES + CLIENTS), "{gets_by_round:?}");
 }
 
 #[tokio::test]
@@ -75,7 +72,7 @@ async fn a_known_limit_is_not_mistaken_for_an_overload_by_prefetches() {
 
     gateway.upstream().remove_rate_limit();
     gateway.upstream().add_fault(too_many().on_manifests());
-    gateway.clock.advance(Duration::from_secs(1));
+    gateway.clock.advance(Duration::from_secs(5));
     assert_eq!(gateway.get(&manifest("library/a", "x")).await.status, 429);
     assert_eq!(gets() - before, 2, "the namespace is known to be limited");
     gateway.upstream().release();
@@ -116,12 +113,12 @@ async fn a_namespace_is_paused_only_at_one_gateway_and_for_one_kind_of_request()
 }
 
 #[tokio::test]
-async fn trials_become_rare_and_send_no_optional_head_request() {
+async fn a_used_up_pull_limit_gets_one_request_in_five_seconds_and_no_optional_head() {
     let gateway = GatewayFixture::start().await;
     gateway.upstream().push("library/a", "cached", &image(1));
     gateway.upstream().push("library/a", "new", &image(2));
     assert_eq!(gateway.get(&manifest("library/a", "cached")).await.status, 200);
-    gateway.upstream().set_faults([too_many().on(Kind::ManifestGet)]);
+    gateway.upstream().set_faults([too_many().on(Kind::ManifestGet), Fault::header("ratelimit-remaining", "0;w=3600")]);
     assert_eq!(gateway.get(&manifest("library/a", "new")).await.status, 429);
     gateway.upstream().reset_counters();
 
@@ -131,7 +128,7 @@ async fn trials_become_rare_and_send_no_optional_head_request() {
     }
 
     let counters = gateway.upstream().counters();
-    assert_eq!((counters.of(Kind::ManifestHead), counters.of(Kind::ManifestGet)), (0, 7));
+    assert_eq!((counters.of(Kind::ManifestHead), counters.of(Kind::ManifestGet)), (0, 12));
 }
 
 #[tokio::test]
@@ -144,7 +141,7 @@ async fn a_broken_repository_does_not_pause_the_others() {
         assert_eq!(gateway.get(&manifest("a/broken", &tag.to_string())).await.status, 502);
     }
 
-    assert!(gateway.counted("roadstead_upstream_left_alone_total", "} 5").await);
+    assert!(gateway.counted("roadstead_upstream_left_alone_total", "} 8").await);
     gateway.upstream().add_fault(too_many().in_repository("a/healthy").times(1));
     assert_eq!(gateway.get(&manifest("a/healthy", "x")).await.status, 200);
 }

@@ -88,7 +88,9 @@ pub(crate) struct UpstreamTokens {
     exchange: Arc<dyn HttpExchange>,
     clock: Arc<dyn Clock>,
     cache: TtlCache<TokenKey, HeaderValue>,
-    flights: SingleFlight<TokenKey, TokenFetchResult>,
+    /// Requests share a fetch only with attempts of the same number, so that a second attempt does not wait for the
+    /// fetch in which the first one is stuck.
+    flights: SingleFlight<(TokenKey, usize), TokenFetchResult>,
     /// Time limit of a token request.
     pub(crate) timeout: Duration,
     buffers: Arc<BufferBudget>,
@@ -162,6 +164,7 @@ impl UpstreamTokens {
         sent: &SentChallenge,
         scope: &str,
         refused: Option<&Authorization>,
+        attempt: usize,
         deadline: &Deadline,
     ) -> Result<UpstreamAnswer<Authorization>> {
         let fresh = |header| Authorization { header, answers: sent.clone(), cached_at: None };
@@ -223,11 +226,11 @@ impl UpstreamTokens {
         };
 
         if is_test {
-            let answer = fetch.fetch_without_repository().await?;
+            let answer = fetch.fetch_without_repository(None).await?;
             return Ok(answer.map(fresh));
         }
 
-        let flight = self.flights.run(fetch.key.clone(), move || async move {
+        let flight = self.flights.run((fetch.key.clone(), attempt), move || async move {
             // The slots of the concurrency limits are moved into the shared token request. They are thus held until it
             // ends, even if all waiting clients have disconnected.
             let _slots = (slot, turn);
@@ -275,14 +278,14 @@ impl TokenFetch {
                 Ok(UpstreamAnswer::Here(header))
             }
             Err(response) => {
-                if signed_in && response.may_refuse_password() {
-                    let sign_in = async { self.fetch_without_repository().await.map(drop) };
+                if signed_in && (response.may_refuse_password() || response.is_other_rejection()) {
+                    let sign_in = async { self.fetch_without_repository(Some(&response)).await.map(drop) };
                     match guard.check_password(&self.account, sign_in).await {
-                        // The token request got 403, and the password check got 400. The 400 means that this endpoint
+                        // The token request got no 401, and the password check got 400. The 400 means that this endpoint
                         // requires a scope, and such an endpoint answers a wrong password with 401. So the password is
                         // right, and the account just has no access to the repository.
                         Err(UpstreamFault::Status { status: StatusCode::BAD_REQUEST, .. })
-                            if response.status == StatusCode::FORBIDDEN => {}
+                            if response.status != StatusCode::UNAUTHORIZED => {}
                         // The password check failed with an unrelated status, so it says nothing about the password.
                         // The error of the original token request is returned, because the check's error could count as
                         // an outage.
@@ -299,8 +302,8 @@ impl TokenFetch {
 
     /// Checks the password by requesting a token without a scope, as `docker login` does. Some endpoints always refuse
     /// that, so a second request asks for a repository that has worked before. If there is no such repository, a
-    /// connection test uses a made-up name.
-    async fn fetch_without_repository(&self) -> TokenFetchResult {
+    /// connection test uses a made-up name. `refusal` is the response that has led to the check.
+    async fn fetch_without_repository(&self, refusal: Option<&StatusResponse>) -> TokenFetchResult {
         let is_test = self.key.scope.is_empty();
         let first = match self.request_token("").await? {
             Ok((header, _)) => return Ok(UpstreamAnswer::Here(header)),
@@ -319,7 +322,12 @@ impl TokenFetch {
 
         let last = second.as_ref().unwrap_or(&first);
         let signed_in = self.credentials.is_some();
-        let is_about_password = last.status == StatusCode::UNAUTHORIZED || (signed_in && first.may_refuse_password());
+        // An endpoint that requires a scope rejects the first request whatever the password is, so that counts only if it
+        // has rejected a repository in the same way.
+        let is_rejected_again =
+            last.is_other_rejection() && (second.is_some() || refusal.is_some_and(StatusResponse::is_other_rejection));
+        let is_about_password = last.status == StatusCode::UNAUTHORIZED
+            || (signed_in && (first.may_refuse_password() || is_rejected_again));
         if !is_about_password
             && is_test
             && let Ok(miss) = last.of_token_endpoint(signed_in)
@@ -331,7 +339,8 @@ impl TokenFetch {
         // is not the cause.
         let is_blocked = last.status == StatusCode::FORBIDDEN
             && self.send(self.registry.clone(), None).await.is_ok_and(|(root, _)| root.status == last.status);
-        let is_refused = signed_in && is_about_password && last.may_refuse_password() && !is_blocked;
+        let is_refused =
+            signed_in && is_about_password && (last.may_refuse_password() || is_rejected_again) && !is_blocked;
         if is_refused {
             return Err(last.credentials_refused());
         }

@@ -116,7 +116,7 @@ async fn a_token_request_waits_for_its_turn() {
     let deadline = Deadline::after(Duration::from_secs(1));
     let other = deadline.turn(&requests, &view.source).await.unwrap();
     let realm = challenge_of(ReferredBy(None));
-    let mut answer = Box::pin(tokens.answer(&view, &realm, "a", None, &deadline));
+    let mut answer = Box::pin(tokens.answer(&view, &realm, "a", None, 0, &deadline));
     assert!(tokio::time::timeout(Duration::from_millis(1), &mut answer).await.is_err());
     drop(other);
     assert!(matches!(answer.await, Ok(UpstreamAnswer::Here(_))));
@@ -129,7 +129,7 @@ async fn a_redirect_is_attributed_to_the_server_that_sent_it() {
     let registry = ReferredBy(Some([192, 0, 2, 1].into()));
     let realm = challenge_of(registry);
     let deadline = Deadline::after(Duration::from_secs(1));
-    let answer = tokens.answer(&view, &realm, "a", None, &deadline).await;
+    let answer = tokens.answer(&view, &realm, "a", None, 0, &deadline).await;
     assert!(matches!(answer, Ok(UpstreamAnswer::Here(_))));
     assert_eq!(*exchange.0.lock().unwrap(), [Some(registry), Some(ReferredBy(Some([192, 0, 2, 2].into())))]);
 }

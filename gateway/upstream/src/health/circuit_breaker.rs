@@ -1,179 +1,69 @@
-//! Circuit breaker of an upstream. It opens after consecutive faults, and after a 429 that concerns the whole
-//! upstream. Any other 429 pauses [only its namespace](super::namespace_limits). The breaker does no I/O, and takes the
-//! current time as an argument. The diagram shows its three states, and the arrows say what changes the state.
+//! Decides whether a repository, a namespace or a whole upstream is *failing*. This module does no I/O, and takes the
+//! current time as an argument.
+//!
+//! A scope is failing once five attempts in a row have failed in it. An attempt at a revalidation also counts as failed
+//! while it is overdue. One repository or namespace contributes at most three attempts to the scope around it, so it
+//! cannot make its neighbours fail.
 //!
 //! ```text
-//!            faults in a row, or 429                 pause over: one request probes
-//!   closed ───────────────────────────► open ──────────────────────────────────────► half-open
-//!      ▲                                 ▲ └───── other requests fail immediately ─────┘ │ │
-//!      │                                 └──────── a fault: twice as long ───────────────┘ │
-//!      └──────────────────────────────────────── any other answer ─────────────────────────┘
+//!              five failures in a row
+//!   healthy ──────────────────────────► failing ──► every 5 s, or after Retry-After, one request is a probe
+//!      ▲                                   │
+//!      └── a prompt answer, or no request ─┘
+//!          for 5 s after a probe was due
 //! ```
 //!
-//! Only faults of the upstream itself count ([`counts_as_failure`]). A miss, a refusal or an invalid body shows that
-//! the upstream is reachable. The subject of a request is the content that it asks for. If a probe fails for the same
-//! subject as an earlier probe, the next pause applies only to the subjects of failed probes. Otherwise every probe
-//! could be for the same popular but broken image, and the breaker would never close. Likewise, if all the faults
-//! were in one repository and the upstream was reachable, the breaker pauses only that repository.
+//! What is sent to a failing scope besides the probes depends on how it fails:
 //!
-//! Gateways share only the waits that an upstream requested, by a 429 or by a `Retry-After` that opened the breaker of
-//! one gateway. Such a wait opens the breakers of all gateways ([`CircuitBreaker::apply_report`]). Fault counts stay
-//! local, because the fault may lie in the gateway's own network. A gateway reports only the waits that an upstream
-//! requested from itself ([`CircuitBreaker::requested_wait`]), so that old waits do not circulate for ever. A gateway
-//! that learns of a wait from another one waits longer, by an offset of its own. One gateway then probes, and the
-//! others learn the result before their own wait ends. In this diagram, time runs from left to right:
+//! | The scope | Revalidations | Other requests |
+//! |---|---|---|
+//! | answers late | sent, although no pull waits for them | sent |
+//! | is silent so far, or gives unusable answers | refused | sent |
+//! | is down: five attempts in a row ended in [an outage](is_outage) | refused | refused |
 //!
-//! ```text
-//!   wait requested by the upstream   ├── Retry-After ──┤ probe ─► 429: reported to all gateways, no other one probes
-//!   wait reported by a gateway       ├─────────────────┼─ 2 s + own share of 3 s ─┤ probe, unless reported again
-//! ```
+//! Gateways share only the waits that an upstream has requested, because any other fault may lie in the gateway's own
+//! network. A gateway that learns of a wait from another one waits longer, by an offset of its own. One gateway then
+//! probes, and the others learn the result before their own wait ends.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use http::StatusCode;
 use roadstead_base::memory::ttl_cache::Timed;
-use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::limits;
 use roadstead_proto::time::Monotonic;
 
-use super::subject::Subject;
-use crate::error::{LimitScope, UpstreamFault};
+use super::subject::{Place, Scope, Subject};
+use super::tally::Tally;
+use crate::error::UpstreamFault;
+use crate::request_kind::Purpose;
 
-/// Longest time for which the breaker stays open after failed requests. A registry that recovers is used again within a
-/// minute.
-const BREAKER_PAUSE_MAX: Duration = Duration::from_mins(1);
-/// Longest pause of a whole upstream after a 429 without `Retry-After`.
-const BREAKER_RATE_LIMITED_MAX: Duration = Duration::from_mins(5);
-/// How long other requests wait for the result of a half-open breaker's trial request.
-pub(super) const BREAKER_PROBE_WAIT: Duration = Duration::from_secs(1);
-/// The breaker remembers which content its failed trial requests (probes) asked for. This is the size limit of that
-/// list.
-const FAILED_PROBES_MAX: usize = 16;
+/// The attempts of a request that keeps failing.
+pub(crate) const ATTEMPTS: usize = 3;
+/// The time between the probes of a failing scope.
+pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a request for a blob waits for the result of a running probe.
+pub(super) const PROBE_WAIT: Duration = Duration::from_secs(1);
+/// How long failures are remembered, and shown by `status`, if no answer follows.
+const FAILURES_KEPT_FOR: Duration = Duration::from_mins(15);
+/// Most scopes whose failures are remembered. The whole upstream always is.
+pub(super) const SCOPES_MAX: usize = 1000;
+const SUSPECTS_MAX: usize = 16;
+/// A slow upstream gets no more revalidations while this many requests are running. That leaves most of a group's
+/// concurrent requests to the pulls that have nothing to fall back on.
+const RUNNING_WHILE_SLOW_MAX: usize = 64;
 
-/// Whether a fault shows that the upstream is down or requests a pause.
-pub fn counts_as_failure(fault: &UpstreamFault) -> bool {
+type Failures = Tally<{ limits::BREAKER_FAULTS as usize }, ATTEMPTS>;
+
+/// Whether a fault shows that the upstream is down.
+pub(crate) fn is_outage(fault: &UpstreamFault) -> bool {
     match fault {
-        // A forbidden address opens the breaker just as an unknown host does. Otherwise users could tell from the
-        // breaker's state which names exist in the internal network.
-        UpstreamFault::Connection(_)
-        | UpstreamFault::ForbiddenAddress(_)
-        | UpstreamFault::Timeout(_)
-        | UpstreamFault::RateLimited { scope: LimitScope::Upstream, .. } => true,
+        // A forbidden address counts just as an unknown host does. Otherwise users could tell from the breaker's state
+        // which names exist in the internal network.
+        UpstreamFault::Connection(_) | UpstreamFault::ForbiddenAddress(_) | UpstreamFault::Timeout(_) => true,
         // A healthy registry answers 501 to requests that it does not support.
         UpstreamFault::Status { status, .. } => status.is_server_error() && *status != StatusCode::NOT_IMPLEMENTED,
         _ => false,
-    }
-}
-
-/// The outcome of a request that the circuit breaker has let through.
-#[derive(Debug, Clone)]
-pub enum RequestResult {
-    /// The upstream responded, or the request failed in a way that does not indicate an outage.
-    Answered,
-    /// An error that indicates an outage or a rate limit of the upstream ([`counts_as_failure`]).
-    Fault(UpstreamFault),
-    /// The request was dropped before it ended.
-    Abandoned,
-}
-
-/// Whether a request is a new one, or resumes an interrupted download.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Attempt {
-    First,
-    /// The request continues a running download, which has a retry budget of its own. The circuit breaker never refuses
-    /// it, and closes if it succeeds.
-    Resume,
-}
-
-/// Which requests an open circuit breaker refuses.
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum PauseScope {
-    All,
-    /// Only this repository has failed. Requests for others are sent as usual, and the first result shows whether the
-    /// upstream works.
-    Repository(RepositoryName),
-    /// The breaker refuses only the manifests and blobs that have already failed as its trial request (probe). A
-    /// request for any other content may be sent at once, as the next probe.
-    FailedProbes,
-}
-
-impl PauseScope {
-    fn excludes(&self, repository: &RepositoryName) -> bool {
-        matches!(self, Self::Repository(paused) if paused != repository)
-    }
-}
-
-/// The circuit breaker's permission to send one request. It is handed back with the request's result.
-#[derive(Debug, Clone)]
-pub struct BreakerPermit {
-    generation: u64,
-    /// The breaker's count of broken connections when the request began.
-    breaks: u64,
-    probe: bool,
-    subject: Subject,
-}
-
-/// The circuit breaker of an upstream. It stops requests for a while after a 429, or after consecutive failures.
-#[derive(Debug, Clone, Default)]
-pub struct CircuitBreaker {
-    state: BreakerState,
-    /// Incremented each time the breaker opens or closes. Results of requests from an earlier generation are ignored.
-    generation: u64,
-    /// How many broken connections have been counted as faults.
-    breaks: u64,
-    /// How often the breaker has opened since it was last closed. The pause grows with this number.
-    openings: u32,
-    /// Hashes of the content for which a trial request (probe) has failed since the breaker was last closed.
-    failed_probes: Vec<u64>,
-    /// Set if the upstream has told this gateway to wait (429 or `Retry-After`). Holds the end of the wait, and the
-    /// status of that response.
-    requested_wait: Option<(Monotonic, StatusCode)>,
-    /// The end of the latest `Retry-After` wait that this breaker has applied, whether it came from the upstream or
-    /// from another gateway. It is kept so that a repeated report of the same wait is ignored.
-    applied_until: Monotonic,
-}
-
-#[derive(Debug, Clone)]
-enum BreakerState {
-    Closed(Option<Streak>),
-    Open { pause: Timed<UpstreamFault>, probing: bool, scope: PauseScope },
-}
-
-impl Default for BreakerState {
-    fn default() -> Self {
-        Self::Closed(None)
-    }
-}
-
-/// Consecutive failed requests, and what they have in common.
-#[derive(Debug, Clone)]
-struct Streak {
-    faults: u32,
-    first: Subject,
-    contents_differ: bool,
-    repositories_differ: bool,
-}
-
-impl Streak {
-    fn new(first: Subject) -> Self {
-        Self { faults: 0, first, contents_differ: false, repositories_differ: false }
-    }
-
-    /// Adds a fault, and returns the requests to pause, if any. One broken manifest or blob pauses nothing.
-    fn add(&mut self, subject: &Subject, fault: &UpstreamFault) -> Option<PauseScope> {
-        self.faults += 1;
-        self.contents_differ |= subject.content != self.first.content;
-        self.repositories_differ |= subject.repository != self.first.repository;
-
-        if matches!(fault, UpstreamFault::RateLimited { .. }) {
-            Some(PauseScope::All)
-        } else if self.faults < limits::BREAKER_FAULTS {
-            None
-        } else if self.repositories_differ || concerns_all(fault) {
-            Some(PauseScope::All)
-        } else {
-            self.contents_differ.then(|| PauseScope::Repository(subject.repository.clone()))
-        }
     }
 }
 
@@ -181,231 +71,365 @@ impl Streak {
 fn concerns_all(fault: &UpstreamFault) -> bool {
     match fault {
         UpstreamFault::Connection(_) => !fault.is_broken_connection(),
-        UpstreamFault::ForbiddenAddress(_) | UpstreamFault::RateLimited { .. } => true,
+        UpstreamFault::ForbiddenAddress(_) => true,
         _ => false,
     }
 }
 
-impl CircuitBreaker {
-    /// The breaker's state as a number for the metrics: 0 closed, 1 half-open, 2 open.
-    pub fn level(&self) -> u64 {
-        match self.state {
-            BreakerState::Closed(_) => 0,
-            BreakerState::Open { probing: true, .. } => 1,
-            BreakerState::Open { probing: false, .. } => 2,
+/// Identifies a running request. Later requests have greater numbers.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct RequestId(u64);
+
+#[derive(Debug)]
+struct Running {
+    subject: Subject,
+    attempts: usize,
+    /// The attempts that have been counted as failures because they were overdue.
+    overdue: usize,
+    is_answer_late: bool,
+    /// For each of the subject's scopes, whether a later request has been answered promptly in it. A failure of this
+    /// one is then not in a row with those that follow.
+    is_overtaken: [bool; 3],
+}
+
+/// The failures in a scope since its last prompt answer.
+#[derive(Debug)]
+struct Streak {
+    /// Where the streak began.
+    place: Place,
+    latest: Timed<UpstreamFault>,
+    failures: Failures,
+    /// The attempts that have ended in an outage since the last answer, however late that was.
+    outages: Failures,
+    /// Whether the last request that ended got a late answer.
+    is_slow: bool,
+    /// When the next probe is due. `None` until the scope is failing.
+    probe_at: Option<Monotonic>,
+    probe: Option<RequestId>,
+    /// The content that has been probed, or that all the failures were for.
+    suspects: Vec<u64>,
+    /// Whether the suspects alone may explain the state, so that any other content may probe at once. Otherwise a
+    /// popular but broken image could take every probe, and the state would never end.
+    blames_suspects: bool,
+}
+
+impl Streak {
+    fn new(place: Place, fault: &UpstreamFault, now: Monotonic) -> Self {
+        Self {
+            place,
+            latest: Timed { answer: fault.clone(), at: now, ttl: FAILURES_KEPT_FOR },
+            failures: Failures::default(),
+            outages: Failures::default(),
+            is_slow: false,
+            probe_at: None,
+            probe: None,
+            suspects: Vec::new(),
+            blames_suspects: false,
         }
     }
 
-    /// Whether no recent fault suggests that a request for the repository will fail.
-    pub fn expects_success(&self, repository: &RepositoryName) -> bool {
-        match &self.state {
-            BreakerState::Closed(None) => true,
-            BreakerState::Closed(Some(streak)) => !streak.repositories_differ && streak.first.repository != *repository,
-            BreakerState::Open { scope, .. } => scope.excludes(repository),
+    fn is_failing(&self, now: Monotonic) -> bool {
+        self.probe_at.is_some_and(|at| now < at.after(PROBE_INTERVAL))
+    }
+
+    fn is_probe_due(&self, now: Monotonic) -> bool {
+        self.probe_at.is_none_or(|at| now >= at)
+    }
+
+    fn may_probe(&self, subject: &Subject, now: Monotonic) -> bool {
+        let is_unsuspected = self.blames_suspects && !self.suspects.contains(&subject.content);
+        // Registries may not support such requests, so their failure would show nothing.
+        subject.purpose != Purpose::Probe && (self.is_probe_due(now) || is_unsuspected)
+    }
+
+    fn begin_probe(&mut self, id: RequestId, content: u64, now: Monotonic) {
+        self.probe = Some(id);
+        self.probe_at = Some(now.after(PROBE_INTERVAL));
+        self.blames_suspects = self.suspects.contains(&content);
+        if !self.blames_suspects {
+            self.suspects.insert(0, content);
+            self.suspects.truncate(SUSPECTS_MAX);
         }
     }
 
-    /// Whether the breaker is half-open: one request is testing the upstream.
-    pub fn is_probing(&self) -> bool {
-        matches!(self.state, BreakerState::Open { probing: true, .. })
-    }
-
-    /// Whether the breaker refuses any requests now.
-    pub fn is_paused(&self, now: Monotonic) -> bool {
-        matches!(&self.state, BreakerState::Open { pause, probing, .. } if *probing || pause.is_valid(now))
-    }
-
-    /// The fault with which every request for a repository would be refused now, if there is one.
-    pub fn refusal(&self, repository: &RepositoryName, now: Monotonic) -> Option<UpstreamFault> {
-        self.refusal_of(repository, None, now)
-    }
-
-    fn refusal_of(&self, repository: &RepositoryName, content: Option<u64>, now: Monotonic) -> Option<UpstreamFault> {
-        let BreakerState::Open { pause, probing, scope } = &self.state else { return None };
-        if scope.excludes(repository) {
-            return None;
+    /// Updates the state after the tallies have got a failure for `content`.
+    fn note(&mut self, content: u64, fault: &UpstreamFault, now: Monotonic) {
+        self.latest = Timed { answer: fault.clone(), at: now, ttl: FAILURES_KEPT_FOR };
+        if self.suspects.is_empty() {
+            self.suspects.push(content);
+            self.blames_suspects = true;
         }
+        self.blames_suspects &=
+            self.suspects.contains(&content) && !concerns_all(fault) && fault.retry_after().is_none();
 
-        let has_failed_before = content.is_some_and(|content| self.failed_probes.contains(&content));
-        let is_paused = pause.is_valid(now) && (has_failed_before || *scope != PauseScope::FailedProbes);
-        if !*probing && !is_paused {
-            return None;
-        }
-
-        // Refused requests are told to retry when the pause ends. While a trial request runs, they get a short wait,
-        // because its result is known soon.
-        let retry_in = pause.until().since(now).max(BREAKER_PROBE_WAIT);
-        Some(pause.answer.clone().paused(retry_in))
-    }
-
-    /// Decides whether a request may be sent.
-    ///
-    /// # Errors
-    /// While the breaker is open, and while another request probes.
-    pub fn admit(
-        &mut self,
-        subject: &Subject,
-        attempt: Attempt,
-        now: Monotonic,
-    ) -> Result<BreakerPermit, UpstreamFault> {
-        let mut probe = false;
-        if attempt == Attempt::First {
-            if let Some(refused) = self.refusal_of(&subject.repository, Some(subject.content), now) {
-                return Err(refused);
-            }
-            if let BreakerState::Open { probing, scope, .. } = &mut self.state
-                && !scope.excludes(&subject.repository)
-            {
-                *probing = true;
-                probe = true;
-            }
-        }
-
-        Ok(BreakerPermit { generation: self.generation, breaks: self.breaks, probe, subject: subject.clone() })
-    }
-
-    /// Records how a request ended.
-    pub fn record(&mut self, admission: BreakerPermit, result: RequestResult, now: Monotonic) {
-        if admission.generation != self.generation {
+        if !self.failures.is_full() {
             return;
         }
+        if let Some(wait) = fault.retry_after().filter(|_| is_outage(fault)) {
+            self.probe_at = self.probe_at.max(Some(now.after(bounded(wait))));
+        } else if !self.is_failing(now) {
+            self.probe_at = Some(now.after(PROBE_INTERVAL));
+        }
+    }
+}
 
-        match (result, &mut self.state) {
-            (RequestResult::Answered, BreakerState::Closed(streak)) => *streak = None,
-            (RequestResult::Answered, BreakerState::Open { .. }) => {
-                *self = Self { generation: self.generation + 1, applied_until: self.applied_until, ..Self::default() };
+/// The pause for a `Retry-After`.
+fn bounded(wait: Duration) -> Duration {
+    wait.clamp(PROBE_WAIT, limits::BREAKER_RETRY_AFTER_MAX)
+}
+
+/// The failures of one circuit of an upstream, and the requests that are running in it.
+#[derive(Debug, Default)]
+pub(super) struct CircuitBreaker {
+    streaks: BTreeMap<Scope, Streak>,
+    running: BTreeMap<RequestId, Running>,
+    last_id: RequestId,
+    /// The error of the last request that ended, of whatever kind. It pauses nothing, and is only shown.
+    last_error: Option<Timed<UpstreamFault>>,
+    /// The end of the wait that the upstream has requested from this gateway, and the status of that response.
+    requested_wait: Option<(Monotonic, StatusCode)>,
+    /// The end of the latest wait that the upstream has requested from any gateway. Nothing shortens that wait.
+    waits_until: Monotonic,
+}
+
+impl CircuitBreaker {
+    fn failing(&self, place: Place, now: Monotonic) -> impl Iterator<Item = &Streak> {
+        let streaks = place.scopes().into_iter().filter_map(|scope| self.streaks.get(&scope));
+        streaks.filter(move |streak| streak.is_failing(now))
+    }
+
+    fn all_failing(&self, now: Monotonic) -> impl Iterator<Item = &Streak> {
+        self.streaks.values().filter(move |streak| streak.is_failing(now))
+    }
+
+    fn has_probe(&self, streak: &Streak) -> bool {
+        streak.probe.is_some_and(|id| self.running.contains_key(&id))
+    }
+
+    /// The error for a request that is not sent. It is told to retry soon if a probe is about to decide the state.
+    fn pause(&self, streak: &Streak, now: Monotonic) -> UpstreamFault {
+        let probe_at = streak.probe_at.filter(|_| !self.has_probe(streak)).unwrap_or(now);
+        streak.latest.answer.clone().paused(probe_at.since(now).max(PROBE_WAIT))
+    }
+
+    /// The latest failure, while the repository, its namespace or the upstream is failing.
+    pub(super) fn failure(&self, place: Place, now: Monotonic) -> Option<UpstreamFault> {
+        self.failing(place, now).last().map(|streak| self.pause(streak, now))
+    }
+
+    /// The error with which every request for the repository would be refused now, if there is one.
+    pub(super) fn refusal(&self, place: Place, now: Monotonic) -> Option<UpstreamFault> {
+        let refuses_all =
+            |streak: &&Streak| streak.outages.is_full() && !streak.is_probe_due(now) && !streak.blames_suspects;
+        self.failing(place, now).find(refuses_all).map(|streak| self.pause(streak, now))
+    }
+
+    pub(super) fn is_probing(&self, place: Place, now: Monotonic) -> bool {
+        self.failing(place, now).any(|streak| self.has_probe(streak))
+    }
+
+    /// The latest failure in any scope that is failing now.
+    pub(super) fn latest_failure(&self, now: Monotonic) -> Option<&Timed<UpstreamFault>> {
+        self.all_failing(now).map(|streak| &streak.latest).max_by_key(|failure| failure.at)
+    }
+
+    /// The state as a number for the metrics: 0 closed, 1 half-open, 2 open.
+    pub(super) fn level(&self, now: Monotonic) -> u64 {
+        self.all_failing(now).map(|streak| if self.has_probe(streak) { 1 } else { 2 }).max().unwrap_or(0)
+    }
+
+    /// Decides whether a request may be sent. If so, it is running until [`end`](Self::end).
+    ///
+    /// # Errors
+    /// If the request is paused, and cannot be a probe.
+    pub(super) fn admit(&mut self, subject: &Subject, now: Monotonic) -> Result<RequestId, UpstreamFault> {
+        let has_room = self.running.len() < RUNNING_WHILE_SLOW_MAX;
+        for streak in self.failing(subject.place, now) {
+            let gives_way = subject.kind.is_revalidation() && !(streak.is_slow && has_room);
+            let is_paused = (streak.outages.is_full() || gives_way) && !subject.is_resume;
+            if is_paused && !streak.may_probe(subject, now) {
+                return Err(self.pause(streak, now));
             }
-            // The trial request of the half-open breaker was cancelled, so the next request takes its place.
-            (RequestResult::Abandoned, BreakerState::Open { probing, .. }) if admission.probe => *probing = false,
-            (RequestResult::Abandoned, _) => {}
-            (RequestResult::Fault(fault), BreakerState::Open { .. }) if admission.probe => {
-                self.record_failed_probe(&admission.subject, fault, now);
-            }
-            (RequestResult::Fault(fault), BreakerState::Open { scope, .. })
-                if scope.excludes(&admission.subject.repository) =>
+        }
+
+        self.last_id.0 += 1;
+        let id = self.last_id;
+        for scope in subject.place.scopes() {
+            if let Some(streak) = self.streaks.get_mut(&scope)
+                && streak.is_failing(now)
+                && streak.may_probe(subject, now)
+                && !subject.is_resume
             {
-                self.open(fault, PauseScope::All, now);
+                streak.begin_probe(id, subject.content, now);
             }
-            // While the breaker is open, a request is sent only to resume a download. The failure of such a request is
-            // expected, and does not change the breaker's state.
-            (RequestResult::Fault(_), BreakerState::Open { .. }) => {}
-            (RequestResult::Fault(fault), BreakerState::Closed(streak)) => {
-                // Over HTTP/2, one connection carries all requests. Those that were running when it broke fail together,
-                // and count as one fault.
-                if fault.is_broken_connection() {
-                    if admission.breaks != self.breaks {
-                        return;
-                    }
-                    self.breaks += 1;
-                }
+        }
 
-                let streak = streak.get_or_insert_with(|| Streak::new(admission.subject.clone()));
-                if let Some(scope) = streak.add(&admission.subject, &fault) {
-                    self.open(fault, scope, now);
-                }
-            }
+        let request =
+            Running { subject: *subject, attempts: 1, overdue: 0, is_answer_late: false, is_overtaken: [false; 3] };
+        self.running.insert(id, request);
+        Ok(id)
+    }
+
+    /// Whether this is the request's first attempt, and the one that was sent just before it has no response yet. Errors
+    /// tend to arrive before answers, so in a burst they would seem to be in a row although they are not.
+    pub(super) fn follows_open_request(&self, id: RequestId) -> bool {
+        let is_first_attempt = |id| self.running.get(&id).is_some_and(|request: &Running| request.attempts == 1);
+        is_first_attempt(id) && is_first_attempt(RequestId(id.0 - 1))
+    }
+
+    pub(super) fn record_repeat(&mut self, id: RequestId) {
+        if let Some(request) = self.running.get_mut(&id) {
+            request.attempts += 1;
         }
     }
 
-    /// Opens the breaker again after the trial request for `subject` has failed.
-    fn record_failed_probe(&mut self, subject: &Subject, fault: UpstreamFault, now: Monotonic) {
-        if let BreakerState::Open { scope: scope @ PauseScope::Repository(_), .. } = &self.state
-            && !concerns_all(&fault)
+    /// Notes that the request's answer does not count as prompt.
+    pub(super) fn record_late_answer(&mut self, id: RequestId) {
+        if let Some(request) = self.running.get_mut(&id) {
+            request.is_answer_late = true;
+        }
+    }
+
+    /// Counts an attempt that is still unanswered as a failure.
+    pub(super) fn record_overdue(&mut self, id: RequestId, fault: &UpstreamFault, now: Monotonic) {
+        let Some(request) = self.running.get_mut(&id) else { return };
+        request.overdue += 1;
+        self.update_streaks(id, fault, now, |streak, part| streak.failures.add(part, 1));
+    }
+
+    /// Counts the attempts of a request that has failed for good.
+    pub(super) fn record_failure(&mut self, id: RequestId, fault: &UpstreamFault, now: Monotonic) {
+        let Some(request) = self.running.get(&id) else { return };
+        let attempts = request.attempts.min(ATTEMPTS);
+        let outages = if is_outage(fault) { attempts } else { 0 };
+        // A client gives up after a few pulls, so two failed downloads are enough, even if they were not repeated.
+        let failures =
+            if request.subject.kind.is_for_blob() { ATTEMPTS } else { attempts.saturating_sub(request.overdue) };
+
+        self.update_streaks(id, fault, now, |streak, part| {
+            streak.failures.add(part, failures);
+            streak.outages.add(part, outages);
+            streak.is_slow = false;
+        });
+
+        if let UpstreamFault::Status { status, retry_after: Some(wait), .. } = fault
+            && self.streaks.get(&Scope::Upstream).is_some_and(|streak| streak.outages.is_full())
         {
-            return self.open(fault, scope.clone(), now);
+            self.requested_wait = Some((now.after(bounded(*wait)), *status));
+            self.waits_until = self.waits_until.max(now.after(bounded(*wait)));
         }
-
-        let may_be_caused_by_subject =
-            fault.retry_after().is_none() && matches!(fault, UpstreamFault::Status { .. } | UpstreamFault::Timeout(_));
-        let has_failed_before = self.failed_probes.contains(&subject.content);
-        if !has_failed_before && self.failed_probes.len() < FAILED_PROBES_MAX {
-            self.failed_probes.push(subject.content);
-        }
-
-        let scope =
-            if may_be_caused_by_subject && has_failed_before { PauseScope::FailedProbes } else { PauseScope::All };
-        self.open(fault, scope, now);
     }
 
-    /// If the upstream has told this gateway to wait (429 or `Retry-After`), returns the remaining time and the status
-    /// of that response.
-    pub fn requested_wait(&self, now: Monotonic) -> Option<(Duration, StatusCode)> {
+    /// Calls `count` for each streak that a failure of the request belongs to, with the part that it is attributed to.
+    fn update_streaks(
+        &mut self,
+        id: RequestId,
+        fault: &UpstreamFault,
+        now: Monotonic,
+        count: impl Fn(&mut Streak, Option<u64>),
+    ) {
+        let Some(&Running { subject, is_overtaken, .. }) = self.running.get(&id) else { return };
+        self.streaks.retain(|_, streak| streak.latest.is_valid(now) || streak.is_failing(now));
+
+        for (scope, is_overtaken) in subject.place.scopes().into_iter().zip(is_overtaken) {
+            let has_room =
+                self.streaks.len() < SCOPES_MAX || scope == Scope::Upstream || self.streaks.contains_key(&scope);
+            if is_overtaken || !has_room {
+                continue;
+            }
+
+            let streak = self.streaks.entry(scope).or_insert_with(|| Streak::new(subject.place, fault, now));
+            count(streak, scope.part(subject.place).filter(|_| !concerns_all(fault)));
+            streak.note(subject.content, fault, now);
+        }
+    }
+
+    /// Records that the upstream has answered the request.
+    pub(super) fn record_answer(&mut self, id: RequestId, now: Monotonic) {
+        let Some(&Running { subject, is_answer_late, .. }) = self.running.get(&id) else { return };
+        let scopes = subject.place.scopes();
+
+        if !is_answer_late {
+            for (_, earlier) in self.running.range_mut(..id) {
+                let place = earlier.subject.place;
+                for (is_overtaken, scope) in earlier.is_overtaken.iter_mut().zip(scopes) {
+                    *is_overtaken |= place.is_in(scope);
+                }
+            }
+        }
+
+        if now < self.waits_until {
+            return;
+        }
+        for scope in scopes {
+            let Some(streak) = self.streaks.get_mut(&scope) else { continue };
+            if is_answer_late {
+                streak.outages.clear();
+                streak.is_slow = true;
+            } else if streak.failures.is_full() {
+                // The failure of the whole scope explains those of its parts.
+                self.streaks.retain(|other, streak| *other != scope && !(*other < scope && streak.place.is_in(scope)));
+            } else {
+                self.streaks.remove(&scope);
+            }
+        }
+    }
+
+    /// Forgets a request. Returns whether it was running.
+    pub(super) fn end(&mut self, id: RequestId) -> bool {
+        self.running.remove(&id).is_some()
+    }
+
+    /// Records the error of the last request for `status`, or that it had none.
+    pub(super) fn show(&mut self, error: Option<&UpstreamFault>, now: Monotonic) {
+        self.last_error = error.map(|fault| Timed { answer: fault.clone(), at: now, ttl: FAILURES_KEPT_FOR });
+    }
+
+    /// The error of the last request, unless that is long ago.
+    pub(super) fn last_error(&self, now: Monotonic) -> Option<&Timed<UpstreamFault>> {
+        self.last_error.as_ref().filter(|error| error.is_valid(now) || self.level(now) > 0)
+    }
+
+    /// Pauses the whole upstream, because its token endpoint or `/v2/` keeps answering with the limit `fault`.
+    pub(super) fn pause_for_limit(&mut self, fault: &UpstreamFault, now: Monotonic) {
+        let until = now.after(fault.retry_after().map_or(PROBE_INTERVAL, bounded));
+        self.requested_wait = Some((until, StatusCode::TOO_MANY_REQUESTS));
+        self.pause_all(fault, until, Duration::ZERO, now);
+    }
+
+    /// If the upstream has told this gateway to wait, returns the remaining time and the status of that response.
+    pub(super) fn requested_wait(&self, now: Monotonic) -> Option<(Duration, StatusCode)> {
         let (until, status) = self.requested_wait.filter(|(until, _)| now < *until)?;
         Some((until.since(now), status))
     }
 
-    /// Opens the breaker because the upstream told another gateway to wait until `until`. This gateway adds `stagger`
+    /// Pauses the whole upstream, because it has told another gateway to wait until `until`. This gateway adds `stagger`
     /// to the wait, so that the gateways do not all retry at once.
-    pub fn apply_report(&mut self, until: Monotonic, status: StatusCode, stagger: Duration, now: Monotonic) {
-        if until <= now || until <= self.applied_until {
+    pub(super) fn apply_report(&mut self, until: Monotonic, status: StatusCode, stagger: Duration, now: Monotonic) {
+        if until > now && until > self.waits_until {
+            self.pause_all(&UpstreamFault::of_status(status, None).for_whole_upstream(), until, stagger, now);
+        }
+    }
+
+    fn pause_all(&mut self, fault: &UpstreamFault, until: Monotonic, stagger: Duration, now: Monotonic) {
+        self.waits_until = self.waits_until.max(until);
+
+        let mut streak = Streak::new(Place::default(), fault, now);
+        streak.failures.fill();
+        streak.outages.fill();
+        streak.probe_at = Some(self.waits_until.after(stagger));
+        self.streaks.insert(Scope::Upstream, streak);
+    }
+
+    /// Lets the failures up to `at` lapse, because a connection test or another gateway reached the upstream then.
+    pub(super) fn apply_recovery(&mut self, at: Monotonic) {
+        self.last_error.take_if(|error| error.at <= at);
+        if at < self.waits_until {
             return;
         }
-
-        let delayed_until = until.after(stagger);
-        match &mut self.state {
-            // An open breaker only has its pause extended. If a trial request is running, its result still decides
-            // whether the breaker closes.
-            BreakerState::Open { pause, scope, .. } => {
-                pause.ttl = pause.ttl.max(delayed_until.since(pause.at));
-                *scope = PauseScope::All;
-            }
-            // This is a repeated report of a wait that the breaker has already applied, and the upstream has recovered
-            // since. The comparison allows a margin, because reported times are only accurate to about a second.
-            BreakerState::Closed(_) if until <= self.applied_until.after(BREAKER_PROBE_WAIT) => return,
-            BreakerState::Closed(_) => {
-                let answer = UpstreamFault::of_status(status, None).for_whole_upstream();
-                let pause = Timed { answer, at: now, ttl: delayed_until.since(now) };
-                self.state = BreakerState::Open { pause, probing: false, scope: PauseScope::All };
-                self.generation += 1;
-            }
+        for streak in self.streaks.values_mut().filter(|streak| streak.latest.at < at) {
+            streak.probe_at = None;
         }
-        self.applied_until = until;
-    }
-
-    /// Ends the pause of an open breaker early, because a connection test or another gateway reached the upstream at
-    /// `at`. The next request is then sent as a trial. A wait that the upstream requested is not shortened.
-    pub fn apply_recovery(&mut self, at: Monotonic) {
-        if let BreakerState::Open { pause, .. } = &mut self.state
-            && self.applied_until <= at
-        {
-            pause.disprove(at);
-        }
-    }
-
-    fn open(&mut self, fault: UpstreamFault, scope: PauseScope, now: Monotonic) {
-        let max_backoff = match fault {
-            UpstreamFault::RateLimited { .. } => BREAKER_RATE_LIMITED_MAX,
-            _ => BREAKER_PAUSE_MAX,
-        };
-        let backoff = limits::RETRY_AFTER_DEFAULT.saturating_mul(1 << self.openings.min(16)).min(max_backoff);
-        let pause = match fault.retry_after() {
-            Some(requested_wait) => requested_wait.clamp(BREAKER_PROBE_WAIT, limits::BREAKER_RETRY_AFTER_MAX),
-            None => backoff,
-        };
-        let mut until = now.after(pause);
-
-        self.requested_wait = match &fault {
-            _ if matches!(scope, PauseScope::Repository(_)) => None,
-            UpstreamFault::RateLimited { .. } => Some((until, StatusCode::TOO_MANY_REQUESTS)),
-            UpstreamFault::Status { status, retry_after: Some(_), .. } => Some((until, *status)),
-            _ => None,
-        };
-        if self.requested_wait.is_some() {
-            self.applied_until = self.applied_until.max(until);
-        }
-
-        if let BreakerState::Open { pause, .. } = &self.state {
-            until = until.max(pause.until());
-        }
-        let pause = Timed { answer: fault, at: now, ttl: until.since(now) };
-
-        // If the upstream has demanded a wait (429 or `Retry-After`), the breaker refuses requests for all content
-        // until that wait ends.
-        let scope = if self.applied_until <= now { scope } else { PauseScope::All };
-        // The next pause does not get longer if this one blocks only the content of failed probes.
-        self.openings += u32::from(scope != PauseScope::FailedProbes);
-        self.state = BreakerState::Open { pause, probing: false, scope };
-        self.generation += 1;
     }
 }
 

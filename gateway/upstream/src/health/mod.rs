@@ -2,9 +2,8 @@
 
 pub(crate) mod circuit_breaker;
 pub mod cluster_failures;
-mod last_failure;
-mod namespace_limits;
 pub(crate) mod rate_budget;
-mod revalidation_pace;
+pub(crate) mod rate_limits;
 pub mod source;
 pub(crate) mod subject;
+mod tally;

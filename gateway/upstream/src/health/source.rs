@@ -1,18 +1,18 @@
-//! The remaining rate limit and the circuit breakers of each account at an upstream registry.
+//! The one record of the health of each account at an upstream registry. The pauses of requests, `status` and the
+//! decision whether a pull waits for its revalidation all read it.
 //!
 //! A *source* is a registry together with the account that the gateway uses there. Each group (tenant) has its own
-//! state for a source, so that a rate limit reached by one group does not stop another. Each source has one breaker for
-//! blobs and one for everything else. A broken blob store thus does not block manifests, and a rate limit on manifests
-//! does not block blobs. Rate limits on [single namespaces](super::namespace_limits) are tracked for each kind of request,
-//! because registries count them differently: Docker Hub limits `GET`s of manifests, but not `HEAD`s.
+//! record for a source, so that a rate limit reached by one group does not stop another. The record has one
+//! [circuit breaker](super::circuit_breaker) for blobs and one for everything else, so that a broken blob store does not
+//! block manifests. It also has the recent [refusals by a rate limit](super::rate_limits), and what is left of that limit.
 //!
 //! Once a second, gateways exchange the rate limits and waits that they have received from upstreams
-//! (`CircuitBreakers::report`, `CircuitBreakers::apply`). A gateway applies such a report like a response of its own.
+//! (`HealthRecords::report`, `HealthRecords::apply`). A gateway applies such a report like a response of its own.
 //! It does not forward the report, which would otherwise circulate for ever. It ignores the report if the registry
 //! limits by IP address and the reporting gateway has another address.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use http::{HeaderMap, StatusCode};
@@ -32,18 +32,17 @@ use tokio::sync::futures::OwnedNotified;
 use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
 
-use super::circuit_breaker::{
-    Attempt, BREAKER_PROBE_WAIT, BreakerPermit, CircuitBreaker, RequestResult, counts_as_failure,
-};
-use super::last_failure::LastFailure;
-use super::namespace_limits::{Admission, Evidence, NamespaceLimits};
+use super::circuit_breaker::{CircuitBreaker, PROBE_WAIT, RequestId, is_outage};
 use super::rate_budget::RateLimitStatus;
-use super::revalidation_pace::RevalidationPace;
-use super::subject::{Subject, namespace_of};
+use super::rate_limits::{RateLimits, Turn};
+use super::subject::{Place, Subject};
 use crate::error::{LimitScope, Result, UpstreamAnswer, UpstreamFault};
 use crate::metrics::UpstreamMetrics;
-use crate::request_kind::RequestKind;
+use crate::request_kind::{Purpose, RequestKind};
 
+/// How long `status` says that revalidations give way to a rate limit, after they last did.
+const LIMIT_SHOWN_FOR: Duration = Duration::from_mins(1);
+const LIMITS_RATE: &str = "limits the rate of requests";
 /// Most upstream accounts in the status report that a gateway sends to the others each second. That is about 100 KiB.
 pub(crate) const REPORTED_SOURCES_MAX: usize = 1000;
 
@@ -94,9 +93,9 @@ struct SourceHealth {
     recovered_at: Option<Monotonic>,
     blobs: CircuitBreaker,
     manifests: CircuitBreaker,
-    namespaces: BTreeMap<RequestKind, NamespaceLimits>,
-    revalidations: RevalidationPace,
-    last_failure: LastFailure,
+    limits: RateLimits,
+    /// The levels of the two breakers, as the metrics and the log last showed them.
+    levels: [u64; 2],
     request_ended: Arc<Notify>,
 }
 
@@ -104,7 +103,6 @@ impl SourceHealth {
     fn apply_recovery(&mut self, at: Monotonic) {
         self.blobs.apply_recovery(at);
         self.manifests.apply_recovery(at);
-        self.last_failure.apply_recovery(at);
     }
 
     fn breaker(&mut self, circuit: Circuit) -> &mut CircuitBreaker {
@@ -114,15 +112,22 @@ impl SourceHealth {
         }
     }
 
-    fn namespaces(&mut self, kind: RequestKind) -> &mut NamespaceLimits {
-        self.namespaces.entry(kind).or_default()
+    /// Whether a request waits for the result of a running probe instead of being refused. A client asks for several
+    /// layers at once, so without this wait the first pull after a pause would fail.
+    fn waits_for_probe(&self, circuit: Circuit, place: Place, now: Monotonic) -> bool {
+        circuit == Circuit::Blobs && self.blobs.is_probing(place, now)
     }
 
-    /// Whether a request waits for the result of a running trial instead of being refused. A client asks for several
-    /// layers at once, so without this wait the first pull after a pause would fail.
-    fn waits_for_trial(&mut self, kind: RequestKind, repository: &RepositoryName, now: Monotonic) -> bool {
-        (kind.is_for_blob() && self.blobs.is_probing())
-            || self.namespaces(kind).is_on_trial(namespace_of(repository), now)
+    /// Brings the gauges of a circuit up to date. Returns its earlier and its present level.
+    fn publish(&mut self, circuit: Circuit, metrics: &UpstreamMetrics, now: Monotonic) -> (u64, u64) {
+        let level = self.breaker(circuit).level(now);
+        let before = std::mem::replace(&mut self.levels[circuit as usize], level);
+        if before != level {
+            for upstream in &self.upstreams {
+                metrics.breaker(*upstream, circuit.label(), level);
+            }
+        }
+        (before, level)
     }
 }
 
@@ -132,9 +137,8 @@ fn key(view: &UpstreamView) -> (GroupId, SourceId) {
     (view.pulling_group(), view.source.clone())
 }
 
-/// The remaining rate limit and the two circuit breakers (blobs, manifests) of each account at an upstream registry.
-/// Each group has its own.
-pub(crate) struct CircuitBreakers {
+/// The health of each account at an upstream registry. Each group has its own.
+pub(crate) struct HealthRecords {
     sources: Cache<(GroupId, SourceId), SharedHealth>,
     /// If another gateway reports an upstream's `Retry-After`, this gateway waits that long plus `stagger`, so that the
     /// gateways do not all retry at once.
@@ -142,22 +146,47 @@ pub(crate) struct CircuitBreakers {
     metrics: UpstreamMetrics,
 }
 
-/// A request that has been let through. It counts as abandoned if it is dropped without
-/// [`RequestGuard::finish`].
+/// A request that has been let through. If it is dropped without [`RequestGuard::finish`], it shows nothing about the
+/// upstream.
 pub(crate) struct RequestGuard {
     health: SharedHealth,
+    id: RequestId,
     subject: Subject,
-    /// `None` once the result has been recorded.
-    permit: Option<BreakerPermit>,
-    admission: Admission,
-    /// Whether the upstream seemed to work when the request began. A refusal is then probably a passing one.
-    pub(crate) expects_success: bool,
-    upstream: UpstreamId,
+    repository: RepositoryName,
+    /// Whether the upstream was not failing when the request began. A failure is then probably a passing one.
+    pub(crate) may_repeat: bool,
+    /// Set if such requests have just met a rate limit: what is left of the wait that the upstream has asked for.
+    pub(crate) limit_wait: Option<Duration>,
+    is_waiting: AtomicBool,
     label: Arc<Label>,
     metrics: UpstreamMetrics,
+    clock: Arc<dyn Clock>,
 }
 
-impl CircuitBreakers {
+/// How a request has ended, as far as the upstream's health is concerned.
+#[derive(Clone, Copy)]
+pub(crate) enum Outcome<'a> {
+    /// The upstream has sent the content.
+    Served,
+    /// The upstream does not have the content.
+    Missing,
+    /// The request has failed, but only an outage or a rate limit says something about other requests.
+    Failed(&'a UpstreamFault),
+    /// The upstream gave no usable response for content that it is known to have.
+    Unusable(&'a UpstreamFault),
+}
+
+impl<'a> Outcome<'a> {
+    pub(crate) fn of<T>(answer: &'a Result<UpstreamAnswer<T>>) -> Self {
+        match answer {
+            Ok(UpstreamAnswer::Here(_)) => Self::Served,
+            Ok(UpstreamAnswer::NotHere(_)) => Self::Missing,
+            Err(fault) => Self::Failed(fault),
+        }
+    }
+}
+
+impl HealthRecords {
     pub(crate) fn new(stagger: Duration, metrics: UpstreamMetrics) -> Self {
         Self { sources: Cache::new(limits::SOURCES_IN_MEMORY), stagger, metrics }
     }
@@ -165,85 +194,110 @@ impl CircuitBreakers {
     /// Decides whether a request may be sent. The returned guard records how the request ends.
     ///
     /// # Errors
-    /// If the request's namespace or the whole upstream is paused.
-    fn admit(&self, view: &UpstreamView, subject: &Subject, attempt: Attempt, now: Monotonic) -> Result<RequestGuard> {
+    /// If such requests are paused.
+    fn admit_now(
+        &self,
+        view: &UpstreamView,
+        repository: &RepositoryName,
+        subject: &Subject,
+        clock: &Arc<dyn Clock>,
+    ) -> Result<RequestGuard> {
+        let now = clock.monotonic();
         let circuit = Circuit::of(subject.kind);
-        let namespace = namespace_of(&subject.repository);
         let health = self.sources.get_or_default(&key(view));
         let mut locked = health.lock();
         if !locked.upstreams.contains(&view.upstream.id) {
             locked.upstreams.push(view.upstream.id);
+            let level = locked.levels[circuit as usize];
+            if level > 0 {
+                self.metrics.breaker(view.upstream.id, circuit.label(), level);
+            }
         }
 
-        if attempt == Attempt::First
-            && let Some(fault) = locked.namespaces(subject.kind).refusal(namespace, now)
-        {
-            return Err(fault);
-        }
-        if subject.kind == RequestKind::Revalidation {
-            locked.revalidations.admit(now)?;
+        let mut limit_wait = None;
+        if !subject.is_resume {
+            if let Some(fault) = locked.limits.refusal(subject.kind, subject.place, now) {
+                return Err(fault);
+            }
+            limit_wait = locked.limits.wait(subject.kind, subject.place, now);
         }
 
         let breaker = locked.breaker(circuit);
-        let is_healthy = breaker.expects_success(&subject.repository);
-        let before = breaker.level();
-        let permit = breaker.admit(subject, attempt, now)?;
-        if breaker.level() != before {
-            self.metrics.breaker(view.upstream.id, circuit.label(), breaker.level());
+        let is_failing = breaker.failure(subject.place, now).is_some();
+        let id = breaker.admit(subject, now)?;
+        if is_failing {
+            locked.publish(circuit, &self.metrics, now);
         }
-
-        let admission = match attempt {
-            Attempt::First => locked.namespaces(subject.kind).admit(namespace, now),
-            Attempt::Resume => Admission::Normal,
-        };
         drop(locked);
 
         Ok(RequestGuard {
             health,
-            subject: subject.clone(),
-            permit: Some(permit),
-            admission,
-            expects_success: is_healthy && admission == Admission::Normal,
-            upstream: view.upstream.id,
+            id,
+            subject: *subject,
+            repository: repository.clone(),
+            may_repeat: !is_failing && !subject.is_resume,
+            limit_wait,
+            is_waiting: AtomicBool::new(false),
             label: Arc::clone(&view.label),
             metrics: self.metrics.clone(),
+            clock: Arc::clone(clock),
         })
     }
 
-    /// Decides whether a request may be sent. If a running trial request is about to decide that, this waits up to
-    /// [`BREAKER_PROBE_WAIT`] for its result.
-    pub(crate) async fn admit_after_trial(
+    /// Decides whether a request may be sent. If a running probe is about to decide that for a blob, this waits up to
+    /// [`PROBE_WAIT`] for its result.
+    pub(crate) async fn admit(
         &self,
         view: &UpstreamView,
+        repository: &RepositoryName,
         subject: &Subject,
-        attempt: Attempt,
-        clock: &dyn Clock,
+        clock: &Arc<dyn Clock>,
     ) -> Result<RequestGuard> {
-        let admit = || self.admit(view, subject, attempt, clock.monotonic());
-        let until = Instant::now() + BREAKER_PROBE_WAIT;
+        let admit = || self.admit_now(view, repository, subject, clock);
+        let until = Instant::now() + PROBE_WAIT;
         loop {
             let admitted = admit();
             if admitted.is_ok() {
                 return admitted;
             }
 
-            // A trial may have just ended the pause, so the request is considered again.
-            let Some(ended) = self.running_trial(view, subject, clock.monotonic()) else { return admit() };
+            // A probe may have just ended the pause, so the request is considered again.
+            let Some(ended) = self.running_probe(view, subject, clock.monotonic()) else { return admit() };
             if timeout_at(until, ended).await.is_err() {
                 return admitted;
             }
         }
     }
 
-    /// If a request should wait for a running trial, returns a future that resolves when that may have ended.
-    fn running_trial(&self, view: &UpstreamView, subject: &Subject, now: Monotonic) -> Option<OwnedNotified> {
+    /// If a request should wait for a running probe, returns a future that resolves when that may have ended.
+    fn running_probe(&self, view: &UpstreamView, subject: &Subject, now: Monotonic) -> Option<OwnedNotified> {
         let health = self.sources.get(&key(view))?;
-        let mut locked = health.lock();
-        let waits = locked.waits_for_trial(subject.kind, &subject.repository, now);
+        let locked = health.lock();
+        let waits = locked.waits_for_probe(Circuit::of(subject.kind), subject.place, now);
         waits.then(|| Arc::clone(&locked.request_ended).notified_owned())
     }
 
-    /// Whether the circuit breaker is closed, and the repository's namespace is not limited.
+    /// The latest failure while the circuit is failing for the repository, or the rate limit that pauses its
+    /// revalidations or its blobs.
+    pub(crate) fn failure(
+        &self,
+        view: &UpstreamView,
+        circuit: Circuit,
+        repository: &RepositoryName,
+        now: Monotonic,
+    ) -> Option<UpstreamFault> {
+        let place = Place::of(repository);
+        let kind = match circuit {
+            Circuit::Blobs => RequestKind::BlobGet,
+            Circuit::Manifests => RequestKind::Revalidation,
+        };
+
+        let health = self.sources.get(&key(view))?;
+        let mut locked = health.lock();
+        locked.breaker(circuit).failure(place, now).or_else(|| locked.limits.refusal(kind, place, now))
+    }
+
+    /// Whether the repository is not failing, and its downloads have not just met a rate limit.
     pub(crate) fn is_available(
         &self,
         view: &UpstreamView,
@@ -251,20 +305,38 @@ impl CircuitBreakers {
         repository: &RepositoryName,
         now: Monotonic,
     ) -> bool {
+        let place = Place::of(repository);
         let Some(health) = self.sources.get(&key(view)) else { return true };
         let mut locked = health.lock();
-        locked.breaker(circuit).level() == 0
-            && !locked.namespaces(circuit.download()).is_limited(namespace_of(repository), now)
+        locked.breaker(circuit).failure(place, now).is_none()
+            && locked.limits.wait(circuit.download(), place, now).is_none()
     }
 
-    /// Whether the upstream or any of its namespaces is paused.
+    /// Whether any part of the upstream is failing, or has just met a rate limit.
     pub(crate) fn has_pause(&self, view: &UpstreamView, circuit: Circuit, now: Monotonic) -> bool {
         let Some(health) = self.sources.get(&key(view)) else { return false };
         let mut locked = health.lock();
-        locked.breaker(circuit).is_paused(now) || locked.namespaces(circuit.download()).has_pause(now)
+        locked.breaker(circuit).level(now) > 0 || locked.limits.has_any(circuit.download(), now)
     }
 
-    /// The error with which a download from the repository would be refused now, if any. This call starts no trial.
+    /// The error with which every request of the circuit for the repository would be refused now, because of an outage.
+    pub(crate) fn outage(
+        &self,
+        view: &UpstreamView,
+        circuit: Circuit,
+        repository: &RepositoryName,
+        now: Monotonic,
+    ) -> Option<UpstreamFault> {
+        let place = Place::of(repository);
+        let health = self.sources.get(&key(view))?;
+        let mut locked = health.lock();
+        if locked.waits_for_probe(circuit, place, now) {
+            return None;
+        }
+        locked.breaker(circuit).refusal(place, now)
+    }
+
+    /// The error with which a download from the repository would be refused now, because of an outage or a rate limit.
     pub(crate) fn refusal(
         &self,
         view: &UpstreamView,
@@ -273,14 +345,8 @@ impl CircuitBreakers {
         now: Monotonic,
     ) -> Option<UpstreamFault> {
         let health = self.sources.get(&key(view))?;
-        let mut locked = health.lock();
-        let kind = circuit.download();
-        if locked.waits_for_trial(kind, repository, now) {
-            return None;
-        }
-
-        let of_namespace = locked.namespaces(kind).refusal(namespace_of(repository), now);
-        of_namespace.or_else(|| locked.breaker(circuit).refusal(repository, now))
+        let limit = health.lock().limits.refusal(circuit.download(), Place::of(repository), now);
+        limit.or_else(|| self.outage(view, circuit, repository, now))
     }
 
     /// Records the remaining rate limit from the `ratelimit-*` headers of a response.
@@ -316,7 +382,7 @@ impl CircuitBreakers {
     /// Records that a connection test failed.
     pub(crate) fn record_failed_test(&self, view: &UpstreamView, fault: &UpstreamFault, now: Monotonic) {
         let health = self.sources.get_or_default(&key(view));
-        health.lock().last_failure.record(Circuit::Manifests.label(), Some(fault), now);
+        show(&mut health.lock().manifests, fault, now);
     }
 
     /// The upstream accounts whose last request failed, each with the time and the error.
@@ -326,8 +392,8 @@ impl CircuitBreakers {
     ) -> impl Iterator<Item = (GroupId, SourceId, Monotonic, UpstreamFault)> {
         self.sources.iter().filter_map(move |((group, source), health)| {
             let locked = health.lock();
-            let is_paused = locked.blobs.is_paused(now) || locked.manifests.is_paused(now);
-            let failure = locked.last_failure.latest().filter(|failure| is_paused || failure.is_valid(now))?;
+            let errors = [&locked.blobs, &locked.manifests].into_iter().filter_map(|breaker| breaker.last_error(now));
+            let failure = errors.max_by_key(|error| error.at)?;
             Some((group, source, failure.at, failure.answer.clone()))
         })
     }
@@ -407,17 +473,9 @@ impl CircuitBreakers {
         let status = StatusCode::from_u16(wait.status).unwrap_or(StatusCode::TOO_MANY_REQUESTS);
         let until = requested_at.after(wait.left.min(limits::BREAKER_RETRY_AFTER_MAX));
 
-        let breaker = health.breaker(circuit);
-        let before = breaker.level();
-        breaker.apply_report(until, status, self.stagger, now);
-        let after = breaker.level();
-        if before == after {
-            return;
-        }
-
-        info!(at = source.base.as_str(), circuit = circuit.label(), %status, "the upstream requested a pause from another gateway: this gateway pauses its requests too");
-        for upstream in &health.upstreams {
-            self.metrics.breaker(*upstream, circuit.label(), after);
+        health.breaker(circuit).apply_report(until, status, self.stagger, now);
+        if let (0, 1..) = health.publish(circuit, &self.metrics, now) {
+            info!(at = source.base.as_str(), circuit = circuit.label(), %status, "the upstream requested a pause from another gateway: this gateway pauses its requests too");
         }
     }
 
@@ -427,145 +485,175 @@ impl CircuitBreakers {
         health.lock().budget.clone()
     }
 
-    /// Records that a revalidation has been waiting for too long, or that one was answered in time.
-    pub(crate) fn record_latency(&self, view: &UpstreamView, is_late: bool, now: Monotonic) {
-        let health = self.sources.get_or_default(&key(view));
-        let pace = &mut health.lock().revalidations;
-        let was_slow = pace.is_slow(now);
-        if is_late {
-            pace.record_late(now)
-        } else {
-            pace.record_prompt()
-        }
-
-        match (was_slow, pace.is_slow(now)) {
-            (false, true) => warn!(upstream = %view.label, "the upstream is slow: cached tags are served unconfirmed"),
-            (true, false) => info!(upstream = %view.label, "the upstream responds in time again"),
-            _ => {}
-        }
-    }
-
-    pub(crate) fn is_slow(&self, view: &UpstreamView, now: Monotonic) -> bool {
-        self.sources.get(&key(view)).is_some_and(|health| health.lock().revalidations.is_slow(now))
-    }
-
     /// The upstream accounts whose tags are being served unconfirmed, each with the time and the reason.
     pub(crate) fn delays(&self, now: Monotonic) -> impl Iterator<Item = (GroupId, SourceId, Monotonic, &'static str)> {
         self.sources.iter().filter_map(move |((group, source), health)| {
-            let (at, reason) = health.lock().revalidations.delay(now)?;
+            let locked = health.lock();
+            let (at, reason) = match locked.manifests.latest_failure(now).map(|failure| (failure.at, &failure.answer)) {
+                Some((at, UpstreamFault::Timeout(_))) => (at, "is slow"),
+                Some((at, UpstreamFault::RateLimited { .. })) => (at, LIMITS_RATE),
+                Some((at, _)) => (at, "fails for some repositories"),
+                None => {
+                    let paused_at = locked.limits.paused_revalidations_at;
+                    (paused_at.filter(|at| now.since(*at) < LIMIT_SHOWN_FOR)?, LIMITS_RATE)
+                }
+            };
             Some((group, source, at, reason))
         })
     }
 }
 
-impl RequestGuard {
-    /// Whether the request's namespace, or many others, have got 429. Another one would then not indicate an overload.
-    pub(crate) fn expects_limit(&self) -> bool {
-        self.admission != Admission::Normal
-    }
-
-    /// Records how the request ended.
-    pub(crate) fn finish<T>(mut self, answer: &Result<UpstreamAnswer<T>>, now: Monotonic) {
-        self.health.lock().last_failure.record(Circuit::of(self.subject.kind).label(), answer.as_ref().err(), now);
-
-        let evidence = match answer {
-            Ok(UpstreamAnswer::Here(_)) => Evidence::Served,
-            Err(fault @ UpstreamFault::RateLimited { scope: LimitScope::Namespace, .. }) => {
-                Evidence::Refused(fault.clone())
-            }
-            _ => Evidence::Inconclusive,
-        };
-        let mut result = match answer {
-            Err(fault) if counts_as_failure(fault) => RequestResult::Fault(fault.clone()),
-            _ => RequestResult::Answered,
-        };
-
-        if self.subject.kind == RequestKind::Revalidation {
-            let pace = &mut self.health.lock().revalidations;
-            match (answer, &evidence) {
-                (Ok(_), _) => pace.record_answer(now),
-                (_, Evidence::Refused(fault)) if self.admission != Admission::Trial => {
-                    pace.record_refusal(namespace_of(&self.subject.repository), fault, now);
-                }
-                // Revalidations are many and are not repeated. At an upstream that fails now and then, five failures in
-                // a row would soon occur by chance, and pause the pulls that a repeat would have saved.
-                (Err(UpstreamFault::Status { .. }), _) if pace.has_just_answered(now) => {
-                    result = RequestResult::Abandoned
-                }
-                _ => {}
-            }
+/// Records the error of a request for `status`.
+fn show(breaker: &mut CircuitBreaker, fault: &UpstreamFault, now: Monotonic) {
+    match fault {
+        // An error that arises in this gateway says nothing about the upstream.
+        UpstreamFault::Full(_) | UpstreamFault::QueueFull | UpstreamFault::Paused { .. } => {}
+        // The denial of one image is no outage, and `CredentialGuard` and `Passwords` report problems with credentials.
+        UpstreamFault::Denied(_) | UpstreamFault::CredentialsRefused(..) | UpstreamFault::NotRenewed(_) => {
+            breaker.show(None, now);
         }
-        self.end(result, evidence, now);
+        _ => breaker.show(Some(fault), now),
+    }
+}
+
+impl RequestGuard {
+    fn circuit(&self) -> Circuit {
+        Circuit::of(self.subject.kind)
     }
 
-    fn end(&mut self, result: RequestResult, evidence: Evidence, now: Monotonic) {
-        let Some(permit) = self.permit.take() else { return };
+    /// Records that another attempt follows.
+    pub(crate) fn record_repeat(&self) {
+        self.health.lock().breaker(self.circuit()).record_repeat(self.id);
+    }
 
+    /// Records that the answer has taken too long to count as prompt.
+    pub(crate) fn record_late_answer(&self) {
+        self.health.lock().breaker(self.circuit()).record_late_answer(self.id);
+    }
+
+    /// Counts an attempt that is still unanswered as the failure `fault`.
+    pub(crate) fn record_overdue(&self, fault: &UpstreamFault) {
+        let now = self.clock.monotonic();
         let mut health = self.health.lock();
-        self.record_in_namespace(health.namespaces(self.subject.kind), evidence, now);
-        self.record_in_breaker(&mut health, permit, result, now);
-        health.request_ended.notify_waiters();
+        health.breaker(self.circuit()).record_overdue(self.id, fault, now);
+        self.publish(&mut health, Some(fault), now);
     }
 
-    fn record_in_namespace(&self, limits: &mut NamespaceLimits, evidence: Evidence, now: Monotonic) {
-        let Subject { kind, repository, .. } = &self.subject;
-        let namespace = namespace_of(repository);
-        let upstream = &self.label;
-        let request = kind.label();
+    /// Records that a revalidation has met a rate limit. Returns whether revalidations are paused now.
+    pub(crate) fn record_refused_revalidation(&self, fault: &UpstreamFault) -> bool {
+        let Subject { kind, place, .. } = self.subject;
+        let now = self.clock.monotonic();
+        let mut health = self.health.lock();
+        if !health.manifests.follows_open_request(self.id) {
+            health.limits.record_refused_revalidation(kind, place, fault, now);
+        }
+        health.limits.refusal(kind, place, now).is_some()
+    }
 
-        match &evidence {
-            Evidence::Refused(fault) if !limits.is_limited(namespace, now) => {
-                let fault = fault.detail();
-                warn!(%upstream, %repository, request, fault, "rate limit reached: requests for this namespace are paused");
+    /// Records that a request without a fallback has met a rate limit. Returns its turn, which is not before `earliest`,
+    /// or `None` if waiting is pointless.
+    pub(crate) fn take_turn(&self, fault: &UpstreamFault, is_used_up: bool, earliest: Instant) -> Option<Turn> {
+        let Subject { kind, place, .. } = self.subject;
+        let now = self.clock.monotonic();
+        let limits = &mut self.health.lock().limits;
+        if limits.wait(kind, place, now).is_none() {
+            warn!(
+                upstream = %self.label, repository = %self.repository, request = kind.label(), fault = fault.detail(),
+                "rate limit reached: requests for this namespace have to wait"
+            );
+        }
+        limits.take_turn((kind, place), fault, is_used_up, earliest, now)
+    }
+
+    /// Records that the request is waiting at a rate limit. If it is a pull's, revalidations give way until it ends.
+    pub(crate) fn record_waiting(&self) {
+        if self.subject.purpose == Purpose::Pull && !self.is_waiting.swap(true, Ordering::Relaxed) {
+            self.health.lock().limits.waiting_pulls += 1;
+        }
+    }
+
+    /// Records how the request has ended. Later calls have no effect on the circuit breaker.
+    pub(crate) fn finish(&self, outcome: Outcome<'_>) {
+        let Subject { kind, place, .. } = self.subject;
+        let now = self.clock.monotonic();
+        let mut health = self.health.lock();
+
+        // Registries do not count a download of missing content against their limit, so that says nothing about it.
+        if matches!(outcome, Outcome::Served) || (matches!(outcome, Outcome::Missing) && kind.is_revalidation()) {
+            health.limits.record_served(kind, place, now);
+        }
+
+        let breaker = health.breaker(self.circuit());
+        let fault = match outcome {
+            Outcome::Served | Outcome::Missing => {
+                breaker.show(None, now);
+                breaker.record_answer(self.id, now);
+                None
             }
-            Evidence::Served if limits.is_limited(namespace, now) => {
-                info!(%upstream, %repository, request, "the rate limit of this namespace has ended");
+            Outcome::Unusable(fault) => {
+                show(breaker, fault, now);
+                breaker.record_failure(self.id, fault, now);
+                Some(fault)
+            }
+            Outcome::Failed(fault) => {
+                self.record_fault(breaker, fault, now);
+                Some(fault)
+            }
+        };
+        self.end(&mut health, fault, now);
+    }
+
+    fn record_fault(&self, breaker: &mut CircuitBreaker, fault: &UpstreamFault, now: Monotonic) {
+        let kind = self.subject.kind;
+        let is_limit = matches!(fault, UpstreamFault::RateLimited { .. });
+        // A limit that only revalidations meet is shown as a delay.
+        if !(is_limit && kind.is_revalidation()) {
+            show(breaker, fault, now);
+        }
+
+        match fault {
+            UpstreamFault::RateLimited { scope: LimitScope::Upstream, .. } if !kind.is_revalidation() => {
+                breaker.pause_for_limit(fault, now);
+            }
+            // The upstream was not asked.
+            UpstreamFault::Paused { .. } | UpstreamFault::NotRenewed(_) | UpstreamFault::CredentialsSealed(_) => {}
+            _ if is_outage(fault) || (is_limit && kind.is_for_blob()) => breaker.record_failure(self.id, fault, now),
+            _ => breaker.record_answer(self.id, now),
+        }
+    }
+
+    fn end(&self, health: &mut SourceHealth, fault: Option<&UpstreamFault>, now: Monotonic) {
+        if self.is_waiting.swap(false, Ordering::Relaxed) {
+            health.limits.waiting_pulls -= 1;
+        }
+        if health.breaker(self.circuit()).end(self.id) {
+            self.publish(health, fault, now);
+            health.request_ended.notify_waiters();
+        }
+    }
+
+    /// Shows a change of the breaker's state in the metrics and the log.
+    fn publish(&self, health: &mut SourceHealth, fault: Option<&UpstreamFault>, now: Monotonic) {
+        let upstream = &self.label;
+        let circuit = self.circuit().label();
+        match (health.publish(self.circuit(), &self.metrics, now), fault) {
+            ((0, 1..), Some(fault)) => {
+                let fault = fault.detail();
+                let repository = &self.repository;
+                warn!(%upstream, circuit, %repository, fault, "circuit breaker opened: the upstream is failing");
+            }
+            ((1.., 0), None) if health.breaker(self.circuit()).last_error(now).is_none() => {
+                health.recovered_at = Some(now);
+                info!(%upstream, circuit, "circuit breaker closed: the upstream responds again");
             }
             _ => {}
-        }
-        limits.record(namespace, self.admission, evidence, now);
-    }
-
-    fn record_in_breaker(
-        &self,
-        health: &mut SourceHealth,
-        permit: BreakerPermit,
-        result: RequestResult,
-        now: Monotonic,
-    ) {
-        let circuit = Circuit::of(self.subject.kind);
-        let breaker = health.breaker(circuit);
-        let before = breaker.level();
-        breaker.record(permit, result.clone(), now);
-        let after = breaker.level();
-
-        if before == after {
-            return;
-        }
-
-        if after == 0 {
-            health.recovered_at = Some(now);
-        }
-
-        let upstream = &self.label;
-        let circuit = circuit.label();
-        self.metrics.breaker(self.upstream, circuit, after);
-        match result {
-            RequestResult::Fault(fault) => {
-                let fault = fault.detail();
-                let repository = &self.subject.repository;
-                warn!(%upstream, circuit, %repository, fault, "circuit breaker opened: requests to the upstream are paused");
-            }
-            RequestResult::Answered => info!(%upstream, circuit, "circuit breaker closed: the upstream responds again"),
-            RequestResult::Abandoned => info!(%upstream, circuit, "the probe was abandoned: the next request probes"),
         }
     }
 }
 
 impl Drop for RequestGuard {
     fn drop(&mut self) {
-        // The time is a dummy value, because it is read only for failed requests, and not for abandoned ones.
-        self.end(RequestResult::Abandoned, Evidence::Inconclusive, Monotonic(0));
+        self.end(&mut self.health.lock(), None, self.clock.monotonic());
     }
 }
 

@@ -1,12 +1,8 @@
 //! Tests of the reports that gateways exchange.
 
-use std::pin::pin;
-
-use futures::poll;
 use http::HeaderValue;
 use proptest::prelude::*;
 use roadstead_metadata::snapshot::UpstreamCredentials;
-use roadstead_proto::clock::ManualClock;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings};
 use roadstead_proto::epoch::Epoch;
@@ -19,8 +15,8 @@ const NOW: Monotonic = Monotonic(1_000_000_000);
 const HOUR: Duration = Duration::from_secs(3600);
 const STAGGER: Duration = Duration::from_secs(3);
 
-fn breakers() -> CircuitBreakers {
-    CircuitBreakers::new(STAGGER, UpstreamMetrics::default())
+fn breakers() -> HealthRecords {
+    HealthRecords::new(STAGGER, UpstreamMetrics::default())
 }
 
 fn view() -> UpstreamView {
@@ -34,10 +30,6 @@ fn view() -> UpstreamView {
 
 fn repository() -> RepositoryName {
     "library/alpine".parse().unwrap()
-}
-
-fn manifest() -> Subject {
-    Subject::new(RequestKind::ManifestGet, &repository(), "manifests/latest")
 }
 
 /// A 429 from the token endpoint.
@@ -69,11 +61,10 @@ fn wait_status(seconds: u64) -> SourceStatus {
     SourceStatus { manifests: Some(wait), ..SourceStatus::new(GroupId(1), view().source) }
 }
 
-impl CircuitBreakers {
+impl HealthRecords {
     fn receive_429(&self, retry_after: u64, now: Monotonic) {
-        let guard = self.admit(&view(), &manifest(), Attempt::First, now).unwrap();
-        let retry_after = Some(Duration::from_secs(retry_after));
-        guard.finish::<()>(&Err(general_limit(retry_after)), now);
+        let health = self.sources.get_or_default(&key(&view()));
+        health.lock().manifests.pause_for_limit(&general_limit(Some(Duration::from_secs(retry_after))), now);
     }
 
     /// What is left of the rate limit, and the remaining waits for manifests and for blobs.
@@ -136,25 +127,6 @@ fn a_gateways_own_report_changes_nothing_when_it_comes_back() {
     let before = breakers.effects(at(2));
     breakers.apply(&report, at(2), at(2));
     assert_eq!((breakers.effects(at(2)), breakers.report(at(2))), (before, report.clone()));
-    // A resumed request succeeds and closes the breaker. The earlier report comes back after that.
-    let guard = breakers.admit(&view(), &manifest(), Attempt::Resume, at(3)).unwrap();
-    guard.finish(&Ok(UpstreamAnswer::Here(())), at(3));
-    breakers.apply(&report, at(2), at(4));
-    assert_eq!(breakers.effects(at(4)).1, None);
-}
-
-#[test]
-fn a_repeated_report_does_not_open_a_breaker_that_a_response_closed() {
-    let breakers = breakers();
-    breakers.apply(&[wait_status(30)], NOW, NOW);
-    let guard = breakers.admit(&view(), &manifest(), Attempt::Resume, at(1)).unwrap();
-    guard.finish(&Ok(UpstreamAnswer::Here(())), at(1));
-    // The latency differs, so the same wait seems to end slightly later.
-    let again = NOW.after(Duration::from_millis(300));
-    breakers.apply(&[wait_status(30)], again, at(2));
-    assert_eq!(breakers.effects(at(2)).1, None);
-    breakers.apply(&[wait_status(30)], at(5), at(5));
-    assert!(breakers.effects(at(5)).1.is_some(), "a later wait is applied");
 }
 
 #[test]
@@ -177,9 +149,7 @@ fn the_limit_of_one_group_does_not_affect_another() {
     let one = view();
     let mut other = view();
     other.upstream.group = GroupId(2);
-    let limited = general_limit(Some(HOUR));
-    let guard = breakers.admit(&one, &manifest(), Attempt::First, NOW).unwrap();
-    guard.finish(&Err::<UpstreamAnswer<()>, _>(limited), NOW);
+    breakers.receive_429(3600, NOW);
     assert!(breakers.refusal(&one, Circuit::Manifests, &repository(), at(1)).is_some());
     assert!(breakers.refusal(&other, Circuit::Manifests, &repository(), at(1)).is_none());
     // A wait that another gateway reports for the first group does not affect the other group either.
@@ -244,31 +214,4 @@ proptest! {
         let end = NOW.after(limits::BREAKER_RETRY_AFTER_MAX + STAGGER);
         prop_assert!(breakers.refusal(&view(), Circuit::Manifests, &repository(), end).is_none());
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn requests_for_blobs_wait_for_the_result_of_a_trial() {
-    assert_blobs_wait_after(general_limit(None)).await;
-    assert_blobs_wait_after(UpstreamFault::of_status(StatusCode::TOO_MANY_REQUESTS, None)).await;
-}
-
-async fn assert_blobs_wait_after(limit: UpstreamFault) {
-    let breakers = breakers();
-    let view = view();
-    let clock = ManualClock::at(Timestamp(0));
-    let blobs = ["a", "b", "c", "d"].map(|path| Subject::new(RequestKind::BlobGet, &repository(), path));
-    let request = |blob: usize| breakers.admit_after_trial(&view, &blobs[blob], Attempt::First, &clock);
-    request(0).await.unwrap().finish::<()>(&Err(limit), clock.monotonic());
-    clock.advance(Duration::from_mins(1));
-
-    let abandoned = request(1).await.unwrap();
-    assert!(request(2).await.is_err(), "the wait is limited");
-    let mut second = pin!(request(2));
-    let mut third = pin!(request(3));
-    assert!(poll!(&mut second).is_pending() && poll!(&mut third).is_pending());
-    drop(abandoned);
-    let probe = second.await.unwrap();
-    assert!(poll!(&mut third).is_pending());
-    probe.finish(&Ok(UpstreamAnswer::Here(())), clock.monotonic());
-    assert!(third.await.is_ok());
 }

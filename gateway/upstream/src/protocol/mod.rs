@@ -7,6 +7,7 @@ pub mod deadline;
 pub(crate) mod error_context;
 pub(crate) mod headers;
 pub(crate) mod link_header;
+mod meaning;
 pub(crate) mod redirect_url;
 pub(crate) mod response_body;
 pub(crate) mod status;

@@ -2,7 +2,6 @@
 //! arrived completely.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -11,12 +10,11 @@ use futures::stream::{BoxStream, Stream};
 use http::header::CONTENT_ENCODING;
 use roadstead_base::http_exchange::{ExchangeError, HttpResponse};
 use roadstead_base::limits::buffer_memory::Buffer;
-use roadstead_proto::clock::Clock;
 
 use super::deadline::Deadline;
 use super::headers::{content_length, header};
-use crate::error::{Result, UpstreamAnswer, UpstreamFault, transport_fault};
-use crate::health::source::RequestGuard;
+use crate::error::{Result, UpstreamFault, transport_fault};
+use crate::health::source::{Outcome, RequestGuard};
 
 type Body = BoxStream<'static, Result<Bytes, ExchangeError>>;
 
@@ -26,17 +24,16 @@ pub(crate) struct TrackedBody {
     body: Body,
     guard: Option<RequestGuard>,
     deadline: Deadline,
-    clock: Arc<dyn Clock>,
 }
 
 impl TrackedBody {
-    pub(crate) fn new(body: Body, guard: RequestGuard, deadline: Deadline, clock: Arc<dyn Clock>) -> Self {
-        Self { body, guard: Some(guard), deadline, clock }
+    pub(crate) fn new(body: Body, guard: RequestGuard, deadline: Deadline) -> Self {
+        Self { body, guard: Some(guard), deadline }
     }
 
     fn finish(&mut self, result: Result<()>) {
         if let Some(guard) = self.guard.take() {
-            guard.finish(&result.map(UpstreamAnswer::Here), self.clock.monotonic());
+            guard.finish(result.as_ref().map_or_else(Outcome::Failed, |()| Outcome::Served));
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Tests of body limits.
 
+use std::sync::Arc;
+
 use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use roadstead_base::limits::buffer_memory::BufferOwner;

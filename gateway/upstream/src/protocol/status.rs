@@ -28,8 +28,9 @@ use url::Url;
 use super::challenge::{self, Challenge};
 use super::deadline::Deadline;
 use super::headers::header;
+use super::meaning::{self, Code, Header, Meaning};
 use super::response_body::read_body;
-use crate::error::{MissKind, Result, UpstreamDenial, UpstreamFault, UpstreamMiss};
+use crate::error::{LimitScope, MissKind, Result, UpstreamDenial, UpstreamFault, UpstreamMiss};
 
 /// Most bytes that are read of an error body.
 const UPSTREAM_ERROR_BODY_MAX_BYTES: u64 = 64 * 1024;
@@ -43,17 +44,8 @@ const STOCK_MESSAGES: [&str; 5] = [
     "repository name not known to registry",
     "requested access to the resource is denied",
 ];
-/// The error codes with which a registry says that it does not have something.
-const UNKNOWN: [&str; 4] = ["NAME_UNKNOWN", "MANIFEST_UNKNOWN", "BLOB_UNKNOWN", "NOT_FOUND"];
 /// How S3 and Google Cloud Storage, and Azure Blob Storage, say that they do not have an object.
 const MISSING_OBJECT: [&str; 2] = ["<Code>NoSuchKey</Code>", "<Code>BlobNotFound</Code>"];
-/// If a name is invalid at a registry, the registry answers 400 with one of these error codes.
-const IMPOSSIBLE: [&str; 3] = ["NAME_INVALID", "TAG_INVALID", "DIGEST_INVALID"];
-/// The error codes with which a registry denies access to a repository.
-const NO_ACCESS: [&str; 4] = ["DENIED", "UNAUTHORIZED", "FORBIDDEN", "NAME_INVALID"];
-/// The error codes with which a repository itself says that this account may not read it. Chainguard uses `FORBIDDEN`
-/// for an image that is not in the organisation's catalogue.
-const DENIED: [&str; 2] = ["DENIED", "FORBIDDEN"];
 
 /// An upstream response without the requested content or token, such as an error or an authentication challenge.
 pub(crate) struct StatusResponse {
@@ -101,7 +93,7 @@ impl StatusResponse {
         let status = response.status;
         let headers = response.headers.clone();
 
-        let is_body_needed = is_refusal(status) || matches!(status.as_u16(), 200..=299 | 400 | 508);
+        let is_body_needed = matches!(status.as_u16(), 200..=299 | 400..=407 | 409..=428 | 430..=499 | 508);
         let body = read_body(response, buffer, UPSTREAM_ERROR_BODY_MAX_BYTES, "error");
         let bytes = if is_body_needed {
             deadline.limit(body).await.flatten().ok()
@@ -147,7 +139,13 @@ impl StatusResponse {
     }
 
     fn unexpected_status(&self) -> UpstreamFault {
-        let fault = UpstreamFault::explained(self.status, self.retry_after, self.explanation.clone());
+        let Self { status, retry_after, .. } = *self;
+        let explanation = self.explanation.clone();
+        let fault = if self.is_limit() {
+            UpstreamFault::RateLimited { status, scope: LimitScope::Namespace, retry_after, explanation }
+        } else {
+            UpstreamFault::Status { status, retry_after, explanation }
+        };
         if matches!(self.responder, Responder::TokenEndpoint(_)) { fault.for_whole_upstream() } else { fault }
     }
 
@@ -155,17 +153,19 @@ impl StatusResponse {
     /// failure (`Err`). This assumes that [the registry sent it](Self::is_from_registry) and that the password is
     /// right. `signed_in` says whether the request used the stored credentials.
     pub(crate) fn of_repository(&self, signed_in: bool) -> Result<UpstreamMiss> {
-        match (self.status, &self.challenge) {
-            // An outdated token was already replaced before this point, so the registry has rejected a new one. That is
-            // a failure of the upstream, and says nothing about whether the repository exists.
-            (_, Some(challenge)) if challenge.is_invalid_token() => Err(self.fault()),
-            _ if self.body.is_page => Err(self.fault()),
-            _ if self.is_impossible_name() => Ok(self.miss(MissKind::NotFound)),
-            (StatusCode::UNAUTHORIZED, Some(_)) => Ok(self.miss(MissKind::Denied)),
-            (status, _) if is_missing(status) && self.retry_after.is_none() => Ok(self.miss(MissKind::NotFound)),
-            (StatusCode::FORBIDDEN, _) if signed_in && self.has_code(&DENIED) => Ok(self.miss(MissKind::Forbidden)),
-            _ if self.may_refuse_password() && self.has_code(&DENIED) => Ok(self.miss(MissKind::Denied)),
-            _ => Err(self.fault()),
+        let header = match &self.challenge {
+            Some(challenge) if challenge.is_invalid_token() => Header::InvalidToken,
+            Some(_) if self.status == StatusCode::UNAUTHORIZED => Header::Challenge,
+            _ if self.retry_after.is_some() => Header::RetryAfter,
+            _ => Header::None,
+        };
+        self.as_miss(meaning::at_repository(self.status, self.body.code(), header, signed_in))
+    }
+
+    fn as_miss(&self, meaning: Meaning) -> Result<UpstreamMiss> {
+        match meaning {
+            Meaning::Miss(kind) => Ok(self.miss(kind)),
+            Meaning::Fault => Err(self.fault()),
         }
     }
 
@@ -187,15 +187,19 @@ impl StatusResponse {
     /// Classifies the error response of a token endpoint as "not found or no access" (`Ok`) or as a failure (`Err`).
     /// This assumes that the password is right.
     pub(crate) fn of_token_endpoint(&self, signed_in: bool) -> Result<UpstreamMiss> {
-        match self.status {
-            _ if self.is_impossible_name() => Ok(self.miss(MissKind::NotFound)),
-            StatusCode::NOT_FOUND if self.has_code(&["NAME_UNKNOWN"]) => Ok(self.miss(MissKind::NotFound)),
-            _ if !self.has_code(&NO_ACCESS) && !self.has_code(&UNKNOWN) => Err(self.fault()),
-            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN if !signed_in => Ok(self.miss(MissKind::TokenDenied)),
-            StatusCode::UNAUTHORIZED => Ok(self.miss(MissKind::Denied)),
-            StatusCode::FORBIDDEN => Ok(self.miss(MissKind::Forbidden)),
-            _ => Err(self.fault()),
-        }
+        self.as_miss(meaning::at_token_endpoint(self.status, self.body.code(), signed_in))
+    }
+
+    /// Whether this response of a token endpoint rejects the sign-in with another status than 401 or 403. Chainguard
+    /// answers an expired password with 400.
+    pub(crate) fn is_other_rejection(&self) -> bool {
+        let signed_in = true;
+        let meaning = meaning::at_token_endpoint(self.status, self.body.code(), signed_in);
+        meaning == Meaning::Miss(MissKind::Denied) && !self.may_refuse_password()
+    }
+
+    pub(crate) fn is_limit(&self) -> bool {
+        meaning::is_limit(self.status, self.body.code())
     }
 
     /// Classifies the response to a request for `/v2/`. `Ok` means that a registry has answered, and holds its
@@ -216,37 +220,36 @@ impl StatusResponse {
     /// caller must confirm with a request for `/v2/` that the registry is up.
     pub(crate) fn is_from_registry(&self) -> bool {
         match self.status {
-            status if is_missing(status) => !self.body.is_page && (self.has_api_version || self.has_code(&UNKNOWN)),
+            status if is_missing(status) => !self.body.is_page && (self.has_api_version || self.is_unknown()),
             status => self.is_impossible_name() || (status == StatusCode::UNAUTHORIZED && self.challenge.is_some()),
         }
     }
 
-    /// Whether a wrong password may be the cause: a 401 or 403, unless it is an HTML page without a challenge.
+    /// Whether a wrong password may be the cause: a 401 or 403, unless it is a rate limit, or an HTML page without a
+    /// challenge.
     pub(crate) fn may_refuse_password(&self) -> bool {
         matches!(self.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
             && (!self.body.is_page || self.challenge.is_some())
+            && !self.is_limit()
     }
 
     /// Whether a registry or an object store says that it does not have the content. A bare 404 is not enough, because
     /// a firewall may have sent it.
     pub(crate) fn is_missing_object(&self) -> bool {
-        self.status == StatusCode::NOT_FOUND && (self.has_code(&UNKNOWN) || self.body.is_of_missing_object)
+        self.status == StatusCode::NOT_FOUND && (self.is_unknown() || self.body.is_of_missing_object)
     }
 
     pub(crate) fn is_page(&self) -> bool {
         self.body.is_page
     }
 
-    /// Whether the registry says that the name cannot exist there. For example, Artifact Registry requires three
-    /// segments and Harbor two. Harbor has no error code for this, so its message is matched.
+    /// Whether the registry says that the name cannot exist there.
     fn is_impossible_name(&self) -> bool {
-        let is_of_harbor = self.body.is_of_api && self.body.message.contains("invalid repository name");
-        self.status == StatusCode::BAD_REQUEST
-            && (self.has_code(&IMPOSSIBLE) || self.has_code(&UNKNOWN) || is_of_harbor)
+        self.status == StatusCode::BAD_REQUEST && (self.body.code() == Code::Invalid || self.is_unknown())
     }
 
-    fn has_code(&self, codes: &[&str]) -> bool {
-        self.body.is_of_api && self.body.codes.iter().any(|code| codes.contains(&code.as_str()))
+    fn is_unknown(&self) -> bool {
+        matches!(self.body.code(), Code::UnknownName | Code::UnknownContent)
     }
 
     /// Converts the response to an error. An explicit refusal, such as by a policy, keeps the upstream's code and
@@ -357,6 +360,10 @@ impl ErrorBody {
             is_of_api: body["errors"].is_array(),
             is_of_missing_object: false,
         }
+    }
+
+    fn code(&self) -> Code {
+        if self.is_page { Code::Page } else { Code::of(&self.codes, &self.message, self.is_of_api) }
     }
 
     /// The first error code, if it looks like one.

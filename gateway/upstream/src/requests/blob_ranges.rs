@@ -109,7 +109,7 @@ impl RangeSource<ExchangeError> for BlobRanges {
         })?;
 
         if self.is_at_registry() {
-            client.breakers.record_rate_budget(view, &response.headers, client.clock.monotonic());
+            client.health.record_rate_budget(view, &response.headers, client.clock.monotonic());
         }
 
         if !is_range(&response, &range, self.size) {

@@ -74,7 +74,7 @@ pub async fn run(
     if let Err(fault) = result.unwrap_or_else(|_| Err(deadline.over())) {
         if view.upstream.id != UNSAVED_UPSTREAM {
             client.guard.record(&UpstreamAccount::of(view), &Err::<(), _>(fault.clone()));
-            client.breakers.record_failed_test(view, &fault, client.clock.monotonic());
+            client.health.record_failed_test(view, &fault, client.clock.monotonic());
         }
 
         let registry_host = host_of(&view.upstream.settings.url.api(""));
@@ -90,7 +90,7 @@ pub async fn run(
         Some(layer) => request_first_byte(client, view, layer, deadline).await?,
         None => None,
     };
-    client.breakers.record_recovery(view, client.clock.monotonic());
+    client.health.record_recovery(view, client.clock.monotonic());
     Ok(layer_host)
 }
 
@@ -107,7 +107,7 @@ async fn request_first_byte(
     request.purpose = Purpose::Pull;
     request.headers.insert(RANGE, HeaderValue::from_static("bytes=0-0"));
 
-    let answer = deadline.limit(request.exchange(client, view)).await.flatten();
+    let answer = deadline.limit(request.exchange(client, view, 0)).await.flatten();
     match answer {
         Ok(UpstreamAnswer::Here(_)) => Ok(deadline.host()),
         Err(fault) if request.is_redirected.load(Ordering::Relaxed) => {
@@ -165,7 +165,7 @@ async fn sign_in_once(
     }
 
     *at = FailedHost::Registry;
-    let answer = client.tokens.answer(view, &challenge, "", None, deadline).await?;
+    let answer = client.tokens.answer(view, &challenge, "", None, 0, deadline).await?;
     let UpstreamAnswer::Here(sent) = answer else { return Ok(()) };
     // A token need not be valid for `/v2/`, so only a password is checked there.
     if !sent.is_password() {

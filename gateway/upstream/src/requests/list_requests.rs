@@ -109,15 +109,18 @@ pub async fn tags(
         let is_first_page = total_bytes == 0;
         let has_page_size = is_first_page && request.query.is_some();
 
-        let response = match request.send(client, view).await {
-            Ok(UpstreamAnswer::Here(response)) => response,
-            Ok(UpstreamAnswer::NotHere(miss)) if is_first_page => return Ok(UpstreamAnswer::NotHere(miss)),
-            Ok(UpstreamAnswer::NotHere(_)) => return Err(bad_link("its page is missing")),
-            // The registry refuses the page size. The request is repeated without `n`, so that the registry chooses the
-            // size.
-            Err(UpstreamFault::Status { status: StatusCode::BAD_REQUEST, .. }) if has_page_size => continue,
-            Err(fault) => return Err(fault),
-        };
+        let response =
+            match request.send(client, view).await {
+                Ok(UpstreamAnswer::Here(response)) => response,
+                Ok(UpstreamAnswer::NotHere(miss)) if is_first_page => return Ok(UpstreamAnswer::NotHere(miss)),
+                Ok(UpstreamAnswer::NotHere(_)) => return Err(bad_link("its page is missing")),
+                // The registry refuses the page size. The request is repeated without `n`, so that the registry chooses the
+                // size.
+                Err(UpstreamFault::Status {
+                    status: StatusCode::BAD_REQUEST | StatusCode::PAYLOAD_TOO_LARGE, ..
+                }) if has_page_size => continue,
+                Err(fault) => return Err(fault),
+            };
 
         let next = link_header::next(&response.headers).map_err(bad_link)?;
         let filter = tag_page_filter(&mut unfiltered_bytes);
@@ -167,7 +170,8 @@ pub async fn referrers(
     last: LastReferrers,
     deadline: &Deadline,
 ) -> Result<UpstreamAnswer<FetchedManifest>> {
-    let (mut pages, api_fault) = match referrers_by_api(client, view, repository, subject, deadline).await {
+    let kind = if last == LastReferrers::Unknown { RequestKind::Referrers } else { RequestKind::ReferrersRevalidation };
+    let (mut pages, api_fault) = match referrers_by_api(client, view, repository, subject, kind, deadline).await {
         Ok(pages) => (pages, None),
         Err(fault) if may_be_unsupported(&fault) => (Vec::new(), Some(fault)),
         Err(fault) => return Err(fault),
@@ -216,6 +220,7 @@ async fn referrers_by_api(
     view: &UpstreamView,
     repository: &RepositoryName,
     subject: &Digest,
+    kind: RequestKind,
     deadline: &Deadline,
 ) -> Result<Vec<Bytes>> {
     let mut pages = Vec::new();
@@ -224,8 +229,7 @@ async fn referrers_by_api(
     let mut query: Option<String> = None;
 
     loop {
-        let mut request =
-            UpstreamRequest::new(RequestKind::Referrers, repository, format!("referrers/{subject}"), deadline);
+        let mut request = UpstreamRequest::new(kind, repository, format!("referrers/{subject}"), deadline);
         request.query = query;
         request.headers.insert(ACCEPT, HeaderValue::from_static(OCI_INDEX));
 

@@ -18,7 +18,6 @@ use crate::error::{Result, UpstreamAnswer, UpstreamDenial, UpstreamFault, Upstre
 use crate::protocol::deadline::Deadline;
 use crate::protocol::headers::header;
 use crate::protocol::response_body::read_verifiable_body;
-use crate::protocol::status::is_head_inconclusive;
 use crate::request_kind::{Purpose, RequestKind};
 
 /// Longest upstream `ETag` that is recorded.
@@ -50,8 +49,9 @@ pub struct ManifestHead {
 /// What the gateway already knows about the manifest that it sends a HEAD request for.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Known {
-    /// Whether the pull can be answered from the cache if the request fails. The request is then not repeated, and is
-    /// left out if the upstream limits its rate.
+    /// Whether the pull can be answered from the cache if the request fails. The request is then a revalidation: it
+    /// gets a second attempt beside it if it is overdue, and is refused at once while [`UpstreamClient::failure`] reports
+    /// a fault, unless it can show whether that has ended.
     pub has_fallback: bool,
     pub miss: Option<KnownMiss>,
 }
@@ -176,9 +176,7 @@ pub async fn head_again(
             Ok(UpstreamAnswer::Here(ManifestHead { digest, etag: etag(&response.headers) }))
         }
         Ok(UpstreamAnswer::NotHere(not_here)) => Ok(UpstreamAnswer::NotHere(not_here)),
-        Err(fault) if is_head_inconclusive(&fault) => {
-            Ok(UpstreamAnswer::Here(ManifestHead { digest: None, etag: None }))
-        }
+        Err(fault) if request.needs_get(&fault) => Ok(UpstreamAnswer::Here(ManifestHead { digest: None, etag: None })),
         Err(fault) => Err(fault),
     }
 }

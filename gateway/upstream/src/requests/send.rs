@@ -1,8 +1,8 @@
 //! One request for content: authenticates by challenge, follows redirects and reads the response.
 
 use std::pin::pin;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -18,16 +18,14 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::trace;
 use tokio::sync::Notify;
-use tracing::{debug, info};
+use tracing::info;
 
-use super::repeats::pause_before_repeat;
 use super::sign_in::{SignIn, ping};
 use crate::authentication::credential_guard::UpstreamAccount;
 use crate::authentication::token::Authorization;
 use crate::client::{Hop, UpstreamClient};
 use crate::error::{MissKind, Result, UpstreamAnswer, UpstreamFault, UpstreamMiss};
-use crate::health::circuit_breaker::Attempt;
-use crate::health::source::Circuit;
+use crate::health::source::{Circuit, Outcome};
 use crate::health::subject::Subject;
 use crate::protocol::challenge::Challenge;
 use crate::protocol::deadline::Deadline;
@@ -35,14 +33,16 @@ use crate::protocol::deadline::slow_proxy_wait::SlowProxyWait;
 use crate::protocol::error_context::host_of;
 use crate::protocol::redirect_url::{self, RedirectChain, is_redirect};
 use crate::protocol::response_body::TrackedBody;
-use crate::protocol::status::{Responder, StatusResponse, check_content, is_broken_link, is_missing, web_page};
+use crate::protocol::status::{
+    Responder, StatusResponse, check_content, is_broken_link, is_head_inconclusive, is_missing, web_page,
+};
 use crate::request_kind::{Purpose, RequestKind};
 
 /// How long a blob request without a response keeps its slot in the limit on concurrent sign-ins. This short time
 /// applies only if the upstream has just accepted the password, so that it is unlikely to be wrong.
 const ACCEPTED_PASSWORD_WAIT: Duration = Duration::from_millis(250);
 
-type RequestResult = Result<UpstreamAnswer<HttpResponse>>;
+pub(super) type RequestResult = Result<UpstreamAnswer<HttpResponse>>;
 
 /// The last URL in a request's chain of redirects, and the credentials that were sent to it.
 pub struct FinalHop {
@@ -60,7 +60,7 @@ pub struct KnownMiss {
 }
 
 pub(super) struct UpstreamRequest<'a> {
-    kind: RequestKind,
+    pub(super) kind: RequestKind,
     pub(super) purpose: Purpose,
     repository: &'a RepositoryName,
     /// Path after the repository: `manifests/latest`.
@@ -68,7 +68,7 @@ pub(super) struct UpstreamRequest<'a> {
     /// Query in its encoded form.
     pub(super) query: Option<String>,
     pub(crate) headers: HeaderMap,
-    deadline: &'a Deadline,
+    pub(super) deadline: &'a Deadline,
     /// Lets the request outlast its deadline while a silent registry is still fetching the blob itself. Set only for
     /// blob downloads.
     pub(super) preparation: Option<SlowProxyWait<'a>>,
@@ -81,8 +81,8 @@ pub(super) struct UpstreamRequest<'a> {
     /// Set if a 429 would come from a known rate limit. It then does not make ranges and prefetches give way.
     expects_limit: AtomicBool,
     pub(super) known_miss: Option<KnownMiss>,
-    /// Set once a revalidation has been counted as late.
-    is_late: AtomicBool,
+    /// Set once a HEAD request has been repeated as GET, whose response has a body.
+    has_sent_get: AtomicBool,
 }
 
 impl<'a> UpstreamRequest<'a> {
@@ -103,7 +103,7 @@ impl<'a> UpstreamRequest<'a> {
             is_redirected: AtomicBool::new(false),
             expects_limit: AtomicBool::new(false),
             known_miss: None,
-            is_late: AtomicBool::new(false),
+            has_sent_get: AtomicBool::new(false),
         }
     }
 
@@ -134,11 +134,26 @@ impl<'a> UpstreamRequest<'a> {
         self.kind == RequestKind::BlobHead
     }
 
-    fn counts_against_upstream(&self, fault: &UpstreamFault) -> bool {
+    /// Whether only a GET can show what the failure of this HEAD request means.
+    pub(super) fn needs_get(&self, fault: &UpstreamFault) -> bool {
+        self.kind.is_manifest_head() && is_head_inconclusive(fault) && !self.has_sent_get.load(Ordering::Relaxed)
+    }
+
+    /// Whether something else came instead of a stored tag or a layer, such as a firewall's page. For other content,
+    /// that may be how the registry answers a wrong name.
+    pub(super) fn is_unusable(&self, fault: &UpstreamFault) -> bool {
+        let should_exist = matches!(self.kind, RequestKind::Revalidation | RequestKind::BlobGet);
+        let is_other_response = matches!(
+            fault,
+            UpstreamFault::Status { .. } | UpstreamFault::RedirectTarget(..) | UpstreamFault::BadAnswer(_)
+        );
+        should_exist && self.purpose == Purpose::Pull && is_other_response && !self.needs_get(fault)
+    }
+
+    pub(super) fn counts_against_upstream(&self, fault: &UpstreamFault) -> bool {
         match self.purpose {
-            // `QueueFull` is not the upstream's failure: the request timed out in this gateway's queue, and was never
-            // sent.
-            Purpose::Pull => *fault != UpstreamFault::QueueFull,
+            // One broken download says little, however often it is resumed.
+            Purpose::Pull => !fault.is_own() && !self.is_resume(),
             Purpose::Optional => matches!(fault, UpstreamFault::RateLimited { .. }),
             Purpose::Probe => false,
         }
@@ -153,46 +168,42 @@ impl<'a> UpstreamRequest<'a> {
     ) -> BoxFuture<'s, RequestResult> {
         Box::pin(async move {
             let circuit = Circuit::of(self.kind);
-            let subject = Subject::new(self.kind, self.repository, &self.path);
-            let attempt = if self.is_resume() { Attempt::Resume } else { Attempt::First };
+            let mut subject = Subject::new(self.kind, self.purpose, self.repository, &self.path);
+            subject.is_resume = self.is_resume();
 
             let name = &view.upstream.settings.name;
             trace::step(|| steps::asked(name));
-            let admitted = client.breakers.admit_after_trial(view, &subject, attempt, &*client.clock).await;
+            let admitted = client.health.admit(view, self.repository, &subject, &client.clock).await;
             let counter = client.counter(view, &self.deadline.initiator());
-            let breaker_guard = admitted.inspect_err(|fault| {
+            let guard = admitted.inspect_err(|fault| {
                 client.metrics.request_not_sent(view.upstream.id, circuit.label(), fault.exact_reason());
                 counter.paused();
                 trace::step(|| fault.step(name));
             })?;
-
-            self.expects_limit.store(breaker_guard.expects_limit(), Ordering::Relaxed);
-            // A download that resumes has its own retries.
-            let may_repeat = breaker_guard.expects_success && attempt == Attempt::First;
-            let exchange = async {
-                if self.kind == RequestKind::Revalidation {
-                    self.revalidate(client, view).await
-                } else if may_repeat {
-                    self.exchange_with_repeats(client, view).await
-                } else {
-                    self.exchange(client, view).await
-                }
-            };
+            self.expects_limit.store(guard.limit_wait.is_some(), Ordering::Relaxed);
 
             let used_before = self.deadline.used();
-            // The deadline is enforced here, around the whole exchange including any wait for a token. The token
-            // request itself has a separate time limit, because other requests may share it.
-            let mut exchange = pin!(self.deadline.limit(exchange));
-            let (answer, breaker_guard) = tokio::select! {
-                biased;
-                () = self.is_preparing.notified() => {
-                    // The registry is up, but is slow because it first fetches the blob from its own upstream. That
-                    // says nothing about its health, so the request stops counting for the circuit breaker. If it was
-                    // the trial request of a half-open breaker, another request can now take that role.
-                    drop(breaker_guard);
-                    (exchange.await, None)
+            let answer = {
+                let attempts = async {
+                    if self.kind.is_revalidation() {
+                        self.revalidate(client, view, &guard).await
+                    } else {
+                        self.download(client, view, &guard).await
+                    }
+                };
+                // The deadline is enforced here, around the whole exchange including any wait for a token. The token
+                // request itself has a separate time limit, because other requests may share it.
+                let mut attempts = pin!(self.deadline.limit(attempts));
+                tokio::select! {
+                    biased;
+                    () = self.is_preparing.notified() => {
+                        // The registry is up, but is slow because it first fetches the blob from its own upstream.
+                        guard.record_late_answer();
+                        guard.finish(Outcome::Missing);
+                        attempts.await
+                    }
+                    answer = &mut attempts => answer,
                 }
-                answer = &mut exchange => (answer, Some(breaker_guard)),
             };
 
             let mut answer = answer.flatten();
@@ -202,19 +213,18 @@ impl<'a> UpstreamRequest<'a> {
             }
             counter.answered(self.kind, &mut answer, waited);
 
-            match (&mut answer, breaker_guard) {
-                (_, None) => {}
-                (Err(fault), _) if !self.counts_against_upstream(fault) => {}
+            match &mut answer {
+                Err(fault) if !self.counts_against_upstream(fault) => {}
+                Err(fault) if self.is_unusable(fault) => guard.finish(Outcome::Unusable(fault)),
                 // For a manifest, the circuit breaker gets the result only when the body has ended. For a blob it gets
                 // the result now, because the body may take hours and its readers handle its faults.
-                (Ok(UpstreamAnswer::Here(response)), Some(breaker_guard))
+                Ok(UpstreamAnswer::Here(response))
                     if self.kind == RequestKind::ManifestGet && self.purpose == Purpose::Pull =>
                 {
                     let body = std::mem::replace(&mut response.body, futures::stream::empty().boxed());
-                    let deadline = self.deadline.clone();
-                    response.body = TrackedBody::new(body, breaker_guard, deadline, Arc::clone(&client.clock)).boxed();
+                    response.body = TrackedBody::new(body, guard, self.deadline.clone()).boxed();
                 }
-                (answer, Some(breaker_guard)) => breaker_guard.finish(answer, client.clock.monotonic()),
+                answer => guard.finish(Outcome::of(answer)),
             }
 
             self.record_outcome(client, view, &answer);
@@ -252,68 +262,9 @@ impl<'a> UpstreamRequest<'a> {
         );
     }
 
-    /// Sends the request once, and records whether a pull could wait for the answer.
-    async fn revalidate(&self, client: &UpstreamClient, view: &UpstreamView) -> RequestResult {
-        let answer = self.late_after(client.stale_timeout, client, view, Box::pin(self.exchange(client, view))).await;
-        if answer.is_ok() && !self.is_late.load(Ordering::Relaxed) {
-            let is_late = false;
-            client.breakers.record_latency(view, is_late, client.clock.monotonic());
-        }
-        answer
-    }
-
-    /// Runs `work` to its end. If that takes longer than `limit`, the request counts as late from then on.
-    async fn late_after<T>(
-        &self,
-        limit: Duration,
-        client: &UpstreamClient,
-        view: &UpstreamView,
-        mut work: BoxFuture<'_, T>,
-    ) -> T {
-        if let Ok(result) = tokio::time::timeout(limit, &mut work).await {
-            return result;
-        }
-
-        let is_late = true;
-        if !self.is_late.swap(is_late, Ordering::Relaxed) {
-            client.breakers.record_latency(view, is_late, client.clock.monotonic());
-        }
-        work.await
-    }
-
-    /// Sends the request, and [repeats](super::repeats) it after a refusal that may be over in a moment.
-    async fn exchange_with_repeats(&self, client: &UpstreamClient, view: &UpstreamView) -> RequestResult {
-        let used_before = self.deadline.used();
-        let mut repeats = 0;
-        let mut paused = Duration::ZERO;
-        loop {
-            let fault = match self.exchange(client, view).await {
-                // Only a fault that can lead to a pause is repeated. Otherwise nothing would ever stop the repeats.
-                Err(fault) if self.counts_against_upstream(&fault) => fault,
-                answer => return answer,
-            };
-
-            let Some(pause) = pause_before_repeat(&fault, repeats, paused) else { return Err(fault) };
-
-            // A repeat begins in the first half of the available time, so that a refusal does not turn into a timeout.
-            let elapsed = self.deadline.used().saturating_sub(used_before);
-            let is_late = elapsed + pause * 2 > self.deadline.remaining();
-            let is_lasting = matches!(fault, UpstreamFault::RateLimited { .. })
-                && self.kind == RequestKind::ManifestGet
-                && client.is_rate_budget_used_up(view);
-            if is_late || is_lasting {
-                return Err(fault);
-            }
-
-            debug!(upstream = %view.label, fault = fault.detail(), ?pause, "repeating a refused request");
-            tokio::time::sleep(pause).await;
-            repeats += 1;
-            paused += pause;
-        }
-    }
-
     /// Sends the request, and follows redirects and answers authentication challenges until a response is final.
-    pub(super) async fn exchange(&self, client: &UpstreamClient, view: &UpstreamView) -> RequestResult {
+    /// Attempts that may run at the same time have different numbers.
+    pub(super) async fn exchange(&self, client: &UpstreamClient, view: &UpstreamView, attempt: usize) -> RequestResult {
         if let UpstreamCredentials::Sealed(reason) = &view.sign_in {
             // A new password is a new account, for which the gauge starts at zero.
             client.metrics.credentials_refused(view.upstream.id, true);
@@ -329,7 +280,7 @@ impl<'a> UpstreamRequest<'a> {
             url = redirect_url::with_query(url, query);
         }
 
-        let sign_in = SignIn { client, view, repository, deadline: self.deadline };
+        let sign_in = SignIn { client, view, repository, deadline: self.deadline, attempt };
         let authorization = sign_in.by_last_challenge().await?;
 
         let is_head = self.kind.is_manifest_head() || self.is_head_probe();
@@ -360,7 +311,7 @@ impl<'a> UpstreamRequest<'a> {
 
                 next.follow_redirect(&response)?;
                 // GHCR has no referrers API, and redirects requests for unknown paths to a web site.
-                if self.kind == RequestKind::Referrers && !next.chain.url.path().contains("/referrers/") {
+                if self.kind.is_for_referrers() && !next.chain.url.path().contains("/referrers/") {
                     return Ok(UpstreamAnswer::NotHere(UpstreamMiss::NOT_FOUND));
                 }
             } else if let Some(miss) = next.handle_refusal(response, password_slot).await? {
@@ -431,7 +382,7 @@ impl NextRequest<'_> {
         };
 
         if self.is_own() {
-            client.breakers.record_rate_budget(view, &response.headers, client.clock.monotonic());
+            client.health.record_rate_budget(view, &response.headers, client.clock.monotonic());
         }
         Ok((response, slot))
     }
@@ -439,12 +390,7 @@ impl NextRequest<'_> {
     async fn send_hop(&self, hop: Hop<'_>, deadline: &Deadline) -> Result<HttpResponse> {
         let SignIn { client, view, .. } = self.sign_in;
         let authorization = self.authorization.as_ref();
-        if self.original.kind == RequestKind::Revalidation {
-            // A new image needs a second round trip within the same wait.
-            let sent = Box::pin(client.send_once(view, hop, authorization, deadline));
-            return self.original.late_after(client.stale_timeout / 2, client, view, sent).await;
-        }
-        if self.original.expects_limit.load(Ordering::Relaxed) {
+        if self.original.kind.is_revalidation() || self.original.expects_limit.load(Ordering::Relaxed) {
             return client.send_once(view, hop, authorization, deadline).await;
         }
         client.send(view, hop, authorization, deadline).await
@@ -553,6 +499,11 @@ impl NextRequest<'_> {
             return Ok(Some(UpstreamMiss::NOT_FOUND));
         }
 
+        // Another token would not help, and the password is not the cause.
+        if response.is_limit() && self.is_own() {
+            return Err(response.fault());
+        }
+
         if let Some(miss) = self.repeated_miss(&response) {
             if self.sends_password() {
                 client.guard.record_accepted(&self.account);
@@ -601,7 +552,10 @@ impl NextRequest<'_> {
         // only for a GET.
         let is_404 = is_missing(response.status);
         let is_unexplained_401 = response.status == StatusCode::UNAUTHORIZED && !self.sends_password();
-        if self.method == Method::HEAD && (is_404 || is_unexplained_401) {
+        // Only its body shows whether a 403 is a rate limit, to which a revalidation has to give way.
+        let may_be_limit = response.status == StatusCode::FORBIDDEN && self.original.kind.is_revalidation();
+        if self.method == Method::HEAD && (is_404 || is_unexplained_401 || may_be_limit) {
+            self.original.has_sent_get.store(true, Ordering::Relaxed);
             self.method = Method::GET;
             return Ok(None);
         }

@@ -29,6 +29,8 @@ pub(crate) struct SignIn<'a> {
     /// The repository's name at the upstream, including the path prefix of the upstream's URL.
     pub(crate) repository: &'a RepositoryName,
     pub(crate) deadline: &'a Deadline,
+    /// The number of the request's attempt.
+    pub(crate) attempt: usize,
 }
 
 impl SignIn<'_> {
@@ -83,7 +85,7 @@ impl SignIn<'_> {
 
         let mut repeats = 0;
         let answer = loop {
-            let answer = client.tokens.answer(view, challenge, &challenge.scope, refused, deadline).await;
+            let answer = client.tokens.answer(view, challenge, &challenge.scope, refused, self.attempt, deadline).await;
             if let (Err(fault), Challenge::Bearer { realm, .. }) = (&answer, &challenge.challenge)
                 && let Ok(realm) = realm.parse()
                 && client.gives_way(view, &realm, fault, repeats, deadline).await

@@ -43,6 +43,8 @@ struct Waits {
     extension: Duration,
     /// The host that the latest HTTP request was sent to. A timeout error names it.
     host: Option<String>,
+    /// When the latest HTTP request was sent.
+    sent_at: Option<Instant>,
 }
 
 impl Waits {
@@ -135,7 +137,25 @@ impl Deadline {
 
     /// Remembers the host of `url` as the one being waited for, so that a timeout error can name it.
     pub(crate) fn waits_for(&self, url: &Url) {
-        self.queued.lock().host = Some(host_of(url));
+        let mut waits = self.queued.lock();
+        waits.host = Some(host_of(url));
+        waits.sent_at = Some(Instant::now());
+    }
+
+    /// The time since the latest HTTP request was sent. It is zero while the next one is queued in this gateway.
+    pub(crate) fn silence(&self) -> Duration {
+        let waits = self.queued.lock();
+        if waits.since.is_some() { Duration::ZERO } else { waits.sent_at.map_or(Duration::MAX, |at| at.elapsed()) }
+    }
+
+    /// Completes when an HTTP request that is sent after `delay` has had no response for `limit`. A sign-in takes several
+    /// of them, and each gets the whole time.
+    pub(crate) async fn silent_for(&self, limit: Duration, delay: Duration) {
+        let mut left = delay + limit;
+        while !left.is_zero() {
+            tokio::time::sleep(left).await;
+            left = limit.saturating_sub(self.silence());
+        }
     }
 
     /// The host that the latest HTTP request under this deadline was sent to.

@@ -1,0 +1,443 @@
+//! Tests of the client against imperfect origins, with the default timeouts and paused time.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::future::join_all;
+use http::{HeaderMap, HeaderName, Method, StatusCode};
+use parking_lot::Mutex;
+use roadstead_base::config::Timeouts;
+use roadstead_base::http_exchange::{ExchangeError, ForbiddenAddress, HttpExchange, HttpRequest, HttpResponse};
+use roadstead_metadata::snapshot::UpstreamCredentials;
+use roadstead_proto::clock::Clock;
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings, UpstreamUrl};
+use roadstead_proto::epoch::Epoch;
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::name::Reference;
+use roadstead_proto::time::{Monotonic, Timestamp};
+
+use super::*;
+use crate::error::{Result, UpstreamAnswer};
+use crate::health::source::Circuit;
+use crate::metrics::UpstreamMetrics;
+use crate::passwords::Passwords;
+use crate::protocol::deadline::Deadline;
+use crate::requests::list_requests::{self, LastReferrers};
+use crate::requests::manifest_requests::{self, Known};
+
+const NEVER: u64 = 3_600_000;
+
+fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+/// A response, and the milliseconds after which it arrives.
+#[derive(Clone, Default)]
+struct Reply {
+    status: u16,
+    after: u64,
+    headers: Vec<(&'static str, &'static str)>,
+    body: &'static str,
+}
+
+fn reply(status: u16, after: u64) -> Reply {
+    Reply { status, after, ..Reply::default() }
+}
+
+/// Gets each request, and the number of earlier ones.
+type Script = Box<dyn FnMut(&HttpRequest, usize) -> Reply + Send>;
+
+struct Origin {
+    script: Mutex<Script>,
+    requests: Mutex<usize>,
+    began: Instant,
+}
+
+#[async_trait]
+impl HttpExchange for Origin {
+    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, ExchangeError> {
+        let reply = {
+            let mut requests = self.requests.lock();
+            *requests += 1;
+            self.script.lock()(&request, *requests - 1)
+        };
+        sleep(ms(reply.after)).await;
+
+        let header = |(name, value): (_, &str)| (HeaderName::from_static(name), value.parse().unwrap());
+        let headers: HeaderMap = reply.headers.into_iter().map(header).collect();
+        let body = if request.method == Method::HEAD { "" } else { reply.body };
+        let body = futures::stream::iter([Ok(Bytes::from_static(body.as_bytes()))]).boxed();
+        let status = StatusCode::from_u16(reply.status).unwrap();
+        Ok(HttpResponse { status, headers, remote: None, certificate: None, body })
+    }
+
+    async fn check_address(&self, _: &UpstreamUrl) -> Result<(), ForbiddenAddress> {
+        Ok(())
+    }
+}
+
+impl Clock for Origin {
+    fn now(&self) -> Timestamp {
+        Timestamp(1).after(self.began.elapsed())
+    }
+
+    fn monotonic(&self) -> Monotonic {
+        Monotonic::START.after(self.began.elapsed())
+    }
+}
+
+struct Fixture {
+    origin: Arc<Origin>,
+    client: UpstreamClient,
+    view: UpstreamView,
+}
+
+/// What became of a pull of a stored tag.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Pull {
+    Confirmed,
+    /// The upstream was failing or paused, so the pull did not wait.
+    Skipped,
+    /// The pull's own attempts failed, or took more than four seconds.
+    Failed,
+}
+
+impl Fixture {
+    fn new(script: impl FnMut(&HttpRequest, usize) -> Reply + Send + 'static) -> Self {
+        let origin =
+            Arc::new(Origin { script: Mutex::new(Box::new(script)), requests: Mutex::new(0), began: Instant::now() });
+        let passwords = Passwords::new(origin.clone(), origin.clone(), None, Box::new(|_| false));
+        let metrics = UpstreamMetrics::default();
+        let timeouts = Timeouts::default();
+        let (client, _) =
+            UpstreamClient::new(origin.clone(), origin.clone(), metrics, Arc::new(drop), timeouts, ms(0), passwords);
+
+        let upstream = Upstream {
+            id: UpstreamId(1),
+            group: GroupId(1),
+            settings: UpstreamSettings::new("origin", "https://registry.example".parse().unwrap()),
+            epoch: Epoch(1),
+            created_at: Timestamp(1),
+            updated_at: Timestamp(1),
+        };
+        Self { origin, client, view: UpstreamView::new(upstream, Arc::default(), UpstreamCredentials::Anonymous) }
+    }
+
+    fn answer_with(&self, reply: Reply) {
+        *self.origin.script.lock() = Box::new(move |_, _| reply.clone());
+    }
+
+    fn requests(&self) -> usize {
+        *self.origin.requests.lock()
+    }
+
+    fn is_failing(&self, circuit: Circuit, repository: &str) -> bool {
+        self.client.failure(&self.view, circuit, &repository.parse().unwrap()).is_some()
+    }
+
+    fn delay(&self) -> Option<String> {
+        let failure = self.client.failing_sources("gateway").pop()?.failure?;
+        failure.delays_revalidations.then_some(failure.cause)
+    }
+
+    async fn pull_stored(&self, repository: &str) -> Pull {
+        let is_failing = self.is_failing(Circuit::Manifests, repository);
+        let began = Instant::now();
+        let deadline = Deadline::after(Timeouts::default().answer);
+        let known = Known { has_fallback: true, miss: None };
+        let tag = Reference::Tag("main".parse().unwrap());
+        let repository = repository.parse().unwrap();
+
+        match manifest_requests::head_again(&self.client, &self.view, &repository, &tag, known, &deadline).await {
+            _ if is_failing => Pull::Skipped,
+            Ok(_) if began.elapsed() <= ms(4000) => Pull::Confirmed,
+            _ => Pull::Failed,
+        }
+    }
+
+    /// Starts `count` pulls, `gap` milliseconds apart, that are spread over `repositories` namespaces.
+    async fn pull_many(&self, count: u64, gap: u64, repositories: u64) -> Vec<Pull> {
+        let pull = async |number: u64| {
+            sleep(ms(number * gap)).await;
+            self.pull_stored(&format!("team{}/app", number % repositories)).await
+        };
+        join_all((0..count).map(pull)).await
+    }
+
+    async fn fetch(&self, kind: RequestKind, repository: &str, path: &str) -> Result<()> {
+        let deadline = Deadline::after(Timeouts::default().answer);
+        let repository = repository.parse().unwrap();
+        let request = UpstreamRequest::new(kind, &repository, path.to_owned(), &deadline);
+        if let UpstreamAnswer::Here(response) = request.send(&self.client, &self.view).await? {
+            response.body.count().await;
+        }
+        Ok(())
+    }
+
+    async fn pull_new(&self, repository: &str) -> Result<()> {
+        self.fetch(RequestKind::ManifestGet, repository, "manifests/new").await
+    }
+}
+
+fn count(pulls: &[Pull], kind: Pull) -> usize {
+    pulls.iter().filter(|pull| **pull == kind).count()
+}
+
+/// A number below 20 that looks random.
+fn dice(number: usize) -> u8 {
+    let digest = Digest::sha256(&number.to_be_bytes()).to_string();
+    (u32::from_str_radix(&digest[7..13], 16).unwrap() % 20) as u8
+}
+
+/// An origin that allows one request in `gap` milliseconds, without bursts.
+fn limited_to_one_in(gap: u64) -> Fixture {
+    let mut allowed_at = Instant::now();
+    Fixture::new(move |_, _| {
+        if Instant::now() < allowed_at {
+            return reply(429, 5);
+        }
+        allowed_at = Instant::now() + ms(gap);
+        reply(200, 50)
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_revalidation_survives_one_failure_of_any_kind() {
+    let page = Reply { headers: vec![("content-type", "text/html")], ..reply(200, 0) };
+    let later = Reply { headers: vec![("retry-after", "1")], ..reply(429, 0) };
+    for failure in [reply(500, 0), reply(503, 0), reply(429, 0), later, page, reply(200, NEVER)] {
+        let status = failure.status;
+        let fixture = Fixture::new(move |_, earlier| if earlier == 0 { failure.clone() } else { reply(200, 1900) });
+
+        assert_eq!((fixture.pull_stored("a").await, fixture.requests()), (Pull::Confirmed, 2), "{status}");
+        assert_eq!((fixture.pull_stored("a").await, fixture.requests()), (Pull::Confirmed, 3), "{status}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_request_can_still_win_after_the_second_has_begun() {
+    let fixture = Fixture::new(|_, earlier| reply(200, if earlier == 0 { 2500 } else { NEVER }));
+
+    assert_eq!((fixture.pull_stored("a").await, fixture.requests()), (Pull::Confirmed, 2));
+}
+
+/// An origin that wants a token, and needs `after` milliseconds for everything but the first token.
+fn with_tokens(after: u64, first_token: u64) -> Fixture {
+    let mut token_after = first_token;
+    Fixture::new(move |request, _| {
+        if request.url.path() == "/token" {
+            Reply { body: r#"{"token":"a"}"#, ..reply(200, std::mem::replace(&mut token_after, after)) }
+        } else if request.headers.contains_key("authorization") {
+            reply(200, after)
+        } else {
+            let headers = vec![("www-authenticate", r#"Bearer realm="https://registry.example/token""#)];
+            Reply { headers, ..reply(401, after) }
+        }
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_step_of_a_sign_in_gets_two_seconds_and_a_stuck_one_is_overtaken() {
+    let far_away = with_tokens(1300, 1300);
+    assert_eq!((far_away.pull_stored("a").await, far_away.requests()), (Pull::Confirmed, 3));
+
+    assert_eq!(with_tokens(10, NEVER).pull_stored("a").await, Pull::Confirmed);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stored_list_of_referrers_is_revalidated_like_a_tag() {
+    for failure in [reply(503, 0), reply(200, NEVER)] {
+        let list = Reply { body: r#"{"schemaVersion":2,"manifests":[]}"#, ..reply(200, 0) };
+        let fixture = Fixture::new(move |_, earlier| if earlier == 0 { failure.clone() } else { list.clone() });
+        let Fixture { client, view, .. } = &fixture;
+        let deadline = Deadline::after(ms(4000));
+
+        let repository = "a".parse().unwrap();
+        let subject = Digest::sha256(b"image");
+        let answer = list_requests::referrers(client, view, &repository, &subject, LastReferrers::Listed, &deadline);
+
+        assert!(answer.await.is_ok());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_origin_that_fails_one_request_in_twenty_never_counts_as_failing() {
+    for failure in [reply(503, 0), reply(429, 0), reply(200, NEVER)] {
+        for (pulls, gap, repositories) in [(1000, 1500, 1), (1000, 20, 1), (1000, 20, 30), (100, 0, 30)] {
+            let status = failure.status;
+            let failure = failure.clone();
+            let fixture = Fixture::new(move |_, earlier| match dice(earlier) {
+                0 => failure.clone(),
+                1 => reply(200, 1300),
+                _ => reply(200, 150),
+            });
+
+            let pulls = fixture.pull_many(pulls, gap, repositories).await;
+
+            assert_eq!(count(&pulls, Pull::Skipped), 0, "{status}, every {gap} ms");
+            // A pull fails if two attempts are stuck, or if all three fail.
+            assert!(count(&pulls, Pull::Failed) <= 5, "{status}, every {gap} ms");
+            assert!(!fixture.is_failing(Circuit::Manifests, "team0/app"));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_origin_that_is_down_gets_one_probe_in_five_seconds_until_one_succeeds() {
+    for (outage, repositories) in [(reply(503, 0), 1), (reply(503, 0), 7), (reply(403, 0), 1), (reply(200, NEVER), 1)] {
+        let fixture = Fixture::new(|_, _| reply(200, 0));
+        let per_probe = if outage.status == 403 { 2 } else { 1 };
+        fixture.answer_with(outage);
+
+        let measure = async {
+            sleep(ms(10_000)).await;
+            let before = fixture.requests();
+            sleep(ms(30_000)).await;
+            fixture.answer_with(reply(200, 0));
+            fixture.requests() - before
+        };
+        let (pulls, requests) = tokio::join!(fixture.pull_many(500, 100, repositories), measure);
+
+        assert!((5..=7).contains(&(requests / per_probe)), "{requests}");
+        assert_eq!(count(&pulls[30..400], Pull::Skipped), 370);
+        assert_eq!(count(&pulls[455..], Pull::Confirmed), 45);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_origin_is_not_waited_for_but_still_serves_and_updates() {
+    let fixture = Fixture::new(|_, _| reply(200, 3000));
+
+    let pulls = fixture.pull_many(200, 100, 5).await;
+
+    assert_eq!(count(&pulls[30..], Pull::Skipped), 170);
+    assert!((180..230).contains(&fixture.requests()), "{}", fixture.requests());
+    assert_eq!(fixture.delay().as_deref(), Some("is slow"));
+    assert_eq!(fixture.pull_new("team0/app").await, Ok(()));
+
+    sleep(ms(10_000)).await;
+    assert_eq!((fixture.is_failing(Circuit::Manifests, "team0/app"), fixture.delay()), (false, None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_images_come_first_at_a_rate_limit() {
+    for (gap, repositories) in [(1000, 1), (1000, 10), (200, 10)] {
+        let fixture = limited_to_one_in(gap);
+        let new_images = join_all((0..12).map(async |number| {
+            sleep(ms(2000 + number / 3 * 8000)).await;
+            fixture.pull_new("team0/new").await
+        }));
+
+        let (_, new_images) = tokio::join!(fixture.pull_many(800, 50, repositories), new_images);
+
+        assert_eq!(new_images, vec![Ok(()); 12], "one in {gap} ms");
+        assert!(fixture.requests() < 800, "{}", fixture.requests());
+        assert_eq!(fixture.delay().as_deref(), Some("limits the rate of requests"));
+
+        fixture.answer_with(reply(200, 0));
+        sleep(ms(1000)).await;
+        assert_eq!(count(&fixture.pull_many(100, 1, repositories).await, Pull::Confirmed), 100, "nothing is rationed");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_limit_pauses_the_revalidations_of_its_namespace_for_retry_after() {
+    let fixture = Fixture::new(|_, _| Reply { headers: vec![("retry-after", "30")], ..reply(429, 0) });
+
+    assert_eq!(fixture.pull_many(4, 100, 1).await, [Pull::Failed, Pull::Failed, Pull::Failed, Pull::Skipped]);
+    assert_eq!((fixture.requests(), fixture.is_failing(Circuit::Manifests, "other/app")), (3, false));
+
+    fixture.answer_with(reply(200, 0));
+    sleep(ms(29_000)).await;
+    assert_eq!(fixture.pull_many(2, 1000, 1).await, [Pull::Skipped, Pull::Confirmed]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_403_that_names_a_rate_limit_is_one() {
+    let body = r#"{"errors":[{"code":"DENIED","message":"You have exceeded a secondary rate limit"}]}"#;
+    let fixture = Fixture::new(move |_, _| Reply { body, ..reply(403, 0) });
+
+    assert_eq!(fixture.pull_many(2, 500, 1).await, [Pull::Failed, Pull::Skipped]);
+    let fault = fixture.pull_new("team0/app").await.unwrap_err();
+    assert_eq!(fault.to_string(), "responded with 403 Forbidden because of a rate limit");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_image_waits_at_a_limit_unless_that_is_pointless() {
+    for (headers, seconds, requests) in [
+        (vec![], 4, 8),
+        (vec![("retry-after", "2")], 4, 3),
+        (vec![("retry-after", "60")], 0, 1),
+        (vec![("ratelimit-remaining", "0;w=3600")], 0, 1),
+    ] {
+        let fixture = Fixture::new(move |_, _| Reply { headers: headers.clone(), ..reply(429, 0) });
+
+        assert!(fixture.pull_new("a/b").await.is_err());
+        assert_eq!((fixture.origin.began.elapsed().as_secs(), fixture.requests()), (seconds, requests));
+
+        fixture.answer_with(reply(200, 0));
+        assert_eq!(fixture.pull_stored("a/b").await, Pull::Confirmed, "only GET is limited");
+        assert_eq!(fixture.pull_new("other/b").await, Ok(()));
+        assert_eq!(fixture.pull_new("a/c").await.is_ok(), seconds > 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crowd_takes_turns_at_a_limit_and_is_served_when_it_ends() {
+    let ends_at = Instant::now() + ms(3000);
+    let fixture = Fixture::new(move |_, _| reply(if Instant::now() < ends_at { 429 } else { 200 }, 100));
+
+    let pulls = join_all((0..100).map(|_| fixture.pull_new("a/b"))).await;
+
+    assert_eq!(pulls, vec![Ok(()); 100]);
+    assert!(fixture.requests() <= 220, "{}", fixture.requests());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_host_of_layers_is_failing_after_two_failed_downloads_and_not_after_one() {
+    for outage in [reply(503, 0), reply(403, 0), reply(429, 0), reply(200, NEVER)] {
+        let status = outage.status;
+        let fixture = Fixture::new(move |_, _| outage.clone());
+        let download = || fixture.fetch(RequestKind::BlobGet, "a/b", "blobs/layer");
+
+        for is_failing in [false, true] {
+            assert!(download().await.is_err());
+            assert_eq!(fixture.is_failing(Circuit::Blobs, "a/b"), is_failing, "{status}");
+        }
+        assert!(!fixture.is_failing(Circuit::Manifests, "a/b") && !fixture.is_failing(Circuit::Blobs, "a/c"));
+
+        fixture.answer_with(reply(200, 0));
+        sleep(ms(5000)).await;
+        assert_eq!((download().await, fixture.is_failing(Circuit::Blobs, "a/b")), (Ok(()), false), "{status}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_layers_of_a_pull_wait_for_the_result_of_a_probe() {
+    let fixture = Fixture::new(|_, _| reply(503, 0));
+    let layers = || join_all(["1", "2", "3"].map(|layer| fixture.fetch(RequestKind::BlobGet, "a", layer)));
+    layers().await;
+    assert!(matches!(layers().await[0], Err(UpstreamFault::Paused { .. })));
+
+    fixture.answer_with(reply(200, 500));
+    sleep(ms(5000)).await;
+
+    assert_eq!(layers().await, vec![Ok(()); 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tag_list_is_fetched_without_a_page_size_that_the_registry_refuses() {
+    for status in [400, 413] {
+        let fixture = Fixture::new(move |request, _| match request.url.query() {
+            Some(_) => reply(status, 0),
+            None => Reply { body: r#"{"name":"a","tags":["v1"]}"#, ..reply(200, 0) },
+        });
+        let deadline = Deadline::after(ms(1000));
+
+        let list = list_requests::tags(&fixture.client, &fixture.view, &"a".parse().unwrap(), &deadline).await;
+
+        assert!(matches!(list, Ok(UpstreamAnswer::Here(tags)) if tags.len() == 1), "{status}");
+    }
+}
