@@ -15,7 +15,7 @@ use roadstead_proto::configuration::rule::{GroupRules, UpstreamPolicy};
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::team::Teams;
 use roadstead_proto::configuration::token::{Token, TokenHash};
-use roadstead_proto::configuration::upstream::{Credentials, OnError, SourceId, Upstream};
+use roadstead_proto::configuration::upstream::{Credentials, SourceId, Upstream};
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::RepositoryName;
@@ -429,15 +429,6 @@ impl UpstreamView {
     /// Whether the upstream stands for Docker Hub.
     pub fn is_hub(&self) -> bool {
         *self.host == *HUB
-    }
-
-    /// Whether this upstream may have private images, whose names and digests `other` must not learn because it is a
-    /// different, public registry. An operator who has set `on_error = "next"` has declared that both have the same images.
-    pub fn is_private_towards(&self, other: &Self) -> bool {
-        let settings = &self.upstream.settings;
-        let may_be_private = settings.has_account() || !settings.is_public();
-        let is_elsewhere = other.upstream.settings.is_public() && other.host != self.host;
-        may_be_private && is_elsewhere && settings.on_error == OnError::Stop
     }
 
     /// Whether the upstream stands for Docker Hub, or could be a mirror of it whose settings do not say so.

@@ -113,7 +113,8 @@ fn update_caches(
         image_changes.observe(&snapshots.current(), changed.as_ref());
 
         let purged = match changed {
-            Some(Changed::Image { .. } | Changed::Source(..)) => return,
+            Some(Changed::Image { .. }) => return,
+            Some(Changed::Source(key, source)) => return metadata.sources.changed(key, source),
             Some(Changed::Tag(entry, row)) => {
                 lister.tag_changed(&entry, &row);
                 metadata.tag_changed(entry, *row);
@@ -131,6 +132,7 @@ fn update_caches(
             Some(Changed::Purged(entry)) => Some(entry.upstream),
             Some(Changed::Configuration) | None => {
                 facts.forget();
+                metadata.sources.forget();
                 None
             }
         };

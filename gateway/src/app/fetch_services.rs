@@ -85,12 +85,12 @@ pub(super) struct FetchServices {
 }
 
 impl FetchServices {
-    pub(super) fn resolver(&self, memory: ManifestMemory) -> Resolver {
+    pub(super) fn resolver(&self, memory: ManifestMemory, sources_max: u64) -> Resolver {
         let Self { client, store, regions, metadata, session, snapshots, recorder, clock, .. } = self.clone();
         let takeover = self.timeouts.takeover;
         let manifests =
             Manifests { client, store, regions, metadata, session, snapshots, recorder, clock, takeover, memory };
-        Resolver::new(Arc::new(manifests), self.metrics.cache.clone(), self.timeouts, self.tasks.clone())
+        Resolver::new(Arc::new(manifests), self.metrics.cache.clone(), self.timeouts, sources_max, self.tasks.clone())
     }
 
     pub(super) fn blobs(&self, meta: Arc<dyn MetaStore>, space: SpoolSpace, ranges: Option<ParallelRanges>) -> Blobs {

@@ -113,7 +113,9 @@ impl Services {
         let Components { meta, nodes, segments, cluster_objects, exchange, identities, keyring, telemetry, .. } =
             components;
 
-        let resolver = Arc::new(fetch.resolver(ManifestMemory::new(config.limits.manifest_memory)));
+        let resolver = Arc::new(
+            fetch.resolver(ManifestMemory::new(config.limits.manifest_memory), config.limits.entries_per_group),
+        );
         let space = spool_space(&config, fetch.objects.disk())?;
         let ranges = config.limits.smallest_range.map(ParallelRanges::new);
         let blobs = Arc::new(fetch.blobs(Arc::clone(&meta), space, ranges));

@@ -431,7 +431,9 @@ impl RequestedContent {
 fn describe_not_found(content: RequestedContent, name: &str, hint: Option<&str>, error: &FetchError) -> ErrorResponse {
     let label = content.label();
     let message = match error {
-        FetchError::KeptPrivate { .. } => format!("{label} {name}: {error}"),
+        FetchError::Deleted { .. } => {
+            format!("{label} {name}: {error}{}", hint.map(|hint| format!("; {hint}")).unwrap_or_default())
+        }
         FetchError::Withdrawn { .. } => format!(
             "{label} {name}: {error}; if the image has moved to another upstream, delete this upstream's cache entries \
              with `roadstead image delete`"

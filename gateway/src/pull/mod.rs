@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::response::Response;
+use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use roadstead_api::NO_FALLBACK_HEADER;
 use roadstead_base::headers::content_headers::DOCKER_CONTENT_DIGEST;
@@ -49,7 +50,7 @@ use roadstead_access::authorization::{Candidate, Candidates, CheckProgress};
 use roadstead_cache::admission::Admission;
 use roadstead_cache::fetch::error::FetchError;
 use roadstead_cache::listing::Lister;
-use roadstead_cache::resolve::{Recheck, Resolver, ServeError};
+use roadstead_cache::resolve::{Plan, Recheck, ResolveResult, Resolver, ServeError};
 use roadstead_proto::image::name::Reference;
 use roadstead_records::audit::queue::AuditLog;
 use roadstead_records::audit::refused_sign_ins::RefusedSignIns;
@@ -205,25 +206,28 @@ impl PullHandler {
         };
         request.authorized.set(authentication);
 
-        let first = &candidates.all()[self.resolver.candidates.first_in_memory(&candidates)];
+        let plan = self.resolver.sources.plan(candidates).await;
+        let candidates = &plan.candidates;
+        let first = &candidates.all()[self.resolver.first_in_memory(candidates)];
         if let Operation::Manifest(_) = pull.operation
             && !candidates.is_for_worker
-            && let Some(served) = self.admission.in_memory(&candidates, first)
+            && let Some(served) = self.admission.in_memory(candidates, first)
         {
-            story.answered_from_memory(&candidates);
-            let result = self.manifests.respond(&candidates, first, served, request.head);
-            return self.with_other_image(pull, &candidates, first, result);
+            story.answered_from_memory(candidates);
+            self.resolver.sources.note_manifest(&plan, first, served.resolved.upstream).await;
+            let result = self.manifests.respond(candidates, first, served, request.head);
+            return self.with_other_image(pull, candidates, first, result);
         }
 
-        let trace = story.waits(principal, &candidates);
+        let trace = story.waits(principal, candidates);
         let client = client_key(principal, request.client);
         let slots = self.authorizer.unfinished.admit(&client, authentication, &request.head.headers);
         let slots = slots.map_err(|error| Box::new((error, None)))?;
 
         // This future is boxed. Otherwise it would enlarge that of every request, also of those answered from memory.
-        let candidates = candidates.for_client(&client, Some(&slots));
-        let for_client = |renewed: Candidates| renewed.for_client(&client, Some(&slots));
-        let waiting = Box::pin(trace.run(self.answer_after_waiting(pull, principal, candidates, for_client, request)));
+        let for_client = |plan: Plan| plan.for_client(&client, &slots);
+        let waiting =
+            Box::pin(trace.run(self.answer_after_waiting(pull, principal, for_client(plan), for_client, request)));
         let mut response = waiting.instrument(info_span!("request", id = ?request.id)).await?;
 
         response.response.extensions_mut().insert(slots);
@@ -237,8 +241,8 @@ impl PullHandler {
         &self,
         pull: &Pull,
         principal: &Principal,
-        mut candidates: Candidates,
-        for_client: impl Fn(Candidates) -> Candidates,
+        mut plan: Plan,
+        for_client: impl Fn(Plan) -> Plan,
         request: RequestHead<'_>,
     ) -> Answer {
         let snapshots = &self.authorizer.snapshots;
@@ -250,17 +254,17 @@ impl PullHandler {
         let began = tokio::time::Instant::now();
         let mut passes = self.admission.facts.subscribe();
         let (used, answer) = loop {
-            let (used, answer) = self.try_candidates(pull, principal, &candidates, request).await;
+            let (used, answer) = self.try_candidates(pull, principal, &plan, request).await;
             if began.elapsed() >= patience_for(&answer) {
                 break (used, answer);
             }
 
             // Only passes are announced. A failure or a release is noticed by the next attempt.
             let _ = timeout(Duration::from_secs(1), passes.changed()).await;
-            candidates = for_client(renew().await?);
+            plan = for_client(self.resolver.sources.plan(renew().await?).await);
         };
 
-        if candidates.revision == snapshots.current().revision {
+        if plan.candidates.revision == snapshots.current().revision {
             return answer;
         }
 
@@ -274,7 +278,8 @@ impl PullHandler {
         }
 
         drop(answer);
-        let (_, answer) = self.try_candidates(pull, principal, &for_client(renewed), request).await;
+        let plan = for_client(self.resolver.sources.plan(renewed).await);
+        let (_, answer) = self.try_candidates(pull, principal, &plan, request).await;
         answer
     }
 
@@ -283,25 +288,16 @@ impl PullHandler {
         &self,
         pull: &Pull,
         principal: &Principal,
-        candidates: &'a Candidates,
+        plan: &'a Plan,
         request: RequestHead<'_>,
     ) -> (&'a Candidate, Answer) {
-        let head = request.head;
+        let (candidates, head) = (&plan.candidates, request.head);
         let attempt = |candidate: &'a Candidate| async move {
             let permit = &candidate.permit;
             match &pull.operation {
                 Operation::Manifest(requested) => {
-                    let current =
-                        self.resolver.manifest(permit, candidate.manifest().as_ref().unwrap_or(requested)).await;
-                    let served = self.admission.select(candidates, candidate, current).await?;
-                    if let Principal::Authenticated(caller) = principal
-                        && let Some(check) = caller.check()
-                        && head.method == http::Method::GET
-                    {
-                        Box::pin(self.admission.note_pull_of_worker(check, candidates, candidate, &served.resolved))
-                            .await?;
-                    }
-                    self.manifests.respond(candidates, candidate, served, head)
+                    let current = self.resolver.manifest(permit, requested).await;
+                    self.admit_manifest(principal, plan, candidate, current, head).await
                 }
                 Operation::Blob(digest) => {
                     let ongoing = self.authorizer.ongoing(candidates, permit, principal, head);
@@ -310,7 +306,7 @@ impl PullHandler {
                 }
                 Operation::Tags(page) => {
                     let mirrored = if pull.with_host.is_none() { pull.namespace.as_ref() } else { None };
-                    tag_list::respond(&self.lister, candidate, page, head.uri.path(), mirrored).await
+                    tag_list::respond(&self.lister, plan, candidate, page, head.uri.path(), mirrored).await
                 }
                 Operation::Referrers { subject, artifact_type } => {
                     referrers::respond(&self.lister, permit, subject, artifact_type.as_deref()).await
@@ -318,7 +314,14 @@ impl PullHandler {
             }
         };
 
-        let (candidate, result) = self.resolver.candidates.run(candidates, Recheck::WhenDue, attempt).await;
+        let is_image_tag = matches!(pull.operation, Operation::Manifest(_)) && candidates.request.digest().is_none();
+        let (candidate, result) = if is_image_tag {
+            let (candidate, current) = self.resolver.image_tag(candidates, Recheck::AfterTtl).await;
+            (candidate, self.admit_manifest(principal, plan, candidate, current, head).await)
+        } else {
+            self.resolver.first_with_content(candidates, attempt).await
+        };
+
         let mut answer = self.with_other_image(pull, candidates, candidate, result);
         if let Err(failure) = &mut answer
             && let (PullError::Fetch { content: RequestedContent::Manifest, error, stale_limit, hints, .. }, _) =
@@ -345,6 +348,31 @@ impl PullHandler {
             }
         }
         (candidate, answer)
+    }
+
+    /// Applies the rules to the manifest that a candidate has, and responds with the one that they admit.
+    async fn admit_manifest(
+        &self,
+        principal: &Principal,
+        plan: &Plan,
+        candidate: &Candidate,
+        current: ResolveResult,
+        head: &Parts,
+    ) -> Result<PullResponse, ServeError> {
+        let candidates = &plan.candidates;
+        let served = self.admission.select(candidates, candidate, current).await?;
+        if let Principal::Authenticated(caller) = principal
+            && let Some(check) = caller.check()
+            && head.method == http::Method::GET
+        {
+            Box::pin(self.admission.note_pull_of_worker(check, candidates, candidate, &served.resolved)).await?;
+        }
+
+        // While a cooldown keeps the previous upstream's image, the name has not moved.
+        if served.previous.is_none() {
+            self.resolver.sources.note_manifest(plan, candidate, served.resolved.upstream).await;
+        }
+        self.manifests.respond(candidates, candidate, served, head)
     }
 
     /// Adds to a candidate's result which image it is about.

@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use http::StatusCode;
-use roadstead_access::authorization::{Candidate, Candidates};
+use roadstead_access::authorization::{Candidate, Candidates, Restriction};
 use roadstead_cache::fetch::error::FetchError;
 use roadstead_cache::resolve::ServeError;
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::error::ErrorCode;
+use roadstead_proto::image::digest::Digest;
 use roadstead_proto::records::story::{Cause, Step, StepKind};
-use roadstead_proto::text::list;
+use roadstead_proto::text::{list, shell_word};
 use roadstead_upstream::error::UpstreamFault;
 
 use super::error::{Hint, PullError, RequestedContent};
@@ -66,7 +67,9 @@ pub(super) fn pull_error(
     }
 
     let mut hints = Vec::new();
-    if has_hint {
+    if let FetchError::Deleted { upstream, digest } = &error {
+        hints.extend(stored_image(candidate, upstream, digest));
+    } else if has_hint {
         if let Some(correction) = correction(snapshot, candidates, candidate) {
             hints.push(correction);
         } else {
@@ -76,6 +79,17 @@ pub(super) fn pull_error(
         hints.extend(may_be_private(candidate).then_some(Hint::MayBePrivate));
     }
     PullError::Fetch { content, name, hints: hints.into(), stale_limit: None, error }
+}
+
+/// Names the commands that serve the stored image of a deleted tag again.
+fn stored_image(candidate: &Candidate, upstream: &str, digest: &Digest) -> Option<Hint> {
+    let view = candidate.permit.registry().upstreams.iter().find(|view| view.upstream.settings.name == upstream)?;
+    let name = format!("{}:{}", view.full_name(candidate.permit.repository()), candidate.tag()?);
+    Some(Hint::Correction(format!(
+        "its image is still stored: serve it again with `roadstead image pin {name} {digest} --reason deleted`, or, if the \
+         upstream has lost everything, run `roadstead upstream update {} --on-not-found stale`",
+        shell_word(upstream)
+    )))
 }
 
 /// Registries answer for a private image as they do for one that does not exist. Only Docker Hub's official images are
@@ -100,6 +114,14 @@ fn correction(snapshot: &Snapshot, candidates: &Candidates, candidate: &Candidat
     }
 
     let request = &candidates.request;
+    if let Some(Restriction::Source(host)) = &candidates.restriction {
+        return Some(Hint::Correction(format!(
+            "this repository comes from {host}, so other upstreams were not searched; if it has moved, run \
+             `roadstead image forget-source {}`",
+            request.repository
+        )));
+    }
+
     if let Some((first, rest)) = repository.as_str().split_once('/') {
         // containerd appends `/v2` to the address of a mirror, unless `override_path` is set.
         if first == "v2" {

@@ -4,7 +4,7 @@ use http::HeaderValue;
 use http::header::{CACHE_CONTROL, LINK, WARNING};
 use roadstead_access::authorization::Candidate;
 use roadstead_cache::listing::{ListPart, Lister};
-use roadstead_cache::resolve::ServeError;
+use roadstead_cache::resolve::{Plan, ServeError};
 use roadstead_proto::image::media_type::JSON;
 use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::image::namespace::Namespace;
@@ -27,6 +27,7 @@ struct TagList<'a> {
 /// link to the next page.
 pub(super) async fn respond(
     lister: &Lister,
+    plan: &Plan,
     candidate: &Candidate,
     page: &ListPage,
     path: &str,
@@ -34,6 +35,7 @@ pub(super) async fn respond(
 ) -> Result<PullResponse, ServeError> {
     let part = if page.after.is_some() { ListPart::Continuation } else { ListPart::Start };
     let list = lister.tags(candidate, part).await?;
+    lister.note_served(plan, candidate, &list).await;
     let (tags, next) = select_page(&list.tags, page);
 
     let body = body(candidate.permit.repository(), tags);

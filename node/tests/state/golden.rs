@@ -3,13 +3,13 @@
 //! `UPDATE_GOLDEN=1` writes the files in `tests/golden` instead of comparing them.
 
 use roadstead_proto::cache::entry::{
-    BlobLocation, ContentAccess, ContentKind, EntryRef, ObjectKey, Route, TagAnswer, TagEntry, TagKey,
+    Absence, BlobLocation, ContentAccess, ContentKind, EntryRef, ObjectKey, Route, TagAnswer, TagEntry, TagKey,
 };
 use roadstead_proto::cache::lease::{AcquireRequest, Completion, FetchedContent, LeaseKey, SessionId};
 use roadstead_proto::cache::object::{
     EvictObjects, EvictionPosition, GroupUsage, RetiredObject, SizedObject, StoreUsage, StoredObject,
 };
-use roadstead_proto::cache::recheck_interval::Absence;
+use roadstead_proto::cache::source::{RepositorySource, SourceCount, SourceDerivation, SourceHost, SourceKey};
 use roadstead_proto::configuration::ConfigurationQuota;
 use roadstead_proto::configuration::cleanup_policy::{Cadence, CleanupPolicy, CleanupRun, CleanupSettings, KeepDays};
 use roadstead_proto::configuration::decision::{DecisionKind, DigestDecision};
@@ -380,6 +380,31 @@ fn rows_of_the_index() {
         tags: 3,
         other_groups_tags: [(GroupId(2), 1)].into(),
     });
+}
+
+#[test]
+fn sources() {
+    let mut golden = Golden::new("sources");
+    let key = SourceKey { registry: RegistryId(1), repository: "a/b".parse().unwrap() };
+    let host = |host: &str, upstream| SourceHost { host: host.into(), upstream: UpstreamId(upstream) };
+    let source = RepositorySource {
+        current: host("inner.example", 2),
+        former: vec![host("quay.io", 3)],
+        passed: vec![UpstreamId(4)],
+        is_private: true,
+        used_on: Day(5),
+    };
+    golden.add(&source);
+    golden.add(&SourceCount { sources: 6 });
+    golden.add(&SourceDerivation { after: Some(key.clone()), is_complete: true });
+
+    for command in [
+        Command::ForgetSources { registry: key.registry, repositories: vec![key.repository.clone()] },
+        Command::RecordSource { key, source, replaces: Some("quay.io".into()), limit: 7 },
+        Command::DeriveSources,
+    ] {
+        golden.add(&Proposal { at: Timestamp(8), command });
+    }
 }
 
 #[test]

@@ -29,6 +29,7 @@ mod replicas;
 mod rules;
 mod security_changes;
 mod sessions;
+mod sources;
 mod state_fixture;
 mod statistics;
 mod stories;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use roadstead_proto::cache::entry::Absence;
 use roadstead_proto::cache::entry::{ContentKind, EntryRef, Route, TagEntry, TagKey, Touch};
 use roadstead_proto::cache::lease::AccessByHead;
-use roadstead_proto::cache::recheck_interval::Absence;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::token::{Role, TokenHash};
 use roadstead_proto::day::Day;

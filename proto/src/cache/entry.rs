@@ -6,7 +6,6 @@
 
 use std::fmt;
 
-use crate::cache::recheck_interval::Absence;
 use crate::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use crate::epoch::{Epoch, FencingToken, Revision};
 use crate::image::digest::Digest;
@@ -235,6 +234,16 @@ pub struct Route {
     /// when the tag was looked up. If the upstreams, their order or their rules change, the version changes and this
     /// record is no longer valid.
     pub routing: Revision,
+}
+
+/// An upstream that was passed over, so that a later one serves the tag.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Absence {
+    pub upstream: UpstreamId,
+    /// When the upstream was last asked for the tag.
+    pub asked_at: Timestamp,
+    /// How many times in a row that has been recorded.
+    pub times: u32,
 }
 
 /// A tag of a virtual registry.

@@ -3,6 +3,5 @@
 pub mod entry;
 pub mod lease;
 pub mod object;
-pub mod recheck_interval;
 pub mod source;
 mod tag_freshness;

@@ -2,12 +2,12 @@
 
 use super::codec::{DecodeError, Record};
 use super::field_types::WireField;
+use crate::cache::entry::Absence;
 use crate::cache::entry::{CachedEntry, ContentAccess, Descriptor, EntryRef, Route, Touch, Usage};
 use crate::cache::lease::Holder;
 use crate::cache::object::{
     EvictObjects, ObjectsPage, ObjectsQuery, RetiredObject, StorageQuery, StorageView, StoreUsage, StoredObject,
 };
-use crate::cache::recheck_interval::Absence;
 use crate::cache::source::{
     NamedSource, RepositorySource, SourceCount, SourceDerivation, SourceHost, SourceKey, SourcesPage, SourcesQuery,
 };

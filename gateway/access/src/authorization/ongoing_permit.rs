@@ -63,8 +63,11 @@ impl OngoingPermit {
                 self.permit.registry().upstreams.iter().filter(|old| !new.allows(old.upstream.id)).count()
             };
 
+            // The download keeps to the upstreams of its plan.
+            let renewed = permits.min_by_key(lost)?;
+            let upstreams = renewed.registry().upstreams.iter().filter(|new| self.permit.allows(new.upstream.id));
             let requester = self.permit.requester();
-            self.permit = permits.min_by_key(lost)?.for_client(requester.client, requester.slots);
+            self.permit = renewed.among(upstreams.cloned().collect()).for_client(requester.client, requester.slots);
             self.revision = snapshot.revision;
         }
 

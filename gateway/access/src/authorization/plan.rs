@@ -114,7 +114,7 @@ impl Candidates {
 
             let is_open = self.is_owned() || (!before.is_private && self.displaces(before));
             let has_taken_over =
-                candidate.permit.standing(upstream) == Standing::Challenger && candidate.pin().is_none();
+                candidate.permit.standing(upstream) == Standing::Challenger && self.request.digest().is_none();
             if !has_taken_over && !(is_open && self.is_first_to_serve(view, &has_missed)) {
                 return Some(RepositorySource { used_on: Day::of(self.now), ..before.clone() });
             }
@@ -326,3 +326,7 @@ fn belongs_to(host: &SourceHost, view: &UpstreamView) -> bool {
     // A company's registry keeps its names when it gets another name or address, but a public one never inherits them.
     host.host == view.host || (host.upstream == view.upstream.id && !view.is_public)
 }
+
+#[cfg(test)]
+#[path = "plan_tests.rs"]
+mod tests;

@@ -2,7 +2,6 @@
 //! change, and the command is then applied only if the configuration is still the one that was examined.
 
 use roadstead_api::hazard::Hazard;
-use roadstead_proto::cache::entry::EntryRef;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::rule::Effect;
 use roadstead_proto::configuration::token::Role;
@@ -26,21 +25,13 @@ pub(crate) struct PreviewState {
     examiner: Examiner,
     proposals: Vec<Proposal>,
     pub(super) configuration: Configuration,
-    /// The cache entries that the steps would delete.
-    pub(super) purged: Vec<EntryRef>,
     pub(crate) hazards: Vec<Hazard>,
 }
 
 impl PreviewState {
     pub(crate) async fn begin(call: &Call) -> Result<Self, ApiError> {
         let configuration = call.configuration().await?;
-        Ok(Self {
-            examiner: call.examiner(),
-            proposals: Vec::new(),
-            configuration,
-            purged: Vec::new(),
-            hazards: Vec::new(),
-        })
+        Ok(Self { examiner: call.examiner(), proposals: Vec::new(), configuration, hazards: Vec::new() })
     }
 
     pub(super) fn report(&mut self, hazard: Hazard) {

@@ -4,7 +4,6 @@ mod edit;
 mod examination;
 mod group_isolation;
 mod pinned_images;
-mod private_names;
 mod purges;
 
 use std::net::IpAddr;

@@ -43,10 +43,6 @@ impl Call {
         let mut hazards = self.lost_pins(&self.configuration().await?, purged).await?;
         if let Some(preview) = &self.preview {
             let mut state = preview.lock().await;
-            hazards.extend(self.opened_name(purged, &state.purged).await?);
-            if let Purged::Entry(entry) = purged {
-                state.purged.push(entry.clone());
-            }
             for hazard in hazards {
                 state.report(hazard);
             }
@@ -57,7 +53,6 @@ impl Call {
             return refuse_losses(&hazards);
         }
 
-        hazards.extend(self.opened_name(purged, &[]).await?);
         hazards.retain(|hazard| !self.accepted.accepts(hazard));
         if hazards.is_empty() { Ok(()) } else { Err(ApiError::Hazards(hazards)) }
     }

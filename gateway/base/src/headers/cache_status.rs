@@ -33,6 +33,9 @@ impl CacheStatus {
     /// The header value for a plain cache hit. It is a constant because nearly every response has it.
     pub const HIT: &str = "roadstead; hit";
 
+    /// The reason of [`Self::Stale`] for a tag that its upstream has deleted.
+    pub const NOT_FOUND: &str = "not-found";
+
     pub fn render(self) -> String {
         match self {
             Self::Hit => Self::HIT.to_owned(),
@@ -68,7 +71,7 @@ impl CacheStatus {
 
     /// Whether the copy is served because its upstream has given no usable answer.
     pub fn is_outage(self) -> bool {
-        matches!(self, Self::Stale { reason, .. } if reason != "not-found")
+        matches!(self, Self::Stale { reason, .. } if reason != Self::NOT_FOUND)
     }
 
     /// Whether a response with this [`label`](Self::label) is a cache hit: its content was not downloaded from an upstream,

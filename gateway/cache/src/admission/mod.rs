@@ -310,7 +310,8 @@ impl Admission {
             .upstreams
             .iter()
             .filter_map(|view| Some((view, self.manifests.metadata.tag(view, permit.repository(), tag).entry()?)));
-        let is_deleted = matches!(error, FetchError::NotFound | FetchError::Withdrawn { .. });
+        let is_deleted =
+            matches!(error, FetchError::NotFound | FetchError::Withdrawn { .. } | FetchError::Deleted { .. });
         let (view, entry) = if is_deleted {
             entries.next().filter(|(_, entry)| entry.is_in_grace(self.manifests.clock.now()))?
         } else {
@@ -325,7 +326,7 @@ impl Admission {
             if let Some(manifest) = self.manifests.cached(permit, view, &seen.digest).await {
                 let (ttl, _) = view.upstream.settings.lifetime(tag);
                 let by = self.manifests.clock.now().since(entry.checked_at).saturating_sub(ttl);
-                let reason = if is_deleted { "not-found" } else { error.reason() };
+                let reason = if is_deleted { CacheStatus::NOT_FOUND } else { error.reason() };
                 let status = CacheStatus::Stale { reason, by };
                 let history = Some(entry.history.clone());
                 return Some(Resolved { manifest, upstream: view.upstream.id, status, age: None, history });

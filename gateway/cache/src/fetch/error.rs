@@ -1,10 +1,12 @@
 //! Errors of a fetch.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::error::ErrorCode;
 use roadstead_proto::image::digest::{Digest, DigestMismatch};
+use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::records::story::{Cause, Step};
 use roadstead_storage::error::BodyError;
 use roadstead_upstream::error::{UpstreamDenial, UpstreamFault};
@@ -38,16 +40,15 @@ pub enum FetchError {
         /// The image that the tag last had.
         digest: Digest,
     },
-    /// A private upstream serves the repository but lacks the content, and the name is kept from a public one.
+    /// The name is private, and its source is no longer one of the upstreams that are asked for it.
     #[error(
-        "the private upstream `{upstream}` serves this repository but does not have it or denies access to it, so \
-         the public upstream `{public}` is not tried; if `{upstream}` is a mirror of that registry, set its `stands_for`"
+        "it is a private repository of {host}, which this registry no longer asks for it; link that upstream again, or \
+         let the other upstreams serve the name with `roadstead image forget-source {name}`"
     )]
-    KeptPrivate {
-        /// Display names of the upstreams.
-        upstream: String,
-        public: String,
-    },
+    SourceGone { host: Arc<str>, name: RepositoryName },
+    /// The name may be private, so no public registry is asked.
+    #[error("the metadata is unavailable, so the gateway cannot tell which upstream this repository comes from")]
+    SourceUnreadable,
     /// An upstream does not have the tag, and the gateway cannot check whether it had the tag before, because the
     /// metadata store is unavailable. The next upstreams are not asked, because they could serve a different image
     /// under a name that clients already use.
@@ -119,9 +120,7 @@ impl FetchError {
     /// The error code that determines the HTTP response.
     pub fn code(&self) -> ErrorCode {
         match self {
-            Self::NotFound | Self::Withdrawn { .. } | Self::Deleted { .. } | Self::KeptPrivate { .. } => {
-                ErrorCode::NotFound
-            }
+            Self::NotFound | Self::Withdrawn { .. } | Self::Deleted { .. } => ErrorCode::NotFound,
             Self::Upstream { fault, .. } => fault.code(),
             Self::Abandoned => ErrorCode::Internal,
             _ => ErrorCode::Unavailable,
@@ -149,7 +148,7 @@ impl FetchError {
                 Step::failure(Cause::Storage, format!("The download fails: {self}.")).with_detail(self.detail())
             }
             Self::NotFound => Step::failure(Cause::NotFound, "No upstream has the requested image or layer."),
-            Self::Withdrawn { .. } | Self::Deleted { .. } | Self::KeptPrivate { .. } => {
+            Self::Withdrawn { .. } | Self::Deleted { .. } => {
                 Step::failure(Cause::NotFound, format!("The image was not found: {self}."))
             }
             Self::PasswordRejected { upstream } => {
@@ -163,9 +162,12 @@ impl FetchError {
             Self::FactsUnavailable | Self::TooManyDigests(_) => {
                 Step::failure(Cause::Gateway, format!("The gateway cannot decide whether to serve it: {self}."))
             }
-            Self::Unconfirmed { .. } | Self::Elsewhere | Self::TooSlow | Self::Abandoned => {
-                Step::failure(Cause::Gateway, format!("The gateway cannot fetch it: {self}."))
-            }
+            Self::SourceGone { .. }
+            | Self::SourceUnreadable
+            | Self::Unconfirmed { .. }
+            | Self::Elsewhere
+            | Self::TooSlow
+            | Self::Abandoned => Step::failure(Cause::Gateway, format!("The gateway cannot fetch it: {self}.")),
         }
     }
 
@@ -201,15 +203,17 @@ impl FetchError {
         self.denial().is_some_and(|denial| denial.status == http::StatusCode::LOOP_DETECTED)
     }
 
+    /// Whether a stored image may be served in place of this error. It may not after a "not found", a refusal of the image,
+    /// or a rejection that has lasted too long.
+    pub(crate) fn is_outage(&self) -> bool {
+        self.denial().is_none() && !self.is_lasting_rejection() && self.code() != ErrorCode::NotFound
+    }
+
     /// Whether the error counts as an outage of the upstream. False for "not found", for an explicit refusal, and for
     /// an upstream request that failed because of this gateway.
     pub(crate) fn is_fault(&self) -> bool {
         match self {
-            Self::NotFound
-            | Self::Withdrawn { .. }
-            | Self::Deleted { .. }
-            | Self::KeptPrivate { .. }
-            | Self::Unconfirmed { .. } => false,
+            Self::NotFound | Self::Withdrawn { .. } | Self::Deleted { .. } | Self::Unconfirmed { .. } => false,
             Self::Upstream { fault, .. } => !fault.is_own() && self.denial().is_none(),
             _ => true,
         }
@@ -221,7 +225,7 @@ impl FetchError {
         match self {
             Self::Upstream { fault: UpstreamFault::Status { status, .. }, .. } => matches!(status.as_u16(), 502..=504),
             Self::Upstream { fault, .. } => fault.may_be_local() || !fault.applies_to_others(),
-            Self::NotFound | Self::Withdrawn { .. } | Self::Deleted { .. } | Self::KeptPrivate { .. } => false,
+            Self::NotFound | Self::Withdrawn { .. } | Self::Deleted { .. } => false,
             other => !other.is_lasting_rejection(),
         }
     }

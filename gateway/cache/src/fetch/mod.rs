@@ -24,5 +24,3 @@ pub mod peer_service;
 pub mod prefetch;
 pub mod record;
 pub mod spool;
-
-pub use fallthrough::keeps_name_from;

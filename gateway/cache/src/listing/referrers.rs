@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use roadstead_access::authorization::Permit;
+use roadstead_access::authorization::{Permit, Standing};
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::image::digest::Digest;
@@ -49,7 +49,9 @@ impl Lister {
         // Several upstreams are left only if all of them have supplied the manifest, or none has.
         let mut list = None;
         let mut status = CacheStatus::Hit;
-        for view in &permit.registry().upstreams {
+        for view in
+            permit.registry().upstreams.iter().filter(|view| permit.standing(view.upstream.id) == Standing::InOrder)
+        {
             let (found, found_status) = self.referrers_at_upstream(&permit, view, subject).await?;
             status = status.or(found_status);
             if found.is_some() {
@@ -92,7 +94,7 @@ impl Lister {
         };
 
         let key = RequestKey::of_tag(permit.entry(view.upstream.id, tag.clone()));
-        let has_just_missed = || matches!(self.metadata.failures.get(view, &key), Some(Ok(_)));
+        let has_just_missed = || self.metadata.failures.get(view, &key).is_some();
         let was_known = has_just_missed();
         match self.resolver.manifest(&permit.at(view), &tag).await {
             Ok(list) => Ok((Some(list.manifest.bytes), list.status)),

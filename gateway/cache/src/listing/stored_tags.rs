@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use roadstead_access::authorization::Permit;
+use roadstead_access::authorization::{Permit, Standing};
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::image::name::Tag;
@@ -14,7 +14,7 @@ use roadstead_proto::metadata::query::{Consistency, StoredTag, StoredTagsQuery};
 use super::Lister;
 use super::tags::{TagsList, sorted};
 use crate::fetch::error::FetchError;
-use crate::resolve::{is_outage, is_usable};
+use crate::resolve::is_usable;
 
 /// The most tags that are examined to find out whether a registry has served a repository from a lower upstream.
 const ROUTES_MAX: usize = 20;
@@ -32,11 +32,14 @@ impl Lister {
 
     /// The stored tags of the first upstream that has any, if `error` is an outage.
     pub(super) async fn only_stored_tags(&self, permit: &Permit, error: &FetchError) -> Option<TagsList> {
-        if !is_outage(error) {
+        if !error.is_outage() {
             return None;
         }
 
-        for (position, view) in permit.registry().upstreams.iter().enumerate() {
+        let upstreams = permit.registry().upstreams.iter();
+        for (position, view) in
+            upstreams.filter(|view| permit.standing(view.upstream.id) == Standing::InOrder).enumerate()
+        {
             let tags = self.stored_tags(permit, view).await;
             if tags.is_empty() {
                 continue;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::StatusCode;
-use roadstead_access::authorization::Permit;
+use roadstead_access::authorization::{Candidate, Permit, Standing};
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::memory::ttl_cache::TtlCache;
 use roadstead_base::single_flight::{FlightRole, SingleFlight};
@@ -21,13 +21,14 @@ use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::time::Monotonic;
 use roadstead_proto::{limits, trace};
 use roadstead_upstream::UpstreamClient;
-use roadstead_upstream::error::{MissKind, UpstreamAnswer, UpstreamDenial, UpstreamFault};
+use roadstead_upstream::error::{MissKind, UpstreamAnswer, UpstreamDenial, UpstreamFault, UpstreamMiss};
 use roadstead_upstream::protocol::deadline::Deadline;
 use roadstead_upstream::requests::list_requests;
 
 use super::Lister;
 use crate::fetch::error::{FetchError, upstream_fault};
-use crate::fetch::fallthrough::{NamedBy, ask_in_order, unless_fetched_before};
+use crate::fetch::fallthrough::{Wanted, ask_in_order, unless_fetched_before};
+use crate::resolve::Plan;
 
 /// Bytes of memory for all lists.
 const LISTING_MEMORY: u64 = 16 * 1024 * 1024;
@@ -74,11 +75,30 @@ impl Lister {
         }
     }
 
+    /// Notes that a list has been served, which can give its name a source.
+    pub async fn note_served(&self, plan: &Plan, candidate: &Candidate, list: &TagsList) {
+        let has_missed = |candidate: &Candidate, view: &UpstreamView| {
+            let key = (view.upstream.id, view.upstream.epoch, candidate.permit.repository().clone());
+            self.tags.cached.last(&key).is_some_and(|last| matches!(last.answer.answer, UpstreamAnswer::NotHere(_)))
+        };
+        // Some registries answer with an empty list for any name.
+        if !list.tags.is_empty() {
+            self.resolver.sources.note(plan, candidate, list.upstream, &has_missed).await;
+        }
+    }
+
     async fn upstream_tags(&self, permit: &Permit, part: ListPart) -> Result<TagsList, FetchError> {
         let repository = permit.repository();
         let upstreams = &permit.registry().upstreams;
-        ask_in_order(NamedBy::Tag, upstreams, |position, view| async move {
+        ask_in_order(permit, Wanted::TagList, upstreams, |position, view| async move {
             match self.tags.get_or_fetch(&self.client, permit, view, part).await? {
+                // An empty or outdated list does not show that the upstream has begun to serve the name.
+                (UpstreamAnswer::Here(tags), status)
+                    if permit.standing(view.upstream.id) == Standing::Challenger
+                        && (tags.is_empty() || status.is_outage()) =>
+                {
+                    Ok(UpstreamAnswer::NotHere(UpstreamMiss::NOT_FOUND))
+                }
                 (UpstreamAnswer::Here(tags), status) => {
                     Ok(UpstreamAnswer::Here(TagsList { tags, upstream: view.upstream.id, status }))
                 }

@@ -80,7 +80,7 @@ fn the_number_of_negative_entries_is_limited() {
         let repository = format!("flood/{number}").parse().unwrap();
         let reference = "x".parse().unwrap();
         let key = RequestKey::of_tag(EntryRef { upstream: view.upstream.id, repository, reference });
-        cache.failures.insert(&view, key, Ok(UpstreamMiss::NOT_FOUND));
+        cache.failures.insert(&view, key, UpstreamMiss::NOT_FOUND);
     }
     assert!(cache.failures.entries.count() <= limits::NEGATIVE_ANSWERS_MAX, "{}", cache.failures.entries.count());
 }

@@ -8,6 +8,7 @@
 
 mod recent_failures;
 mod rows;
+mod sources;
 mod tags;
 
 use std::sync::Arc;
@@ -18,7 +19,6 @@ use roadstead_proto::cache::entry::{
     ContentAccess, ContentKind, Descriptor, EntryRef, ObjectKey, Route, TagEntry, TagKey,
 };
 use roadstead_proto::cache::object::SizedObject;
-use roadstead_proto::cache::recheck_interval::Absence;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::{RegionId, UpstreamId};
 use roadstead_proto::epoch::Epoch;
@@ -37,6 +37,8 @@ use self::recent_failures::RecentFailures;
 pub use self::recent_failures::RequestKey;
 pub use self::rows::{AccessibleContent, DigestLookup};
 use self::rows::{ContentKey, content_key};
+pub(crate) use self::sources::Proposed;
+use self::sources::SourceCache;
 pub use self::tags::{CachedTag, TagAnswers};
 use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_metadata::snapshot::UpstreamView;
@@ -66,7 +68,9 @@ pub struct MetadataCache {
     /// index without the metadata. An index always lists the same manifests, so these entries never become invalid.
     indexes: Cache<(UpstreamId, RepositoryName, Digest), Box<[Digest]>>,
     tags: Cache<(UpstreamId, RepositoryName, Tag), CachedTag>,
-    /// Recent "not found" responses and faults of upstreams.
+    /// Unlike the other rows, they are kept when cache entries are deleted.
+    pub sources: SourceCache,
+    /// Recent "not found" responses of upstreams, and failed downloads.
     pub failures: RecentFailures,
     /// Repositories with at least one cached manifest. For a new tag in such a repository, the gateway first sends a
     /// HEAD request to the upstream. If the tag points to a cached manifest, no GET is needed.
@@ -93,6 +97,7 @@ impl MetadataCache {
         // unreadable.
         let unreadable = Cache::new(METADATA_ROWS_IN_MEMORY);
         Self {
+            sources: SourceCache::new(Arc::clone(&meta), METADATA_ROWS_IN_MEMORY),
             meta,
             region,
             content: Cache::new(METADATA_ROWS_IN_MEMORY),
@@ -333,7 +338,7 @@ impl MetadataCache {
     }
 
     /// The upstreams that have served `digest` in the repository, or else those with a manifest that refers to it.
-    pub fn sources(&self, permit: &Permit, digest: &Digest, lookup: &DigestLookup) -> Vec<Arc<UpstreamView>> {
+    pub fn suppliers(&self, permit: &Permit, digest: &Digest, lookup: &DigestLookup) -> Vec<Arc<UpstreamView>> {
         let (upstreams, repository) = (permit.registry().upstreams.iter(), permit.repository());
 
         // Content that was fetched a moment ago may be only in memory.
@@ -349,17 +354,9 @@ impl MetadataCache {
 
     /// Returns the upstreams to ask for `digest`, with those most likely to have it first. An upstream is likely to have
     /// it if one of its manifests refers to the digest, or if it has served the digest before. The others follow, because
-    /// a manifest can refer to content that only another upstream has. But public registries are not asked for the
-    /// content of a private image.
+    /// a manifest can refer to content that only another upstream has.
     pub fn likely_first(&self, permit: &Permit, digest: &Digest, lookup: &DigestLookup) -> Vec<Arc<UpstreamView>> {
-        let sources = self.sources(permit, digest, lookup);
         let mut views = permit.registry().upstreams.clone();
-        views.retain(|view| {
-            let is_likely =
-                lookup.access(view).is_some() || self.descriptor(view, permit.repository(), digest).is_some();
-            let is_source = sources.iter().any(|source| source.upstream.id == view.upstream.id);
-            is_likely || is_source || !sources.iter().any(|source| source.is_private_towards(view))
-        });
         views.sort_by_cached_key(|view| {
             (self.descriptor(view, permit.repository(), digest).is_none(), lookup.access(view).is_none())
         });
@@ -410,49 +407,32 @@ impl MetadataCache {
         tag: &Tag,
         consistency: Consistency,
     ) -> Result<(), MetaError> {
-        let query = TagEntryQuery::new(view.upstream.id, repository, tag);
+        let entry = EntryRef {
+            upstream: view.upstream.id,
+            repository: repository.clone(),
+            reference: Reference::Tag(tag.clone()),
+        };
+        self.read_entry(&entry, cached, consistency).await
+    }
+
+    /// Updates `cached`, which is the state of the tag `entry`, from the metadata.
+    ///
+    /// # Errors
+    /// If the metadata is unavailable.
+    pub(crate) async fn read_entry(
+        &self,
+        entry: &EntryRef,
+        cached: &CachedTag,
+        consistency: Consistency,
+    ) -> Result<(), MetaError> {
+        let Some(tag) = entry.reference.tag() else { return Ok(()) };
+        let query = TagEntryQuery::new(entry.upstream, &entry.repository, tag);
         if let Some(entry) = self.meta.query(&query, consistency).await? {
             let is_announced = false;
             cached.merge_entry(entry, is_announced, self.clock.now());
         }
         cached.mark_read();
         Ok(())
-    }
-
-    /// Returns what is known about a tag at each upstream of a registry. The entries are refreshed from the metadata
-    /// first, if it is available.
-    pub async fn read_tags(&self, permit: &Permit, tag: &Tag) -> Vec<(Arc<UpstreamView>, CachedTag)> {
-        let (registry, repository) = (permit.registry(), permit.repository());
-        let tags: Vec<_> =
-            registry.upstreams.iter().map(|view| (Arc::clone(view), self.tag(view, repository, tag))).collect();
-        let entries = futures::future::join_all(
-            tags.iter().map(|upstream| self.read_tag(upstream, repository, tag, Consistency::Local)),
-        );
-        let (entries, route) = tokio::join!(entries, self.route(permit, tag, Consistency::Local));
-        let Some(route) = route else { return tags };
-        let id = registry.registry.id;
-
-        // `route` records which upstream last served the tag, and which upstreams did not have it. That may be
-        // outdated, because an upstream may have gained the tag since. So `route` is applied only to the upstreams
-        // whose current entry for the tag could be read.
-        for ((view, cached), read) in tags.iter().zip(entries) {
-            if read.is_err() {
-                continue;
-            }
-
-            let known = cached.get(id).absence.map(|(absence, routing)| (routing, absence.asked_at));
-            let absence = route.not_here.iter().find(|absence| absence.upstream == view.upstream.id);
-            let is_serving = route.served.upstream == view.upstream.id && route.served.repository == *repository;
-            if is_serving && absence.is_none() {
-                cached.set_served(&registry.registry);
-            } else if let Some(absence) = absence
-                && Some((route.routing, absence.asked_at)) > known
-                && self.clock.now().age_of(absence.asked_at).is_some()
-            {
-                cached.set_absence(id, *absence, route.routing);
-            }
-        }
-        tags
     }
 
     /// Looks up how a registry serves a tag. The record names the serving upstream, and the earlier upstreams that did
@@ -480,15 +460,8 @@ impl MetadataCache {
     /// Records in the metadata which of a registry's upstreams serves a tag. Usually this is part of the write that
     /// saves an upstream's answer. A separate write is needed if the tag was served from the cache, or from a later
     /// candidate. The returned future does the write, and can be spawned.
-    pub fn record_route(
-        &self,
-        permit: &Permit,
-        tag: &Tag,
-        served: EntryRef,
-        not_here: Vec<Absence>,
-    ) -> impl Future<Output = ()> + use<> {
-        let route = Route { served, previous: None, not_here, routing: permit.routing() };
-        let command = Command::RecordRoute(route_key(permit, tag), route);
+    pub fn record_route(&self, key: TagKey, route: Route) -> impl Future<Output = ()> + use<> {
+        let command = Command::RecordRoute(key, route);
         let meta = Arc::clone(&self.meta);
         async move {
             if let Err(error) = meta.propose(command).await {

@@ -1,4 +1,4 @@
-//! Remembers recent failures: upstreams that answered "not found" or failed, and stored objects whose read timed out.
+//! Remembers recent failures: upstreams that answered "not found", downloads that failed, and stored objects whose read timed out.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,7 +13,7 @@ use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::CredentialId;
 use roadstead_proto::epoch::Epoch;
-use roadstead_proto::image::name::RepositoryName;
+use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::limits;
 use roadstead_proto::time::{Monotonic, Timestamp};
 use roadstead_upstream::error::{UpstreamFault, UpstreamMiss};
@@ -56,12 +56,9 @@ impl RequestKey {
     }
 }
 
-/// Why an upstream returned no content: `Ok` if it does not have the content, `Err` if it failed.
-type Failure = Result<UpstreamMiss, UpstreamFault>;
-
-/// Remembers which upstreams recently did not have a manifest or blob, or failed.
+/// Remembers which upstreams recently did not have a manifest or blob.
 pub struct RecentFailures {
-    pub(super) entries: TtlCache<RequestKey, ((Epoch, CredentialId), Failure)>,
+    pub(super) entries: TtlCache<RequestKey, ((Epoch, CredentialId), UpstreamMiss)>,
     /// For each repository, when its upstream was last found to have deleted an image. A deletion is assumed if the
     /// upstream lacks content that a cached manifest refers to.
     deleted_images: Cache<(UpstreamId, RepositoryName), Timestamp>,
@@ -191,36 +188,40 @@ impl RecentFailures {
         reported.truncate(REPORTED_DELETIONS_MAX);
     }
 
-    /// Remembers that an upstream has just answered a request with "not found", or has failed.
-    pub fn insert(&self, view: &UpstreamView, key: RequestKey, failure: Failure) {
-        if key.is_named && failure.is_ok() {
+    /// Remembers that an upstream has just answered a request with "not found".
+    pub fn insert(&self, view: &UpstreamView, key: RequestKey, miss: UpstreamMiss) {
+        if key.is_named {
             self.image_deleted(&key.entry);
             self.report_deletion(&key.entry);
         }
 
-        let ttl = match (&failure, key.entry.reference.tag()) {
-            (Err(_), _) => limits::FAULT_TTL,
-            // Docker asks for such a tag in every pull, and it is nearly always missing.
-            (Ok(_), Some(tag)) if tag.lists_referrers() => limits::LIST_TTL,
-            (Ok(_), _) => view.upstream.settings.not_here_ttl(),
-        };
-        self.entries.insert(key, (account(view), failure), ttl);
+        // Docker asks for such a tag in every pull, and it is nearly always missing.
+        let lists_referrers = key.entry.reference.tag().is_some_and(Tag::lists_referrers);
+        let ttl = if lists_referrers { limits::LIST_TTL } else { view.upstream.settings.not_here_ttl() };
+        self.entries.insert(key, (account(view), miss), ttl);
     }
 
-    /// The remembered "not found" or failure for a request, unless the upstream's address or credentials have changed
-    /// since.
-    pub fn get(&self, view: &UpstreamView, key: &RequestKey) -> Option<Failure> {
-        let (asked_with, failure) = self.entries.get(key)?;
-        (asked_with == account(view)).then_some(failure)
+    /// The remembered "not found" for a request, unless the upstream's address or credentials have changed since.
+    pub fn get(&self, view: &UpstreamView, key: &RequestKey) -> Option<UpstreamMiss> {
+        self.recent_miss(view, key).map(|(miss, _)| miss)
+    }
+
+    /// Like [`Self::get`], with the age of the answer.
+    pub(crate) fn recent_miss(&self, view: &UpstreamView, key: &RequestKey) -> Option<(UpstreamMiss, Duration)> {
+        let last = self.entries.last(key)?;
+        let now = self.clock.monotonic();
+        let (is_valid, age) = (last.is_valid(now), now.since(last.at));
+        let (asked_with, miss) = last.answer;
+        (is_valid && asked_with == account(view)).then_some((miss, age))
     }
 
     /// The upstream's last answer to a request if that was "not found", even if it has expired.
     pub(crate) fn last_miss(&self, view: &UpstreamView, key: &RequestKey) -> Option<UpstreamMiss> {
-        let (asked_with, failure) = self.entries.last(key)?.answer;
-        if asked_with == account(view) { failure.ok() } else { None }
+        let (asked_with, miss) = self.entries.last(key)?.answer;
+        (asked_with == account(view)).then_some(miss)
     }
 
-    /// Forgets the remembered "not found" or failure for a tag, so that its upstream is asked again.
+    /// Forgets the remembered "not found" for a tag, so that its upstream is asked again.
     pub fn forget_tag(&self, entry: &EntryRef) {
         self.entries.remove(&RequestKey::of_tag(entry.clone()));
     }

@@ -6,10 +6,11 @@
 //! Other gateways then ask the upstream, and fail rather than serve the older image.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::RwLock;
-use roadstead_proto::cache::entry::{TagAnswer, TagEntry};
-use roadstead_proto::cache::recheck_interval::Absence;
+use roadstead_access::authorization::Permit;
+use roadstead_proto::cache::entry::{Absence, EntryRef, Route, TagAnswer, TagEntry};
 use roadstead_proto::configuration::registry::{Registry, RegistryId};
 use roadstead_proto::epoch::{Epoch, Revision};
 use roadstead_proto::image::digest::Digest;
@@ -30,6 +31,10 @@ struct SharedTag {
     /// orders the answers that gateways share. Otherwise a slow confirmation of the old digest could outrank the
     /// announcement of a new one.
     reconfirmed_at: Option<Timestamp>,
+    /// See [`CachedTag::round`].
+    round: Timestamp,
+    /// Whether the upstream has named a manifest that has not been fetched yet.
+    is_moving: bool,
     is_recorded: bool,
     /// Whether the metadata has answered for this tag, with or without an entry.
     is_read: bool,
@@ -90,6 +95,8 @@ pub struct TagAnswers {
     /// Set if the registry has served the tag from this upstream. Holds the revision of the registry's upstream order
     /// and rules when it last did.
     pub served: Option<Revision>,
+    /// Whether the tag has been read from the metadata. Change notifications have kept it up to date since.
+    pub is_read: bool,
 }
 
 impl CachedTag {
@@ -102,9 +109,23 @@ impl CachedTag {
         self.0.read().is_recorded
     }
 
-    /// Whether the tag has been read from the metadata. Change notifications have kept it up to date since.
-    pub(crate) fn is_read(&self) -> bool {
-        self.0.read().is_read
+    /// The start of the period, at most `length` long, in which pulls share a request for the tag. A request that is
+    /// older may have been answered before a push, or be stuck.
+    pub(crate) fn round(&self, length: Duration, now: Timestamp) -> Timestamp {
+        let mut shared = self.0.write();
+        if now.distance(shared.round) >= length {
+            shared.round = now;
+        }
+        shared.round
+    }
+
+    /// Whether the upstream has said that the tag has moved, to a manifest that has not been fetched yet.
+    pub(crate) fn has_moved(&self) -> bool {
+        self.0.read().is_moving
+    }
+
+    pub(crate) fn set_moving(&self, is_moving: bool) {
+        self.0.write().is_moving = is_moving;
     }
 
     pub(super) fn mark_read(&self) {
@@ -132,7 +153,7 @@ impl CachedTag {
         let shared = self.0.read();
         let in_registry = shared.position_of(registry).map(|position| shared.registries[position].1);
         let InRegistry { absence, served } = in_registry.unwrap_or_default();
-        TagAnswers { entry: shared.latest_entry(), absence, served }
+        TagAnswers { entry: shared.latest_entry(), absence, served, is_read: shared.is_read }
     }
 
     /// Caches the answer for this tag that the upstream has just given to this gateway.
@@ -143,11 +164,11 @@ impl CachedTag {
 
     /// Notes that the upstream has just confirmed `entry`, and that no other gateway is told. Returns false, and changes
     /// nothing, if the tag has changed since `entry` was read.
-    pub(crate) fn reconfirm(&self, entry: &TagEntry, now: Timestamp) -> bool {
+    pub(crate) fn reconfirm(&self, entry: &TagEntry) -> bool {
         let mut shared = self.0.write();
         let is_unchanged = shared.has_answer_of(entry);
         if is_unchanged {
-            shared.reconfirmed_at = Some(now);
+            shared.reconfirmed_at = Some(entry.checked_at);
         }
         is_unchanged
     }
@@ -217,6 +238,24 @@ impl CachedTag {
         let in_registry = shared.in_registry_mut(registry.id);
         let before = in_registry.served.replace(registry.routing);
         before != Some(registry.routing)
+    }
+
+    /// Takes over what the recorded route of the name that `permit` is for says about this tag, `entry`.
+    pub(crate) fn apply_route(&self, permit: &Permit, entry: &EntryRef, route: &Route, now: Timestamp) {
+        let registry = &permit.registry().registry;
+        if route.served == *entry {
+            self.set_served(registry);
+            return;
+        }
+
+        let known = self.get(registry.id).absence.map(|(absence, routing)| (routing, absence.asked_at));
+        if let Some(absence) = route.not_here.iter().find(|absence| absence.upstream == entry.upstream)
+            && entry.repository == *permit.repository()
+            && Some((route.routing, absence.asked_at)) > known
+            && now.age_of(absence.asked_at).is_some()
+        {
+            self.set_absence(registry.id, *absence, route.routing);
+        }
     }
 
     pub fn set_absence(&self, registry: RegistryId, absence: Absence, routing: Revision) {

@@ -21,7 +21,7 @@ use tracing::warn;
 
 use super::result::{LookupKey, ResolveResult, Resolved, joined_result};
 use crate::fetch::error::FetchError;
-use crate::fetch::fallthrough::{NamedBy, ask_in_order, keep_private};
+use crate::fetch::fallthrough::{Wanted, ask_in_order};
 use crate::fetch::manifests::Manifests;
 use crate::fetch::record::Supersedes;
 use crate::metadata_cache::{AccessibleContent, DigestLookup, MetadataCache, RequestKey};
@@ -123,7 +123,8 @@ impl DigestResolver {
 
             trace::step(steps::not_cached);
             let candidates = self.metadata.likely_first(permit, digest, &lookup);
-            ask_in_order(NamedBy::Digest, &candidates, |_, view| {
+            let suppliers = self.metadata.suppliers(permit, digest, &lookup);
+            ask_in_order(permit, Wanted::Digest { suppliers: &suppliers }, &candidates, |_, view| {
                 self.ask_upstream(permit, view, digest, requesters, purpose)
             })
             .await
@@ -139,13 +140,11 @@ impl DigestResolver {
         purpose: Purpose,
     ) -> Result<UpstreamAnswer<Resolved>, FetchError> {
         let metadata = &self.metadata;
-        keep_private(metadata, permit, view, None).await?;
-
         let reference = Reference::Digest(*digest);
         let is_named = metadata.descriptor(view, permit.repository(), digest).is_some();
         let entry = permit.entry(view.upstream.id, reference.clone());
         let key = RequestKey { entry, kind: ContentKind::Manifest, is_named };
-        if let Some(Ok(miss)) = metadata.failures.get(view, &key) {
+        if let Some(miss) = metadata.failures.get(view, &key) {
             return Ok(UpstreamAnswer::NotHere(miss));
         }
 
@@ -162,7 +161,7 @@ impl DigestResolver {
         request.purpose = purpose;
         let answer = request.get(|_| None, Supersedes::Nothing).await?;
         if let UpstreamAnswer::NotHere(miss) = &answer {
-            metadata.failures.insert(view, key, Ok(miss.clone()));
+            metadata.failures.insert(view, key, miss.clone());
         }
         Ok(answer.map(|manifest| Resolved::of_digest(manifest, view.upstream.id, CacheStatus::Miss)))
     }

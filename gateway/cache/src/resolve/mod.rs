@@ -1,118 +1,118 @@
-//! Resolves references to manifests: from the cache while a tag is fresh, else by asking the upstreams in order.
+//! Resolves references to manifests.
+//!
+//! [`sources`] makes the plan for a name. For a tag, [`tag`] then runs one loop: [`lookup`] gathers what is known about each
+//! upstream of the plan, [`decision`] says what to do next, and [`tag_request`] asks an upstream. [`crate::admission`]
+//! applies the rules to the result.
 //!
 //! Tags are cached by upstream, not by registry, because the same name may refer to different images at each upstream.
-//! Every pull selects the cached copy by the upstreams that it is authorised to use, so changing their order or rules
-//! loses no copy. [`crate::admission`] then applies the rules that pin tags or withhold
-//! new images.
+//! Changing the order of the upstreams or their rules therefore loses no copy.
 
 mod candidates;
+mod decision;
 mod digest;
 mod freshness;
-mod higher_upstreams;
+mod lookup;
 mod rejections;
 mod result;
 mod revalidation;
 mod signatures;
-mod stale_if_error;
-mod stale_wait;
+mod sources;
 mod tag;
 mod tag_request;
-mod upstream_lookup;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use digest::DigestResolver;
-use freshness::CachedCopies;
-use higher_upstreams::HigherUpstreams;
-use rejections::RejectionWatch;
-use revalidation::Revalidator;
-use roadstead_access::authorization::Permit;
+use roadstead_access::authorization::{Candidate, Candidates, Permit};
 use roadstead_base::config::Timeouts;
-use roadstead_base::limits::concurrency::{ConcurrencyLimits, Requesters};
-use roadstead_base::memory::ttl_cache::TtlCache;
+use roadstead_base::limits::concurrency::Requesters;
 use roadstead_base::single_flight::SingleFlight;
 use roadstead_metadata::snapshot::UpstreamView;
-use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
-use roadstead_proto::limits;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_upstream::request_kind::Purpose;
 use tokio_util::task::TaskTracker;
 
-use self::stale_wait::StaleWait;
-use crate::fetch::fallthrough;
+use self::digest::DigestResolver;
+use self::freshness::Stored;
+pub(crate) use self::freshness::is_usable;
+use self::lookup::Lookup;
+use self::rejections::RejectionWatch;
+pub use self::result::{ResolveResult, Resolved, ServeError};
+use self::revalidation::Revalidator;
+pub use self::sources::{Plan, Sources};
+pub use self::tag::PullForecast;
+use self::tag::{Conclusion, TagResolver};
+use self::tag_request::TagRequests;
+use crate::fetch::error::FetchError;
 use crate::fetch::manifests::{Manifest, Manifests};
 use crate::metrics::CacheMetrics;
-pub use candidates::{CandidateLoop, Recheck};
-pub(crate) use freshness::is_usable;
-pub use result::{ResolveResult, Resolved, ServeError};
-pub(crate) use stale_if_error::is_outage;
-pub use tag::PullForecast;
-use tag::TagResolver;
-use upstream_lookup::UpstreamLookups;
 
-/// Maximum number of concurrent background requests to higher upstreams. Each is small, but thousands become due together when
-/// clients resume pulling in the morning.
-const BACKGROUND_REQUESTS_MAX: usize = 8;
+/// When the upstreams are asked for a tag.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Recheck {
+    AfterTtl,
+    Now,
+}
 
 /// Resolves references to manifests.
 pub struct Resolver {
-    pub candidates: CandidateLoop,
+    pub sources: Sources,
     pub(crate) tags: TagResolver,
     pub(crate) digests: Arc<DigestResolver>,
 }
 
 impl Resolver {
-    pub fn new(manifests: Arc<Manifests>, metrics: CacheMetrics, timeouts: Timeouts, tasks: TaskTracker) -> Self {
-        let Manifests { client, metadata, clock, .. } = &*manifests;
-        let client = Arc::clone(client);
-        let metadata = Arc::clone(metadata);
-        let clock = Arc::clone(clock);
-        let timeout = timeouts.answer;
-
-        let digests = Arc::new(DigestResolver::new(Arc::clone(&metadata), Arc::clone(&manifests), timeout));
-        let stale_wait = Arc::new(StaleWait::new(timeouts.stale, Arc::clone(&client), Arc::clone(&clock)));
-        let recorded_routes = TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&clock));
-        let copies = Arc::new(CachedCopies { client, metadata, manifests, clock });
-        let lookups = Arc::new(UpstreamLookups {
-            revalidator: Revalidator::new(&copies, timeout, tasks.clone()),
-            rejections: Arc::new(RejectionWatch::new(Arc::clone(&copies), tasks.clone())),
-            copies: Arc::clone(&copies),
-            timeout,
-            running: SingleFlight::default(),
-        });
-
-        let slots = ConcurrencyLimits::new(BACKGROUND_REQUESTS_MAX, BACKGROUND_REQUESTS_MAX);
-        let higher_upstreams =
-            Arc::new(HigherUpstreams { copies: Arc::clone(&copies), timeout, tasks: tasks.clone(), slots });
-
-        let candidates = CandidateLoop {
-            copies: Arc::clone(&copies),
-            digests: Arc::clone(&digests),
-            stale_wait: Arc::clone(&stale_wait),
-            recorded_routes,
-            tasks: tasks.clone(),
-        };
+    /// `sources_max` is the most names of a registry whose source is kept.
+    pub fn new(
+        manifests: Arc<Manifests>,
+        metrics: CacheMetrics,
+        timeouts: Timeouts,
+        sources_max: u64,
+        tasks: TaskTracker,
+    ) -> Self {
+        let digests = DigestResolver::new(Arc::clone(&manifests.metadata), Arc::clone(&manifests), timeouts.answer);
+        let revalidator = Revalidator::new(Arc::clone(&manifests.clock), timeouts.answer, tasks.clone());
         let tags = TagResolver {
+            requests: Arc::new(TagRequests::new(Arc::clone(&manifests), revalidator)),
+            rejections: Arc::new(RejectionWatch::new(Arc::clone(&manifests), tasks.clone())),
+            reads: SingleFlight::default(),
+            manifests: Arc::clone(&manifests),
+            timeouts,
             metrics,
-            copies,
-            lookups,
-            higher_upstreams,
-            running_reads: SingleFlight::default(),
-            stale_wait,
             tasks,
         };
-
-        Self { candidates, tags, digests }
+        Self { sources: Sources { manifests, limit: sources_max }, tags, digests: Arc::new(digests) }
     }
 
     pub(crate) fn manifests(&self) -> Arc<Manifests> {
-        Arc::clone(&self.tags.copies.manifests)
+        Arc::clone(&self.tags.manifests)
     }
 
-    /// Resolves a reference, with requests to the upstreams if necessary.
+    /// Resolves the tag of an image that `candidates` are for, or its pin. Returns the result with its candidate.
+    pub async fn image_tag<'a>(&self, candidates: &'a Candidates, recheck: Recheck) -> (&'a Candidate, ResolveResult) {
+        let all = candidates.all();
+        let conclusion = if all[0].pin().is_some() {
+            Conclusion::Pinned(0)
+        } else {
+            let mut lookup = Lookup::of_plan(&self.tags.manifests, candidates);
+            lookup.is_forced = recheck == Recheck::Now;
+            Box::pin(self.tags.run(lookup)).await
+        };
+
+        match conclusion {
+            Conclusion::Resolved(position, result) => {
+                (&all[position], result.map_err(|error| candidates::restricted(candidates, error)))
+            }
+            Conclusion::Pinned(position) => match all[position].manifest() {
+                Some(pinned) => (&all[position], self.manifest(&all[position].permit, &pinned).await),
+                None => (&all[position], Err(FetchError::NotFound)),
+            },
+        }
+    }
+
+    /// Resolves a reference at the upstreams of one candidate.
     pub async fn manifest(&self, permit: &Permit, reference: &Reference) -> ResolveResult {
         match reference {
             Reference::Tag(tag) => self.tags.resolve(&self.permit_for(permit, tag).await, tag).await,
@@ -133,7 +133,7 @@ impl Resolver {
         view: &Arc<UpstreamView>,
         digest: &Digest,
     ) -> Option<Manifest> {
-        self.tags.copies.manifests.cached(permit, view, digest).await
+        self.tags.manifests.cached(permit, view, digest).await
     }
 
     /// Loads a manifest that is stored in this region. Does no authorisation: the caller must have checked that it may
@@ -144,37 +144,32 @@ impl Resolver {
         repository: &RepositoryName,
         digest: &Digest,
     ) -> Option<Manifest> {
-        let CachedCopies { metadata, manifests, .. } = &*self.tags.copies;
-        let content = metadata.look_up_at(view, repository, digest, Consistency::Local).await.ok()??;
+        let manifests = &self.tags.manifests;
+        let content = manifests.metadata.look_up_at(view, repository, digest, Consistency::Local).await.ok()??;
         manifests.load(view, repository, digest, &content).await
     }
 
     /// The value of `stale_if_error`, if only that limit keeps the stored copy of a tag from being served in an outage.
     pub async fn exceeded_stale_limit(&self, permit: &Permit, tag: &Tag) -> Option<Duration> {
-        let copies = &self.tags.copies;
-        let state = copies.read(permit, tag).await;
-        let view = copies.too_old_at(permit, &state).await?;
-        Some(view.upstream.settings.stale_if_error)
+        let stored = self.tags.stored(permit, tag).await;
+        let position = stored.iter().position(|stored| !stored.is_nothing())?;
+        (stored[position] == Stored::Expired)
+            .then(|| permit.registry().upstreams[position].upstream.settings.stale_if_error)
     }
 
     /// Whether a digest is cached for the repository, or listed by one of its manifests. Looks only in memory.
     pub fn is_known(&self, permit: &Permit, digest: &Digest) -> bool {
-        self.tags.copies.metadata.knows(permit, digest)
+        self.tags.manifests.metadata.knows(permit, digest)
     }
 
     /// Whether a manifest was not found because the upstream denies access to a repository that it has never served.
     pub async fn is_access_denied(&self, permit: &Permit, reference: &Reference) -> bool {
-        self.tags.copies.metadata.is_access_denied(permit, reference).await
+        self.tags.manifests.metadata.is_access_denied(permit, reference).await
     }
 
     /// Predicts how a pull of a tag would be answered, without a request to any upstream.
     pub async fn forecast(&self, permit: &Permit, tag: &Tag) -> PullForecast {
-        self.tags.forecast(permit, tag).await
-    }
-
-    /// The upstreams that a pull would not ask, because the repository has come from a private one before them. For a
-    /// tag, this relies on what [`Self::forecast`] has read.
-    pub async fn kept_from(&self, permit: &Permit, tag: Option<&Tag>) -> Vec<UpstreamId> {
-        fallthrough::kept_from(&self.tags.copies.metadata, permit, tag).await
+        let (_, forecast) = self.tags.forecast(Lookup::of_permit(&self.tags.manifests, permit, tag)).await;
+        forecast
     }
 }

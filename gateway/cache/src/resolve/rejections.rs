@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::StatusCode;
-use roadstead_access::authorization::Permit;
 use roadstead_base::memory::ttl_cache::TtlCache;
 use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::configuration::registry::UpstreamId;
@@ -18,13 +17,14 @@ use roadstead_proto::metadata::MetaStoreExt as _;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::{Consistency, Rejections, RejectionsQuery};
 use roadstead_proto::time::Timestamp;
-use roadstead_upstream::error::{UpstreamAnswer, UpstreamFault};
+use roadstead_upstream::error::UpstreamFault;
 use tokio_util::task::TaskTracker;
 use tracing::debug;
 
-use super::freshness::{CachedCopies, CachedCopy};
-use super::tag_request::{TagRequest, TagResult};
+use super::decision::Reply;
+use super::lookup::Target;
 use crate::fetch::error::FetchError;
+use crate::fetch::manifests::Manifests;
 
 /// How long a gateway relies on what it has read from the metadata about a repository.
 const READ_EVERY: Duration = Duration::from_mins(1);
@@ -39,10 +39,10 @@ enum Rejected {
 }
 
 impl Rejected {
-    fn of(answer: &TagResult) -> Option<Self> {
-        match answer {
-            Ok(UpstreamAnswer::NotHere(miss)) if miss.kind.is_rejection() => Some(Self::Repository),
-            Err(FetchError::Upstream { fault, .. }) => match fault {
+    fn of(reply: &Reply) -> Option<Self> {
+        match reply {
+            Reply::Missed(kind) if kind.is_rejection() => Some(Self::Repository),
+            Reply::Failed(FetchError::Upstream { fault, .. }) => match fault {
                 UpstreamFault::Status { status: StatusCode::UNAUTHORIZED, .. } => Some(Self::Repository),
                 fault => fault.rejects_password().then_some(Self::Password),
             },
@@ -59,60 +59,60 @@ impl Rejected {
 }
 
 pub(super) struct RejectionWatch {
-    copies: Arc<CachedCopies>,
+    manifests: Arc<Manifests>,
     known: TtlCache<Key, Rejections>,
     tasks: TaskTracker,
 }
 
 impl RejectionWatch {
-    pub(super) fn new(copies: Arc<CachedCopies>, tasks: TaskTracker) -> Self {
-        Self { known: TtlCache::new(limits::TOKENS_IN_MEMORY, Arc::clone(&copies.clock)), copies, tasks }
+    pub(super) fn new(manifests: Arc<Manifests>, tasks: TaskTracker) -> Self {
+        Self { known: TtlCache::new(limits::TOKENS_IN_MEMORY, Arc::clone(&manifests.clock)), manifests, tasks }
     }
 
-    /// Notes whether an upstream's answer is a rejection. Replaces it by an error if the stored tag may no longer be
+    /// Notes whether an upstream's reply is a rejection. Replaces it by an error if the stored tag may no longer be
     /// served instead.
-    pub(super) async fn observe(self: &Arc<Self>, request: TagRequest<'_>, answer: TagResult) -> TagResult {
-        let TagRequest { permit, state, position, .. } = request;
-        let (view, cached) = &state.upstreams[position];
-        let key = (view.upstream.id, permit.repository().clone());
+    pub(super) async fn observe(self: &Arc<Self>, target: &Target<'_>, reply: Reply) -> Reply {
+        let view = target.view;
+        let key = (view.upstream.id, target.permit.repository().clone());
 
         // Signatures stay available, like the image that they describe when that is pinned or pulled by digest.
-        if state.tag.subject().is_some() {
-            return answer;
+        if target.tag.subject().is_some() {
+            return reply;
         }
-        let rejected = match Rejected::of(&answer) {
-            Some(Rejected::Repository) if cached.entry().is_none() => return answer,
+        let rejected = match Rejected::of(&reply) {
+            Some(Rejected::Repository) if target.answers.entry.is_none() => return reply,
             Some(rejected) => rejected,
-            None if answer.is_ok() => {
+            None if matches!(reply, Reply::Found(_) | Reply::Missed(_)) => {
                 self.end_rejections(view, key);
-                return answer;
+                return reply;
             }
-            None => return answer,
+            None => return reply,
         };
 
-        let since = self.first_rejection(key, rejected).await;
-        let Some(copy) = &state.copy else { return answer };
-        if !self.is_past_grace(since, copy) {
-            return answer;
+        let since = Box::pin(self.first_rejection(key, rejected)).await;
+        if !self.is_past_grace(since, target) {
+            return reply;
         }
 
         let upstream = view.upstream.settings.name.clone();
-        Err(match rejected {
+        Reply::Failed(match rejected {
             Rejected::Password => FetchError::PasswordRejected { upstream },
             Rejected::Repository => FetchError::AccessRejected { upstream },
         })
     }
 
-    /// Whether a recorded rejection keeps `copy` from being served until its upstream confirms it.
-    pub(super) async fn has_lasted(&self, permit: &Permit, copy: &CachedCopy) -> bool {
-        let key = (copy.view.upstream.id, permit.repository().clone());
+    /// Whether a recorded rejection keeps a stored image from being served until its upstream confirms it.
+    pub(super) async fn has_lasted(&self, target: &Target<'_>) -> bool {
+        let key = (target.view.upstream.id, target.permit.repository().clone());
         let Rejections { password, repository } = self.read(&key).await.unwrap_or_default();
-        password.into_iter().chain(repository).any(|since| self.is_past_grace(since, copy))
+        target.tag.subject().is_none()
+            && password.into_iter().chain(repository).any(|since| self.is_past_grace(since, target))
     }
 
-    fn is_past_grace(&self, rejected_since: Timestamp, copy: &CachedCopy) -> bool {
+    fn is_past_grace(&self, rejected_since: Timestamp, target: &Target<'_>) -> bool {
+        let Some(entry) = target.entry().filter(|_| target.manifest.is_some()) else { return false };
         // A success that has not been recorded yet also ends a rejection.
-        self.copies.clock.now().since(rejected_since.max(copy.entry.checked_at)) >= limits::TAG_GRACE
+        self.manifests.clock.now().since(rejected_since.max(entry.checked_at)) >= limits::TAG_GRACE
     }
 
     /// When the upstream began to reject this. That is now, unless an earlier time is known.
@@ -124,7 +124,7 @@ impl RejectionWatch {
         let remembered = self.known.last(&key).map(|known| known.answer);
         let mut rejections = self.read(&key).await.or(remembered).unwrap_or_default();
         let is_new = rejected.since(&mut rejections).is_none();
-        let since = *rejected.since(&mut rejections).get_or_insert(self.copies.clock.now());
+        let since = *rejected.since(&mut rejections).get_or_insert(self.manifests.clock.now());
         self.known.insert(key.clone(), rejections, READ_EVERY);
 
         if is_new {
@@ -137,7 +137,7 @@ impl RejectionWatch {
     /// Removes the recorded rejections of an upstream that has answered for a repository, in the background.
     fn end_rejections(self: &Arc<Self>, view: &UpstreamView, key: Key) {
         // A public repository may be served without the password.
-        let is_signed_in = self.copies.client.is_signed_in(view) || !view.upstream.settings.has_account();
+        let is_signed_in = self.manifests.client.is_signed_in(view) || !view.upstream.settings.has_account();
         let is_over = |known: Rejections| known.repository.is_some() || (known.password.is_some() && is_signed_in);
         if self.known.get(&key).is_some_and(|known| !is_over(known)) {
             return;
@@ -159,14 +159,14 @@ impl RejectionWatch {
 
     async fn read(&self, (upstream, repository): &Key) -> Option<Rejections> {
         let query = RejectionsQuery { upstream: *upstream, repository: repository.clone() };
-        self.copies.metadata.meta.query(&query, Consistency::Local).await.ok()
+        self.manifests.metadata.meta.query(&query, Consistency::Local).await.ok()
     }
 
     /// If this fails, a later answer of the upstream repeats it.
     async fn record(&self, (upstream, repository): &Key, rejected: Rejected, is_rejected: bool) {
         let repository = (rejected == Rejected::Repository).then(|| repository.clone());
         let command = Command::SetRejection { upstream: *upstream, repository, is_rejected };
-        if let Err(error) = self.copies.metadata.meta.propose(command).await {
+        if let Err(error) = self.manifests.metadata.meta.propose(command).await {
             debug!(%error, "cannot record whether an upstream rejects its account");
         }
     }

@@ -1,5 +1,5 @@
-//! Decides which upstreams are asked for the signatures and referrers of a manifest: those that have supplied it. Any
-//! other upstream would learn the name and digest of an image that may be private.
+//! Decides which upstreams of a plan are asked for the signatures and referrers of a manifest: those that have supplied
+//! it. Any other upstream would learn the digest of an image that may be private.
 
 use std::sync::Arc;
 
@@ -21,52 +21,29 @@ impl Resolver {
         }
     }
 
-    /// Reduces `permit` to the upstreams that are asked about `subject`.
+    /// Reduces `permit` to the upstreams that have supplied `subject`. It stays whole if none has, as when signatures have a
+    /// repository of their own.
     ///
     /// This also caches that manifest, if it exists. A Kubernetes admission controller asks for signatures before the
     /// image is pulled, and the answer "there is no signature" is stored only if the manifest is cached. A slow lookup
     /// continues in the background.
     pub(crate) async fn permit_for_signatures(&self, permit: &Permit, subject: &Digest) -> Permit {
-        let mut sources = self.sources(permit, subject).await;
-        if sources.is_empty() {
-            sources = self.possible_sources(permit).await;
-        }
-        let permit = reduced(permit, sources);
-
-        self.digests.probe(&permit, subject, self.tags.stale_wait.timeout).await;
-        let sources = self.sources(&permit, subject).await;
-        if sources.is_empty() { permit } else { reduced(&permit, sources) }
+        let permit = reduced(permit, self.suppliers(permit, subject).await);
+        self.digests.probe(&permit, subject, self.tags.timeouts.stale).await;
+        reduced(&permit, self.suppliers(&permit, subject).await)
     }
 
     /// The upstreams that have supplied `subject`. If there is no choice, the metadata is not read.
-    async fn sources(&self, permit: &Permit, subject: &Digest) -> Vec<Arc<UpstreamView>> {
-        let (metadata, upstreams) = (&self.tags.copies.metadata, &permit.registry().upstreams);
-        if upstreams.len() <= 1 {
-            return upstreams.clone();
+    async fn suppliers(&self, permit: &Permit, subject: &Digest) -> Vec<Arc<UpstreamView>> {
+        if permit.registry().upstreams.len() <= 1 {
+            return Vec::new();
         }
 
-        let lookup = metadata.look_up(permit, subject).await.unwrap_or_default();
-        metadata.sources(permit, subject, &lookup)
-    }
-
-    /// The upstreams to ask if none has supplied the manifest, as when signatures have a repository of their own. Public
-    /// registries are left out if the repository has come only from private upstreams so far.
-    async fn possible_sources(&self, permit: &Permit) -> Vec<Arc<UpstreamView>> {
-        let (metadata, upstreams) = (&self.tags.copies.metadata, &permit.registry().upstreams);
-        let mut with_repository = Vec::new();
-        for view in upstreams {
-            if metadata.has_fetched_from(view, permit.repository()).await.unwrap_or(false) {
-                with_repository.push(view);
-            }
-        }
-
-        let would_leak = |view: &UpstreamView| {
-            !with_repository.is_empty() && with_repository.iter().all(|source| source.is_private_towards(view))
-        };
-        upstreams.iter().filter(|view| !would_leak(view)).cloned().collect()
+        let metadata = &self.tags.manifests.metadata;
+        metadata.suppliers(permit, subject, &metadata.look_up(permit, subject).await.unwrap_or_default())
     }
 }
 
-fn reduced(permit: &Permit, upstreams: Vec<Arc<UpstreamView>>) -> Permit {
-    if upstreams.len() < permit.registry().upstreams.len() { permit.among(upstreams) } else { permit.clone() }
+fn reduced(permit: &Permit, suppliers: Vec<Arc<UpstreamView>>) -> Permit {
+    if suppliers.is_empty() { permit.clone() } else { permit.among(suppliers) }
 }

@@ -1,40 +1,44 @@
-//! Resolves tags. A fresh tag is served without a request to the upstream. A stale copy is served if the upstream does
-//! not answer in time.
-//!
-//! A request that holds a stale copy waits only briefly. The upstream lookup continues in the background with the full
-//! timeout, so that the answer of a slow upstream is still recorded.
+//! Resolves tags: calls [`decide`] in a loop, and sends the requests that it asks for.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use roadstead_access::authorization::Permit;
+use futures::FutureExt as _;
+use roadstead_access::authorization::{Candidates, Permit};
+use roadstead_base::config::Timeouts;
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::single_flight::SingleFlight;
 use roadstead_base::telemetry::steps;
-use roadstead_proto::cache::entry::{Freshness, TagEntry};
-use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::cache::entry::{EntryRef, Freshness, TagAnswer, TagEntry};
+use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::image::digest::Digest;
-use roadstead_proto::image::name::{Reference, Tag};
+use roadstead_proto::image::name::Tag;
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::trace;
+use roadstead_upstream::error::{UpstreamAnswer, UpstreamFault};
+use roadstead_upstream::health::source::Circuit;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
+use tracing::debug;
 
-use super::freshness::{CachedCopies, CachedCopy, FreshEntry, TagState, absence, shown_age};
-use super::higher_upstreams::HigherUpstreams;
-use super::result::{LookupKey, ResolveResult, Resolved};
-use super::stale_wait::StaleWait;
-use super::upstream_lookup::UpstreamLookups;
-use crate::fetch::error::FetchError;
-use crate::fetch::manifests::Manifest;
+use super::decision::{self, Decision, Reply, Step, Wait, decide, decide_signature};
+use super::freshness::Stored;
+use super::lookup::{Lookup, Target};
+use super::rejections::RejectionWatch;
+use super::result::{ResolveResult, Resolved};
+use super::tag_request::{TagRequest, TagRequests};
+use crate::fetch::error::{FetchError, upstream_fault};
+use crate::fetch::manifests::{Manifest, Manifests};
+use crate::metadata_cache::{CacheGeneration, RequestKey};
 use crate::metrics::CacheMetrics;
 
-/// A prediction of how a pull of a tag would be answered, made without asking any upstream.
+/// How a pull of a tag would be answered, as far as that is known without asking an upstream.
 #[derive(Debug, Clone, Default)]
 pub struct PullForecast {
     /// The upstream that would be asked first. `None` if no request is needed.
     pub asks: Option<UpstreamId>,
     /// The cached entry of the tag, with its freshness and its upstream. `None` if the tag is not cached. Also `None`
-    /// if the entry is fresh, but the pull would first have to ask an upstream with a higher priority.
+    /// if the entry is fresh, but the pull would first have to ask an earlier upstream.
     pub copy: Option<(Freshness, UpstreamId, TagEntry)>,
     /// The upstreams that last answered that they do not have the tag.
     pub not_here: Vec<UpstreamId>,
@@ -42,212 +46,275 @@ pub struct PullForecast {
     pub is_kept_for_outages: bool,
 }
 
+/// How a lookup has ended, with the position of the candidate that decided it.
+pub(super) enum Conclusion {
+    Resolved(usize, ResolveResult),
+    /// The candidate's tag is pinned, so its manifest is looked up by digest.
+    Pinned(usize),
+}
+
 pub(crate) struct TagResolver {
+    pub(super) manifests: Arc<Manifests>,
+    pub(super) requests: Arc<TagRequests>,
+    pub(super) rejections: Arc<RejectionWatch>,
+    /// A crowd shares one read of the metadata.
+    pub(super) reads: SingleFlight<(RegistryId, Vec<EntryRef>, CacheGeneration), ()>,
+    pub(super) timeouts: Timeouts,
     pub(super) metrics: CacheMetrics,
-    pub(super) copies: Arc<CachedCopies>,
-    pub(super) lookups: Arc<UpstreamLookups>,
-    pub(super) higher_upstreams: Arc<HigherUpstreams>,
-    pub(super) running_reads: SingleFlight<LookupKey, Arc<TagState>>,
-    pub(super) stale_wait: Arc<StaleWait>,
     pub(super) tasks: TaskTracker,
 }
 
 impl TagResolver {
-    /// Answers a fresh tag from memory only, with the manifest that `choose` selects. Nearly every pull takes this
-    /// path, so it never waits.
+    /// Answers a fresh tag from memory only, with the manifest that `choose` selects. This never waits.
     pub(crate) fn in_memory(
         &self,
         permit: &Permit,
         tag: &Tag,
         choose: impl FnOnce(UpstreamId, &TagEntry) -> Option<Digest>,
     ) -> Option<Resolved> {
-        let CachedCopies { metadata, manifests, clock, .. } = &*self.copies;
-        let repository = permit.repository();
-        let answers = permit
-            .registry()
-            .upstreams
-            .iter()
-            .map(|view| metadata.tag(view, repository, tag).get(permit.registry_id()));
-        let now = clock.now();
-        let fresh = self.copies.fresh_entry(permit, tag, answers, now)?;
-        if !fresh.has_route && !permit.registry().is_narrowed {
-            return None;
-        }
+        let now = self.manifests.clock.now();
+        let lookup = Lookup::of_permit(&self.manifests, permit, tag);
+        let target = fresh_target(&lookup, now)?;
 
-        let digest = &choose(fresh.view.upstream.id, &fresh.entry)?;
-        let content = metadata.cached(fresh.view, repository, digest)?;
-        let manifest = manifests.in_memory(digest, &content)?;
-        Some(self.serve_fresh(permit, tag, fresh, manifest, now))
+        let digest = &choose(target.view.upstream.id, target.entry()?)?;
+        let content = self.manifests.metadata.cached(target.view, permit.repository(), digest)?;
+        resolved(target, self.manifests.in_memory(digest, &content)?, CacheStatus::Hit, now)
     }
 
-    fn serve_fresh(
-        &self,
-        permit: &Permit,
-        tag: &Tag,
-        fresh: FreshEntry<'_>,
-        manifest: Manifest,
-        now: Timestamp,
-    ) -> Resolved {
-        let FreshEntry { view, entry, is_recheck_due, .. } = fresh;
-        if is_recheck_due {
-            self.higher_upstreams.recheck(permit, tag, now);
-        }
-
-        let age = shown_age(view, now.since(entry.checked_at));
-        Resolved { manifest, upstream: view.upstream.id, status: CacheStatus::Hit, age, history: Some(entry.history) }
-    }
-
-    /// The entry in `state` that can be served without an upstream request, if its manifest is cached.
-    async fn load_fresh<'a>(&self, permit: &'a Permit, state: &TagState) -> Option<(FreshEntry<'a>, Manifest)> {
-        state.copy.as_ref()?;
-        let answers: Vec<_> = state.upstreams.iter().map(|(_, cached)| cached.get(permit.registry_id())).collect();
-        let fresh = self.copies.fresh_entry(permit, &state.tag, answers.into_iter(), self.copies.clock.now())?;
-        let copy = self.copies.load(permit, state, fresh.view, fresh.entry.clone()).await?;
-        Some((fresh, copy.manifest))
+    /// The position of the candidate whose tag is fresh in memory, if there is one.
+    pub(super) fn fresh_candidate(&self, candidates: &Candidates) -> Option<usize> {
+        let lookup = Lookup::of_plan(&self.manifests, candidates);
+        Some(fresh_target(&lookup, self.manifests.clock.now())?.candidate)
     }
 
     pub(super) async fn resolve(&self, permit: &Permit, tag: &Tag) -> ResolveResult {
-        let key = LookupKey::new(permit, Reference::Tag(tag.clone()), self.copies.metadata.last_purge());
-        let copies = Arc::clone(&self.copies);
-        let reader = permit.clone();
-        let name = tag.clone();
-        let read = self.running_reads.run(key.clone(), move || async move { copies.read(&reader, &name).await });
-        let (state, _) = read.await.map_err(|_| FetchError::Abandoned)?;
-
-        if let Some((fresh, manifest)) = self.load_fresh(permit, &state).await {
-            self.record_route(permit, &state, fresh.view.upstream.id);
-            return Ok(self.serve_fresh(permit, tag, fresh, manifest, self.copies.clock.now()));
-        }
-
-        match Box::pin(self.copies.too_old_at(permit, &state)).await {
-            Some(view) => trace::step(|| steps::too_old(&view.upstream.settings)),
-            None if state.copy.is_some() => trace::step(steps::unconfirmed),
-            None => trace::step(steps::not_cached),
-        }
-
-        let resolved = self.look_up_in_time(permit, key, &state).await?;
-        if let CacheStatus::Stale { reason, .. } = resolved.status {
-            self.metrics.stale_answers.add(reason, 1);
-        }
-        self.record_route(permit, &state, resolved.upstream);
-        Ok(resolved)
+        self.resolve_at(Lookup::of_permit(&self.manifests, permit, tag)).await
     }
 
-    /// The result of the upstream lookup, or the stored answer if that takes too long.
-    async fn look_up_in_time(&self, permit: &Permit, key: LookupKey, state: &Arc<TagState>) -> ResolveResult {
-        // A deleted tag comes back only if its upstream fails, and not if that is merely slow to repeat its answer.
-        let copy = state.copy.as_ref().filter(|copy| copy.is_served());
-        let Some(holder) = copy.map(|copy| &copy.view).or_else(|| state.lacks_signature()) else {
-            return self.lookups.join(permit, state, None).await;
-        };
-
-        if self.stale_wait.is_slow(permit, &key, holder) {
-            if !self.lookups.running.is_running(key.clone())
-                && let Some(slot) = self.stale_wait.background_slot(permit)
-                && let Ok(found) = timeout(self.stale_wait.brief(), self.lookups.join(permit, state, Some(slot))).await
-            {
-                return found;
-            }
-            if let Some(stored) = self.stored_answer(permit, state, self.stale_wait.reason()).await {
-                return stored;
-            }
-        }
-
-        let stale = async {
-            let reason = self.stale_wait.elapsed(permit, key, holder).await;
-            self.stored_answer(permit, state, reason).await
-        };
-        tokio::select! {
-            biased;
-            Some(stored) = stale => stored,
-            found = self.lookups.join(permit, state, None) => found,
-        }
-    }
-
-    /// What a pull gets if it does not wait for the upstream any longer. `None` if it has to wait.
-    async fn stored_answer(&self, permit: &Permit, state: &TagState, reason: &'static str) -> Option<ResolveResult> {
-        trace::step(steps::not_confirmed_in_time);
-        // The cached copy is looked up again, because another gateway may have replaced it during the wait.
-        match self.copies.fallback_copy(permit, state).await {
-            Some(copy) => Some(Ok(copy.stale(&state.tag, reason, self.copies.clock.now()))),
-            None if state.lacks_signature().is_some() => Some(Err(FetchError::NotFound)),
-            None => None,
-        }
-    }
-
-    /// Resolves a tag by asking the upstreams again, ignoring their cached answers. If they do not confirm the tag,
-    /// the result is a stale copy or an error.
+    /// Resolves a tag by asking the upstreams again, whatever they have answered before. If they do not confirm the tag,
+    /// the result is the stored image or an error.
     pub(crate) async fn check(&self, permit: &Permit, tag: &Tag) -> ResolveResult {
-        let state = self.copies.read(permit, tag).await;
-        let resolved = self.lookups.check(permit, &state).await?;
-        self.record_route(permit, &state, resolved.upstream);
-        Ok(resolved)
+        let mut lookup = Lookup::of_permit(&self.manifests, permit, tag);
+        lookup.is_forced = true;
+        self.resolve_at(lookup).await
+    }
+
+    async fn resolve_at(&self, lookup: Lookup<'_>) -> ResolveResult {
+        match Box::pin(self.run(lookup)).await {
+            Conclusion::Resolved(_, result) => result,
+            Conclusion::Pinned(_) => unreachable!("only the candidates of a plan have pins"),
+        }
+    }
+
+    pub(super) async fn run(&self, mut lookup: Lookup<'_>) -> Conclusion {
+        self.read(&mut lookup).await;
+
+        let mut has_asked = false;
+        loop {
+            match self.decide(&mut lookup) {
+                (Decision::Serve { position, status }, _) => return self.serve(&lookup, position, status),
+                (Decision::Fail { position, error }, _) => {
+                    let candidate = lookup.targets.get(position).map_or(0, |target| target.candidate);
+                    return Conclusion::Resolved(candidate, Err(error));
+                }
+                (Decision::Ask { position, wait }, steps) => {
+                    if !std::mem::replace(&mut has_asked, true) {
+                        trace_cache_state(&steps);
+                    }
+                    self.ask(&mut lookup, position, wait).await;
+                    lookup.refresh(false).await;
+                }
+            }
+        }
+    }
+
+    async fn read(&self, lookup: &mut Lookup<'_>) {
+        if !lookup.is_known(self.manifests.clock.now())
+            && let Some(first) = lookup.targets.first()
+        {
+            let entries = lookup.targets.iter().map(Target::entry_ref).collect();
+            let key = (first.permit.registry_id(), entries, self.manifests.metadata.last_purge());
+            let _abandoned = self.reads.run(key, || lookup.reader(Arc::clone(&self.manifests))).await;
+        }
+        lookup.refresh(true).await;
+    }
+
+    /// Decides as far as that needs no request. An upstream that has just said "not here" is not asked again.
+    fn decide<'a>(&self, lookup: &mut Lookup<'a>) -> (Decision, Vec<Step<'a>>) {
+        loop {
+            let now = self.manifests.clock.now();
+            let steps = lookup.steps(false, now);
+            let is_signature = lookup.targets.first().is_some_and(|target| target.tag.subject().is_some());
+            let digest_at = |position: usize| Some(lookup.targets[position].manifest.as_ref()?.digest);
+            let decision = if is_signature { decide_signature(&steps) } else { decide(&steps, digest_at, now) };
+
+            let Decision::Ask { position, .. } = decision else { return (decision, steps) };
+            let target = &mut lookup.targets[position];
+            let key = RequestKey::of_tag(target.entry_ref());
+            match self.manifests.metadata.failures.recent_miss(target.view, &key) {
+                // A rejection is asked for again, because its age decides what a stored tag gets.
+                Some((miss, age)) if !lookup.is_forced && !(miss.kind.is_rejection() && target.manifest.is_some()) => {
+                    trace::step(|| miss.step(&target.view.upstream.settings.name));
+                    target.reply = Some((Reply::Missed(miss.kind), now.before(age)));
+                }
+                _ => return (decision, steps),
+            }
+        }
+    }
+
+    /// Asks the upstream at `position`, and notes its reply.
+    async fn ask(&self, lookup: &mut Lookup<'_>, position: usize, wait: Wait) {
+        let asked_at = self.manifests.clock.now();
+        let request = TagRequest::new(lookup, position, wait);
+        let is_patient = lookup.is_forced && !request.is_dispensable;
+        let target = &mut lookup.targets[position];
+
+        let limit = if wait == Wait::Half { self.timeouts.answer / 2 } else { self.timeouts.answer };
+        let answer = self.requests.send(request, limit);
+        let answer = match wait {
+            Wait::None if !is_patient => answer.now_or_never(),
+            Wait::Brief if !is_patient => timeout(self.patience(), answer).await.ok(),
+            _ => Some(answer.await),
+        };
+
+        let reply = match answer {
+            Some(Ok(UpstreamAnswer::Here(found))) => {
+                target.answers.entry = Some(found.entry);
+                target.manifest = Some(found.manifest);
+                Reply::Found(found.status)
+            }
+            Some(Ok(UpstreamAnswer::NotHere(miss))) => {
+                trace::step(|| miss.step(&target.view.upstream.settings.name));
+                Reply::Missed(miss.kind)
+            }
+            Some(Err(error)) => Reply::Failed(error),
+            None if wait == Wait::Brief && target.cached.has_moved() => Reply::Moved,
+            None => Reply::Failed(self.unanswered(target)),
+        };
+        target.reply = Some((self.rejections.observe(target, reply).await, asked_at));
+    }
+
+    /// How long a pull that can do without an answer waits for it: for one request, and for a second one beside it.
+    fn patience(&self) -> Duration {
+        self.timeouts.stale * 2
+    }
+
+    /// The error of a request that the pull no longer waits for.
+    fn unanswered(&self, target: &Target<'_>) -> FetchError {
+        let Target { view, permit, .. } = target;
+        let failure = self.manifests.client.failure(view, Circuit::Manifests, permit.repository());
+        trace::step(|| {
+            failure.as_ref().map_or_else(steps::not_confirmed_in_time, |fault| fault.step(&view.upstream.settings.name))
+        });
+        upstream_fault(view, failure.unwrap_or_else(|| UpstreamFault::timeout(self.patience())))
+    }
+
+    fn serve(&self, lookup: &Lookup<'_>, position: usize, status: CacheStatus) -> Conclusion {
+        if let Some((key, route)) = lookup.note_route(position) {
+            self.tasks.spawn(self.manifests.metadata.record_route(key, route));
+        }
+
+        let target = &lookup.targets[position];
+        if target.is_pinned {
+            return Conclusion::Pinned(target.candidate);
+        }
+
+        // This happens for every pull during an outage, so it is no warning. The failure itself is one.
+        if let CacheStatus::Stale { reason, .. } = status {
+            self.metrics.stale_answers.add(reason, 1);
+            debug!(
+                registry = %target.permit.registry().label, repository = %target.permit.repository(), tag = %target.tag,
+                upstream = %target.view.label, reason, "the upstream has not confirmed a tag; its cached copy is served"
+            );
+        }
+
+        let now = self.manifests.clock.now();
+        let resolved = target.manifest.clone().and_then(|manifest| resolved(target, manifest, status, now));
+        Conclusion::Resolved(target.candidate, resolved.ok_or(FetchError::Abandoned))
+    }
+
+    /// Takes the steps of a pull, and stops before the first request to an upstream. Also returns the position of the
+    /// candidate that is expected to have the tag.
+    pub(super) async fn forecast(&self, mut lookup: Lookup<'_>) -> (usize, PullForecast) {
+        self.read(&mut lookup).await;
+        let (decision, steps) = self.decide(&mut lookup);
+
+        let mut forecast = PullForecast::default();
+        let holder = match decision {
+            Decision::Serve { position, .. } => Some(position),
+            Decision::Ask { position, .. } => {
+                forecast.asks = Some(lookup.targets[position].view.upstream.id);
+                decision::stored_image(&steps)
+            }
+            Decision::Fail { .. } => None,
+        };
+        for (target, step) in lookup.targets.iter().zip(&steps) {
+            let is_deleted = target.entry().is_some_and(|entry| !entry.exists());
+            if is_deleted || step.passed_at.is_some() || matches!(step.reply, Some(Reply::Missed(_))) {
+                forecast.not_here.push(target.view.upstream.id);
+            }
+        }
+
+        let expected = holder.or_else(|| steps.iter().position(Step::is_expected)).or(steps.len().checked_sub(1));
+        let Some(position) = expected else { return (0, forecast) };
+        let target = &lookup.targets[position];
+        let is_rejected = forecast.asks.is_some() && self.rejections.has_lasted(target).await;
+
+        forecast.is_kept_for_outages =
+            !is_rejected && matches!(steps[position].stored, Stored::Gone { is_served: false, .. });
+        let freshness = match steps[position].stored {
+            _ if is_rejected || holder.is_none() || forecast.is_kept_for_outages => Some(Freshness::Expired),
+            Stored::Fresh => forecast.asks.is_none().then_some(Freshness::Fresh),
+            _ => Some(Freshness::Stale),
+        };
+        forecast.copy =
+            freshness.zip(target.entry()).map(|(freshness, entry)| (freshness, target.view.upstream.id, entry.clone()));
+        (target.candidate, forecast)
+    }
+
+    /// What is stored of the tag at each upstream of `permit`.
+    pub(super) async fn stored(&self, permit: &Permit, tag: &Tag) -> Vec<Stored> {
+        let mut lookup = Lookup::of_permit(&self.manifests, permit, tag);
+        self.read(&mut lookup).await;
+        lookup.steps(false, self.manifests.clock.now()).iter().map(|step| step.stored).collect()
     }
 
     /// Whether an upstream has last answered that it lacks this signature tag, and no other one has served it.
     pub(crate) async fn is_known_missing(&self, permit: &Permit, tag: &Tag) -> bool {
-        let state = self.copies.read(permit, tag).await;
-        state.copy.is_none() && state.lacks_signature().is_some()
+        let stored = self.stored(permit, tag).await;
+        stored.contains(&Stored::Missing) && !stored.into_iter().any(Stored::is_usable)
+    }
+}
+
+fn fresh_target<'l, 'a>(lookup: &'l Lookup<'a>, now: Timestamp) -> Option<&'l Target<'a>> {
+    let position = decision::fresh(&lookup.steps(true, now), now)?;
+    lookup.has_route_to(position).then(|| &lookup.targets[position])
+}
+
+/// Says in the story of a pull why an upstream has to be asked.
+fn trace_cache_state(steps: &[Step<'_>]) {
+    match steps.iter().find(|step| !step.stored.is_nothing()) {
+        Some(step) if step.stored == Stored::Expired => trace::step(|| steps::too_old(step.settings)),
+        Some(step) if step.stored.is_usable() => trace::step(steps::unconfirmed),
+        _ => trace::step(steps::not_cached),
+    }
+}
+
+/// What a pull gets from the entry of `target`.
+fn resolved(target: &Target<'_>, manifest: Manifest, mut status: CacheStatus, now: Timestamp) -> Option<Resolved> {
+    let (view, entry) = (target.view, target.answers.entry.as_ref()?);
+    // An answer that the tag is gone is no confirmation.
+    let age = match entry.answer {
+        TagAnswer::Gone { since } => now.since(since.min(entry.checked_at)),
+        _ => now.since(entry.checked_at),
+    };
+    if let CacheStatus::Stale { by, .. } = &mut status {
+        let (ttl, _) = view.upstream.settings.lifetime(target.tag);
+        *by = age.saturating_sub(ttl);
     }
 
-    /// Records in the metadata that this registry serves the tag from `upstream`, unless that is already known.
-    ///
-    /// During an outage, a registry falls back on a cached tag if it has served that tag before. The record preserves
-    /// this fact across restarts, even if the tag was originally fetched for another registry.
-    fn record_route(&self, permit: &Permit, state: &TagState, upstream: UpstreamId) {
-        let mut not_here = Vec::new();
-        for (view, cached) in &state.upstreams {
-            if view.upstream.id != upstream {
-                not_here.extend(absence(permit, view, &cached.get(permit.registry_id())));
-            } else if !permit.registry().is_narrowed && cached.set_served(&permit.registry().registry) {
-                let served = permit.entry(upstream, Reference::Tag(state.tag.clone()));
-                self.tasks.spawn(self.copies.metadata.record_route(permit, &state.tag, served, not_here));
-                return;
-            }
-        }
-    }
-
-    /// Predicts how a pull of the tag would be answered. It takes the steps of a pull, and stops before the first
-    /// request to an upstream.
-    pub(super) async fn forecast(&self, permit: &Permit, tag: &Tag) -> PullForecast {
-        let copies = &self.copies;
-        let state = copies.read(permit, tag).await;
-
-        let mut forecast = PullForecast::default();
-        if self.load_fresh(permit, &state).await.is_none() {
-            forecast.asks = self.lookups.first_request(permit, &state).await;
-        }
-
-        let mut fetched = None;
-        for (view, cached) in &state.upstreams {
-            let answers = cached.get(permit.registry_id());
-            let is_deleted = answers.entry.is_some() && cached.is_missing(view.upstream.epoch);
-            if is_deleted || absence(permit, view, &answers).is_some() || copies.has_just_missed(permit, view, tag) {
-                forecast.not_here.push(view.upstream.id);
-            }
-            fetched = fetched.or(answers.entry.map(|entry| (view, entry)));
-        }
-
-        let now = copies.clock.now();
-        let mut copy = state.copy.clone();
-        if let Some(stored) = &copy
-            && forecast.asks.is_some()
-            && tag.subject().is_none()
-            && self.lookups.rejections.has_lasted(permit, stored).await
-        {
-            copy = None;
-        }
-
-        forecast.is_kept_for_outages = copy.take_if(|copy| !copy.is_served()).is_some();
-        forecast.copy = match copy {
-            Some(CachedCopy { view, entry, .. }) if copies.is_fresh(permit, &view, tag, &entry, now) => {
-                forecast.asks.is_none().then_some((Freshness::Fresh, view.upstream.id, entry))
-            }
-            Some(CachedCopy { view, entry, .. }) => Some((Freshness::Stale, view.upstream.id, entry)),
-            None => fetched
-                .filter(|(view, entry)| entry.upstream_epoch == view.upstream.epoch)
-                .map(|(view, entry)| (Freshness::Expired, view.upstream.id, entry)),
-        };
-        forecast
-    }
+    // The age at another group's upstream would reveal when that group pulled the tag.
+    let has_age = view.other_group.is_none() && !matches!(status, CacheStatus::Miss | CacheStatus::Collapsed);
+    let history = Some(entry.history.clone());
+    Some(Resolved { manifest, upstream: view.upstream.id, status, age: has_age.then_some(age), history })
 }

@@ -1,310 +1,399 @@
-//! Asks one upstream for a tag whose answer may be new, and records that answer. Gateways take turns, so that the
-//! metadata gets their answers in the order in which the upstream gave them.
+//! Asks one upstream for a tag. All pulls that need the answer share one request, which goes on when they stop waiting.
+//!
+//! Most requests only [confirm the previous answer](super::revalidation). For an answer that may be new, gateways take
+//! turns, so that the metadata gets their answers in the order in which the upstream gave them.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_access::authorization::Permit;
+use futures::future::BoxFuture;
+use roadstead_access::authorization::{Permit, Standing};
 use roadstead_base::headers::cache_status::CacheStatus;
-use roadstead_proto::cache::entry::{TagAnswer, TagEntry};
+use roadstead_base::limits::concurrency::ConcurrencyLimits;
+use roadstead_base::single_flight::{FlightRole, SingleFlight};
+use roadstead_metadata::snapshot::UpstreamView;
+use roadstead_proto::cache::entry::{EntryRef, TagAnswer, TagEntry};
 use roadstead_proto::cache::lease::TagOutcome;
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::configuration::upstream::{CredentialId, OnNotFound};
+use roadstead_proto::epoch::Epoch;
 use roadstead_proto::image::digest::Digest;
-use roadstead_proto::image::name::Reference;
+use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::metadata::query::Consistency;
-use roadstead_upstream::error::{MissKind, UpstreamAnswer, UpstreamFault};
+use roadstead_proto::time::Timestamp;
+use roadstead_upstream::error::{MissKind, UpstreamAnswer};
 use roadstead_upstream::health::source::Circuit;
 use roadstead_upstream::protocol::deadline::Deadline;
 use roadstead_upstream::requests::manifest_requests::{Known, KnownMiss};
+use tokio::time::timeout;
 use tracing::info;
 
-use super::freshness::{CachedCopies, CachedCopy, TagState, absence, is_settled_by_next_miss, is_usable};
-use super::result::Resolved;
-use crate::fetch::error::{FetchError, upstream_fault};
-use crate::fetch::manifests::ManifestRequest;
+use super::decision::Wait;
+use super::freshness::{Stored, is_in_doubt, is_usable};
+use super::lookup::Lookup;
+use super::revalidation::{Revalidation, Revalidator};
+use crate::fetch::error::FetchError;
+use crate::fetch::manifests::{Manifest, ManifestRequest, Manifests};
 use crate::fetch::record::Supersedes;
-use crate::metadata_cache::RequestKey;
+use crate::metadata_cache::{CacheGeneration, CachedTag, RequestKey};
 
-pub(super) type TagResult = Result<UpstreamAnswer<Resolved>, FetchError>;
+pub(super) type TagResult = Result<UpstreamAnswer<Found>, FetchError>;
 
-#[derive(Clone, Copy)]
-pub(super) struct TagRequest<'a> {
-    pub(super) copies: &'a Arc<CachedCopies>,
-    pub(super) permit: &'a Permit,
-    pub(super) state: &'a Arc<TagState>,
-    /// The index in `state.upstreams` of the upstream to ask.
-    pub(super) position: usize,
-    /// Whether the upstream is asked, and its answer recorded, even if the cached one is still fresh.
-    pub(super) is_forced: bool,
+/// The image that an upstream has just named for a tag.
+#[derive(Debug, Clone)]
+pub(super) struct Found {
+    pub(super) entry: TagEntry,
+    pub(super) manifest: Manifest,
+    pub(super) status: CacheStatus,
 }
 
-impl TagRequest<'_> {
+#[derive(Clone)]
+pub(super) struct TagRequest {
+    pub(super) permit: Permit,
+    pub(super) view: Arc<UpstreamView>,
+    pub(super) tag: Tag,
+    pub(super) cached: CachedTag,
+    /// The manifest that is stored for the tag at this upstream.
+    pub(super) stored: Option<Manifest>,
+    /// When the upstream had last answered before this request.
+    checked_at: Option<Timestamp>,
+    /// Whether the pull can be answered if this request fails.
+    pub(super) has_fallback: bool,
+    /// Whether the tag is expected to come from a later upstream.
+    pub(super) is_dispensable: bool,
+    /// Whether the upstream is asked, and its answer recorded, even if the cached one is still fresh.
+    pub(super) is_forced: bool,
+    /// The earlier upstreams, if the registry's route is recorded with the answer.
+    passed: Option<Vec<UpstreamId>>,
+    /// Whether other gateways may be serving the tag from another upstream of the plan.
+    is_served_elsewhere: bool,
+}
+
+/// Pulls with the same key share a request.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct FlightKey {
+    entry: EntryRef,
+    account: (GroupId, Epoch, CredentialId),
+    generation: CacheGeneration,
+    has_fallback: bool,
+    /// See [`CachedTag::round`].
+    round: Timestamp,
+}
+
+/// Sends the requests for tags.
+pub(super) struct TagRequests {
+    pub(super) manifests: Arc<Manifests>,
+    pub(super) revalidator: Revalidator,
+    running: SingleFlight<FlightKey, TagResult>,
+    /// A lease keeps out only other gateways.
+    turns: ConcurrencyLimits<EntryRef>,
+}
+
+impl TagRequest {
+    pub(super) fn new(lookup: &Lookup<'_>, position: usize, wait: Wait) -> Self {
+        let target = &lookup.targets[position];
+        let earlier = lookup.targets[..position].iter().filter(|earlier| earlier.reply.is_some());
+        Self {
+            permit: target.permit.clone(),
+            view: Arc::clone(target.view),
+            tag: target.tag.clone(),
+            cached: target.cached.clone(),
+            stored: target.manifest.clone(),
+            checked_at: target.entry().map(|entry| entry.checked_at),
+            has_fallback: matches!(wait, Wait::None | Wait::Brief) && !lookup.is_forced,
+            is_dispensable: target.permit.standing(target.view.upstream.id) == Standing::Challenger
+                || target.absence().is_some(),
+            is_forced: lookup.is_forced,
+            passed: lookup.carries_route(position).then(|| earlier.map(|target| target.view.upstream.id).collect()),
+            is_served_elsewhere: lookup.targets.iter().any(|other| other.cached.is_recorded()),
+        }
+    }
+
     pub(super) fn key(&self) -> RequestKey {
-        let (view, _) = &self.state.upstreams[self.position];
-        RequestKey::of_tag(self.permit.entry(view.upstream.id, Reference::Tag(self.state.tag.clone())))
-    }
-
-    /// The upstream's cached answer for the tag: a fresh manifest, a recent "not found" or a recent failure. `None` if
-    /// the upstream has to be asked.
-    pub(super) async fn cached_answer(&self) -> Option<TagResult> {
-        if let Some(resolved) = self.fresh_copy().await {
-            return Some(Ok(UpstreamAnswer::Here(resolved)));
-        }
-
-        let (view, _) = &self.state.upstreams[self.position];
-        match self.copies.metadata.failures.get(view, &self.key())? {
-            Ok(miss) => Some(Ok(UpstreamAnswer::NotHere(miss))),
-            // The upstream has recently failed for this tag. That failure is returned without a new request if the pull
-            // can fall back on a stale copy, or if the upstream denied access. Otherwise the upstream is asked again,
-            // because that is the pull's only chance to succeed.
-            Err(fault) => {
-                let is_final = self.state.copy.is_some() || matches!(fault, UpstreamFault::Denied(_));
-                if is_final { Some(Err(upstream_fault(view, fault))) } else { None }
-            }
-        }
-    }
-
-    /// The cached copy from this upstream, if it is fresh enough. Another registry or gateway may have fetched it.
-    pub(super) async fn fresh_copy(&self) -> Option<Resolved> {
-        let (view, cached) = &self.state.upstreams[self.position];
-        let now = self.copies.clock.now();
-        let entry = cached.entry()?;
-        if self.is_forced || !self.copies.is_fresh(self.permit, view, &self.state.tag, &entry, now) {
-            return None;
-        }
-
-        // Do not use this upstream's copy if a higher-priority upstream, which is failing now, has confirmed the tag
-        // more recently. The image of that upstream may be newer.
-        let mut higher = self.state.upstreams[..self.position].iter().filter_map(|(_, higher)| higher.entry());
-        if higher.any(|higher| higher.checked_at > entry.checked_at) {
-            return None;
-        }
-
-        let copy = self.copies.load(self.permit, self.state, view, entry).await?;
-        Some(copy.resolved(CacheStatus::Hit, now))
-    }
-
-    /// Caches a "not found" or a failure for a short time.
-    pub(super) fn remember(&self, answer: &TagResult) {
-        let failures = &self.copies.metadata.failures;
-        let (view, _) = &self.state.upstreams[self.position];
-        match answer {
-            Ok(UpstreamAnswer::NotHere(miss)) => failures.insert(view, self.key(), Ok(miss.clone())),
-            Err(FetchError::Upstream { fault, .. }) if fault.applies_to_others() => {
-                failures.insert(view, self.key(), Err(fault.clone()));
-            }
-            _ => {}
-        }
-    }
-
-    /// Whether the pull gets the upstream's previous answer if this request fails: the stored image, the answer that a
-    /// signature does not exist, or the image that a name has when all these upstreams lack it.
-    pub(super) fn has_fallback(&self) -> bool {
-        let Self { permit, state, .. } = *self;
-        let has_image = state.copy.as_ref().is_some_and(|copy| copy.entry.exists());
-        let mut upstreams = state.upstreams.iter();
-        let all_lack_it =
-            upstreams.all(|(view, cached)| absence(permit, view, &cached.get(permit.registry_id())).is_some());
-        !self.is_forced && (has_image || state.lacks_signature().is_some() || all_lack_it)
+        RequestKey::of_tag(self.permit.entry(self.view.upstream.id, Reference::Tag(self.tag.clone())))
     }
 
     /// Some upstreams do not support HEAD. Without a cached copy, a HEAD was only meant to avoid a GET.
     pub(super) fn may_retry_with_get(&self, error: &FetchError) -> bool {
-        self.state.copy.is_none() && error.is_fault() && !error.is_temporary()
+        self.stored.is_none() && error.is_fault() && !error.is_temporary()
     }
 
-    /// Asks the upstream with the cheapest request that gives a correct answer.
-    pub(super) async fn send(&self, deadline: &Deadline) -> TagResult {
-        let Self { copies, permit, state, position, .. } = *self;
-        let (view, _) = &state.upstreams[position];
-
-        // Registries count GETs of manifests against their rate limits, so a HEAD is sent first if it may avoid the
-        // GET. It may do so if the tag has a cached copy, or if the tag could point to another cached manifest of the
-        // repository. That chance is not taken after a rate limit, because the HEAD could use up the one request that
-        // the limit allows.
-        let may_be_cached = || {
-            state.copy.is_some()
-                || copies.metadata.has_manifests(view, permit.repository())
-                    && state.tag.subject().is_none()
-                    && copies.client.is_available(view, Circuit::Manifests, permit.repository())
-        };
-        self.send_in_turn(may_be_cached, None, deadline).await
-    }
-
-    /// Fetches the manifest of a tag that has just been seen to name one which is not cached.
-    pub(super) async fn fetch_new_image(&self, deadline: &Deadline) -> TagResult {
-        self.send_in_turn(|| false, None, deadline).await
-    }
-
-    /// Records that a tag has just been seen to be gone, if one more HEAD request in this gateway's turn says the same.
-    pub(super) async fn record_deletion(&self, miss: KnownMiss, deadline: &Deadline) -> TagResult {
-        self.send_in_turn(|| true, Some(miss), deadline).await
-    }
-
-    /// `may_be_cached` is called when it is this gateway's turn, and says whether a HEAD could make the GET unnecessary.
-    async fn send_in_turn(
-        &self,
-        may_be_cached: impl Fn() -> bool,
-        miss: Option<KnownMiss>,
-        deadline: &Deadline,
-    ) -> TagResult {
-        let Self { copies, permit, state, position, .. } = *self;
-        let CachedCopies { metadata, manifests, .. } = &**copies;
-        let upstream @ (view, cached) = &state.upstreams[position];
-        let mut request = manifests.request(permit, view, Reference::Tag(state.tag.clone()), deadline).await?;
-
-        // Read the tag from the metadata again before asking the upstream, because another gateway may just have
-        // refreshed it.
-        if request.is_coordinated()
-            && metadata.read_tag(upstream, permit.repository(), &state.tag, Consistency::Linearizable).await.is_ok()
-            && let Some(resolved) = self.fresh_copy().await
-        {
-            let is_same = state.copy.as_ref().is_some_and(|copy| copy.entry.digest == resolved.manifest.digest);
-            let resolved =
-                if is_same { resolved } else { Resolved { status: CacheStatus::Collapsed, age: None, ..resolved } };
-            return Ok(UpstreamAnswer::Here(resolved));
-        }
-
-        let answer =
-            if may_be_cached() { self.head_or_get(&mut request, miss).await } else { self.get(&mut request).await };
-
-        match &answer {
-            Ok(UpstreamAnswer::NotHere(_)) if self.is_first_missing_signature().await && request.may_add_entry() => {
-                cached.set_entry(TagEntry::missing(view.upstream.epoch));
-                request.record(TagOutcome::NotHere { forbidden: false, registry: None });
-            }
-            // This says nothing about the tag. `RejectionWatch` records it for the repository.
-            Ok(UpstreamAnswer::NotHere(miss)) if miss.kind.is_rejection() => {}
-            Ok(UpstreamAnswer::NotHere(miss)) => self.record_missing(&mut request, miss.kind == MissKind::Forbidden),
-            Err(error) if error.is_loop() || error.source_of_unusable_manifest().is_some() => {}
-            Err(error) if error.denial().is_some() => {
-                let is_denied = true;
-                self.record_missing(&mut request, is_denied);
-            }
-            _ => {}
-        }
-        answer
-    }
-
-    async fn head_or_get(&self, request: &mut ManifestRequest<'_>, miss: Option<KnownMiss>) -> TagResult {
-        let (view, cached) = &self.state.upstreams[self.position];
-        let head = match request.head(Known { has_fallback: miss.is_none() && self.has_fallback(), miss }).await {
-            Ok(UpstreamAnswer::Here(head)) => head,
-            Ok(UpstreamAnswer::NotHere(miss)) => return Ok(UpstreamAnswer::NotHere(miss)),
-            Err(error) if self.may_retry_with_get(&error) => return self.get(request).await,
-            Err(error) => return Err(error),
-        };
-
-        if let Some(digest) = head.digest
-            && let Some(copy) = self.copies.load(self.permit, self.state, view, self.confirmed_entry(digest)).await
-        {
-            let is_same = cached.entry().is_some_and(|entry| entry.digest == digest);
-            self.record_digest(request, digest, head.etag, Duration::ZERO);
-            let status = if is_same { CacheStatus::Revalidated } else { CacheStatus::KnownDigest };
-            return Ok(UpstreamAnswer::Here(self.cache_confirmed(copy, status)));
-        }
-
-        self.get(request).await
-    }
-
-    pub(super) async fn get(&self, request: &mut ManifestRequest<'_>) -> TagResult {
-        let (view, _) = &self.state.upstreams[self.position];
-        let answer = request
-            .get(|fetched| Some(self.decision(fetched.digest, fetched.etag.clone(), Duration::ZERO)), self.supersedes())
-            .await?;
-        Ok(answer.map(|manifest| {
-            let copy = CachedCopy { view: view.clone(), entry: self.confirmed_entry(manifest.digest), manifest };
-            self.cache_confirmed(copy, CacheStatus::Miss)
-        }))
-    }
-
-    /// Records that the upstream named a cached manifest `age` ago.
-    pub(super) fn record_digest(
-        &self,
-        request: &mut ManifestRequest<'_>,
-        digest: Digest,
-        etag: Option<String>,
-        age: Duration,
-    ) {
-        if self.supersedes() == Supersedes::Answer || request.may_add_entry() {
-            request.record(self.decision(digest, etag, age));
-        }
+    /// Whether an answer to a later request has arrived since this one was sent at `asked_at`.
+    fn is_overtaken(&self, asked_at: Timestamp, now: Timestamp) -> bool {
+        self.cached.entry().is_some_and(|entry| {
+            entry.checked_at > asked_at && entry.checked_at <= now && Some(entry.checked_at) != self.checked_at
+        })
     }
 
     fn supersedes(&self) -> Supersedes {
-        let is_recorded = self.state.upstreams.iter().any(|(_, cached)| cached.is_recorded());
-        if is_recorded { Supersedes::Answer } else { Supersedes::Nothing }
+        if self.is_served_elsewhere || self.cached.is_recorded() { Supersedes::Answer } else { Supersedes::Nothing }
     }
 
-    /// Caches in memory a tag that the upstream has just confirmed, without waiting for the write to the metadata.
-    fn cache_confirmed(&self, copy: CachedCopy, status: CacheStatus) -> Resolved {
-        let (_, cached) = &self.state.upstreams[self.position];
-        cached.set_entry(copy.entry.clone());
-
-        // Notes in memory that the registry serves the tag from this upstream. The metadata learns this when the
-        // upstream's answer is written to it.
-        if !self.permit.registry().is_narrowed {
-            cached.set_served(&self.permit.registry().registry);
-        }
-
-        self.copies.metadata.failures.forget_tag(&self.key().entry);
-        copy.resolved(status, self.copies.clock.now())
-    }
-
-    fn confirmed_entry(&self, digest: Digest) -> TagEntry {
-        let (view, cached) = &self.state.upstreams[self.position];
-        TagEntry::confirmed(cached.entry().as_ref(), digest, view.upstream.epoch, self.copies.clock.now())
-    }
-
-    fn decision(&self, digest: Digest, upstream_etag: Option<String>, age: Duration) -> TagOutcome {
-        let higher = &self.state.upstreams[..self.position];
+    fn outcome(&self, digest: Digest, upstream_etag: Option<String>, age: Duration) -> TagOutcome {
         TagOutcome::Names {
             digest,
             upstream_etag,
-            registry: (!self.permit.registry().is_narrowed).then_some(self.permit.registry_id()),
-            not_here: higher.iter().map(|(view, _)| view.upstream.id).collect(),
+            registry: self.passed.is_some().then_some(self.permit.registry_id()),
+            not_here: self.passed.clone().unwrap_or_default(),
             routing: self.permit.routing(),
             age,
             group: self.permit.group(),
         }
     }
 
-    /// Whether "this signature tag does not exist" still has to be written to the metadata. That is done only if the
-    /// signed image is cached from this upstream, so that requests for invented digests take no space.
-    async fn is_first_missing_signature(&self) -> bool {
-        let (view, cached) = &self.state.upstreams[self.position];
-        let Some(subject) = self.state.tag.subject() else { return false };
-        cached.entry().is_none()
-            && !cached.is_missing(view.upstream.epoch)
-            && self.copies.manifests.cached(self.permit, view, &subject).await.is_some()
+    /// Records that the upstream named a cached manifest `age` ago.
+    pub(super) fn record_digest(
+        &self,
+        turn: &mut ManifestRequest<'_>,
+        digest: Digest,
+        etag: Option<String>,
+        age: Duration,
+    ) {
+        if self.supersedes() == Supersedes::Answer || turn.may_add_entry() {
+            turn.record(self.outcome(digest, etag, age));
+        }
+    }
+}
+
+impl TagRequests {
+    pub(super) fn new(manifests: Arc<Manifests>, revalidator: Revalidator) -> Self {
+        Self { manifests, revalidator, running: SingleFlight::default(), turns: ConcurrencyLimits::new(usize::MAX, 1) }
     }
 
-    /// Records that the upstream no longer serves a tag that is cached. `is_denied` means that the upstream denies
-    /// access to it.
-    fn record_missing(&self, request: &mut ManifestRequest<'_>, is_denied: bool) {
-        let (view, cached) = &self.state.upstreams[self.position];
-        let now = self.copies.clock.now();
-        let Some(mut entry) = cached.entry() else { return };
+    /// Joins the running request for a tag, or starts one that may take `limit`.
+    pub(super) fn send(self: &Arc<Self>, request: TagRequest, limit: Duration) -> BoxFuture<'_, TagResult> {
+        Box::pin(async move {
+            let requester = request.permit.requester();
+            // A running request may have been sent before the tag changed.
+            if request.is_forced {
+                return self.ask(&request, &Deadline::of_one(requester, limit)).await;
+            }
 
-        // A copy that has already expired is marked too. Otherwise, an admin who later raises the TTL or
-        // `stale_if_error` would make the image available again.
-        let has_expired = entry.exists() && !is_usable(view, &self.state.tag, &entry, now);
-        let has_used_grace = is_settled_by_next_miss(view, &self.state.tag, &entry, now);
-        let forbidden = is_denied || has_expired || has_used_grace;
-        let is_new_refusal =
-            forbidden && entry.upstream_epoch == view.upstream.epoch && entry.answer != TagAnswer::Withdrawn;
-        if !is_usable(view, &self.state.tag, &entry, now) && !is_new_refusal {
+            let TagRequest { view, cached, .. } = &request;
+            let window = if request.stored.is_some() { view.upstream.settings.not_here_ttl() } else { Duration::MAX };
+            let key = FlightKey {
+                entry: request.key().entry,
+                account: (view.pulling_group(), view.upstream.epoch, view.source.credential),
+                generation: self.manifests.metadata.last_purge(),
+                has_fallback: request.has_fallback,
+                round: cached.round(window, self.manifests.clock.now()),
+            };
+
+            let requests = Arc::clone(self);
+            let ask = move |requesters| async move { requests.ask(&request, &Deadline::of(&requesters, limit)).await };
+            match self.running.run_for(requester, key, ask).await.map_err(|_| FetchError::Abandoned)? {
+                (Ok(UpstreamAnswer::Here(found)), FlightRole::Joined) if found.status == CacheStatus::Miss => {
+                    Ok(UpstreamAnswer::Here(Found { status: CacheStatus::Collapsed, ..found }))
+                }
+                (answer, _) => answer,
+            }
+        })
+    }
+
+    async fn ask(self: &Arc<Self>, request: &TagRequest, deadline: &Deadline) -> TagResult {
+        let Manifests { metadata, client, clock, .. } = &*self.manifests;
+        let TagRequest { permit, view, .. } = request;
+
+        // Registries count GETs of manifests against their rate limits, so a HEAD is sent first if it may avoid the GET.
+        // That chance is not taken after a rate limit, because the HEAD could use up the one request that it allows.
+        let may_be_cached = || {
+            request.stored.is_some()
+                || metadata.has_manifests(view, permit.repository())
+                    && request.tag.subject().is_none()
+                    && client.is_available(view, Circuit::Manifests, permit.repository())
+        };
+        let send = async {
+            match Box::pin(self.revalidate(request, deadline)).await {
+                Revalidation::Unchanged(answer) => answer,
+                Revalidation::Unknown => self.ask_in_turn(request, &may_be_cached, None, deadline).await,
+                Revalidation::Deleted(miss) => self.ask_in_turn(request, &|| true, Some(miss), deadline).await,
+                Revalidation::NewImage => {
+                    request.cached.set_moving(true);
+                    self.ask_in_turn(request, &|| false, None, deadline).await
+                }
+            }
+        };
+
+        // The HTTP requests to the upstream enforce `deadline` themselves. This slightly longer timeout also covers
+        // waiting for another gateway, the metadata or the store.
+        let answer = deadline.with_margin().limit(send).await.unwrap_or(Err(FetchError::Elsewhere));
+        match &answer {
+            Ok(UpstreamAnswer::NotHere(miss)) => metadata.failures.insert(view, request.key(), miss.clone()),
+            Ok(UpstreamAnswer::Here(_)) => {
+                metadata.failures.forget_tag(&request.key().entry);
+                self.revalidator.note_served(view, clock.now());
+            }
+            Err(_) => {}
+        }
+        if answer.is_ok() {
+            request.cached.set_moving(false);
+        }
+        answer
+    }
+
+    /// `may_be_cached` is called when it is this gateway's turn, and says whether a HEAD could make the GET unnecessary.
+    async fn ask_in_turn(
+        &self,
+        request: &TagRequest,
+        may_be_cached: &(dyn Fn() -> bool + Sync),
+        miss: Option<KnownMiss>,
+        deadline: &Deadline,
+    ) -> TagResult {
+        let Manifests { metadata, clock, takeover, .. } = &*self.manifests;
+        let TagRequest { permit, view, cached, .. } = request;
+        let entry = request.key().entry;
+
+        let _own_turn = timeout((*takeover).min(deadline.remaining() / 2), self.turns.take(&entry)).await;
+        let mut turn = self.manifests.request(permit, view, entry.reference.clone(), deadline).await?;
+        if turn.is_coordinated() {
+            drop(metadata.read_entry(&entry, cached, Consistency::Linearizable).await);
+        }
+        if let Some(found) = self.found_meanwhile(request).await {
+            return Ok(UpstreamAnswer::Here(found));
+        }
+
+        let asked_at = clock.now();
+        // The previous holder of the turn may have fetched the manifest that this request is for.
+        let has_changed =
+            cached.entry().map(|entry| entry.digest) != request.stored.as_ref().map(|stored| stored.digest);
+        let answer = if may_be_cached() || (has_changed && request.stored.is_some()) {
+            self.head_or_get(request, &mut turn, miss, asked_at).await
+        } else {
+            self.get(request, &mut turn, asked_at).await
+        };
+
+        match &answer {
+            _ if request.is_overtaken(asked_at, clock.now()) => {}
+            Ok(UpstreamAnswer::NotHere(_))
+                if self.is_first_missing_signature(request).await && turn.may_add_entry() =>
+            {
+                cached.set_entry(TagEntry::missing(view.upstream.epoch));
+                turn.record(TagOutcome::NotHere { forbidden: false, registry: None });
+            }
+            // This says nothing about the tag. `RejectionWatch` records it for the repository.
+            Ok(UpstreamAnswer::NotHere(miss)) if miss.kind.is_rejection() => {}
+            Ok(UpstreamAnswer::NotHere(miss)) => {
+                // An upstream that keeps serving deleted tags must not do so for an image that it may no longer read.
+                let is_final =
+                    miss.kind == MissKind::Forbidden && view.upstream.settings.on_not_found == OnNotFound::Stale;
+                self.record_miss(request, &mut turn, is_final || self.is_settled(request).await);
+            }
+            Err(error) if error.is_loop() || error.source_of_unusable_manifest().is_some() => {}
+            Err(error) if error.denial().is_some() => self.record_miss(request, &mut turn, true),
+            _ => {}
+        }
+        answer
+    }
+
+    /// The fresh answer that another request or gateway has got while this one waited for its turn.
+    async fn found_meanwhile(&self, request: &TagRequest) -> Option<Found> {
+        let TagRequest { permit, view, tag, .. } = request;
+        let (entry, now) = (request.cached.entry()?, self.manifests.clock.now());
+        let is_fresh = Stored::of(view, tag, &entry, now) == Stored::Fresh
+            && !is_in_doubt(&self.manifests, permit, view, &entry, now);
+        if request.is_forced || !is_fresh || (request.stored.is_some() && Some(entry.checked_at) == request.checked_at)
+        {
+            return None;
+        }
+
+        let is_same = request.stored.as_ref().is_some_and(|stored| stored.digest == entry.digest);
+        let status = if is_same { CacheStatus::Hit } else { CacheStatus::Collapsed };
+        Some(Found { manifest: self.cached_manifest(request, entry.digest).await?, entry, status })
+    }
+
+    pub(super) async fn cached_manifest(&self, request: &TagRequest, digest: Digest) -> Option<Manifest> {
+        match &request.stored {
+            Some(stored) if stored.digest == digest => Some(stored.clone()),
+            _ => self.manifests.cached(&request.permit, &request.view, &digest).await,
+        }
+    }
+
+    async fn head_or_get(
+        &self,
+        request: &TagRequest,
+        turn: &mut ManifestRequest<'_>,
+        miss: Option<KnownMiss>,
+        asked_at: Timestamp,
+    ) -> TagResult {
+        let head = match turn.head(Known { has_fallback: miss.is_none() && request.has_fallback, miss }).await {
+            Ok(UpstreamAnswer::Here(head)) => head,
+            Ok(UpstreamAnswer::NotHere(miss)) => return Ok(UpstreamAnswer::NotHere(miss)),
+            Err(error) if request.may_retry_with_get(&error) => return self.get(request, turn, asked_at).await,
+            Err(error) => return Err(error),
+        };
+        let Some(digest) = head.digest else { return self.get(request, turn, asked_at).await };
+        let Some(manifest) = self.cached_manifest(request, digest).await else {
+            request.cached.set_moving(true);
+            return self.get(request, turn, asked_at).await;
+        };
+
+        let before = request.cached.entry().filter(|entry| entry.digest == digest);
+        let status = if before.is_some() { CacheStatus::Revalidated } else { CacheStatus::KnownDigest };
+        if !request.is_overtaken(asked_at, self.manifests.clock.now()) {
+            self.show_use(request);
+            request.record_digest(turn, digest, head.etag, Duration::ZERO);
+        }
+        Ok(UpstreamAnswer::Here(self.found(request, manifest, status, asked_at)))
+    }
+
+    async fn get(&self, request: &TagRequest, turn: &mut ManifestRequest<'_>, asked_at: Timestamp) -> TagResult {
+        let answer = turn.get(
+            |fetched| {
+                let is_current = !request.is_overtaken(asked_at, self.manifests.clock.now());
+                is_current.then(|| request.outcome(fetched.digest, fetched.etag.clone(), Duration::ZERO))
+            },
+            request.supersedes(),
+        );
+        Ok(answer.await?.map(|manifest| self.found(request, manifest, CacheStatus::Miss, asked_at)))
+    }
+
+    /// Caches in memory a tag that the upstream has just named, without waiting for the write to the metadata. The TTL counts
+    /// from `asked_at`, because the tag may have moved while the answer was on its way.
+    fn found(&self, request: &TagRequest, manifest: Manifest, status: CacheStatus, asked_at: Timestamp) -> Found {
+        let TagRequest { permit, view, cached, .. } = request;
+        let entry = TagEntry::confirmed(cached.entry().as_ref(), manifest.digest, view.upstream.epoch, asked_at);
+        if !request.is_overtaken(asked_at, self.manifests.clock.now()) {
+            cached.set_entry(entry.clone());
+            if request.passed.is_some() {
+                cached.set_served(&permit.registry().registry);
+            }
+        }
+        Found { entry, manifest, status }
+    }
+
+    /// Whether "this signature tag does not exist" still has to be written to the metadata. That is done only if the
+    /// signed image is cached from this upstream, so that requests for invented digests take no space.
+    async fn is_first_missing_signature(&self, TagRequest { permit, view, tag, cached, .. }: &TagRequest) -> bool {
+        let Some(subject) = tag.subject() else { return false };
+        cached.entry().is_none()
+            && !cached.is_missing(view.upstream.epoch)
+            && self.manifests.cached(permit, view, &subject).await.is_some()
+    }
+
+    /// Records that the upstream no longer serves a cached tag. `is_final` means that its image is not served for it again.
+    fn record_miss(&self, request: &TagRequest, turn: &mut ManifestRequest<'_>, is_final: bool) {
+        let TagRequest { permit, view, tag, cached, .. } = request;
+        let now = self.manifests.clock.now();
+        let Some(mut entry) = cached.entry().filter(|entry| entry.upstream_epoch == view.upstream.epoch) else {
+            return;
+        };
+
+        // Otherwise an admin who raises `stale_if_error` would make a copy that has already expired available again.
+        let was_usable = is_usable(view, tag, &entry, now);
+        let is_final = is_final || (entry.exists() && !was_usable);
+        if entry.answer == TagAnswer::Withdrawn || (!was_usable && !is_final) {
             return;
         }
 
-        entry.answer = entry.answer_after_miss(now, &view.upstream.settings, forbidden);
-        if !is_usable(view, &self.state.tag, &entry, now) {
+        entry.answer = entry.answer_after_miss(now, &view.upstream.settings, is_final);
+        if !is_usable(view, tag, &entry, now) {
             info!(
-                repository = %self.permit.repository(), tag = %self.state.tag, upstream = %view.label, is_denied,
+                repository = %permit.repository(), %tag, upstream = %view.label,
                 "the upstream no longer has a tag; its cached copy is no longer served"
             );
         }
 
         cached.set_entry(entry);
-        request.record(TagOutcome::NotHere { forbidden, registry: None });
+        turn.record(TagOutcome::NotHere { forbidden: is_final, registry: None });
     }
 }

@@ -172,7 +172,7 @@ impl WarmUp {
         match self.resolver.tags.check(&permit, tag).await {
             Ok(Resolved { status: CacheStatus::Stale { .. }, .. }) => Err(WarmUpError::Unconfirmed),
             Ok(resolved) => Ok(Some(resolved.manifest.digest)),
-            Err(FetchError::NotFound) => Ok(None),
+            Err(FetchError::NotFound | FetchError::Deleted { .. }) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }
@@ -184,8 +184,11 @@ impl WarmUp {
         pulled: Option<Digest>,
         report: impl Fn(WarmUpProgress) + Sync,
     ) -> Result<WarmImage, WarmUpError> {
-        let candidates = self.candidates(request, name)?;
-        let (candidate, served) = self.resolve(&candidates).await?;
+        let plan = self.resolver.sources.plan(self.candidates(request, name)?).await;
+        let (candidate, served) = self.resolve(&plan.candidates).await?;
+        if served.previous.is_none() {
+            self.resolver.sources.note_manifest(&plan, candidate, served.resolved.upstream).await;
+        }
         let Candidate { permit, reference, .. } = match served.previous {
             Some(previous) => *previous,
             None => candidate.clone(),
@@ -317,7 +320,12 @@ impl WarmUp {
             let current = self.fetch_manifest(&candidate.permit, &reference).await;
             self.admission.select(candidates, candidate, current).await
         };
-        let (candidate, result) = self.resolver.candidates.run(candidates, Recheck::Now, attempt).await;
+        let (candidate, result) = if candidates.request.digest().is_none() {
+            let (candidate, current) = self.revalidate_tag(candidates).await;
+            (candidate, self.admission.select(candidates, candidate, current).await)
+        } else {
+            self.resolver.first_with_content(candidates, attempt).await
+        };
 
         let official = match candidates.request.host {
             Some(_) => None,
@@ -334,6 +342,26 @@ impl WarmUp {
         })
     }
 
+    /// Revalidates the tag of an image, and waits out short rate limits.
+    async fn revalidate_tag<'a>(&self, candidates: &'a Candidates) -> (&'a Candidate, Result<Resolved, FetchError>) {
+        let request = || async move { Ok(self.resolver.image_tag(candidates, Recheck::Now).await) };
+        let error_of = |(candidate, result): &(&Candidate, Result<Resolved, FetchError>)| match result {
+            Ok(resolved) => self.fault_behind(&candidate.permit, resolved),
+            Err(error) => Some(error.clone()),
+        };
+        within_rate_limit(request, error_of).await.unwrap_or_else(|error| (&candidates.all()[0], Err(error)))
+    }
+
+    /// The reason why a tag has not been confirmed, if its upstream is paused.
+    fn fault_behind(&self, permit: &Permit, resolved: &Resolved) -> Option<FetchError> {
+        let view = permit.registry().upstream(resolved.upstream)?;
+        if !matches!(resolved.status, CacheStatus::Stale { .. }) {
+            return None;
+        }
+        let fault = self.client.failure(view, Circuit::Manifests, permit.repository())?;
+        Some(upstream_fault(view, fault))
+    }
+
     /// Fetches a manifest, and waits out short rate limits. A tag is revalidated with its upstream even if it is
     /// cached.
     async fn fetch_manifest(&self, permit: &Permit, reference: &Reference) -> Result<Resolved, FetchError> {
@@ -345,15 +373,7 @@ impl WarmUp {
                 Reference::Digest(_) => self.resolver.manifest(permit, reference).await,
             }
         };
-        let behind_stale_copy = |resolved: &Resolved| {
-            let view = permit.registry().upstream(resolved.upstream)?;
-            if !matches!(resolved.status, CacheStatus::Stale { .. }) {
-                return None;
-            }
-            let fault = self.client.failure(view, Circuit::Manifests, permit.repository())?;
-            Some(upstream_fault(view, fault))
-        };
-        within_rate_limit(request, behind_stale_copy).await
+        within_rate_limit(request, |resolved| self.fault_behind(permit, resolved)).await
     }
 
     /// Fetches the manifests that clients of these platforms pull, through any number of indexes.

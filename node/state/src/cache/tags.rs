@@ -1,8 +1,8 @@
 //! Records an upstream's answer for a tag, the tag's history, and which upstream serves a name in a virtual registry.
 
+use roadstead_proto::cache::entry::Absence;
 use roadstead_proto::cache::entry::{ContentKind, EntryRef, Route, TagAnswer, TagEntry, TagKey};
 use roadstead_proto::cache::lease::{LeaseKey, TagOutcome};
-use roadstead_proto::cache::recheck_interval::Absence;
 use roadstead_proto::configuration::registry::{GroupId, Link, UpstreamId};
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::epoch::Revision;

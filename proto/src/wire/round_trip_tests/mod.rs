@@ -13,6 +13,7 @@ use proptest::prelude::*;
 
 use self::strategies::*;
 use super::*;
+use crate::cache::entry::Absence;
 use crate::cache::entry::{
     BlobLocation, ContentAccess, Descriptor, EntryRef, Route, TagAnswer, TagEntry, TagKey, Usage,
 };
@@ -21,7 +22,6 @@ use crate::cache::object::{
     EvictObjects, EvictionPosition, GroupUsage, Retired, RetiredObject, StorageQuery, StorageView, StoreUsage,
     StoredObject,
 };
-use crate::cache::recheck_interval::Absence;
 use crate::configuration::cleanup_policy::{CleanupPolicy, CleanupRun};
 use crate::configuration::identity_provider::{GitLabInstance, IdentityProvider, SignInRule};
 use crate::configuration::registry::{

@@ -29,7 +29,7 @@ use super::in_flight::Download;
 use super::in_flight::priority::DownloadPriority;
 use super::other_regions::Regions;
 use super::spool::SpoolReader;
-use crate::fetch::fallthrough::{NamedBy, ask_in_order, keep_private};
+use crate::fetch::fallthrough::{Wanted, ask_in_order};
 use crate::metadata_cache::{AccessibleContent, DigestLookup, MetadataCache};
 use crate::metrics::CacheMetrics;
 use crate::stored_objects::StoredObjects;
@@ -140,11 +140,11 @@ impl Blobs {
             trace::step(steps::store_fails);
         }
 
-        ask_in_order(NamedBy::Digest, &candidates.in_order(), |_, view| async move {
-            keep_private(metadata, permit, view, None).await?;
+        let suppliers = metadata.suppliers(permit, digest, looked_up);
+        ask_in_order(permit, Wanted::Digest { suppliers: &suppliers }, &candidates.in_order(), |_, view| async move {
             let target = candidates.target(view);
             if !candidates.has_copy(view)
-                && let Some(Ok(miss)) = metadata.failures.get(view, &target.request_key())
+                && let Some(miss) = metadata.failures.get(view, &target.request_key())
             {
                 return Ok(UpstreamAnswer::NotHere(miss));
             }
@@ -152,7 +152,7 @@ impl Blobs {
             let answer = self.open_from(&target, candidates, shared_by).await;
             if let Ok(UpstreamAnswer::NotHere(miss)) = &answer {
                 debug!(upstream = %view.label, %digest, reason = miss.kind.reason(), "an upstream does not have a blob");
-                metadata.failures.insert(view, target.request_key(), Ok(miss.clone()));
+                metadata.failures.insert(view, target.request_key(), miss.clone());
             }
             answer
         })
@@ -313,14 +313,14 @@ impl Blobs {
         }
 
         let views = candidates.in_order();
-        let size = ask_in_order(NamedBy::Digest, &views, |_, view| async move {
-            keep_private(&self.metadata, permit, view, None).await?;
+        let suppliers = self.metadata.suppliers(permit, digest, looked_up);
+        let size = ask_in_order(permit, Wanted::Digest { suppliers: &suppliers }, &views, |_, view| async move {
             let target = candidates.target(view);
             let failures = &self.metadata.failures;
             if candidates.has_copy(view) {
                 return Ok(UpstreamAnswer::Here(target.size));
             }
-            if let Some(Ok(miss)) = failures.get(view, &target.request_key()) {
+            if let Some(miss) = failures.get(view, &target.request_key()) {
                 return Ok(UpstreamAnswer::NotHere(miss));
             }
 
@@ -338,7 +338,7 @@ impl Blobs {
             };
 
             if let UpstreamAnswer::NotHere(miss) = &answer {
-                failures.insert(view, target.request_key(), Ok(miss.clone()));
+                failures.insert(view, target.request_key(), miss.clone());
             }
             Ok(answer)
         });

@@ -39,8 +39,6 @@ pub(super) struct Findings<'a> {
     /// for a pull by digest.
     pub(super) foreseen: PullForecast,
     pub(super) hidden: Vec<UpstreamId>,
-    /// The upstreams that are not asked, because the repository is private.
-    pub(super) kept_from: Vec<UpstreamId>,
     /// The upstreams that have delivered the tag.
     pub(super) tagged: Vec<(UpstreamId, TagCopy)>,
     pub(super) by_rules: RuleEffects,
@@ -215,7 +213,7 @@ impl Findings<'_> {
         let filtered = view.policy.decide(self.repository, self.reference.tag());
         let eligibility = match &self.permit {
             _ if !filtered.allowed => Eligibility::Denied,
-            Ok(permit) if permit.allows(*id) && !self.kept_from.contains(id) => Eligibility::Allowed,
+            Ok(permit) if permit.allows(*id) => Eligibility::Allowed,
             Err(denial) if denial.is_of_group() => Eligibility::Allowed,
             _ => Eligibility::NotOwner,
         };

@@ -169,7 +169,8 @@ async fn explain_name(
         }
     };
 
-    let position = call.services.resolver.candidates.recorded(&candidates).await;
+    let candidates = call.services.resolver.sources.plan(candidates).await.candidates;
+    let position = call.services.resolver.expected(&candidates).await;
     let mut candidate = candidates.all()[position].clone();
     let mut steps = candidates.steps(position);
     let mut is_previous = false;
@@ -306,13 +307,6 @@ async fn gather_findings<'a>(
         _ => ImageContent::default(),
     };
 
-    // A pinned tag is looked up by digest. With a hidden upstream, the answer would reveal what another group pulls.
-    let looked_up_tag = reference.tag().filter(|_| !by_rules.is_pinned);
-    let kept_from = match permit {
-        Ok(permit) if hidden.is_empty() => call.services.resolver.kept_from(permit, looked_up_tag).await,
-        _ => Vec::new(),
-    };
-
     Ok(Findings {
         registry,
         repository,
@@ -320,7 +314,6 @@ async fn gather_findings<'a>(
         permit,
         foreseen,
         hidden,
-        kept_from,
         tagged,
         by_rules,
         source,

@@ -1,0 +1,147 @@
+//! Applies the [source](roadstead_proto::cache::source) of a name to its candidates, and records the source once an upstream
+//! has served the name. [`Candidates::planned`] makes both decisions.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use roadstead_access::authorization::{Candidate, Candidates, KnownSource};
+use roadstead_base::limits::concurrency::{ClientKey, RequestSlots};
+use roadstead_metadata::snapshot::UpstreamView;
+use roadstead_proto::cache::source::{RepositorySource, SourceKey};
+use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::configuration::upstream::OnError;
+use roadstead_proto::image::name::Reference;
+use roadstead_proto::limits;
+use roadstead_proto::metadata::command::Command;
+use tokio::time::{sleep, timeout};
+use tracing::{debug, info};
+
+use crate::fetch::manifests::Manifests;
+use crate::metadata_cache::{Proposed, RequestKey};
+
+/// How long a pull waits for a new source to be recorded. The client's next request may reach another gateway.
+const RECORDING_WAIT: Duration = Duration::from_secs(1);
+
+/// The candidates of a request, reduced to the upstreams that are asked.
+#[derive(Debug, Clone)]
+pub struct Plan {
+    pub candidates: Candidates,
+    /// The source that the plan follows, if the name has one.
+    pub source: Option<Arc<RepositorySource>>,
+    /// Whether the name has no host, and it is known whether it has a source.
+    may_set_source: bool,
+}
+
+pub struct Sources {
+    pub(super) manifests: Arc<Manifests>,
+    /// The most sources of one registry.
+    pub(super) limit: u64,
+}
+
+impl Plan {
+    /// See [`Candidates::for_client`].
+    #[must_use]
+    pub fn for_client(self, client: &ClientKey, held: &RequestSlots) -> Self {
+        Self { candidates: self.candidates.for_client(client, Some(held)), ..self }
+    }
+}
+
+fn key(candidates: &Candidates) -> SourceKey {
+    SourceKey { registry: candidates.registry.registry.id, repository: candidates.request.repository.clone() }
+}
+
+impl Sources {
+    pub async fn plan(&self, candidates: Candidates) -> Plan {
+        if !candidates.is_searched {
+            return Plan { candidates, source: None, may_set_source: false };
+        }
+
+        match self.manifests.metadata.sources.get(&key(&candidates)).await {
+            Ok(source) => {
+                Plan { candidates: candidates.planned(source.as_deref().into()), source, may_set_source: true }
+            }
+            Err(_) => {
+                Plan { candidates: candidates.planned(KnownSource::Unreadable), source: None, may_set_source: false }
+            }
+        }
+    }
+
+    /// Notes that `upstream` of `candidate` has served a manifest.
+    pub async fn note_manifest(&self, plan: &Plan, candidate: &Candidate, upstream: UpstreamId) {
+        let metadata = &self.manifests.metadata;
+        let has_missed = |candidate: &Candidate, view: &UpstreamView| {
+            let (permit, Some(reference)) = (&candidate.permit, &candidate.reference) else { return false };
+            let key = RequestKey::of_tag(permit.entry(view.upstream.id, reference.clone()));
+            // A route also lists the mirrors that were passed because they failed.
+            let was_passed = match reference {
+                Reference::Tag(tag) if view.upstream.settings.on_error == OnError::Stop || !view.is_public => {
+                    metadata.tag(view, permit.repository(), tag).get(permit.registry_id()).absence.is_some()
+                }
+                _ => false,
+            };
+            was_passed || metadata.failures.last_miss(view, &key).is_some()
+        };
+        self.note(plan, candidate, upstream, &has_missed).await;
+    }
+
+    /// Notes that `upstream` of `candidate` has served the name. `has_missed` says whether an upstream has said "not here".
+    pub(crate) async fn note(
+        &self,
+        Plan { candidates, source: before, may_set_source }: &Plan,
+        candidate: &Candidate,
+        upstream: UpstreamId,
+        has_missed: &(dyn Fn(&Candidate, &UpstreamView) -> bool + Sync),
+    ) {
+        if !may_set_source || before.as_ref().is_some_and(|source| candidates.confirms(source, upstream)) {
+            return;
+        }
+
+        let after = candidates.source_after(before.as_deref(), candidate, upstream, has_missed);
+        if let Some(source) = after.filter(|after| before.as_deref() != Some(after)) {
+            Box::pin(self.record(candidates, before.as_ref(), Arc::new(source))).await;
+        }
+    }
+
+    async fn record(
+        &self,
+        candidates: &Candidates,
+        before: Option<&Arc<RepositorySource>>,
+        source: Arc<RepositorySource>,
+    ) {
+        let key = key(candidates);
+        let Some(Proposed { source, replaces }) = self.manifests.metadata.sources.propose(&key, before, source) else {
+            return;
+        };
+
+        let host = &source.current.host;
+        let is_new = before.is_none_or(|before| before.current.host != *host);
+        if let Some(before) = before.filter(|_| is_new) {
+            let (registry, repository, former) = (&candidates.registry.label, &key.repository, &*before.current.host);
+            info!(%registry, %repository, source = &**host, former, "a repository has a new source");
+        }
+
+        let command =
+            Command::RecordSource { key: key.clone(), source: (*source).clone(), replaces, limit: self.limit };
+        let manifests = Arc::clone(&self.manifests);
+        let recording = tokio::spawn(async move {
+            let Manifests { metadata, session, .. } = &*manifests;
+            while metadata.sources.is_proposed(&key, &source) {
+                if !session.is_unavailable() {
+                    match metadata.meta.propose(command.clone()).await {
+                        Err(error) if error.code().is_retryable() => {
+                            debug!(%error, "a source was not recorded; retrying")
+                        }
+                        _ => return,
+                    }
+                }
+                sleep(limits::FAULT_TTL).await;
+            }
+        });
+
+        let has_choice =
+            candidates.registry.upstreams.iter().filter(|view| !view.upstream.settings.needs_host()).nth(1);
+        if is_new && has_choice.is_some() && !self.manifests.session.is_unavailable() {
+            drop(timeout(RECORDING_WAIT, recording).await);
+        }
+    }
+}
