@@ -481,14 +481,14 @@ async fn a_drain_cancels_prefetches_without_clients() {
 async fn a_prefetch_is_not_used_as_circuit_breaker_probe() {
     let gateway = GatewayFixture::start().await.prefetching(4).await;
     for seed in 10..20 {
-        pushed(&gateway, "broken", seed, &[1000]);
-        let other = Image::builder(seed).layers(&[1000]).build();
+        let repository = format!("broken{seed}");
+        let other = pushed(&gateway, &repository, seed, &[1000]);
         gateway.upstream().set_faults([Fault::status(500, "UNKNOWN").on(Kind::BlobGet)]);
-        gateway.get(&blob("broken", other.layers()[0].digest())).await;
+        gateway.get(&blob(&repository, other.layers()[0].digest())).await;
     }
     // The circuit breaker allows one probe after its delay.
     gateway.upstream().set_faults([]);
-    gateway.clock.advance(std::time::Duration::from_secs(600));
+    gateway.clock.advance(std::time::Duration::from_secs(5));
     let image = pushed(&gateway, "a", 1, &[2000]);
     pull_manifest(&gateway, "a", "x").await;
     wait_for_outcome(&gateway, "upstream_failing", 2).await;

@@ -236,11 +236,6 @@ impl UpstreamClient {
         fault.is_some_and(|fault| fault.code() == ErrorCode::ResourceExhausted)
     }
 
-    /// Whether requests of `group` to this upstream are queued because of a concurrency limit.
-    pub fn has_queue(&self, group: GroupId, view: &UpstreamView) -> bool {
-        self.guard.has_queue(&view.source) || self.requests.has_queue(group, &view.source)
-    }
-
     /// Whether the upstream has accepted its password at this gateway, and has not rejected it since.
     pub fn is_signed_in(&self, view: &UpstreamView) -> bool {
         self.guard.is_accepted(&view.source)

@@ -1,10 +1,12 @@
 //! Compares the table "What an answer means" in the operator's page with what a gateway does.
 
+use std::time::Duration;
+
 use reqwest::Method;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::Config;
 
-use crate::support::gateway::{GatewayFixture, blob, manifest, pause_time};
+use crate::support::gateway::{GatewayFixture, blob, manifest, pause_time_with_step};
 use crate::support::scripted_proxy::Reply::{
     self, AskForPassword, AskForToken, Code, Disconnect, Issue, Page, Pass, Redirect, Silence, Text,
 };
@@ -147,7 +149,7 @@ async fn deviation(row: &[&str], has_credentials: bool, script: Script, path: &s
 
 #[tokio::test]
 async fn every_answer_means_what_the_table_says() {
-    pause_time();
+    pause_time_with_step(Duration::from_millis(20));
     let rows = rows();
     let mut deviations = Vec::new();
     for row in &rows {

@@ -251,11 +251,6 @@ impl CredentialGuard {
         repositories.into_iter().flatten().flatten()
     }
 
-    /// Whether requests are queued because too many others are sending these credentials.
-    pub(crate) fn has_queue(&self, source: &SourceId) -> bool {
-        self.attempts.get(source).is_some_and(|attempts| attempts.requests.has_queue())
-    }
-
     /// Records the outcome of a request with the credentials.
     pub(crate) fn record<T>(&self, account: &UpstreamAccount, answer: &Result<T>) {
         match answer {
