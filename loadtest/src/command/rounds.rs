@@ -1,6 +1,7 @@
 //! Runs a scenario. A stage is a set of loads that run at the same time. In each round, every stage is run against each
 //! server in turn.
 
+use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{anyhow, bail, ensure};
@@ -121,13 +122,19 @@ impl Turn<'_> {
     }
 
     fn job(&self, loads: impl Iterator<Item = Load>, rebuilds: usize) -> Job {
-        let times = self.events().filter(|event| event.rebuild.is_some()).map(|event| event.at).take(rebuilds);
+        let times: Vec<Span> =
+            self.events().filter(|event| event.rebuild.is_some()).map(|event| event.at).take(rebuilds).collect();
         let tag =
             |version: &ImageSet| if self.upstream.is_some() { format!(":{}", version.tag) } else { String::new() };
         let work = loads.map(|load| match self.upstream {
             Some(_) => Work { images: self.versions[0].repositories(&load.images), load },
             None => Work { images: self.plan.images.clone(), load },
         });
+
+        let mut replaced = HashMap::new();
+        for (at, [earlier, later]) in times.iter().copied().zip(self.versions.array_windows()) {
+            replaced.extend(earlier.replaced_by(later).into_iter().map(|digest| (digest, at)));
+        }
 
         Job {
             servers: self
@@ -140,6 +147,7 @@ impl Turn<'_> {
             server: self.position,
             prefixes: self.server.prefixes.clone(),
             work: work.collect(),
+            replaced,
             tags: std::iter::once(Span::default()).chain(times).zip(self.versions.iter().map(tag)).collect(),
             ..Job::default()
         }

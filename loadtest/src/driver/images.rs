@@ -77,6 +77,23 @@ impl ImageSet {
         ranked.into_iter().map(|(_, (_, repository, _))| repository.clone()).collect()
     }
 
+    /// The digests under this set's tag that `next` no longer has.
+    pub fn replaced_by(&self, next: &Self) -> Vec<String> {
+        let mut digests = Vec::new();
+        for ((family, _, image), (.., successor)) in self.images.iter().zip(&next.images) {
+            if image.digest() == successor.digest() {
+                continue;
+            }
+
+            if self.attested.contains(family) {
+                digests.push(Index::attested(image.clone()).digest().to_owned());
+            } else {
+                digests.push(image.digest().to_owned());
+            }
+        }
+        digests
+    }
+
     pub fn push(&self, upstream: &Upstream) {
         for (family, repository, image) in &self.images {
             if self.attested.contains(family) {

@@ -1,5 +1,6 @@
 //! Runs the runners (simulated clients) of one load driver, and samples their results each second.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -31,6 +32,8 @@ pub struct Job {
     /// The prefix of image names (host and path), for each address of the server.
     pub prefixes: Vec<String>,
     pub work: Vec<Work>,
+    /// The digests that the tags leave during the job, each with the time at which it is replaced.
+    pub replaced: HashMap<String, Span>,
     /// The tags to pull (as `:tag`), sorted by start time. The clients switch to each tag at its time, counted from the
     /// start of the job.
     pub tags: Vec<(Span, String)>,
@@ -92,6 +95,7 @@ struct Runners {
     /// The image names to pull, with one entry per tag. An entry has the time at which the clients switch to that tag,
     /// and the full names as `[image][server address]`.
     names: Vec<(Duration, Vec<Vec<ImageName>>)>,
+    replaced: HashMap<String, Span>,
     popularity: Popularity,
     is_warm_up: bool,
     drivers: u64,
@@ -142,6 +146,7 @@ impl Job {
             let shared = Arc::new(Runners {
                 options,
                 names,
+                replaced: self.replaced.clone(),
                 is_warm_up: self.is_warm_up,
                 popularity: Popularity::new(images.len(), load.zipf),
                 drivers: self.drivers.min(load.runners),
@@ -231,12 +236,16 @@ impl Runners {
             // simulated client delays a user as much as a slow response does.
             let result = timeout_at(due + load.timeout.0, pulling).await;
             let now = Instant::now();
-            let is_failed = !matches!(result, Ok(Ok(())));
+            let is_failed = !matches!(result, Ok(Ok(_)));
             {
                 let mut tally = options.tally.lock();
                 tally.seconds = (now - *began).as_secs_f64();
                 match result {
-                    Ok(Ok(())) => tally.latencies.record(now - due),
+                    Ok(Ok(digest)) => {
+                        tally.latencies.record(now - due);
+                        let replaced_at = digest.and_then(|digest| self.replaced.get(&digest));
+                        tally.outdated += u64::from(replaced_at.is_some_and(|at| *began + at.0 <= due));
+                    }
                     Ok(Err(error)) => tally.fail(error.to_string(), 1),
                     Err(_) => tally.fail(format!("timed out after {}", String::from(load.timeout)), 1),
                 }

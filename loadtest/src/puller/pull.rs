@@ -16,14 +16,23 @@ const MAX_NESTED_INDEXES: u32 = 4;
 /// How many blobs are downloaded at once. This is the default of docker, and of containerd under Kubernetes.
 const PARALLEL_BLOBS: usize = 3;
 
+/// What a tag means for the client's platform.
+struct Resolved {
+    /// The tag's digest, if the server has named it.
+    digest: Option<String>,
+    config: Descriptor,
+    layers: Vec<Descriptor>,
+}
+
 impl Session {
     /// Performs one pull, with the requests that the configured `ClientKind` makes. `names` has the image's name at
-    /// each address of the server.
+    /// each address of the server. Returns the digest that the server has named for the tag, if the client pulls whole
+    /// images.
     ///
     /// # Errors
     ///
     /// When a manifest or blob of the image is missing, incomplete or wrong.
-    pub async fn pull(&mut self, names: &[ImageName]) -> Result<(), PullError> {
+    pub async fn pull(&mut self, names: &[ImageName]) -> Result<Option<String>, PullError> {
         match self.options.client {
             ClientKind::Docker | ClientKind::Containerd | ClientKind::Docker29 | ClientKind::Ranges => {
                 self.pull_image(names).await
@@ -33,31 +42,32 @@ impl Session {
                 if self.options.verify {
                     next(&manifest, &self.options.access.platform)?;
                 }
-                Ok(())
+                Ok(None)
             }
-            ClientKind::Layers => self.next_layer(names).await,
+            ClientKind::Layers => self.next_layer(names).await.map(|()| None),
         }
     }
 
-    async fn pull_image(&self, names: &[ImageName]) -> Result<(), PullError> {
+    async fn pull_image(&self, names: &[ImageName]) -> Result<Option<String>, PullError> {
         if self.options.client == ClientKind::Docker {
             self.send(Kind::Resolve, names, |client, name| client.get(name.root())).await?;
         }
 
-        let (config, layers) = self.resolve(names).await?;
+        let Resolved { digest, config, layers } = self.resolve(names).await?;
         let mut seen = HashSet::new();
         let mut transfers = Vec::new();
         for blob in [&config].into_iter().chain(&layers).filter(|blob| seen.insert(&blob.digest)) {
             transfers.push(self.blob(names, blob));
         }
-        stream::iter(transfers).buffer_unordered(PARALLEL_BLOBS).try_collect().await
+        stream::iter(transfers).buffer_unordered(PARALLEL_BLOBS).try_collect::<()>().await?;
+        Ok(digest)
     }
 
     /// Downloads one layer of the image. Successive calls cycle through its layers. The first call for an image also
     /// fetches the manifest.
     async fn next_layer(&mut self, names: &[ImageName]) -> Result<(), PullError> {
         if !self.layers.contains_key(&names[0]) {
-            let (_, layers) = self.resolve(names).await?;
+            let Resolved { layers, .. } = self.resolve(names).await?;
             self.layers.insert(names[0].clone(), layers);
         }
 
@@ -67,8 +77,8 @@ impl Session {
         self.blob(names, &layer).await
     }
 
-    /// Resolves the tag, selects the platform, and returns the descriptors of the configuration and the layers.
-    async fn resolve(&self, names: &[ImageName]) -> Result<(Descriptor, Vec<Descriptor>), PullError> {
+    /// Resolves the tag, and selects the platform.
+    async fn resolve(&self, names: &[ImageName]) -> Result<Resolved, PullError> {
         let head = self.send(Kind::Resolve, names, |client, name| {
             client.head(name.manifest(name.reference())).header("accept", accept())
         });
@@ -88,7 +98,9 @@ impl Session {
                     }
                     manifest = self.manifest(names, &entry.digest, Some(entry.size)).await?;
                 }
-                Next::Blobs { config, layers } => return Ok((config, layers)),
+                Next::Blobs { config, layers } => {
+                    return Ok(Resolved { digest: digest.map(str::to_owned), config, layers });
+                }
             }
         }
         Err(ManifestError::TooDeep(MAX_NESTED_INDEXES).into())

@@ -18,6 +18,8 @@ pub struct Tally {
     pub latencies: Latencies,
     /// Failed pulls by reason.
     pub failures: BTreeMap<String, u64>,
+    /// Completed pulls that got an image which their tag had left before they began.
+    pub outdated: u64,
     /// Bytes of bodies, including incomplete ones.
     pub bytes: u64,
     /// Requests that were sent again: after an interruption, or to another address.
@@ -46,6 +48,7 @@ impl Tally {
             self.fail(reason.clone(), *count);
         }
 
+        self.outdated += other.outdated;
         self.bytes += other.bytes;
         self.retries += other.retries;
         self.hits += other.hits;

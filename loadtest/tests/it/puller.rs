@@ -2,10 +2,14 @@
 
 use std::time::Duration;
 
-use roadstead_loadtest::puller::{Access, ClientKind, Options, PullError, Session, SharedTally};
+use roadstead_loadtest::driver::scenario::Load;
+use roadstead_loadtest::driver::units::Span;
+use roadstead_loadtest::driver::{Job, Work};
+use roadstead_loadtest::puller::{Access, ClientKind, Options, PullError, Session, SharedTally, Tally};
 use roadstead_synthetic::image::{Form, Image};
 use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Kind, TokenAuth};
+use tokio_util::sync::CancellationToken;
 
 use crate::registry_fixture::{REPOSITORY, RegistryFixture};
 
@@ -30,7 +34,38 @@ impl Puller {
 
     async fn pull(&self, registry: &RegistryFixture, tag: &str) -> Result<(), PullError> {
         let name = format!("{}/{REPOSITORY}:{tag}", registry.upstream.url()).parse().unwrap();
-        Session::new(self.0.clone(), 0).pull(&[name]).await
+        Session::new(self.0.clone(), 0).pull(&[name]).await.map(drop)
+    }
+}
+
+#[tokio::test]
+async fn a_job_counts_the_pulls_that_get_a_replaced_image() {
+    let registry = RegistryFixture::start().await;
+    let options = Puller::new().0;
+    let name = format!("{}/{REPOSITORY}:1", registry.upstream.url()).parse().unwrap();
+    let digest = Session::new(options.clone(), 0).pull(&[name]).await.unwrap().unwrap();
+
+    for (replaced_at, outdated) in [(Duration::ZERO, 3), (Duration::from_hours(1), 0)] {
+        let load = Load { pulls: Some(3), ..Load::default() };
+        let job = Job {
+            prefixes: vec![format!("{}/", registry.upstream.url())],
+            work: vec![Work { load, images: vec![REPOSITORY.to_owned()] }],
+            replaced: [(digest.clone(), Span(replaced_at))].into(),
+            tags: vec![(Span::default(), ":1".to_owned())],
+            drivers: 1,
+            ..Job::default()
+        };
+        let mut running = job.start(&options.access, &CancellationToken::new()).unwrap();
+
+        let mut total = Tally::default();
+        loop {
+            let sample = running.sample().await;
+            total.add(&sample.tallies[0]);
+            if sample.is_last {
+                break;
+            }
+        }
+        assert_eq!((total.latencies.count(), total.outdated), (3, outdated));
     }
 }
 

@@ -93,6 +93,10 @@ impl Fleet {
         };
 
         let name = format!("{}/all/{image}", self.url).parse()?;
-        Session::new(options, 0).pull(&[name]).await.with_context(|| format!("a job of {project} cannot pull {image}"))
+        Session::new(options, 0)
+            .pull(&[name])
+            .await
+            .with_context(|| format!("a job of {project} cannot pull {image}"))?;
+        Ok(())
     }
 }

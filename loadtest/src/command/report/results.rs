@@ -30,6 +30,8 @@ pub struct Measurement {
     pub(super) completed: u64,
     pub(super) failed: u64,
     pub(super) failures: BTreeMap<String, u64>,
+    /// Completed pulls that got an image which their tag had left before they began.
+    pub(super) outdated: u64,
     pub(super) retries: u64,
     pub(super) bytes: u64,
     pub(super) seconds: f64,
@@ -156,6 +158,7 @@ impl Measurement {
         self.latency_ms = (self.completed > 0).then(|| total.latencies.quantiles());
         self.hit_percent = (total.cache_answers > 0).then(|| 100.0 * total.hits as f64 / total.cache_answers as f64);
         self.failures = total.failures;
+        self.outdated = total.outdated;
         self.retries = total.retries;
         self.bytes = total.bytes;
     }

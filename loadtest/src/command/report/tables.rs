@@ -9,9 +9,10 @@ use super::results::{Cost, LoadResult, Measurement};
 /// column on narrow screens.
 type Column<T> = (&'static str, &'static str, fn(&T) -> Option<String>);
 
-const NUMBERS: [Column<Measurement>; 11] = [
+const NUMBERS: [Column<Measurement>; 12] = [
     ("Completed", "n p3", |row| Some(number(row.completed as f64))),
     ("Failed", "n", |row| (row.failed > 0).then(|| number(row.failed as f64))),
+    ("Old image", "n", |row| (row.outdated > 0).then(|| number(row.outdated as f64))),
     ("Retries", "n p3", |row| (row.retries > 0).then(|| number(row.retries as f64))),
     ("Rate", "n", |row| Some(format!("{}/s", number(row.rate)))),
     ("Concurrency", "n p3", |row| (row.completed > 0).then(|| number(row.concurrency))),

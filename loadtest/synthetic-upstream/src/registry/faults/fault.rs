@@ -1,9 +1,11 @@
 //! Faults as data: which requests they affect, how often, and how.
 
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use serde::Deserialize;
 
+use crate::content::mix;
 use crate::registry::Kind;
 use crate::registry::requests::route::namespace_of;
 
@@ -30,6 +32,10 @@ pub struct Fault {
     /// How many matching requests the fault affects after the skipped ones. `None` affects all of them.
     #[serde(default)]
     pub times: Option<u64>,
+    /// Lets the fault strike only one in this many of those requests, on average. The choice looks random, but is the
+    /// same in every run.
+    #[serde(default)]
+    pub one_in: Option<NonZeroU64>,
     /// What the fault does to the requests that it affects.
     pub effect: Effect,
 }
@@ -151,7 +157,16 @@ fn temporary_redirect() -> u16 {
 impl Fault {
     /// A fault that affects every request.
     pub fn new(effect: Effect) -> Self {
-        Self { kinds: Vec::new(), namespace: None, repository: None, reference: None, skip: 0, times: None, effect }
+        Self {
+            kinds: Vec::new(),
+            namespace: None,
+            repository: None,
+            reference: None,
+            skip: 0,
+            times: None,
+            one_in: None,
+            effect,
+        }
     }
 
     /// Delays every answer by `by`.
@@ -233,6 +248,13 @@ impl Fault {
     pub fn times(mut self, requests: u64) -> Self {
         self.times = Some(requests);
         self
+    }
+
+    /// Whether the fault affects the matching request with this number, counted from 1. Faults with different salts
+    /// choose their requests independently.
+    pub(super) fn strikes(&self, request: u64, salt: u64) -> bool {
+        let is_in_range = request > self.skip && self.times.is_none_or(|times| request - self.skip <= times);
+        is_in_range && self.one_in.is_none_or(|one_in| mix(mix(salt + 1) ^ request) % one_in == 0)
     }
 
     pub(super) fn matches(&self, kind: Kind, repository: Option<&str>, reference: Option<&str>) -> bool {

@@ -127,21 +127,23 @@ impl ActiveFaults {
 
     /// How often a fault has affected a request.
     pub(crate) fn applied(&self) -> u64 {
-        let applied =
-            |(fault, matched): &(Fault, u64)| matched.saturating_sub(fault.skip).min(fault.times.unwrap_or(u64::MAX));
-        self.faults.lock().iter().map(applied).sum()
+        let mut applied = 0;
+        for (salt, (fault, matched)) in (0..).zip(self.faults.lock().iter()) {
+            applied += (1..=*matched).filter(|request| fault.strikes(*request, salt)).count() as u64;
+        }
+        applied
     }
 
     /// Adds the effects of the faults that apply to this request to `plan`. Each matching fault counts the request, for
     /// its `skip` and `times`.
     pub(crate) fn add_to(&self, plan: &mut Plan, kind: Kind, repository: Option<&str>, reference: Option<&str>) {
-        for (fault, matched) in self.faults.lock().iter_mut() {
+        for (salt, (fault, matched)) in (0..).zip(self.faults.lock().iter_mut()) {
             if !fault.matches(kind, repository, reference) {
                 continue;
             }
 
             *matched += 1;
-            if *matched > fault.skip && fault.times.is_none_or(|times| *matched - fault.skip <= times) {
+            if fault.strikes(*matched, salt) {
                 plan.add(&fault.effect);
             }
         }
@@ -167,6 +169,19 @@ mod tests {
         assert_eq!(affected, [false, true, true, false, false]);
         assert_eq!(faults.applied(), 2);
         assert!(!faults.plan(Kind::Ping, None, None).chunked);
+    }
+
+    #[test]
+    fn occasional_faults_strike_their_share_of_requests_independently() {
+        let occasional = |effect| Fault { one_in: std::num::NonZeroU64::new(20), ..Fault::new(effect) };
+        let faults = ActiveFaults::new(vec![occasional(Effect::Chunked), occasional(Effect::Hold)]);
+
+        let plans: Vec<Plan> = (0..10_000).map(|_| faults.plan(Kind::Ping, None, None)).collect();
+
+        let chunked = plans.iter().filter(|plan| plan.chunked).count();
+        let both = plans.iter().filter(|plan| plan.chunked && plan.hold).count();
+        assert!((400..600).contains(&chunked), "{chunked}");
+        assert!((5..60).contains(&both), "{both}");
     }
 
     #[test]
