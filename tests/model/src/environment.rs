@@ -8,7 +8,7 @@ use roadstead_synthetic::registry::StreamedResponse;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::catalog::Catalog;
-use crate::history::{Fault, History, Meaning, Statement, Target};
+use crate::history::{History, Statement, Target};
 use crate::plan::Disturbance;
 use crate::registry::{Registry, RegistryRequest, Reply, header};
 use crate::settings::{REPOSITORIES, Seconds};
@@ -65,7 +65,7 @@ impl Environment {
         let host = header(&head.headers, "host").split(':').next()?;
         let registry = host.rsplit('.').next()?.parse::<usize>().ok()? - 1;
         let url = head.uri.to_string().replace("%2F", "/");
-        let (response, is_silent) = {
+        let (response, delay) = {
             let State { catalog, registries, history } = &mut *self.state();
             let target = target(head.uri.path(), catalog);
             // The address of a redirect names no repository.
@@ -74,8 +74,8 @@ impl Environment {
                 if url.starts_with("/blobs/") { redirected.and_then(|said| said.repository) } else { None };
             let repository = REPOSITORIES.into_iter().find(|repository| url.contains(repository)).or(redirected);
             let request = RegistryRequest { head, repository, target };
-            let Reply { response, meanings, mut bytes } = registries.get_mut(registry)?.answer(&request, catalog);
-            let is_silent = meanings == [Meaning::Fault(Fault::Timeout)];
+            let Reply { response, meanings, mut bytes, delay } =
+                registries.get_mut(registry)?.answer(&request, catalog);
             let (at, upstream) = (self.now(), registries[registry].upstream);
             for meaning in meanings {
                 let (method, bytes) = (head.method.clone(), std::mem::take(&mut bytes));
@@ -90,10 +90,10 @@ impl Environment {
                     bytes,
                 });
             }
-            (response, is_silent)
+            (response, delay)
         };
-        if is_silent {
-            sleep(Duration::from_secs_f64(SILENCE)).await;
+        if delay > 0.0 {
+            sleep(Duration::from_secs_f64(delay)).await;
         }
         response
     }

@@ -1,15 +1,26 @@
-//! The two promises of the default settings: every answer is the origin's while it answers, and every pulled image is
-//! there when it does not.
+//! The two promises of the default settings: every answer is the origin's while it works, even if not perfectly, and
+//! every pulled image is there when it does not.
 //!
 //! The other promises are judged by what a registry has told the gateways. These are judged by what it has, so they
 //! also fail if a gateway does not ask.
 
 use std::fmt;
 
+use crate::history::{Fault, Meaning, Statement};
 use crate::plan::Name;
 use crate::settings::Seconds;
 
 pub(crate) const PLATFORMS: [&str; 2] = ["amd64", "arm64"];
+/// How long a pull with a stored image waits for the origin.
+pub(crate) const LONGEST_WAIT: Seconds = 4.0;
+/// The failures in a row after which an origin is failing.
+const FAILURES_IN_A_ROW: usize = 5;
+/// The 429s in a row after which revalidations pause.
+pub(crate) const LIMITS_IN_A_ROW: usize = 3;
+/// How long failures count. A stuck request becomes one only after two seconds.
+pub(crate) const FAILING_LASTS: Seconds = 12.0;
+/// How long after its `Retry-After` a 429 may still keep a pull from asking.
+const LIMIT_LASTS: Seconds = 3.0;
 
 /// What a client does with a tag.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -34,6 +45,10 @@ pub(crate) enum Outcome {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Health {
     Up,
+    /// It works, but now and then some requests fail, hang, are slow or get 429.
+    Unsteady,
+    /// It works, but the host that it redirects to for layers does not.
+    WithoutLayers,
     /// It has lost its repositories for a moment, and answers 404.
     Empty,
     /// The same, but it answers 401, as Docker Hub would.
@@ -45,12 +60,15 @@ pub(crate) enum Health {
 #[derive(Debug)]
 pub(crate) struct Visit {
     pub began: Seconds,
+    /// When the response for the tag or the list arrived.
+    pub answered: Seconds,
     pub ended: Seconds,
     pub gateway: usize,
     pub name: Name,
     pub action: Action,
     pub outcome: Outcome,
     pub has_warning: bool,
+    pub cache_status: String,
     /// What the same action gets from the origin when it is up.
     pub at_origin: Outcome,
     pub health: Health,
@@ -61,20 +79,43 @@ pub(crate) struct Visit {
     pub downloads: Option<usize>,
 }
 
-/// A promise about a visit, which is given with the earlier ones, the oldest first.
-type Check = fn(&Visit, &[Visit]) -> bool;
+/// What is known about a visit.
+pub(crate) struct Evidence<'a> {
+    pub visit: &'a Visit,
+    /// The visits before it, the oldest first.
+    pub earlier: &'a [Visit],
+    /// All responses of the origin.
+    pub statements: &'a [Statement],
+    pub tolerance: Seconds,
+}
+
+type Check = fn(&Evidence<'_>) -> bool;
 
 /// The name of each promise, its quotation from `docs/reference/cache.md`, and its check.
-pub(crate) const PROMISES: [(&str, &str, Check); 4] = [
+pub(crate) const PROMISES: [(&str, &str, Check); 6] = [
     (
         "the origin's answer",
         "A pull of a tag gets what the upstream would give … a pull that starts two seconds after a push gets the new image",
         is_answer_of_origin,
     ),
     (
+        "unconfirmed image",
+        "A pull gets the stored image unconfirmed only in these cases … \
+         Its own attempts have all failed, or have taken four seconds. … \
+         five attempts in a row have failed, the last one within ten seconds, with no prompt answer since … \
+         which takes three 429s in a row",
+        is_confirmed_or_excused,
+    ),
+    (
+        "single failure",
+        "Roadstead therefore repeats a revalidation that fails … \
+         Clients retry some failures when they pull directly, so Roadstead does the same before it reports an error",
+        hides_single_failure,
+    ),
+    (
         "pulled image in an outage",
-        "A platform that was pulled under a tag can thus be pulled under that tag in an outage, \
-         as the old image or as the new one. … \
+        "Until the new image is stored for all platforms in use, the tag serves the newest earlier image that is … \
+         The pull that discovers a failure of layers can fail, but its retry gets the earlier image. … \
          A registry that is about to fail sometimes answers 404 or 401 first, so neither costs the stored image",
         survives_outage,
     ),
@@ -87,11 +128,88 @@ pub(crate) const PROMISES: [(&str, &str, Check); 4] = [
     ("unchanged tag", "The tag is unchanged | The stored image", is_not_downloaded_again),
 ];
 
-fn is_answer_of_origin(visit: &Visit, _: &[Visit]) -> bool {
+fn is_answer_of_origin(Evidence { visit, .. }: &Evidence<'_>) -> bool {
     match visit.health {
-        Health::Up => visit.outcome == visit.at_origin && !visit.has_warning,
+        Health::Up => visit.outcome == visit.at_origin && !visit.has_warning && !visit.is_unconfirmed(),
         Health::Empty => visit.outcome == Outcome::NotFound,
-        Health::Denying | Health::Down => true,
+        Health::Unsteady | Health::WithoutLayers | Health::Denying | Health::Down => true,
+    }
+}
+
+fn is_confirmed_or_excused(evidence: &Evidence<'_>) -> bool {
+    let visit = evidence.visit;
+    let is_old = matches!(visit.outcome, Outcome::Image(_)) && visit.outcome != visit.at_origin;
+    if visit.health != Health::Unsteady || visit.action == Action::List || !(is_old || visit.is_unconfirmed()) {
+        return true;
+    }
+
+    let attempts = evidence.between(visit.began, visit.answered);
+    let have_all_failed = faults(attempts).count() >= 2 && attempts.last().and_then(fault).is_some();
+    let has_waited = visit.answered - visit.began >= LONGEST_WAIT - evidence.tolerance;
+    visit.is_unconfirmed() && (have_all_failed || has_waited || evidence.is_origin_failing())
+}
+
+/// A pull fails only if several requests have failed, or one that is no revalidation has hung.
+fn hides_single_failure(evidence: &Evidence<'_>) -> bool {
+    let visit = evidence.visit;
+    let has_failed = visit.outcome != visit.at_origin && !matches!(visit.outcome, Outcome::Image(_));
+    if visit.health != Health::Unsteady || visit.action == Action::List || !has_failed {
+        return true;
+    }
+
+    let met: Vec<Fault> = faults(evidence.between(visit.began, visit.ended)).collect();
+    met.len() >= 2 || met.contains(&Fault::Timeout) || evidence.is_origin_failing()
+}
+
+fn fault(said: &Statement) -> Option<Fault> {
+    match said.meaning {
+        Meaning::Fault(fault) => Some(fault),
+        _ => None,
+    }
+}
+
+fn faults(statements: &[Statement]) -> impl Iterator<Item = Fault> {
+    statements.iter().filter_map(fault)
+}
+
+impl Evidence<'_> {
+    fn between(&self, from: Seconds, to: Seconds) -> &[Statement] {
+        let first = self.statements.partition_point(|said| said.at < from);
+        &self.statements[first..self.statements.partition_point(|said| said.at <= to)]
+    }
+
+    /// Whether several requests in a row have failed recently, and the visit's gateway has had no tag of the repository
+    /// confirmed since.
+    fn is_origin_failing(&self) -> bool {
+        let visit = self.visit;
+        let is_confirmation = |earlier: &&Visit| {
+            (earlier.gateway, earlier.name.0) == (visit.gateway, visit.name.0)
+                && earlier.cache_status.contains("revalidated")
+                && earlier.answered - earlier.began < 0.5
+        };
+        let since = self.earlier.iter().rfind(is_confirmation).map_or(0.0, |earlier| earlier.answered);
+
+        // Each gateway counts for itself, so an answer to the other one does not interrupt the row.
+        let is_for_other = |said: &Statement| {
+            let mut others = self.earlier.iter().filter(|earlier| earlier.gateway != visit.gateway);
+            fault(said).is_none() && others.any(|other| other.began < said.at && said.at <= other.ended)
+        };
+
+        let mut in_a_row = 0;
+        self.between(since, visit.answered).iter().filter(|said| !is_for_other(said)).any(|said| {
+            in_a_row = if fault(said).is_some() { in_a_row + 1 } else { 0 };
+            let (needed, lasts) = match fault(said) {
+                Some(Fault::RateLimited(wait)) => (LIMITS_IN_A_ROW, wait + LIMIT_LASTS),
+                _ => (FAILURES_IN_A_ROW, FAILING_LASTS),
+            };
+            in_a_row >= needed && visit.began <= said.at + lasts + self.tolerance
+        })
+    }
+}
+
+impl Visit {
+    fn is_unconfirmed(&self) -> bool {
+        self.cache_status.contains("ttl=")
     }
 }
 
@@ -104,7 +222,7 @@ fn last_pull(name: Name, platform: usize, earlier: &[Visit]) -> Option<&Visit> {
     })
 }
 
-fn survives_outage(visit: &Visit, earlier: &[Visit]) -> bool {
+fn survives_outage(&Evidence { visit, earlier, .. }: &Evidence<'_>) -> bool {
     let pulls: Vec<_> = (0..PLATFORMS.len()).filter_map(|platform| last_pull(visit.name, platform, earlier)).collect();
     let is_promised = match visit.action {
         Action::LookUp => !pulls.is_empty(),
@@ -112,8 +230,9 @@ fn survives_outage(visit: &Visit, earlier: &[Visit]) -> bool {
         Action::List => false,
     };
     // A token from before the denial still gets 404 for a deleted tag.
-    let is_still_deleted = visit.health == Health::Denying && visit.at_origin == Outcome::NotFound;
-    if matches!(visit.health, Health::Up | Health::Empty) || is_still_deleted || !is_promised {
+    let is_still_deleted =
+        matches!(visit.health, Health::Denying | Health::WithoutLayers) && visit.at_origin == Outcome::NotFound;
+    if matches!(visit.health, Health::Up | Health::Unsteady | Health::Empty) || is_still_deleted || !is_promised {
         return true;
     }
 
@@ -122,7 +241,7 @@ fn survives_outage(visit: &Visit, earlier: &[Visit]) -> bool {
     matches!(visit.outcome, Outcome::Image(image) if visit.pushed[oldest..].contains(&image))
 }
 
-fn is_listed_in_outage(visit: &Visit, earlier: &[Visit]) -> bool {
+fn is_listed_in_outage(&Evidence { visit, earlier, .. }: &Evidence<'_>) -> bool {
     if visit.health != Health::Down || visit.action != Action::List {
         return true;
     }
@@ -137,7 +256,7 @@ fn is_listed_in_outage(visit: &Visit, earlier: &[Visit]) -> bool {
     }
 }
 
-fn is_not_downloaded_again(visit: &Visit, earlier: &[Visit]) -> bool {
+fn is_not_downloaded_again(&Evidence { visit, earlier, .. }: &Evidence<'_>) -> bool {
     let previous = earlier.iter().rfind(|other| other.name == visit.name && other.action != Action::List);
     let is_unchanged =
         previous.is_some_and(|previous| previous.health == Health::Up && previous.outcome == visit.outcome);
@@ -148,6 +267,7 @@ impl fmt::Display for Visit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { began, ended, gateway, name: (repository, tag), action, outcome, at_origin, health, .. } = self;
         write!(f, "{began:.3}..{ended:.3} gateway {gateway}: {action:?} {repository}:v{tag}: {outcome:?}")?;
+        write!(f, " ({})", self.cache_status)?;
         write!(f, "; the origin is {health:?}, and has {at_origin:?}")
     }
 }

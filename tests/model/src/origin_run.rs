@@ -1,6 +1,6 @@
 //! Plays the runs that [`crate::origin`] judges. The upstream is created with nothing but a name and an address.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
-use crate::cluster::{ADMIN_TOKEN, Cluster, Connections, GATEWAYS};
+use crate::cluster::{ADMIN_TOKEN, Cluster, Connections, GATEWAYS, Reading};
 use crate::environment::{Environment, SILENCE, State};
 use crate::history::{History, Meaning, Statement, Step, Target};
-use crate::origin::{Action, Health, Outcome, PLATFORMS, Visit};
+use crate::origin::{Action, FAILING_LASTS, Health, Outcome, PLATFORMS, Visit};
 use crate::plan::{self, Change, DURATION, Disturbance, Name, Product, Quirk, RegistryChange, SignIn, names, pick};
 use crate::registry::{Registry, header};
 use crate::settings::{Seconds, Settings, Upstream};
@@ -20,10 +20,12 @@ use crate::settings::{Seconds, Settings, Upstream};
 /// How long after a change at the origin the clients begin.
 const AFTER_CHANGE: Seconds = 2.0;
 const VISITS_PER_ROUND: usize = 3;
-/// The gateways' first pause after a failure, which a 429 of the origin asks for too, and a second to spare.
-const FIRST_PAUSE: u16 = 6;
-/// After a 429, a gateway rations its revalidations. By this time, the ration is enough for the clients of a run.
-const RATION_RECOVERS_IN: Seconds = 15.0;
+/// What a 429 asks for during an outage.
+const RETRY_AFTER: u16 = 5;
+/// How many rounds the origin is unsteady for.
+const UNSTEADY_ROUNDS: usize = 16;
+/// How often a client tries a pull while the host of the layers is down.
+const ATTEMPTS: usize = 4;
 
 struct Run<'a, C> {
     env: &'a Environment,
@@ -35,8 +37,8 @@ struct Run<'a, C> {
     health: Health,
 }
 
-/// Runs random pushes, moves, deletions, restarts and outages against a cluster with the default settings. At the
-/// end, the origin answers 404 or 401 for a sixtieth of `last_outage`, and then 503 for `last_outage`.
+/// Runs random pushes, moves, deletions, restarts, single faults and outages against a cluster with the default settings.
+/// At the end, the origin answers 404 or 401 for a sixtieth of `last_outage`, and then 503 for `last_outage`.
 ///
 /// # Errors
 /// If a call of the management API or a restart fails.
@@ -48,7 +50,7 @@ pub async fn play_with_defaults(
 ) -> io::Result<History> {
     let mut random = StdRng::seed_from_u64(seed);
     let sign_in = if seed.is_multiple_of(2) { SignIn::Open } else { SignIn::AnonymousToken };
-    let product = Product { sign_in, budget: None, ..plan::product(&mut random) };
+    let product = Product { sign_in, budget: None, redirects: seed % 4 != 3, ..plan::product(&mut random) };
     let registry = Registry::new(env.port, 0, 0, product);
     let fields = json!({ "name": "origin", "url": registry.url, "host_only": false });
     env.state().registries.push(registry);
@@ -68,6 +70,10 @@ pub async fn play_with_defaults(
         run.outage().await?;
     }
     run.round().await?;
+    run.unsteady_rounds().await?;
+    if product.redirects {
+        run.outage_of_layer_host().await?;
+    }
 
     env.state().registries[0].lose_content();
     run.health = if sign_in == SignIn::Open { Health::Empty } else { Health::Denying };
@@ -137,6 +143,9 @@ impl<C: Cluster> Run<'_, C> {
         }
         self.env.wait_until(self.env.now() + AFTER_CHANGE).await;
 
+        if self.health == Health::Unsteady {
+            self.env.state().registries[0].mishaps = mishaps(&mut self.random);
+        }
         for _ in 0..VISITS_PER_ROUND {
             let actions =
                 [Action::LookUp, Action::LookUp, Action::Pull(0), Action::Pull(0), Action::Pull(1), Action::List];
@@ -145,6 +154,46 @@ impl<C: Cluster> Run<'_, C> {
             name = self.name();
         }
         Ok(())
+    }
+
+    /// Plays rounds that each meet some mishaps, and waits until the gateways have forgotten the last ones.
+    async fn unsteady_rounds(&mut self) -> io::Result<()> {
+        self.health = Health::Unsteady;
+        for _ in 0..UNSTEADY_ROUNDS {
+            self.round().await?;
+        }
+
+        self.env.state().registries[0].mishaps.clear();
+        self.env.wait_until(self.env.now() + SILENCE + FAILING_LASTS).await;
+        self.health = Health::Up;
+        Ok(())
+    }
+
+    /// Moves a tag while its new layers cannot be downloaded. Only the last attempt to pull it has to succeed.
+    async fn outage_of_layer_host(&mut self) -> io::Result<()> {
+        let name = names()[0];
+        self.push(name, false);
+        self.env.wait_until(self.env.now() + AFTER_CHANGE).await;
+        for platform in 0..PLATFORMS.len() {
+            self.visit(name, Action::Pull(platform)).await?;
+        }
+        self.env.wait_until(self.env.now() + AFTER_CHANGE).await;
+
+        self.change(RegistryChange::Disturb(Some(Disturbance::LayerHostDown)));
+        self.health = Health::WithoutLayers;
+        self.push(name, false);
+        let gateway = self.random.random_range(..GATEWAYS);
+        for attempt in 1..=ATTEMPTS {
+            self.env.wait_until(self.env.now() + AFTER_CHANGE).await;
+            let visit = self.visit_at(gateway, name, Action::Pull(0)).await?;
+            if matches!(visit.outcome, Outcome::Image(_)) || attempt == ATTEMPTS {
+                self.env.state().history.visits.push(visit);
+                break;
+            }
+        }
+
+        self.recover(0.0).await;
+        self.visit(name, Action::Pull(0)).await
     }
 
     /// Lets the origin fail right after a round, tries every action, and waits until the gateways ask it again.
@@ -156,13 +205,12 @@ impl<C: Cluster> Run<'_, C> {
             ServerError,
             ClosedConnection,
             Silence,
-            RateLimit(FIRST_PAUSE - 1),
+            RateLimit(RETRY_AFTER),
             Page(403),
             Page(404),
             Firewall,
         ];
         let disturbance = pick(&mut self.random, &kinds);
-        let began = self.env.now();
         self.change(RegistryChange::Disturb(Some(disturbance)));
         self.health = Health::Down;
         if self.random.random() {
@@ -171,17 +219,16 @@ impl<C: Cluster> Run<'_, C> {
         self.env.wait_until(self.env.now() + AFTER_CHANGE).await;
         self.repeat_pulls().await?;
 
+        self.recover(if disturbance == Silence { SILENCE } else { 0.0 }).await;
+        Ok(())
+    }
+
+    /// Ends an outage, and waits until the gateways ask the origin for everything again. `aftermath` is how long requests
+    /// from the outage may go on failing.
+    async fn recover(&mut self, aftermath: Seconds) {
         self.change(RegistryChange::Disturb(None));
         self.health = Health::Up;
-        // A pause doubles each time, so it is at most as long as the outage so far, plus the first one.
-        let aftermath = match disturbance {
-            Silence => 2.0 * SILENCE,
-            RateLimit(_) => RATION_RECOVERS_IN,
-            _ => 0.0,
-        };
-        let pause = Seconds::from(FIRST_PAUSE) + (self.env.now() - began) + aftermath;
-        self.env.wait_until(self.env.now() + pause).await;
-        Ok(())
+        self.env.wait_until(self.env.now() + FAILING_LASTS + aftermath).await;
     }
 
     /// Repeats each pull that has ever succeeded, and looks up and lists its tag.
@@ -212,8 +259,14 @@ impl<C: Cluster> Run<'_, C> {
     }
 
     async fn visit(&mut self, name: Name, action: Action) -> io::Result<()> {
-        let env = self.env;
         let gateway = self.random.random_range(..GATEWAYS);
+        let visit = self.visit_at(gateway, name, action).await?;
+        self.env.state().history.visits.push(visit);
+        Ok(())
+    }
+
+    async fn visit_at(&mut self, gateway: usize, name: Name, action: Action) -> io::Result<Visit> {
+        let env = self.env;
         let (method, path) = match action {
             Action::List => (Method::GET, "tags/list".to_owned()),
             Action::LookUp => (Method::HEAD, format!("manifests/v{}", name.1)),
@@ -224,6 +277,7 @@ impl<C: Cluster> Run<'_, C> {
 
         let began = env.now();
         let response = self.connections.send(gateway, request(method, name, &path), String::new()).await?;
+        let answered = env.now();
         let image = env.state().catalog.find(header(response.headers(), "docker-content-digest"));
         let outcome = match (response.status().as_u16(), image, action) {
             (200, _, Action::List) => Outcome::Tags(tags(response.body())),
@@ -243,20 +297,21 @@ impl<C: Cluster> Run<'_, C> {
                 && matches!(said.meaning, Meaning::Here(_))
         };
         let downloads = history.statements.iter().filter(|said| said.at > began).filter(is_download).count();
-        history.visits.push(Visit {
+        Ok(Visit {
             began,
+            answered,
             ended: env.now(),
             gateway,
             name,
             action,
             outcome,
             has_warning: response.headers().contains_key("warning"),
+            cache_status: header(response.headers(), "cache-status").to_owned(),
             at_origin: at_origin.unwrap_or(Outcome::NotFound),
             health: self.health,
             pushed: self.pushed.get(&name).cloned().unwrap_or_default(),
             downloads: self.has_digest_in_head.then_some(downloads),
-        });
-        Ok(())
+        })
     }
 
     /// Gets an index, the manifest of a platform and its blobs, each from a random gateway.
@@ -267,13 +322,45 @@ impl<C: Cluster> Run<'_, C> {
         for (kind, object) in [("manifests", index), ("manifests", manifest)].into_iter().chain(blobs) {
             let path = format!("{kind}/{}", self.env.state().catalog.objects[object].digest);
             let gateway = self.random.random_range(..GATEWAYS);
-            let response = self.connections.send(gateway, request(Method::GET, name, &path), String::new()).await?;
+            let sent = self.connections.send_and_read(
+                gateway,
+                request(Method::GET, name, &path),
+                String::new(),
+                Reading::Fast,
+            );
+            // A body that breaks off differs from the object too.
+            let (response, _) = sent.await?;
             if *response.body() != self.env.state().catalog.objects[object].bytes {
                 return Ok(Outcome::Failed(response.status().as_u16()));
             }
         }
         Ok(Outcome::Image(index))
     }
+}
+
+/// What happens to the next requests. Most mishaps hit the first one, which usually revalidates a tag that has just moved.
+fn mishaps(random: &mut StdRng) -> VecDeque<Option<Disturbance>> {
+    use Disturbance::{ClosedConnection, RateLimit, ServerError, Silence, Slowness};
+
+    let (disturbance, count) = pick(
+        random,
+        &[
+            (ServerError, 1),
+            (ServerError, 1),
+            (ClosedConnection, 1),
+            (Silence, 1),
+            (Silence, 1),
+            (Slowness, 1),
+            (Slowness, 5),
+            (RateLimit(1), 1),
+            (RateLimit(1), 2),
+            (RateLimit(1), 5),
+            (ServerError, 3),
+            (ServerError, 6),
+        ],
+    );
+    let spared = pick(random, &[0, 0, 0, 1, 2, 4]);
+    std::iter::repeat_n(None, spared).chain(std::iter::repeat_n(Some(disturbance), count)).collect()
 }
 
 fn request(method: Method, (repository, _): Name, path: &str) -> http::request::Builder {

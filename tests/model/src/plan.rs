@@ -100,6 +100,10 @@ pub(crate) enum Disturbance {
     ServerError,
     ClosedConnection,
     Silence,
+    /// The regular response, but late.
+    Slowness,
+    /// Only the host that layers are redirected to answers 503.
+    LayerHostDown,
     /// 429 with this `Retry-After`.
     RateLimit(u16),
     /// A proxy answers everything with a page of this status.

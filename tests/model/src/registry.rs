@@ -13,11 +13,14 @@ use roadstead_synthetic::registry::{
 };
 
 use crate::catalog::Catalog;
+use crate::environment::SILENCE;
 use crate::history::{Fault, Meaning, Target};
 use crate::plan::{BodyFault, Disturbance, Name, Product, Quirk, RegistryChange, SignIn};
 use crate::settings::{Repository, Seconds};
 
 const BUDGET_WINDOW: Seconds = 10.0;
+/// How long a slow response takes. That is less than the two seconds after which a gateway counts a request as failed.
+const SLOWNESS: Seconds = 1.3;
 /// The size of a layer that is not pushed for its size.
 pub(crate) const SMALL_LAYER: u64 = 32;
 
@@ -34,6 +37,8 @@ pub(crate) struct Reply {
     pub meanings: Vec<Meaning>,
     /// The requested bytes of a blob that the body has.
     pub bytes: Range<u64>,
+    /// How long the gateway has to wait for it.
+    pub delay: Seconds,
 }
 
 #[derive(Debug, Default)]
@@ -50,6 +55,8 @@ pub(crate) struct Registry {
     pub credentials: Credentials,
     product: Product,
     pub disturbance: Option<Disturbance>,
+    /// Each of the next requests takes one, unless it is for a list.
+    pub mishaps: VecDeque<Option<Disturbance>>,
     /// Each of the next bodies takes one, with the percentage of the body at which it strikes.
     body_faults: VecDeque<(BodyFault, u64)>,
     repositories: BTreeMap<Repository, Images>,
@@ -88,6 +95,7 @@ impl Registry {
             credentials: Credentials::new("user", format!("secret-{number}")),
             product,
             disturbance: None,
+            mishaps: VecDeque::new(),
             body_faults: VecDeque::new(),
             repositories: BTreeMap::new(),
             under_every_name: None,
@@ -188,7 +196,8 @@ impl Registry {
 
     pub fn answer(&mut self, request: &RegistryRequest<'_>, catalog: &mut Catalog) -> Reply {
         self.claim_name(request.head.uri.path(), catalog);
-        let (effect, meaning) = match self.disturb(request) {
+        let disturbance = self.next_disturbance(request);
+        let (effect, meaning) = match disturbance.and_then(|disturbance| disturb(disturbance, request)) {
             Some((effect, fault @ Fault::RateLimited(wait))) => {
                 (vec![effect, Injected::header("retry-after", &wait.to_string()).effect], Meaning::Fault(fault))
             }
@@ -196,7 +205,12 @@ impl Registry {
             None => self.ask_server(request, catalog),
         };
         let response = self.server.exchange(request.head, &effect);
-        let mut reply = Reply { response, meanings: vec![meaning], bytes: 0..0 };
+        let delay = match disturbance {
+            Some(Disturbance::Silence) => SILENCE,
+            Some(Disturbance::Slowness) => SLOWNESS,
+            _ => 0.0,
+        };
+        let mut reply = Reply { response, meanings: vec![meaning], bytes: 0..0, delay };
         if let (Meaning::Here(_), Some(target), true) =
             (&reply.meanings[0], request.target, request.head.method == Method::GET)
         {
@@ -218,26 +232,14 @@ impl Registry {
     }
 
     /// What a request meets before it reaches the registry.
-    fn disturb(&self, request: &RegistryRequest<'_>) -> Option<(Effect, Fault)> {
-        let path = request.head.uri.path();
-        let is_for_token = path == "/token";
-        // A gateway cannot tell whether the denial of a firewall is about its password.
-        let has_password = !is_for_token && header(&request.head.headers, "authorization").starts_with("Basic ");
-        let page = |status| Injected::bare_status(status, "<html>not now").effect;
-        if path.starts_with("/blobs/") {
-            return None;
+    fn next_disturbance(&mut self, request: &RegistryRequest<'_>) -> Option<Disturbance> {
+        let is_for_list = matches!(request.target, Some(Target::Tags | Target::Referrers(_)));
+        if !is_for_list && let Some(mishap) = self.mishaps.pop_front() {
+            return mishap;
         }
-        Some(match self.disturbance? {
-            Disturbance::ServerError => (page(503), Fault::Outage),
-            Disturbance::ClosedConnection => (Effect::Disconnect, Fault::Outage),
-            Disturbance::Silence => (Effect::Disconnect, Fault::Timeout),
-            Disturbance::RateLimit(wait) => (error(429, "TOOMANYREQUESTS"), Fault::RateLimited(wait.into())),
-            Disturbance::Page(status) => (page(status), Fault::Other),
-            Disturbance::TokenPage(status) if is_for_token => (page(status), Fault::Other),
-            Disturbance::Firewall if has_password => (error(403, "DENIED"), Fault::CredentialsRefused),
-            Disturbance::Firewall => (error(403, "DENIED"), Fault::Other),
-            _ => return None,
-        })
+
+        let is_for_layer_host = request.head.uri.path().starts_with("/blobs/");
+        self.disturbance.filter(|disturbance| is_for_layer_host == (*disturbance == Disturbance::LayerHostDown))
     }
 
     /// What the registry means to say, and the effects that make it say so where it would not by itself.
@@ -382,6 +384,25 @@ impl Registry {
             _ => reply.meanings = vec![Meaning::Fault(Fault::Damage)],
         }
     }
+}
+
+/// The response that a disturbance gives in place of the registry, if it does.
+fn disturb(disturbance: Disturbance, request: &RegistryRequest<'_>) -> Option<(Effect, Fault)> {
+    let is_for_token = request.head.uri.path() == "/token";
+    // A gateway cannot tell whether the denial of a firewall is about its password.
+    let has_password = !is_for_token && header(&request.head.headers, "authorization").starts_with("Basic ");
+    let page = |status| Injected::bare_status(status, "<html>not now").effect;
+    Some(match disturbance {
+        Disturbance::ServerError | Disturbance::LayerHostDown => (page(503), Fault::Outage),
+        Disturbance::ClosedConnection => (Effect::Disconnect, Fault::Outage),
+        Disturbance::Silence => (Effect::Disconnect, Fault::Timeout),
+        Disturbance::RateLimit(wait) => (error(429, "TOOMANYREQUESTS"), Fault::RateLimited(wait.into())),
+        Disturbance::Page(status) => (page(status), Fault::Other),
+        Disturbance::TokenPage(status) if is_for_token => (page(status), Fault::Other),
+        Disturbance::Firewall if has_password => (error(403, "DENIED"), Fault::CredentialsRefused),
+        Disturbance::Firewall => (error(403, "DENIED"), Fault::Other),
+        _ => return None,
+    })
 }
 
 fn quirk(quirk: Quirk) -> Injected {

@@ -148,7 +148,14 @@ struct Registries(Arc<Environment>);
 impl HttpExchange for Registries {
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, ExchangeError> {
         let head = request_head(&request);
-        let response = tokio::time::timeout(request.timeout, self.0.answer(&head)).await;
+        // The real transport also repeats a request once if its connection breaks before the response.
+        let exchange = async {
+            match self.0.answer(&head).await {
+                None => self.0.answer(&head).await,
+                response => response,
+            }
+        };
+        let response = tokio::time::timeout(request.timeout, exchange).await;
         received(response.map_err(|_| ExchangeError::timeout(request.timeout))?)
     }
 

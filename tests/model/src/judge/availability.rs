@@ -4,12 +4,13 @@ use http::Method;
 use serde_json::Value;
 
 use super::case::{
-    Case, FAULT_CACHED, LOOKUP, MINUTE, SPREAD, STAGGER, empties_cache, is_denial, is_here, is_not_here,
+    Case, FAULT_CACHED, LOOKUP, MINUTE, SPREAD, STAGGER, empties_cache, is_denial, is_here, is_not_here, reroutes,
     stores_credentials,
 };
 use super::{AnswerPromise, Promise, only_if};
 use crate::cluster::REQUEST_TIMEOUT;
 use crate::history::{Answer, Fault, Meaning, Target};
+use crate::origin::LONGEST_WAIT;
 use crate::plan::{Change, RegistryChange};
 use crate::settings::{Seconds, Upstream};
 
@@ -20,7 +21,7 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     Promise {
         name: "not found",
         quote: "the next upstream's response, or 404 after the last upstream … \
-                If the image has moved to another upstream, delete the old cache entry",
+                The source lacks a tag, or fails | The client gets 404, the stored image or an error.",
         check: not_found,
     },
     Promise {
@@ -46,14 +47,14 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     },
     Promise {
         name: "remaining wait",
-        quote: "after a 429, clients get 429 with the remaining time in `Retry-After` … with `Retry-After: 1`",
+        quote: "The namespace is then paused for `Retry-After` … get the last error at once, with `Retry-After`",
         check: remaining_wait,
     },
     Promise {
         name: "copy of a tag",
         quote: "The stored image, for as long as that lasts. … `stale` serves a deleted tag for another day … \
-                If a higher upstream fails during that lookup, the cached copy is served. … \
-                On every pull, it chooses among these copies according to the current order and rules.",
+                An upstream that has never served the repository fails, hangs or rejects its password | \
+                The source is asked as usual.",
         check: copy_of_tag,
     },
     Promise {
@@ -64,7 +65,7 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     },
     Promise {
         name: "complete image",
-        quote: "the whole image is available during an outage, even if the client already had some of its layers",
+        quote: "The whole image is thus available in an outage, even if the client already had some of its layers",
         check: complete_image,
     },
     Promise {
@@ -79,20 +80,14 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     },
     Promise {
         name: "hit",
-        quote: "during which the tag is *fresh* and `Cache-Status` is `hit` … \
- With a TTL of five minutes or more, the gateways share each answer.",
+        quote: "during which the tag is *fresh*, `Cache-Status` is `hit` … \
+                With a TTL of five minutes or more, the gateways share each answer.",
         check: hit,
     },
     Promise {
         name: "short wait",
-        quote: "A pull waits at most two seconds, or four when many requests are queued.",
-        check: |case| {
-            only_if(case.is_for_tag() && case.answer.cache_status.contains("ttl="))?;
-            let waited = case.answer.ended - case.answer.began;
-            // A younger copy did not exist when the request arrived: another gateway has fetched it meanwhile.
-            only_if(case.answer.age.is_none_or(|age| age >= waited.floor()))?;
-            Some(waited <= 4.0 + case.tolerance)
-        },
+        quote: "Its own attempts have all failed, or have taken four seconds.",
+        check: short_wait,
     },
 ];
 
@@ -104,16 +99,27 @@ fn is_refusal(case: &Case<'_>) -> bool {
     case.answer.status == 403 && case.candidates.iter().any(|upstream| is_refused(case, upstream))
 }
 
+fn short_wait(case: &Case<'_>) -> Option<bool> {
+    only_if(case.is_for_tag() && case.answer.cache_status.contains("ttl="))?;
+    let (origin, _) = case.origin()?;
+    let waited = case.answer.ended - case.answer.began;
+    // A younger copy did not exist when the request arrived: another gateway has fetched it meanwhile.
+    only_if(case.answer.age.is_none_or(|age| age >= waited.floor()))?;
+    // Once an upstream has said that the tag moved, the pull waits for the new image.
+    only_if(case.candidates.iter().all(|upstream| case.last_said(upstream, is_here) < case.answer.began))?;
+
+    // Each upstream gets its full time.
+    let asked = 1 + case.above(origin).count();
+    Some(waited <= LONGEST_WAIT * asked as Seconds + case.tolerance)
+}
+
 fn not_found(case: &Case<'_>) -> Option<bool> {
     only_if(matches!(case.answer.status, 403 | 404) && case.answer.retry_after.is_none() && !is_refusal(case))?;
     // If a rule has excluded an upstream, the client is told so.
     let has_rule = case.settings.upstreams.iter().any(|upstream| upstream.denies == Some(case.question.repository));
-    let lacking: Vec<_> =
-        case.candidates.iter().take_while(|upstream| case.lacks(upstream) || case.is_spared(upstream)).collect();
-    let is_missing = lacking.len() == case.candidates.len()
-        || lacking
-            .iter()
-            .any(|upstream| case.may_hold_name(upstream) || (case.is_for_tag() && case.is_kept_from(upstream)));
+    let lacks_all = case.candidates.iter().all(|upstream| case.lacks(upstream));
+    let source_lacks = case.candidates.iter().any(|upstream| case.may_be_source(upstream) && case.lacks(upstream));
+    let is_missing = lacks_all || source_lacks || case.is_source_excluded();
     Some(is_missing && (case.answer.status == 404 || has_rule))
 }
 
@@ -131,9 +137,7 @@ fn fault(case: &Case<'_>) -> Option<bool> {
         return Some(has_cause && !has_hung && matches!(case.question.target, Target::Blob(_)));
     }
     let ends_lookup = |upstream: &Upstream| {
-        (case.fails(upstream) && !upstream.skips_faults && !case.is_for_digest())
-            || case.may_hold_name(upstream)
-            || (case.is_for_tag() && case.is_kept_from(upstream))
+        (case.fails(upstream) && !upstream.skips_faults && !case.is_for_digest()) || case.may_be_source(upstream)
     };
     // A request may join a lookup that has passed an upstream before.
     let is_passed = |upstream: &Upstream| {
@@ -159,13 +163,14 @@ fn remaining_wait(case: &Case<'_>) -> Option<bool> {
 
 fn copy_of_tag(case: &Case<'_>) -> Option<bool> {
     only_if(case.is_for_tag() && case.is_error() && !is_refusal(case))?;
-    let holder = case.candidates.iter().find(|upstream| case.may_hold_name(upstream))?;
+    let served = case.served_before(case.answer.began - SPREAD).next()?;
+    let said = case.confirmation(served)?;
+    let holder = case.candidates.iter().find(|upstream| upstream.number == said.upstream)?;
     let confirmed = case.deliveries(holder).next()?.1.at;
-    if case.above(holder).next().is_some() {
-        let served = case.served_before(case.answer.began - SPREAD).next()?;
-        let deleted = case.last_step(|step| case.deletes_entry(step.change)).end;
-        only_if(case.confirmation(served)?.upstream == holder.number && served.began > deleted)?;
-    }
+    only_if(served.began > case.last_step(|step| reroutes(step.change) || case.deletes_entry(step.change)).end)?;
+    // Another upstream may have taken the repository over.
+    only_if(case.above(holder).all(|higher| !case.may_be_source(higher)))?;
+
     let serves_deleted = holder.serves_deleted && case.last_change(holder, stores_credentials).end < confirmed;
     let ends_copy = |said: &Meaning| is_denial(said) || (is_not_here(said) && !serves_deleted);
     let deleted = case.last_change(holder, |change| empties_cache(change) || case.deletes_entry(change)).end;
@@ -191,6 +196,7 @@ fn copy_by_digest(case: &Case<'_>) -> Option<bool> {
         // If the client got the copy of another upstream, this one is asked in the background, at most once a minute.
         let meanwhile = earlier.began - SPREAD..earlier.ended + SPREAD;
         has_sent_manifest
+            && !case.is_spared(upstream)
             && case.failing_until(upstream, meanwhile.end) < meanwhile.start - MINUTE
             && case.last_step(|step| step.began < meanwhile.end).end < meanwhile.start
             && case.statements(upstream).all(|said| is_here(&said.meaning) || said.at > meanwhile.end)
@@ -224,6 +230,7 @@ fn complete_image(case: &Case<'_>) -> Option<bool> {
                 && is_here(&said.meaning)
         });
         has_sent_manifest
+            && !case.is_spared(upstream)
             && deleted < meanwhile.start
             && meanwhile.end < case.answer.began
             && case.failing_until(upstream, meanwhile.end) < meanwhile.start - MINUTE
@@ -239,6 +246,7 @@ fn copy_of_list(case: &Case<'_>) -> Option<bool> {
     let first = case.candidates.first()?;
     let (earlier, said) =
         case.deliveries(first).find(|(earlier, _)| earlier.question.gateway == case.question.gateway)?;
+    only_if(!case.is_spared(first))?;
     only_if(earlier.began > case.unchanged_since() && !earlier.cache_status.contains("ttl="))?;
     Some(
         case.answer.ended > earlier.began + first.stale_if_error
@@ -262,6 +270,7 @@ fn hit(case: &Case<'_>) -> Option<bool> {
     only_if(case.is_for_tag() && case.answer.cache_status != "hit" && !matches!(case.answer.status, 0 | 401))?;
     let first = case.candidates.first()?;
     let (delivery, said) = case.deliveries(first).next()?;
+    only_if(delivery.question.virtual_registry == case.question.virtual_registry || !case.is_spared(first))?;
     let mut confirmed = said.at;
     // With a short TTL, each gateway has only its own confirmations.
     if first.ttl < SHARED_TTL_MIN {
@@ -273,9 +282,6 @@ fn hit(case: &Case<'_>) -> Option<bool> {
     // A gateway counts from the start of the lookup, which other upstreams may have delayed.
     let was_delayed =
         case.settings.upstreams.iter().any(|upstream| case.failing_until(upstream, confirmed) > confirmed);
-    // The lookup of another gateway may hang and keep its lease. The confirmation is recorded only after that.
-    only_if(!(was_delayed && case.answer.cache_status.contains("ttl=-") && case.is_within(LOOKUP, confirmed)))?;
-    only_if(!case.is_behind_hanging_lookup(first))?;
     let was_deleted = |earlier: &Answer| earlier.question.parent.is_some() && earlier.status >= 403;
     let ttl = if case.history.answers.iter().any(was_deleted) { first.ttl.min(MINUTE) } else { first.ttl };
     Some(case.answer.ended > confirmed + ttl - if was_delayed { LOOKUP } else { case.tolerance })

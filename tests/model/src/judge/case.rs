@@ -2,12 +2,14 @@
 
 use crate::environment::SILENCE;
 use crate::history::{Answer, Fault, History, Meaning, Question, Statement, Step, Target};
-use crate::names::HOSTS;
+use crate::names::{HOSTS, OFFICIAL};
+use crate::origin::FAILING_LASTS;
 use crate::plan::Change;
 use crate::settings::{Seconds, Settings, Upstream};
 
 pub(super) const NEVER: Seconds = Seconds::NEG_INFINITY;
 pub(super) const NOT_HERE_CACHED: Seconds = 10.0;
+/// How long a gateway remembers a fault or refusal of one digest or list.
 pub(super) const FAULT_CACHED: Seconds = 5.0;
 pub(super) const MINUTE: Seconds = 60.0;
 /// The longest upstream lookup.
@@ -56,6 +58,14 @@ pub(super) fn empties_cache(change: Change) -> bool {
 
 pub(super) fn stores_credentials(change: Change) -> bool {
     matches!(change, Change::StorePassword | Change::MistypePassword | Change::NewUser | Change::NewAddress)
+}
+
+pub(super) fn reroutes(change: Change) -> bool {
+    matches!(change, Change::Move(_) | Change::Deny(_) | Change::Own(_))
+}
+
+pub(super) fn is_public(upstream: &Upstream) -> bool {
+    HOSTS[upstream.number] == "docker.io"
 }
 
 impl<'a> Case<'a> {
@@ -121,27 +131,50 @@ impl<'a> Case<'a> {
         self.is_within(NOT_HERE_CACHED, self.last_said(upstream, is_not_here))
     }
 
-    /// Whether an upstream is Docker Hub, and may be left out because the digest could belong to a private image.
-    pub fn is_spared(&self, upstream: &Upstream) -> bool {
-        let is_hub = |upstream: &Upstream| HOSTS[upstream.number] == "docker.io";
-        let may_be_source = |other: &&Upstream| {
-            !is_hub(other) && !other.skips_faults && (self.fails(other) || self.statements(other).next().is_some())
-        };
-        (self.is_for_digest() && is_hub(upstream) && self.candidates.iter().any(may_be_source))
-            || self.is_kept_from(upstream)
+    /// Whether an upstream has served the repository, so that it may be its source or a former one.
+    pub fn may_be_source(&self, upstream: &Upstream) -> bool {
+        let mut before = self.history.statements.iter().take_while(|said| said.at <= self.answer.ended);
+        before.any(|said| {
+            (said.upstream, said.repository) == (upstream.number, Some(self.question.repository))
+                && is_here(&said.meaning)
+        })
     }
 
-    /// Whether an upstream is Docker Hub, and a private one above it may have served the repository.
-    pub fn is_kept_from(&self, upstream: &Upstream) -> bool {
-        let has_served = |higher: &Upstream| {
-            let mut before = self.history.statements.iter().take_while(|said| said.at <= self.answer.ended);
-            before.any(|said| {
-                (said.upstream, said.repository) == (higher.number, Some(self.question.repository))
-                    && is_here(&said.meaning)
-            })
-        };
-        HOSTS[upstream.number] == "docker.io"
-            && self.above(upstream).any(|higher| !higher.skips_faults && !higher.serves_deleted && has_served(higher))
+    /// Whether a filter or `owns` keeps an upstream that may be the source from being asked.
+    pub fn is_source_excluded(&self) -> bool {
+        let linked = self.settings.orders[self.question.virtual_registry].iter();
+        let mut excluded = linked.filter(|number| self.candidates.iter().all(|asked| asked.number != **number));
+        excluded.any(|number| self.may_be_source(&self.settings.upstreams[*number]))
+    }
+
+    /// Whether an upstream may be left out: because another one is the source, or because it is public and a digest could
+    /// belong to a private image.
+    pub fn is_spared(&self, upstream: &Upstream) -> bool {
+        let mut others = self.settings.upstreams.iter().filter(|other| other.number != upstream.number);
+        let could_be_private = |other: &&Upstream| !is_public(other) && !other.skips_faults && self.fails(other);
+        others.any(|other| self.may_be_source(other))
+            || (self.is_for_digest() && is_public(upstream) && self.candidates.iter().any(could_be_private))
+    }
+
+    /// Whether the upstreams have always been searched in this order, and none is skipped when it fails. Every image that
+    /// a tag has served then came from the source of that time, or from a former one.
+    pub fn has_plain_order(&self) -> bool {
+        let mut steps = self.history.steps.iter().take_while(|step| step.began <= self.answer.ended);
+        !steps.any(|step| reroutes(step.change)) && self.candidates.iter().all(|upstream| !upstream.skips_faults)
+    }
+
+    /// Whether Docker Hub is asked for what the source lacks.
+    pub fn is_official(&self) -> bool {
+        self.question.repository == OFFICIAL
+    }
+
+    /// The number of the upstream from which an answer's image came, whatever the tag.
+    pub fn supplier(&self, answer: &Answer) -> Option<usize> {
+        let content = answer.content.as_ref().filter(|_| matches!(answer.question.target, Target::Tag(_)))?;
+        let mut statements = self.history.statements.iter();
+        statements
+            .find(|said| matches!(&said.meaning, Meaning::Here(sent) if sent == content))
+            .map(|said| said.upstream)
     }
 
     /// The last statement before an answer for this name that has its content. No two registries have the same image or
@@ -153,7 +186,7 @@ impl<'a> Case<'a> {
     }
 
     /// The candidate that the content came from, and the time of its last confirmation.
-    pub fn source(&self) -> Option<(&'a Upstream, Seconds)> {
+    pub fn origin(&self) -> Option<(&'a Upstream, Seconds)> {
         let said = self.confirmation(self.answer)?;
         Some((self.candidates.iter().find(|upstream| upstream.registry == said.registry)?, said.at))
     }
@@ -209,17 +242,6 @@ impl<'a> Case<'a> {
             if repository == self.question.repository && (!self.is_for_tag() || self.question.target == Target::Tag(tag)))
     }
 
-    /// Whether an upstream may have a cache entry that keeps lower upstreams from the name.
-    pub fn may_hold_name(&self, upstream: &Upstream) -> bool {
-        let delivers = |said: &Statement| said.upstream == upstream.number && is_here(&said.meaning);
-        if self.question.target == Target::Tags {
-            let mut before = self.history.statements.iter().take_while(|said| said.at <= self.answer.ended);
-            return before.any(|said| delivers(said) && said.repository == Some(self.question.repository));
-        }
-        let deleted = self.last_change(upstream, |change| self.deletes_entry(change)).start;
-        self.is_for_tag() && self.statements.iter().any(|said| delivers(said) && said.at > deleted - self.tolerance)
-    }
-
     /// Whether an upstream has sent something wrong for this name in the last minute.
     pub fn was_damaged(&self) -> bool {
         let is_damage =
@@ -239,19 +261,16 @@ impl<'a> Case<'a> {
     pub fn failing_until(&self, upstream: &Upstream, before: Seconds) -> Seconds {
         let signed_in =
             self.last_change(upstream, |change| stores_credentials(change) || change == Change::TestConnection);
-        let mut first_outage = None;
         let mut first_refusal = None;
-        // A pause that doubles each time is as long as all earlier ones together, plus the first.
-        let pause = |first: &mut Option<Seconds>, at, shortest: Seconds| shortest + at - *first.get_or_insert(at);
         let ends = self.faults(upstream).take_while(|(at, _)| *at <= before).map(|(at, fault)| match fault {
-            Fault::Outage => at + pause(&mut first_outage, at, 5.0).min(MINUTE),
-            Fault::Timeout | Fault::Damage => at + SILENCE + pause(&mut first_outage, at, 5.0 + SILENCE).min(MINUTE),
+            Fault::Outage | Fault::Other => at + FAILING_LASTS,
+            Fault::Timeout | Fault::Damage => at + SILENCE + FAILING_LASTS,
             Fault::RateLimited(wait) => at + wait + STAGGER,
             Fault::CredentialsRefused => {
-                let end = at + pause(&mut first_refusal, at, MINUTE);
+                // The pause doubles each time, so it is as long as all earlier ones together, plus the first.
+                let end = at + MINUTE + (at - *first_refusal.get_or_insert(at));
                 if at < signed_in.start { end.min(signed_in.end + SPREAD).max(at + FAULT_CACHED) } else { end }
             }
-            Fault::Other => at + FAULT_CACHED,
         });
         ends.fold(NEVER, Seconds::max)
     }
@@ -264,20 +283,11 @@ impl<'a> Case<'a> {
         self.failed_within(0.0, upstream)
     }
 
-    /// Whether the answer is a stale copy while a request for this name hangs. That request keeps its lease, so what another gateway
-    /// finds is recorded only afterwards.
-    pub fn is_behind_hanging_lookup(&self, upstream: &Upstream) -> bool {
-        let name = (upstream.registry, Some(self.question.repository), Some(self.question.target));
-        self.answer.cache_status.ends_with("timeout")
-            && self.faults.iter().any(|(said, fault)| {
-                *fault == Fault::Timeout
-                    && (said.registry, said.repository, said.target) == name
-                    && self.is_within(LOOKUP, said.at)
-            })
-    }
-
-    /// Whether a lookup may fail before it has the answer of this upstream.
+    /// Whether a lookup may fail before it has the answer of this upstream. An earlier upstream that has never served the
+    /// repository does not keep its source from being asked.
     pub fn lookup_fails(&self, upstream: &Upstream) -> bool {
-        self.fails(upstream) || self.above(upstream).any(|higher| self.fails(higher))
+        let is_source = self.has_plain_order() && self.served_before(self.answer.began - SPREAD).next().is_some();
+        let ends_search = |higher: &Upstream| self.fails(higher) && (!is_source || self.may_be_source(higher));
+        self.fails(upstream) || self.above(upstream).any(ends_search)
     }
 }

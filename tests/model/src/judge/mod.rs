@@ -47,7 +47,14 @@ pub fn judge(history: &History, tolerance: Duration) -> Vec<String> {
         violations.extend(broken.map(|statement| format!("{name}: {statement}\n  \"{quote}\"")));
     }
     for (name, quote, check) in origin::PROMISES {
-        let broken = history.visits.iter().enumerate().find(|(at, visit)| !check(visit, &history.visits[..*at]));
+        let broken = history.visits.iter().enumerate().find(|&(at, visit)| {
+            !check(&origin::Evidence {
+                visit,
+                earlier: &history.visits[..at],
+                statements: &history.statements,
+                tolerance,
+            })
+        });
         violations.extend(broken.map(|(_, visit)| format!("{name}: {visit}\n  \"{quote}\"")));
     }
     let not_meant = history.named_pulls.iter().find(|pull| !pull.is_meant());

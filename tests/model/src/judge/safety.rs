@@ -3,10 +3,11 @@
 use http::Method;
 
 use super::case::{
-    Case, FAULT_CACHED, LOOKUP, MINUTE, NEVER, NOT_HERE_CACHED, SPREAD, empties_cache, is_denial, is_here, is_not_here,
+    Case, FAULT_CACHED, MINUTE, NEVER, NOT_HERE_CACHED, SPREAD, empties_cache, is_denial, is_here, is_not_here,
+    is_public,
 };
 use super::{AnswerPromise, Promise, only_if};
-use crate::history::{Answer, Fault, Meaning, Statement, Target};
+use crate::history::{Answer, Meaning, Question, Statement, Target};
 use crate::plan::{Change, SignIn};
 use crate::settings::{Seconds, Upstream};
 
@@ -44,44 +45,38 @@ pub(super) const PROMISES: &[AnswerPromise] = &[
     },
     Promise {
         name: "deleted image",
-        quote: "a pull that needs the missing part fails with 404. \
-                Roadstead then revalidates the tag on the next pull, without waiting for the TTL. \
-                It does this at most once a minute.",
+        quote: "a pull fails with 404 if it needs an uncached part of the old image, and the upstream has deleted that. \
+                The next pull then revalidates the tag, at most once a minute.",
         check: deleted_image,
     },
     Promise {
         name: "denied copy",
-        quote: "a cached copy of the tag is no longer served … no other upstream is asked, and no cached copy is served",
+        quote: "or the account may no longer read it | An error, at once. … no other upstream is asked, and no cached copy is served",
         check: denied_copy,
     },
     Promise {
         name: "no going back",
-        quote: "Two seconds later, none of them serves the earlier image, \
-                unless the upstream fails before the new one is stored completely.",
+        quote: "otherwise serves the earlier image two seconds after one of them has seen the new one",
         check: no_going_back,
     },
     Promise {
         name: "order",
         quote: "After \"not here\", Roadstead tries the registry's next upstream. After a fault it does not … \
-                Roadstead asks the higher upstreams again on the next pull of each tag … \
-                If a background request to a higher upstream fails or is refused, \
-                that upstream's previous response still applies.",
+                The first host that serves the name, after every earlier upstream has said \"not here\", \
+                becomes the repository's **source**",
         check: order,
     },
     Promise {
-        name: "delivered name",
-        quote: "Once an upstream has served a tag, Roadstead does not pull that tag from a lower upstream \
-                as long as its cache entry exists … \
-                If there is no such copy, Roadstead serves the next upstream's copy … \
-                It still chooses between their cached copies in the same way",
-        check: delivered_name,
+        name: "source",
+        quote: "From then on, no other public host is asked for the repository's tags … \
+                An official image that any other source lacks goes on to Docker Hub, and only there. … \
+                The cache is purged, cleaned up or evicted, or entries are deleted | The source stays.",
+        check: source_stays,
     },
     Promise {
-        name: "higher upstream",
-        quote: "keeps asking the higher upstreams in the background while clients pull the tag: after 5 seconds, \
-                and then at intervals that double … \
-                As soon as a higher upstream has the tag, its image is served.",
-        check: higher_upstream,
+        name: "takeover",
+        quote: "An earlier upstream that is not public starts to serve the name | It becomes the source when the TTL ends",
+        check: takeover,
     },
     Promise {
         name: "tag list",
@@ -101,9 +96,9 @@ fn is_stale(answer: &Answer) -> bool {
     answer.cache_status.contains("ttl=")
 }
 
-fn tag_source<'a>(case: &Case<'a>) -> Option<(&'a Upstream, Seconds)> {
+fn tag_origin<'a>(case: &Case<'a>) -> Option<(&'a Upstream, Seconds)> {
     only_if(case.is_for_tag())?;
-    case.source()
+    case.origin()
 }
 
 /// The bytes are right, and an upstream that the settings allow has had them under this name since its cache was emptied.
@@ -121,7 +116,7 @@ fn allowed_source(case: &Case<'_>) -> Option<bool> {
 }
 
 fn fresh(case: &Case<'_>) -> Option<bool> {
-    let (source, confirmed) = tag_source(case)?;
+    let (source, confirmed) = tag_origin(case)?;
     if !is_stale(case.answer) {
         let password_changed = case.last_change(source, |change| change == Change::MistypePassword).start;
         return Some(case.is_within(source.ttl, confirmed) && confirmed > password_changed);
@@ -136,18 +131,20 @@ fn fresh(case: &Case<'_>) -> Option<bool> {
     // The times are those of the tag's newest image, even if an earlier one is served in its place.
     let may_be_stale = case.is_within(source.ttl + source.stale_if_error, case.last_said(source, is_here).max(gone));
     let is_rejected = case.answer.cache_status.ends_with("unauthorized") && case.lacks(source);
-    Some((case.lookup_fails(source) || is_rejected) && may_be_stale)
+    // While the pull limit is used up, a tag that has moved serves its last complete image.
+    let is_out_of_budget = case.budget(source) == 0 && case.last_said(source, is_here) > confirmed;
+    Some((case.lookup_fails(source) || is_rejected || is_out_of_budget) && may_be_stale)
 }
 
 fn age(case: &Case<'_>) -> Option<bool> {
     let age = case.answer.age?;
-    let (source, confirmed) = case.source()?;
+    let (source, confirmed) = case.origin()?;
     let answered = if is_stale(case.answer) { case.last_said(source, |_| true) } else { confirmed };
     Some(case.is_within(age + 1.0, answered) && !case.is_for_digest())
 }
 
 fn deleted_image(case: &Case<'_>) -> Option<bool> {
-    let (source, confirmed) = tag_source(case)?;
+    let (source, confirmed) = tag_origin(case)?;
     only_if(!is_stale(case.answer) && case.budget(source) > 0 && !case.is_within(MINUTE, confirmed))?;
     let clears_memory = |change| empties_cache(change) || matches!(change, Change::Restart(_) | Change::DeleteEntry(_));
     let since = case.last_step(|step| clears_memory(step.change)).end.max(confirmed);
@@ -161,16 +158,19 @@ fn deleted_image(case: &Case<'_>) -> Option<bool> {
 }
 
 fn denied_copy(case: &Case<'_>) -> Option<bool> {
-    let (source, confirmed) = tag_source(case)?;
+    let (source, confirmed) = tag_origin(case)?;
     // The reason of a denial is in the body, which the response to HEAD does not have.
     let denies = |said: &Statement| is_denial(&said.meaning) && said.target.is_some() && said.method == Method::GET;
     // A denial counts after a sign-in has shown that it is about the image.
     let denies = |said: &Statement| denies(said) && case.failing_until(source, said.at + case.tolerance) < said.at;
+    // The image is kept for an outage that follows a denial, but not after a refusal.
+    let is_outage = is_stale(case.answer) && case.lookup_fails(source);
+    let denies = |said: &Statement| denies(said) && (said.meaning == Meaning::Refused || !is_outage);
     Some(!case.statements(source).any(|said| denies(said) && said.at > confirmed && !case.is_within(SPREAD, said.at)))
 }
 
 fn no_going_back(case: &Case<'_>) -> Option<bool> {
-    let (source, confirmed) = tag_source(case)?;
+    let (source, confirmed) = tag_origin(case)?;
     // The scenario `defaults` knows which images are complete, and judges these answers.
     only_if(!is_stale(case.answer) || case.answer.cache_status.ends_with("not-found"))?;
     Some(
@@ -180,55 +180,54 @@ fn no_going_back(case: &Case<'_>) -> Option<bool> {
     )
 }
 
+/// Whether an upstream has had its turn, within the time for which the answer of a later one is reused.
+fn was_passed(case: &Case<'_>, upstream: &Upstream, later: &Upstream) -> bool {
+    case.is_within(later.ttl + NOT_HERE_CACHED, case.last_said(upstream, is_not_here))
+}
+
+/// The first image of a repository comes from the first upstream that has it.
 fn order(case: &Case<'_>) -> Option<bool> {
-    let (source, _) = tag_source(case)?;
-    let was_served = || case.served_before(case.answer.ended).next().is_some();
-    only_if(!(is_stale(case.answer) && case.lookup_fails(source) && was_served()))?;
-    let virtual_registry = case.question.virtual_registry;
-    let rerouted = case.last_step(|step| match step.change {
-        Change::Move(_) => virtual_registry == 0,
-        Change::Deny(_) | Change::NewAddress | Change::NewUser | Change::MistypePassword => {
-            case.settings.orders[virtual_registry].contains(&step.upstream)
-        }
-        _ => false,
-    });
-    // A route is valid from the end of its lookup.
-    let was_slow =
-        case.candidates.iter().flat_map(|upstream| case.faults(upstream)).any(|(_, fault)| fault == Fault::Timeout);
-    let valid = (source.ttl + if was_slow { LOOKUP } else { 0.0 }).min(case.answer.ended - rerouted.start);
-    Some(case.above(source).all(|higher| {
-        let not_here = case.last_said(higher, is_not_here);
-        let has_route = not_here > rerouted.start - NOT_HERE_CACHED && case.answer.cache_status.starts_with("hit");
-        let refusals = case.statements(higher).filter(|said| said.at > not_here && said.meaning == Meaning::Refused);
-        let first_refused = refusals.last().map_or(NEVER, |said| said.at);
-        case.is_within(valid + NOT_HERE_CACHED, not_here)
-            || (has_route && case.is_within(valid, first_refused))
-            || ((higher.skips_faults || has_route) && case.failed_within(valid, higher))
+    let (origin, _) = tag_origin(case)?;
+    let is_rival = |other: &Answer| {
+        let Question { virtual_registry, repository, .. } = other.question;
+        (virtual_registry, repository) == (case.question.virtual_registry, case.question.repository)
+            && !std::ptr::eq(other, case.answer)
+            && other.began <= case.answer.ended
+            && other.content.is_some()
+    };
+    only_if(!case.history.answers.iter().any(is_rival))?;
+
+    Some(case.above(origin).all(|higher| {
+        was_passed(case, higher, origin) || (higher.skips_faults && case.failed_within(origin.ttl, higher))
     }))
 }
 
-fn delivered_name(case: &Case<'_>) -> Option<bool> {
-    let (source, _) = tag_source(case)?;
-    Some(case.above(source).all(|higher| {
-        let deleted = case.last_change(higher, |change| case.deletes_entry(change)).end;
-        case.deliveries(higher).next().is_none_or(|(earlier, said)| {
-            let is_unreachable = case.failing_until(higher, case.answer.ended) > said.at
-                || (is_stale(case.answer) && case.lookup_fails(higher));
-            earlier.began < deleted || (higher.skips_faults && is_unreachable) || case.is_behind_hanging_lookup(higher)
-        })
-    }))
+/// An upstream starts to serve a repository that has a source only if it may take it over.
+fn source_stays(case: &Case<'_>) -> Option<bool> {
+    let (origin, _) = tag_origin(case)?;
+    only_if(case.has_plain_order())?;
+
+    let is_of_repository = |other: &&Answer| {
+        let Question { virtual_registry, repository, .. } = other.question;
+        (virtual_registry, repository) == (case.question.virtual_registry, case.question.repository)
+    };
+    let mut served = case.history.answers.iter().filter(is_of_repository);
+    let first = served.find(|other| other.content.is_some() && case.supplier(other) == Some(origin.number))?;
+    only_if(std::ptr::eq(first, case.answer))?;
+
+    let source = case.earlier().filter(is_of_repository).find_map(|earlier| case.supplier(earlier))?;
+    let is_below_source = case.above(origin).any(|higher| higher.number == source);
+    Some(if is_public(origin) { is_below_source && case.is_official() } else { !is_below_source })
 }
 
-/// No earlier pull at this gateway came after a request to a higher upstream was due.
-fn higher_upstream(case: &Case<'_>) -> Option<bool> {
-    let (source, _) = tag_source(case)?;
-    only_if(case.above(source).all(|higher| case.faults(higher).next().is_none()))?;
-    let place = |answer: &Answer| (answer.question.gateway, answer.question.virtual_registry);
-    let (pull, _) = case.deliveries(source).find(|(earlier, _)| place(earlier) == place(case.answer))?;
-    only_if(pull.began > case.unchanged_since() && !is_stale(pull))?;
-    Some(case.above(source).all(|higher| {
-        let interval = case.statements(higher).fold(5.0, |interval: Seconds, _| 2.0 * interval).min(higher.ttl);
-        pull.began < case.last_said(higher, |_| true) + NOT_HERE_CACHED + interval.max(5.0) + case.tolerance
+/// No tag is confirmed without a request to the earlier upstreams that are not public.
+fn takeover(case: &Case<'_>) -> Option<bool> {
+    let (origin, _) = tag_origin(case)?;
+    only_if(case.has_plain_order() && !is_stale(case.answer))?;
+
+    Some(case.above(origin).filter(|higher| !is_public(higher)).all(|higher| {
+        let was_refused = case.is_within(origin.ttl + FAULT_CACHED, case.last_said(higher, is_denial));
+        was_passed(case, higher, origin) || was_refused || case.failed_within(origin.ttl, higher)
     }))
 }
 
@@ -240,8 +239,9 @@ fn is_list_usable(case: &Case<'_>, upstream: &Upstream, sent: Seconds) -> bool {
 
 fn tag_list(case: &Case<'_>) -> Option<bool> {
     only_if(case.question.target == Target::Tags)?;
-    let (source, sent) = case.source()?;
-    let is_passed = |higher: &Upstream| case.lacks(higher) || (higher.skips_faults && case.fails(higher));
+    let (source, sent) = case.origin()?;
+    let is_passed =
+        |higher: &Upstream| case.lacks(higher) || case.is_spared(higher) || (higher.skips_faults && case.fails(higher));
     Some(is_list_usable(case, source, sent) && case.above(source).all(is_passed))
 }
 
@@ -260,9 +260,6 @@ fn referrers(case: &Case<'_>) -> Option<bool> {
         let is_not_asked = case.fails(upstream) || is_forbidden;
         case.is_within(MINUTE, sent) || (is_not_asked && sent > NEVER)
     };
-    Some(if case.candidates.is_empty() {
-        list.is_empty()
-    } else {
-        case.candidates.iter().any(|upstream| has_sent(upstream))
-    })
+    let has_no_upstream = case.candidates.is_empty() || case.is_source_excluded();
+    Some((has_no_upstream && list.is_empty()) || case.candidates.iter().any(|upstream| has_sent(upstream)))
 }

@@ -4,8 +4,12 @@ use super::case::{LOOKUP, MINUTE, SPREAD, empties_cache, steps_between};
 use super::{Promise, only_if};
 use crate::cluster::GATEWAYS;
 use crate::history::{Answer, Fault, History, Meaning, Statement, Target};
+use crate::origin::LIMITS_IN_A_ROW;
 use crate::plan::{Change, Quirk};
 use crate::settings::Seconds;
+
+/// The shortest `Retry-After` that a pull does not wait for.
+const LONG_WAIT: Seconds = 5.0;
 
 type TrafficPromise = Promise<fn(&History, &Statement, Seconds) -> Option<bool>>;
 
@@ -17,8 +21,9 @@ pub(super) const PROMISES: &[TrafficPromise] = &[
     },
     Promise {
         name: "left alone",
-        quote: "If a request for a repository gets 429, the gateway pauses such requests for that namespace only … \
-                The pause lasts as long as `Retry-After` says",
+        quote: "It fails at once if the pull limit is used up, or if `Retry-After` is five seconds or more. \
+                The namespace is then paused for `Retry-After` … \
+                After three 429s in a row, revalidations pause for `Retry-After`",
         check: left_alone,
     },
     Promise {
@@ -29,7 +34,7 @@ pub(super) const PROMISES: &[TrafficPromise] = &[
     },
     Promise {
         name: "one download",
-        quote: "only one download of a blob runs at a time … nothing is downloaded twice … \
+        quote: "only one download of a blob runs at a time … all clients that need the blob stream from that download … \
                 Roadstead resumes the download where it stopped",
         check: one_download,
     },
@@ -57,12 +62,13 @@ fn remembered<'a>(
     before.iter().rev().take_while(move |earlier| earlier.at > from).filter(|earlier| earlier.registry == said.registry)
 }
 
-/// Each gateway pauses by itself, so a request may be refused once for each gateway during a wait.
+/// Each gateway pauses by itself, so a request may be refused once for each gateway during a long wait, and a
+/// revalidation three times.
 fn left_alone(history: &History, said: &Statement, tolerance: Seconds) -> Option<bool> {
     // Running downloads of blobs are not paused.
     only_if(!matches!(said.target, None | Some(Target::Blob(_))))?;
 
-    let mut gateways = 0;
+    let mut refusals = 0;
     let mut later = said.at;
     for earlier in remembered(history, said, tolerance) {
         let Meaning::Fault(Fault::RateLimited(wait)) = earlier.meaning else { continue };
@@ -70,12 +76,13 @@ fn left_alone(history: &History, said: &Statement, tolerance: Seconds) -> Option
             (earlier.repository, earlier.target, &earlier.method) == (said.repository, said.target, &said.method);
         // Refusals that are close together may be those of one gateway's concurrent requests.
         let is_distinct = later - earlier.at >= SPREAD + tolerance;
-        if is_same && is_distinct && said.at - earlier.at < wait - tolerance {
-            gateways += 1;
+        if is_same && is_distinct && wait >= LONG_WAIT && said.at - earlier.at < wait - tolerance {
+            refusals += 1;
             later = earlier.at;
         }
     }
-    Some(gateways < GATEWAYS)
+    let per_gateway = if matches!(said.target, Some(Target::Tag(_))) { LIMITS_IN_A_ROW } else { 1 };
+    Some(refusals < per_gateway * GATEWAYS)
 }
 
 fn failed_sign_ins(history: &History, said: &Statement, tolerance: Seconds) -> Option<bool> {
