@@ -12,6 +12,7 @@ mod parallel_ranges;
 mod policy;
 mod prefetch;
 mod pulls;
+mod sources;
 mod store;
 mod support;
 mod tags;

@@ -91,7 +91,7 @@ pub const JOBS: &[Job] = &[
         BUILD,
         r#""$TARGET/debug/roadstead-sim" --seeds 0..20 --scenarios promises,defaults"#,
         e2e!("test(real_processes_keep)"),
-        "ROADSTEAD_TEST_SEED=2,3 cargo test --workspace --locked --test it guarantees_hold_with_the_requested_seeds",
+        "ROADSTEAD_TEST_SEED=2,3 cargo test --workspace --locked --test it with_the_requested_seeds",
     ]),
     job("engines", Guards(&["proto/src/image", "gateway/base/src/oci/", "gateway/src/pull/", "docs/guides/clients.md", "tests/e2e/src/clients/"]),
         "podman and buildah, which pull with the library of skopeo", &[TOOLS, BUILD, e2e!("test(/podman_gets|buildah/)")]),

@@ -5,6 +5,7 @@ pub(crate) mod api;
 pub(crate) mod ci_system;
 pub(crate) mod gateway;
 pub(crate) mod lease_connection;
+pub(crate) mod random;
 mod recording;
 pub(crate) mod scripted_proxy;
 pub(crate) mod webhook_receiver;

@@ -16,10 +16,10 @@ use serde_json::{Value, json};
 
 use super::invariants::{self, Pull};
 use super::ledger::{Check, Ledger, Publication, Quality, RULES, Repository, Team};
-use super::random::Random;
 use crate::policy::helpers::{self, image, rule};
 use crate::support::api::ApiFixture;
 use crate::support::gateway::{Answer, GatewayFixture, OtherGateway, eventually, follow_origin};
+use crate::support::random::Random;
 use crate::support::webhook_receiver::Receiver;
 
 pub(super) const TAG: &str = "1";

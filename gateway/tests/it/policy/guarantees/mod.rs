@@ -7,11 +7,10 @@ mod cluster;
 mod episodes;
 mod invariants;
 mod ledger;
-mod random;
 
 use self::cluster::Cluster;
 use self::episodes::Episode;
-use self::random::Random;
+use crate::support::random::Random;
 
 async fn play(seed: u64) {
     let mut random = Random::new(seed);
