@@ -407,199 +407,6 @@ impl Severity {
         }
     }
 }
-/// The messages that a webhook has not accepted yet.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Outbox {
-    #[prost(string, tag = "1")]
-    pub webhook: ::prost::alloc::string::String,
-    /// The oldest first.
-    #[prost(message, repeated, tag = "2")]
-    pub messages: ::prost::alloc::vec::Vec<OutboxMessage>,
-    /// The number of the newest message.
-    #[prost(uint64, tag = "3")]
-    pub last_number: u64,
-    /// The number of attempts since the last success.
-    #[prost(uint32, tag = "4")]
-    pub attempts: u32,
-    /// Before this time, no message is retried. First attempts do not wait for it.
-    #[prost(uint64, tag = "5")]
-    pub retry_at: u64,
-    /// Why the last attempt has failed; empty after a success.
-    #[prost(string, tag = "6")]
-    pub error: ::prost::alloc::string::String,
-    #[prost(uint64, tag = "7")]
-    pub delivered_at: u64,
-    /// The number of notices that were given up.
-    #[prost(uint64, tag = "8")]
-    pub dropped: u64,
-    /// When the webhook was created.
-    #[prost(uint64, tag = "9")]
-    pub created_at: u64,
-}
-/// The notices of one request to a webhook.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct OutboxMessage {
-    #[prost(uint64, tag = "1")]
-    pub number: u64,
-    /// As JSON. They do not change after the first attempt.
-    #[prost(string, repeated, tag = "2")]
-    pub notices: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Whether the notices are about recalls.
-    #[prost(bool, tag = "3")]
-    pub is_urgent: bool,
-    #[prost(uint64, tag = "4")]
-    pub created_at: u64,
-    /// Until this time, the message collects further notices.
-    #[prost(uint64, tag = "5")]
-    pub send_at: u64,
-    #[prost(uint32, tag = "6")]
-    pub attempts: u32,
-}
-/// Identifies what one webhook is told about one event.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct NoticeKey {
-    #[prost(string, tag = "1")]
-    pub webhook: ::prost::alloc::string::String,
-    /// A hash of what identifies the event.
-    #[prost(fixed64, tag = "2")]
-    pub event: u64,
-    #[prost(bool, tag = "3")]
-    pub is_urgent: bool,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct NewNotice {
-    #[prost(message, optional, tag = "1")]
-    pub key: ::core::option::Option<NoticeKey>,
-    #[prost(string, tag = "2")]
-    pub json: ::prost::alloc::string::String,
-    /// For how long the webhook is not told of this event again.
-    #[prost(uint64, tag = "3")]
-    pub remembered_ms: u64,
-}
-/// Adds notices to outboxes, unless their webhooks have had them or have no room.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct AddNotices {
-    #[prost(uint64, tag = "1")]
-    pub group: u64,
-    #[prost(message, repeated, tag = "2")]
-    pub notices: ::prost::alloc::vec::Vec<NewNotice>,
-}
-/// Records the start or the end of an attempt to deliver a message.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct DeliveryStep {
-    #[prost(uint64, tag = "1")]
-    pub group: u64,
-    #[prost(string, tag = "2")]
-    pub webhook: ::prost::alloc::string::String,
-    /// The message as the gateway has read it. The step is refused if it has changed, so that two gateways cannot both
-    /// send it.
-    #[prost(uint64, tag = "3")]
-    pub message: u64,
-    #[prost(uint32, tag = "4")]
-    pub notices: u32,
-    #[prost(uint32, tag = "5")]
-    pub attempts: u32,
-    #[prost(enumeration = "DeliveryState", tag = "6")]
-    pub state: i32,
-    #[prost(string, tag = "7")]
-    pub error: ::prost::alloc::string::String,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct OutboxesQuery {
-    #[prost(uint64, tag = "1")]
-    pub group: u64,
-    /// If not empty, selects one webhook. Otherwise the notices in the response are empty texts, which can be counted.
-    #[prost(string, tag = "2")]
-    pub webhook: ::prost::alloc::string::String,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Outboxes {
-    #[prost(message, repeated, tag = "1")]
-    pub outboxes: ::prost::alloc::vec::Vec<Outbox>,
-}
-/// As a query, asks which of these notices `AddNotices` would add. The response has the same form.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct NoticeKeys {
-    #[prost(uint64, tag = "1")]
-    pub group: u64,
-    #[prost(message, repeated, tag = "2")]
-    pub keys: ::prost::alloc::vec::Vec<NoticeKey>,
-}
-/// Asks for a page of the accounts that have pulled digests of a repository.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ClientsQuery {
-    #[prost(uint64, tag = "1")]
-    pub group: u64,
-    #[prost(string, tag = "2")]
-    pub repository: ::prost::alloc::string::String,
-    /// Leaves out the accounts whose last pull was earlier.
-    #[prost(uint64, tag = "3")]
-    pub from: u64,
-    /// The `next` of the previous page.
-    #[prost(bytes = "vec", optional, tag = "4")]
-    pub after: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ClientsPage {
-    #[prost(message, repeated, tag = "1")]
-    pub clients: ::prost::alloc::vec::Vec<ImageClient>,
-    /// When a pull of the group last found no room in the records.
-    #[prost(uint64, tag = "2")]
-    pub dropped_at: u64,
-    /// Set if another page follows.
-    #[prost(bytes = "vec", optional, tag = "3")]
-    pub next: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
-}
-/// All clients without a token count as the one account `anonymous`.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ImageClient {
-    #[prost(uint64, tag = "1")]
-    pub upstream: u64,
-    #[prost(string, tag = "2")]
-    pub digest: ::prost::alloc::string::String,
-    /// Empty for a pull by digest.
-    #[prost(string, tag = "3")]
-    pub tag: ::prost::alloc::string::String,
-    #[prost(string, tag = "4")]
-    pub account: ::prost::alloc::string::String,
-}
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum DeliveryState {
-    Started = 0,
-    Accepted = 1,
-    /// The receiver objects to the content, for example to its length.
-    Rejected = 2,
-    Failed = 3,
-    /// A test message was sent. The step names no message, and has an error if the test failed.
-    Tested = 4,
-}
-impl DeliveryState {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Started => "DELIVERY_STATE_STARTED",
-            Self::Accepted => "DELIVERY_STATE_ACCEPTED",
-            Self::Rejected => "DELIVERY_STATE_REJECTED",
-            Self::Failed => "DELIVERY_STATE_FAILED",
-            Self::Tested => "DELIVERY_STATE_TESTED",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "DELIVERY_STATE_STARTED" => Some(Self::Started),
-            "DELIVERY_STATE_ACCEPTED" => Some(Self::Accepted),
-            "DELIVERY_STATE_REJECTED" => Some(Self::Rejected),
-            "DELIVERY_STATE_FAILED" => Some(Self::Failed),
-            "DELIVERY_STATE_TESTED" => Some(Self::Tested),
-            _ => None,
-        }
-    }
-}
 /// The one row of table `counters`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Counters {
@@ -1815,6 +1622,366 @@ impl StepKind {
         }
     }
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DigestRecord {
+    #[prost(uint64, tag = "1")]
+    pub first_seen_at: u64,
+    #[prost(uint64, tag = "2")]
+    pub confirmed_at: u64,
+    #[prost(uint64, tag = "3")]
+    pub last_used_at: u64,
+    #[prost(uint64, tag = "4")]
+    pub platform_used_at: u64,
+    /// CHECK, CHECK:TAG for one tag, or CHECK@ for requests by digest. A space and the time of the first pass follow.
+    #[prost(string, repeated, tag = "5")]
+    pub passed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bytes = "vec", repeated, tag = "6")]
+    pub indexes: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    #[prost(uint64, tag = "7")]
+    pub upstream: u64,
+    #[prost(string, tag = "8")]
+    pub repository: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "9")]
+    pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "10")]
+    pub first_used_at: u64,
+}
+/// The number of a group's `DigestRecord` rows.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FactsCount {
+    #[prost(uint64, tag = "1")]
+    pub rows: u64,
+    /// No row is added beyond this number. 0 until the group first comes close to its quota.
+    #[prost(uint64, tag = "2")]
+    pub limit: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FactsKey {
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bytes = "vec", tag = "3")]
+    pub digest: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DigestFacts {
+    #[prost(bytes = "vec", tag = "1")]
+    pub digest: ::prost::alloc::vec::Vec<u8>,
+    #[prost(uint64, optional, tag = "2")]
+    pub first_seen_at: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "3")]
+    pub confirmed_at: u64,
+    #[prost(string, repeated, tag = "4")]
+    pub passed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "5")]
+    pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bytes = "vec", repeated, tag = "6")]
+    pub indexes: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    #[prost(bytes = "vec", repeated, tag = "7")]
+    pub platforms: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    #[prost(string, repeated, tag = "8")]
+    pub served_tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FactsQuery {
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, repeated, tag = "3")]
+    pub upstreams: ::prost::alloc::vec::Vec<u64>,
+    #[prost(string, tag = "4")]
+    pub repository: ::prost::alloc::string::String,
+    #[prost(bytes = "vec", repeated, tag = "5")]
+    pub digests: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    #[prost(bool, tag = "6")]
+    pub with_lineage: bool,
+    #[prost(bool, tag = "7")]
+    pub with_platforms: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FactsPage {
+    #[prost(uint64, tag = "1")]
+    pub revision: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub facts: ::prost::alloc::vec::Vec<DigestFacts>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PassesChanged {
+    #[prost(message, optional, tag = "1")]
+    pub key: ::core::option::Option<FactsKey>,
+    #[prost(string, repeated, tag = "2")]
+    pub passed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "3")]
+    pub revision: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InUseQuery {
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
+    #[prost(string, optional, tag = "2")]
+    pub name: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "3")]
+    pub now: u64,
+    #[prost(bytes = "vec", optional, tag = "4")]
+    pub after: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+    #[prost(bool, tag = "5")]
+    pub with_platforms: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ImageInUse {
+    #[prost(uint64, tag = "1")]
+    pub upstream: u64,
+    #[prost(string, tag = "2")]
+    pub repository: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "3")]
+    pub facts: ::core::option::Option<DigestFacts>,
+    #[prost(uint64, tag = "4")]
+    pub last_used_at: u64,
+    #[prost(message, repeated, tag = "5")]
+    pub tag_entries: ::prost::alloc::vec::Vec<TagInUse>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TagInUse {
+    #[prost(string, tag = "1")]
+    pub tag: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub entry: ::core::option::Option<TagEntry>,
+    #[prost(message, repeated, tag = "3")]
+    pub takeovers: ::prost::alloc::vec::Vec<Takeover>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Takeover {
+    #[prost(uint64, tag = "1")]
+    pub registry: u64,
+    #[prost(message, optional, tag = "2")]
+    pub successor: ::core::option::Option<EntryRef>,
+    #[prost(message, repeated, tag = "3")]
+    pub history: ::prost::alloc::vec::Vec<SeenDigest>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct InUsePage {
+    #[prost(message, repeated, tag = "1")]
+    pub images: ::prost::alloc::vec::Vec<ImageInUse>,
+    #[prost(bytes = "vec", optional, tag = "2")]
+    pub next: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+}
+/// The Rust types in proto/src/records/platforms.rs document the fields of these three messages.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PulledPlatform {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub pulled_at: u64,
+    #[prost(uint64, tag = "3")]
+    pub attestation_pulled_at: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PlatformPulls {
+    #[prost(message, repeated, tag = "1")]
+    pub platforms: ::prost::alloc::vec::Vec<PulledPlatform>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PlatformsQuery {
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+}
+/// The messages that a webhook has not accepted yet.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Outbox {
+    #[prost(string, tag = "1")]
+    pub webhook: ::prost::alloc::string::String,
+    /// The oldest first.
+    #[prost(message, repeated, tag = "2")]
+    pub messages: ::prost::alloc::vec::Vec<OutboxMessage>,
+    /// The number of the newest message.
+    #[prost(uint64, tag = "3")]
+    pub last_number: u64,
+    /// The number of attempts since the last success.
+    #[prost(uint32, tag = "4")]
+    pub attempts: u32,
+    /// Before this time, no message is retried. First attempts do not wait for it.
+    #[prost(uint64, tag = "5")]
+    pub retry_at: u64,
+    /// Why the last attempt has failed; empty after a success.
+    #[prost(string, tag = "6")]
+    pub error: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "7")]
+    pub delivered_at: u64,
+    /// The number of notices that were given up.
+    #[prost(uint64, tag = "8")]
+    pub dropped: u64,
+    /// When the webhook was created.
+    #[prost(uint64, tag = "9")]
+    pub created_at: u64,
+}
+/// The notices of one request to a webhook.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OutboxMessage {
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// As JSON. They do not change after the first attempt.
+    #[prost(string, repeated, tag = "2")]
+    pub notices: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether the notices are about recalls.
+    #[prost(bool, tag = "3")]
+    pub is_urgent: bool,
+    #[prost(uint64, tag = "4")]
+    pub created_at: u64,
+    /// Until this time, the message collects further notices.
+    #[prost(uint64, tag = "5")]
+    pub send_at: u64,
+    #[prost(uint32, tag = "6")]
+    pub attempts: u32,
+}
+/// Identifies what one webhook is told about one event.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NoticeKey {
+    #[prost(string, tag = "1")]
+    pub webhook: ::prost::alloc::string::String,
+    /// A hash of what identifies the event.
+    #[prost(fixed64, tag = "2")]
+    pub event: u64,
+    #[prost(bool, tag = "3")]
+    pub is_urgent: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NewNotice {
+    #[prost(message, optional, tag = "1")]
+    pub key: ::core::option::Option<NoticeKey>,
+    #[prost(string, tag = "2")]
+    pub json: ::prost::alloc::string::String,
+    /// For how long the webhook is not told of this event again.
+    #[prost(uint64, tag = "3")]
+    pub remembered_ms: u64,
+}
+/// Adds notices to outboxes, unless their webhooks have had them or have no room.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AddNotices {
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub notices: ::prost::alloc::vec::Vec<NewNotice>,
+}
+/// Records the start or the end of an attempt to deliver a message.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeliveryStep {
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
+    #[prost(string, tag = "2")]
+    pub webhook: ::prost::alloc::string::String,
+    /// The message as the gateway has read it. The step is refused if it has changed, so that two gateways cannot both
+    /// send it.
+    #[prost(uint64, tag = "3")]
+    pub message: u64,
+    #[prost(uint32, tag = "4")]
+    pub notices: u32,
+    #[prost(uint32, tag = "5")]
+    pub attempts: u32,
+    #[prost(enumeration = "DeliveryState", tag = "6")]
+    pub state: i32,
+    #[prost(string, tag = "7")]
+    pub error: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OutboxesQuery {
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
+    /// If not empty, selects one webhook. Otherwise the notices in the response are empty texts, which can be counted.
+    #[prost(string, tag = "2")]
+    pub webhook: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Outboxes {
+    #[prost(message, repeated, tag = "1")]
+    pub outboxes: ::prost::alloc::vec::Vec<Outbox>,
+}
+/// As a query, asks which of these notices `AddNotices` would add. The response has the same form.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NoticeKeys {
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub keys: ::prost::alloc::vec::Vec<NoticeKey>,
+}
+/// Asks for a page of the accounts that have pulled digests of a repository.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClientsQuery {
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
+    #[prost(string, tag = "2")]
+    pub repository: ::prost::alloc::string::String,
+    /// Leaves out the accounts whose last pull was earlier.
+    #[prost(uint64, tag = "3")]
+    pub from: u64,
+    /// The `next` of the previous page.
+    #[prost(bytes = "vec", optional, tag = "4")]
+    pub after: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ClientsPage {
+    #[prost(message, repeated, tag = "1")]
+    pub clients: ::prost::alloc::vec::Vec<ImageClient>,
+    /// When a pull of the group last found no room in the records.
+    #[prost(uint64, tag = "2")]
+    pub dropped_at: u64,
+    /// Set if another page follows.
+    #[prost(bytes = "vec", optional, tag = "3")]
+    pub next: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+}
+/// All clients without a token count as the one account `anonymous`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ImageClient {
+    #[prost(uint64, tag = "1")]
+    pub upstream: u64,
+    #[prost(string, tag = "2")]
+    pub digest: ::prost::alloc::string::String,
+    /// Empty for a pull by digest.
+    #[prost(string, tag = "3")]
+    pub tag: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub account: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum DeliveryState {
+    Started = 0,
+    Accepted = 1,
+    /// The receiver objects to the content, for example to its length.
+    Rejected = 2,
+    Failed = 3,
+    /// A test message was sent. The step names no message, and has an error if the test failed.
+    Tested = 4,
+}
+impl DeliveryState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Started => "DELIVERY_STATE_STARTED",
+            Self::Accepted => "DELIVERY_STATE_ACCEPTED",
+            Self::Rejected => "DELIVERY_STATE_REJECTED",
+            Self::Failed => "DELIVERY_STATE_FAILED",
+            Self::Tested => "DELIVERY_STATE_TESTED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "DELIVERY_STATE_STARTED" => Some(Self::Started),
+            "DELIVERY_STATE_ACCEPTED" => Some(Self::Accepted),
+            "DELIVERY_STATE_REJECTED" => Some(Self::Rejected),
+            "DELIVERY_STATE_FAILED" => Some(Self::Failed),
+            "DELIVERY_STATE_TESTED" => Some(Self::Tested),
+            _ => None,
+        }
+    }
+}
 /// The value of a row of the table `statistics by day`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Counts {
@@ -2223,9 +2390,12 @@ pub struct Proposal {
     /// removes. Only read if `quota` is set.
     #[prost(bool, tag = "96")]
     pub remembers_removals: bool,
+    /// Whether a tag under a cooldown keeps its history when the command deletes it. Only read if `quota` is set.
+    #[prost(bool, tag = "112")]
+    pub keeps_cooldowns: bool,
     #[prost(
         oneof = "proposal::Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 58, 59, 60, 61, 85, 62, 95, 100, 101, 102, 63, 84, 64, 65, 66, 67, 69, 70, 80, 81, 82, 83"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 58, 59, 60, 61, 85, 62, 95, 100, 101, 102, 63, 84, 64, 65, 66, 67, 69, 70, 80, 81, 82, 83, 110, 111"
     )]
     pub command: ::core::option::Option<proposal::Command>,
 }
@@ -2383,6 +2553,10 @@ pub mod proposal {
         AddNotices(super::AddNotices),
         #[prost(message, tag = "83")]
         RecordDelivery(super::DeliveryStep),
+        #[prost(message, tag = "110")]
+        RecordPlatforms(super::RecordPlatforms),
+        #[prost(message, tag = "111")]
+        DemoteImages(super::DemoteImages),
     }
 }
 /// Limits on the size of the configuration, in bytes of the message that carries it.
@@ -3098,6 +3272,28 @@ pub struct RecordUsage {
     #[prost(string, tag = "2")]
     pub region: ::prost::alloc::string::String,
 }
+/// Clients of a group have pulled these platforms of a repository.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecordPlatforms {
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "3")]
+    pub platforms: ::prost::alloc::vec::Vec<PulledPlatform>,
+}
+/// A tag has left these images. What no client has pulled of them is evicted first.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DemoteImages {
+    #[prost(string, tag = "1")]
+    pub region: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub upstream: u64,
+    #[prost(string, tag = "3")]
+    pub repository: ::prost::alloc::string::String,
+    #[prost(bytes = "vec", repeated, tag = "4")]
+    pub digests: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+}
 /// Marks the least recently used objects of a region for deletion, until the others take at most `live_bytes`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EvictObjects {
@@ -3170,158 +3366,13 @@ pub struct RecordRoute {
     #[prost(message, optional, tag = "4")]
     pub route: ::core::option::Option<Route>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct DigestRecord {
-    #[prost(uint64, tag = "1")]
-    pub first_seen_at: u64,
-    #[prost(uint64, tag = "2")]
-    pub confirmed_at: u64,
-    #[prost(uint64, tag = "3")]
-    pub last_used_at: u64,
-    #[prost(uint64, tag = "4")]
-    pub platform_used_at: u64,
-    /// CHECK, CHECK:TAG for one tag, or CHECK@ for requests by digest. A space and the time of the first pass follow.
-    #[prost(string, repeated, tag = "5")]
-    pub passed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    #[prost(bytes = "vec", repeated, tag = "6")]
-    pub indexes: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
-    #[prost(uint64, tag = "7")]
-    pub upstream: u64,
-    #[prost(string, tag = "8")]
-    pub repository: ::prost::alloc::string::String,
-    #[prost(string, repeated, tag = "9")]
-    pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    #[prost(uint64, tag = "10")]
-    pub first_used_at: u64,
-}
-/// The number of a group's `DigestRecord` rows.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct FactsCount {
-    #[prost(uint64, tag = "1")]
-    pub rows: u64,
-    /// No row is added beyond this number. 0 until the group first comes close to its quota.
-    #[prost(uint64, tag = "2")]
-    pub limit: u64,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct FactsKey {
-    #[prost(uint64, tag = "1")]
-    pub group: u64,
-    #[prost(string, tag = "2")]
-    pub name: ::prost::alloc::string::String,
-    #[prost(bytes = "vec", tag = "3")]
-    pub digest: ::prost::alloc::vec::Vec<u8>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct DigestFacts {
-    #[prost(bytes = "vec", tag = "1")]
-    pub digest: ::prost::alloc::vec::Vec<u8>,
-    #[prost(uint64, optional, tag = "2")]
-    pub first_seen_at: ::core::option::Option<u64>,
-    #[prost(uint64, tag = "3")]
-    pub confirmed_at: u64,
-    #[prost(string, repeated, tag = "4")]
-    pub passed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    #[prost(string, repeated, tag = "5")]
-    pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    #[prost(bytes = "vec", repeated, tag = "6")]
-    pub indexes: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
-    #[prost(bytes = "vec", repeated, tag = "7")]
-    pub platforms: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
-    #[prost(string, repeated, tag = "8")]
-    pub served_tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct FactsQuery {
-    #[prost(uint64, tag = "1")]
-    pub group: u64,
-    #[prost(string, tag = "2")]
-    pub name: ::prost::alloc::string::String,
-    #[prost(uint64, repeated, tag = "3")]
-    pub upstreams: ::prost::alloc::vec::Vec<u64>,
-    #[prost(string, tag = "4")]
-    pub repository: ::prost::alloc::string::String,
-    #[prost(bytes = "vec", repeated, tag = "5")]
-    pub digests: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
-    #[prost(bool, tag = "6")]
-    pub with_lineage: bool,
-    #[prost(bool, tag = "7")]
-    pub with_platforms: bool,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct FactsPage {
-    #[prost(uint64, tag = "1")]
-    pub revision: u64,
-    #[prost(message, repeated, tag = "2")]
-    pub facts: ::prost::alloc::vec::Vec<DigestFacts>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct PassesChanged {
-    #[prost(message, optional, tag = "1")]
-    pub key: ::core::option::Option<FactsKey>,
-    #[prost(string, repeated, tag = "2")]
-    pub passed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    #[prost(uint64, tag = "3")]
-    pub revision: u64,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct InUseQuery {
-    #[prost(uint64, tag = "1")]
-    pub group: u64,
-    #[prost(string, optional, tag = "2")]
-    pub name: ::core::option::Option<::prost::alloc::string::String>,
-    #[prost(uint64, tag = "3")]
-    pub now: u64,
-    #[prost(bytes = "vec", optional, tag = "4")]
-    pub after: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
-    #[prost(bool, tag = "5")]
-    pub with_platforms: bool,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ImageInUse {
-    #[prost(uint64, tag = "1")]
-    pub upstream: u64,
-    #[prost(string, tag = "2")]
-    pub repository: ::prost::alloc::string::String,
-    #[prost(message, optional, tag = "3")]
-    pub facts: ::core::option::Option<DigestFacts>,
-    #[prost(uint64, tag = "4")]
-    pub last_used_at: u64,
-    #[prost(message, repeated, tag = "5")]
-    pub tag_entries: ::prost::alloc::vec::Vec<TagInUse>,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct TagInUse {
-    #[prost(string, tag = "1")]
-    pub tag: ::prost::alloc::string::String,
-    #[prost(message, optional, tag = "2")]
-    pub entry: ::core::option::Option<TagEntry>,
-    #[prost(message, repeated, tag = "3")]
-    pub takeovers: ::prost::alloc::vec::Vec<Takeover>,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Takeover {
-    #[prost(uint64, tag = "1")]
-    pub registry: u64,
-    #[prost(message, optional, tag = "2")]
-    pub successor: ::core::option::Option<EntryRef>,
-    #[prost(message, repeated, tag = "3")]
-    pub history: ::prost::alloc::vec::Vec<SeenDigest>,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct InUsePage {
-    #[prost(message, repeated, tag = "1")]
-    pub images: ::prost::alloc::vec::Vec<ImageInUse>,
-    #[prost(bytes = "vec", optional, tag = "2")]
-    pub next: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
-}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadRequest {
     #[prost(enumeration = "Consistency", tag = "1")]
     pub consistency: i32,
     #[prost(
         oneof = "read_request::Query",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 70, 75, 76, 14, 15, 16, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 40, 45"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 70, 75, 76, 14, 15, 16, 18, 19, 20, 21, 22, 23, 24, 80, 25, 26, 27, 30, 31, 32, 33, 34, 35, 40, 45"
     )]
     pub query: ::core::option::Option<read_request::Query>,
 }
@@ -3379,6 +3430,8 @@ pub mod read_request {
         Outboxes(super::OutboxesQuery),
         #[prost(message, tag = "24")]
         InUse(super::InUseQuery),
+        #[prost(message, tag = "80")]
+        Platforms(super::PlatformsQuery),
         /// of a group
         #[prost(uint64, tag = "25")]
         FactsCount(u64),
@@ -3472,7 +3525,7 @@ pub struct AllQuery {}
 pub struct QueryResponse {
     #[prost(
         oneof = "query_response::Response",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 70, 75, 76, 13, 14, 15, 17, 18, 19, 20, 21, 22, 23, 24, 25, 35, 26, 30, 31, 32, 33, 40, 45"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 70, 75, 76, 13, 14, 15, 17, 18, 19, 20, 21, 22, 23, 80, 24, 25, 35, 26, 30, 31, 32, 33, 40, 45"
     )]
     pub response: ::core::option::Option<query_response::Response>,
 }
@@ -3530,6 +3583,8 @@ pub mod query_response {
         Outboxes(super::Outboxes),
         #[prost(message, tag = "23")]
         InUse(super::InUsePage),
+        #[prost(message, tag = "80")]
+        Platforms(super::PlatformPulls),
         #[prost(message, tag = "24")]
         FactsCount(super::FactsCount),
         #[prost(message, tag = "25")]

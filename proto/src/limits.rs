@@ -78,6 +78,8 @@ pub const LAST_USED_INTERVAL: Duration = Duration::from_hours(1);
 /// Most metadata rows whose last-use time is updated when a gateway reports its recent pulls. Updating that many takes
 /// tens of milliseconds on every raft member. The remaining rows are updated with the next report.
 pub const LAST_USED_ROWS_PER_REPORT: usize = 20_000;
+/// Most images that one command moves to the front of the eviction order.
+pub const DEMOTED_IMAGES_MAX: usize = 10;
 /// How long a JWT signing key is kept after it has stopped signing new tokens. Tokens that it signed live for an hour
 /// at most.
 pub const SIGNING_KEY_KEPT: Duration = Duration::from_hours(24);

@@ -9,6 +9,8 @@ pub mod fetch;
 pub mod listing;
 pub mod metadata_cache;
 pub mod metrics;
+mod platforms;
+pub mod pulls;
 pub mod resolve;
 pub mod shared_content;
 pub mod stored_objects;

@@ -36,6 +36,8 @@ pub struct Snapshot {
     pub registries: HashMap<RegistryId, Arc<RegistryView>, SeededHasher>,
     /// The virtual registries by their current and former prefixes. An entry may refer to a deleted registry.
     pub prefixes: HashMap<Prefix, RegistryId>,
+    /// All upstreams as their owners see them, including those that no registry uses.
+    pub owned_upstreams: Vec<Arc<UpstreamView>>,
     /// Tokens issued by Roadstead.
     pub tokens: TokenIndex,
     /// Keys for the JWTs that Roadstead issues.
@@ -355,6 +357,7 @@ impl Snapshot {
             revision: configuration.revision,
             registries: registry_views,
             prefixes: configuration.prefixes.into_iter().map(|claim| (claim.prefix, claim.registry)).collect(),
+            owned_upstreams: views.into_values().collect(),
             tokens,
             signing: SigningKeys::build(configuration.signing_keys, keyring),
             groups,
@@ -396,6 +399,13 @@ impl Snapshot {
     /// The upstreams of all registries. A shared one appears once for each registry.
     pub fn upstreams(&self) -> impl Iterator<Item = &Arc<UpstreamView>> {
         self.registries.values().flat_map(|registry| &registry.upstreams)
+    }
+
+    /// The upstreams that a group owns or uses. One can appear several times.
+    pub fn upstreams_of(&self, group: GroupId) -> impl Iterator<Item = &Arc<UpstreamView>> {
+        let registries = self.registries.values().filter(move |view| view.registry.group == group);
+        let owned = self.owned_upstreams.iter().filter(move |view| view.upstream.group == group);
+        registries.flat_map(|registry| &registry.upstreams).chain(owned)
     }
 
     /// Whether any group that pulls with the address and account of `upstream` may deny `repository` to a client.

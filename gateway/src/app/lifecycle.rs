@@ -168,7 +168,7 @@ impl Gateway {
         ));
 
         // Serve clients until `stop` is cancelled.
-        let prefetcher = public.pull_handler.manifests.prefetcher.clone();
+        let pull_handler = Arc::clone(&public.pull_handler);
         let transport = ListenerTransport { certificate, proxies: TrustedProxies::of(&config.trusted_proxies) };
         let mut server = HttpServer::new(listener, transport, Arc::new(public), fetch.metrics.requests.clone());
         server.accept_until(Box::pin(stop.cancelled())).await;
@@ -176,9 +176,11 @@ impl Gateway {
         info!(delay = ?config.drain_delay, timeout = ?config.drain_timeout, "draining");
         health.drain();
         // Prefetching stops first: a drain must not begin downloads that no client has requested.
-        if let Some(prefetcher) = &prefetcher {
+        pull_handler.manifests.newer_images.stop();
+        if let Some(prefetcher) = &pull_handler.manifests.prefetcher {
             prefetcher.stop();
         }
+        drop(pull_handler);
 
         // How long running work may continue once the port is closed.
         let mut timeout = config.drain_timeout;

@@ -12,10 +12,11 @@ use roadstead_base::headers::client_address::TrustedProxies;
 use roadstead_base::headers::loop_detection::{self, ClusterNames, LoopDetected};
 use roadstead_base::http_server::{IncomingRequest, RequestHandler};
 use roadstead_base::oci::pull_path::{ApiBase, NO_REGISTRY};
-use roadstead_cache::admission::newer_images::NewerImages;
 use roadstead_cache::fetch::prefetch::Prefetcher;
 use roadstead_cache::listing::Lister;
+use roadstead_cache::pulls::Pulls;
 use roadstead_cache::shared_content::SharedContent;
+use roadstead_cache::warm_up::NewerImages;
 use roadstead_proto::configuration::prefix::Prefix;
 
 use super::fetch_services::FetchServices;
@@ -57,7 +58,8 @@ fn pull_handler(services: &Services) -> PullHandler {
     let FetchServices { client, metadata, snapshots, clock, metrics, tasks, .. } = fetch.clone();
     let prefetcher = config
         .prefetch
-        .map(|settings| Prefetcher::new(Arc::clone(blobs), Arc::clone(&clock), metrics.cache, tasks, settings));
+        .map(|settings| Prefetcher::new(Arc::clone(blobs), Arc::clone(&clock), metrics.cache, tasks.clone(), settings));
+    let pulls = Pulls::new(&services.resolver, prefetcher.clone(), tasks);
     let shared = Arc::new(SharedContent::new(Arc::clone(warm_up), Arc::clone(&clock)));
 
     PullHandler {
@@ -86,6 +88,7 @@ fn pull_handler(services: &Services) -> PullHandler {
         manifests: ManifestResponder {
             newer_images: NewerImages::new(Arc::clone(warm_up), clock, prefetcher.is_some()),
             prefetcher: prefetcher.clone(),
+            pulls: Arc::clone(&pulls),
             shared: Arc::clone(&shared),
             usage: Arc::clone(usage),
             metrics: metrics.pulls.clone(),
@@ -93,6 +96,7 @@ fn pull_handler(services: &Services) -> PullHandler {
         blobs: BlobResponder {
             blobs: Arc::clone(blobs),
             prefetcher,
+            pulls,
             shared,
             usage: Arc::clone(usage),
             metrics: metrics.pulls.clone(),

@@ -131,7 +131,6 @@ impl Services {
             objects: Arc::clone(&fetch.objects),
             client: Arc::clone(&fetch.client),
             usage: Arc::clone(&usage),
-            statistics: Arc::clone(&statistics),
             meta: Arc::clone(&meta),
         });
 

@@ -16,6 +16,7 @@ use roadstead_cache::fetch::blob_bytes::{BlobBytes, BlobSource};
 use roadstead_cache::fetch::blobs::Blobs;
 use roadstead_cache::fetch::client_body::ClientBody;
 use roadstead_cache::fetch::prefetch::Prefetcher;
+use roadstead_cache::pulls::Pulls;
 use roadstead_cache::resolve::ServeError;
 use roadstead_cache::shared_content::SharedContent;
 use roadstead_proto::configuration::registry::UpstreamId;
@@ -39,6 +40,7 @@ pub(crate) struct BlobResponder {
     pub(crate) blobs: Arc<Blobs>,
     /// `None` if prefetching is off.
     pub(crate) prefetcher: Option<Arc<Prefetcher>>,
+    pub(crate) pulls: Arc<Pulls>,
     pub(crate) shared: Arc<SharedContent>,
     pub(crate) usage: Arc<UsageLog>,
     pub(crate) metrics: PullMetrics,
@@ -200,6 +202,7 @@ impl BlobResponder {
 
     fn record_use(&self, permit: &Permit, digest: &Digest, upstream: UpstreamId) {
         self.usage.record_download(permit.group(), permit.entry(upstream, Reference::Digest(*digest)));
+        self.pulls.blob_downloaded(permit, upstream, digest);
         self.shared.served(permit, upstream, digest, None);
         if self.prefetcher.as_ref().is_some_and(|prefetcher| prefetcher.blob_served(digest)) {
             self.usage.send_soon();

@@ -482,6 +482,10 @@ fn describe_fetch_error(
         return failed(StatusCode::SERVICE_UNAVAILABLE, OciCode::Unavailable, &error.to_string());
     }
 
+    if matches!(error, FetchError::LimitReserved { .. }) {
+        return failed(StatusCode::TOO_MANY_REQUESTS, OciCode::Toomanyrequests, &error.to_string());
+    }
+
     if error.is_lasting_rejection() {
         return failed(StatusCode::BAD_GATEWAY, OciCode::Unavailable, &error.to_string());
     }

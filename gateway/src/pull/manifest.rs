@@ -9,11 +9,12 @@ use http::request::Parts;
 use http::{HeaderValue, Method};
 use roadstead_access::authorization::{Candidate, Candidates};
 use roadstead_cache::admission::Served;
-use roadstead_cache::admission::newer_images::NewerImages;
 use roadstead_cache::fetch::error::FetchError;
 use roadstead_cache::fetch::prefetch::{PrefetchScope, Prefetcher};
+use roadstead_cache::pulls::Pulls;
 use roadstead_cache::resolve::ServeError;
 use roadstead_cache::shared_content::SharedContent;
+use roadstead_cache::warm_up::NewerImages;
 use roadstead_records::statistics::UsageLog;
 
 use super::metrics::PullMetrics;
@@ -26,6 +27,7 @@ pub(crate) struct ManifestResponder {
     pub(crate) newer_images: NewerImages,
     /// `None` if prefetching is off.
     pub(crate) prefetcher: Option<Arc<Prefetcher>>,
+    pub(crate) pulls: Arc<Pulls>,
     pub(crate) shared: Arc<SharedContent>,
     pub(crate) usage: Arc<UsageLog>,
     pub(crate) metrics: PullMetrics,
@@ -48,11 +50,18 @@ impl ManifestResponder {
 
         let entry = permit.entry(resolved.upstream, reference.clone());
         let digest = entry.reference.digest().copied();
-        let manifest = resolved.manifest;
-        let is_unchanged = not_modified(headers, &manifest.content_headers);
+        let is_unchanged = not_modified(headers, &resolved.manifest.content_headers);
         let is_revalidation = is_unchanged || method == Method::HEAD;
+        let counts_as_use = !candidates.is_for_worker;
+        let mut needs_layers = !is_revalidation;
+        if counts_as_use {
+            self.pulls.manifest_resolved(permit, &resolved);
+            needs_layers = needs_layers && self.pulls.manifest_downloaded(permit, reference, &resolved);
+        }
+
+        let manifest = resolved.manifest;
         if let Some(prefetcher) = &self.prefetcher {
-            let scope = if is_revalidation { PrefetchScope::StoredBlobs } else { PrefetchScope::AllBlobs };
+            let scope = if needs_layers { PrefetchScope::AllBlobs } else { PrefetchScope::StoredBlobs };
             prefetcher.manifest_served(permit, resolved.upstream, &manifest, scope);
         }
 
@@ -65,7 +74,6 @@ impl ManifestResponder {
             immutable: digest.is_some(),
             age: resolved.age,
         };
-        let counts_as_use = !candidates.is_for_worker;
         let mut response = if is_revalidation {
             if counts_as_use {
                 self.usage.record_revalidation(permit.group(), entry);

@@ -314,13 +314,16 @@ impl PullHandler {
             }
         };
 
-        let is_image_tag = matches!(pull.operation, Operation::Manifest(_)) && candidates.request.digest().is_none();
-        let (candidate, result) = if is_image_tag {
-            let (candidate, current) = self.resolver.image_tag(candidates, Recheck::AfterTtl).await;
-            (candidate, self.admit_manifest(principal, plan, candidate, current, head).await)
-        } else {
-            self.resolver.first_with_content(candidates, attempt).await
-        };
+        let is_manifest = matches!(pull.operation, Operation::Manifest(_));
+        let (candidate, result) =
+            if is_manifest && let Err(error) = self.manifests.pulls.spare_pull_limit(candidates).await {
+                (&candidates.all()[0], Err(error.into()))
+            } else if is_manifest && candidates.request.digest().is_none() {
+                let (candidate, current) = self.resolver.image_tag(candidates, Recheck::AfterTtl).await;
+                (candidate, self.admit_manifest(principal, plan, candidate, current, head).await)
+            } else {
+                self.resolver.first_with_content(candidates, attempt).await
+            };
 
         let mut answer = self.with_other_image(pull, candidates, candidate, result);
         if let Err(failure) = &mut answer

@@ -4,7 +4,7 @@ use reqwest::Method;
 use roadstead_synthetic::content::digest_of;
 use roadstead_synthetic::image::{Image, Manifest};
 use roadstead_synthetic::index::Index;
-use roadstead_synthetic::registry::{Config, Effect, Fault, Kind, Redirect};
+use roadstead_synthetic::registry::{Config, Effect, Fault, Kind, RateLimit, Redirect};
 use serde_json::{Value, json};
 
 use crate::support::gateway::{GatewayFixture, blob, eventually, manifest, read};
@@ -525,4 +525,48 @@ async fn the_first_prefetches_of_an_upstream_give_way_at_the_target_of_its_redir
     gateway.upstream().wait_for(|counters| counters.in_flight(Kind::CdnGet) == 2).await;
     gateway.upstream().set_faults([Fault::bare_status(429, "too many connections").on(Kind::CdnGet).times(1)]);
     assert_eq!(gateway.get(&blob("b", other.layers()[0].digest())).await.status, 200);
+}
+
+#[tokio::test]
+async fn reading_many_images_downloads_few_of_them_and_a_later_pull_is_still_completed() {
+    let gateway = GatewayFixture::start().await.prefetching(1).await;
+    let mut builds = Vec::new();
+    for seed in 0..12 {
+        let build = Image::builder(seed).layers(&[100, 200]).build();
+        gateway.upstream().push("app", &seed.to_string(), &build);
+        pull_manifest(&gateway, "app", &seed.to_string()).await;
+        assert_eq!(gateway.get(&blob("app", build.config().digest())).await.status, 200);
+        builds.push(build);
+    }
+
+    wait_for_earlier_prefetches(&gateway, 1000).await;
+    let counters = gateway.upstream().counters();
+    assert_eq!(builds.iter().filter(|build| counters.blob_gets(build.layers()[0].digest()) > 0).count(), 5);
+
+    // The client already has the first layer.
+    assert_eq!(gateway.get(&blob("app", builds[9].layers()[1].digest())).await.status, 200);
+    settle_all(&gateway, &builds[9]).await;
+
+    let next = pushed(&gateway, "app", 20, &[300]);
+    pull_manifest(&gateway, "app", "x").await;
+    settle_all(&gateway, &next).await;
+}
+
+#[tokio::test]
+async fn looking_up_every_tag_leaves_the_last_quarter_of_the_pull_limit_to_pulls() {
+    let rate_limit = Some(RateLimit { anonymous: 40, ..RateLimit::default() });
+    let gateway = GatewayFixture::with_defaults(Config { rate_limit, ..Config::default() }).await;
+    let mut statuses = Vec::new();
+    for seed in 0..45 {
+        gateway.upstream().push("app", &seed.to_string(), &Image::builder(seed).layers(&[100]).build());
+        statuses.push(gateway.head(&manifest("app", &seed.to_string())).await.status.as_u16());
+    }
+    gateway.all_recorded().await;
+
+    assert_eq!(statuses, [[200; 31].as_slice(), &[429; 14]].concat());
+    assert!(gateway.get(&manifest("app", "44")).await.message().contains("is reserved for pulls"));
+    pull_manifest(&gateway, "app", "0").await;
+
+    pushed(&gateway, "other", 100, &[100]);
+    pull_manifest(&gateway, "other", "x").await;
 }

@@ -308,6 +308,7 @@ impl WarmUpSchedule {
             open_shared_upstreams: false,
             if_unchanged_since: None,
             remembers_removals: true,
+            keeps_cooldowns: true,
             command: Box::new(update(run)),
         };
         match self.meta.propose(checked).await {

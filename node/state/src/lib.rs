@@ -65,6 +65,8 @@ struct Context<'a> {
     /// Whether secrets that this command revokes or replaces are refused from then on, and holds remember the pins
     /// that it removes.
     remembers_removals: bool,
+    /// Whether a tag under a cooldown keeps its history when this command deletes it.
+    keeps_cooldowns: bool,
 }
 
 impl Context<'_> {
@@ -156,6 +158,7 @@ pub fn apply(rows: &mut dyn RowsMut, proposal: &Proposal, revision: Revision) ->
         quota: None,
         may_open_shared_upstreams: true,
         remembers_removals: false,
+        keeps_cooldowns: false,
     };
     let outcome = match dispatch(&mut context, &proposal.command) {
         Ok(outcome) => Ok(outcome),
@@ -178,7 +181,14 @@ pub fn apply(rows: &mut dyn RowsMut, proposal: &Proposal, revision: Revision) ->
 
 fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, ApplyError> {
     match command {
-        Command::Within { quota, open_shared_upstreams, if_unchanged_since, remembers_removals, command } => {
+        Command::Within {
+            quota,
+            open_shared_upstreams,
+            if_unchanged_since,
+            remembers_removals,
+            keeps_cooldowns,
+            command,
+        } => {
             if if_unchanged_since.is_some_and(|examined| context.counters.configuration > examined) {
                 return Err(Refusal::Changed.into());
             }
@@ -186,6 +196,7 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
             context.quota = Some(*quota);
             context.may_open_shared_upstreams = *open_shared_upstreams;
             context.remembers_removals = *remembers_removals;
+            context.keeps_cooldowns = *keeps_cooldowns;
             dispatch(context, command)
         }
         Command::Bootstrap(bootstrap) => first_start::bootstrap(context, bootstrap),
@@ -294,6 +305,12 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::DropInvalidated => cache::invalidated_entries::drop_next(context),
         Command::Sweep(confirmed) => sweep::step(context, *confirmed),
         Command::RecordUsage { region, touches } => cache::entries::record_usage(context, region, touches),
+        Command::RecordPlatforms { group, name, platforms } => {
+            records::platforms::record(context, *group, name, platforms)
+        }
+        Command::DemoteImages { region, upstream, repository, digests } => {
+            cache::demotion::demote(context, region, *upstream, repository, digests)
+        }
         Command::RecordStories(stories) => records::stories::record(context, stories),
         Command::RecordStatistics(rows) => records::statistics::record(context, rows),
     }

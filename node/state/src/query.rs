@@ -3,7 +3,7 @@
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::metadata::{AnyAnswer, AnyQuery, Query as _};
 
-use crate::records::{outboxes, stories};
+use crate::records::{outboxes, platforms, stories};
 use crate::rows::{Rows, RowsError};
 use crate::{dry_run, read, sign_outs};
 
@@ -25,6 +25,7 @@ pub fn run(rows: &dyn Rows, query: &AnyQuery, revision: Revision) -> Result<AnyA
         AnyQuery::Facts(query) => query.answer(read::facts::search(rows, query, revision)?),
         AnyQuery::FactsCount(query) => query.answer(read::facts::count(rows, query.0)?),
         AnyQuery::InUse(query) => query.answer(read::facts::in_use(rows, query)?),
+        AnyQuery::Platforms(query) => query.answer(platforms::read(rows, query)?),
         AnyQuery::Images(query) => query.answer(read::related_manifests::images(rows, query.group, &query.digests)?),
         AnyQuery::Pullers(query) => query.answer(read::pullers::search(rows, query)?),
         AnyQuery::Checks(query) => query.answer(read::checks::of_digests(rows, query)?),

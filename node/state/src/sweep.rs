@@ -27,12 +27,12 @@ use roadstead_proto::time::Timestamp;
 
 use crate::cache::{last_used, rejections, removal, sources, tags};
 use crate::configuration::tokens;
-use crate::records::{digests, pullers, stories};
+use crate::records::{digests, platforms, pullers, stories};
 use crate::rows::{InvalidKey, RawRow, RowsError};
 use crate::table::{
     self, ANNOUNCED_EVENTS, CONTENT_ACCESS, DESCRIPTORS, DIGEST_FACTS, DIGEST_ORIGINS, ENTRY_COUNTS, ENTRY_USES,
-    LOCATIONS, LOST_GATEWAYS, MISSING_SIGNATURES, PULLERS, PURGES, REGISTRIES, REJECTIONS, REVOKED_SECRETS, ROUTES,
-    SIGN_OUTS, STATISTICS_BY_DAY, STORIES, SWEEP, TAGS, TOKENS, TableId, UPSTREAMS, USAGE,
+    LOCATIONS, LOST_GATEWAYS, MISSING_SIGNATURES, PLATFORMS, PULLERS, PURGES, REGISTRIES, REJECTIONS, REVOKED_SECRETS,
+    ROUTES, SIGN_OUTS, STATISTICS_BY_DAY, STORIES, SWEEP, TAGS, TOKENS, TableId, UPSTREAMS, USAGE,
 };
 use crate::{ApplyError, Context, read};
 
@@ -58,7 +58,7 @@ const UNCACHED_USE_KEPT: Duration = Duration::from_hours(24);
 
 /// The tables that the daily sweep examines, in order. `Routes`, `Usage` and `EntryUses` come after `Tags`, because
 /// their rows become obsolete when their tag is removed.
-const TABLES: [TableId; 20] = [
+const TABLES: [TableId; 21] = [
     TableId::StatisticsByDay,
     TableId::StatisticsByHalfHour,
     TableId::StatisticsByWeek,
@@ -79,6 +79,7 @@ const TABLES: [TableId; 20] = [
     TableId::DigestFacts,
     TableId::AnnouncedEvents,
     TableId::RevokedSecrets,
+    TableId::Platforms,
 ];
 
 /// Examines the next batch of rows, and removes the obsolete ones. If the previous sweep is complete and began on
@@ -290,6 +291,7 @@ impl Sweep {
             TableId::DigestFacts => {
                 return Ok(digests::remove_if_expired(context, &DIGEST_FACTS.row(raw), self.confirmed)?);
             }
+            TableId::Platforms => platforms::is_obsolete(context.rows, &PLATFORMS.row(raw), self.confirmed)?,
             TableId::LostGateways => is_older(LOST_GATEWAYS.row(raw).value()?.at, limits::PULLERS_KEPT),
             TableId::Stories => {
                 let has_expired = |story: &Story| self.confirmed.since(story.at).max(story.at.since(now)) > STORY_KEPT;

@@ -28,6 +28,7 @@ fn confirmed(command: Command) -> Command {
         open_shared_upstreams: true,
         if_unchanged_since: None,
         remembers_removals: true,
+        keeps_cooldowns: true,
         command: Box::new(command),
     }
 }

@@ -18,6 +18,7 @@ fn create_group(path: &str, if_unchanged_since: Option<Revision>) -> Proposal {
         open_shared_upstreams: false,
         if_unchanged_since,
         remembers_removals: true,
+        keeps_cooldowns: true,
         command: Box::new(Command::CreateGroup(path.parse().unwrap())),
     };
     Proposal { at: Timestamp(1), command }

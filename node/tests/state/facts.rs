@@ -191,6 +191,7 @@ fn an_index_is_recalled_even_if_there_is_no_room_for_its_platforms() {
                 open_shared_upstreams: false,
                 if_unchanged_since: None,
                 remembers_removals: true,
+                keeps_cooldowns: true,
                 command,
             })
             .unwrap();

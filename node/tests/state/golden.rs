@@ -41,6 +41,7 @@ use roadstead_proto::metadata::command::{
 use roadstead_proto::metadata::row::{Children, EntryCount, EntryUse, Indexed, LastUse};
 use roadstead_proto::pb::meta::v1 as pb;
 use roadstead_proto::records::facts::{DigestRecord, FactsCount};
+use roadstead_proto::records::platforms::{PlatformPulls, PulledPlatform};
 use roadstead_proto::records::statistics::{
     Counts, HalfHourCounts, PullerKey, RowCount, Series, StatisticsRow, WeekCounts,
 };
@@ -792,6 +793,37 @@ fn commands_of_the_management_api() {
 }
 
 #[test]
+fn background_work() {
+    let mut golden = Golden::new("background_work");
+    let platforms = vec![PulledPlatform {
+        name: "linux/arm/v7".to_owned(),
+        pulled_at: Some(Timestamp(2)),
+        attestation_pulled_at: Some(Timestamp(3)),
+    }];
+    golden.add(&PlatformPulls { platforms: platforms.clone() });
+
+    for command in [
+        Command::RecordPlatforms { group: GroupId(2), name: FullName::from_stored("a.io/b"), platforms },
+        Command::DemoteImages {
+            region: RegionId::default_region(),
+            upstream: UpstreamId(2),
+            repository: tag_entry().repository,
+            digests: vec![digest()],
+        },
+        Command::Within {
+            quota: ConfigurationQuota { per_group: 2, total: 3 },
+            open_shared_upstreams: false,
+            if_unchanged_since: None,
+            remembers_removals: false,
+            keeps_cooldowns: true,
+            command: Box::new(Command::PurgeEntry(tag_entry())),
+        },
+    ] {
+        golden.add(&Proposal { at: Timestamp(0), command });
+    }
+}
+
+#[test]
 fn the_limits_are_separate_fields_of_the_proposal() {
     let mut golden = Golden::new("limits_are_separate_fields_of_the_proposal");
     let quota = ConfigurationQuota { per_group: 2, total: 3 };
@@ -802,6 +834,7 @@ fn the_limits_are_separate_fields_of_the_proposal() {
             open_shared_upstreams,
             if_unchanged_since: None,
             remembers_removals: false,
+            keeps_cooldowns: false,
             command,
         };
         golden.add(&Proposal { at: Timestamp(0), command });

@@ -144,6 +144,7 @@ fn a_recall_without_room_for_its_holds_is_incomplete() {
             open_shared_upstreams: false,
             if_unchanged_since: None,
             remembers_removals: true,
+            keeps_cooldowns: true,
             command,
         });
         (incident.held().len(), incident.state.configuration().decisions[0].is_incomplete)

@@ -76,7 +76,7 @@ fn the_first_of_two_gateways_sets_the_source() {
 
     assert_eq!(state.source(ci, "a/b"), "inner.example (private), quay.io");
     let stored = state.source_row(key(ci, "a/b"));
-    assert_eq!(second.changes, [Changed::Source(key(ci, "a/b"), stored)]);
+    assert_eq!(second.changes[0].kind, Changed::Source(key(ci, "a/b"), stored));
 }
 
 #[test]

@@ -52,7 +52,8 @@ pub struct StoredObject {
     /// The group (tenant) that is charged for the object's space in the store. It is the first group to have pulled the
     /// object.
     pub group: GroupId,
-    /// Whether the object was prefetched, and no client has read it since.
+    /// Whether the object was downloaded ahead of a pull, and no client has read it since. For a manifest, this is set
+    /// only once its tag has left it.
     pub is_unread: bool,
 }
 

@@ -30,6 +30,7 @@ use crate::image::name::RepositoryName;
 use crate::metadata::fleet::Registration;
 use crate::records::checks::{CheckClaim, CheckReport, CheckRequest, VoidResults};
 use crate::records::notices::{AddNotices, DeliveryStep};
+use crate::records::platforms::PulledPlatform;
 use crate::records::statistics::StatisticsRow;
 use crate::records::story::Story;
 use crate::text::{Description, DisplayName};
@@ -59,6 +60,9 @@ pub enum Command {
         /// [`REVOKED_SECRET_KEPT`](crate::configuration::token::REVOKED_SECRET_KEPT), and holds remember the pins that
         /// it removes. False in the logs of version 0.1.
         remembers_removals: bool,
+        /// Whether a tag under a cooldown keeps its history when the command deletes it. False in the logs of versions
+        /// 0.1 and 0.2.
+        keeps_cooldowns: bool,
         command: Box<Command>,
     },
     /// Creates the initial configuration: the first group, with one virtual registry and its upstreams. Does nothing if
@@ -112,6 +116,20 @@ pub enum Command {
         /// `None` if this is about the password, and so about all repositories.
         repository: Option<RepositoryName>,
         is_rejected: bool,
+    },
+    /// Records that clients of a group have pulled platforms of a repository.
+    RecordPlatforms {
+        group: GroupId,
+        name: FullName,
+        platforms: Vec<PulledPlatform>,
+    },
+    /// Moves what no client has pulled of these images to the front of a region's eviction order. An image that a tag
+    /// points to stays where it is.
+    DemoteImages {
+        region: RegionId,
+        upstream: UpstreamId,
+        repository: RepositoryName,
+        digests: Vec<Digest>,
     },
     /// Sets the number of digests about which a group may have facts. If the group is close to that limit, examines
     /// the next batch of its rows, and removes those of digests that were never served.

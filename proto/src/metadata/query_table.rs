@@ -18,6 +18,7 @@ use crate::records::checks::{
 };
 use crate::records::facts::{FactsCount, FactsPage, FactsQuery, InUsePage, InUseQuery};
 use crate::records::notices::{ClientsPage, ClientsQuery, NoticeKeys, Outboxes, OutboxesQuery};
+use crate::records::platforms::{PlatformPulls, PlatformsQuery};
 use crate::records::statistics::{PullersPage, PullersQuery, StatisticsPage, StatisticsQuery};
 use crate::records::story::search::{FoundStories, StoryQuery};
 use crate::wire::{DecodeError, WireField};
@@ -150,6 +151,7 @@ queries! {
     Facts(FactsQuery) -> FactsPage,
     FactsCount(FactsCountQuery) -> FactsCount,
     InUse(InUseQuery) -> InUsePage,
+    Platforms(PlatformsQuery) -> PlatformPulls,
     CheckQueue(CheckQueueQuery) -> CheckQueue,
     Finding(FindingQuery) -> FindingPage,
     Checks(ChecksQuery) -> ChecksPage;
@@ -171,6 +173,7 @@ impl AnyQuery {
             | Self::Content(_)
             | Self::Entry(_)
             | Self::Usage(_)
+            | Self::Platforms(_)
             | Self::FactsCount(_) => false,
 
             Self::Facts(query) => query.digests.len() > HISTORY_MAX,

@@ -94,6 +94,8 @@ impl Command {
             // The routine work of gateways and workers.
             Self::ConfirmDigest { .. }
             | Self::SetRejection { .. }
+            | Self::RecordPlatforms { .. }
+            | Self::DemoteImages { .. }
             | Self::LimitFacts { .. }
             | Self::QueueChecks(_)
             | Self::ClaimCheck { .. }

@@ -55,6 +55,7 @@ impl Command {
             open_shared_upstreams: false,
             if_unchanged_since: None,
             remembers_removals: true,
+            keeps_cooldowns: true,
             command: Box::new(self),
         }
     }

@@ -110,6 +110,12 @@ impl ImageRules {
         history.iter().filter(is_held).map(|seen| seen.digest).collect()
     }
 
+    /// Whether a present or scheduled cooldown delays the new images of a tag for some client.
+    pub fn delays(&self, tag: &Tag) -> bool {
+        let has_delay = |rule: &&GroupRule| end_of_cooldown(rule, self.now()).is_some();
+        tag.subject().is_none() && self.demanding_rules_for(tag).iter().any(has_delay)
+    }
+
     /// The cooldowns and required checks that have not ended.
     fn demanding_rules(&self) -> impl Iterator<Item = &GroupRule> {
         self.matching().filter(|GroupRule { rule, .. }| {

@@ -4,5 +4,6 @@ pub mod allowances;
 pub mod checks;
 pub mod facts;
 pub mod notices;
+pub mod platforms;
 pub mod statistics;
 pub mod story;

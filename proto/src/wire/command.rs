@@ -85,6 +85,9 @@ variant_by_variant! {
         [Command::RecordRoute(TagKey { registry, repository, tag }, route)] =
             RecordRoute { registry, repository, tag, route },
         [Command::RecordUsage { region, touches }] = RecordUsage { region, touches },
+        [Command::RecordPlatforms { group, name, platforms }] = RecordPlatforms { group, name, platforms },
+        [Command::DemoteImages { region, upstream, repository, digests }] =
+            DemoteImages { region, upstream, repository, digests },
         [Command::RecordStories(stories)] = RecordStories { stories },
         [Command::RetireObjects { region, objects }] = RetireObjects { region, objects },
         [Command::ForgetRetired { region, objects }] = ForgetRetired { region, objects },
@@ -146,15 +149,21 @@ impl Record for Proposal {
     fn to_message(&self) -> pb::Proposal {
         let plain = pb::Proposal { at: self.at.0, command: self.command.to_wire(), ..pb::Proposal::default() };
         match self.command {
-            Command::Within { quota, open_shared_upstreams, if_unchanged_since, remembers_removals, .. } => {
-                pb::Proposal {
-                    quota: Some(quota.to_message()),
-                    open_shared_upstreams,
-                    if_unchanged_since: if_unchanged_since.map(|revision| revision.0),
-                    remembers_removals,
-                    ..plain
-                }
-            }
+            Command::Within {
+                quota,
+                open_shared_upstreams,
+                if_unchanged_since,
+                remembers_removals,
+                keeps_cooldowns,
+                ..
+            } => pb::Proposal {
+                quota: Some(quota.to_message()),
+                open_shared_upstreams,
+                if_unchanged_since: if_unchanged_since.map(|revision| revision.0),
+                remembers_removals,
+                keeps_cooldowns,
+                ..plain
+            },
             _ => plain,
         }
     }
@@ -167,6 +176,7 @@ impl Record for Proposal {
                 open_shared_upstreams: m.open_shared_upstreams,
                 if_unchanged_since: m.if_unchanged_since.map(Revision),
                 remembers_removals: m.remembers_removals,
+                keeps_cooldowns: m.keeps_cooldowns,
                 command: Box::new(command),
             },
             None => command,

@@ -49,6 +49,7 @@ use crate::records::notices::{
     AddNotices, ClientsPage, ClientsQuery, DeliveryStep, ImageClient, NoticeKey, NoticeKeys, Outbox, OutboxMessage,
     Outboxes, OutboxesQuery,
 };
+use crate::records::platforms::{PlatformPulls, PlatformsQuery, PulledPlatform};
 use crate::records::story::Story;
 use crate::records::story::search::StoryQuery;
 use crate::time::WrongClock;
@@ -156,6 +157,9 @@ field_by_field! {
     TagView { entry, history }
     Descriptor { digest, size, media_type, kind }
     Usage { downloads, downloaded_at }
+    PulledPlatform { name, pulled_at, attestation_pulled_at }
+    PlatformPulls { platforms }
+    PlatformsQuery { group, name }
     Touch { entry, group, downloads, downloaded_at }
     Purge { epoch, at }
     Indexed { kind, descriptors, other_group }

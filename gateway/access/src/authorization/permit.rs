@@ -95,6 +95,10 @@ impl Permit {
         Self { client, held, ..self }
     }
 
+    pub fn client(&self) -> &ClientKey {
+        &self.client
+    }
+
     pub fn requester(&self) -> Requester {
         let registry = Some(self.registry_id());
         Requester { group: self.group(), client: self.client.clone(), registry, slots: self.held.clone() }

@@ -117,6 +117,8 @@ pub(super) fn may_be_hazardous(command: &Command) -> bool {
         Command::Bootstrap(_)
         | Command::ConfirmDigest { .. }
         | Command::SetRejection { .. }
+        | Command::RecordPlatforms { .. }
+        | Command::DemoteImages { .. }
         | Command::LimitFacts { .. }
         | Command::QueueChecks(_)
         | Command::ClaimCheck { .. }

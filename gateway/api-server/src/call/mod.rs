@@ -348,6 +348,7 @@ impl Call {
             open_shared_upstreams: open_shared_upstreams && self.is_admin(),
             if_unchanged_since,
             remembers_removals: true,
+            keeps_cooldowns: true,
             command: Box::new(command.clone()),
         }
     }

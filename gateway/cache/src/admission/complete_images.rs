@@ -1,25 +1,31 @@
-//! Finds the earlier images of a tag that serve its clients better in an outage than the one that it has moved to.
+//! Finds the earlier images of a tag that serve its clients better than the one that it has moved to, while the rest of
+//! that one cannot be downloaded.
 //!
 //! A request for a tag does not say which platform the client will pull. The image is therefore judged for all
-//! [platforms in use](super::tag_use). This matters only until [`newer_images`](super::newer_images) has downloaded it.
+//! [platforms in use](crate::platforms).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_access::authorization::Permit;
+use roadstead_api::Platform;
+use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::memory::ttl_cache::TtlCache;
+use roadstead_base::oci::manifest::IndexEntry;
 use roadstead_base::single_flight::SingleFlight;
+use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::cache::entry::EntryRef;
+use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::image::tag_history::SeenDigest;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::MetaError;
+use roadstead_upstream::health::source::Circuit;
 
-use super::tag_use::{Stored, StoredImages, UsedPlatform, platform_of};
 use crate::fetch::manifests::{Manifest, Manifests};
+use crate::platforms::{Stored, StoredImages, UsedPlatform, platform_of};
 use crate::resolve::Resolved;
-use crate::warm_up::platform;
 
 /// How long a result is reused. A download can still complete an image while its upstream is only slow.
 const REUSED_FOR: Duration = Duration::from_secs(2);
@@ -28,8 +34,8 @@ const REUSED_FOR: Duration = Duration::from_secs(2);
 /// download, so it waits for as long as clients safely do.
 const FIRST_SEARCH_MAX: Duration = Duration::from_secs(10);
 
-/// A tag, and the image that it would get.
-type Key = (EntryRef, Digest);
+/// A group's tag, and the image that it would get.
+type Key = (GroupId, EntryRef, Digest);
 
 pub(super) struct CompleteImages {
     manifests: Arc<Manifests>,
@@ -44,12 +50,36 @@ pub(super) struct CompleteImages {
 struct Coverage {
     platforms: usize,
     with_attestations: usize,
+    /// This decides if nobody has pulled the tag for months, or it was only warmed up.
+    has_any_platform: bool,
 }
 
 impl CompleteImages {
     pub(super) fn new(manifests: Arc<Manifests>, patience: Duration) -> Self {
         let known = TtlCache::new(limits::NEGATIVE_ANSWERS_MAX, Arc::clone(&manifests.clock));
         Self { manifests, patience, known, running: SingleFlight::default() }
+    }
+
+    /// If an earlier image of the tag may have to replace `current`, returns the status of such a response.
+    pub(super) fn outage(&self, permit: &Permit, current: &Resolved) -> Option<CacheStatus> {
+        if current.history.as_ref()?.len() < 2 {
+            return None;
+        }
+        if current.status.is_outage() {
+            return Some(current.status);
+        }
+
+        let reason = self.download_failure(permit, permit.registry().upstream(current.upstream)?)?;
+        Some(CacheStatus::Stale { reason, by: Duration::ZERO })
+    }
+
+    /// Why an image cannot be downloaded, even if the upstream still answers for its tag.
+    pub(super) fn download_failure(&self, permit: &Permit, view: &UpstreamView) -> Option<&'static str> {
+        let client = &self.manifests.client;
+        match client.failure(view, Circuit::Blobs, permit.repository()) {
+            Some(fault) => Some(fault.reason()),
+            None => client.is_rate_budget_used_up(view).then_some("rate_limited"),
+        }
     }
 
     /// The earlier images of `tag` that are stored for more clients than `current` is, the best one first.
@@ -61,7 +91,8 @@ impl CompleteImages {
             return Vec::new();
         }
 
-        let key = (permit.entry(current.upstream, Reference::Tag(tag.clone())), current.manifest.digest);
+        let entry = permit.entry(current.upstream, Reference::Tag(tag.clone()));
+        let key = (permit.group(), entry, current.manifest.digest);
         if let Some(better) = self.known.get(&key) {
             return better;
         }
@@ -95,24 +126,13 @@ async fn rank_earlier_images(
     history: &[SeenDigest],
     current: &Manifest,
 ) -> Result<Vec<Digest>, MetaError> {
-    let tag_use = stored.tag_use(history, current.digest).await?;
-
     // The upstream would not serve a platform that the publisher has dropped either.
     let entries = stored.entries(current).await;
-    let mut wanted = tag_use.platforms;
-    wanted.retain(|used| entries.is_empty() || !platform::select(&used.platform, &entries).is_empty());
+    let mut wanted = stored.platforms_in_use().await?;
+    wanted.retain(|used| used.is_offered_by(&entries));
 
-    // If nobody has pulled the tag for months, or it was only warmed up, an image for any platform will do.
-    let mut enough = wanted.len();
-    if wanted.is_empty() {
-        let listed = entries.iter().filter_map(platform_of);
-        wanted = listed.map(|platform| UsedPlatform { platform, with_attestation: false }).collect();
-        wanted.push(UsedPlatform::default());
-        enough = 1;
-    }
-
-    let to_beat = coverage(stored, current, &wanted, enough).await;
-    if to_beat.with_attestations == enough {
+    let to_beat = coverage(stored, current, &wanted).await;
+    if to_beat.has_any_platform && to_beat.with_attestations == wanted.len() {
         return Ok(Vec::new());
     }
 
@@ -120,7 +140,7 @@ async fn rank_earlier_images(
     let position = history.iter().position(|seen| seen.digest == current.digest).unwrap_or(history.len());
     for seen in history.iter().skip(position + 1) {
         if let Some(image) = stored.manifest(seen.digest).await {
-            let coverage = coverage(stored, &image, &wanted, enough).await;
+            let coverage = coverage(stored, &image, &wanted).await;
             if coverage > to_beat {
                 better.push((coverage, seen.digest));
             }
@@ -132,17 +152,28 @@ async fn rank_earlier_images(
     Ok(better.into_iter().map(|(_, digest)| digest).collect())
 }
 
-/// Counts at most `enough` platforms.
-async fn coverage(stored: &StoredImages<'_>, image: &Manifest, wanted: &[UsedPlatform], enough: usize) -> Coverage {
+async fn coverage(stored: &StoredImages<'_>, image: &Manifest, wanted: &[UsedPlatform]) -> Coverage {
     let entries = stored.entries(image).await;
     let mut coverage = Coverage::default();
     for used in wanted {
         let part = stored.stored_for(image, &entries, used).await;
         coverage.platforms += usize::from(part >= Stored::WithoutAttestation);
         coverage.with_attestations += usize::from(part == Stored::Everything);
-        if coverage.platforms == enough {
-            break;
+    }
+
+    coverage.has_any_platform = coverage.platforms > 0 || has_any_platform(stored, image, &entries).await;
+    coverage
+}
+
+async fn has_any_platform(stored: &StoredImages<'_>, image: &Manifest, entries: &[IndexEntry]) -> bool {
+    let mut listed: Vec<_> = entries.iter().filter_map(platform_of).collect();
+    listed.push(Platform::default());
+
+    for platform in listed {
+        let used = UsedPlatform { platform, with_attestation: false };
+        if stored.stored_for(image, entries, &used).await == Stored::Everything {
+            return true;
         }
     }
-    coverage
+    false
 }

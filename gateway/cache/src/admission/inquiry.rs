@@ -20,7 +20,7 @@ use roadstead_proto::records::facts::{DigestFacts, FactsKey, FactsQuery};
 use roadstead_proto::time::Timestamp;
 use roadstead_proto::trace;
 
-use super::{Admission, Served, facts};
+use super::{Admission, Served, facts, shared_history};
 use crate::fetch::error::FetchError;
 use crate::resolve::{Resolved, ServeError};
 
@@ -51,6 +51,8 @@ pub(super) struct Inquiry<'a> {
     mode: Mode,
     /// `None` for a digest, and for a pinned tag that has not been resolved.
     history: Option<TagHistory>,
+    /// The part of `history` that this upstream has recorded.
+    own_history: Option<TagHistory>,
     full_name: OnceLock<FullName>,
     found: Found,
 }
@@ -65,6 +67,8 @@ struct Found {
     confirmations: Vec<(Digest, bool)>,
     predecessor: Option<PredecessorEntry>,
     has_whole_history: bool,
+    /// What the group's other upstreams know about the tag, once a cooldown has needed that.
+    shared_history: Option<Arc<[SeenDigest]>>,
     has_unreadable_facts: bool,
     unavailable: Vec<Digest>,
     /// The first lookup that has failed. A refusal may be due to it, so the client gets this error instead.
@@ -93,6 +97,7 @@ impl<'a> Inquiry<'a> {
             reference: candidate.reference.as_ref()?,
             mode,
             history: None,
+            own_history: None,
             full_name: OnceLock::new(),
             found: Found::default(),
         };
@@ -105,6 +110,8 @@ impl<'a> Inquiry<'a> {
     /// A strict cooldown refuses a digest that the metadata has not recorded. If a tag selected such a digest, the
     /// client's next request would fail. The cooldown of a digest that appears during an outage therefore does not run.
     fn set_history(&mut self, history: Option<TagHistory>) {
+        self.own_history.clone_from(&history);
+        let history = history.map(|own| self.with_shared_history(own));
         if !self.is_without_leader() || !self.rules.restricts_digests() {
             self.history = history;
             return;
@@ -115,6 +122,34 @@ impl<'a> Inquiry<'a> {
             if seen.first_seen_at > outage_began { SeenDigest::new(seen.digest, self.rules.now()) } else { *seen }
         };
         self.history = history.map(|history| history.iter().map(held).collect());
+    }
+
+    /// Whether a cooldown applies that no digest of `history` has outlasted, so that earlier images of the tag matter.
+    fn needs_shared_history(&self, history: &[SeenDigest]) -> bool {
+        self.image_tag().is_some_and(|tag| self.rules.cooldown(tag).is_some()) && is_on_probation(history, [self.rules])
+    }
+
+    fn lacks_shared_history(&self) -> bool {
+        self.found.shared_history.is_none() && self.needs_shared_history(self.history())
+    }
+
+    fn with_shared_history(&mut self, own: TagHistory) -> TagHistory {
+        if self.found.shared_history.is_none() && self.needs_shared_history(&own) {
+            let histories = &self.admission.shared_histories;
+            self.found.shared_history = histories.cached(self.candidates, self.view, &self.entry());
+        }
+
+        match self.found.shared_history.as_deref() {
+            None | Some([]) => own,
+            Some(others) => shared_history::extended(&own, others),
+        }
+    }
+
+    async fn read_shared_history(&mut self) -> Result<(), FetchError> {
+        let read = self.admission.shared_histories.read(self.candidates, self.view, &self.entry()).await;
+        self.found.shared_history = Some(read.map_err(|_| FetchError::FactsUnavailable)?);
+        self.set_history(self.own_history.clone());
+        Ok(())
     }
 
     fn is_without_leader(&self) -> bool {
@@ -306,6 +341,7 @@ impl<'a> Inquiry<'a> {
                 self.history.get_or_insert_default();
             }
             Some(history) if history.is_empty() => return Err(FetchError::NotFound),
+            Some(_) if self.lacks_shared_history() => self.read_shared_history().await?,
             Some(_) => {
                 let metadata = &self.admission.manifests.metadata;
                 let upstream = (Arc::clone(self.view), metadata.tag(self.view, permit.repository(), tag));
@@ -456,9 +492,13 @@ impl<'a> Evidence<'a> for Inquiry<'a> {
     fn has_whole_history(&self) -> bool {
         let Some(tag) = self.reference.tag() else { return true };
         let cached = || self.admission.manifests.metadata.tag(self.view, self.candidate.permit.repository(), tag);
+        if self.lacks_shared_history() {
+            return false;
+        }
+
         self.found.has_whole_history
             || self.is_preview()
-            || cached().is_whole_history(self.history())
+            || cached().is_whole_history(self.own_history.as_deref().unwrap_or_default())
             || (self.is_without_leader() && !self.fails_closed(tag))
     }
 

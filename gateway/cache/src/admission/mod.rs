@@ -9,15 +9,14 @@ mod complete_images;
 mod confirmation;
 pub mod facts;
 mod inquiry;
-pub mod newer_images;
 mod predecessor;
 mod revalidation;
-mod tag_use;
+mod shared_history;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_access::authorization::{Candidate, Candidates, Denial};
+use roadstead_access::authorization::{Candidate, Candidates, Denial, Permit};
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_base::telemetry::steps;
@@ -38,6 +37,7 @@ use self::facts::FactsCache;
 use self::inquiry::{Inquiry, Mode};
 use self::predecessor::Predecessors;
 use self::revalidation::Revalidations;
+use self::shared_history::SharedHistories;
 use crate::fetch::error::FetchError;
 use crate::fetch::manifests::Manifests;
 use crate::resolve::{ResolveResult, Resolved, Resolver, ServeError};
@@ -50,6 +50,7 @@ pub struct Admission {
     resolver: Arc<Resolver>,
     manifests: Arc<Manifests>,
     predecessors: Predecessors,
+    shared_histories: SharedHistories,
     confirmations: Arc<Confirmations>,
     checks: CheckRequests,
     revalidations: Revalidations,
@@ -113,6 +114,7 @@ impl Admission {
         Self {
             facts: Arc::new(FactsCache::new(Arc::clone(&meta))),
             predecessors: Predecessors::new(Arc::clone(&meta), Arc::clone(metadata), Arc::clone(clock)),
+            shared_histories: SharedHistories::new(Arc::clone(&manifests)),
             confirmations: Arc::new(Confirmations::new(Arc::clone(&manifests), Arc::clone(&meta), patience)),
             checks: CheckRequests::new(meta, Arc::clone(clock), patience),
             revalidations: Revalidations::new(Arc::clone(&resolver), Arc::clone(clock), patience),
@@ -151,6 +153,9 @@ impl Admission {
         if candidate.tag().is_some() && candidate.denial_at(resolved.upstream).is_some() {
             return None;
         }
+        if self.complete_images.outage(permit, &resolved).is_some() {
+            return None;
+        }
         Some(Served::new(resolved, &admitted, basis))
     }
 
@@ -182,12 +187,10 @@ impl Admission {
             return Ok(served);
         }
 
-        match result {
-            Ok(served) if served.resolved.status.is_outage() => {
-                Ok(Box::pin(self.admit_complete_image(candidates, candidate, &served)).await.unwrap_or(served))
-            }
-            result => result,
-        }
+        let served = result?;
+        let permit = &served.previous.as_deref().unwrap_or(candidate).permit;
+        let Some(status) = self.complete_images.outage(permit, &served.resolved) else { return Ok(served) };
+        Ok(Box::pin(self.admit_complete_image(candidates, candidate, &served, status)).await.unwrap_or(served))
     }
 
     /// Notes that a worker of `check` downloads a manifest. A program that is given an index and pulls one of its images
@@ -212,11 +215,13 @@ impl Admission {
     }
 
     /// In an outage, finds an earlier image of the tag that the rules admit, if `served` is not stored completely.
+    /// `status` is that of a response with such an image.
     async fn admit_complete_image(
         &self,
         candidates: &Candidates,
         candidate: &Candidate,
         served: &Served,
+        status: CacheStatus,
     ) -> Option<Served> {
         let (candidate, mode) = match served.previous.as_deref() {
             Some(previous) => (previous, Mode::Predecessor),
@@ -225,13 +230,21 @@ impl Admission {
         let tag = candidate.tag().filter(|tag| tag.subject().is_none())?;
 
         for digest in self.complete_images.better_than(&candidate.permit, tag, &served.resolved).await {
-            let mut inquiry = self.inquire(candidates, candidate, served.resolved.clone(), mode).ok()?;
+            let mut inquiry =
+                self.inquire(candidates, candidate, Resolved { status, ..served.resolved.clone() }, mode).ok()?;
             inquiry.consider_only(digest);
             if let Ok(complete) = inquiry.serve().await {
                 return Some(Served { is_selected: served.is_selected, previous: served.previous.clone(), ..complete });
             }
         }
         None
+    }
+
+    /// Whether `upstream` cannot deliver new images now, even if it answers for their tags. Pulls are then served as in
+    /// an outage.
+    pub fn cannot_download(&self, permit: &Permit, upstream: UpstreamId) -> bool {
+        let view = permit.registry().upstream(upstream);
+        view.is_some_and(|view| self.complete_images.download_failure(permit, view).is_some())
     }
 
     /// The image that a pull would get in an outage in place of `served`, which a [preview](Self::preview) has selected.

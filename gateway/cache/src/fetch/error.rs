@@ -86,6 +86,15 @@ pub enum FetchError {
         "it needs a check, but the limit of {0} digests in use has been reached; an operator must raise `entries_per_group`"
     )]
     TooManyDigests(u64),
+    /// The client only reads the metadata of images, and little of an upstream's pull limit is left.
+    #[error(
+        "the rest of the pull limit of upstream `{upstream}` is reserved for pulls, and this client has read many \
+         manifests of the repository without pulling an image"
+    )]
+    LimitReserved {
+        /// Display name of the upstream.
+        upstream: String,
+    },
     /// An upstream failed to answer.
     #[error("upstream {upstream}: {fault}")]
     Upstream {
@@ -122,6 +131,7 @@ impl FetchError {
         match self {
             Self::NotFound | Self::Withdrawn { .. } | Self::Deleted { .. } => ErrorCode::NotFound,
             Self::Upstream { fault, .. } => fault.code(),
+            Self::LimitReserved { .. } => ErrorCode::ResourceExhausted,
             Self::Abandoned => ErrorCode::Internal,
             _ => ErrorCode::Unavailable,
         }
@@ -157,6 +167,10 @@ impl FetchError {
             }
             Self::AccessRejected { upstream } => {
                 Step::failure(Cause::UpstreamRefusal, format!("The tag is not served: {self}."))
+                    .with_upstream(Some(upstream))
+            }
+            Self::LimitReserved { upstream } => {
+                Step::failure(Cause::RateLimit, format!("The manifest is not downloaded: {self}."))
                     .with_upstream(Some(upstream))
             }
             Self::FactsUnavailable | Self::TooManyDigests(_) => {

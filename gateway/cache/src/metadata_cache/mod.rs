@@ -114,6 +114,10 @@ impl MetadataCache {
         }
     }
 
+    pub(crate) fn region(&self) -> &RegionId {
+        &self.region
+    }
+
     pub fn generation(&self) -> CacheGeneration {
         CacheGeneration(self.generation.load(Ordering::SeqCst))
     }

@@ -4,8 +4,8 @@
 //! running, so that clients come first.
 
 mod error;
-pub(crate) mod platform;
-mod platforms_in_use;
+mod last_pull;
+mod newer_images;
 mod rate_limit;
 mod scanned_platforms;
 
@@ -30,24 +30,23 @@ use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::metadata::MetaStore;
-use roadstead_records::statistics::{Statistics, UsageLog};
+use roadstead_records::statistics::UsageLog;
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::health::source::Circuit;
 use tracing::warn;
 
 pub use self::error::WarmUpError;
-pub use self::platforms_in_use::PlatformsInUse;
+pub use self::newer_images::NewerImages;
 use self::rate_limit::within_rate_limit;
 use crate::admission::{Admission, Served};
 use crate::fetch::blobs::Blobs;
 use crate::fetch::error::{FetchError, upstream_fault};
 use crate::fetch::manifests::Manifest;
 use crate::metadata_cache::MetadataCache;
+use crate::platforms::{self, MANIFESTS_MAX, SIGNATURE_MAX_BYTES};
 use crate::resolve::{Recheck, Resolved, Resolver, ServeError};
 use crate::stored_objects::{StoreAs, StoredObjects};
 
-/// Maximum number of manifests that are fetched for one image. An index has one for each platform variant.
-pub(crate) const MANIFESTS_MAX: usize = 64;
 /// A warm-up download waits until the gateway has few other downloads running, but at most this long. It then starts
 /// anyway, because the gateway may stay busy.
 const QUIET_WAIT: Duration = Duration::from_secs(30);
@@ -56,9 +55,6 @@ const ROOM_WAIT: Duration = Duration::from_mins(1);
 /// Maximum number of attempts to download and store a blob. Several may be needed, because other downloads can fill the
 /// object store between the wait for free space and the download.
 const ATTEMPTS: usize = 3;
-/// Largest blob of a signature or attestation that is downloaded. Larger referrers are converted images or source
-/// archives, and are skipped.
-pub(crate) const SIGNATURE_MAX_BYTES: u64 = 64 * 1024 * 1024;
 /// How many blobs of one image are downloaded concurrently.
 const DOWNLOADS: usize = 4;
 
@@ -75,7 +71,6 @@ pub struct WarmUp {
     pub objects: Arc<StoredObjects>,
     pub client: Arc<UpstreamClient>,
     pub usage: Arc<UsageLog>,
-    pub statistics: Arc<Statistics>,
     pub meta: Arc<dyn MetaStore>,
 }
 
@@ -111,11 +106,11 @@ pub struct WarmImage {
 }
 
 #[derive(Default)]
-pub(crate) struct ImageContent<'a> {
+struct ImageContent<'a> {
     manifests: Vec<Digest>,
     blobs: Vec<Descriptor>,
     /// The manifests of the attestations that the index lists for these platforms. They have not been fetched.
-    pub(crate) attestations: BTreeSet<Digest>,
+    attestations: BTreeSet<Digest>,
     /// A requested platform that the image does not have.
     missing: Option<&'a Platform>,
 }
@@ -245,7 +240,7 @@ impl WarmUp {
 
     /// Fetches an attestation. Since version 29.1, Docker pulls it and its referrers with the image, and fails if it
     /// cannot get them.
-    pub(crate) async fn fetch_attestation(&self, permit: &Permit, digest: Digest) -> Result<(), WarmUpError> {
+    async fn fetch_attestation(&self, permit: &Permit, digest: Digest) -> Result<(), WarmUpError> {
         let download = async {
             let manifest = self.fetch_manifest(permit, &Reference::Digest(digest)).await?.manifest;
             self.attached_blobs(permit, manifest::remote_blobs(&manifest.bytes)).await
@@ -260,7 +255,7 @@ impl WarmUp {
     }
 
     /// Fetches the referrers of an attestation in both ways in which Docker asks for them: from the API, and by their tag.
-    pub(crate) async fn fetch_referrers(&self, permit: &Permit, attestation: Digest) -> Result<(), WarmUpError> {
+    async fn fetch_referrers(&self, permit: &Permit, attestation: Digest) -> Result<(), WarmUpError> {
         for tag in Tag::signatures(&attestation).filter(Tag::lists_referrers) {
             if !self.resolver.tags.is_known_missing(permit, &tag).await {
                 self.fetch_signatures(permit, vec![tag]).await?;
@@ -271,7 +266,7 @@ impl WarmUp {
 
     /// Downloads an image that clients have not pulled yet, because its tag has just moved or a rule withholds it.
     /// Attestations are left to the caller, because they cost requests that only some clients need.
-    pub(crate) async fn newer_image<'a>(
+    async fn newer_image<'a>(
         &self,
         permit: &Permit,
         digest: Digest,
@@ -402,8 +397,8 @@ impl WarmUp {
                 let bytes = &manifests[&digest].bytes;
                 let entries = manifest::index_entries(bytes);
                 if !entries.is_empty() {
-                    let selected = platform::select(platform, &entries);
-                    content.attestations.extend(platform::attestations(&selected, &entries));
+                    let selected = platforms::select(platform, &entries);
+                    content.attestations.extend(platforms::attestations(&selected, &entries));
                     pending.extend(selected.into_iter().filter(|entry| visited.insert(*entry)));
                 } else if manifest::children(bytes).is_empty() {
                     return Err(WarmUpError::UnknownManifest(digest));
@@ -422,7 +417,7 @@ impl WarmUp {
     }
 
     /// Fetches these [signature tags](Tag::signatures) with their content. If one does not exist, that answer is cached.
-    pub(crate) async fn fetch_signatures(&self, permit: &Permit, tags: Vec<Tag>) -> Result<(), WarmUpError> {
+    async fn fetch_signatures(&self, permit: &Permit, tags: Vec<Tag>) -> Result<(), WarmUpError> {
         for tag in tags {
             match self.fetch_signature(permit, &tag).await {
                 Ok(()) | Err(WarmUpError::Fetch(FetchError::NotFound)) => {}

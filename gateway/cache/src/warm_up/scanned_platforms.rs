@@ -9,8 +9,9 @@ use roadstead_proto::image::name::Reference;
 use roadstead_proto::policy::ClientRules;
 use roadstead_proto::records::checks::{CheckRun, ScannedPlatform};
 
-use super::{MANIFESTS_MAX, WarmUp, WarmUpError, WarmUpRequest, platform};
+use super::{WarmUp, WarmUpError, WarmUpRequest};
 use crate::fetch::error::FetchError;
+use crate::platforms::{self, MANIFESTS_MAX, StoredImages, UsedPlatform};
 
 impl WarmUp {
     /// The images that the digest of `run` lists, of which those in use are required. Empty unless it is an index.
@@ -42,18 +43,19 @@ impl WarmUp {
         let required = if rules.requires_only_of_tags(&run.check) {
             images.iter().map(|entry| entry.digest).collect()
         } else {
-            let in_use = self.platforms_in_use(&permit, &view).await.map_err(|_| FetchError::FactsUnavailable)?;
-            choose(&images, &in_use.platforms)
+            let manifests = self.resolver.manifests();
+            let stored = StoredImages { manifests: &manifests, permit: &permit, view: &view };
+            choose(&images, &stored.platforms_in_use().await.map_err(|_| FetchError::FactsUnavailable)?)
         };
         Ok(listed(&images, &required))
     }
 }
 
 /// If none of `images` is in use, the one that a scanner would choose is required, so that no index passes unscanned.
-fn choose(images: &[IndexEntry], in_use: &[Platform]) -> Vec<Digest> {
-    let mut required: Vec<_> = in_use.iter().flat_map(|wanted| platform::select(wanted, images)).collect();
+fn choose(images: &[IndexEntry], in_use: &[UsedPlatform]) -> Vec<Digest> {
+    let mut required: Vec<_> = in_use.iter().flat_map(|used| platforms::select(&used.platform, images)).collect();
     if required.is_empty() {
-        let usual = platform::select(&Platform::default(), images);
+        let usual = platforms::select(&Platform::default(), images);
         required.extend(usual.first().copied().or(images.first().map(|entry| entry.digest)));
     }
     required
@@ -79,7 +81,7 @@ fn name_of(EntryPlatform { os, architecture, variant }: &EntryPlatform) -> Optio
     const NAME_MAX: usize = 40;
 
     // Builders differ in whether they state the usual variant.
-    let variant = variant.clone().filter(|variant| Some(variant.as_str()) != platform::usual_variant(architecture));
+    let variant = variant.clone().filter(|variant| Some(variant.as_str()) != platforms::usual_variant(architecture));
     let name = Platform { os: os.clone(), architecture: architecture.clone(), variant }.to_string();
     (name.len() <= NAME_MAX && name.parse::<Platform>().is_ok()).then_some(name)
 }

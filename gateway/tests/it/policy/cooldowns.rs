@@ -350,3 +350,53 @@ async fn a_refused_copy_at_an_earlier_upstream_does_not_block_the_digests_of_a_t
         assert_eq!(api.request_as(SHOP, &format!("all/team/app/manifests/{digest}")).await.status, 200);
     }
 }
+
+/// With a cooldown of three days, a client has pulled image 1 as `app:1` four days ago. No pull has seen image 2 yet.
+async fn with_unseen_image() -> ApiFixture {
+    let api = with_one_upstream().await;
+    api.add_rule("cooldown ** 3d").await;
+    api.pull_after_a_night_with(&image(1)).await;
+    api.wait_days(4).await;
+    api.gateway.upstream().push("app", "1", &image(2));
+    api
+}
+
+#[tokio::test]
+async fn deleting_a_tag_does_not_release_an_image_that_no_pull_has_seen() {
+    let api = with_unseen_image().await;
+
+    let purged = api.admin().post("/api/v1/upstreams/1/purge_image", json!({ "image": "app", "reference": "1" })).await;
+    assert_eq!(purged.status, 200, "{}", purged.body);
+
+    assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(1).digest());
+}
+
+#[tokio::test]
+async fn a_new_upstream_for_the_same_host_continues_the_cooldown_of_a_tag() {
+    for is_replacement in [false, true] {
+        let api = with_unseen_image().await;
+        let url = api.maintainer().get("/api/v1/upstreams/1").await.body["url"].clone();
+        let settings = json!({
+            "group_id": 1, "name": "other", "url": url, "stands_for": "corp.example",
+            "username": "robot", "password": "secret",
+        });
+        let upstream = api.maintainer().post("/api/v1/upstreams", settings).await.id();
+        let registry = api.add_registry(&[upstream]).await;
+        if is_replacement {
+            let link = api.gateway.configuration().await.links[0].id;
+            api.gateway.meta.propose(Command::Unlink(link)).await.unwrap();
+            api.wait_days(0).await;
+        }
+        let name = format!("virtual_registries/container/{registry}/app:1");
+
+        for round in ["cold", "warm"] {
+            assert_eq!(api.pull_as(SHOP, &name).await.digest(), image(1).digest(), "{round}");
+        }
+        api.until_recorded_at(UpstreamId(upstream), "app:1", image(2).digest()).await;
+        let explained = api.admin().get(&format!("/api/v1/explain?registry_id={registry}&image=app:1")).await.body;
+        assert_eq!(explained["digest"], image(1).digest(), "{explained}");
+
+        api.wait_days(3).await;
+        assert_eq!(api.pull_as(SHOP, &name).await.digest(), image(2).digest());
+    }
+}

@@ -3,13 +3,21 @@
 use std::time::Duration;
 
 use roadstead_base::config::Timeouts;
+use roadstead_proto::clock::Clock as _;
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::query::{Consistency, TagEntryQuery};
+use roadstead_proto::metadata::{MetaStore as _, MetaStoreExt as _};
+use roadstead_proto::records::platforms::PlatformsQuery;
+use roadstead_proto::records::statistics::StatisticsRow;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::{Config, Fault, Kind, RateLimit};
 
 use super::helpers::{DAY, image};
+use super::tags_in_use::reported_pull;
 use crate::support::api::ApiFixture;
-use crate::support::gateway::{GatewayFixture, blob, eventually, manifest};
+use crate::support::gateway::{GatewayFixture, blob, eventually, manifest, pause_time};
 
 const AMD64: usize = 0;
 const ARM64: usize = 1;
@@ -83,12 +91,34 @@ async fn wait_for_earlier_downloads(gateway: &GatewayFixture) {
     gateway.upstream().push("free/marker", "1", &old);
     gateway.get(&manifest("free/marker", "1")).await;
     until_stored(gateway, &old).await;
-    gateway.get(&blob("free/marker", old.config().digest())).await;
+    for part in old.blobs() {
+        gateway.get(&blob("free/marker", part.digest())).await;
+    }
 
     gateway.upstream().push("free/marker", "1", &new);
     gateway.clock.advance(DAY);
     gateway.head(&manifest("free/marker", "1")).await;
     until_stored(gateway, &new).await;
+}
+
+/// The platforms of `app` that the metadata has recorded as in use, by name.
+async fn recorded_platforms(gateway: &GatewayFixture) -> Vec<String> {
+    let group = GroupId(1);
+    let name = gateway.configuration().await.upstreams[0].full_name(group, &"app".parse().unwrap());
+    let pulls = gateway.meta.query(&PlatformsQuery { group, name }, Consistency::Local).await.unwrap();
+
+    let mut names: Vec<_> = pulls.platforms.into_iter().map(|platform| platform.name).collect();
+    names.sort();
+    names
+}
+
+/// Lets clients fail to download a layer of `new` until the tag gives them `old` instead.
+async fn fail_until_fallback(gateway: &GatewayFixture, old: &Image, new: &Image) {
+    eventually("the tag falls back", async || {
+        assert_ne!(gateway.get(&blob("app", new.layers()[0].digest())).await.status, 200);
+        look_up(gateway).await == old.digest()
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -270,4 +300,100 @@ async fn an_explanation_names_the_image_that_an_outage_serves() {
         api.explained("app:1").await["digest"] == old.digest()
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_platform_stays_in_use_after_its_image_has_left_the_history() {
+    const RARE_PULL: u64 = 4;
+    const LAST: u64 = 53;
+    let mut gateway = prefetching(Config::default()).await;
+    for seed in 1..=LAST {
+        // The history first drops the digests that followed each other closely.
+        gateway.clock.advance(Duration::from_secs(if seed.abs_diff(RARE_PULL) < 2 { 2 } else { 60 }));
+        gateway.upstream().push("app", "1", &image(seed));
+        pull(&gateway, &image(seed), if seed == RARE_PULL { &[AMD64, ARM64] } else { &[AMD64] }).await;
+    }
+
+    let query = TagEntryQuery::new(UpstreamId(1), &"app".parse().unwrap(), &"1".parse().unwrap());
+    let history = gateway.meta.query(&query, Consistency::Local).await.unwrap().unwrap().history;
+    assert!(history.iter().all(|seen| seen.digest.to_string() != image(RARE_PULL).digest()));
+    until_stored(&gateway, &image(LAST).images()[ARM64]).await;
+
+    begin_outage(&mut gateway).await;
+    pull(&gateway, &image(LAST), &[AMD64, ARM64]).await;
+}
+
+#[tokio::test]
+async fn a_platform_that_was_pulled_before_platforms_were_recorded_is_still_in_use() {
+    let gateway = prefetching(Config::default()).await;
+    gateway.upstream().push("app", "1", &image(1));
+    look_up(&gateway).await;
+    let digest = image(1).images()[ARM64].digest().parse().ok();
+    let earlier_pull = StatisticsRow { digest, tag: None, ..reported_pull(1, gateway.clock.now()) };
+    gateway.meta.propose(Command::RecordStatistics(vec![earlier_pull])).await.unwrap();
+
+    pull(&gateway, &image(1), &[AMD64]).await;
+
+    eventually("both are recorded", async || recorded_platforms(&gateway).await == ["linux/amd64", "linux/arm64"])
+        .await;
+}
+
+#[tokio::test]
+async fn a_tag_whose_images_are_only_read_is_not_followed() {
+    let mut gateway = GatewayFixture::with_defaults(Config::default()).await;
+    gateway.upstream().push("app", "1", &image(1));
+    look_up(&gateway).await;
+    let read = image(1).images()[AMD64].clone();
+    assert_eq!(gateway.get(&manifest("app", read.digest())).await.status, 200);
+    assert_eq!(gateway.get(&blob("app", read.config().digest())).await.status, 200);
+    gateway = gateway.prefetching(4).await;
+
+    move_tag(&mut gateway, &image(2)).await;
+    look_up(&gateway).await;
+    wait_for_earlier_downloads(&gateway).await;
+
+    assert_eq!(gateway.upstream().counters().manifest_requests("app", image(2).images()[AMD64].digest()), 0);
+}
+
+#[tokio::test]
+async fn while_no_layers_arrive_a_confirmed_tag_serves_its_previous_image_and_recovers_without_a_pull() {
+    pause_time();
+    let mut gateway = GatewayFixture::with_defaults(Config::default()).await;
+    let [old, new] = move_to_an_image_without_layers(&mut gateway).await;
+
+    fail_until_fallback(&gateway, &old, &new).await;
+    let answer = gateway.head(&manifest("app", "1")).await;
+    assert!(answer.header("cache-status").starts_with("roadstead; hit; ttl=0; detail="), "{answer:?}");
+
+    gateway.upstream().set_faults([]);
+    gateway.clock.advance(Duration::from_secs(6));
+    until_stored(&gateway, &new).await;
+    assert_eq!(look_up(&gateway).await, new.digest());
+}
+
+#[tokio::test]
+async fn the_previous_image_is_served_and_explained_within_a_long_ttl() {
+    let mut gateway = GatewayFixture::start().await;
+    let [old, new] = move_to_an_image_without_layers(&mut gateway).await;
+    let api = ApiFixture::over(gateway).await;
+
+    fail_until_fallback(&api.gateway, &old, &new).await;
+
+    assert_eq!(api.explained("app:1").await["digest"], old.digest());
+}
+
+#[tokio::test]
+async fn a_used_up_pull_limit_serves_the_image_that_is_stored_for_all_platforms() {
+    let rate_limit = RateLimit { spent: 97, window_seconds: 30 * DAY.as_secs(), ..RateLimit::default() };
+    let mut gateway = prefetching(Config { rate_limit: Some(rate_limit), ..Config::default() }).await;
+    gateway.upstream().push("app", "1", &image(1));
+    pull(&gateway, &image(1), &[AMD64, ARM64]).await;
+    move_tag(&mut gateway, &image(2)).await;
+    pull(&gateway, &image(2), &[AMD64]).await;
+
+    gateway.clock.advance(Duration::from_secs(6));
+
+    pull(&gateway, &image(1), &[AMD64, ARM64]).await;
+    let answer = gateway.head(&manifest("app", "1")).await;
+    assert_eq!(answer.header("cache-status"), "roadstead; hit; ttl=0; detail=rate_limited");
 }

@@ -33,7 +33,7 @@ async fn use_tag(api: &ApiFixture) {
 }
 
 /// What a gateway reports about a pull of `app:<number>`.
-fn reported_pull(number: u64, at: Timestamp) -> StatisticsRow {
+pub(super) fn reported_pull(number: u64, at: Timestamp) -> StatisticsRow {
     StatisticsRow {
         series: Series::Digests,
         registry: Some(RegistryId(1)),

@@ -17,7 +17,7 @@ use roadstead_proto::metadata::{MetaStore as _, MetaStoreExt as _};
 use roadstead_storage::testing::faulty::{FaultKind, FaultyStore, Op, When};
 use roadstead_storage::testing::sample::Sample;
 use roadstead_synthetic::image::Image;
-use roadstead_synthetic::registry::Kind;
+use roadstead_synthetic::registry::{Config, Kind};
 
 use crate::support::gateway::{GatewayFixture, StoreKind, blob, client, eventually, manifest, pause_time};
 
@@ -188,6 +188,29 @@ async fn a_full_store_evicts_the_images_that_were_not_used_for_longest() {
     // The gateway counts deleted objects until its next check.
     eventually("the last image is stored", async || !gateway.pull_image("v19", &images[19]).await).await;
     assert!(gateway.pull_image("v0", &images[0]).await, "the first image was evicted, and is fetched again");
+}
+
+#[tokio::test]
+async fn the_builds_of_a_followed_tag_are_evicted_before_the_images_that_clients_have_pulled() {
+    let mut gateway = GatewayFixture::with_defaults(Config::default()).await;
+    gateway.storage.limit = StorageLimit::Budget(4_000_000);
+    let gateway = gateway.prefetching(4).await;
+    let builds: Vec<Image> = (10..30).map(|seed| Image::builder(seed).layers(&[300_000]).build()).collect();
+    gateway.upstream().push("a", "main", &builds[0]);
+    gateway.pull_image("main", &builds[0]).await;
+    gateway.get(&blob("a", builds[0].config().digest())).await;
+    gateway.all_recorded().await;
+
+    for build in &builds[1..] {
+        gateway.upstream().push("a", "main", build);
+        gateway.clock.advance(std::time::Duration::from_secs(3600));
+        gateway.head(&manifest("a", "main")).await;
+        gateway.settle(build.layers()[0].digest()).await;
+        eventually("unused images are deleted", async || gateway.stored().iter().sum::<u64>() < 3_700_000).await;
+    }
+
+    assert!(gateway.is_recorded(builds[0].layers()[0].digest()).await);
+    assert!(!gateway.is_recorded(builds[1].layers()[0].digest()).await);
 }
 
 #[tokio::test]

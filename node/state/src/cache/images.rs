@@ -70,6 +70,12 @@ pub(crate) fn content_only_of(rows: &dyn Rows, image: &EntryRef) -> Result<OwnCo
     Ok(OwnContent { digests: content, examined: READS_MAX - search.reads_left })
 }
 
+/// Whether a tag points to the manifest `image`, whose digest is given, or a cached index lists it.
+pub(super) fn is_referenced(rows: &dyn Rows, image: &EntryRef, digest: &Digest) -> Result<bool, RowsError> {
+    let mut search = DownwardSearch { rows, image, own: HashSet::new(), reads_left: READS_MAX };
+    Ok(!search.has_no_other_parent(digest)?)
+}
+
 /// The state of [`content_only_of`].
 struct DownwardSearch<'a> {
     rows: &'a dyn Rows,

@@ -1,5 +1,6 @@
 //! Cache entries: how they are recorded, listed, used and removed.
 
+pub(crate) mod demotion;
 pub(crate) mod entries;
 mod entry_index;
 pub(crate) mod images;

@@ -97,13 +97,17 @@ pub(crate) fn purge(context: &mut Context<'_>, entry: &EntryRef) -> Result<Outco
 /// once.
 fn steered_digest(context: &Context<'_>, entry: &EntryRef, links: &[Link]) -> Result<Option<Digest>, ApplyError> {
     let EntryRef { upstream, repository, reference: Reference::Tag(tag) } = entry else { return Ok(None) };
-    let row = TAGS.get(context.rows, (*upstream, repository, tag))?;
-    let Some(row) = row.filter(|row| row.history.len() > 1) else { return Ok(None) };
+    let Some(row) = TAGS.get(context.rows, (*upstream, repository, tag))? else { return Ok(None) };
 
     for rules in KeepingRules::load(context, links)?.of(*upstream, repository) {
+        // The upstream may already have a new image that no pull has seen.
+        if context.keeps_cooldowns && rules.delays(tag) {
+            return Ok(Some(row.digest));
+        }
+
         let mut kept = rules.kept_digests(context.rows, tag, &row.history)?;
         kept.extend(rules.pinned_digests());
-        if row.history.iter().any(|seen| kept.contains(&seen.digest)) {
+        if row.history.len() > 1 && row.history.iter().any(|seen| kept.contains(&seen.digest)) {
             return Ok(Some(row.digest));
         }
     }

@@ -78,6 +78,10 @@ impl RepositoryRules {
         rules.selectable(tag, history, |digest| read::facts::stored_digest(rows, &place, *upstream, digest))
     }
 
+    pub(crate) fn delays(&self, tag: &Tag) -> bool {
+        self.rules.delays(tag)
+    }
+
     pub(crate) fn pinned_digests(&self) -> impl Iterator<Item = Digest> {
         self.rules.pinned_digests()
     }

@@ -189,9 +189,25 @@ pub(crate) fn record_use(
     at: Timestamp,
 ) -> Result<(), ApplyError> {
     match stored(context, region, digest)? {
-        Some(object) if at > object.last_used => replace(context, region, digest, object, moved_to(object, at)),
+        Some(object) if at > object.last_used => {
+            // A layer counts as read only when it is downloaded, but any use ends the demotion of a manifest.
+            let is_unread = object.is_unread && object.kind == ContentKind::Blob;
+            replace(context, region, digest, object, StoredObject { is_unread, ..moved_to(object, at) })
+        }
         _ => Ok(()),
     }
+}
+
+/// Marks a manifest as unread, and moves it ahead of all objects that have been used.
+pub(crate) fn demote(context: &mut Context<'_>, region: &RegionId, digest: &Digest) -> Result<(), ApplyError> {
+    let Some(object) = stored(context, region, digest)? else { return Ok(()) };
+    if object.is_unread || object.protected_position.is_some() {
+        return Ok(());
+    }
+
+    // Scaling the time keeps the order of demoted images, so that the last one to go takes their common layers along.
+    let last_used = Timestamp(object.last_used.0 / 1000);
+    replace(context, region, digest, object, StoredObject { last_used, is_unread: true, ..object })
 }
 
 /// Records that a client has downloaded a blob, or that a warm-up (a download in advance) needs it. Does nothing for a

@@ -31,6 +31,7 @@ use roadstead_proto::metadata::row::{
 use roadstead_proto::records::checks::{CheckKey, CheckRun, CheckState, Findings};
 use roadstead_proto::records::facts::{DigestRecord, FactsCount, FactsKey};
 use roadstead_proto::records::notices::Outbox;
+use roadstead_proto::records::platforms::PlatformPulls;
 use roadstead_proto::records::statistics::{
     Counts, HalfHourCounts, LostGateway, PullerCount, PullerKey, RowCount, WeekCounts,
 };
@@ -292,6 +293,9 @@ tables! {
 
     /// The progress of deriving [`SOURCES`] from the data of an earlier release.
     SOURCE_DERIVATION: Table<(), SourceDerivation> = (69, SourceDerivation, "source derivation");
+
+    /// The platforms that each group pulls from a repository.
+    PLATFORMS: Table<(GroupId, FullName), PlatformPulls> = (70, Platforms, "platforms");
 }
 
 /// The runs that wait for their due time. They share the table of [`CHECK_QUEUE`], in lanes of their own.

@@ -123,7 +123,7 @@ proptest! {
                 let if_unchanged_since = revision.map(Revision);
                 let quota = ConfigurationQuota { per_group, total };
                 let command = Box::new(command);
-                Command::Within { quota, open_shared_upstreams, if_unchanged_since, remembers_removals, command }
+                Command::Within { quota, open_shared_upstreams, if_unchanged_since, remembers_removals, keeps_cooldowns: !remembers_removals, command }
             }
             None => command,
         };

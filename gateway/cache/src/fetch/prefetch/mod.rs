@@ -3,8 +3,8 @@
 //!
 //! A client does not request the layers that it already has, but the next client may need them while the upstream is
 //! unavailable. So if a layer is already stored for another repository, the prefetch records that the image's
-//! repository may use it too. After a HEAD request for the manifest, no layers are downloaded: that client has the
-//! whole image, or only checks whether a tag has moved.
+//! repository may use it too. Layers are downloaded only for a [pull](crate::pulls), and not for a client that looks up a
+//! tag or reads the metadata of many images.
 //!
 //! A prefetch uses the same download code as a client request. Only its start differs: few prefetches run at once, and
 //! only while few downloads are running. A queued blob holds no resources. If a client requests it first, the client
@@ -43,7 +43,7 @@ use tokio_util::task::TaskTracker;
 use tracing::debug;
 
 use self::plan::PlannedBlob;
-pub(crate) use self::plan::has_image_layers;
+pub(crate) use self::plan::{has_image_layers, is_configuration};
 use super::blob_target::BlobTarget;
 use super::blobs::Blobs;
 use super::error::FetchError;

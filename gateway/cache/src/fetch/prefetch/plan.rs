@@ -47,18 +47,21 @@ const CONFIGURATIONS: [&str; 2] =
 /// other prefixes (`…layer.nondistributable…`, `…rootfs.foreign…`).
 const LAYERS: [&str; 2] = ["application/vnd.oci.image.layer.v1.tar", "application/vnd.docker.image.rootfs.diff.tar"];
 
+fn essence(media_type: &str) -> &str {
+    media_type.split(';').next().unwrap_or_default().trim_end()
+}
+
+/// Whether a media type is that of an image's configuration.
+pub(crate) fn is_configuration(media_type: &str) -> bool {
+    CONFIGURATIONS.contains(&essence(media_type))
+}
+
 impl PlanDescriptor {
-    fn essence(&self) -> &str {
-        self.media_type.split(';').next().unwrap_or_default().trim_end()
-    }
-
-    fn is_configuration(&self) -> bool {
-        CONFIGURATIONS.contains(&self.essence())
-    }
-
     fn is_layer(&self) -> bool {
         LAYERS.iter().any(|layer| {
-            self.essence().strip_prefix(layer).is_some_and(|rest| rest.is_empty() || rest.starts_with(['+', '.']))
+            essence(&self.media_type)
+                .strip_prefix(layer)
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with(['+', '.']))
         })
     }
 
@@ -73,7 +76,7 @@ impl PlanDescriptor {
 pub(super) fn plan(manifest: &[u8]) -> Vec<PlannedBlob> {
     let Ok(PlanManifest { config, layers }) = serde_json::from_slice(manifest) else { return Vec::new() };
     // Build attestations use the same config media type as images, so the media types of the layers are checked too.
-    if !config.is_configuration() || !layers.iter().any(PlanDescriptor::is_layer) {
+    if !is_configuration(&config.media_type) || !layers.iter().any(PlanDescriptor::is_layer) {
         return Vec::new();
     }
 

@@ -270,9 +270,9 @@ async fn gather_findings<'a>(
     let mut by_rules = RuleEffects::default();
     if let (Ok(explained), Reference::Tag(_), Some(source)) = (allowed, reference, source) {
         by_rules = RuleEffects::of(call, explained, source, history.clone()).await?;
-        if matches!(foreseen.copy, Some((Freshness::Stale, ..)))
-            && is_failing(call, &explained.candidate.permit, source)
-        {
+        let permit = &explained.candidate.permit;
+        let is_unconfirmed = matches!(foreseen.copy, Some((Freshness::Stale, ..))) && is_failing(call, permit, source);
+        if is_unconfirmed || call.services.admission.cannot_download(permit, source) {
             by_rules.add_outage(call, explained, source, history).await;
         }
     }

@@ -5,12 +5,18 @@ use roadstead_base::oci::manifest::{EntryPlatform, IndexEntry};
 use roadstead_proto::image::digest::Digest;
 
 /// The CPU variant that is assumed if an index entry states none.
-pub(super) fn usual_variant(architecture: &str) -> Option<&'static str> {
+pub(crate) fn usual_variant(architecture: &str) -> Option<&'static str> {
     match architecture {
         "arm64" => Some("v8"),
         "arm" => Some("v7"),
         _ => None,
     }
+}
+
+/// The platform of an index entry that is an image, and not an attestation.
+pub(crate) fn platform_of(entry: &IndexEntry) -> Option<Platform> {
+    let EntryPlatform { os, architecture, variant } = entry.platform.clone()?;
+    entry.subject.is_none().then_some(Platform { os, architecture, variant })
 }
 
 fn includes(wanted: &Platform, stated: &EntryPlatform) -> bool {
