@@ -62,7 +62,7 @@ pub(super) fn is_failed_pull(story: &Story, ending: &Ending) -> bool {
 
     // Verifiers look for a signature in several places.
     let tag = story.reference.as_ref().and_then(Reference::tag);
-    if story.cause == Cause::NotFound && tag.is_some_and(|tag| tag.subject().is_some()) {
+    if story.cause.is_not_found() && tag.is_some_and(|tag| tag.subject().is_some()) {
         return false;
     }
 

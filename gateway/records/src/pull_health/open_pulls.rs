@@ -100,7 +100,7 @@ impl Attempt {
 
     /// Whether the failure of `later` can follow from this one.
     fn explains(&self, later: &Self) -> bool {
-        later.cause == self.cause || later.cause == Cause::NotFound
+        later.cause == self.cause || later.cause.is_not_found()
     }
 
     /// Whether the client has sent `later` only because this request has failed. It is pulling the image from the

@@ -232,7 +232,7 @@ impl RunningStory {
     /// Whether a failure is a normal part of a pull or a check. Docker looks for referrers under their fallback tag in
     /// every pull. Verifiers look for a signature in several places, and a check's result reports if there is none.
     fn is_expected(&self, failure: &Step) -> bool {
-        if failure.cause != Some(Cause::NotFound) {
+        if !failure.cause.is_some_and(Cause::is_not_found) {
             return false;
         }
 

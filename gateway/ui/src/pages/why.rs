@@ -152,7 +152,7 @@ impl<'a> WhyPage<'a> {
         self.finding = self.finding_for(cause, &reason);
         self.badge = Some(self.badge_for(cause));
         // The advice for missing content depends on what the upstreams have answered.
-        let usual = if cause == Cause::NotFound { &why.advice } else { cause.general_advice() };
+        let usual = if is_not_found(cause) { &why.advice } else { cause.general_advice() };
         advice.unwrap_or(usual).clone_into(&mut self.advice);
 
         let changeable = upstream.filter(|upstream| self.visit.may_change(upstream.group_id));
@@ -191,7 +191,7 @@ impl<'a> WhyPage<'a> {
             }
             // The summary has the rule's own message, which often says what to use instead, or it says which
             // upstream lacks the image or denies access.
-            Some(story) if matches!(cause, Cause::Rule | Cause::NotFound) => story.summary.clone(),
+            Some(story) if cause == Cause::Rule || is_not_found(cause) => story.summary.clone(),
             _ => format!("The pull failed because {reason}."),
         }
     }
@@ -201,7 +201,7 @@ impl<'a> WhyPage<'a> {
     fn suggested_action(&self, cause: Cause, upstream: Option<u64>) -> Option<(&'static str, String)> {
         let registry = self.story.and_then(|story| story.registry_id);
         match (cause, upstream) {
-            (Cause::NotFound, Some(id)) => Some(("View upstream", format!("/ui/upstreams/{id}"))),
+            (Cause::NotFound | Cause::TagDeleted, Some(id)) => Some(("View upstream", format!("/ui/upstreams/{id}"))),
             (Cause::UpstreamCredentials, Some(id)) => Some(("Update credentials", format!("/ui/upstreams/{id}"))),
             (Cause::UpstreamUnavailable | Cause::UpstreamTimeout | Cause::UpstreamRenewal, Some(id)) => {
                 Some(("Test the connection", format!("/ui/upstreams/{id}")))
@@ -275,6 +275,7 @@ fn reason_and_advice(cause: Cause, upstream: &str) -> (String, Option<&'static s
         Cause::RateLimit => ("the pull limit of UPSTREAM was reached", later),
         Cause::DamagedContent => ("UPSTREAM sent corrupt content", None),
         Cause::NotFound => ("no upstream has this image", None),
+        Cause::TagDeleted => ("UPSTREAM has deleted this tag", None),
         Cause::Rule => ("this image is blocked", None),
         Cause::CheckPending => ("the image was waiting for a check", None),
         Cause::SignIn => ("the client has no valid token", None),
@@ -297,6 +298,10 @@ fn reason_and_advice(cause: Cause, upstream: &str) -> (String, Option<&'static s
     (reason.replace("UPSTREAM", upstream), advice)
 }
 
+fn is_not_found(cause: Cause) -> bool {
+    matches!(cause, Cause::NotFound | Cause::TagDeleted)
+}
+
 fn image(story: &Story) -> Option<ImageName> {
     let repository = story.name.as_ref().or(story.repository.as_ref())?;
     // The reference is shown only for a manifest request, because the digest of a layer does not identify an image.
@@ -314,7 +319,7 @@ fn image(story: &Story) -> Option<ImageName> {
 fn sign(stage: &Stage) -> Sign {
     match stage.cause {
         None => Sign::Dot,
-        Some(Cause::NotFound) => Sign::No,
+        Some(cause) if is_not_found(cause) => Sign::No,
         Some(Cause::Slow) => Sign::Warn,
         Some(_) => Sign::Bad,
     }

@@ -169,6 +169,8 @@ names! {
         DamagedContent = "damaged_content",
         /// No upstream has the requested image.
         NotFound = "not_found",
+        /// The upstream says that the tag is gone. Its last image is still stored.
+        TagDeleted = "tag_deleted",
         /// A rule denies the pull.
         Rule = "rule",
         /// The image was waiting for the result of a check.
@@ -201,6 +203,16 @@ names! {
         #[serde(other)]
         Gateway = "gateway",
     }
+}
+
+/// The two ways to serve the stored image of a deleted tag again. `pin` is the command that pins the tag.
+pub fn deleted_tag_advice(pin: &str, upstream: Option<&str>) -> String {
+    let upstream = shell_word(upstream.unwrap_or("UPSTREAM"));
+    format!(
+        "If the publisher has deleted the tag, a maintainer can serve the stored image again with `{pin}`. If the \
+         registry has lost all its images, as in some outages, `roadstead upstream update {upstream} --on-not-found \
+         stale` serves the stored ones for a day."
+    )
 }
 
 impl Cause {
@@ -254,6 +266,10 @@ impl Cause {
                 "Check the registry's prefix, the name and the tag. A private image is also reported as not found, \
                  because Roadstead does not use the job's own login. Add an upstream with an account that can read \
                  it, or leave out its host with `roadstead client-config install --exclude`."
+            }
+            Self::TagDeleted => {
+                "The last image of the tag is still stored. `roadstead image pin` serves it again. If the registry has \
+                 lost all its images, run `roadstead upstream update UPSTREAM --on-not-found stale` instead."
             }
             Self::Rule => "Use a different image, or contact whoever has blocked this one.",
             Self::CheckPending => {

@@ -42,6 +42,8 @@ pub enum Cause {
     RateLimit,
     DamagedContent,
     NotFound,
+    /// The upstream says that a tag is gone, and its last image is still stored.
+    TagDeleted,
     Rule,
     /// The image is waiting for the result of a check.
     CheckPending,
@@ -64,7 +66,7 @@ pub enum Cause {
 
 impl Cause {
     /// Each cause with its name in keys, messages and metrics.
-    pub const NAMES: [(Self, &'static str); 23] = [
+    pub const NAMES: [(Self, &'static str); 24] = [
         (Self::UpstreamUnavailable, "upstream_unavailable"),
         (Self::UpstreamTimeout, "upstream_timeout"),
         (Self::UpstreamCredentials, "upstream_credentials"),
@@ -73,6 +75,7 @@ impl Cause {
         (Self::RateLimit, "rate_limit"),
         (Self::DamagedContent, "damaged_content"),
         (Self::NotFound, "not_found"),
+        (Self::TagDeleted, "tag_deleted"),
         (Self::Rule, "rule"),
         (Self::CheckPending, "check_pending"),
         (Self::SignIn, "sign_in"),
@@ -92,6 +95,11 @@ impl Cause {
 
     pub fn name(self) -> &'static str {
         Self::NAMES[self as usize].1
+    }
+
+    /// Whether the upstreams do not have what the client requested.
+    pub fn is_not_found(self) -> bool {
+        matches!(self, Self::NotFound | Self::TagDeleted)
     }
 
     /// Parses the name of a cause. An unknown name, as from a newer version, becomes [`Cause::Gateway`].

@@ -7,6 +7,9 @@ use roadstead_records::pull_health::Tally;
 use super::item::{Scope, ago, item, subject};
 use crate::services::DiagnosisServices;
 
+const SERVE_STORED_IMAGES: &str = "Their images are still stored. If the registry has lost them by mistake, serve them \
+                                   for a day with `roadstead upstream update UPSTREAM --on-not-found stale`. ";
+
 /// The recent pulls of the caller's group at this gateway. An admin sees those of all groups.
 pub(super) struct Pulls {
     tally: Tally,
@@ -45,8 +48,9 @@ impl Pulls {
 
         let cause = self.tally.most_common_cause()?;
         let summary = format!("Pulls are failing, mostly because {}.", reason(cause));
+        let remedy = if cause == Cause::TagDeleted { SERVE_STORED_IMAGES } else { "" };
         let advice = format!(
-            "The last failure was {}. This item clears within 5 minutes of a fix.",
+            "{remedy}The last failure was {}. This item clears within 5 minutes of a fix.",
             ago(self.tally.last_symptom_age)
         );
         Some(AttentionItem {
@@ -64,6 +68,7 @@ fn reason(cause: Cause) -> &'static str {
         Cause::CheckPending => "their images are waiting for a check",
         Cause::SignIn => "the clients' token or sign-in rule no longer works",
         Cause::NotFound | Cause::InvalidRequest => "images that were served before are no longer found",
+        Cause::TagDeleted => "an upstream says that tags which it served before are gone",
         Cause::UpstreamUnavailable => "an upstream is unavailable",
         Cause::UpstreamTimeout => "an upstream does not respond in time",
         Cause::UpstreamCredentials | Cause::UpstreamRenewal => "an upstream's credentials do not work",

@@ -289,10 +289,12 @@ fn build_answer(
         first_at: count.first_at.into(),
     };
     let advice = match cause {
-        Some(cause) => stories
-            .first()
-            .and_then(not_found_advice)
-            .unwrap_or_else(|| cause.advice(stories.first().and_then(story::Story::upstream))),
+        Some(cause) => match stories.first() {
+            Some(story) => not_found_advice(story)
+                .or_else(|| deleted_tag_advice(story, caller))
+                .unwrap_or_else(|| cause.advice(story.upstream())),
+            None => cause.advice(None),
+        },
         None => without_cause.to_owned(),
     };
 
@@ -330,6 +332,25 @@ fn not_found_advice(story: &story::Story) -> Option<String> {
         ));
     }
     (story.operation == "blob").then(|| LOST_LAYER.to_owned())
+}
+
+/// The advice for a deleted tag, with the command that pins it to the stored image.
+fn deleted_tag_advice(story: &story::Story, caller: Option<&AuthenticatedPrincipal>) -> Option<String> {
+    if story.cause != Cause::TagDeleted {
+        return None;
+    }
+
+    // A story has no field for a digest, so its summary carries that of the stored image.
+    let digest = story.summary.split([' ', ',', '.']).find_map(|word| word.parse::<Digest>().ok())?;
+    // The host of an upstream may be an internal address.
+    let name = match (&story.name, caller) {
+        (Some(name), Some(_)) => name.to_string(),
+        _ => story.repository.as_ref()?.to_string(),
+    };
+    let image = shell_word(format!("{name}:{}", story.reference.as_ref()?.tag()?));
+    let pin = format!("roadstead image pin {image} {digest} --registry {} --reason deleted", story.registry?.0);
+
+    Some(api::deleted_tag_advice(&pin, story.upstream()))
 }
 
 /// The underlying error of the upstream's failure that has decided a pull, as far as the caller may read it.
