@@ -70,11 +70,8 @@ fn deviations(settings: &Settings) -> Vec<String> {
     }
 
     let warnings = dependency_confusion::warnings(settings.upstreams.iter().map(|upstream| OrderedUpstream {
-        name: &upstream.settings.name,
-        url: upstream.settings.url.clone(),
-        has_credentials: upstream.credentials.is_some() || upstream.settings.has_account(),
-        is_hardened: upstream.settings.hardened,
-        owns_names: upstream.settings.host_only || !upstream.settings.owns.patterns().is_empty(),
+        settings: &upstream.settings,
+        has_account: upstream.credentials.is_some() || upstream.settings.has_account(),
     }));
     deviations.extend(warnings.iter().map(|warning| format!("{}: {}", warning.risk, warning.remedy)));
 

@@ -106,7 +106,7 @@ fn uncommented(example: &str) -> Table {
 #[test]
 fn the_examples_show_every_key_of_a_list() {
     for (example, list, keys) in
-        [(UPSTREAMS, "upstream", 21), (SERVE, "upstream_connection", 7), (GATEWAY, "upstream_connection", 7)]
+        [(UPSTREAMS, "upstream", 22), (SERVE, "upstream_connection", 7), (GATEWAY, "upstream_connection", 7)]
     {
         let table = uncommented(example);
         let first = table[list].as_array().unwrap()[0].as_table().unwrap();
@@ -271,8 +271,9 @@ configuration file, the command line, the web interface, `roadstead apply`, Terr
 |---|---|
 | `ttl`, `on_not_found` | `1s` and `gone`, so that a pull gets [what the upstream would give](cache.md#freshness). |
 | `auth` | `file` if `auth_file` is set. `aws` at a private ECR address, unless the user name is `AWS`. The cloud's method at a cloud's address, if `auth_as` is set or the upstream is named `gar` or `acr`. Otherwise `password`. |
-| `host_only` | On, unless the upstream is Docker Hub, stands for it, or `owns` names. A server's configuration lists the lookup order, so there it is on only for an upstream with an account that follows a public registry. |
+| `host_only` | On, unless the upstream is Docker Hub, stands for it, or `owns` names. A server's configuration lists the lookup order, so there it is on only for an upstream that follows a public registry, and has an account or is not public itself. |
 | `hardened` | On for `dhi.io`. |
+| `fall_through` | On if the upstream is `hardened`. |
 
 Without a password, a cloud's method uses the gateway's own identity. Roadstead chooses that only for an admin, or for
 an upstream in the server's configuration file.
@@ -280,7 +281,7 @@ an upstream in the server's configuration file.
 A value that you set always takes precedence. If a change omits one of these settings, the upstream keeps its value.
 
 The GitLab-compatible API does not use these defaults. Its upstreams get a TTL of 24 hours, `on_not_found = "stale"` and `auth = "password"`, and
-the other two settings are off.
+the other three settings are off.
 
 ### Upstream credentials
 
@@ -316,6 +317,10 @@ all of them in `owns`. For example, with `owns = ["platform/**"]`, Roadstead ask
 images below `platform/`, and asks it for nothing else. An attacker then cannot
 [replace your image with a public one of the same name](cache.md#lookup-order-and-dependency-confusion), and an outage
 of the private registry does not block public images.
+
+Once an upstream has served a repository, later upstreams are not asked for the tags that it lacks. Set `fall_through = true`
+if they should be, as for a catalogue that has only some tags of each image. They then learn the names of its
+repositories, so leave it off for private images.
 
 To allow or deny individual images from an upstream, use [`filters`](rules.md#upstream-filters). Before you set
 `on_error = "next"`, read [Skipping a failing upstream](cache.md#skipping-a-failing-upstream). For `hardened` and

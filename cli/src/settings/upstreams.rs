@@ -32,8 +32,7 @@ pub(crate) struct InitialUpstream {
 
 impl InitialUpstream {
     fn is_public_and_gets_all_names(&self) -> bool {
-        let settings = &self.settings;
-        settings.is_public() && !settings.host_only && settings.owns.patterns().is_empty()
+        self.settings.is_public() && self.settings.is_searched()
     }
 }
 
@@ -118,8 +117,8 @@ fn resolve_one(
     // `--upstream quay=https://quay.io` would have no upstream for names without a host. An upstream is taken out of
     // that order only if a public registry would learn its private names, and could serve other images under them.
     let given = spec.clone().with_defaults(Role::Admin).new_settings(Role::Admin).map_err(invalid)?;
-    let has_account = credentials.is_some() || given.has_account();
-    let is_exposed = has_account && earlier.iter().any(InitialUpstream::is_public_and_gets_all_names);
+    let has_private_names = credentials.is_some() || given.has_account() || !given.is_public();
+    let is_exposed = has_private_names && earlier.iter().any(InitialUpstream::is_public_and_gets_all_names);
     let defaults = UpstreamDefaults { host_only: defaults.host_only && is_exposed, ..defaults };
     spec.host_only.get_or_insert(defaults.host_only);
 

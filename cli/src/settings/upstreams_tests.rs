@@ -35,6 +35,21 @@ fn the_default_upstreams_are_valid() {
 }
 
 #[test]
+fn an_internal_registry_is_not_searched_after_a_public_one() {
+    let (hub, quay, internal) = ("hub=https://docker.io", "quay=https://quay.io", "internal=https://registry.example");
+
+    for (order, expected) in
+        [([hub, internal], true), ([quay, internal], true), ([internal, hub], false), ([hub, quay], false)]
+    {
+        let tables = order.map(|text| text.parse::<UpstreamTable>().unwrap());
+        let upstreams = resolve(&tables, None, &|_| None).unwrap();
+
+        assert!(!upstreams[0].settings.host_only, "{order:?}");
+        assert_eq!(upstreams[1].settings.host_only, expected, "{order:?}");
+    }
+}
+
+#[test]
 fn mistakes_are_sentences_that_repeat_no_url() {
     for (texts, part) in [
         (&["https://user:hunter2@host"][..], "upstream number 1 has no valid name; write --upstream as NAME=URL"),

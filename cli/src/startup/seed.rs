@@ -65,13 +65,14 @@ pub(crate) fn difference(configured: &[InitialUpstream], stored: &[&Upstream], k
 /// The names of the settings that are configured with another value than the default and the stored one.
 fn ignored_keys(upstream: &InitialUpstream, stored: &Upstream, keyring: &Keyring) -> Vec<&'static str> {
     let (configured, stored) = (&upstream.settings, &stored.settings);
-    let UpstreamDefaults { auth, ttl, on_not_found, host_only, hardened } = upstream.defaults;
+    let UpstreamDefaults { auth, ttl, on_not_found, host_only, hardened, fall_through } = upstream.defaults;
     let default = UpstreamSettings {
         auth: Auth { method: auth, ..Auth::default() },
         ttl,
         on_not_found,
         host_only,
         hardened,
+        fall_through,
         ..UpstreamSettings::new(&*configured.name, configured.url.clone())
     };
 
@@ -93,7 +94,8 @@ fn ignored_keys(upstream: &InitialUpstream, stored: &Upstream, keyring: &Keyring
     compare!(
         description "description", auth "auth", token_host "token_host", ttl "ttl",
         stale_if_error "stale_if_error", on_not_found "on_not_found", on_error "on_error", rules "filters", owns "owns",
-        ca "ca", stands_for "stands_for", host_only "host_only", hardened "hardened", counterparts "counterparts"
+        ca "ca", stands_for "stands_for", host_only "host_only", hardened "hardened", counterparts "counterparts",
+        fall_through "fall_through"
     );
     keys
 }

@@ -75,7 +75,8 @@ pub(super) fn connect(config: &Object) -> Result<Api, Failure> {
         connection.authorities =
             Some(Certificates::from_pem(pem.as_bytes()).map_err(|error| Failure::invalid("ca", error))?);
     }
-    Ok(Api::new(connection)?.accepting(accepted_hazards(config)?))
+    // Terraform changes one resource at a time, and may delete an upstream before it creates its replacement.
+    Ok(Api::new(connection)?.accepting(accepted_hazards(config)?).keeping_sources())
 }
 
 fn accepted_hazards(config: &Object) -> Result<AcceptedHazards, Failure> {

@@ -8,6 +8,7 @@ use roadstead_proto::configuration::registry::{GroupId, RegionId, RegistryId, Up
 use roadstead_proto::configuration::rule::{Effect, Rule};
 use roadstead_proto::configuration::token::ADMIN_TOKEN_NAME;
 use roadstead_proto::configuration::upstream::Origin;
+use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::image_reference::with_reference;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
@@ -177,6 +178,17 @@ pub(super) fn described(command: &Command, outcome: Option<&Outcome>, snapshot: 
             };
             let name = with_reference(&name, &entry.reference.to_string());
             change("cache_entry.delete", None, Some(&name), row.map(|row| row.group))
+        }
+        Command::ForgetSources { registry: id, repositories } => {
+            let AuditedChange { object, group, .. } = registry("registry.update", *id);
+            let more =
+                if repositories.len() > 1 { format!(" and {} more", repositories.len() - 1) } else { String::new() };
+            let name = repositories.first().map(|first| format!("{first}{more}"));
+
+            let names: Vec<&str> = repositories.iter().map(RepositoryName::as_str).collect();
+            let names = FieldChange { field: "names".to_owned(), old: None, new: Some(names.join(", ")) };
+            let forgotten = change("repository.forget_source", None, name.as_deref(), group);
+            AuditedChange { related: vec![object], values: Some(vec![names]), ..forgotten }
         }
         Command::CreateToken(create) => change("token.create", created, Some(create.name.as_str()), Some(create.group)),
         Command::SetAdminToken(_) => change("token.rotate", None, Some(ADMIN_TOKEN_NAME), None),

@@ -29,6 +29,7 @@ pub mod report_cache;
 mod router;
 mod rules;
 pub mod services;
+mod sources;
 mod tag_statuses;
 mod v1;
 mod v4;

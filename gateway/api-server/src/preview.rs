@@ -59,6 +59,8 @@ async fn preview(call: AllServicesCall, routes: Arc<[Route]>, fields: PreviewFie
         break;
     }
 
-    let hazards = std::mem::take(&mut state.lock().await.hazards);
-    Ok(Preview { hazards, is_complete, refusal })
+    let mut state = state.lock().await;
+    let displaced = if call.keeps_sources && is_complete { state.displaced().await } else { Vec::new() };
+    let displaced = displaced.into_iter().map(Into::into).collect();
+    Ok(Preview { hazards: std::mem::take(&mut state.hazards), is_complete, refusal, displaced })
 }

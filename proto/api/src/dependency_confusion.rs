@@ -1,31 +1,20 @@
-//! Warns of dependency confusion, for `--check-config` and the list of what needs attention. If a private upstream is
-//! tried before a public one, a pull that the private upstream cannot answer may get a public image of the same name.
-//! The `owns` setting prevents this by reserving image names for one upstream.
+//! Warns of dependency confusion, for `--check-config` and the list of what needs attention.
+//!
+//! A repository stays with the host that has served it, but its first pull searches the upstreams in order. That is a
+//! risk if they include both a public registry and one with private names. The `owns` setting prevents it.
 
-use roadstead_proto::configuration::upstream::UpstreamUrl;
+use roadstead_proto::configuration::upstream::UpstreamSettings;
 
-/// The properties of an upstream that decide whether its position in a registry risks dependency confusion.
+/// An upstream in the lookup order of a registry.
 pub struct OrderedUpstream<'a> {
-    pub name: &'a str,
-    pub url: UpstreamUrl,
-    pub has_credentials: bool,
-    /// Whether certain image names are reserved for this upstream. That is the case if it has `owns` patterns, or if it
-    /// serves only names that begin with its own host, such as `quay.io/…`.
-    pub owns_names: bool,
-    pub is_hardened: bool,
+    pub settings: &'a UpstreamSettings,
+    /// Whether it has an account, as far as the reader of the warning may know.
+    pub has_account: bool,
 }
 
 impl OrderedUpstream<'_> {
-    fn is_well_known(&self) -> bool {
-        self.url.is_docker_hub() || self.url.namespace().is_some_and(|host| host.is_public())
-    }
-
-    fn is_more_private_than(&self, later: &Self) -> bool {
-        // Credentials suggest a private upstream, except at Docker Hub, where most accounts only raise the rate limit.
-        if self.has_credentials && !self.url.is_docker_hub() {
-            return later.is_well_known() || !later.has_credentials;
-        }
-        !self.is_well_known() && later.is_well_known()
+    fn has_private_names(&self) -> bool {
+        self.has_account || !self.settings.is_public()
     }
 }
 
@@ -37,25 +26,33 @@ pub struct OrderWarning {
 /// Returns the dependency confusion warnings for one registry. `upstreams` must be in the order in which a pull tries
 /// them.
 pub fn warnings<'a>(upstreams: impl Iterator<Item = OrderedUpstream<'a>>) -> Vec<OrderWarning> {
-    let asked_for_all: Vec<_> = upstreams.filter(|upstream| !upstream.owns_names).collect();
+    let searched: Vec<_> = upstreams.filter(|upstream| upstream.settings.is_searched()).collect();
 
     let mut warnings = Vec::new();
-    for (index, private) in asked_for_all.iter().enumerate() {
-        let later_upstreams = &asked_for_all[index + 1..];
-        let Some(public) = later_upstreams.iter().find(|later| private.is_more_private_than(later)) else { continue };
+    for (position, private) in searched.iter().enumerate().filter(|(_, upstream)| upstream.has_private_names()) {
+        let host = private.settings.host();
+        let is_other_public = |other: &OrderedUpstream<'_>| other.settings.is_public() && other.settings.host() != host;
+        let Some(public_position) = searched.iter().position(is_other_public) else { continue };
 
-        let public = public.name;
-        let remedy = if private.is_hardened {
+        let (name, public) = (&private.settings.name, &searched[public_position].settings.name);
+        let risk = if public_position < position {
+            format!(
+                "upstream `{name}` looks private and is asked after `{public}`, which learns each of its names on the \
+                 first pull, and keeps those that a stranger has already published there"
+            )
+        } else {
+            format!(
+                "upstream `{name}` looks private and is asked before `{public}` for every new name, so an outage there \
+                 can block the first pull of a public image, and a name that it does not have yet can come from \
+                 `{public}`"
+            )
+        };
+        let remedy = if private.settings.hardened {
             "set its `owns` to `*` (--owns '*') if its images have one-word names such as python; library/python \
              then stays public"
         } else {
             "list its images in `owns`, for example with --owns 'my-team/**'"
         };
-        let risk = format!(
-            "upstream `{}` looks private and is asked before `{public}` for every image, so an outage there can \
-             block public images, and public images can take over its names",
-            private.name
-        );
         warnings.push(OrderWarning { risk, remedy });
     }
     warnings
@@ -65,22 +62,34 @@ pub fn warnings<'a>(upstreams: impl Iterator<Item = OrderedUpstream<'a>>) -> Vec
 mod tests {
     use super::*;
 
+    /// Each upstream is a host, optionally followed by `account` or `host-only`.
+    fn risks(order: [&str; 2]) -> Vec<String> {
+        let settings = order.map(|text| {
+            let host = text.split(' ').next().unwrap();
+            let settings = UpstreamSettings::new(host, format!("https://{host}").parse().unwrap());
+            UpstreamSettings { host_only: text.ends_with("host-only"), ..settings }
+        });
+        let upstreams = settings.iter().zip(order);
+        let upstreams =
+            upstreams.map(|(settings, text)| OrderedUpstream { settings, has_account: text.contains("account") });
+        warnings(upstreams).into_iter().map(|warning| warning.risk).collect()
+    }
+
     #[test]
-    fn only_a_private_upstream_without_owned_names_before_a_public_one_is_reported() {
-        let upstream = |(name, has_credentials, owns_names)| {
-            let url = format!("https://{name}").parse().unwrap();
-            OrderedUpstream { name, url, has_credentials, owns_names, is_hardened: false }
-        };
-        let hub = ("docker.io", true, false);
-        for (order, count) in [
-            ([("a.example", true, false), ("b.example", false, false)], 1),
-            ([("a.example", false, false), hub], 1),
-            ([("ghcr.io", true, false), hub], 1),
-            ([("a.example", true, true), hub], 0),
-            ([hub, ("quay.io", false, false)], 0),
-            ([("a.example", true, false), ("b.example", true, false)], 0),
+    fn private_names_that_are_searched_together_with_a_public_registry_are_reported() {
+        for (order, expected) in [
+            (["a.example", "docker.io"], Some("is asked before `docker.io`")),
+            (["ghcr.io account", "docker.io"], Some("is asked before `docker.io`")),
+            (["docker.io", "a.example"], Some("is asked after `docker.io`")),
+            (["a.example host-only", "docker.io"], None),
+            (["docker.io", "quay.io"], None),
+            (["docker.io account", "docker.io"], None),
+            (["a.example account", "b.example"], None),
         ] {
-            assert_eq!(warnings(order.into_iter().map(upstream)).len(), count, "{order:?}");
+            let risks = risks(order);
+
+            assert_eq!(risks.len(), usize::from(expected.is_some()), "{order:?}: {risks:?}");
+            assert!(risks.iter().all(|risk| risk.contains(expected.unwrap())), "{risks:?}");
         }
     }
 }

@@ -7,8 +7,8 @@
 use roadstead_proto::text::{self, account, list, sentence, short_id};
 
 use crate::{
-    Cause, CheckState, DigestDecision, Eligibility, ExplainedUpstream, Explanation, Freshness, StoredImage, TagDigest,
-    TagState, Time,
+    Cause, CheckState, DigestDecision, Eligibility, ExplainedUpstream, Explanation, Freshness, RepositorySource,
+    StoredImage, TagDigest, TagState, Time,
 };
 
 /// The images whose blobs are all in the cache. Attestation manifests, which have the platform `unknown/unknown`, are
@@ -186,6 +186,13 @@ fn without_copy(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (Str
     let pair = |answer: &str, detail: &str| (answer.to_owned(), detail.to_owned());
 
     if allowed().next().is_none() {
+        if let Some(RepositorySource { repository, host, is_private: true, .. }) = &explained.source {
+            let detail = format!(
+                "This private name comes from {host}, which the registry no longer asks for it. Restore that upstream, \
+                 or run `roadstead image forget-source {repository}`."
+            );
+            return ("cannot be pulled.".to_owned(), detail);
+        }
         return pair("cannot be pulled.", "No upstream in this registry serves this name.");
     }
 

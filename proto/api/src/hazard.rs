@@ -16,18 +16,22 @@ use crate::{v1, v4};
 /// The request header with the [`AcceptedHazards`].
 pub const ACCEPT_HAZARDS: HeaderName = HeaderName::from_static("x-accept-hazards");
 
+/// The request header with which a change leaves all private names with their sources, whatever it accepts. It is for
+/// clients that pass through intermediate configurations, which nobody has confirmed.
+pub const KEEP_SOURCES: HeaderName = HeaderName::from_static("x-keep-sources");
+
 names! {
     /// What a change puts at risk.
     HazardKind {
         /// Clients without a token could pull with the account of an upstream.
         AccountPublished = "account_published",
-        /// Other upstreams could serve names that one upstream owns.
+        /// Other upstreams could serve names that one upstream owns, or private names.
         OwnershipLost = "ownership_lost",
         /// Pulls that currently work could get different images.
         SourceChanged = "source_changed",
         /// The cached images of an upstream would be deleted.
         CacheLost = "cache_lost",
-        /// The cached copy of a pinned image would be deleted.
+        /// The cached copy of a pinned image would be deleted, or no upstream would serve it.
         PinnedImageLost = "pinned_image_lost",
         /// Images in use would be refused.
         PullsRefused = "pulls_refused",
@@ -188,6 +192,21 @@ pub struct Preview {
     /// The step that the server would refuse. Absent if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusal: Option<RefusedStep>,
+    /// With the header `X-Keep-Sources`: the private names that the steps as a whole would displace. Absent if there
+    /// are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub displaced: Vec<DisplacedNames>,
+}
+
+/// Private names for which a new lookup order would ask another host before their source, or instead of it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DisplacedNames {
+    /// The ID of the virtual registry.
+    pub registry_id: u64,
+    /// The names. They follow the new order only after their sources have been forgotten.
+    pub repositories: Vec<String>,
+    /// The hazard of forgetting their sources.
+    pub hazard: Hazard,
 }
 
 /// A step of a preview that the server would refuse.

@@ -67,7 +67,7 @@ impl Api {
         let has_private_authority = connection.authorities.is_some();
         let client = builder.build().map_err(ApiError::Client)?;
         let Connection { url, token, origin, .. } = connection;
-        let transport = Http { client, url, token, accepted: AcceptedHazards::default() };
+        let transport = Http { client, url, token, accepted: AcceptedHazards::default(), keeps_sources: false };
         Ok(Self { client: Client { transport }, origin, has_private_authority })
     }
 
@@ -115,6 +115,13 @@ impl Api {
     #[must_use]
     pub fn accepting(&self, accepted: AcceptedHazards) -> Self {
         let transport = Http { accepted, ..self.client.transport.clone() };
+        Self { client: Client { transport }, origin: self.origin.clone(), ..*self }
+    }
+
+    /// A client of the same server whose changes never make it forget the source of a private name.
+    #[must_use]
+    pub fn keeping_sources(&self) -> Self {
+        let transport = Http { keeps_sources: true, ..self.client.transport.clone() };
         Self { client: Client { transport }, origin: self.origin.clone(), ..*self }
     }
 

@@ -8,7 +8,7 @@ use http::{HeaderValue, Request, Response};
 use roadstead_api::client::{ResponseError, Transport};
 use roadstead_api::embedded_secrets::has_secret;
 use roadstead_api::endpoints::JSON_LINES;
-use roadstead_api::hazard::{ACCEPT_HAZARDS, AcceptedHazards};
+use roadstead_api::hazard::{ACCEPT_HAZARDS, AcceptedHazards, KEEP_SOURCES};
 use roadstead_proto::configuration::secret::Secret;
 use url::Url;
 
@@ -24,6 +24,7 @@ pub(super) struct Http {
     pub(super) url: Url,
     pub(super) token: Option<Secret>,
     pub(super) accepted: AcceptedHazards,
+    pub(super) keeps_sources: bool,
 }
 
 pub(super) enum HttpError {
@@ -66,6 +67,9 @@ impl Transport for Http {
         if self.accepted != AcceptedHazards::default() {
             let kinds = HeaderValue::from_str(&self.accepted.to_string()).expect("the names of kinds are ASCII");
             head.headers.insert(ACCEPT_HAZARDS, kinds);
+        }
+        if self.keeps_sources {
+            head.headers.insert(KEEP_SOURCES, HeaderValue::from_static("true"));
         }
 
         if !head.method.is_safe() {

@@ -63,7 +63,7 @@ async fn doctor_warns_about_a_private_upstream_until_it_owns_its_names() {
     let password = console.env.path("password");
     std::fs::write(&password, "secret").unwrap();
     run(&["upstream", "update", "1", "--username", "robot", "--password-file", password.to_str().unwrap()]);
-    run(&["upstream", "add", "public", "http://127.0.0.1:1", "--registry", "1", "--host-only", "false"]);
+    run(&["upstream", "add", "public", "http://127.0.0.1:1", "--stands-for", "quay.io", "--host-only", "false"]);
     assert!(console.doctor(&[]).out.contains("list its images in `owns`"));
     run(&["upstream", "update", "1", "--owns", "platform/**", "--accept", "pulls_refused,source_changed"]);
     assert!(!console.doctor(&[]).out.contains("`owns`"));

@@ -130,7 +130,7 @@ fn cases() -> impl Iterator<Item = Case> {
         },
         Case {
             kind: HazardKind::SourceChanged,
-            setup: FILTERED_FIRST,
+            setup: &[&["upstream", "create", "first", "http://127.0.0.1:1"], &["upstream", "move", "first", "1"]],
             command: &["upstream", "update", "first", "--stands-for", "HOST"],
             file: "[[upstream]]\nname = 'first'\nurl = 'http://127.0.0.1:1'\nstands_for = 'HOST'",
             page: "/ui/upstreams/2",
@@ -139,7 +139,7 @@ fn cases() -> impl Iterator<Item = Case> {
         },
         Case {
             kind: HazardKind::PullsRefused,
-            setup: &[],
+            setup: &[&["upstream", "update", "local", "--stands-for", "docker.io"]],
             command: &["registry", "update", "all", "--official-images=false"],
             file: "[[registry]]\nname = 'all'\nofficial_images = false",
             page: "/ui/registries/1/edit",

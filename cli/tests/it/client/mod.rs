@@ -28,6 +28,7 @@ mod round_trip;
 mod rules;
 mod saved_files;
 mod sign_in;
+mod sources;
 mod subcommands;
 mod teams;
 mod terminal;

@@ -91,6 +91,7 @@ async fn configured_server() -> Console {
 
 fn chosen(console: &Console, given: &Map<String, Value>) -> Value {
     let stored = console.json(&["upstream", "show", &typed(&given["name"])]);
+    assert_eq!(stored["fall_through"], stored["hardened"], "{given:?}");
     json!(["auth", "ttl_seconds", "host_only", "hardened"].map(|name| &stored[name]))
 }
 
@@ -215,12 +216,25 @@ async fn through_apply_and_export() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_export_without_fall_through_keeps_the_behaviour_of_a_hardened_upstream() {
+    let console = empty_server().await;
+    let table =
+        |name, hardened| format!("[[upstream]]\nname = '{name}'\nurl = 'https://{name}'\nhardened = {hardened}\n");
+    console.env.write("exported.toml", &(table("catalogue.example", true) + &table("dhi.io", false)));
+
+    console.does(&["apply", "-f", "exported.toml"]);
+
+    assert_eq!(console.json(&["upstream", "show", "catalogue.example"])["fall_through"], true);
+    assert_eq!(console.json(&["upstream", "show", "dhi.io"])["fall_through"], false);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn through_the_configuration_file() {
     let console = configured_server().await;
     for (given, mut expected) in cases() {
-        // The file lists the lookup order, so `host_only` is on only for an account that follows a public registry.
-        let has_account = given.contains_key("username") || expected[0] != "password";
-        expected[2] = json!(has_account);
+        // The file lists the lookup order, so `host_only` is on only for private names after a public registry.
+        let has_private_names = given.contains_key("username") || typed(&given["url"]).contains("amazonaws.com");
+        expected[2] = json!(has_private_names);
         assert_eq!(chosen(&console, &given), expected, "{given:?}");
     }
 

@@ -13,10 +13,6 @@ use roadstead_proto::image::namespace::Namespace;
 
 use super::weeks::PulledImage;
 
-/// The hosts of public registries other than Docker Hub. The name of an image that was pulled from one of them without
-/// credentials is not secret, so it may be looked up at other upstreams.
-const PUBLIC_HOSTS: [&str; 6] =
-    ["quay.io", "ghcr.io", "gcr.io", "mcr.microsoft.com", "registry.k8s.io", "public.ecr.aws"];
 /// The maximum number of upstreams per group that are searched for hardened replacements of pulled images. Each of them
 /// may get one request for a tag list per pulled image.
 const SEARCHED_MAX: usize = 20;
@@ -74,7 +70,11 @@ impl GroupUpstreams {
     /// The repositories to search, in order, for the hardened replacement of `image`. `source` is the upstream that the
     /// image came from.
     pub(super) fn candidates(&mut self, image: &PulledImage, source: &UpstreamSettings) -> Vec<Candidate> {
-        let may_be_private = Self::may_be_private(&image.repository, source);
+        // Official images also come from mirrors whose settings do not say so. An upstream that owns names is assumed to
+        // serve private images, even if its host is public.
+        let is_mirrored = image.repository.is_official() && !source.has_account();
+        let may_be_private =
+            (source.keeps_private(&image.repository) && !is_mirrored) || !source.owns.patterns().is_empty();
 
         if self.exceptions.len() > SOURCES_KEPT_MAX {
             self.exceptions.clear();
@@ -109,17 +109,6 @@ impl GroupUpstreams {
             (candidate.tag.is_some() || image.tag.is_some()) && candidate.allows(candidate.tag.as_ref())
         });
         candidates
-    }
-
-    fn may_be_private(repository: &RepositoryName, source: &UpstreamSettings) -> bool {
-        let is_official = repository.as_str().starts_with("library/");
-        let is_public_host =
-            source.url.namespace().is_some_and(|host| host.is_docker_hub() || PUBLIC_HOSTS.contains(&host.as_str()));
-        let is_public = (is_official && (source.is_docker_hub() || !source.has_account()))
-            || (is_public_host && !source.has_account());
-        // An upstream that is restricted to certain repositories (by its setting `owns`) is assumed to serve private
-        // images, even if its host is public.
-        !is_public || !source.owns.patterns().is_empty()
     }
 
     fn by_name(&self, repository: &RepositoryName) -> Vec<Candidate> {

@@ -15,7 +15,7 @@ use tokio::sync::Mutex;
 
 use super::Call;
 use crate::error::ApiError;
-use crate::hazards::Examiner;
+use crate::hazards::{Displacement, Examiner};
 
 /// How often a change is examined, if other changes keep coming between the examination and the command.
 const EXAMINATIONS_MAX: usize = 100;
@@ -24,6 +24,8 @@ const EXAMINATIONS_MAX: usize = 100;
 pub(crate) struct PreviewState {
     examiner: Examiner,
     proposals: Vec<Proposal>,
+    /// The configuration before the first step.
+    initial: Configuration,
     pub(super) configuration: Configuration,
     pub(crate) hazards: Vec<Hazard>,
 }
@@ -31,7 +33,18 @@ pub(crate) struct PreviewState {
 impl PreviewState {
     pub(crate) async fn begin(call: &Call) -> Result<Self, ApiError> {
         let configuration = call.configuration().await?;
-        Ok(Self { examiner: call.examiner(), proposals: Vec::new(), configuration, hazards: Vec::new() })
+        Ok(Self {
+            examiner: call.examiner(),
+            proposals: Vec::new(),
+            initial: configuration.clone(),
+            configuration,
+            hazards: Vec::new(),
+        })
+    }
+
+    /// The private names that the steps so far displace as a whole.
+    pub(crate) async fn displaced(&mut self) -> Vec<Displacement> {
+        self.examiner.displaced(&self.initial, &self.configuration).await
     }
 
     pub(super) fn report(&mut self, hazard: Hazard) {
@@ -39,6 +52,27 @@ impl PreviewState {
             self.hazards.push(hazard);
         }
     }
+}
+
+/// A command that has been examined and proposed.
+pub(super) struct Examined {
+    /// The examined configuration.
+    pub(super) before: Configuration,
+    pub(super) applied: Result<Outcome, MetaError>,
+    /// The private names whose sources are to be forgotten, if the command was applied.
+    pub(super) displaced: Vec<Displacement>,
+}
+
+/// Whether a command can change which upstreams a registry asks for a name without a host, or in which order.
+fn may_displace(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::UpdateUpstream { .. }
+            | Command::DeleteUpstream(_)
+            | Command::ReplaceLinks { .. }
+            | Command::MoveLink { .. }
+            | Command::Unlink(_)
+    )
 }
 
 /// Whether a command can have a hazard. The match has no wildcard, so that a new command needs a decision here.
@@ -156,17 +190,30 @@ impl Call {
     }
 
     pub(super) fn must_examine(&self, command: &Command) -> bool {
-        !self.accepted.is_all() && may_be_hazardous(command)
+        // A call that accepts every hazard still has to know which sources to forget.
+        if self.accepted.is_all() { !self.keeps_sources && may_displace(command) } else { may_be_hazardous(command) }
     }
 
-    /// Proposes a command, unless it has hazards that the call does not accept. Returns the examined configuration, and
-    /// the result of the command.
+    /// The private names that lose their sources, if the caller accepts that.
+    async fn displaced_by(
+        &self,
+        command: &Command,
+        examiner: &mut Examiner,
+        [before, after]: [&Configuration; 2],
+    ) -> Vec<Displacement> {
+        if self.keeps_sources || !may_displace(command) {
+            return Vec::new();
+        }
+        examiner.displaced(before, after).await
+    }
+
+    /// Proposes a command, unless it has hazards that the call does not accept.
     pub(super) async fn examine_and_propose(
         &self,
         command: &Command,
         open_shared_upstreams: bool,
         based_on: Option<Revision>,
-    ) -> Result<(Configuration, Result<Outcome, MetaError>), ApiError> {
+    ) -> Result<Examined, ApiError> {
         let meta = &self.common.meta;
         let mut examiner = self.examiner();
 
@@ -181,11 +228,14 @@ impl Call {
                 continue;
             }
 
-            let mut hazards = examiner.hazards(&before, &after, open_shared_upstreams).await?;
-            hazards.extend(self.pins_lost_between(&before, &after).await?);
-            hazards.retain(|hazard| !self.accepted.accepts(hazard));
-            if !hazards.is_empty() {
-                return Err(ApiError::Hazards(hazards));
+            let displaced = self.displaced_by(command, &mut examiner, [&before, &after]).await;
+            if !self.accepted.is_all() {
+                let mut hazards = examiner.hazards(&before, &after, &displaced, open_shared_upstreams).await?;
+                hazards.extend(self.pins_lost_between(&before, &after).await?);
+                hazards.retain(|hazard| !self.accepted.accepts(hazard));
+                if !hazards.is_empty() {
+                    return Err(ApiError::Hazards(hazards));
+                }
             }
 
             // A command that the dry run has refused is proposed too, which gives the reason and an audit record.
@@ -195,7 +245,7 @@ impl Call {
             // If the command's own condition has failed, only its handler can build a new one.
             let is_outdated = based_on.is_some() || outcome == Err(Refusal::Changed);
             if is_outdated || applied != Err(MetaError::Refused(Refusal::Changed)) {
-                return Ok((before, applied));
+                return Ok(Examined { before, applied, displaced });
             }
         }
         Err(ApiError::Changed)
@@ -233,8 +283,10 @@ impl Call {
         let outcome = outcome?;
 
         if may_be_hazardous(&command) {
+            let displaced =
+                self.displaced_by(&command, &mut state.examiner, [&state.configuration, &configuration]).await;
             let mut hazards =
-                state.examiner.hazards(&state.configuration, &configuration, open_shared_upstreams).await?;
+                state.examiner.hazards(&state.configuration, &configuration, &displaced, open_shared_upstreams).await?;
             hazards.extend(self.pins_lost_between(&state.configuration, &configuration).await?);
             for hazard in hazards {
                 state.report(hazard);

@@ -32,19 +32,22 @@ use roadstead_proto::time::Timestamp;
 use roadstead_records::audit::record::ChangeRecord;
 use serde::Serialize;
 use tokio::sync::Mutex;
-use tracing::info;
+use tracing::{info, warn};
 
 pub(crate) use self::edit::CHANGE_TRIES_MAX;
+use self::examination::Examined;
 pub(crate) use self::examination::PreviewState;
 pub(crate) use self::purges::Purged;
 use crate::audited_changes::{AuditedChange, created_id, described, recalled_repository};
 use crate::audited_values::{self, cut, may_change_access, only_blocks};
 use crate::error::{ApiError, ErrorFormat};
+use crate::hazards::Displacement;
 use crate::pagination::{ListExtent, PageParams};
 use crate::reply::Reply;
 use crate::services::{
     AccessServices, CommonServices, DiagnosisServices, MaintenanceServices, ReportServices, Services, SettingsServices,
 };
+use crate::sources::forgetting;
 
 /// The key under which admins take turns. No group has this ID.
 const ADMINS: GroupId = GroupId(0);
@@ -76,6 +79,9 @@ pub(crate) struct Call {
     pub(crate) about: OnceLock<GroupId>,
     /// The kinds of hazards that the call's changes may have.
     pub(crate) accepted: AcceptedHazards,
+    /// Whether private names keep their sources when a change displaces them. Otherwise that is a hazard, and accepting
+    /// it forgets these sources.
+    pub(crate) keeps_sources: bool,
     /// Set if the call is a step of a preview. It then sees the result of the earlier steps, and changes nothing.
     pub(crate) preview: Option<Arc<Mutex<PreviewState>>>,
 }
@@ -142,6 +148,14 @@ pub(crate) struct ChangeOptions {
     /// Confirms that this change may give anonymous clients access to an upstream that belongs to another group. The
     /// flag is ignored unless the caller is an admin.
     pub(crate) open_shared_upstreams: bool,
+}
+
+/// A change that has been applied.
+struct Applied {
+    outcome: Outcome,
+    configuration: Configuration,
+    /// The private names that it has displaced with the caller's consent.
+    displaced: Vec<Displacement>,
 }
 
 impl Call {
@@ -268,9 +282,26 @@ impl Call {
         let call = self.clone();
         let task = tokio::spawn(async move {
             let _turn = turn;
-            call.apply_and_record(command, options, based_on).await
+            let Applied { outcome, configuration, displaced } =
+                call.apply_and_record(command, options, based_on).await?;
+            call.forget_sources(displaced).await;
+            Ok((outcome, configuration))
         });
         task.await.map_err(ApiError::internal)?
+    }
+
+    /// Lets displaced private names follow the new lookup order. A failure does not fail the call, because its change has
+    /// been made. The names then keep their sources, which is safe.
+    async fn forget_sources(&self, displaced: Vec<Displacement>) {
+        for Displacement { registry, repositories, .. } in displaced {
+            for command in forgetting(registry, &repositories) {
+                if self.apply_and_record(command, ChangeOptions::default(), None).await.is_err() {
+                    warn!(request = ?self.request, %registry, "the sources of displaced private names could not be \
+                         forgotten: run `roadstead image forget-source` for them");
+                    return;
+                }
+            }
+        }
     }
 
     /// Returns the group whose limits apply to this caller's configuration changes: the caller's own group. `None` for
@@ -284,24 +315,30 @@ impl Call {
         command: Command,
         ChangeOptions { rules, open_shared_upstreams }: ChangeOptions,
         based_on: Option<Revision>,
-    ) -> Result<(Outcome, Configuration), ApiError> {
+    ) -> Result<Applied, ApiError> {
         let principal = self.caller.name();
         let snapshot = self.snapshot();
 
-        let (before, applied) = if self.must_examine(&command) {
-            let (before, applied) = self.examine_and_propose(&command, open_shared_upstreams, based_on).await?;
-            (Some(before), applied)
+        let (before, applied, displaced) = if self.must_examine(&command) {
+            let Examined { before, applied, displaced } =
+                self.examine_and_propose(&command, open_shared_upstreams, based_on).await?;
+            (Some(before), applied, displaced)
         } else {
             // Reads the configuration before the change, for the audit record. A read without the raft leader is recent
             // enough: it cannot return an older state than the one that the handler has just read.
             let before = match command {
                 Command::PurgeEntry(_)
+                | Command::ForgetSources { .. }
                 | Command::ChangeDecisions { .. }
                 | Command::AcceptRepository { .. }
                 | Command::VoidResults(_) => None,
                 _ => self.common.meta.configuration(Consistency::Local).await.ok(),
             };
-            (before, self.common.meta.propose(self.limited(&command, open_shared_upstreams, based_on)).await)
+            (
+                before,
+                self.common.meta.propose(self.limited(&command, open_shared_upstreams, based_on)).await,
+                Vec::new(),
+            )
         };
 
         // The edit is built again, and only its last attempt belongs in the audit log.
@@ -336,7 +373,8 @@ impl Call {
         }
 
         self.record(change, outcome).await;
-        result.map_err(|error| with_names(error, &snapshot))
+        let (outcome, configuration) = result.map_err(|error| with_names(error, &snapshot))?;
+        Ok(Applied { outcome, configuration, displaced })
     }
 
     /// Wraps a command with the limits of this caller.

@@ -1,5 +1,5 @@
-//! Keeps a purge or a change of the configuration from deleting a pinned image unasked. Its publisher may have withdrawn
-//! it, so that the cache has the only copy.
+//! Keeps a purge or a change of the configuration from breaking a pin unasked. The publisher may have withdrawn the
+//! image, so that the cache has the only copy.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -16,6 +16,7 @@ use roadstead_proto::text::short_id;
 
 use super::{Call, Purged};
 use crate::error::ApiError;
+use crate::hazards::pins::{self, StrandedPin};
 
 /// The most pinned images that a question names.
 const NAMED_MAX: usize = 5;
@@ -58,14 +59,14 @@ pub(super) fn refuse_losses(hazards: &[Hazard]) -> Result<(), ApiError> {
 }
 
 impl Call {
-    /// Refuses a change that would delete a pinned image, for a call that cannot confirm that.
+    /// Refuses a change that would break a pin, for a call that cannot confirm that.
     pub(super) async fn protect_pins_from(&self, command: &Command) -> Result<(), ApiError> {
         let before = self.configuration().await?;
         let after = self.configuration_after(command).await?;
         refuse_losses(&self.pins_lost_between(&before, &after).await?)
     }
 
-    /// The hazards of the pinned images whose upstream a change deletes, or whose cache it empties.
+    /// The hazards of the pinned images whose upstream a change deletes or unlinks, or whose cache it empties.
     pub(super) async fn pins_lost_between(
         &self,
         before: &Configuration,
@@ -76,7 +77,27 @@ impl Call {
         for upstream in before.upstreams.iter().filter(|upstream| epochs.get(&upstream.id) != Some(&upstream.epoch)) {
             hazards.extend(self.lost_pins(before, Purged::Upstream(upstream.id)).await?);
         }
+
+        // A deleted image cannot be pulled either, which needs no second sentence.
+        if hazards.is_empty() {
+            let stranded = pins::stranded(before, after, &self.common.keyring, self.now());
+            hazards.extend(stranded.iter().take(NAMED_MAX).map(|pin| self.describe_stranding(pin)));
+            hazards.dedup();
+        }
         Ok(hazards)
+    }
+
+    fn describe_stranding(&self, StrandedPin { registry, name, digest }: &StrandedPin<'_>) -> Hazard {
+        let message = if self.caller.can_see(registry.group) {
+            format!(
+                "{name} is pinned to {}, and no upstream of the registry `{}` would serve it any more.",
+                short_id(&digest.to_string()),
+                registry.name
+            )
+        } else {
+            "Another group has pinned an image, and no upstream of its registry would serve it any more.".to_owned()
+        };
+        Hazard { kind: HazardKind::PinnedImageLost, message }
     }
 
     pub(super) async fn lost_pins(

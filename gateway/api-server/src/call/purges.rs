@@ -10,9 +10,6 @@ use super::Call;
 use super::pinned_images::refuse_losses;
 use crate::error::{ApiError, ErrorFormat};
 
-/// The hazards that a purge can have.
-const HAZARDS: [HazardKind; 2] = [HazardKind::PinnedImageLost, HazardKind::OwnershipLost];
-
 /// What a purge deletes.
 #[derive(Clone, Copy)]
 pub(crate) enum Purged<'a> {
@@ -36,7 +33,7 @@ impl<'a> Purged<'a> {
 impl Call {
     /// Refuses a purge that has a hazard, unless the call accepts it. A preview only reports it.
     pub(crate) async fn examine_purge(&self, purged: Purged<'_>) -> Result<(), ApiError> {
-        if self.can_confirm() && self.preview.is_none() && HAZARDS.iter().all(|kind| self.accepted.contains(*kind)) {
+        if self.can_confirm() && self.preview.is_none() && self.accepted.contains(HazardKind::PinnedImageLost) {
             return Ok(());
         }
 

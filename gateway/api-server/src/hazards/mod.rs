@@ -6,10 +6,17 @@
 
 mod access;
 pub(crate) mod admission;
+mod displacement;
+mod first_pulls;
 mod lineup;
+mod moved_images;
 mod owned_names;
+pub(crate) mod pins;
+mod plans;
 mod replacements;
 mod rules;
+#[cfg(test)]
+mod sample;
 mod usage;
 
 use std::collections::HashMap;
@@ -21,42 +28,66 @@ use roadstead_api::cache_is_lost;
 use roadstead_api::hazard::{Hazard, HazardKind};
 use roadstead_base::config::AnonymousPull;
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::registry::{GroupId, Registry, UpstreamId};
+use roadstead_proto::configuration::registry::{GroupId, Registry, RegistryId, UpstreamId};
 use roadstead_proto::configuration::rule::Effect;
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::metadata::query::{Consistency, EntryCountsQuery};
 use roadstead_proto::metadata::{MetaError, MetaStoreExt as _};
 
+pub(crate) use self::displacement::Displacement;
 use self::lineup::Lineup;
 use self::owned_names::OwnedNames;
+use self::plans::Plans;
 use self::replacements::Lookups;
 use self::usage::Usage;
 use crate::services::CommonServices;
+use crate::sources::{self, Sources};
 
-/// Compares configurations for one caller. It reads the images in use of each group at most once.
+/// Compares configurations for one caller. It reads the images in use of each group, and the sources of each registry,
+/// at most once.
 pub(crate) struct Examiner {
     common: Arc<CommonServices>,
     caller: AuthenticatedPrincipal,
     usage: HashMap<GroupId, Arc<Usage>>,
+    sources: HashMap<RegistryId, Arc<Sources>>,
     lookups: Lookups,
 }
 
 impl Examiner {
     pub(crate) fn new(common: Arc<CommonServices>, caller: AuthenticatedPrincipal) -> Self {
-        Self { common, caller, usage: HashMap::new(), lookups: Lookups::default() }
+        Self { common, caller, usage: HashMap::new(), sources: HashMap::new(), lookups: Lookups::default() }
     }
 
-    /// `open_shared_upstreams` is the request's parameter, with which an admin has already confirmed that the upstreams
-    /// of other groups become public.
+    /// The private names that a change newly displaces. Those of other groups are not the caller's to give away.
+    pub(crate) async fn displaced(&mut self, before: &Configuration, after: &Configuration) -> Vec<Displacement> {
+        let mut displaced = Vec::new();
+        for (old, new) in Lineup::rerouted(before, after) {
+            if !self.caller.can_see(new.registry.group) {
+                continue;
+            }
+
+            let sources = self.sources(new.registry.id).await;
+            if sources.values().any(|source| source.is_private) {
+                displaced.extend(displacement::find(&Plans::new(&old, &new, &self.common.keyring), &sources).await);
+            }
+        }
+        displaced
+    }
+
+    /// `displaced` are the private names whose sources the change would forget. `open_shared_upstreams` is the request's
+    /// parameter, with which an admin has already confirmed that the upstreams of other groups become public.
     pub(crate) async fn hazards(
         &mut self,
         before: &Configuration,
         after: &Configuration,
+        displaced: &[Displacement],
         open_shared_upstreams: bool,
     ) -> Result<Vec<Hazard>, MetaError> {
         // Only admins may change or see who signs in.
         let mut found = if self.caller.role == Role::Admin { access::hazards(before, after) } else { Vec::new() };
+        found.extend(displaced.iter().map(|names| names.hazard.clone()));
+
         let (old_lineups, new_lineups) = (Lineup::all(before), Lineup::all(after));
         let owned = OwnedNames::all(&old_lineups);
         let mut renamed = Vec::new();
@@ -68,7 +99,7 @@ impl Examiner {
             if old != new {
                 found.extend(self.published_accounts(old, new, open_shared_upstreams));
                 found.extend(lineup::lost_ownership(old, new));
-                found.extend(self.changed_pulls(old, new).await);
+                found.extend(self.changed_pulls(old, new, displaced).await);
 
                 let group = after.groups.iter().find(|group| group.id == new.registry.group);
                 if let Some(group) = group.filter(|group| self.caller.can_see(group.id)) {
@@ -131,18 +162,10 @@ impl Examiner {
     }
 
     /// The hazards of a registry's upstreams that matter only if it is in use.
-    async fn changed_pulls(&mut self, old: &Lineup<'_>, new: &Lineup<'_>) -> Vec<Hazard> {
+    async fn changed_pulls(&mut self, old: &Lineup<'_>, new: &Lineup<'_>, displaced: &[Displacement]) -> Vec<Hazard> {
         let registry = new.registry;
-        let mut hazards = lineup::changed_sources(old, new);
-        let filters = lineup::changed_filters(old, new);
-
-        let has_lost_source = old.upstreams.iter().any(|former| new.upstream(former.id).is_none())
-            || old.upstreams.iter().any(|former| lineup::lost_host(old, new, former).is_some())
-            || !lineup::new_owners(old, new).is_empty()
-            || old.registry.official_images != registry.official_images;
-
         // The pulls of another group are not the caller's to know.
-        if (hazards.is_empty() && filters.is_empty() && !has_lost_source) || !self.caller.can_see(registry.group) {
+        if !old.is_rerouted_in(new) || !self.caller.can_see(registry.group) {
             return Vec::new();
         }
 
@@ -152,8 +175,17 @@ impl Examiner {
             return Vec::new();
         }
 
-        hazards.extend(lineup::moved_images(old, new, &pulled));
-        for (former, upstream) in filters {
+        let plans = Plans::new(old, new, &self.common.keyring);
+        let sources = self.sources(registry.id).await;
+        let displaced = displaced.iter().filter(|names| names.registry == registry.id);
+        let forgotten = displaced.flat_map(|names| &names.repositories).collect();
+
+        let mut hazards = first_pulls::hazards(&plans);
+        hazards.extend(moved_images::hazards(&plans, &pulled, &sources, &forgotten).await);
+        if usage.is_incomplete {
+            hazards.push(plans.hazard(HazardKind::SourceChanged, moved_images::NOT_ALL_EXAMINED));
+        }
+        for (former, upstream) in lineup::changed_filters(old, new) {
             hazards.extend(rules::filtered_out(former, upstream, registry.group, &usage).await);
         }
         hazards
@@ -191,6 +223,18 @@ impl Examiner {
         let usage = Arc::new(Usage::read(&self.common, group).await);
         self.usage.insert(group, Arc::clone(&usage));
         usage
+    }
+
+    /// A registry whose sources cannot be read counts as having none. The change may be urgent, and its private names
+    /// then keep their sources.
+    async fn sources(&mut self, registry: RegistryId) -> Arc<Sources> {
+        if let Some(sources) = self.sources.get(&registry) {
+            return Arc::clone(sources);
+        }
+
+        let sources = Arc::new(sources::read_all(&self.common, registry).await.unwrap_or_default());
+        self.sources.insert(registry, Arc::clone(&sources));
+        sources
     }
 }
 

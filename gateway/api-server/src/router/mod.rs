@@ -19,7 +19,7 @@ use http::{HeaderValue, Uri};
 use roadstead_access::authentication::AuthenticatedPrincipal;
 use roadstead_access::authentication::error::AuthError;
 use roadstead_api::endpoints::{Endpoint, Operation, Parameter};
-use roadstead_api::hazard::{ACCEPT_HAZARDS, AcceptedHazards, PreviewStep};
+use roadstead_api::hazard::{ACCEPT_HAZARDS, AcceptedHazards, KEEP_SOURCES, PreviewStep};
 use roadstead_base::config::AnonymousPull;
 use roadstead_base::http_server::{Authentication, Authorized, IncomingRequest, request_body};
 use roadstead_base::limits::buffer_memory::{Buffer, BufferOwner};
@@ -125,7 +125,8 @@ impl Route {
 
         let parameters = self.parameters.get_or_init(|| self.endpoint.parameters());
         let parameters = params::read(parameters, self.endpoint.unknown_parameters(), &path, &head, &body).await?;
-        let call = Call { role: self.endpoint.role, ..call };
+        let keeps_sources = call.keeps_sources || is_of_gitlab(&self.endpoint);
+        let call = Call { role: self.endpoint.role, keeps_sources, ..call };
         (self.handler)(call, services, JsonArguments::new(parameters))?.await
     }
 }
@@ -239,6 +240,8 @@ async fn answer(
     let arguments = JsonArguments::new(parameters);
     let [page, per_page] = ["page", "per_page"].map(|name| arguments.fields.get(name).and_then(Value::as_i64));
     let accepted = accepted_hazards(&head, origin.error_format)?;
+    let keeps_sources =
+        is_of_gitlab(&route.endpoint) || head.headers.get(KEEP_SOURCES).is_some_and(|value| value == "true");
     let is_admin = caller.role == Role::Admin;
     let call = Call {
         base: services.router.public_url.of(&head),
@@ -254,6 +257,7 @@ async fn answer(
         error_format: origin.error_format,
         about: OnceLock::new(),
         accepted,
+        keeps_sources,
         preview: None,
     };
 
@@ -276,6 +280,10 @@ async fn node_problems(services: &Services) -> Option<String> {
     let describe = |node: &NodeStatus| format!("Node {} at `{}`: {}.", node.node, node.address, node.error);
     let problems: Vec<String> = nodes.iter().map(describe).collect();
     (!problems.is_empty()).then(|| problems.join(" "))
+}
+
+fn is_of_gitlab(endpoint: &Operation) -> bool {
+    endpoint.path.starts_with("/api/v4/")
 }
 
 /// The hazards that a request accepts. GitLab's API knows no hazards, so its clients accept all.

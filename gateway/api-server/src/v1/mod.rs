@@ -27,6 +27,7 @@ pub(super) fn routes() -> Vec<Route> {
         reports::image::routes(),
         reports::images::routes(),
         maintenance::cache::routes(),
+        maintenance::sources::routes(),
         maintenance::storage::routes(),
         diagnosis::recent_activity::routes(),
         reports::pullers::routes(),

@@ -158,9 +158,13 @@ impl FetchError {
                 Step::failure(Cause::Storage, format!("The download fails: {self}.")).with_detail(self.detail())
             }
             Self::NotFound => Step::failure(Cause::NotFound, "No upstream has the requested image or layer."),
-            Self::Withdrawn { .. } | Self::Deleted { .. } => {
-                Step::failure(Cause::NotFound, format!("The image was not found: {self}."))
-            }
+            // `why` takes the digest for its advice from this text.
+            Self::Deleted { upstream, digest } => Step::failure(
+                Cause::TagDeleted,
+                format!("The image {digest} is still stored, but upstream `{upstream}` no longer has the tag."),
+            )
+            .with_upstream(Some(upstream)),
+            Self::Withdrawn { .. } => Step::failure(Cause::NotFound, format!("The image was not found: {self}.")),
             Self::PasswordRejected { upstream } => {
                 Step::failure(Cause::UpstreamCredentials, format!("The tag is not served: {self}."))
                     .with_upstream(Some(upstream))

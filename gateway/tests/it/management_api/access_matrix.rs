@@ -267,6 +267,7 @@ impl ApiFixture {
             "listImages" => Case::new(Scope::Group, format!("{plain}?group_id={group}"), None),
             "showImage" => Case::new(Scope::Group, format!("{}?image=a", filled(&registry.to_string())), None),
             "purgeImage" => of(upstream, Some(json!({ "image": "a" }))),
+            "forgetSources" => of(registry, Some(json!({ "names": ["a"] }))),
             "showWarmUp" | "deleteWarmUp" => of(registry, None),
             "scrubStorage" | "takeOverStorage" | "listBackups" | "createBackup" => admins(plain, None),
             "createSigningKey" | "resealSecrets" | "collectGarbage" | "rotateAdminToken" => {

@@ -26,6 +26,7 @@ fn label(field: &str) -> String {
         "ttl_seconds" => "TTL",
         "cadence" => "Time between runs",
         "expires_at" => "Expiry",
+        "fall_through" => "Ask later upstreams for missing tags",
         "host_only" => "Only for names that include its host",
         "jwks_url" => "JWKS URL",
         "keep_n_days_after_download" => "Keep images for",
@@ -56,7 +57,8 @@ fn label(field: &str) -> String {
 /// Formats a time, a duration or a choice. `None` for any other value, which is shown as it was recorded.
 fn value(field: &str, text: &str, clock: &LocalClock) -> Option<String> {
     let number = || text.parse::<u64>().ok();
-    let is_switch = ["anonymous_pull", "enabled", "hardened", "host_only", "official_images"].contains(&field)
+    let is_switch = ["anonymous_pull", "enabled", "fall_through", "hardened", "host_only", "official_images"]
+        .contains(&field)
         || field.starts_with("notify_on_");
 
     Some(match (field, text) {

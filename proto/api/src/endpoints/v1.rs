@@ -13,16 +13,17 @@ use crate::{
     AuditExportQuery, AuditQuery, Backup, CacheEntry, CacheEntryQuery, Caller, CheckClaim, CheckFilter, CheckHeartbeat,
     CheckQueue, CheckReport, CheckResult, CheckTask, CleanupPolicy, CleanupPolicySpec, Cluster, ConnectionTest,
     ConnectionTestFields, DecisionEffects, DigestDecision, Expiry, Explanation, ExplanationQuery, FilterList,
-    FullRegistry, FullUpstream, Garbage, GarbageFields, GitLab, GitLabChange, Group, GroupName, GroupQuery, GroupSpec,
-    HistoryQuery, HoldReview, HoldsQuery, IdentityProvider, IdentityProviderSpec, ImageDetails, ImageDetailsQuery,
-    ImagePurgeFields, ImageQuery, Images, KnownImage, Link, LinkPosition, LoginToken, Machines, NewToken,
-    ProposedSecret, PullLimitUse, Pulled, PulledQuery, Pullers, PullersQuery, PurgedImage, Recall, Record, Refusals,
-    RegistryFields, RegistrySpec, Release, RepositoryHold, Resealed, Revocation, RotateToken, RotatedToken, Rule,
-    RuleChange, RuleTrial, RuleTrialQuery, Savings, SavingsQuery, ScheduledWarmUp, Scrub, Secrets, SharedLinkFields,
-    SignInRule, SignInRuleSpec, SigningKey, Storage, StorageQuery, StoredBackup, Teams, TeamsChange, Token, TokenSpec,
-    Traffic, TrafficFilter, TrafficQuery, UndoDecisions, UnlinkedUpstreamFields, UpstreamOrder, UpstreamSpec, Usage,
-    UsageQuery, VoidChecks, VoidedChecks, WarmUpFields, WarmUpSpec, WarmedImage, Webhook, WebhookChange, WebhookName,
-    WebhookSecret, WebhookSpec, Why, WhyQuery, WithheldQuery, WithheldTags,
+    ForgetSourcesFields, ForgottenSources, FullRegistry, FullUpstream, Garbage, GarbageFields, GitLab, GitLabChange,
+    Group, GroupName, GroupQuery, GroupSpec, HistoryQuery, HoldReview, HoldsQuery, IdentityProvider,
+    IdentityProviderSpec, ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageQuery, Images, KnownImage, Link,
+    LinkPosition, LoginToken, Machines, NewToken, ProposedSecret, PullLimitUse, Pulled, PulledQuery, Pullers,
+    PullersQuery, PurgedImage, Recall, Record, Refusals, RegistryFields, RegistrySpec, Release, RepositoryHold,
+    Resealed, Revocation, RotateToken, RotatedToken, Rule, RuleChange, RuleTrial, RuleTrialQuery, Savings,
+    SavingsQuery, ScheduledWarmUp, Scrub, Secrets, SharedLinkFields, SignInRule, SignInRuleSpec, SigningKey, Storage,
+    StorageQuery, StoredBackup, Teams, TeamsChange, Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery,
+    UndoDecisions, UnlinkedUpstreamFields, UpstreamOrder, UpstreamSpec, Usage, UsageQuery, VoidChecks, VoidedChecks,
+    WarmUpFields, WarmUpSpec, WarmedImage, Webhook, WebhookChange, WebhookName, WebhookSecret, WebhookSpec, Why,
+    WhyQuery, WithheldQuery, WithheldTags,
 };
 
 // Groups, and the caller.
@@ -404,6 +405,12 @@ pub const SHOW_IMAGE: Endpoint<u64, ImageDetailsQuery, ImageDetails> =
 pub const PURGE_IMAGE: Endpoint<u64, ImagePurgeFields, PurgedImage> =
     Endpoint::post("purgeImage", "/api/v1/upstreams/{id}/purge_image", "Delete an image from the cache")
         .success(StatusCode::OK);
+pub const FORGET_SOURCES: Endpoint<u64, ForgetSourcesFields, ForgottenSources> = Endpoint::post(
+    "forgetSources",
+    "/api/v1/registries/{id}/forget_sources",
+    "Forget the sources of repositories, so that their next pull searches the upstreams in order",
+)
+.success(StatusCode::OK);
 pub const WARM_UP: Endpoint<u64, WarmUpFields, Lines<WarmedImage>> =
     Endpoint::post("warmUp", "/api/v1/registries/{id}/warm_up", "Download images before a client pulls them")
         .json_lines();

@@ -282,6 +282,7 @@ fn change_phrase(change: &ChangeLine) -> [String; 3] {
         ("", "sign_in") => ("sign in", "signed in", ""),
         (_, "sign_in") => ("sign in at", "signed in at", ""),
         (_, "sign_out") => ("sign out", "signed out", ""),
+        (_, "forget_source") => ("forget the source of", "forgot the source of", "in"),
         (_, "take_over") => ("take over", "took over", ""),
         (_, "update" | "*") => ("change", "changed", ""),
         (_, "undo") => ("undo the recall or release of", "undid the recall or release of", ""),

@@ -5,7 +5,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::story::{Step, Story};
-use crate::{CheckResult, DecisionKind, DigestDecision, Effect, Role, Rule, TagState, Time, UpstreamFailure};
+use crate::{
+    CheckResult, DecisionKind, DigestDecision, Effect, RepositorySource, Role, Rule, TagState, Time, UpstreamFailure,
+};
 
 /// The predicted outcome of a pull.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -49,6 +51,8 @@ pub struct Explanation {
     pub stored_elsewhere: bool,
     /// How much of the image is stored. For an index, there is one item for each platform whose manifest is stored.
     pub stored_images: Vec<StoredImage>,
+    /// The host that serves the requested name. Null if the name includes a host, or has not been served yet.
+    pub source: Option<RepositorySource>,
     /// The upstreams in lookup order.
     pub upstreams: Vec<ExplainedUpstream>,
     /// Whether the rules, or the settings of the registry and the gateway, refuse a pull without a token.
@@ -199,7 +203,8 @@ pub struct ExplainedUpstream {
     /// The upstream's position in the virtual registry. The upstream at position 1 is tried first.
     pub position: usize,
     /// Whether the upstream's filters allow the image. `not_owner` means that the upstream is skipped: it is restricted
-    /// to other image names, or this name is reserved for another upstream.
+    /// to other image names, or this name is reserved for another upstream. `not_source` means that it is skipped
+    /// because another host is the repository's source.
     pub eligibility: Eligibility,
     /// The filter that decided the outcome; null if none matched.
     pub rule: Option<DecidingRule>,
@@ -225,6 +230,7 @@ names! {
         Allowed = "allowed",
         Denied = "denied",
         NotOwner = "not_owner",
+        NotSource = "not_source",
     }
 }
 

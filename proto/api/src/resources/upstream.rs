@@ -73,6 +73,8 @@ pub struct FullUpstream {
     pub on_not_found: OnNotFound,
     /// What happens to a pull when the upstream fails.
     pub on_error: OnError,
+    /// Whether later upstreams are asked for the tags that are missing from a repository that this upstream serves.
+    pub fall_through: bool,
     /// The filters that allow or deny images.
     pub filters: Vec<Rule>,
     /// Patterns of the images that only this upstream may serve. If the list is not empty, the upstream serves no other
@@ -244,6 +246,7 @@ impl From<&domain::Upstream> for FullUpstream {
             stale_if_error_seconds: rounded_up(settings.stale_if_error, Duration::from_secs(1)),
             on_not_found: settings.on_not_found.into(),
             on_error: settings.on_error.into(),
+            fall_through: settings.fall_through,
             filters: Rule::list(&settings.rules),
             owns: settings.owns.patterns().iter().map(|pattern| pattern.as_str().to_owned()).collect(),
             ca: settings.ca.as_deref().map(str::to_owned),

@@ -24,11 +24,13 @@ pub struct UpstreamDefaults {
     pub on_not_found: OnNotFound,
     pub host_only: bool,
     pub hardened: bool,
+    pub fall_through: bool,
 }
 
 impl UpstreamDefaults {
     /// The names of these settings in the API.
-    pub(super) const FIELDS: &[&str] = &["auth", "ttl_seconds", "on_not_found", "host_only", "hardened"];
+    pub(super) const FIELDS: &[&str] =
+        &["auth", "ttl_seconds", "on_not_found", "host_only", "hardened", "fall_through"];
 
     /// The defaults for the upstream that a caller with the role `by` creates from `spec`.
     ///
@@ -37,13 +39,16 @@ impl UpstreamDefaults {
     pub fn of(spec: &UpstreamSpec, by: Role) -> Result<Self, FieldError> {
         let given = spec.new_settings(by)?;
         let username = spec.common.connection.username.as_deref().filter(|username| !username.is_empty());
+        let hardened = KNOWN_REGISTRIES.iter().any(|known| known.hardened && known.is_at(&given.url));
 
         Ok(Self {
             auth: auth(&given, username, by),
             ttl: limits::TAG_TTL_DEFAULT,
             on_not_found: OnNotFound::Gone,
             host_only: host_only(&given),
-            hardened: KNOWN_REGISTRIES.iter().any(|known| known.hardened && known.is_at(&given.url)),
+            hardened,
+            // A catalogue of hardened images has only some of the tags of each repository.
+            fall_through: spec.hardened.unwrap_or(hardened),
         })
     }
 }
@@ -58,6 +63,7 @@ impl UpstreamSpec {
         self.auth.auth.get_or_insert(defaults.auth.into());
         self.host_only.get_or_insert(defaults.host_only);
         self.hardened.get_or_insert(defaults.hardened);
+        self.fall_through.get_or_insert(defaults.fall_through);
         self.ttl_seconds.get_or_insert(defaults.ttl.as_secs().cast_signed());
         self.on_not_found.get_or_insert(defaults.on_not_found.into());
         self
@@ -161,6 +167,20 @@ mod tests {
             (json!({ "host_only": false }), false),
         ] {
             assert_eq!(completed(&fields, Role::Maintainer).needs_host(), needs_host, "{fields}");
+        }
+    }
+
+    #[test]
+    fn only_a_hardened_upstream_falls_through_unless_it_is_told_otherwise() {
+        for (fields, expected) in [
+            (json!({}), false),
+            (json!({ "fall_through": true }), true),
+            (json!({ "hardened": true }), true),
+            (json!({ "hardened": true, "fall_through": false }), false),
+            (json!({ "url": "https://dhi.io" }), true),
+            (json!({ "url": "https://dhi.io", "hardened": false }), false),
+        ] {
+            assert_eq!(completed(&fields, Role::Maintainer).fall_through, expected, "{fields}");
         }
     }
 

@@ -98,6 +98,10 @@ pub struct UpstreamSpec {
     /// Whether a cached tag is served for 24 more hours (`stale`) or no longer served (`gone`) when the upstream
     /// responds with 404. Default for a new upstream: `gone`.
     pub on_not_found: Option<OnNotFound>,
+    /// Whether later upstreams are asked for the tags that are missing from a repository that this upstream serves. They
+    /// then learn its name, and may serve their own images under it. Default for a new upstream: true if it is
+    /// `hardened`.
+    pub fall_through: Option<bool>,
     /// The registry that this upstream mirrors, such as `docker.io`. An empty string removes it.
     #[schemars(length(max = limits::NAME_MAX))]
     pub stands_for: Option<String>,
@@ -162,6 +166,7 @@ impl UpstreamSpec {
         if let Some(on_not_found) = self.on_not_found {
             settings.on_not_found = on_not_found.into();
         }
+        settings.fall_through = self.fall_through.unwrap_or(settings.fall_through);
 
         if let Some(name) = &self.stands_for {
             let namespace =

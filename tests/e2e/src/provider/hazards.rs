@@ -14,6 +14,7 @@ resource "roadstead_upstream" "used" {
   group_id = 1
   name = "used"
   url = "URL"
+  stands_for = "docker.io"
   host_only = false
 }
 resource "roadstead_upstream" "private" {
@@ -31,7 +32,6 @@ resource "roadstead_upstream" "other" {
   url = "http://127.0.0.1:2"
   stands_for = "other.example"
   host_only = false
-  filters = [{ effect = "deny", image = "library/**" }]
 }
 resource "roadstead_registry" "ci" {
   group_id = 1
@@ -66,8 +66,7 @@ async fn terraform_needs_each_hazard_accepted() {
         ("access_widened", "shop/web", "*/*"),
         ("ownership_lost", "platform/**", "tools/**"),
         ("source_changed", "used.id, roadstead_upstream.other.id", "other.id, roadstead_upstream.used.id"),
-        ("source_changed", r#"[{ effect = "deny", image = "library/**" }]"#, "[]"),
-        ("source_changed", "other.example", url.trim_start_matches("http://")),
+        ("source_changed", "other.example", "docker.io"),
         ("pulls_refused", "official_images = true", "official_images = false"),
         ("pulls_refused", warn, require),
         ("check_skipped", require, warn),

@@ -4,10 +4,12 @@
 use std::cell::RefCell;
 use std::collections::HashMap;
 
-use roadstead_api::hazard::{AcceptedHazards, Hazard, Preview, PreviewFields, PreviewStep, RefusedStep};
+use roadstead_api::hazard::{
+    AcceptedHazards, DisplacedNames, Hazard, Preview, PreviewFields, PreviewStep, RefusedStep,
+};
 use roadstead_api::{
-    FullRegistryFields, GitLabChange, GroupName, GroupSpec, LinkFields, LinkPosition, RegistrySpec, Request,
-    SharedLinkFields, UnlinkedUpstreamFields, UpstreamSpec, WebhookName, v1,
+    FORGOTTEN_NAMES_MAX, ForgetSourcesFields, FullRegistryFields, GitLabChange, GroupName, GroupSpec, LinkFields,
+    LinkPosition, RegistrySpec, Request, SharedLinkFields, UnlinkedUpstreamFields, UpstreamSpec, WebhookName, v1,
 };
 use roadstead_cli_common::api::{Api, ApiError};
 use roadstead_cli_common::exit::progress;
@@ -95,7 +97,10 @@ impl Target<'_> {
 /// What the server says about a plan before any step is executed.
 #[derive(Default)]
 pub(super) struct Forecast {
+    /// The hazards of the steps, and those of `displaced`.
     pub(super) hazards: Vec<Hazard>,
+    /// The private names that the plan as a whole displaces.
+    pub(super) displaced: Vec<DisplacedNames>,
     /// The error of the first step that the server would refuse.
     pub(super) refusal: Option<ApiError>,
     /// If false, the server still refuses each step that is invalid or has a hazard that was not accepted, but the
@@ -115,11 +120,12 @@ pub(super) async fn forecast(api: &Api, desired: &DesiredState, actual: &ServerS
 
         let fields = PreviewFields { steps: requests.into_inner().steps };
         let preview = api.call("preview the changes", v1::PREVIEW_CHANGES.fields(&fields)).await?;
-        let Preview { hazards, is_complete, refusal } = preview.into_value();
+        let Preview { mut hazards, is_complete, refusal, displaced } = preview.into_value();
+        hazards.extend(displaced.iter().map(|names| names.hazard.clone()));
         let refusal = refusal.and_then(|RefusedStep { index, error }| {
             Some(ApiError::of_preview(action_of(step_of_request.get(index)?), error))
         });
-        Ok::<_, ApiError>(Forecast { hazards, refusal, is_complete })
+        Ok::<_, ApiError>(Forecast { hazards, displaced, refusal, is_complete })
     };
     preview.await.unwrap_or_default()
 }
@@ -149,6 +155,20 @@ pub(crate) async fn execute(
                 ));
             }
             return Err(error);
+        }
+    }
+    Ok(())
+}
+
+/// Lets private names follow the new lookup order. The steps leave them with their sources, because a configuration
+/// between two steps may displace names that the file does not.
+pub(super) async fn forget_sources(api: &Api, displaced: &[DisplacedNames]) -> Result<(), ApiError> {
+    // The hazards of these names have been confirmed with the plan.
+    let api = api.accepting(AcceptedHazards::all());
+    for DisplacedNames { registry_id, repositories, .. } in displaced {
+        for names in repositories.chunks(FORGOTTEN_NAMES_MAX) {
+            let request = v1::FORGET_SOURCES.id(*registry_id).fields(&ForgetSourcesFields { names: names.to_vec() });
+            api.call("forget the sources of the displaced private names", request).await?;
         }
     }
     Ok(())

@@ -27,7 +27,7 @@ use roadstead_cli_common::api::{Api, ApiError};
 use roadstead_cli_common::exit::progress;
 use serde_json::json;
 
-use self::execute::{Forecast, execute, forecast};
+use self::execute::{Forecast, execute, forecast, forget_sources};
 use self::file::DesiredState;
 use self::plan::plan;
 use self::server_state::ServerState;
@@ -95,6 +95,7 @@ pub async fn run(
     say: impl Fn(CommandOutput),
 ) -> Result<()> {
     let Flags { file, dry_run, permission, acceptance } = flags;
+    let api = &api.keeping_sources();
     let desired = file::read(&file, variable)?;
     let (actual, plan) = compare(api, &desired, permission).await?;
     if plan.0.is_empty() {
@@ -103,7 +104,7 @@ pub async fn run(
     }
 
     let mut consequences = deletions::of_plan(&actual, &plan);
-    let Forecast { hazards, refusal, is_complete } = forecast(api, &desired, &actual, &plan).await;
+    let Forecast { hazards, displaced, refusal, is_complete } = forecast(api, &desired, &actual, &plan).await;
     // A dry run may use a token that cannot make the changes.
     if let Some(error) = refusal.filter(|error| !(dry_run && matches!(error, ApiError::Forbidden { .. }))) {
         progress(format_args!("{plan}\nNothing was changed, because the server would refuse a step of this plan.\n"));
@@ -153,6 +154,7 @@ pub async fn run(
 
     passwords::test(api, &desired, &actual, &plan).await?;
     execute(&api.accepting(accepted), &desired, &actual, &plan).await?;
+    forget_sources(api, &displaced).await?;
 
     let every_rule = |_: &Rule, _: bool| true;
     let remaining_doubts = rules::doubts(api, &desired.rules, &actual, every_rule).await;

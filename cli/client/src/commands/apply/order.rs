@@ -22,6 +22,7 @@ pub(super) fn may_loosen(update: &Step, actual: &ServerState) -> bool {
         || fields.auth != UpstreamSpec::default().auth
         || fields.stands_for.is_some()
         || fields.host_only.is_some()
+        || fields.fall_through.is_some()
         || fields.on_error.is_some();
     let changes_ownership = fields.owns.is_some() && !current.owns.is_empty();
     changes_source || changes_ownership || !only_adds_denials(fields, current)

@@ -41,6 +41,7 @@ fn any_actual() -> impl Strategy<Value = ServerState> {
                         }],
                         owns: if next { vec!["platform/**".to_owned()] } else { vec![] },
                         hardened: next,
+                        fall_through: !next,
                         counterparts: if next { vec!["golang:* = golang:1.25-dev".to_owned()] } else { vec![] },
                         common: Upstream {
                             id,
@@ -144,6 +145,7 @@ ttl = \"24h\"
 stale_if_error = \"168h\"
 on_error = \"stop\"
 on_not_found = \"stale\"
+fall_through = false
 stands_for = \"\"
 host_only = false
 token_host = \"\"

@@ -92,6 +92,9 @@ fn explanation_text(explained: &Explanation, names: &Names) -> String {
     };
     line("registry", names.registry(explained.registry_id));
     line("repository", cell(&explained.name));
+    if let Some(source) = &explained.source {
+        line("source", cell(source.summary()));
+    }
     line("digest", optional(explained.digest.as_ref()));
     if let Some(warning) = &explained.by_rules.warning {
         line("warning", cell(warning));
@@ -141,6 +144,19 @@ fn explanation_text(explained: &Explanation, names: &Names) -> String {
     }
     for note in explained.upstreams.iter().filter_map(|upstream| note(upstream, names)) {
         let _ = writeln!(text, "\n{note}");
+    }
+
+    if let Some(source) = &explained.source
+        && explained.upstreams.iter().any(|upstream| upstream.eligibility == Eligibility::NotSource)
+    {
+        let _ = writeln!(
+            text,
+            "\nThe name stays with {}. To search all upstreams for it again, run `roadstead image forget-source {} \
+             --registry {}`.",
+            cell(&source.host),
+            shell_word(&source.repository),
+            shell_word(names.registry(explained.registry_id))
+        );
     }
 
     let failures = allowed(explained).filter_map(|upstream| Some((name(upstream, names), upstream.failure.as_ref()?)));
@@ -222,8 +238,10 @@ fn allowed(explained: &Explanation) -> impl Iterator<Item = &ExplainedUpstream> 
 }
 
 fn eligibility(upstream: &ExplainedUpstream) -> String {
-    if upstream.eligibility == Eligibility::NotOwner {
-        return "not asked: it owns other names, or this one is private or owned by another upstream".to_owned();
+    match upstream.eligibility {
+        Eligibility::NotOwner => return "not asked: it owns other names, or another upstream owns this one".to_owned(),
+        Eligibility::NotSource => return "not asked: the repository has another source".to_owned(),
+        Eligibility::Allowed | Eligibility::Denied => {}
     }
 
     let Some(deciding) = &upstream.rule else { return cell(upstream.eligibility) };

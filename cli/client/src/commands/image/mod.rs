@@ -6,6 +6,7 @@ mod delete;
 mod digests;
 mod discovery;
 mod explain;
+mod forget_source;
 mod list;
 mod lookup;
 mod recall;
@@ -75,6 +76,8 @@ pub enum Command {
         #[command(flatten)]
         acceptance: Acceptance,
     },
+    #[command(about = "Forget which host serves a name without a host", long_about = forget_source::LONG_ABOUT)]
+    ForgetSource(forget_source::Flags),
 }
 
 pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Result<()> {
@@ -90,6 +93,7 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
         Command::Release(flags) => release::run(api, flags, say).await,
         Command::Accept(flags) => accept::run(api, flags, say).await,
         Command::Recall(flags) => recall::run(api, flags, say).await,
+        Command::ForgetSource(flags) => forget_source::run(api, flags).await.map(say),
         Command::Warm(flags) => warm::run(api, flags, say).await,
         Command::Delete { images, registry, acceptance } => {
             delete::delete(api, without_pull_command(&images), registry, &acceptance, say).await

@@ -10,7 +10,7 @@ use crate::names::{GROUP, NamedColumn, Names};
 use crate::output::{cell, joined, optional, yes_or_no};
 use roadstead_proto::text::counted;
 
-pub(super) const COLUMNS: [NamedColumn<FullUpstream>; 14] = [
+pub(super) const COLUMNS: [NamedColumn<FullUpstream>; 15] = [
     ("ID", |upstream, _| cell(upstream.common.id)),
     (GROUP, |upstream, names| names.group(upstream.common.group_id)),
     ("NAME", |upstream, _| cell(&upstream.common.name)),
@@ -25,6 +25,7 @@ pub(super) const COLUMNS: [NamedColumn<FullUpstream>; 14] = [
     }),
     ("ON ERROR", |upstream, _| cell(upstream.on_error)),
     ("ON 404", |upstream, _| cell(upstream.on_not_found)),
+    ("FALL THROUGH", |upstream, _| yes_or_no(upstream.fall_through)),
     ("HARDENED", |upstream, _| yes_or_no(upstream.hardened)),
     ("OWNS", |upstream, _| if needs_host(upstream) { "(by host)".to_owned() } else { joined(&upstream.owns) }),
     ("FILTERS", |upstream, _| upstream.filters.len().to_string()),

@@ -62,15 +62,9 @@ fn has_account(scope: &Scope<'_>, view: &UpstreamView) -> bool {
 }
 
 fn risky_order(scope: &Scope<'_>, view: &RegistryView) -> Vec<AttentionItem> {
-    let ordered = view.upstreams.iter().map(|upstream| {
-        let settings = &upstream.upstream.settings;
-        OrderedUpstream {
-            name: &settings.name,
-            url: settings.url.clone(),
-            has_credentials: has_account(scope, upstream),
-            owns_names: settings.host_only || !settings.owns.patterns().is_empty(),
-            is_hardened: settings.hardened,
-        }
+    let ordered = view.upstreams.iter().map(|upstream| OrderedUpstream {
+        settings: &upstream.upstream.settings,
+        has_account: has_account(scope, upstream),
     });
 
     let mut items = Vec::new();

@@ -70,7 +70,7 @@ async fn try_group_rule(call: ReportCall, group_name: GroupName, query: RuleTria
     }
     let examination = async {
         let _slot = call.services.usage_reports.take(&call.caller.group).await;
-        call.examiner().hazards(&configuration, &after, false).await
+        call.examiner().hazards(&configuration, &after, &[], false).await
     };
     let (hazards, doubts) = tokio::join!(examination, check.doubts(&rule, &trial.refused));
     trial.hazards = hazards?;

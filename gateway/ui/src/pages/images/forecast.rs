@@ -36,7 +36,7 @@ pub fn past_time(clock: &LocalClock, time: &Time) -> String {
 }
 
 /// Explains what a pull of the image would do at each upstream, in the order in which they are asked. The list ends
-/// with the upstream that provides the image. No step is marked as a success, because these steps say nothing about
+/// with the upstream that provides the image, and those that the repository's source leaves out. No step is marked as a success, because these steps say nothing about
 /// recalls or checks.
 pub fn reasons(explained: &Explanation, clock: &LocalClock) -> Vec<Reason> {
     // There is nothing to list if the registry's own rule refuses the pull: no upstream is asked, and the page's
@@ -48,8 +48,13 @@ pub fn reasons(explained: &Explanation, clock: &LocalClock) -> Vec<Reason> {
     }
 
     let last = explained.upstreams.iter().position(|upstream| Some(upstream.id) == explained.answered_by);
-    let upstreams = explained.upstreams.iter().take(last.map_or(usize::MAX, |last| last + 1));
-    let mut reasons: Vec<Reason> = upstreams.map(|upstream| reason(explained, upstream, clock)).collect();
+    let mut reasons = Vec::new();
+    for (position, upstream) in explained.upstreams.iter().enumerate() {
+        if last.is_none_or(|last| position <= last) || upstream.eligibility == Eligibility::NotSource {
+            reasons.push(reason(explained, upstream, clock));
+        }
+    }
+
     if explained.freshness == Freshness::Fresh {
         let text = match &explained.fresh_until {
             _ if explained.by_rules.recall.is_some() && explained.pin().is_none() => {
@@ -72,10 +77,10 @@ fn reason(explained: &Explanation, upstream: &ExplainedUpstream, clock: &LocalCl
             (Sign::No, format!("The filter “{}” denies this image.", deciding.rule))
         }
         (Eligibility::Denied, None, _) => plain(Sign::No, "No filter allows this image."),
-        (Eligibility::NotOwner, ..) => plain(
-            Sign::No,
-            "Skipped, because it owns only other names, or this name is private or owned by another upstream.",
-        ),
+        (Eligibility::NotOwner, ..) => {
+            plain(Sign::No, "Skipped, because it owns only other names, or another upstream owns this one.")
+        }
+        (Eligibility::NotSource, ..) => plain(Sign::No, "Skipped, because the repository has another source."),
         (_, _, Some(failure)) if !is_fresh => {
             (Sign::Warn, format!("Requests are failing. {}", sentence(&failure.cause)))
         }

@@ -138,6 +138,7 @@ impl Findings<'_> {
             stored_images: self.image.images.clone(),
             upstreams: (1..).zip(&self.registry.upstreams).map(|(at, view)| self.upstream(at, view)).collect(),
             needs_token: true,
+            source: None,
             who_may_pull: None,
             last_failure: None,
             deletion: None,

@@ -11,8 +11,8 @@ mod stored_images;
 use std::sync::Arc;
 
 use roadstead_access::authentication::Principal;
-use roadstead_access::authorization::{self, Candidate, Denial, NoCandidate, Permit};
-use roadstead_api::{self as api, Explanation, ExplanationQuery, Rule, v1};
+use roadstead_access::authorization::{self, Candidate, Candidates, Denial, NoCandidate, Permit, Restriction};
+use roadstead_api::{self as api, Eligibility, Explanation, ExplanationQuery, Rule, v1};
 use roadstead_base::config::AnonymousPull;
 use roadstead_base::telemetry::steps;
 use roadstead_cache::admission;
@@ -42,6 +42,7 @@ use super::recent_activity::{last_deletion, last_failure};
 use crate::call::DiagnosisCall;
 use crate::error::ApiError;
 use crate::router::Route;
+use crate::sources;
 use crate::v1::policy::holds;
 use crate::v1::settings::upstreams::failure;
 
@@ -73,10 +74,16 @@ async fn explain(
     let references: Vec<_> = digests.into_iter().map(Reference::Digest).chain([reference.clone()]).collect();
     let last_failure =
         if may_see { last_failure(&call, registry.id, &repository, &references, &explained).await } else { None };
+    let recorded = match request.host {
+        None => sources::read(&call.common, registry.id, &request.repository).await?,
+        Some(_) => None,
+    };
+    let source = recorded.map(|source| sources::shown(&request.repository, &source));
+
     let pull = Pull { call: &call, snapshot: &snapshot, registry: registry.id, request, explained: &explained };
     let needs_token = pull.needs_token();
     let who_may_pull = may_see.then(|| pull.who_may_pull(&configuration, group));
-    let mut body = Explanation { image, needs_token, who_may_pull, last_failure, ..explained };
+    let mut body = Explanation { image, source, needs_token, who_may_pull, last_failure, ..explained };
     body.by_rules.team_rules = team_rules(view, &body, call.now());
     add_effects_of_recalls(&call, view, &mut body);
     if may_see && body.upstreams.iter().all(|upstream| !upstream.cached && !upstream.evicted) {
@@ -169,6 +176,7 @@ async fn explain_name(
         }
     };
 
+    let unplanned = candidates.clone();
     let candidates = call.services.resolver.sources.plan(candidates).await.candidates;
     let position = call.services.resolver.expected(&candidates).await;
     let mut candidate = candidates.all()[position].clone();
@@ -195,12 +203,27 @@ async fn explain_name(
         }
 
         let mut explained = findings.explained(call, steps);
+        if matches!(candidates.restriction, Some(Restriction::Source(_) | Restriction::SourceGone(_))) {
+            mark_left_out(&mut explained, &unplanned, permit.repository());
+        }
+
         let replaced = candidate.replaced.as_ref();
         explained.by_rules.replaces =
             replaced.map(|replaced| with_reference(&replaced.original, &requested.to_string()));
         // Failed pulls are recorded under the name that the client requested, even if a rule replaced the image.
         let repository = if replaced.is_some() { &request.repository } else { permit.repository() };
         return Ok((repository.clone(), explained, findings.image.digests));
+    }
+}
+
+/// Marks the upstreams that are skipped only because of the repository's source. `unplanned` are the candidates that a
+/// first pull would have.
+fn mark_left_out(explained: &mut Explanation, unplanned: &Candidates, repository: &RepositoryName) {
+    for upstream in &mut explained.upstreams {
+        if upstream.eligibility == Eligibility::NotOwner && unplanned.at(UpstreamId(upstream.id), repository).is_some()
+        {
+            upstream.eligibility = Eligibility::NotSource;
+        }
     }
 }
 
