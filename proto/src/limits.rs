@@ -260,15 +260,14 @@ pub const RATE_WINDOW_DEFAULT: Duration = Duration::from_hours(1);
 /// Upper limit for the `Retry-After` and the rate limit window that an upstream reports. Without it, one absurd value
 /// could pause requests to the upstream forever.
 pub const RATE_WINDOW_MAX: Duration = Duration::from_hours(24);
-/// The `Retry-After` that Roadstead sends with a 503 or 504 if the upstream supplied none. It is also how long an
-/// upstream's circuit breaker stays open the first time; each further opening doubles that time.
+/// The `Retry-After` that Roadstead sends with a 503 or 504 if the upstream supplied none.
 pub const RETRY_AFTER_DEFAULT: Duration = Duration::from_secs(5);
 
 /// A gateway tracks rate limits and circuit breakers for each combination of upstream registry and credentials. It
 /// keeps at most this many combinations. No configuration has that many upstreams.
 pub const SOURCES_IN_MEMORY: u64 = 10_000;
-/// Consecutive faults that open an upstream's circuit breaker. One pull retries three to five times by itself, so with
-/// a lower number a single client could open it.
+/// Failed attempts in a row after which an upstream counts as failing. One request makes up to three, so it is never
+/// enough on its own.
 pub const BREAKER_FAULTS: u32 = 5;
 /// A circuit breaker waits at most this long before it probes an upstream again, even if the upstream's `Retry-After`
 /// is longer. One request an hour does no harm, and notices if the rate limit was lifted early.

@@ -240,11 +240,6 @@ impl<K: Clone + Eq + Hash + Send + Sync + 'static> ConcurrencyLimits<K> {
         while limits.grant_next() {}
     }
 
-    /// Whether requests wait for a slot.
-    pub fn has_queue(&self) -> bool {
-        !self.0.lock().waiting.is_empty()
-    }
-
     /// Whether another clone of this limit exists. That is the case while any slot is held, because each slot has a
     /// clone.
     fn is_shared(&self) -> bool {
@@ -366,11 +361,6 @@ impl SourceLimits {
         let of_group = self.groups.take(&group).await;
         SourceSlot { _of_client: of_client, _in_group: in_group, _of_group: of_group }
     }
-
-    /// Whether any request of `group` is waiting for the concurrency limit of the upstream account `source`.
-    pub fn has_queue(&self, group: GroupId, source: &SourceId) -> bool {
-        self.clients.lock().get(&(group, source.clone())).is_some_and(ConcurrencyLimits::has_queue)
-    }
 }
 
 #[cfg(test)]
@@ -433,7 +423,8 @@ mod tests {
         requesters.add(&few);
         assert!(slot.now_or_never().is_some());
         drop(held);
-        assert!(limits.0.lock().running.is_empty() && !limits.has_queue());
+        let state = limits.0.lock();
+        assert!(state.running.is_empty() && state.waiting.is_empty());
     }
 
     #[tokio::test]

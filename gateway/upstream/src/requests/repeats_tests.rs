@@ -247,6 +247,29 @@ async fn each_step_of_a_sign_in_gets_two_seconds_and_a_stuck_one_is_overtaken() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_missing_tag_is_found_missing_under_a_limit_of_one_request_a_second() {
+    let mut next_allowed = Instant::now();
+    let mut fixture = Fixture::new(move |request, _| {
+        if request.url.path() == "/token" {
+            Reply { body: r#"{"token":"a"}"#, ..reply(200, 0) }
+        } else if !request.headers.contains_key("authorization") {
+            let headers = vec![("www-authenticate", r#"Bearer realm="https://registry.example/token""#)];
+            Reply { headers, ..reply(401, 0) }
+        } else if Instant::now() < next_allowed {
+            reply(429, 0)
+        } else {
+            next_allowed = Instant::now() + ms(1000);
+            Reply { body: r#"{"errors":[{"code":"MANIFEST_UNKNOWN"}]}"#, ..reply(404, 0) }
+        }
+    });
+    fixture.view.upstream.settings.ttl = ms(1000);
+
+    for _ in 0..3 {
+        fixture.pull_new("a").await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stored_list_of_referrers_is_revalidated_like_a_tag() {
     for failure in [reply(503, 0), reply(200, NEVER)] {
         let list = Reply { body: r#"{"schemaVersion":2,"manifests":[]}"#, ..reply(200, 0) };

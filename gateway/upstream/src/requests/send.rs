@@ -16,6 +16,7 @@ use roadstead_metadata::snapshot::{UpstreamCredentials, UpstreamView};
 use roadstead_proto::configuration::upstream::Origin;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::RepositoryName;
+use roadstead_proto::time::Monotonic;
 use roadstead_proto::trace;
 use tokio::sync::Notify;
 use tracing::info;
@@ -83,6 +84,8 @@ pub(super) struct UpstreamRequest<'a> {
     pub(super) known_miss: Option<KnownMiss>,
     /// Set once a HEAD request has been repeated as GET, whose response has a body.
     has_sent_get: AtomicBool,
+    /// When the first attempt began.
+    began: OnceLock<Monotonic>,
 }
 
 impl<'a> UpstreamRequest<'a> {
@@ -104,6 +107,7 @@ impl<'a> UpstreamRequest<'a> {
             expects_limit: AtomicBool::new(false),
             known_miss: None,
             has_sent_get: AtomicBool::new(false),
+            began: OnceLock::new(),
         }
     }
 
@@ -280,7 +284,8 @@ impl<'a> UpstreamRequest<'a> {
             url = redirect_url::with_query(url, query);
         }
 
-        let sign_in = SignIn { client, view, repository, deadline: self.deadline, attempt };
+        let began = *self.began.get_or_init(|| client.clock.monotonic());
+        let sign_in = SignIn { client, view, repository, deadline: self.deadline, attempt, began };
         let authorization = sign_in.by_last_challenge().await?;
 
         let is_head = self.kind.is_manifest_head() || self.is_head_probe();

@@ -9,6 +9,7 @@ use roadstead_metadata::snapshot::UpstreamView;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::SourceId;
 use roadstead_proto::image::name::RepositoryName;
+use roadstead_proto::time::Monotonic;
 
 use crate::authentication::credential_guard::UpstreamAccount;
 use crate::authentication::token::Authorization;
@@ -31,6 +32,8 @@ pub(crate) struct SignIn<'a> {
     pub(crate) deadline: &'a Deadline,
     /// The number of the request's attempt.
     pub(crate) attempt: usize,
+    /// When the request's first attempt began.
+    pub(crate) began: Monotonic,
 }
 
 impl SignIn<'_> {
@@ -174,10 +177,10 @@ impl SignIn<'_> {
     /// the permissions from the time when it was issued, which may have changed since.
     fn is_outdated(&self, token: &Authorization, status: StatusCode) -> bool {
         token.cached_at.is_some_and(|at| match status {
-            // A 404 usually means that the image does not exist, so a new token is not fetched for every 404.
+            // A 404 usually means that the image does not exist, so a new token is not fetched for every 404. Nor
+            // is it for every attempt: under a rate limit that allows one request at a time, none would ever finish.
             _ if is_missing(status) => {
-                token.answers.is_hidden
-                    || self.client.clock.monotonic().since(at) >= self.view.upstream.settings.not_here_ttl()
+                token.answers.is_hidden || self.began.since(at) >= self.view.upstream.settings.not_here_ttl()
             }
             _ => matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN),
         })
