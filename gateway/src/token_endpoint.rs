@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
+use async_trait::async_trait;
 use axum::Json;
 use axum::body::Body;
 use axum::response::{IntoResponse as _, Response};
@@ -23,7 +24,7 @@ use roadstead_access::authorization::{self, ImageRequest};
 use roadstead_api::iso8601;
 use roadstead_base::config::AnonymousPull;
 use roadstead_base::http_server::request_body::{self, BodyError};
-use roadstead_base::http_server::{Authentication, Authorized, IncomingRequest};
+use roadstead_base::http_server::{Authentication, Authorized, IncomingRequest, RequestHandler};
 use roadstead_base::limits::buffer_memory::{Buffer, BufferBudget, BufferOwner};
 use roadstead_base::oci::pull_path::{ApiBase, RepositoryAddress};
 use roadstead_metadata::configuration_watch::Snapshots;
@@ -79,8 +80,9 @@ struct TokenResponse<'a> {
     issued_at: String,
 }
 
-impl TokenEndpoint {
-    pub async fn serve(&self, request: IncomingRequest) -> Response {
+#[async_trait]
+impl RequestHandler for TokenEndpoint {
+    async fn answer(&self, request: IncomingRequest) -> Response {
         let IncomingRequest { head, body, id, client, authorized } = request;
         let began = Instant::now();
 
@@ -105,7 +107,9 @@ impl TokenEndpoint {
         }
         response
     }
+}
 
+impl TokenEndpoint {
     async fn parse(&self, head: &Parts, body: Body, client: IpAddr) -> Result<TokenRequest, TokenRefusal> {
         match head.method {
             Method::GET | Method::HEAD => {

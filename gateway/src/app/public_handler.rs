@@ -162,20 +162,14 @@ impl PublicHandler {
             request.head.extensions.insert(prefix);
         }
 
-        let unfinished = &self.pull_handler.authorizer.unfinished;
-        match request.head.uri.path() {
-            "/livez" | "/readyz" => self.probes.answer(request).await,
-            path if path.starts_with("/api/") => unfinished.limit(request, |request| self.api.answer(request)).await,
-            path if ApiBase::split(path).1 == TOKEN_PATH => {
-                let answer = |request| Box::pin(self.token_endpoint.serve(request));
-                unfinished.limit(request, answer).await
-            }
-            _ => match &self.pages {
-                Some(pages) if is_for_pages(&request.head) => {
-                    unfinished.limit(request, |request| pages.answer(request)).await
-                }
-                _ => self.pull_handler.serve((&request).into()).await,
-            },
-        }
+        let path = request.head.uri.path();
+        let handler: &dyn RequestHandler = match &self.pages {
+            _ if matches!(path, "/livez" | "/readyz") => return self.probes.answer(request).await,
+            _ if path.starts_with("/api/") => &self.api,
+            _ if ApiBase::split(path).1 == TOKEN_PATH => &*self.token_endpoint,
+            Some(pages) if is_for_pages(&request.head) => &**pages,
+            _ => return self.pull_handler.serve((&request).into()).await,
+        };
+        Box::pin(self.pull_handler.authorizer.unfinished.limit(request, handler)).await
     }
 }

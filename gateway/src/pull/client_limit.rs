@@ -11,7 +11,7 @@ use roadstead_base::limits::concurrency::{ClientKey, ConcurrencyLimits, RequestS
 use super::error::{PullError, render};
 use axum::response::Response;
 use futures::future::maybe_done;
-use roadstead_base::http_server::IncomingRequest;
+use roadstead_base::http_server::{IncomingRequest, RequestHandler};
 use std::pin::pin;
 
 /// A request with large headers counts as several requests towards its client's limit: one more for every
@@ -30,14 +30,10 @@ pub(crate) struct UnfinishedRequests {
 }
 
 impl UnfinishedRequests {
-    /// Runs `answer` under the limit on unfinished requests per IP address. This is used for the token endpoint, the
+    /// Runs `handler` under the limit on unfinished requests per IP address. This is used for the token endpoint, the
     /// management API and the web interface. Requests with valid credentials can use a second limit, so anonymous
     /// requests from the same address cannot lock them out.
-    pub(crate) async fn limit<F: Future<Output = Response>>(
-        &self,
-        request: IncomingRequest,
-        answer: impl FnOnce(IncomingRequest) -> F,
-    ) -> Response {
+    pub(crate) async fn limit(&self, request: IncomingRequest, handler: &dyn RequestHandler) -> Response {
         let (id, authorized) = (request.id.clone(), request.authorized.clone());
         let client = address_key(request.client);
         let admit = |authentication| self.admit(&client, authentication, &request.head.headers);
@@ -47,7 +43,7 @@ impl UnfinishedRequests {
         };
         let Ok(slots) = slots else { return render(&PullError::TooManyRequests, &id) };
 
-        let mut answer = pin!(maybe_done(answer(request)));
+        let mut answer = pin!(maybe_done(handler.answer(request)));
         // `answer` is polled once so that it checks the credentials and stores the result in `authorized`. One poll is
         // enough, because tokens and browser sessions are verified without waiting.
         let _ = futures::poll!(&mut answer);
