@@ -68,7 +68,8 @@ pub(super) fn pull_error(
 
     let mut hints = Vec::new();
     if let FetchError::Deleted { upstream, digest } = &error {
-        hints.extend(stored_image(candidate, upstream, digest));
+        hints.push(stored_image(&name, upstream, digest));
+        hints.extend(source_hint(candidates));
     } else if has_hint {
         if let Some(correction) = correction(snapshot, candidates, candidate) {
             hints.push(correction);
@@ -82,13 +83,23 @@ pub(super) fn pull_error(
 }
 
 /// Names the commands that serve the stored image of a deleted tag again.
-fn stored_image(candidate: &Candidate, upstream: &str, digest: &Digest) -> Option<Hint> {
-    let view = candidate.permit.registry().upstreams.iter().find(|view| view.upstream.settings.name == upstream)?;
-    let name = format!("{}:{}", view.full_name(candidate.permit.repository()), candidate.tag()?);
-    Some(Hint::Correction(format!(
+fn stored_image(name: &str, upstream: &str, digest: &Digest) -> Hint {
+    Hint::Correction(format!(
         "its image is still stored: serve it again with `roadstead image pin {name} {digest} --reason deleted`, or, if the \
          upstream has lost everything, run `roadstead upstream update {} --on-not-found stale`",
         shell_word(upstream)
+    ))
+}
+
+/// Says that the name's source has kept other upstreams from being asked. Its host may be internal, so it is not named.
+fn source_hint(candidates: &Candidates) -> Option<Hint> {
+    let Some(Restriction::Source(host)) = &candidates.restriction else { return None };
+    let mut asked = candidates.all().iter().flat_map(|candidate| &candidate.permit.registry().upstreams);
+    let source = asked.find(|view| view.host == *host)?;
+    Some(Hint::Correction(format!(
+        "this repository comes from upstream `{}`, so others were not searched; if it has moved, run \
+         `roadstead image forget-source {}`",
+        source.upstream.settings.name, candidates.request.repository
     )))
 }
 
@@ -114,12 +125,8 @@ fn correction(snapshot: &Snapshot, candidates: &Candidates, candidate: &Candidat
     }
 
     let request = &candidates.request;
-    if let Some(Restriction::Source(host)) = &candidates.restriction {
-        return Some(Hint::Correction(format!(
-            "this repository comes from {host}, so other upstreams were not searched; if it has moved, run \
-             `roadstead image forget-source {}`",
-            request.repository
-        )));
+    if let Some(hint) = source_hint(candidates) {
+        return Some(hint);
     }
 
     if let Some((first, rest)) = repository.as_str().split_once('/') {

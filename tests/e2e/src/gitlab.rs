@@ -107,9 +107,12 @@ async fn a_script_sets_up_four_registries_and_jobs_pull_from_them() {
     api("PUT", "v1/gitlab", json!({ "url": GITLAB_URL, "rules": rules }));
     let path = format!("virtual_registries/container/{id}");
     sandbox.run(&format!("docker logout {HOST}; {}", login("glcbt-64_platform", HOST)));
+    let requests = || upstreams.iter().map(|upstream| upstream.counters().total()).collect::<Vec<_>>();
+    let before = requests();
     for image in public_registries::images() {
         sandbox.run(&format!("{}; docker pull -q {HOST}/{path}/{image}", remove_images("docker")));
     }
+    assert_eq!(requests(), before, "a valid cached image needs no upstream");
     sandbox.run(&login("glcbt-64_platform", &format!("{HOST}/{path}")));
     sandbox.fails(&login("glcbt-64_ended", HOST));
 

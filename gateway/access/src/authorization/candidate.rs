@@ -67,6 +67,8 @@ pub struct Candidates {
     pub denial: Option<Arc<Denial>>,
     /// Whether the name has no host, so that the order of the upstreams or the name's source decides where it comes from.
     pub is_searched: bool,
+    /// Whether the name is searched for, and is known to have no source.
+    pub lacks_source: bool,
     /// Why the [plan](Self::planned) leaves upstreams out, if it does.
     pub restriction: Option<Restriction>,
     /// The configuration revision that the list was built from.

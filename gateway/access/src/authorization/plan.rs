@@ -75,6 +75,7 @@ impl Candidates {
                 self.by_source(source)
             }
             KnownSource::Unreadable if self.has_several_hosts() && !self.is_owned() => self.without_public_hosts(),
+            KnownSource::None => Self { lacks_source: true, ..self },
             _ => self,
         }
     }

@@ -123,6 +123,7 @@ fn candidates_under(
         list: candidates,
         denial: excluded,
         is_searched,
+        lacks_source: false,
         restriction: None,
         revision,
         is_for_worker,

@@ -1,6 +1,5 @@
 //! Errors of a fetch.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use roadstead_metadata::snapshot::UpstreamView;
@@ -42,10 +41,10 @@ pub enum FetchError {
     },
     /// The name is private, and its source is no longer one of the upstreams that are asked for it.
     #[error(
-        "it is a private repository of {host}, which this registry no longer asks for it; link that upstream again, or \
+        "it is a private repository of an upstream that this registry no longer asks for it; restore that upstream, or \
          let the other upstreams serve the name with `roadstead image forget-source {name}`"
     )]
-    SourceGone { host: Arc<str>, name: RepositoryName },
+    SourceGone { name: RepositoryName },
     /// The name may be private, so no public registry is asked.
     #[error("the metadata is unavailable, so the gateway cannot tell which upstream this repository comes from")]
     SourceUnreadable,

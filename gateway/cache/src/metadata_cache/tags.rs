@@ -244,7 +244,9 @@ impl CachedTag {
     pub(crate) fn apply_route(&self, permit: &Permit, entry: &EntryRef, route: &Route, now: Timestamp) {
         let registry = &permit.registry().registry;
         if route.served == *entry {
-            self.set_served(registry);
+            let mut shared = self.0.write();
+            let served = &mut shared.in_registry_mut(registry.id).served;
+            *served = (*served).max(Some(route.routing));
             return;
         }
 

@@ -125,8 +125,8 @@ fn weight(error: &ServeError) -> u8 {
 pub(super) fn restricted(candidates: &Candidates, error: FetchError) -> FetchError {
     match (&error, &candidates.restriction) {
         (FetchError::NotFound, Some(Restriction::Unreadable)) => FetchError::SourceUnreadable,
-        (FetchError::NotFound, Some(Restriction::SourceGone(host))) if candidates.denial.is_none() => {
-            FetchError::SourceGone { host: Arc::clone(host), name: candidates.request.repository.clone() }
+        (FetchError::NotFound, Some(Restriction::SourceGone(_))) if candidates.denial.is_none() => {
+            FetchError::SourceGone { name: candidates.request.repository.clone() }
         }
         _ => error,
     }

@@ -25,6 +25,8 @@ pub(super) struct Step<'a> {
     pub(super) checked_at: Option<Timestamp>,
     /// Whether the registry has served the tag from this upstream.
     pub(super) was_served: bool,
+    /// Whether it did so before the name's source was forgotten. The tag may then have moved to a later upstream.
+    pub(super) is_forgotten: bool,
     /// Whether the registry has served the tag from a later upstream, because this one lacked it.
     pub(super) was_passed: bool,
     /// When that last happened, unless the registry or this upstream's answer has changed since.
@@ -126,6 +128,8 @@ pub(super) fn decide(steps: &[Step<'_>], digest_at: impl Fn(usize) -> Option<Dig
 
             (Some(_), _) if step.standing == Standing::Challenger => {}
             (Some(Reply::Missed(_)), Stored::Nothing | Stored::Missing) => {}
+            (Some(Reply::Missed(_)), _) if step.is_forgotten && has_next => {}
+            (Some(Reply::Failed(error)), _) if step.is_forgotten && has_next && error.is_lasting_rejection() => {}
             (Some(Reply::Missed(kind)), stored) if kind.is_rejection() && stored.is_usable() => {
                 return unconfirmed(position, UNAUTHORIZED);
             }

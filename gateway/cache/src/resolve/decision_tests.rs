@@ -20,6 +20,7 @@ fn step<'a>(words: &str, plain: &'a UpstreamSettings, mirror: &'a UpstreamSettin
         stored: Stored::Nothing,
         checked_at: None,
         was_served: false,
+        is_forgotten: false,
         was_passed: false,
         passed_at: None,
         is_failing: false,
@@ -48,6 +49,7 @@ fn step<'a>(words: &str, plain: &'a UpstreamSettings, mirror: &'a UpstreamSettin
             "served" => step.was_served = true,
             "just-passed" => (step.was_passed, step.passed_at) = (true, Some(ago(1))),
             "passed" => (step.was_passed, step.passed_at) = (true, Some(ago(60))),
+            "forgotten" => step.is_forgotten = true,
             "failing" => step.is_failing = true,
 
             "found" => step.reply = Some(Reply::Found(CacheStatus::Revalidated)),
@@ -142,6 +144,8 @@ fn no_later_upstream_takes_a_tag_over() {
             ("404 | nothing", "ask 1, wait Full"),
             ("404 | 404", "NotFound"),
             ("gone 404 | fresh", "Deleted"),
+            ("forgotten gone 404 | nothing", "ask 1, wait Full"),
+            ("forgotten image failed | nothing", "serve 0 unconfirmed"),
             ("lost 404 | fresh", "Withdrawn"),
             ("unread 404 | fresh", "Unconfirmed"),
             // The copy comes from a pull that named the host.

@@ -26,6 +26,7 @@ pub(super) struct Lookup<'a> {
     pub(super) targets: Vec<Target<'a>>,
     /// The permit and the tag under which the route is recorded. `None` if the name has a host, or is a signature.
     route: Option<(&'a Permit, &'a Tag)>,
+    lacks_source: bool,
     /// Whether the upstreams are asked even if their last answers are fresh.
     pub(super) is_forced: bool,
 }
@@ -82,7 +83,13 @@ impl<'a> Target<'a> {
 impl<'a> Lookup<'a> {
     pub(super) fn of_permit(manifests: &'a Manifests, permit: &'a Permit, tag: &'a Tag) -> Self {
         let route = (!permit.registry().is_narrowed && tag.subject().is_none()).then_some((permit, tag));
-        Self { manifests, targets: Target::all(manifests, permit, tag).collect(), route, is_forced: false }
+        Self {
+            manifests,
+            targets: Target::all(manifests, permit, tag).collect(),
+            route,
+            lacks_source: false,
+            is_forced: false,
+        }
     }
 
     /// The lookup of the tag that `candidates` are for.
@@ -97,7 +104,7 @@ impl<'a> Lookup<'a> {
 
         let first: &Candidate = &candidates.all()[0];
         let route = first.tag().filter(|_| !first.permit.registry().is_narrowed).map(|tag| (&first.permit, tag));
-        Self { manifests, targets, route, is_forced: false }
+        Self { manifests, targets, route, lacks_source: candidates.lacks_source, is_forced: false }
     }
 
     /// The input of the decision. A manifest that has not been loaded counts as not stored, unless `is_assumed`.
@@ -128,7 +135,9 @@ impl<'a> Lookup<'a> {
             standing: target.standing(),
             stored,
             checked_at: answers.entry.as_ref().map(|entry| entry.checked_at),
-            was_served: answers.served.is_some(),
+            // The repository of a later candidate may have been served under its own name.
+            was_served: answers.served.is_some() && (target.candidate == 0 || target.standing() == Standing::Former),
+            is_forgotten: self.lacks_source && answers.served.is_some_and(|routing| routing < permit.routing()),
             was_passed: answers.absence.is_some(),
             passed_at: target.absence().filter(|_| !self.is_forced).map(|absence| absence.asked_at),
             is_failing: may_be_asked
@@ -213,7 +222,7 @@ impl<'a> Lookup<'a> {
         let (registry, routing) = (served.permit.registry_id(), served.permit.routing());
 
         let mut not_here = Vec::new();
-        let mut has_asked = false;
+        let mut is_news = false;
         for target in &self.targets[..position] {
             match &target.reply {
                 // The fault of any other upstream has not let the search go on.
@@ -222,7 +231,8 @@ impl<'a> Lookup<'a> {
                     let absence = Absence { upstream: target.view.upstream.id, asked_at: *asked_at, times: 1 };
                     target.cached.set_absence(registry, absence, routing);
                     not_here.push(absence);
-                    has_asked = true;
+                    // Other gateways have no use for the time of an answer that expires in a moment.
+                    is_news |= target.answers.absence.is_none() || shares_confirmations(served.view, served.tag);
                 }
                 None => not_here.extend(target.absence()),
             }
@@ -231,11 +241,10 @@ impl<'a> Lookup<'a> {
         let (permit, tag) = self.route?;
         let is_new = served.cached.set_served(&permit.registry().registry);
         let is_recorded = self.carries_route(position) && matches!(served.reply, Some((Reply::Found(_), _)));
-        // Other gateways have no use for an answer that expires in a moment.
-        let is_news = has_asked && !is_recorded && shares_confirmations(served.view, served.tag);
 
         let key = TagKey { registry, repository: permit.repository().clone(), tag: tag.clone() };
-        (is_new || is_news).then(|| (key, Route { served: served.entry_ref(), previous: None, not_here, routing }))
+        (is_new || (is_news && !is_recorded))
+            .then(|| (key, Route { served: served.entry_ref(), previous: None, not_here, routing }))
     }
 }
 

@@ -74,7 +74,7 @@ impl Sources {
             let key = RequestKey::of_tag(permit.entry(view.upstream.id, reference.clone()));
             // A route also lists the mirrors that were passed because they failed.
             let was_passed = match reference {
-                Reference::Tag(tag) if view.upstream.settings.on_error == OnError::Stop || !view.is_public => {
+                Reference::Tag(tag) if view.upstream.settings.on_error == OnError::Stop => {
                     metadata.tag(view, permit.repository(), tag).get(permit.registry_id()).absence.is_some()
                 }
                 _ => false,

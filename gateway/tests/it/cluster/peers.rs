@@ -412,6 +412,8 @@ async fn a_tag_is_fetched_and_revalidated_once_for_all_gateways() {
 
     gateway.clock.advance(Duration::from_secs(25 * 3600));
     pull().await;
+    // The second GET tells the upstream, once a day, that the tag is in use.
+    gateway.upstream().wait_for(|counters| counters.of(Kind::ManifestGet) > 1).await;
     let counters = gateway.upstream().counters();
-    assert_eq!((counters.of(Kind::ManifestGet), counters.of(Kind::ManifestHead)), (1, 1));
+    assert_eq!((counters.of(Kind::ManifestGet), counters.of(Kind::ManifestHead)), (2, 1));
 }

@@ -174,6 +174,9 @@ async fn a_name_keeps_its_image_while_that_of_an_earlier_upstream_is_new() {
         [("team/app", HARDENED, "team/app", HUB), ("python", HUB, "library/python", HARDENED)]
     {
         let api = with_python().await;
+        // Only an upstream that is not public takes a name over.
+        let own = format!("/api/v1/upstreams/{}", new_upstream + 1);
+        assert_eq!(api.admin().patch(&own, json!({ "stands_for": "registry.example.com" })).await.status, 200);
         let (old, new, tagged) = (image(3), image(4), format!("{name}:1"));
         let pulled = async || api.pull_as(SHOP, &format!("all/{tagged}")).await.digest();
         api.add_rule("cooldown ** 3d").await;

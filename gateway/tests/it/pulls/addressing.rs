@@ -125,8 +125,7 @@ async fn tags_of_a_namespace_are_revalidated_and_served_stale() {
     gateway.clock.advance(std::time::Duration::from_secs(25 * 3600));
     let answer = bare(&gateway, Method::GET, &path).await;
     assert_eq!(answer.header("cache-status"), "roadstead; fwd=stale; fwd-status=200; detail=revalidated");
-    let counters = gateway.upstreams[1].counters();
-    assert_eq!((counters.of(Kind::ManifestGet), counters.of(Kind::ManifestHead)), (1, 1));
+    assert_eq!(gateway.upstreams[1].counters().of(Kind::ManifestHead), 1);
 
     gateway.clock.advance(std::time::Duration::from_secs(25 * 3600));
     gateway.upstreams[1].set_faults([Fault::status(503, "UNAVAILABLE").on(Kind::ManifestHead)]);

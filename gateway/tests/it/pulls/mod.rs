@@ -15,4 +15,5 @@ mod redirects;
 mod regressions;
 mod responses;
 mod signatures;
+mod sources;
 mod stalled_clients;

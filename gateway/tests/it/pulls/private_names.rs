@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use reqwest::StatusCode;
-use roadstead_proto::configuration::upstream::{OnError, OnNotFound, UpstreamSettings};
+use roadstead_proto::configuration::upstream::{OnError, UpstreamSettings};
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Config, Fault, Kind};
 use serde_json::json;
@@ -124,7 +124,7 @@ async fn what_a_private_repository_lacks_is_not_requested_from_docker_hub() {
 
     let by_tag = gateway.get(&manifest("team/app", "2")).await;
     assert_eq!(by_tag.status, StatusCode::NOT_FOUND);
-    assert!(by_tag.message().contains("set its `stands_for`"), "{by_tag:?}");
+    assert!(by_tag.message().contains("forget-source team/app"), "{by_tag:?}");
     for path in [manifest("team/app", theirs.digest()), blob("team/app", theirs.layers()[0].digest())] {
         assert_eq!(gateway.get(&path).await.status, StatusCode::NOT_FOUND, "{path}");
         assert_eq!(gateway.head(&path).await.status, StatusCode::NOT_FOUND, "{path}");
@@ -138,12 +138,11 @@ async fn what_a_private_repository_lacks_is_not_requested_from_docker_hub() {
 
 #[tokio::test]
 async fn mirrors_and_hardened_images_fall_through_to_docker_hub() {
-    let deliberate: [(_, fn(&mut UpstreamSettings)); 5] = [
+    let deliberate: [(_, fn(&mut UpstreamSettings)); 4] = [
         ("library/alpine", |_| {}),
         ("team/app", |first| first.stands_for = "docker.io".parse().ok()),
-        ("team/app", |first| first.hardened = true),
+        ("team/app", |first| first.fall_through = true),
         ("team/app", |first| first.on_error = OnError::Next),
-        ("team/app", |first| first.on_not_found = OnNotFound::Stale),
     ];
     for (number, (repository, adjust)) in deliberate.into_iter().enumerate() {
         let (gateway, theirs) = with_tag_at_hub(repository, adjust).await;

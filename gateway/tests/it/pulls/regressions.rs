@@ -67,13 +67,13 @@ async fn defect_02_a_refreshed_tag_comes_with_its_new_body() {
 
 #[tokio::test]
 async fn defect_03_a_quoted_etag_downloads_nothing_again() {
-    let gateway = GatewayFixture::start().await;
+    let gateway = GatewayFixture::with(vec![Config::default()], |settings| settings[0].ttl = TTL / 10).await;
     let image = image(4);
     gateway.upstream().set_faults([Fault::header("etag", "\"quoted\"").on_manifests()]);
     pulled(&gateway, &image).await;
     for etag in ["\"quoted\"", "quoted", "W/\"quoted\"", "\"another\""] {
         gateway.upstream().set_faults([Fault::header("etag", etag).on_manifests()]);
-        gateway.clock.advance(TTL);
+        gateway.clock.advance(TTL / 10);
         assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest(), "{etag}");
         gateway.tag_recorded("a", "x").await;
     }

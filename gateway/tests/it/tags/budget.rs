@@ -38,6 +38,7 @@ fn limited(retry_after: &str) -> Vec<Fault> {
 #[tokio::test]
 async fn a_tag_of_a_cached_manifest_costs_a_head_request_only() {
     let mut gateway = GatewayFixture::start().await;
+    gateway.upstream().set_faults(left(90));
     let one = image(1);
     let two = image(2);
     pulled(&gateway, "1.0", &one).await;

@@ -15,7 +15,7 @@ use roadstead_synthetic::registry::{Auth, Config, Credentials, Effect, Fault, Ki
 use serde_json::json;
 
 use crate::support::api::{ApiFixture, v4};
-use crate::support::gateway::{GatewayFixture, OtherGateway, StoreKind, blob, eventually, manifest};
+use crate::support::gateway::{GatewayFixture, OtherGateway, StoreKind, blob, eventually, follow_origin, manifest};
 
 const TTL: Duration = Duration::from_secs(24 * 3600);
 
@@ -23,8 +23,18 @@ fn image(seed: u64) -> Image {
     Image::builder(seed).layers(&[1_000]).build()
 }
 
+/// The second one is also asked for the repositories of the first.
 async fn two_upstreams() -> GatewayFixture {
-    GatewayFixture::with(vec![Config::default(), Config::default()], |_| {}).await
+    GatewayFixture::with(vec![Config::default(); 2], |settings| settings[0].fall_through = true).await
+}
+
+/// Their order decides again after it has changed.
+async fn two_public_upstreams() -> GatewayFixture {
+    GatewayFixture::with(vec![Config::default(); 2], |settings| {
+        settings[0].stands_for = "quay.io".parse().ok();
+        settings[1].stands_for = "ghcr.io".parse().ok();
+    })
+    .await
 }
 
 /// A second gateway that has served `a:x` from this upstream, like the first one.
@@ -72,9 +82,10 @@ async fn first_answer_after_push(gateway: &GatewayFixture, other: &OtherGateway,
 
 #[tokio::test]
 async fn no_gateway_goes_back_to_the_image_of_a_lower_upstream() {
-    let gateway = two_upstreams().await;
+    let gateway = GatewayFixture::with(vec![Config::default(); 2], follow_origin).await;
     let other = both_have_served(&gateway, 1, &image(1)).await;
-    gateway.clock.advance(Duration::from_secs(5));
+    gateway.clock.advance(Duration::from_secs(2));
+    assert_eq!(gateway.get_url(&other.url(&manifest("a", "x"))).await.digest(), image(1).digest());
     assert_eq!(first_answer_after_push(&gateway, &other, &image(2)).await, image(2).digest());
 }
 
@@ -121,7 +132,7 @@ async fn a_layer_is_no_longer_missing_once_a_manifest_names_it() {
 
 #[tokio::test]
 async fn during_an_outage_the_present_order_selects_the_copy() {
-    let mut gateway = two_upstreams().await;
+    let mut gateway = two_public_upstreams().await;
     for (upstream, position) in [(1, 2), (2, 1)] {
         gateway.upstreams[upstream as usize - 1].push("a", "x", &image(upstream));
         assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image(upstream).digest());
@@ -136,7 +147,7 @@ async fn during_an_outage_the_present_order_selects_the_copy() {
 /// Other gateways fall back only to what the route shows that the registry has served.
 #[tokio::test]
 async fn the_route_is_recorded_again_when_an_earlier_upstream_serves_a_tag_again() {
-    let gateway = two_upstreams().await;
+    let gateway = two_public_upstreams().await;
     let key = TagKey { registry: RegistryId(1), repository: "a".parse().unwrap(), tag: "x".parse().unwrap() };
     for upstream in [1, 2, 1] {
         gateway.upstreams[upstream as usize - 1].push("a", "x", &image(upstream));

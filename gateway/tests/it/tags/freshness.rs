@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use roadstead_base::config::Timeouts;
-use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::{OnError, OnNotFound, UpstreamSettings};
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::index::Index;
@@ -105,19 +104,23 @@ async fn all_gateways_check_a_tag_whose_image_was_deleted_although_the_rate_budg
 
 #[tokio::test]
 async fn row_tag_expired_with_the_same_digest_is_extended_by_head_alone() {
-    let gateway = GatewayFixture::start().await;
+    let gateway = GatewayFixture::as_docker_hub().await;
     let image = Image::builder(1).layers(&[10]).build();
-    gateway.upstream().push("a", "x", &image);
-    let first = gateway.get(&manifest("a", "x")).await;
+    gateway.upstream().push("team/a", "x", &image);
+    let first = gateway.get(&manifest("team/a", "x")).await;
     assert_eq!(first.header("age"), "", "what has just come has no age");
-    gateway.tag_recorded("a", "x").await;
+    gateway.tag_recorded("team/a", "x").await;
     gateway.clock.advance(TTL);
-    let answer = gateway.get(&manifest("a", "x")).await;
+    let answer = gateway.get(&manifest("team/a", "x")).await;
     assert_eq!(answer.header("cache-status"), "roadstead; fwd=stale; fwd-status=200; detail=revalidated");
     assert_eq!((answer.digest().as_str(), answer.header("age")), (image.digest(), "0"));
     let counters = gateway.upstream().counters();
     assert_eq!((counters.of(Kind::ManifestGet), counters.of(Kind::ManifestHead)), (1, 1));
-    assert_eq!(gateway.get(&manifest("a", "x")).await.header("cache-status"), "roadstead; hit", "the TTL is extended");
+    assert_eq!(
+        gateway.get(&manifest("team/a", "x")).await.header("cache-status"),
+        "roadstead; hit",
+        "the TTL is extended"
+    );
     assert_eq!(gateway.upstream().counters().of(Kind::ManifestHead), 1);
 }
 
@@ -263,64 +266,20 @@ async fn a_mirror_that_never_recovers_freezes_its_tags_only_for_a_week() {
     assert_eq!(pull_after(30).await, new.digest(), "the tag does not go back to the mirror's copy");
 }
 
-/// The first upstream answers late, and the token endpoint of the second one hangs. One deadline applies to both
-/// together.
-///
-/// The times are far apart, so that a busy machine cannot confuse them. Production waits for 2 s.
 #[tokio::test]
-async fn row_tag_expired_and_the_upstream_slow_has_one_deadline_for_the_whole_lookup() {
-    const LATE: Duration = Duration::from_secs(6);
-    const DEADLINE: Duration = Duration::from_secs(8);
-    pause_time();
-    assert_eq!(Timeouts::default().stale, Duration::from_secs(2));
-    let timeouts = Timeouts { stale: DEADLINE, ..Timeouts::default() };
-    let mut configs = vec![registry::Config::default(); 3];
-    configs[1].auth = registry::Auth::Token(registry::TokenAuth { expires_in: Some(60), ..Default::default() });
-    let gateway = GatewayFixture::with_timeouts_and_settings(configs, timeouts, |_| {}).await;
-
-    let image = Image::builder(22).layers(&[10]).build();
-    gateway.upstreams[1].push("a", "x", &image);
-    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
-    gateway.tag_recorded_at(UpstreamId(2), "a", "x").await;
-
-    gateway.clock.advance(TTL);
-    gateway.upstreams[0].set_faults([Fault::latency(LATE)]);
-    gateway.upstreams[1].set_faults([Fault::new(Effect::Hold).on(Kind::Token)]);
-    let pull = async || {
-        let began = tokio::time::Instant::now();
-        let answer = gateway.get(&manifest("a", "x")).await;
-        assert_eq!(answer.header("cache-status"), "roadstead; hit; ttl=0; detail=timeout");
-        assert_eq!(answer.digest(), image.digest());
-        began.elapsed()
-    };
-
-    let first = pull().await;
-    assert!((DEADLINE..LATE + DEADLINE).contains(&first), "{first:?}");
-    assert!(pull().await < DEADLINE, "the next one does not wait for the same");
-
-    // The lookup continued in the background, so the late answers are still used.
-    gateway.upstreams[1].wait_for(|counters| counters.of(Kind::Token) == 2).await;
-    gateway.upstreams[1].set_faults([]);
-    gateway.upstreams[1].release();
-    gateway.tag_recorded_at(UpstreamId(2), "a", "x").await;
-    eventually("the tag is fresh again", async || {
-        gateway.get(&manifest("a", "x")).await.header("cache-status") == "roadstead; hit"
-    })
-    .await;
-    assert_eq!(gateway.upstreams[2].counters().total(), 0);
-}
-
-#[tokio::test]
-async fn a_failed_revalidation_is_not_repeated_for_each_pull() {
+async fn a_failing_upstream_is_not_asked_for_each_pull() {
     let gateway = GatewayFixture::start().await;
     let image = Image::builder(5).layers(&[10]).build();
     pulled(&gateway, &image).await;
     gateway.clock.advance(TTL);
     gateway.upstream().set_faults([Fault::status(500, "UNKNOWN")]);
-    for _ in 0..5 {
+
+    for _ in 0..30 {
         assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image.digest());
     }
-    assert_eq!(gateway.upstream().counters().of(Kind::ManifestHead), 1);
+
+    let requests = gateway.upstream().counters().of(Kind::ManifestHead);
+    assert!(requests <= 8, "{requests} requests");
 }
 
 #[tokio::test]

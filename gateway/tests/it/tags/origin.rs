@@ -111,6 +111,41 @@ async fn a_tag_that_is_still_missing_after_a_day_does_not_return_in_an_outage() 
 }
 
 #[tokio::test]
+async fn a_deletion_is_final_after_an_hour_only_if_the_origin_has_served_other_tags() {
+    for (has_served_others, status_in_outage) in [(false, 200), (true, 502)] {
+        let gateway = GatewayFixture::with_defaults(Config::default()).await;
+        pulled(&gateway, &image(1)).await;
+        gateway.upstream().remove("a", "x");
+        assert_eq!(status_after(&gateway, 2 * SECOND).await, 404);
+        gateway.all_recorded().await;
+
+        gateway.clock.advance(HOUR);
+        if has_served_others {
+            gateway.upstream().push("b", "y", &image(2));
+            assert_eq!(gateway.get(&manifest("b", "y")).await.status, 200);
+        }
+        let refused = gateway.get(&manifest("a", "x")).await;
+        assert_eq!(refused.status, 404);
+        gateway.all_recorded().await;
+
+        gateway.upstream().set_faults([outage()]);
+        assert_eq!(status_after(&gateway, 10 * SECOND).await, status_in_outage, "{has_served_others}");
+    }
+}
+
+#[tokio::test]
+async fn a_tag_that_the_account_may_no_longer_read_fails_but_is_kept_for_an_outage() {
+    let gateway = with_account().await;
+    gateway.upstream().set_faults([Fault::status(403, "DENIED").on_manifests()]);
+    assert_eq!(status_after(&gateway, 2 * SECOND).await, 404);
+    gateway.all_recorded().await;
+
+    gateway.upstream().set_faults([outage()]);
+
+    assert_eq!(status_after(&gateway, 10 * SECOND).await, 200);
+}
+
+#[tokio::test]
 async fn a_deleted_tag_under_a_cooldown_keeps_its_image_for_a_day() {
     let api = ApiFixture::over(GatewayFixture::with_defaults(Config::default()).await).await;
     let gateway = &api.gateway;

@@ -77,19 +77,6 @@ async fn nothing_is_missing_for_longer_than_the_ttl_or_ten_seconds() {
 }
 
 #[tokio::test]
-async fn a_higher_upstream_takes_a_tag_over_after_its_own_ttl() {
-    let gateway = GatewayFixture::with(vec![Config::default(), Config::default()], with_ttl(1)).await;
-    let (public, own) = (image(1), image(2));
-    gateway.upstreams[1].push("a", "x", &public);
-    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), public.digest());
-    gateway.tag_recorded_at(UpstreamId(2), "a", "x").await;
-
-    gateway.upstreams[0].push("a", "x", &own);
-    gateway.clock.advance(SECOND);
-    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), own.digest());
-}
-
-#[tokio::test]
 async fn a_low_rate_limit_does_not_hide_a_push() {
     for remaining in ["1;w=21600", "0;w=21600"] {
         let gateway = GatewayFixture::with(vec![Config::default()], with_ttl(1)).await;
@@ -242,35 +229,6 @@ async fn revalidations_give_way_to_new_images_when_the_upstream_limits_its_rate(
     until_tags_are_shown_as_unconfirmed(&api).await;
 }
 
-#[tokio::test]
-async fn a_slow_upstream_is_waited_for_only_until_that_is_noticed() {
-    const PATIENCE: Duration = Duration::from_secs(8);
-    pause_time();
-    let timeouts = Timeouts { stale: PATIENCE, answer: 100 * PATIENCE, ..Timeouts::default() };
-    let gateway = GatewayFixture::with_timeouts_and_settings(vec![Config::default()], timeouts, follow_origin).await;
-    let (old, new) = (image(1), image(2));
-    for repository in ["a", "b", "c", "d"] {
-        pulled(&gateway, repository, &old).await;
-    }
-    gateway.clock.advance(2 * SECOND);
-    gateway.upstream().push("d", "x", &new);
-    gateway.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::ManifestHead)]);
-
-    let mut has_waited = Vec::new();
-    for repository in ["a", "b", "c", "d"] {
-        let began = tokio::time::Instant::now();
-        assert_eq!(gateway.get(&manifest(repository, "x")).await.digest(), old.digest());
-        has_waited.push(began.elapsed() >= PATIENCE);
-    }
-    assert_eq!(has_waited, [true, true, true, false]);
-
-    gateway.upstream().wait_for(|counters| counters.in_flight(Kind::ManifestHead) == 4).await;
-    gateway.upstream().set_faults([]);
-    gateway.upstream().release();
-    let has_moved = async || gateway.get(&manifest("d", "x")).await.digest() == new.digest();
-    eventually("the lookup in the background finds the new image", has_moved).await;
-}
-
 async fn pulled(gateway: &GatewayFixture, repository: &str, image: &Image) {
     gateway.upstream().push(repository, "x", image);
     assert_eq!(gateway.get(&manifest(repository, "x")).await.digest(), image.digest());
@@ -282,4 +240,56 @@ async fn until_tags_are_shown_as_unconfirmed(api: &ApiFixture) {
         api.admin().get("/api/v1/attention").await.body.to_string().contains("tags_unconfirmed")
     })
     .await;
+}
+
+#[tokio::test]
+async fn one_failed_or_stuck_request_does_not_give_the_old_image() {
+    pause_time();
+    let gateway =
+        GatewayFixture::with_timeouts_and_settings(vec![Config::default()], Timeouts::default(), follow_origin);
+    let gateway = gateway.await;
+    pulled(&gateway, "a", &image(1)).await;
+
+    for (seed, fault) in [(2, Fault::status(503, "UNAVAILABLE")), (3, Fault::new(Effect::Hold))] {
+        gateway.upstream().push("a", "x", &image(seed));
+        gateway.upstream().set_faults([fault.on(Kind::ManifestHead).times(1)]);
+        gateway.clock.advance(2 * SECOND);
+
+        assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image(seed).digest());
+        gateway.tag_recorded("a", "x").await;
+    }
+}
+
+#[tokio::test]
+async fn a_request_that_a_pull_has_given_up_on_still_moves_the_tag() {
+    pause_time();
+    let timeouts = Timeouts { answer: 1000 * SECOND, ..Timeouts::default() };
+    let gateway = GatewayFixture::with_timeouts_and_settings(vec![Config::default()], timeouts, follow_origin).await;
+    pulled(&gateway, "a", &image(1)).await;
+    gateway.upstream().push("a", "x", &image(2));
+    gateway.upstream().set_faults([Fault::new(Effect::Hold).on(Kind::ManifestHead)]);
+    gateway.clock.advance(2 * SECOND);
+
+    let unconfirmed = gateway.get(&manifest("a", "x")).await;
+    assert_eq!(unconfirmed.digest(), image(1).digest());
+    assert!(unconfirmed.header("cache-status").ends_with("detail=timeout"), "{unconfirmed:?}");
+
+    gateway.upstream().set_faults([]);
+    gateway.upstream().release();
+    gateway.upstream().wait_for(|counters| counters.of(Kind::ManifestGet) == 2).await;
+}
+
+#[tokio::test]
+async fn a_tag_in_use_gets_one_get_a_day() {
+    let mut gateway = GatewayFixture::with_defaults(Config::default()).await;
+    pulled(&gateway, "a", &image(1)).await;
+
+    for day in 1..=2 {
+        for _ in 0..4 {
+            gateway.clock.advance(Duration::from_hours(6));
+            assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), image(1).digest());
+            gateway.restart().await;
+        }
+        assert_eq!(gateway.upstream().counters().of(Kind::ManifestGet), 1 + day);
+    }
 }

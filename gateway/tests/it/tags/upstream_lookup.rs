@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use roadstead_proto::cache::entry::{EntryRef, TagKey};
-use roadstead_proto::clock::Clock as _;
 use roadstead_proto::configuration::registry::{GroupId, GroupRef, RegistryId, UpstreamId};
 use roadstead_proto::configuration::rule::{OwnedImages, Rules};
 use roadstead_proto::configuration::upstream::{OnError, UpstreamSettings};
@@ -24,6 +23,10 @@ fn tag_key(repository: &str, tag: &str) -> TagKey {
 
 async fn two_upstreams() -> GatewayFixture {
     GatewayFixture::with(vec![registry::Config::default(), registry::Config::default()], |_| {}).await
+}
+
+async fn falling_through() -> GatewayFixture {
+    GatewayFixture::with(vec![registry::Config::default(); 2], |settings| settings[0].fall_through = true).await
 }
 
 fn image(seed: u64) -> Image {
@@ -87,16 +90,13 @@ async fn at_expiry_the_lookup_restarts_at_the_first_upstream() {
     gateway.upstreams[0].push("a", "x", &above);
     gateway.upstreams[0].set_faults([Fault::status(500, "UNKNOWN")]);
     gateway.clock.advance(TTL);
-    let requests = gateway.upstreams[1].counters().total();
-    let stale = gateway.get(&manifest("a", "x")).await;
-    assert_eq!(
-        (stale.digest().as_str(), stale.header("cache-status")),
-        (below.digest(), "roadstead; hit; ttl=0; detail=server_error")
-    );
-    assert_eq!(gateway.upstreams[1].counters().total(), requests, "no upstream after a failed one is asked");
+    let confirmed = gateway.get(&manifest("a", "x")).await;
+    assert_eq!(confirmed.digest(), below.digest());
+    assert!(confirmed.header("cache-status").ends_with("revalidated"), "the source is asked all the same");
+    gateway.all_recorded().await;
 
     gateway.upstreams[0].set_faults([]);
-    gateway.clock.advance(Duration::from_secs(5));
+    gateway.clock.advance(TTL);
     assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), above.digest());
 }
 
@@ -155,42 +155,8 @@ async fn a_copy_of_a_lower_upstream_is_refreshed_while_the_higher_one_fails() {
 }
 
 #[tokio::test]
-async fn an_upstream_without_the_tag_is_asked_again_at_growing_intervals() {
-    let gateway = two_upstreams().await;
-    let private = image(40);
-    let public = image(41);
-    gateway.upstreams[1].push("a", "x", &public);
-    let pulled = async || gateway.get(&manifest("a", "x")).await.digest();
-    assert_eq!(pulled().await, public.digest());
-    gateway.tag_recorded_at(UpstreamId(2), "a", "x").await;
-
-    let requests = || gateway.upstreams[0].counters().of(Kind::ManifestGet);
-    assert_eq!(pulled().await, public.digest());
-    assert_eq!(requests(), 1, "not within 5 s");
-
-    for (pause, times) in [(5, 2), (10, 3), (20, 4)] {
-        gateway.clock.advance(Duration::from_secs(pause - 1));
-        pulled().await;
-        assert_eq!(requests(), times - 1, "not yet after {pause} s");
-        gateway.clock.advance(Duration::from_secs(1));
-        assert_eq!(pulled().await, public.digest(), "no pull waits for it");
-        eventually("the upstream has received another request", async || requests() == times).await;
-        let recorded = async || {
-            let route = gateway.meta.query(&RouteQuery(tag_key("a", "x")), Consistency::Local).await.unwrap().unwrap();
-            u64::from(route.not_here[0].times) == times
-        };
-        eventually("the result is recorded", recorded).await;
-    }
-
-    gateway.upstreams[0].push("a", "x", &private);
-    gateway.clock.advance(Duration::from_secs(40));
-    pulled().await;
-    eventually("the image of the upstream is served", async || pulled().await == private.digest()).await;
-}
-
-#[tokio::test]
-async fn a_repository_of_one_upstream_is_not_served_by_a_lower_one() {
-    let gateway = two_upstreams().await;
+async fn a_tag_of_one_upstream_does_not_fall_through_to_a_lower_one() {
+    let gateway = falling_through().await;
     let private = image(42);
     let public = image(43);
     gateway.upstreams[0].push("a", "x", &private);
@@ -221,7 +187,7 @@ async fn a_repository_of_one_upstream_is_not_served_by_a_lower_one() {
 
 #[tokio::test]
 async fn tag_lists_and_other_registries_do_not_use_the_lower_upstream_either() {
-    let gateway = two_upstreams().await;
+    let gateway = falling_through().await;
     let private = image(44);
     let public = image(45);
     gateway.upstreams[0].push("a", "x", &private);
@@ -296,7 +262,7 @@ async fn a_cached_copy_is_served_while_the_metadata_is_unavailable() {
 }
 
 #[tokio::test]
-async fn a_skipped_upstream_is_asked_again() {
+async fn a_skipped_upstream_is_asked_again_when_the_ttl_ends() {
     let configs = vec![registry::Config::default(), registry::Config::default()];
     let gateway = GatewayFixture::with(configs, |settings| settings[0].on_error = OnError::Next).await;
     let above = image(48);
@@ -309,14 +275,8 @@ async fn a_skipped_upstream_is_asked_again() {
     gateway.tag_recorded_at(UpstreamId(2), "a", "x").await;
 
     gateway.upstreams[0].set_faults([]);
-    let began = gateway.clock.now();
-    let wait_for_recovery = async || {
-        // The circuit breaker of the upstream waits too.
-        gateway.clock.advance(Duration::from_secs(5));
-        assert!(gateway.clock.now().since(began) < TTL, "not only when the TTL ends");
-        gateway.get(&manifest("a", "x")).await.digest() == above.digest()
-    };
-    eventually("the image of the upstream is served", wait_for_recovery).await;
+    gateway.clock.advance(TTL);
+    assert_eq!(gateway.get(&manifest("a", "x")).await.digest(), above.digest());
 }
 
 #[tokio::test]

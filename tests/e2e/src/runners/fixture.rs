@@ -22,7 +22,7 @@ pub const USER: &str = "acme";
 pub const PASSWORD: &str = "secret";
 
 /// nginx gives the registry TLS and access control, and logs who has sent which credentials. While the file `outage`
-/// exists, it answers 503.
+/// exists, it answers 503. While `layer-outage` exists, it does so for blobs only.
 const ORIGINS_CONF: &str = r#"
     daemon off;
     user root;
@@ -39,9 +39,12 @@ const ORIGINS_CONF: &str = r#"
             ssl_certificate DIRECTORY/origins.pem;
             ssl_certificate_key DIRECTORY/origins.key;
             client_max_body_size 0;
+            set $failing "";
             auth_basic $realm;
             auth_basic_user_file DIRECTORY/htpasswd;
             location / {
+                if (-e DIRECTORY/layer-outage) { set $failing $uri; }
+                if ($failing ~ /blobs/sha) { return 503; }
                 if (-e DIRECTORY/outage) { return 503; }
                 proxy_pass http://REGISTRY_ADDRESS;
                 proxy_set_header Host $host;

@@ -1,6 +1,6 @@
 //! With the default settings, a job gets what it has just pushed.
 
-use roadstead_testkit::Sandbox;
+use roadstead_testkit::{Sandbox, eventually};
 
 use super::fixture::{PASSWORD, RunnerFixture, USER};
 use super::{ENGINES, run};
@@ -55,5 +55,36 @@ async fn the_next_build_uses_a_cache_that_was_just_pushed() {
         build(&format!("--cache-to {CACHE},mode=max"), false);
         sandbox.run("sleep 2");
         build("", true);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tag_that_moves_while_its_layers_are_unavailable_keeps_its_last_image() {
+    const IMAGE: &str = "ghcr.io/org/app:main";
+    const ATTEMPTS: usize = 4;
+    let sandbox = Sandbox::new();
+    let runner = RunnerFixture::start(&sandbox);
+    runner.registry.push_image("org/base", &["amd64"]).await;
+    runner.enforce();
+    sandbox.run(&format!("docker login -u {USER} -p {PASSWORD} ghcr.io"));
+    let push = |greeting: &str| {
+        sandbox.write("app/greeting.txt", greeting);
+        sandbox.write("app/Dockerfile", "FROM ghcr.io/org/base:1\nCOPY greeting.txt /srv/\n");
+        sandbox.run(&format!("docker build --push -t {IMAGE} app; sleep 2"));
+    };
+    let greeting = |engine: &str| {
+        sandbox.run(remove_images(engine));
+        sandbox.output(&run(engine, IMAGE)).stdout.trim().to_owned()
+    };
+
+    push("first");
+    for (engine, old, new) in [("docker", "first", "second"), ("containerd", "second", "third")] {
+        assert_eq!(greeting(engine), old);
+        push(new);
+        sandbox.write("layer-outage", "");
+        assert!((0..ATTEMPTS).any(|_| greeting(engine) == old), "{engine} gets no image");
+
+        sandbox.run("rm layer-outage");
+        eventually("the new image is served", async || greeting(engine) == new).await;
     }
 }
