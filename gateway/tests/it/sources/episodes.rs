@@ -187,6 +187,7 @@ async fn failing_bystanders(cluster: &mut Cluster) {
     cluster.publish(Host::Hub, "1");
 
     for origin in [Host::Company, Host::Hardened, source].map(Origin::At) {
+        cluster.heal();
         let failure = cluster.random.pick(&Failure::ALL);
         cluster.fail(origin, failure);
         let image = cluster.publish(source, "1");
