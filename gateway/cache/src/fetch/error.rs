@@ -163,7 +163,9 @@ impl FetchError {
                 format!("The image {digest} is still stored, but upstream `{upstream}` no longer has the tag."),
             )
             .with_upstream(Some(upstream)),
-            Self::Withdrawn { .. } => Step::failure(Cause::NotFound, format!("The image was not found: {self}.")),
+            Self::Withdrawn { .. } | Self::SourceGone { .. } => {
+                Step::failure(Cause::NotFound, format!("The image was not found: {self}."))
+            }
             Self::PasswordRejected { upstream } => {
                 Step::failure(Cause::UpstreamCredentials, format!("The tag is not served: {self}."))
                     .with_upstream(Some(upstream))
@@ -179,12 +181,9 @@ impl FetchError {
             Self::FactsUnavailable | Self::TooManyDigests(_) => {
                 Step::failure(Cause::Gateway, format!("The gateway cannot decide whether to serve it: {self}."))
             }
-            Self::SourceGone { .. }
-            | Self::SourceUnreadable
-            | Self::Unconfirmed { .. }
-            | Self::Elsewhere
-            | Self::TooSlow
-            | Self::Abandoned => Step::failure(Cause::Gateway, format!("The gateway cannot fetch it: {self}.")),
+            Self::SourceUnreadable | Self::Unconfirmed { .. } | Self::Elsewhere | Self::TooSlow | Self::Abandoned => {
+                Step::failure(Cause::Gateway, format!("The gateway cannot fetch it: {self}."))
+            }
         }
     }
 
