@@ -478,7 +478,13 @@ fn describe_fetch_error(
         return failed(StatusCode::SERVICE_UNAVAILABLE, OciCode::Unavailable, &reason);
     }
 
-    if matches!(error, FetchError::FactsUnavailable | FetchError::TooManyDigests(_)) {
+    if matches!(
+        error,
+        FetchError::FactsUnavailable
+            | FetchError::TooManyDigests(_)
+            | FetchError::SourceGone { .. }
+            | FetchError::SourceUnreadable
+    ) {
         return failed(StatusCode::SERVICE_UNAVAILABLE, OciCode::Unavailable, &error.to_string());
     }
 

@@ -69,7 +69,7 @@ pub(super) fn pull_error(
     let mut hints = Vec::new();
     if let FetchError::Deleted { upstream, digest } = &error {
         hints.push(stored_image(&name, upstream, digest));
-        hints.extend(source_hint(candidates));
+        hints.extend(source_hint(snapshot, candidates));
     } else if has_hint {
         if let Some(correction) = correction(snapshot, candidates, candidate) {
             hints.push(correction);
@@ -92,14 +92,16 @@ fn stored_image(name: &str, upstream: &str, digest: &Digest) -> Hint {
 }
 
 /// Says that the name's source has kept other upstreams from being asked. Its host may be internal, so it is not named.
-fn source_hint(candidates: &Candidates) -> Option<Hint> {
+fn source_hint(snapshot: &Snapshot, candidates: &Candidates) -> Option<Hint> {
     let Some(Restriction::Source(host)) = &candidates.restriction else { return None };
     let mut asked = candidates.all().iter().flat_map(|candidate| &candidate.permit.registry().upstreams);
     let source = asked.find(|view| view.host == *host)?;
     Some(Hint::Correction(format!(
-        "this repository comes from upstream `{}`, so others were not searched; if it has moved, run \
-         `roadstead image forget-source {}`",
-        source.upstream.settings.name, candidates.request.repository
+        "this repository comes from upstream `{}`, so not all upstreams were searched; check the tag there, or, only if \
+         you have moved the repository to another upstream, run `roadstead image forget-source {} --registry {}`",
+        source.upstream.settings.name,
+        candidates.request.repository,
+        snapshot.registry_argument(candidates.registry.registry.id)
     )))
 }
 
@@ -125,7 +127,7 @@ fn correction(snapshot: &Snapshot, candidates: &Candidates, candidate: &Candidat
     }
 
     let request = &candidates.request;
-    if let Some(hint) = source_hint(candidates) {
+    if let Some(hint) = source_hint(snapshot, candidates) {
         return Some(hint);
     }
 

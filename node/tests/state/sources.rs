@@ -132,7 +132,10 @@ fn the_sources_of_a_deleted_registry_are_swept() {
     }
 
     state.propose(Command::DeleteRegistry(deleted)).unwrap();
-    state.sweep_after_days(0);
+    // The daily pass over all tables comes first.
+    for _ in 0..2 {
+        state.sweep_after_days(0);
+    }
 
     assert_eq!(state.source(kept, "a/b"), "quay.io");
     assert_eq!(SOURCES.scan(&state.rows, (), None, 10).unwrap().len(), 1);

@@ -45,6 +45,7 @@ async fn an_upstream_is_only_added_if_its_password_works() {
 
     assert!(add(&private.url(), "right").out.contains("The connection test succeeded."));
 
+    console.does(&["upstream", "update", "1", "--stands-for", "docker.io", "--yes"]);
     console.does(&["upstream", "update", "dhi", "--host-only", "false"]);
     console.does(&["upstream", "move", "dhi", "1"]);
     assert!(console.types(&["doctor"]).out.contains("--owns '*'"));

@@ -334,7 +334,7 @@ async fn outputs_have_names_and_only_those_that_the_token_may_see() {
     for noun in ["registry", "upstream", "token"] {
         assert!(console.does(&[noun, "list"]).contains(" team-a "), "{noun}");
     }
-    assert!(console.does(&["upstream", "show", "2"]).contains("REGISTRIES  ci\n"));
+    assert!(console.does(&["upstream", "show", "2"]).contains("REGISTRIES    ci\n"));
     assert_eq!(console.does(&["upstream", "purge", "2", "--yes"]), "Deleted the cache of upstream `team-a/hub`.\n");
 
     let mut of_team = console.command(&["upstream", "purge", "2", "--yes"]);

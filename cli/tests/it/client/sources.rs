@@ -239,3 +239,15 @@ async fn why_names_the_pin_for_a_deleted_tag_but_not_for_one_that_never_existed(
     site.does(advice.split('`').nth(1).unwrap().strip_prefix("roadstead ").unwrap());
     site.assert_ours("team/app").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn letting_private_names_fall_through_to_a_public_registry_needs_confirmation() {
+    let site = Site::new().await;
+
+    let refused = site.fails("upstream update local --fall-through true");
+    assert!(refused.contains(&format!("{DISPLACED} would be looked up at `hub`")), "{refused}");
+
+    site.does("upstream update local --fall-through true --accept ownership_lost");
+    site.assert_ours("team/app").await;
+    assert_eq!(site.source("team/app")["is_private"], true);
+}

@@ -7,6 +7,7 @@
 mod access;
 pub(crate) mod admission;
 mod displacement;
+mod falling_through;
 mod first_pulls;
 mod lineup;
 mod moved_images;
@@ -171,16 +172,17 @@ impl Examiner {
 
         let usage = self.usage(registry.group).await;
         let pulled = usage.of_upstreams(|upstream| old.upstream(upstream).is_some());
-        if pulled.is_empty() && !usage.is_incomplete {
-            return Vec::new();
-        }
-
         let plans = Plans::new(old, new, &self.common.keyring);
         let sources = self.sources(registry.id).await;
+        let mut hazards = Vec::from_iter(falling_through::hazard(&plans, &sources).await);
+        if pulled.is_empty() && !usage.is_incomplete {
+            return hazards;
+        }
+
         let displaced = displaced.iter().filter(|names| names.registry == registry.id);
         let forgotten = displaced.flat_map(|names| &names.repositories).collect();
 
-        let mut hazards = first_pulls::hazards(&plans);
+        hazards.extend(first_pulls::hazards(&plans));
         hazards.extend(moved_images::hazards(&plans, &pulled, &sources, &forgotten).await);
         if usage.is_incomplete {
             hazards.push(plans.hazard(HazardKind::SourceChanged, moved_images::NOT_ALL_EXAMINED));

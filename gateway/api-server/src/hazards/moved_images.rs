@@ -82,6 +82,13 @@ fn effects(
             effects.push((kind, effect));
         }
     }
+
+    // Names with a host are examined first. They fail, while the others go on to another upstream.
+    if let [(HazardKind::PullsRefused, failure), _] = &mut effects[..]
+        && kept.is_none()
+    {
+        failure.push_str(" when pulled with their host");
+    }
     effects
 }
 

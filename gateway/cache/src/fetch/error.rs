@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use roadstead_metadata::snapshot::UpstreamView;
+use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::error::ErrorCode;
 use roadstead_proto::image::digest::{Digest, DigestMismatch};
 use roadstead_proto::image::name::RepositoryName;
@@ -42,9 +43,9 @@ pub enum FetchError {
     /// The name is private, and its source is no longer one of the upstreams that are asked for it.
     #[error(
         "it is a private repository of an upstream that this registry no longer asks for it; restore that upstream, or \
-         let the other upstreams serve the name with `roadstead image forget-source {name}`"
+         let the other upstreams serve the name with `roadstead image forget-source {name} --registry {registry}`"
     )]
-    SourceGone { name: RepositoryName },
+    SourceGone { name: RepositoryName, registry: RegistryId },
     /// The name may be private, so no public registry is asked.
     #[error("the metadata is unavailable, so the gateway cannot tell which upstream this repository comes from")]
     SourceUnreadable,

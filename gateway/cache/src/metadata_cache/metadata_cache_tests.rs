@@ -1,6 +1,7 @@
 //! Tests what the metadata cache keeps, and for how long.
 
 use roadstead_metadata::snapshot::UpstreamCredentials;
+use roadstead_proto::cache::entry::Absence;
 use roadstead_proto::clock::ManualClock;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId};
 use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings};
@@ -157,12 +158,12 @@ fn a_confirmation_that_was_not_shared_never_outranks_another_digest() {
     let is_announced = true;
 
     tag.set_entry(old.clone());
-    assert!(tag.reconfirm(&old, ago(1)));
+    assert!(tag.reconfirm(&answer(b"old", ago(1))));
     tag.merge_entry(answer(b"old", ago(5)), is_announced, NOW);
     assert_eq!(latest(), (old.digest, ago(1)), "a record of the same digest does not age the tag");
 
     tag.merge_entry(new.clone(), is_announced, NOW);
     assert_eq!(latest(), (new.digest, ago(3)));
-    assert!(!tag.reconfirm(&old, NOW), "the response was on its way while the tag moved");
+    assert!(!tag.reconfirm(&answer(b"old", NOW)), "the response was on its way while the tag moved");
     assert_eq!(latest(), (new.digest, ago(3)));
 }

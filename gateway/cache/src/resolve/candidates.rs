@@ -126,7 +126,10 @@ pub(super) fn restricted(candidates: &Candidates, error: FetchError) -> FetchErr
     match (&error, &candidates.restriction) {
         (FetchError::NotFound, Some(Restriction::Unreadable)) => FetchError::SourceUnreadable,
         (FetchError::NotFound, Some(Restriction::SourceGone(_))) if candidates.denial.is_none() => {
-            FetchError::SourceGone { name: candidates.request.repository.clone() }
+            FetchError::SourceGone {
+                name: candidates.request.repository.clone(),
+                registry: candidates.registry.registry.id,
+            }
         }
         _ => error,
     }

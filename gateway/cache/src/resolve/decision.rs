@@ -235,7 +235,8 @@ pub(super) fn stored_image(steps: &[Step<'_>]) -> Option<usize> {
     // Any client can make an upstream cache a name, by naming its host. Such a copy must not stand in for the image of an
     // earlier upstream that cannot be asked.
     let is_passed = |step: &Step<'_>| {
-        !step.is_asked() || step.is_dispensable() || step.is_mirror() || matches!(step.reply, Some(Reply::Missed(_)))
+        let lacks_it = matches!(step.reply, Some(Reply::Missed(_))) && step.stored != Stored::Unread;
+        !step.is_asked() || step.is_dispensable() || step.is_mirror() || lacks_it
     };
     found.filter(|&position| steps[position].was_served || steps[..position].iter().all(is_passed))
 }

@@ -5,7 +5,11 @@ use super::*;
 const NOW: Timestamp = Timestamp(1_000_000);
 
 fn settings(on_error: OnError) -> UpstreamSettings {
-    UpstreamSettings { on_error, ..UpstreamSettings::new("origin", "https://origin.example".parse().unwrap()) }
+    UpstreamSettings {
+        on_error,
+        ttl: Duration::from_secs(10),
+        ..UpstreamSettings::new("origin", "https://origin.example".parse().unwrap())
+    }
 }
 
 fn ago(seconds: u64) -> Timestamp {

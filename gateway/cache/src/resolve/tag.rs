@@ -189,7 +189,7 @@ impl TagResolver {
             }
             Some(Err(error)) => Reply::Failed(error),
             None if wait == Wait::Brief && target.cached.has_moved() => Reply::Moved,
-            None => Reply::Failed(self.unanswered(target)),
+            None => Reply::Failed(self.unanswered(target, wait)),
         };
         target.reply = Some((self.rejections.observe(target, reply).await, asked_at));
     }
@@ -199,14 +199,15 @@ impl TagResolver {
         self.timeouts.stale * 2
     }
 
-    /// The error of a request that the pull no longer waits for.
-    fn unanswered(&self, target: &Target<'_>) -> FetchError {
-        let Target { view, permit, .. } = target;
+    /// The error of a request that the pull has not waited for, or no longer does.
+    fn unanswered(&self, Target { view, permit, .. }: &Target<'_>, wait: Wait) -> FetchError {
         let failure = self.manifests.client.failure(view, Circuit::Manifests, permit.repository());
-        trace::step(|| {
-            failure.as_ref().map_or_else(steps::not_confirmed_in_time, |fault| fault.step(&view.upstream.settings.name))
-        });
-        upstream_fault(view, failure.unwrap_or_else(|| UpstreamFault::timeout(self.patience())))
+        let Some(fault) = failure.filter(|_| wait == Wait::None) else {
+            trace::step(steps::not_confirmed_in_time);
+            return upstream_fault(view, UpstreamFault::timeout(self.patience()));
+        };
+        trace::step(|| fault.step(&view.upstream.settings.name));
+        upstream_fault(view, fault)
     }
 
     fn serve(&self, lookup: &Lookup<'_>, position: usize, status: CacheStatus) -> Conclusion {

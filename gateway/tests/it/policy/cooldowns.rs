@@ -380,7 +380,7 @@ async fn a_new_upstream_for_the_same_host_continues_the_cooldown_of_a_tag() {
         let api = with_unseen_image().await;
         let url = api.maintainer().get("/api/v1/upstreams/1").await.body["url"].clone();
         let settings = json!({
-            "group_id": 1, "name": "other", "url": url, "stands_for": "corp.example",
+            "group_id": 1, "name": "other", "url": url, "stands_for": "corp.example", "host_only": false,
             "username": "robot", "password": "secret",
         });
         let upstream = api.maintainer().post("/api/v1/upstreams", settings).await.id();

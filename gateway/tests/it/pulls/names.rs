@@ -230,7 +230,8 @@ async fn one_word_is_the_official_image_only_until_an_upstream_has_had_it() {
     assert_eq!(explained().await, "library/mysql");
 
     let hardened = push(&api, HARDENED, "mysql");
-    gateway.clock.advance(Duration::from_secs(60));
+    gateway.all_recorded().await;
+    gateway.clock.advance(Duration::from_hours(24));
     assert_eq!(pull(&api, "all/mysql").await.digest(), hardened);
     // An answer that is recorded after the clock has jumped would count as fresh.
     let (repository, tag) = ("mysql".parse().unwrap(), "1".parse().unwrap());

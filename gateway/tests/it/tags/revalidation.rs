@@ -222,11 +222,16 @@ async fn revalidations_give_way_to_new_images_when_the_upstream_limits_its_rate(
     };
 
     gateway.upstream().set_faults([Fault::status(429, "TOOMANYREQUESTS").on(Kind::ManifestHead).skip(10).times(2)]);
-    assert_eq!(heads_of_one_round().await, 12, "a refused revalidation is not repeated, and the rest is left out");
-    pulled(gateway, "new/app", &image(2)).await;
-    assert_eq!(heads_of_one_round().await, 6);
+    assert_eq!(heads_of_one_round().await, 22, "two refusals are repeated like any other failure");
 
+    gateway.upstream().set_faults([Fault::status(429, "TOOMANYREQUESTS").on(Kind::ManifestHead)]);
+    let limited = heads_of_one_round().await;
+    assert!(limited < 20, "{limited} requests");
+    pulled(gateway, "new/app", &image(2)).await;
     until_tags_are_shown_as_unconfirmed(&api).await;
+
+    gateway.upstream().set_faults([]);
+    eventually("every pull asks again", async || heads_of_one_round().await == 20).await;
 }
 
 async fn pulled(gateway: &GatewayFixture, repository: &str, image: &Image) {

@@ -224,9 +224,13 @@ async fn tag_lists_and_other_registries_do_not_use_the_lower_upstream_either() {
     let through = async |tag: &str| {
         gateway.get_url(&format!("{}/v2/virtual_registries/container/2/a/manifests/{tag}", gateway.base())).await
     };
-    eventually("the gateway has received the new registry", async || through("v99").await.status.as_u16() == 200).await;
+    eventually("the new registry refuses the tag", async || {
+        let answer = through("x").await;
+        assert_eq!(answer.status.as_u16(), 404);
+        answer.message().contains("served it before")
+    })
+    .await;
 
-    assert_eq!(through("x").await.status.as_u16(), 404);
     let list = gateway.get("a/tags/list").await;
     assert!(list.message().contains("served it before"), "also before the purge: {}", list.message());
 }

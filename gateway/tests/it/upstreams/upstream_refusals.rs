@@ -193,7 +193,7 @@ async fn the_refusal_of_an_expired_copy_is_recorded() {
 
 #[tokio::test]
 async fn a_page_with_the_header_of_a_registry_is_a_fault_for_head_too() {
-    let gateway = GatewayFixture::with(vec![Config::default(), Config::default()], |_| ()).await;
+    let gateway = GatewayFixture::with(vec![Config::default(); 2], |settings| settings[0].fall_through = true).await;
     gateway.upstream().push("a", "cached", &Image::builder(1).layers(&[100]).build());
     gateway.get(&manifest("a", "cached")).await;
     gateway.tag_recorded("a", "cached").await;
