@@ -41,9 +41,9 @@ macro_rules! long_e2e {
     };
 }
 
-/// Builds the last release before this commit. Without an earlier tag, that is 0.1.0, which is named by its commit.
+/// Builds the last release before this commit. Without an earlier tag, that is 0.2.0, which is named by its commit.
 const BUILD_PREVIOUS: &str = r#"rm -rf "$TARGET/previous"
-    previous=$(git describe --tags --match 'v*' --abbrev=0 HEAD^ 2>/dev/null || echo d562457e59524733df38ff93f820042105250651)
+    previous=$(git describe --tags --match 'v*' --abbrev=0 HEAD^ 2>/dev/null || echo 7c5ba74372d6c9ef9722d3db16bc6cc69db9b742)
     git clone -q --no-checkout . "$TARGET/previous"; cd "$TARGET/previous"; git checkout --detach "$previous"
     cargo build --release --locked --target-dir target"#;
 

@@ -38,7 +38,7 @@ pub enum FetchError {
         /// Display name of the upstream.
         upstream: String,
         /// The image that the tag last had.
-        digest: Digest,
+        digest: Box<Digest>,
     },
     /// The name is private, and its source is no longer one of the upstreams that are asked for it.
     #[error(

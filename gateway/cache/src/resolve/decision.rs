@@ -142,7 +142,7 @@ pub(super) fn decide(steps: &[Step<'_>], digest_at: impl Fn(usize) -> Option<Dig
             (Some(Reply::Missed(_)), stored) => {
                 let upstream = step.settings.name.clone();
                 let error = match digest_at(position) {
-                    Some(digest) => FetchError::Deleted { upstream, digest },
+                    Some(digest) => FetchError::Deleted { upstream, digest: Box::new(digest) },
                     None if !has_next => FetchError::NotFound,
                     None if stored == Stored::Unread => FetchError::Unconfirmed { upstream },
                     None => FetchError::Withdrawn { upstream },

@@ -41,6 +41,7 @@ const REPEATED_EVERY: Duration = Duration::from_mins(1);
 /// A tag is gone for good if the upstream still says so after this time, in which it has served other tags.
 const DELETION_SETTLED_AFTER: Duration = Duration::from_hours(1);
 
+#[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 pub(super) enum Revalidation {
     /// The upstream has repeated its answer, or has failed.
     Unchanged(TagResult),
