@@ -4,6 +4,7 @@ use roadstead_testkit::{Sandbox, eventually};
 
 use super::fixture::{PASSWORD, RunnerFixture, USER};
 use super::{ENGINES, run};
+use crate::support::distribution::ADDRESS;
 use crate::support::engines::remove_images;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -66,15 +67,18 @@ async fn a_tag_that_moves_while_its_layers_are_unavailable_keeps_its_last_image(
     let runner = RunnerFixture::start(&sandbox);
     runner.registry.push_image("org/base", &["amd64"]).await;
     runner.enforce();
-    sandbox.run(&format!("docker login -u {USER} -p {PASSWORD} ghcr.io"));
     let push = |greeting: &str| {
         sandbox.write("app/greeting.txt", greeting);
         sandbox.write("app/Dockerfile", "FROM ghcr.io/org/base:1\nCOPY greeting.txt /srv/\n");
-        sandbox.run(&format!("docker build --push -t {IMAGE} app; sleep 2"));
+        // Docker and containerd would keep parts of an image that Docker has built, and not request them.
+        sandbox.run(&format!(
+            "podman build -q -t localhost/app app
+             podman push -q --tls-verify=false localhost/app docker://{ADDRESS}/org/app:main; sleep 2"
+        ));
     };
     let greeting = |engine: &str| {
         sandbox.run(remove_images(engine));
-        sandbox.output(&run(engine, IMAGE)).stdout.trim().to_owned()
+        sandbox.output(&run(engine, IMAGE)).printed.trim().to_owned()
     };
 
     push("first");
