@@ -15,7 +15,8 @@ use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::metadata::query::{Consistency, ImagesQuery};
 use roadstead_proto::metadata::{MetaStore, MetaStoreExt as _};
-use roadstead_proto::policy::{ClientRules, TagState, TagStatus};
+use roadstead_proto::policy::{Audience, StoredEvidence, TagState, TagStatus};
+use roadstead_proto::records::checks::CheckRun;
 use roadstead_proto::records::facts::{ImageInUse, TagInUse};
 use roadstead_proto::time::Timestamp;
 use roadstead_upkeep::images_in_use::reader::{ListedRepository, RepositoryReader, registries_of};
@@ -35,7 +36,7 @@ const BATCH: usize = 200;
 pub struct TagStatuses {
     /// Ordered by state, the most serious first, and then by name and tag.
     pub(crate) tags: Vec<TagRow>,
-    /// The most serious state of each repository's tags, for a client without rules of its own. Repositories that
+    /// The most serious state of each repository's tags, by their [general](Outcome::general) statuses. Repositories that
     /// serve all their tags are left out.
     pub(crate) repositories: HashMap<(RepositoryName, UpstreamId), RepositoryStatus>,
     pub(crate) computed_at: Timestamp,
@@ -52,8 +53,7 @@ pub(crate) struct TagRow {
     /// The full name, such as `docker.io/library/python`.
     pub(crate) name: FullName,
     pub(crate) tag: Tag,
-    /// The status for a client without rules of its own. If that client gets the newest digest, it is the status under
-    /// the rules for particular teams.
+    /// The status for some clients. If teams get different images, the tag has a row for each.
     pub(crate) status: TagStatus,
     /// Whether a rule for particular teams matches the image, so that other clients may see another status.
     pub(crate) depends_on_team: bool,
@@ -67,6 +67,14 @@ pub(crate) struct RepositoryStatus {
     pub(crate) tags: u64,
     /// Whether pulls of at least one of those tags fail.
     pub(crate) refuses_pulls: bool,
+}
+
+/// What the clients of one registry get for a tag. It leaves out those that get the newest digest or a replacement.
+struct Outcome {
+    /// The status for a client that no rule names. If the tag is reserved for some teams, it is the most serious of theirs.
+    general: Option<TagStatus>,
+    /// One status for each combination of a state and a served digest.
+    distinct: Vec<TagStatus>,
 }
 
 /// How recent the statuses must be.
@@ -116,7 +124,8 @@ impl TagStatuses {
         let mut statuses = Self { tags: Vec::new(), repositories: HashMap::new(), computed_at: now, is_complete: true };
         let mut rows_read = 0;
 
-        let has_policy = !recalled.is_empty() || registries.iter().any(|view| view.has_rules || !view.rules.is_empty());
+        let has_policy =
+            !recalled.is_empty() || registries.iter().any(|view| view.has_rules || view.policy.has_rules());
         let mut reader = RepositoryReader::new(&*common.meta, registries.clone(), group, None, now);
         while has_policy && let Some(listed) = reader.next_repository().await? {
             if statuses.tags.len() >= ROWS_MAX {
@@ -146,36 +155,28 @@ impl TagStatuses {
 
         for registry in registries {
             let id = registry.registry.id;
-            let of_default = registry.rules_for(String::new, now);
-            let of_teams = ClientRules::of_any_team(&registry.rules, &registry.registry.name, now)
-                .with_decisions(registry.decisions.clone());
-            let (rules, team_rules) = (of_default.of_image(&listed.name), of_teams.of_image(&listed.name));
-            let has_team_rule =
-                |name| ClientRules::of_all_clients(&registry.rules, now).of_image(name).depends_on_team();
-            let depends_on_team = has_team_rule(&listed.name);
+            let audiences_of = |name: &FullName| registry.policy.audiences(&registry.registry.name, name, now);
+            let audiences = audiences_of(&listed.name);
+            let depends_on_team = audiences.len() > 1;
 
             for (&key, &(image, in_use)) in &tags {
                 let TagInUse { tag, entry, .. } = in_use;
                 let Some(view) = registry.upstream(image.upstream) else { continue };
                 let evidence = repository.evidence.with_history(entry.history.clone());
-                let runs = repository.runs_of(entry.digest);
 
-                let default = if view.policy.decide(&image.repository, Some(tag)).allowed {
-                    rules.status(tag, &evidence, runs).filter(is_notable)
+                let Outcome { general, distinct } = if view.policy.decide(&image.repository, Some(tag)).allowed {
+                    Outcome::of(&audiences, tag, &evidence, repository.runs_of(entry.digest))
                 } else {
-                    Some(TagStatus::filtered(entry.digest))
+                    let filtered = TagStatus::filtered(entry.digest);
+                    Outcome { general: Some(filtered.clone()), distinct: vec![filtered] }
                 };
-                if let Some(status) = &default {
+                if let Some(status) = general {
                     let own = RepositoryStatus { state: status.state, tags: 1, refuses_pulls: status.served.is_none() };
                     let (_, worst) = default_states.entry(key).or_insert((&image.repository, own));
                     // A tag counts once, however many registries serve it.
                     *worst = RepositoryStatus { tags: 1, ..worst.merged(own) };
                 }
 
-                let status = match default {
-                    None if depends_on_team => team_rules.status(tag, &evidence, runs).filter(is_notable),
-                    default => default,
-                };
                 let mut add_row = |upstream, name: &FullName, status: TagStatus, depends_on_team| {
                     let of_tag = rows.entry((upstream, tag)).or_default();
                     match of_tag.iter_mut().find(|row| row.status == status && row.name == *name) {
@@ -190,18 +191,25 @@ impl TagStatuses {
                         }),
                     }
                 };
-                if let Some(status) = status {
+                for status in distinct {
                     add_row(image.upstream, &listed.name, status, depends_on_team);
                 }
 
                 // A takeover is listed under the name of its new image, which is the one to release or recall.
-                let mut takeovers = repository.held_takeovers(id, in_use, &of_default);
-                if takeovers.is_empty() {
-                    takeovers = repository.held_takeovers(id, in_use, &of_teams);
+                if in_use.takeovers.is_empty() {
+                    continue;
                 }
-                for HeldTakeover { upstream, name, mut status } in takeovers {
+                let of_successors: Vec<_> = repository.successor_names(in_use).flat_map(audiences_of).collect();
+                let mut held = audiences
+                    .iter()
+                    .chain(&of_successors)
+                    .map(|audience| repository.held_takeovers(id, in_use, &audience.rules));
+                let depends_on_team = depends_on_team || of_successors.iter().any(|audience| audience.team.is_some());
+                for HeldTakeover { upstream, name, mut status } in
+                    held.find(|held| !held.is_empty()).unwrap_or_default()
+                {
                     status.reason.get_or_insert_with(|| format!("it is taking the name over from {}", listed.name));
-                    add_row(upstream, name, status, depends_on_team || has_team_rule(name));
+                    add_row(upstream, name, status, depends_on_team);
                 }
             }
         }
@@ -211,6 +219,30 @@ impl TagStatuses {
             let entry = self.repositories.entry((path.clone(), upstream));
             entry.and_modify(|worst| *worst = worst.merged(status)).or_insert(status);
         }
+    }
+}
+
+impl Outcome {
+    fn of(audiences: &[Audience], tag: &Tag, evidence: &StoredEvidence, newest_runs: &[CheckRun]) -> Self {
+        let is_denied = |audience: &Audience| audience.of_image.denial(Some(tag)).is_some();
+        let may_pull = |audience: &Audience| audience.of_image.denying_or_replacing(Some(tag)).is_none();
+        // Denying a tag to all but some teams is how a private image is shared. That does not withhold it.
+        let is_reserved = audiences.first().is_some_and(is_denied) && audiences.iter().any(may_pull);
+
+        let mut outcome = Self { general: None, distinct: Vec::new() };
+        for audience in audiences.iter().filter(|audience| !is_reserved || may_pull(audience)) {
+            let Some(status) = audience.of_image.status(tag, evidence, newest_runs).filter(is_notable) else {
+                continue;
+            };
+            let is_more_serious = outcome.general.as_ref().is_none_or(|general| status.state < general.state);
+            if (is_reserved || audience.team.is_none()) && is_more_serious {
+                outcome.general = Some(status.clone());
+            }
+            if outcome.distinct.iter().all(|known| (known.state, known.served) != (status.state, status.served)) {
+                outcome.distinct.push(status);
+            }
+        }
+        outcome
     }
 }
 
@@ -255,9 +287,8 @@ fn may_be_affected(
     recalled: &HashSet<Digest>,
     now: Timestamp,
 ) -> bool {
-    let has_rule = registries
-        .first()
-        .is_some_and(|view| ClientRules::of_all_clients(&view.rules, now).of_image(&listed.name).may_withhold());
+    let has_rule =
+        registries.first().is_some_and(|view| view.policy.for_all_clients(now).of_image(&listed.name).may_withhold());
 
     tags_of(listed).into_values().any(|(image, cached)| {
         let mut upstreams = registries.iter().filter_map(|registry| registry.upstream(image.upstream));

@@ -4,6 +4,8 @@
 //! The server does not send these sentences, because they contain times, which each client formats in its own time
 //! zone.
 
+use roadstead_proto::cache::object::DEFAULT_GROUP;
+use roadstead_proto::configuration::rule::CheckName;
 use roadstead_proto::text::{self, account, list, sentence, short_id};
 
 use crate::{
@@ -86,7 +88,8 @@ pub fn headline(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (Str
 
     if let Some(pin) = explained.pin() {
         let digest = short_id(pin.digest.as_deref().unwrap_or_default());
-        return (format!("is pinned to {digest}."), pin.reason.as_deref().map(sentence).unwrap_or_default());
+        let by = pin.group.as_ref().map(|group| format!(" by group `{group}`")).unwrap_or_default();
+        return (format!("is pinned to {digest}{by}."), pin.reason.as_deref().map(sentence).unwrap_or_default());
     }
 
     let (answer, mut detail) = availability(explained, time);
@@ -114,6 +117,17 @@ pub fn obstacle(explained: &Explanation, seen: &TagDigest) -> Option<TagState> {
     Some(if has_failed { TagState::FailedCheck } else { TagState::WaitingForCheck })
 }
 
+/// Whether a hold, check or cooldown of the company keeps a digest from the tag, so that no other group can release it.
+pub fn has_inherited_obstacle(explained: &Explanation, seen: &TagDigest) -> bool {
+    match (obstacle(explained, seen), &seen.missing_check) {
+        (Some(TagState::WaitingForAcceptance), _) => explained.by_rules.is_held_for_all_groups,
+        (Some(TagState::InCooldown), _) => {
+            explained.by_rules.selected_by.as_ref().is_some_and(|by| by.rule.group.is_some())
+        }
+        (_, check) => check.iter().any(|check| check.parse::<CheckName>().is_ok_and(|check| check.is_inherited())),
+    }
+}
+
 /// Says who recalled a digest, when and why. `when` is a phrase such as `4 minutes ago`.
 pub fn recall_sentence(recall: &DigestDecision, when: &str) -> String {
     let digest = short_id(&recall.digest);
@@ -129,14 +143,22 @@ pub fn recall_sentence(recall: &DigestDecision, when: &str) -> String {
 pub fn delay_sentence(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> Option<String> {
     let newest = explained.by_rules.history.first()?;
     let check = newest.missing_check.as_deref().unwrap_or_default();
-    let delay = match obstacle(explained, newest)? {
+    let state = obstacle(explained, newest)?;
+    let is_inherited = has_inherited_obstacle(explained, newest);
+
+    let delay = match state {
+        TagState::WaitingForAcceptance if is_inherited => "waits until the repository is accepted".to_owned(),
         TagState::WaitingForAcceptance => "waits until a maintainer accepts the repository".to_owned(),
         TagState::FailedCheck => format!("failed the check “{check}”"),
         TagState::WaitingForCheck => format!("is waiting for the check “{check}”"),
         TagState::InCooldown => format!("is in cooldown until {}", time(newest.cooldown_until.as_ref()?)),
         _ => return None,
     };
-    Some(format!("The newest image, {}, {delay}.", short_id(&newest.digest)))
+    let mut text = format!("The newest image, {}, {delay}.", short_id(&newest.digest));
+    if is_inherited {
+        text += &format!(" Group `{DEFAULT_GROUP}` requires this, so only an admin can lift it.");
+    }
+    Some(text)
 }
 
 /// Like [`headline`], but only about the cache and the upstreams. It leaves out the rules of the group.

@@ -21,8 +21,9 @@ Manage teams, the sets of projects and tokens that reports and rules use
   roadstead team create shop 'acme/shop-*' token:shop-deploy
 
 Reports group pulls by team, including pulls from before the team was created, and rules can be limited to a team.
-If several patterns match, the most specific one wins. Without a match, a GitLab project belongs to its
-parent group, a pod to its namespace, and a token or a person is their own team.";
+A client is in every team that lists it by its exact name. Otherwise, the most specific pattern wins. Without a match,
+a GitLab project belongs to its parent group, a pod to its namespace, and a token or a person is their own team.
+The rules and webhooks of all its teams apply to a client, but reports count each pull for one team.";
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -171,7 +172,7 @@ fn without_members(mut members: Vec<String>, removed: &[String]) -> Result<Vec<S
 /// Deletes a team, and lists the webhooks and rules that still refer to it.
 async fn delete(api: &Api, group: GroupName, name: String, acceptance: &Acceptance) -> Result {
     let names_team = |patterns: &[String]| {
-        patterns.iter().any(|text| text.parse::<TeamPattern>().is_ok_and(|pattern| pattern.selects(&name, &name)))
+        patterns.iter().any(|text| text.parse::<TeamPattern>().is_ok_and(|pattern| pattern.selects(&name, &[&name])))
     };
     let webhooks = api.call("list the webhooks", v1::LIST_WEBHOOKS.id(group.clone())).await?.into_value();
     let webhooks: Vec<String> =

@@ -26,25 +26,21 @@ pub async fn add(adoption: &mut Adoption, snapshot: &Snapshot, now: Timestamp) {
         for puller in &mut image.pullers {
             let find_rule = || {
                 let rules = view.rules_for(|| puller.who.clone(), now);
-                puller.rule = applied_rule(
-                    &rules.of_image(&FullName::from_stored(image.name.as_str())),
-                    &image.name,
-                    tag.as_ref(),
-                );
+                puller.rule = applied_rule(&rules.of_image(&FullName::from_stored(image.name.as_str())), tag.as_ref());
             };
             adoption.is_complete &= work.run(find_rule).await.is_some();
         }
     }
 }
 
-fn applied_rule(rules: &ImageRules, name: &str, tag: Option<&Tag>) -> Option<AppliedRule> {
+fn applied_rule(rules: &ImageRules, tag: Option<&Tag>) -> Option<AppliedRule> {
     let found = rules.denying_or_replacing(tag).or_else(|| Some(rules.warning(tag)?.0))?;
     let rule = &found.rule;
     if !matches!(rule.effect, Effect::Deny | Effect::Replace | Effect::Warn) {
         return None;
     }
 
-    let instead = match (found.replacement(name), found.replacement_tag().or(tag)) {
+    let instead = match (rules.replacement(found), found.replacement_tag().or(tag)) {
         (Some(name), Some(tag)) => Some(format!("{name}:{tag}")),
         _ => rule.instead.as_ref().map(ToString::to_string),
     };

@@ -14,6 +14,7 @@ mod moved_images;
 mod owned_names;
 pub(crate) mod pins;
 mod plans;
+mod policy_changes;
 mod replacements;
 mod rules;
 #[cfg(test)]
@@ -21,7 +22,7 @@ mod sample;
 mod usage;
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use roadstead_access::authentication::AuthenticatedPrincipal;
 use roadstead_access::authorization::is_open;
@@ -40,6 +41,7 @@ pub(crate) use self::displacement::Displacement;
 use self::lineup::Lineup;
 use self::owned_names::OwnedNames;
 use self::plans::Plans;
+use self::policy_changes::PolicyChange;
 use self::replacements::Lookups;
 use self::usage::Usage;
 use crate::services::CommonServices;
@@ -91,36 +93,41 @@ impl Examiner {
 
         let (old_lineups, new_lineups) = (Lineup::all(before), Lineup::all(after));
         let owned = OwnedNames::all(&old_lineups);
+        let policies = LazyLock::new(|| after.policies());
+        let now = self.common.clock.now();
         let mut renamed = Vec::new();
         for (id, new) in &new_lineups {
-            let Some(old) = old_lineups.get(id) else { continue };
+            // A transaction can create a registry together with its upstreams.
+            let empty = Lineup::new(new.registry, []);
+            let old = old_lineups.get(id).unwrap_or(&empty);
             if old.registry.name != new.registry.name {
                 renamed.push([old.registry, new.registry]);
             }
             if old != new {
                 found.extend(self.published_accounts(old, new, open_shared_upstreams));
                 found.extend(lineup::lost_ownership(old, new));
-                found.extend(self.changed_pulls(old, new, displaced).await);
+                if old_lineups.contains_key(id) {
+                    found.extend(self.changed_pulls(old, new, displaced).await);
+                }
 
                 let group = after.groups.iter().find(|group| group.id == new.registry.group);
                 if let Some(group) = group.filter(|group| self.caller.can_see(group.id)) {
-                    found.extend(owned_names::in_cooldown(&owned, new, group, self.common.clock.now()));
+                    found.extend(owned_names::in_cooldown(&owned, new, group, || policies.of(group.id), now));
                 }
             }
         }
 
         found.extend(self.lost_caches(before, after).await?);
 
-        let old_groups: HashMap<_, _> = before.groups.iter().map(|group| (group.id, group)).collect();
-        for new in &after.groups {
-            let Some(old) = old_groups.get(&new.id) else { continue };
-            let old = rules::with_new_registry_names(old, &renamed);
-            if rules::may_differ(&old, new) {
-                let usage = self.usage(new.id).await;
-                found.extend(rules::hazards(&self.common, after, &old, new, &usage).await);
-                found.extend(replacements::hazard(&self.common, after, &old, new, &usage, &mut self.lookups).await);
+        let mut changes = Vec::new();
+        for change in PolicyChange::all(before, after, &renamed, now) {
+            if self.caller.can_see(change.group.id) {
+                let usage = self.usage(change.group.id).await;
+                changes.push((change, usage));
             }
         }
+        found.extend(rules::hazards(&self.common, after, &changes).await);
+        found.extend(replacements::hazard(&self.common, after, &changes, &mut self.lookups).await);
 
         let mut hazards = Vec::new();
         for hazard in found {

@@ -7,11 +7,13 @@ use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
 use roadstead_api::hazard::{Hazard, HazardKind};
+use roadstead_proto::cache::object::DEFAULT_GROUP;
 use roadstead_proto::configuration::registry::{Group, GroupId, RegistryId};
-use roadstead_proto::configuration::rule::Rule;
+use roadstead_proto::configuration::rule::GroupRule;
+use roadstead_proto::configuration::team::GROUP_PREFIX;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::Tag;
-use roadstead_proto::policy::ClientRules;
+use roadstead_proto::policy::{ClientRules, GroupPolicy};
 use roadstead_proto::time::Timestamp;
 
 use super::lineup::Lineup;
@@ -53,31 +55,46 @@ impl OwnedNames {
     }
 
     /// The cooldown that delays these names.
-    fn cooldown(&self, rules: &ClientRules) -> Option<Rule> {
+    fn cooldown(&self, rules: &ClientRules) -> Option<GroupRule> {
         let tag: Tag = "latest".parse().ok()?;
         self.examples().find_map(|name| {
             let of_image = rules.of_image(&name);
-            let rule = &of_image.cooldown(&tag)?.rule;
-            (rule.delay > Some(Duration::ZERO)).then(|| rule.clone())
+            of_image.cooldown(&tag).filter(|entry| entry.rule.delay > Some(Duration::ZERO)).cloned()
         })
     }
 }
 
-/// `known` are the names that were owned before the change. `group` is that of the registry.
-pub(super) fn in_cooldown(known: &HashSet<OwnedNames>, new: &Lineup<'_>, group: &Group, now: Timestamp) -> Vec<Hazard> {
-    let registry = &new.registry.name;
-    let of_clients = [
-        ClientRules::new(&group.rules, &group.teams, registry, String::new, now),
-        ClientRules::of_any_team(&group.rules, registry, now),
-    ];
+/// `known` are the names that were owned before the change. `group` is that of the registry, and `policy` returns the
+/// group's.
+pub(super) fn in_cooldown(
+    known: &HashSet<OwnedNames>,
+    new: &Lineup<'_>,
+    group: &Group,
+    policy: impl FnOnce() -> GroupPolicy,
+    now: Timestamp,
+) -> Vec<Hazard> {
+    let mut added = OwnedNames::of(new);
+    added.retain(|names| !known.contains(names));
+    if added.is_empty() {
+        return Vec::new();
+    }
+
+    let (policy, registry) = (policy(), &new.registry.name);
+    let of_clients = [policy.for_client(registry, Default::default, now), policy.for_any_team(registry, now)];
 
     let mut hazards = Vec::new();
-    for names in OwnedNames::of(new).iter().filter(|names| !known.contains(names)) {
+    for names in added {
         let Some(rule) = of_clients.iter().find_map(|rules| names.cooldown(rules)) else { continue };
         let pattern = format!("{}/{}", names.host, names.path);
+        let remedy = if rule.is_inherited {
+            let exception = format!("cooldown {pattern} 0s for {GROUP_PREFIX}{}", group.path);
+            format!("an admin can add the rule `{exception}` to the group `{DEFAULT_GROUP}`")
+        } else {
+            format!("first add the rule `cooldown {pattern} 0s`")
+        };
         let message = format!(
-            "The rule `{rule}` applies to {pattern}, so after a push, clients would keep getting the previous image. \
-             To exempt these names, first add the rule `cooldown {pattern} 0s`."
+            "The {rule} applies to {pattern}, so after a push, clients would keep getting the previous image. To exempt \
+             these names, {remedy}."
         );
         hazards.push(Hazard { kind: HazardKind::SourceChanged, message });
     }

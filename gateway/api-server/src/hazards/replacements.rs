@@ -3,6 +3,7 @@
 //! Only certain failures count: the registry has no upstream for the replacement or denies it, or its upstreams respond
 //! with 404. An upstream that fails or is slow must not block a change.
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -14,18 +15,19 @@ use roadstead_base::config::AnonymousPull;
 use roadstead_base::limits::concurrency::Requester;
 use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::registry::{Group, RegistryId, UpstreamId};
+use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::rule::{Effect, Rule};
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::limits;
-use roadstead_proto::policy::ClientRules;
+use roadstead_proto::policy::{ClientRules, GroupPolicy};
 use roadstead_proto::text::counted;
 use roadstead_proto::time::Timestamp;
 use roadstead_upstream::error::{MissKind, UpstreamAnswer};
 use roadstead_upstream::protocol::deadline::Deadline;
 use roadstead_upstream::requests::manifest_requests;
 
+use super::policy_changes::{AffectedGroups, PolicyChange};
 use super::usage::{Clients, Usage};
 use crate::adoption::work_limit::WorkLimit;
 use crate::services::CommonServices;
@@ -41,6 +43,7 @@ struct ReplacedPull {
     tag: Tag,
     /// The full name of the replacement.
     target: String,
+    group: GroupId,
     registry: RegistryId,
     account: String,
 }
@@ -52,15 +55,18 @@ enum Route {
     Asks(Candidate),
 }
 
+/// The hazard sums up all groups of `changes`.
 pub(super) async fn hazard(
     common: &CommonServices,
     after: &Configuration,
-    old: &Group,
-    new: &Group,
-    usage: &Usage,
+    changes: &[(PolicyChange<'_>, Arc<Usage>)],
     lookups: &mut Lookups,
 ) -> Option<Hazard> {
-    let pulls = replaced_pulls(common, after, old, new, usage).await;
+    let mut pulls = BTreeSet::new();
+    let mut work = WorkLimit::default();
+    for (change, usage) in changes {
+        pulls.append(&mut replaced_pulls(common, after, change, usage, &mut work).await);
+    }
     if pulls.is_empty() {
         return None;
     }
@@ -88,54 +94,66 @@ pub(super) async fn hazard(
     let (ReplacedPull { name, tag, .. }, reason) = failures.first()?;
     let images: BTreeSet<_> = failures.iter().map(|(pull, _)| (&pull.name, &pull.tag)).collect();
     let images = counted(images.len() as u64, "image");
-    let message = format!("{reason}. Pulls of {images} in use would fail, such as {name}:{tag}.");
-    Some(Hazard { kind: HazardKind::PullsRefused, message })
-}
 
-fn replace_rules(group: &Group) -> Vec<Rule> {
-    let mut rules = group.rules.to_vec();
-    rules.retain(|rule| rule.effect == Effect::Replace);
-    rules
+    let failing: BTreeSet<_> = failures.iter().map(|(pull, _)| pull.group).collect();
+    let mut groups = AffectedGroups::default();
+    for (change, _) in changes.iter().filter(|(change, _)| failing.contains(&change.group.id)) {
+        groups.add(change);
+    }
+
+    let message = format!("{reason}. Pulls of {images} in use would fail, such as {name}:{tag}.{groups}");
+    Some(Hazard { kind: HazardKind::PullsRefused, message })
 }
 
 async fn replaced_pulls(
     common: &CommonServices,
     after: &Configuration,
-    old: &Group,
-    new: &Group,
+    change: &PolicyChange<'_>,
     usage: &Usage,
+    work: &mut WorkLimit,
 ) -> BTreeSet<ReplacedPull> {
-    let (old_rules, new_rules) = (replace_rules(old), replace_rules(new));
-    let now = common.clock.now();
-    let of_all_clients = ClientRules::of_all_clients(&new.rules, now);
-    let registries: Vec<_> = after.registries.iter().filter(|registry| registry.group == new.id).collect();
-
+    let [old, new] = &change.policies;
     let mut pulls = BTreeSet::new();
+    if usage.images.is_empty() || new.rules().all(|entry| entry.rule.effect != Effect::Replace) {
+        return pulls;
+    }
+
+    let (group, now) = (change.group.id, common.clock.now());
+    let old_rules = RulesByTarget::new(old);
+    let of_all_clients = new.for_all_clients(now);
+    let may_be_replaced =
+        |name: &FullName| of_all_clients.of_image(name).replacing().next().is_some() && change.may_affect(name);
+    let registries: Vec<_> = after.registries.iter().filter(|registry| registry.group == group).collect();
+
     let mut client_rules = HashMap::new();
-    let mut work = WorkLimit::default();
+    let mut clients = HashMap::new();
     for image in &usage.images {
         let Some(upstream) = after.upstream(image.upstream) else { continue };
         let Some(tag) = &image.tag else { continue };
-        let served = upstream.full_name(image.group, &image.repository);
+        let served = upstream.full_name(group, &image.repository);
 
-        let requested = work.run(|| requested_names(&served, tag, &old_rules, &new_rules)).await;
-        for (name, tag) in requested.unwrap_or_default() {
+        let find_names = || {
+            let mut names = old_rules.requested_names(&served, tag);
+            names.retain(|(name, _)| may_be_replaced(name));
+            names
+        };
+        for (name, tag) in work.run(find_names).await.unwrap_or_default() {
             let mut accounts = None;
-            if of_all_clients.of_image(&name).depends_on_team() {
-                let clients = Clients::read(common, image.group, &image.repository).await;
-                accounts = clients.unwrap_or_default().accounts.remove(&image.tag);
+            if change.depends_on_team(&name) {
+                if let Entry::Vacant(unread) = clients.entry(&image.repository) {
+                    unread.insert(Clients::read(common, group, &image.repository).await.unwrap_or_default());
+                }
+                accounts = clients[&image.repository].accounts.get(&image.tag).cloned();
             }
 
             for account in accounts.unwrap_or_else(|| BTreeSet::from([String::new()])) {
                 for registry in &registries {
                     let rules = client_rules.entry((registry.id, account.clone())).or_insert_with(|| {
-                        [old, new].map(|group| {
-                            ClientRules::new(&group.rules, &group.teams, &registry.name, || account.clone(), now)
-                        })
+                        [old, new].map(|policy| policy.for_client(&registry.name, || account.clone().into(), now))
                     });
                     if let Some(target) = work.run(|| new_target(rules, &name, &tag)).await.flatten() {
                         let (name, tag, account) = (name.clone(), tag.clone(), account.clone());
-                        pulls.insert(ReplacedPull { name, tag, target, registry: registry.id, account });
+                        pulls.insert(ReplacedPull { name, tag, target, group, registry: registry.id, account });
                     }
                 }
             }
@@ -144,18 +162,33 @@ async fn replaced_pulls(
     pulls
 }
 
-/// The names under which clients may have requested an image that was served, as far as `new_rules` may replace them.
-/// A pull counts as a use of the image that it gets, so the names that `old_rules` replace are not in use themselves.
-fn requested_names(served: &FullName, tag: &Tag, old_rules: &[Rule], new_rules: &[Rule]) -> Vec<(FullName, Tag)> {
-    let mut names = vec![(served.clone(), tag.clone())];
-    for rule in old_rules {
-        let Some(name) = original_name(rule, served) else { continue };
-        let named_tag = rule.tag.as_ref().and_then(|pattern| pattern.as_str().parse().ok());
-        names.push((FullName::from_stored(name), named_tag.unwrap_or_else(|| tag.clone())));
+/// The `replace` rules of a group, by the start of the names that they serve.
+struct RulesByTarget<'a>(HashMap<&'a str, Vec<&'a Rule>>);
+
+impl<'a> RulesByTarget<'a> {
+    fn new(policy: &'a GroupPolicy) -> Self {
+        let mut by_target = HashMap::<_, Vec<_>>::new();
+        for rule in policy.rules().map(|entry| &entry.rule) {
+            if let Some(target) = rule.replacement_name() {
+                by_target.entry(target.trim_end_matches('*')).or_default().push(rule);
+            }
+        }
+        Self(by_target)
     }
 
-    names.retain(|(name, _)| new_rules.iter().any(|rule| rule.image.matches_name(name)));
-    names
+    /// The names under which clients may have requested an image that was served. A pull counts as a use of the image
+    /// that it gets, so the names that these rules replace are not in use themselves.
+    fn requested_names(&self, served: &FullName, tag: &Tag) -> Vec<(FullName, Tag)> {
+        let starts = (0..=served.len()).filter_map(|length| served.get(..length));
+
+        let mut names = vec![(served.clone(), tag.clone())];
+        for rule in starts.filter_map(|start| self.0.get(start)).flatten() {
+            let Some(name) = original_name(rule, served) else { continue };
+            let named_tag = rule.tag.as_ref().and_then(|pattern| pattern.as_str().parse().ok());
+            names.push((FullName::from_stored(name), named_tag.unwrap_or_else(|| tag.clone())));
+        }
+        names
+    }
 }
 
 /// The name for which a `replace` rule serves `replacement`, if there is one.
@@ -173,7 +206,7 @@ fn new_target(rules: &[ClientRules; 2], name: &FullName, tag: &Tag) -> Option<St
     if former.is_some_and(|former| former.rule == deciding.rule || former.rule.effect == Effect::Deny) {
         return None;
     }
-    deciding.replacement(name)
+    after.replacement(deciding)
 }
 
 /// `None` if the registry does not serve the original name.

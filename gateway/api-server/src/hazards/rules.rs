@@ -1,14 +1,14 @@
 //! Finds the images in use that a change of rules, teams or filters affects. The decisions are those of a pull.
 
-use std::borrow::Cow;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
 
 use futures::future::try_join_all;
 use roadstead_api::hazard::{Hazard, HazardKind};
 use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::registry::{Group, GroupId, Registry, RegistryId};
-use roadstead_proto::configuration::rule::{CheckName, Effect, Rule};
+use roadstead_proto::configuration::registry::{GroupId, Registry, RegistryId};
+use roadstead_proto::configuration::rule::{CheckName, Effect};
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{Reference, Tag};
@@ -18,6 +18,7 @@ use roadstead_proto::policy::{ClientRules, ImageRules, StoredEvidence};
 use roadstead_proto::text::counted;
 
 use super::admission::{Shift, requests, shift};
+use super::policy_changes::{AffectedGroups, PolicyChange};
 use super::usage::{Clients, Usage};
 use crate::adoption::weeks::PulledImage;
 use crate::adoption::work_limit::WorkLimit;
@@ -26,81 +27,51 @@ use crate::services::CommonServices;
 /// The number of images whose evidence is read at the same time.
 const READS_AT_ONCE: usize = 16;
 
-/// The rules that can refuse a pull or hold a digest back, and the exceptions to them.
-fn restrictions(group: &Group) -> Vec<Rule> {
-    let mut rules = group.rules.to_vec();
-    rules.retain(|rule| !matches!(rule.effect, Effect::Warn | Effect::Pin));
-    rules
-}
-
-/// Applies renames to the rules of a group. `renamed` has each registry before and after the change.
-///
-/// A rule follows its registry to a new name, and would otherwise look like a new rule.
-pub(super) fn with_new_registry_names<'a>(group: &'a Group, renamed: &[[&Registry; 2]]) -> Cow<'a, Group> {
-    let mut group = Cow::Borrowed(group);
-    for [old, new] in renamed {
-        if old.group != group.id {
-            continue;
-        }
-
-        group.to_mut().rules = group.rules.filtered(|rule| {
-            if rule.registry.as_ref() == Some(&old.name) {
-                rule.registry = Some(new.name.clone());
-            }
-            true
-        });
-    }
-    group
-}
-
-/// Whether the change of a group can have a hazard, so that its images in use have to be read.
-pub(super) fn may_differ(old: &Group, new: &Group) -> bool {
-    if old.rules == new.rules && old.teams == new.teams {
-        return false;
-    }
-
-    let [before, after] = [old, new].map(restrictions);
-    before != after || (old.teams != new.teams && after.iter().any(names_teams))
-}
-
-fn names_teams(rule: &Rule) -> bool {
-    !rule.teams.is_empty()
-}
-
-/// The names of the images in use that a change affects, by what happens to them.
+/// The images in use that a change affects, by what happens to them.
 #[derive(Default)]
-struct Effects {
+struct Effects<'a> {
     denied: BTreeSet<(String, Option<Tag>)>,
     held: BTreeSet<String>,
+    /// The groups of `denied` and `held`.
+    refused_in: AffectedGroups<'a>,
     set_back: BTreeSet<String>,
+    set_back_in: AffectedGroups<'a>,
     unchecked: BTreeSet<(String, Option<Tag>)>,
+    unchecked_in: AffectedGroups<'a>,
     /// Each with the check that it no longer needs.
     released: BTreeSet<(String, String)>,
+    released_in: AffectedGroups<'a>,
 }
 
+/// Each hazard sums up all groups of `changes`.
 pub(super) async fn hazards(
     common: &CommonServices,
     configuration: &Configuration,
-    old: &Group,
-    new: &Group,
-    usage: &Usage,
+    changes: &[(PolicyChange<'_>, Arc<Usage>)],
 ) -> Vec<Hazard> {
     let snapshot = common.snapshots.current();
-    let mut comparison = Comparison {
-        common,
-        snapshot: &snapshot,
-        configuration,
-        old,
-        new,
-        restrictions: [old, new].map(restrictions),
-        client_rules: HashMap::new(),
-        effects: Effects::default(),
-        is_complete: !usage.is_incomplete,
-    };
-    let has_failed = comparison.add_all(usage).await.is_err();
-    let is_complete = comparison.is_complete && !has_failed;
+    let mut effects = Effects::default();
+    let mut work = WorkLimit::default();
+    let mut is_complete = true;
 
-    let mut hazards = comparison.effects.hazards();
+    for (change, usage) in changes {
+        let rules = change.policies.iter().flat_map(|policy| policy.own_rules().by_precedence());
+        let named_registries = rules.filter_map(|entry| entry.rule.registry.as_deref()).collect();
+        let mut comparison = Comparison {
+            common,
+            snapshot: &snapshot,
+            configuration,
+            change,
+            named_registries,
+            client_rules: HashMap::new(),
+            effects: &mut effects,
+            is_complete: !usage.is_incomplete,
+        };
+        let has_failed = comparison.add_all(usage, &mut work).await.is_err();
+        is_complete &= comparison.is_complete && !has_failed;
+    }
+
+    let mut hazards = effects.hazards();
     if !is_complete && hazards.is_empty() {
         let message = "Not all images in use could be examined, so the rules may refuse some of them.".to_owned();
         hazards.push(Hazard { kind: HazardKind::PullsRefused, message });
@@ -108,17 +79,17 @@ pub(super) async fn hazards(
     hazards
 }
 
-struct Comparison<'a> {
+/// Examines the images of one group.
+struct Comparison<'a, 'g> {
     common: &'a CommonServices,
     snapshot: &'a Snapshot,
     configuration: &'a Configuration,
-    old: &'a Group,
-    new: &'a Group,
-    /// The [`restrictions`] before and after the change.
-    restrictions: [Vec<Rule>; 2],
+    change: &'a PolicyChange<'g>,
+    /// The registries that the `in` clause of a rule names, before or after the change.
+    named_registries: HashSet<&'a str>,
     /// The rules before and after the change, for each registry and account so far.
     client_rules: HashMap<(RegistryId, String), [ClientRules; 2]>,
-    effects: Effects,
+    effects: &'a mut Effects<'g>,
     is_complete: bool,
 }
 
@@ -138,21 +109,24 @@ struct ChangedImage<'a> {
     rules: Vec<[ImageRules; 2]>,
 }
 
-impl<'a> Comparison<'a> {
-    async fn add_all(&mut self, usage: &Usage) -> Result<(), MetaError> {
+impl<'a> Comparison<'a, '_> {
+    async fn add_all(&mut self, usage: &Usage, work: &mut WorkLimit) -> Result<(), MetaError> {
         let images = Vec::from_iter(&usage.images);
-        let mut work = WorkLimit::default();
 
         for images in images.chunk_by(|a, b| (a.upstream, &a.repository) == (b.upstream, &b.repository)) {
             let PulledImage { group, upstream, repository, .. } = images[0];
             let Some(upstream) = self.configuration.upstream(*upstream) else { continue };
             let name = upstream.full_name(*group, repository);
-            if !self.may_affect(&name) {
+            let Some(may_affect) = work.run(|| self.change.may_affect(&name)).await else {
+                self.is_complete = false;
+                return Ok(());
+            };
+            if !may_affect {
                 continue;
             }
 
             let mut clients = Clients::default();
-            if self.depends_on_team(&name) {
+            if self.change.depends_on_team(&name) {
                 clients = Clients::read(self.common, *group, repository).await?;
                 self.is_complete &= !clients.is_incomplete;
             }
@@ -176,21 +150,6 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
-    /// Whether the change concerns any rule for this full name.
-    fn may_affect(&self, name: &FullName) -> bool {
-        let [before, after] = self
-            .restrictions
-            .each_ref()
-            .map(|rules| rules.iter().filter(|rule| rule.image.matches_name(name)).collect::<Vec<_>>());
-        before != after || (self.old.teams != self.new.teams && after.into_iter().any(names_teams))
-    }
-
-    fn depends_on_team(&self, name: &FullName) -> bool {
-        let now = self.common.clock.now();
-        let groups = [self.old, self.new];
-        groups.iter().any(|group| ClientRules::of_all_clients(&group.rules, now).of_image(name).depends_on_team())
-    }
-
     /// The registries that can serve the repository of `image` under `name`. Those that no rule names all have the same
     /// rules, so one of them stands for the others.
     fn sources(&self, name: &FullName, image: &PulledImage) -> Vec<Source<'a>> {
@@ -203,9 +162,8 @@ impl<'a> Comparison<'a> {
             }
         }
 
-        let (mut named, others): (Vec<_>, Vec<_>) = sources.into_iter().partition(|source| {
-            self.restrictions.iter().flatten().any(|rule| rule.registry.as_ref() == Some(&source.registry.name))
-        });
+        let (mut named, others): (Vec<_>, Vec<_>) =
+            sources.into_iter().partition(|source| self.named_registries.contains(source.registry.name.as_str()));
         // The upstream that the image came from has the evidence about it.
         named.extend(others.into_iter().min_by_key(|source| source.upstream.upstream.id != image.upstream));
         named
@@ -226,10 +184,8 @@ impl<'a> Comparison<'a> {
         let mut changed = Vec::new();
         for account in accounts.unwrap_or(&without_team) {
             let client_rules = self.client_rules.entry((source.registry.id, account.clone())).or_insert_with(|| {
-                [self.old, self.new].map(|group| {
-                    ClientRules::new(&group.rules, &group.teams, &source.registry.name, || account.clone(), now)
-                        .with_decisions(source.view.decisions.clone())
-                })
+                let policies = self.change.policies.each_ref();
+                policies.map(|policy| policy.for_client(&source.registry.name, || account.clone().into(), now))
             });
             let [before, after] = client_rules.each_ref().map(|rules| rules.of_image(name));
 
@@ -240,12 +196,14 @@ impl<'a> Comparison<'a> {
             if let Some(deciding) = after.denying_or_replacing(tag) {
                 if deciding.rule.effect == Effect::Deny {
                     self.effects.denied.insert((name.to_string(), image.tag.clone()));
+                    self.effects.refused_in.add(self.change);
                 }
                 continue;
             }
 
             let cooldowns = [&before, &after].map(|rules| {
-                rules.deciding(Effect::Cooldown, tag, now).map(|entry| (entry.rule.delay, entry.rule.strict))
+                let deciding = rules.deciding(Effect::Cooldown, tag, now);
+                Vec::from_iter(deciding.map(|entry| (entry.rule.delay, entry.rule.strict, entry.is_inherited)))
             });
             let limits_digests = tag.is_none() && after.denial_of_other_tags().is_some();
             if limits_digests || cooldowns[0] != cooldowns[1] || checks(&before, tag) != checks(&after, tag) {
@@ -265,7 +223,7 @@ impl<'a> Comparison<'a> {
 
             for (changed, requests) in batch.iter().zip(try_join_all(reads).await?) {
                 for rules in &changed.rules {
-                    self.effects.add_shifts(name, &changed.image, rules, &requests);
+                    self.effects.add_shifts(self.change, name, &changed.image, rules, &requests);
                 }
             }
         }
@@ -281,9 +239,10 @@ fn images(count: usize) -> String {
     counted(count as u64, "image")
 }
 
-impl Effects {
+impl<'a> Effects<'a> {
     fn add_shifts(
         &mut self,
+        change: &PolicyChange<'a>,
         name: &FullName,
         image: &PulledImage,
         [before, after]: &[ImageRules; 2],
@@ -295,17 +254,22 @@ impl Effects {
             let requested = with_reference(name, &reference.to_string());
             match shift {
                 Shift::Released => {
-                    let dropped = old_checks.difference(&new_checks).next();
-                    self.released.extend(dropped.map(|check| (requested, check.to_string())));
+                    if let Some(dropped) = old_checks.difference(&new_checks).next() {
+                        self.released.insert((requested, dropped.written().to_owned()));
+                        self.released_in.add(change);
+                    }
                 }
                 _ if !new_checks.is_subset(&old_checks) => {
                     self.unchecked.insert((name.to_string(), image.tag.clone()));
+                    self.unchecked_in.add(change);
                 }
                 Shift::Refused => {
                     self.held.insert(requested);
+                    self.refused_in.add(change);
                 }
                 Shift::SetBack => {
                     self.set_back.insert(requested);
+                    self.set_back_in.add(change);
                 }
             }
         }
@@ -313,6 +277,7 @@ impl Effects {
 
     fn hazards(&self) -> Vec<Hazard> {
         let mut hazards = Vec::new();
+        let Self { refused_in, set_back_in, unchecked_in, released_in, .. } = self;
         let mut add = |kind, message| hazards.push(Hazard { kind, message });
 
         if let Some(example) = self.denied.first().map(|(name, _)| name).or(self.held.first()) {
@@ -320,7 +285,7 @@ impl Effects {
             add(
                 HazardKind::PullsRefused,
                 format!(
-                    "It would refuse {refused} in use at once, such as {example}. Add `from DATE` to only warn \
+                    "It would refuse {refused} in use at once, such as {example}.{refused_in} Add `from DATE` to only warn \
                          until that date."
                 ),
             );
@@ -330,7 +295,7 @@ impl Effects {
             add(
                 HazardKind::PullsRefused,
                 format!(
-                    "The check is missing for {unchecked} in use, whose pulls would be refused at once. Add `from \
+                    "The check is missing for {unchecked} in use, whose pulls would be refused at once.{unchecked_in} Add `from \
                          DATE` to give workers time to check them first."
                 ),
             );
@@ -339,7 +304,7 @@ impl Effects {
             let tags = counted(self.set_back.len() as u64, "tag");
             add(
                 HazardKind::SourceChanged,
-                format!("It would roll {tags} back to an earlier image at once, such as {example}."),
+                format!("It would roll {tags} back to an earlier image at once, such as {example}.{set_back_in}"),
             );
         }
         if let Some((example, check)) = self.released.first() {
@@ -348,7 +313,7 @@ impl Effects {
                 HazardKind::CheckSkipped,
                 format!(
                     "Clients would get {released} that the rules currently hold back, such as {example} without \
-                         the check `{check}`."
+                         the check `{check}`.{released_in}"
                 ),
             );
         }

@@ -20,7 +20,10 @@ const HAS_PREFIX: &str =
 pub(crate) struct RuleCheck<'a> {
     pub(crate) call: &'a ReportCall,
     pub(crate) snapshot: &'a Snapshot,
+    /// Those of the rule's own group, in which its short names are completed.
     pub(crate) registries: Vec<&'a Arc<RegistryView>>,
+    /// Those of the groups that inherit the rule, as far as the caller can see them.
+    pub(crate) inheriting: Vec<&'a Arc<RegistryView>>,
 }
 
 /// What a name means with a prefix, and else what it means to a client that uses Roadstead as a mirror.

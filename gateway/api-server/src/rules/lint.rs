@@ -20,26 +20,28 @@ use super::completion::RuleCheck;
 /// A replacement is looked up for this many of the images that were pulled most.
 const TRIED_MAX: usize = 10;
 
+/// Whether a registry has an upstream for a host that `name` can match.
+pub(super) fn serves(registry: &RegistryView, name: &ImagePattern) -> bool {
+    registry.upstreams.iter().any(|view| name.may_be_at(&view.host))
+}
+
 impl RuleCheck<'_> {
     /// Questions a host without an upstream, and a replacement or a pinned digest that cannot be pulled. A replacement
     /// is tried for the first images of `pulled`, those that the rule would have applied to.
     pub(crate) async fn doubts(&self, rule: &Rule, pulled: &[DeniedImage]) -> Vec<String> {
-        let serves = |registry: &RegistryView, name: &ImagePattern| {
-            registry.upstreams.iter().any(|view| name.may_be_at(&view.host))
-        };
-
         let affected: Vec<_> = self.registries.iter().filter(|registry| serves(registry, &rule.image)).collect();
-        if affected.is_empty() {
+        let inheriting = || self.inheriting.iter().find(|registry| serves(registry, &rule.image));
+        let Some(registry) = affected.first().copied().or_else(inheriting) else {
             return vec![format!(
                 "No upstream serves the host of {}, so the rule matches no pulls.",
                 rule.image.as_str()
             )];
-        }
+        };
 
         if let Some(digest) = rule.digest
             && rule.effect == Effect::Pin
         {
-            let reason = self.why_missing(affected[0], rule.image.as_str(), Some(Reference::Digest(digest))).await;
+            let reason = self.why_missing(registry, rule.image.as_str(), Some(Reference::Digest(digest))).await;
             return Vec::from_iter(reason.map(|reason| format!("The digest {digest} {reason}.")));
         }
 
@@ -70,7 +72,6 @@ impl RuleCheck<'_> {
             targets.push((target.to_owned(), tag.and_then(|tag| tag.parse().ok())));
         }
 
-        let registry = affected[0];
         let doubts = targets.into_iter().map(|(target, tag)| async move {
             let reason = self.why_missing(registry, &target, tag.clone().map(Reference::Tag)).await?;
             let tag = tag.as_ref().map(|tag| format!(":{tag}")).unwrap_or_default();

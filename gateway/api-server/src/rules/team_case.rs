@@ -1,11 +1,12 @@
-//! Finds patterns that miss a named team or a token only because of their case. They would silently select nobody.
+//! Finds patterns that miss a named team, a token or a group only because of their case. They would silently select nobody.
 //!
 //! A change is refused if it adds such a pattern, or a team that a stored pattern misses. Any other miss needs attention.
 //! A token is never refused, because that could leave runners without one.
 
+use roadstead_proto::cache::object::DEFAULT_GROUP;
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::registry::Group;
-use roadstead_proto::configuration::team::{ANONYMOUS, Team, TeamPattern};
+use roadstead_proto::configuration::registry::{Group, GroupId};
+use roadstead_proto::configuration::team::{ANONYMOUS, GROUP_PREFIX, Team, TeamPattern};
 
 use crate::error::ApiError;
 
@@ -28,6 +29,11 @@ impl Names {
         let mut all = Self::of_clients(configuration, group).all;
         all.extend(group.teams.as_slice().iter().map(|team| team.name.clone()));
         Self::new(all)
+    }
+
+    /// What the company's rules can select besides.
+    fn of_groups(configuration: &Configuration) -> Self {
+        Self::new(configuration.groups.iter().map(|group| format!("{GROUP_PREFIX}{}", group.path)).collect())
     }
 
     fn new(all: Vec<String>) -> Self {
@@ -73,6 +79,31 @@ pub(crate) fn check_selection<'a>(
     Names::of_teams_and_clients(configuration, group).check(patterns)
 }
 
+/// Like [`check_selection`], for the patterns of rules. Those of the company can also select groups, whose names only
+/// an admin may learn.
+pub(crate) fn check_rules<'a>(
+    configuration: &Configuration,
+    group: &Group,
+    patterns: impl IntoIterator<Item = &'a TeamPattern>,
+    is_admin: bool,
+) -> Result<(), ApiError> {
+    let patterns = Vec::from_iter(patterns);
+    if let Some(pattern) = patterns.iter().find(|pattern| pattern.names_groups() && group.id != GroupId::COMPANY) {
+        let reason = format!(
+            "can have `{}` only in the group `{DEFAULT_GROUP}`, because the rules of any other group apply only to its \
+             own registries; name teams instead, or leave out `for`",
+            pattern.as_str()
+        );
+        return Err(ApiError::field("teams", reason));
+    }
+
+    if is_admin && group.id == GroupId::COMPANY {
+        let of_groups = patterns.iter().filter(|pattern| pattern.as_str().to_lowercase().starts_with(GROUP_PREFIX));
+        Names::of_groups(configuration).check(of_groups.copied())?;
+    }
+    check_selection(configuration, group, patterns)
+}
+
 /// Checks patterns that select only clients, as the members of a team do.
 pub(crate) fn check_members<'a>(
     configuration: &Configuration,
@@ -102,6 +133,16 @@ pub(crate) fn check_new_teams(configuration: &Configuration, group: &Group, chan
 /// The misses of all rules, webhooks and teams of a group.
 pub(crate) fn stored_misses(configuration: &Configuration, group: &Group) -> Vec<Miss> {
     let mut misses = missed_selections(&Names::of_teams_and_clients(configuration, group), group);
+
+    if group.id == GroupId::COMPANY {
+        let groups = Names::of_groups(configuration);
+        for entry in group.rules.by_precedence() {
+            let of_groups = entry.rule.teams.iter().filter(|pattern| pattern.names_groups());
+            for difference in of_groups.filter_map(|pattern| groups.miss(pattern)) {
+                misses.push(Miss { owner: format!("the {entry}"), difference });
+            }
+        }
+    }
 
     let clients = Names::of_clients(configuration, group);
     for team in group.teams.as_slice() {

@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use roadstead_api::{DeniedImage, RuleTrial};
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::registry::{Group, UpstreamId};
-use roadstead_proto::configuration::rule::{Effect, GroupRules, Rule, Rules, RulesError, UpstreamPolicy};
+use roadstead_proto::configuration::registry::{Group, GroupId, UpstreamId};
+use roadstead_proto::configuration::rule::{Effect, GroupRule, GroupRules, Rule, Rules, RulesError, UpstreamPolicy};
 use roadstead_proto::configuration::team::TeamPattern;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::image::full_name::FullName;
-use roadstead_proto::policy::ClientRules;
+use roadstead_proto::policy::Policies;
 use roadstead_proto::records::statistics::Counts;
 use roadstead_proto::time::Timestamp;
 
@@ -30,6 +30,8 @@ pub struct RuleTrialReport<'a> {
     configuration: &'a Configuration,
     team_names: TeamCache<'a>,
     rule: String,
+    /// The group whose teams the rule names. `None` for an upstream's filter.
+    group: Option<&'a Group>,
     /// The teams of the rule that have not been seen to pull.
     unseen: Vec<TeamPattern>,
     /// The upstream that the proposed rule is for. Only pulls from it are counted. `None` for a group's rule, which
@@ -51,12 +53,22 @@ fn full_name(configuration: &Configuration, image: &PulledImage) -> FullName {
     }
 }
 
-/// The rules of a group after `rule` has been added.
-pub(crate) fn with_rule(rules: &GroupRules, rule: &Rule) -> Result<GroupRules, RulesError> {
-    let others = rules.filtered(|other| !other.has_subject_of(rule));
-    // The new rule is put first, so that a validation error refers to it as "rule 1". The endpoint that really adds a
-    // rule reports the same number.
-    GroupRules::new([vec![rule.clone()], others.to_vec()].concat())
+/// The configuration after `rule` has been added to a group.
+pub(crate) fn with_rule(
+    configuration: &Configuration,
+    group: GroupId,
+    rule: &Rule,
+) -> Result<Configuration, RulesError> {
+    let mut after = configuration.clone();
+    if let Some(changed) = after.groups.iter_mut().find(|other| other.id == group) {
+        let mut rules = changed.rules.to_vec();
+        rules.retain(|other| !other.has_subject_of(rule));
+        // The new rule is put first, so that a validation error refers to it as "rule 1". The endpoint that really adds a
+        // rule reports the same number.
+        rules.insert(0, rule.clone());
+        changed.rules = GroupRules::new(rules)?;
+    }
+    Ok(after)
 }
 
 impl<'a> RuleTrialReport<'a> {
@@ -74,39 +86,36 @@ impl<'a> RuleTrialReport<'a> {
         Ok(Self::empty(configuration, rule, Some(upstream.id), Box::new(applies)))
     }
 
-    /// Starts a dry run of `rule` against past pulls, as if it were added to the rules of `group`. If `rule` has a
-    /// future start date, all rules are evaluated as of that date.
+    /// Starts a dry run of a rule of `group` against past pulls. `policies` are those after it has been added. If `rule`
+    /// has a future start date, all rules are evaluated as of that date.
     pub fn of_group(
         configuration: &'a Configuration,
-        group: &Group,
+        policies: &'a Policies,
+        group: &'a Group,
         rule: &'a Rule,
         now: Timestamp,
-    ) -> Result<Self, RulesError> {
+    ) -> Self {
         let at = rule.from.map_or(now, |from| from.max(now));
-        let rules = with_rule(&group.rules, rule)?;
 
-        let teams = group.teams.clone();
         let mut rules_by_client = HashMap::new();
         let applies = move |AccountPulls { image, registry, account, .. }: &AccountPulls| {
-            let client_rules = rules_by_client.entry((*registry, account.clone())).or_insert_with(|| {
+            let client_rules = rules_by_client.entry((image.group, *registry, account.clone())).or_insert_with(|| {
                 let registry = configuration.registry(*registry).map_or("", |registry| &registry.name);
-                ClientRules::new(&rules, &teams, registry, || account.clone(), at)
+                policies.of(image.group).for_client(registry, || account.clone().into(), at)
             });
             let rules = client_rules.of_image(&full_name(configuration, image));
             let tag = image.tag.as_ref();
-            let deciding = match rule.effect {
-                Effect::Deny | Effect::Replace => rules.denying_or_replacing(tag),
-                _ if rules.denying_or_replacing(tag).is_some() => None,
-                Effect::Pin => tag.and_then(|tag| rules.pin(tag)).map(|pin| pin.rule),
-                Effect::Require => rules
-                    .required(tag, at)
-                    .map(|(required_rule, _)| required_rule)
-                    .find(|required_rule| required_rule.rule == *rule),
-                effect => rules.deciding(effect, tag, at),
-            };
-            deciding.is_some_and(|deciding| deciding.rule == *rule)
+
+            let is_tried = |entry: &GroupRule| entry.rule == *rule && entry.is_inherited == (image.group != group.id);
+            match rule.effect {
+                Effect::Deny | Effect::Replace => rules.denying_or_replacing(tag).is_some_and(is_tried),
+                _ if rules.denying_or_replacing(tag).is_some() => false,
+                Effect::Pin => tag.and_then(|tag| rules.pin(tag)).is_some_and(|pin| is_tried(pin.rule)),
+                Effect::Require => rules.required(tag, at).any(|(entry, _)| is_tried(entry)),
+                effect => rules.deciding(effect, tag, at).any(is_tried),
+            }
         };
-        Ok(Self::empty(configuration, rule, None, Box::new(applies)))
+        Self { group: Some(group), ..Self::empty(configuration, rule, None, Box::new(applies)) }
     }
 
     fn empty(
@@ -119,7 +128,8 @@ impl<'a> RuleTrialReport<'a> {
             configuration,
             team_names: TeamCache::new(configuration),
             rule: rule.to_string(),
-            unseen: rule.teams.clone(),
+            group: None,
+            unseen: rule.teams.iter().filter(|pattern| !pattern.names_groups()).cloned().collect(),
             upstream,
             applies,
             work: WorkLimit::default(),
@@ -144,9 +154,9 @@ impl<'a> RuleTrialReport<'a> {
             }
 
             let examine = || {
-                self.unseen.retain(|team| {
-                    !team.selects(&pulls.account, &self.team_names.of(pulls.image.group, &pulls.account))
-                });
+                if let Some(group) = self.group.filter(|group| group.id == pulls.image.group) {
+                    self.unseen.retain(|team| !team.selects(&pulls.account, &group.teams.all_of(&pulls.account)));
+                }
                 (self.applies)(&pulls)
             };
             let Some(applies) = self.work.run(examine).await else {
@@ -212,6 +222,7 @@ impl<'a> RuleTrialReport<'a> {
                 .iter()
                 .map(|team| format!("No team `{}` has pulled in the last {days} days.", team.as_str()))
                 .collect(),
+            notes: Vec::new(),
             hazards: Vec::new(),
             days: days.into(),
             upstream_pulls: self.upstream_pulls,
@@ -229,7 +240,7 @@ impl<'a> RuleTrialReport<'a> {
 
 #[cfg(test)]
 mod tests {
-    use roadstead_proto::configuration::registry::{GroupId, RegistryId};
+    use roadstead_proto::configuration::registry::RegistryId;
     use roadstead_proto::configuration::upstream::UpstreamSettings;
     use roadstead_proto::day::Day;
     use roadstead_proto::epoch::Epoch;

@@ -1,7 +1,7 @@
 //! Downloads images before a client pulls them.
 //!
 //! A warm-up finds content as a pull does, but sends it to no client. It begins a download only while few others are
-//! running, so that clients come first.
+//! running, so that clients come first. If rules give teams different images for a name, it downloads each of them.
 
 mod error;
 mod last_pull;
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use roadstead_access::authentication::Principal;
-use roadstead_access::authorization::{self, Candidate, Candidates, ImageRequest, NoCandidate, Permit};
+use roadstead_access::authorization::{self, Candidate, Candidates, ImageRequest, NoCandidate, Permit, RegistryAccess};
 use roadstead_api::Platform;
 use roadstead_base::config::AnonymousPull;
 use roadstead_base::headers::cache_status::CacheStatus;
@@ -30,6 +30,7 @@ use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::metadata::MetaStore;
+use roadstead_proto::time::Timestamp;
 use roadstead_records::statistics::UsageLog;
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::health::source::Circuit;
@@ -120,7 +121,7 @@ impl WarmUp {
     /// layers, attestations and signatures. Returns when all are stored.
     ///
     /// # Errors
-    /// If the principal may not pull the image, the upstream does not confirm the tag, or a part cannot be fetched or
+    /// If no team may pull the image, the upstream does not confirm the tag, or a part cannot be fetched or
     /// stored. Parts that were already stored stay in the cache.
     pub async fn image(
         &self,
@@ -150,18 +151,20 @@ impl WarmUp {
     /// Asks `upstream` for the digest of a tag, whatever its TTL, and downloads no layers. `None` if the tag is gone.
     ///
     /// # Errors
-    /// If the principal's pull of `name` would not reach that upstream, or the upstream does not answer.
+    /// If no team's pull of `name` would reach that upstream, or the upstream does not answer.
     pub async fn revalidate(
         &self,
         request: WarmUpRequest<'_>,
         name: &str,
         upstream: UpstreamId,
     ) -> Result<Option<Digest>, WarmUpError> {
-        let candidates = self.candidates(request, name)?;
-        let own = candidates.all().iter().filter(|candidate| candidate.replaced.is_none()).find_map(|candidate| {
-            let view = candidate.permit.registry().upstream(upstream)?;
-            Some((candidate.permit.at(view), candidate.reference.as_ref()?.tag()?))
-        });
+        let lists = self.candidates_of_all_teams(request, name)?;
+        let own = lists.iter().flat_map(Candidates::all).filter(|candidate| candidate.replaced.is_none()).find_map(
+            |candidate| {
+                let view = candidate.permit.registry().upstream(upstream)?;
+                Some((candidate.permit.at(view), candidate.reference.as_ref()?.tag()?))
+            },
+        );
         let (permit, tag) = own.ok_or(WarmUpError::Rerouted)?;
 
         match self.resolver.tags.check(&permit, tag).await {
@@ -172,6 +175,7 @@ impl WarmUp {
         }
     }
 
+    /// Stores the image of each team that may pull `name`, and returns the first. The principal's own comes first.
     async fn store_image(
         &self,
         request: WarmUpRequest<'_>,
@@ -179,7 +183,32 @@ impl WarmUp {
         pulled: Option<Digest>,
         report: impl Fn(WarmUpProgress) + Sync,
     ) -> Result<WarmImage, WarmUpError> {
-        let plan = self.resolver.sources.plan(self.candidates(request, name)?).await;
+        let (mut first, mut denial) = (None, None);
+        for candidates in self.candidates_of_all_teams(request, name)? {
+            let is_reported = first.is_none();
+            let report_first = |progress| {
+                if is_reported {
+                    report(progress);
+                }
+            };
+            match self.store_candidate(request, candidates, pulled, report_first).await {
+                Ok(image) => first = first.or(Some(image)),
+                Err(error @ WarmUpError::Denied(_)) => denial = denial.or(Some(error)),
+                Err(error) => return Err(error),
+            }
+        }
+        first.ok_or_else(|| denial.unwrap_or(WarmUpError::NoRegistry))
+    }
+
+    /// Stores the image that a pull with these candidates gets.
+    async fn store_candidate(
+        &self,
+        request: WarmUpRequest<'_>,
+        candidates: Candidates,
+        pulled: Option<Digest>,
+        report: impl Fn(WarmUpProgress) + Sync,
+    ) -> Result<WarmImage, WarmUpError> {
+        let plan = self.resolver.sources.plan(candidates).await;
         let (candidate, served) = self.resolve(&plan.candidates).await?;
         if served.previous.is_none() {
             self.resolver.sources.note_manifest(&plan, candidate, served.resolved.upstream).await;
@@ -289,6 +318,20 @@ impl WarmUp {
 
     /// The images that a pull of `name` may mean.
     fn candidates(&self, request: WarmUpRequest<'_>, name: &str) -> Result<Candidates, WarmUpError> {
+        self.route(request, name, authorization::candidates)
+    }
+
+    /// Like [`Self::candidates`], with a list for each team that would get another image.
+    fn candidates_of_all_teams(&self, request: WarmUpRequest<'_>, name: &str) -> Result<Vec<Candidates>, WarmUpError> {
+        self.route(request, name, |access, image, now| authorization::candidates_of_all_teams(access, &image, now))
+    }
+
+    fn route<T>(
+        &self,
+        request: WarmUpRequest<'_>,
+        name: &str,
+        find: impl FnOnce(&RegistryAccess<'_>, ImageRequest, Timestamp) -> Result<T, NoCandidate>,
+    ) -> Result<T, WarmUpError> {
         let snapshot = self.snapshots.current();
         let access =
             authorization::registry_access(&snapshot, request.principal, request.registry, request.anonymous_pull)
@@ -299,7 +342,7 @@ impl WarmUp {
             return Err(WarmUpError::OtherRegistry(other));
         }
 
-        authorization::candidates(&access, image, self.clock.now()).map_err(|error| match error {
+        find(&access, image, self.clock.now()).map_err(|error| match error {
             NoCandidate::NeedsToken => WarmUpError::NoRegistry,
             NoCandidate::Denied(denial) => WarmUpError::Denied(denial),
             NoCandidate::UnknownHost(host) => {
@@ -562,8 +605,8 @@ impl WarmUp {
                 authorization::registry_access(&snapshot, &Principal::Anonymous, *registry, anonymous_pull).ok()?;
 
             let request = ImageRequest { reference: Some(Reference::Digest(*digest)), ..request };
-            let candidates = authorization::candidates(&access, request, self.clock.now()).ok()?;
-            Some(candidates.at(upstream, repository)?.permit)
+            let lists = authorization::candidates_of_all_teams(&access, &request, self.clock.now()).ok()?;
+            lists.iter().find_map(|candidates| Some(candidates.at(upstream, repository)?.permit))
         })
     }
 }

@@ -21,7 +21,7 @@ pub struct AuditFilter {
     /// Filter by image. Only records of pulls can match.
     pub image: Option<ImageFilter>,
     /// Filter by principal. The text matches a part of the principal's name, or a person's whole subject identifier.
-    /// `team:NAME` matches a team. Case does not count in names.
+    /// `team:NAME` matches the members of a team. Case does not count in names.
     pub principal: Option<String>,
     /// Filter by the address of the client.
     pub client: Option<IpAddr>,
@@ -85,7 +85,7 @@ impl AuditFilter {
         let account = if record.principal.kind == "job" { job_account(&name) } else { &name };
         let none = Teams::default();
         let teams = record.group_id.and_then(|group| self.teams.get(&group)).unwrap_or(&none);
-        teams.of(account).to_lowercase() == wanted.to_lowercase()
+        teams.all_of(account).iter().any(|team| team.to_lowercase() == wanted.to_lowercase())
     }
 }
 

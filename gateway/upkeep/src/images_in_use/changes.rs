@@ -81,7 +81,7 @@ fn affected_names(registry: &RegistryView, entry: &EntryRef) -> Vec<FullName> {
     let Some(own) = registry.upstream(entry.upstream) else { return Vec::new() };
     let mut names = vec![own.full_name(&entry.repository)];
 
-    if registry.rules.has_cooldown() {
+    if registry.policy.has_cooldown() {
         names.extend(registry.upstreams.iter().map(|view| view.full_name(&entry.repository)));
         let official = registry.for_host(HUB, &entry.repository).filter(|_| entry.repository.has_one_segment());
         names.extend(official.map(|(_, repository)| FullName::new(HUB, &repository)));

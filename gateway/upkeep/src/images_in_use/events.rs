@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use roadstead_proto::cache::entry::TagEntry;
+use roadstead_proto::cache::object::DEFAULT_GROUP;
 use roadstead_proto::configuration::decision::DigestDecision;
 use roadstead_proto::configuration::registry::UpstreamId;
-use roadstead_proto::configuration::rule::{Effect, Rule, time_text};
+use roadstead_proto::configuration::rule::{Effect, GroupRule, Rule, time_text};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{Reference, Tag};
@@ -126,6 +127,11 @@ fn advice(rule: &Rule) -> String {
     reason.into_iter().chain(instead.map(|instead| format!("; use {instead} instead"))).collect()
 }
 
+/// Follows a verb, and tells a team that its own maintainers cannot lift what has happened.
+fn by_company(is_inherited: bool) -> String {
+    if is_inherited { format!(" by group `{DEFAULT_GROUP}`") } else { String::new() }
+}
+
 /// Completes "has failed". It names the findings, but not the program's output, which a publisher could influence.
 fn failed_check(run: &CheckRun) -> String {
     let platform = run.failed_platform().map(|platform| format!(" on {platform}")).unwrap_or_default();
@@ -176,18 +182,18 @@ impl ImageUse<'_> {
     fn rule_events(&self) -> Vec<Event> {
         let subject = |rule: &Rule| format!("{rule} {}", self.tag.map_or("", Tag::as_str));
         let mut events = Vec::new();
-        if let Some(rule) = self.rules.warn_rule(self.tag).map(|warning| &warning.rule) {
-            let predicate = format!("is discouraged by the rule `{rule}`{}", advice(rule));
+        if let Some(entry @ GroupRule { rule, .. }) = self.rules.warn_rule(self.tag) {
+            let predicate = format!("is discouraged by the {entry}{}", advice(rule));
             events.push(self.event(EventKind::Warning, subject(rule), predicate));
         }
 
-        for rule in self.rules.coming(self.tag).into_iter().map(|coming| &coming.rule) {
+        for entry @ GroupRule { rule, .. } in self.rules.coming(self.tag) {
             let from = rule.from.unwrap_or_default();
             let left = from.since(self.rules.now());
             if left <= ANNOUNCED
-                && let Some(effect) = self.coming_effect(rule, left)
+                && let Some(effect) = self.coming_effect(entry, left)
             {
-                let predicate = format!("{effect} from {} by the rule `{rule}`{}", time_text(from), advice(rule));
+                let predicate = format!("{effect} from {} by the {entry}{}", time_text(from), advice(rule));
                 events.push(self.event(EventKind::Rule, subject(rule), predicate));
             }
         }
@@ -195,9 +201,9 @@ impl ImageUse<'_> {
     }
 
     /// What a rule that begins after the time `left` will do to the image, if that deserves a notice.
-    fn coming_effect(&self, rule: &Rule, left: Duration) -> Option<&'static str> {
-        let Some(check) = &rule.check else {
-            return match rule.effect {
+    fn coming_effect(&self, entry: &GroupRule, left: Duration) -> Option<&'static str> {
+        let Some(check) = &entry.check else {
+            return match entry.rule.effect {
                 Effect::Deny => Some("will be refused"),
                 Effect::Replace => Some("will be replaced"),
                 _ => None,
@@ -224,7 +230,8 @@ impl ImageUse<'_> {
         let short = || short_id(&digest.to_string());
         if let Some(recall) = self.recall(digest) {
             let reason = recall.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-            let predicate = format!("({}) was recalled{reason}", short());
+            let by = by_company(self.rules.is_inherited(recall.group));
+            let predicate = format!("({}) was recalled{by}{reason}", short());
             let event = self.event(EventKind::Recalled, format!("{digest} {}", recall.at.0), predicate);
             return vec![Event { at: Some(recall.at), ..event }];
         }
@@ -265,7 +272,7 @@ impl ImageUse<'_> {
         let predicate = format!(
             "is held after the recall of {}, so its tags get no new images until {}",
             short_id(&recalled.to_string()),
-            hold.way_out()
+            hold.way_out(self.rules.binds_others(hold))
         );
         let event = self.event(EventKind::Held, format!("since {}", hold.since.0), predicate);
         Some(Event { tag: None, digest: recalled, ..event })
@@ -275,8 +282,9 @@ impl ImageUse<'_> {
         let event = |HeldTakeover { name, status, .. }: &HeldTakeover<'_>| {
             let until = status.until.map(|until| format!(" until {}", time_text(until))).unwrap_or_default();
             let short = short_id(&status.newest.to_string());
+            let by = by_company(status.is_inherited);
             let predicate = format!(
-                "is being taken over by an image from another upstream ({name}, {short}), which is held{until}"
+                "is being taken over by an image from another upstream ({name}, {short}), which is held{until}{by}"
             );
             let subject = format!("{} {}", self.tag.map_or("", Tag::as_str), status.newest);
             Event {
@@ -313,9 +321,11 @@ impl ImageUse<'_> {
         let short = short_id(&new.digest.to_string());
 
         if self.rules.open_hold().is_none()
-            && let Some(until) = self.rules.cooldown(tag).and_then(|rule| self.rules.held_until(rule, new))
+            && let Some(until) = self.rules.in_cooldown_until(tag, new)
         {
-            let predicate = format!("has a new image ({short}), which is held until {}", time_text(until));
+            let longest = self.rules.cooldown(tag).filter(|rule| !self.rules.is_released_from(rule, new.digest));
+            let by = by_company(longest.is_some_and(|rule| rule.is_inherited));
+            let predicate = format!("has a new image ({short}), which is held until {}{by}", time_text(until));
             events.push(about_new(EventKind::Held, format!("{tag} {}", new.digest), predicate));
         }
 

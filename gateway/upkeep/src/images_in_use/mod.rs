@@ -82,7 +82,7 @@ impl ImagesInUse {
         self.session.has_oldest_session(&self.session.fleet().gateways)
     }
 
-    /// Keeps a task running for each group that has checks or webhooks, and for each webhook.
+    /// Keeps a task running for each group that has webhooks or any checks, even inherited ones, and for each webhook.
     async fn supervise(&self) {
         let mut tasks = BTreeMap::new();
         let mut adjusted_to = None;
@@ -99,7 +99,8 @@ impl ImagesInUse {
         let snapshot = self.snapshots.current();
         let now = self.webhooks.clock.now();
         let is_watched = |group: &Group| {
-            is_responsible && !(group.webhooks.is_empty() && group.rules.required_checks(now).is_empty())
+            let has_checks = || !snapshot.policies.of(group.id).required_checks(now).is_empty();
+            is_responsible && (!group.webhooks.is_empty() || has_checks())
         };
         tasks.retain(|id, _| snapshot.groups.get(id).is_some_and(is_watched));
 
@@ -163,8 +164,9 @@ impl ImagesInUse {
         let snapshot = self.snapshots.current();
         let now = self.webhooks.clock.now();
         for group in snapshot.groups.values() {
-            for check in group.rules.required_checks(now) {
-                let query = CheckQueueQuery { group: group.id, check: check.clone(), now, limit: MEASURED_CHECKS_MAX };
+            let policy = snapshot.policies.of(group.id);
+            for check in policy.required_checks(now) {
+                let query = CheckQueueQuery::new(group.id, check, now, MEASURED_CHECKS_MAX);
                 let awaited = self.meta.query(&query, Consistency::Local).await?.awaited();
                 if let Some(since) = awaited.since {
                     waits.check = waits.check.max(now.since(since));

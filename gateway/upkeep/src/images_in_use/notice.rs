@@ -23,11 +23,8 @@ pub(super) struct Recipients {
     accounts: HashMap<String, Membership>,
 }
 
-struct Membership {
-    team: String,
-    /// Positions in the group's list of webhooks.
-    webhooks: Vec<usize>,
-}
+/// The webhooks of an account, as positions in the group's list, each with the team by which it knows the account.
+struct Membership(Vec<(usize, String)>);
 
 /// A webhook that is to hear of an event, with those of its teams that use the image.
 pub(super) struct Recipient {
@@ -41,12 +38,17 @@ pub(super) fn hash(text: &str) -> u64 {
 
 impl Membership {
     fn of(group: &Group, account: &str) -> Self {
-        let team = group.teams.of(account);
-        let is_selected = |webhook: &Webhook| {
-            webhook.teams.is_empty() || webhook.teams.iter().any(|teams| teams.selects(account, team))
-        };
-        let webhooks = (0..group.webhooks.len()).filter(|position| is_selected(&group.webhooks[*position])).collect();
-        Self { team: team.to_owned(), webhooks }
+        // The team under which reports count the account comes first.
+        let teams = [vec![group.teams.of(account)], group.teams.all_of(account)].concat();
+
+        let mut webhooks = Vec::new();
+        for (position, webhook) in group.webhooks.iter().enumerate() {
+            let is_selected = |team: &&str| {
+                webhook.teams.is_empty() || webhook.teams.iter().any(|pattern| pattern.selects(account, &[team]))
+            };
+            webhooks.extend(teams.iter().copied().find(is_selected).map(|team| (position, team.to_owned())));
+        }
+        Self(webhooks)
     }
 }
 
@@ -72,8 +74,8 @@ impl Recipients {
         for account in &event.accounts {
             let membership =
                 self.accounts.entry(account.clone()).or_insert_with(|| Membership::of(&self.group, account));
-            for position in &membership.webhooks {
-                teams_by_webhook.entry(*position).or_default().insert(membership.team.clone());
+            for (position, team) in &membership.0 {
+                teams_by_webhook.entry(*position).or_default().insert(team.clone());
             }
         }
 

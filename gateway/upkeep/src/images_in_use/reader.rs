@@ -1,7 +1,7 @@
 //! Reads the images that a group has in use from the metadata, one repository at a time.
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use roadstead_cache::admission::facts;
 use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
@@ -10,7 +10,7 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
-use roadstead_proto::policy::{ClientRules, StoredEvidence, is_on_probation};
+use roadstead_proto::policy::{ImageRules, StoredEvidence, is_on_probation};
 use roadstead_proto::records::checks::{CheckRun, ChecksQuery};
 use roadstead_proto::records::facts::{ImageInUse, InUseQuery, Takeover};
 use roadstead_proto::time::Timestamp;
@@ -27,6 +27,8 @@ pub struct RepositoryReader<'a> {
     query: InUseQuery,
     unread: VecDeque<ImageInUse>,
     has_more_pages: bool,
+    /// The group's rules for all clients and names.
+    all_rules: OnceLock<ImageRules>,
 }
 
 /// The images in use under one full name.
@@ -54,7 +56,7 @@ impl<'a> RepositoryReader<'a> {
         now: Timestamp,
     ) -> Self {
         let query = InUseQuery { group, name, now, with_platforms: true, after: None };
-        Self { meta, registries, query, unread: VecDeque::new(), has_more_pages: true }
+        Self { meta, registries, query, unread: VecDeque::new(), has_more_pages: true, all_rules: OnceLock::new() }
     }
 
     /// Lists the images of the next repository. Returns `None` after the last one.
@@ -153,8 +155,9 @@ impl<'a> RepositoryReader<'a> {
             let Some(registry) = self.registries.iter().find(|view| view.registry.id == *registry) else { continue };
             let (Some(view), Some(newest)) = (registry.upstream(successor.upstream), history.first()) else { continue };
             // Most takeovers have ended long ago, and need no further queries.
-            let all_rules = ClientRules::of_all_clients(&registry.rules, self.query.now).of_any_name();
-            if !is_on_probation(history, [&all_rules]) || successors.iter().any(|known| known.takeover == takeover) {
+            let all_rules =
+                self.all_rules.get_or_init(|| registry.policy.for_all_clients(self.query.now).of_any_name());
+            if !is_on_probation(history, [all_rules]) || successors.iter().any(|known| known.takeover == takeover) {
                 continue;
             }
 

@@ -53,6 +53,11 @@ impl Repository<'_> {
         self.runs.get(&digest).map_or(&[], Vec::as_slice)
     }
 
+    /// The full names of the images that are taking a tag's name over.
+    pub fn successor_names(&self, tag: &TagInUse) -> impl Iterator<Item = &FullName> {
+        self.successors.iter().filter(|known| tag.takeovers.contains(known.takeover)).map(|known| &known.name)
+    }
+
     /// The takeovers of a tag's name that are held back from a client of `registry`, whose rules are `rules`.
     pub fn held_takeovers(&self, registry: RegistryId, tag: &TagInUse, rules: &ClientRules) -> Vec<HeldTakeover<'_>> {
         let is_of_tag =

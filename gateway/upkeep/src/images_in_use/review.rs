@@ -1,7 +1,7 @@
 //! Reviews the images that a group has in use, one repository at a time.
 //!
-//! Only the images that have changed are reviewed, unless the group's policy has changed or an hour has passed. The
-//! clients of a repository are read only if something has happened to it.
+//! Only the images that have changed are reviewed, unless the policy of the group or of the company has changed, or an hour
+//! has passed. The clients of a repository are read only if something has happened to it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -11,16 +11,15 @@ use roadstead_cache::admission::checks;
 use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
 use roadstead_proto::clock::Clock;
-use roadstead_proto::configuration::decision::DigestDecisions;
 use roadstead_proto::configuration::registry::{Group, GroupId, UpstreamId};
-use roadstead_proto::configuration::rule::Effect;
+use roadstead_proto::configuration::rule::GroupRules;
 use roadstead_proto::configuration::team::ANONYMOUS;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::{Consistency, NewNoticesQuery};
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
-use roadstead_proto::policy::ClientRules;
+use roadstead_proto::policy::GroupPolicy;
 use roadstead_proto::records::checks::{CheckPriority, CheckSource};
 use roadstead_proto::records::facts::{IN_USE, ImageInUse};
 use roadstead_proto::records::notices::{AddNotices, ClientsQuery, ImageClient, NewNotice, NoticeKey, NoticeKeys};
@@ -54,18 +53,21 @@ pub(super) struct Reviewer {
 }
 
 /// The parts of the configuration that can cause an event for any image, or change who hears of one.
-#[derive(PartialEq)]
 struct Policy {
-    /// Without its pins.
+    /// Without its rules.
     group: Group,
-    decisions: DigestDecisions,
-    upstreams: BTreeSet<(String, UpstreamId)>,
+    rules: GroupPolicy,
+    /// The company's teams for anonymous clients. Its other teams have no clients of another group.
+    anonymous_teams: Vec<String>,
+    /// Each with its registry, and the hosts by which the company's rules know it.
+    upstreams: BTreeSet<(String, UpstreamId, Vec<String>)>,
 }
 
 /// One review, under one configuration and at one time.
 struct Review<'a> {
     reviewer: &'a Reviewer,
     group: &'a Group,
+    policy: GroupPolicy,
     registries: Vec<&'a RegistryView>,
     recipients: &'a mut Recipients,
     now: Timestamp,
@@ -75,13 +77,30 @@ impl Policy {
     fn of(snapshot: &Snapshot, group: &Group) -> Self {
         let registries = registries_of(snapshot, group.id);
         let links = registries.iter().flat_map(|registry| {
-            registry.upstreams.iter().map(|view| (registry.registry.name.clone(), view.upstream.id))
+            let upstreams = registry.upstreams.iter().map(|view| &view.upstream);
+            upstreams
+                .map(|upstream| (registry.registry.name.clone(), upstream.id, upstream.hosts_for_company(group.id)))
         });
+        let company = snapshot.groups.get(&GroupId::COMPANY);
+        let anonymous_teams = company.into_iter().flat_map(|company| company.teams.all_of(ANONYMOUS));
         Self {
-            group: Group { rules: group.rules.filtered(|rule| rule.effect != Effect::Pin), ..group.clone() },
-            decisions: registries.first().map(|registry| registry.decisions.clone()).unwrap_or_default(),
+            group: Group { rules: GroupRules::default(), ..group.clone() },
+            rules: snapshot.policies.of(group.id),
+            anonymous_teams: anonymous_teams.map(str::to_owned).collect(),
             upstreams: links.collect(),
         }
+    }
+}
+
+/// Pins do not count, and neither do the company's rules for other groups.
+impl PartialEq for Policy {
+    fn eq(&self, other: &Self) -> bool {
+        let [own_rules, other_rules] =
+            [self, other].map(|policy| policy.rules.rules().map(|entry| (&entry.rule, entry.is_inherited)));
+        (&self.group, &self.anonymous_teams, &self.upstreams)
+            == (&other.group, &other.anonymous_teams, &other.upstreams)
+            && self.rules.decisions() == other.rules.decisions()
+            && own_rules.eq(other_rules)
     }
 }
 
@@ -118,8 +137,14 @@ impl Reviewer {
 
             let began = Instant::now();
             let recipients = recipients.get_or_insert_with(|| Recipients::new(group));
-            let mut review =
-                Review { reviewer: &self, group, registries: registries_of(&snapshot, group.id), recipients, now };
+            let mut review = Review {
+                reviewer: &self,
+                group,
+                policy: snapshot.policies.of(group.id),
+                registries: registries_of(&snapshot, group.id),
+                recipients,
+                now,
+            };
             if let Err(error) = review.run(scope).await {
                 debug!(%error, group = group.path, "the images in use could not be reviewed; retrying");
                 self.signals.review_all();
@@ -184,8 +209,7 @@ impl Review<'_> {
     async fn queue_missing_checks(&self, repository: &Repository<'_>) -> Result<(), MetaError> {
         let mut wanted = BTreeMap::new();
         for registry in &self.registries {
-            let rules = ClientRules::of_any_team(&self.group.rules, &registry.registry.name, self.now);
-            let rules = rules.with_decisions(registry.decisions.clone()).of_image(&repository.name);
+            let rules = self.policy.for_any_team(&registry.registry.name, self.now).of_image(&repository.name);
 
             for ImageInUse { upstream, facts, .. } in repository.images.values() {
                 let Some(view) = registry.upstream(*upstream) else { continue };
@@ -240,7 +264,7 @@ impl Review<'_> {
     }
 
     fn depends_on_team(&self, repository: &Repository<'_>) -> bool {
-        let rules = ClientRules::of_all_clients(&self.group.rules, self.now);
+        let rules = self.policy.for_all_clients(self.now);
         let successors = repository.successors.iter().map(|successor| &successor.name);
         successors.chain([&repository.name]).any(|name| rules.of_image(name).depends_on_team())
     }

@@ -243,11 +243,15 @@ pub struct RuleTrial {
     /// Warnings about likely mistakes, such as a replacement that does not exist. Commands and forms ask for
     /// confirmation.
     pub doubts: Vec<String>,
+    /// Remarks about whom a rule of the group `default` binds. They need no confirmation.
+    #[serde(default)]
+    pub notes: Vec<String>,
     /// The hazards of adding the rule to the group. Empty for an upstream's filter.
     pub hazards: Vec<Hazard>,
     /// How many days of past pulls were examined.
     pub days: u64,
-    /// All pulls from the upstream or by the group in the examined days, whether or not the rule matches them.
+    /// All pulls from the upstream or by the group in the examined days, whether or not the rule matches them. If an admin
+    /// tries a rule that all groups inherit, these are the pulls of all groups.
     pub upstream_pulls: u64,
     /// The number of pulls that the tested rule would have refused or applied to.
     pub pulls: u64,

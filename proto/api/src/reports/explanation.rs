@@ -97,7 +97,7 @@ impl Explanation {
     }
 }
 
-/// How the group's rules affect a pull.
+/// How the group's rules, and those that it inherits, affect a pull.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RuleOutcome {
     /// The full name and tag of the requested image, if a rule replaces it.
@@ -124,6 +124,9 @@ pub struct RuleOutcome {
     /// Whether the requested repository is held after a recall.
     #[serde(default)]
     pub is_held: bool,
+    /// Whether that hold is one of the group `default` that binds other groups too, so that only an admin can end it.
+    #[serde(default)]
+    pub is_held_for_all_groups: bool,
 }
 
 /// A digest that a tag has pointed to.

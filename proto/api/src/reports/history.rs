@@ -64,6 +64,7 @@ impl Explanation {
                 team_rules: self.by_rules.team_rules.clone(),
                 overruled_pin: self.by_rules.overruled_pin.clone(),
                 is_held: self.by_rules.is_held,
+                is_held_for_all_groups: self.by_rules.is_held_for_all_groups,
                 refusal_state: self.by_rules.refusal_state,
                 ..RuleOutcome::default()
             },

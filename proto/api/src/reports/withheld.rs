@@ -1,3 +1,4 @@
+use roadstead_proto::cache::object::DEFAULT_GROUP;
 use roadstead_proto::{limits, policy};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -78,6 +79,9 @@ pub struct WithheldTag {
     pub reason: Option<String>,
     /// Whether a rule for particular teams matches the image, so that the state may not apply to all clients.
     pub depends_on_team: bool,
+    /// Whether the rule, recall or hold is inherited from the group `default`, so that only an admin can lift it.
+    #[serde(default)]
+    pub is_inherited: bool,
 }
 
 impl TagState {
@@ -99,18 +103,21 @@ impl TagState {
 impl WithheldTag {
     /// The check or rule that causes the state, followed by the reason if there is one.
     pub fn cause(&self) -> String {
+        let source = if self.is_inherited { format!(" from group `{DEFAULT_GROUP}`") } else { String::new() };
         let cause = match (&self.check, &self.rule) {
+            // The name of an inherited check begins with its group.
             (Some(check), _) => format!("check {check}"),
             (None, Some(rule)) => match &rule.delay {
-                Some(delay) => format!("cooldown of {delay}"),
-                None => format!("{} rule", rule.effect),
+                Some(delay) => format!("cooldown of {delay}{source}"),
+                None => format!("{} rule{source}", rule.effect),
             },
             (None, None) if self.state == TagState::Denied => "upstream filter".to_owned(),
             (None, None) if self.state == TagState::WaitingForAcceptance => {
-                "hold of the repository after a recall".to_owned()
+                format!("hold of the repository after a recall{source}")
             }
             (None, None) => {
-                return self.reason.as_ref().map_or_else(|| "recall".to_owned(), |reason| format!("recall ({reason})"));
+                let reason = self.reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
+                return format!("recall{source}{reason}");
             }
         };
         let teams = self.rule.as_ref().and_then(|rule| rule.teams.as_ref());

@@ -1,6 +1,8 @@
 //! What a change deletes or replaces, for the confirmations of commands and forms. Its risks are
 //! [hazards](crate::hazard), which only the server finds.
 
+use std::collections::HashSet;
+
 use super::rule::Rule;
 use super::upstream::FullUpstream;
 use super::upstream_auth::AuthMethod;
@@ -13,7 +15,7 @@ pub fn cache_is_lost(upstream: &str) -> String {
 
 /// One sentence for each rule that is deleted if the list `new` replaces `stored`. A changed reason does not count.
 pub fn deleted_rules(stored: &[Rule], new: &[Rule]) -> Vec<String> {
-    let kept: Vec<_> = new.iter().map(Rule::to_string).collect();
+    let kept: HashSet<_> = new.iter().map(Rule::to_string).collect();
     let deleted = stored.iter().map(Rule::to_string).filter(|rule| !kept.contains(rule));
     deleted.map(|rule| format!("The rule `{rule}` is deleted.")).collect()
 }

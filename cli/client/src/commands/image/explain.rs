@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use roadstead_api::{
     CheckState, Eligibility, ExplainedUpstream, Explanation, ExplanationQuery, Freshness, ImageDetailsQuery,
-    PermittedPuller, StoredImage, forecast, v1,
+    PermittedPuller, Rule, StoredImage, forecast, v1,
 };
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::text_forms::{UNKNOWN, shown};
@@ -99,11 +99,14 @@ fn explanation_text(explained: &Explanation, names: &Names) -> String {
     if let Some(warning) = &explained.by_rules.warning {
         line("warning", cell(warning));
     }
+    if let Some(deciding) = explained.by_rules.selected_by.as_ref().filter(|deciding| deciding.rule.group.is_some()) {
+        line("rule", with_source(&deciding.rule));
+    }
     if let Some(pin) = &explained.by_rules.overruled_pin {
-        line("overruled", format!("{}, because that digest is recalled", cell(pin)));
+        line("overruled", format!("{}, because that digest is recalled", with_source(pin)));
     }
     for rule in &explained.by_rules.team_rules {
-        line("some teams", cell(rule));
+        line("some teams", with_source(rule));
     }
     if let Some(media_type) = &explained.media_type {
         let size = explained.size.map_or_else(|| UNKNOWN.to_owned(), size);
@@ -177,6 +180,14 @@ fn explanation_text(explained: &Explanation, names: &Names) -> String {
         text.push_str(&who_may_pull_text(explained));
     }
     text
+}
+
+/// The text of a rule, followed by its group if it is inherited.
+pub(super) fn with_source(rule: &Rule) -> String {
+    match &rule.group {
+        Some(group) => cell(format!("{rule} (from group `{group}`)")),
+        None => cell(rule),
+    }
 }
 
 fn name(upstream: &ExplainedUpstream, names: &Names) -> String {

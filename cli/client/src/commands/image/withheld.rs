@@ -64,6 +64,9 @@ pub(super) async fn list(api: &Api, WithheldFlags { text, group, state, limit }:
         break;
     }
     tags.truncate(limit);
+    if tags.iter().any(|withheld| withheld.is_inherited) {
+        notes.push_str("\nOnly an admin can lift a rule, check, recall or hold of the group `default`.\n");
+    }
 
     let text = if !tags.is_empty() {
         rows_with_reasons(&COLUMNS, &tags, |withheld| Some(cell(withheld.cause())))

@@ -1,7 +1,10 @@
 //! Rule trials, which report the past pulls that a proposed rule would have affected.
 
+use std::sync::Arc;
+
 use futures::StreamExt as _;
 use roadstead_api::{GroupName, RuleTrial, RuleTrialQuery, v1};
+use roadstead_metadata::snapshot::RegistryView;
 use roadstead_proto::configuration::registry::{GroupId, Registry};
 use roadstead_proto::configuration::rule::{Rule, RulesError};
 use roadstead_proto::limits;
@@ -14,8 +17,8 @@ use crate::error::ApiError;
 use crate::router::Route;
 use crate::rules::admission_changes::admission_changes;
 use crate::rules::completion::RuleCheck;
-use crate::rules::team_case;
 use crate::rules::trial::{RuleTrialReport, with_rule};
+use crate::rules::{company, team_case};
 use crate::v1::reports::adoption::{WEEKS_DEFAULT, WEEKS_MAX, read_weeks, within};
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -39,7 +42,7 @@ async fn try_group_rule(call: ReportCall, group_name: GroupName, query: RuleTria
     let group = call.group(&configuration, &group_name)?;
     let rule = parse_rule(&query)?;
     check_registry(&configuration, group.id, &rule)?;
-    team_case::check_selection(&configuration, &group, &rule.teams)?;
+    team_case::check_rules(&configuration, &group, &rule.teams, call.is_admin())?;
 
     call.common.snapshots.wait_for(configuration.revision).await;
     let snapshot = call.snapshot();
@@ -51,24 +54,43 @@ async fn try_group_rule(call: ReportCall, group_name: GroupName, query: RuleTria
         .iter()
         .filter(holds_in)
         .filter_map(|registry_row| snapshot.registries.get(&registry_row.id));
-    let check = RuleCheck { call: &call, snapshot: &snapshot, registries: registries.collect() };
+    let binds_other_groups = company::binds_other_groups(&configuration, &group, &rule);
+    let covers_all_groups = binds_other_groups && call.is_admin();
+    let inherits = |view: &&Arc<RegistryView>| {
+        covers_all_groups && view.registry.group != group.id && !view.policy.is_for_some(&rule)
+    };
+    let inheriting =
+        configuration.registries.iter().filter_map(|row| snapshot.registries.get(&row.id)).filter(inherits);
+    let check = RuleCheck {
+        call: &call,
+        snapshot: &snapshot,
+        registries: registries.collect(),
+        inheriting: inheriting.collect(),
+    };
     let rule = check.complete(rule).await?;
 
-    let report = RuleTrialReport::of_group(&configuration, &group, &rule, call.now());
-    let (mut report, days) = read_pulls(&call, &query, Some(group.id), report).await?;
+    let after = with_rule(&configuration, group.id, &rule)?;
+    let proposed = after.policies();
+    let report = RuleTrialReport::of_group(&configuration, &proposed, &group, &rule, call.now());
+    let (mut report, days) = read_pulls(&call, &query, (!covers_all_groups).then_some(group.id), Ok(report)).await?;
 
     if rule.check.is_some() {
-        let affected = admission_changes(&call, &snapshot, &group, &rule, &report).await?;
+        let affected = admission_changes(&call, &snapshot, &proposed, &rule, &report).await?;
         report.retain(|image, account| affected.contains(&(image.clone(), account.to_owned())));
     }
 
     let mut trial = report.finish(days);
-
-    let mut after = configuration.clone();
-    if let Some(changed) = after.groups.iter_mut().find(|other| other.id == group.id) {
-        changed.rules = with_rule(&group.rules, &rule)?;
+    if binds_other_groups {
+        trial.notes = company::notes(&configuration, &rule, &trial.refused, call.is_admin());
     }
+
+    // `apply` tries the rules that it has just stored, and examining one can mean reading the images of every group.
+    let mut stored = group.rules.by_precedence().iter().map(|entry| &entry.rule);
+    let is_stored = stored.any(|other| other.has_subject_of(&rule) && other.to_string() == trial.rule);
     let examination = async {
+        if is_stored {
+            return Ok(Vec::new());
+        }
         let _slot = call.services.usage_reports.take(&call.caller.group).await;
         call.examiner().hazards(&configuration, &after, &[], false).await
     };
@@ -79,6 +101,7 @@ async fn try_group_rule(call: ReportCall, group_name: GroupName, query: RuleTria
     if rule.replacement_name().is_none() || trial.hazards.is_empty() {
         trial.doubts.extend(doubts);
     }
+    trial.doubts.extend(check.company_doubts(&configuration, &group, &rule));
     Ok(trial)
 }
 

@@ -1,6 +1,7 @@
 //! The handler that lists the tags in use whose newest digest is not served.
 
 use roadstead_api::{GroupName, Rule, TagState, WithheldQuery, WithheldTag, WithheldTags, v1};
+use roadstead_proto::cache::object::DEFAULT_GROUP;
 
 use crate::call::ReportCall;
 use crate::error::ApiError;
@@ -36,6 +37,7 @@ async fn list(call: ReportCall, group_name: GroupName, query: WithheldQuery) -> 
 
 fn withheld_tag(row: &TagRow) -> WithheldTag {
     let status = &row.status;
+    let group = status.is_inherited.then(|| DEFAULT_GROUP.to_owned());
     WithheldTag {
         name: row.name.to_string(),
         tag: row.tag.to_string(),
@@ -46,9 +48,10 @@ fn withheld_tag(row: &TagRow) -> WithheldTag {
         served: status.served.map(|digest| digest.to_string()),
         since: status.since.map(Into::into),
         until: status.until.map(Into::into),
-        rule: status.rule.as_ref().map(Rule::from),
+        rule: status.rule.as_ref().map(|rule| Rule { group, ..Rule::from(rule) }),
         check: status.check.as_ref().map(ToString::to_string),
         reason: status.reason.clone(),
         depends_on_team: row.depends_on_team,
+        is_inherited: status.is_inherited,
     }
 }

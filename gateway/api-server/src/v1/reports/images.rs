@@ -213,8 +213,9 @@ pub(super) fn shown(
     let snapshot = call.snapshot();
     let is_denied_by_registries = !registries.is_empty()
         && registries.iter().filter_map(|registry| snapshot.registries.get(&registry.id)).all(|view| {
-            let rules = view.rules_for(String::new, call.now());
-            view.upstream(*id).is_some_and(|at| rules.of_image(&at.full_name(repository)).denial(None).is_some())
+            let Some(at) = view.upstream(*id) else { return false };
+            let audiences = view.policy.audiences(&view.registry.name, &at.full_name(repository), call.now());
+            audiences.iter().all(|audience| audience.of_image.denial(None).is_some())
         });
 
     // Another group may know the upstream under another host.

@@ -18,7 +18,8 @@ const OWN_PULLS_OF_DAYS: u32 = 30;
 
 /// Returns the upstreams for which the caller must not learn whether this image is cached, because that would reveal
 /// which images other groups use. An upstream is hidden if another group owns it, unless the registry's own group has
-/// recently pulled the image from it.
+/// recently pulled the image from it. A pull that was refused because of its digest counts too, so that the group can
+/// release that digest.
 pub(super) async fn hidden_upstreams(
     call: &DiagnosisCall,
     registry: &RegistryView,
@@ -43,8 +44,20 @@ pub(super) async fn hidden_upstreams(
         by_image: true,
         ..StatisticsQuery::total(Series::Images, today.before(OWN_PULLS_OF_DAYS).start(), today.after(2).start())
     };
-    let rows = call.common.meta.query(&query, Consistency::Local).await?.rows;
+    let served = call.common.meta.query(&query, Consistency::Local).await?.rows;
+    hidden.retain(|upstream| served.iter().all(|row| row.upstream != Some(*upstream)));
 
-    hidden.retain(|upstream| rows.iter().all(|row| row.upstream != Some(*upstream)));
+    let may_pull = |upstream: &UpstreamId| {
+        let Some(view) = registry.upstream(*upstream) else { return false };
+        let audiences = registry.policy.audiences(&registry.registry.name, &view.full_name(repository), call.now());
+        view.policy.decide(repository, Some(tag)).allowed
+            && audiences.iter().any(|audience| audience.of_image.denying_or_replacing(Some(tag)).is_none())
+    };
+    // A request that is refused by its name never reaches the cache, and so entitles the group to nothing.
+    if hidden.iter().any(may_pull) {
+        let query = StatisticsQuery { series: Series::RefusedImages, ..query };
+        let refused = call.common.meta.query(&query, Consistency::Local).await?.rows;
+        hidden.retain(|upstream| refused.iter().all(|row| row.upstream != Some(*upstream)) || !may_pull(upstream));
+    }
     Ok(hidden)
 }

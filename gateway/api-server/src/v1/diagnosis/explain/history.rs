@@ -5,12 +5,10 @@ use roadstead_api::{HistoryQuery, KnownImage, TagDigest, v1};
 use roadstead_cache::admission::facts::tag_evidence;
 use roadstead_metadata::snapshot::{RegistryView, UpstreamView};
 use roadstead_proto::cache::entry::EntryRef;
-use roadstead_proto::configuration::rule::GroupRules;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::image_reference::ImageReference;
 use roadstead_proto::metadata::MetaStoreExt as _;
 use roadstead_proto::metadata::query::{CachedEntryQuery, Consistency, EntryQuery, TagEntryQuery};
-use roadstead_proto::policy::ClientRules;
 
 use super::hidden_upstreams::hidden_upstreams;
 use super::rule_effects::describe;
@@ -34,6 +32,11 @@ async fn show(call: DiagnosisCall, query: HistoryQuery) -> Result<Vec<KnownImage
     registries.retain(|view| call.caller.can_see(view.registry.group));
     registries.retain(|view| only.as_ref().is_none_or(|only| only.id == view.registry.id));
     registries.sort_by_key(|view| view.registry.id.0);
+
+    // At a shared upstream, what the caller may see depends on its group's pulls, of which the latest are not recorded yet.
+    if registries.iter().flat_map(|view| &view.upstreams).any(|view| !call.caller.can_see(view.upstream.group)) {
+        call.common.statistics.flush().await;
+    }
 
     let mut known = Vec::new();
     for registry in registries {
@@ -92,10 +95,13 @@ impl Place<'_> {
         let Some(entry) = meta.query(&query, Consistency::Local).await? else { return Ok(None) };
 
         let evidence = tag_evidence(meta, self.registry, self.upstream, self.repository, &entry.history).await?;
-        let decisions = ClientRules::of_all_clients(&GroupRules::default(), self.call.now())
-            .with_decisions(self.registry.decisions.clone())
-            .of_image(&self.upstream.full_name(self.repository));
-        Ok(Some(entry.history.iter().map(|seen| describe(&decisions, tag, seen, &evidence, false).0).collect()))
+        let name = self.upstream.full_name(self.repository);
+        let rules = self.registry.rules_for(String::new, self.call.now()).of_image(&name);
+
+        let described = entry.history.iter().map(|seen| describe(&rules, tag, seen, &evidence, false).0);
+        let without_rules =
+            |seen| TagDigest { cooldown_until: None, missing_check: None, passed_checks: Vec::new(), ..seen };
+        Ok(Some(described.map(without_rules).collect()))
     }
 
     async fn has_entry(&self, reference: &Reference) -> Result<bool, ApiError> {

@@ -20,6 +20,7 @@ use roadstead_cache::resolve::PullForecast;
 use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
 use roadstead_proto::cache::entry::Freshness;
 use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::configuration::team::ANONYMOUS;
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
@@ -29,7 +30,6 @@ use roadstead_proto::image::tag_history::TagHistory;
 use roadstead_proto::image_reference::{ImageReference, with_reference};
 use roadstead_proto::metadata::MetaStoreExt as _;
 use roadstead_proto::metadata::query::{Consistency, ContentView, TagEntryQuery};
-use roadstead_proto::policy::ClientRules;
 use roadstead_proto::text::shell_word;
 use roadstead_proto::time::Timestamp;
 
@@ -98,16 +98,29 @@ async fn explain(
     Ok(body)
 }
 
+/// A full name of an explanation, if an upstream of the registry stands for its host. The company's rules for any other
+/// host are not the group's to know.
+fn served_name(view: &RegistryView, name: &str) -> Option<FullName> {
+    let is_served = name.match_indices('/').any(|(slash, _)| view.hosts.contains_key(&name[..slash]));
+    is_served.then(|| FullName::from_stored(name))
+}
+
 /// The rules for particular teams that match the requested image or its replacement.
 fn team_rules(view: &RegistryView, explained: &Explanation, now: Timestamp) -> Vec<Rule> {
-    let all = ClientRules::of_all_clients(&view.rules, now);
+    let all = view.policy.for_all_clients(now);
     let images = explained.replaced().into_iter().chain([(explained.name.as_str(), explained.reference.as_str())]);
 
     let mut found = Vec::new();
     for (name, reference) in images {
-        let rules = all.of_image(&FullName::from_stored(name));
+        let Some(name) = served_name(view, name) else { continue };
+        let rules = all.of_image(&name);
         for entry in rules.of_teams(reference.parse::<Tag>().ok().as_ref()) {
-            let rule = Rule::from(&entry.rule);
+            let mut rule = Rule::from(entry);
+            // The company's rules can single out no other clients of a group.
+            if entry.is_inherited {
+                rule.teams = Some(vec![ANONYMOUS.to_owned()]);
+            }
+
             let is_of_registry = entry.rule.registry.as_ref().is_none_or(|only| *only == view.registry.name);
             if is_of_registry && !found.contains(&rule) {
                 found.push(rule);
@@ -120,11 +133,17 @@ fn team_rules(view: &RegistryView, explained: &Explanation, now: Timestamp) -> V
 /// Adds what a recall has done to the requested image besides blocking a digest.
 fn add_effects_of_recalls(call: &DiagnosisCall, view: &RegistryView, explained: &mut Explanation) {
     let (name, reference) = explained.replaced().unwrap_or((&explained.name, &explained.reference));
-    let rules = view.rules_for(String::new, call.now()).of_image(&FullName::from_stored(name));
+    let Some(name) = served_name(view, name) else { return };
+    let rules = view.rules_for(String::new, call.now()).of_image(&name);
     let pin = reference.parse::<Tag>().ok().and_then(|tag| rules.overruled_pin(&tag));
+    let hold = rules.open_hold();
 
-    explained.by_rules.overruled_pin = pin.map(|pin| Rule::from(&pin.rule));
-    explained.by_rules.is_held = rules.open_hold().is_some_and(|hold| holds::is_visible(hold, call.is_admin()));
+    explained.by_rules.overruled_pin = pin.map(Rule::from);
+    // A hold that keeps one of this tag's images waiting is no secret to those who pull the tag.
+    let is_waiting = explained.by_rules.history.iter().any(|seen| seen.awaits_acceptance);
+    let hold = hold.filter(|hold| is_waiting || holds::is_visible(hold, view.registry.group, call.is_admin()));
+    explained.by_rules.is_held = hold.is_some();
+    explained.by_rules.is_held_for_all_groups = hold.is_some_and(|hold| rules.binds_others(hold));
 }
 
 /// Says why a registry cannot serve a host. If another registry serves it, the advice to add an upstream would be wrong:

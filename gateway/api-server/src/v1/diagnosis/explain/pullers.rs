@@ -96,6 +96,7 @@ impl Pull<'_> {
 fn named_accounts(group: &Group) -> Vec<String> {
     let members = group.teams.as_slice().iter().flat_map(|team| &team.members);
     let of_rules = group.rules.by_precedence().iter().flat_map(|entry| &entry.rule.teams);
-    let patterns: BTreeSet<&str> = members.chain(of_rules).map(TeamPattern::as_str).collect();
+    let patterns: BTreeSet<&str> =
+        members.chain(of_rules).filter(|pattern| !pattern.names_groups()).map(TeamPattern::as_str).collect();
     patterns.into_iter().map(|pattern| group.example_account(pattern)).collect()
 }

@@ -93,8 +93,7 @@ impl RuleEffects {
 
         let rules = candidate.rules_at(upstream).cloned().unwrap_or_default();
         let selecting = basis.rule().or_else(|| rules.cooldown(tag));
-        effects.outcome.selected_by =
-            selecting.map(|rule| DecidingRule { index: rule.number, rule: Rule::from(&rule.rule) });
+        effects.outcome.selected_by = selecting.map(|rule| DecidingRule { index: rule.number, rule: Rule::from(rule) });
 
         let repository = candidate.permit.repository();
         let evidence = tag_evidence(&*call.common.meta, &candidates.registry, view, repository, &history).await?;
@@ -207,13 +206,13 @@ pub(super) fn describe(
 
     let facts = evidence.facts_of(digest);
     let (mut cooldown_until, mut missing_check) = (None, None);
-    if !is_served && decision.is_none() && tag.subject().is_none() {
-        cooldown_until = rules.cooldown(tag).and_then(|rule| rules.held_until(rule, seen));
-        let mut required = rules.required(Some(tag), rules.now()).map(|(_, check)| check);
-        missing_check = required.find(|check| !facts.has_passed(check, Some(tag)));
+    let may_wait = !is_served && recall.is_none() && tag.subject().is_none();
+    if may_wait {
+        cooldown_until = rules.in_cooldown_until(tag, seen);
+        let required = rules.required(Some(tag), rules.now()).filter(|(rule, _)| !rules.is_released_from(rule, digest));
+        missing_check = required.map(|(_, check)| check).find(|check| !facts.has_passed(check, Some(tag)));
     }
 
-    let may_wait = !is_served && recall.is_none() && tag.subject().is_none();
     let of_hold = if may_wait { rules.obstacle_of_hold(tag, seen, evidence).ok().flatten() } else { None };
     let awaits_acceptance = matches!(of_hold, Some(Obstacle::Unaccepted { .. }));
     let awaits_confirmation = of_hold == Some(Obstacle::UnconfirmedSinceHold);
@@ -225,6 +224,10 @@ pub(super) fn describe(
         (Some(recall), _) => {
             Some(Step::new(StepKind::Routing, format!("The newer image {digest} has a recalled platform: {recall}.")))
         }
+        (None, _) if let Some(Obstacle::Unaccepted { hold, binds_others: true, .. }) = of_hold => Some(Step::new(
+            StepKind::Routing,
+            format!("The newer image {digest} waits until {}, because the repository is held.", hold.way_out(true)),
+        )),
         (None, _) if awaits_acceptance => Some(Step::new(
             StepKind::Routing,
             format!("The newer image {digest} waits for `roadstead image accept`, because the repository is held."),
