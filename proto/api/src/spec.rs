@@ -214,7 +214,7 @@ fn stored_value<S: Spec>(name: &str, value: &Value) -> Result<Value, String> {
     Ok(stored.get(name).unwrap_or(value).clone())
 }
 
-/// The fields of an object, in the order of their declaration.
+/// The fields of an object that a request can set, in the order of their declaration.
 fn properties(schema: &Value) -> Vec<Field> {
     let field = |(name, schema): (&String, &Value)| Field {
         name: name.clone(),
@@ -225,7 +225,8 @@ fn properties(schema: &Value) -> Vec<Field> {
         has_dependent_default: false,
         stored: |_, value| Ok(value.clone()),
     };
-    let mut fields: Vec<Field> = schema["properties"].as_object().into_iter().flatten().map(field).collect();
+    let all = schema["properties"].as_object().into_iter().flatten();
+    let mut fields: Vec<Field> = all.filter(|(_, schema)| schema["readOnly"] != true).map(field).collect();
 
     // Sorts the fields into the order of the Rust struct. The schema's `properties` are sorted by name, but its
     // `required` list keeps the struct's order. Fields that are not in that list come last.

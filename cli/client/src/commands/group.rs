@@ -17,7 +17,9 @@ pub(crate) const LONG_ABOUT: &str = "\
 Manage groups, which isolate tenants from each other.
 
 A group is a tenant. Its tokens can access only the group's own virtual registries, upstreams and cache, unless they
-have the admin role. Other commands select a group with --group.";
+have the admin role. Other commands select a group with --group.
+
+The rules, pins, recalls, holds and checks of the group `default` bind every group.";
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -83,7 +85,9 @@ async fn create(api: &Api, path: &str, registry: Option<String>) -> Result {
     let names = Names::of_groups(api).await?;
     let identified = identify::<FullRegistry>(api, &registry.common.id.to_string()).await?;
     let next = format!(
-        "\nIts first registry is `{}`, with the pull prefix {}\n\nNext: roadstead upstream create NAME URL --registry {}\n      \
+        "\nIts first registry is `{}`, with the pull prefix {}\n\
+         The rules of group `default` bind it too, except for those with `in REGISTRY`. Only admins can change them.\n\n\
+         Next: roadstead upstream create NAME URL --registry {}\n      \
          roadstead token create NAME --group {}\n",
         cell(&registry.common.name),
         names.pull_prefix(&registry),

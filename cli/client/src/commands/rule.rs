@@ -2,23 +2,21 @@
 //! replace it, refuse it or delay it.
 
 use std::collections::BTreeSet;
-use std::fmt::Write as _;
 
 use anyhow::{Context as _, anyhow, bail};
-use roadstead_api::{Effect, FullRegistry, GroupName, Request, Rule, RuleChange, RuleTrial, RuleTrialQuery, v1};
+use roadstead_api::{FullRegistry, GroupName, Request, Rule, RuleChange, RuleTrial, RuleTrialQuery, v1};
 use roadstead_cli_common::api::{Api, Received};
-use roadstead_cli_common::text_forms::UNKNOWN;
 use roadstead_proto::configuration::rule as domain;
 use roadstead_proto::text::Note;
 use roadstead_proto::text::{count, shell_word};
 use serde_json::json;
 
+use super::rule_list::{NEEDS_ADMIN, Standing, list};
 use super::usage::days_since;
 use crate::consent::Acceptance;
 use crate::error::{InputError, Result};
 use crate::find::{self, Named as _};
 use crate::names;
-use crate::names::{all_registries, has_groups};
 use crate::output::{Column, CommandOutput, INCOMPLETE, age, cell, image, joined, optional, properties, table};
 use crate::shared_upstreams::own_upstream;
 
@@ -40,6 +38,9 @@ and `for TEAM, …`:
 
   roadstead rule create 'deny node:16 in ci from 2027-01-15 for shop'
 
+A rule of the group `default` also binds all other groups, unless it has `in REGISTRY`. Only an admin can change such
+a rule while other groups exist. To make an exception for one of them, add an `allow` rule `for group:NAME`.
+
 Until its `from` date, a rule only warns. Unambiguous short names are expanded, so python becomes
 docker.io/library/python. In patterns, * matches within a path segment, and ** matches anything. If several rules
 match, the most specific one wins.
@@ -53,8 +54,14 @@ const CHOICES_SHOWN: usize = 10;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// List the rules and pins
-    List(Scope),
+    /// List the rules and pins, followed by the inherited ones, which the JSON output leaves out
+    List {
+        /// List only the rules whose text or reason contains this
+        #[arg(long, value_name = "TEXT")]
+        search: Option<String>,
+        #[command(flatten)]
+        scope: Scope,
+    },
     /// Show a rule
     Show {
         /// The rule's text as shown by `rule list`, such as 'deny quay.io/**'
@@ -154,12 +161,16 @@ struct Group<'a> {
     is_default: bool,
     /// The registry that `--registry` narrows a rule to.
     registry: Option<String>,
+    standing: Standing,
     rules: Received<Vec<Rule>>,
+    /// The rules of `default` that the group may see.
+    inherited: Vec<Rule>,
 }
 
 impl<'a> Group<'a> {
     async fn load(api: &'a Api, scope: Scope) -> Result<Self> {
-        let is_default = (scope.group.is_none() && scope.registry.is_none()) || !has_groups(api).await?;
+        let caller = api.call("identify the caller", v1::WHOAMI).await?;
+        let is_default = (scope.group.is_none() && scope.registry.is_none()) || caller.is_only_group;
         let (name, registry) = match scope.group {
             Some(group) => (group, None),
             None => {
@@ -168,7 +179,31 @@ impl<'a> Group<'a> {
             }
         };
         let rules = api.call("list the rules", v1::LIST_GROUP_RULES.id(name.clone())).await?;
-        Ok(Self { api, name, is_default, registry, rules })
+
+        let standing = Standing::of(&name, &caller);
+        let mut inherited = Vec::new();
+        if standing == Standing::Inheriting {
+            inherited = api.call("list the rules", v1::LIST_INHERITED_RULES.id(name.clone())).await?.into_value();
+        }
+        Ok(Self { api, name, is_default, registry, standing, rules, inherited })
+    }
+
+    /// Lists the rules that hold in the selected registry, or in any, and that contain `search`.
+    fn list(self, search: Option<&str>) -> CommandOutput {
+        let is_listed = |rule: &&Rule| {
+            (self.registry.is_none() || rule.registry.is_none() || rule.registry == self.registry)
+                && search.is_none_or(|text| rule.mentions(text))
+        };
+        let [own, inherited] =
+            [&*self.rules, &self.inherited].map(|rules| Vec::from_iter(rules.iter().filter(is_listed)));
+
+        match search {
+            Some(_) if own.is_empty() && inherited.is_empty() => {
+                CommandOutput::new("No rules match.\n".to_owned(), json!([]))
+            }
+            Some(_) => CommandOutput::new(list(self.standing, &own, &inherited), json!(own)),
+            None => CommandOutput::new(list(self.standing, &own, &inherited), self.rules.into_json()),
+        }
     }
 
     /// Tries a rule, and returns it with full names.
@@ -190,8 +225,21 @@ impl<'a> Group<'a> {
         Ok((trial.completed(rule), trial))
     }
 
-    /// Finds a rule by its text, which may have short names.
-    async fn find(&self, text: &str) -> Result<domain::Rule> {
+    /// Finds one of the group's own rules by its text, which may have short names.
+    async fn find_own(&self, text: &str) -> Result<domain::Rule> {
+        let rule = self.find(text).await?;
+        if let Some(owner) = &rule.group {
+            bail!(
+                "the rule `{}` belongs to group `{owner}`, whose rules bind all groups; only an admin can change it \
+                 there, or add an exception `for group:NAME`",
+                cell(&rule)
+            );
+        }
+        Ok(rule.to_domain()?)
+    }
+
+    /// Finds an own or inherited rule by its text, which may have short names.
+    async fn find(&self, text: &str) -> Result<Rule> {
         // This needs no trial, which can fail for a rule that could not be created today.
         if let Some(rule) = self.stored(text) {
             return Ok(rule);
@@ -207,9 +255,9 @@ impl<'a> Group<'a> {
     }
 
     /// The rule with exactly this text. With `--registry`, a rule for all registries does not count.
-    fn stored(&self, text: &str) -> Option<domain::Rule> {
-        let mut rules = self.rules.iter().filter_map(|rule| rule.to_domain().ok());
-        rules.find(|rule| rule.to_string() == text && (self.registry.is_none() || rule.registry == self.registry))
+    fn stored(&self, text: &str) -> Option<Rule> {
+        let own = self.rules.iter().filter(|rule| self.registry.is_none() || rule.registry == self.registry);
+        own.chain(&self.inherited).find(|rule| rule.to_string() == text).cloned()
     }
 
     /// Says what can be typed to select a rule.
@@ -243,10 +291,13 @@ impl<'a> Group<'a> {
         let doubts = trial.doubts.clone();
         let rules = acceptance.ask_and_call(self.api, doubts, "change the rules", request).await?;
 
-        let scope = if rule.registry.is_none() && has_several_registries {
-            format!(" It applies to {}.", all_registries(self.api).await)
-        } else {
-            String::new()
+        let scope = match (self.standing, rule.is_inheritable()) {
+            (Standing::Company { .. }, true) if rule.teams.is_empty() => " It applies to the registries of all groups.",
+            (Standing::Company { .. }, true) => " It is a company rule, which only admins can change.",
+            (Standing::Company { .. }, false) => " It is local, and does not bind other groups.",
+            (Standing::Inheriting, true) if has_several_registries => " It applies to all registries in the group.",
+            (Standing::OnlyGroup, true) if has_several_registries => " It applies to all registries.",
+            _ => "",
         };
         let text = format!("Added the rule `{}`{former}.{scope}\n{undo}{}", cell(&rule), summary(&trial, &rule));
         Ok(CommandOutput::new(text, rules.into_json()))
@@ -287,13 +338,12 @@ impl<'a> Group<'a> {
 
 pub async fn run(api: &Api, command: Command) -> Result {
     Ok(match command {
-        Command::List(scope) => {
-            let group = Group::load(api, scope).await?;
-            CommandOutput::new(list(&group.rules, group.registry.as_deref()), group.rules.into_json())
-        }
+        Command::List { search, scope } => Group::load(api, scope).await?.list(search.as_deref()),
         Command::Show { rule, scope } => {
-            let rule = Rule::from(&Group::load(api, scope).await?.find(&rule).await?);
-            CommandOutput::new(properties(&PROPERTIES, &rule), json!(rule))
+            let rule = Group::load(api, scope).await?.find(&rule).await?;
+            let owner =
+                rule.group.as_ref().map(|owner| format!("\nThe rule is inherited from group `{}`.\n", cell(owner)));
+            CommandOutput::new(properties(&PROPERTIES, &rule) + &owner.unwrap_or_default(), json!(rule))
         }
         Command::Create { rule, fields: Fields { reason, instead, acceptance, scope } } => {
             let rule = domain::Rule { reason, instead: rule.instead.or(instead), ..rule };
@@ -301,7 +351,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
         }
         Command::Update { rule, new, replace, fields: Fields { reason, instead, acceptance, scope } } => {
             let group = Group::load(api, scope).await?;
-            let old = group.find(&rule).await?;
+            let old = group.find_own(&rule).await?;
             let mut rule = new.clone().unwrap_or_else(|| old.clone());
             rule.instead = new.and_then(|new| new.instead).or(instead);
             rule.reason = reason;
@@ -321,7 +371,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
         }
         Command::Delete { rule, scope, acceptance } => {
             let group = Group::load(api, scope).await?;
-            let found = group.find(&rule).await?;
+            let found = group.find_own(&rule).await?;
             let restore = group.create_command(&found);
             let removed = format!("Removed: {}\nTo restore it, run: {restore}\n", cell(&found));
 
@@ -330,11 +380,16 @@ pub async fn run(api: &Api, command: Command) -> Result {
             CommandOutput::new(removed, rules.into_json())
         }
         Command::Try { rule, trial: TrialFlags { days, limit }, scope } => {
-            let (rule, trial) = Group::load(api, scope).await?.try_rule(rule, days).await?;
+            let group = Group::load(api, scope).await?;
+            let (rule, trial) = group.try_rule(rule, days).await?;
             let doubts: String = trial.warnings().iter().map(|doubt| format!("Warning: {}\n", cell(doubt))).collect();
             let text = format!("{}{doubts}{}", summary(&trial, &rule), accounts(&trial, limit));
-            let end = format!("\nNothing was changed. Use `roadstead rule create` to add the rule: {}\n", cell(&rule));
-            CommandOutput::new(text + &end, trial.into_json())
+            let next = if group.standing == (Standing::Company { is_admin: false }) && rule.is_inheritable() {
+                NEEDS_ADMIN.to_owned()
+            } else {
+                format!("Use `roadstead rule create` to add the rule: {}", cell(&rule))
+            };
+            CommandOutput::new(format!("{text}\nNothing was changed. {next}\n"), trial.into_json())
         }
     })
 }
@@ -358,37 +413,11 @@ pub(super) fn change(group: GroupName, change: &RuleChange) -> Request<Vec<Rule>
     v1::CHANGE_GROUP_RULES.id(group).fields(change)
 }
 
-/// Lists all rules, or those that hold in `registry`. A rule has a line of its own, so that it can be copied into a
-/// command.
-fn list(rules: &[Rule], registry: Option<&str>) -> String {
-    if rules.is_empty() {
-        return "There are no rules. To add one, see `roadstead rule create --help`.\n".to_owned();
-    }
-
-    let holds = |rule: &&Rule| registry.is_none() || rule.registry.is_none() || rule.registry.as_deref() == registry;
-    let mut text = "RULE\n".to_owned();
-    for rule in rules.iter().filter(holds) {
-        let _ = writeln!(text, "{}", cell(rule));
-        let message = message(rule);
-        if message != UNKNOWN {
-            let _ = writeln!(text, "  {message}");
-        }
-    }
-    text
-}
-
-/// What a rule tells clients.
-fn message(rule: &Rule) -> String {
-    let instead = match &rule.instead {
-        Some(image) if rule.effect != Effect::Replace => Some(format!("use {image}")),
-        _ => None,
-    };
-    let parts: Vec<_> = rule.reason.clone().into_iter().chain(instead).collect();
-    cell(parts.join("; "))
-}
-
 fn summary(trial: &RuleTrial, rule: &domain::Rule) -> String {
     let mut text = format!("{}.\n", trial.summary(rule.effect.into()));
+    for note in &trial.notes {
+        text += &format!("{}\n", cell(note));
+    }
     if trial.has_other_groups {
         text.push_str(
             "Other groups use this upstream too. The filter would also apply to them, but only an admin can see \

@@ -29,8 +29,8 @@ impl Resource for Rules {
     fn schema(&self) -> Schema {
         Schema {
             name: "rules",
-            description: "A group's rules and pins, which apply to all its registries. Pins that were created outside \
-                 Terraform are left unchanged.",
+            description: "A group's rules and pins, which apply to all its registries. Those of the group `default` \
+                 also bind all other groups. Pins that were created outside Terraform are left unchanged.",
             attributes: vec![
                 Attribute::group("The ID of the group."),
                 Attribute::of(&spec::RULES, "rules").managing(without_manual),

@@ -1,6 +1,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use roadstead_proto::cache::object::DEFAULT_GROUP;
 use roadstead_proto::configuration::registry::{self as domain, GroupId, GroupRef};
 use roadstead_proto::configuration::team::Team;
 use roadstead_proto::limits;
@@ -113,6 +114,14 @@ impl GroupName {
         match self {
             Self::Id(id) => group.id.0 == *id,
             Self::Path(path) => group.path == *path,
+        }
+    }
+
+    /// Whether this is the group `default`, whose policy binds all groups.
+    pub fn is_company(&self) -> bool {
+        match self {
+            Self::Id(id) => *id == GroupId::COMPANY.0,
+            Self::Path(path) => path == DEFAULT_GROUP,
         }
     }
 

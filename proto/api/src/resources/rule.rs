@@ -1,5 +1,6 @@
 use std::fmt;
 
+use roadstead_proto::cache::object::DEFAULT_GROUP;
 use roadstead_proto::configuration::rule as domain;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -23,10 +24,11 @@ pub struct Rule {
     /// Why the rule exists; shown with a refusal or a warning.
     pub reason: Option<String>,
     /// Patterns of the teams or projects that the rule applies to, such as `shop`, `data/etl/**`, `token:ci` or
-    /// `anonymous`. Default: all.
+    /// `anonymous`. In the group `default`, `group:NAME` stands for all clients of a group's registries. Default: all.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub teams: Option<Vec<String>>,
-    /// Limits the rule to the virtual registry with this name. Default: all registries of the group.
+    /// Limits the rule to the virtual registry with this name. Default: all registries of the group, and for a rule of
+    /// `default`, those of all groups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub registry: Option<String>,
     /// When the rule takes effect: a date or a time in UTC, such as `2027-01-15`. Until then, the rule only warns.
@@ -47,6 +49,10 @@ pub struct Rule {
     /// For `require`: the name of the check, or `nothing` to exempt the images from checks that broader rules require.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<String>,
+    /// `default` if the rule is inherited from that group. Only answers have this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(skip_deserializing)]
+    pub group: Option<String>,
 }
 
 names! {
@@ -72,7 +78,7 @@ names! {
 /// The rules of a group, as files and Terraform declare them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RulesSpec {
-    /// All rules of the group: at most 128, plus any number of pins. Existing pins that are not in the list are kept.
+    /// All rules of the group: at most 2,000, plus any number of pins. Existing pins that are not in the list are kept.
     pub rules: Option<Vec<Rule>>,
 }
 
@@ -127,11 +133,34 @@ impl From<&domain::Rule> for Rule {
             delay: rule.delay.map(domain::duration_text),
             strict: rule.strict.then_some(true),
             check: rule.check.as_ref().map(ToString::to_string),
+            group: None,
         }
     }
 }
 
+impl From<&domain::GroupRule> for Rule {
+    fn from(entry: &domain::GroupRule) -> Self {
+        Self { group: entry.is_inherited.then(|| DEFAULT_GROUP.to_owned()), ..Self::from(&entry.shown()) }
+    }
+}
+
 impl Rule {
+    /// The words that follow an inherited rule in a sentence, such as `` of group `default` ``. Empty for any other.
+    pub fn source(&self) -> String {
+        self.group.as_ref().map(|group| format!(" of group `{group}`")).unwrap_or_default()
+    }
+
+    /// Whether the rule, if `default` has it, binds the other groups too.
+    pub fn is_inheritable(&self) -> bool {
+        self.to_domain().is_ok_and(|rule| rule.is_inheritable())
+    }
+
+    /// Whether the rule's text or its reason contains `text`, whatever the case.
+    pub fn mentions(&self, text: &str) -> bool {
+        let searched = format!("{self}\n{}", self.reason.as_deref().unwrap_or_default());
+        searched.to_lowercase().contains(&text.to_lowercase())
+    }
+
     /// The full name with the tag, if this rule pins it to `digest`.
     pub fn tag_pinned_to(&self, digest: &str) -> Option<String> {
         let tag = self.tag.as_ref()?;
@@ -211,5 +240,24 @@ impl fmt::Display for Rule {
             Ok(rule) => rule.fmt(f),
             Err(reason) => write!(f, "an invalid rule ({reason})"),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::schema::without_unknown_keys;
+    use crate::spec::{FieldKind, RULES};
+
+    #[test]
+    fn only_answers_name_the_group_of_a_rule() {
+        let own = domain::GroupRules::new(vec!["deny quay.io/**".parse().unwrap()]).unwrap();
+        let [own, inherited] = [own.clone(), own.inherited()].map(|rules| json!(Rule::from(&rules.by_precedence()[0])));
+        assert_eq!((own.get("group"), &inherited["group"]), (None, &json!("default")));
+
+        assert_eq!(Rule::deserialize(&inherited).unwrap().source(), " of group `default`");
+        assert!(without_unknown_keys::<_, Rule>(inherited).is_err());
+        let FieldKind::Objects(fields) = &RULES[0].kind else { panic!("rules are objects") };
+        assert!(fields.iter().all(|field| field.name != "group"));
     }
 }
