@@ -14,7 +14,8 @@ use http::request::Parts;
 use roadstead_api::client::ResponseError;
 use roadstead_api::hazard::{PreviewFields, PreviewStep};
 use roadstead_api::{
-    Caller, FullRegistry, FullUpstream, Group, INCOMPLETE_HEADER, LinkFields, Request, Role, SharedLinkFields, v1,
+    Caller, FullRegistry, FullUpstream, Group, GroupName, INCOMPLETE_HEADER, LinkFields, Request, Role,
+    SharedLinkFields, v1,
 };
 use roadstead_proto::time::Timestamp;
 use serde::de::DeserializeOwned;
@@ -85,6 +86,17 @@ impl Visit {
     /// the role.
     pub fn may_change(&self, group: u64) -> bool {
         self.is_admin() || (self.is_maintainer() && self.caller.group_id == group)
+    }
+
+    /// Whether `group` is the company, and there are other groups that its policy binds.
+    pub fn binds_others(&self, group: u64) -> bool {
+        self.has_groups() && GroupName::Id(group).is_company()
+    }
+
+    /// Whether the visitor may change what applies to all registries of `group`, such as its pins. If that binds other
+    /// groups too, only an admin may.
+    pub fn may_change_all(&self, group: u64) -> bool {
+        self.is_admin() || (self.may_change(group) && !self.binds_others(group))
     }
 
     /// Whether `upstream` belongs to another group than the visitor's. The visitor may then not see its cached images.

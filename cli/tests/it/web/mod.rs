@@ -5,6 +5,7 @@ mod attention;
 mod banner;
 pub(crate) mod browser;
 mod cluster;
+mod company;
 mod confirmations;
 mod diagnosis;
 mod documentation;

@@ -204,6 +204,9 @@ async fn a_worker_token_comes_with_the_command_that_starts_its_worker() {
     assert!(created.html.contains("roadstead check run scanned --url"), "{}", created.html);
     assert!(admin.open(TOKENS).await.html.contains("worker for “scanned”"));
 
+    admin.send(WORKER, &[("check", "signed"), ("all_groups", "on")]).await;
+    assert!(admin.open(TOKENS).await.html.contains("worker for “signed” in all groups"));
+
     let maintainer = Browser::with_role(&env, &roadstead, "maintainer").await;
     assert_eq!(maintainer.send(WORKER, &[("check", "signed")]).await.status, 403);
 }

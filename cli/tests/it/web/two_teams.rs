@@ -162,7 +162,7 @@ async fn a_denied_image_has_no_pull_command_and_an_allowed_one_has_its_platforms
     until_it_shows(&site.admin, allowed, &format!("applies to some teams: “{of_team}”")).await;
     let reader = site.member("default", "reader").await;
     assert!(!reader.open("/ui/images?q=demo").await.html.contains("All tags denied"));
-    site.run_with(&["rule", "add", &format!("deny {name}"), "--yes"]);
+    site.run_with(&["rule", "add", &format!("deny {name} in all"), "--yes"]);
     until_it_shows(&reader, "/ui/images?q=demo", "All tags denied").await;
     assert!(!site.admin.open("/ui/images?q=demo").await.html.contains("All tags denied"), "registry 2 allows it");
 }

@@ -89,6 +89,7 @@ fn action(visit: &Visit, item: &AttentionItem) -> Option<Action> {
         | AttentionKind::UpstreamFailing
         | AttentionKind::TagsUnconfirmed
         | AttentionKind::PullLimitLow
+        | AttentionKind::HostUnapproved
             if subject.id.is_none() =>
         {
             ("View upstreams", upstream)
@@ -98,6 +99,7 @@ fn action(visit: &Visit, item: &AttentionItem) -> Option<Action> {
         AttentionKind::CredentialsRefused | AttentionKind::UpstreamFailing | AttentionKind::TagsUnconfirmed => {
             ("View upstream", upstream)
         }
+        AttentionKind::HostUnapproved => ("View upstream", upstream),
         AttentionKind::PullLimitLow => ("View usage", format!("{upstream}#limit")),
         AttentionKind::WarmUpFailed => ("View failures", format!("/ui/registries/{}#warm", subject.id?)),
         // The item has a command only if the visitor may end the hold.

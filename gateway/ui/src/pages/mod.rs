@@ -6,6 +6,7 @@ mod attention;
 mod audit;
 mod audit_fields;
 mod cluster;
+mod company;
 mod help;
 mod holds;
 mod images;

@@ -113,8 +113,16 @@ fn field_error(field: Option<&str>, reason: &str) -> PageError {
 
 async fn show(visit: Visit) -> Result {
     let scope = Scope::of(&visit).await?;
-    let tried = if visit.query.has("image") { Some(try_rule(&visit, &scope, &visit.query).await) } else { None };
-    render_form(&visit, &scope, &visit.query, tried).await
+    let mut values = visit.query.clone();
+    if scope.is_limited_to_local()
+        && !values.has("registry")
+        && let Some(id) = visit.query.parsed("in")
+    {
+        values = values.with("registry", visit.registry(id).await?.common.name);
+    }
+
+    let tried = if values.has("image") { Some(try_rule(&visit, &scope, &values).await) } else { None };
+    render_form(&visit, &scope, &values, tried).await
 }
 
 /// Previews the rule of a form, and returns it with full names.
@@ -151,6 +159,7 @@ async fn render_form(
     let mut notes = Vec::new();
     if let Some((rule, trial)) = &tried {
         notes.extend(trial.warnings().into_iter().map(|warning| State::new(Sign::Bad, warning)));
+        notes.extend(trial.notes.iter().map(|note| State::new(Sign::Warn, note.as_str())));
         let rules = visit.api.call(v1::LIST_GROUP_RULES.id(scope.id())).await?;
         if let Some(former) = Rule::displaced(&rules, rule).map(Rule::to_string)
             && former != values.text("edited")
@@ -166,7 +175,9 @@ async fn render_form(
 
     let all = visit.registries().await?.into_iter().filter(|other| other.common.group_id == scope.group.id);
     let narrowed = all.map(|other| (other.common.name.clone(), format!("Only “{}”", other.common.name)));
-    let registries = [(String::new(), "All registries".to_owned())].into_iter().chain(narrowed).collect();
+    let everywhere = if scope.binds_others { "All registries of all groups" } else { "All registries" };
+    let everywhere = (!scope.is_limited_to_local()).then(|| (String::new(), everywhere.to_owned()));
+    let registries = everywhere.into_iter().chain(narrowed).collect();
 
     let (effect, trial) = (values.text("effect"), tried.map(|(_, trial)| trial));
     let page = RulePage { visit, scope, effect, form, registries, teams, trial, notes };
@@ -207,9 +218,11 @@ async fn delete(visit: Visit) -> Result {
 
     let rule = visit.form.text("rule");
     let back = return_address(&visit, &scope, &visit.form);
+    let binds_others = scope.binds_others && rule.parse::<domain::Rule>().is_ok_and(|rule| rule.is_inheritable());
+    let reach = if binds_others { " in all groups" } else { "" };
     let question = Question::new(
         format!("Delete the rule “{}”?", short(rule)),
-        "The rule stops applying immediately. Any other rules that match these images still apply.",
+        format!("The rule stops applying immediately{reach}. Any other rules that match these images still apply."),
         &back,
     );
 
@@ -237,9 +250,13 @@ impl RulePage<'_> {
         self.form.values.has("edited")
     }
 
+    fn may_save(&self) -> bool {
+        if self.effect == "pin" { self.scope.may_change_all } else { self.scope.may_change }
+    }
+
     fn title(&self) -> &'static str {
         match self.effect {
-            _ if !self.scope.may_change => "Rule preview",
+            _ if !self.may_save() => "Rule preview",
             "pin" if self.is_edit() => "Edit pin",
             _ if self.is_edit() => "Edit rule",
             "pin" => "New pin",
@@ -252,6 +269,9 @@ impl RulePage<'_> {
     fn introduction(&self) -> &'static str {
         match self.effect {
             "require" if !self.scope.may_change => "A tag serves the newest image that has passed the check.",
+            "pin" if self.scope.binds_others => {
+                "A pinned tag serves the same digest in all groups, even if its upstream moves it."
+            }
             "pin" => {
                 "A pinned tag serves the same digest in all registries that this policy covers, even if its upstream moves it."
             }
@@ -267,6 +287,22 @@ impl RulePage<'_> {
                 "Warn about an image, replace it with another one, or deny it. Nothing changes until you save the rule."
             }
         }
+    }
+
+    fn registry_hint(&self) -> &'static str {
+        if self.scope.is_limited_to_local() {
+            "The rule stays local to this group. Only an admin can add a rule for all groups."
+        } else if self.scope.binds_others {
+            "Choose a registry to keep the rule local to this group."
+        } else {
+            ""
+        }
+    }
+
+    /// Adds to the hint of the field `teams` that the company's rules can name groups.
+    fn teams_hint(&self, hint: &str) -> String {
+        let can_name_groups = self.scope.binds_others && !self.scope.is_limited_to_local();
+        if can_name_groups { format!("{hint} Enter group:NAME for all clients of a group.") } else { hint.to_owned() }
     }
 
     /// The links that switch between the kinds of rules. Empty if the form was opened for a particular rule or image.
@@ -287,7 +323,8 @@ impl RulePage<'_> {
                 if effect == "require" { self.scope.require_check(self.visit) } else { self.scope.new_rule(effect) };
             Tab { label, link, is_current: effect == current }
         };
-        kinds.into_iter().map(tab).collect()
+        let is_offered = |(effect, _): &(&str, &str)| *effect != "pin" || !self.scope.is_limited_to_local();
+        kinds.into_iter().filter(is_offered).map(tab).collect()
     }
 
     /// The URL that the form is sent to. It keeps the group, and the registry of the image page to return to.

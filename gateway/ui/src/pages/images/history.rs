@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use askama::Template;
-use roadstead_api::forecast::obstacle;
+use roadstead_api::forecast::{has_inherited_obstacle, obstacle};
 use roadstead_api::{
     CheckResult, CheckState, DecisionKind, Explanation, FullRegistry, GroupName, Pullers, PullersQuery, Rule,
     TagDigest, TagState, v1,
@@ -14,8 +14,8 @@ use super::status::{check_sign, served, state_badge};
 use crate::components::{Badge, ImageName, Pager, Sign, State};
 use crate::fields::Fields;
 use crate::format::{counted, short_id};
-use crate::pages::holds::accept_address;
-use crate::pages::rule_form;
+use crate::pages::holds::{accept_link, holds_of};
+use crate::pages::{company, rule_form};
 use crate::visit::Visit;
 
 /// The number of digests that are shown at first.
@@ -36,6 +36,8 @@ pub struct History<'a> {
     pullers: Option<Pullers>,
     rows: Pager,
     may_change: bool,
+    /// The URL of the form that ends the repository's hold, if it has one and the visitor may use the form.
+    accept: Option<String>,
 }
 
 html_safe!(History<'_>);
@@ -55,6 +57,11 @@ impl<'a> History<'a> {
 
         let group = registry.common.group_id;
         let may_change = visit.may_change(group);
+        let mut holds = Vec::new();
+        if may_change && is_held(explained) {
+            holds = holds_of(visit, group, &explained.name).await.unwrap_or_default();
+        }
+
         Some(Self {
             visit,
             registry: registry.common.id,
@@ -64,6 +71,7 @@ impl<'a> History<'a> {
             pullers: if visit.is_auditor() { read_pullers(visit, group, &explained.name).await } else { None },
             rows: Pager::first(DIGESTS_SHOWN, visit.uri.path(), &visit.query, "digests", count),
             may_change,
+            accept: accept_link(visit, group, &holds),
         })
     }
 
@@ -157,23 +165,25 @@ impl<'a> History<'a> {
             return None;
         }
         if self.is_superseded(seen) && seen.missing_check.is_none() {
-            return Some(("Roll back", pin_address(self.registry, self.explained, &seen.digest, self.page)));
+            let form = pin_address(self.registry, self.explained, &seen.digest, self.page);
+            return may_pin(self.visit, self.group, self.explained).then_some(("Roll back", form));
         }
 
         let is_withheld =
             seen.awaits_acceptance || seen.awaits_confirmation || obstacle(self.explained, seen).is_some();
-        is_withheld.then(|| ("Release", self.who(seen) + "&release=yes"))
+        let group = company::releasing_group(self.visit, self.group, has_inherited_obstacle(self.explained, seen))?;
+        let form = super::who_address(group, &format!("{}@{}", self.explained.name, seen.digest)) + "&release=yes";
+        is_withheld.then_some(("Release", form))
     }
+}
 
-    /// The URL of the form that ends the repository's hold, if an image waits for that and the visitor may use it.
-    fn accept_link(&self) -> Option<String> {
-        self.may_change.then(|| accept_address(self.group, &self.explained.name))
-    }
+fn is_held(explained: &Explanation) -> bool {
+    explained.by_rules.is_held || explained.by_rules.history.iter().any(|seen| seen.awaits_acceptance)
+}
 
-    fn is_held(&self) -> bool {
-        let by_rules = &self.explained.by_rules;
-        by_rules.is_held || by_rules.history.iter().any(|seen| seen.awaits_acceptance)
-    }
+/// Whether the visitor may pin or unpin the explained tag in `group`, and the company's pin does not come first.
+pub fn may_pin(visit: &Visit, group: u64, explained: &Explanation) -> bool {
+    visit.may_change_all(group) && explained.pin().is_none_or(|pin| pin.group.is_none())
 }
 
 /// The URL of the form that pins the explained tag to `digest`, and then returns to the page of the image `page`.

@@ -11,13 +11,13 @@ use roadstead_proto::image::name::split_host;
 use roadstead_proto::image_reference::{ImageReference, with_reference};
 
 use super::forecast::{self, Reason};
-use super::history::{History, pin_address};
+use super::history::{History, may_pin, pin_address};
 use super::{SharedImages, is_attachment, split_reference, status};
 use crate::components::{Badge, Bar, Command, ImageName, Pager, Sign, State, Unavailable};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::format::{count, counted, short_id, timestamp};
-use crate::pages::{audit, rule_form};
+use crate::pages::{audit, company, rule_form};
 use crate::visit::Visit;
 
 /// Maximum number of rows in the table of teams that pull the image. Further teams are summed up in one row.
@@ -222,9 +222,18 @@ impl ImagePage<'_> {
         super::who_address(self.registry.common.group_id, &image)
     }
 
-    /// The tag's pin, even if a recall overrules it.
+    fn may_pin(&self) -> bool {
+        may_pin(self.visit, self.registry.common.group_id, self.named)
+    }
+
+    /// The group's own pin of the tag, even if a recall overrules it.
     fn stated_pin(&self) -> Option<&Rule> {
-        self.named.pin().or(self.named.by_rules.overruled_pin.as_ref())
+        self.named.pin().or(self.named.by_rules.overruled_pin.as_ref()).filter(|pin| pin.group.is_none())
+    }
+
+    fn has_inherited_recall(&self) -> bool {
+        let recall = self.explained.by_rules.recall.as_ref();
+        recall.is_some_and(|recall| company::is_inherited(recall.group_id, self.registry.common.group_id))
     }
 
     /// The form that pins the tag to the digest that it serves. `None` if there is nothing to pin.

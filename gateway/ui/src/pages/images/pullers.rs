@@ -9,7 +9,7 @@ use http::StatusCode;
 use roadstead_api::forecast::recall_sentence;
 use roadstead_api::{
     DecisionEffects, DecisionKind, DigestDecision, GroupName, Machines, Puller, Pullers, PullersQuery, PullersSubject,
-    Time, UsageFormat, v1,
+    RepositoryHold, Time, UsageFormat, v1,
 };
 use roadstead_proto::image::name::{split_host, split_tag};
 use roadstead_proto::image_reference::ImageReference;
@@ -20,7 +20,8 @@ use super::{WHO_PATH as PATH, search_address, who_address};
 use crate::components::{Badge, Form, ImageName, Pager, Sign, State};
 use crate::error::Result;
 use crate::format::{self, counted, short_id};
-use crate::pages::holds::{accept_address, holds_of};
+use crate::pages::company;
+use crate::pages::holds::{accept_link, holds_of};
 use crate::visit::Visit;
 
 /// The most refused clients that the page lists.
@@ -49,8 +50,8 @@ struct WhoPage<'a> {
     machine_rows: Pager,
     form: Form,
     effects: Option<DecisionEffects>,
-    /// The full names of the held repositories that the page is about.
-    held: Vec<String>,
+    /// The holds of the repositories that the page is about, sorted by name.
+    holds: Vec<RepositoryHold>,
     /// The tags that are pinned to the digest.
     pinned_tags: Vec<String>,
 }
@@ -144,23 +145,24 @@ pub(super) async fn page(visit: &Visit, form: Form, effects: Option<DecisionEffe
         rows: Pager::page(PATH, &visit.query, "clients", answer.pullers.len()),
         machine_rows: Pager::page(PATH, &visit.query, "machines", machines),
         form,
-        held: held_repositories(visit, effects.as_ref()).await,
+        holds: read_holds(visit, effects.as_ref()).await,
         pinned_tags: pinned_tags(visit, answer.digest.as_deref()).await,
         effects,
     };
     visit.page(&title, &page)
 }
 
-/// The repositories that a recall has just held, or else the one in the page's URL if it is held.
-async fn held_repositories(visit: &Visit, effects: Option<&DecisionEffects>) -> Vec<String> {
+/// The holds that a recall has just caused, or else those of the repository in the page's URL.
+async fn read_holds(visit: &Visit, effects: Option<&DecisionEffects>) -> Vec<RepositoryHold> {
     if let Some(effects) = effects.filter(|effects| !effects.holds.is_empty()) {
-        return effects.holds.iter().map(|hold| hold.name.clone()).collect();
+        let mut holds = effects.holds.clone();
+        holds.sort_by(|left, right| left.name.cmp(&right.name));
+        return holds;
     }
 
     // The page is still needed for a recall if the holds cannot be read.
     let Some(name) = repository(visit) else { return Vec::new() };
-    let holds = holds_of(visit, group(visit), name).await.unwrap_or_default();
-    holds.into_iter().take(1).map(|hold| hold.name).collect()
+    holds_of(visit, group(visit), name).await.unwrap_or_default()
 }
 
 async fn pinned_tags(visit: &Visit, digest: Option<&str>) -> Vec<String> {
@@ -198,7 +200,11 @@ fn has_several_digests(answer: &Pullers) -> bool {
 impl WhoPage<'_> {
     /// The decision that applies in the whole of the searched scope.
     fn decision(&self) -> Option<&DigestDecision> {
-        self.answer.decision.as_ref().filter(|decision| self.group.is_some() || decision.group_id.is_none())
+        self.answer.decision.as_ref().filter(|decision| self.group.is_some() || self.is_for_all_groups(decision))
+    }
+
+    fn is_for_all_groups(&self, decision: &DigestDecision) -> bool {
+        company::is_for_all_groups(self.visit, decision.group_id) && decision.only_in.is_none()
     }
 
     fn recall(&self) -> Option<&DigestDecision> {
@@ -208,7 +214,7 @@ impl WhoPage<'_> {
     /// If all groups were searched and only some have recalled the digest, the URL of the page in one of those.
     fn partial_recall(&self) -> Option<String> {
         let decision = self.answer.decision.as_ref().filter(|decision| decision.kind == DecisionKind::Recalled)?;
-        let group = decision.group_id.filter(|_| self.group.is_none())?;
+        let group = decision.only_in.or(decision.group_id).filter(|_| self.decision().is_none())?;
         Some(who_address(group, &decision.digest))
     }
 
@@ -236,7 +242,10 @@ impl WhoPage<'_> {
                     ))
                 }
             });
-            if self.has_other_groups && decision.group_id.is_none() {
+            if self.group.is_some_and(|group| company::is_inherited(decision.group_id, group)) {
+                sentences.push("This is the company’s decision.".to_owned());
+            }
+            if self.visit.has_groups() && self.is_for_all_groups(decision) {
                 sentences.push("This applies to all groups.".to_owned());
             }
         }
@@ -302,8 +311,19 @@ impl WhoPage<'_> {
         query.with("before", before.map_or("", Time::as_str)).link(PATH) + "#machines"
     }
 
-    fn accept_link(&self, repository: &str) -> String {
-        accept_address(group(self.visit), repository)
+    /// The full name of each held repository, with the URL of the form that accepts it if the visitor may use that.
+    fn held_repositories(&self) -> Vec<(&str, Option<String>)> {
+        let of_each = self.holds.chunk_by(|left, right| left.name == right.name);
+        of_each.map(|holds| (holds[0].name.as_str(), accept_link(self.visit, group(self.visit), holds))).collect()
+    }
+
+    /// Whether a recall on this page binds all groups without being asked to.
+    fn recalls_in_all_groups(&self) -> bool {
+        self.group.is_none_or(|group| self.visit.binds_others(group))
+    }
+
+    fn reach_of_release(&self) -> &'static str {
+        company::reach_of_release(self.visit, group(self.visit))
     }
 
     /// The images that appeared after the one that has just been recalled.

@@ -31,7 +31,9 @@ pub async fn change(visit: Visit) -> Result {
         }
     };
 
-    match visit.api.call(request.id(GroupName::Id(group(&visit)))).await {
+    // A recall is undone in the group that made it, which may be the company.
+    let group = visit.form.parsed("author").unwrap_or_else(|| group(&visit));
+    match visit.api.call(request.id(GroupName::Id(group))).await {
         Ok(effects) => page(&visit, Form::default(), Some(effects)).await,
         Err(error) => page(&visit, Form::refused(&visit.form, error)?, None).await,
     }

@@ -124,7 +124,8 @@ pub fn summary(explained: &Explanation, clock: &LocalClock) -> String {
     if let Some(pin) = explained.pin() {
         let reason = pin.reason.as_ref().map(|reason| format!(": “{reason}”")).unwrap_or_default();
         let digest = short_id(pin.digest.as_deref().unwrap_or_default());
-        sentences.push(format!("Serving {digest} because the tag is pinned to it{reason}."));
+        let cause = if pin.group.is_some() { "the company has pinned the tag" } else { "the tag is pinned" };
+        sentences.push(format!("Serving {digest} because {cause} to it{reason}."));
         sentences.extend(recall);
         return sentences.join(" ");
     }

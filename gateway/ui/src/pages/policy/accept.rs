@@ -7,7 +7,8 @@ use super::scope::{RECALLS, Scope};
 use crate::components::{Form, ImageName, Sign, State};
 use crate::error::Result;
 use crate::format::{self, short_id};
-use crate::pages::holds::holds_of;
+use crate::pages::company::{self, COMPANY};
+use crate::pages::holds::{accept_link, accepting_group, holds_of};
 use crate::pages::images::NewImageTable;
 use crate::visit::Visit;
 
@@ -15,12 +16,15 @@ use crate::visit::Visit;
 #[template(path = "policy/accept.html")]
 struct AcceptPage<'a> {
     visit: &'a Visit,
+    scope: &'a Scope,
     repository: ImageName,
-    /// The repository's holds, the earliest first. The group's own recalls and those in all groups have separate ones.
+    /// The repository's holds, the earliest first. The recalls of each author have a separate one.
     holds: &'a [RepositoryHold],
     covers_all_groups: bool,
-    /// `None` if the visitor may not accept the repository.
+    /// `None` if the visitor may not accept the repository in this group.
     review: Option<Review<'a>>,
+    /// The URL of this form in the group in which the visitor may accept the repository, if there is one.
+    permitted: Option<String>,
     back: String,
     form: Form,
 }
@@ -45,7 +49,7 @@ async fn page(visit: &Visit, scope: &Scope, form: Form) -> Result {
     holds.sort_by(|left, right| left.since.as_str().cmp(right.since.as_str()));
 
     let covers_all_groups = holds.iter().any(|hold| hold.group_id.is_none());
-    let may_accept = !holds.is_empty() && (!covers_all_groups || visit.is_admin());
+    let may_accept = accepting_group(visit, scope.group.id, &holds) == Some(scope.group.id);
     let request =
         AcceptRepository { repository: repository.to_owned(), all_groups: covers_all_groups, if_versions: None };
     let HoldReview { waiting, returned, checked_tags, gaps } = if may_accept {
@@ -58,14 +62,31 @@ async fn page(visit: &Visit, scope: &Scope, form: Form) -> Result {
     let [waiting, returned] = lists.each_ref().map(|list| NewImageTable::new(visit, Some(scope.group.id), list));
     let page = AcceptPage {
         visit,
+        scope,
         repository: ImageName::new(repository),
         holds: &holds,
         covers_all_groups,
         review: may_accept.then_some(Review { waiting, returned, checked: format::counted(checked_tags, "tag"), gaps }),
+        permitted: accept_link(visit, scope.group.id, &holds),
         back: scope.link(RECALLS),
         form,
     };
     visit.page("Accept a repository", &page)
+}
+
+impl AcceptPage<'_> {
+    /// Follows the start of a hold that is not only this group's.
+    fn reach(&self, hold: &RepositoryHold) -> &'static str {
+        match company::is_for_all_groups(self.visit, hold.group_id) {
+            true if self.scope.inherits() => ", by the company",
+            true => ", in all groups",
+            false => "",
+        }
+    }
+
+    fn keeps_hold_of_company(&self) -> bool {
+        self.scope.inherits() && self.holds.iter().any(|hold| hold.group_id == Some(COMPANY))
+    }
 }
 
 pub async fn accept(visit: Visit) -> Result {

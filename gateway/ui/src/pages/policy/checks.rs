@@ -2,6 +2,8 @@
 
 use askama::Template;
 use roadstead_api::{CheckFilter, CheckQueue, CheckResult, CheckState, GroupQuery, Token, VoidChecks, v1};
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::configuration::rule::CheckName;
 use roadstead_proto::text::shell_word;
 
 use super::scope::{CHECKS, Scope, WITHHELD};
@@ -13,6 +15,7 @@ use crate::pages::images::check_sign;
 use crate::visit::Visit;
 
 pub const VOID: &str = "/ui/policy/checks/void";
+const TOKENS: &str = "/ui/settings/tokens";
 
 #[derive(Template)]
 #[template(path = "policy/checks.html")]
@@ -94,16 +97,25 @@ pub fn worker_command(visit: &Visit, check: &str) -> Command {
 
 impl QueueRow {
     fn new(visit: &Visit, scope: &Scope, queue: CheckQueue) -> Self {
-        let check = shell_word(&queue.check);
-        let group =
-            if visit.has_groups() { format!(" --group {}", shell_word(&scope.group.path)) } else { String::new() };
+        // The company's checks need a worker of the company, for all groups.
+        let inherited = queue.check.strip_prefix(CheckName::COMPANY_PREFIX);
+        let name = inherited.unwrap_or(&queue.check);
+        let fields = Fields::of("check", name);
+        let (group, token_page) = if inherited.is_some() || scope.binds_others {
+            (" --all-groups".to_owned(), fields.with("all_groups", "on").with("group", GroupId::COMPANY).link(TOKENS))
+        } else if visit.has_groups() {
+            (format!(" --group {}", shell_word(&scope.group.path)), scope.link_with(TOKENS, fields))
+        } else {
+            (String::new(), scope.link_with(TOKENS, fields))
+        };
+        let check = shell_word(name);
         let create_token = format!("roadstead token create {check}-worker --check {check}{group} --out worker.token");
 
         Self {
             needs_worker: queue.worker_active_at.is_none(),
-            token_page: scope.link_with("/ui/settings/tokens", Fields::of("check", &queue.check)),
+            token_page,
             create_token: Command::new(create_token),
-            run_worker: worker_command(visit, &queue.check),
+            run_worker: worker_command(visit, name),
             queue,
         }
     }

@@ -2,7 +2,7 @@
 //! release.
 
 use askama::Template;
-use roadstead_api::{DecisionKind, DigestDecision, HoldsQuery, RepositoryHold, UndoDecisions, v1};
+use roadstead_api::{DecisionKind, DigestDecision, GroupName, HoldsQuery, RepositoryHold, UndoDecisions, v1};
 
 use super::scope::{RECALLS, Scope};
 use crate::api::List;
@@ -10,7 +10,8 @@ use crate::components::{Badge, ImageName, Pager, Question, Sign, State};
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::format::{self, short_id};
-use crate::pages::holds::accept_address;
+use crate::pages::company;
+use crate::pages::holds::accept_link;
 use crate::pages::images::decision_badge;
 use crate::visit::Visit;
 
@@ -21,12 +22,20 @@ pub const UNDO: &str = "/ui/policy/recalls/undo";
 struct RecallsTab<'a> {
     visit: &'a Visit,
     scope: &'a Scope,
-    /// The earliest hold of each held repository.
-    holds: Vec<RepositoryHold>,
+    holds: Vec<HoldRow<'a>>,
     rows: Vec<DecisionRow<'a>>,
     pager: Pager,
     is_complete: bool,
     undo: String,
+}
+
+struct HoldRow<'a> {
+    /// The earliest hold of the repository.
+    hold: &'a RepositoryHold,
+    /// Says that a hold is not only this group's.
+    reach: Option<&'static str>,
+    /// The URL of the form that ends a hold. `None` if the visitor may not use it.
+    accept: Option<String>,
 }
 
 struct DecisionRow<'a> {
@@ -35,7 +44,7 @@ struct DecisionRow<'a> {
     short_digest: String,
     badge: Badge,
     /// The names and groups to which the decision applies.
-    reach: &'static str,
+    reach: String,
     author: String,
     /// The URL of the page that shows who pulled the digest. Readers may not open it.
     pullers: Option<String>,
@@ -51,7 +60,8 @@ pub async fn show(visit: Visit) -> Result {
 
     let mut holds = visit.list(v1::LIST_HOLDS.id(scope.id()).fields(&HoldsQuery::default())).await?;
     holds.sort_by(|left, right| (&left.name, left.since.as_str()).cmp(&(&right.name, right.since.as_str())));
-    holds.dedup_by(|left, right| left.name == right.name);
+    let of_repositories = holds.chunk_by(|left, right| left.name == right.name);
+    let holds = of_repositories.map(|holds| HoldRow::new(&visit, &scope, holds)).collect();
 
     let pager = Pager::page(RECALLS, &visit.query, "decisions", all.entries.len());
     let rows = pager.of(&all.entries).iter().map(|decision| DecisionRow::new(&visit, &scope, decision)).collect();
@@ -59,10 +69,12 @@ pub async fn show(visit: Visit) -> Result {
     scope.tab(&visit, RECALLS, &tab)
 }
 
-impl RecallsTab<'_> {
-    /// The URL of the form that ends a hold. `None` if the visitor may not open it.
-    fn accept_link(&self, hold: &RepositoryHold) -> Option<String> {
-        self.scope.may_change.then(|| accept_address(self.scope.group.id, &hold.name))
+impl<'a> HoldRow<'a> {
+    /// `holds` are those of one repository, the earliest first.
+    fn new(visit: &Visit, scope: &Scope, holds: &'a [RepositoryHold]) -> Self {
+        let is_for_all = holds.iter().any(|hold| company::is_for_all_groups(visit, hold.group_id));
+        let reach = is_for_all.then_some(if scope.inherits() { "Held by the company" } else { "In all groups" });
+        Self { hold: &holds[0], reach, accept: accept_link(visit, scope.group.id, holds) }
     }
 }
 
@@ -70,10 +82,13 @@ impl<'a> DecisionRow<'a> {
     fn new(visit: &Visit, scope: &Scope, decision: &'a DigestDecision) -> Self {
         let badge = decision_badge(decision.kind);
         let image = decision.name.as_ref().or(decision.image.as_ref()).map(|name| ImageName::new(name.as_str()));
-        let reach = match (&decision.name, decision.group_id) {
-            (Some(_), _) => "Under this name",
-            (None, Some(_)) => "Under any name",
-            (None, None) => "Under any name, in all groups",
+        let names = if decision.name.is_some() { "Under this name" } else { "Under any name" };
+        let groups = match decision.only_in {
+            _ if company::is_inherited(decision.group_id, scope.group.id) => ", by the company",
+            _ if !company::is_for_all_groups(visit, decision.group_id) => "",
+            None => ", in all groups",
+            Some(only) if only == scope.group.id => ", in this group only",
+            Some(_) => ", in another group",
         };
 
         let pullers = Fields::of("group", scope.group.id).with("image", &decision.digest).link("/ui/who");
@@ -82,10 +97,10 @@ impl<'a> DecisionRow<'a> {
             image,
             short_digest: short_id(&decision.digest),
             badge,
-            reach,
+            reach: format!("{names}{groups}"),
             author: format::account(&decision.author),
             pullers: visit.is_auditor().then_some(pullers),
-            may_undo: scope.may_change && (decision.group_id.is_some() || visit.is_admin()),
+            may_undo: company::may_undo(visit, decision),
         }
     }
 }
@@ -105,7 +120,9 @@ pub async fn undo(visit: Visit) -> Result {
         ),
     };
     let subject = format!("the {action} of {}", short_id(digest));
-    let question = Question::new(format!("Undo {subject}?"), consequence, scope.link(RECALLS));
+    let author = visit.form.parsed("author").unwrap_or(scope.group.id);
+    let reach = if visit.is_admin() && visit.binds_others(author) { " This applies to all groups." } else { "" };
+    let question = Question::new(format!("Undo {subject}?"), format!("{consequence}{reach}"), scope.link(RECALLS));
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
@@ -116,6 +133,6 @@ pub async fn undo(visit: Visit) -> Result {
         all_groups: visit.form.has("all_groups"),
         if_recalled_by: visit.form.time("recalled_at"),
     };
-    let effects = visit.api.call(v1::UNDO_DECISIONS.id(scope.id()).fields(&undo)).await?;
+    let effects = visit.api.call(v1::UNDO_DECISIONS.id(GroupName::Id(author)).fields(&undo)).await?;
     visit.done(&scope.link(RECALLS), format!("Undid {subject}.{}", format::unconfirmed(&effects.unconfirmed_gateways)))
 }

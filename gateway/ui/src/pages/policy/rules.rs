@@ -1,4 +1,4 @@
-//! The tab that lists the rules and pins of a group.
+//! The tab that lists the rules and pins of a group, and those that it inherits from the company.
 
 use askama::Template;
 use roadstead_api::{Effect, RefusedPulls, Rule, TrafficFilter, v1};
@@ -7,17 +7,27 @@ use roadstead_proto::time::{DAY, Timestamp};
 use super::scope::{RULES, Scope};
 use crate::components::{Badge, Pager, Sign};
 use crate::error::Result;
+use crate::fields::Fields;
 use crate::format;
+use crate::pages::company::COMPANY;
 use crate::pages::rule_form;
 use crate::pages::upstreams::RuleText;
 use crate::visit::Visit;
+
+/// The tab has a search field if it lists more rules and pins than this.
+const UNSEARCHED_MAX: usize = 10;
 
 #[derive(Template)]
 #[template(path = "policy/rules.html")]
 struct RulesTab<'a> {
     scope: &'a Scope,
+    /// The text of the search field. `None` if the tab has no such field.
+    search: Option<&'a str>,
     rules: RuleTable,
     pins: RuleTable,
+    inherited: RuleTable,
+    /// The company's own tab, if the visitor may change the rules there.
+    company: Option<String>,
 }
 
 /// One page of rules or pins.
@@ -28,7 +38,7 @@ struct RuleTable {
     rows: Vec<RuleRow>,
     pager: Pager,
     has_refusals: bool,
-    may_change: bool,
+    has_actions: bool,
     delete: String,
 }
 
@@ -42,14 +52,22 @@ struct RuleRow {
     status: Option<Badge>,
     /// The number of pulls that the rule refused in the last week, or a dash if that is unknown.
     refused: String,
-    edit: String,
+    /// Which groups the rule binds. Only the company's rules say so, and only while other groups exist.
+    reach: Option<&'static str>,
+    /// `None` if the visitor may not change the rule.
+    edit: Option<String>,
     /// The URL of the form that turns a warning into a replacement, if the rule suggests another image.
     replace: Option<String>,
 }
 
 pub async fn show(visit: Visit) -> Result {
     let scope = Scope::of(&visit).await?;
-    let all = visit.api.call(v1::LIST_GROUP_RULES.id(scope.id())).await?;
+    let mut all = visit.api.call(v1::LIST_GROUP_RULES.id(scope.id())).await?;
+    all.extend(visit.api.call(v1::LIST_INHERITED_RULES.id(scope.id())).await?);
+
+    let search = Some(visit.query.text("q")).filter(|text| !text.is_empty() || all.len() > UNSEARCHED_MAX);
+    all.retain(|rule| search.is_none_or(|text| rule.mentions(text)));
+    let inherited: Vec<Rule> = all.extract_if(.., |rule| rule.group.is_some()).collect();
     let (pins, rules): (Vec<Rule>, Vec<Rule>) = all.into_iter().partition(|rule| rule.effect == Effect::Pin);
 
     let filter = TrafficFilter { group_id: Some(scope.id()), ..TrafficFilter::since(visit.clock.before(7 * DAY)) };
@@ -58,16 +76,26 @@ pub async fn show(visit: Visit) -> Result {
 
     let table = |heading: &'static str, name: &str, rules: &[Rule], has_refusals: bool| {
         let pager = Pager::page(RULES, &visit.query, name, rules.len());
-        let rows = pager.of(rules).iter().map(|rule| RuleRow::new(&scope, rule, refusals, visit.clock.now)).collect();
-        let delete = scope.link(rule_form::DELETE);
-        RuleTable { heading, rows, pager, has_refusals, may_change: scope.may_change, delete }
+        let rows: Vec<_> =
+            pager.of(rules).iter().map(|rule| RuleRow::new(&scope, rule, refusals, visit.clock.now)).collect();
+        let has_actions = rows.iter().any(|row| row.edit.is_some());
+        RuleTable { heading, rows, pager, has_refusals, has_actions, delete: scope.link(rule_form::DELETE) }
     };
     let tab = RulesTab {
         scope: &scope,
+        search,
         rules: table("Rule", "rules", &rules, true),
         pins: table("Pin", "pins", &pins, false),
+        inherited: table("Rule or pin", "inherited", &inherited, false),
+        company: visit.is_admin().then(|| Fields::of("group", COMPANY).link(RULES)),
     };
     scope.tab(&visit, RULES, &tab)
+}
+
+impl RulesTab<'_> {
+    fn is_filtered(&self) -> bool {
+        self.search.is_some_and(|text| !text.is_empty())
+    }
 }
 
 impl RuleRow {
@@ -89,8 +117,18 @@ impl RuleRow {
             text: RuleText::of(rule),
             status,
             refused: refused.map_or_else(|| "–".to_owned(), format::count),
-            edit: rule_form::edit_address(scope, rule, rule.effect),
+            reach: scope.binds_others.then(|| reach(rule)),
+            edit: scope.may_change_rule(rule).then(|| rule_form::edit_address(scope, rule, rule.effect)),
             replace: can_replace.then(|| rule_form::edit_address(scope, rule, Effect::Replace)),
         }
+    }
+}
+
+/// Whom a rule of the company binds.
+fn reach(rule: &Rule) -> &'static str {
+    match (rule.is_inheritable(), &rule.teams) {
+        (false, _) => "Only this group",
+        (true, None) => "All groups",
+        (true, Some(_)) => "Company rule for these clients",
     }
 }

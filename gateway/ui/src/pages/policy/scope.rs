@@ -1,7 +1,7 @@
 //! The group whose policy a page shows, and the frame that all tabs of the Policy page share.
 
 use askama::{DynTemplate, Template};
-use roadstead_api::{Group, GroupName};
+use roadstead_api::{Group, GroupName, Rule};
 use roadstead_proto::day::Day;
 
 use crate::error::{PageError, Result};
@@ -26,7 +26,11 @@ pub struct Scope {
     /// The groups that the visitor can switch to. Empty unless the visitor is an admin and there are several.
     pub choices: Vec<Group>,
     is_own: bool,
+    /// Whether the group is the company, and other groups exist.
+    pub binds_others: bool,
     pub may_change: bool,
+    /// Whether the visitor may also change the pins, and the rules that name no registry.
+    pub may_change_all: bool,
 }
 
 /// A link in a row of tabs or filters.
@@ -56,7 +60,28 @@ impl Scope {
         let groups = visit.groups().await?;
         let group = groups.iter().find(|group| group.id == id).cloned().ok_or_else(PageError::not_found)?;
         let choices = if visit.is_admin() && groups.len() > 1 { groups } else { Vec::new() };
-        Ok(Self { group, choices, is_own: id == visit.caller.group_id, may_change: visit.may_change(id) })
+        Ok(Self {
+            group,
+            choices,
+            is_own: id == visit.caller.group_id,
+            binds_others: visit.binds_others(id),
+            may_change: visit.may_change(id),
+            may_change_all: visit.may_change_all(id),
+        })
+    }
+
+    /// Whether the company's policy binds the group.
+    pub fn inherits(&self) -> bool {
+        !self.id().is_company()
+    }
+
+    /// Whether the visitor may change rules, but only those that name a registry.
+    pub fn is_limited_to_local(&self) -> bool {
+        self.may_change && !self.may_change_all
+    }
+
+    pub fn may_change_rule(&self, rule: &Rule) -> bool {
+        rule.group.is_none() && if rule.is_inheritable() { self.may_change_all } else { self.may_change }
     }
 
     /// The group, as API requests name it.

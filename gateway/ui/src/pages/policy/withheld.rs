@@ -8,6 +8,7 @@ use crate::components::{Badge, Form, ImageName, Pager, Sign, State};
 use crate::error::Result;
 use crate::fields::Fields;
 use crate::format::{self, short_id};
+use crate::pages::company;
 use crate::pages::images::withheld_sign;
 use crate::visit::Visit;
 
@@ -42,6 +43,7 @@ struct WithheldRow<'a> {
 #[template(path = "policy/release.html")]
 struct ReleasePage {
     image: ImageName,
+    reach: &'static str,
     back: String,
     form: Form,
 }
@@ -69,14 +71,14 @@ pub async fn show(visit: Visit) -> Result {
         withheld: &withheld,
         filters: [None].into_iter().chain(states.map(Some)).map(filter).collect(),
         is_filtered: query.state.is_some() || query.search.is_some(),
-        rows: withheld.tags.iter().map(|tag| WithheldRow::new(&scope, tag)).collect(),
+        rows: withheld.tags.iter().map(|tag| WithheldRow::new(&visit, &scope, tag)).collect(),
         pager: Pager::page(WITHHELD, &visit.query, "tags", withheld.total as usize),
     };
     scope.tab(&visit, WITHHELD, &tab)
 }
 
 impl<'a> WithheldRow<'a> {
-    fn new(scope: &Scope, withheld: &'a WithheldTag) -> Self {
+    fn new(visit: &Visit, scope: &Scope, withheld: &'a WithheldTag) -> Self {
         let sign = withheld_sign(withheld.state, withheld.served.is_some());
         let digests = match &withheld.served {
             Some(served) => format!("Serving {} instead of {}", short_id(served), short_id(&withheld.newest)),
@@ -86,6 +88,7 @@ impl<'a> WithheldRow<'a> {
             TagState::Recalled | TagState::WaitingForAcceptance => scope.link(RECALLS),
             TagState::FailedCheck | TagState::WaitingForCheck => scope.link(CHECKS),
             TagState::Denied if withheld.rule.is_none() => format!("/ui/upstreams/{}#filters", withheld.upstream_id),
+            _ if withheld.is_inherited => scope.link(RULES) + "#inherited",
             _ => scope.link(RULES),
         };
 
@@ -97,15 +100,21 @@ impl<'a> WithheldRow<'a> {
             digests,
             cause: cause(withheld),
             cause_link,
-            release: release_address(scope, withheld).filter(|_| scope.may_change),
+            release: release_address(visit, scope, withheld),
         }
     }
 }
 
-fn release_address(scope: &Scope, withheld: &WithheldTag) -> Option<String> {
+fn release_address(visit: &Visit, scope: &Scope, withheld: &WithheldTag) -> Option<String> {
+    let group = company::releasing_group(visit, scope.group.id, withheld.is_inherited)?;
     match withheld.state {
         TagState::WaitingForAcceptance | TagState::InCooldown | TagState::FailedCheck | TagState::WaitingForCheck => {
-            Some(scope.link_with(RELEASE, Fields::of("image", format!("{}@{}", withheld.name, withheld.newest))))
+            let image = Fields::of("image", format!("{}@{}", withheld.name, withheld.newest));
+            Some(if group == scope.group.id {
+                scope.link_with(RELEASE, image)
+            } else {
+                image.with("group", group).link(RELEASE)
+            })
         }
         TagState::Denied | TagState::Recalled | TagState::Pinned | TagState::Serving => None,
     }
@@ -118,8 +127,10 @@ fn cause(withheld: &WithheldTag) -> String {
             format::sentence(&format!("Failed “{check}”: {reason}"))
         }
         (Some(check), _) => format!("Must pass “{check}”."),
-        (None, Some(reason)) if withheld.state == TagState::Recalled => format::sentence(reason),
-        _ => format::sentence(&withheld.cause()),
+        (None, Some(reason)) if withheld.state == TagState::Recalled && !withheld.is_inherited => {
+            format::sentence(reason)
+        }
+        _ => format::sentence(&withheld.cause().replace('`', "")),
     }
 }
 
@@ -130,7 +141,12 @@ pub async fn show_release(visit: Visit) -> Result {
 }
 
 fn release_page(visit: &Visit, scope: &Scope, form: Form) -> Result {
-    let page = ReleasePage { image: ImageName::new(visit.query.text("image")), back: scope.link(WITHHELD), form };
+    let page = ReleasePage {
+        image: ImageName::new(visit.query.text("image")),
+        reach: company::reach_of_release(visit, scope.group.id),
+        back: scope.link(WITHHELD),
+        form,
+    };
     visit.page("Release an image", &page)
 }
 

@@ -67,6 +67,8 @@ struct RegistryPage<'a> {
     order: Vec<RankedUpstream>,
     /// The number of the group's rules and pins that apply in this registry.
     rule_count: u64,
+    /// Whether the company's rules apply too. `rule_count` leaves them out.
+    inherits: bool,
     filters: Vec<FilterRow>,
     warm_up: Option<ScheduledWarmUp>,
     clients: Clients,
@@ -135,6 +137,7 @@ async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
         status: status(registry, &order),
         remark: remark.join(" "),
         rule_count,
+        inherits: !GroupName::Id(registry.common.group_id).is_company(),
         filters,
         order,
         warm_up,

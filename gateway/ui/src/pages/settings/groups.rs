@@ -61,7 +61,7 @@ async fn list(visit: &Visit, form: &Form) -> Result {
     let headline = Headline::new(
         "Groups",
         "A group is a tenant with its own registries, upstreams, policy and tokens. It can only see the upstreams that \
-         other groups share with it.",
+         other groups share with it. The policy of the group “default” binds every group.",
     );
     let page = GroupsPage { visit, headline, groups, rows, form };
     GROUPS.frame(visit).await.form_page(form, &page)
@@ -72,7 +72,7 @@ pub async fn create(visit: Visit) -> Result {
     match create_with_registry(&visit, path).await {
         Ok(registry) => visit.done(
             &format!("/ui/registries/{registry}"),
-            format!("Created group “{path}” with this registry. Add a token or a sign-in rule to give people access."),
+            format!("Created group “{path}” with this registry. The rules of “default” bind it too. Add a token or a sign-in rule to give people access."),
         ),
         Err(error) => list(&visit, &Form::refused(&visit.form, error)?).await,
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use askama::Template;
-use roadstead_api::{GroupQuery, PullersQuery, TeamsChange, v1};
+use roadstead_api::{GroupQuery, PullersQuery, Rule, TeamsChange, v1};
 use roadstead_proto::configuration::team::TeamPattern;
 
 use super::frame::{Headline, TEAMS};
@@ -34,6 +34,8 @@ struct TeamsPage<'a> {
 struct TeamRow {
     name: String,
     members: String,
+    /// Whether a rule for all groups names the team, so that the visitor may not change it.
+    is_reserved: bool,
     edit: String,
     delete: String,
 }
@@ -69,12 +71,19 @@ pub async fn show(visit: Visit) -> Result {
     let scope = Scope::of(&visit).await?;
     let all = Vec::from_iter(read(&visit, &scope).await?);
 
+    let mut reserved = Vec::new();
+    if scope.is_limited_to_local() {
+        let rules = visit.api.call(v1::LIST_GROUP_RULES.id(scope.id())).await?;
+        reserved.extend(rules.into_iter().filter(Rule::is_inheritable).filter_map(|rule| rule.teams).flatten());
+    }
+
     let pager = Pager::page(TEAMS.path, &visit.query, "teams", all.len());
     let mut teams = Vec::new();
     for (name, members) in pager.of(&all) {
         teams.push(TeamRow {
             name: name.clone(),
             members: summarise(members),
+            is_reserved: names_team(&reserved, name),
             edit: scope.link_with(FORM, Fields::of("name", name)),
             delete: scope.link_with(DELETE, Fields::of("name", name)),
         });
@@ -83,7 +92,8 @@ pub async fn show(visit: Visit) -> Result {
     let mut headline = Headline::new(
         "Teams",
         "A team is a name for the projects and tokens that belong together. Reports count pulls by team, and you can \
-         limit rules and webhooks to a team.",
+         limit rules and webhooks to a team. A client gets the rules of every team that lists it exactly, but reports \
+         count it under only one.",
     );
     if scope.may_change {
         headline = headline.with_action("New team", scope.link(FORM));
@@ -110,8 +120,8 @@ async fn render_form(visit: &Visit, scope: &Scope, mut form: Form, mut members: 
     let edited = visit.query.optional("name");
     let headline = Headline::new(
         edited.as_ref().map_or_else(|| "New team".to_owned(), |name| format!("Team “{name}”")),
-        "Reports also count the members’ earlier pulls under this team. If a member matches several teams, the most \
-         specific pattern wins.",
+        "A client gets the rules of every team that lists it exactly, or else those of the team with the most specific \
+         pattern. Reports count its pulls under one of its teams, including its earlier pulls.",
     );
     let page = TeamPage { headline, is_new: edited.is_none(), tokens, back: scope.link(TEAMS.path), form: &form };
     TEAMS.frame(visit).await.form_page(&form, &page)
@@ -223,5 +233,5 @@ pub async fn delete(visit: Visit) -> Result {
 
 /// Whether one of the `patterns` of a webhook or a rule selects `team` by its name.
 fn names_team(patterns: &[String], team: &str) -> bool {
-    patterns.iter().any(|text| text.parse::<TeamPattern>().is_ok_and(|pattern| pattern.selects(team, team)))
+    patterns.iter().any(|text| text.parse::<TeamPattern>().is_ok_and(|pattern| pattern.selects(team, &[team])))
 }

@@ -165,6 +165,9 @@ async fn list(visit: &Visit, form: &Form) -> Result {
 /// What a token may do, such as "reader in shop".
 fn access(token: &Token, groups: &Groups) -> String {
     let role = token.check.as_ref().map_or_else(|| token.role.to_string(), |check| format!("worker for “{check}”"));
+    if token.all_groups {
+        return format!("{role} in all groups");
+    }
     if groups.are_several() { format!("{role} in {}", groups.path(&token.group_id)) } else { role }
 }
 
@@ -224,6 +227,7 @@ async fn create_token(visit: &Visit, group_id: GroupName, role: Role, check: Opt
     let never_expires = form.has("never_expires");
     let name = form.optional("name").or_else(|| check.as_ref().map(|check| format!("{check}-worker")));
     let fields = TokenSpec {
+        all_groups: (check.is_some() && form.has("all_groups")).then_some(true),
         check,
         name: name.unwrap_or_default(),
         group_id,
@@ -246,8 +250,11 @@ async fn create_token(visit: &Visit, group_id: GroupName, role: Role, check: Opt
 pub async fn show_worker_form(visit: Visit) -> Result {
     visit.check_admin()?;
     let scope = Scope::of(&visit).await?;
-    let form = Form::new(defaults(&visit).with("check", visit.query.text("check")));
-    worker_form(&visit, &scope, &form).await
+    let mut fields = defaults(&visit).with("check", visit.query.text("check"));
+    if visit.query.has("all_groups") {
+        fields = fields.with("all_groups", true);
+    }
+    worker_form(&visit, &scope, &Form::new(fields)).await
 }
 
 async fn worker_form(visit: &Visit, scope: &Scope, form: &Form) -> Result {
@@ -379,6 +386,7 @@ mod tests {
         let day = |number: u32| Timestamp(0).after(DAY * number);
         let token = |end: &Option<u32>| Token {
             check: None,
+            all_groups: false,
             id: 1,
             name: "ci".to_owned(),
             group_id: 1,
