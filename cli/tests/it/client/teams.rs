@@ -17,6 +17,8 @@ fn run_page(console: &Console, private_registry: &str) -> String {
     let commands =
         PAGE.lines().filter_map(|line| line.strip_prefix("$ ")).filter(|line| line.starts_with("roadstead "));
     let script = commands.collect::<Vec<_>>().join("\n").replace("https://registry.team-b.example", private_registry);
+    // The page's rules name Docker Hub, for which this server has only a stand-in at another host.
+    let script = script.replace("rule create", "rule create --yes");
     let roadstead = console.command(&[]);
     let mut shell = Command::new("/bin/sh");
     shell.args(["-ec", &script]).current_dir(console.env.path("")).env_clear();

@@ -79,6 +79,43 @@ async fn private_images_reach_only_their_team_and_their_group() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_guides_to_groups_private_registries_and_the_company_work_one_after_the_other() {
+    let installation = Installation::start().await;
+    let sandbox = &installation.sandbox;
+    let (address, _messages) = start_webhook_receiver().await;
+    for file in ["platform-chat.url", "shop-chat.url"] {
+        sandbox.write(file, &address);
+    }
+
+    installation.follow("guides/groups");
+    installation.follow("guides/private-registries");
+    follow(sandbox, &page("guides/company").with(r#"username = "acme""#, r#"username = "user""#));
+    assert_eq!(sandbox.run("roadstead apply -f acme.toml"), "Nothing to do.");
+
+    let pull = |token: &str, image: &str| {
+        format!(
+            "docker login -u ci --password-stdin images.example.com <{token}.token
+             docker pull images.example.com/{image}"
+        )
+    };
+    sandbox.run(&pull("platform-ci", "all/platform/app:1.0"));
+    sandbox.run(&pull("team-b-ci", "team-b_all/team-b/app:1.0"));
+    sandbox.run(&pull("team-b-ci", "team-b_all/library/alpine:3.20"));
+    assert!(sandbox.fails(&pull("shop-runners", "all/platform/app:1.0")).contains("only for the platform team"));
+    assert!(sandbox.fails(&pull("team-b-ci", "team-b_all/library/centos:7")).contains("end of life"));
+
+    // The group's own account at the denied host is of no use until the company makes an exception.
+    sandbox.run(
+        "roadstead upstream create platform https://registry.example.com --registry team-b \
+             --username robot --password-file robot.password --yes",
+    );
+    let private = pull("team-b-ci", "team-b_all/registry.example.com/platform/app:1.0");
+    assert!(sandbox.fails(&private).contains("only for the platform team"));
+    sandbox.run("roadstead rule create 'allow registry.example.com/** for group:team-b'");
+    sandbox.run(&private);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn cloud_registries_get_the_sign_in_of_their_cloud() {
     let installation = Installation::start().await;
     installation.follow("guides/cloud-registries");
