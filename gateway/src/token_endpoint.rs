@@ -217,17 +217,23 @@ impl TokenEndpoint {
             }
         };
 
-        let (subject, admission, name, ends_at) = match &principal {
-            Principal::Anonymous => (Subject::Anonymous, None, "anonymous", None),
+        let (subject, admission, name, ends_at, task) = match &principal {
+            Principal::Anonymous => (Subject::Anonymous, None, "anonymous", None, None),
             Principal::Authenticated(principal) => {
                 self.usage.used(principal);
                 authorized.set(Authentication::SignedIn);
-                (principal.subject(), principal.admission(), principal.name().name, principal.ends_at())
+                (
+                    principal.subject(),
+                    principal.admission(),
+                    principal.name().name,
+                    principal.ends_at(),
+                    principal.task(),
+                )
             }
         };
 
         let scopes = self.granted_scopes(&snapshot, &principal, &request.scopes, anonymous_pull);
-        let grant = JwtGrant { subject, admission, name: name.to_owned(), scopes: Some(scopes) };
+        let grant = JwtGrant { subject, admission, name: name.to_owned(), scopes: Some(scopes), task: task.cloned() };
         let lifetime = jwt::lifetime(limits::JWT_LIFETIME, ends_at, now);
         let token = jwt::issue(&snapshot.signing, &grant, lifetime, now);
         let token = token.map_err(|_| TokenRefusal::NoSigningKey)?;

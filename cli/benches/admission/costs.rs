@@ -28,7 +28,7 @@ use roadstead_proto::metadata::fleet::{Registration, Report};
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::query::{Consistency, FactsCountQuery, TagEntryQuery};
 use roadstead_proto::metadata::{Leases, MetaStore, MetaStoreExt as _};
-use roadstead_proto::policy::{ClientRules, Decision, Obstacle, StoredEvidence};
+use roadstead_proto::policy::{Decision, GroupPolicy, Obstacle, StoredEvidence};
 use roadstead_proto::records::checks::{CheckClaim, CheckPriority, CheckReport, CheckSource};
 use roadstead_proto::records::facts::FactsQuery;
 use roadstead_proto::time::{DAY, HOUR};
@@ -63,7 +63,7 @@ struct Driver {
     meta: Arc<LocalMeta>,
     registry: Registry,
     upstream: Upstream,
-    rules: GroupRules,
+    policy: GroupPolicy,
     checks: Vec<CheckName>,
 }
 
@@ -86,8 +86,8 @@ impl Driver {
         let mut configuration = meta.configuration(Consistency::Linearizable).await?;
         let registry = configuration.registries.pop().ok_or("there is no registry")?;
         let upstream = configuration.upstreams.pop().ok_or("there is no upstream")?;
-        let rules = configuration.groups.pop().ok_or("there is no group")?.rules;
-        Ok(Self { meta, registry, upstream, rules, checks })
+        let policy = configuration.policies().of(registry.group);
+        Ok(Self { meta, registry, upstream, policy, checks })
     }
 
     fn host(&self) -> String {
@@ -117,8 +117,12 @@ impl Driver {
     /// Claims the next run of each check, and reports that it has passed.
     async fn pass_checks(&self) -> Result<(), Failure> {
         for check in &self.checks {
-            let claim =
-                Command::ClaimCheck { group: self.registry.group, check: check.clone(), worker: "worker".into() };
+            let claim = Command::ClaimCheck {
+                group: self.registry.group,
+                check: check.clone(),
+                worker: "worker".into(),
+                all_groups: false,
+            };
             let Outcome::CheckClaimed(claimed) = self.meta.propose(claim).await? else {
                 return Err("a claim has an unexpected outcome".into());
             };
@@ -209,7 +213,7 @@ impl Driver {
         let page = self.meta.query(&query, Consistency::Linearizable).await?;
 
         let evidence = StoredEvidence::new(page.facts).with_history(history);
-        let rules = ClientRules::of_all_clients(&self.rules, SystemClock.now()).of_image(&name);
+        let rules = self.policy.for_all_clients(SystemClock.now()).of_image(&name);
         let decision = rules.decide(&Reference::Tag(tag.clone()), &evidence);
         match decision {
             Decision::Serve(..) => Ok(true),

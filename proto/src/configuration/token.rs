@@ -77,6 +77,8 @@ pub struct Token {
     pub expires_at: Option<Timestamp>,
     /// Set for the token of a worker, which may do nothing but run this check.
     pub check: Option<CheckName>,
+    /// Whether it is the token of a *shared worker*: one of the company's, which runs its check for all groups.
+    pub all_groups: bool,
     /// `None` if the token still has its first secret.
     pub rotation: Option<TokenRotation>,
 }

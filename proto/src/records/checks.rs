@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::facts::{FactsKey, Pass, PassScope};
 use crate::configuration::registry::{GroupId, Registry, RegistryId, UpstreamId};
 use crate::configuration::rule::{CheckName, ImagePattern, TagPattern};
+use crate::configuration::team::TeamPattern;
 use crate::image::digest::Digest;
 use crate::image::full_name::FullName;
 use crate::image::name::{RepositoryName, Tag};
@@ -182,7 +183,7 @@ pub struct FindingsSummary {
 /// The state of one check in one group.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CheckState {
-    /// When a worker last asked for a run or reported on one.
+    /// When a worker last asked for a run or reported on one. Workers for all groups count in [`Self::shared`] instead.
     pub worker_seen_at: Option<Timestamp>,
     /// The period that began last comes first.
     pub periods: Vec<RequiredPeriod>,
@@ -190,6 +191,23 @@ pub struct CheckState {
     pub awaited: Option<Turns>,
     /// The turns among the other runs that lack a result.
     pub background: Option<Turns>,
+    /// In the company: the workers that run this check for all groups. `None` until one asks for a run.
+    pub shared: Option<SharedWorkers>,
+    /// In another group: whether one of its own tokens for this check has been revoked.
+    pub has_revoked_worker: bool,
+}
+
+/// The state of the workers that run one check for all groups.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SharedWorkers {
+    /// When one of them last asked for a run or reported on one.
+    pub seen_at: Timestamp,
+    /// The last group to have had a turn among those with waiting pulls.
+    pub awaited_turn: GroupId,
+    /// The last group to have had a turn among the others.
+    pub other_turn: GroupId,
+    /// The number of turns that groups with waiting pulls have had since another group had one.
+    pub streak: u32,
 }
 
 /// Whose turn it was last in one lane of a check's queue.
@@ -218,6 +236,8 @@ pub struct RequiredPeriod {
     pub from: Timestamp,
     /// [`Self::NO_END`] if no end is scheduled.
     pub until: Timestamp,
+    /// For an inherited check: the `for` clause of a rule that names only groups. Empty for all groups.
+    pub groups: Vec<TeamPattern>,
 }
 
 /// Names a run, and the worker that says it has claimed it.
@@ -229,8 +249,10 @@ pub struct CheckClaim {
     /// malformed claim must be decoded and refused like any other that matches no run.
     pub name: String,
     pub digest: String,
-    /// The name of the worker's token.
+    /// The name of the worker's token, as the run's group [knows it](worker_in).
     pub worker: String,
+    /// Whether the worker runs its check for all groups.
+    pub all_groups: bool,
     /// When the claim of an index is extended: whether the worker has pulled one of its platforms. Its result then says
     /// nothing about the others.
     pub has_pulled_platform: bool,
@@ -261,6 +283,8 @@ pub struct VoidResults {
     pub worker: Option<String>,
     /// The [`ResultsVoided::next`] of the previous batch.
     pub after: Option<Vec<u8>>,
+    /// For the company: whether to include the results that its workers have reported in other groups.
+    pub all_groups: bool,
 }
 
 /// Asks for the runs of some digests, under all names.
@@ -294,6 +318,8 @@ pub struct CheckQueueQuery {
     pub now: Timestamp,
     /// The most runs that are counted for each priority. A worker that only asks whether there is work needs 1.
     pub limit: u64,
+    /// For the company: whether to add up all queues that its workers for all groups serve.
+    pub all_groups: bool,
 }
 
 /// The response to a [`CheckQueueQuery`].
@@ -301,6 +327,7 @@ pub struct CheckQueueQuery {
 pub struct CheckQueue {
     /// One for each of [`CheckPriority::ALL`].
     pub due: Vec<DueRuns>,
+    /// When any worker that serves the queue was last seen.
     pub worker_seen_at: Option<Timestamp>,
 }
 
@@ -523,6 +550,7 @@ impl CheckClaim {
             name: key.name.into(),
             digest: key.digest.to_string(),
             worker,
+            all_groups: false,
             has_pulled_platform: false,
         }
     }
@@ -532,6 +560,21 @@ impl CheckClaim {
         let digest = self.digest.parse().ok()?;
         let name = FullName::from_stored(self.name.as_str());
         Some(CheckKey { group: self.group, digest, name, check: self.check.clone() })
+    }
+}
+
+impl SharedWorkers {
+    /// The state after one of the workers was seen. `known` is the state before.
+    pub fn seen(known: Option<Self>, seen_at: Timestamp) -> Self {
+        let first = Self { seen_at, awaited_turn: GroupId(0), other_turn: GroupId(0), streak: 0 };
+        Self { seen_at, ..known.unwrap_or(first) }
+    }
+}
+
+impl CheckQueueQuery {
+    /// Asks for the queue of one group.
+    pub fn new(group: GroupId, check: &CheckName, now: Timestamp, limit: u64) -> Self {
+        Self { group, check: check.clone(), now, limit, all_groups: false }
     }
 }
 
@@ -555,6 +598,12 @@ impl CheckQueue {
         let since = awaited.iter().filter_map(|due| due.since).min();
         DueRuns { count: awaited.iter().map(|due| due.count).sum(), since }
     }
+}
+
+/// The name under which the runs of `group` record the company's worker token `name`. In another group it is
+/// `default/NAME`, so that it cannot be taken for a token of that group.
+pub fn worker_in(group: GroupId, name: &str) -> String {
+    if group == GroupId::COMPANY { name.to_owned() } else { [CheckName::COMPANY_PREFIX, name].concat() }
 }
 
 /// Sorts findings by severity, the most severe first, and keeps one of each ID.

@@ -74,6 +74,9 @@ pub enum Command {
         /// Create a worker token, which can only run this check
         #[arg(long, value_name = "NAME", conflicts_with = "role")]
         check: Option<String>,
+        /// Let the worker run the check for all groups, and pull their images to do so
+        #[arg(long, requires = "check")]
+        all_groups: bool,
         /// How long the token is valid, or `never` for no expiry [default: 90d]
         #[arg(long, alias = "expires", value_name = "DURATION", value_parser = lifetime)]
         expires_in: Option<Lifetime>,
@@ -161,13 +164,14 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
              DURATION`. To change anything else, create a new token and revoke the old one"
                 .to_owned()
         )),
-        Command::Create { name, group, role, check, expires_in, out, acceptance } => {
+        Command::Create { name, group, role, check, all_groups, expires_in, out, acceptance } => {
             let fields = TokenSpec {
                 token: None,
                 name,
                 group_id: group,
                 role,
                 check,
+                all_groups: all_groups.then_some(true),
                 expires_at: None,
                 expires_in_seconds: expires_in.and_then(Lifetime::seconds),
                 never_expires: Some(matches!(expires_in, Some(Lifetime::Unlimited))),

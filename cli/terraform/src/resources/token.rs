@@ -4,6 +4,7 @@ use async_trait::async_trait;
 use roadstead_api::error::ApiErrorCode;
 use roadstead_api::{Role, Time, TokenSpec, spec, v1};
 use roadstead_proto::clock::{Clock as _, SystemClock};
+use roadstead_proto::configuration::registry::GroupId;
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
@@ -29,10 +30,11 @@ fn configured_expiry(in_state: &Value, on_server: Value) -> Value {
     if in_state.is_null() { Value::Null } else { on_server }
 }
 
-/// Adds `never_expires`, which the API reports as a null `expires_at`.
-fn with_never_expires(mut token: Object) -> Object {
+/// Adds `never_expires`, which the API reports as a null `expires_at`, and `all_groups`, which it omits if it is false.
+fn with_flags(mut token: Object) -> Object {
     let never_expires = field(&token, "expires_at").is_null();
     token.insert("never_expires".to_owned(), never_expires.into());
+    token.entry("all_groups".to_owned()).or_insert(false.into());
     token
 }
 
@@ -59,6 +61,7 @@ impl Resource for Token {
                 Attribute::of(&spec::TOKEN, "name").replaces(),
                 Attribute::of(&spec::TOKEN, "role").default(Role::Reader.name()).replaces(),
                 Attribute::of(&spec::TOKEN, "check").replaces(),
+                Attribute::of(&spec::TOKEN, "all_groups").default(false).replaces(),
                 Attribute::of(&spec::TOKEN, "expires_at").managing(configured_expiry).replaces(),
                 Attribute::of(&spec::TOKEN, "never_expires").default(false).replaces(),
                 Attribute::write_only(
@@ -89,7 +92,7 @@ impl Resource for Token {
     }
 
     async fn read(&self, server: &Server<'_>, id: u64) -> Result<Option<Object>, Failure> {
-        Ok(server.get(v1::SHOW_TOKEN.id(id)).await?.map(with_never_expires))
+        Ok(server.get(v1::SHOW_TOKEN.id(id)).await?.map(with_flags))
     }
 
     /// Fails the plan if it would create a token whose attributes contradict each other. The server would reject the
@@ -103,6 +106,15 @@ impl Resource for Token {
         let role = field(&planned.known, "role").as_str();
         if !field(&planned.known, "check").is_null() && role.is_some_and(|role| role != Role::Reader.name()) {
             return Err(Failure::invalid("role", "must be reader for a worker token"));
+        }
+
+        if field(&planned.known, "all_groups").as_bool() == Some(true) {
+            if field(&planned.known, "check").is_null() && !planned.unknown.contains_key("check") {
+                return Err(Failure::invalid("all_groups", "is only for a worker token, which needs a check"));
+            }
+            if field(&planned.known, "group_id").as_u64().is_some_and(|id| id != GroupId::COMPANY.0) {
+                return Err(Failure::invalid("all_groups", "is only for a token of the group `default`"));
+            }
         }
 
         if prior.is_none() && has_expired(&planned.known) {
@@ -150,7 +162,7 @@ impl Resource for Token {
     }
 
     async fn list(&self, server: &Server<'_>) -> Result<Vec<Object>, Failure> {
-        Ok(server.list(v1::LIST_TOKENS.unfiltered()).await?.into_iter().map(with_never_expires).collect())
+        Ok(server.list(v1::LIST_TOKENS.unfiltered()).await?.into_iter().map(with_flags).collect())
     }
 
     async fn create(&self, server: &Server<'_>, settings: &Object) -> Result<Object, Failure> {
@@ -159,6 +171,7 @@ impl Resource for Token {
             "name": settings["name"],
             "role": settings["role"],
             "check": settings["check"],
+            "all_groups": settings["all_groups"],
             "expires_at": settings["expires_at"],
             "never_expires": settings["never_expires"],
             "token": settings["token_wo"],

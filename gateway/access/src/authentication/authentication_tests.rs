@@ -39,6 +39,7 @@ fn token() -> Token {
     Token {
         rotation: None,
         check: None,
+        all_groups: false,
         id: TokenId(1),
         name: "ci".into(),
         hash: TokenHash::of("rst_good"),
@@ -85,7 +86,7 @@ fn authenticate(snapshot: &Snapshot, value: &str, now: Timestamp) -> Result<Prin
 
 fn bearer_jwt(snapshot: &Snapshot, subject: Subject, now: Timestamp) -> String {
     let scopes = Scopes::requested(["repository:virtual_registries/container/7/a/b:pull"].into_iter(), None);
-    let grant = JwtGrant { subject, admission: None, name: "ci".into(), scopes: Some(scopes) };
+    let grant = JwtGrant { subject, admission: None, name: "ci".into(), scopes: Some(scopes), task: None };
     format!("Bearer {}", jwt::issue(&snapshot.signing, &grant, limits::JWT_LIFETIME, now).unwrap().expose())
 }
 

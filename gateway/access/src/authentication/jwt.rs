@@ -1,10 +1,11 @@
 //! Roadstead's own JWTs: `/jwt/auth` issues them for a password. They are valid for a few minutes and for named
 //! repositories.
 //!
-//! A JWT identifies the principal and holds no permissions. Group and role are looked up on every request, so that
+//! A JWT identifies the principal and holds no permissions, except for a worker's task. Group and role are looked up on every request, so that
 //! revoking a token or removing a rule takes effect at once, also for JWTs that were issued before. A JWT contains no
 //! secret.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use jsonwebtoken::{Algorithm, Header, Validation};
@@ -18,6 +19,7 @@ use roadstead_proto::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::scope::Scopes;
+use super::worker_task::WorkerTask;
 
 /// The `service` in challenges and the `aud` of JWTs. It is the name that GitLab's dependency proxy uses.
 pub const SERVICE: &str = "dependency_proxy";
@@ -59,6 +61,8 @@ pub struct JwtGrant {
     /// The repositories that may be pulled. `None` for a login token: a JWT that is valid for all repositories, and
     /// that the token endpoint accepts as a password.
     pub scopes: Option<Scopes>,
+    /// For a worker of all groups: what it has claimed in another group.
+    pub task: Option<Arc<WorkerTask>>,
 }
 
 /// The lifetime of a new JWT: at most `longest`. The client's credentials expire at `ends_at`, and the JWT does not
@@ -91,6 +95,8 @@ struct JwtClaims {
     roadstead: Subject,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     admission: Option<SignInSettingsVersion>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    task: Option<WorkerTask>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -146,6 +152,7 @@ pub(super) fn sign(
         access: grant.scopes.as_ref().map(|scopes| scopes.iter().map(access).collect()),
         roadstead: grant.subject.clone(),
         admission: grant.admission,
+        task: grant.task.as_deref().cloned(),
     };
 
     let header = Header { kid: Some(key.to_string()), ..Header::new(Algorithm::EdDSA) };
@@ -185,6 +192,7 @@ pub(super) fn verify_for(audience: &str, signing: &SigningKeys, token: &Secret, 
         let pulls = scopes.iter().filter(|access| access.actions.iter().any(|action| action == "pull"));
         pulls.filter_map(|access| RepositoryAddress::parse(&access.name)).collect()
     });
-    let grant = JwtGrant { subject: claims.roadstead, admission: claims.admission, name: claims.sub, scopes };
+    let task = claims.task.map(Arc::new);
+    let grant = JwtGrant { subject: claims.roadstead, admission: claims.admission, name: claims.sub, scopes, task };
     Some(VerifiedJwt { grant, key, expires_at: Timestamp(claims.exp.saturating_mul(1000)) })
 }

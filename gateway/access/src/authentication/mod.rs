@@ -19,6 +19,7 @@ pub mod outdated_secrets;
 mod principal;
 pub mod scope;
 pub mod web_session;
+pub mod worker_task;
 
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -2,6 +2,7 @@
 
 use super::identity_providers::external_identity::{ExternalIdentity, job_account};
 use super::jwt::{SignInSettingsVersion, Subject, VerifiedJwt};
+use super::worker_task::WorkerTask;
 use roadstead_api::PrincipalLine;
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, SignInRuleId, TokenId};
@@ -31,6 +32,7 @@ pub struct AuthenticatedPrincipal {
     /// The JWT that the request presented, if Roadstead issued it. Such a JWT is valid only for the pulls in its
     /// scopes.
     jwt: Option<Arc<VerifiedJwt>>,
+    task: Option<Arc<WorkerTask>>,
 }
 
 #[derive(Debug, Clone)]
@@ -98,11 +100,19 @@ impl PrincipalName<'_> {
 
 impl AuthenticatedPrincipal {
     pub fn of_token(token: &Arc<Token>) -> Self {
-        Self { group: token.group, role: token.role, source: PrincipalSource::Token(Arc::clone(token)), jwt: None }
+        let source = PrincipalSource::Token(Arc::clone(token));
+        Self { group: token.group, role: token.role, source, jwt: None, task: None }
     }
 
     pub(super) fn with_jwt(self, jwt: Arc<VerifiedJwt>) -> Self {
-        Self { jwt: Some(jwt), ..self }
+        let task = jwt.grant.task.clone();
+        Self { jwt: Some(jwt), ..self.with_task(task) }
+    }
+
+    /// Lets a worker for all groups pull what it has claimed in another group. Any other principal gains nothing.
+    #[must_use]
+    pub fn with_task(self, task: Option<Arc<WorkerTask>>) -> Self {
+        Self { task: task.filter(|_| self.is_shared_worker()), ..self }
     }
 
     /// Builds the principal for a CI job or person, with the group and role that its sign-in rule assigns. Returns
@@ -133,7 +143,7 @@ impl AuthenticatedPrincipal {
             return None;
         }
 
-        Some(Self { group, role, source: PrincipalSource::External(identity, current), jwt: None })
+        Some(Self { group, role, source: PrincipalSource::External(identity, current), jwt: None, task: None })
     }
 
     /// Returns the CI job or person that a JWT was issued to. `None` if its sign-in rule was deleted or changed since.
@@ -148,7 +158,8 @@ impl AuthenticatedPrincipal {
     pub fn renewed(&self, snapshot: &Snapshot) -> Option<Self> {
         match &self.source {
             PrincipalSource::Token(token) => {
-                snapshot.tokens.presented(&token.hash).filter(|current| current.id == token.id).map(Self::of_token)
+                let current = snapshot.tokens.presented(&token.hash).filter(|current| current.id == token.id)?;
+                Some(Self::of_token(current).with_task(self.task.clone()))
             }
             PrincipalSource::External(identity, admission) => {
                 Self::of_identity(identity.clone(), Some(*admission), snapshot)
@@ -200,6 +211,16 @@ impl AuthenticatedPrincipal {
     /// The check, if the principal is its worker.
     pub fn check(&self) -> Option<&CheckName> {
         self.token()?.check.as_ref()
+    }
+
+    /// Whether the principal is a worker that runs its check for all groups.
+    pub fn is_shared_worker(&self) -> bool {
+        self.token().is_some_and(|token| token.all_groups)
+    }
+
+    /// What a worker for all groups may pull in another group.
+    pub fn task(&self) -> Option<&Arc<WorkerTask>> {
+        self.task.as_ref()
     }
 
     /// The version of the sign-in settings under which the CI job or person signed in, or the generation of a token's

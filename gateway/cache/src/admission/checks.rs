@@ -211,16 +211,18 @@ impl CheckRequests {
     }
 
     async fn has_active_worker(&self, request: &CheckRequest, now: Timestamp) -> Result<bool, MetaError> {
-        let query = CheckQueueQuery { group: request.group, check: request.check.clone(), now, limit: 1 };
+        let query = CheckQueueQuery::new(request.group, &request.check, now, 1);
         let queue = self.meta.query(&query, Consistency::Local).await?;
         Ok(queue.has_seen_worker_within(CLAIM, now))
     }
 
     /// Records that a worker of `check` has pulled an image, for each index around it that a worker has claimed.
-    /// `image` is the query for the image's facts, and `indexes` are those that list it as far as this gateway knows.
+    /// `all_groups` says whether the worker serves all groups. `image` is the query for the image's facts, and
+    /// `indexes` are those that list it as far as this gateway knows.
     pub(super) async fn note_pulled_platform(
         &self,
         check: &CheckName,
+        all_groups: bool,
         image: FactsQuery,
         mut indexes: Vec<Digest>,
     ) -> Result<(), MetaError> {
@@ -234,7 +236,7 @@ impl CheckRequests {
 
         for run in runs {
             let Some(worker) = run.claimed_by.clone() else { continue };
-            let claim = CheckClaim { has_pulled_platform: true, ..CheckClaim::new(run.key(), worker) };
+            let claim = CheckClaim { has_pulled_platform: true, all_groups, ..CheckClaim::new(run.key(), worker) };
             match self.meta.propose(Command::ExtendClaim(claim)).await {
                 Ok(_) | Err(MetaError::Refused(Refusal::NoCheckRun)) => {}
                 Err(error) => return Err(error),

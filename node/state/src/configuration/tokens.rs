@@ -20,6 +20,7 @@ use roadstead_proto::metadata::row::LastUse;
 use roadstead_proto::time::Timestamp;
 
 use super::size_limit;
+use crate::records::checks;
 use crate::table::{ADMIN_TOKENS, Empty, FORMER_SECRETS, REVOKED_SECRETS, TOKEN_USES, TOKENS};
 use crate::{ApplyError, Context};
 
@@ -46,6 +47,7 @@ pub(crate) fn create(context: &mut Context<'_>, create: &CreateToken) -> Result<
         created_at: context.counters.now,
         expires_at: create.expires_at,
         check: create.check.clone(),
+        all_groups: create.all_groups,
         rotation: None,
     };
     size_limit::check(context, None, None, &token)?;
@@ -137,6 +139,7 @@ pub(crate) fn revoke(context: &mut Context<'_>, id: TokenId) -> Result<Outcome, 
     TOKENS.delete(context.rows, id)?;
     TOKEN_USES.delete(context.rows, id)?;
     refuse_from_now_on(context, &token)?;
+    checks::shared::token_revoked(context, &token)?;
     remember_secrets(context, token.with_each_secret())?;
     context.configuration_changed();
     Ok(Outcome::Done)
@@ -228,6 +231,7 @@ pub(crate) fn put(context: &mut Context<'_>, put: &PutToken) -> Result<Outcome, 
         created_at,
         expires_at: put.expires_at,
         check: None,
+        all_groups: false,
         rotation: None,
     };
     context.store_change(&token)?;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use roadstead_proto::cache::entry::EntryRef;
+use roadstead_proto::configuration::decision::DecisionKind;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::rule::CheckName;
 use roadstead_proto::image::name::Reference;
@@ -16,8 +17,8 @@ use super::facts::is_tag_of;
 use crate::configuration::decisions;
 use crate::rows::{Rows, RowsError};
 use crate::table::{
-    CHECK_LIST, CHECK_QUEUE, CHECK_SCHEDULE, CHECK_STATES, CHECKS, DIGEST_FACTS, FINDINGS, Lane, LaneKey,
-    QueuedPriority, Row, ScheduleKey, TurnKey,
+    CHECK_LIST, CHECK_QUEUE, CHECK_SCHEDULE, CHECK_STATES, CHECKS, DIGEST_FACTS, FINDINGS, GROUPS, Lane, LaneKey,
+    QueuedPriority, Row, ScheduleKey, TOKENS, TurnKey,
 };
 
 /// The number of rows that are read at once, and the number of digests that one search for a finding examines.
@@ -25,6 +26,11 @@ const BATCH: usize = 500;
 
 pub(crate) fn state(rows: &dyn Rows, group: GroupId, check: &CheckName) -> Result<CheckState, RowsError> {
     Ok(CHECK_STATES.get(rows, (group, check))?.unwrap_or_default())
+}
+
+/// The decision that makes a run unnecessary: any recall, or else a release by the group that requires the check.
+pub(crate) fn decision_on(rows: &dyn Rows, key: &CheckKey) -> Result<Option<DecisionKind>, RowsError> {
+    decisions::kind_under(rows, key.group, &key.name, &key.digest, key.check.is_inherited())
 }
 
 /// A scan is accepted for all tags of its digest, so that it is ready when the group first pulls one. At a shared
@@ -115,15 +121,88 @@ pub(crate) fn due_by_time(
 }
 
 pub(crate) fn queue(rows: &dyn Rows, query: &CheckQueueQuery) -> Result<CheckQueue, RowsError> {
-    let CheckQueueQuery { group, check, now, limit } = query;
-    let limit = usize::try_from(*limit).unwrap_or(usize::MAX);
+    let CheckQueueQuery { group, ref check, now, limit, all_groups } = *query;
+    let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+    let shared_seen_at = state(rows, GroupId::COMPANY, &check.at_origin())?.shared.map(|shared| shared.seen_at);
 
+    if all_groups {
+        let queues = shared_queues(rows, check, now, limit)?;
+        let total = |priority| {
+            let parts = || queues.iter().map(move |queue| queue.runs.due(priority));
+            DueRuns { count: parts().map(|due| due.count).sum(), since: parts().filter_map(|due| due.since).min() }
+        };
+        return Ok(CheckQueue { due: CheckPriority::ALL.map(total).to_vec(), worker_seen_at: shared_seen_at });
+    }
+
+    let mut worker_seen_at = state(rows, group, check)?.worker_seen_at;
+    if shared_seen_at.is_some() && is_shared(rows, group, check)? {
+        worker_seen_at = worker_seen_at.max(shared_seen_at);
+    }
+    Ok(CheckQueue { worker_seen_at, ..due_runs(rows, group, check, now, limit)? })
+}
+
+/// A queue that the workers for all groups serve.
+pub(crate) struct SharedQueue {
+    pub(crate) group: GroupId,
+    pub(crate) check: CheckName,
+    pub(crate) runs: CheckQueue,
+}
+
+impl SharedQueue {
+    pub(crate) fn has_waiting_pulls(&self) -> bool {
+        self.runs.awaited().count > 0
+    }
+}
+
+/// The queues with due runs that the workers for all groups serve for the company's `check`.
+pub(crate) fn shared_queues(
+    rows: &dyn Rows,
+    check: &CheckName,
+    now: Timestamp,
+    limit: usize,
+) -> Result<Vec<SharedQueue>, RowsError> {
+    let mut queues = Vec::new();
+    for row in GROUPS.scan(rows, (), None, usize::MAX)? {
+        let group = row.key()?;
+        let inherited = (group != GroupId::COMPANY).then(|| check.inherited());
+        for check in inherited.into_iter().chain([check.clone()]) {
+            let runs = due_runs(rows, group, &check, now, limit)?;
+            if !runs.is_empty() && is_shared(rows, group, &check)? {
+                queues.push(SharedQueue { group, check, runs });
+            }
+        }
+    }
+    Ok(queues)
+}
+
+/// Whether the workers for all groups serve a queue. A group's own check may mean another key or program under the same
+/// name, so they leave it alone if the group has ever had a worker for it.
+fn is_shared(rows: &dyn Rows, group: GroupId, check: &CheckName) -> Result<bool, RowsError> {
+    if group == GroupId::COMPANY || check.is_inherited() {
+        return Ok(true);
+    }
+
+    let state = state(rows, group, check)?;
+    if state.has_revoked_worker || state.worker_seen_at.is_some() {
+        return Ok(false);
+    }
+    Ok(!TOKENS.values(rows, ())?.iter().any(|token| token.group == group && token.check.as_ref() == Some(check)))
+}
+
+/// Counts the due runs of one queue, and leaves out when a worker was seen.
+fn due_runs(
+    rows: &dyn Rows,
+    group: GroupId,
+    check: &CheckName,
+    now: Timestamp,
+    limit: usize,
+) -> Result<CheckQueue, RowsError> {
     let mut runs = Vec::new();
     for lane in [Lane::Delayed, Lane::Repeat] {
-        runs.extend(due_by_time(rows, &LaneKey::new(*group, check, lane), *now, limit)?);
+        runs.extend(due_by_time(rows, &LaneKey::new(group, check, lane), now, limit)?);
     }
     for lane in [Lane::Awaited, Lane::Background] {
-        let lane = LaneKey::new(*group, check, lane);
+        let lane = LaneKey::new(group, check, lane);
         let mut counted = BTreeSet::new();
         for row in CHECK_QUEUE.scan(rows, (lane,), None, limit)? {
             let TurnKey { priority, due_at, run: key, .. } = row.key()?;
@@ -135,7 +214,7 @@ pub(crate) fn queue(rows: &dyn Rows, query: &CheckQueueQuery) -> Result<CheckQue
 
     // A released digest is served without its check, and a recalled one is refused whatever the result.
     for run in runs.iter_mut().filter(|run| matches!(run.priority, CheckPriority::Refused | CheckPriority::Requested)) {
-        if decisions::kind_under(rows, run.key.group, &run.key.name, &run.key.digest)?.is_some() {
+        if decision_on(rows, &run.key)?.is_some() {
             run.priority = CheckPriority::Background;
         }
     }
@@ -144,7 +223,7 @@ pub(crate) fn queue(rows: &dyn Rows, query: &CheckQueueQuery) -> Result<CheckQue
         let times = runs.iter().filter(|run| run.priority == wanted).map(|run| run.due_at);
         DueRuns { count: times.clone().count() as u64, since: times.min() }
     });
-    Ok(CheckQueue { due: due.to_vec(), worker_seen_at: state(rows, *group, check)?.worker_seen_at })
+    Ok(CheckQueue { due: due.to_vec(), worker_seen_at: None })
 }
 
 pub(crate) fn with_finding(rows: &dyn Rows, query: &FindingQuery) -> Result<FindingPage, RowsError> {

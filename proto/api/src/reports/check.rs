@@ -10,7 +10,7 @@ use crate::Time;
 /// The state of one check of one digest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CheckResult {
-    /// The name of the check.
+    /// The name of the check. One that is inherited from the group `default` is named like `default/signed`.
     pub check: String,
     /// The full name of the image.
     pub name: String,
@@ -25,7 +25,8 @@ pub struct CheckResult {
     /// The tags that serve the digest despite the failed check, because it has no findings beyond those of their
     /// baseline.
     pub accepted_for: Vec<String>,
-    /// The names of the worker tokens that reported the results because of which the digest is served.
+    /// The names of the worker tokens that reported the results because of which the digest is served. A worker of the
+    /// group `default` is named like `default/signer` in the other groups.
     pub passed_by: Vec<String>,
     /// When the last run finished, or when the check was requested if no run has finished.
     pub at: Time,
@@ -104,7 +105,7 @@ pub struct CheckFilter {
 /// The queue of a check that a rule requires.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CheckQueue {
-    /// The name of the check.
+    /// The name of the check. One that is inherited from the group `default` is named like `default/signed`.
     pub check: String,
     /// The digests that pulls are waiting for, because they are refused or get an older image.
     pub awaited: QueuedChecks,
@@ -125,14 +126,15 @@ pub struct QueuedChecks {
     pub since: Option<Time>,
 }
 
-/// Selects the results to void. At least one field is required.
+/// Selects the results to void. At least one field is required. In the group `default`, this includes the results that
+/// its workers have reported for other groups.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct VoidChecks {
     /// Only the results of the worker token with this name. The token may have been revoked.
     #[schemars(length(max = limits::NAME_MAX))]
     pub worker: Option<String>,
     /// Only the results of this check.
-    #[schemars(length(max = 40))]
+    #[schemars(length(max = 48))]
     pub check: Option<String>,
 }
 
@@ -167,6 +169,9 @@ pub struct CheckTask {
     pub reference: String,
     /// The password for that pull. It is valid for an hour, and cannot be used with the management API.
     pub password: String,
+    /// For a worker of all groups: identifies the queue that has the digest. Heartbeats and the report must repeat it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub queue: Option<String>,
 }
 
 /// Reports that a worker is still checking the digest that it has claimed.
@@ -176,6 +181,9 @@ pub struct CheckHeartbeat {
     pub name: String,
     /// The digest.
     pub digest: String,
+    /// The `queue` of the claimed digest, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub queue: Option<String>,
 }
 
 /// The result for the digest that a worker has claimed.
@@ -185,6 +193,9 @@ pub struct CheckReport {
     pub name: String,
     /// The digest.
     pub digest: String,
+    /// The `queue` of the claimed digest, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub queue: Option<String>,
     /// Whether the digest has passed.
     pub has_passed: bool,
     /// The end of the program's output.

@@ -52,6 +52,9 @@ pub struct Token {
     /// For a worker token, the only check that it may run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<String>,
+    /// Whether the worker runs its check for all groups. Absent if it does not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub all_groups: bool,
     /// When the token was created.
     pub created_at: Time,
     /// When the token was last rotated. Absent if it still has its first secret.
@@ -154,6 +157,9 @@ pub struct TokenSpec {
     /// Creates a worker token, which can only run this check. The role must be reader.
     #[schemars(length(max = 40))]
     pub check: Option<String>,
+    /// Lets a worker token of the group `default` run its check for all groups, and pull their images to do so.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub all_groups: Option<bool>,
     /// When the token expires: a date, or an RFC 3339 time. Default: 90 days after it is created.
     #[schemars(extend("format" = "date-time"))]
     pub expires_at: Option<String>,
@@ -211,7 +217,10 @@ impl TokenSpec {
         if self.check.is_some() && self.role != Role::Reader {
             return Err(invalid("role")("must be reader for a worker token"));
         }
-        self.check.as_deref().map(str::parse).transpose().map_err(invalid("check"))
+        if self.check.is_none() && self.all_groups == Some(true) {
+            return Err(invalid("all_groups")("is only for a worker token, which needs a check"));
+        }
+        self.check.as_deref().map(CheckName::own).transpose().map_err(invalid("check"))
     }
 
     /// Checks a token value that the caller has chosen. Tokens are stored as plain hashes, so a short one could be
@@ -250,6 +259,7 @@ impl Token {
     /// The role, or the check of a worker.
     pub fn permissions(&self) -> String {
         match &self.check {
+            Some(check) if self.all_groups => format!("check {check} for all groups"),
             Some(check) => format!("check {check}"),
             None => self.role.to_string(),
         }
@@ -262,6 +272,7 @@ impl Token {
             group_id: token.group.0,
             role: token.role.into(),
             check: token.check.as_ref().map(ToString::to_string),
+            all_groups: token.all_groups,
             created_at: token.created_at.into(),
             rotated_at: token.rotation.as_ref().map(|rotation| rotation.at.into()),
             expires_at: token.expires_at.map(Time::from),

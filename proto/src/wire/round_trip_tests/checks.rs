@@ -99,7 +99,13 @@ fn the_outcome_of_a_claim_has_one_run_or_none() {
 
 #[test]
 fn a_state_keeps_its_periods_and_even_empty_turns() {
-    let period = |tag: &str, until| pb::RequiredPeriod { image: "**".into(), tag: tag.into(), from: 1, until };
+    let period = |tag: &str, until| pb::RequiredPeriod {
+        image: "**".into(),
+        tag: tag.into(),
+        from: 1,
+        until,
+        groups: vec!["group:team-*".into()],
+    };
     let repositories = vec![pb::RepositoryTurn { client: 3, name: "a.io/b".into() }];
 
     round_trip::<CheckState>(&pb::CheckState::default());
@@ -108,6 +114,8 @@ fn a_state_keeps_its_periods_and_even_empty_turns() {
         periods: vec![period("", u64::MAX), period("3.*", 2)],
         awaited: Some(pb::Turns { client: 5, repositories, streak: 6 }),
         background: Some(pb::Turns::default()),
+        shared: Some(pb::SharedWorkers { seen_at: 7, awaited_turn: 8, other_turn: 9, streak: 10 }),
+        has_revoked_worker: true,
     });
 }
 
@@ -121,6 +129,7 @@ fn commands_keep_the_malformed_texts_that_gateways_pass_on() {
             digest: text.into(),
             worker: "a".into(),
             has_pulled_platform: true,
+            all_groups: true,
         };
         let findings = Some(pb::Findings { findings: vec![finding()], is_truncated: true });
         let report = pb::CheckReport {
@@ -133,7 +142,13 @@ fn commands_keep_the_malformed_texts_that_gateways_pass_on() {
         };
         assert_eq!(round_trip::<CheckReport>(&report).claim.key(), None);
 
-        round_trip::<VoidResults>(&pb::VoidResults { group: 1, check: text.into(), worker: text.into(), after: None });
+        round_trip::<VoidResults>(&pb::VoidResults {
+            group: 1,
+            check: text.into(),
+            worker: text.into(),
+            after: None,
+            all_groups: true,
+        });
     }
 }
 
@@ -143,7 +158,13 @@ fn queries_and_their_responses_survive_a_round_trip() {
     round_trip::<CheckListQuery>(&pb::CheckListQuery { group: 1, worker: String::new(), skip: 2, limit: 3 });
 
     let due = vec![pb::DueRuns::default(), pb::DueRuns { count: 1, since: 2 }];
-    round_trip::<CheckQueueQuery>(&pb::CheckQueueQuery { group: 1, check: "signed".into(), now: 2, limit: 3 });
+    round_trip::<CheckQueueQuery>(&pb::CheckQueueQuery {
+        group: 1,
+        check: "signed".into(),
+        now: 2,
+        limit: 3,
+        all_groups: true,
+    });
     round_trip::<CheckQueue>(&pb::CheckQueue { due, worker_seen_at: 0 });
 
     let page = pb::FindingPage { digests: vec![digest()], images: 3, unscanned: 2, truncated: 1, next: Some(vec![4]) };

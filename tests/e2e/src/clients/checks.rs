@@ -9,6 +9,9 @@ use crate::support::distribution::{ADDRESS, AS_UPSTREAM, CONFIG, Distribution, d
 use crate::support::engines::{start_containerd, start_docker};
 use crate::support::{ADMIN_TOKEN_FILE, GATEWAY, PREFIX, start_webhook_receiver};
 
+/// The address of a registry that requires a password.
+const PRIVATE: &str = "127.0.0.1:5001";
+
 /// Serves with a rule for the check, and writes the tokens of its worker and of the team `token:shop` to files.
 fn serve(sandbox: &Sandbox, check: &str) -> Roadstead {
     let roadstead = sandbox.serve(AS_UPSTREAM);
@@ -149,13 +152,23 @@ async fn push_alpine(sandbox: &Sandbox, registry: &Distribution<'_>) {
 
 /// Pushes the blobs of an image with this version of the package, and returns its manifest. Version 2 has the fixes.
 async fn alpine(sandbox: &Sandbox, registry: &Distribution<'_>, architecture: &str, version: &str) -> Value {
+    alpine_in("team/app", sandbox, registry, architecture, version).await
+}
+
+async fn alpine_in(
+    name: &str,
+    sandbox: &Sandbox,
+    registry: &Distribution<'_>,
+    architecture: &str,
+    version: &str,
+) -> Value {
     sandbox.write("alpine/etc/alpine-release", "3.20.0\n");
     sandbox.write("alpine/lib/apk/db/installed", &format!("P:demo\nV:{version}\no:demo\n\n"));
     sandbox.run("tar -C alpine -cf layer.tar etc lib");
     let layer = std::fs::read(sandbox.path("layer.tar")).unwrap();
     let config = json!({ "os": "linux", "architecture": architecture, "rootfs": { "type": "layers", "diff_ids": [digest_of(&layer)] } });
-    let config = registry.push_blob("team/app", CONFIG, config.to_string()).await;
-    let layer = registry.push_blob("team/app", "application/vnd.oci.image.layer.v1.tar", layer).await;
+    let config = registry.push_blob(name, CONFIG, config.to_string()).await;
+    let layer = registry.push_blob(name, "application/vnd.oci.image.layer.v1.tar", layer).await;
     manifest(&config, &[layer])
 }
 
@@ -265,4 +278,106 @@ async fn trivy_blocks_an_image_whose_only_new_vulnerability_is_in_its_arm64_plat
     for architecture in ["amd64", "arm64"] {
         assert_eq!(sandbox.run(&pull_for(architecture)), fixed);
     }
+}
+
+/// Moves the images that were pushed so far to a registry at [`PRIVATE`], which requires the password `secret`.
+fn make_private(sandbox: &Sandbox, registry: &Distribution<'_>) -> Process {
+    registry.stop();
+    sandbox.run("mv registry private");
+    registry.resume();
+
+    sandbox.write("htpasswd", "robot:$2b$04$/4Rf/QJJqfIlGdOw0MRMI.z/1CxcPx4b.Uc0FCFcPO4GarNVKRzvK\n");
+    let settings = json!({
+        "version": "0.1",
+        "storage": { "filesystem": { "rootdirectory": sandbox.path("private") } },
+        "auth": { "htpasswd": { "realm": "private", "path": sandbox.path("htpasswd") } },
+        "http": { "addr": PRIVATE, "secret": "not-a-secret" },
+    });
+    sandbox.write("private.yml", &settings.to_string());
+    let process = sandbox.start("private", "docker-registry serve private.yml");
+    sandbox.until(&format!("curl -fsS --user robot:secret http://{PRIVATE}/v2/"));
+    process
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_cosign_and_one_trivy_check_the_images_of_forty_groups() {
+    const GROUPS: usize = 40;
+    let sandbox = Sandbox::new();
+    sandbox.set("COSIGN_PASSWORD", "");
+    sandbox.run("cosign generate-key-pair --output-key-prefix vendor; cosign trusted-root create >root.json");
+    sandbox.run(&format!("python3 {} trivy CVE-2027-1234", repository("tests/e2e/trivy_database.py").display()));
+
+    let registry = Distribution::start(&sandbox);
+    let publish = async |name: &str, version: &str, is_signed: bool| {
+        let image = alpine_in(name, &sandbox, &registry, "amd64", version).await;
+        let digest = digest(&registry.push_manifest(name, Some("1"), &image).await).to_owned();
+        if is_signed {
+            let options = "--yes --key vendor.key --use-signing-config=false --tlog-upload=false";
+            sandbox.run(&format!("cosign sign {options} {ADDRESS}/{name}@{digest}"));
+        }
+        digest
+    };
+    let mut private = Vec::new();
+    for group in 1..=GROUPS {
+        private.push(publish(&format!("team{group}/app"), &format!("2.{group}-r0"), true).await);
+    }
+    publish("team7/unsigned", "3.0-r0", false).await;
+    publish("team7/vulnerable", "1.0-r0", true).await;
+    let _private = make_private(&sandbox, &registry);
+    let public = publish("public/base", "4.0-r0", true).await;
+
+    let _roadstead = sandbox.serve(AS_UPSTREAM);
+    sandbox.set("ROADSTEAD_URL", format!("http://{GATEWAY}"));
+    sandbox.set("ROADSTEAD_TOKEN", sandbox.read(ADMIN_TOKEN_FILE));
+    sandbox.run(
+        "echo secret >robot.password
+         roadstead token create shop --out shop.token
+         for check in signed scanned; do roadstead rule create \"require ** passes $check\" --yes; done",
+    );
+    for group in 1..=GROUPS {
+        sandbox.run(&format!(
+            "roadstead group create team{group}
+             roadstead upstream create private http://{PRIVATE} --registry team{group} --owns 'team{group}/**' \
+               --username robot --password-file robot.password --yes
+             roadstead upstream link docker.io --registry team{group} --yes
+             roadstead token create ci --group team{group} --out team{group}.token"
+        ));
+    }
+    sandbox.until("(roadstead status || true) | grep -- '--check signed --all-groups'");
+
+    let start = |check: &str, arguments: &str| {
+        sandbox.run(&format!("roadstead token create {check} --check {check} --all-groups --out {check}.token"));
+        sandbox.start(check, &format!("env ROADSTEAD_TOKEN=$(cat {check}.token) roadstead check run {arguments}"))
+    };
+    let cosign = "signed -- cosign verify --key vendor.pub --insecure-ignore-tlog --trusted-root root.json {image}";
+    let trivy = documented_worker("### 3. Gate").replace("--every 5s", "");
+    let workers = [start("signed", cosign), start("scanned", &trivy)];
+
+    let pull_as = |group: usize, name: &str| {
+        let login = format!("--tls-verify=false --creds ci:$(cat team{group}.token)");
+        format!(
+            "skopeo inspect --no-tags {login} --format '{{{{.Digest}}}}' docker://{GATEWAY}/team{group}_all/{name}:1"
+        )
+    };
+    sandbox.until(&pull("public/base:1"));
+    for (group, digest) in (1..).zip(&private) {
+        sandbox.until(&format!("{} | grep {digest}", pull_as(group, &format!("team{group}/app"))));
+        sandbox.until(&format!("{} | grep {public}", pull_as(group, "public/base")));
+    }
+
+    for (name, reason) in [("unsigned", "failed the check .default/signed"), ("vulnerable", "CVE-2027-1234")] {
+        sandbox.until(&format!("({} 2>&1 || true) | grep '{reason}'", pull_as(7, &format!("team7/{name}"))));
+    }
+    for log in workers.iter().map(Process::logged_so_far) {
+        for digest in private.iter().chain([&public]) {
+            assert_eq!(log.matches(&format!("{digest} passed")).count(), 1, "{digest}: {log}");
+        }
+    }
+
+    let queues = sandbox.run("roadstead check status --all-groups");
+    assert!(queues.matches("default/signed").count() == GROUPS && !queues.contains("never"), "{queues}");
+    let passes = sandbox.run("roadstead check list --all-groups --worker signed --limit 200");
+    assert_eq!(passes.matches("public/base").count(), GROUPS + 1, "{passes}");
+    let seen_by_group = sandbox.run("roadstead check list --token-file team8.token");
+    assert!(seen_by_group.contains("team8/app") && !seen_by_group.contains("team7"), "{seen_by_group}");
 }

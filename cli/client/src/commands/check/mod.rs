@@ -1,5 +1,6 @@
 //! `roadstead check`: the worker that runs a program for each digest, and the commands that show and void results.
 
+mod all_groups;
 mod program;
 mod sarif;
 
@@ -35,7 +36,8 @@ Start a worker that runs a program for each digest that needs a check
 
 Run the worker with the token that the first command creates. {image} is replaced with a digest reference that
 points to Roadstead, and DOCKER_CONFIG provides the credentials to pull it. The digest passes if the program exits
-with 0. The worker runs until you stop it, and any number of workers can run the same check.";
+with 0. The worker runs until you stop it, and any number of workers can run the same check. With a
+token that was created with --all-groups, it checks the images of every group.";
 
 /// The pause of an idle worker, and after a failed request.
 const POLL_EVERY: Duration = Duration::from_secs(1);
@@ -47,6 +49,9 @@ pub enum Command {
         /// The group, by ID or path [default: the default registry's group]
         #[arg(long)]
         group: Option<GroupName>,
+        /// List the results of every group that you can see; --worker then names a token of `default`
+        #[arg(long, conflicts_with = "group")]
+        all_groups: bool,
         /// Only list digests that were passed by the worker token with this name
         #[arg(long, value_name = "TOKEN_NAME")]
         worker: Option<String>,
@@ -63,8 +68,13 @@ pub enum Command {
         /// The group, by ID or path [default: the default registry's group]
         #[arg(long)]
         group: Option<GroupName>,
+        /// Show the queues of every group that you can see
+        #[arg(long, conflicts_with = "group")]
+        all_groups: bool,
     },
     /// Void the results of a worker token or a check, and check their digests again
+    ///
+    /// In the group `default`, this includes the results that its workers have reported for other groups.
     Void(Void),
 }
 
@@ -87,6 +97,7 @@ pub struct Void {
 #[derive(Debug, clap::Args)]
 pub struct Worker {
     /// The name of the check, as used in the rule `require IMAGE passes NAME`
+    #[arg(value_parser = CheckName::own)]
     name: CheckName,
     /// Treat the program as a scanner: read findings from its standard output, and run it for each platform in use
     #[arg(long, value_name = "FORMAT", value_parser = ["sarif"])]
@@ -135,7 +146,9 @@ fn backlog(queued: &QueuedChecks) -> String {
 /// `authorities` is the file of `--ca`, which the program needs too.
 pub async fn run(api: &Api, command: Command, authorities: Option<&Path>) -> Result {
     match command {
-        Command::List { group, worker, limit } => {
+        Command::List { all_groups: true, worker, limit, .. } => all_groups::list(api, worker, limit).await,
+        Command::Status { all_groups: true, .. } => all_groups::status(api).await,
+        Command::List { group, worker, limit, .. } => {
             let group = find::group(api, group).await?;
             let empty = if worker.is_some() {
                 "No current passes come from this token."
@@ -148,7 +161,7 @@ pub async fn run(api: &Api, command: Command, authorities: Option<&Path>) -> Res
             let text = if all.is_empty() { format!("{empty}\n") } else { rows_with_reasons(&COLUMNS, &all, failure) };
             Ok(CommandOutput::new(text, all.into_json()).and(more))
         }
-        Command::Status { group } => {
+        Command::Status { group, .. } => {
             let group = find::group(api, group).await?;
             let queues = api.call("read the check queues", v1::LIST_CHECK_QUEUES.id(group)).await?;
             Ok(CommandOutput::list(&QUEUE_COLUMNS, queues, "No rule requires a check."))
@@ -237,7 +250,8 @@ impl Worker {
     }
 
     async fn run_and_report(&self, api: &Api, task: CheckTask, authorities: Option<&Path>) -> Result<()> {
-        let heartbeat = CheckHeartbeat { name: task.name.clone(), digest: task.digest.clone() };
+        let heartbeat =
+            CheckHeartbeat { name: task.name.clone(), digest: task.digest.clone(), queue: task.queue.clone() };
         let renew = async {
             loop {
                 sleep(CLAIM / 3).await;
@@ -258,7 +272,8 @@ impl Worker {
         };
 
         let again_in_seconds = Some(u32::try_from(self.every.0.as_secs()).unwrap_or(u32::MAX));
-        let report = CheckReport { name: task.name.clone(), digest: task.digest.clone(), again_in_seconds, ..result };
+        let CheckHeartbeat { name, digest, queue } = heartbeat.clone();
+        let report = CheckReport { name, digest, queue, again_in_seconds, ..result };
         let outcome = if report.has_passed {
             "passed".to_owned()
         } else {

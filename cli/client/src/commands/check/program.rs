@@ -164,7 +164,7 @@ mod tests {
         let seconds = if script.contains("sleep") { 1 } else { 100 };
         let program = Program { words: &words, timeout: Duration::from_secs(seconds), has_findings, authorities: None };
         let [name, digest, reference, password] = ["", "", "a;$(b)", "hunter2"].map(str::to_owned);
-        program.run("cache", &CheckTask { name, digest, reference, password }).await.unwrap()
+        program.run("cache", &CheckTask { name, digest, reference, password, queue: None }).await.unwrap()
     }
 
     #[tokio::test]

@@ -175,7 +175,13 @@ impl CodeFlow {
         };
 
         let subject = Subject::Person(rule.id.0, format!("{sub} at {}", provider.settings.issuer));
-        Ok(JwtGrant { subject, admission: Some(SignInSettingsVersion(rule.admission.0)), name, scopes: None })
+        Ok(JwtGrant {
+            subject,
+            admission: Some(SignInSettingsVersion(rule.admission.0)),
+            name,
+            scopes: None,
+            task: None,
+        })
     }
 
     /// Returns the provider's endpoints, from the cache or by OIDC discovery. The lock is held during a discovery, so

@@ -3,6 +3,7 @@
 use std::future::ready;
 use std::time::Duration;
 
+use roadstead_access::authentication::AuthenticatedPrincipal;
 use roadstead_access::authentication::jwt::{self, JwtGrant};
 use roadstead_api::spec::name;
 use roadstead_api::{
@@ -10,7 +11,8 @@ use roadstead_api::{
     v1,
 };
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::registry::TokenId;
+use roadstead_proto::configuration::registry::{GroupId, TokenId};
+use roadstead_proto::configuration::rule::CheckName;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::token::{Role, TOKEN_PREFIX, TokenHash};
 use roadstead_proto::image::digest::encode_hex;
@@ -39,7 +41,7 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 async fn list(call: Call, query: GroupQuery) -> Result<Reply<Vec<Token>>, ApiError> {
-    let group = call.listed_group(&call.configuration().await?, query.group_id.as_ref())?;
+    let group = call.listed_group(&*call.configuration().await?, query.group_id.as_ref())?;
     let tokens = call.common.newest_available(&TokensQuery(group)).await?;
     call.page_of(&tokens, |view| Token::new(&view.token, view.last_used_at))
 }
@@ -94,7 +96,15 @@ async fn check_secret(call: Call, ProposedSecret { token }: ProposedSecret) -> R
 async fn ensure_unused(call: &Call, hash: TokenHash) -> Result<(), ApiError> {
     let free_name = name(generate_secret()?.expose())?;
     let group = call.caller.group;
-    let create = CreateToken { name: free_name, hash, group, role: Role::Reader, expires_at: None, check: None };
+    let create = CreateToken {
+        name: free_name,
+        hash,
+        group,
+        role: Role::Reader,
+        expires_at: None,
+        check: None,
+        all_groups: false,
+    };
     call.dry_run(&Command::CreateToken(create)).await
 }
 
@@ -112,7 +122,9 @@ async fn create(call: Call, fields: TokenSpec) -> Result<NewToken, ApiError> {
         role: fields.role.into(),
         expires_at: expiry(&fields, now)?,
         check: fields.parsed_check()?,
+        all_groups: fields.all_groups.unwrap_or(false),
     };
+    validate_worker(&create)?;
 
     let mut tokens = configuration.tokens.iter();
     let same_name = tokens.find(|token| token.group == create.group && token.name == create.name.as_str());
@@ -129,6 +141,17 @@ async fn create(call: Call, fields: TokenSpec) -> Result<NewToken, ApiError> {
 
     let (id, configuration) = call.save(Command::CreateToken(create)).await?;
     with_secret(&configuration, TokenId(id), &secret)
+}
+
+/// Only the company has workers for all groups, and no other worker may pass for one.
+fn validate_worker(create: &CreateToken) -> Result<(), ApiError> {
+    if create.all_groups && create.group != GroupId::COMPANY {
+        return Err(ApiError::field("all_groups", "is only for a token of the group `default`"));
+    }
+    if create.check.is_some() && create.name.as_str().starts_with(CheckName::COMPANY_PREFIX) {
+        return Err(ApiError::field("name", "cannot begin with `default/`, which marks the workers for all groups"));
+    }
+    Ok(())
 }
 
 async fn rotate(call: ReportCall, id: u64, fields: RotateToken) -> Result<RotatedToken, ApiError> {
@@ -203,11 +226,11 @@ async fn revoke(call: ReportCall, id: u64) -> Result<Revocation, ApiError> {
 }
 
 async fn create_for_login(call: Call) -> Result<LoginToken, ApiError> {
-    login_token(&call).await
+    login_token(&call, &call.caller).await
 }
 
-pub(crate) async fn login_token(call: &Call) -> Result<LoginToken, ApiError> {
-    let caller = &call.caller;
+/// A password for the pulls of `caller`, which is the caller of `call`, possibly with a task.
+pub(crate) async fn login_token(call: &Call, caller: &AuthenticatedPrincipal) -> Result<LoginToken, ApiError> {
     let now = call.now();
     call.common.snapshots.wait_for_signing_key().await;
 
@@ -222,6 +245,7 @@ pub(crate) async fn login_token(call: &Call) -> Result<LoginToken, ApiError> {
         admission: caller.admission(),
         name: caller.name().name.to_owned(),
         scopes: None,
+        task: caller.task().cloned(),
     };
     let token = jwt::issue(&call.snapshot().signing, &grant, lifetime, now).map_err(ApiError::internal)?;
     Ok(LoginToken { token: token.expose().to_owned(), expires_at: now.after(lifetime).into() })

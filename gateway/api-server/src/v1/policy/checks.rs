@@ -1,8 +1,10 @@
 //! The handlers that give workers their digests and take their results, and those that list and void results.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use roadstead_access::authentication::Principal;
+use roadstead_access::authentication::worker_task::WorkerTask;
+use roadstead_access::authentication::{AuthenticatedPrincipal, Principal};
 use roadstead_access::authorization::split_host;
 use roadstead_api::{
     CheckClaim, CheckFilter, CheckHeartbeat, CheckQueue, CheckReport, CheckResult, CheckTask, Finding, GroupName,
@@ -10,6 +12,7 @@ use roadstead_api::{
 };
 use roadstead_cache::warm_up::{WarmUpError, WarmUpRequest};
 use roadstead_metadata::snapshot::RegistryView;
+use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::rule::CheckName;
 use roadstead_proto::metadata::MetaStoreExt as _;
 use roadstead_proto::metadata::command::Command;
@@ -17,7 +20,7 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::records::checks::{
     self, CheckListQuery, CheckQueueQuery, CheckRun, ChecksQuery, FINDING_MAX, Findings, INTERVAL_MAX, OUTPUT_MAX,
-    ScannedPlatform, VoidResults, WORKER_SEEN_EVERY,
+    ScannedPlatform, VoidResults, WORKER_SEEN_EVERY, worker_in,
 };
 use roadstead_proto::text::is_deceptive;
 use roadstead_proto::time::DAY;
@@ -73,12 +76,14 @@ async fn list(
 }
 
 async fn list_queues(call: ReportCall, group_name: GroupName) -> Result<Vec<CheckQueue>, ApiError> {
-    let group = call.load_group(&group_name).await?;
+    let configuration = call.configuration().await?;
+    let group = call.group(&configuration, &group_name)?.id;
+    let policy = configuration.policies().of(group);
     let _slot = call.services.usage_reports.take(&call.caller.group).await;
 
     let mut queues = Vec::new();
-    for check in group.rules.required_checks(call.now()) {
-        let query = CheckQueueQuery { group: group.id, check: check.clone(), now: call.now(), limit: COUNTED_MAX };
+    for check in policy.required_checks(call.now()) {
+        let query = CheckQueueQuery::new(group, check, call.now(), COUNTED_MAX);
         let queue = call.common.newest_available(&query).await?;
         queues.push(CheckQueue::new(check.to_string(), &queue));
     }
@@ -98,7 +103,7 @@ async fn void(
     }
 
     // The batches run in their own task, so that all results are voided even if the client disconnects.
-    let first = VoidResults { group, check, worker, after: None };
+    let first = VoidResults { group, check, worker, after: None, all_groups: group == GroupId::COMPANY };
     let voided = tokio::spawn(async move { void_in_batches(&call, first).await });
     voided.await.map_err(ApiError::internal)?
 }
@@ -137,7 +142,8 @@ async fn claim(call: MaintenanceCall, request: CheckClaim) -> Result<Option<Chec
             && let Ok(Ok(platforms)) = timeout(SPLIT_WAIT, scanned_platforms(&call, &run)).await
             && !platforms.is_empty()
         {
-            let claim = claim_of(&call, run.name.into(), run.digest.to_string())?;
+            let queue = queue_of(&call, &run);
+            let claim = claim_of(&call, queue.as_deref(), run.name.into(), run.digest.to_string())?;
             let split = checks::CheckReport {
                 claim,
                 has_passed: false,
@@ -153,33 +159,52 @@ async fn claim(call: MaintenanceCall, request: CheckClaim) -> Result<Option<Chec
         let snapshot = call.snapshot();
         let Some(registry) = snapshot.registries.get(&run.registry) else { break };
         let reference = pull_reference(registry, &run);
-        let password = login_token(&call).await?.token;
-        return Ok(Some(CheckTask { name: run.name.into(), digest: run.digest.to_string(), reference, password }));
+        let password = login_token(&call, &puller_of(&call, &run)).await?.token;
+        let (queue, digest) = (queue_of(&call, &run), run.digest.to_string());
+        return Ok(Some(CheckTask { name: run.name.into(), digest, reference, password, queue }));
     }
     Ok(None)
 }
 
 async fn claim_run(call: &Call, check: &CheckName) -> Result<Option<CheckRun>, ApiError> {
-    let group = call.caller.group;
+    let (group, all_groups) = (call.caller.group, call.caller.is_shared_worker());
 
     // A claim records that a worker is alive. While the queue is empty, one is made only every few minutes.
-    let query = CheckQueueQuery { group, check: check.clone(), now: call.now(), limit: 1 };
+    let query = CheckQueueQuery { group, check: check.clone(), now: call.now(), limit: 1, all_groups };
     let queue = call.common.meta.query(&query, Consistency::Local).await?;
     if queue.is_empty() && queue.has_seen_worker_within(WORKER_SEEN_EVERY, call.now()) {
         return Ok(None);
     }
 
     let worker = call.caller.name().name.to_owned();
-    match call.common.meta.propose(Command::ClaimCheck { group, check: check.clone(), worker }).await? {
+    match call.common.meta.propose(Command::ClaimCheck { group, check: check.clone(), worker, all_groups }).await? {
         Outcome::CheckClaimed(run) => Ok(run.map(|run| *run)),
         other => Err(ApiError::unexpected(&other)),
     }
 }
 
+/// The worker, with the right to pull the image of its run if that is another group's.
+fn puller_of(call: &Call, run: &CheckRun) -> AuthenticatedPrincipal {
+    let task = WorkerTask { registry: run.registry, name: run.name.clone(), check: run.check.clone() };
+    call.caller.clone().with_task((run.group != call.caller.group).then(|| Arc::new(task)))
+}
+
+/// Names the queue of a run for a worker that serves several, as in `7:default/signed`.
+fn queue_of(call: &Call, run: &CheckRun) -> Option<String> {
+    call.caller.is_shared_worker().then(|| format!("{}:{}", run.group, run.check))
+}
+
+/// The reverse of [`queue_of`]. `None` unless it is a queue of the company's `check`, or of a check with its name.
+fn parse_queue(queue: &str, check: &CheckName) -> Option<(GroupId, CheckName)> {
+    let (group, queued) = queue.split_once(':')?;
+    let queued = queued.parse().ok().filter(|queued: &CheckName| queued.written() == check.as_str())?;
+    Some((group.parse().ok()?, queued))
+}
+
 /// The images to scan in place of the run's digest. Empty unless it is an index.
 async fn scanned_platforms(call: &MaintenanceCall, run: &CheckRun) -> Result<Vec<ScannedPlatform>, WarmUpError> {
     let request = WarmUpRequest {
-        principal: &Principal::Authenticated(call.caller.clone()),
+        principal: &Principal::Authenticated(puller_of(call, run)),
         anonymous_pull: call.common.anonymous_pull,
         registry: run.registry,
         platforms: &[],
@@ -217,19 +242,30 @@ fn pull_reference(registry: &RegistryView, run: &CheckRun) -> String {
     format!("{}/{name}@{}", registry.registry.pull_prefix(), run.digest)
 }
 
-fn claim_of(call: &Call, name: String, digest: String) -> Result<checks::CheckClaim, ApiError> {
-    let check = check_of_worker(call)?.clone();
-    let worker = call.caller.name().name.to_owned();
-    Ok(checks::CheckClaim { group: call.caller.group, check, name, digest, worker, has_pulled_platform: false })
+/// Only a worker for all groups can name a queue. Any other has just that of its token.
+fn claim_of(call: &Call, queue: Option<&str>, name: String, digest: String) -> Result<checks::CheckClaim, ApiError> {
+    let (check, token) = (check_of_worker(call)?, call.caller.name().name);
+    let all_groups = call.caller.is_shared_worker();
+
+    let (group, check, worker) = match queue {
+        None if !all_groups => (call.caller.group, check.clone(), token.to_owned()),
+        Some(_) if !all_groups => return Err(ApiError::field("queue", "is only for a worker of all groups")),
+        None => return Err(ApiError::field("queue", "is required of a worker for all groups; upgrade the worker")),
+        Some(queue) => {
+            let (group, check) = parse_queue(queue, check).ok_or_else(|| ApiError::invalid("queue"))?;
+            (group, check, worker_in(group, token))
+        }
+    };
+    Ok(checks::CheckClaim { group, check, name, digest, worker, all_groups, has_pulled_platform: false })
 }
 
-async fn heartbeat(call: Call, CheckHeartbeat { name, digest }: CheckHeartbeat) -> Result<(), ApiError> {
-    call.common.meta.propose(Command::ExtendClaim(claim_of(&call, name, digest)?)).await?;
+async fn heartbeat(call: Call, CheckHeartbeat { name, digest, queue }: CheckHeartbeat) -> Result<(), ApiError> {
+    call.common.meta.propose(Command::ExtendClaim(claim_of(&call, queue.as_deref(), name, digest)?)).await?;
     Ok(())
 }
 
 async fn report(call: MaintenanceCall, report: CheckReport) -> Result<(), ApiError> {
-    let CheckReport { name, digest, has_passed, output, findings, again_in_seconds } = report;
+    let CheckReport { name, digest, queue, has_passed, output, findings, again_in_seconds } = report;
     let findings = findings.map(|reported| {
         let findings = reported.into_iter().map(Finding::from);
         let cleaned =
@@ -239,7 +275,7 @@ async fn report(call: MaintenanceCall, report: CheckReport) -> Result<(), ApiErr
     let interval = again_in_seconds.map_or(DAY, |seconds| Duration::from_secs(seconds.max(1).into()));
 
     let report = checks::CheckReport {
-        claim: claim_of(&call, name, digest)?,
+        claim: claim_of(&call, queue.as_deref(), name, digest)?,
         has_passed,
         output: printable(&output, OUTPUT_MAX),
         findings,

@@ -9,15 +9,20 @@
 //!
 //! "Before a rule required the check" means before any rule did, for any team, since when the image has been covered
 //! without a gap. A change that widens a gate therefore accepts nothing that the gate has blocked.
+//!
+//! For an inherited check, only the company's rules and decisions count. A group can neither make an image a baseline by
+//! releasing it, nor return to an older baseline by recalling the newer one.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use roadstead_proto::cache::entry::EntryRef;
-use roadstead_proto::configuration::decision::DecisionKind;
+use roadstead_proto::configuration::decision::{DecisionKind, is_company};
 use roadstead_proto::configuration::registry::GroupId;
-use roadstead_proto::configuration::rule::{GroupRules, Rule};
+use roadstead_proto::configuration::rule::{CheckName, GroupRules, Rule};
+use roadstead_proto::configuration::team::TeamPattern;
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::records::checks::{
     CheckKey, CheckPriority, CheckRequest, CheckRun, CheckState, Findings, RequiredPeriod, ScannedPlatform,
@@ -28,10 +33,10 @@ use roadstead_proto::time::Timestamp;
 use super::requests::request_run;
 use super::{platforms, runs};
 use crate::configuration::decisions;
-use crate::read::checks::state;
+use crate::read::checks::{decision_on, state};
 use crate::read::related_manifests::RelatedManifests;
 use crate::rows::{Rows, RowsError};
-use crate::table::{CHECK_STATES, CHECKS, FINDINGS};
+use crate::table::{CHECK_STATES, CHECKS, FINDINGS, GROUPS};
 use crate::{Context, read};
 
 /// The most periods that are remembered for one check. Those that ended first are dropped.
@@ -54,31 +59,71 @@ pub(crate) fn rules_changed(
         let known = state(context.rows, group, check)?;
         let rules: Vec<_> = after.iter().filter(|rule| rule.check.as_ref() == Some(check)).collect();
 
-        if rules.is_empty() {
-            CHECK_STATES.delete(context.rows, (group, check))?;
-        } else {
-            let periods = periods_after(&known.periods, &rules, now);
+        if !rules.is_empty() {
+            let periods = periods_after(&known.periods, check, &rules, now);
             CHECK_STATES.put(context.rows, (group, check), &CheckState { periods, ..known })?;
+        } else if known.has_revoked_worker {
+            let remembered = CheckState { has_revoked_worker: true, ..CheckState::default() };
+            CHECK_STATES.put(context.rows, (group, check), &remembered)?;
+        } else {
+            CHECK_STATES.delete(context.rows, (group, check))?;
+        }
+
+        if group == GroupId::COMPANY && context.counters.company_binds_groups {
+            update_inherited(context, &check.inherited(), &after)?;
         }
     }
     Ok(())
 }
 
+/// Starts the periods of an inherited check whose rules date from before the company bound other groups. They begin when
+/// the first group asks for the check, so that the images which groups have pulled until then are their own baselines.
+pub(super) fn begin_inheriting(context: &mut Context<'_>, check: &CheckName) -> Result<(), RowsError> {
+    if !check.is_inherited() || CHECK_STATES.contains(context.rows, (GroupId::COMPANY, check))? {
+        return Ok(());
+    }
+
+    context.begin_inheritance()?;
+    let rules = GROUPS.get(context.rows, GroupId::COMPANY)?.map(|company| company.rules.to_vec());
+    update_inherited(context, check, &rules.unwrap_or_default())
+}
+
+/// Stores the periods of an inherited check once for all groups, in the company. `all` are the company's rules, of which
+/// the local ones do not count.
+fn update_inherited(context: &mut Context<'_>, check: &CheckName, all: &[Rule]) -> Result<(), RowsError> {
+    let origin = check.at_origin();
+    let rules: Vec<_> =
+        all.iter().filter(|rule| rule.is_inheritable() && rule.check.as_ref() == Some(&origin)).collect();
+    if rules.is_empty() {
+        for group in GROUPS.scan(context.rows, (), None, usize::MAX)? {
+            CHECK_STATES.delete(context.rows, (group.key()?, check))?;
+        }
+        return Ok(());
+    }
+
+    let known = state(context.rows, GroupId::COMPANY, check)?;
+    let periods = periods_after(&known.periods, check, &rules, context.counters.now);
+    CHECK_STATES.put(context.rows, (GroupId::COMPANY, check), &CheckState { periods, ..known })
+}
+
 /// The past of the `known` periods, continued by the `rules` that hold from `now` on.
-fn periods_after(known: &[RequiredPeriod], rules: &[&Rule], now: Timestamp) -> Vec<RequiredPeriod> {
+fn periods_after(known: &[RequiredPeriod], check: &CheckName, rules: &[&Rule], now: Timestamp) -> Vec<RequiredPeriod> {
     let begun = known.iter().filter(|period| period.from <= now);
     let mut periods: Vec<_> =
         begun.map(|period| RequiredPeriod { until: period.until.min(now), ..period.clone() }).collect();
 
     for rule in rules.iter().filter(|rule| !rule.has_ended(now)) {
+        let names_groups = check.is_inherited() && rule.teams.iter().all(TeamPattern::names_groups);
         let new = RequiredPeriod {
             image: rule.image.clone(),
             tag: rule.tag.clone(),
             from: rule.from.unwrap_or(now).max(now),
             until: rule.until.unwrap_or(RequiredPeriod::NO_END),
+            groups: if names_groups { rule.teams.clone() } else { Vec::new() },
         };
         let is_continued = |period: &&mut RequiredPeriod| {
-            (&period.image, &period.tag) == (&new.image, &new.tag) && (period.from..=period.until).contains(&new.from)
+            (&period.image, &period.tag, &period.groups) == (&new.image, &new.tag, &new.groups)
+                && (period.from..=period.until).contains(&new.from)
         };
         match periods.iter_mut().find(is_continued) {
             Some(period) => period.until = period.until.max(new.until),
@@ -127,9 +172,7 @@ pub(super) fn review(context: &mut Context<'_>, run: &CheckRun) -> Result<(), Ro
 }
 
 fn compare_with_baselines(context: &mut Context<'_>, run: &CheckRun, indexes: &[Digest]) -> Result<(), RowsError> {
-    let mut periods = state(context.rows, run.group, &run.check)?.periods;
-    periods.retain(|period| period.image.matches_name(&run.name));
-    let review = Review { run, periods };
+    let review = Review::of(context, run)?;
 
     let mut tags = Vec::new();
     for &image in [run.digest].iter().chain(indexes) {
@@ -171,11 +214,36 @@ struct Review<'a> {
     run: &'a CheckRun,
     /// When the check is required in this repository, the latest beginning first.
     periods: Vec<RequiredPeriod>,
+    /// For an inherited check: the names by which the company knows the repository.
+    company_names: Option<BTreeSet<FullName>>,
 }
 
-impl Review<'_> {
+impl<'a> Review<'a> {
+    fn of(context: &Context<'_>, run: &'a CheckRun) -> Result<Self, RowsError> {
+        if !run.check.is_inherited() {
+            let mut periods = state(context.rows, run.group, &run.check)?.periods;
+            periods.retain(|period| period.image.matches_name(&run.name));
+            return Ok(Self { run, periods, company_names: None });
+        }
+
+        let policy = context.policy(run.group)?;
+        let mut periods = state(context.rows, GroupId::COMPANY, &run.check)?.periods;
+        periods.retain(|period| policy.is_covered_by(period, &run.name));
+        Ok(Self { run, periods, company_names: Some(policy.names_of(&run.name)) })
+    }
+
     fn load(&self, rows: &dyn Rows, digest: Digest) -> Result<Option<CheckRun>, RowsError> {
         CHECKS.get(rows, CheckKey { digest, ..self.run.key() })
+    }
+
+    /// The decision on a digest that counts for the check's baselines.
+    fn decision(&self, rows: &dyn Rows, digest: Digest) -> Result<Option<DecisionKind>, RowsError> {
+        let Some(names) = &self.company_names else { return decision_on(rows, &CheckKey { digest, ..self.run.key() }) };
+
+        let mut all = decisions::of_digest(rows, &digest)?;
+        all.retain(|decision| is_company(decision.group) && decision.holds_in(self.run.group));
+        all.retain(|decision| decision.name.as_ref().is_none_or(|name| names.contains(name)));
+        Ok(all.iter().map(|decision| decision.kind).min_by_key(|kind| *kind != DecisionKind::Recalled))
     }
 
     /// Since when the check has been required without a gap for `tag`, or for requests by digest. If it is not required
@@ -209,7 +277,7 @@ impl Review<'_> {
 
         let mut baselines = Baselines { images: Vec::new(), tag: Some(tag), required_since };
         for seen in tag_entry.history.iter().rev() {
-            match decisions::kind_under(context.rows, self.run.group, &self.run.name, &seen.digest)? {
+            match self.decision(context.rows, seen.digest)? {
                 Some(DecisionKind::Recalled) => continue,
                 Some(DecisionKind::Released) => {
                     baselines.images.push(seen.digest);
@@ -309,7 +377,7 @@ impl Review<'_> {
             || !index.is_per_platform
             || self.load(rows, platform.digest)?.is_some_and(|run| run.admits(baselines.tag))
             || self.was_pulled_before(rows, platform.digest, baselines.required_since)?
-            || decisions::kind_under(rows, index.group, &index.name, &index.digest)? == Some(DecisionKind::Released))
+            || self.decision(rows, index.digest)? == Some(DecisionKind::Released))
     }
 
     /// Accepts `digest` for `tag` if it has failed with findings that `baseline` has too. Otherwise notes which findings

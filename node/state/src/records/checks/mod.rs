@@ -4,11 +4,16 @@
 //! [`results`]. A scan that fails is compared with its [`baseline`], so that it blocks only regressions.
 //! The scan of an index is the sum of the scans of its [`platforms`].
 //!
+//! In another group, a check of the company has runs of its own under its inherited name. [`shared`] workers serve those.
+//! Such a run may take a pass from the [`company`].
+//!
 //! Two modules lie below these: [`requests`] creates runs for gateways and for baselines, and [`runs`] writes their rows.
 
 pub(crate) mod baseline;
+mod company;
 mod platforms;
 pub(crate) mod queue;
 mod requests;
 pub(crate) mod results;
 pub(crate) mod runs;
+pub(crate) mod shared;

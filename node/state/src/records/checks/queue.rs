@@ -25,11 +25,9 @@ use roadstead_proto::records::checks::{
 use roadstead_proto::records::facts::FactsKey;
 use roadstead_proto::time::{DAY, Timestamp};
 
-use super::baseline;
 use super::requests::request_run;
-use super::runs;
-use crate::configuration::decisions;
-use crate::read::checks::{due_by_time, state};
+use super::{baseline, company, runs};
+use crate::read::checks::{decision_on, due_by_time, state};
 use crate::rows::{InvalidKey, Rows, RowsError};
 use crate::table::{CHECK_QUEUE, CHECK_STATES, CHECKS, GROUPS, Lane, LaneKey, TurnKey};
 use crate::{ApplyError, Context, read};
@@ -39,7 +37,7 @@ const REQUEST_KEPT: Duration = Duration::from_hours(7 * 24);
 /// The most runs that one claim makes ready, and the most that it postpones because they are no longer needed.
 const MOVED_MAX: usize = 200;
 /// The most runs in a row that a lane gets while a less urgent lane has a due run.
-const STREAK_MAX: u32 = 9;
+pub(super) const STREAK_MAX: u32 = 9;
 /// The most clients for which a lane remembers the last repository, and the most among which room is sought.
 const CLIENTS_MAX: usize = 200;
 /// In a full group, a client may have this many runs waiting at the expense of the clients that have more.
@@ -63,8 +61,11 @@ pub(crate) fn add(context: &mut Context<'_>, requests: &[CheckRequest]) -> Resul
     for request in requests.into_values() {
         let wanted = CheckRun::new(request.clone(), context.counters.now);
         make_room(context, &wanted)?;
-        let Some(run) = request_run(context, wanted)? else { continue };
+        let Some(mut run) = request_run(context, wanted)? else { continue };
         is_any_queued = true;
+
+        baseline::begin_inheriting(context, &run.check)?;
+        company::adopt_pass(context, &mut run)?;
         // Another tag may have moved to a digest that was scanned before.
         baseline::review(context, &run)?;
     }
@@ -127,14 +128,28 @@ pub(crate) fn claim(
     check: &CheckName,
     worker: &str,
 ) -> Result<Outcome, ApplyError> {
+    context.ensure_group(group)?;
+    let mut state = CheckState { worker_seen_at: Some(context.counters.now), ..state(context.rows, group, check)? };
+    let claimed = claim_next(context, group, check, worker, &mut state)?;
+
+    CHECK_STATES.put(context.rows, (group, check), &state)?;
+    Ok(Outcome::CheckClaimed(claimed))
+}
+
+/// Claims the next run of one queue, and notes in `state` whose turn it was.
+pub(super) fn claim_next(
+    context: &mut Context<'_>,
+    group: GroupId,
+    check: &CheckName,
+    worker: &str,
+    state: &mut CheckState,
+) -> Result<Option<Box<CheckRun>>, RowsError> {
     let now = context.counters.now;
-    let rules = ClientRules::of_all_clients(&context.group(group)?.rules, now).for_worker(check, None);
-    let mut state = CheckState { worker_seen_at: Some(now), ..state(context.rows, group, check)? };
+    let rules = context.policy(group)?.for_worker(vec![check.clone()], None, now);
     make_ready(context, group, check)?;
 
-    let mut claimed = None;
     for _ in 0..MOVED_MAX {
-        let Some(mut run) = next_run(context.rows, group, check, &mut state, now)? else { break };
+        let Some(mut run) = next_run(context.rows, group, check, state, now)? else { break };
         let registry = if is_needed(context.rows, &run, &rules, now)? { source_registry(context, &run)? } else { None };
         let Some(registry) = registry else {
             runs::change(context, &mut run, |run| {
@@ -145,17 +160,19 @@ pub(crate) fn claim(
             continue;
         };
 
+        if company::adopt_pass(context, &mut run)? {
+            baseline::review(context, &run)?;
+            continue;
+        }
+
         runs::change(context, &mut run, |run| {
             run.registry = registry;
             run.due_at = now.after(CLAIM);
             run.claimed_by = Some(worker.to_owned());
         })?;
-        claimed = Some(Box::new(run));
-        break;
+        return Ok(Some(Box::new(run)));
     }
-
-    CHECK_STATES.put(context.rows, (group, check), &state)?;
-    Ok(Outcome::CheckClaimed(claimed))
+    Ok(None)
 }
 
 /// Moves the delayed runs that have become due to the lanes in which they wait for their turn.
@@ -252,7 +269,7 @@ fn load_queued(rows: &dyn Rows, key: &CheckKey) -> Result<CheckRun, RowsError> {
 
 /// Whether a rule still covers the digest, and the image is in use or a gateway has recently asked for the check.
 fn is_needed(rows: &dyn Rows, run: &CheckRun, rules: &ClientRules, now: Timestamp) -> Result<bool, RowsError> {
-    let decision = decisions::kind_under(rows, run.group, &run.name, &run.digest)?;
+    let decision = decision_on(rows, &run.key())?;
     if rules.of_image(&run.name).is_uncovered() || decision == Some(DecisionKind::Recalled) {
         return Ok(false);
     }

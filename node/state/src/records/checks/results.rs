@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
+use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::configuration::rule::CheckName;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::{Changed, Outcome};
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::records::checks::{
-    AddedFindings, CLAIM, CheckClaim, CheckPriority, CheckReport, CheckRun, Findings, ResultsVoided, Scan, VoidResults,
+    AddedFindings, CLAIM, CheckClaim, CheckPriority, CheckReport, CheckRun, Findings, ResultsVoided, Scan,
+    SharedWorkers, VoidResults,
 };
 use roadstead_proto::time::{DAY, Timestamp};
 
@@ -31,9 +34,15 @@ fn claimed_run(context: &mut Context<'_>, claim: &CheckClaim) -> Result<CheckRun
     let run = CHECKS.get(context.rows, key)?;
     let run = run.filter(|run| run.claimed_by.as_ref() == Some(&claim.worker)).ok_or(Refusal::NoCheckRun)?;
 
-    let mut state = state(context.rows, run.group, &run.check)?;
-    state.worker_seen_at = Some(context.counters.now);
-    CHECK_STATES.put(context.rows, (run.group, &run.check), &state)?;
+    let now = context.counters.now;
+    let (group, check) = (if claim.all_groups { GroupId::COMPANY } else { run.group }, run.check.at_origin());
+    let mut state = state(context.rows, group, &check)?;
+    if claim.all_groups {
+        state.shared = Some(SharedWorkers::seen(state.shared, now));
+    } else {
+        state.worker_seen_at = Some(now);
+    }
+    CHECK_STATES.put(context.rows, (group, &check), &state)?;
     Ok(run)
 }
 
@@ -160,15 +169,17 @@ fn schedule_retry(run: &mut CheckRun, now: Timestamp, interval: Duration) {
 pub(crate) fn void(context: &mut Context<'_>, void: &VoidResults) -> Result<Outcome, ApplyError> {
     context.group(void.group)?;
     let now = context.counters.now;
-    let mut batch = CHECKS.scan(context.rows, (void.group,), void.after.as_deref(), limits::REMOVAL_STEP)?;
+    // The company's runs come first, so no later batch can be undone by a run that adopts one of their passes.
+    let mut batch = if void.all_groups {
+        CHECKS.scan(context.rows, (), void.after.as_deref(), limits::REMOVAL_STEP)?
+    } else {
+        CHECKS.scan(context.rows, (void.group,), void.after.as_deref(), limits::REMOVAL_STEP)?
+    };
 
     let mut voided = ResultsVoided::default();
     for row in &batch {
         let mut run = row.value()?;
-        if void.check.as_ref().is_some_and(|check| check != run.check.as_str()) {
-            continue;
-        }
-        let remaining = without_results(&run, |worker| void.worker.as_ref().is_none_or(|voided| voided == worker));
+        let remaining = without_results(&run, |worker| is_voided(void, &run, worker));
         if remaining == run {
             continue;
         }
@@ -202,6 +213,18 @@ pub(crate) fn void(context: &mut Context<'_>, void: &VoidResults) -> Result<Outc
         voided.next = batch.pop().map(Row::into_cursor);
     }
     Ok(Outcome::ResultsVoided(voided))
+}
+
+/// Whether `void` selects the results that `worker` has reported for a run.
+fn is_voided(void: &VoidResults, run: &CheckRun, worker: &str) -> bool {
+    let is_check = |name: &str| void.check.as_ref().is_none_or(|check| check == name);
+    let is_worker = |name: &str| void.worker.as_ref().is_none_or(|voided| voided == name);
+    if run.group == void.group {
+        return is_check(run.check.as_str()) && is_worker(worker);
+    }
+
+    (is_check(run.check.as_str()) || is_check(run.check.written()))
+        && worker.strip_prefix(CheckName::COMPANY_PREFIX).is_some_and(|name| is_worker(name) || is_worker(worker))
 }
 
 /// A run without all that relies on the untrusted workers. A pass stays if another worker has also reported one.
