@@ -4,7 +4,8 @@
 //! The values come from comparing the configuration before and after the change. The configuration contains no
 //! unencrypted secret. If two changes of one object overlap, each record may also show the other change's values.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::ops::Deref;
 
 use roadstead_api::{self as api, FieldChange, HIDDEN, ObjectLine};
 use roadstead_metadata::snapshot::Snapshot;
@@ -12,7 +13,7 @@ use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::decision::DecisionKind;
 use roadstead_proto::configuration::registry::{GroupId, Registry, RegistryId, UpstreamId};
 use roadstead_proto::configuration::rule::{Effect, Rule};
-use roadstead_proto::configuration::upstream::UpstreamSettings;
+use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
@@ -38,6 +39,31 @@ const NO_ACCESS_FIELDS: [&str; 9] = [
     "warm_up_pulled_days",
 ];
 
+/// A configuration, prepared for any number of records.
+pub(super) struct Settings<'a> {
+    configuration: &'a Configuration,
+    /// How many upstreams of a group have each name.
+    namesakes: HashMap<(GroupId, &'a str), usize>,
+}
+
+impl<'a> Settings<'a> {
+    pub(super) fn of(configuration: &'a Configuration) -> Self {
+        let mut namesakes = HashMap::new();
+        for upstream in &configuration.upstreams {
+            *namesakes.entry((upstream.group, upstream.settings.name.as_str())).or_default() += 1;
+        }
+        Self { configuration, namesakes }
+    }
+}
+
+impl Deref for Settings<'_> {
+    type Target = Configuration;
+
+    fn deref(&self) -> &Configuration {
+        self.configuration
+    }
+}
+
 /// Whether a command of this kind can change the clients' access to images. [`complete`] refines the result if the old
 /// and new values are known.
 pub(super) fn may_change_access(command: &Command) -> bool {
@@ -62,7 +88,7 @@ pub(super) fn only_blocks(command: &Command, snapshot: &Snapshot) -> bool {
         Command::ChangeRules { rules, unpinned, if_rules, .. } => {
             unpinned.to_vec().is_empty() && only_adds_denials(&if_rules.to_vec(), &rules.to_vec())
         }
-        Command::UpdateUpstream { id, settings, .. } => snapshot.upstream(*id).is_some_and(|view| {
+        Command::UpdateUpstream { id, settings, .. } => snapshot.owned_upstream(*id).is_some_and(|view| {
             let old = &view.upstream.settings;
             *old == UpstreamSettings { rules: old.rules.clone(), ..settings.clone() }
                 && only_adds_denials(old.rules.as_slice(), settings.rules.as_slice())
@@ -80,8 +106,8 @@ fn only_adds_denials(old: &[Rule], new: &[Rule]) -> bool {
 pub(super) fn complete(
     change: &mut AuditedChange,
     command: &Command,
-    before: &Configuration,
-    after: Option<&Configuration>,
+    before: &Settings<'_>,
+    after: Option<&Settings<'_>>,
 ) {
     change.related = related(command, before).unwrap_or_default();
 
@@ -128,7 +154,7 @@ fn rules(object: &ObjectLine, all: &Configuration) -> Option<Vec<Rule>> {
     }
 }
 
-fn related(command: &Command, all: &Configuration) -> Option<Vec<ObjectLine>> {
+fn related(command: &Command, all: &Settings<'_>) -> Option<Vec<ObjectLine>> {
     let (registry, upstream) = match command {
         Command::Link { registry, upstream, .. } => (*registry, Some(*upstream)),
         Command::CreateUpstream { registry, .. } => (*registry, None),
@@ -138,7 +164,15 @@ fn related(command: &Command, all: &Configuration) -> Option<Vec<ObjectLine>> {
         }
         _ => return None,
     };
+    linked_objects(all, registry, upstream)
+}
 
+/// The upstream and the registry that a change of a link is about.
+pub(super) fn linked_objects(
+    all: &Settings<'_>,
+    registry: RegistryId,
+    upstream: Option<UpstreamId>,
+) -> Option<Vec<ObjectLine>> {
     let registry = all.registry(registry)?;
     let object = |kind: &str, id, name| ObjectLine { kind: kind.to_owned(), id: Some(id), name };
     let upstream = upstream.map(|id| object("upstream", id.0, upstream_name(all, registry, id)));
@@ -151,14 +185,10 @@ pub(super) fn group_path(all: &Configuration, id: GroupId) -> Option<&str> {
 
 /// The name of an upstream in an audit record. It is `group/name` if the upstream belongs to another group than the
 /// registry. If the name is not unique in its group, the ID is appended.
-fn upstream_name(all: &Configuration, registry: &Registry, id: UpstreamId) -> Option<String> {
+fn upstream_name(all: &Settings<'_>, registry: &Registry, id: UpstreamId) -> Option<String> {
     let upstream = all.upstream(id)?;
     let mut name = upstream.settings.name.clone();
-    let is_ambiguous = all
-        .upstreams
-        .iter()
-        .any(|other| other.id != id && other.group == upstream.group && other.settings.name == name);
-    if is_ambiguous {
+    if all.namesakes.get(&(upstream.group, upstream.settings.name.as_str())) > Some(&1) {
         name = format!("{name} ({id})");
     }
 
@@ -169,7 +199,7 @@ fn upstream_name(all: &Configuration, registry: &Registry, id: UpstreamId) -> Op
     Some(format!("{owner}/{name}"))
 }
 
-fn lookup_order(all: &Configuration, registry: &Registry) -> Vec<String> {
+fn lookup_order(all: &Settings<'_>, registry: &Registry) -> Vec<String> {
     all.links_of(registry.id).filter_map(|link| upstream_name(all, registry, link.upstream)).collect()
 }
 
@@ -179,7 +209,7 @@ fn texts(items: &[impl ToString]) -> Value {
 
 /// The settings of the changed object, keyed by their names in the API. `None` if the object does not exist or has no
 /// settings.
-fn settings(change: &AuditedChange, all: &Configuration) -> Option<Value> {
+fn settings(change: &AuditedChange, all: &Settings<'_>) -> Option<Value> {
     let id = change.object.id;
     Some(match change.object.kind.as_str() {
         "group" => {
@@ -195,11 +225,12 @@ fn settings(change: &AuditedChange, all: &Configuration) -> Option<Value> {
             json!({ "upstreams": lookup_order(all, all.registry(registry)?) })
         }
         "registry" => registry_settings(all, all.registry(RegistryId(id?))?),
-        "upstream" => upstream_settings(&all.upstream(UpstreamId(id?))?.into()),
+        "upstream" => upstream_settings(all.upstream(UpstreamId(id?))?),
         "token" => {
             let token = api::Token::new(all.tokens.iter().find(|token| Some(token.id.0) == id)?, None);
             let group = group_path(all, GroupId(token.group_id));
-            json!({ "name": token.name, "group": group, "role": token.role, "check": token.check, "expires_at": token.expires_at,
+            json!({ "name": token.name, "group": group, "role": token.role, "check": token.check,
+                "all_groups": token.all_groups.then_some(true), "expires_at": token.expires_at,
                 "previous_expires_at": token.previous_expires_at })
         }
         "identity_provider" => {
@@ -239,7 +270,7 @@ fn settings(change: &AuditedChange, all: &Configuration) -> Option<Value> {
     })
 }
 
-fn registry_settings(all: &Configuration, registry: &Registry) -> Value {
+fn registry_settings(all: &Settings<'_>, registry: &Registry) -> Value {
     let warm_up = json!(registry.warm_up.as_ref().map(api::ScheduledWarmUp::from));
     json!({
         "name": registry.name,
@@ -256,7 +287,8 @@ fn registry_settings(all: &Configuration, registry: &Registry) -> Value {
     })
 }
 
-fn upstream_settings(upstream: &api::FullUpstream) -> Value {
+fn upstream_settings(stored: &Upstream) -> Value {
+    let upstream = api::FullUpstream::from(stored);
     let all = json!(upstream);
     let names = api::spec::upstream_settings().map(|field| field.name.as_str()).chain(["name", "url"]);
     let mut settings: Value = names.map(|name| (name, all[name].clone())).collect();
@@ -264,6 +296,7 @@ fn upstream_settings(upstream: &api::FullUpstream) -> Value {
     settings["username"] = json!(upstream.common.username.as_deref().map(abbreviated));
     settings["ca"] = json!(upstream.ca.as_ref().map(|pem| Digest::sha256(pem.as_bytes()).to_string()));
     settings["filters"] = texts(&upstream.filters);
+    settings["unapproved_hosts"] = texts(&stored.unapproved_hosts());
     settings
 }
 
@@ -323,7 +356,8 @@ fn text(value: &Value, other: &Value) -> Option<String> {
         (Value::Null, _) => return None,
         (Value::String(text), _) => text.clone(),
         (Value::Array(items), Value::Array(others)) if value.to_string().len() > VALUE_MAX => {
-            let own = items.iter().filter(|item| !others.contains(item)).filter_map(Value::as_str);
+            let others: HashSet<&str> = others.iter().filter_map(Value::as_str).collect();
+            let own = items.iter().filter_map(Value::as_str).filter(|item| !others.contains(item));
             own.chain(["…"]).collect::<Vec<_>>().join(", ")
         }
         (Value::Array(items), _) => items.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(", "),

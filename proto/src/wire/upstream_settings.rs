@@ -29,6 +29,7 @@ impl Record for UpstreamSettings {
             stands_for: self.stands_for.to_wire(),
             host_only: self.host_only,
             stands_for_is_approved: self.approved.stands_for,
+            name_is_approved: self.approved.name,
             hardened_is_approved: self.approved.hardened,
             hardened: self.hardened,
             counterparts: self.counterparts.to_wire(),
@@ -60,7 +61,11 @@ impl Record for UpstreamSettings {
             ca: field!(ca),
             stands_for: field!(stands_for),
             host_only: m.host_only,
-            approved: ApprovedSettings { stands_for: m.stands_for_is_approved, hardened: m.hardened_is_approved },
+            approved: ApprovedSettings {
+                stands_for: m.stands_for_is_approved,
+                name: m.name_is_approved,
+                hardened: m.hardened_is_approved,
+            },
             hardened: m.hardened,
             counterparts: field!(counterparts),
         })

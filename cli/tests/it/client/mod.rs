@@ -2,9 +2,13 @@
 
 mod adoption;
 mod apply;
+mod atomic_apply;
 mod audit;
 mod audit_export;
 mod client_config;
+mod company_decisions;
+mod company_permissions;
+mod company_rules;
 mod concurrent_edits;
 mod confirmations;
 mod console;
@@ -18,7 +22,6 @@ mod hazards;
 mod history;
 mod holds;
 mod image_names;
-mod interrupted_apply;
 mod login;
 mod machines;
 mod one_group;

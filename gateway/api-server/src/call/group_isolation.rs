@@ -9,7 +9,7 @@ use roadstead_proto::configuration::token::Role;
 use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings};
 use roadstead_proto::metadata::command::Command;
 
-use super::{Call, find_group};
+use super::{Call, company, find_group};
 use crate::error::ApiError;
 
 impl Call {
@@ -92,37 +92,31 @@ impl Call {
         self.upstream(&configuration, id)
     }
 
-    /// Refuses a command with which the owner of a shared upstream would weaken the policy of the other groups.
+    /// Refuses a command with which a maintainer would change the policy of other groups, or evade the company's.
     pub(super) async fn protect_other_groups(&self, command: &Command) -> Result<(), ApiError> {
-        let id = match command {
-            _ if self.is_admin() => return Ok(()),
-            Command::UpdateUpstream { id, .. } | Command::DeleteUpstream(id) => *id,
-            Command::PurgeEntry(entry) if entry.reference.tag().is_some() => entry.upstream,
-            _ => return Ok(()),
-        };
+        if self.is_admin() || !company::may_need_admin(command) {
+            return Ok(());
+        }
 
         let configuration = self.configuration().await?;
-        let Some(upstream) = configuration.upstream(id).filter(|upstream| configuration.is_shared(upstream)) else {
-            return Ok(());
-        };
-
-        let (field, reason) = match command {
-            Command::UpdateUpstream { settings, .. } => match reserved_setting(upstream, settings) {
-                Some(field) => (field, "can only be changed by an admin"),
-                None => return Ok(()),
-            },
-            // The names would pass to other upstreams, which the rules for this one do not cover.
-            Command::DeleteUpstream(_) => ("base", "only an admin can delete the upstream"),
-            // Cooldowns and recalls fall back on the history that is deleted with the tag.
-            _ => ("base", "only an admin can delete a tag and its history"),
-        };
-        Err(ApiError::field(field, format_args!("{reason}, because other groups use this upstream")))
+        check_shared_upstream(&configuration, command)?;
+        company::check(&configuration, command, self.caller.group, self.now())
     }
 
-    /// Whether the caller may see a decision that holds in its group. A recall for all groups is extended to platforms
-    /// under the names of the repositories that have the index, and those may be private to other groups.
+    /// Whether a group that is created at this moment could take away the caller's right to give a command. A transaction is
+    /// committed only if the configuration is unchanged anyway.
+    pub(super) fn may_bind_other_groups(&self, command: &Command) -> bool {
+        let is_company_maintainer = !self.is_admin() && self.caller.group == GroupId::COMPANY;
+        let is_purge = matches!(command, Command::PurgeEntry(_));
+        is_company_maintainer && !self.is_in_transaction() && !is_purge && company::may_need_admin(command)
+    }
+
+    /// Whether the caller may see a decision. The company's may have the names of repositories that are private to itself,
+    /// or to the one group that they are limited to.
     pub(crate) fn may_see_decision(&self, decision: &DigestDecision) -> bool {
-        self.covers_all_groups() || decision.name.is_none() || decision.group.or(decision.only_in).is_some()
+        self.covers_all_groups()
+            || decision.name.is_none()
+            || decision.only_in.or(decision.group) == Some(self.caller.group)
     }
 
     /// Converts an upstream to its API form. The caller's group must own or use the upstream. The user name is removed
@@ -131,6 +125,30 @@ impl Call {
         let shown = api::Upstream::from(upstream);
         if self.caller.can_see(upstream.group) { shown } else { api::Upstream { username: None, ..shown } }
     }
+}
+
+/// Refuses a command with which the owner of a shared upstream would weaken the policy of the other groups.
+fn check_shared_upstream(configuration: &Configuration, command: &Command) -> Result<(), ApiError> {
+    let id = match command {
+        Command::UpdateUpstream { id, .. } | Command::DeleteUpstream(id) => *id,
+        Command::PurgeEntry(entry) if entry.reference.tag().is_some() => entry.upstream,
+        _ => return Ok(()),
+    };
+    let Some(upstream) = configuration.upstream(id).filter(|upstream| configuration.is_shared(upstream)) else {
+        return Ok(());
+    };
+
+    let (field, reason) = match command {
+        Command::UpdateUpstream { settings, .. } => match reserved_setting(upstream, settings) {
+            Some(field) => (field, "can only be changed by an admin"),
+            None => return Ok(()),
+        },
+        // The names would pass to other upstreams, which the rules for this one do not cover.
+        Command::DeleteUpstream(_) => ("base", "only an admin can delete the upstream"),
+        // Cooldowns and recalls fall back on the history that is deleted with the tag.
+        _ => ("base", "only an admin can delete a tag and its history"),
+    };
+    Err(ApiError::field(field, format_args!("{reason}, because other groups use this upstream")))
 }
 
 /// The first changed setting that decides which image names an upstream serves in other groups, or which full names
@@ -143,6 +161,10 @@ fn reserved_setting(upstream: &Upstream, new: &UpstreamSettings) -> Option<&'sta
     let approved = [old, new].map(|settings| settings.stands_for.as_ref().filter(|_| settings.approved.stands_for));
     if approved[0] != approved[1] {
         return Some("stands_for");
+    }
+    // In the other groups, the company's rules also match the host that the upstream has in its own.
+    if old.host() != new.host() {
+        return Some(if old.stands_for == new.stands_for { "name" } else { "stands_for" });
     }
     if !new.shared_policy().owns_the_same(&old.shared_policy()) {
         return Some("owns");

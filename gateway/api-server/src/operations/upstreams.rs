@@ -2,13 +2,15 @@
 
 use roadstead_api::{self as api, ConnectionFields, UpstreamSpec};
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::registry::RegistryId;
-use roadstead_proto::configuration::upstream::{ApprovedSettings, Upstream, UpstreamSettings, UpstreamUrl};
+use roadstead_proto::configuration::registry::{GroupId, RegistryId};
+use roadstead_proto::configuration::rule::Rule;
+use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings, UpstreamUrl};
 use roadstead_proto::metadata::command::Command;
 use roadstead_upstream::transport::private_addresses::on_behalf_of;
 use tracing::{info, warn};
 use url::Host;
 
+use super::ANY_NUMBER_OF_UPSTREAMS;
 use super::credentials::{CredentialChange, CredentialParams, has_moved};
 use super::own_secrets::has_own_secret;
 use crate::audited_changes::rule_changes;
@@ -22,8 +24,7 @@ pub(crate) async fn create(
     registry: RegistryId,
     settings: UpstreamSettings,
 ) -> Result<(Upstream, Configuration), ApiError> {
-    let at_most = call.common.limits.upstreams_per_registry;
-    let command = Command::CreateUpstream { registry, settings, at_most };
+    let command = Command::CreateUpstream { registry, settings, at_most: ANY_NUMBER_OF_UPSTREAMS };
     let (id, configuration) = call.save(command).await?;
     Ok((call.upstream(&configuration, id)?, configuration))
 }
@@ -66,11 +67,21 @@ pub(super) fn credentials(call: &SettingsCall, fields: &ConnectionFields) -> Res
     Ok(params)
 }
 
-/// Refuses an upstream URL if the network policy forbids its IP address.
+/// Refuses an upstream URL if its path is ambiguous, or if the network policy forbids its IP address.
 ///
 /// For callers other than admins, a URL with a host name is always accepted. A refusal would tell them that this
 /// internal host name exists. The gateway still never connects to a forbidden address.
-pub(super) async fn permitted(call: &SettingsCall, url: &UpstreamUrl) -> Result<(), ApiError> {
+pub(crate) async fn permitted(call: &SettingsCall, url: &UpstreamUrl) -> Result<(), ApiError> {
+    // Some servers read `/a%2f..` and `/a/..;` as `/`, so such a path would give a repository a name that no rule has.
+    if url.api("").path().contains(['%', ';']) {
+        return Err(ApiError::field("url", "must not have `%`, `;` or characters that need encoding in its path"));
+    }
+
+    // A transaction looks up all its new addresses at once.
+    if call.is_in_transaction() {
+        return Ok(());
+    }
+
     let checked = on_behalf_of(Some(call.caller.group), call.services.client.check_address(url));
     let Err(error) = checked.await else { return Ok(()) };
 
@@ -102,12 +113,13 @@ pub(crate) async fn update(
         permitted(call, url).await?;
     }
 
-    amend(call, upstream, |upstream| changed_settings(call, &fields, upstream)).await
+    amend(call, upstream, |upstream| changed_settings(call, &configuration, &fields, upstream)).await
 }
 
 /// The settings of an upstream after a change.
 fn changed_settings(
     call: &SettingsCall,
+    configuration: &Configuration,
     fields: &UpstreamSpec,
     upstream: &Upstream,
 ) -> Result<UpstreamSettings, ApiError> {
@@ -138,43 +150,78 @@ fn changed_settings(
     }
 
     api::check_auth(Some(&upstream.settings), &settings, call.caller.role)?;
-    if !call.is_admin() && !upstream.settings.url.is_same_address(&settings.url) {
-        settings.approved = ApprovedSettings::default();
+    if !call.is_in_transaction() {
+        check_host_in_rules(call, configuration, upstream, &settings)?;
     }
-    check_host_in_rules(call, upstream, &settings)?;
 
     Ok(settings)
 }
 
-/// Refuses to change the full names of an upstream's images while rules or pins use them, because those would stop
-/// matching. For an admin, this includes the rules of the groups that share the upstream.
-fn check_host_in_rules(call: &Call, upstream: &Upstream, new: &UpstreamSettings) -> Result<(), ApiError> {
-    let changed = Upstream { settings: new.clone(), ..upstream.clone() };
-    let snapshot = call.snapshot();
+/// Approves the hosts that an upstream claims by its name and by `stands_for`.
+pub(crate) async fn approve(call: &Call, id: u64) -> Result<(Upstream, Configuration), ApiError> {
+    let configuration = call.configuration().await?;
+    let approved = |upstream: &Upstream| {
+        let mut settings = upstream.settings.clone();
+        settings.approve_hosts();
+        check_host_in_rules(call, &configuration, upstream, &settings)?;
+        Ok(settings)
+    };
+    amend(call, call.upstream(&configuration, id)?, approved).await
+}
 
-    for view in snapshot.registries.values().filter(|view| call.caller.can_see(view.registry.group)) {
-        let group = view.registry.group;
-        let (old, new) = (upstream.naming_for(group).host(), changed.naming_for(group).host());
-        let loses_host = view
-            .hosts
-            .get(&*old)
-            .is_some_and(|host| host.upstreams.iter().all(|candidate| candidate.upstream.id == upstream.id));
-        if old == new || !loses_host {
+/// Refuses to change the full names of an upstream's images while rules or pins use them, because those would stop
+/// matching. For an admin, this includes the rules of the groups that share the upstream, and those that they inherit.
+/// A maintainer cannot take a host away from the company's rules at all.
+///
+/// `configuration` is that before or after the change.
+pub(crate) fn check_host_in_rules(
+    call: &Call,
+    configuration: &Configuration,
+    upstream: &Upstream,
+    new: &UpstreamSettings,
+) -> Result<(), ApiError> {
+    let old = &upstream.settings;
+    if (&old.name, &old.url, &old.stands_for, old.approved) == (&new.name, &new.url, &new.stands_for, new.approved) {
+        return Ok(());
+    }
+
+    let changed = Upstream { settings: new.clone(), ..upstream.clone() };
+    let has_same_address = upstream.settings.url.normalised_host() == new.url.normalised_host();
+
+    for registry in configuration.registries_using(upstream.id).filter(|registry| call.caller.can_see(registry.group)) {
+        let group = registry.group;
+        let (old, new) = (upstream.host_for(group), changed.host_for(group));
+        let has_old_host = |other: &Upstream| {
+            let naming = other.naming_for(group);
+            naming.host() == old || old.parse().is_ok_and(|host| naming.serves(&host))
+        };
+        let others = configuration.links_of(registry.id).filter(|link| link.upstream != upstream.id);
+        if old == new || others.filter_map(|link| configuration.upstream(link.upstream)).any(has_old_host) {
             continue;
         }
 
-        let old_prefix = format!("{old}/");
-        let rules = view.rules.to_vec();
-        let Some(rule) = rules.iter().find(|rule| rule.image.as_str().starts_with(&old_prefix)) else { continue };
+        // The company loses nothing if the claim was never approved, or if another address has other images.
+        let escapes_company = call.is_admin()
+            && has_same_address
+            && upstream.hosts_for_company(group).first() == Some(&old)
+            && !changed.hosts_for_company(group).contains(&old);
+        let owners = [group].into_iter().chain(escapes_company.then_some(GroupId::COMPANY));
 
-        let place = if group == upstream.group { String::new() } else { format!(" of group {group}") };
-        return Err(ApiError::field(
-            "stands_for",
-            format_args!(
-                "must be {old} while the rule `{rule}`{place} names that host, which would become {new}; or remove \
-                 the rule first"
-            ),
-        ));
+        let old_prefix = format!("{old}/");
+        for owner in owners.filter_map(|id| configuration.group(id)) {
+            let applies = |rule: &Rule| owner.id == group || rule.is_inheritable();
+            let mut rules = owner.rules.to_vec().into_iter().filter(applies);
+            let Some(rule) = rules.find(|rule| rule.image.as_str().starts_with(&old_prefix)) else { continue };
+
+            let place = if owner.id == upstream.group { String::new() } else { format!(" of group `{}`", owner.path) };
+            return Err(ApiError::field(
+                "stands_for",
+                format_args!(
+                    "must be {old} while the rule `{rule}`{place} names that host, which would become {new}; or \
+                     remove the rule first"
+                ),
+            ));
+        }
     }
     Ok(())
 }
@@ -195,7 +242,7 @@ pub(crate) async fn amend(
             Ok((_, configuration)) => return Ok((call.upstream(&configuration, upstream.id.0)?, configuration)),
             Err(ApiError::Changed) if tries < CHANGE_TRIES_MAX => {
                 tries += 1;
-                upstream = call.upstream(&call.configuration().await?, upstream.id.0)?;
+                upstream = call.upstream(&*call.configuration().await?, upstream.id.0)?;
             }
             Err(error) => return Err(error),
         }

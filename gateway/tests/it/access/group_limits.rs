@@ -26,10 +26,10 @@ async fn with_small_log() -> ApiFixture {
     ApiFixture::over(GatewayFixture::with_budget(100_000_000).await).await
 }
 
-/// Ten rules of 2 kB, which differ from those of other rounds.
+/// Ten local rules of 2 kB, which differ from those of other rounds.
 fn long_rules(effect: &str, round: u32) -> Value {
     let teams: Vec<_> = (0..10).map(|team| format!("{team:0200}")).collect();
-    let rule = |number| json!({ "effect": effect, "image": format!("a.example/r{round}-{number}"), "teams": teams });
+    let rule = |number| json!({ "effect": effect, "image": format!("a.example/r{round}-{number}"), "teams": teams, "registry": "default" });
     json!({ "rules": (0..10).map(rule).collect::<Vec<_>>() })
 }
 
@@ -55,11 +55,11 @@ async fn the_rules_of_a_record_are_cut() {
 #[tokio::test]
 async fn other_rules_in_the_same_change_hide_no_rule_that_decides_access() {
     let mut api = ApiFixture::open().await;
-    let deny = |number| json!({ "effect": "deny", "image": format!("a.example/{number}") });
+    let deny = |number| json!({ "effect": "deny", "image": format!("a.example/{number}"), "registry": "default" });
     let rules: Vec<_> = (0..12).map(deny).collect();
     api.maintainer().patch(RULES, json!({ "rules": rules })).await;
     api.maintainer().patch(RULES, long_rules("warn", 0)).await;
-    assert_eq!(changes(&mut api).await[0]["rules"]["removed"][11], "deny a.example/11");
+    assert_eq!(changes(&mut api).await[0]["rules"]["removed"][11], "deny a.example/11 in default");
 }
 
 #[tokio::test]
@@ -72,13 +72,15 @@ async fn changes_of_access_keep_their_values_after_a_flood_of_other_changes() {
         api.maintainer().patch(REGISTRY, json!({ "anonymous_pull": is_open })).await;
     }
     api.maintainer().patch("/api/v1/upstreams/1", json!({ "username": "me", "password": "secret" })).await;
-    api.maintainer().patch(RULES, json!({ "add": [{ "effect": "deny", "image": "**/a" }] })).await;
+    api.maintainer()
+        .patch(RULES, json!({ "add": [{ "effect": "deny", "image": "**/a", "registry": "default" }] }))
+        .await;
 
     let records = changes(&mut api).await;
     assert!(records.iter().any(|record| record["object"]["name"] == "*"), "the flood is summarised");
     assert_eq!(new_values(&records, "anonymous_pull").len(), 24);
     assert_eq!(new_values(&records, "username"), ["me"]);
-    let denial = records.iter().find(|record| record["rules"]["added"] == json!(["deny **/a"])).unwrap();
+    let denial = records.iter().find(|record| record["rules"]["added"] == json!(["deny **/a in default"])).unwrap();
     assert_eq!((&denial["action"], &denial["object"]["id"]), (&json!("group.update"), &json!(1)));
 }
 
@@ -94,7 +96,8 @@ async fn a_group_that_has_used_its_part_of_the_log_is_refused_and_others_are_not
     assert!(refused.body.to_string().contains("too many changes were made today"), "{refused:?}");
     assert_eq!(api.maintainer().patch(REGISTRY, json!({ "anonymous_pull": true })).await.status, 200);
     assert_eq!(api.admin().patch(RULES, long_rules("deny", round)).await.status, 200);
-    assert_eq!(api.other_maintainer().patch("/api/v1/groups/2/rules", long_rules("deny", 0)).await.status, 200);
+    let theirs = json!({ "add": [{ "effect": "allow", "image": "**/a" }] });
+    assert_eq!(api.other_maintainer().patch("/api/v1/groups/2/rules", theirs).await.status, 200);
     api.gateway.clock.advance(std::time::Duration::from_secs(24 * 3600));
     eventually("the gateway has heard from the metadata", async || api.reader().get(REGISTRY).await.status == 200)
         .await;
@@ -116,13 +119,17 @@ async fn a_group_without_room_in_the_log_can_still_block_images_and_that_is_reco
     let digests = [format!("sha256:{:064}", 1)];
     let recall = json!({ "digests": digests, "reason": "stolen" });
     assert_eq!(api.maintainer().post("/api/v1/groups/1/decisions/recall", recall).await.status, 200);
-    let deny = json!({ "add": [{ "effect": "deny", "image": "**/a" }] });
+    let deny = json!({ "add": [{ "effect": "deny", "image": "**/a", "registry": "default" }] });
     assert_eq!(api.maintainer().patch(RULES, deny).await.status, 200);
     let undo = api.maintainer().post("/api/v1/groups/1/decisions/undo", json!({ "digests": digests })).await;
     assert_eq!(undo.status, 400);
 
     let records = changes(&mut api).await;
-    assert!(records.iter().any(|record| record["rules"]["added"] == json!(["deny **/a"]) && record["outcome"] == "ok"));
+    assert!(
+        records
+            .iter()
+            .any(|record| record["rules"]["added"] == json!(["deny **/a in default"]) && record["outcome"] == "ok")
+    );
     assert!(records.iter().any(|record| record["action"].to_string().contains("recall") && record["outcome"] == "ok"));
 }
 

@@ -214,7 +214,7 @@ async fn a_pinned_image_outlives_the_age_limit_and_an_outage() {
     let (mut api, [_, pinned]) = with_images(["old", "pinned"]).await;
     let name = format!("{}/a", api.gateway.upstream().addr());
     let pin = json!({ "effect": "pin", "image": name, "tag": "pinned", "digest": pinned.digest() });
-    assert_eq!(api.maintainer().patch("/api/v1/groups/1/rules", json!({ "add": [pin] })).await.status, 200);
+    assert_eq!(api.admin().patch("/api/v1/groups/1/rules", json!({ "add": [pin] })).await.status, 200);
     api.gateway.clock.advance(32 * DAY);
     api.gateway.restart().await;
 
@@ -231,7 +231,7 @@ async fn a_pinned_image_outlives_the_quota_of_entries() {
     let (mut api, [_, pinned]) = with_images(["old", "pinned"]).await;
     let name = format!("{}/a", api.gateway.upstream().addr());
     let pin = json!({ "effect": "pin", "image": name, "tag": "pinned", "digest": pinned.digest() });
-    assert_eq!(api.maintainer().patch("/api/v1/groups/1/rules", json!({ "add": [pin] })).await.status, 200);
+    assert_eq!(api.admin().patch("/api/v1/groups/1/rules", json!({ "add": [pin] })).await.status, 200);
     api.gateway.restart().await;
 
     api.gateway.clock.advance(3 * DAY);

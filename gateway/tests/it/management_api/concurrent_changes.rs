@@ -9,9 +9,10 @@ use roadstead_base::telemetry::Telemetry;
 use roadstead_proto::configuration::gitlab_project_rules::ProjectRules;
 use roadstead_proto::configuration::registry::{GroupId, LinkId};
 use roadstead_proto::configuration::team::Team;
+use roadstead_proto::configuration::token::{Role, TokenHash};
 use roadstead_proto::configuration::webhook::Webhook;
 use roadstead_proto::epoch::Revision;
-use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::command::{Command, PutToken};
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{AnyAnswer, AnyQuery, MetaError, MetaStore, Watch};
@@ -19,7 +20,7 @@ use roadstead_state::memory::InMemoryMeta;
 use serde_json::{Value, json};
 
 use crate::support::api::{ApiFixture, Reply, v4};
-use crate::support::gateway::OtherGateway;
+use crate::support::gateway::{GatewayFixture, OtherGateway};
 
 /// Metadata in which another change wins this many times.
 struct ContendedMeta {
@@ -93,15 +94,37 @@ impl MetaStore for RacingMeta {
     }
 }
 
-/// Sends a request as an admin, and applies `other` after its handler has read the configuration.
 async fn overtaken_by(api: &ApiFixture, other: Command, method: Method, path: &str, body: Value) -> Reply {
+    overtaken_as("rst_admin", api, other, method, path, body).await
+}
+
+/// Sends a request with a token, and applies `other` after its handler has read the configuration.
+async fn overtaken_as(token: &str, api: &ApiFixture, other: Command, method: Method, path: &str, body: Value) -> Reply {
     let (config, mut components) = api.gateway.parts("overtaken", Telemetry::new().unwrap());
     components.meta = Arc::new(RacingMeta { inner: Arc::clone(&api.gateway.meta), other: Mutex::new(Some(other)) });
     let peer = OtherGateway::start("overtaken", config, components).await;
 
     let url = format!("{}{path}", peer.base());
-    let headers = [("private-token", "rst_admin"), ("content-type", "application/json")];
+    let headers = [("private-token", token), ("content-type", "application/json"), ("x-accept-hazards", "all")];
     Reply::of(api.gateway.send_body(method, &url, &headers, body.to_string()).await.unwrap()).await
+}
+
+#[tokio::test]
+async fn a_maintainer_s_rule_is_refused_if_the_second_group_is_created_just_before_it() {
+    for (other, status) in [
+        (Command::CreateGroup("second".parse().unwrap()), 400),
+        (Command::ChangeTeams { group: GroupId(1), teams: Vec::new() }, 200),
+    ] {
+        let api = ApiFixture { gateway: GatewayFixture::start().await };
+        let (name, role) = ("rst_maintainer", Role::Maintainer);
+        let put = PutToken { name: name.into(), hash: TokenHash::of(name), group: GroupId(1), role, expires_at: None };
+        api.gateway.meta.propose(Command::PutToken(put)).await.unwrap();
+
+        let rule = json!({ "add": [{ "effect": "deny", "image": "**" }] });
+        let reply = overtaken_as(name, &api, other, Method::PATCH, "/api/v1/groups/1/rules", rule).await;
+        assert_eq!(reply.status, status, "{reply:?}");
+        assert_eq!(api.gateway.configuration().await.groups[0].rules.is_empty(), status == 400);
+    }
 }
 
 #[tokio::test]
@@ -150,4 +173,25 @@ async fn concurrent_changes_of_a_webhook_are_both_kept() {
 
     let stored = &api.admin().get(path).await.body[0];
     assert_eq!((&stored["teams"], &stored["reports_moves"]), (&json!(["shop"]), &json!(true)));
+}
+
+#[tokio::test]
+async fn a_transaction_fails_only_if_a_change_of_its_settings_overtakes_it() {
+    let team = Team { name: "shop".to_owned(), members: vec!["theirs".parse().unwrap()] };
+    let of_settings = Command::ChangeTeams { group: GroupId(1), teams: vec![team] };
+    let hash = TokenHash::of("rst_unrelated");
+    let token = PutToken { name: "unrelated".into(), hash, group: GroupId(1), role: Role::Reader, expires_at: None };
+    let of_token = Command::PutToken(token);
+
+    for (other, is_applied) in [(of_settings, false), (of_token, true)] {
+        let api = ApiFixture::open().await;
+        let version = api.admin().get("/api/v1/configuration").await.body["version"].clone();
+        let step = json!({ "operation": "createGroup", "body": r#"{"path":"new"}"# });
+        let body = json!({ "steps": [step], "if_version": version });
+
+        let reply = overtaken_by(&api, other, Method::POST, "/api/v1/transactions", body).await;
+
+        assert_eq!(reply.body["code"] == "concurrent_change", !is_applied, "{reply:?}");
+        assert_eq!(api.admin().get("/api/v1/groups/new").await.status == 200, is_applied);
+    }
 }

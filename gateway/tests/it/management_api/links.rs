@@ -126,7 +126,6 @@ async fn what_a_shared_upstream_stands_for_applies_in_other_groups_only_if_an_ad
         (api.admin(), json!({ "stands_for": "quay.io" }), "quay.io", true),
         (api.maintainer(), json!({ "stands_for": "quay.io", "on_error": "next" }), "quay.io", true),
         (api.admin(), json!({ "stands_for": "" }), "quay.io", false),
-        (api.maintainer(), json!({ "stands_for": "ghcr.io" }), "ghcr.io", false),
         (api.admin(), json!({ "stands_for": "ghcr.io" }), "ghcr.io", true),
         (api.maintainer(), json!({ "token_host": "auth.example" }), "ghcr.io", true),
     ] {
@@ -157,10 +156,20 @@ async fn the_owner_of_a_shared_upstream_cannot_take_it_out_of_the_rules_of_anoth
     assert_eq!(owner.delete(&v4("upstreams/1")).await.status, 400);
 
     let refused = admin.patch(path, json!({ "stands_for": "ghcr.io" })).await;
-    assert!(refused.body.to_string().contains("`deny quay.io/banned/**` of group 2"), "{refused:?}");
+    assert!(refused.body.to_string().contains("`deny quay.io/banned/**` of group `other`"), "{refused:?}");
     assert_eq!(admin.patch(path, json!({ "url": moved })).await.status, 200);
     let pull = api.other_maintainer().get("/v2/virtual_registries/container/2/banned/app/manifests/1").await;
     assert_eq!(pull.status, 403);
+}
+
+#[tokio::test]
+async fn only_an_admin_changes_the_host_that_a_shared_upstream_has_in_its_own_group() {
+    let api = ApiFixture::open().await;
+    api.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
+    for field in ["name", "stands_for"] {
+        let refused = api.maintainer().patch("/api/v1/upstreams/1", json!({ field: "quay.io" })).await;
+        refused.refused(field, "can only be changed by an admin, because other groups use this upstream");
+    }
 }
 
 #[tokio::test]
@@ -182,8 +191,8 @@ async fn no_other_setting_widens_what_a_shared_upstream_owns() {
     let api = ApiFixture::open().await;
     let path = "/api/v1/upstreams/1";
     api.maintainer().patch(path, json!({ "owns": ["tools.example/**", "python"], "name": "tools.example" })).await;
-    api.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
     assert_eq!(api.maintainer().patch(path, json!({ "stands_for": "docker.io" })).await.status, 200);
+    api.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
     for (registry, is_asked) in [(2, false), (1, true)] {
         api.admin().get(&format!("/v2/virtual_registries/container/{registry}/library/python/manifests/3")).await;
         assert_eq!(
@@ -219,7 +228,12 @@ async fn all_upstreams_are_replaced_in_one_step_or_not_at_all() {
         let upstreams = api.admin().get(&v4("registries/1/upstreams")).await.body;
         upstreams.as_array().unwrap().iter().map(|upstream| upstream["id"].as_u64().unwrap()).collect::<Vec<_>>()
     };
-    let too_many: Vec<u64> = (1..=21).collect();
+    let mut too_many = vec![1, second];
+    for number in 3..=21 {
+        let url = format!("http://127.0.0.1:1/{number}");
+        let searched = json!({ "group_id": 1, "name": format!("u{number}"), "url": url, "host_only": false });
+        too_many.push(api.maintainer().post("/api/v1/upstreams", searched).await.id());
+    }
     for (ids, status) in
         [(vec![second, theirs], 404), (vec![second, 99], 404), (vec![second, second], 400), (too_many, 400)]
     {

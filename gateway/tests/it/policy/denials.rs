@@ -105,6 +105,6 @@ async fn allowing_only_a_tag_is_a_hazard_for_a_digest_in_use() {
     let change =
         json!({ "add": [super::helpers::rule("deny **"), super::helpers::rule("allow corp.example/app:3.13")] });
     let steps = json!({ "steps": [{ "operation": "changeGroupRules", "id": "1", "body": change.to_string() }] });
-    let preview = api.maintainer().post("/api/v1/previews", steps).await;
+    let preview = api.admin().post("/api/v1/previews", steps).await;
     assert!(preview.body.to_string().contains("It would refuse 1 image in use"), "{preview:?}");
 }

@@ -7,6 +7,7 @@ use roadstead_api::Rule;
 use roadstead_proto::cache::object::EvictObjects;
 use roadstead_proto::clock::Clock as _;
 use roadstead_proto::configuration::registry::{RegionId, RegistryId, UpstreamId};
+use roadstead_proto::configuration::rule as domain;
 use roadstead_proto::metadata::command::{Command, UpdateRegistry};
 use roadstead_proto::metadata::query::{Consistency, ContentQuery, TagEntryQuery};
 use roadstead_proto::metadata::{MetaStore as _, MetaStoreExt as _};
@@ -57,17 +58,17 @@ pub(super) fn image(seed: u64) -> Index {
 }
 
 pub(super) fn rule(text: &str) -> Rule {
-    Rule::from(&text.parse().unwrap())
+    Rule::from(&text.parse::<domain::Rule>().unwrap())
 }
 
 impl ApiFixture {
     pub(crate) async fn add_rule(&self, text: &str) {
-        let added = self.maintainer().patch(RULES, json!({ "add": [rule(text)] })).await;
+        let added = self.admin().patch(RULES, json!({ "add": [rule(text)] })).await;
         assert_eq!(added.status, 200, "{}", added.body);
     }
 
     pub(super) async fn remove_rule(&self, text: &str) {
-        let removed = self.maintainer().patch(RULES, json!({ "remove": [text] })).await;
+        let removed = self.admin().patch(RULES, json!({ "remove": [text] })).await;
         assert_eq!(removed.status, 200, "{}", removed.body);
     }
 
@@ -79,7 +80,8 @@ impl ApiFixture {
 
     /// Changes the decisions of the group, and returns the effects.
     pub(super) async fn judge(&self, action: &str, change: Value) -> Value {
-        let changed = self.maintainer().post(&format!("{DECISIONS}/{action}"), change).await;
+        let client = if action == "undo" { self.admin() } else { self.maintainer() };
+        let changed = client.post(&format!("{DECISIONS}/{action}"), change).await;
         assert_eq!(changed.status, 200, "{}", changed.body);
         changed.body
     }
@@ -94,7 +96,7 @@ impl ApiFixture {
 
     /// Ends the hold of a repository, given by its full name.
     pub(super) async fn accept(&self, repository: &str) {
-        let accepted = self.maintainer().post(&format!("{HOLDS}/accept"), json!({ "repository": repository })).await;
+        let accepted = self.admin().post(&format!("{HOLDS}/accept"), json!({ "repository": repository })).await;
         assert_eq!(accepted.status, 200, "{}", accepted.body);
     }
 

@@ -1,6 +1,9 @@
 //! A gauge shows how close the fullest group is to each limit.
 
-use super::helpers::{image, with_one_upstream};
+use roadstead_proto::limits::GROUP_RULES_MAX;
+use serde_json::json;
+
+use super::helpers::{RULES, image, rule, with_one_upstream};
 use crate::support::api::ApiFixture;
 use crate::support::gateway::eventually;
 
@@ -16,9 +19,9 @@ async fn the_gauge_has_the_usage_of_the_fullest_group() {
     let mut api = with_one_upstream().await;
     api.pull_after_a_night_with(&image(1)).await;
     api.add_registry(&[1]).await;
-    for number in 0..4 {
-        api.add_rule(&format!("deny corp.example/old{number}")).await;
-    }
+    let numbers = 0..GROUP_RULES_MAX * 3 / 100;
+    let rules: Vec<_> = numbers.map(|number| rule(&format!("deny corp.example/old{number}"))).collect();
+    assert_eq!(api.admin().patch(RULES, json!({ "add": rules })).await.status, 200);
 
     // The first group has two registries, and the other has one.
     api.gateway.limits.registries_per_group = 2;

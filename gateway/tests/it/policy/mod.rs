@@ -2,6 +2,11 @@
 
 mod attention;
 mod checks;
+mod company_checks;
+mod company_decisions;
+mod company_permissions;
+mod company_reports;
+mod company_rules;
 mod cooldowns;
 mod deleted_images;
 mod denials;
@@ -20,4 +25,5 @@ mod revalidation;
 mod rule_scopes;
 mod rule_trials;
 mod tags_in_use;
+mod team_reports;
 mod withheld_images;

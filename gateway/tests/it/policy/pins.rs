@@ -3,6 +3,7 @@
 use futures::StreamExt as _;
 use reqwest::Method;
 use roadstead_proto::configuration::registry::UpstreamId;
+use roadstead_proto::limits::GROUP_RULES_MAX;
 use roadstead_synthetic::index::Index;
 use roadstead_synthetic::registry::Fault;
 use serde_json::json;
@@ -81,7 +82,7 @@ async fn a_pin_needs_no_upstream_and_is_not_evicted() {
 async fn a_pin_ends_at_its_time_and_the_history_goes_on_meanwhile() {
     let api = with_two_digests().await;
     let pinned = json!({ "effect": "pin", "image": "corp.example/app", "tag": "1", "digest": image(1).digest(), "until": "1970-01-05", "reason": "bad build" });
-    api.maintainer().patch(RULES, json!({ "add": [pinned] })).await;
+    api.admin().patch(RULES, json!({ "add": [pinned] })).await;
     let added = &api.audited("kind=change", "rules").await[0]["rules"]["added"][0];
     assert_eq!(*added, format!("{} until 1970-01-05 (bad build)", pin()));
 
@@ -93,7 +94,7 @@ async fn a_pin_ends_at_its_time_and_the_history_goes_on_meanwhile() {
 
     api.gateway.clock.advance(DAY);
     assert_eq!(api.pull_as(SHOP, "app:1").await.digest(), image(3).digest());
-    assert_eq!(api.maintainer().patch(RULES, json!({ "add": [] })).await.body, json!([]), "the next change drops it");
+    assert_eq!(api.admin().patch(RULES, json!({ "add": [] })).await.body, json!([]), "the next change drops it");
 }
 
 #[tokio::test]
@@ -128,13 +129,13 @@ async fn pins_do_not_use_up_the_limit_of_rules() {
     api.gateway.upstream().push("app", "1", &pinned);
     let pins: Vec<_> =
         (0..200).map(|tag| rule(&format!("pin corp.example/app:{tag} to {}", pinned.digest()))).collect();
-    assert_eq!(api.maintainer().patch(RULES, json!({ "add": pins })).await.status, 200);
-    let rules: Vec<_> = (0..128).map(|number| rule(&format!("warn corp.example/app{number}"))).collect();
-    assert_eq!(api.maintainer().patch(RULES, json!({ "rules": rules })).await.each("effect").len(), 128 + 200);
+    assert_eq!(api.admin().patch(RULES, json!({ "add": pins })).await.status, 200);
+    let rules: Vec<_> = (0..GROUP_RULES_MAX).map(|number| rule(&format!("warn corp.example/app{number}"))).collect();
+    assert_eq!(api.admin().patch(RULES, json!({ "rules": rules })).await.each("effect").len(), GROUP_RULES_MAX + 200);
     assert_eq!(api.pull_as(SHOP, "app:199").await.digest(), pinned.digest());
 
     let one_more = json!({ "add": [rule("warn corp.example/other")] });
-    api.maintainer().patch(RULES, one_more).await.refused("rules", "must have at most 128 entries");
+    api.admin().patch(RULES, one_more).await.refused("rules", &format!("must have at most {GROUP_RULES_MAX} entries"));
 }
 
 #[tokio::test]
@@ -173,7 +174,7 @@ async fn a_pinned_tag_has_no_next_revalidation() {
 }
 
 /// Sends a request that accepts no hazard.
-async fn unconfirmed(api: &ApiFixture, method: Method, path: &str) -> Reply {
+pub(super) async fn unconfirmed(api: &ApiFixture, method: Method, path: &str) -> Reply {
     let url = format!("{}{path}", api.gateway.base());
     Reply::of(api.gateway.send_body(method, &url, &[("private-token", "rst_admin")], String::new()).await.unwrap())
         .await

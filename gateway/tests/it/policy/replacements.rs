@@ -165,7 +165,7 @@ async fn explain_why_and_the_audit_log_show_both_names() {
 #[tokio::test]
 async fn the_report_shows_the_date_of_a_team_and_then_counts_its_pulls_as_hardened() {
     let api = with_python().await;
-    api.maintainer()
+    api.admin()
         .patch(RULES, json!({ "add": [rule(&format!("{REPLACE} from 1970-01-09 for token:rst_reader"))] }))
         .await;
 
@@ -225,7 +225,7 @@ async fn the_eighth_replacement_of_a_name_is_refused() {
     for number in 1..=7 {
         api.add_rule(&replace(number)).await;
     }
-    let refused = api.maintainer().patch(RULES, json!({ "add": [rule(&replace(8))] })).await;
+    let refused = api.admin().patch(RULES, json!({ "add": [rule(&replace(8))] })).await;
     assert!(refused.status == 400 && refused.body.to_string().contains("more than 7 different"), "{refused:?}");
     api.add_rule("replace docker.io/library/python:8 with dhi.io/python7:other-tag").await;
 }

@@ -11,7 +11,7 @@ async fn a_rule_warns_its_team_until_its_date_and_refuses_it_from_then() {
     let api = with_one_upstream().await;
     api.gateway.upstream().push("app", "1", &image(1));
     let deny = json!({ "effect": "deny", "image": "corp.example/app", "teams": ["token:rst_reader"], "from": "1970-01-03", "reason": "it is \"old\" – ask Zoë" });
-    api.maintainer().patch(RULES, json!({ "add": [deny] })).await;
+    api.admin().patch(RULES, json!({ "add": [deny] })).await;
 
     let warning = "this image will be refused by rule `deny corp.example/app from 1970-01-03 for token:rst_reader`: it is 'old' – ask Zoë";
     assert_eq!(api.pull_as(SHOP, "app:1").await.header("warning"), format!("299 - \"{warning}\""));
@@ -35,7 +35,7 @@ async fn an_explanation_for_a_team_applies_the_rules_for_its_token() {
     assert!(api.explained("app:1&team=rst_reader").await["refused"].is_string());
     assert!(api.explained("app:1&team=shop").await["refused"].is_null());
 
-    api.maintainer().patch("/api/v1/groups/1/teams", json!({ "teams": { "shop": ["token:rst_reader"] } })).await;
+    api.admin().patch("/api/v1/groups/1/teams", json!({ "teams": { "shop": ["token:rst_reader"] } })).await;
     assert!(api.explained("app:1&team=shop").await["refused"].is_string());
 }
 
@@ -95,7 +95,7 @@ async fn a_new_rule_takes_the_place_of_one_with_its_subject_and_invalid_ones_are
     api.add_rule("deny corp.example/app for b").await;
     let replace = rule("replace corp.example/app with corp.example/b for a");
     let change = json!({ "add": [replace], "remove": ["deny  corp.example/app for b"] });
-    assert_eq!(api.maintainer().patch(RULES, change).await.body, json!([replace]));
+    assert_eq!(api.admin().patch(RULES, change).await.body, json!([replace]));
 
     for (path, body, reason) in [
         (RULES, json!({ "remove": ["deny corp.example/app"] }), "there is no rule `deny corp.example/app`"),
@@ -105,7 +105,7 @@ async fn a_new_rule_takes_the_place_of_one_with_its_subject_and_invalid_ones_are
         (RULES, json!({ "add": [rule("deny ** in theirs")] }), "`theirs` is not one of the registries"),
         (RULES, json!({ "add": [rule("deny ** until 1970-01-01")] }), "must be in the future"),
         (RULES, json!({ "add": [{ "effect": "cooldown", "image": "a" }] }), "delay is required"),
-        (RULES, json!({ "rules": vec![rule("deny **"); 129] }), "must have at most 128 entries"),
+        (RULES, json!({ "rules": vec![rule("deny **"); 2001] }), "must have at most 2000 entries"),
         ("/api/v1/upstreams/1", json!({ "filters": [rule("deny a for shop")] }), "add this rule to the group"),
     ] {
         let refused = api.maintainer().patch(path, body).await;

@@ -124,7 +124,7 @@ async fn a_host_with_a_port_has_one_full_name_in_all_its_forms() {
     assert_eq!(pull(&api, "all/corp.example:443/team/app").await.status, 404);
 
     let deny = json!({ "effect": "deny", "image": "corp.example:5050/team/app" });
-    api.maintainer().patch("/api/v1/groups/1/rules", json!({ "add": [deny] })).await;
+    api.admin().patch("/api/v1/groups/1/rules", json!({ "add": [deny] })).await;
     for path in paths {
         assert_eq!(get(&api, path).await.status, 403, "{path}");
     }
@@ -138,7 +138,8 @@ async fn upstreams_that_are_created_as_in_the_tutorial_of_gitlab_are_asked_in_or
     let hosts = ["docker.io", "dhi.io", "mcr.microsoft.com", "quay.io"];
     for (upstream, host) in api.gateway.upstreams.iter().zip(hosts) {
         let fields = json!({ "name": host, "url": upstream.url() });
-        assert_eq!(maintainer.post(&v4(&format!("registries/{id}/upstreams")), fields).await.status, 201);
+        // Only an admin can name the stand-ins after hosts that they are not at.
+        assert_eq!(api.admin().post(&v4(&format!("registries/{id}/upstreams")), fields).await.status, 201);
     }
     for (first, name) in ["library/python", "python", "dotnet/sdk", "prometheus/prometheus"].into_iter().enumerate() {
         // All later upstreams have other images of this name.

@@ -142,6 +142,8 @@ names! {
         PreviousSecretInUse = "previous_secret_in_use",
         /// A limit is at least 80% used. Readers do not see it.
         LimitNear = "limit_near",
+        /// An upstream outside the group `default` claims another host than that of its URL, without an admin's approval.
+        HostUnapproved = "host_unapproved",
         /// A setting works, but is risky or has no effect. It may be intended.
         QuestionableSetting = "questionable_setting",
         /// Any other item. Later versions add kinds, which clients should read as this one.
@@ -182,6 +184,7 @@ impl AttentionKind {
             | Self::ChecksDelayed
             | Self::TagsStuck
             | Self::WebhookFailing
+            | Self::HostUnapproved
             | Self::QuestionableSetting
             | Self::LimitNear
             | Self::Other => false,

@@ -8,15 +8,13 @@ use std::time::Duration;
 
 use roadstead_https::Certificates;
 use roadstead_proto::configuration::counterpart::CounterpartExceptions;
-use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::rule::OwnedImages;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::token::Role;
-use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings, UpstreamUrl};
-use roadstead_proto::epoch::Epoch;
+use roadstead_proto::configuration::upstream::{ApprovedSettings, Upstream, UpstreamSettings, UpstreamUrl};
 use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::limits;
-use roadstead_proto::time::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -51,7 +49,8 @@ pub struct ConnectionFields {
 pub struct UpstreamFields {
     #[serde(flatten)]
     pub connection: ConnectionFields,
-    /// The name of the upstream, at most 255 characters.
+    /// The name of the upstream, at most 255 characters. A name such as `registry.example` is also a host of the
+    /// upstream, so outside the group `default` only an admin can choose one that differs from the host of the URL.
     #[schemars(length(max = limits::NAME_MAX), extend("pattern" = LINE))]
     pub name: Option<String>,
     /// A free-text description of the upstream, at most 1024 characters.
@@ -102,7 +101,8 @@ pub struct UpstreamSpec {
     /// then learn its name, and may serve their own images under it. Default for a new upstream: true if it is
     /// `hardened`.
     pub fall_through: Option<bool>,
-    /// The registry that this upstream mirrors, such as `docker.io`. An empty string removes it.
+    /// The registry that this upstream mirrors, such as `docker.io`. An empty string removes it. Outside the group
+    /// `default`, only an admin can set another host than that of the URL.
     #[schemars(length(max = limits::NAME_MAX))]
     pub stands_for: Option<String>,
     /// Whether the upstream is used only for pulls that include its host, such as `PREFIX/ghcr.io/org/app`.
@@ -144,11 +144,23 @@ impl UpstreamSpec {
     pub fn apply(&self, settings: &mut UpstreamSettings, by: Role) -> Result<(), FieldError> {
         self.common.connection.check_credentials()?;
 
+        // An approval is for one name at one address. Forms and scripts send both again with any change, so only a new
+        // value counts as an admin's approval.
         if let Some(url) = self.common.connection.parsed_url()? {
+            let has_moved = !settings.url.is_same_address(&url);
             settings.url = url;
+            if has_moved && by == Role::Admin {
+                settings.approve_hosts();
+            } else if has_moved {
+                settings.approved = ApprovedSettings::default();
+            }
         }
         if let Some(text) = &self.common.name {
-            settings.name = spec::name(text)?.as_str().to_owned();
+            let name = spec::name(text)?;
+            if name.as_str() != settings.name {
+                settings.approved.name = by == Role::Admin && Namespace::host(name.as_str()).is_ok();
+                name.as_str().clone_into(&mut settings.name);
+            }
         }
         if let Some(text) = &self.common.description {
             settings.description = spec::description(text)?.map(|text| text.as_str().to_owned());
@@ -282,18 +294,7 @@ impl Spec for UpstreamSpec {
     }
 
     fn stored(&self) -> Result<Value, FieldError> {
-        let settings = self.new_settings(Role::Admin)?;
-
-        let at = Timestamp(0);
-        let upstream = Upstream {
-            id: UpstreamId(0),
-            group: GroupId(0),
-            settings,
-            epoch: Epoch(0),
-            created_at: at,
-            updated_at: at,
-        };
-
+        let upstream = Upstream::unsaved(GroupId(0), self.new_settings(Role::Admin)?);
         let mut stored = FullUpstream::from(&upstream);
         stored.common.username = self.common.connection.username.clone().filter(|username| !username.is_empty());
         Ok(json!(stored))

@@ -15,6 +15,21 @@ pub(crate) enum TagSpecificity {
     One,
 }
 
+impl Rule {
+    /// Whether the order of two rules can decide what a client gets, because they are equally specific and disagree.
+    pub fn ties_with(&self, other: &Self) -> bool {
+        let disagrees = match self.effect {
+            Effect::Replace => self.instead != other.instead,
+            Effect::Cooldown => (self.delay, self.strict) != (other.delay, other.strict),
+            Effect::Require => self.is_exception() != other.is_exception(),
+            Effect::Allow | Effect::Deny | Effect::Warn | Effect::Pin => false,
+        };
+        let (start, other_start) = (self.image.literal_start(), other.image.literal_start());
+        let may_overlap = start.starts_with(other_start) || other_start.starts_with(start);
+        self.effect == other.effect && disagrees && may_overlap && precedence(self) == precedence(other)
+    }
+}
+
 pub(crate) fn precedence(rule: &Rule) -> Precedence {
     let tag = match &rule.tag {
         None => TagSpecificity::All,

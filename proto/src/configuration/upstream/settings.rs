@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::account_identity::{Credentials, SourceId};
 use super::password_source::{Auth, AuthMethod};
-use super::url::UpstreamUrl;
+use super::url::{RegistryBaseUrl, UpstreamUrl};
 use crate::configuration::counterpart::CounterpartExceptions;
 use crate::configuration::registry::{GroupId, UpstreamId};
 use crate::configuration::rule::{OwnedImages, Rules, UpstreamPolicy};
@@ -58,6 +58,12 @@ pub struct Upstream {
 }
 
 impl Upstream {
+    /// An upstream that has no ID yet.
+    pub fn unsaved(group: GroupId, settings: UpstreamSettings) -> Self {
+        let never = Timestamp(0);
+        Self { id: UpstreamId(0), group, settings, epoch: Epoch(0), created_at: never, updated_at: never }
+    }
+
     /// The registry address and the credentials that this upstream downloads with.
     pub fn source(&self) -> SourceId {
         self.settings.source()
@@ -93,19 +99,51 @@ impl Upstream {
         FullName::new(&self.host_for(group), repository)
     }
 
+    /// The hosts under which the company's rules judge the upstream's images in another group. The first is the one that
+    /// no maintainer of that group can choose. The others can only add restrictions.
+    pub fn hosts_for_company(&self, group: GroupId) -> Vec<String> {
+        let (own, address) = (self.host_for(group), self.settings.url.normalised_host());
+        let mut hosts = match self.group {
+            GroupId::COMPANY => vec![own],
+            _ if self.has_approved_host() => vec![own, address],
+            _ => vec![address, own],
+        };
+        hosts.push(self.host_for(self.group));
+        hosts
+    }
+
+    /// Whether an admin has approved the host that the upstream has in its own group, for its current URL.
+    pub fn has_approved_host(&self) -> bool {
+        self.settings.stated_hosts().next().is_some_and(|host| self.settings.is_approved(&host))
+    }
+
+    /// The hosts that the upstream claims without the approval that this needs outside the company.
+    pub fn unapproved_hosts(&self) -> Vec<Namespace> {
+        if self.group == GroupId::COMPANY { Vec::new() } else { self.settings.unapproved_hosts() }
+    }
+
+    /// The address of the upstream and the host that it mirrors, if the company or an admin says that it does. The company's
+    /// rules for that host then also apply to any other upstream at this address.
+    pub fn known_mirror(&self) -> Option<(String, String)> {
+        let (address, host) = (self.settings.url.normalised_host(), self.host_for(self.group));
+        (address != host && (self.group == GroupId::COMPANY || self.has_approved_host())).then_some((address, host))
+    }
+
     /// Whether the upstream's images count as hardened in the reports of a group.
     pub fn is_hardened_for(&self, group: GroupId) -> bool {
         self.settings.hardened && (group == self.group || self.settings.approved.hardened)
     }
 }
 
-/// Whether an admin has approved an upstream's settings `stands_for` and `hardened`, for its current URL.
+/// Which settings of an upstream an admin has approved, for its current URL.
 ///
-/// An upstream can be shared with other groups (tenants), and these two settings could divert their pulls to it. So the
-/// settings apply to other groups only after approval.
+/// An upstream can be shared with other groups (tenants), and `stands_for` and `hardened` could divert their pulls to it.
+/// So they apply to other groups only after approval. Outside the company, `stands_for` and a name that is a host could
+/// pass any server off as another, so the company's exceptions for that host apply only after approval.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ApprovedSettings {
     pub stands_for: bool,
+    pub name: bool,
     pub hardened: bool,
 }
 
@@ -177,7 +215,38 @@ impl UpstreamSettings {
     /// The registry hosts whose images this upstream serves. These are the mirrored registry (`stands_for`), the
     /// upstream's name if it is a host name, and the host of its URL.
     pub fn namespaces(&self) -> impl Iterator<Item = Namespace> + use<> {
-        [self.stands_for.clone(), Namespace::host(&self.name).ok(), self.url.namespace()].into_iter().flatten()
+        self.stated_hosts().chain(self.url.namespace())
+    }
+
+    /// `stands_for`, and the name if it is a host.
+    fn stated_hosts(&self) -> impl Iterator<Item = Namespace> + use<> {
+        [self.stands_for.clone(), Namespace::host(&self.name).ok()].into_iter().flatten()
+    }
+
+    /// Whether `host` is that of the URL. A URL with a path has none: its repository `app` is not the image `host/app`.
+    fn is_own_host(&self, host: &Namespace) -> bool {
+        let normalised = if host.is_docker_hub() { HUB } else { host.as_str() };
+        self.url.namespace().as_ref() == Some(host) || self.url.normalised_host() == normalised
+    }
+
+    fn is_approved(&self, host: &Namespace) -> bool {
+        let is_host = |stated: &Namespace| stated.is_same_registry(host);
+        (self.approved.stands_for && self.stands_for.as_ref().is_some_and(is_host))
+            || (self.approved.name && Namespace::host(&self.name).is_ok_and(|name| is_host(&name)))
+    }
+
+    /// The hosts that `stands_for` and the name claim, although the URL has another one and no admin has approved them.
+    pub fn unapproved_hosts(&self) -> Vec<Namespace> {
+        let mut hosts: Vec<_> =
+            self.stated_hosts().filter(|host| !self.is_own_host(host) && !self.is_approved(host)).collect();
+        hosts.dedup_by(|later, first| later.is_same_registry(first));
+        hosts
+    }
+
+    /// Records that an admin has approved `stands_for` and the name for the current URL.
+    pub fn approve_hosts(&mut self) {
+        self.approved.stands_for = self.stands_for.is_some();
+        self.approved.name = Namespace::host(&self.name).is_ok();
     }
 
     /// Whether this upstream serves the images of the registry host `namespace`.
@@ -271,6 +340,11 @@ impl UpstreamSettings {
         self.url.is_same_address(&other.url) && self.is_same_account(other)
     }
 
+    /// A key that is equal for all upstreams that [have the same source](Self::has_source_of), and for few others.
+    pub fn source_key(&self) -> (RegistryBaseUrl, Option<&str>) {
+        (self.url.covered(), self.credentials.as_ref().map(|credentials| credentials.username.as_str()))
+    }
+
     /// Whether one of the two is redundant. One that owns other names is not: it gives those names a meaning in one
     /// virtual registry, without changing them in the others.
     pub fn is_duplicate_of(&self, other: &Self) -> bool {
@@ -337,6 +411,30 @@ mod tests {
         assert!(!docker_hub.is_duplicate_of(&settings("http://docker.io", Some(1))));
         assert!(!docker_hub.is_duplicate_of(&settings("https://docker.io/v2/library", Some(1))));
         assert!(!docker_hub.is_duplicate_of(&settings("https://docker.io/base", Some(1))));
+    }
+
+    #[test]
+    fn only_a_host_that_the_url_lacks_needs_approval() {
+        for (name, url, stands_for, expected) in [
+            ("docker.io", "https://registry-1.docker.io", None, &[][..]),
+            ("index.docker.io", "https://Docker.IO:443", Some("docker.io"), &[]),
+            ("Quay.io", "https://quay.io.", None, &[]),
+            ("corp.example:5000", "http://corp.example:5000", None, &[]),
+            ("Harbor v2.1", "https://harbor.example/v2/proxy", None, &[]),
+            ("docker.io", "https://own.example", Some("index.docker.io"), &["index.docker.io"]),
+            ("docker.io", "https://registry-1.docker.io/v2/stranger", None, &["docker.io"]),
+            ("corp.example", "https://corp.example:5000", None, &["corp.example"]),
+            ("dhi.io", "https://ghcr.io", None, &["dhi.io"]),
+            ("dhi.io", "https://own.example", Some("quay.io"), &["quay.io", "dhi.io"]),
+        ] {
+            let stands_for = stands_for.map(|host| host.parse().unwrap());
+            let mut settings = UpstreamSettings { stands_for, ..UpstreamSettings::new(name, url.parse().unwrap()) };
+            let hosts: Vec<_> = settings.unapproved_hosts().iter().map(ToString::to_string).collect();
+            assert_eq!(hosts, expected, "{name} at {url}");
+
+            settings.approve_hosts();
+            assert_eq!(settings.unapproved_hosts(), [], "{name} at {url}");
+        }
     }
 
     #[test]

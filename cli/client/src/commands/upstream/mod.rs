@@ -98,6 +98,16 @@ pub enum Command {
         #[command(flatten)]
         acceptance: Acceptance,
     },
+    /// Approve the host that an upstream claims by its name or by --stands-for (admins only)
+    ///
+    /// The rules of the group `default` then treat the upstream as that host, including their exceptions. `roadstead status`
+    /// lists the upstreams that need this.
+    Approve {
+        /// The ID or name
+        upstream: String,
+        #[command(flatten)]
+        acceptance: Acceptance,
+    },
     /// Delete an upstream and its cached images
     Delete {
         /// The ID or name
@@ -215,6 +225,13 @@ pub async fn run(
                 usize::MAX,
             );
             shown(api, upstream).await?.and(&tables)
+        }
+        Command::Approve { upstream, acceptance } => {
+            let upstream = own_upstream(api, &upstream).await?;
+            let request = v1::APPROVE_UPSTREAM.id(upstream.id);
+            let approved = acceptance.call(api, format!("approve upstream {upstream}"), request).await?;
+            let text = format!("Approved the host of upstream {upstream} for {}.\n", cell(&approved.common.url));
+            CommandOutput::new(text, approved.into_json())
         }
         Command::Delete { upstream, acceptance } => {
             let upstream = own_upstream(api, &upstream).await?;

@@ -143,6 +143,7 @@ fn plural(kind: AttentionKind) -> &'static str {
         AttentionKind::TokenExpiring => "expiring tokens",
         AttentionKind::TokenRefused => "tokens that are being refused",
         AttentionKind::PreviousSecretInUse => "tokens whose previous secret is still in use",
+        AttentionKind::HostUnapproved => "upstreams whose host no admin has approved",
         AttentionKind::QuestionableSetting => "settings to review",
         AttentionKind::LimitNear => "limits that are nearly reached",
         AttentionKind::Other => "other items",

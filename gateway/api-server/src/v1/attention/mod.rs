@@ -94,6 +94,7 @@ async fn show(call: AllServicesCall, query: AttentionQuery) -> Result<Attention,
     let pulls = Pulls::read(&services.diagnosis, &scope);
     let mut items = urgent_items(services, &scope, &pulls, registry);
     items.extend(upstreams::low_pull_limits(&SettingsCall::from_call(Call::clone(&call), services), &scope, registry));
+    items.extend(upstreams::unapproved_hosts(&scope, registry));
     items.extend(upstreams::failed_warm_ups(&scope, registry));
     items.extend(recalls::items(&scope));
     items.extend(holds::items(&scope));

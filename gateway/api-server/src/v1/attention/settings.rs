@@ -1,11 +1,13 @@
 //! Items about settings that work, but are risky or have no effect. Each may be intended, so they are only information.
 
+use std::collections::BTreeSet;
+
 use roadstead_access::authorization::is_open;
 use roadstead_api::dependency_confusion::{self, OrderedUpstream};
 use roadstead_api::{AttentionItem, AttentionKind, AttentionSeverity};
 use roadstead_base::config::AnonymousPull;
 use roadstead_metadata::snapshot::{RegistryView, UpstreamView};
-use roadstead_proto::configuration::registry::{Group, RegistryId};
+use roadstead_proto::configuration::registry::{Group, GroupId, RegistryId};
 use roadstead_proto::configuration::rule::{Effect, ImagePattern, Rule};
 use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::text::{counted, list, sentence, size};
@@ -118,9 +120,11 @@ fn unmatched_pattern(scope: &Scope<'_>, registry: &RegistryView, view: &Upstream
         settings.name
     );
     let argument = scope.snapshot.upstream_argument(view.upstream.id);
+    let may_change = scope.is_admin || (scope.is_maintainer && view.upstream.group == GroupId::COMPANY);
+    let remedy = if may_change || view.upstream.group == GroupId::COMPANY { "mark" } else { "ask an admin to mark" };
     Some(AttentionItem {
-        command: scope.is_maintainer.then(|| format!("roadstead upstream update {argument} --stands-for docker.io")),
-        ..note(summary, "If the upstream is a mirror of Docker Hub, mark it as one.")
+        command: may_change.then(|| format!("roadstead upstream update {argument} --stands-for docker.io")),
+        ..note(summary, format!("If the upstream is a mirror of Docker Hub, {remedy} it as one."))
     })
 }
 
@@ -141,13 +145,25 @@ fn endless_pins(scope: &Scope<'_>, group: &Group) -> Option<AttentionItem> {
 
 /// Finds the rules that match no pull, as happens when an upstream is renamed or gets another `stands_for`.
 fn unmatched_rules(scope: &Scope<'_>, group: &Group) -> Vec<AttentionItem> {
-    let registries = scope.registries.iter().filter(|view| view.registry.group == group.id);
-    let mut hosts: Vec<&str> = registries.flat_map(|view| &view.upstreams).map(|upstream| &*upstream.host).collect();
-    hosts.sort_unstable();
-    hosts.dedup();
+    let mut own_hosts = BTreeSet::new();
+    let mut hosts_of_others = BTreeSet::new();
+    for view in &scope.registries {
+        if view.registry.group == group.id {
+            own_hosts.extend(view.upstreams.iter().map(|upstream| upstream.host.to_string()));
+        } else if group.id == GroupId::COMPANY {
+            let upstreams = view.upstreams.iter().map(|used| &used.upstream);
+            hosts_of_others.extend(upstreams.flat_map(|upstream| upstream.hosts_for_company(view.registry.group)));
+        }
+    }
 
+    // An inherited rule may be meant for an upstream of another group, which the caller may not know of.
+    let sees_all = scope.groups.len() == scope.snapshot.groups.len();
+    let is_at = |rule: &Rule, hosts: &BTreeSet<String>| hosts.iter().any(|host| rule.image.may_be_at(host));
+    let may_match_elsewhere = |rule: &Rule| {
+        group.id == GroupId::COMPANY && rule.is_inheritable() && (!sees_all || is_at(rule, &hosts_of_others))
+    };
     let mut rules = group.rules.to_vec();
-    rules.retain(|rule| !hosts.iter().any(|host| rule.image.may_be_at(host)));
+    rules.retain(|rule| !is_at(rule, &own_hosts) && !may_match_elsewhere(rule));
 
     let describe = |rule: &Rule| {
         let place = scope.in_group(group.id);

@@ -1,15 +1,17 @@
-//! Items about failing upstreams, their rate limits, and failed warm-ups. Commands name objects by ID, because a name
-//! may be ambiguous and is chosen by someone else.
+//! Items about failing upstreams, their rate limits, their unapproved hosts, and failed warm-ups. Commands name objects
+//! by ID, because a name may be ambiguous and is chosen by someone else.
 
 use std::collections::BTreeMap;
 
-use roadstead_api::AttentionKind::{CredentialsRefused, PullLimitLow, TagsUnconfirmed, UpstreamFailing, WarmUpFailed};
+use roadstead_api::AttentionKind::{
+    CredentialsRefused, HostUnapproved, PullLimitLow, TagsUnconfirmed, UpstreamFailing, WarmUpFailed,
+};
 use roadstead_api::AttentionSeverity::{Error, Warning};
 use roadstead_api::{AttentionItem, PullLimit};
 use roadstead_proto::configuration::registry::{GroupId, RegistryId};
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::metadata::fleet::SourceFailure;
-use roadstead_proto::text::{counted, sentence};
+use roadstead_proto::text::{counted, list, sentence};
 use roadstead_upstream::health::cluster_failures::FailingSources;
 
 use super::item::{Scope, item, subject};
@@ -77,6 +79,37 @@ pub(super) fn low_pull_limits(call: &SettingsCall, scope: &Scope<'_>, only: Opti
         {
             items.extend(pull_limit_item(scope, visible.upstream, limit).map(|found| visible.as_subject_of(found)));
         }
+    }
+    items
+}
+
+/// Only an upstream from before admins had to approve hosts can have such a claim.
+pub(super) fn unapproved_hosts(scope: &Scope<'_>, only: Option<RegistryId>) -> Vec<AttentionItem> {
+    let only = only.and_then(|id| scope.snapshot.registries.get(&id));
+    let mut upstreams: Vec<_> = scope.snapshot.owned_upstreams.values().map(|view| &view.upstream).collect();
+    upstreams.retain(|upstream| scope.can_see(upstream.group));
+    upstreams.retain(|upstream| only.is_none_or(|registry| registry.upstream(upstream.id).is_some()));
+    upstreams.sort_by_key(|upstream| upstream.id);
+
+    let mut items = Vec::new();
+    for upstream in upstreams {
+        let hosts: Vec<_> = upstream.unapproved_hosts().iter().map(ToString::to_string).collect();
+        if hosts.is_empty() {
+            continue;
+        }
+
+        let (title, address) = (title(scope, upstream), upstream.settings.url.normalised_host());
+        let summary = format!("{title} passes {address} off as {}, which no admin has approved.", list(&hosts));
+        let advice = format!(
+            "The company's rules judge its images as those of {address}, but pulls and reports use the other name. If it \
+             is a genuine mirror, {}. Otherwise, change its name or its `stands_for`.",
+            if scope.is_admin { "approve it" } else { "ask an admin to approve it" }
+        );
+        items.push(AttentionItem {
+            subject: subject(Some(upstream.group), Some(upstream.id.0), &upstream.settings.name),
+            command: scope.is_admin.then(|| format!("roadstead upstream approve {}", upstream.id)),
+            ..item(HostUnapproved, Warning, summary, advice)
+        });
     }
     items
 }

@@ -24,6 +24,7 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(v1::LIST_UPSTREAMS, list),
         Route::new(v1::SHOW_UPSTREAM, show),
         Route::new(v1::UPDATE_UPSTREAM, update),
+        Route::new(v1::APPROVE_UPSTREAM, approve),
         Route::new(v1::CREATE_UPSTREAM, create),
         Route::new(v1::CREATE_UNLINKED_UPSTREAM, create_unlinked),
         Route::new(v1::DELETE_UPSTREAM, upstreams::delete),
@@ -55,8 +56,6 @@ pub(crate) fn used_by(configuration: &Configuration, group: GroupId) -> HashSet<
     configuration.links.iter().filter(|link| registries.contains(&link.registry)).map(|link| link.upstream).collect()
 }
 
-/// Converts an upstream to its API form. A caller outside the owning group sees only the settings that apply to the
-/// caller's group. The upstream's account and the registries of other groups are hidden from such a caller.
 fn full_upstream(
     call: &SettingsCall,
     configuration: &Configuration,
@@ -64,12 +63,25 @@ fn full_upstream(
     limits: &HashMap<UpstreamId, PullLimit>,
     upstream: &Upstream,
 ) -> FullUpstream {
+    FullUpstream {
+        failure: failure(call, configuration, failing, upstream),
+        pull_limit: limits.get(&upstream.id).cloned(),
+        ..stored_upstream(call, configuration, upstream, UpstreamPosition::list(configuration, upstream.id))
+    }
+}
+
+/// Converts an upstream to its API form. A caller outside the owning group sees only the settings that apply to the
+/// caller's group. The upstream's account and the registries of other groups are hidden from such a caller.
+pub(super) fn stored_upstream(
+    call: &Call,
+    configuration: &Configuration,
+    upstream: &Upstream,
+    positions: Vec<UpstreamPosition>,
+) -> FullUpstream {
     let is_own = call.caller.can_see(upstream.group);
     let group = if is_own { upstream.group } else { call.caller.group };
     let mut shown = FullUpstream::from(&upstream.used_by(group));
-    shown.registry_upstreams = UpstreamPosition::list(configuration, upstream.id);
-    shown.failure = failure(call, configuration, failing, upstream);
-    shown.pull_limit = limits.get(&upstream.id).cloned();
+    shown.registry_upstreams = positions;
     shown.common = call.shown_upstream(upstream);
 
     let is_visible = |position: &UpstreamPosition| {
@@ -141,16 +153,23 @@ async fn show(call: SettingsCall, id: u64) -> Result<FullUpstream, ApiError> {
 /// Updates an upstream. Its address and its rules change atomically, so that a new address is never used with the old
 /// rules.
 async fn update(call: SettingsCall, id: u64, fields: UpstreamSpec) -> Result<FullUpstream, ApiError> {
-    if let Some(name) = &fields.common.name {
+    if let Some(name) = &fields.common.name
+        && !call.is_in_transaction()
+    {
         let configuration = call.configuration().await?;
         let upstream = call.upstream(&configuration, id)?;
         let name = spec::name(name)?;
         if name.as_str() != upstream.settings.name {
-            check_name(&configuration, upstream.group, name.as_str())?;
+            check_name(&of_group(&configuration, upstream.group), name.as_str())?;
         }
     }
 
     let (upstream, configuration) = upstreams::update(&call, id, fields).await?;
+    reply(&call, &configuration, &upstream)
+}
+
+async fn approve(call: SettingsCall, id: u64) -> Result<FullUpstream, ApiError> {
+    let (upstream, configuration) = upstreams::approve(&call, id).await?;
     reply(&call, &configuration, &upstream)
 }
 
@@ -159,28 +178,33 @@ async fn create(call: SettingsCall, id: u64, fields: UpstreamSpec) -> Result<Ful
     let registry = call.load_registry(id).await?;
     let settings = upstreams::new_settings(&call, fields.with_defaults(call.caller.role)).await?;
     let configuration = call.configuration().await?;
-    check_new(&configuration, registry.group, &settings)?;
+    check_new(&of_group(&configuration, registry.group), &settings)?;
 
     let (upstream, configuration) = upstreams::create(&call, registry.id, settings).await?;
     reply(&call, &configuration, &upstream)
 }
 
 async fn create_unlinked(call: SettingsCall, fields: UnlinkedUpstreamFields) -> Result<FullUpstream, ApiError> {
-    let group = find_group(&call.configuration().await?, &fields.group_id)?.id;
+    let group = find_group(&*call.configuration().await?, &fields.group_id)?.id;
     call.authorise(group)?;
     let settings = upstreams::new_settings(&call, fields.settings.with_defaults(call.caller.role)).await?;
-    let configuration = call.configuration().await?;
-    check_new(&configuration, group, &settings)?;
+    if !call.is_in_transaction() {
+        let configuration = call.configuration().await?;
+        check_new(&of_group(&configuration, group), &settings)?;
+    }
 
     let (id, configuration) = call.save(Command::CreateUnlinkedUpstream { group, settings }).await?;
     reply(&call, &configuration, &call.upstream(&configuration, id)?)
 }
 
-/// Checks the host and the name of a new upstream, unless the group already has a duplicate of it. The state machine
-/// refuses a duplicate, and clients respond to that refusal by reusing the existing upstream.
-fn check_new(configuration: &Configuration, group: GroupId, settings: &UpstreamSettings) -> Result<(), ApiError> {
-    let of_group = configuration.upstreams.iter().filter(|other| other.group == group).map(|other| &other.settings);
-    let of_source: Vec<_> = of_group.filter(|other| other.has_source_of(settings)).collect();
+fn of_group(configuration: &Configuration, group: GroupId) -> Vec<&UpstreamSettings> {
+    configuration.upstreams.iter().filter(|other| other.group == group).map(|other| &other.settings).collect()
+}
+
+/// Checks the host and the name of a new upstream against `others` of its group, unless one of them is a duplicate.
+/// The state machine refuses a duplicate, and clients respond to that refusal by reusing the existing upstream.
+pub(crate) fn check_new(others: &[&UpstreamSettings], settings: &UpstreamSettings) -> Result<(), ApiError> {
+    let of_source: Vec<_> = others.iter().filter(|other| other.has_source_of(settings)).collect();
     if of_source.iter().any(|other| other.is_duplicate_of(settings)) {
         return Ok(());
     }
@@ -191,17 +215,17 @@ fn check_new(configuration: &Configuration, group: GroupId, settings: &UpstreamS
         let problem = format!("must be {host}, as for upstream `{name}`, so that the same rules apply to both");
         return Err(ApiError::field("stands_for", problem));
     }
-    check_name(configuration, group, &settings.name)
+    check_name(others, &settings.name)
 }
 
 /// Refuses a name that an upstream of the group already has, because commands and files refer to upstreams by name. The
 /// state machine cannot enforce this, since GitLab's API allows duplicate names. Surrounding spaces are refused
 /// too, because they would make two names look the same.
-fn check_name(configuration: &Configuration, group: GroupId, name: &str) -> Result<(), ApiError> {
+pub(crate) fn check_name(others: &[&UpstreamSettings], name: &str) -> Result<(), ApiError> {
     if name.trim() != name {
         return Err(ApiError::field("name", "must not begin or end with a space"));
     }
-    if configuration.upstreams.iter().any(|other| other.group == group && other.settings.name == name) {
+    if others.iter().any(|other| other.name == name) {
         return Err(ApiError::field(
             "name",
             "is already used by another upstream; choose another name, or update that upstream",

@@ -472,7 +472,7 @@ impl Cluster {
     pub(super) async fn replace_rule(&mut self, old: &str, new: &str) {
         self.log(&format!("replace `{old}` with `{new}`"));
         let change = json!({ "remove": [rule(old).to_string()], "add": [rule(new)] });
-        let changed = self.api.maintainer().patch(helpers::RULES, change).await;
+        let changed = self.api.admin().patch(helpers::RULES, change).await;
         assert_eq!(changed.status, 200, "{changed:?}");
         self.synchronize().await;
     }
