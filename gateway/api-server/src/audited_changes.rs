@@ -4,7 +4,7 @@ use roadstead_api::{FieldChange, ObjectLine, RuleChanges};
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::decision::DecisionKind;
-use roadstead_proto::configuration::registry::{GroupId, RegionId, RegistryId, UpstreamId};
+use roadstead_proto::configuration::registry::{GroupId, LinkId, RegionId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::rule::{Effect, Rule};
 use roadstead_proto::configuration::token::ADMIN_TOKEN_NAME;
 use roadstead_proto::configuration::upstream::Origin;
@@ -60,6 +60,10 @@ pub(super) fn rule_changes(before: &[Rule], after: &[Rule]) -> Option<RuleChange
     })
 }
 
+pub(super) fn link_changed(action: &'static str, link: LinkId) -> AuditedChange {
+    change(action, Some(link.0), None, None)
+}
+
 pub(super) fn taken_over(region: &RegionId) -> AuditedChange {
     change("storage.take_over", None, Some(&region.to_string()), None)
 }
@@ -83,12 +87,13 @@ pub(super) fn created_id(outcome: &Outcome) -> Option<u64> {
     }
 }
 
-/// A repository that is held because of the first digest that `command` has recalled. `None` for a recall in all groups,
-/// which also holds repositories that are private to other groups.
+/// A repository that is held because of the first digest that `command` has recalled. Those that may be private to other
+/// groups are left out.
 pub(super) fn recalled_repository(command: &Command, after: &Configuration) -> Option<ObjectLine> {
     let Command::ChangeDecisions { group: Some(group), add, .. } = command else { return None };
     let recall = add.first().filter(|decision| decision.kind == DecisionKind::Recalled)?;
-    let hold = after.holds.iter().find(|hold| hold.group == Some(*group) && hold.recalls.contains(&recall.digest))?;
+    let mut own = after.holds.iter().filter(|hold| hold.group == Some(*group) && hold.only_in.is_none());
+    let hold = own.find(|hold| hold.recalls.contains(&recall.digest))?;
     Some(ObjectLine { kind: "repository".to_owned(), id: None, name: Some(hold.name.to_string()) })
 }
 
@@ -99,7 +104,7 @@ pub(super) fn described(command: &Command, outcome: Option<&Outcome>, snapshot: 
         let row = snapshot.registries.get(&id).map(|view| &view.registry);
         change(action, Some(id.0), row.map(|row| row.name.as_str()), row.map(|row| row.group))
     };
-    let find_upstream = |id: UpstreamId| snapshot.upstreams().map(|view| &view.upstream).find(|row| row.id == id);
+    let find_upstream = |id: UpstreamId| snapshot.owned_upstream(id).map(|view| &view.upstream);
     let upstream = |action, id: UpstreamId| {
         let row = find_upstream(id);
         change(action, Some(id.0), row.map(|row| row.settings.name.as_str()), row.map(|row| row.group))
@@ -112,8 +117,13 @@ pub(super) fn described(command: &Command, outcome: Option<&Outcome>, snapshot: 
         Command::ChangeRules { group, .. } | Command::ChangeTeams { group, .. } => {
             change("group.update", Some(group.0), None, Some(*group))
         }
-        Command::AcceptRepository { group, name, all_groups } => {
-            change("repository.accept", None, Some(name), (!all_groups).then_some(*group))
+        Command::AcceptRepository { group, name, .. } => {
+            // The company also accepts repositories whose names only another group may learn.
+            let is_held_in =
+                |id: &GroupId| snapshot.policies.of(*id).decisions().holds().any(|hold| hold.name == *name);
+            let other = || snapshot.groups.keys().copied().filter(is_held_in).min();
+            let owner = Some(*group).filter(is_held_in).or_else(other);
+            change("repository.accept", None, Some(name), owner)
         }
         Command::ChangeDecisions { group, add, remove, .. } => {
             let action = match add.first().map(|decision| decision.kind) {
@@ -168,8 +178,8 @@ pub(super) fn described(command: &Command, outcome: Option<&Outcome>, snapshot: 
         Command::DeleteUpstream(id) => upstream("upstream.delete", *id),
         Command::PurgeUpstream(id) => upstream("upstream.purge", *id),
         Command::Link { registry, .. } => change("link.create", created, None, of_registry(registry)),
-        Command::MoveLink { id, .. } => change("link.move", Some(id.0), None, None),
-        Command::Unlink(id) => change("link.delete", Some(id.0), None, None),
+        Command::MoveLink { id, .. } => link_changed("link.move", *id),
+        Command::Unlink(id) => link_changed("link.delete", *id),
         Command::PurgeEntry(entry) => {
             let row = find_upstream(entry.upstream);
             let name = match row {

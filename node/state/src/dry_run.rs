@@ -24,8 +24,7 @@ const COPIED: [TableId; 10] = [
     TableId::GitLab,
 ];
 
-/// The result depends only on the configuration and the proposals. A caller can therefore repeat a dry run with one
-/// more proposal, and gets the same IDs and times for the earlier ones.
+/// The result depends only on the configuration and the proposals.
 pub(crate) fn run(rows: &dyn Rows, proposals: &[Proposal]) -> Result<DryRun, RowsError> {
     let mut copy = MemoryRows::default();
     for table in COPIED {
@@ -38,8 +37,19 @@ pub(crate) fn run(rows: &dyn Rows, proposals: &[Proposal]) -> Result<DryRun, Row
         copy_secret(rows, &mut copy, &proposal.command)?;
     }
 
-    let changed_at = read::counters(rows)?.configuration;
-    let counters = Counters {
+    let Counters { configuration: changed_at, company_binds_groups, .. } = read::counters(rows)?;
+    COUNTERS.put(&mut copy, (), &Counters { company_binds_groups, ..counters(changed_at) })?;
+
+    let mut outcome = Ok(Outcome::Done);
+    for (revision, proposal) in (changed_at.0 + 1..).zip(proposals) {
+        outcome = apply(&mut copy, proposal, Revision(revision))?.outcome;
+    }
+    Ok(DryRun { configuration: read::configuration(&copy, changed_at)?, outcome })
+}
+
+/// The counters with which a dry run begins.
+pub(crate) fn counters(changed_at: Revision) -> Counters {
+    Counters {
         last_group: DRY_RUN_IDS,
         last_registry: DRY_RUN_IDS,
         last_upstream: DRY_RUN_IDS,
@@ -48,15 +58,9 @@ pub(crate) fn run(rows: &dyn Rows, proposals: &[Proposal]) -> Result<DryRun, Row
         last_identity_provider: DRY_RUN_IDS,
         last_sign_in_rule: DRY_RUN_IDS,
         configuration: changed_at,
+        company_binds_groups: true,
         ..Counters::default()
-    };
-    COUNTERS.put(&mut copy, (), &counters)?;
-
-    let mut outcome = Ok(Outcome::Done);
-    for (revision, proposal) in (changed_at.0 + 1..).zip(proposals) {
-        outcome = apply(&mut copy, proposal, Revision(revision))?.outcome;
     }
-    Ok(DryRun { configuration: read::configuration(&copy, changed_at)?, outcome })
 }
 
 /// Copies what is known about the secret of a new token. These tables can be too large to copy whole.

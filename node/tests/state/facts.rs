@@ -67,8 +67,12 @@ impl Repository {
     fn pass(&mut self, manifest: &[u8]) -> Vec<Changed> {
         self.state.propose(self.queue(manifest)).unwrap();
         let claim = CheckClaim::new(self.request(manifest).key(), "signer".to_owned());
-        let take =
-            Command::ClaimCheck { group: self.group, check: "signed".parse().unwrap(), worker: claim.worker.clone() };
+        let take = Command::ClaimCheck {
+            group: self.group,
+            check: "signed".parse().unwrap(),
+            worker: claim.worker.clone(),
+            all_groups: false,
+        };
         self.state.propose(take).unwrap();
 
         let report = CheckReport {
@@ -182,8 +186,13 @@ fn an_index_is_recalled_even_if_there_is_no_room_for_its_platforms() {
 
     let mut recall_within = |per_group| {
         let add = vec![DigestDecision::new(DecisionKind::Recalled, Digest::sha256(b"index"))];
-        let command =
-            Box::new(Command::ChangeDecisions { group: Some(app.group), add, remove: Vec::new(), hold: Vec::new() });
+        let command = Box::new(Command::ChangeDecisions {
+            group: Some(app.group),
+            add,
+            remove: Vec::new(),
+            hold: Vec::new(),
+            removes_only_local: false,
+        });
         let quota = ConfigurationQuota { per_group, total: 1 << 20 };
         app.state
             .propose(Command::Within {
@@ -192,6 +201,7 @@ fn an_index_is_recalled_even_if_there_is_no_room_for_its_platforms() {
                 if_unchanged_since: None,
                 remembers_removals: true,
                 keeps_cooldowns: true,
+                searched_max: None,
                 command,
             })
             .unwrap();
@@ -210,7 +220,13 @@ impl Repository {
     fn recall(&mut self, content: &[u8]) {
         let add = vec![DigestDecision::new(DecisionKind::Recalled, Digest::sha256(content))];
         self.state
-            .propose(Command::ChangeDecisions { group: Some(self.group), add, remove: Vec::new(), hold: Vec::new() })
+            .propose(Command::ChangeDecisions {
+                group: Some(self.group),
+                add,
+                remove: Vec::new(),
+                hold: Vec::new(),
+                removes_only_local: false,
+            })
             .unwrap();
     }
 

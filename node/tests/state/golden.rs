@@ -38,6 +38,8 @@ use roadstead_proto::image::tag_history::SeenDigest;
 use roadstead_proto::metadata::command::{
     Command, CreateRegistry, CreateToken, Proposal, UpdateCleanupPolicy, UpdateRegistry,
 };
+use roadstead_proto::metadata::outcome::Outcome;
+use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::row::{Children, EntryCount, EntryUse, Indexed, LastUse};
 use roadstead_proto::pb::meta::v1 as pb;
 use roadstead_proto::records::facts::{DigestRecord, FactsCount};
@@ -676,6 +678,7 @@ fn commands_of_the_management_api() {
 
     let token = CreateToken {
         check: None,
+        all_groups: false,
         name: "n".parse().unwrap(),
         hash: TokenHash([8; 32]),
         group: GroupId(1),
@@ -718,6 +721,7 @@ fn commands_of_the_management_api() {
                 only_in: Some(GroupId(3)),
                 recall: digest(),
             }],
+            removes_only_local: false,
         },
         Command::AcceptRepository { group: GroupId(2), name: FullName::from_stored("a.io/b"), all_groups: true },
         Command::ConfirmDigest { group: GroupId(2), entry: tag_entry(), digest: digest() },
@@ -816,11 +820,29 @@ fn background_work() {
             if_unchanged_since: None,
             remembers_removals: false,
             keeps_cooldowns: true,
+            searched_max: None,
             command: Box::new(Command::PurgeEntry(tag_entry())),
         },
     ] {
         golden.add(&Proposal { at: Timestamp(0), command });
     }
+}
+
+#[test]
+fn transactions() {
+    let mut golden = Golden::new("transactions");
+    let commands = vec![Command::DeleteUpstream(UpstreamId(1)), Command::DeleteGitLab];
+    let command = Command::Within {
+        quota: ConfigurationQuota { per_group: 2, total: 3 },
+        open_shared_upstreams: false,
+        if_unchanged_since: None,
+        remembers_removals: false,
+        keeps_cooldowns: false,
+        searched_max: Some(20),
+        command: Box::new(Command::Transaction(commands)),
+    };
+    golden.add(&Proposal { at: Timestamp(0), command });
+    golden.add(&Ok::<_, Refusal>(Outcome::Committed(vec![Outcome::Done, Outcome::GroupCreated(GroupId(2))])));
 }
 
 #[test]
@@ -835,6 +857,7 @@ fn the_limits_are_separate_fields_of_the_proposal() {
             if_unchanged_since: None,
             remembers_removals: false,
             keeps_cooldowns: false,
+            searched_max: None,
             command,
         };
         golden.add(&Proposal { at: Timestamp(0), command });

@@ -45,7 +45,13 @@ impl Incident {
 
     fn undo(&mut self, content: &[u8]) {
         let remove = vec![Digest::sha256(content)];
-        self.run(Command::ChangeDecisions { group: Some(self.group), add: Vec::new(), remove, hold: Vec::new() });
+        self.run(Command::ChangeDecisions {
+            group: Some(self.group),
+            add: Vec::new(),
+            remove,
+            hold: Vec::new(),
+            removes_only_local: false,
+        });
     }
 
     fn accept(&mut self, all_groups: bool) {
@@ -64,7 +70,7 @@ impl Incident {
 fn recall(group: Option<GroupId>, content: &[u8], starts_holds: bool) -> Command {
     let add =
         vec![DigestDecision { starts_holds, ..DigestDecision::new(DecisionKind::Recalled, Digest::sha256(content)) }];
-    Command::ChangeDecisions { group, add, remove: Vec::new(), hold: Vec::new() }
+    Command::ChangeDecisions { group, add, remove: Vec::new(), hold: Vec::new(), removes_only_local: false }
 }
 
 #[test]
@@ -145,6 +151,7 @@ fn a_recall_without_room_for_its_holds_is_incomplete() {
             if_unchanged_since: None,
             remembers_removals: true,
             keeps_cooldowns: true,
+            searched_max: None,
             command,
         });
         (incident.held().len(), incident.state.configuration().decisions[0].is_incomplete)

@@ -41,7 +41,8 @@ fn removing_a_secret_calls_for_a_backup_but_a_command_without_effect_does_not() 
     let mut state = installation();
     let (id, hash) = (TokenId(1), TokenHash::of("first"));
     let name = "runner".parse().unwrap();
-    let create = CreateToken { name, hash, group: GROUP, role: Role::Reader, expires_at: None, check: None };
+    let create =
+        CreateToken { name, hash, group: GROUP, role: Role::Reader, expires_at: None, check: None, all_groups: false };
     assert_eq!(recorded(&mut state, Command::CreateToken(create)), None);
 
     let overlap = Duration::from_hours(1);
@@ -68,7 +69,13 @@ fn a_change_of_what_is_served_calls_for_a_backup() {
 
     for (command, expected) in [
         (
-            Command::ChangeDecisions { group: None, add: vec![recall], remove: Vec::new(), hold: Vec::new() },
+            Command::ChangeDecisions {
+                group: None,
+                add: vec![recall],
+                remove: Vec::new(),
+                hold: Vec::new(),
+                removes_only_local: false,
+            },
             Some(Recall),
         ),
         (Command::ChangeTeams { group: GROUP, teams: vec![team] }, Some(Revocation)),

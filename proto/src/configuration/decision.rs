@@ -26,15 +26,16 @@ pub enum DecisionKind {
 pub struct DigestDecision {
     pub kind: DecisionKind,
     pub digest: Digest,
-    /// The group that made the decision. `None` for a recall in all groups.
+    /// The group that made the decision. `None` for a recall in all groups. The company's decisions hold in all groups too.
     pub group: Option<GroupId>,
     /// The full name under which the decision holds. `None` for a digest that a person has recalled, which is refused
     /// under every name.
     pub name: Option<FullName>,
     /// The digest that a person has recalled, if this is one of its platforms. See also [`DigestDecision::is_marker`].
     pub cause: Option<Digest>,
-    /// For a platform of an index that is recalled in all groups: the only group in which `name` means the repository
-    /// that has the index. Groups name their own upstreams, so such a name must not block the images of other groups.
+    /// For a decision of the company: the only group in which `name` means this repository. Groups name their own
+    /// upstreams, so such a name must neither block the images of other groups nor be shown to them. It is the company
+    /// itself for a [local](Self::is_local) release.
     pub only_in: Option<GroupId>,
     /// For a digest that a person has recalled: whether each repository in which it is seen gets a [`Hold`].
     pub starts_holds: bool,
@@ -61,10 +62,48 @@ struct Index {
 /// What applies under one full name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct NamedDecisions {
-    /// Releases, and the recalls of platforms.
-    pub by_digest: HashMap<Digest, DigestDecision>,
+    /// The recalls of platforms.
+    pub recalls: HashMap<Digest, DigestDecision>,
+    /// By digest, and by whether the release is the company's.
+    pub releases: HashMap<(Digest, bool), DigestDecision>,
     /// The earliest first.
     pub holds: Vec<Hold>,
+}
+
+/// Whether a decision or hold with this `group` is the company's, so that no other group can lift it.
+pub fn is_company(group: Option<GroupId>) -> bool {
+    group.is_none_or(|group| group == GroupId::COMPANY)
+}
+
+/// Adds a recall. Of several, the company's is kept, because only that one ends the company's pin.
+fn add_recall(recalls: &mut HashMap<Digest, DigestDecision>, recall: &DigestDecision) {
+    if recalls.get(&recall.digest).is_none_or(|known| is_company(recall.group) || !is_company(known.group)) {
+        recalls.insert(recall.digest, recall.clone());
+    }
+}
+
+impl NamedDecisions {
+    /// Adds a release. Of several, the latest is kept, because it lifts the most holds.
+    fn add_release(&mut self, release: &DigestDecision) {
+        let key = (release.digest, is_company(release.group));
+        if self.releases.get(&key).is_none_or(|known| known.at <= release.at) {
+            self.releases.insert(key, release.clone());
+        }
+    }
+
+    /// What applies to an image that has the names of both.
+    pub(crate) fn joined(&self, other: &Self) -> Self {
+        let mut joined = self.clone();
+        for recall in other.recalls.values() {
+            add_recall(&mut joined.recalls, recall);
+        }
+        for release in other.releases.values() {
+            joined.add_release(release);
+        }
+        joined.holds.extend_from_slice(&other.holds);
+        joined.holds.sort_by_key(|hold| hold.since);
+        joined
+    }
 }
 
 impl DecisionKind {
@@ -100,8 +139,18 @@ impl DigestDecision {
         self.cause == Some(self.digest)
     }
 
+    /// Whether this is a release of the company that leaves the other groups as they are.
+    pub fn is_local(&self) -> bool {
+        self.kind == DecisionKind::Released && self.only_in == Some(GroupId::COMPANY)
+    }
+
     pub fn holds_in(&self, group: GroupId) -> bool {
-        self.group.or(self.only_in).is_none_or(|only| only == group)
+        self.only_group().is_none_or(|only| only == group)
+    }
+
+    /// The one group in which the decision holds. `None` if it holds in all.
+    pub fn only_group(&self) -> Option<GroupId> {
+        self.only_in.or(self.group.filter(|_| !is_company(self.group)))
     }
 
     /// Whether this is a recall that applies to an image of `group` with the full name `name`.
@@ -147,7 +196,7 @@ impl DigestDecisions {
             if let Some(cause) = decision.cause {
                 decision.reason = reasons.get(&(decision.group, cause)).cloned().flatten();
             }
-            lists.entry(decision.group.or(decision.only_in)).or_default().push(decision);
+            lists.entry(decision.only_group()).or_default().push(decision);
         }
 
         for hold in &holds {
@@ -173,14 +222,11 @@ impl DigestDecisions {
     fn new<'a>(decisions: impl Iterator<Item = &'a DigestDecision>, holds: impl Iterator<Item = Hold>) -> Self {
         let mut index = Index::default();
         for decision in decisions {
-            let by_digest = match &decision.name {
-                Some(name) => &mut index.named(name).by_digest,
-                None => &mut index.recalls,
-            };
-
-            // A recall overrules a release.
-            if decision.kind == DecisionKind::Recalled || !by_digest.contains_key(&decision.digest) {
-                by_digest.insert(decision.digest, decision.clone());
+            match (decision.kind, &decision.name) {
+                (DecisionKind::Recalled, None) => add_recall(&mut index.recalls, decision),
+                (DecisionKind::Recalled, Some(name)) => add_recall(&mut index.named(name).recalls, decision),
+                (DecisionKind::Released, Some(name)) => index.named(name).add_release(decision),
+                (DecisionKind::Released, None) => {}
             }
         }
         for hold in holds {

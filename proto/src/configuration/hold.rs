@@ -1,6 +1,7 @@
 //! Holds: after a recall, a repository's tags get no new images until a person trusts its publisher again. Like
 //! decisions, they are part of the configuration.
 
+use super::decision::is_company;
 use super::id::GroupId;
 use crate::image::digest::Digest;
 use crate::image::full_name::FullName;
@@ -12,9 +13,9 @@ use crate::time::Timestamp;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hold {
     pub name: FullName,
-    /// The group that made the recalls. `None` for recalls in all groups.
+    /// The group that made the recalls. `None` for recalls in all groups. The company's holds cover all groups too.
     pub group: Option<GroupId>,
-    /// For recalls in all groups: the only group in which `name` means this repository.
+    /// For the company's recalls: the only group in which `name` means this repository.
     pub only_in: Option<GroupId>,
     /// The recalled digests behind the hold, the earliest first. A digest is removed when its recall is undone.
     pub recalls: Vec<Digest>,
@@ -55,17 +56,19 @@ impl Hold {
         self.former_pins.iter().filter(move |pin| pin.tag == *tag).map(|pin| pin.digest)
     }
 
-    /// The hold without the former pins of other groups.
+    /// The hold with only those former pins that have applied in `group`.
     #[must_use]
     pub fn seen_by(&self, group: Option<GroupId>) -> Self {
         let mut hold = self.clone();
-        hold.former_pins.retain(|pin| Some(pin.group) == group);
+        hold.former_pins.retain(|pin| Some(pin.group) == group || pin.group == GroupId::COMPANY);
         hold
     }
 
-    /// Who can end the hold and how, to follow "until" in a sentence.
-    pub fn way_out(&self) -> String {
+    /// Who can end the hold and how, to follow "until" in a sentence. `binds_others` says that it is the company's, and that
+    /// other groups exist.
+    pub fn way_out(&self, binds_others: bool) -> String {
         match self.group {
+            Some(_) if binds_others => format!("an admin runs `roadstead image accept {} --group default`", self.name),
             Some(_) => format!("a maintainer runs `roadstead image accept {}`", self.name),
             None => format!("an admin runs `roadstead image accept {} --all-groups`", self.name),
         }
@@ -73,6 +76,6 @@ impl Hold {
 
     /// The one group that the hold covers. `None` if it covers all.
     pub fn only_group(&self) -> Option<GroupId> {
-        self.group.or(self.only_in)
+        self.only_in.or(self.group.filter(|_| !is_company(self.group)))
     }
 }

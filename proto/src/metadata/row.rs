@@ -40,6 +40,10 @@ pub struct Counters {
     pub last_recall: Revision,
     /// The revision of the last [`SecurityChange::Revocation`](crate::metadata::security_change::SecurityChange).
     pub last_revocation: Revision,
+    /// Whether commands take into account that the company's rules and decisions bind the other groups. It is set by the
+    /// first command that only version 0.3 or later can have proposed: a gateway's first `DeriveSources`, or a change
+    /// through the API.
+    pub company_binds_groups: bool,
 }
 
 /// A row of `table::PURGES`: a cache entry was deleted on request. The row prevents a download that was already running

@@ -65,7 +65,7 @@ async fn a_recall_overrules_a_pin_and_its_digest_is_left_out_of_the_pulled_image
 
     let file = console.env.write("advisory.txt", &format!("\u{feff}# From the advisory\r\napp@{newer}\r\n"));
     let recalled = console.does(&["image", "recall", "--file", &file, "--reason", "it is poisoned"]);
-    assert!(recalled.contains("the group `default`, but not in other groups"), "{recalled}");
+    assert!(recalled.contains("Recalled 1 digest in all groups."), "{recalled}");
     assert!(recalled.contains(&format!("went back to {older}")), "{recalled}");
     assert_eq!(console.does(&["image", "pulled"]), pulled(older));
     assert!(console.does(&["image", "who", &newer["sha256:".len()..]]).contains("(recalled)"));

@@ -2,7 +2,7 @@
 
 use roadstead_base::secrets::encryption::Keyring;
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::registry::Registry;
+use roadstead_proto::configuration::registry::{GroupId, Registry};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Reference;
 use roadstead_proto::time::Timestamp;
@@ -12,6 +12,8 @@ use super::plans::{Plans, WrittenName};
 
 pub(crate) struct StrandedPin<'a> {
     pub(crate) registry: &'a Registry,
+    /// The group that has the pin: that of the registry, or the company.
+    pub(crate) owner: GroupId,
     /// The full name with the tag.
     pub(crate) name: String,
     pub(crate) digest: Digest,
@@ -26,18 +28,19 @@ pub(crate) fn stranded<'a>(
     let mut stranded = Vec::new();
     for (old, new) in Lineup::rerouted(before, after) {
         let registry = new.registry;
-        let Some(group) = after.groups.iter().find(|group| group.id == registry.group) else { continue };
-        let mut rules = group.rules.to_vec();
-        rules.retain(|rule| {
-            let is_of_registry = rule.registry.as_ref().is_none_or(|only| *only == registry.name);
-            rule.digest.is_some() && is_of_registry && !rule.has_ended(now)
+        let binding = after.groups.iter().filter(|group| [registry.group, GroupId::COMPANY].contains(&group.id));
+        let mut rules: Vec<_> = binding.flat_map(|group| group.rules.pins().map(|pin| (group.id, &pin.rule))).collect();
+        rules.retain(|(owner, rule)| {
+            let is_of_registry =
+                rule.registry.as_ref().is_none_or(|only| *owner == registry.group && *only == registry.name);
+            is_of_registry && !rule.has_ended(now)
         });
         if rules.is_empty() {
             continue;
         }
 
         let plans = Plans::new(&old, &new, keyring);
-        for rule in rules {
+        for (owner, rule) in rules {
             let (Some(digest), Some(tag)) = (rule.digest, &rule.tag) else { continue };
             let Some(name) = WrittenName::full(rule.image.as_str()) else { continue };
 
@@ -45,6 +48,7 @@ pub(crate) fn stranded<'a>(
             if !was_asked.is_empty() && is_asked.is_empty() {
                 stranded.push(StrandedPin {
                     registry,
+                    owner,
                     name: format!("{}:{}", rule.image.as_str(), tag.as_str()),
                     digest,
                 });

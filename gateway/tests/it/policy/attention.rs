@@ -61,8 +61,11 @@ async fn is_accepted(api: &ApiFixture, base: &str, secret: &str) -> bool {
     response.unwrap().status() == 200
 }
 
+/// The company's check `signed` binds that group too, so it may be told that it has no worker for it.
 async fn assert_other_group_sees_nothing(api: &ApiFixture) {
-    assert_eq!(api.other_maintainer().get(ATTENTION).await.body["items"], json!([]));
+    let mut items = api.other_maintainer().get(ATTENTION).await.body["items"].as_array().unwrap().clone();
+    items.retain(|item| item["subject"] != json!({ "group_id": 2, "id": null, "name": "default/signed" }));
+    assert_eq!(json!(items), json!([]));
 }
 
 #[tokio::test]
@@ -141,7 +144,7 @@ async fn a_recall_is_listed_for_three_days_and_its_tag_for_as_long_as_it_is_held
     assert_eq!(recall["severity"], "warning");
     assert_eq!(recall["command"], format!("roadstead image who {}", image(2).digest()));
     assert_eq!(find(api.reader(), "recent_recall").await.unwrap()["command"], "roadstead image recall --list");
-    assert_other_group_sees_nothing(&api).await;
+    assert_eq!(find(api.other_maintainer(), "recent_recall").await.unwrap()["summary"], recall["summary"]);
 
     api.wait_days(3).await;
     assert_eq!(find(api.reader(), "recent_recall").await, None);
@@ -234,7 +237,7 @@ async fn a_failing_webhook_is_hidden_from_readers() {
     let failing = until_listed(api.maintainer(), "webhook_failing").await;
     assert_eq!(failing["command"], "roadstead webhook test 'team chat'");
     assert_eq!(find(api.reader(), "webhook_failing").await, None);
-    assert_other_group_sees_nothing(&api).await;
+    assert_eq!(find(api.other_maintainer(), "webhook_failing").await, None);
 }
 
 #[tokio::test]
@@ -387,10 +390,13 @@ async fn a_questionable_setting_is_only_information_and_only_for_its_group() {
     api.add_rule("deny quay.io/**").await;
     api.add_rule(&format!("pin corp.example/app:1 to {}", image(1).digest())).await;
 
-    let items = api.reader().get(ATTENTION).await.body["items"].clone();
+    // Only those who see all groups can tell that no group has an upstream for the host of an inherited rule.
+    assert_eq!(api.reader().get(ATTENTION).await.body["items"].as_array().unwrap().len(), 1);
+    let mut items = api.admin().get(ATTENTION).await.body["items"].clone();
+    items.as_array_mut().unwrap().retain(|item| item["subject"]["group_id"] == 1);
     let [pin, rule] = &items.as_array().unwrap()[..] else { panic!("{items}") };
     assert!(pin["summary"].as_str().unwrap().contains("1 pin without an end date, for "), "{pin}");
-    assert!(rule["summary"].as_str().unwrap().contains("`deny quay.io/**` never applies"), "{rule}");
+    assert!(rule["summary"].as_str().unwrap().contains("`deny quay.io/**` in group `default` never applies"), "{rule}");
     assert_eq!((&rule["kind"], &rule["severity"]), (&json!("questionable_setting"), &json!("info")));
     assert_other_group_sees_nothing(&api).await;
 }

@@ -56,7 +56,7 @@ impl ApiFixture {
     async fn review_app(&self) -> Value {
         self.gateway.all_recorded().await;
         self.wait(MOMENT).await;
-        let review = self.maintainer().post(&format!("{HOLDS}/review"), json!({ "repository": APP })).await;
+        let review = self.admin().post(&format!("{HOLDS}/review"), json!({ "repository": APP })).await;
         assert_eq!(review.status, 200, "{}", review.body);
         review.body
     }
@@ -547,20 +547,24 @@ async fn the_review_neither_names_nor_moves_the_tag_of_another_group() {
     let api = with_poison().await;
     api.use_long_ttl().await;
     api.admin().post("/api/v1/registry_upstreams", json!({ "registry_id": 2, "upstream_id": 1 })).await;
-    let path = "virtual_registries/container/2/app/manifests/theirs";
-    let served_to_others = async || api.request_as("rst_admin", path).await.digest();
-    api.gateway.upstream().push("app", "theirs", &image(1));
-    assert_eq!(served_to_others().await, image(1).digest());
-    api.recall(image(2).digest()).await;
+    api.gateway.upstream().push("app", "theirs", &image(2));
+    let theirs = api.request_as("rst_admin", "virtual_registries/container/2/app/manifests/theirs").await;
+    assert_eq!(theirs.digest(), image(2).digest());
+    api.gateway.all_recorded().await;
+
+    let recall = json!({ "digests": [image(2).digest()], "reason": "it is poisoned" });
+    let name =
+        api.other_maintainer().post("/api/v1/groups/2/decisions/recall", recall).await.body["holds"][0]["name"].take();
     for tag in ["1", "theirs"] {
         api.gateway.upstream().push("app", tag, &image(3));
     }
+    api.wait(MOMENT).await;
 
-    let review = api.review_app().await;
+    let review = api.other_maintainer().post("/api/v1/groups/2/holds/review", json!({ "repository": name })).await.body;
 
-    assert_eq!(column(&review["waiting"], "image"), ["corp.example/app:1"]);
+    assert_eq!(column(&review["waiting"], "image"), [format!("{}:theirs", name.as_str().unwrap())]);
     assert_eq!(review["checked_tags"], 1);
-    assert_eq!(served_to_others().await, image(1).digest());
+    assert_eq!(api.served("1").await, Some(2));
 }
 
 #[tokio::test]
@@ -677,13 +681,13 @@ async fn a_hold_is_one_item_that_needs_attention_however_many_tags_wait() {
         assert_eq!(api.served_after_push(tag, 3).await, None);
     }
     let items = async || {
-        let attention = api.maintainer().get("/api/v1/attention").await.body;
+        let attention = api.admin().get("/api/v1/attention").await.body;
         let mut items = attention["items"].as_array().unwrap().clone();
         items.retain(|item| item["kind"] == "repository_held" || item["kind"] == "tags_stuck");
         json!(items)
     };
 
-    assert_eq!(column(&items().await, "command"), ["roadstead image accept corp.example/app"]);
+    assert_eq!(column(&items().await, "command"), ["roadstead image accept corp.example/app --group default"]);
 
     api.accept_app().await;
     let left = items().await.to_string();

@@ -127,7 +127,7 @@ async fn a_recalled_platform_takes_its_index_with_it() {
 }
 
 #[tokio::test]
-async fn only_an_admins_recall_reaches_another_group_and_none_reveals_its_images() {
+async fn a_groups_recall_neither_reaches_another_group_nor_reveals_its_images() {
     let api = with_poison().await;
     let recall = json!({ "digests": [image(2).digest()], "reason": "a guess" });
     let guessed = api.other_maintainer().post("/api/v1/groups/2/decisions/recall", recall.clone()).await.body;

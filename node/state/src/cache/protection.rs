@@ -69,7 +69,7 @@ impl<'a> Protection<'a> {
         links: &'a [Link],
         protected: &[ProtectedImages],
     ) -> Result<Self, ApplyError> {
-        let groups: Vec<Group> = context.all()?;
+        let groups: Vec<Group> = if protected.is_empty() { Vec::new() } else { context.all()? };
         let upstreams: Vec<Upstream> = context.all()?;
 
         let mut patterns = Vec::new();
@@ -79,7 +79,7 @@ impl<'a> Protection<'a> {
             patterns.extend(of_upstream.map(|pattern| (upstream.id, pattern)));
         }
 
-        let rules = KeepingRules::load(context, links)?;
+        let rules = KeepingRules::load(context)?;
         Ok(Self { upstreams, patterns, rules, links, repositories: HashMap::new(), examined: 0 })
     }
 

@@ -75,11 +75,11 @@ fn remove_children(context: &mut Context<'_>, manifest: &EntryRef, digest: &Dige
 /// Removes a cache entry. For a tag or manifest, also removes the content that no other image of the repository
 /// references.
 pub(crate) fn purge(context: &mut Context<'_>, entry: &EntryRef) -> Result<Outcome, ApplyError> {
-    let links = context.all()?;
-    if let Some(digest) = steered_digest(context, entry, &links)? {
+    if let Some(digest) = steered_digest(context, entry)? {
         return purge(context, &digest_entry(entry, digest));
     }
 
+    let links = context.all()?;
     for digest in images::content_only_of(context.rows, entry)?.digests {
         remove(context, &digest_entry(entry, digest), &links)?;
     }
@@ -95,11 +95,11 @@ pub(crate) fn purge(context: &mut Context<'_>, entry: &EntryRef) -> Result<Outco
 /// or sets a minimum age for new images. Deleting the tag from the cache then removes only that manifest, and keeps the
 /// history. Without the history, an image that is still too new would look like the tag's first image, and be served at
 /// once.
-fn steered_digest(context: &Context<'_>, entry: &EntryRef, links: &[Link]) -> Result<Option<Digest>, ApplyError> {
+fn steered_digest(context: &Context<'_>, entry: &EntryRef) -> Result<Option<Digest>, ApplyError> {
     let EntryRef { upstream, repository, reference: Reference::Tag(tag) } = entry else { return Ok(None) };
     let Some(row) = TAGS.get(context.rows, (*upstream, repository, tag))? else { return Ok(None) };
 
-    for rules in KeepingRules::load(context, links)?.of(*upstream, repository) {
+    for rules in KeepingRules::load(context)?.of(*upstream, repository) {
         // The upstream may already have a new image that no pull has seen.
         if context.keeps_cooldowns && rules.delays(tag) {
             return Ok(Some(row.digest));

@@ -1,24 +1,27 @@
 //! Finds the digests that eviction, purges and the trimming of histories must spare, because rules serve them in place
 //! of a tag's current digest.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use roadstead_proto::configuration::decision::DigestDecisions;
-use roadstead_proto::configuration::registry::{GroupId, Link, UpstreamId};
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::image::tag_history::SeenDigest;
-use roadstead_proto::policy::{ClientRules, ImageRules};
+use roadstead_proto::policy::ImageRules;
 use roadstead_proto::records::facts::IN_USE;
+use roadstead_proto::time::Timestamp;
 
+use crate::policy::StoredPolicies;
 use crate::read::facts::NamedRepository;
 use crate::rows::{Rows, RowsError};
-use crate::table::{DECISIONS, HOLDS};
-use crate::{ApplyError, Context, read};
+use crate::{Context, read};
 
-/// For each upstream, the rules of the groups that use it, and the upstream's host for each of them.
-pub(crate) struct KeepingRules(BTreeMap<(UpstreamId, GroupId), (String, ClientRules)>);
+/// The rules of all groups, as one raft command sees them.
+pub(crate) struct KeepingRules {
+    policies: Arc<StoredPolicies>,
+    now: Timestamp,
+}
 
 /// The rules of one group for one repository.
 pub(crate) struct RepositoryRules {
@@ -30,35 +33,18 @@ pub(crate) struct RepositoryRules {
 }
 
 impl KeepingRules {
-    pub(crate) fn load(context: &Context<'_>, links: &[Link]) -> Result<Self, ApplyError> {
-        let mut groups = read::groups(context.rows)?;
-        let decisions_of =
-            DigestDecisions::by_group(DECISIONS.values(context.rows, ())?, HOLDS.values(context.rows, ())?);
-        groups.retain(|group| !group.rules.is_empty() || !decisions_of(group.id).is_empty());
-        if groups.is_empty() {
-            return Ok(Self(BTreeMap::new()));
-        }
-
-        let mut rules = BTreeMap::new();
-        for link in links {
-            let user = context.registry(link.registry)?.group;
-            if let Some(group) = groups.iter().find(|group| group.id == user) {
-                let host = context.upstream(link.upstream)?.naming_for(user).host();
-                let of_group = ClientRules::of_all_clients(&group.rules, context.counters.now);
-                rules.insert((link.upstream, user), (host, of_group.with_decisions(decisions_of(user))));
-            }
-        }
-        Ok(Self(rules))
+    pub(crate) fn load(context: &Context<'_>) -> Result<Self, RowsError> {
+        Ok(Self { policies: StoredPolicies::load(context.rows)?, now: context.counters.now })
     }
 
     /// The rules of each group that may serve older digests of a repository.
     pub(crate) fn of(&self, upstream: UpstreamId, repository: &RepositoryName) -> Vec<RepositoryRules> {
         let mut found = Vec::new();
-        for ((_, group), (host, rules)) in self.0.range((upstream, GroupId(0))..=(upstream, GroupId(u64::MAX))) {
+        for (group, host) in self.policies.users(upstream) {
             let name = FullName::new(host, repository);
-            let rules = rules.of_image(&name);
+            let rules = self.policies.of(group).for_all_clients(self.now).of_image(&name);
             if rules.may_select_older() {
-                found.push(RepositoryRules { group: *group, name, upstream, repository: repository.clone(), rules });
+                found.push(RepositoryRules { group, name, upstream, repository: repository.clone(), rules });
             }
         }
         found

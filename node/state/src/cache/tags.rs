@@ -3,7 +3,7 @@
 use roadstead_proto::cache::entry::Absence;
 use roadstead_proto::cache::entry::{ContentKind, EntryRef, Route, TagAnswer, TagEntry, TagKey};
 use roadstead_proto::cache::lease::{LeaseKey, TagOutcome};
-use roadstead_proto::configuration::registry::{GroupId, Link, UpstreamId};
+use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::digest::Digest;
@@ -143,10 +143,8 @@ fn within_limit(
         return Ok(history);
     }
 
-    let mut links: Vec<Link> = context.all()?;
-    links.retain(|link| link.upstream == entry.upstream);
     let mut spared = Vec::new();
-    for rules in KeepingRules::load(context, &links)?.of(entry.upstream, &entry.repository) {
+    for rules in KeepingRules::load(context)?.of(entry.upstream, &entry.repository) {
         spared.extend(rules.selectable(context.rows, tag, &history)?);
     }
     Ok(history.trimmed(&spared, context.counters.now))
@@ -189,10 +187,9 @@ pub(crate) fn record_route(context: &mut Context<'_>, key: &TagKey, route: &Rout
 fn may_be_held(context: &Context<'_>, key: &TagKey, entry: &EntryRef) -> Result<bool, ApplyError> {
     let Some(tag) = entry.reference.tag() else { return Ok(false) };
     let group = context.registry(key.registry)?.group;
-    let rules = context.group(group)?.rules.to_vec();
     let Some(row) = read::tag_entry(context.rows, entry.upstream, &entry.repository, tag)? else { return Ok(false) };
 
-    let longest_delay = rules.iter().filter_map(|rule| rule.delay).max();
+    let longest_delay = context.policy(group)?.rules().filter_map(|entry| entry.rule.delay).max();
     let is_held = row
         .history
         .iter()

@@ -4,31 +4,66 @@
 //! The platforms are recalled only under the names at which the index has been seen, so that a crafted index cannot block
 //! the images of other repositories. A platform is spared if it is an earlier image of that repository, or part of one. This is
 //! decided once for each name, from what was known before the recall. Only a person removes a decision.
+//!
+//! The company's recall extends to the repositories of all groups. A row for a name that the company does not have is limited
+//! to the group that has it, and takes that group's room in the configuration.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use roadstead_proto::cache::entry::EntryRef;
-use roadstead_proto::configuration::decision::{DecisionKind, DigestDecision};
+use roadstead_proto::configuration::decision::{DecisionKind, DigestDecision, is_company};
 use roadstead_proto::configuration::hold::HoldRequest;
-use roadstead_proto::configuration::registry::{GroupId, Link};
+use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::Outcome;
 
 use super::holds::{self, NewHolds};
-use super::size_limit::{self, configuration_size};
+use super::size_limit::{self, ConfigurationSizes, Room, payer};
+use crate::policy::{self, StoredPolicies};
 use crate::read::related_manifests::RelatedManifests;
-use crate::resource_tables::load_resources;
 use crate::rows::{Rows, RowsError};
-use crate::table::{CONTENT_ACCESS, DECISIONS, DecisionKey, REGISTRIES};
+use crate::table::{CONTENT_ACCESS, DECISIONS, DecisionKey};
 use crate::{ApplyError, Context, read};
 
 /// The most repositories of an index in which one command recalls its platforms.
 const PLACES_MAX: usize = 2000;
 /// The most entries of nested indexes that are examined for one recall. Beyond that, the recall is incomplete.
 const NESTED_MAX: usize = 5000;
+/// The size up to which a group's configuration may grow through rows that a publisher or another group has caused.
+const UNASKED_BYTES_MAX: u64 = limits::CONFIGURATION_PER_GROUP / 2;
+
+/// The holds and the recalls of platforms that take the room of one group.
+#[derive(Default)]
+struct Extension {
+    requests: BTreeSet<HoldRequest>,
+    platforms: Vec<DigestDecision>,
+}
+
+/// Divides what follows from the recalls of `group` by who pays for it. `group` itself comes first.
+fn by_payer(
+    group: Option<GroupId>,
+    requests: BTreeSet<HoldRequest>,
+    platforms: Vec<DigestDecision>,
+) -> BTreeMap<Option<GroupId>, Extension> {
+    let mut extensions = BTreeMap::<_, Extension>::new();
+    for request in requests {
+        extensions.entry(payer(group, request.only_in)).or_default().requests.insert(request);
+    }
+    for platform in platforms {
+        extensions.entry(payer(group, platform.only_in)).or_default().platforms.push(platform);
+    }
+    extensions
+}
+
+impl Extension {
+    fn platform_bytes(&self) -> u64 {
+        self.platforms.iter().map(size_limit::length).sum()
+    }
+}
 
 pub(crate) fn change(
     context: &mut Context<'_>,
@@ -36,14 +71,17 @@ pub(crate) fn change(
     add: &[DigestDecision],
     remove: &[Digest],
     hold: &[HoldRequest],
+    removes_only_local: bool,
 ) -> Result<Outcome, ApplyError> {
     if let Some(group) = group {
-        context.group(group)?;
+        context.ensure_group(group)?;
     }
 
     let remove: BTreeSet<_> = remove.iter().collect();
     let is_removed = |decision: &DigestDecision| {
-        decision.group == group && decision.cause.iter().chain([&decision.digest]).any(|digest| remove.contains(digest))
+        decision.group == group
+            && (decision.is_local() || !removes_only_local)
+            && decision.cause.iter().chain([&decision.digest]).any(|digest| remove.contains(digest))
     };
 
     let mut new = Vec::new();
@@ -81,21 +119,27 @@ pub(crate) fn change(
     }
 
     // A publisher decides how many repositories and platforms an index has, and must not be able to prevent its recall.
-    let mut growth = growth(context.rows, &new)?;
-    size_limit::check_growth(context, group, growth)?;
-
-    let of_holds = NewHolds::plan(context, group, &requests)?.growth;
-    if has_room(context, group, growth + of_holds)? {
-        growth += of_holds;
-    } else {
-        incomplete.extend(std::mem::take(&mut requests).iter().map(|request| request.recall));
+    let mut room = Room::measure(context)?;
+    for decision in &new {
+        if !DECISIONS.contains(context.rows, DecisionKey::of(decision))? {
+            room.take(payer(group, decision.only_in), size_limit::length(decision))?;
+        }
     }
 
-    if !has_room(context, group, growth + platforms.iter().map(size_limit::length).sum::<u64>())? {
-        for platform in platforms.drain(..).filter(|platform| !platform.is_marker()) {
-            let is_named = recalls.iter().any(|recall| recall.digest == platform.digest)
-                || of_digest(context.rows, &platform.digest)?.iter().any(|own| is_named_recall(own, group));
-            if !is_named {
+    let mut extensions = by_payer(group, requests, platforms);
+    for (payer, Extension { requests, .. }) in &mut extensions {
+        if room.take(*payer, NewHolds::plan(context, group, requests)?.growth).is_err() {
+            incomplete.extend(std::mem::take(requests).iter().map(|request| request.recall));
+        }
+    }
+    for (payer, extension) in &mut extensions {
+        // An admin's quota has no limit for a single group, which a crafted index must not exploit.
+        let growth = extension.platform_bytes();
+        if (*payer == group || growth <= UNASKED_BYTES_MAX) && room.take(*payer, growth).is_ok() {
+            continue;
+        }
+        for platform in extension.platforms.drain(..).filter(|platform| !platform.is_marker()) {
+            if !finder.is_recalled(platform.digest)? {
                 incomplete.extend(platform.cause);
             }
         }
@@ -103,41 +147,19 @@ pub(crate) fn change(
     for decision in &mut new {
         decision.is_incomplete = decision.kind == DecisionKind::Recalled && incomplete.contains(&decision.digest);
     }
-    new.extend(platforms);
 
     if !remove.is_empty() {
         remove_if(context, is_removed)?;
-        holds::undo(context, group, &remove)?;
-    }
-    store_all(context, &new)?;
-    NewHolds::plan(context, group, &requests)?.store(context)?;
-    Ok(Outcome::Done)
-}
-
-/// Whether the configuration can grow by `growth` bytes.
-fn has_room(context: &Context<'_>, group: Option<GroupId>, growth: u64) -> Result<bool, ApplyError> {
-    match size_limit::check_growth(context, group, growth) {
-        Err(ApplyError::Refused(_)) => Ok(false),
-        result => result.map(|()| true),
-    }
-}
-
-/// The bytes that those of the decisions which are not stored yet add to the configuration.
-fn growth(rows: &dyn Rows, decisions: &[DigestDecision]) -> Result<u64, RowsError> {
-    let mut growth = 0;
-    for decision in decisions {
-        if !DECISIONS.contains(rows, DecisionKey::of(decision))? {
-            growth += size_limit::length(decision);
+        if !removes_only_local {
+            holds::undo(context, group, &remove)?;
         }
     }
-    Ok(growth)
-}
-
-/// Whether a person has recalled the decision's digest in all groups, or in `group`.
-fn is_named_recall(decision: &DigestDecision, group: Option<GroupId>) -> bool {
-    decision.kind == DecisionKind::Recalled
-        && decision.name.is_none()
-        && (decision.group.is_none() || decision.group == group)
+    store_all(context, &new)?;
+    for Extension { requests, platforms } in extensions.values() {
+        store_all(context, platforms)?;
+        NewHolds::plan(context, group, requests)?.store(context)?;
+    }
+    Ok(Outcome::Done)
 }
 
 fn store_all(context: &mut Context<'_>, decisions: &[DigestDecision]) -> Result<(), RowsError> {
@@ -162,15 +184,36 @@ pub(crate) fn of_digest(rows: &dyn Rows, digest: &Digest) -> Result<Vec<DigestDe
 }
 
 /// The kind of the decision on a digest under a full name of a group. A recall comes first.
+///
+/// A release lifts only the rules of the group that has made it. `is_inherited` asks about a rule or check that the group
+/// inherits from the company, and not about one of its own.
 pub(crate) fn kind_under(
     rows: &dyn Rows,
     group: GroupId,
     name: &str,
     digest: &Digest,
+    is_inherited: bool,
 ) -> Result<Option<DecisionKind>, RowsError> {
-    let mut decisions = of_digest(rows, digest)?;
-    decisions.retain(|decision| decision.holds_in(group) && decision.name.as_deref().is_none_or(|own| own == name));
-    Ok(decisions.iter().map(|decision| decision.kind).min_by_key(|kind| *kind != DecisionKind::Recalled))
+    let mut kind = None;
+    for decision in of_digest(rows, digest)?.iter().filter(|decision| decision.holds_in(group)) {
+        let is_recall = decision.kind == DecisionKind::Recalled;
+        let is_of_company = decision.group.is_some_and(|author| author != group);
+        if (!is_recall && is_of_company != is_inherited) || (is_of_company && !policy::company_binds_groups(rows)?) {
+            continue;
+        }
+
+        let applies = match &decision.name {
+            Some(other) if other.as_str() != name => {
+                policy::of_group(rows, group)?.names_of(&FullName::from_stored(name)).contains(other)
+            }
+            _ => true,
+        };
+        if applies && is_recall {
+            return Ok(Some(DecisionKind::Recalled));
+        }
+        kind = kind.or(applies.then_some(DecisionKind::Released));
+    }
+    Ok(kind)
 }
 
 /// Extends earlier recalls to a manifest that has just been cached. Its repository is held if a person has recalled it,
@@ -213,25 +256,44 @@ pub(crate) fn manifest_seen(context: &mut Context<'_>, manifest: &EntryRef, dige
             continue;
         }
 
-        let new_holds = NewHolds::plan(context, recall.group, &requests)?;
-        let size = configuration_size(context.rows, recall.group.unwrap_or(GroupId(0)))?;
-        let used = size.group.max(size.total * limits::CONFIGURATION_PER_GROUP / limits::CONFIGURATION_MAX);
-        let fits = |growth: u64| used + growth <= limits::CONFIGURATION_PER_GROUP / 2;
-        let all_fit = fits(new_holds.growth + platforms.iter().map(size_limit::length).sum::<u64>());
-        let is_complete = all_fit && !finder.is_cut.get();
-        if !requests.is_empty() && fits(new_holds.growth) {
-            new_holds.store(context)?;
-            // A restore must not end the hold, so it is backed up as promptly as a recall.
-            context.counters.last_recall = context.revision;
-        }
-        if all_fit {
-            store_all(context, &platforms)?;
+        let mut is_complete = !finder.is_cut.get();
+        let mut sizes = ConfigurationSizes::measure(context.rows)?;
+        for (payer, extension) in by_payer(recall.group, requests, platforms) {
+            is_complete &= store_within_limit(context, &mut sizes, recall.group, payer, &extension)?;
         }
         if !is_complete && !recall.is_incomplete {
             store_all(context, &[DigestDecision { is_incomplete: true, ..recall }])?;
         }
     }
     Ok(())
+}
+
+/// Stores as much of an extension of the recalls of `group` as fits into the room of `payer`. Returns whether that is all.
+fn store_within_limit(
+    context: &mut Context<'_>,
+    sizes: &mut ConfigurationSizes,
+    group: Option<GroupId>,
+    payer: Option<GroupId>,
+    extension: &Extension,
+) -> Result<bool, RowsError> {
+    let size = sizes.of(payer.unwrap_or(GroupId(0)));
+    let used = size.group.max(size.total * limits::CONFIGURATION_PER_GROUP / limits::CONFIGURATION_MAX);
+    let fits = |growth: u64| used + growth <= UNASKED_BYTES_MAX;
+
+    let new_holds = NewHolds::plan(context, group, &extension.requests)?;
+    if !extension.requests.is_empty() && fits(new_holds.growth) {
+        new_holds.store(context)?;
+        sizes.add(payer, new_holds.growth);
+        // A restore must not end the hold, so it is backed up as promptly as a recall.
+        context.counters.last_recall = context.revision;
+    }
+
+    let all_fit = fits(new_holds.growth + extension.platform_bytes());
+    if all_fit {
+        store_all(context, &extension.platforms)?;
+        sizes.add(payer, extension.platform_bytes());
+    }
+    Ok(all_fit)
 }
 
 /// A full name to which a recall is extended, and the only group for which it counts, if it does not for all.
@@ -252,6 +314,10 @@ fn caused_by(recall: &DigestDecision, (name, only_in): Scope, digest: Digest) ->
 /// Finds the recalls that follow from that of an index, without writing them.
 struct PlatformFinder<'a> {
     rows: &'a dyn Rows,
+    /// The group that has made the recalls.
+    group: Option<GroupId>,
+    company_binds_groups: bool,
+    policies: Arc<StoredPolicies>,
     related: RelatedManifests<'a>,
     /// The digests that the command itself recalls.
     recalled: BTreeSet<Digest>,
@@ -261,7 +327,10 @@ struct PlatformFinder<'a> {
 
 impl<'a> PlatformFinder<'a> {
     fn new(rows: &'a dyn Rows, group: Option<GroupId>, recalled: BTreeSet<Digest>) -> Result<Self, RowsError> {
-        Ok(Self { rows, related: RelatedManifests::new(rows, group)?, recalled, is_cut: Cell::new(false) })
+        let company_binds_groups = policy::company_binds_groups(rows)?;
+        let related = RelatedManifests::new(rows, group.filter(|_| !(company_binds_groups && is_company(group))))?;
+        let policies = StoredPolicies::load(rows)?;
+        Ok(Self { rows, group, company_binds_groups, policies, related, recalled, is_cut: Cell::new(false) })
     }
 
     /// The rows for the names of `places`, which are cache entries of the recalled index. Names that have been decided
@@ -274,7 +343,7 @@ impl<'a> PlatformFinder<'a> {
     ) -> Result<Vec<DigestDecision>, RowsError> {
         let mut by_scope = BTreeMap::<Scope, Vec<EntryRef>>::new();
         for place in places {
-            for scope in self.scopes(recall, &place)? {
+            for scope in self.scopes(&place)? {
                 by_scope.entry(scope).or_default().push(place.clone());
             }
         }
@@ -299,7 +368,7 @@ impl<'a> PlatformFinder<'a> {
     fn hold_requests(&self, recall: &DigestDecision, places: &[EntryRef]) -> Result<Vec<HoldRequest>, RowsError> {
         let mut requests = Vec::new();
         for place in places {
-            let scopes = self.scopes(recall, place)?.into_iter();
+            let scopes = self.scopes(place)?.into_iter();
             requests.extend(scopes.map(|(name, only_in)| HoldRequest { name, only_in, recall: recall.digest }));
         }
         Ok(requests)
@@ -313,7 +382,7 @@ impl<'a> PlatformFinder<'a> {
         place: &EntryRef,
     ) -> Result<Vec<DigestDecision>, RowsError> {
         let is_here = |(name, only_in): &Scope| (Some(name), *only_in) == (inner.name.as_ref(), inner.only_in);
-        if !self.scopes(recall, place)?.iter().any(is_here) {
+        if !self.scopes(place)?.iter().any(is_here) {
             return Ok(Vec::new());
         }
 
@@ -372,23 +441,26 @@ impl<'a> PlatformFinder<'a> {
         Ok(taken)
     }
 
-    /// The names that the repository of `place` has in the groups to which `recall` applies.
-    fn scopes(&self, recall: &DigestDecision, place: &EntryRef) -> Result<BTreeSet<Scope>, RowsError> {
+    /// The names that the repository of `place` has in the groups to which the recalls apply.
+    fn scopes(&self, place: &EntryRef) -> Result<BTreeSet<Scope>, RowsError> {
         let Some(upstream) = read::upstream(self.rows, place.upstream)? else { return Ok(BTreeSet::new()) };
         let name_in = |group| upstream.full_name(group, &place.repository);
-        if let Some(group) = recall.group {
-            return Ok(BTreeSet::from([(name_in(group), None)]));
-        }
+        let mut users: Vec<_> = self.policies.users(upstream.id).map(|(group, _)| group).collect();
 
-        // No group has the ID 0, so this name follows from the upstream's address or from an admin's approval.
-        let common = name_in(GroupId(0));
-        let mut scopes = BTreeSet::new();
-        for link in load_resources::<Link>(self.rows)?.iter().filter(|link| link.upstream == upstream.id) {
-            let registry = REGISTRIES.get(self.rows, link.registry)?;
-            let own = registry.map(|registry| (name_in(registry.group), Some(registry.group)));
-            scopes.extend(own.filter(|(name, _)| *name != common));
-        }
-        scopes.insert((common, None));
+        let common = match self.group {
+            // No group has the ID 0, so this name follows from the upstream's address or from an admin's approval.
+            None => Some(name_in(GroupId(0))),
+            Some(GroupId::COMPANY) if self.company_binds_groups => {
+                let is_shared = upstream.settings.shared_policy().decide(&place.repository, None).allowed;
+                users.retain(|group| is_shared || *group == upstream.group);
+                users.contains(&GroupId::COMPANY).then(|| name_in(GroupId::COMPANY))
+            }
+            Some(group) => return Ok(BTreeSet::from([(name_in(group), None)])),
+        };
+
+        let own = users.into_iter().map(|group| (name_in(group), Some(group)));
+        let mut scopes: BTreeSet<_> = own.filter(|(name, _)| Some(name) != common.as_ref()).collect();
+        scopes.extend(common.map(|name| (name, None)));
         Ok(scopes)
     }
 
@@ -407,7 +479,8 @@ impl<'a> PlatformFinder<'a> {
             }
             for index in self.related.indexes(place, &platform)? {
                 if !taken.contains(&index)
-                    && !self.is_recalled(recall, index)?
+                    && index != recall.digest
+                    && !self.is_recalled(index)?
                     && self.is_earlier(recall, place, index)?
                 {
                     return Ok(true);
@@ -417,11 +490,15 @@ impl<'a> PlatformFinder<'a> {
         Ok(false)
     }
 
-    fn is_recalled(&self, recall: &DigestDecision, index: Digest) -> Result<bool, RowsError> {
-        let holds_here = |decision: &DigestDecision| is_named_recall(decision, recall.group);
-        Ok(index == recall.digest
-            || self.recalled.contains(&index)
-            || of_digest(self.rows, &index)?.iter().any(holds_here))
+    /// Whether a person has recalled a digest wherever these recalls apply.
+    fn is_recalled(&self, digest: Digest) -> Result<bool, RowsError> {
+        let binds = |group: Option<GroupId>| {
+            group.is_none() || group == self.group || (self.company_binds_groups && is_company(group))
+        };
+        let is_named = |decision: &DigestDecision| {
+            decision.kind == DecisionKind::Recalled && decision.name.is_none() && binds(decision.group)
+        };
+        Ok(self.recalled.contains(&digest) || of_digest(self.rows, &digest)?.iter().any(is_named))
     }
 
     /// Whether a tag pointed to `digest` before it pointed to the recalled index, and before the recall. `None` if no

@@ -19,7 +19,7 @@ const COUNTED_ID_MAX: u64 = u32::MAX as u64;
 
 pub(super) fn find(context: &Context<'_>, group: &GroupRef) -> Result<Option<GroupId>, ApplyError> {
     Ok(match group {
-        GroupRef::Id(id) => context.find::<Group>(*id)?.map(|group| group.id),
+        GroupRef::Id(id) => GROUPS.contains(context.rows, *id)?.then_some(*id),
         GroupRef::Path(path) => {
             let groups: Vec<Group> = context.all()?;
             groups.into_iter().find(|group| group.path == path.as_str()).map(|group| group.id)
@@ -84,7 +84,7 @@ pub(crate) fn delete(context: &mut Context<'_>, id: GroupId) -> Result<Outcome, 
     PINS.delete_all(context.rows, (id,))?;
     CHECK_STATES.delete_all(context.rows, (id,))?;
     OUTBOXES.delete_all(context.rows, (id,))?;
-    super::decisions::remove_if(context, |decision| decision.group.or(decision.only_in) == Some(id))?;
+    super::decisions::remove_if(context, |decision| decision.only_group() == Some(id))?;
     super::holds::remove_of_group(context, id)?;
 
     // The counter is advanced so that the id of the deleted group is never assigned again. A new group with that id

@@ -12,6 +12,7 @@ use roadstead_proto::records::facts::IN_USE;
 use roadstead_proto::time::Timestamp;
 
 use super::size_limit;
+use crate::policy::StoredPolicies;
 use crate::rows::{Rows, RowsError};
 use crate::table::HOLDS;
 use crate::{ApplyError, Context};
@@ -93,7 +94,7 @@ pub(crate) fn accept(
     name: &FullName,
     all_groups: bool,
 ) -> Result<Outcome, ApplyError> {
-    context.group(group)?;
+    context.ensure_group(group)?;
 
     let mut holds = HOLDS.values(context.rows, (Some(group), name))?;
     if all_groups {
@@ -106,25 +107,51 @@ pub(crate) fn accept(
     Ok(Outcome::Done)
 }
 
-/// Adds a pin that `group` removes or changes to the open holds of its repository.
-pub(super) fn remember_pin(context: &mut Context<'_>, group: GroupId, pin: &Rule) -> Result<(), RowsError> {
-    let tag = pin.tag.as_ref().and_then(|tag| tag.as_str().parse().ok());
-    let (Some(tag), Some(digest)) = (tag, pin.digest) else { return Ok(()) };
-    let former = FormerPin { group, tag, digest };
+/// Adds the pins that `group` removes or changes to the open holds of their repositories.
+pub(super) fn remember_pins(context: &mut Context<'_>, group: GroupId, pins: &[Rule]) -> Result<(), RowsError> {
+    let mut holds = if pins.is_empty() { Vec::new() } else { HOLDS.values(context.rows, ())? };
+    holds.retain(Hold::is_open);
+    if holds.is_empty() {
+        return Ok(());
+    }
 
-    let name = FullName::from_stored(pin.image.as_str());
-    let mut holds = HOLDS.values(context.rows, (Some(group), &name))?;
-    holds.extend(HOLDS.values(context.rows, (None::<GroupId>, &name))?);
-    holds.retain(|hold| hold.is_open() && hold.covers(group) && !pin.has_ended(hold.since));
+    let policies = StoredPolicies::load(context.rows)?;
+    let company_binds_groups = context.counters.company_binds_groups;
+    let policy = policies.of(group);
+    let names: Vec<_> = pins.iter().map(|pin| policy.names_of(&FullName::from_stored(pin.image.as_str()))).collect();
 
     for mut hold in holds {
-        let count = hold.former_pins.iter().filter(|other| other.group == group).count();
-        if count < FORMER_PINS_MAX && !hold.former_pins.contains(&former) {
-            hold.former_pins.push(former.clone());
+        let held_names = match hold.only_group() {
+            None if company_binds_groups || hold.group.is_none_or(|author| author == group) => {
+                [hold.name.clone()].into()
+            }
+            Some(only) if only == group => [hold.name.clone()].into(),
+            Some(other) if company_binds_groups && group == GroupId::COMPANY => policies.of(other).names_of(&hold.name),
+            _ => continue,
+        };
+
+        let before = hold.former_pins.len();
+        for (pin, names) in pins.iter().zip(&names) {
+            if !names.is_disjoint(&held_names) && !pin.has_ended(hold.since) {
+                add_former_pin(&mut hold, group, pin);
+            }
+        }
+        if hold.former_pins.len() > before {
             put(context, &hold)?;
         }
     }
     Ok(())
+}
+
+fn add_former_pin(hold: &mut Hold, group: GroupId, pin: &Rule) {
+    let tag = pin.tag.as_ref().and_then(|tag| tag.as_str().parse().ok());
+    let (Some(tag), Some(digest)) = (tag, pin.digest) else { return };
+    let former = FormerPin { group, tag, digest };
+
+    let count = hold.former_pins.iter().filter(|other| other.group == group).count();
+    if count < FORMER_PINS_MAX && !hold.former_pins.contains(&former) {
+        hold.former_pins.push(former);
+    }
 }
 
 /// Takes recalls that `group` has undone out of its holds, and ends those that have none left. Such a hold is deleted once
@@ -159,6 +186,6 @@ fn put(context: &mut Context<'_>, hold: &Hold) -> Result<(), RowsError> {
     HOLDS.put(context.rows, key(hold), hold)
 }
 
-fn key(hold: &Hold) -> (Option<GroupId>, &FullName, Option<GroupId>, Timestamp) {
+pub(crate) fn key(hold: &Hold) -> (Option<GroupId>, &FullName, Option<GroupId>, Timestamp) {
     (hold.group, &hold.name, hold.only_in, hold.since)
 }

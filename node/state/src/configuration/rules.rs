@@ -25,11 +25,12 @@ pub(crate) fn change(
     // A changed pin counts as a new one, so that a full configuration refuses it too.
     size_limit::check(context, Some(id), Some(&before), &Group { rules: rules.clone(), ..before.clone() })?;
 
-    for pin in unpinned.to_vec() {
-        PINS.delete(context.rows, PinKey::of(id, &pin))?;
-        if context.remembers_removals {
-            holds::remember_pin(context, id, &pin)?;
-        }
+    let unpinned = unpinned.to_vec();
+    if context.remembers_removals {
+        holds::remember_pins(context, id, &unpinned)?;
+    }
+    for pin in &unpinned {
+        PINS.delete(context.rows, PinKey::of(id, pin))?;
     }
     for pin in rules.to_vec().iter().filter(|rule| rule.effect == Effect::Pin) {
         PINS.put(context.rows, PinKey::of(id, pin), pin)?;

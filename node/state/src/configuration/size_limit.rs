@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use roadstead_proto::configuration::ConfigurationQuota;
 use roadstead_proto::configuration::decision::DigestDecision;
 use roadstead_proto::configuration::hold::Hold;
 use roadstead_proto::configuration::registry::GroupId;
@@ -63,7 +64,7 @@ pub fn configuration_size(rows: &dyn Rows, group: GroupId) -> Result<Configurati
 /// The [`ConfigurationSize`] of every group, from one pass over the rows.
 #[derive(Debug, Default)]
 pub(crate) struct ConfigurationSizes {
-    groups: BTreeMap<GroupId, u64>,
+    pub(crate) groups: BTreeMap<GroupId, u64>,
     pub(crate) total: u64,
 }
 
@@ -73,14 +74,24 @@ impl ConfigurationSizes {
         for table in TABLES {
             for page in raw_pages(rows, table, Vec::new(), None, SCAN_SIZE) {
                 for (key, row) in &page? {
-                    let length = (row.len() + ROW_OVERHEAD) as u64;
+                    let mut length = (row.len() + ROW_OVERHEAD) as u64;
                     sizes.total += length;
 
                     let group = match table {
                         TableId::Groups | TableId::Pins => GroupId::read(&mut key.as_slice()),
                         TableId::Registries | TableId::Upstreams => Some(group_of_row(row)?),
-                        TableId::DigestDecisions => DigestDecision::decode(row)?.group,
-                        TableId::Holds => Hold::decode(row)?.group,
+                        TableId::DigestDecisions => {
+                            let decision = DigestDecision::decode(row)?;
+                            payer(decision.group, decision.only_in)
+                        }
+                        TableId::Holds => {
+                            let hold = Hold::decode(row)?;
+                            // Any group can add former pins to a hold of the company.
+                            if hold.only_group().is_none() {
+                                length = self::length(&hold.seen_by(None));
+                            }
+                            payer(hold.group, hold.only_in)
+                        }
                         _ => None,
                     };
                     if let Some(group) = group {
@@ -92,9 +103,22 @@ impl ConfigurationSizes {
         Ok(sizes)
     }
 
+    /// Counts rows that have been added since the measurement.
+    pub(super) fn add(&mut self, group: Option<GroupId>, growth: u64) {
+        self.total += growth;
+        if let Some(group) = group {
+            *self.groups.entry(group).or_default() += growth;
+        }
+    }
+
     pub(crate) fn of(&self, group: GroupId) -> ConfigurationSize {
         ConfigurationSize { group: self.groups.get(&group).copied().unwrap_or(0), total: self.total }
     }
+}
+
+/// The group whose room a decision or hold of `group` takes. The company does not pay for the names of other groups.
+pub(super) fn payer(group: Option<GroupId>, only_in: Option<GroupId>) -> Option<GroupId> {
+    only_in.filter(|_| group == Some(GroupId::COMPANY)).or(group)
 }
 
 /// Fails if replacing the row `before` by `after` would make the configuration too large. A row that does not grow
@@ -113,22 +137,49 @@ pub(super) fn length(row: &impl Record) -> u64 {
 }
 
 pub(super) fn check_growth(context: &Context<'_>, group: Option<GroupId>, growth: u64) -> Result<(), ApplyError> {
-    if growth == 0 {
+    if growth == 0 || context.is_in_transaction() {
         return Ok(());
     }
-    let Some(quota) = context.quota else { return Ok(()) };
+    Ok(Room::measure(context)?.take(group, growth)?)
+}
 
-    let size = configuration_size(context.rows, group.unwrap_or(GroupId(0)))?;
-    if size.total + growth > quota.total {
-        return Err(Refusal::ConfigurationFull(quota.total).into());
+/// The room that the quota of a command leaves in the configuration.
+pub(super) struct Room {
+    quota: Option<ConfigurationQuota>,
+    before: ConfigurationSizes,
+    taken: ConfigurationSizes,
+}
+
+impl Room {
+    pub(super) fn measure(context: &Context<'_>) -> Result<Self, RowsError> {
+        let before = context.quota.map(|_| ConfigurationSizes::measure(context.rows)).transpose()?;
+        Ok(Self { quota: context.quota, before: before.unwrap_or_default(), taken: ConfigurationSizes::default() })
     }
 
-    // A group's total size is also limited to the space that is still free, so that some always remains for other
-    // groups. Admins are exempt from that: their quota has `per_group` equal to `total`.
-    let free = quota.total - size.total;
-    let group_limit = if quota.per_group < quota.total { quota.per_group.min(free) } else { quota.total };
-    if group.is_some() && size.group + growth > group_limit {
-        return Err(Refusal::GroupFull(group_limit).into());
+    /// Reserves `growth` bytes for a group, or for none.
+    pub(super) fn take(&mut self, group: Option<GroupId>, growth: u64) -> Result<(), Refusal> {
+        let Some(quota) = self.quota.filter(|_| growth > 0) else { return Ok(()) };
+
+        let [size, taken] = [&self.before, &self.taken].map(|sizes| sizes.of(group.unwrap_or(GroupId(0))));
+        if size.total + taken.total + growth > quota.total {
+            return Err(Refusal::ConfigurationFull(quota.total));
+        }
+
+        let group_limit = group_limit(quota, size.total);
+        if group.is_some() && size.group + taken.group + growth > group_limit {
+            return Err(Refusal::GroupFull(group_limit));
+        }
+
+        self.taken.add(group, growth);
+        Ok(())
     }
-    Ok(())
+}
+
+/// The limit on the size of a group, in a configuration of `total` bytes.
+///
+/// It is also limited to the space that is still free, so that some always remains for other groups. Admins are exempt
+/// from that: their quota has `per_group` equal to `total`.
+pub(crate) fn group_limit(quota: ConfigurationQuota, total: u64) -> u64 {
+    let free = quota.total.saturating_sub(total);
+    if quota.per_group < quota.total { quota.per_group.min(free) } else { quota.total }
 }

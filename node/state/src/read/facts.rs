@@ -12,7 +12,7 @@ use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{Reference, RepositoryName, Tag};
 use roadstead_proto::image::tag_history::first_image;
 use roadstead_proto::metadata::query::{MovedTagsQuery, TagView};
-use roadstead_proto::policy::StoredDigest;
+use roadstead_proto::policy::{ImageRules, StoredDigest};
 use roadstead_proto::records::facts::{
     DigestFacts, DigestRecord, FactsCount, FactsKey, FactsPage, FactsQuery, ImageInUse, InUsePage, InUseQuery, TagInUse,
 };
@@ -20,9 +20,10 @@ use roadstead_proto::time::Timestamp;
 
 use super::related_manifests::{RelatedManifests, parents};
 use super::takeovers::TakeoverFinder;
+use crate::policy;
 use crate::rows::{Rows, RowsError};
 use crate::table::{
-    CONTENT_ACCESS, DIGEST_FACTS, ENTRY_USES, FACTS_COUNTS, GROUPS, HOLDS, PARENTS, PULLERS, ReferenceKind, Row, TAGS,
+    CONTENT_ACCESS, DIGEST_FACTS, ENTRY_USES, FACTS_COUNTS, PARENTS, PULLERS, ReferenceKind, Row, TAGS,
 };
 
 /// The most tags that are read for one digest, and the most that a list of tags has.
@@ -146,20 +147,14 @@ pub(crate) fn tags_of(
 /// Like [`tags_of`], but with every tag that makes a difference to the group's rules. If the digest has too many tags,
 /// one is added for each further combination of rules that match a tag. A release tag is then found behind any number
 /// of commit tags.
-fn deciding_tags(
-    rows: &dyn Rows,
-    place: &NamedRepository<'_>,
-    upstream: UpstreamId,
-    digest: Digest,
-) -> Result<Vec<Tag>, RowsError> {
+fn deciding_tags(rules: &mut LazyRules<'_>, upstream: UpstreamId, digest: Digest) -> Result<Vec<Tag>, RowsError> {
+    let (rows, place) = (rules.rows, rules.place);
     let mut tags = tags_of(rows, upstream, place.repository, digest)?;
     if tags.len() < TAGS_MAX {
         return Ok(tags);
     }
 
-    let mut rules = GROUPS.get(rows, place.group)?.map(|group| group.rules.to_vec()).unwrap_or_default();
-    rules.retain(|rule| rule.image.matches_name(place.name));
-    let patterns: Vec<_> = rules.into_iter().filter_map(|rule| rule.tag).collect();
+    let patterns: Vec<_> = rules.get()?.matching().filter_map(|entry| entry.rule.tag.as_ref()).collect();
     if patterns.is_empty() {
         return Ok(tags);
     }
@@ -230,10 +225,23 @@ fn add_cache_entries(
     Ok(())
 }
 
-/// Whether a repository is or has been held.
-fn has_holds(rows: &dyn Rows, place: &NamedRepository<'_>) -> Result<bool, RowsError> {
-    Ok(HOLDS.first(rows, (Some(place.group), place.name), None)?.is_some()
-        || HOLDS.first(rows, (None::<GroupId>, place.name), None)?.is_some())
+/// The rules and holds of a repository. Most searches do not need them, so they are read on first use.
+struct LazyRules<'a> {
+    rows: &'a dyn Rows,
+    place: &'a NamedRepository<'a>,
+    rules: Option<ImageRules>,
+}
+
+impl LazyRules<'_> {
+    fn get(&mut self) -> Result<&ImageRules, RowsError> {
+        let rules = match self.rules.take() {
+            Some(rules) => rules,
+            None => {
+                policy::of_group(self.rows, self.place.group)?.for_all_clients(Timestamp(0)).of_image(self.place.name)
+            }
+        };
+        Ok(self.rules.insert(rules))
+    }
 }
 
 /// Adds the tags under which clients have got a digest, and for which its own row had no room.
@@ -253,6 +261,7 @@ fn add_served_tags(rows: &dyn Rows, query: &FactsQuery, facts: &mut DigestFacts)
 pub fn search(rows: &dyn Rows, query: &FactsQuery, revision: Revision) -> Result<FactsPage, RowsError> {
     let FactsQuery { group, name, upstreams, repository, .. } = query;
     let place = NamedRepository { group: *group, name, repository };
+    let mut rules = LazyRules { rows, place: &place, rules: None };
 
     let mut listed = BTreeSet::from_iter(query.digests.iter().copied());
     let most = listed.len() + INDEXES_MAX;
@@ -260,7 +269,7 @@ pub fn search(rows: &dyn Rows, query: &FactsQuery, revision: Revision) -> Result
     let mut page = FactsPage { revision, facts: Vec::new() };
     while let Some(digest) = pending.pop_front() {
         let mut facts = of_record(digest, record(rows, &place.key(digest))?);
-        if facts.may_lack_served_tags() && has_holds(rows, &place)? {
+        if facts.may_lack_served_tags() && !rules.get()?.holds().is_empty() {
             add_served_tags(rows, query, &mut facts)?;
         }
 
@@ -270,7 +279,7 @@ pub fn search(rows: &dyn Rows, query: &FactsQuery, revision: Revision) -> Result
                 facts.platforms = RelatedManifests::nested_platforms(rows, &entry, &digest)?;
             }
             if query.with_lineage {
-                let tags = deciding_tags(rows, &place, *upstream, digest)?;
+                let tags = deciding_tags(&mut rules, *upstream, digest)?;
                 add_cache_entries(rows, &place, *upstream, &tags, &mut facts)?;
             }
         }

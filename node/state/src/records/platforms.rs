@@ -17,7 +17,7 @@ pub(crate) fn record(
     name: &FullName,
     platforms: &[PulledPlatform],
 ) -> Result<Outcome, ApplyError> {
-    context.group(group)?;
+    context.ensure_group(group)?;
 
     // The clock of a gateway may be ahead, but a pull is never recorded in the future.
     let now = Some(context.counters.now);

@@ -39,8 +39,9 @@ pub struct DecisionKey {
     group: Option<GroupId>,
     /// The full name. Empty if the decision applies under every name.
     name: String,
-    /// The recalled digest that has caused this decision, and the group that the decision is limited to.
-    cause: Option<(Digest, Option<GroupId>)>,
+    /// The recalled digest that has caused this decision.
+    cause: Option<Digest>,
+    only_in: Option<GroupId>,
 }
 
 impl DecisionKey {
@@ -50,7 +51,8 @@ impl DecisionKey {
             digest: decision.digest,
             group: decision.group,
             name: decision.name.as_deref().unwrap_or_default().to_owned(),
-            cause: decision.cause.map(|cause| (cause, decision.only_in)),
+            cause: decision.cause,
+            only_in: decision.only_in,
         }
     }
 }
@@ -60,16 +62,19 @@ impl Key for DecisionKey {
 
     fn read(bytes: &mut &[u8]) -> Option<Self> {
         let (digest, group, name) = Self::Parts::read(bytes)?;
-        let cause = if bytes.is_empty() { None } else { Some(Key::read(bytes)?) };
-        Some(Self { digest, group, name, cause })
+        let cause = if bytes.len() > size_of::<GroupId>() { Some(Key::read(bytes)?) } else { None };
+        let only_in = if bytes.is_empty() { None } else { Key::read(bytes)? };
+        Some(Self { digest, group, name, cause, only_in })
     }
 }
 
 impl AsKey<Self> for DecisionKey {
     fn write(&self, bytes: &mut Vec<u8>) {
         (self.digest, self.group, &self.name).write(bytes);
-        if let Some(cause) = &self.cause {
-            cause.write(bytes);
+        match (self.cause, self.only_in) {
+            (Some(cause), only_in) => (cause, only_in).write(bytes),
+            (None, Some(only_in)) => only_in.write(bytes),
+            (None, None) => {}
         }
     }
 }

@@ -12,8 +12,12 @@ pub struct DigestDecision {
     pub kind: DecisionKind,
     /// The digest of a manifest.
     pub digest: String,
-    /// The group that the decision applies to; null for all groups.
+    /// The group that made the decision; null for a recall in all groups. The decisions of `default` bind all groups too.
     pub group_id: Option<u64>,
+    /// The only group that a decision for all groups applies to; absent if it has no such limit. It is `default` itself
+    /// for a release by a maintainer of that group.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub only_in: Option<u64>,
     /// The full image name that the decision applies to; null for a digest that a person has recalled, which is refused
     /// under all names.
     pub name: Option<String>,
@@ -51,7 +55,7 @@ pub struct Recall {
     /// The reason for the recall, which is shown to clients.
     #[schemars(length(max = limits::RULE_NOTE_MAX))]
     pub reason: String,
-    /// Whether to recall the digests in all groups. Requires the admin role.
+    /// Whether to recall the digests in all groups, as a recall in `default` does too. Requires the admin role.
     #[serde(default)]
     pub all_groups: bool,
     /// Whether to recall a digest even if the cache knows it only as an image ID or a layer.
@@ -68,7 +72,8 @@ pub struct Recall {
 pub struct RepositoryHold {
     /// The full name of the repository.
     pub name: String,
-    /// The group that made the recalls; null for recalls in all groups, whose hold only an admin can end.
+    /// The group that made the recalls; null for recalls in all groups. Only an admin can end such a hold, or one of
+    /// `default` while other groups exist.
     pub group_id: Option<u64>,
     /// The recalled digests that have caused the hold, the earliest first.
     pub recalls: Vec<String>,
@@ -97,7 +102,7 @@ pub struct HoldReview {
 /// Filters the holds.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct HoldsQuery {
-    /// The full name of a repository. Without it, only admins see the holds of recalls in all groups.
+    /// The full name of a repository. Without it, only admins see all the holds that a group inherits.
     pub repository: Option<String>,
 }
 
@@ -198,6 +203,9 @@ pub struct RecalledTag {
     /// How a rule or a filter keeps pulls from the tag anyway, such as ``denied by the rule `…` ``; absent if none does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restriction: Option<String>,
+    /// The clients that get this result, such as ``team `shop` ``; absent if it is the same for all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clients: Option<String>,
 }
 
 impl From<&domain::DigestDecision> for DigestDecision {
@@ -206,6 +214,7 @@ impl From<&domain::DigestDecision> for DigestDecision {
             kind: decision.kind.into(),
             digest: decision.digest.to_string(),
             group_id: decision.group.map(|group| group.0),
+            only_in: decision.only_in.map(|group| group.0),
             name: decision.name.clone().map(String::from),
             image: None,
             cause: decision.cause.map(|digest| digest.to_string()),

@@ -4,9 +4,11 @@ use anyhow::{anyhow, bail};
 use roadstead_api::{AcceptRepository, GroupName, HoldReview, HoldsQuery, NewImage, RepositoryHold, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::exit::progress;
+use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::image::name::split_tag;
-use roadstead_proto::text::{counted, short_id};
+use roadstead_proto::text::{counted, shell_word, short_id};
 
+use super::authority::Authority;
 use super::digests::group_of;
 use crate::confirmation::ensure_confirmed;
 use crate::consent::Consent;
@@ -22,6 +24,8 @@ A recall holds the repository: its tags get no new images, because the attacker 
 command checks the most recently pulled tags at the upstream, lists the images that are waiting, and asks before it ends
 the hold. A tag then gets the image that it points to at its upstream. Recalls, cooldowns and checks still apply.
 
+A hold of the group `default` binds every group. While other groups exist, only an admin can end it.
+
 To serve one image and keep the hold, use `roadstead image release` instead.
 
 Example:
@@ -31,10 +35,10 @@ Example:
 pub struct Flags {
     /// The held repository, such as docker.io/library/node, or the end of its name
     repository: String,
-    /// The group, by ID or path [default: the registry's group]
+    /// The group whose hold to end, by ID or path [default: your own]
     #[arg(long)]
     group: Option<GroupName>,
-    /// End a hold that covers all groups (admins only)
+    /// End the hold of a recall that was made with --all-groups (admins only)
     #[arg(long)]
     all_groups: bool,
     #[command(flatten)]
@@ -44,10 +48,21 @@ pub struct Flags {
 pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result<()> {
     let Flags { repository, group, all_groups, consent } = flags;
     let group = group_of(api, group, None).await?;
+    let authority = Authority::over(api, &group).await?;
+    authority.ensure_may("accept a repository")?;
 
-    let holds = find(api, &group, &repository).await?;
-    let earliest = holds.iter().min_by_key(|hold| hold.since.as_str()).expect("`find` returns at least one hold");
-    let name = cell(&earliest.name);
+    let mut holds = find(api, &group, &repository).await?;
+    let name = cell(&holds[0].name);
+    let of_company = format!("roadstead image accept {} --group default", cell(shell_word(&holds[0].name)));
+
+    let may_end_all = group.is_company() && !authority.needs_admin();
+    let count = holds.len();
+    holds.retain(|hold| may_end_all || hold.group_id != Some(GroupId::COMPANY.0));
+    let Some(earliest) = holds.iter().min_by_key(|hold| hold.since.as_str()) else {
+        bail!(
+            "{name} is held by the group `default`, which binds all groups; only an admin can accept it, with `{of_company}`"
+        )
+    };
     if !all_groups && holds.iter().any(|hold| hold.group_id.is_none()) {
         bail!("{name} is held in all groups, so only an admin can accept it, with --all-groups");
     }
@@ -61,15 +76,22 @@ pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) ->
     let effects = api.call("accept the repository", v1::ACCEPT_REPOSITORY.id(group).fields(&request)).await?;
     let unconfirmed = effects.unconfirmed_gateways.clone();
 
-    let text = format!(
-        "Accepted {name}.\nOn its next pull, each tag gets the image that it points to at its upstream.\nRecalls, \
-         cooldowns and checks still apply.\n"
-    );
+    let text = if holds.len() < count {
+        format!(
+            "Accepted {name} for this group, but the group `default` still holds it.\nTo end that hold, an admin runs: \
+             {of_company}\n"
+        )
+    } else {
+        format!(
+            "Accepted {name}.\nOn its next pull, each tag gets the image that it points to at its upstream.\nRecalls, \
+             cooldowns and checks still apply.\n"
+        )
+    };
     say(CommandOutput::new(text, effects.into_json()));
     ensure_confirmed(&unconfirmed)
 }
 
-/// The open holds of the one repository that `text` names.
+/// The open holds of the one repository that `text` names. There is at least one.
 async fn find(api: &Api, group: &GroupName, text: &str) -> Result<Vec<RepositoryHold>> {
     let list = async |repository| {
         let request = v1::LIST_HOLDS.id(group.clone()).fields(&HoldsQuery { repository });

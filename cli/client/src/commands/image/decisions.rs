@@ -17,6 +17,9 @@ Undid the recall. The image can be pulled again, unless a rule or another recall
 If it had been released, cooldowns and checks apply to it again.
 A repository that was held only because of this recall is no longer held.";
 
+const ADMINS_RELEASE_STAYS: &str =
+    "Undid the release for this group. The image is also released for all groups, which only an admin can undo.";
+
 const COLUMNS: [Column<DigestDecision>; 4] = [
     ("DIGEST", |decision| cell(with_short_digests(&decision.digest))),
     ("STATE", |decision| {
@@ -25,6 +28,14 @@ const COLUMNS: [Column<DigestDecision>; 4] = [
             words.push(format!("as {name}"));
         } else if decision.group_id.is_none() {
             words.push("in all groups".to_owned());
+        }
+        if let Some(group) = decision.only_in {
+            let group = GroupName::Id(group);
+            words.push(if group.is_company() {
+                "only in default".to_owned()
+            } else {
+                format!("only in group {group}")
+            });
         }
         if let Some(cause) = &decision.cause {
             words.push(format!("with {}", short_id(cause)));
@@ -50,13 +61,19 @@ pub(super) async fn list(api: &Api, group: GroupName, wanted: Decisions) -> Resu
     Ok(CommandOutput::new(text, json!(decisions)))
 }
 
+/// Whether one of `digests` is released. This follows a change that has succeeded, so a failure is not reported.
+async fn has_release(api: &Api, group: &GroupName, digests: &[String]) -> bool {
+    let all = api.list("list the recalls and releases", v1::LIST_DECISIONS.id(group.clone())).await;
+    all.is_ok_and(|all| all.iter().any(|other| other.kind == DecisionKind::Released && digests.contains(&other.digest)))
+}
+
 pub(super) async fn undo(
     api: &Api,
     arguments: DigestArguments,
     undone: Decisions,
     say: impl Fn(CommandOutput),
 ) -> Result<()> {
-    let ResolvedDigests { digests, group, all_groups } = arguments.resolve(api, Some(undone)).await?;
+    let ResolvedDigests { digests, group, all_groups, authority } = arguments.resolve(api, Some(undone)).await?;
     let (kind, action, done) = match undone {
         Decisions::Recalls => (DecisionKind::Recalled, "undo the recall", RECALL_UNDONE),
         Decisions::Releases => {
@@ -71,6 +88,8 @@ pub(super) async fn undo(
         let effects = api.call(action, v1::UNDO_DECISIONS.id(group.clone()).fields(&undo)).await?;
         unconfirmed.clone_from(&effects.unconfirmed_gateways);
 
+        let is_still_released = authority.needs_admin() && has_release(api, &group, &undo.digests).await;
+        let done = if is_still_released { ADMINS_RELEASE_STAYS } else { done };
         let text = format!("{done}\nTo see which digest a tag serves now, run `roadstead image history IMAGE`.\n");
         say(CommandOutput::new(text, effects.into_json()));
     }

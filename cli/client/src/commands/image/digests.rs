@@ -5,14 +5,16 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, bail, ensure};
-use roadstead_api::{DecisionKind, Explanation, GroupName, PullersQuery, PullersSubject, v1};
+use roadstead_api::{DecisionKind, Explanation, GroupName, PullersQuery, PullersSubject, Role, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::exit::progress;
+use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{split_host, split_tag};
 use roadstead_proto::image_reference::ImageReference;
 use roadstead_proto::text_file;
 
+use super::authority::Authority;
 use super::lookup::{self, Change, Scope};
 use crate::error::{InputError, Result};
 use crate::find::{self, Named as _};
@@ -29,7 +31,7 @@ pub struct DigestArguments {
     /// Read more digests or tags from this file, one per line; # starts a comment, and - reads standard input
     #[arg(short, long)]
     pub(super) file: Option<PathBuf>,
-    /// The group, by ID or path [default: the registry's group]
+    /// The group, by ID or path; `default` binds all groups [default: the registry's group, or your own]
     #[arg(long)]
     pub(super) group: Option<GroupName>,
     /// The registry to look up tags in, by ID or name [default: the first that knows the tag]
@@ -45,6 +47,7 @@ pub struct ResolvedDigests {
     pub digests: Vec<ResolvedDigest>,
     pub group: GroupName,
     pub all_groups: bool,
+    pub(super) authority: Authority,
 }
 
 pub struct ResolvedDigest {
@@ -125,6 +128,9 @@ impl DigestArguments {
         }
 
         let group = group_of(api, group, registry.as_deref()).await?;
+        let authority = Authority::over(api, &group).await?;
+        authority.ensure_may(if undone.is_some() { "undo a decision" } else { "recall an image" })?;
+        let reaches_all = all_groups || authority.binds_others;
 
         let mut digests = Vec::new();
         for argument in arguments {
@@ -140,7 +146,7 @@ impl DigestArguments {
                     continue;
                 }
                 Argument::Short(digits) => {
-                    (cell(&digits), expand(api, &digits, (!all_groups).then(|| group.clone())).await?, None)
+                    (cell(&digits), expand(api, &digits, (!reaches_all).then(|| group.clone())).await?, None)
                 }
                 Argument::Tag(image) => {
                     let group_id = api.call("find the group", v1::SHOW_GROUP.id(group.clone())).await?.id;
@@ -148,7 +154,7 @@ impl DigestArguments {
                     let found = lookup::look_up(api, &image, scope).await?;
                     found.ensure_one_meaning(api, &image, Change::Decision).await?;
                     ensure!(
-                        all_groups || found.group == group_id,
+                        reaches_all || found.group == group_id,
                         "{} was looked up in a registry of another group; select one with --registry",
                         cell(&image)
                     );
@@ -168,14 +174,17 @@ impl DigestArguments {
             progress(format_args!("Resolved {text} to {}.", cell(&digest)));
             digests.push(ResolvedDigest { digest, repository });
         }
-        Ok(ResolvedDigests { digests, group, all_groups })
+        Ok(ResolvedDigests { digests, group, all_groups, authority })
     }
 }
 
-/// The group that `--group` names, or else that of the registry.
+/// The group that `--group` names, or else that of the registry. An admin who names neither acts for the company.
 pub(super) async fn group_of(api: &Api, group: Option<GroupName>, registry: Option<&str>) -> Result<GroupName> {
     match group {
         Some(group) => Ok(group),
+        None if registry.is_none() && api.call("identify the caller", v1::WHOAMI).await?.role == Role::Admin => {
+            Ok(GroupName::Id(GroupId::COMPANY.0))
+        }
         None => Ok(GroupName::Id(find::registry(api, registry).await?.group())),
     }
 }

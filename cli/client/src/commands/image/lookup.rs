@@ -84,6 +84,19 @@ pub(super) async fn look_up(api: &Api, text: &str, scope: Scope) -> Result<Found
     Ok(FoundTag { query, group: registry.group(), named, pull, known, other_registry })
 }
 
+/// The IDs of the registries that know an image, in all groups that the caller can see. Empty if `text` names a registry.
+pub(super) async fn registries_knowing(api: &Api, text: &str) -> Result<Vec<u64>> {
+    let parsed = ImageNames::load(api).await?.parse(text).ok_or_else(|| ClientError::NoImage(text.to_owned()))?;
+    if parsed.registry.is_some() {
+        return Ok(Vec::new());
+    }
+
+    let tagged = ImageReference { reference: Some(parsed.reference_or_latest()), ..parsed };
+    let mut registries: Vec<_> = history(api, &tagged, None).await?.iter().map(|image| image.registry_id).collect();
+    registries.dedup();
+    Ok(registries)
+}
+
 /// Keeps the images of `group`. Fails if only other groups know the name, because a command must not act on one of them
 /// unasked, nor say that the image has never been pulled.
 async fn keep_one_group(api: &Api, text: &str, known: &mut Vec<KnownImage>, group: Option<u64>) -> Result<()> {
@@ -112,11 +125,11 @@ async fn explain(api: &Api, query: &ExplanationQuery) -> Result<Explanation> {
 }
 
 impl FoundTag {
-    /// The same tag after a change.
-    pub(super) async fn reload(self, api: &Api) -> Result<Self> {
+    /// The same tag as it is now.
+    pub(super) async fn look_up_again(&self, api: &Api) -> Result<Self> {
         let scope =
             Scope { registry: Some(self.query.registry_id.to_string()), group: None, team: self.query.team.clone() };
-        Ok(Self { other_registry: self.other_registry, ..look_up(api, &self.query.image, scope).await? })
+        Ok(Self { other_registry: self.other_registry.clone(), ..look_up(api, &self.query.image, scope).await? })
     }
 
     /// Fails if the name also means a different image. For example, `python:3.13` may be Docker Hub's image in one

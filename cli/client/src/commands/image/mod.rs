@@ -1,6 +1,7 @@
 //! `roadstead image`: inspects images, decides which of them clients get, and downloads or deletes them.
 
 mod accept;
+mod authority;
 mod decisions;
 mod delete;
 mod digests;

@@ -8,19 +8,20 @@ use roadstead_cli_common::api::Api;
 use roadstead_proto::limits;
 use roadstead_proto::text::{Note, counted, shell_word, short_id};
 
+use super::authority::Authority;
 use super::digests::{Decisions, DigestArguments, ResolvedDigest, ResolvedDigests, group_of};
 use super::{accept, decisions, who};
 use crate::confirmation::ensure_confirmed;
 use crate::error::Result;
 use crate::find;
-use crate::names::has_groups;
 use crate::output::{CommandOutput, cell, joined};
 
 pub(super) const LONG_ABOUT: &str = "\
 Block digests, and show who has pulled them
 
-A recalled digest and its platform images are blocked under every name, in all of the group's registries. You can
-recall a digest before Roadstead has seen it. The command fails if any gateway does not confirm the recall.
+A recalled digest and its platform images are blocked under every name, in all of the group's registries. A recall
+in the group `default` binds every group. You can recall a digest before Roadstead has seen it. The command fails if any
+gateway does not confirm the recall.
 
 The digest's repository is held, because an attacker may still control it: its tags serve the images that they had
 before, and new tags are refused, until you run `roadstead image accept`. If you still trust the publisher, for example
@@ -78,17 +79,17 @@ pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) ->
 async fn recall(api: &Api, resolved: ResolvedDigests, request: &Recall, say: impl Fn(CommandOutput)) -> Result<()> {
     let options = scope_options(api, &resolved).await;
     let undo = undo_advice(&resolved, &options);
-    let ResolvedDigests { digests, group, all_groups } = resolved;
+    let ResolvedDigests { digests, group, all_groups, authority } = resolved;
 
-    let scope = if all_groups { "all groups".to_owned() } else { describe_scope(api, &group).await? };
+    let scope = if all_groups { "all groups".to_owned() } else { describe_scope(api, &group, &authority).await? };
     let mut unconfirmed = Vec::new();
     let mut incomplete = Vec::new();
     for batch in digests.chunks(limits::DIGESTS_MAX) {
         let recall = Recall { digests: batch.iter().map(with_repository).collect(), ..request.clone() };
         let effects = api.call("recall the digests", v1::RECALL_DIGESTS.id(group.clone()).fields(&recall)).await?;
 
-        let holds =
-            if request.no_hold && effects.holds.is_empty() { NOT_HELD.to_owned() } else { holds(&effects, &options) };
+        let is_unheld = request.no_hold && effects.holds.is_empty();
+        let holds = if is_unheld { NOT_HELD.to_owned() } else { holds(&effects, &options, &authority) };
         let pins = overruled_pins(api, &group, batch, &effects).await;
         let text = format!(
             "Recalled {} in {scope}.\n{}{pins}\n{}\n{holds}{undo}\n",
@@ -112,14 +113,17 @@ async fn recall(api: &Api, resolved: ResolvedDigests, request: &Recall, say: imp
 }
 
 /// Names the group if there are several, and says if the caller knows of others, which a recall does not reach.
-async fn describe_scope(api: &Api, group: &GroupName) -> Result<String> {
-    if !has_groups(api).await? {
+async fn describe_scope(api: &Api, group: &GroupName, authority: &Authority) -> Result<String> {
+    if !authority.has_groups {
         return Ok("all registries".to_owned());
+    }
+    if authority.binds_others {
+        return Ok("all groups".to_owned());
     }
 
     let path = api.call("find the group", v1::SHOW_GROUP.id(group.clone())).await?.into_value().path;
     let has_others = api.list("list the groups", v1::LIST_GROUPS).await?.len() > 1;
-    let others = if has_others { ", but not in other groups (an admin can add --all-groups)" } else { "" };
+    let others = if has_others { ", but not in other groups (--group default binds them all)" } else { "" };
     Ok(format!("all registries of the group `{}`{others}", cell(path)))
 }
 
@@ -133,10 +137,11 @@ async fn scope_options(api: &Api, recalled: &ResolvedDigests) -> String {
 }
 
 fn undo_advice(recalled: &ResolvedDigests, options: &str) -> String {
+    let who = if recalled.authority.needs_admin() { "ask an admin to " } else { "" };
     let [only] = &recalled.digests[..] else {
-        return "To undo this, repeat the command with --undo instead of --reason.".to_owned();
+        return format!("To undo this, {who}repeat the command with --undo instead of --reason.");
     };
-    format!("To undo this, run: roadstead image recall --undo {}{options}", cell(short_id(&only.digest)))
+    format!("To undo this, {who}run: roadstead image recall --undo {}{options}", cell(short_id(&only.digest)))
 }
 
 /// Names the group's pins to a recalled image. During a hold, they keep their tags from newer images.
@@ -166,7 +171,7 @@ async fn overruled_pins(api: &Api, group: &GroupName, batch: &[ResolvedDigest], 
 }
 
 /// Says which repositories are held, and which of their images are suspect but not recalled.
-fn holds(effects: &DecisionEffects, options: &str) -> String {
+fn holds(effects: &DecisionEffects, options: &str, authority: &Authority) -> String {
     let mut text = String::new();
     if !effects.later.images.is_empty() || effects.later.has_more {
         text += "These images appeared after a recalled one, and are not recalled. Check them,\nand recall them too if needed:\n";
@@ -184,7 +189,8 @@ fn holds(effects: &DecisionEffects, options: &str) -> String {
     for hold in &effects.holds {
         let _ = writeln!(text, "Held: {}", cell(&hold.name));
     }
-    text += "Its tags get no new images. When you trust the publisher again, run:\n";
+    let who = if authority.needs_admin() { "ask an admin to " } else { "" };
+    let _ = writeln!(text, "Its tags get no new images. When you trust the publisher again, {who}run:");
     for hold in &effects.holds {
         let _ = writeln!(text, "  roadstead image accept {}{options}", cell(shell_word(&hold.name)));
     }
@@ -200,7 +206,8 @@ fn report(effects: &DecisionEffects) -> String {
             (Some(digest), None) => format!("went back to {digest}"),
             (None, None) => "is refused, because it has no earlier image to serve".to_owned(),
         };
-        let _ = writeln!(text, "  {} {}", cell(&tag.image), cell(now));
+        let clients = tag.clients.as_ref().map(|clients| format!(" (for {})", cell(clients))).unwrap_or_default();
+        let _ = writeln!(text, "  {}{clients} {}", cell(&tag.image), cell(now));
     }
     if effects.has_more_tags {
         text += "  The recall also applies to further tags, which are too many to list.\n";

@@ -1,17 +1,22 @@
 //! `roadstead image release`: lets clients pull a digest that waits because of a cooldown, a check or a hold.
+//!
+//! A release lifts only what its own group has laid down, so an image may need one from its group and one from the company.
 
-use anyhow::{anyhow, ensure};
-use roadstead_api::{Effect, Explanation, GroupName, Release, TagDigest, v1};
+use anyhow::{anyhow, bail, ensure};
+use roadstead_api::{Effect, Explanation, GroupName, Release, TagDigest, TagState, v1};
 use roadstead_cli_common::api::Api;
-use roadstead_proto::text::{Note, short_id};
+use roadstead_proto::image::digest::Digest;
+use roadstead_proto::text::{Note, shell_word, short_id};
 
+use super::authority::Authority;
 use super::decisions;
 use super::digests::{Decisions, DigestArguments, group_of};
-use super::lookup::{self, Scope};
+use super::lookup::{self, FoundTag, Scope};
 use super::tag::{self, find_by_prefix, name};
 use crate::consent::Consent;
-use crate::error::{InputError, Result};
+use crate::error::Result;
 use crate::find;
+use crate::names::Names;
 use crate::output::{CommandOutput, cell};
 
 #[derive(Debug, clap::Args)]
@@ -36,7 +41,8 @@ pub struct Flags {
     /// The team or project whose rules to apply when resolving the name, such as shop
     #[arg(long)]
     team: Option<String>,
-    /// The group for --list and --undo, by ID or path [default: the registry's group]
+    /// The group whose rules and holds to lift, by ID or path; with `default`, an admin lifts the company's in every
+    /// group [default: the registry's group]
     #[arg(long)]
     group: Option<GroupName>,
     #[command(flatten)]
@@ -56,50 +62,156 @@ pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) ->
         let arguments = DigestArguments { images, group, registry, ..DigestArguments::default() };
         return decisions::undo(api, arguments, Decisions::Releases, say).await;
     }
-    ensure!(group.is_none(), InputError::Invalid("to release an image, use --registry instead of --group".to_owned()));
 
-    let look_up =
-        || lookup::look_up(api, &image, Scope { registry: registry.clone(), group: None, team: team.clone() });
-    let found = look_up().await?;
+    let scope = Scope { registry, group: None, team };
+    let found = match &group {
+        Some(group) => look_up_for(api, group, &image, digest.as_ref(), scope).await?,
+        None => lookup::look_up(api, &image, scope).await?,
+    };
     found.ensure_not_replaced("release")?;
-    let digest = held_digest(&found.named, digest.as_ref())?;
+    let digest = held_digest(&found.named, digest.as_ref())?.clone();
     let skipped = async || {
-        let named = look_up().await?.named;
-        Ok(skipped_hold(&named, digest).into_iter().chain(skipped_checks(&named, digest)).collect())
+        let named = found.look_up_again(api).await?.named;
+        Ok(skipped_hold(&named, &digest).into_iter().chain(skipped_checks(&named, &digest)).collect())
     };
     consent.ask_about(skipped).await?;
 
-    let group = GroupName::Id(found.group);
+    let group = group.unwrap_or(GroupName::Id(found.group));
+    let authority = Authority::over(api, &group).await?;
     let images = vec![format!("{}@{digest}", found.named.name)];
     let request = Release { images, reason: reason.as_ref().map(Note::to_string) };
     api.call("release the digest", v1::RELEASE_IMAGES.id(group.clone()).fields(&request)).await?;
 
-    let group = find::group_option(api, &group).await;
-    let undo = format!("roadstead image release --undo {}{group}", cell(short_id(digest)));
-    say(tag::output(&found.reload(api).await?, &format!("The digest is released.\nTo undo this, run: {undo}\n\n")));
-    Ok(())
+    let reach = match (authority.binds_others, authority.is_admin) {
+        (true, true) => " from the company's rules and holds, in every group",
+        (true, false) => " in the group `default`. Only an admin's release reaches the other groups",
+        (false, _) => "",
+    };
+    let undo =
+        format!("roadstead image release --undo {}{}", cell(short_id(&digest)), find::group_option(api, &group).await);
+    let found = found.look_up_again(api).await?;
+    say(tag::output(&found, &format!("The digest is released{reach}.\nTo undo this, run: {undo}\n\n")));
+    ensure_not_held_by_other(api, &found, &group, &digest).await
+}
+
+/// Looks an image up for a release by `group`. The company can release the images of all groups.
+async fn look_up_for(
+    api: &Api,
+    group: &GroupName,
+    image: &str,
+    start: Option<&String>,
+    scope: Scope,
+) -> Result<FoundTag> {
+    Authority::over(api, group).await?.ensure_may("release an image")?;
+    let id = api.call("find the group", v1::SHOW_GROUP.id(group.clone())).await?.id;
+
+    let mut registries = Vec::new();
+    if group.is_company() && scope.registry.is_none() {
+        registries = lookup::registries_knowing(api, image).await?;
+    }
+
+    let mut held: Option<(FoundTag, String)> = None;
+    for registry in &registries {
+        let in_registry = Scope { registry: Some(registry.to_string()), group: None, team: scope.team.clone() };
+        let found = lookup::look_up(api, image, in_registry).await?;
+        let Ok(digest) = held_digest(&found.named, start).cloned() else { continue };
+        match &held {
+            Some((first, of_first)) if (&first.named.name, of_first) != (&found.named.name, &digest) => {
+                let names = Names::load(api).await?;
+                let [first, other] = [first, &found].map(|found| names.registry(found.query.registry_id));
+                bail!(
+                    "{} means different images in the registries `{first}` and `{other}`; select one with --registry",
+                    cell(image)
+                );
+            }
+            Some(_) => {}
+            None => held = Some((found, digest)),
+        }
+    }
+    if let Some((found, _)) = held {
+        return Ok(found);
+    }
+
+    let registry = scope.registry.or(registries.first().map(u64::to_string));
+    let found = lookup::look_up(api, image, Scope { registry, group: Some(id), team: scope.team }).await?;
+    ensure!(
+        group.is_company() || found.group == id,
+        "{} was looked up in a registry of another group; select one with --registry",
+        cell(image)
+    );
+    Ok(found)
+}
+
+/// Fails if a digest that `group` has released still waits, which is then because of the other group's rule or hold.
+async fn ensure_not_held_by_other(api: &Api, found: &FoundTag, group: &GroupName, digest: &str) -> Result<()> {
+    let explained = &found.named;
+    let is_waiting = match explained.by_rules.history.iter().find(|seen| seen.digest == digest) {
+        Some(seen) => has_obstacle(seen),
+        None => matches!(
+            explained.by_rules.refusal_state,
+            Some(
+                TagState::InCooldown
+                    | TagState::WaitingForCheck
+                    | TagState::FailedCheck
+                    | TagState::WaitingForAcceptance
+            )
+        ),
+    };
+    if !is_waiting || GroupName::Id(found.group).is_company() {
+        return Ok(());
+    }
+
+    let registry = shell_word(Names::load(api).await?.registry(found.query.registry_id));
+    let prefix =
+        if explained.by_rules.history.is_empty() { String::new() } else { format!(" {}", cell(short_id(digest))) };
+    let command = format!("roadstead image release {}{prefix} --registry {registry}", shell_word(name(explained)));
+    if group.is_company() {
+        bail!(
+            "clients still do not get the digest, because a rule or hold of their own group applies too; run `{command}`"
+        );
+    }
+    bail!(
+        "clients still do not get the digest, because a rule or hold of the group `default` applies too; an admin can \
+         lift that with `{command} --group default`"
+    )
+}
+
+/// Whether a cooldown, a check or a hold keeps a digest from its tag.
+fn has_obstacle(seen: &TagDigest) -> bool {
+    seen.awaits_acceptance || seen.awaits_confirmation || seen.cooldown_until.is_some() || seen.missing_check.is_some()
 }
 
 /// The digest to release: the one that begins with `start`, else the newest.
-fn held_digest<'a>(explained: &'a Explanation, start: Option<&String>) -> Result<&'a String> {
+fn held_digest<'a>(explained: &'a Explanation, start: Option<&'a String>) -> Result<&'a String> {
     let history = &explained.by_rules.history;
+    // At a shared upstream, a group cannot see whether a digest is held. It can still release one that it knows.
+    let is_hidden = history.is_empty() && explained.upstreams.iter().any(|upstream| upstream.hidden);
     let seen = match start {
+        Some(whole) if is_hidden && whole.parse::<Digest>().is_ok() => return Ok(whole),
+        Some(_) if is_hidden => None,
         Some(start) => Some(find_by_prefix(explained, start)?),
         None => history.first(),
     };
     // A strict cooldown also holds a name without a tag, such as `alpine@sha256:…`, which has no history.
-    let by_digest = Some(&explained.reference).filter(|text| text.contains(':') && explained.refused.is_some());
+    let by_digest =
+        Some(&explained.reference).filter(|text| text.contains(':') && (is_hidden || explained.refused.is_some()));
     // The first digest at a host is served, but held for a name that another upstream has had before.
     let is_held = |seen: &&TagDigest| {
         // A digest that the tag skips without a visible reason has not been confirmed by its upstream.
         let is_skipped = explained.refused.is_some() || explained.digest.as_ref() != Some(&seen.digest);
         let has_cooldown = explained.by_rules.selected_by.as_ref().is_some_and(|by| by.rule.effect == Effect::Cooldown);
         let may_be_held = has_cooldown && (history.len() == 1 || (is_skipped && start.is_some()));
-        let is_held_by_rule = seen.cooldown_until.is_some() || seen.missing_check.is_some() || may_be_held;
-        seen.awaits_acceptance || seen.awaits_confirmation || (seen.decision.is_none() && is_held_by_rule)
+        has_obstacle(seen) || (may_be_held && !seen.is_recalled() && (seen.decision.is_none() || is_skipped))
     };
 
     seen.filter(is_held).map(|seen| &seen.digest).or(by_digest).ok_or_else(|| {
+        if is_hidden {
+            return anyhow!(
+                "{} comes from another group's upstream, whose images are shown only after your group has pulled them; \
+                 pull it, even if that is refused, and retry after a minute, or give its full digest",
+                name(explained)
+            );
+        }
         anyhow!(
             "no cooldown or check holds this digest of {}; run `roadstead image warm` to look for a newer digest, or \
              use --team to apply a team's rules",

@@ -10,6 +10,8 @@ use roadstead_proto::image_reference::with_reference;
 use roadstead_proto::text::{Note, shell_word, short_id};
 use serde_json::json;
 
+use super::authority::Authority;
+use super::explain::with_source;
 use super::lookup::{self, Change, FoundTag, Scope, begins};
 use crate::commands::rule;
 use crate::consent::{Consent, can_ask};
@@ -63,14 +65,33 @@ pub(super) async fn pin(api: &Api, flags: PinFlags) -> Result {
     let change = flags.digest.as_deref().map_or(Change::Rollback, Change::PinTo);
     found.ensure_one_meaning(api, &flags.image.image, change).await?;
 
+    if let Some(inherited) = inherited_pin(&found.named) {
+        bail!(
+            "{} is pinned by the group `default` (`{}`), which comes before a pin of this group; only an admin can change \
+             that pin",
+            name(&found.named),
+            cell(inherited)
+        );
+    }
+
     let pin = pin_rule(&flags, &found.named)?;
     confirm_rollback(&flags, &found.named, pin.digest.as_deref())?;
 
     let change = RuleChange { add: vec![pin.clone()], ..RuleChange::default() };
     api.call("change the rules", rule::change(GroupName::Id(found.group), &change)).await?;
 
-    let found = found.reload(api).await?;
+    let found = found.look_up_again(api).await?;
     let explained = &found.named;
+    // The company's rules judge the pinned digest, and a refusal names the group that has the rule or hold.
+    let names_company = |text: &&String| text.contains("of group `default`") || text.contains("--group default");
+    if let Some(refusal) = explained.refused.as_ref().filter(names_company) {
+        bail!(
+            "the pin was added, but it does not lift the rules of the group `default`, so pulls of {} are refused: {}. To \
+             remove the pin, run `roadstead image unpin`",
+            name(explained),
+            cell(refusal)
+        );
+    }
     if explained.refused.is_some() && explained.by_rules.recall.is_none() {
         return Ok(output(&found, "The tag is pinned, but the pin has no effect while pulls of it are refused.\n\n"));
     }
@@ -83,11 +104,9 @@ pub(super) async fn pin(api: &Api, flags: PinFlags) -> Result {
         "The tag is pinned, but this digest is not in the cache, so pulls will fail if the upstream has deleted it. \
          Run `roadstead image warm` to check, or `roadstead image unpin` to remove the pin.\n\n"
     } else {
-        &format!(
-            "{} is pinned in {}. To undo this, run `roadstead image unpin`.\n\n",
-            name(explained),
-            all_registries(api).await
-        )
+        let binds_others = Authority::over(api, &GroupName::Id(found.group)).await.is_ok_and(|over| over.binds_others);
+        let reach = if binds_others { "all groups" } else { all_registries(api).await };
+        &format!("{} is pinned in {reach}. To undo this, run `roadstead image unpin`.\n\n", name(explained))
     };
     Ok(output(&found, done))
 }
@@ -100,11 +119,31 @@ pub(super) async fn unpin(api: &Api, image: Image) -> Result {
     let rules = api.call("list the rules", v1::LIST_GROUP_RULES.id(group.clone())).await?;
     let is_of_tag = |rule: &&Rule| rule.image == explained.name && rule.tag.as_ref() == Some(&explained.reference);
     let pin = rules.iter().filter(is_of_tag).find(|rule| rule.digest.is_some());
-    let Some(pin) = pin else { bail!("{} is not pinned; see `roadstead rule list`", name(explained)) };
+    let pin = match (pin, inherited_pin(explained)) {
+        (Some(pin), _) => pin,
+        (None, Some(inherited)) => bail!(
+            "{} is pinned by the group `default`, and not by this one; only an admin can remove that pin, with `roadstead \
+             rule delete {} --group default`",
+            name(explained),
+            cell(shell_word(inherited))
+        ),
+        (None, None) => bail!("{} is not pinned; see `roadstead rule list`", name(explained)),
+    };
 
     let change = RuleChange { remove: vec![pin.to_string()], ..RuleChange::default() };
     api.call("change the rules", rule::change(group, &change)).await?;
-    Ok(output(&found.reload(api).await?, "The pin was removed.\n\n"))
+
+    let found = found.look_up_again(api).await?;
+    let done = match inherited_pin(&found.named) {
+        Some(_) => "The group's pin was removed, but the group `default` has pinned the tag too.\n\n",
+        None => "The pin was removed.\n\n",
+    };
+    Ok(output(&found, done))
+}
+
+/// The company's pin of a tag in another group.
+fn inherited_pin(explained: &Explanation) -> Option<&Rule> {
+    explained.pin().filter(|pin| pin.group.is_some())
 }
 
 pub(super) fn name(explained: &Explanation) -> String {
@@ -230,19 +269,21 @@ pub(super) fn output(found: &FoundTag, done: &str) -> CommandOutput {
         text.push_str(&format!("\nReplaced: pulls get {} instead", cell(replacement)));
     }
     if let Some(selected) = &explained.by_rules.selected_by {
-        text.push_str(&format!("\nRule: {}", cell(&selected.rule)));
+        text.push_str(&format!("\nRule: {}", with_source(&selected.rule)));
     }
     if let Some(reason) = &explained.refused {
         text.push_str(&format!("\nRefused: {}", cell(reason)));
     }
     if let Some(pin) = &explained.by_rules.overruled_pin {
-        text.push_str(&format!("\nOverruled by a recall: {}", cell(pin)));
+        text.push_str(&format!("\nOverruled by a recall: {}", with_source(pin)));
     }
-    if explained.by_rules.is_held {
+    if explained.by_rules.is_held_for_all_groups {
+        text.push_str("\nHeld: the repository gets no new images until an admin ends the hold of group `default`");
+    } else if explained.by_rules.is_held {
         text.push_str("\nHeld: the repository gets no new images until you run `roadstead image accept`");
     }
     for rule in &explained.by_rules.team_rules {
-        text.push_str(&format!("\nFor some teams: {}", cell(rule)));
+        text.push_str(&format!("\nFor some teams: {}", with_source(rule)));
     }
 
     text.push_str("\n\n");

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use roadstead_api::{AttentionItem, AttentionKind, AttentionSeverity};
+use roadstead_metadata::snapshot::RegistryView;
 use roadstead_proto::configuration::hold::Hold;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::text::{shell_word, short_id};
@@ -22,21 +23,24 @@ pub(super) fn items(scope: &Scope<'_>) -> Vec<AttentionItem> {
 pub(super) fn visible<'a>(scope: &Scope<'a>) -> Vec<(GroupId, &'a Hold)> {
     // All registries of a group have the same holds.
     let by_group: BTreeMap<_, _> = scope.registries.iter().map(|view| (view.registry.group, *view)).collect();
-    let all = by_group.into_iter().flat_map(|(group, view)| view.decisions.open_holds().map(move |hold| (group, hold)));
-    all.filter(|(_, hold)| is_visible(hold, scope.is_admin)).collect()
+    let open = |(group, view): (GroupId, &'a RegistryView)| {
+        view.policy.decisions().open_holds().map(move |hold| (group, hold))
+    };
+    by_group.into_iter().flat_map(open).filter(|(group, hold)| is_visible(hold, *group, scope.is_admin)).collect()
 }
 
 fn describe(scope: &Scope<'_>, group: GroupId, hold: &Hold) -> AttentionItem {
     let name = &hold.name;
-    let place = hold.group.map_or_else(|| " in all groups".to_owned(), |group| scope.in_group(group));
+    let needs_admin = hold.group.is_none_or(|author| author == GroupId::COMPANY && !scope.snapshot.has_one_group());
+    let place = if needs_admin && hold.only_in.is_none() { " in all groups".to_owned() } else { scope.in_group(group) };
     let summary = format!("Repository `{name}` is held{place} after a recall.");
 
     let recalled = hold.recalls.first().map(|digest| short_id(&digest.to_string())).unwrap_or_default();
-    let may_accept = scope.is_admin || (scope.is_maintainer && hold.group.is_some());
-    let who = match (may_accept, hold.group) {
+    let may_accept = scope.is_admin || (scope.is_maintainer && !needs_admin);
+    let who = match (may_accept, needs_admin) {
         (true, _) => "Accept it",
-        (false, Some(_)) => "A maintainer can accept it",
-        (false, None) => "An admin can accept it",
+        (false, false) => "A maintainer can accept it",
+        (false, true) => "An admin can accept it",
     };
     let advice = format!(
         "The recall of `{recalled}` started the hold {}. Since then, its tags get no new images, not even security \
@@ -45,6 +49,7 @@ fn describe(scope: &Scope<'_>, group: GroupId, hold: &Hold) -> AttentionItem {
     );
 
     let all_groups = if hold.group.is_none() { " --all-groups" } else { "" };
+    let group = hold.group.filter(|author| scope.can_see(*author)).unwrap_or(group);
     let command = format!("roadstead image accept {}{}{all_groups}", shell_word(name), scope.group_flag(group));
     AttentionItem {
         subject: subject(Some(group), None, name.as_str()),

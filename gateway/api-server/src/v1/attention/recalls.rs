@@ -24,7 +24,7 @@ pub(super) fn items(scope: &Scope<'_>) -> Vec<AttentionItem> {
             continue;
         }
 
-        for recall in view.decisions.recalled_digests() {
+        for recall in view.policy.decisions().recalled_digests() {
             if scope.now.since(recall.at) < LISTED_FOR && listed.insert((recall.group, recall.digest)) {
                 by_group.entry(recall.group.map(|group| group.0)).or_default().push(recall);
             }
@@ -41,7 +41,7 @@ fn describe(scope: &Scope<'_>, recalls: &[&DigestDecision]) -> Option<AttentionI
         Some(name) => format!("{name}@{short}"),
         None => short,
     };
-    let place = newest.group.map(|group| scope.in_group(group)).unwrap_or_default();
+    let place = newest.only_group().map(|group| scope.in_group(group)).unwrap_or_default();
     let summary = match recalls.len() as u64 {
         1 => format!("Image `{image}` was recalled{place}."),
         many => format!("{} images were recalled{place} in the last 3 days, most recently `{image}`.", count(many)),
@@ -59,7 +59,7 @@ fn describe(scope: &Scope<'_>, recalls: &[&DigestDecision]) -> Option<AttentionI
         format!("roadstead image recall --list{flag}")
     };
     Some(AttentionItem {
-        subject: subject(newest.group, None, digest),
+        subject: subject(newest.group.filter(|group| scope.can_see(*group)), None, digest),
         command: Some(command),
         ..item(AttentionKind::RecentRecall, AttentionSeverity::Warning, summary, advice)
     })
@@ -68,7 +68,8 @@ fn describe(scope: &Scope<'_>, recalls: &[&DigestDecision]) -> Option<AttentionI
 /// A repository in which the recalled digest was seen. A recall has no name of its own, so it comes from a hold.
 fn repository<'a>(scope: &Scope<'a>, recall: &DigestDecision) -> Option<&'a FullName> {
     for &view in &scope.registries {
-        let mut visible = view.decisions.holds().filter(|hold| is_visible(hold, scope.is_admin));
+        let holds = view.policy.decisions().holds();
+        let mut visible = holds.filter(|hold| is_visible(hold, view.registry.group, scope.is_admin));
         if let Some(hold) = visible.find(|hold| hold.group == recall.group && hold.recalls.contains(&recall.digest)) {
             return Some(&hold.name);
         }

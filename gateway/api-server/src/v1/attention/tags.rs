@@ -56,9 +56,9 @@ fn cause(row: &TagRow, now: Timestamp) -> Option<&'static str> {
 
 /// Whether a row is out of date, because the hold that it waits for has ended. Rows may be some minutes old.
 fn is_accepted_since(scope: &Scope<'_>, row: &TagRow) -> bool {
-    let views = scope.registries.iter().filter(|view| row.registries.contains(&view.registry.id));
-    let mut holds = views.flat_map(|view| view.decisions.open_holds());
-    row.status.state == TagState::WaitingForAcceptance && !holds.any(|hold| hold.name == row.name)
+    let mut views = scope.registries.iter().filter(|view| row.registries.contains(&view.registry.id));
+    row.status.state == TagState::WaitingForAcceptance
+        && views.all(|view| view.policy.for_all_clients(scope.now).of_image(&row.name).open_hold().is_none())
 }
 
 fn describe(scope: &Scope<'_>, group: GroupId, rows: &[TagRow]) -> Option<AttentionItem> {

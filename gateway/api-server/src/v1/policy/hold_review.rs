@@ -18,7 +18,7 @@ use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::image::tag_history::{SeenDigest, TagHistory};
 use roadstead_proto::metadata::query::MovedTagsQuery;
-use roadstead_proto::policy::{ClientRules, ImageRules, Obstacle, StoredEvidence};
+use roadstead_proto::policy::{Audience, ImageRules, Obstacle, StoredEvidence};
 use roadstead_proto::records::facts::InUseQuery;
 use roadstead_proto::time::Timestamp;
 use tokio::time::{Instant, timeout_at};
@@ -78,9 +78,7 @@ async fn review(
         let facts = read_facts(&call, source, digests).await?;
 
         let registry = source.registry;
-        let of_teams = ClientRules::of_any_team(&registry.rules, &registry.registry.name, call.now())
-            .with_decisions(registry.decisions.clone());
-        for rules in [registry.rules_for(String::new, call.now()).of_image(name), of_teams.of_image(name)] {
+        for Audience { of_image: rules, .. } in registry.policy.audiences(&registry.registry.name, name, call.now()) {
             for ((_, tag), known) in of_source() {
                 let evidence = facts.with_history(known.history.clone());
                 let entry = |seen: &SeenDigest| ((tag.clone(), seen.digest), seen.first_seen_at);

@@ -13,6 +13,7 @@ use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::text::short_id;
 
+use super::decisions::needs_admin;
 use crate::call::{Call, ChangeOptions, ReportCall};
 use crate::confirmation::unconfirmed_gateways;
 use crate::error::ApiError;
@@ -36,7 +37,7 @@ async fn list(call: Call, group_name: GroupName, query: HoldsQuery) -> Result<Re
 
     let is_listed = |hold: &&Hold| match &query.repository {
         Some(name) => hold.name.as_str() == name,
-        None => is_visible(hold, call.is_admin()),
+        None => is_visible(hold, group, call.is_admin()),
     };
     let holds: Vec<_> = open_holds(&call, &configuration, group).filter(is_listed).collect();
     call.page_of(holds, |hold| shown(&configuration, hold))
@@ -86,11 +87,21 @@ pub(super) fn holds_to_end<'a>(
         return Err(ApiError::Forbidden);
     }
 
-    let holds: Vec<_> =
+    let mut holds: Vec<_> =
         open_holds(call, configuration, group).filter(|hold| hold.name.as_str() == request.repository).collect();
     if holds.is_empty() {
         return Err(ApiError::field("repository", "is not held"));
     }
+
+    // A group can end its own hold while the company's goes on.
+    let may_end_those_of_company = group == GroupId::COMPANY && !needs_admin(call, configuration, Some(group));
+    holds.retain(|hold| hold.group != Some(GroupId::COMPANY) || may_end_those_of_company);
+    if holds.is_empty() {
+        let reason = "is held by the group `default`, which binds all groups, so only an admin can accept it, with \
+                      --group default";
+        return Err(ApiError::field("repository", reason));
+    }
+
     let is_reviewed =
         |versions: &Vec<String>| holds.iter().all(|hold| versions.contains(&version(configuration, hold)));
     if !request.if_versions.as_ref().is_none_or(is_reviewed) {
@@ -104,7 +115,7 @@ pub(super) fn holds_to_end<'a>(
     Ok(holds)
 }
 
-/// The holds that cover a group. An admin also gets those that a recall in all groups has limited to another one.
+/// The holds that cover a group. An admin also gets those that its command would end in other groups.
 fn open_holds<'a>(
     call: &Call,
     configuration: &'a Configuration,
@@ -112,13 +123,13 @@ fn open_holds<'a>(
 ) -> impl Iterator<Item = &'a Hold> + use<'a> {
     let is_admin = call.is_admin();
     let open = configuration.holds.iter().filter(|hold| hold.is_open());
-    open.filter(move |hold| hold.covers(group) || (is_admin && hold.group.is_none()))
+    open.filter(move |hold| hold.covers(group) || (is_admin && hold.group.is_none_or(|author| author == group)))
 }
 
-/// Whether a caller may learn the name of a hold that covers its group. A recall in all groups also holds repositories
-/// that are private to other groups.
-pub(crate) fn is_visible(hold: &Hold, is_admin: bool) -> bool {
-    is_admin || hold.only_group().is_some()
+/// Whether a caller may learn the name of a hold that covers `group`. The company also holds repositories that are private
+/// to itself or to other groups.
+pub(crate) fn is_visible(hold: &Hold, group: GroupId, is_admin: bool) -> bool {
+    is_admin || hold.only_in.or(hold.group) == Some(group)
 }
 
 pub(super) fn shown(configuration: &Configuration, hold: &Hold) -> RepositoryHold {

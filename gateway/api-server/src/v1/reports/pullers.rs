@@ -269,7 +269,7 @@ pub(crate) async fn pullers(
     // No gateway has served a digest since its recall.
     let mut recalled_at = HashMap::new();
     for recall in configuration.decisions.iter().filter(|decision| decision.kind == DecisionKind::Recalled) {
-        if recall.group.is_none_or(|group| Some(group) == search.group) {
+        if recall.only_group().is_none_or(|group| Some(group) == search.group) {
             recalled_at.entry(recall.digest).or_insert(recall.at);
         }
     }
