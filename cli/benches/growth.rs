@@ -1,6 +1,9 @@
 //! Shows that the cost of a page, a request or a command follows the size of its answer. It runs the same jobs on a
 //! server, and on one with ten times the tags, tokens and pulls, and fails if a job's CPU time grows more than 15-fold.
 //!
+//! It also compares `apply`, `export` and pulls for a registry with 100 upstreams and one with 1,000. The filter
+//! `upstreams` selects only that.
+//!
 //! `cargo xtask bench growth [--tags 1000] [FILTER]`
 //!
 //! Growth is a ratio within one run, so `--profile dev` is meaningful too. CPU time is read from Linux's `/proc`.
@@ -34,6 +37,13 @@ const TAGS_PER_REPOSITORY: u64 = 5;
 const TAGS_PER_TOKEN: u64 = 50;
 const PULLS_PER_TAG: u64 = 20;
 const CONCURRENT_PULLS: usize = 8;
+
+const UPSTREAMS: u64 = 100;
+/// The commands take milliseconds, so the fastest of this many runs counts.
+const ROUNDS: usize = 3;
+const TIMED_PULLS: u32 = 300;
+/// How much longer a pull may take with ten times the upstreams. It leaves room for noise.
+const PULL_GROWTH_MAX: f64 = 1.5;
 
 /// In the text of a job, `IMAGE` and `DIGEST` stand for one of the pulled images.
 #[derive(Debug, Clone, Copy)]
@@ -256,6 +266,66 @@ async fn costs(jobs: &[Job], tags: u64) -> Result<Vec<Cost>, Failure> {
     costs
 }
 
+/// A file in which each team has an upstream in the registry `all`. Half of them are found by their host, and half by
+/// the names that they own.
+fn file_of_teams(count: u64, url: &str) -> String {
+    let upstream = |team: u64| {
+        let found_by =
+            if team.is_multiple_of(2) { format!("owns = ['team{team}/**']") } else { "host_only = true".to_owned() };
+        format!(
+            "[[upstream]]\nname = 'team{team}'\nurl = '{url}/v2/of-{team}'\nstands_for = 'team{team}.example'\n{found_by}\n"
+        )
+    };
+    let names = Vec::from_iter((0..count).map(|team| format!("'team{team}'")));
+    let upstreams: String = (0..count).map(upstream).collect();
+    format!("{upstreams}[[registry]]\nname = 'all'\nupstreams = [{}, 'docker.io']\n", names.join(", "))
+}
+
+/// How long `apply`, `export` and a cached pull from the last upstream take.
+async fn durations_with_upstreams(count: u64) -> Result<[Duration; 3], Failure> {
+    let mut fastest = [Duration::MAX; 3];
+    for _ in 0..ROUNDS {
+        let server = Server::start().await?;
+        fs::write(server.directory.path().join("teams.toml"), file_of_teams(count, &server.upstream.url()))?;
+        for (job, fastest) in ["apply -f teams.toml --accept none", "export"].into_iter().zip(&mut fastest) {
+            let began = Instant::now();
+            server.run(Job::Run(job)).await?;
+            *fastest = began.elapsed().min(*fastest);
+        }
+
+        server.pull(0, ADMIN_TOKEN, true).await?;
+        let began = Instant::now();
+        for _ in 0..TIMED_PULLS {
+            server.pull(0, ADMIN_TOKEN, false).await?;
+        }
+        fastest[2] = fastest[2].min(began.elapsed() / TIMED_PULLS);
+        server.roadstead.stop();
+    }
+    Ok(fastest)
+}
+
+async fn compare_upstreams() -> Result<(), Failure> {
+    let small = durations_with_upstreams(UPSTREAMS).await?;
+    let large = durations_with_upstreams(FACTOR * UPSTREAMS).await?;
+
+    println!("{UPSTREAMS:>10} {:>10} {:>7}  upstreams", FACTOR * UPSTREAMS, "growth");
+    let mut too_slow = Vec::new();
+    let jobs = [("apply", GROWTH_MAX), ("export", GROWTH_MAX), ("pull", PULL_GROWTH_MAX)];
+    for (((job, growth_max), small), large) in jobs.into_iter().zip(small).zip(large) {
+        let growth = large.div_duration_f64(small);
+        println!("{small:>10.1?} {large:>10.1?} {growth:>7.1}  {job}");
+        if growth > growth_max {
+            too_slow.push(job);
+        }
+    }
+
+    if too_slow.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("these jobs grow too fast with upstreams: {too_slow:?}").into())
+    }
+}
+
 #[tokio::main]
 async fn main() -> Result<(), Failure> {
     // `cargo test --all-targets` runs benchmarks too.
@@ -265,6 +335,13 @@ async fn main() -> Result<(), Failure> {
 
     let Arguments { tags, filter, .. } = Arguments::parse();
     let jobs: Vec<Job> = JOBS.iter().copied().filter(|job| format!("{job:?}").contains(&filter)).collect();
+    if "upstreams".contains(&filter) {
+        compare_upstreams().await?;
+    }
+    if filter == "upstreams" {
+        return Ok(());
+    }
+
     let small = costs(&jobs, tags).await?;
     let large = costs(&jobs, FACTOR * tags).await?;
 

@@ -15,6 +15,7 @@ pub(crate) mod key;
 pub(crate) mod login;
 pub(crate) mod registry;
 pub(crate) mod rule;
+mod rule_list;
 pub(crate) mod sign_in;
 pub(crate) mod status;
 pub(crate) mod team;

@@ -186,7 +186,7 @@ impl ApiError {
 }
 
 fn is_refusal(status: StatusCode) -> bool {
-    matches!(status.as_u16(), 400 | 409 | 422)
+    matches!(status.as_u16(), 400 | 409 | 413 | 422)
 }
 
 /// Text that follows "requires a token" in the error message.

@@ -242,7 +242,7 @@ async fn a_command_needs_each_hazard_accepted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn apply_needs_each_hazard_accepted_before_its_first_step() {
+async fn apply_needs_each_hazard_accepted() {
     for case in cases() {
         let kind = case.kind;
         let console = prepared(&case).await;

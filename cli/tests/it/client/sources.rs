@@ -146,7 +146,7 @@ async fn unlinking_the_only_upstream_of_a_pinned_image_needs_a_confirmation() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_configuration_between_two_steps_of_apply_gives_no_name_away() {
     let site = Site::new().await;
-    // The plan moves Docker Hub to the top before it takes it out of the search.
+    // Docker Hub moves to the top, but also leaves the search.
     let hub = format!("[[upstream]]\nname = 'hub'\nurl = '{}'\nhost_only = true", site.hub.url());
     site.console.env.write("new.toml", &format!("{hub}\n[[registry]]\nname = 'all'\nupstreams = ['hub', 'local']"));
 

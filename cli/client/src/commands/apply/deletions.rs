@@ -9,16 +9,12 @@ use super::steps::{Action, Plan, Step};
 
 pub(super) fn of_plan(actual: &ServerState, plan: &Plan) -> Vec<String> {
     let mut all = Vec::new();
-    for (index, step) in plan.0.iter().enumerate() {
+    for step in &plan.0 {
         if let Action::ChangeRules { group, change } = &step.action {
             let declared = change.declared.rules.as_deref().unwrap_or_default();
             let mut managed = actual.rules_of(group).to_vec();
             managed.retain(|rule| !rule.is_manual_beside(declared));
-            let is_of_group =
-                |later: &Step| matches!(&later.action, Action::ChangeRules { group: other, .. } if other == group);
-            if !plan.0[index + 1..].iter().any(is_of_group) {
-                all.extend(deleted_rules(&managed, declared));
-            }
+            all.extend(deleted_rules(&managed, declared));
             all.extend(change.remove.iter().map(|pin| format!("The pin `{pin}` will be removed.")));
         }
         if let Action::ReplaceGitLab { settings } = &step.action {

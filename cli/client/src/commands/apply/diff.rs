@@ -81,11 +81,13 @@ impl ObjectDiff {
     pub(super) fn rules(&mut self, noun: &str, current: &[Rule], desired: &[Rule]) -> bool {
         let lines = self.lines.len();
         let mut left: Vec<(usize, &Rule)> = current.iter().enumerate().collect();
+        let texts: Vec<String> = current.iter().map(Rule::to_string).collect();
         let mut last = None;
         for (index, rule) in desired.iter().enumerate() {
-            let pattern = shown(&rule.to_string());
+            let written = rule.to_string();
+            let pattern = shown(&written);
             let identical = left.iter().position(|(_, other)| *other == rule);
-            let same_pattern = || left.iter().position(|(_, other)| other.to_string() == rule.to_string());
+            let same_pattern = || left.iter().position(|(other, _)| texts[*other] == written);
             let Some(found) = identical.or_else(same_pattern) else {
                 self.add(&format!("{noun} + {pattern}"));
                 continue;

@@ -1,11 +1,9 @@
 //! `roadstead apply`: compares the configuration in a file with that of the server, plans the steps that
-//! remove the difference, and executes them.
+//! remove the difference, and sends them as one transaction.
 
 mod deletions;
 mod diff;
-mod execute;
 mod file;
-mod order;
 pub(crate) mod passwords;
 mod plan;
 mod prune;
@@ -16,28 +14,31 @@ pub(crate) mod server_state;
 mod sign_in;
 mod steps;
 mod tables;
+mod transaction;
 mod webhooks;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use anyhow::ensure;
+use roadstead_api::hazard::Hazard;
 use roadstead_api::{Effect, Rule};
 use roadstead_cli_common::api::{Api, ApiError};
 use roadstead_cli_common::exit::progress;
 use serde_json::json;
 
-use self::execute::{Forecast, execute, forecast, forget_sources};
-use self::file::DesiredState;
 use self::plan::plan;
 use self::server_state::ServerState;
 use self::steps::{Permission, Plan};
+use self::transaction::Transaction;
 use crate::consent::Acceptance;
 use crate::error::Result;
 use crate::output::{CommandOutput, cell};
 
+/// A confirmation names up to this many hazards one by one. For more, a request's header only has room for their kinds.
+const NAMED_HAZARDS_MAX: usize = 200;
+
 pub(crate) const LONG_ABOUT: &str = "\
-Apply a configuration file. Applying the same file again changes nothing.
+Apply a configuration file, either whole or not at all. Applying the same file again changes nothing.
 
 Prints a line for each difference: + for created, ~ for changed, - for removed. Objects that are not in the file are
 kept unless you pass --prune. Settings that the file omits are left unchanged.
@@ -95,24 +96,26 @@ pub async fn run(
     say: impl Fn(CommandOutput),
 ) -> Result<()> {
     let Flags { file, dry_run, permission, acceptance } = flags;
-    let api = &api.keeping_sources();
     let desired = file::read(&file, variable)?;
-    let (actual, plan) = compare(api, &desired, permission).await?;
+    let mut actual = ServerState::fetch(api).await?;
+    // The file may create the second group.
+    actual.is_only_group &= desired.all_groups().all(|group| actual.normalized(group) == tables::default_group());
+
+    let plan = plan(&desired, &actual, permission)?;
     if plan.0.is_empty() {
         say(CommandOutput::new("Nothing to do.\n", json!({"changes": [], "applied": true})));
         return Ok(());
     }
 
-    let mut consequences = deletions::of_plan(&actual, &plan);
-    let Forecast { hazards, displaced, refusal, is_complete } = forecast(api, &desired, &actual, &plan).await;
-    // A dry run may use a token that cannot make the changes.
-    if let Some(error) = refusal.filter(|error| !(dry_run && matches!(error, ApiError::Forbidden { .. }))) {
-        progress(format_args!("{plan}\nNothing was changed, because the server would refuse a step of this plan.\n"));
-        return Err(error.into());
-    }
-    if !is_complete && (dry_run || !acceptance.accepted().is_all()) {
-        progress(format_args!("Some steps could not be previewed, so the plan may have additional hazards."));
-    }
+    // Without anyone to ask, the server examines the plan when it applies it. But passwords are tested before that, and
+    // must not be sent anywhere for a plan that is refused.
+    let transaction = Transaction::new(&desired, &actual, &plan);
+    let is_shown = dry_run || !acceptance.is_unattended();
+    let hazards = if is_shown || passwords::are_tested(&plan) {
+        examine(api, &transaction, &plan, dry_run).await?
+    } else {
+        Vec::new()
+    };
 
     // The server tries the rules without the new upstreams and registries. It would miss their hosts and the
     // replacements that they serve, and report false doubts.
@@ -123,8 +126,10 @@ pub async fn run(
         }
         may_affect_pulls || dry_run
     };
-    let doubts = rules::doubts(api, &desired.rules, &actual, should_check).await;
-    consequences.extend(doubts);
+    let mut consequences = deletions::of_plan(&actual, &plan);
+    if is_shown {
+        consequences.extend(rules::doubts(api, &desired.rules, &actual, should_check).await);
+    }
 
     if dry_run {
         if adds_objects && !desired.rules.is_empty() {
@@ -136,25 +141,19 @@ pub async fn run(
         return Ok(());
     }
 
-    let needs_confirmation = !(acceptance.is_unattended() || (consequences.is_empty() && hazards.is_empty()));
-    if needs_confirmation {
+    if is_shown && !(consequences.is_empty() && hazards.is_empty()) {
         say(plan_output(&plan, Stage::Planned, ""));
     }
-    let accepted = acceptance.confirm(consequences, &hazards)?;
-    if needs_confirmation {
-        let (actual, current) = compare(api, &desired, permission).await?;
-        let current_hazards = forecast(api, &desired, &actual, &current).await.hazards;
-        let confirmed = acceptance.accepted().and_shown(&hazards);
-        ensure!(
-            current == plan && current_hazards.iter().all(|hazard| confirmed.accepts(hazard)),
-            "nothing was changed, because the server's configuration has changed since the plan was shown; run the \
-             command again to see the new plan"
-        );
-    }
+    let kinds = acceptance.confirm(consequences, &hazards)?;
+    let accepted = if hazards.len() > NAMED_HAZARDS_MAX { kinds } else { acceptance.accepted().and_shown(&hazards) };
 
     passwords::test(api, &desired, &actual, &plan).await?;
-    execute(&api.accepting(accepted), &desired, &actual, &plan).await?;
-    forget_sources(api, &displaced).await?;
+    if let Err(error) = transaction.commit(&api.accepting(accepted)).await {
+        if acceptance.is_unattended() {
+            acceptance.confirm(Vec::new(), error.hazards())?;
+        }
+        return Err(reported(&plan, error).into());
+    }
 
     let every_rule = |_: &Rule, _: bool| true;
     let remaining_doubts = rules::doubts(api, &desired.rules, &actual, every_rule).await;
@@ -162,14 +161,25 @@ pub async fn run(
     Ok(())
 }
 
-/// Reads the server's configuration, and plans the steps that make it match the file.
-async fn compare(api: &Api, desired: &DesiredState, permission: Permission) -> Result<(ServerState, Plan)> {
-    let mut actual = ServerState::fetch(api).await?;
-    // The file may create the second group.
-    actual.is_only_group &= desired.all_groups().all(|group| actual.normalized(group) == tables::default_group());
+/// Returns the hazards of a plan, or fails if the server would refuse it.
+async fn examine(api: &Api, transaction: &Transaction<'_>, plan: &Plan, dry_run: bool) -> Result<Vec<Hazard>> {
+    match transaction.examine(api).await {
+        Ok(hazards) => Ok(hazards),
+        // A dry run may use a token that cannot make the changes.
+        Err(ApiError::Forbidden { .. }) if dry_run => {
+            progress(format_args!("This token cannot make these changes, so the plan may have additional hazards."));
+            Ok(Vec::new())
+        }
+        Err(error) => Err(reported(plan, error).into()),
+    }
+}
 
-    let plan = plan(desired, &actual, permission)?;
-    Ok((actual, plan))
+/// Shows the plan if the server has refused it. After another error, its outcome may be unknown.
+fn reported(plan: &Plan, error: ApiError) -> ApiError {
+    if matches!(error, ApiError::Refused { .. } | ApiError::Forbidden { .. } | ApiError::NotFound { .. }) {
+        progress(format_args!("{plan}\nNothing was changed, because the server refuses this plan.\n"));
+    }
+    error
 }
 
 /// Whether the steps of a plan have been executed.

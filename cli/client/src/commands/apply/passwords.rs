@@ -12,6 +12,10 @@ use crate::error::Result;
 use crate::output::cell;
 use crate::upstream_password::PasswordTest;
 
+pub(super) fn are_tested(plan: &Plan) -> bool {
+    plan.0.iter().any(|step| matches!(step.action, Action::UpdateUpstream { credentials_of: Some(_), .. }))
+}
+
 /// Tests the passwords that the plan sends to existing upstreams.
 ///
 /// A rejection is only a warning if the upstream is failing anyway. Automation resends unchanged passwords on every run,

@@ -1,26 +1,19 @@
 //! Computes the steps that make the server's configuration match the file of `roadstead apply`.
-//!
-//! Additions come before removals, because deleting a registry also deletes its unshared upstreams. To move an upstream
-//! to another registry, the plan must therefore add it there first.
-//!
-//! Any step can fail, and the steps before it stay in force. So the plan restricts first and loosens last: see
-//! [`order`].
 
 use std::collections::{HashMap, HashSet};
 
 use anyhow::{Result, anyhow, bail};
-use roadstead_api::{AuthMethod, FullRegistryFields, FullUpstream, RegistryFields};
+use roadstead_api::{AuthMethod, FullRegistry, FullRegistryFields, FullUpstream, RegistryFields, RegistrySpec};
 use roadstead_cli_common::text_forms::shown;
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::text::abbreviated;
 
 use super::diff::{ObjectDiff, settings};
 use super::file::{self, DesiredState, Password, UpstreamName};
-use super::prune::{prune, unlink};
-use super::rules::RuleSteps;
+use super::prune::{prune, removal_line};
 use super::server_state::ServerState;
 use super::steps::{Action, ObjectRef, Permission, Plan, Step};
-use super::{order, rules, schedules, sign_in, webhooks};
+use super::{rules, schedules, sign_in, webhooks};
 use crate::error::ClientError;
 use crate::find::Named as _;
 
@@ -30,52 +23,21 @@ pub fn plan(desired: &DesiredState, actual: &ServerState, permission: Permission
     planner.check_groups()?;
     planner.check_names()?;
 
-    let updates = planner.upstream_update_steps()?;
-    let (loosening, restricting): (Vec<_>, Vec<_>) =
-        updates.into_iter().partition(|step| order::may_loosen(step, actual));
-
-    let mut sign_ins = sign_in::steps(desired, actual, permission.prune)?;
-    let mut middle: Vec<Step> = desired.rules.iter().filter_map(|group| rules::teams_step(group, actual)).collect();
-    // A job that runs `apply` may end its own access, so its changes to sign-in rules have to come last.
-    if !actual.is_read_by_job {
-        middle.append(&mut sign_ins);
-    }
-    middle.extend(planner.upstream_steps()?);
-    if permission.prune {
-        middle.extend(prune(desired, actual));
-    }
-    middle.extend(loosening);
-
     let mut steps = planner.group_steps();
-    steps.extend(planner.registry_steps());
-    steps.extend(restricting);
-
-    // Rules come after the registries that they name.
-    let mut last_rules = Vec::new();
+    steps.extend(planner.registry_steps()?);
+    steps.extend(planner.upstream_update_steps()?);
     for group in &desired.rules {
-        let RuleSteps { first, last } = rules::steps(group, actual, permission.prune, &middle);
-        steps.extend(first);
-        last_rules.extend(last);
+        steps.extend(rules::rules_step(group, actual, permission.prune));
+        steps.extend(rules::teams_step(group, actual));
     }
-    steps.extend(order::with_prerequisites_first(middle, desired, actual));
-    steps.extend(last_rules);
-
-    let unlinked = removed_links(&steps);
-    for registry in &desired.registries {
-        steps.extend(planner.open_registry(registry, &unlinked)?);
+    steps.extend(sign_in::steps(desired, actual, permission.prune)?);
+    steps.extend(planner.upstream_steps()?);
+    if permission.prune {
+        steps.extend(prune(desired, actual));
     }
     steps.extend(schedules::steps(desired, actual));
     steps.extend(webhooks::steps(desired, actual, permission)?);
-    steps.extend(sign_ins);
     Ok(Plan(steps))
-}
-
-fn removed_links(steps: &[Step]) -> HashSet<u64> {
-    let removed = |step: &Step| match step.action {
-        Action::Unlink { link } => Some(link),
-        _ => None,
-    };
-    steps.iter().filter_map(removed).collect()
 }
 
 struct Planner<'a> {
@@ -153,21 +115,17 @@ impl Planner<'_> {
     fn upstream_steps(&self) -> Result<Vec<Step>> {
         let mut steps = Vec::new();
         let mut created = HashSet::new();
-        let mut later = Vec::new();
         for index in 0..self.desired.registries.len() {
-            steps.extend(self.upstream_list_steps(index, &mut created, &mut later)?);
+            steps.extend(self.upstream_list_steps(index, &mut created)?);
         }
 
         for (index, upstream) in self.desired.upstreams.iter().enumerate() {
             if self.current_upstream(&upstream.group, &upstream.name)?.is_none() && !created.contains(&index) {
                 let object = self.actual.object("upstream", &upstream.group, &upstream.name);
-                let place = if self.actual.is_only_group { "" } else { " in its group" };
-                let lines =
-                    vec![self.new_upstream_line(index)?, format!("+ {object}: not used by any registry{place}")];
-                steps.push(Step { action: Action::CreateUnlinkedUpstream { index }, lines });
+                let lines = vec![self.new_upstream_line(index)?, format!("+ {object}: not used by any registry")];
+                steps.push(Step { action: Action::CreateUpstream { index }, lines });
             }
         }
-        steps.extend(later);
         Ok(steps)
     }
 
@@ -181,8 +139,8 @@ impl Planner<'_> {
         missing.map(step).collect()
     }
 
-    /// Creates missing registries and updates existing ones, but opens none of those yet.
-    fn registry_steps(&self) -> Vec<Step> {
+    /// Creates missing registries and updates existing ones.
+    fn registry_steps(&self) -> Result<Vec<Step>> {
         let mut steps = Vec::new();
         let mut created_groups: HashSet<&String> = self.desired.rules.iter().map(|group| &group.path).collect();
         for (index, desired) in self.desired.registries.iter().enumerate() {
@@ -199,55 +157,43 @@ impl Planner<'_> {
                 continue;
             };
 
-            let mut difference = ObjectDiff::new(object);
-            let FullRegistryFields { anonymous_pull, prefix, official_images, .. } = &desired.settings.access;
-            let description = current.common.description.clone().unwrap_or_default();
-            let description =
-                difference.field("description", &description, desired.settings.common.description.as_ref());
-            let fields = RegistryFields { name: None, description };
-            let closed = anonymous_pull.filter(|is_open| !is_open);
-            let further = FullRegistryFields {
-                anonymous_pull: difference.field("anonymous_pull", &current.anonymous_pull, closed.as_ref()),
-                prefix: difference.field("prefix", &current.prefix.clone().unwrap_or_default(), prefix.as_ref()),
-                official_images: difference.field(
-                    "official_images",
-                    &current.official_images,
-                    official_images.filter(|is_on| !is_on).as_ref(),
-                ),
-                open_shared_upstreams: None,
-            };
-
-            let action = Action::UpdateRegistry { id: current.id(), fields, further };
-            steps.extend(difference.step(action));
+            steps.extend(self.registry_update_step(desired, current, object)?);
         }
-        steps
+        Ok(steps)
     }
 
-    /// Opens an existing registry to anonymous pulls and to Docker's official images, after the earlier steps have given
-    /// it its final upstreams.
-    fn open_registry(&self, desired: &file::Registry, unlinked: &HashSet<u64>) -> Result<Option<Step>> {
-        let Some(current) = self.actual.current_registry(&desired.group, &desired.name) else { return Ok(None) };
-        let mut difference = ObjectDiff::new(self.actual.object("registry", &desired.group, &desired.name));
-        let mut opened = |name, before: bool, wanted: Option<bool>| {
-            difference.field(name, &before, wanted.filter(|is_on| *is_on).as_ref())
+    fn registry_update_step(
+        &self,
+        desired: &file::Registry,
+        current: &FullRegistry,
+        object: String,
+    ) -> Result<Option<Step>> {
+        let mut difference = ObjectDiff::new(object);
+        let description = current.common.description.clone().unwrap_or_default();
+        let description = difference.field("description", &description, desired.settings.common.description.as_ref());
+
+        let FullRegistryFields { anonymous_pull, prefix, official_images, .. } = &desired.settings.access;
+        let mut access = FullRegistryFields {
+            anonymous_pull: difference.field("anonymous_pull", &current.anonymous_pull, anonymous_pull.as_ref()),
+            prefix: difference.field("prefix", &current.prefix.clone().unwrap_or_default(), prefix.as_ref()),
+            official_images: difference.field("official_images", &current.official_images, official_images.as_ref()),
+            open_shared_upstreams: None,
         };
 
-        let access = &desired.settings.access;
-        let further = FullRegistryFields {
-            anonymous_pull: opened("anonymous_pull", current.anonymous_pull, access.anonymous_pull),
-            official_images: opened("official_images", current.official_images, access.official_images),
-            open_shared_upstreams: self.permission.open_shared_upstreams.then_some(true),
-            prefix: None,
-        };
-
-        for link in current.registry_upstreams.iter().filter(|_| further.anonymous_pull.is_some()) {
-            let stays = !unlinked.contains(&link.id);
-            if stays && let Some(line) = self.exposure_warning(desired, ObjectRef::Known(link.upstream_id))? {
-                difference.add(&line);
+        if access.anonymous_pull == Some(true) {
+            let listed = self.listed_upstreams(desired)?;
+            let listed = listed.map(|listed| listed.into_iter().map(|(upstream, _)| upstream).collect::<HashSet<_>>());
+            let linked = current.registry_upstreams.iter().map(|link| ObjectRef::Known(link.upstream_id));
+            for kept in linked.filter(|upstream| listed.as_ref().is_none_or(|listed| listed.contains(upstream))) {
+                if let Some(line) = self.exposure_warning(desired, kept)? {
+                    difference.add(&line);
+                    access.open_shared_upstreams = Some(true);
+                }
             }
         }
 
-        Ok(difference.step(Action::UpdateRegistry { id: current.id(), fields: RegistryFields::default(), further }))
+        let fields = RegistrySpec { common: RegistryFields { name: None, description }, access };
+        Ok(difference.step(Action::UpdateRegistry { id: current.id(), fields }))
     }
 
     /// The name of an upstream, if it belongs to another group than the registry.
@@ -363,22 +309,10 @@ impl Planner<'_> {
         Ok(true)
     }
 
-    /// Plans the steps that make a registry's list of upstreams match the list in the file.
-    ///
-    /// A new upstream is created by the steps for a registry of its own group. If this registry lists a new upstream of
-    /// another group, that upstream may therefore not exist yet. The step that adds it is then appended to `later`
-    /// instead of being returned. This registry's removals and moves go to `later` too.
-    fn upstream_list_steps(
-        &self,
-        index: usize,
-        created: &mut HashSet<usize>,
-        later: &mut Vec<Step>,
-    ) -> Result<Vec<Step>> {
-        let registry = &self.desired.registries[index];
-        let Some(names) = &registry.upstreams else { return Ok(Vec::new()) };
+    /// The upstreams in the list of a registry's table, with their names. `None` if the table has no list.
+    fn listed_upstreams<'a>(&self, registry: &'a file::Registry) -> Result<Option<Vec<(ObjectRef, &'a str)>>> {
+        let Some(names) = &registry.upstreams else { return Ok(None) };
         let object = self.actual.object("registry", &registry.group, &registry.name);
-        let current = self.actual.current_registry(&registry.group, &registry.name);
-        let target = current.map_or(ObjectRef::New(index), |current| ObjectRef::Known(current.id()));
 
         let mut desired = Vec::new();
         for UpstreamName { group, name } in names {
@@ -399,68 +333,60 @@ impl Planner<'_> {
             };
             desired.push((upstream.ok_or_else(unknown)?, name.as_str()));
         }
+        Ok(Some(desired))
+    }
 
-        let mut steps = Vec::new();
-        let mut unlinks = Vec::new();
-        let mut order = Vec::new();
-        for link in current.map_or(&[][..], |current| &current.registry_upstreams) {
-            let upstream = ObjectRef::Known(link.upstream_id);
-            order.push(upstream);
-            if desired.iter().all(|(desired, _)| *desired != upstream) {
-                unlinks.push(unlink(self.actual, &object, link));
-            }
+    /// Plans the steps that make a registry's list of upstreams match the list in the file. They create the new upstreams
+    /// that are not in `created` yet.
+    fn upstream_list_steps(&self, index: usize, created: &mut HashSet<usize>) -> Result<Vec<Step>> {
+        let registry = &self.desired.registries[index];
+        let Some(listed) = self.listed_upstreams(registry)? else { return Ok(Vec::new()) };
+        let object = self.actual.object("registry", &registry.group, &registry.name);
+        let current = self.actual.current_registry(&registry.group, &registry.name);
+
+        let links = current.map_or(&[][..], |current| &current.registry_upstreams);
+        let linked: Vec<ObjectRef> = links.iter().map(|link| ObjectRef::Known(link.upstream_id)).collect();
+        let upstreams: Vec<ObjectRef> = listed.iter().map(|(upstream, _)| *upstream).collect();
+        if linked == upstreams {
+            return Ok(Vec::new());
         }
 
-        let is_late =
-            |upstream: &ObjectRef| matches!(upstream, ObjectRef::New(_)) && self.foreign(registry, *upstream).is_some();
-        let (late, early): (Vec<_>, Vec<_>) = desired.iter().partition(|(upstream, _)| is_late(upstream));
-        for (upstream, name) in early.iter().chain(&late) {
-            if order.contains(upstream) {
-                continue;
-            }
-            order.push(*upstream);
+        let [was_linked, is_listed] = [&linked, &upstreams].map(|all| all.iter().copied().collect::<HashSet<_>>());
+        let added: Vec<_> = listed.iter().filter(|(upstream, _)| !was_linked.contains(upstream)).collect();
 
-            let line = format!("+ {object}: upstream {}", shown(name));
-            let step = match upstream {
-                ObjectRef::New(index) if !is_late(upstream) && !created.contains(index) => {
-                    created.insert(*index);
-                    self.create_upstream_step(*index, target, line)?
+        let (mut steps, mut lines) = (Vec::new(), Vec::new());
+        let mut open_shared_upstreams = false;
+        for (upstream, name) in &added {
+            let warning = self.exposure_warning(registry, *upstream)?;
+            open_shared_upstreams |= warning.is_some();
+            let of_link = [format!("upstream {}", shown(name))].into_iter().chain(warning);
+            let of_link = of_link.map(|text| format!("+ {object}: {text}"));
+
+            match *upstream {
+                ObjectRef::New(index) if created.insert(index) => {
+                    let lines = [self.new_upstream_line(index)?].into_iter().chain(of_link).collect();
+                    steps.push(Step { action: Action::CreateUpstream { index }, lines });
                 }
-                _ => self.link_step(registry, target, *upstream, line)?,
-            };
-            if is_late(upstream) { later.push(step) } else { steps.push(step) }
+                _ => lines.extend(of_link),
+            }
         }
 
-        let moves = if late.is_empty() { &mut steps } else { later };
-        // Upstreams are removed once the others are in their final order, and from the end. Until then, every image comes
-        // from either its old or its new upstream.
-        moves.extend(move_steps(target, &object, order, &desired));
-        moves.extend(unlinks.into_iter().rev());
+        let kept = linked.iter().copied().filter(|upstream| is_listed.contains(upstream));
+        lines.extend(move_lines(&object, kept.chain(added.iter().map(|(upstream, _)| *upstream)), &listed));
+        let removed = links.iter().rev().filter(|link| !is_listed.contains(&ObjectRef::Known(link.upstream_id)));
+        lines.extend(removed.map(|link| removal_line(self.actual, &object, link.upstream_id)));
+
+        let registry = current.map_or(ObjectRef::New(index), |current| ObjectRef::Known(current.id()));
+        let adds_upstreams = !added.is_empty();
+        let action = Action::SetUpstreams { registry, object, upstreams, adds_upstreams, open_shared_upstreams };
+        steps.push(Step { action, lines });
         Ok(steps)
     }
 
-    fn link_step(
-        &self,
-        registry: &file::Registry,
-        target: ObjectRef,
-        upstream: ObjectRef,
-        line: String,
-    ) -> Result<Step> {
-        let object = self.actual.object("registry", &registry.group, &registry.name);
-        let opened = self.exposure_warning(registry, upstream)?;
-        let open_shared_upstreams = opened.is_some();
-
-        let mut lines = vec![line];
-        if let Some(warning) = opened {
-            lines.push(format!("+ {object}: {warning}"));
-        }
-        Ok(Step { action: Action::Link { registry: target, upstream, open_shared_upstreams }, lines })
-    }
-
     /// Finds an existing duplicate of `desired` on the server: an upstream with the same group, URL and owned names,
-    /// and no credentials. Upstreams that the file declares are not considered.
+    /// and no credentials. Upstreams that the file declares or may prune are not considered.
     fn undeclared_duplicate(&self, desired: &file::Upstream) -> Option<&FullUpstream> {
-        let group = self.actual.group(&desired.group)?;
+        let group = self.actual.group(&desired.group).filter(|_| !self.permission.prune)?;
         let role = if self.actual.confined_to.is_some() { Role::Maintainer } else { Role::Admin };
         let fields = desired.all_fields().with_defaults(role);
         let auth = fields.auth.auth.unwrap_or_default();
@@ -471,11 +397,6 @@ impl Planner<'_> {
                 && [other.auth, auth] == [AuthMethod::default(); 2]
                 && self.new_upstream(&desired.group, other.name()).is_none()
         })
-    }
-
-    fn create_upstream_step(&self, index: usize, registry: ObjectRef, linked: String) -> Result<Step> {
-        let lines = vec![self.new_upstream_line(index)?, linked];
-        Ok(Step { action: Action::CreateUpstream { index, registry }, lines })
     }
 
     /// Checks that an upstream of the file can be created, and describes it.
@@ -502,31 +423,19 @@ impl Planner<'_> {
     }
 }
 
-/// Plans the moves that turn the `order` of a registry's upstreams into the `desired` one, apart from the upstreams that
-/// will be removed.
-fn move_steps(
-    registry: ObjectRef,
-    object: &str,
-    mut order: Vec<ObjectRef>,
-    desired: &[(ObjectRef, &str)],
-) -> Vec<Step> {
-    let wanted = || desired.iter().map(|(upstream, _)| upstream);
-    if order.iter().filter(|upstream| wanted().any(|other| other == *upstream)).eq(wanted()) {
-        return Vec::new();
-    }
-
-    let mut steps = Vec::new();
-    for (index, (upstream, name)) in desired.iter().enumerate() {
-        if order[index] == *upstream {
-            continue;
+/// Describes the moves that turn an `order` of a registry's upstreams into the `desired` one.
+fn move_lines(object: &str, order: impl Iterator<Item = ObjectRef>, desired: &[(ObjectRef, &str)]) -> Vec<String> {
+    let mut order = order.peekable();
+    let mut placed = HashSet::new();
+    let mut lines = Vec::new();
+    for (position, (upstream, name)) in (1..).zip(desired) {
+        while order.next_if(|other| placed.contains(other)).is_some() {}
+        if order.peek() != Some(upstream) {
+            lines.push(format!("~ {object}: upstream {} is number {position}", shown(name)));
         }
-        order.retain(|other| other != upstream);
-        order.insert(index, *upstream);
-
-        let lines = vec![format!("~ {object}: upstream {} is number {}", shown(name), index + 1)];
-        steps.push(Step { action: Action::Move { registry, upstream: *upstream, position: index + 1 }, lines });
+        placed.insert(*upstream);
     }
-    steps
+    lines
 }
 
 /// Describes where a password is read from and which hosts will receive it, so that a reviewer of the plan sees both.

@@ -1,6 +1,7 @@
 use roadstead_api::{
     FullRegistry, Group, Registry, RegistryUpstream, Rule, Time, Upstream, UpstreamPosition, UpstreamSpec,
 };
+use roadstead_proto::configuration::rule as domain;
 
 use super::*;
 use crate::commands::apply::file::parse;
@@ -115,22 +116,18 @@ fn each_difference_is_a_line() {
 }
 
 #[test]
-fn new_upstreams_are_created_in_the_first_registry_that_lists_them() {
+fn a_new_upstream_is_shown_with_the_first_registry_that_lists_it() {
     let text = format!(
         "{MCR}[[registry]]\nname = 'ci'\nupstreams = ['mcr', 'hub', 'quay']\n[[registry]]\nname = 'new'\nupstreams = ['mcr']"
     );
-    let plan = planned(&text, &actual(), Permission::default());
-    let actions: Vec<&Action> = plan.0.iter().map(|step| &step.action).collect();
-    let ci = ObjectRef::Known(7);
-    let new = ObjectRef::New(1);
-    let mcr = ObjectRef::New(0);
     assert_eq!(
-        actions,
+        lines(&text, &actual()),
         [
-            &Action::CreateRegistry { index: 1 },
-            &Action::CreateUpstream { index: 0, registry: ci },
-            &Action::Move { registry: ci, upstream: mcr, position: 1 },
-            &Action::Link { registry: new, upstream: mcr, open_shared_upstreams: false },
+            "+ registry default/new",
+            "+ upstream default/mcr: https://mcr.example",
+            "+ registry default/ci: upstream mcr",
+            "~ registry default/ci: upstream mcr is number 1",
+            "+ registry default/new: upstream mcr",
         ]
     );
 }
@@ -286,10 +283,8 @@ fn an_upstream_can_be_shared_with_another_group_and_is_not_pruned_then() {
 fn an_upstream_that_is_declared_outlives_its_registry() {
     let plan = planned(HUB, &actual(), Permission { prune: true, ..Permission::default() });
     let actions: Vec<&Action> = plan.0.iter().map(|step| &step.action).collect();
-    assert_eq!(
-        actions,
-        [&Action::Unlink { link: 11 }, &Action::DeleteRegistry { id: 7 }, &Action::DeleteUpstream { id: 2 },]
-    );
+    assert!(matches!(actions[0], Action::SetUpstreams { upstreams, .. } if upstreams.is_empty()), "{plan:?}");
+    assert_eq!(actions[1..], [&Action::DeleteRegistry { id: 7 }, &Action::DeleteUpstream { id: 2 }]);
 }
 
 #[test]
@@ -311,7 +306,7 @@ fn filters_are_sent_as_a_whole() {
 fn the_rules_of_a_group_are_replaced_and_only_prune_removes_a_manual_pin() {
     let pin = format!("pin a.io/b:1 to sha256:{}", "0".repeat(64));
     let mut actual = actual();
-    actual.rules.insert(1, ["deny a.io/b", &pin].map(|text| Rule::from(&text.parse().unwrap())).into());
+    actual.rules.insert(1, ["deny a.io/b", &pin].map(|text| Rule::from(&text.parse::<domain::Rule>().unwrap())).into());
     assert_eq!(lines("[[group]]\npath = 'default'", &actual), [""; 0]);
 
     let text = "[[group]]\npath = 'default'\nrules = [{effect = 'deny', image = 'a.io/c', registry = 'ci'}]";
@@ -325,18 +320,6 @@ fn the_rules_of_a_group_are_replaced_and_only_prune_removes_a_manual_pin() {
         assert_eq!((plan.0.len(), &change.remove), (1, &removed), "{plan}");
     }
     assert!(refused(&format!("{text}\n[[group]]\npath = '1'"), &actual).contains("group default"));
-}
-
-#[test]
-fn an_address_is_taken_after_it_was_left() {
-    let text = "[[upstream]]\nname = 'hub'\nurl = 'https://quay.example'\n[[upstream]]\nname = 'quay'\nurl = ";
-    let first = |url: &str| lines(&format!("{text}'{url}'"), &actual()).remove(0);
-    assert_eq!(
-        first("https://new.example"),
-        "~ upstream default/quay: url https://quay.example -> https://new.example"
-    );
-    // No order works for a cycle of addresses. The server rejects the change.
-    assert_eq!(lines(&format!("{text}'https://hub.example'"), &actual()).len(), 2);
 }
 
 #[test]
@@ -428,28 +411,16 @@ fn anonymous_pulls_from_an_upstream_of_another_group_need_a_confirmation() {
     assert!(refused("[[registry]]\nname = 'ci'\nanonymous_pull = true", &actual).starts_with(opens));
     assert_eq!(
         lines("[[registry]]\nname = 'ci'\nanonymous_pull = true\nupstreams = ['hub']", &actual),
-        ["- registry default/ci: upstream inner", "~ registry default/ci: anonymous_pull false -> true"]
+        ["~ registry default/ci: anonymous_pull false -> true", "- registry default/ci: upstream inner"]
     );
 }
 
 #[test]
-fn a_new_upstream_is_created_by_a_registry_of_its_own_group() {
+fn a_new_upstream_of_another_group_is_not_opened_without_a_confirmation() {
     let guest = "[[registry]]\nname = 'guest'\ngroup = 'a/b'\nupstreams = [{ group = 'default', name = 'mcr' }]\n";
     let owner = "[[registry]]\nname = 'ci'\nupstreams = ['hub', 'quay', 'mcr']\n";
-    let Plan(steps) = planned(&format!("{guest}{owner}{MCR}"), &actual(), Permission::default());
-    assert!(matches!(steps[1].action, Action::CreateUpstream { registry: ObjectRef::Known(7), .. }));
-    assert!(matches!(steps[2].action, Action::Link { registry: ObjectRef::New(0), upstream: ObjectRef::New(0), .. }));
-    let Plan(steps) = planned(&format!("{guest}{MCR}"), &actual(), Permission::default());
-    assert_eq!(steps[1].action, Action::CreateUnlinkedUpstream { index: 0 });
-    assert!(matches!(steps[2].action, Action::Link { registry: ObjectRef::New(0), upstream: ObjectRef::New(0), .. }));
     let open = format!("{guest}anonymous_pull = true\n{owner}{MCR}");
     assert!(refused(&open, &actual()).contains("--open-shared-upstreams"));
-}
-
-#[test]
-fn a_registry_keeps_its_upstreams_until_the_new_ones_exist() {
-    let planned = lines(&format!("{MCR}[[registry]]\nname = 'ci'\nupstreams = ['mcr']"), &actual());
-    assert_eq!(planned.iter().map(|line| &line[..1]).collect::<String>(), "++--", "{planned:?}");
 }
 
 #[test]
@@ -471,92 +442,6 @@ fn the_teams_of_a_group_become_those_of_the_file() {
     assert_eq!(plan.lines().count(), 2, "{plan}");
 }
 
-fn with_rules(rules: &[&str]) -> ServerState {
-    let mut actual = actual();
-    actual.rules.insert(1, rules.iter().map(|text| Rule::from(&text.parse().unwrap())).collect());
-    ServerState { is_only_group: true, ..actual }
-}
-
-#[test]
-fn rules_restrict_before_the_upstreams_change_and_loosen_after() {
-    let actual = with_rules(&["deny a.io/**", "allow a.io/old", "deny quay.example/private/**", "cooldown a.io/** 3d"]);
-    let text = "[[registry]]\nname = 'ci'\nupstreams = ['hub']\n[[group]]\npath = 'default'\nrules = [\
-                {effect = 'deny', image = 'a.io/**'}, {effect = 'allow', image = 'a.io/new'},\
-                {effect = 'deny', image = 'b.io/**'}, {effect = 'cooldown', image = 'a.io/**', delay = '1d'}]";
-
-    let plan = planned(text, &actual, Permission::default());
-    let Action::ChangeRules { change, .. } = &plan.0[0].action else { panic!("{plan}") };
-    let interim: Vec<String> = change.declared.rules.iter().flatten().map(Rule::to_string).collect();
-    assert_eq!(interim, ["deny a.io/**", "deny b.io/**", "deny quay.example/private/**", "cooldown a.io/** 3d"]);
-    assert_eq!(plan.0[1].action, Action::Unlink { link: 12 });
-    assert!(plan.0[2].lines.contains(&"~ policy: rule + allow a.io/new".to_owned()), "{plan}");
-}
-
-#[test]
-fn an_upstream_is_loosened_after_it_leaves_a_registry_and_before_it_joins_one() {
-    let mut actual = with_rules(&[]);
-    actual.upstreams[0].filters = vec![Rule::from(&"deny private/**".parse().unwrap())];
-    let text = format!(
-        "{HUB}filters = []\n[[registry]]\nname = 'new'\nupstreams = ['hub']\n[[registry]]\nname = 'ci'\nupstreams = ['quay']"
-    );
-
-    assert_eq!(
-        lines(&text, &actual),
-        [
-            "+ registry new",
-            "- registry ci: upstream hub",
-            "~ upstream hub: filter - deny private/**",
-            "+ registry new: upstream hub"
-        ]
-    );
-}
-
-#[test]
-fn a_replacement_takes_its_position_before_the_old_upstream_is_removed() {
-    let plan = lines(&format!("{MCR}[[registry]]\nname = 'ci'\nupstreams = ['mcr', 'quay']"), &with_rules(&[]));
-    assert_eq!(
-        plan[2..],
-        [
-            "~ registry ci: upstream mcr is number 1",
-            "~ registry ci: upstream quay is number 2",
-            "- registry ci: upstream hub"
-        ]
-    );
-}
-
-#[test]
-fn teams_change_after_upstreams_are_removed_and_before_others_are_added() {
-    let text = format!(
-        "{MCR}[[registry]]\nname = 'ci'\nupstreams = ['hub', 'mcr']\n[[group]]\npath = 'default'\nteams.shop = ['a']"
-    );
-    let plan = lines(&text, &with_rules(&[]));
-    assert_eq!(plan.iter().map(|line| &line[..1]).collect::<String>(), "-~++", "{plan:?}");
-}
-
-#[test]
-fn the_rules_between_the_steps_allow_what_both_files_allow() {
-    let cases: [(&[&str], &[&str], &[&str]); 5] = [
-        (&[], &["deny **", "allow a.io/**"], &["deny **", "allow a.io/**"]),
-        (&["deny **", "allow a.io/**"], &["deny b.io/**"], &["deny b.io/**", "deny **", "allow a.io/**"]),
-        (&["deny **", "allow a.io/**"], &["deny **", "allow a.io/x/**"], &["deny **", "allow a.io/x/**"]),
-        (&["deny a.io/**"], &["deny b.io/**", "allow **/public/app"], &["deny b.io/**", "deny a.io/**"]),
-        (&["cooldown ** 1d"], &["cooldown ** 3d", "cooldown a.io/** 1h"], &["cooldown ** 3d"]),
-    ];
-    let rules = |texts: &[&str]| -> Vec<Rule> { texts.iter().map(|text| Rule::from(&text.parse().unwrap())).collect() };
-    for (old, new, expected) in cases {
-        assert_eq!(rules::strictest(&rules(old), &rules(new)), rules(expected), "{old:?} to {new:?}");
-    }
-}
-
-#[test]
-fn a_change_of_teams_does_not_remove_an_upstream_before_its_replacement_is_there() {
-    let text = format!(
-        "{MCR}[[registry]]\nname = 'ci'\nupstreams = ['mcr', 'quay']\n[[group]]\npath = 'default'\nteams.shop = ['a']"
-    );
-    let plan = lines(&text, &with_rules(&[]));
-    assert_eq!(plan.iter().map(|line| &line[..1]).collect::<String>(), "++~~-~", "{plan:?}");
-}
-
 /// This would take minutes if each object were compared with every other.
 #[test]
 fn ten_thousand_registries_are_planned() {
@@ -574,5 +459,5 @@ fn ten_thousand_registries_are_planned() {
 
     let plan = planned(&text, &first_half, Permission { prune: true, ..Permission::default() });
 
-    assert_eq!((plan.0.len(), plan.deletions()), (10_000, 0));
+    assert_eq!((plan.0.len(), plan.deletions()), (15_000, 0));
 }

@@ -2,12 +2,11 @@
 
 use std::collections::HashSet;
 
-use roadstead_api::{FullUpstream, RegistryUpstream};
 use roadstead_cli_common::text_forms::shown;
 
 use super::file::DesiredState;
 use super::server_state::ServerState;
-use super::steps::{Action, Step};
+use super::steps::{Action, ObjectRef, Step};
 use crate::find::Named as _;
 
 /// Plans the deletion of the registries and upstreams that the file does not declare. Only groups that the file
@@ -16,7 +15,6 @@ pub(super) fn prune(desired: &DesiredState, actual: &ServerState) -> Vec<Step> {
     let groups: HashSet<u64> = desired.groups().filter_map(|group| actual.group(group)).collect();
     let named = |group: u64| groups.contains(&group);
     let kept = kept_upstreams(desired, actual, &groups);
-    let is_declared = |upstream: &FullUpstream| kept.contains(&upstream.id());
 
     let declared = desired.registries.iter().filter_map(|table| actual.current_registry(&table.group, &table.name));
     let declared: HashSet<u64> = declared.map(|registry| registry.id()).collect();
@@ -26,19 +24,25 @@ pub(super) fn prune(desired: &DesiredState, actual: &ServerState) -> Vec<Step> {
     let mut steps = Vec::new();
     for registry in surplus {
         let object = actual.object("registry", &registry.group().to_string(), registry.name());
-        // Deleting a registry also deletes the upstreams that no other registry uses. The upstreams to keep are
-        // therefore unlinked first.
-        for link in &registry.registry_upstreams {
-            if actual.upstream(link.upstream_id).is_some_and(is_declared) {
-                steps.push(unlink(actual, &object, link));
-            }
+        // Deleting a registry would also delete the upstreams that no other registry uses, so it is emptied first.
+        if !registry.registry_upstreams.is_empty() {
+            let kept = registry.registry_upstreams.iter().filter(|link| kept.contains(&link.upstream_id));
+            let lines = kept.map(|link| removal_line(actual, &object, link.upstream_id)).collect();
+            let action = Action::SetUpstreams {
+                registry: ObjectRef::Known(registry.id()),
+                object: object.clone(),
+                upstreams: Vec::new(),
+                adds_upstreams: false,
+                open_shared_upstreams: false,
+            };
+            steps.push(Step { action, lines });
         }
         let lines = vec![format!("- {object}")];
         steps.push(Step { action: Action::DeleteRegistry { id: registry.id() }, lines });
     }
 
     for upstream in &actual.upstreams {
-        if named(upstream.group()) && !is_declared(upstream) {
+        if named(upstream.group()) && !kept.contains(&upstream.id()) {
             let object = actual.object("upstream", &upstream.group().to_string(), upstream.name());
             let lines = vec![format!("- {object}: {}", shown(&upstream.common.url))];
             steps.push(Step { action: Action::DeleteUpstream { id: upstream.id() }, lines });
@@ -78,11 +82,8 @@ fn kept_upstreams(desired: &DesiredState, actual: &ServerState, groups: &HashSet
     kept
 }
 
-/// The step that removes an upstream from the registry that the plan calls `object`.
-pub(super) fn unlink(actual: &ServerState, object: &str, link: &RegistryUpstream) -> Step {
-    let name = match actual.upstream(link.upstream_id) {
-        Some(upstream) => shown(upstream.name()),
-        None => link.upstream_id.to_string(),
-    };
-    Step { action: Action::Unlink { link: link.id }, lines: vec![format!("- {object}: upstream {name}")] }
+/// The line for an upstream that is removed from the registry that the plan calls `object`.
+pub(super) fn removal_line(actual: &ServerState, object: &str, id: u64) -> String {
+    let name = actual.upstream(id).map_or_else(|| id.to_string(), |upstream| shown(upstream.name()));
+    format!("- {object}: upstream {name}")
 }

@@ -29,12 +29,13 @@ pub(crate) fn file(actual: &ServerState, group: Option<u64>) -> Result<String> {
     let mut upstreams: Vec<&FullUpstream> = actual.upstreams.iter().filter(|one| of_group(one.group())).collect();
     upstreams.sort_by_cached_key(|one| (actual.path(one.group()), one.name().to_owned()));
 
-    for (index, &current) in upstreams.iter().enumerate() {
-        let mut earlier = upstreams[..index].iter().copied();
-        if let Some(first) = earlier.find(|other| other.group() == current.group() && other.name() == current.name()) {
-            let object = actual.object("upstream", &current.group().to_string(), current.name());
-            bail!(ClientError::Ambiguous { object, first: first.id(), second: current.id() });
-        }
+    let has_same_name =
+        |[first, second]: &&[&FullUpstream; 2]| (first.group(), first.name()) == (second.group(), second.name());
+    if let Some([first, second]) = upstreams.array_windows().find(has_same_name) {
+        let object = actual.object("upstream", &first.group().to_string(), first.name());
+        bail!(ClientError::Ambiguous { object, first: first.id(), second: second.id() });
+    }
+    for current in upstreams {
         upstream(&mut text, current, group_key(actual, current.group()).as_deref());
     }
 

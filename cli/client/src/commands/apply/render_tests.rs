@@ -1,5 +1,6 @@
 use proptest::prelude::*;
 use roadstead_api::{Effect, Group, OnError, OnNotFound, Registry, RegistryUpstream, Time, Upstream, UpstreamPosition};
+use roadstead_proto::configuration::rule as domain;
 
 use super::*;
 use crate::commands::apply::file::parse;
@@ -13,7 +14,7 @@ fn group(id: u64, path: &str) -> Group {
 fn group_rules() -> Vec<Rule> {
     let pin = format!("pin a.io/b:1 to sha256:{}", "0".repeat(64));
     let texts = ["replace a.io/** with b.io/c/** in \"my ci\" from 2030-01-01 for shop", "cooldown ** 3d strict", &pin];
-    texts.map(|text| Rule::from(&text.parse().unwrap())).into()
+    texts.map(|text| Rule::from(&text.parse::<domain::Rule>().unwrap())).into()
 }
 
 /// Arbitrary server state, with names that need quoting.
@@ -37,7 +38,7 @@ fn any_actual() -> impl Strategy<Value = ServerState> {
                             tag: next.then(|| "3.*".to_owned()),
                             // One line, as the server requires.
                             reason: Some(format!("r{}", description.replace(char::is_control, ""))),
-                            ..Rule::from(&"deny library/**".parse().unwrap())
+                            ..Rule::from(&"deny library/**".parse::<domain::Rule>().unwrap())
                         }],
                         owns: if next { vec!["platform/**".to_owned()] } else { vec![] },
                         hardened: next,

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::OnceLock;
 
+use roadstead_api::transaction::{GroupSettings, RegistryWarmUp};
 use roadstead_api::{
-    CleanupPolicySpec, FullRegistry, FullUpstream, GitLabSpec, Group, GroupName, IdentityProvider, Role, Rule,
-    SignInRule, Teams, WarmUpSpec, Webhook, v1,
+    CleanupPolicySpec, FullRegistry, FullUpstream, GitLabSpec, Group, IdentityProvider, Role, Rule, SignInRule, Teams,
+    WarmUpSpec, Webhook, v1,
 };
-use roadstead_cli_common::api::{Api, ApiError, Received};
+use roadstead_cli_common::api::Api;
 use roadstead_cli_common::text_forms::shown;
 
 use crate::error::Result;
@@ -18,8 +19,8 @@ use crate::find::Named as _;
 pub(crate) struct ServerState {
     /// The ID of the only group that the caller's API token may change. `None` if the token may change all groups.
     pub(super) confined_to: Option<u64>,
-    /// Whether the caller has signed in through a sign-in rule, and not with an API token.
-    pub(super) is_read_by_job: bool,
+    /// Tells the server which configuration a plan was made for.
+    pub(super) version: String,
     pub(crate) groups: Vec<Group>,
     /// Whether plans and exports leave the group out, because there is no other.
     pub(super) is_only_group: bool,
@@ -79,77 +80,40 @@ pub(super) struct SignIn {
     pub(super) gitlab: Option<GitLabSpec>,
 }
 
-impl SignIn {
-    async fn fetch(api: &Api) -> Result<Self> {
-        let providers = api.call("list identity providers", v1::LIST_IDENTITY_PROVIDERS).await?.into_value();
-        let sign_in_rules = api.call("list sign-in rules", v1::LIST_SIGN_IN_RULES).await?.into_value();
-        let gitlab = if_found(api.call("show the GitLab instance", v1::SHOW_GITLAB).await)?;
-        Ok(Self { providers, sign_in_rules, gitlab: gitlab.map(|instance| instance.settings) })
-    }
-}
-
-fn if_found<T>(response: Result<Received<T>, ApiError>) -> Result<Option<T>> {
-    match response {
-        Err(error) if error.is_not_found() => Ok(None),
-        response => Ok(Some(response?.into_value())),
-    }
-}
-
 impl ServerState {
     pub(crate) async fn fetch(api: &Api) -> Result<Self> {
-        let groups = api.list("read the configuration", v1::LIST_GROUPS).await?;
-        let registries = api.list("list registries", v1::LIST_REGISTRIES.unfiltered()).await?;
-        let upstreams = api.list("list upstreams", v1::LIST_UPSTREAMS.unfiltered()).await?;
+        let stored = api.read("read the configuration", v1::SHOW_CONFIGURATION).await?;
         let caller = api.call("identify the caller", v1::WHOAMI).await?;
-        let confined_to = (caller.role != Role::Admin).then_some(caller.group_id);
 
-        let mut rules = BTreeMap::new();
-        let mut teams = BTreeMap::new();
-        let mut cleanup_policies = BTreeMap::new();
-        let mut webhooks = (caller.role >= Role::Maintainer).then(BTreeMap::new);
-        for group in groups.iter().filter(|group| confined_to.is_none_or(|own| own == group.id)) {
-            let group_rules = api.call("list rules", v1::LIST_GROUP_RULES.id(GroupName::Id(group.id))).await?;
-            rules.insert(group.id, group_rules.into_value());
-
-            let group_teams = api.call("list teams", v1::LIST_TEAMS.id(GroupName::Id(group.id))).await?;
-            teams.insert(group.id, group_teams.into_value());
-
-            let policy = api.call("show the cleanup policy", v1::SHOW_CLEANUP_POLICY.id(GroupName::Id(group.id))).await;
-            if let Some(policy) = if_found(policy)? {
-                cleanup_policies.insert(group.id, CleanupPolicySpec::from(&policy));
-            }
-
-            if let Some(webhooks) = &mut webhooks {
-                let of_group = api.call("list webhooks", v1::LIST_WEBHOOKS.id(GroupName::Id(group.id))).await?;
-                webhooks.insert(group.id, of_group.into_value());
-            }
-        }
-
-        let mut warm_ups = BTreeMap::new();
-        for registry in registries.iter() {
-            let warm_up = if_found(api.call("show the warm-up", v1::SHOW_WARM_UP.id(registry.id())).await)?;
-            if let Some(warm_up) = warm_up.filter(|warm_up| !warm_up.is_empty()) {
-                warm_ups.insert(registry.id(), WarmUpSpec::from(warm_up));
-            }
-        }
-
-        let sign_in = if caller.role == Role::Admin { Some(SignIn::fetch(api).await?) } else { None };
-
-        Ok(Self {
-            confined_to,
-            is_read_by_job: caller.token_id.is_none(),
+        let mut state = Self {
+            confined_to: (caller.role != Role::Admin).then_some(caller.group_id),
+            version: stored.version,
             is_only_group: caller.is_only_group,
-            rules,
-            teams,
-            cleanup_policies,
-            warm_ups,
-            webhooks,
-            sign_in,
-            groups: groups.into_value(),
-            registries: registries.into_value(),
-            upstreams: upstreams.into_value(),
-            index: OnceLock::new(),
-        })
+            groups: stored.groups,
+            registries: stored.registries,
+            upstreams: stored.upstreams,
+            sign_in: stored.sign_in.map(|sign_in| SignIn {
+                providers: sign_in.identity_providers,
+                sign_in_rules: sign_in.sign_in_rules,
+                gitlab: sign_in.gitlab.map(|instance| instance.settings),
+            }),
+            ..Self::default()
+        };
+
+        for GroupSettings { group_id, rules, teams, cleanup_policy, webhooks } in stored.group_settings {
+            state.rules.insert(group_id, rules);
+            state.teams.insert(group_id, teams);
+            state.cleanup_policies.extend(cleanup_policy.map(|policy| (group_id, CleanupPolicySpec::from(&policy))));
+            if let Some(webhooks) = webhooks {
+                state.webhooks.get_or_insert_default().insert(group_id, webhooks);
+            }
+        }
+        for RegistryWarmUp { registry_id, warm_up } in stored.warm_ups {
+            if !warm_up.is_empty() {
+                state.warm_ups.insert(registry_id, warm_up.into());
+            }
+        }
+        Ok(state)
     }
 
     fn index(&self) -> &Index {

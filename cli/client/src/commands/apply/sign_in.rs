@@ -12,7 +12,6 @@ use super::steps::{Action, ObjectRef, Step};
 use super::tables::default_group;
 use super::tables::sign_in::Provider;
 
-/// Deletions come last, because they may end the access of the job that runs `apply`.
 pub(super) fn steps(desired: &DesiredState, actual: &ServerState, prune: bool) -> Result<Vec<Step>> {
     if desired.providers.is_none() && desired.gitlab.is_none() {
         return Ok(Vec::new());
@@ -21,7 +20,7 @@ pub(super) fn steps(desired: &DesiredState, actual: &ServerState, prune: bool) -
         bail!("the file declares `identity_provider` or `gitlab`, which requires a token with the admin role");
     };
 
-    let mut planner = SignInPlanner { desired, actual, stored, steps: Vec::new(), deletions: Vec::new() };
+    let mut planner = SignInPlanner { desired, actual, stored, steps: Vec::new() };
     for (index, provider) in desired.providers.iter().flatten().enumerate() {
         let target = planner.provider(index, provider);
         planner.sign_in_rules(target, provider)?;
@@ -34,7 +33,7 @@ pub(super) fn steps(desired: &DesiredState, actual: &ServerState, prune: bool) -
         planner.prune(declared);
     }
 
-    Ok(planner.steps.into_iter().chain(planner.deletions).collect())
+    Ok(planner.steps)
 }
 
 fn provider_object(settings: &IdentityProviderSpec) -> String {
@@ -46,7 +45,6 @@ struct SignInPlanner<'a> {
     actual: &'a ServerState,
     stored: &'a SignIn,
     steps: Vec<Step>,
-    deletions: Vec<Step>,
 }
 
 impl SignInPlanner<'_> {
@@ -99,7 +97,7 @@ impl SignInPlanner<'_> {
 
         for current in left {
             let lines = vec![format!("- {object}: rule {}", self.sign_in_rule_text(&current.settings))];
-            self.deletions.push(Step { action: Action::DeleteSignInRule { id: current.id }, lines });
+            self.steps.push(Step { action: Action::DeleteSignInRule { id: current.id }, lines });
         }
         Ok(())
     }
@@ -125,7 +123,7 @@ impl SignInPlanner<'_> {
         for current in &self.stored.providers {
             if declared.iter().all(|provider| provider.settings.name != current.settings.name) {
                 let lines = vec![format!("- {}, with its rules", provider_object(&current.settings))];
-                self.deletions.push(Step { action: Action::DeleteIdentityProvider { id: current.id }, lines });
+                self.steps.push(Step { action: Action::DeleteIdentityProvider { id: current.id }, lines });
             }
         }
     }

@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::fmt;
 
 use roadstead_api::{
-    CleanupPolicySpec, FullRegistryFields, GitLabSpec, IdentityProviderSpec, RegistryFields, RuleChange,
-    SignInRuleSpec, TeamsChange, UpstreamSpec, WarmUpSpec, WebhookChange, WebhookSpec,
+    CleanupPolicySpec, GitLabSpec, IdentityProviderSpec, RegistrySpec, RuleChange, SignInRuleSpec, TeamsChange,
+    UpstreamSpec, WarmUpSpec, WebhookChange, WebhookSpec,
 };
 
 use super::tables::sign_in::SignInRuleEntry;
@@ -28,14 +28,14 @@ pub(crate) struct Permission {
 
 /// Refers to a registry, an upstream or an identity provider: by its ID if it exists, or by its index in the file if an earlier step creates
 /// it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum ObjectRef {
     Known(u64),
     New(usize),
 }
 
 impl ObjectRef {
-    /// Returns the server's ID of the object. For a new object, the ID is looked up in `created`, by the
+    /// Returns the ID of the object in the transaction. For a new object, the ID is looked up in `created`, by the
     /// object's index in the file. The entry always exists, because the plan creates an object before any step uses it.
     pub(super) fn id(self, created: &HashMap<usize, u64>) -> u64 {
         match self {
@@ -64,17 +64,10 @@ pub(super) enum Action {
     },
     UpdateRegistry {
         id: u64,
-        fields: RegistryFields,
-        further: FullRegistryFields,
+        fields: RegistrySpec,
     },
-    /// Creates an upstream and appends it to the upstream list of `registry`. `index` is its position among the
-    /// `[[upstream]]` tables of the file.
+    /// Creates an upstream. `index` is its position among the `[[upstream]]` tables of the file.
     CreateUpstream {
-        index: usize,
-        registry: ObjectRef,
-    },
-    /// Creates an upstream that no registry of its group lists.
-    CreateUnlinkedUpstream {
         index: usize,
     },
     UpdateUpstream {
@@ -83,20 +76,15 @@ pub(super) enum Action {
         /// If set, the update also sends a user name and password: those of the `[[upstream]]` table with this index.
         credentials_of: Option<usize>,
     },
-    Link {
+    /// Replaces the list of a registry's upstreams.
+    SetUpstreams {
         registry: ObjectRef,
-        upstream: ObjectRef,
-        /// Confirms that anonymous clients of the registry may pull from this upstream, which belongs to another group.
+        /// The registry's name in messages.
+        object: String,
+        upstreams: Vec<ObjectRef>,
+        adds_upstreams: bool,
+        /// Confirms that anonymous clients of the registry may pull from the added upstreams of other groups.
         open_shared_upstreams: bool,
-    },
-    /// Moves an upstream to a position in the lookup order of a registry. Positions start at 1.
-    Move {
-        registry: ObjectRef,
-        upstream: ObjectRef,
-        position: usize,
-    },
-    Unlink {
-        link: u64,
     },
     DeleteRegistry {
         id: u64,
@@ -166,7 +154,7 @@ pub(crate) struct Step {
     pub(super) lines: Vec<String>,
 }
 
-/// The changes that `roadstead apply` will make, in the order of execution.
+/// The changes that `roadstead apply` will make.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Plan(pub(super) Vec<Step>);
 
@@ -183,18 +171,15 @@ impl Plan {
 
     /// Whether the plan creates a registry, or adds an upstream to one.
     pub(super) fn adds_upstreams_or_registries(&self) -> bool {
-        let adds = |step: &Step| matches!(step.action, Action::CreateUpstream { .. } | Action::Link { .. });
+        let adds = |step: &Step| {
+            matches!(step.action, Action::CreateUpstream { .. } | Action::SetUpstreams { adds_upstreams: true, .. })
+        };
         self.creates_registries() || self.0.iter().any(adds)
     }
 
     /// The lines that describe all steps, in order.
     pub fn lines(&self) -> impl Iterator<Item = &str> {
-        self.lines_after(0)
-    }
-
-    /// The lines that describe the remaining steps, after the first `done` steps have been executed.
-    pub(crate) fn lines_after(&self, done: usize) -> impl Iterator<Item = &str> {
-        self.0.iter().skip(done).flat_map(|step| step.lines.iter().map(String::as_str))
+        self.0.iter().flat_map(|step| step.lines.iter().map(String::as_str))
     }
 }
 
