@@ -296,11 +296,12 @@ impl MetaStore for LocalMeta {
 
     async fn propose(&self, command: Command) -> Result<Outcome, MetaError> {
         let span = Span::begin(SpanKind::Internal, || "metadata write".to_owned());
+        let time_limit = self.quorum_timeout + command.extra_time();
         let proposal = Proposal { at: self.clock.now(), command };
         self.check_disk()?;
 
         let result = tokio::select! {
-            result = timeout(self.quorum_timeout, self.write(proposal)) => result,
+            result = timeout(time_limit, self.write(proposal)) => result,
             () = self.writes_blocked() => return Err(disk_full()),
         };
         let ApplyAnswer(applied) = result.map_err(|_| self.no_quorum())??;

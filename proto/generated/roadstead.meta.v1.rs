@@ -154,6 +154,26 @@ pub struct CheckState {
     pub awaited: ::core::option::Option<Turns>,
     #[prost(message, optional, tag = "5")]
     pub background: ::core::option::Option<Turns>,
+    /// In the company: the workers that run this check for all groups. Absent until one asks for a run.
+    #[prost(message, optional, tag = "6")]
+    pub shared: ::core::option::Option<SharedWorkers>,
+    /// In another group: whether one of its own tokens for this check has been revoked.
+    #[prost(bool, tag = "7")]
+    pub has_revoked_worker: bool,
+}
+/// The state of the workers that run one check for all groups.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SharedWorkers {
+    #[prost(uint64, tag = "1")]
+    pub seen_at: u64,
+    /// The last group to have had a turn among those with waiting pulls, and among the others.
+    #[prost(uint64, tag = "2")]
+    pub awaited_turn: u64,
+    #[prost(uint64, tag = "3")]
+    pub other_turn: u64,
+    /// The number of turns that groups with waiting pulls have had since another group had one.
+    #[prost(uint32, tag = "4")]
+    pub streak: u32,
 }
 /// Whose turn it was last in one lane of a check's queue.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -187,6 +207,9 @@ pub struct RequiredPeriod {
     /// The largest value if no end is scheduled.
     #[prost(uint64, tag = "4")]
     pub until: u64,
+    /// For an inherited check: the `group:` patterns of a rule that names only groups.
+    #[prost(string, repeated, tag = "5")]
+    pub groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Identifies a run, and the worker that has claimed it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -205,6 +228,9 @@ pub struct CheckClaim {
     /// When the claim of an index is extended: whether the worker has pulled one of its platforms.
     #[prost(bool, tag = "6")]
     pub has_pulled_platform: bool,
+    /// Whether the worker runs its check for all groups.
+    #[prost(bool, tag = "7")]
+    pub all_groups: bool,
 }
 /// The result of a claimed run.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -238,6 +264,9 @@ pub struct VoidResults {
     /// The `next` of the previous outcome.
     #[prost(bytes = "vec", optional, tag = "4")]
     pub after: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+    /// For the company: whether to include the results that its workers have reported in other groups.
+    #[prost(bool, tag = "5")]
+    pub all_groups: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ResultsVoided {
@@ -287,6 +316,9 @@ pub struct CheckQueueQuery {
     /// The most runs that are counted for each priority. A worker that only asks whether there is work needs 1.
     #[prost(uint64, tag = "4")]
     pub limit: u64,
+    /// For the company: whether to add up all queues that its workers for all groups serve.
+    #[prost(bool, tag = "5")]
+    pub all_groups: bool,
 }
 /// The runs of a check that are due.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -444,6 +476,9 @@ pub struct Counters {
     /// revision of the last other change that a restore must not undo
     #[prost(uint64, tag = "14")]
     pub last_revocation: u64,
+    /// set by the first command of version 0.3
+    #[prost(bool, tag = "15")]
+    pub company_binds_groups: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Group {
@@ -736,6 +771,8 @@ pub struct UpstreamSettings {
     /// absent: the same as `hardened`
     #[prost(bool, optional, tag = "22")]
     pub fall_through: ::core::option::Option<bool>,
+    #[prost(bool, tag = "23")]
+    pub name_is_approved: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Upstream {
@@ -773,6 +810,9 @@ pub struct Token {
     /// absent: never rotated
     #[prost(message, optional, tag = "9")]
     pub rotation: ::core::option::Option<TokenRotation>,
+    /// whether the worker runs its check for all groups
+    #[prost(bool, tag = "10")]
+    pub all_groups: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TokenRotation {
@@ -2393,9 +2433,12 @@ pub struct Proposal {
     /// Whether a tag under a cooldown keeps its history when the command deletes it. Only read if `quota` is set.
     #[prost(bool, tag = "112")]
     pub keeps_cooldowns: bool,
+    /// The limit on the upstreams that a registry searches in order. Only read if `quota` is set.
+    #[prost(uint64, optional, tag = "131")]
+    pub searched_max: ::core::option::Option<u64>,
     #[prost(
         oneof = "proposal::Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 58, 59, 60, 61, 85, 62, 95, 100, 101, 102, 63, 84, 64, 65, 66, 67, 69, 70, 80, 81, 82, 83, 110, 111"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 58, 59, 60, 61, 85, 62, 95, 100, 101, 102, 63, 84, 64, 65, 66, 67, 69, 70, 80, 81, 82, 83, 110, 111, 130"
     )]
     pub command: ::core::option::Option<proposal::Command>,
 }
@@ -2557,7 +2600,16 @@ pub mod proposal {
         RecordPlatforms(super::RecordPlatforms),
         #[prost(message, tag = "111")]
         DemoteImages(super::DemoteImages),
+        #[prost(message, tag = "130")]
+        Transaction(super::Transaction),
     }
+}
+/// Changes of the configuration that are applied together or not at all.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Transaction {
+    /// only `command` is set
+    #[prost(message, repeated, tag = "1")]
+    pub commands: ::prost::alloc::vec::Vec<Proposal>,
 }
 /// Limits on the size of the configuration, in bytes of the message that carries it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2680,6 +2732,8 @@ pub struct ChangeDecisions {
     pub remove: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
     #[prost(message, repeated, tag = "4")]
     pub hold: ::prost::alloc::vec::Vec<HoldRequest>,
+    #[prost(bool, tag = "5")]
+    pub removes_only_local: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HoldRequest {
@@ -2765,6 +2819,8 @@ pub struct ClaimCheck {
     /// the name of its token
     #[prost(string, tag = "3")]
     pub worker: ::prost::alloc::string::String,
+    #[prost(bool, tag = "4")]
+    pub all_groups: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeWebhook {
@@ -2910,6 +2966,8 @@ pub struct CreateToken {
     pub expires_at: ::core::option::Option<u64>,
     #[prost(string, optional, tag = "6")]
     pub check: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, tag = "7")]
+    pub all_groups: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RotateToken {
@@ -4091,7 +4149,7 @@ pub struct EntriesEvicted {
 pub struct Outcome {
     #[prost(
         oneof = "outcome::Outcome",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 30"
     )]
     pub outcome: ::core::option::Option<outcome::Outcome>,
 }
@@ -4143,10 +4201,18 @@ pub mod outcome {
         ResultsVoided(super::ResultsVoided),
         #[prost(message, tag = "22")]
         SourcesDerived(super::SourcesDerived),
+        #[prost(message, tag = "30")]
+        Committed(super::Committed),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Done {}
+/// The outcome of each command of a transaction.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Committed {
+    #[prost(message, repeated, tag = "1")]
+    pub outcomes: ::prost::alloc::vec::Vec<Outcome>,
+}
 /// The result of one step of an eviction.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Evicted {

@@ -18,7 +18,8 @@ pub const UPSTREAM_URL_MAX: usize = 255;
 pub const CREDENTIAL_MAX: usize = 16 * 1024;
 /// Longest PEM text with the certificate authorities of an upstream: some ten certificates.
 pub const UPSTREAM_CA_MAX: usize = 32 * 1024;
-/// The default limit on the upstreams of one virtual registry.
+/// The default limit on the upstreams that one virtual registry searches in order for a name without a host. Those that
+/// are found by their host or by the names that they own do not count.
 pub const UPSTREAMS_PER_REGISTRY: usize = 20;
 /// The default limit on the virtual registries of one group.
 pub const REGISTRIES_PER_GROUP: usize = 1000;
@@ -37,9 +38,9 @@ pub const CONFIGURATION_MAX: u64 = RPC_MESSAGE_MAX as u64 / 4;
 pub const PATTERN_MAX: usize = 255;
 /// Most allow and deny rules for images that one upstream may have. Each is evaluated on every pull.
 pub const RULES_MAX: usize = 50;
-/// Most rules that one group may have, without its pins. Each is evaluated on every pull.
-pub const GROUP_RULES_MAX: usize = 128;
-/// Most patterns in all teams of a group. While a rule names teams, each pull is matched against all of them.
+/// Most rules that one group may have, without its pins.
+pub const GROUP_RULES_MAX: usize = 2000;
+/// Most patterns in all teams of a group.
 pub const TEAM_PATTERNS_MAX: usize = 1000;
 /// Most webhooks of one group: one or two for each team of a large company.
 pub const WEBHOOKS_MAX: usize = 100;
@@ -345,6 +346,13 @@ pub const PASSWORD_MAX: usize = 16 * 1024;
 /// Largest request body for the management API and the token endpoint. Fifty rules with their reasons and patterns take
 /// 80 KiB.
 pub const API_BODY_MAX: usize = 256 * 1024;
+/// The request for a transaction may be this many times as large as the configuration that its caller may store. JSON
+/// spells out the name of each setting.
+pub const TRANSACTION_BODY_FACTOR: usize = 6;
+/// Largest request body for a transaction, which is that of an admin.
+pub const TRANSACTION_BODY_MAX: usize = TRANSACTION_BODY_FACTOR * (RPC_MESSAGE_MAX / 4);
+/// Largest raft log entry of a transaction. It can replace a full configuration, and still fits into a batch of entries.
+pub const TRANSACTION_ENTRY_MAX: usize = RPC_MESSAGE_MAX / 2;
 /// Most entries on one page of a list in the management API, as in GitLab's API.
 pub const PER_PAGE_MAX: usize = 100;
 

@@ -149,7 +149,7 @@ pub(crate) struct PullOptions {
     #[arg(long, value_name = "NUMBER", hide_short_help = true)]
     pub(crate) registries_per_group: usize,
 
-    /// Maximum number of upstreams in a virtual registry [default: 20]
+    /// Maximum number of upstreams that a virtual registry searches in order [default: 20]
     #[arg(long, value_name = "NUMBER", hide_short_help = true)]
     pub(crate) upstreams_per_registry: usize,
 

@@ -50,7 +50,7 @@ pub(crate) fn resolve(
 ) -> Result<Vec<InitialUpstream>> {
     if tables.len() > limits::UPSTREAMS_PER_REGISTRY {
         bail!(
-            "{} upstreams are configured, but a registry can have at most {}",
+            "{} upstreams are configured, but a new server can have at most {}; add the others with `roadstead apply`",
             tables.len(),
             limits::UPSTREAMS_PER_REGISTRY
         );

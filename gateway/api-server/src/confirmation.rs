@@ -34,7 +34,7 @@ const UNKNOWN_GATEWAYS: &str = "any that have just connected or lost contact";
 ///
 /// This cannot fail, because the change has already been made, and the response may hold the only copy of a secret.
 pub(crate) async fn unconfirmed_gateways(call: &ReportCall, revision: Revision) -> Vec<String> {
-    if call.preview.is_some() {
+    if call.step.is_some() {
         return Vec::new();
     }
 

@@ -21,6 +21,8 @@ use roadstead_proto::metadata::refusal::Refusal;
 use serde_json::{Value, json};
 use tracing::warn;
 
+use crate::steps::Staged;
+
 /// Why a call is refused.
 #[derive(Debug)]
 pub(super) enum ApiError {
@@ -51,7 +53,13 @@ pub(super) enum ApiError {
     Changed,
     /// The request does not accept these hazards of its change.
     Hazards(Vec<Hazard>),
+    /// Not a failure: the call is a [step](crate::steps), and its handler ends where it would make its change.
+    Staged(Box<Staged>),
+    /// The step of a transaction with this index is refused.
+    InStep(usize, Box<ApiError>),
     Body(BodyError),
+    /// The body of a transaction, or its command, is longer than this many bytes.
+    TransactionTooLarge(usize),
     /// The body is neither JSON nor a form.
     MediaType,
     Meta(MetaError),
@@ -230,6 +238,16 @@ impl ApiError {
             },
             Self::Changed => ErrorBody::new(ApiErrorCode::ConcurrentChange, Refusal::Changed.to_string()),
             Self::Hazards(hazards) => ErrorBody::of_hazards(hazards.clone()),
+            Self::Staged(_) => internal(),
+            Self::InStep(index, error) => ErrorBody { step: Some(*index), ..error.body() },
+            Self::TransactionTooLarge(max) => ErrorBody::new(
+                ApiErrorCode::BodyTooLarge,
+                format!(
+                    "The transaction is longer than {} KiB, which is more than the configuration has room for: declare \
+                     fewer or smaller objects",
+                    max / 1024
+                ),
+            ),
             Self::Body(BodyError::TooLarge) => {
                 ErrorBody::new(ApiErrorCode::BodyTooLarge, format!("Body longer than {} bytes", limits::API_BODY_MAX))
             }

@@ -30,7 +30,9 @@ mod router;
 mod rules;
 pub mod services;
 mod sources;
+mod steps;
 mod tag_statuses;
+mod transaction;
 mod v1;
 mod v4;
 
@@ -49,7 +51,8 @@ pub use crate::v1::attention::metric::export_attention;
 
 fn routes() -> Vec<Route> {
     let mut routes = [v4::routes(), v1::routes()].concat();
-    routes.push(preview::route(&routes));
+    let of_steps = [preview::route(&routes), transaction::route(&routes)];
+    routes.extend(of_steps);
     routes
 }
 

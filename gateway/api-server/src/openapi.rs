@@ -185,8 +185,9 @@ fn responses(endpoint: &Operation, answers: &mut SchemaGenerator) -> Value {
     if endpoint.may_be_missing() {
         put(StatusCode::NOT_FOUND, message("The object does not exist, or belongs to another group"));
     }
-    // A new admin token is a hazard too, although its creation cannot be previewed.
-    let may_have_hazards = endpoint.can_be_previewed() || endpoint.id == api::v1::CREATE_TOKEN.operation.id;
+    // A new admin token and a transaction can have hazards too, although they cannot be previewed.
+    let others = [api::v1::CREATE_TOKEN.operation.id, api::v1::CREATE_TRANSACTION.operation.id];
+    let may_have_hazards = endpoint.can_be_previewed() || others.contains(&endpoint.id);
     if may_have_hazards && !is_gitlab(endpoint) {
         put(StatusCode::CONFLICT, message("The change has hazards that the header `X-Accept-Hazards` does not list"));
     }

@@ -7,5 +7,6 @@ pub mod contact;
 mod node_client;
 pub mod signing_keys;
 pub mod snapshot;
+mod upstream_index;
 
 pub use node_client::{GrpcMeta, NodeProbe, NodeProbes};

@@ -4,27 +4,26 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::decision::DigestDecisions;
 use roadstead_proto::configuration::identity_provider::{GitLabInstance, IdentityProvider, SignInRule};
 use roadstead_proto::configuration::label::Label;
 use roadstead_proto::configuration::prefix::Prefix;
 use roadstead_proto::configuration::registry::{
     Group, GroupId, Registry, RegistryId, SignInRuleId, TokenId, UpstreamId,
 };
-use roadstead_proto::configuration::rule::{GroupRules, UpstreamPolicy};
+use roadstead_proto::configuration::rule::UpstreamPolicy;
 use roadstead_proto::configuration::secret::Secret;
-use roadstead_proto::configuration::team::Teams;
 use roadstead_proto::configuration::token::{Token, TokenHash};
-use roadstead_proto::configuration::upstream::{Credentials, SourceId, Upstream};
+use roadstead_proto::configuration::upstream::{Credentials, RegistryBaseUrl, SourceId, Upstream};
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::RepositoryName;
-use roadstead_proto::image::namespace::{HUB, Namespace};
-use roadstead_proto::policy::ClientRules;
+use roadstead_proto::image::namespace::{GOOGLE_HUB_MIRROR, HUB, Namespace};
+use roadstead_proto::policy::{ClientRules, GroupPolicy, Policies};
 use roadstead_proto::time::Timestamp;
 use tracing::warn;
 
 use super::signing_keys::SigningKeys;
+use super::upstream_index::UpstreamIndex;
 use roadstead_base::memory::hasher::SeededHasher;
 use roadstead_base::secrets::encryption::{Keyring, Purpose};
 
@@ -35,14 +34,21 @@ pub struct Snapshot {
     /// Uses a fast hasher, because each pull looks up its registry several times.
     pub registries: HashMap<RegistryId, Arc<RegistryView>, SeededHasher>,
     /// The virtual registries by their current and former prefixes. An entry may refer to a deleted registry.
-    pub prefixes: HashMap<Prefix, RegistryId>,
+    pub prefixes: HashMap<Prefix, RegistryId, SeededHasher>,
     /// All upstreams as their owners see them, including those that no registry uses.
-    pub owned_upstreams: Vec<Arc<UpstreamView>>,
+    pub owned_upstreams: HashMap<UpstreamId, Arc<UpstreamView>>,
+    /// The upstreams that each group owns or uses, by the host of their full names there. Each list is sorted.
+    pub upstreams_by_host: HashMap<GroupId, HashMap<Arc<str>, Vec<UpstreamId>>>,
+    /// The registries that use an upstream at each address, with that upstream.
+    pub users_by_address: HashMap<RegistryBaseUrl, Vec<(RegistryId, Arc<UpstreamView>)>>,
+    /// Whether any registry uses an upstream that has an account.
+    pub uses_accounts: bool,
     /// Tokens issued by Roadstead.
     pub tokens: TokenIndex,
     /// Keys for the JWTs that Roadstead issues.
     pub signing: SigningKeys,
     pub groups: HashMap<GroupId, Group>,
+    pub policies: Policies,
     /// The identity providers whose ID tokens are accepted.
     pub identity_providers: Vec<IdentityProvider>,
     /// Rules that map the claims of an ID token to a principal.
@@ -131,15 +137,16 @@ pub struct RegistryView {
     /// Whether any upstream of the registry has rules that allow or deny images, or claims some image names for itself
     /// alone.
     pub has_rules: bool,
-    /// The rules and pins of the registry's group.
-    pub rules: GroupRules,
-    teams: Teams,
-    pub decisions: DigestDecisions,
+    /// The rules, pins and decisions that apply in the registry's group.
+    pub policy: GroupPolicy,
     /// For each host that clients can name, such as `docker.io`, a view with the upstreams that stand for it. The
     /// group's own upstreams come first. Empty in reduced views.
     pub hosts: HashMap<String, Arc<RegistryView>, SeededHasher>,
     /// The two results of [`RegistryView::search`]. `None` in reduced views.
     searches: Option<[Arc<RegistryView>; 2]>,
+    /// The hosts by their names without a port. `None` if a name has several ports. Empty in reduced views.
+    only_ports: HashMap<String, Option<Namespace>>,
+    index: Option<Box<UpstreamIndex>>,
 }
 
 /// An upstream as one group (tenant) uses it, with its credentials decrypted. If several groups share an upstream, each
@@ -189,13 +196,7 @@ impl UpstreamCredentials {
 
 impl RegistryView {
     /// Builds a registry from its upstreams in lookup order.
-    pub fn new(
-        registry: Registry,
-        label: Arc<Label>,
-        upstreams: Vec<Arc<UpstreamView>>,
-        rules: GroupRules,
-        decisions: DigestDecisions,
-    ) -> Self {
+    pub fn new(registry: Registry, label: Arc<Label>, upstreams: Vec<Arc<UpstreamView>>, policy: GroupPolicy) -> Self {
         let mut by_host = HashMap::<String, Vec<_>>::new();
         let (own, shared): (Vec<_>, Vec<_>) = upstreams.iter().partition(|view| view.other_group.is_none());
         for view in own.into_iter().chain(shared) {
@@ -211,29 +212,32 @@ impl RegistryView {
         let whole = Self {
             registry,
             label,
+            only_ports: only_ports(by_host.keys()),
+            index: UpstreamIndex::of(&upstreams),
             upstreams,
             is_narrowed: false,
             has_rules,
-            rules,
-            teams: Teams::default(),
-            decisions,
+            policy,
             hosts: HashMap::default(),
             searches: None,
         };
 
-        let hosts = by_host.into_iter().map(|(host, upstreams)| (host, whole.narrowed(upstreams))).collect();
+        let indexed = |upstreams: Vec<_>, is_narrowed| {
+            Arc::new(Self { index: UpstreamIndex::of(&upstreams), is_narrowed, ..whole.with_upstreams(upstreams) })
+        };
+        let hosts = by_host.into_iter().map(|(host, upstreams)| (host, indexed(upstreams, true))).collect();
         let search = |with_hub: bool| {
             let is_asked =
                 |view: &&Arc<UpstreamView>| !view.upstream.settings.needs_host() && (with_hub || !view.is_hub());
-            Arc::new(whole.with_upstreams(whole.upstreams.iter().filter(is_asked).cloned().collect()))
+            indexed(whole.upstreams.iter().filter(is_asked).cloned().collect(), false)
         };
-        Self { hosts, searches: Some([search(true), search(false)]), ..whole }
+        let searches = Some([search(true), search(false)]);
+        Self { hosts, searches, ..whole }
     }
 
-    /// The rules, pins and decisions for a client. `account` is called only if a rule names teams.
+    /// The rules, pins and decisions for a client of the registry's group. `account` is called only if a rule names teams.
     pub fn rules_for(&self, account: impl FnOnce() -> String, now: Timestamp) -> ClientRules {
-        ClientRules::new(&self.rules, &self.teams, &self.registry.name, account, now)
-            .with_decisions(self.decisions.clone())
+        self.policy.for_client(&self.registry.name, || account().into(), now)
     }
 
     /// The upstreams that are asked in order for a name without a host: all that are not `host_only`. Docker Hub is
@@ -250,8 +254,7 @@ impl RegistryView {
     /// is one word, and the suggestion would be sent to an upstream that may have Docker Hub's images.
     pub fn suggested_official_name(self: &Arc<Self>, repository: &RepositoryName) -> Option<RepositoryName> {
         let official = repository.official()?;
-        let upstreams = &self.search(&official).upstreams;
-        let may_exist = upstreams.iter().any(|view| view.may_mirror_hub() && !view.policy.excludes(&official));
+        let may_exist = self.search(&official).open_to(&official).any(|view| view.may_mirror_hub());
         may_exist.then_some(official)
     }
 
@@ -259,7 +262,7 @@ impl RegistryView {
     /// `None` if no upstream stands for it.
     pub fn for_host(&self, host: &str, path: &RepositoryName) -> Option<(&Arc<Self>, RepositoryName)> {
         if let Some(view) = self.hosts.get(host) {
-            let is_hub = view.upstreams.iter().any(|upstream| upstream.is_hub());
+            let is_hub = view.at_host(HUB).next().is_some();
             let official = if is_hub { path.official() } else { None };
             return Some((view, official.unwrap_or_else(|| path.clone())));
         }
@@ -292,23 +295,76 @@ impl RegistryView {
             is_narrowed: self.is_narrowed,
             has_rules: upstreams.iter().any(|view| view.has_rules()),
             upstreams,
-            rules: GroupRules::default(),
-            teams: Teams::default(),
-            decisions: self.decisions.clone(),
+            policy: self.policy.clone(),
             hosts: HashMap::default(),
             searches: None,
+            only_ports: HashMap::new(),
+            index: None,
         }
     }
 
     /// The upstream with this ID, if it is one of this registry's upstreams.
     pub fn upstream(&self, id: UpstreamId) -> Option<&Arc<UpstreamView>> {
-        self.upstreams.iter().find(|view| view.upstream.id == id)
+        match &self.index {
+            Some(index) => Some(&self.upstreams[index.with_id(id)?]),
+            None => self.upstreams.iter().find(|view| view.upstream.id == id),
+        }
     }
+
+    /// The upstreams whose full names begin with `host`, in order.
+    pub fn at_host<'a>(&'a self, host: &'a str) -> impl Iterator<Item = &'a Arc<UpstreamView>> {
+        let positions = self.index.as_ref().map(|index| index.at_host(host).iter().copied());
+        self.at(positions).filter(move |view| *view.host == *host)
+    }
+
+    /// The upstreams that own a name, in order.
+    pub fn owners<'a>(&'a self, name: &'a RepositoryName) -> impl Iterator<Item = &'a Arc<UpstreamView>> {
+        let positions = self.index.as_ref().map(|index| BTreeSet::from_iter(index.possible_owners(name.as_str())));
+        self.at(positions).filter(move |view| view.policy.owns(name))
+    }
+
+    /// The upstreams that own a name or own none at all, in order.
+    pub fn open_to<'a>(&'a self, name: &'a RepositoryName) -> impl Iterator<Item = &'a Arc<UpstreamView>> {
+        let positions = self.index.as_ref().map(|index| {
+            BTreeSet::from_iter(index.possible_owners(name.as_str()).chain(index.unrestricted().iter().copied()))
+        });
+        self.at(positions).filter(move |view| !view.policy.excludes(name))
+    }
+
+    /// At least these upstreams, in order: those that own no names, the first one at `host`, and the one with this ID.
+    pub fn unrestricted_with(&self, host: &str, id: UpstreamId) -> impl Iterator<Item = &Arc<UpstreamView>> + use<'_> {
+        let positions = self.index.as_ref().map(|index| {
+            let others = index.at_host(host).first().copied().into_iter().chain(index.with_id(id));
+            BTreeSet::from_iter(others.chain(index.unrestricted().iter().copied()))
+        });
+        self.at(positions)
+    }
+
+    /// The upstreams at these positions, or all of them.
+    fn at<P: IntoIterator<Item = usize>>(&self, positions: Option<P>) -> impl Iterator<Item = &Arc<UpstreamView>> {
+        let all = if positions.is_none() { self.upstreams.as_slice() } else { &[] };
+        positions.into_iter().flatten().map(|position| &self.upstreams[position]).chain(all)
+    }
+
+    /// The host that clients mean by a name without its port, if the upstreams have only one of that name.
+    pub fn only_port_of(&self, name: &str) -> Option<&Namespace> {
+        self.only_ports.get(name)?.as_ref()
+    }
+}
+
+fn only_ports<'a>(addresses: impl Iterator<Item = &'a String>) -> HashMap<String, Option<Namespace>> {
+    let mut ports = HashMap::<String, Option<Namespace>>::new();
+    for host in addresses.filter_map(|address| address.split('/').next()?.parse::<Namespace>().ok()) {
+        let known = ports.entry(host.without_port().to_owned()).or_insert_with(|| Some(host.clone()));
+        known.take_if(|known| *known != host);
+    }
+    ports
 }
 
 impl Snapshot {
     /// Builds the snapshot of a configuration and decrypts its credentials.
     pub fn build(configuration: Configuration, keyring: &Keyring) -> Self {
+        let policies = configuration.policies();
         let groups: HashMap<GroupId, Group> = configuration.groups.into_iter().map(|group| (group.id, group)).collect();
         let upstream_labels = labels(
             &groups,
@@ -340,15 +396,25 @@ impl Snapshot {
 
         let incomplete_recalls =
             configuration.decisions.iter().filter(|decision| decision.is_incomplete).count() as u64;
-        let decisions_of = DigestDecisions::by_group(configuration.decisions, configuration.holds);
         let mut registry_views: HashMap<RegistryId, Arc<RegistryView>, SeededHasher> = HashMap::default();
         for (id, (registry, linked)) in registries {
-            let group = groups.get(&registry.group);
-            let (rules, teams) = group.map(|group| (group.rules.clone(), group.teams.clone())).unwrap_or_default();
-            let decisions = decisions_of(registry.group);
-            let view = RegistryView::new(registry, Arc::clone(&registry_labels[&id.0]), linked, rules, decisions);
-            registry_views.insert(id, Arc::new(RegistryView { teams, ..view }));
+            let policy = policies.of(registry.group);
+            let view = RegistryView::new(registry, Arc::clone(&registry_labels[&id.0]), linked, policy);
+            registry_views.insert(id, Arc::new(view));
         }
+
+        let mut users_by_address = HashMap::<_, Vec<_>>::new();
+        for (id, registry) in &registry_views {
+            for view in &registry.upstreams {
+                users_by_address
+                    .entry(view.upstream.settings.source_key().0)
+                    .or_default()
+                    .push((*id, Arc::clone(view)));
+            }
+        }
+        let linked = || registry_views.values().flat_map(|registry| &registry.upstreams);
+        let upstreams_by_host = by_host(linked().chain(views.values()));
+        let uses_accounts = linked().any(|view| view.upstream.settings.has_account());
 
         let former = configuration.former_secrets.into_iter().map(|secret| (secret.hash, Arc::new(secret)));
         let tokens = TokenIndex { former: former.collect(), ..configuration.tokens.into_iter().collect() };
@@ -357,10 +423,14 @@ impl Snapshot {
             revision: configuration.revision,
             registries: registry_views,
             prefixes: configuration.prefixes.into_iter().map(|claim| (claim.prefix, claim.registry)).collect(),
-            owned_upstreams: views.into_values().collect(),
+            owned_upstreams: views,
+            upstreams_by_host,
+            users_by_address,
+            uses_accounts,
             tokens,
             signing: SigningKeys::build(configuration.signing_keys, keyring),
             groups,
+            policies,
             identity_providers: configuration.identity_providers,
             sign_in_rules: configuration.sign_in_rules.into_iter().map(|rule| (rule.id, rule)).collect(),
             gitlab: configuration.gitlab,
@@ -369,6 +439,25 @@ impl Snapshot {
             incomplete_recalls,
         }
     }
+}
+
+fn by_host<'a>(
+    views: impl Iterator<Item = &'a Arc<UpstreamView>>,
+) -> HashMap<GroupId, HashMap<Arc<str>, Vec<UpstreamId>>> {
+    let mut groups = HashMap::<_, HashMap<_, Vec<_>>>::new();
+    for view in views {
+        groups
+            .entry(view.pulling_group())
+            .or_default()
+            .entry(Arc::clone(&view.host))
+            .or_default()
+            .push(view.upstream.id);
+    }
+    for ids in groups.values_mut().flat_map(HashMap::values_mut) {
+        ids.sort_unstable();
+        ids.dedup();
+    }
+    groups
 }
 
 /// Builds the names under which registries or upstreams appear in logs and metrics, by ID. Each item of `objects` is an
@@ -401,20 +490,23 @@ impl Snapshot {
         self.registries.values().flat_map(|registry| &registry.upstreams)
     }
 
-    /// The upstreams that a group owns or uses. One can appear several times.
-    pub fn upstreams_of(&self, group: GroupId) -> impl Iterator<Item = &Arc<UpstreamView>> {
-        let registries = self.registries.values().filter(move |view| view.registry.group == group);
-        let owned = self.owned_upstreams.iter().filter(move |view| view.upstream.group == group);
-        registries.flat_map(|registry| &registry.upstreams).chain(owned)
+    /// The upstreams that a group owns or uses under this host, sorted.
+    pub fn upstreams_at(&self, group: GroupId, host: &str) -> &[UpstreamId] {
+        self.upstreams_by_host.get(&group).and_then(|hosts| hosts.get(host)).map_or(&[], Vec::as_slice)
+    }
+
+    /// The upstream with this ID as its owner sees it, whether or not a registry uses it.
+    pub fn owned_upstream(&self, id: UpstreamId) -> Option<&Arc<UpstreamView>> {
+        self.owned_upstreams.get(&id)
     }
 
     /// Whether any group that pulls with the address and account of `upstream` may deny `repository` to a client.
     pub fn any_group_may_deny(&self, upstream: &Upstream, repository: &RepositoryName) -> bool {
-        self.registries.values().filter(|registry| !registry.rules.is_empty()).any(|registry| {
-            registry.upstreams.iter().any(|view| {
-                view.upstream.settings.has_source_of(&upstream.settings)
-                    && registry.rules.may_deny(&view.full_name(repository))
-            })
+        let users = self.users_by_address.get(&upstream.settings.source_key().0);
+        users.into_iter().flatten().any(|(id, view)| {
+            let registry = &self.registries[id];
+            view.upstream.settings.has_source_of(&upstream.settings)
+                && registry.policy.may_deny(&view.full_name(repository))
         })
     }
 
@@ -423,9 +515,6 @@ impl Snapshot {
         self.registries.values().find_map(|registry| registry.upstream(id).cloned())
     }
 }
-
-/// The only well-known public registry that mirrors Docker Hub under the same names.
-const GOOGLE_HUB_MIRROR: &str = "mirror.gcr.io";
 
 impl UpstreamView {
     /// Builds the view of an upstream for the group (tenant) that owns it.

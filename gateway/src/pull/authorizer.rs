@@ -108,8 +108,7 @@ impl PullAuthorizer {
         let allows_anonymous = self.anonymous_pull.for_request(head).is_possible()
             || registry.is_some_and(|view| view.registry.anonymous_pull);
         let asks_for_token = self.anonymous_pull == AnonymousPull::Local
-            && (snapshot.tokens.all().nth(1).is_some()
-                || snapshot.upstreams().any(|view| view.upstream.settings.has_account()));
+            && (snapshot.tokens.all().nth(1).is_some() || snapshot.uses_accounts);
 
         match self.principal(&snapshot, head, client).await? {
             Principal::Anonymous if !allows_anonymous => Err(self.challenge(self.missing_credentials(), head)),

@@ -52,7 +52,7 @@ impl ManifestResponder {
         let digest = entry.reference.digest().copied();
         let is_unchanged = not_modified(headers, &resolved.manifest.content_headers);
         let is_revalidation = is_unchanged || method == Method::HEAD;
-        let counts_as_use = !candidates.is_for_worker;
+        let counts_as_use = candidates.worker_check.is_none();
         let mut needs_layers = !is_revalidation;
         if counts_as_use {
             self.pulls.manifest_resolved(permit, &resolved);

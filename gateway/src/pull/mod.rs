@@ -133,9 +133,9 @@ impl PullHandler {
                 let (cache, response) = self.pull(pull, request, started).await;
                 (operation, cache, response)
             }
-            Ok(PullRequest::Ping(registry)) => match self.authorizer.ping(registry, request).await {
+            Ok(PullRequest::Ping(registry)) => match Box::pin(self.authorizer.ping(registry, request)).await {
                 Ok(()) => ("ping", NO_CONTENT, respond::ping()),
-                Err(error) => ("ping", NO_CONTENT, self.refuse(&error, request).await.response),
+                Err(error) => ("ping", NO_CONTENT, self.refuse(&error, request).response),
             },
             Err(error) => ("invalid", NO_CONTENT, render(&PullError::Route(error), id)),
         };
@@ -169,7 +169,7 @@ impl PullHandler {
                     Some(token) => story.reject(&token),
                     None => story.fail(&error),
                 }
-                PullResponse { other_image, ..Box::pin(self.refuse(&error, request)).await }
+                PullResponse { other_image, ..self.refuse(&error, request) }
             }
         };
         if is_authorized
@@ -208,15 +208,9 @@ impl PullHandler {
 
         let plan = self.resolver.sources.plan(candidates).await;
         let candidates = &plan.candidates;
-        let first = &candidates.all()[self.resolver.first_in_memory(candidates)];
-        if let Operation::Manifest(_) = pull.operation
-            && !candidates.is_for_worker
-            && let Some(served) = self.admission.in_memory(candidates, first)
-        {
+        if let Some(answer) = self.answer_from_memory(pull, &plan, request.head) {
             story.answered_from_memory(candidates);
-            self.resolver.sources.note_manifest(&plan, first, served.resolved.upstream).await;
-            let result = self.manifests.respond(candidates, first, served, request.head);
-            return self.with_other_image(pull, candidates, first, result);
+            return answer;
         }
 
         let trace = story.waits(principal, candidates);
@@ -232,6 +226,21 @@ impl PullHandler {
 
         response.response.extensions_mut().insert(slots);
         Ok(response)
+    }
+
+    /// Answers a request for a manifest, if that needs no waiting and nothing has to be recorded first.
+    fn answer_from_memory(&self, pull: &Pull, plan: &Plan, head: &Parts) -> Option<Answer> {
+        let candidates = &plan.candidates;
+        if !matches!(pull.operation, Operation::Manifest(_)) || candidates.worker_check.is_some() {
+            return None;
+        }
+
+        let first = &candidates.all()[self.resolver.first_in_memory(candidates)];
+        let served = self.admission.in_memory(candidates, first)?;
+        if self.resolver.sources.after_manifest(plan, first, served.resolved.upstream).is_some() {
+            return None;
+        }
+        Some(self.with_other_image(pull, candidates, first, self.manifests.respond(candidates, first, served, head)))
     }
 
     /// Tries the candidates, and retries while a check is about to end. If the configuration changes meanwhile, the
@@ -365,10 +374,10 @@ impl PullHandler {
         let candidates = &plan.candidates;
         let served = self.admission.select(candidates, candidate, current).await?;
         if let Principal::Authenticated(caller) = principal
-            && let Some(check) = caller.check()
+            && candidates.worker_check.is_some()
             && head.method == http::Method::GET
         {
-            Box::pin(self.admission.note_pull_of_worker(check, candidates, candidate, &served.resolved)).await?;
+            Box::pin(self.admission.note_pull_of_worker(caller, candidates, candidate, &served.resolved)).await?;
         }
 
         // While a cooldown keeps the previous upstream's image, the name has not moved.
@@ -405,7 +414,7 @@ impl PullHandler {
     }
 
     /// Logs and counts a failed request, and builds its response.
-    async fn refuse(&self, error: &PullError, request: RequestHead<'_>) -> PullResponse {
+    fn refuse(&self, error: &PullError, request: RequestHead<'_>) -> PullResponse {
         log_level::failed(request.id, error);
 
         let mut refusal = None;

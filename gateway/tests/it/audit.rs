@@ -19,8 +19,15 @@ const ADMIN: &str = "rst_admin";
 
 async fn token(gateway: &GatewayFixture, group: u64, role: Role, text: &str) {
     let name = text.parse().unwrap();
-    let create =
-        CreateToken { check: None, name, hash: TokenHash::of(text), group: GroupId(group), role, expires_at: None };
+    let create = CreateToken {
+        check: None,
+        all_groups: false,
+        name,
+        hash: TokenHash::of(text),
+        group: GroupId(group),
+        role,
+        expires_at: None,
+    };
     gateway.meta.propose(Command::CreateToken(create)).await.unwrap();
     let is_known = async || api(gateway, text, "/api/v1/usage").await.status != 401;
     eventually("the gateway has received the token", is_known).await;

@@ -27,13 +27,17 @@ fn log_lines_name_upstreams_and_registries_by_their_labels() {
 }
 
 #[test]
-fn no_crate_of_the_gateway_depends_on_raft_or_the_state_machine() {
+fn no_crate_of_the_gateway_depends_on_raft_or_its_storage() {
     for file in tree(GATEWAY.into()).into_iter().filter(|file| file.ends_with("Cargo.toml")) {
         let manifest = read_to_string(&file).unwrap();
         let dependencies = manifest.split("[dev-dependencies]").next().unwrap();
-        for name in ["openraft", "redb", "roadstead-node", "roadstead-state"] {
+        for name in ["openraft", "redb", "roadstead-node"] {
             assert!(!dependencies.contains(name), "{name} in {}", file.display());
         }
+
+        // The API tries out the steps of a transaction on a draft in its own memory.
+        let may_use_state_machine = file.ends_with("api-server/Cargo.toml");
+        assert!(may_use_state_machine || !dependencies.contains("roadstead-state"), "{}", file.display());
     }
 }
 

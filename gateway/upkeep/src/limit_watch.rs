@@ -253,7 +253,7 @@ pub fn count_objects(snapshot: &Snapshot, settings: &Limits) -> Vec<Reading> {
         readings.push(Reading::of_count(
             Limit::Upstreams,
             Some(group),
-            view.upstreams.len(),
+            view.upstreams.iter().filter(|view| view.upstream.settings.is_searched()).count(),
             settings.upstreams_per_registry,
         ));
     }

@@ -309,6 +309,7 @@ impl WarmUpSchedule {
             if_unchanged_since: None,
             remembers_removals: true,
             keeps_cooldowns: true,
+            searched_max: None,
             command: Box::new(update(run)),
         };
         match self.meta.propose(checked).await {

@@ -14,11 +14,13 @@ mod cache;
 pub mod configuration;
 #[cfg(any(test, feature = "test-util"))]
 pub mod conformance;
+pub mod draft;
 mod dry_run;
 pub(crate) mod eviction;
 mod leases;
 #[cfg(any(test, feature = "test-util"))]
 pub mod memory;
+mod policy;
 pub mod query;
 pub mod read;
 mod records;
@@ -28,6 +30,7 @@ mod sign_outs;
 mod stored;
 mod sweep;
 pub mod table;
+mod transaction;
 
 use resource_tables::{Resource, load_resources};
 use roadstead_proto::configuration::ConfigurationQuota;
@@ -42,6 +45,7 @@ use roadstead_proto::metadata::security_change::SecurityChange;
 use roadstead_proto::time::CLOCK_TOLERANCE;
 use rows::{RowsError, RowsMut};
 use table::COUNTERS;
+use transaction::Transaction;
 
 use crate::configuration::{
     cleanup_policies, decisions, first_start, groups, holds, identity_providers, links, prefixes, registries, rules,
@@ -67,9 +71,32 @@ struct Context<'a> {
     remembers_removals: bool,
     /// Whether a tag under a cooldown keeps its history when this command deletes it.
     keeps_cooldowns: bool,
+    /// The limit on the upstreams that a registry searches in order.
+    searched_max: Option<usize>,
+    /// Set for the commands of a transaction. They leave the limits and conflicts of the configuration to its end.
+    transaction: Option<Transaction>,
 }
 
-impl Context<'_> {
+impl<'a> Context<'a> {
+    fn new(rows: &'a mut dyn RowsMut, revision: Revision, counters: Counters) -> Self {
+        Self {
+            rows,
+            revision,
+            counters,
+            changes: Vec::new(),
+            quota: None,
+            may_open_shared_upstreams: true,
+            remembers_removals: false,
+            keeps_cooldowns: false,
+            searched_max: None,
+            transaction: None,
+        }
+    }
+
+    fn is_in_transaction(&self) -> bool {
+        self.transaction.is_some()
+    }
+
     /// Records that this command has changed the configuration, so that gateways are told to reload it.
     fn configuration_changed(&mut self) {
         self.counters.configuration = self.revision;
@@ -111,6 +138,11 @@ impl Context<'_> {
         Ok(read::upstream(self.rows, id)?.ok_or(Refusal::NoUpstream(id))?)
     }
 
+    /// Refuses the command if the group does not exist. Unlike [`Self::group`], it does not parse the group's rules.
+    fn ensure_group(&self, id: GroupId) -> Result<(), ApplyError> {
+        if table::GROUPS.contains(self.rows, id)? { Ok(()) } else { Err(Refusal::NoGroup(id).into()) }
+    }
+
     /// The row of a group, without its pins. Refuses the command if the group does not exist.
     fn group(&self, id: GroupId) -> Result<Group, ApplyError> {
         Ok(self.find(id)?.ok_or(Refusal::NoGroup(id))?)
@@ -138,7 +170,8 @@ impl From<Refusal> for ApplyError {
 /// Applies one proposed command to the metadata. `revision` is its raft log index. Replicas that apply the same
 /// proposals in the same order end up with the same rows.
 ///
-/// A refused command changes nothing except the counters, because every command is validated before it writes.
+/// A refused command changes nothing except the counters, because every command is validated before it writes,
+/// or holds its writes back until then.
 ///
 /// # Errors
 /// Only if the host's rows fail. The host must then stop, because its state no longer matches the log.
@@ -150,16 +183,7 @@ pub fn apply(rows: &mut dyn RowsMut, proposal: &Proposal, revision: Revision) ->
     let is_set_back = counters.now.since(proposal.at) > CLOCK_TOLERANCE;
     counters.now = if is_set_back { proposal.at } else { counters.now.max(proposal.at) };
 
-    let mut context = Context {
-        rows,
-        revision,
-        counters,
-        changes: Vec::new(),
-        quota: None,
-        may_open_shared_upstreams: true,
-        remembers_removals: false,
-        keeps_cooldowns: false,
-    };
+    let mut context = Context::new(rows, revision, counters);
     let outcome = match dispatch(&mut context, &proposal.command) {
         Ok(outcome) => Ok(outcome),
         Err(ApplyError::Refused(refusal)) => Err(refusal),
@@ -187,6 +211,7 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
             if_unchanged_since,
             remembers_removals,
             keeps_cooldowns,
+            searched_max,
             command,
         } => {
             if if_unchanged_since.is_some_and(|examined| context.counters.configuration > examined) {
@@ -197,8 +222,14 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
             context.may_open_shared_upstreams = *open_shared_upstreams;
             context.remembers_removals = *remembers_removals;
             context.keeps_cooldowns = *keeps_cooldowns;
-            dispatch(context, command)
+            // No gateway before version 0.3 sets this field.
+            if *keeps_cooldowns {
+                context.begin_inheritance()?;
+            }
+            context.searched_max = *searched_max;
+            transaction::dispatch_within_searched_max(context, command)
         }
+        Command::Transaction(commands) => transaction::apply(context, commands),
         Command::Bootstrap(bootstrap) => first_start::bootstrap(context, bootstrap),
         Command::CreateGroup(path) => groups::create(context, path),
         Command::ReleasePrefix(prefix) => prefixes::release(context, prefix),
@@ -207,7 +238,9 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
             rules::change(context, *group, rules, unpinned, if_rules)
         }
         Command::ChangeTeams { group, teams } => groups::change_teams(context, *group, teams),
-        Command::ChangeDecisions { group, add, remove, hold } => decisions::change(context, *group, add, remove, hold),
+        Command::ChangeDecisions { group, add, remove, hold, removes_only_local } => {
+            decisions::change(context, *group, add, remove, hold, *removes_only_local)
+        }
         Command::AcceptRepository { group, name, all_groups } => holds::accept(context, *group, name, *all_groups),
         Command::SetRejection { upstream, repository, is_rejected } => {
             cache::rejections::set(context, *upstream, repository.as_ref(), *is_rejected)
@@ -217,7 +250,10 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
             records::digests::limit(context, *group, *limit, after.as_deref())
         }
         Command::QueueChecks(requests) => checks::queue::add(context, requests),
-        Command::ClaimCheck { group, check, worker } => checks::queue::claim(context, *group, check, worker),
+        Command::ClaimCheck { group, check, worker, all_groups: false } => {
+            checks::queue::claim(context, *group, check, worker)
+        }
+        Command::ClaimCheck { check, worker, all_groups: true, .. } => checks::shared::claim(context, check, worker),
         Command::ExtendClaim(claim) => checks::results::extend_claim(context, claim),
         Command::ReportCheck(report) => checks::results::report(context, report),
         Command::VoidResults(void) => checks::results::void(context, void),
@@ -301,7 +337,10 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
             cache::sources::record(context, key, source, replaces.as_deref(), *limit)
         }
         Command::ForgetSources { registry, repositories } => cache::sources::forget(context, *registry, repositories),
-        Command::DeriveSources => cache::sources::derive_next(context),
+        Command::DeriveSources => {
+            context.begin_inheritance()?;
+            cache::sources::derive_next(context)
+        }
         Command::DropInvalidated => cache::invalidated_entries::drop_next(context),
         Command::Sweep(confirmed) => sweep::step(context, *confirmed),
         Command::RecordUsage { region, touches } => cache::entries::record_usage(context, region, touches),

@@ -35,6 +35,7 @@ fn groups() -> StateFixture {
 fn create_token(group: GroupId, name: &str, text: &str) -> Command {
     Command::CreateToken(CreateToken {
         check: None,
+        all_groups: false,
         name: name.parse().unwrap(),
         hash: TokenHash::of(text),
         group,
@@ -105,6 +106,7 @@ fn a_created_token_has_the_requested_settings() {
     let expected = Token {
         rotation: None,
         check: None,
+        all_groups: false,
         id: TokenId(1),
         name: "ci".to_owned(),
         hash: TokenHash::of("rst_a"),

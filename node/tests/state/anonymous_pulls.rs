@@ -29,6 +29,7 @@ fn confirmed(command: Command) -> Command {
         if_unchanged_since: None,
         remembers_removals: true,
         keeps_cooldowns: true,
+        searched_max: None,
         command: Box::new(command),
     }
 }

@@ -135,7 +135,12 @@ impl CheckFixture {
     }
 
     fn claim(&mut self, worker: &str) -> Option<CheckClaim> {
-        let claim = Command::ClaimCheck { group: self.group, check: CHECK.parse().unwrap(), worker: worker.to_owned() };
+        let claim = Command::ClaimCheck {
+            group: self.group,
+            check: CHECK.parse().unwrap(),
+            worker: worker.to_owned(),
+            all_groups: false,
+        };
         let Ok(Outcome::CheckClaimed(run)) = self.state.propose(claim) else { panic!("a claim is never refused") };
         run.map(|run| CheckClaim::new(run.key(), run.claimed_by.unwrap()))
     }
@@ -187,7 +192,13 @@ impl CheckFixture {
     }
 
     fn void(&mut self, worker: &str) {
-        let void = VoidResults { group: self.group, check: None, worker: Some(worker.to_owned()), after: None };
+        let void = VoidResults {
+            group: self.group,
+            check: None,
+            worker: Some(worker.to_owned()),
+            after: None,
+            all_groups: false,
+        };
         self.state.propose(Command::VoidResults(void)).unwrap();
     }
 }
@@ -469,6 +480,7 @@ fn a_released_image_is_the_baseline_of_its_rebuild() {
             add: vec![release],
             remove: vec![],
             hold: Vec::new(),
+            removes_only_local: false,
         })
         .unwrap();
 

@@ -30,6 +30,7 @@ fn a_tag_with_one_image_keeps_its_history_only_under_a_cooldown() {
             if_unchanged_since: None,
             remembers_removals: true,
             keeps_cooldowns,
+            searched_max: None,
             command: Box::new(Command::PurgeEntry(entry.clone())),
         };
         state.propose(deletion).unwrap();

@@ -19,6 +19,7 @@ fn create_group(path: &str, if_unchanged_since: Option<Revision>) -> Proposal {
         if_unchanged_since,
         remembers_removals: true,
         keeps_cooldowns: true,
+        searched_max: None,
         command: Box::new(Command::CreateGroup(path.parse().unwrap())),
     };
     Proposal { at: Timestamp(1), command }

@@ -54,6 +54,7 @@ fn two_groups() -> (StateFixture, RegistryId, RegistryId) {
 fn one_of_each_kind() -> [Command; 5] {
     let token = CreateToken {
         check: None,
+        all_groups: false,
         name: "t".parse().unwrap(),
         hash: TokenHash([1; 32]),
         group: GroupId(1),

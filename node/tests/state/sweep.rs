@@ -206,8 +206,15 @@ fn a_token_is_removed_a_week_after_it_has_expired() {
     for (name, expires_at) in [("expiring", Some(state.now.after(DAY))), ("lasting", None)] {
         let hash = TokenHash::of(name);
         let group = GroupId(1);
-        let token =
-            CreateToken { check: None, name: name.parse().unwrap(), hash, group, role: Role::Reader, expires_at };
+        let token = CreateToken {
+            check: None,
+            all_groups: false,
+            name: name.parse().unwrap(),
+            hash,
+            group,
+            role: Role::Reader,
+            expires_at,
+        };
         state.propose(Command::CreateToken(token)).unwrap();
     }
     for (days, tokens) in [(7, 2), (2, 1), (1000, 1)] {

@@ -19,8 +19,8 @@ use serde_json::Value;
 use crate::endpoints::{Arguments, Lines, Operation, Request};
 use crate::error::{ERROR_CODES, ErrorBody};
 
-/// Limit for a response body, or for one line of it, in bytes. No response of the API comes close.
-const BODY_MAX: usize = 64 * 1024 * 1024;
+/// Limit for a response body, or for one line of it, in bytes. Only a full configuration comes close.
+const BODY_MAX: usize = 128 * 1024 * 1024;
 /// The characters that are percent-encoded in a path or query: all but the unreserved ones of RFC 3986. For example,
 /// the group `a/b` becomes `a%2Fb`.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');

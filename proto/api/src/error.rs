@@ -115,6 +115,9 @@ pub struct ErrorBody {
     /// The hazards of the change that the request does not accept. Absent for other codes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub hazards: Vec<Hazard>,
+    /// The step of a transaction that the error is about, counted from 0. Absent otherwise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub step: Option<usize>,
 }
 
 /// The invalid rule in a list of rules.
@@ -130,7 +133,7 @@ pub struct InvalidRule {
 
 impl ErrorBody {
     pub fn new(code: ApiErrorCode, reason: impl Into<String>) -> Self {
-        Self { code, field: None, reason: reason.into(), rule: None, hazards: Vec::new() }
+        Self { code, field: None, reason: reason.into(), rule: None, hazards: Vec::new(), step: None }
     }
 
     /// The refusal of a change with these hazards.

@@ -169,7 +169,7 @@ pub struct PreviewFields {
     pub steps: Vec<PreviewStep>,
 }
 
-/// A request that creates a group, purges a cache, or changes rules, teams, a registry, an upstream, a link or who may sign in.
+/// One request of a preview or a transaction.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct PreviewStep {
     /// The operation ID of the endpoint, such as `updateUpstream`.
@@ -192,21 +192,6 @@ pub struct Preview {
     /// The step that the server would refuse. Absent if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusal: Option<RefusedStep>,
-    /// With the header `X-Keep-Sources`: the private names that the steps as a whole would displace. Absent if there
-    /// are none.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub displaced: Vec<DisplacedNames>,
-}
-
-/// Private names for which a new lookup order would ask another host before their source, or instead of it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct DisplacedNames {
-    /// The ID of the virtual registry.
-    pub registry_id: u64,
-    /// The names. They follow the new order only after their sources have been forgotten.
-    pub repositories: Vec<String>,
-    /// The hazard of forgetting their sources.
-    pub hazard: Hazard,
 }
 
 /// A step of a preview that the server would refuse.
@@ -242,6 +227,7 @@ impl Operation {
     /// purges a cache, and does nothing else. Only such a change can be part of a preview.
     pub fn can_be_previewed(&self) -> bool {
         [
+            v1::APPROVE_UPSTREAM.operation.id,
             v1::CHANGE_GROUP_RULES.operation.id,
             v1::CHANGE_TEAMS.operation.id,
             v1::CREATE_SIGN_IN_RULE.operation.id,

@@ -26,6 +26,7 @@ pub mod schema;
 mod secret_field;
 pub mod spec;
 mod time;
+pub mod transaction;
 
 pub use endpoints::{Request, v1, v4};
 pub use platform::{Platform, PlatformError};

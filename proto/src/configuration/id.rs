@@ -58,3 +58,8 @@ numeric_id!(
     /// A rule that maps the claims of an ID token to a group and role.
     SignInRuleId
 );
+
+impl GroupId {
+    /// The group `default`. Its rules, pins, recalls, holds and checks bind every group.
+    pub const COMPANY: Self = Self(1);
+}

@@ -19,6 +19,8 @@ pub mod token;
 pub mod upstream;
 pub mod webhook;
 
+use std::collections::HashMap;
+
 use self::cleanup_policy::CleanupPolicy;
 use self::decision::DigestDecision;
 use self::hold::Hold;
@@ -27,6 +29,7 @@ use self::registry::{Group, GroupId, Link, PrefixClaim, Registry, RegistryId, Up
 use self::token::{ADMIN_TOKEN_NAME, SigningKey, Token};
 use self::upstream::Upstream;
 use crate::epoch::Revision;
+use crate::policy::Policies;
 
 /// Limits on the size of the configuration, in bytes of its protobuf message. The limits travel with each command, so
 /// that all raft members apply the same limits, whatever their local settings are.
@@ -79,11 +82,24 @@ pub struct Configuration {
 
 impl Configuration {
     pub fn registry(&self, id: RegistryId) -> Option<&Registry> {
-        self.registries.iter().find(|registry| registry.id == id)
+        self.registries.get(self.registries.binary_search_by_key(&id, |registry| registry.id).ok()?)
     }
 
     pub fn upstream(&self, id: UpstreamId) -> Option<&Upstream> {
-        self.upstreams.iter().find(|upstream| upstream.id == id)
+        self.upstreams.get(self.upstreams.binary_search_by_key(&id, |upstream| upstream.id).ok()?)
+    }
+
+    pub fn group(&self, id: GroupId) -> Option<&Group> {
+        self.groups.iter().find(|group| group.id == id)
+    }
+
+    /// What decides the pulls of each group.
+    pub fn policies(&self) -> Policies {
+        let owners: HashMap<_, _> = self.registries.iter().map(|registry| (registry.id, registry.group)).collect();
+        let upstreams: HashMap<_, _> = self.upstreams.iter().map(|upstream| (upstream.id, upstream)).collect();
+        let uses =
+            self.links.iter().filter_map(|link| Some((*owners.get(&link.registry)?, *upstreams.get(&link.upstream)?)));
+        Policies::new(&self.groups, self.decisions.clone(), self.holds.clone(), uses)
     }
 
     /// The team of an account that has pulled in a group.
@@ -94,7 +110,8 @@ impl Configuration {
 
     /// The links between a virtual registry and its upstreams, in the order in which the upstreams are asked.
     pub fn links_of(&self, registry: RegistryId) -> impl Iterator<Item = &Link> {
-        self.links.iter().filter(move |link| link.registry == registry)
+        let first = self.links.partition_point(|link| link.registry < registry);
+        self.links[first..].iter().take_while(move |link| link.registry == registry)
     }
 
     pub fn registries_using(&self, upstream: UpstreamId) -> impl Iterator<Item = &Registry> {

@@ -113,12 +113,28 @@ pub struct Group {
 }
 
 impl Group {
+    /// A group with these rules and no teams. Its path is `default` or like `team-2`.
+    #[cfg(any(test, feature = "test-util"))]
+    pub fn with_rules(id: u64, rules: &[&str]) -> Self {
+        let rules = rules.iter().map(|text| text.parse().expect("a valid rule")).collect();
+        Self {
+            id: GroupId(id),
+            path: if GroupId(id) == GroupId::COMPANY { "default".to_owned() } else { format!("team-{id}") },
+            rules: GroupRules::new(rules).expect("valid rules"),
+            teams: Teams::default(),
+            webhooks: Vec::new(),
+            created_at: Timestamp(0),
+        }
+    }
+
     /// An account that stands for a team or project, to explain what its pulls would get. Rules are matched against
     /// accounts, such as `job:shop/checkout` or `token:ci`.
     pub fn example_account(&self, team: &str) -> String {
         let named = self.teams.as_slice().iter().filter(|named| named.name == team);
-        let mut members = named.flat_map(|named| &named.members).map(|member| account_named(member.as_str()));
-        if let Some(member) = members.find(|member| self.teams.of(member) == team) {
+        let members = named.flat_map(|named| &named.members).map(|member| account_named(member.as_str()));
+        let members = members.filter(|member| self.teams.all_of(member).contains(&team));
+        // A member that is in other teams too would add their rules.
+        if let Some(member) = members.min_by_key(|member| self.teams.all_of(member).len()) {
             return member;
         }
 
@@ -126,7 +142,7 @@ impl Group {
         let (account, token) = (account_named(team), format!("token:{team}"));
         let patterns = || self.rules.by_precedence().iter().flat_map(|entry| &entry.rule.teams);
         let means_token = patterns().any(|pattern| pattern.as_str() == token)
-            && !patterns().any(|pattern| pattern.selects(&account, self.teams.of(&account)));
+            && !patterns().any(|pattern| pattern.selects(&account, &self.teams.all_of(&account)));
         if means_token { token } else { account }
     }
 }

@@ -5,14 +5,18 @@
 
 use std::borrow::Cow;
 use std::str::FromStr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use crate::image::pattern::{Pattern, PatternError, Specificity};
+use crate::image::pattern_index::PatternIndex;
 
 /// The account of clients without a token.
 pub const ANONYMOUS: &str = "anonymous";
 /// The start of the account of a GitHub job, after `job:`.
 pub const GITHUB_REPOSITORY: &str = "repo:";
+
+/// Begins a pattern that selects the clients of a group's registries, as in `group:team-b`.
+pub const GROUP_PREFIX: &str = "group:";
 
 /// The maximum length of a team pattern, which limits a rule to some clients. It fits the path of a CI project.
 const TEAM_MAX: usize = 255;
@@ -45,9 +49,46 @@ impl TeamPattern {
         parents.any(|parent| self.lowercase.matches(parent)) || self.lowercase.matches(&path)
     }
 
-    /// Whether the pattern matches a client's account, or the name of its team.
-    pub fn selects(&self, account: &str, team: &str) -> bool {
-        self.written.matches(team) || self.matches(account)
+    /// Whether the pattern matches a client's account, or the name of one of its teams. No name that a client or a
+    /// maintainer can choose matches a pattern of groups.
+    pub fn selects(&self, account: &str, teams: &[&str]) -> bool {
+        !self.names_groups() && (teams.iter().any(|team| self.written.matches(team)) || self.matches(account))
+    }
+
+    /// Whether the pattern is one of groups, such as `group:team-*`.
+    pub fn names_groups(&self) -> bool {
+        self.as_str().starts_with(GROUP_PREFIX)
+    }
+
+    /// Whether the pattern selects all clients of a group's registries. `group` is written as in a pattern: `group:team-b`.
+    pub fn selects_group(&self, group: &str) -> bool {
+        self.names_groups() && self.written.matches(group)
+    }
+
+    /// Whether the pattern is the very name of a client, and not that of a parent or a wildcard.
+    fn lists(&self, account: &str) -> bool {
+        let path = path_of(account);
+        self.as_str() == path || (account.starts_with("job:") && self.lowercase.as_str() == lowercase(path))
+    }
+
+    /// Whether a team with this member may take a client out of a team with the member `other`. With wildcards, it errs
+    /// towards yes.
+    pub fn may_take_client_from(&self, other: &Self) -> bool {
+        // A token stays in every team that lists it. A path also stands for the projects below it, which do not.
+        if other.written.is_exact() && other.as_str().starts_with("token:") {
+            return false;
+        }
+
+        let (own_start, other_start) = (self.start_of_clients(), other.start_of_clients());
+        let may_overlap = own_start.starts_with(&other_start) || other_start.starts_with(&own_start);
+        let lists_one = self.written.is_exact() && other.matches(&account_named(self.as_str()));
+        lists_one || (may_overlap && self.specificity() >= other.specificity())
+    }
+
+    /// What the paths of all matching clients begin with, in lower case and if they end with a slash.
+    fn start_of_clients(&self) -> String {
+        let text = self.lowercase.as_str();
+        text.split_once('*').map_or_else(|| format!("{text}/"), |(start, _)| start.to_owned())
     }
 
     /// One of `names` that the pattern would match if case did not count. `None` if it matches any of them as it is.
@@ -74,7 +115,28 @@ impl FromStr for TeamPattern {
     }
 }
 
-/// Most names are in lower case already, and a pull compares its account with every pattern.
+/// Finds the patterns that may match a name, whether or not its case counts.
+#[derive(Debug)]
+pub(super) struct TeamPatternIndex(PatternIndex);
+
+impl TeamPatternIndex {
+    pub(super) fn new<'a>(patterns: impl Iterator<Item = &'a TeamPattern> + Clone) -> Self {
+        Self(PatternIndex::new(patterns.map(|pattern| pattern.lowercase.as_str())))
+    }
+
+    /// The positions of the patterns that may match one of `names`, in ascending order.
+    pub(super) fn candidates<'a>(&self, names: impl IntoIterator<Item = &'a str>) -> Vec<usize> {
+        let mut found = Vec::new();
+        for name in names {
+            found.extend(self.0.candidates(&lowercase(name)));
+        }
+        found.sort_unstable();
+        found.dedup();
+        found
+    }
+}
+
+/// Most names are in lower case already.
 fn lowercase(name: &str) -> Cow<'_, str> {
     let may_change = name.bytes().any(|byte| byte.is_ascii_uppercase() || !byte.is_ascii());
     if may_change { name.chars().flat_map(char::to_lowercase).collect() } else { name.into() }
@@ -89,12 +151,27 @@ pub struct Team {
 }
 
 /// The named teams of a group, sorted by name. Clones share them.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Teams(Option<Arc<[Team]>>);
+#[derive(Debug, Clone, Default)]
+pub struct Teams(Option<Arc<IndexedTeams>>);
+
+#[derive(Debug)]
+struct IndexedTeams {
+    teams: Vec<Team>,
+    /// The members of all teams, each with the positions of its team and within that team.
+    members: OnceLock<(TeamPatternIndex, Vec<(usize, usize)>)>,
+}
+
+impl PartialEq for Teams {
+    fn eq(&self, other: &Self) -> bool {
+        self.as_slice() == other.as_slice()
+    }
+}
+
+impl Eq for Teams {}
 
 impl Teams {
     pub fn as_slice(&self) -> &[Team] {
-        self.0.as_deref().unwrap_or_default()
+        self.0.as_ref().map_or(&[], |indexed| &indexed.teams)
     }
 
     /// Adds or replaces the teams in `changed`, and removes those that have no members.
@@ -104,22 +181,48 @@ impl Teams {
         all.sort_by(|left, right| left.name.cmp(&right.name));
         all.dedup_by(|later, first| later.name == first.name);
         all.retain(|team| !team.members.is_empty());
-        Self((!all.is_empty()).then(|| all.into()))
+        Self((!all.is_empty()).then(|| Arc::new(IndexedTeams { teams: all, members: OnceLock::new() })))
     }
 
-    /// The team of an account: the named team with the most specific pattern for it, else its [`default_team`].
+    /// The one team under which reports count an account: the named team with the most specific pattern for it, else its
+    /// [`default_team`].
     pub fn of<'a>(&'a self, account: &'a str) -> &'a str {
-        let patterns = self.as_slice().iter().flat_map(|team| team.members.iter().map(move |pattern| (team, pattern)));
-        let matching = patterns.filter(|(_, pattern)| pattern.matches(account));
-        match matching.max_by_key(|(_, pattern)| pattern.specificity()) {
-            Some((team, _)) => &team.name,
-            None => default_team(account),
+        closest(&self.matching(account), account)
+    }
+
+    /// The teams whose rules apply to an account: all that list it exactly, or else [its one team](Self::of).
+    pub fn all_of<'a>(&'a self, account: &'a str) -> Vec<&'a str> {
+        let matching = self.matching(account);
+        let mut teams: Vec<_> =
+            matching.iter().filter(|(_, pattern)| pattern.lists(account)).map(|(team, _)| *team).collect();
+        teams.dedup();
+        if teams.is_empty() {
+            teams.push(closest(&matching, account));
         }
+        teams
+    }
+
+    /// The members that match an account, each with the name of its team.
+    fn matching(&self, account: &str) -> Vec<(&str, &TeamPattern)> {
+        let Some(IndexedTeams { teams, members }) = self.0.as_deref() else { return Vec::new() };
+        let (index, places) = members.get_or_init(|| {
+            let places = teams.iter().enumerate().flat_map(|(at, team)| (0..team.members.len()).map(move |n| (at, n)));
+            (TeamPatternIndex::new(teams.iter().flat_map(|team| &team.members)), places.collect())
+        });
+
+        let candidates = index.candidates([account]).into_iter().map(|position| places[position]);
+        let members = candidates.map(|(team, member)| (teams[team].name.as_str(), &teams[team].members[member]));
+        members.filter(|(_, pattern)| pattern.matches(account)).collect()
     }
 }
 
+fn closest<'a>(matching: &[(&'a str, &TeamPattern)], account: &'a str) -> &'a str {
+    let most_specific = matching.iter().max_by_key(|(_, pattern)| pattern.specificity());
+    most_specific.map_or_else(|| default_team(account), |(team, _)| team)
+}
+
 /// The account that a name refers to. A bare name is the path of a CI project.
-pub(super) fn account_named(name: &str) -> String {
+pub(crate) fn account_named(name: &str) -> String {
     if name.contains(':') || name == ANONYMOUS { name.to_owned() } else { format!("job:{name}") }
 }
 
@@ -172,8 +275,46 @@ mod tests {
             ("acme/*", "job:repo:Acme/Web:ref:refs/heads/main", "Acme/Web", true),
             ("token:CI", "token:ci", "token:ci", false),
             ("Shop", "token:ci", "shop", false),
+            ("group:shop", "job:group:shop", "group:shop", false),
         ] {
-            assert_eq!(pattern.parse::<TeamPattern>().unwrap().selects(account, team), is_selected, "{pattern}");
+            assert_eq!(pattern.parse::<TeamPattern>().unwrap().selects(account, &[team]), is_selected, "{pattern}");
+        }
+    }
+
+    #[test]
+    fn a_client_is_in_every_team_that_lists_it_exactly() {
+        let teams = Teams::default().with(&[
+            team("all", &["token:*", "acme"]),
+            team("platform", &["token:ci", "Acme/Web"]),
+            team("shop", &["token:ci", "acme/web", "acme/w*"]),
+        ]);
+        for (account, expected) in [
+            ("token:ci", &["platform", "shop"][..]),
+            ("job:acme/web", &["platform", "shop"]),
+            ("job:acme/wiki", &["shop"]),
+            ("token:other", &["all"]),
+            ("job:other/app", &["other"]),
+        ] {
+            assert_eq!(teams.all_of(account), expected, "{account}");
+        }
+    }
+
+    #[test]
+    fn only_an_overlapping_pattern_that_is_as_specific_takes_a_client_from_another() {
+        for (new, stored, takes) in [
+            ("acme/web", "acme", true),
+            ("ACME", "acme", true),
+            ("acme/w*", "acme", true),
+            ("**/checkout", "acme", true),
+            ("token:ci", "token:*", true),
+            ("acme", "acme/web", false),
+            ("acme-labs", "acme", false),
+            ("token:*", "token:shop-*", false),
+            ("token:ci", "token:shop-*", false),
+            ("token:ci", "token:ci", false),
+        ] {
+            let [new, stored] = [new, stored].map(|text| text.parse::<TeamPattern>().unwrap());
+            assert_eq!(new.may_take_client_from(&stored), takes, "{new:?} from {stored:?}");
         }
     }
 

@@ -7,4 +7,5 @@ pub mod media_type;
 pub mod name;
 pub mod namespace;
 pub mod pattern;
+pub(crate) mod pattern_index;
 pub mod tag_history;

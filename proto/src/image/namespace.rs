@@ -9,6 +9,8 @@ use crate::limits;
 
 /// The host of Docker Hub in full names.
 pub const HUB: &str = "docker.io";
+/// The only well-known public registry that mirrors Docker Hub under the same names.
+pub const GOOGLE_HUB_MIRROR: &str = "mirror.gcr.io";
 /// Names of Docker Hub in image references and in the configuration of container engines.
 const DOCKER_HUB: [&str; 4] = [HUB, "index.docker.io", "registry-1.docker.io", "registry.hub.docker.com"];
 /// Well-known public registries besides Docker Hub.

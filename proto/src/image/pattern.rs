@@ -103,6 +103,10 @@ impl Pattern {
             return input.text == start;
         }
 
+        if rest == [PatternToken::DoubleStar] {
+            return input.text.starts_with(start);
+        }
+
         // The matcher keeps one bit for each position in the text. Names and tags have at most 255 bytes, so four
         // `u64`s are enough. For those sizes it gets a fixed array, which fits into registers.
         input.text.starts_with(start)
@@ -181,8 +185,7 @@ impl<'a> PatternInput<'a> {
     /// bitmap with one bit for each text position.
     ///
     /// A set bit means that the tokens so far match the text up to that position. Each token updates all bits at once,
-    /// so it takes only nanoseconds. This matters because every pull evaluates all rules, and a backtracking matcher is
-    /// a hundred times slower on hostile patterns.
+    /// so it takes only nanoseconds. A backtracking matcher is a hundred times slower on hostile patterns.
     fn is_reached(&self, from: usize, tokens: &[PatternToken], mut reached: impl AsMut<[u64]>) -> bool {
         let reached = reached.as_mut();
         let words = reached.len();

@@ -63,8 +63,13 @@ pub enum Command {
         /// Whether a tag under a cooldown keeps its history when the command deletes it. False in the logs of versions
         /// 0.1 and 0.2.
         keeps_cooldowns: bool,
+        /// The limit on the upstreams that a registry searches in order. Absent in the logs of versions 0.1 and 0.2,
+        /// whose commands limit all upstreams of a registry with `at_most`.
+        searched_max: Option<usize>,
         command: Box<Command>,
     },
+    /// Applies changes of the configuration together, or none of them. See [`super::transaction`].
+    Transaction(Vec<Command>),
     /// Creates the initial configuration: the first group, with one virtual registry and its upstreams. Does nothing if
     /// a registry already exists.
     Bootstrap(Bootstrap),
@@ -96,6 +101,8 @@ pub enum Command {
         remove: Vec<Digest>,
         /// Repositories to hold for recalls in `add`, besides those in which the digests are cached.
         hold: Vec<HoldRequest>,
+        /// Whether `remove` applies only to the company's releases that leave the other groups as they are.
+        removes_only_local: bool,
     },
     /// Ends the group's own hold of a repository. With `all_groups`, also ends one that covers all groups.
     AcceptRepository {
@@ -147,6 +154,8 @@ pub enum Command {
         check: CheckName,
         /// The name of the worker's token.
         worker: String,
+        /// For a worker of the company: whether the run may be of any group.
+        all_groups: bool,
     },
     /// Renews a claim while the worker's program runs.
     ExtendClaim(CheckClaim),
@@ -512,6 +521,8 @@ pub struct CreateToken {
     pub role: Role,
     pub expires_at: Option<Timestamp>,
     pub check: Option<CheckName>,
+    /// See [`Token::all_groups`](crate::configuration::token::Token::all_groups).
+    pub all_groups: bool,
 }
 
 /// Changes to a cleanup policy; `None` leaves a field as it is.

@@ -24,6 +24,7 @@ pub mod row;
 pub mod security_change;
 #[cfg(any(test, feature = "test-util"))]
 mod testing;
+pub mod transaction;
 mod watch;
 
 use std::any::type_name;

@@ -18,6 +18,8 @@ use crate::records::facts::PassesChanged;
 pub enum Outcome {
     /// The command was applied.
     Done,
+    /// The result of `Command::Transaction`: that of each of its commands.
+    Committed(Vec<Outcome>),
     /// The run that the worker is to check, if any is due.
     CheckClaimed(Option<Box<CheckRun>>),
     ResultsVoided(ResultsVoided),

@@ -111,8 +111,10 @@ pub enum Refusal {
     /// The group has reached the configured limit on registries.
     #[error("has reached the limit of {0} registries")]
     TooManyRegistries(usize),
-    /// The registry has reached the configured limit on upstreams.
-    #[error("has reached the limit of {0} upstreams")]
+    /// The registry has reached the configured limit on the upstreams that it searches in order.
+    #[error(
+        "has reached the limit of {0} upstreams that are searched in order; set `host_only` or `owns` on the others"
+    )]
     TooManyUpstreams(usize),
     /// The configured limit on identity providers is reached.
     #[error("the limit of {0} identity providers has been reached")]

@@ -25,6 +25,7 @@ impl Command {
     pub fn security_change(&self) -> Option<SecurityChange> {
         match self {
             Self::Within { command, .. } => command.security_change(),
+            Self::Transaction(commands) => commands.iter().find_map(Self::security_change),
             Self::ChangeDecisions { .. } => Some(SecurityChange::Recall),
 
             // Who can authenticate, and where secrets are sent or how they are encrypted.

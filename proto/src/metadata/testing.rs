@@ -56,6 +56,7 @@ impl Command {
             if_unchanged_since: None,
             remembers_removals: true,
             keeps_cooldowns: true,
+            searched_max: None,
             command: Box::new(self),
         }
     }

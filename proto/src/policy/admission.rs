@@ -4,27 +4,19 @@
 //! memory calls [`ImageRules::decide`] once. Otherwise it looks up what [`Decision::Need`] names, and calls it again.
 //! Explanations, rule trials, tag lists and notices call the same function.
 //!
-//! - A **tag** gets its pinned digest, or else the newest digest of its history that has no [`Obstacle`].
-//! - A **digest** is served unless it is recalled, lacks a check, or is held by a strict cooldown. An index that meets a
-//!   requirement meets it for the manifests that it lists, except that each image needs its own scan. A rule that names a
-//!   tag can only exempt a digest, so a client can always fetch by digest what it got by tag. It exempts only the digests
-//!   of that tag, and their platforms.
+//! - A **tag** gets its [pinned](super::pins) digest, or else the newest digest of its history that has no [`Obstacle`].
+//! - A **digest** is served unless it is recalled, or has [another obstacle](super::digests).
 
-use std::sync::Arc;
-
-use super::evidence::{Evidence, Lookup, ManifestKind};
-use super::matching_rules::ImageRules;
+use super::evidence::{Evidence, Lookup};
+use super::image_rules::ImageRules;
 use crate::configuration::decision::DigestDecision;
 use crate::configuration::hold::Hold;
 use crate::configuration::rule::{CheckName, Effect, GroupRule, Notice};
 use crate::image::digest::Digest;
 use crate::image::name::{Reference, Tag};
 use crate::image::tag_history::{SeenDigest, first_image};
-use crate::records::facts::DigestFacts;
 use crate::time::Timestamp;
 
-/// The most indexes that are considered for one digest. The evidence lists the most promising ones first.
-const LINEAGE_MAX: usize = 64;
 /// The most inner indexes of one image that are searched for a recalled manifest. Real images have none, or a few.
 const INNER_INDEXES_MAX: usize = 32;
 
@@ -64,6 +56,10 @@ pub enum Obstacle<'a> {
         hold: &'a Hold,
         /// The earliest recall behind the hold.
         recall: Option<&'a DigestDecision>,
+        /// Whether it is the company's hold in another group.
+        is_inherited: bool,
+        /// Whether it is the company's hold while other groups exist, so that only an admin can end it.
+        binds_others: bool,
     },
     /// A hold has kept the digest waiting, and the upstream has not named it for the tag since the hold ended.
     UnconfirmedSinceHold,
@@ -84,21 +80,6 @@ pub enum Obstacle<'a> {
     Unconfirmed(&'a GroupRule),
     /// The manifest or its facts could not be read.
     Unavailable,
-}
-
-/// The digest to which a `pin` rule fixes a tag.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Pin<'a> {
-    pub digest: Digest,
-    pub rule: &'a GroupRule,
-}
-
-/// A digest with the indexes that lead to it, as far as their facts are known.
-struct Lineage {
-    digests: Vec<Digest>,
-    facts: Vec<Arc<DigestFacts>>,
-    /// The first facts that are missing.
-    lookup: Option<Lookup>,
 }
 
 impl Admitted {
@@ -153,7 +134,7 @@ impl<'a> Basis<'a> {
     /// The warning for the client. Clients are not warned of a fallback, which is the normal work of a cooldown.
     pub fn notice(&self) -> Option<&'a Notice> {
         match self {
-            Self::Pinned(rule) | Self::FirstImage { rule, .. } => Some(&rule.notice),
+            Self::Pinned(rule) | Self::FirstImage { rule, .. } => Some(rule.notice()),
             Self::Requested | Self::Fallback(_) => None,
         }
     }
@@ -171,7 +152,7 @@ impl<'a> Obstacle<'a> {
     }
 
     /// Orders the obstacles of a tag's digests. A refused client is told the one that is most likely to end.
-    fn rank(&self) -> (u8, Timestamp) {
+    pub(super) fn rank(&self) -> (u8, Timestamp) {
         match self {
             Self::Held { until, .. } => (0, *until),
             Self::Unchecked { .. } | Self::Unaccepted { .. } => (1, Timestamp(0)),
@@ -203,25 +184,26 @@ impl ImageRules {
     }
 
     fn decide_tag<'a>(&'a self, tag: &Tag, evidence: &dyn Evidence<'a>) -> Result<Decision<'a>, Lookup> {
-        if let Some(pin) = self.pin(tag)
-            && self.recall_within(pin.digest, evidence)?.is_none()
-        {
-            return Ok(serve(pin.digest, Basis::Pinned(pin.rule)));
+        for pin in self.stated_pins(tag) {
+            let obstacle = match self.recall_within(pin.digest, evidence)? {
+                Some(recall) if self.ends_pin(recall, &pin) => continue,
+                Some(recall) => Some(Obstacle::Recalled(recall)),
+                None => self.obstacle_of_pin(tag, pin, evidence)?,
+            };
+            return Ok(obstacle.map_or_else(|| serve(pin.digest, Basis::Pinned(pin.rule)), Decision::Refuse));
         }
 
-        let cooldown = self.cooldown_of_name(tag, evidence)?;
+        let cooldowns = self.cooldowns_of_name(tag, evidence)?;
         let mut obstacles = Vec::new();
         for seen in evidence.history() {
-            if let Some(obstacle) = self.obstacle(tag, seen, cooldown, evidence)? {
+            if let Some(obstacle) = self.obstacle(tag, seen, &cooldowns, evidence)? {
                 obstacles.push(obstacle);
                 continue;
             }
 
-            let basis = match cooldown {
-                Some(rule) if self.held_until(rule, seen).is_some() => {
-                    Basis::FirstImage { rule, in_place_of: obstacles.first().copied() }
-                }
-                _ => obstacles.first().copied().map_or(Basis::Requested, Basis::Fallback),
+            let basis = match cooldowns.iter().copied().find(|rule| self.held_until(rule, seen).is_some()) {
+                Some(rule) => Basis::FirstImage { rule, in_place_of: obstacles.first().copied() },
+                None => obstacles.first().copied().map_or(Basis::Requested, Basis::Fallback),
             };
             return Ok(serve(seen.digest, basis));
         }
@@ -238,7 +220,7 @@ impl ImageRules {
         &'a self,
         tag: &Tag,
         seen: &SeenDigest,
-        cooldown: Option<&'a GroupRule>,
+        cooldowns: &[&'a GroupRule],
         evidence: &dyn Evidence<'a>,
     ) -> Result<Option<Obstacle<'a>>, Lookup> {
         let digest = seen.digest;
@@ -254,33 +236,34 @@ impl ImageRules {
             let within = if is_current { self.obstacle_within(digest, evidence)? } else { None };
             return Ok(within.or(Some(obstacle)));
         }
-        if self.is_released(digest) {
-            return self.obstacle_within(digest, evidence);
-        }
 
         for (rule, check) in self.required(Some(tag), self.now()) {
-            if !evidence.facts(digest)?.has_passed(check, Some(tag)) {
+            if !self.is_released_from(rule, digest) && !evidence.facts(digest)?.has_passed(check, Some(tag)) {
                 return Ok(Some(Obstacle::Unchecked { rule, check, digest }));
             }
         }
 
-        let mut unconfirmed = None;
-        if let Some(rule) = cooldown
-            && let Some(until) = end_of_cooldown(rule, seen.first_seen_at)
-            && (self.now() < until || seen.last_seen_at < until)
-            && (rule.rule.strict || !is_first_image(digest, evidence)?)
-        {
-            if self.now() < until {
-                return Ok(Some(Obstacle::Held { rule, until }));
+        // The cooldown that ends last, of those that have not both ended and been confirmed.
+        let mut longest = None;
+        for &rule in cooldowns {
+            if let Some(until) = end_of_cooldown(rule, seen.first_seen_at)
+                && (self.now() < until || seen.last_seen_at < until)
+                && longest.is_none_or(|(_, other)| other < until)
+                && !self.is_released_from(rule, digest)
+                && (rule.rule.strict || !is_first_image(digest, evidence)?)
+            {
+                longest = Some((rule, until));
             }
-            unconfirmed = Some(rule);
+        }
+        if let Some((rule, until)) = longest.filter(|(_, until)| self.now() < *until) {
+            return Ok(Some(Obstacle::Held { rule, until }));
         }
 
         if let Some(obstacle) = self.obstacle_within(digest, evidence)? {
             return Ok(Some(obstacle));
         }
-        match unconfirmed {
-            Some(rule) if !evidence.is_confirmed(digest)? => Ok(Some(Obstacle::Unconfirmed(rule))),
+        match longest {
+            Some((rule, _)) if !evidence.is_confirmed(digest)? => Ok(Some(Obstacle::Unconfirmed(rule))),
             _ => Ok(None),
         }
     }
@@ -291,125 +274,11 @@ impl ImageRules {
         signature_tag: Option<&Tag>,
         evidence: &dyn Evidence<'a>,
     ) -> Result<Decision<'a>, Lookup> {
-        let served = || Ok(serve(digest, Basis::Requested));
-        if let Some(recall) = self.recall_within(digest, evidence)? {
-            return Ok(Decision::Refuse(Obstacle::Recalled(recall)));
-        }
-        if !self.restricts_digests() {
-            return served();
-        }
-        let kind = evidence.manifest(digest)?.kind;
-        if kind.is_exempt_under(signature_tag) {
-            return served();
-        }
-
-        let lineage = self.lineage(digest, evidence);
-        // A legacy signature belongs to no tag of an image, and some clients fetch it by digest.
-        if let Some(rule) = self.denial_of_other_tags()
-            && kind != ManifestKind::Statements
-            && !self.has_allowed_tag(&lineage, evidence)
-        {
-            return lineage.lookup.map_or(Ok(Decision::Refuse(Obstacle::NoAllowedTag(rule))), Err);
-        }
-        if lineage.digests.iter().any(|member| self.is_released(*member) || self.is_pinned(*member)) {
-            return served();
-        }
-
-        let Some(obstacle) = self.obstacle_by_digest(None, kind, &lineage, evidence).transpose() else {
-            return served();
+        let obstacle = match self.recall_within(digest, evidence)? {
+            Some(recall) => Some(Obstacle::Recalled(recall)),
+            None => self.obstacle_of_digest(digest, signature_tag, self.books.iter(), evidence)?,
         };
-        let mut lookup = lineage.lookup.or(obstacle.err());
-        for tag in lineage.facts.iter().flat_map(|facts| &facts.tags) {
-            match self.obstacle_by_digest(Some(tag), kind, &lineage, evidence) {
-                Ok(None) => return served(),
-                Ok(Some(_)) => {}
-                Err(needed) => lookup = lookup.or(Some(needed)),
-            }
-        }
-
-        match lookup {
-            Some(needed) => Err(needed),
-            None => obstacle.map(Decision::Refuse),
-        }
-    }
-
-    /// Whether an allowed tag has pointed to a digest of `lineage`, or is pinned to one.
-    fn has_allowed_tag(&self, lineage: &Lineage, evidence: &dyn Evidence<'_>) -> bool {
-        let pins = self.pins().filter(|pin| pin.rule.digest.is_some_and(|pinned| lineage.digests.contains(&pinned)));
-        let pinned = pins.filter_map(|pin| pin.rule.tag.as_ref()?.as_str().parse().ok());
-        let resolved = lineage.digests.iter().filter_map(|member| evidence.tag(*member));
-
-        lineage.facts.iter().flat_map(|facts| &facts.tags).any(|tag| self.allows(tag))
-            || resolved.chain(pinned).any(|tag| self.allows(&tag))
-    }
-
-    /// What keeps the first digest of `lineage` from being served under the rules for `tag`, or for no tag.
-    fn obstacle_by_digest<'a>(
-        &'a self,
-        tag: Option<&Tag>,
-        kind: ManifestKind,
-        lineage: &Lineage,
-        evidence: &dyn Evidence<'a>,
-    ) -> Result<Option<Obstacle<'a>>, Lookup> {
-        let digest = lineage.digests[0];
-        for (rule, check) in self.required(tag, self.now()) {
-            // Docker pulls the attestations that an index lists, and they have nothing to scan.
-            let counts = |facts: &DigestFacts| {
-                facts.digest == digest || kind == ManifestKind::Statements || facts.covers_platforms(check)
-            };
-            if !lineage.facts.iter().any(|facts| facts.has_passed(check, None) && counts(facts)) {
-                return Ok(Some(Obstacle::Unchecked { rule, check, digest }));
-            }
-        }
-
-        let Some(rule) = self.strict_cooldown(tag) else { return Ok(None) };
-        let now = self.now();
-        let end = |first_seen_at: Option<Timestamp>| end_of_cooldown(rule, first_seen_at.unwrap_or(now)).unwrap_or(now);
-        let until = end(lineage.facts.iter().filter_map(|facts| facts.first_seen_at).min());
-        if now < until {
-            return Ok(Some(Obstacle::Held { rule, until }));
-        }
-
-        let old_enough = || lineage.facts.iter().filter(|facts| end(facts.first_seen_at) <= now);
-        if old_enough().any(|facts| facts.confirmed_at.is_some_and(|at| at >= end(facts.first_seen_at))) {
-            return Ok(None);
-        }
-
-        // Only the outermost manifests are confirmed, because a registry keeps the platforms of a deleted index.
-        let is_listed_by_old = |facts: &DigestFacts| old_enough().any(|other| facts.indexes.contains(&other.digest));
-        for facts in old_enough().filter(|facts| !is_listed_by_old(facts)) {
-            if evidence.is_confirmed(facts.digest)? {
-                return Ok(None);
-            }
-        }
-        Ok(Some(Obstacle::Unconfirmed(rule)))
-    }
-
-    /// Collects `digest` and the indexes that lead to it. A recalled index covers nothing.
-    fn lineage<'a>(&self, digest: Digest, evidence: &dyn Evidence<'a>) -> Lineage {
-        let mut lineage = Lineage { digests: vec![digest], facts: Vec::new(), lookup: None };
-        let mut next = 0;
-        while let Some(&member) = lineage.digests.get(next) {
-            next += 1;
-
-            let mut indexes = evidence.indexes(member);
-            match evidence.facts(member) {
-                Ok(facts) => {
-                    indexes.extend(&facts.indexes);
-                    lineage.facts.push(facts);
-                }
-                Err(_) if evidence.is_unavailable(member) => {}
-                Err(lookup) => lineage.lookup = lineage.lookup.or(Some(lookup)),
-            }
-
-            for index in indexes {
-                let has_room = lineage.digests.len() < LINEAGE_MAX;
-                if has_room && !lineage.digests.contains(&index) && self.recall(index).is_none() {
-                    lineage.digests.push(index);
-                }
-            }
-        }
-        lineage
+        Ok(obstacle.map_or_else(|| serve(digest, Basis::Requested), Decision::Refuse))
     }
 
     /// The recall of a digest, or of a manifest that it lists at any depth.
@@ -463,57 +332,30 @@ impl ImageRules {
         Ok((!is_complete).then_some(Obstacle::Unavailable))
     }
 
-    /// The pin of a tag, unless its digest is recalled.
-    pub fn pin(&self, tag: &Tag) -> Option<Pin<'_>> {
-        self.stated_pin(tag).filter(|pin| self.recall(pin.digest).is_none())
+    /// The cooldowns of a tag: the company's, and the group's.
+    pub(super) fn cooldowns(&self, tag: &Tag) -> impl Iterator<Item = &GroupRule> {
+        self.deciding(Effect::Cooldown, Some(tag), self.now()).filter(|_| tag.subject().is_none())
     }
 
-    /// The pin of a tag that has no effect, because its digest is recalled.
-    pub fn overruled_pin(&self, tag: &Tag) -> Option<&GroupRule> {
-        self.stated_pin(tag).filter(|pin| self.recall(pin.digest).is_some()).map(|pin| pin.rule)
-    }
-
-    /// The pin of a tag, even if its digest is recalled.
-    fn stated_pin(&self, tag: &Tag) -> Option<Pin<'_>> {
-        let is_of_tag = |pin: &&GroupRule| pin.rule.tag.as_ref().is_some_and(|pinned| pinned.as_str() == tag.as_str());
-        let rule = self.pins().find(is_of_tag)?;
-        Some(Pin { digest: rule.rule.digest?, rule })
-    }
-
-    fn is_pinned(&self, digest: Digest) -> bool {
-        self.pins().any(|pin| pin.rule.digest == Some(digest))
-    }
-
-    /// The cooldown of a tag, if it has one.
+    /// The longest cooldown of a tag, if it has one.
     pub fn cooldown(&self, tag: &Tag) -> Option<&GroupRule> {
-        if tag.subject().is_some() {
-            return None;
-        }
-        self.deciding(Effect::Cooldown, Some(tag), self.now())
-    }
-
-    fn strict_cooldown(&self, tag: Option<&Tag>) -> Option<&GroupRule> {
-        let rule = self.deciding(Effect::Cooldown, tag, self.now())?;
-        (rule.rule.strict && end_of_cooldown(rule, self.now()).is_some()).then_some(rule)
+        self.cooldowns(tag).max_by_key(|entry| entry.rule.delay)
     }
 
     /// Until when `cooldown` holds a digest of a tag. `None` if the digest is old enough or released.
-    pub fn held_until(&self, cooldown: &GroupRule, seen: &SeenDigest) -> Option<Timestamp> {
+    pub(super) fn held_until(&self, cooldown: &GroupRule, seen: &SeenDigest) -> Option<Timestamp> {
         let until = end_of_cooldown(cooldown, seen.first_seen_at)?;
-        (self.now() < until && !self.is_released(seen.digest)).then_some(until)
+        (self.now() < until && !self.is_released_from(cooldown, seen.digest)).then_some(until)
+    }
+
+    /// Until when any cooldown of a tag holds one of its digests.
+    pub fn in_cooldown_until(&self, tag: &Tag, seen: &SeenDigest) -> Option<Timestamp> {
+        self.cooldowns(tag).filter_map(|rule| self.held_until(rule, seen)).max()
     }
 
     /// The longest delay of the cooldowns that are in force for any tag of the image.
     pub fn longest_cooldown(&self) -> Option<std::time::Duration> {
         self.in_force(Effect::Cooldown).filter_map(|cooldown| cooldown.rule.delay).max()
-    }
-
-    /// Whether a request by digest depends on facts, because a check or a strict cooldown applies to it, or because only
-    /// some tags are allowed.
-    pub fn restricts_digests(&self) -> bool {
-        self.required(None, self.now()).next().is_some()
-            || self.strict_cooldown(None).is_some()
-            || self.denial_of_other_tags().is_some()
     }
 
     /// Whether a tag of the image may be refused because of its digests.

@@ -1,13 +1,16 @@
+use std::sync::Arc;
+
 use super::*;
-use crate::configuration::decision::{DecisionKind, DigestDecisions};
-use crate::configuration::registry::GroupId;
-use crate::configuration::rule::GroupRules;
-use crate::configuration::team::Teams;
+use crate::configuration::decision::DecisionKind;
+use crate::configuration::registry::{Group, GroupId};
 use crate::day::Day;
 use crate::image::full_name::FullName;
 use crate::image::tag_history::TagHistory;
-use crate::policy::{ClientRules, ManifestKind, ManifestTraits, StoredDigest};
-use crate::records::facts::Pass;
+use crate::policy::{ClientRules, ManifestKind, ManifestTraits, Policies, StoredDigest};
+use crate::records::facts::{DigestFacts, Pass};
+
+#[path = "company_tests.rs"]
+mod company;
 
 const TODAY: Day = Day(20_818);
 const SHOP: &str = "job:shop/web/cart";
@@ -18,13 +21,22 @@ const STRICT: &str = "cooldown ** 3d strict";
 
 /// The rules for a job of the team `shop` in the registry `ci`.
 fn client_rules(texts: &[&str]) -> ClientRules {
-    let rules = GroupRules::new(texts.iter().map(|text| text.parse().unwrap()).collect()).unwrap();
-    ClientRules::new(&rules, &Teams::default(), "ci", || SHOP.to_owned(), TODAY.start())
+    with_decisions(texts, Vec::new(), Vec::new())
+}
+
+fn with_decisions(texts: &[&str], decisions: Vec<DigestDecision>, holds: Vec<Hold>) -> ClientRules {
+    let policy = Policies::new(&[Group::with_rules(1, texts)], decisions, holds, []).of(GroupId(1));
+    policy.for_client("ci", || SHOP.to_owned().into(), TODAY.start())
 }
 
 /// The rules for an image. `texts` may also have decisions on the digests of [`seen`], such as `recalled 2` or
 /// `3 days ago: released 4`, holds such as `held from 9` and `held from 9 to 5` days ago, and the facts that [`Known`] reads.
 fn rules_of(texts: &[&str], name: &str) -> ImageRules {
+    let (rules, decisions, holds) = parsed(texts);
+    with_decisions(&rules, decisions, holds).of_image(&FullName::from_stored(name))
+}
+
+fn parsed<'t>(texts: &[&'t str]) -> (Vec<&'t str>, Vec<DigestDecision>, Vec<Hold>) {
     let release = |digest, at| DigestDecision {
         name: Some(FullName::from_stored("a.io/b")),
         at,
@@ -46,9 +58,7 @@ fn rules_of(texts: &[&str], name: &str) -> ImageRules {
             None => rules.push(*text),
         }
     }
-
-    let decisions = DigestDecisions::by_group(decisions, holds)(GroupId(1));
-    client_rules(&rules).with_decisions(decisions).of_image(&FullName::from_stored(name))
+    (rules, decisions, holds)
 }
 
 fn days_ago(days: &str) -> Timestamp {
@@ -107,7 +117,11 @@ impl<'t> Known<'t> {
                 words.split_once(" days ago: ").map_or((Timestamp(0), words), |(days, check)| (days_ago(days), check));
             let (check, is_per_platform) =
                 check.strip_suffix(" per platform").map_or((check, false), |name| (name, true));
-            ["signed", "scanned"].contains(&check).then(|| Pass { since, is_per_platform, ..check.parse().unwrap() })
+            ["signed", "scanned", "default/signed"].contains(&check).then(|| Pass {
+                since,
+                is_per_platform,
+                ..check.parse().unwrap()
+            })
         };
         DigestFacts {
             first_seen_at: all().find(|seen| seen.digest == digest).map(|seen| seen.first_seen_at),
@@ -255,9 +269,10 @@ fn a_digest_is_not_replaced_and_neither_is_a_replacement() {
     let all = client_rules(&["replace a.io/** with b.io/c/**", "replace b.io/c/** with a.io/**", "deny b.io/c/x/y:2"]);
     let rules = all.of_image(&FullName::from_stored("a.io/x/y"));
     assert_eq!(rules.denying_or_replacing(None), None);
-    let name = rules.denying_or_replacing(Some(&tag("1"))).unwrap().replacement("a.io/x/y").unwrap();
+    let rule = rules.denying_or_replacing(Some(&tag("1"))).unwrap();
+    let name = rules.replacement(rule).unwrap();
     assert_eq!(name, "b.io/c/x/y");
-    let of_target = all.without_replacements().of_image(&FullName::from_stored(name));
+    let of_target = all.after_replacement(rule).of_image(&FullName::from_stored(name));
     assert_eq!(
         ["1", "2"].map(|text| of_target.denying_or_replacing(Some(&tag(text))).map(|rule| rule.number)),
         [None, Some(3)]
@@ -362,12 +377,10 @@ fn the_digests_that_any_team_may_get_are_selectable() {
         ),
     ] {
         let known = Known::new(texts, history);
-        let own: Vec<_> =
-            texts.iter().filter(|text| statement(text).is_none()).map(|text| text.parse().unwrap()).collect();
-        let recalls = texts.iter().filter_map(|text| statement(text)).filter(|(words, _)| *words == "recalled");
-        let recalls = recalls.map(|(_, digest)| recalled_today(digest)).collect();
-        let rules = ClientRules::of_all_clients(&GroupRules::new(own).unwrap(), TODAY.start())
-            .with_decisions(DigestDecisions::by_group(recalls, Vec::new())(GroupId(1)))
+        let (own, recalls, _) = parsed(texts);
+        let rules = Policies::new(&[Group::with_rules(1, &own)], recalls, Vec::new(), [])
+            .of(GroupId(1))
+            .for_all_clients(TODAY.start())
             .of_image(&FullName::from_stored("a.io/b"));
 
         let stored = |digest| {

@@ -8,8 +8,8 @@
 
 use super::admission::{Obstacle, end_of_cooldown, is_first_image};
 use super::evidence::{Evidence, Lookup};
-use super::matching_rules::ImageRules;
-use crate::configuration::decision::DigestDecision;
+use super::image_rules::ImageRules;
+use crate::configuration::decision::{DigestDecision, is_company};
 use crate::configuration::hold::Hold;
 use crate::configuration::rule::{Effect, GroupRule};
 use crate::image::digest::Digest;
@@ -20,6 +20,20 @@ impl ImageRules {
     /// The earliest hold of the repository that nobody has ended.
     pub fn open_hold(&self) -> Option<&Hold> {
         self.holds().iter().find(|hold| hold.is_open())
+    }
+
+    pub(super) fn unaccepted<'a>(&'a self, hold: &'a Hold) -> Obstacle<'a> {
+        Obstacle::Unaccepted {
+            hold,
+            recall: self.recall_behind(hold),
+            is_inherited: self.is_inherited(hold.group),
+            binds_others: self.binds_others(hold),
+        }
+    }
+
+    /// Whether a hold is the company's while other groups exist, so that only an admin can end it.
+    pub fn binds_others(&self, hold: &Hold) -> bool {
+        self.policy.0.has_other_groups && is_company(hold.group)
     }
 
     /// The earliest recall behind a hold.
@@ -43,10 +57,8 @@ impl ImageRules {
 
         for hold in self.holds() {
             if !self.is_confirmed_after(hold, seen, is_current) && !self.is_exempt_from(hold, tag, seen, evidence)? {
-                return Ok(Some(match self.open_hold() {
-                    Some(hold) => Obstacle::Unaccepted { hold, recall: self.recall_behind(hold) },
-                    None => Obstacle::UnconfirmedSinceHold,
-                }));
+                let open = Some(hold).filter(|hold| hold.is_open()).or_else(|| self.open_hold());
+                return Ok(Some(open.map_or(Obstacle::UnconfirmedSinceHold, |hold| self.unaccepted(hold))));
             }
         }
         Ok(None)
@@ -67,7 +79,7 @@ impl ImageRules {
         named_at >= ended_at && begun_earlier.all(|other| other.ended_at.is_some_and(|end| end <= named_at))
     }
 
-    /// Whether the tag had served the digest when the hold began, or a person has released it since.
+    /// Whether the tag had served the digest when the hold began, or the hold's group has released it since.
     fn is_exempt_from<'a>(
         &'a self,
         hold: &Hold,
@@ -79,12 +91,12 @@ impl ImageRules {
             return Ok(is_exempt);
         }
 
-        let had_met_rules = self.is_released(seen.digest) || self.had_met_rules(hold, tag, seen, evidence)?;
+        let had_met_rules = self.had_met_rules(hold, tag, seen, evidence)?;
         let was_withheld = self.pinned_during(hold, tag).any(|pinned| is_withheld_by(pinned, seen, evidence.history()));
         Ok(had_met_rules && !was_withheld && evidence.was_served_as(tag, seen.digest)?)
     }
 
-    /// Whether the digest had passed this client's checks and cooldown when the hold began.
+    /// Whether the digest had passed this client's checks and cooldowns when the hold began, or is released from them.
     fn had_met_rules<'a>(
         &'a self,
         hold: &Hold,
@@ -92,22 +104,23 @@ impl ImageRules {
         seen: &SeenDigest,
         evidence: &dyn Evidence<'a>,
     ) -> Result<bool, Lookup> {
-        for (_, check) in self.required(Some(tag), hold.since) {
-            if !evidence.facts(seen.digest)?.had_passed(check, Some(tag), hold.since) {
+        let binds = |rule: &GroupRule| !self.is_released_from(rule, seen.digest);
+        for (rule, check) in self.required(Some(tag), hold.since) {
+            if binds(rule) && !evidence.facts(seen.digest)?.had_passed(check, Some(tag), hold.since) {
                 return Ok(false);
             }
         }
 
-        let cooldown = match self.deciding(Effect::Cooldown, Some(tag), hold.since) {
-            Some(own) => Some(own),
-            None => evidence.predecessor()?.and_then(|previous| previous.cooldown(tag)),
-        };
-        match cooldown {
-            Some(rule) if was_in_cooldown(hold, rule, seen) => {
-                Ok(!rule.rule.strict && is_first_image(seen.digest, evidence)?)
+        let own = self.deciding(Effect::Cooldown, Some(tag), hold.since).collect();
+        for rule in self.with_previous_cooldowns(own, tag, evidence)? {
+            if binds(rule)
+                && was_in_cooldown(hold, rule, seen)
+                && (rule.rule.strict || !is_first_image(seen.digest, evidence)?)
+            {
+                return Ok(false);
             }
-            _ => Ok(true),
         }
+        Ok(true)
     }
 
     /// The digests to which the tag has been pinned at some time since the hold began.
@@ -120,7 +133,7 @@ impl ImageRules {
 
     /// Like [`Self::is_exempt_from`]. `None` if that depends on rules and pulls.
     pub(super) fn is_exempt_under_any_rules(&self, hold: &Hold, seen: &SeenDigest) -> Option<bool> {
-        if self.release(seen.digest).is_some_and(|release| release.at >= hold.since) {
+        if self.release(seen.digest, self.is_inherited(hold.group)).is_some_and(|release| release.at >= hold.since) {
             return Some(true);
         }
         (seen.first_seen_at > hold.since).then_some(false)

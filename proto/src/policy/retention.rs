@@ -6,7 +6,8 @@
 
 use super::admission::end_of_cooldown;
 use super::holds::{is_withheld_by, was_in_cooldown};
-use super::matching_rules::{ImageRules, input};
+use super::image_rules::ImageRules;
+use super::rulebook::input;
 use crate::configuration::hold::Hold;
 use crate::configuration::rule::{Effect, GroupRule};
 use crate::image::digest::Digest;
@@ -75,7 +76,8 @@ impl ImageRules {
                 let is_confirmed = self.is_confirmed_after(hold, seen, is_current);
                 let is_exempt = if is_confirmed { Some(true) } else { self.is_exempt_under_any_rules(hold, seen) };
                 let was_met = |rule: &&GroupRule| {
-                    self.is_released(seen.digest) || was_met_at_start(hold, rule, tag, seen, &facts, is_first)
+                    self.is_released_from(rule, seen.digest)
+                        || was_met_at_start(hold, rule, tag, seen, &facts, is_first)
                 };
 
                 met.push(is_exempt != Some(false));
@@ -138,10 +140,10 @@ impl ImageRules {
         facts: &DigestFacts,
         is_first: bool,
     ) -> [bool; 2] {
-        if self.is_released(seen.digest) {
+        if self.is_released_from(rule, seen.digest) {
             return [true; 2];
         }
-        if let Some(check) = &rule.rule.check {
+        if let Some(check) = &rule.check {
             return [facts.has_passed(check, Some(tag)); 2];
         }
 
@@ -161,7 +163,7 @@ fn was_met_at_start(
     facts: &DigestFacts,
     is_first: bool,
 ) -> bool {
-    match &rule.rule.check {
+    match &rule.check {
         Some(check) => facts.had_passed(check, Some(tag), hold.since),
         None => !was_in_cooldown(hold, rule, seen) || (is_first && !rule.rule.strict),
     }

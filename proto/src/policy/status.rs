@@ -4,8 +4,8 @@ use std::mem::discriminant;
 
 use super::admission::{Basis, Decision, Obstacle};
 use super::evidence::Evidence;
-use super::matching_rules::ImageRules;
-use crate::configuration::rule::{CheckName, Effect, Rule};
+use super::image_rules::ImageRules;
+use crate::configuration::rule::{CheckName, Effect, GroupRule, Rule};
 use crate::image::digest::Digest;
 use crate::image::name::{Reference, Tag};
 use crate::records::checks::CheckRun;
@@ -42,6 +42,8 @@ pub struct TagStatus {
     pub until: Option<Timestamp>,
     /// The rule that causes the state. `None` for a recall or a filter.
     pub rule: Option<Rule>,
+    /// Whether the rule, recall or hold that causes the state is the company's, in another group.
+    pub is_inherited: bool,
     /// The check that has failed or is awaited.
     pub check: Option<CheckName>,
     /// Whether the check has failed in a way that a quick retry is unlikely to change.
@@ -69,15 +71,16 @@ impl TagStatus {
             since: None,
             until: None,
             rule: None,
+            is_inherited: false,
             check: None,
             has_failed_persistently: false,
             reason: None,
         }
     }
 
-    fn by_rule(self, rule: &Rule) -> Self {
+    fn by_rule(self, entry @ &GroupRule { ref rule, is_inherited, .. }: &GroupRule) -> Self {
         let reason = rule.reason.as_ref().map(ToString::to_string);
-        Self { since: rule.from, until: rule.until, rule: Some(rule.clone()), reason, ..self }
+        Self { since: rule.from, until: rule.until, rule: Some(entry.shown()), is_inherited, reason, ..self }
     }
 }
 
@@ -89,18 +92,19 @@ impl ImageRules {
         let newest = evidence.history().first()?;
         if let Some(entry) = self.denying_or_replacing(Some(tag)) {
             let is_denied = entry.rule.effect == Effect::Deny;
-            return is_denied.then(|| TagStatus::new(TagState::Denied, None, newest.digest).by_rule(&entry.rule));
+            return is_denied.then(|| TagStatus::new(TagState::Denied, None, newest.digest).by_rule(entry));
         }
 
         let decision = self.decide(&Reference::Tag(tag.clone()), evidence);
         let served = decision.digest();
         let status = |state| TagStatus::new(state, served, newest.digest);
-        let cooldown = self.cooldown_of_name(tag, evidence).ok()?;
-        let obstacle_of = |seen| self.obstacle(tag, seen, cooldown, evidence).ok().flatten();
+        let cooldowns = self.cooldowns_of_name(tag, evidence).ok()?;
+        let obstacle_of = |seen| self.obstacle(tag, seen, &cooldowns, evidence).ok().flatten();
         let obstacle = match decision {
             Decision::Need(_) => return None,
-            Decision::Serve(_, Basis::Pinned(pin)) => return Some(status(TagState::Pinned).by_rule(&pin.rule)),
+            Decision::Serve(_, Basis::Pinned(pin)) => return Some(status(TagState::Pinned).by_rule(pin)),
             Decision::Serve(_, basis) => basis.fallback(),
+            Decision::Refuse(of_pinned) if self.pin(tag).is_some() => Some(of_pinned),
             // A refusal names the obstacle that is most likely to end, which may be that of an older digest.
             Decision::Refuse(likeliest) => obstacle_of(newest).or(Some(likeliest)),
         };
@@ -113,16 +117,18 @@ impl ImageRules {
             .map(|seen| seen.first_seen_at)
             .min();
 
-        let held =
-            TagStatus { since, rule: obstacle.rule().map(|entry| entry.rule.clone()), ..status(TagState::InCooldown) };
+        let rule = obstacle.rule().map(GroupRule::shown);
+        let is_inherited = obstacle.rule().is_some_and(|entry| entry.is_inherited);
+        let held = TagStatus { since, rule, is_inherited, ..status(TagState::InCooldown) };
         Some(match obstacle {
             Obstacle::Recalled(recall) => {
                 let reason = recall.reason.as_ref().map(ToString::to_string);
-                TagStatus { state: TagState::Recalled, since: Some(recall.at), reason, ..held }
+                let is_inherited = self.is_inherited(recall.group);
+                TagStatus { state: TagState::Recalled, since: Some(recall.at), is_inherited, reason, ..held }
             }
-            Obstacle::Unaccepted { recall, .. } => {
+            Obstacle::Unaccepted { recall, is_inherited, .. } => {
                 let reason = recall.and_then(|recall| recall.reason.as_ref()).map(ToString::to_string);
-                TagStatus { state: TagState::WaitingForAcceptance, reason, ..held }
+                TagStatus { state: TagState::WaitingForAcceptance, is_inherited, reason, ..held }
             }
             Obstacle::Unchecked { check, .. } => {
                 let run = newest_runs.iter().find(|run| run.check == *check);
@@ -155,13 +161,12 @@ impl ImageRules {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::configuration::decision::{DecisionKind, DigestDecision, DigestDecisions};
-    use crate::configuration::registry::{GroupId, RegistryId, UpstreamId};
-    use crate::configuration::rule::GroupRules;
+    use crate::configuration::decision::{DecisionKind, DigestDecision};
+    use crate::configuration::registry::{Group, GroupId, RegistryId, UpstreamId};
     use crate::day::Day;
     use crate::image::full_name::FullName;
     use crate::image::tag_history::SeenDigest;
-    use crate::policy::{ClientRules, StoredEvidence};
+    use crate::policy::{Policies, StoredEvidence};
     use crate::records::checks::{CheckPriority, CheckRequest};
     use crate::records::facts::DigestFacts;
 
@@ -174,11 +179,8 @@ mod tests {
     }
 
     fn rules(texts: &[&str], decisions: Vec<DigestDecision>) -> ImageRules {
-        let rules = GroupRules::new(texts.iter().map(|text| text.parse().unwrap()).collect()).unwrap();
-        let decisions = DigestDecisions::by_group(decisions, Vec::new())(GroupId(1));
-        ClientRules::of_all_clients(&rules, TODAY.start())
-            .with_decisions(decisions)
-            .of_image(&FullName::from_stored("a.io/b"))
+        let policies = Policies::new(&[Group::with_rules(1, texts)], decisions, Vec::new(), []);
+        policies.of(GroupId(1)).for_all_clients(TODAY.start()).of_image(&FullName::from_stored("a.io/b"))
     }
 
     /// The status of a tag that moved 1, 2 and 9 days ago. Only its oldest digest has passed the check `signed`.

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use super::evidence::{Evidence, Lookup, ManifestTraits, StoredEvidence};
-use super::matching_rules::ImageRules;
+use super::image_rules::ImageRules;
 use super::status::{TagState, TagStatus};
 use crate::configuration::rule::GroupRule;
 use crate::image::digest::Digest;
@@ -46,16 +46,31 @@ pub fn is_on_probation<'a>(history: &[SeenDigest], rules: impl IntoIterator<Item
 }
 
 impl ImageRules {
-    /// The cooldown of a tag. A name that has been taken over stays under the cooldown of its previous image.
-    pub(super) fn cooldown_of_name<'a>(
+    /// The cooldowns of a tag. A name that has been taken over stays under those of its previous image.
+    pub(super) fn cooldowns_of_name<'a>(
         &'a self,
         tag: &Tag,
         evidence: &dyn Evidence<'a>,
-    ) -> Result<Option<&'a GroupRule>, Lookup> {
-        match self.cooldown(tag) {
-            Some(own) => Ok(Some(own)),
-            None => Ok(evidence.predecessor()?.and_then(|previous| previous.cooldown(tag))),
+    ) -> Result<Vec<&'a GroupRule>, Lookup> {
+        self.with_previous_cooldowns(self.cooldowns(tag).collect(), tag, evidence)
+    }
+
+    /// Adds the previous image's cooldown of the company, and that of the group, where `cooldowns` has none of theirs.
+    pub(super) fn with_previous_cooldowns<'a>(
+        &'a self,
+        mut cooldowns: Vec<&'a GroupRule>,
+        tag: &Tag,
+        evidence: &dyn Evidence<'a>,
+    ) -> Result<Vec<&'a GroupRule>, Lookup> {
+        let lacks = |is_inherited| cooldowns.iter().all(|entry| entry.is_inherited != is_inherited);
+        let (lacks_own, lacks_inherited) = (lacks(false), self.policy.inherited_rules().is_some() && lacks(true));
+        if (lacks_own || lacks_inherited)
+            && let Some(previous) = evidence.predecessor()?
+        {
+            let is_lacking = |entry: &&GroupRule| if entry.is_inherited { lacks_inherited } else { lacks_own };
+            cooldowns.extend(previous.cooldowns(tag).filter(is_lacking));
         }
+        Ok(cooldowns)
     }
 
     /// The status of a name that `successor` is taking over from the image with these rules and this `evidence`. Its

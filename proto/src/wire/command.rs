@@ -21,14 +21,15 @@ variant_by_variant! {
         [Command::DeleteGroup(id)] = DeleteGroup { id },
         [Command::ChangeRules { group, rules, unpinned, if_rules }] = ChangeRules { group, rules, unpinned, if_rules },
         [Command::ChangeTeams { group, teams }] = ChangeTeams { group, teams },
-        [Command::ChangeDecisions { group, add, remove, hold }] = ChangeDecisions { group, add, remove, hold },
+        [Command::ChangeDecisions { group, add, remove, hold, removes_only_local }] =
+            ChangeDecisions { group, add, remove, hold, removes_only_local },
         [Command::AcceptRepository { group, name, all_groups }] = AcceptRepository { group, name, all_groups },
         [Command::ConfirmDigest { group, entry, digest }] = ConfirmDigest { group, entry, digest },
         [Command::SetRejection { upstream, repository, is_rejected }] =
             SetRejection { upstream, repository, is_rejected },
         [Command::LimitFacts { group, limit, after }] = LimitFacts { group, limit, after },
         [Command::QueueChecks(runs)] = QueueChecks { runs },
-        [Command::ClaimCheck { group, check, worker }] = ClaimCheck { group, check, worker },
+        [Command::ClaimCheck { group, check, worker, all_groups }] = ClaimCheck { group, check, worker, all_groups },
         [Command::ChangeWebhook { group, name, webhook }] = ChangeWebhook { group, name, webhook },
         [Command::ReleasePrefix(prefix)] = ReleasePrefix { prefix },
         [Command::DeleteRegistry(id)] = DeleteRegistry { id },
@@ -116,8 +117,17 @@ variant_by_variant! {
         // `Within` wraps another command. Its other fields are encoded in the enclosing `Proposal` message, so only the
         // wrapped command is encoded here.
         Command::Within { command, .. } => WireField::to_wire(&**command),
+        Command::Transaction(commands) => {
+            let step = |command: &Command| pb::Proposal { command: command.to_wire(), ..pb::Proposal::default() };
+            pb::proposal::Command::Transaction(pb::Transaction { commands: commands.iter().map(step).collect() })
+        }
     }
-    from {}
+    from {
+        pb::proposal::Command::Transaction(m) => {
+            let command = |step: pb::Proposal| Command::from_wire(step.command, "Transaction", "commands");
+            Command::Transaction(m.commands.into_iter().map(command).collect::<Result<_, _>>()?)
+        }
+    }
 }
 
 variant_by_variant! {
@@ -155,6 +165,7 @@ impl Record for Proposal {
                 if_unchanged_since,
                 remembers_removals,
                 keeps_cooldowns,
+                searched_max,
                 ..
             } => pb::Proposal {
                 quota: Some(quota.to_message()),
@@ -162,6 +173,7 @@ impl Record for Proposal {
                 if_unchanged_since: if_unchanged_since.map(|revision| revision.0),
                 remembers_removals,
                 keeps_cooldowns,
+                searched_max: searched_max.to_wire(),
                 ..plain
             },
             _ => plain,
@@ -177,6 +189,7 @@ impl Record for Proposal {
                 if_unchanged_since: m.if_unchanged_since.map(Revision),
                 remembers_removals: m.remembers_removals,
                 keeps_cooldowns: m.keeps_cooldowns,
+                searched_max: WireField::from_wire(m.searched_max, "Proposal", "searched_max")?,
                 command: Box::new(command),
             },
             None => command,

@@ -118,6 +118,10 @@ variant_by_variant! {
         [Err(refusal)] = Refused(refusal),
     }
     to {
+        Ok(Outcome::Committed(outcomes)) => {
+            let message = |outcome: &Outcome| Ok::<_, Refusal>(outcome.clone()).to_message();
+            Pb::Committed(pb::Committed { outcomes: outcomes.iter().map(message).collect() })
+        }
         Ok(Outcome::Completed(CompletionResult::Outdated)) => {
             Pb::Recorded(pb::Recorded { outdated: true, location: None })
         }
@@ -126,6 +130,12 @@ variant_by_variant! {
         }
     }
     from {
+        Pb::Committed(m) => {
+            let outcome = |message| {
+                Result::<Outcome, Refusal>::from_message(message)?.map_err(|_| DecodeError::field("Committed", "outcomes"))
+            };
+            Ok(Outcome::Committed(m.outcomes.into_iter().map(outcome).collect::<Result<_, _>>()?))
+        }
         Pb::Recorded(m) if m.outdated => Ok(Outcome::Completed(CompletionResult::Outdated)),
         Pb::Recorded(m) => {
             Ok(Outcome::Completed(CompletionResult::Live(WireField::from_wire(m.location, "Recorded", "location")?)))

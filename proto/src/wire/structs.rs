@@ -39,7 +39,7 @@ use crate::records::allowances::{Allowances, GroupAllowances};
 use crate::records::checks::{
     Acceptance, CheckClaim, CheckListQuery, CheckQueue, CheckQueueQuery, CheckRun, CheckState, ChecksPage, ChecksQuery,
     DueRuns, Finding, FindingPage, FindingQuery, Findings, FindingsSummary, RepositoryTurn, RequiredPeriod,
-    ScannedPlatform, Turns, VoidResults,
+    ScannedPlatform, SharedWorkers, Turns, VoidResults,
 };
 use crate::records::facts::{
     DigestFacts, DigestRecord, FactsKey, FactsPage, FactsQuery, ImageInUse, InUsePage, InUseQuery, PassesChanged,
@@ -121,10 +121,10 @@ field_by_field! {
     Credentials { username, password, id, former_ids, rotation }
     Rotation { at, revision }
     SealedSecret { key_id, nonce, ciphertext }
-    Token { id, name, hash, group, role, created_at, expires_at, check, rotation }
+    Token { id, name, hash, group, role, created_at, expires_at, check, all_groups, rotation }
     TokenRotation { generation, at, previous }
     PreviousSecret { hash, generation, expires_at }
-    CreateToken { name, hash, group, role, expires_at, check }
+    CreateToken { name, hash, group, role, expires_at, check, all_groups }
     TokenView { token, last_used_at }
     TokenUse { token, used_at }
     LastUse { at }
@@ -180,16 +180,17 @@ field_by_field! {
     Finding { id, severity }
     Findings { findings, is_truncated }
     FindingsSummary { worst, total }
-    CheckState { worker_seen_at, periods, awaited, background }
+    CheckState { worker_seen_at, periods, awaited, background, shared, has_revoked_worker }
+    SharedWorkers { seen_at, awaited_turn, other_turn, streak }
     Turns { client, repositories, streak }
     RepositoryTurn { client, name }
-    RequiredPeriod { image, tag, from, until }
-    CheckClaim { group, check, name, digest, worker, has_pulled_platform }
-    VoidResults { group, check, worker, after }
+    RequiredPeriod { image, tag, from, until, groups }
+    CheckClaim { group, check, name, digest, worker, has_pulled_platform, all_groups }
+    VoidResults { group, check, worker, after, all_groups }
     ChecksQuery { group, digests }
     CheckListQuery { group, worker, skip, limit }
     ChecksPage { runs }
-    CheckQueueQuery { group, check, now, limit }
+    CheckQueueQuery { group, check, now, limit, all_groups }
     CheckQueue { due, worker_seen_at }
     DueRuns { count, since }
     FindingQuery { group, id, now, after }
@@ -228,7 +229,8 @@ field_by_field! {
     // Counters, connected gateways, download leases and change notifications.
     Counters {
         now, last_group, last_registry, last_upstream, last_link, last_token, configuration, last_signing_key,
-        last_identity_provider, last_sign_in_rule, last_swept_purge, restored_at, last_recall, last_revocation
+        last_identity_provider, last_sign_in_rule, last_swept_purge, restored_at, last_recall, last_revocation,
+        company_binds_groups
     }
     Session { gateway, region, address, opened_at, version }
     Lease { session, token }

@@ -46,8 +46,7 @@ fn belongs_to_mirror(
     // Any maintainer can derive a prefix by naming a registry. That must not take names that an upstream owns.
     let chosen_prefix = registry.and_then(|registry| registry.chosen_prefix.as_ref());
     let is_chosen = chosen_prefix.is_some_and(|chosen| chosen.as_str() == prefix);
-    if !is_chosen && mirror.upstreams.iter().any(|view| view.other_group.is_none() && view.policy.owns_literally(name))
-    {
+    if !is_chosen && mirror.owners(name).any(|view| view.other_group.is_none() && view.policy.owns_literally(name)) {
         return true;
     }
 
@@ -76,15 +75,8 @@ pub fn split_host(
         Some(ns) if ns.is_same_registry(&written) || ns.without_port() == first => ns.clone(),
         Some(_) => return None,
         None if registry.hosts.contains_key(first) => written,
-        None if registry.upstreams.iter().any(|view| view.policy.owns(name)) => return None,
-        None => {
-            let hosts = registry.hosts.keys().filter_map(|host| host.split('/').next()?.parse::<Namespace>().ok());
-            let mut ports = hosts.filter(|host| host.without_port() == first);
-            match ports.next() {
-                Some(only) if ports.all(|other| other == only) => only,
-                _ => written,
-            }
-        }
+        None if registry.owners(name).next().is_some() => return None,
+        None => registry.only_port_of(first).cloned().unwrap_or(written),
     };
     Some((host, path.parse().ok()?))
 }

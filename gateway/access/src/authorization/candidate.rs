@@ -6,7 +6,7 @@ use roadstead_base::limits::concurrency::{ClientKey, RequestSlots};
 use roadstead_base::telemetry::steps;
 use roadstead_metadata::snapshot::{RegistryView, UpstreamView};
 use roadstead_proto::configuration::registry::UpstreamId;
-use roadstead_proto::configuration::rule::Notice;
+use roadstead_proto::configuration::rule::{CheckName, Notice};
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
@@ -42,7 +42,7 @@ pub struct Candidate {
     pub reference: Option<Reference>,
     /// Set if the candidate is on the list because a rule replaces the requested image.
     pub replaced: Option<Arc<AppliedReplacement>>,
-    /// The group's rules for the full name at each upstream of `permit`. Empty if the group has none.
+    /// The rules for the full name at each upstream of `permit`. Empty if the group and the company have none.
     pub(super) rules: Vec<ImageRules>,
 }
 
@@ -73,8 +73,8 @@ pub struct Candidates {
     pub restriction: Option<Restriction>,
     /// The configuration revision that the list was built from.
     pub revision: Revision,
-    /// Whether the client is the worker of a check, whose pulls are excluded from usage statistics.
-    pub is_for_worker: bool,
+    /// The check that the client runs in this registry, if it is a worker. Its pulls are excluded from usage statistics.
+    pub worker_check: Option<CheckName>,
     pub(super) now: Timestamp,
 }
 

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use roadstead_metadata::snapshot::UpstreamView;
+use roadstead_proto::cache::object::DEFAULT_GROUP;
 use roadstead_proto::configuration::decision::DigestDecision;
 use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::rule::{CheckName, Effect, GroupRule, Rule, time_text};
@@ -16,8 +17,6 @@ const COUNTED_RULE_MAX: usize = 400;
 /// The statistics count refusals by one key, in which this prefix tells the group's rules from an upstream's. It is part
 /// of the stored format.
 const GROUP_KEY_PREFIX: &str = "of the group: ";
-
-const RELEASE_HINT: &str = "; a maintainer can release it with `roadstead image release`";
 
 /// The refusal of a pull. Its `Display` text is shown to the client.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,6 +60,8 @@ struct DenyingRule {
     rule: Box<Rule>,
     /// The name of the upstream that has the rule. `None` for a rule of the group.
     upstream: Option<String>,
+    /// Whether it is the company's rule in another group.
+    is_inherited: bool,
 }
 
 /// A digest that has not passed a check.
@@ -96,7 +97,7 @@ pub struct RuleRefusal {
 
 impl From<&GroupRule> for DenyingRule {
     fn from(rule: &GroupRule) -> Self {
-        Self { rule: Box::new(rule.rule.clone()), upstream: None }
+        Self { rule: Box::new(rule.shown()), upstream: None, is_inherited: rule.is_inherited }
     }
 }
 
@@ -110,7 +111,11 @@ impl Denial {
         let settings = &view.upstream.settings;
         let upstream = settings.name.clone();
         let reason = match index.and_then(|index| settings.rules.as_slice().get(index)) {
-            Some(rule) => Reason::Rule(DenyingRule { rule: Box::new(rule.clone()), upstream: Some(upstream) }),
+            Some(rule) => Reason::Rule(DenyingRule {
+                rule: Box::new(rule.clone()),
+                upstream: Some(upstream),
+                is_inherited: false,
+            }),
             None => Reason::NotAllowed { upstream },
         };
         Self::new(reason, Some(view.upstream.id))
@@ -125,8 +130,8 @@ impl Denial {
     pub fn of_obstacle(obstacle: Obstacle<'_>, source: UpstreamId) -> Option<Self> {
         let reason = match obstacle {
             Obstacle::Recalled(recall) => Reason::Recalled(recall.clone()),
-            Obstacle::Unaccepted { hold, recall } => {
-                Reason::Unaccepted { way_out: hold.way_out(), recall: recall.cloned() }
+            Obstacle::Unaccepted { hold, recall, binds_others, .. } => {
+                Reason::Unaccepted { way_out: hold.way_out(binds_others), recall: recall.cloned() }
             }
             Obstacle::UnconfirmedSinceHold => Reason::UnconfirmedSinceHold,
             Obstacle::NoAllowedTag(rule) => Reason::NoAllowedTag(rule.into()),
@@ -208,6 +213,11 @@ impl Denial {
         Self { replacement, ..self }
     }
 
+    /// Whether the rule is one of the company's, in another group.
+    pub fn is_inherited(&self) -> bool {
+        self.rule().is_some_and(|rule| rule.is_inherited)
+    }
+
     pub fn is_of_group(&self) -> bool {
         !matches!(self.reason, Reason::NotAllowed { .. }) && self.rule().is_none_or(|rule| rule.upstream.is_none())
     }
@@ -265,7 +275,7 @@ impl RuleRefusal {
 impl From<&Denial> for RuleRefusal {
     fn from(denial: &Denial) -> Self {
         let rule = match (denial.rule(), &denial.reason) {
-            (Some(DenyingRule { rule, upstream: Some(_) }), _) => rule.to_string(),
+            (Some(DenyingRule { rule, upstream: Some(_), .. }), _) => rule.to_string(),
             (Some(DenyingRule { rule, .. }), _) => format!("{GROUP_KEY_PREFIX}{rule}"),
             (None, Reason::Recalled(_) | Reason::Unaccepted { .. } | Reason::UnconfirmedSinceHold) => {
                 format!("{GROUP_KEY_PREFIX}recalled digests")
@@ -290,12 +300,22 @@ impl DenyingRule {
         let instead = self.rule.instead.as_ref().map(|instead| format!("; use {instead} instead"));
         reason.into_iter().chain(instead).collect()
     }
+
+    /// Who can release a digest from the rule, to be appended to a sentence.
+    fn release_hint(&self) -> &'static str {
+        if self.is_inherited {
+            "; an admin can release it with `roadstead image release --group default`"
+        } else {
+            "; a maintainer can release it with `roadstead image release`"
+        }
+    }
 }
 
 impl fmt::Display for DenyingRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { rule, upstream } = self;
+        let Self { rule, upstream, is_inherited } = self;
         match upstream {
+            None if *is_inherited => write!(f, "rule `{rule}` of group `{DEFAULT_GROUP}`"),
             Some(name) => write!(f, "filter `{rule}` of upstream `{name}`"),
             None => write!(f, "rule `{rule}`"),
         }
@@ -311,7 +331,12 @@ impl fmt::Display for Denial {
         match &self.reason {
             Reason::Rule(rule) => match rule.rule.effect {
                 Effect::Replace => {
-                    write!(f, "{rule} replaces it with an image that none of the registry's upstreams serves")
+                    let (host, _) = rule.rule.replacement_name().and_then(|name| name.split_once('/')).unwrap_or_default();
+                    write!(
+                        f,
+                        "{rule} replaces it with an image that none of the registry's upstreams serves; add one for \
+                         {host} with `roadstead upstream create`, or ask an admin to run `roadstead upstream link`"
+                    )
                 }
                 Effect::Pin => write!(f, "{rule} pins it to a digest that is neither cached nor available upstream"),
                 _ => write!(f, "the image is blocked by {rule}{}", rule.advice()),
@@ -324,7 +349,7 @@ impl fmt::Display for Denial {
             ),
             Reason::NotAllowed { upstream } => write!(f, "no filter of upstream `{upstream}` allows it"),
             Reason::Held { rule, until } => {
-                write!(f, "it is new, and held until {} by {rule}{}{RELEASE_HINT}", time_text(*until), rule.advice())
+                write!(f, "it is new, and held until {} by {rule}{}{}", time_text(*until), rule.advice(), rule.release_hint())
             }
             Reason::Unconfirmed(rule) => {
                 write!(f, "it was held by {rule}, and the upstream has not yet confirmed that it still exists")
@@ -332,8 +357,9 @@ impl fmt::Display for Denial {
             Reason::Unchecked(rule, Unchecked { digest, check, progress }) => match progress {
                 CheckProgress::Failed(cause) => write!(
                     f,
-                    "{digest} has failed the check `{check}` ({cause}), which {rule} requires{}{RELEASE_HINT}",
-                    rule.advice()
+                    "{digest} has failed the check `{check}` ({cause}), which {rule} requires{}{}",
+                    rule.advice(),
+                    rule.release_hint()
                 ),
                 CheckProgress::InProgress => {
                     write!(

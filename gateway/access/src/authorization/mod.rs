@@ -6,6 +6,7 @@
 //! check does not compile. Which rule takes precedence is decided in [`rule`](roadstead_proto::configuration::rule).
 
 mod addressing;
+mod all_teams;
 mod candidate;
 mod denial;
 mod ongoing_permit;
@@ -16,6 +17,7 @@ mod routing;
 mod upstream_filter;
 
 pub use addressing::{request_for, split_host, split_prefix};
+pub use all_teams::candidates_of_all_teams;
 pub use candidate::{AppliedReplacement, Candidate, Candidates, ImageRequest};
 pub use denial::{CheckProgress, Denial, RuleRefusal};
 pub use ongoing_permit::OngoingPermit;

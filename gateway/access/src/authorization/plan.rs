@@ -207,8 +207,8 @@ impl Candidates {
 
     /// The searched upstreams that come before `host` in the registry's order.
     fn ahead_of<'a>(&'a self, host: &'a SourceHost) -> impl Iterator<Item = &'a Arc<UpstreamView>> {
-        let search = &self.registry.search(&self.request.repository).upstreams;
-        search.iter().take_while(|view| !belongs_to(host, view)).filter(|view| view.upstream.settings.is_searched())
+        let search = self.registry.search(&self.request.repository).unrestricted_with(&host.host, host.upstream);
+        search.take_while(|view| !belongs_to(host, view)).filter(|view| view.upstream.settings.is_searched())
     }
 
     fn by_source(self, source: &RepositorySource) -> Self {

@@ -1,10 +1,11 @@
 use roadstead_base::config::AnonymousPull;
 use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamCredentials};
-use roadstead_proto::configuration::registry::{GroupId, Registry, RegistryId};
-use roadstead_proto::configuration::rule::{GroupRules, OwnedImages};
+use roadstead_proto::configuration::registry::{Group, GroupId, Registry, RegistryId};
+use roadstead_proto::configuration::rule::OwnedImages;
 use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings};
 use roadstead_proto::epoch::{Epoch, Revision};
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::policy::GroupPolicy;
 use roadstead_proto::time::Timestamp;
 
 use super::*;
@@ -54,8 +55,10 @@ impl Name {
             Registry { official_images: true, ..registry },
             Arc::default(),
             self.order.split_whitespace().map(upstream).collect(),
-            GroupRules::new(self.rules.iter().map(|rule| rule.parse().unwrap()).collect()).unwrap(),
-            Default::default(),
+            GroupPolicy::alone(
+                &Group::with_rules(1, &Vec::from_iter(self.rules.iter().map(String::as_str))),
+                Default::default(),
+            ),
         );
         let registries = [(RegistryId(1), Arc::new(view))].into_iter().collect();
         let snapshot = Snapshot { registries, ..Snapshot::default() };

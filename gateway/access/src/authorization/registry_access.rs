@@ -4,12 +4,14 @@ use std::sync::Arc;
 
 use roadstead_base::config::AnonymousPull;
 use roadstead_metadata::snapshot::{RegistryView, Snapshot};
-use roadstead_proto::configuration::registry::{Registry, RegistryId};
+use roadstead_proto::configuration::registry::{GroupId, Registry, RegistryId};
 use roadstead_proto::configuration::rule::CheckName;
 use roadstead_proto::epoch::Revision;
+use roadstead_proto::policy::Client;
 use roadstead_proto::records::statistics::account_label;
 
 use crate::authentication::Principal;
+use crate::authentication::worker_task::WorkerTask;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AccessError {
@@ -48,7 +50,8 @@ pub fn registry_access<'a>(
     let registry = snapshot.registries.get(&registry).ok_or(refusal)?;
 
     let without_token = if registry.registry.anonymous_pull { AnonymousPull::On } else { anonymous_pull };
-    let is_member = matches!(principal, Principal::Authenticated(signed) if signed.can_see(registry.registry.group));
+    let is_member = matches!(principal, Principal::Authenticated(signed) if signed.can_see(registry.registry.group))
+        || task_in(&registry.registry, principal).is_some();
     if !is_member && !without_token.is_possible() {
         return Err(refusal);
     }
@@ -56,6 +59,11 @@ pub fn registry_access<'a>(
     let may_use_accounts = is_member || without_token == AnonymousPull::On;
     let revision = snapshot.revision;
     Ok(RegistryAccess { registry, principal, as_account: None, without_token, may_use_accounts, revision })
+}
+
+fn task_in<'a>(registry: &Registry, principal: &'a Principal) -> Option<&'a WorkerTask> {
+    let Principal::Authenticated(signed) = principal else { return None };
+    signed.task().map(Arc::as_ref).filter(|task| task.registry == registry.id)
 }
 
 /// Whether a registry allows anonymous pulls. `anonymous_pull` is the gateway-wide setting that allows them for all
@@ -77,30 +85,38 @@ impl<'a> RegistryAccess<'a> {
         self.without_token.is_possible().then_some(Self { may_use_accounts, ..*self })
     }
 
-    /// The check of a worker. Outside of its group, it is a client like any other.
+    /// The check of a worker. Outside of its group and without a task there, it is a client like any other.
     pub(super) fn check(&self) -> Option<&CheckName> {
         let Principal::Authenticated(signed) = self.principal else { return None };
-        if signed.group == self.registry.registry.group { signed.check() } else { None }
+        if signed.group == self.registry.registry.group { signed.check() } else { self.task().map(|task| &task.check) }
     }
 
-    /// The account that rules for teams are matched against. Account names are not unique across groups. A principal
-    /// from outside the registry's group therefore counts as anonymous, so that it cannot match a rule for a team of
-    /// the same name.
-    pub(super) fn account(&self) -> String {
+    /// What a worker for all groups has claimed in this registry of another group.
+    pub(super) fn task(&self) -> Option<&WorkerTask> {
+        task_in(&self.registry.registry, self.principal)
+    }
+
+    /// Who rules for teams take the principal for. Account names are not unique across groups. In a group that is not its
+    /// own, a principal therefore counts as anonymous, so that it cannot match a rule for a team of the same name.
+    pub(super) fn client(&self) -> Client {
         if let Some(account) = self.as_account {
-            return account.to_owned();
+            return account.to_owned().into();
         }
 
-        let group = self.registry.registry.group;
-        let is_foreign = matches!(self.principal, Principal::Authenticated(signed) if !signed.can_see(group));
-        let name = if is_foreign { Principal::Anonymous.name() } else { self.principal.name() };
-        account_label(name.kind.label(), name.account)
+        let label = |principal: &Principal| account_label(principal.name().kind.label(), principal.name().account);
+        let Principal::Authenticated(signed) = self.principal else { return label(self.principal).into() };
+        let is_member = signed.can_see(self.registry.registry.group);
+        let is_guest = signed.group == GroupId::COMPANY && self.registry.registry.group != GroupId::COMPANY;
+        Client {
+            account: label(if is_member { self.principal } else { &Principal::Anonymous }),
+            company_account: is_guest.then(|| label(self.principal)),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use roadstead_proto::configuration::registry::{GroupId, TokenId};
+    use roadstead_proto::configuration::registry::TokenId;
     use roadstead_proto::configuration::token::{Role, Token, TokenHash};
     use roadstead_proto::time::Timestamp;
 
@@ -112,7 +128,7 @@ mod tests {
             anonymous_pull: open,
             ..Registry::new(RegistryId(1), GroupId(1), "default".into(), Revision(1), Timestamp(0))
         };
-        let view = RegistryView::new(registry, Arc::default(), vec![], Default::default(), Default::default());
+        let view = RegistryView::new(registry, Arc::default(), vec![], Default::default());
         Snapshot { registries: [(RegistryId(1), Arc::new(view))].into_iter().collect(), ..Snapshot::default() }
     }
 
@@ -127,6 +143,7 @@ mod tests {
             created_at: Timestamp(0),
             expires_at: None,
             check: None,
+            all_groups: false,
         })))
     }
 

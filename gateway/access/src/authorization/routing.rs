@@ -8,15 +8,16 @@
 //! | no prefix and no host | Docker Hub, unless an upstream owns the name; without Docker Hub, as in the next row |
 //! | a prefix and no host | the upstreams in order; then the official image `library/…`, if the registry allows it |
 //!
-//! `owns` and the filters of upstreams hold in every row. The rules of the group are matched against the full name at
-//! each upstream:
+//! `owns` and the filters of upstreams hold in every row. The rules of the company and of the group are matched against
+//! the full name at each upstream:
 //!
 //! - A replaced or pinned image ends the list. Only the official image follows a replacement by wildcard, which says
 //!   nothing about whether the original exists.
 //! - A denied image stays on the list of a tag, so that a denial never hands the name to the next upstream.
 //! - A client requests the layers of a replacement under the original name. So a request by digest also has all
 //!   replacements of the name as candidates.
-//! - The worker of a check gets only digests and signatures, of the images for which a rule requires its check.
+//! - The worker of a check gets only digests and signatures, of the images for which a rule requires its check. A worker
+//!   for all groups gets, in another group, only those of the repository that it has claimed.
 //! - A client that is admitted only because it is local gets no list with an upstream that has an account. Skipping that
 //!   upstream instead would hand its names to the next one.
 
@@ -57,15 +58,16 @@ pub fn candidates(
     now: Timestamp,
 ) -> Result<Candidates, NoCandidate> {
     let registry = access.registry;
-    let own_rules = || registry.rules_for(|| access.account(), now);
-    let Some(check) = access.check() else { return candidates_under(access, request, &own_rules(), now) };
+    let own_rules = || registry.policy.for_client(&registry.registry.name, || access.client(), now);
+    let Some(check) = access.check() else { return candidates_under(access, request, &own_rules(), None, now) };
 
     // A worker pulls the digests that need its check, whatever keeps them from other clients.
     if request.digest().is_some() {
-        let rules = ClientRules::of_all_clients(&registry.rules, now)
-            .with_decisions(registry.decisions.clone())
-            .for_worker(check, Some(&registry.registry.name));
-        if let Ok(candidates) = candidates_under(access, request.clone(), &rules, now) {
+        // The company's worker must not wait for the company's checks, even while it runs one of the group.
+        let checks = [check.clone()].into_iter().chain(access.task().map(|_| check.inherited())).collect();
+        let rules = registry.policy.for_worker(checks, Some(&registry.registry.name), now);
+        let claimed = access.task().map(|task| &task.name);
+        if let Ok(candidates) = candidates_under(access, request.clone(), &rules, claimed, now) {
             return Ok(candidates);
         }
     }
@@ -73,21 +75,26 @@ pub fn candidates(
     // Its program may also need other images, such as a vulnerability database.
     if let Some(anonymous) = access.anonymous()
         && let Ok(candidates) =
-            candidates_under(&anonymous, request.clone(), &registry.rules_for(|| ANONYMOUS.to_owned(), now), now)
+            candidates_under(&anonymous, request.clone(), &registry.rules_for(|| ANONYMOUS.to_owned(), now), None, now)
     {
         return Ok(candidates);
     }
-    candidates_under(access, request, &own_rules().for_exempt_images(), now)
+    if access.task().is_some() {
+        return Err(NoCandidate::Denied(Arc::new(Denial::of_worker())));
+    }
+    candidates_under(access, request, &own_rules().for_exempt_images(), None, now)
 }
 
-fn candidates_under(
+/// `claimed` is the only full name that the client may get, if there is such a limit.
+pub(super) fn candidates_under(
     access: &RegistryAccess<'_>,
     request: ImageRequest,
     rules: &ClientRules,
+    claimed: Option<&FullName>,
     now: Timestamp,
 ) -> Result<Candidates, NoCandidate> {
     let registry = access.registry;
-    let mut list = ListBuilder::new(registry, request.digest().is_some());
+    let mut list = ListBuilder { claimed, ..ListBuilder::new(registry, request.digest().is_some()) };
     let candidate = |(view, repository)| Candidate {
         permit: Permit::new(view, repository),
         reference: request.reference.clone(),
@@ -101,7 +108,7 @@ fn candidates_under(
     {
         let _ = list.add(candidate(official), rules);
     }
-    list.add_replacements_for_digest(rules, access.may_use_accounts);
+    list.add_replacements_for_digest(access.may_use_accounts);
 
     let ListBuilder { mut candidates, has_allowed, denied, excluded, .. } = list;
     if !has_allowed {
@@ -116,7 +123,7 @@ fn candidates_under(
     }
 
     let revision = access.revision;
-    let is_for_worker = access.check().is_some();
+    let worker_check = access.check().cloned();
     Ok(Candidates {
         request,
         registry: Arc::clone(registry),
@@ -126,7 +133,7 @@ fn candidates_under(
         lacks_source: false,
         restriction: None,
         revision,
-        is_for_worker,
+        worker_check,
         now,
     })
 }
@@ -187,7 +194,7 @@ fn repositories(
     }
 
     let search = registry.search(name);
-    let is_owned = |name| search.upstreams.iter().any(|view| !view.is_hub() && view.policy.owns(name));
+    let is_owned = |name| search.owners(name).any(|view| !view.is_hub());
     if request.is_to_mirror
         && let Some(hub) = at(HUB)
     {
@@ -195,7 +202,7 @@ fn repositories(
             return Ok((hub, None));
         }
 
-        let asked = search.upstreams.iter().filter(|view| view.is_hub() || view.policy.owns(name));
+        let asked = search.open_to(name).filter(|view| view.is_hub() || view.policy.owns(name));
         let written = (search.narrowed(asked.cloned().collect()), name.clone());
         return Ok((written, None));
     }
@@ -204,7 +211,7 @@ fn repositories(
     let official = if may_be_official { at(HUB) } else { None };
     let official = official.filter(|(hub, official)| {
         let is_searched = hub.upstreams.iter().any(|view| !view.upstream.settings.needs_host());
-        is_searched && !search.upstreams.iter().any(|view| view.policy.owns(official))
+        is_searched && search.owners(official).next().is_none()
     });
     Ok(((Arc::clone(search), name.clone()), official))
 }
@@ -213,6 +220,8 @@ fn repositories(
 struct ListBuilder<'a> {
     registry: &'a RegistryView,
     is_by_digest: bool,
+    /// The only full name that a worker may get.
+    claimed: Option<&'a FullName>,
     candidates: Vec<Candidate>,
     /// Whether any upstream on the list is not denied.
     has_allowed: bool,
@@ -220,14 +229,24 @@ struct ListBuilder<'a> {
     denied: Option<Arc<Denial>>,
     /// The denial of an upstream that is not on the list.
     excluded: Option<Arc<Denial>>,
-    /// For a request by digest: the replacements of the names so far, by full name. They are added at the end.
-    replacements: Vec<(String, Option<Candidate>)>,
+    /// For a request by digest: the replacements of the names so far, by full name, each with its rules. They are added
+    /// at the end.
+    replacements: Vec<(String, Option<(Candidate, ClientRules)>)>,
 }
 
 impl<'a> ListBuilder<'a> {
     fn new(registry: &'a RegistryView, is_by_digest: bool) -> Self {
         let (candidates, replacements) = (Vec::new(), Vec::new());
-        Self { registry, is_by_digest, candidates, has_allowed: false, denied: None, excluded: None, replacements }
+        Self {
+            registry,
+            is_by_digest,
+            claimed: None,
+            candidates,
+            has_allowed: false,
+            denied: None,
+            excluded: None,
+            replacements,
+        }
     }
 
     /// Adds a repository at those of its upstreams that may be asked. Returns whether the list goes on after it.
@@ -250,13 +269,13 @@ impl<'a> ListBuilder<'a> {
         for upstream in &view.upstreams {
             let name = upstream.full_name(repository);
             let of_image = rules.of_image(&name);
-            if of_image.is_uncovered() {
+            if of_image.is_uncovered() || self.claimed.is_some_and(|claimed| *claimed != name) {
                 self.denied.get_or_insert_with(|| Arc::new(Denial::of_worker()));
                 continue;
             }
 
             if self.is_by_digest {
-                self.collect_replacements(&whole, upstream, &of_image);
+                self.collect_replacements(&whole, upstream, rules, &of_image);
             }
 
             let of_list = if whole.reference.is_none() { of_image.replacing_all_tags() } else { None };
@@ -264,7 +283,7 @@ impl<'a> ListBuilder<'a> {
                 Some(rule) if rule.rule.replacement_name().is_some() => {
                     self.push_some(&whole, &view, asked);
                     match replacement(self.registry, &whole, upstream, rule, &of_image) {
-                        Some(replacement) => drop(self.add(replacement, &rules.without_replacements())),
+                        Some(replacement) => drop(self.add(replacement, &rules.after_replacement(rule))),
                         None => self.excluded = Some(Arc::new(Denial::of_group(rule, Some(upstream.upstream.id)))),
                     }
                     let has_wildcard = rule.rule.image.as_str().contains('*');
@@ -300,14 +319,21 @@ impl<'a> ListBuilder<'a> {
     }
 
     /// For a request by digest, remembers the replacements of `whole` at `upstream`.
-    fn collect_replacements(&mut self, whole: &Candidate, upstream: &Arc<UpstreamView>, rules: &ImageRules) {
-        for rule in rules.replacing() {
-            if self.replacements.len() < limits::REPLACEMENTS_MAX
-                && let Some(target) = rule.replacement(&upstream.full_name(whole.permit.repository()))
+    fn collect_replacements(
+        &mut self,
+        whole: &Candidate,
+        upstream: &Arc<UpstreamView>,
+        rules: &ClientRules,
+        of_image: &ImageRules,
+    ) {
+        for rule in of_image.replacing() {
+            // The company and the group can each have the most replacements for a name.
+            if self.replacements.len() < 2 * limits::REPLACEMENTS_MAX
+                && let Some(target) = of_image.replacement(rule)
                 && self.replacements.iter().all(|(known, _)| *known != target)
             {
-                let candidate = replacement(self.registry, whole, upstream, rule, rules);
-                self.replacements.push((target, candidate));
+                let candidate = replacement(self.registry, whole, upstream, rule, of_image);
+                self.replacements.push((target, candidate.map(|candidate| (candidate, rules.after_replacement(rule)))));
             }
         }
     }
@@ -316,12 +342,16 @@ impl<'a> ListBuilder<'a> {
     /// configuration makes a request expensive.
     ///
     /// A client that may not use accounts has got no image from a replacement that needs one, so that is left out.
-    fn add_replacements_for_digest(&mut self, rules: &ClientRules, may_use_accounts: bool) {
+    fn add_replacements_for_digest(&mut self, may_use_accounts: bool) {
         let mut upstreams = 0;
-        for replacement in std::mem::take(&mut self.replacements).into_iter().filter_map(|(_, found)| found) {
+        // The list grows if the company replaces a replacement of the group.
+        let mut next = 0;
+        while let Some((_, found)) = self.replacements.get_mut(next) {
+            next += 1;
+            let Some((replacement, rules)) = found.take() else { continue };
             if upstreams < limits::UPSTREAMS_PER_REGISTRY && (may_use_accounts || !replacement.uses_account()) {
                 upstreams += replacement.permit.registry().upstreams.len();
-                let _ = self.add(replacement, &rules.without_replacements());
+                let _ = self.add(replacement, &rules);
             }
         }
     }
@@ -353,14 +383,17 @@ fn replacement(
     rule: &GroupRule,
     rules: &ImageRules,
 ) -> Option<Candidate> {
-    let name = upstream.full_name(original.permit.repository());
-    let target = rule.replacement(&name)?;
+    let target = rules.replacement(rule)?;
     let (host, path) = target.split_once('/')?;
     let (view, repository) = registry.for_host(host, &path.parse().ok()?)?;
 
     let image_tag = original.tag().filter(|tag| tag.subject().is_none());
     let other_tag = image_tag.and(rule.replacement_tag()).cloned().map(Reference::Tag);
-    let notice = rules.warning(image_tag).map_or(&rule.notice, |(_, notice)| notice).clone();
+    let notice = rules.warning(image_tag).map_or(rule.notice(), |(_, notice)| notice).clone();
+    let (name, upstream) = match &original.replaced {
+        Some(earlier) => (earlier.original.clone(), &earlier.upstream),
+        None => (upstream.full_name(original.permit.repository()), upstream),
+    };
     Some(Candidate {
         permit: Permit::new(Arc::clone(view), repository),
         reference: other_tag.or_else(|| original.reference.clone()),

@@ -1,10 +1,11 @@
 use roadstead_base::config::AnonymousPull;
 use roadstead_metadata::snapshot::{Snapshot, UpstreamCredentials};
-use roadstead_proto::configuration::registry::{GroupId, Registry, RegistryId, UpstreamId};
-use roadstead_proto::configuration::rule::{GroupRules, OwnedImages};
+use roadstead_proto::configuration::registry::{Group, GroupId, Registry, RegistryId, UpstreamId};
+use roadstead_proto::configuration::rule::OwnedImages;
 use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings};
 use roadstead_proto::epoch::{Epoch, Revision};
 use roadstead_proto::image::digest::Digest;
+use roadstead_proto::policy::GroupPolicy;
 
 use super::*;
 use crate::authentication::Principal;
@@ -24,14 +25,12 @@ fn snapshot(rules: &[&str]) -> Snapshot {
         Arc::new(UpstreamView::new(upstream, Arc::default(), UpstreamCredentials::Anonymous))
     };
     let registry = Registry::new(RegistryId(1), GroupId(1), "ci".into(), Revision(1), Timestamp(0));
-    let rules = GroupRules::new(rules.iter().map(|rule| rule.parse().unwrap()).collect()).unwrap();
     let upstreams = (1..).zip(hosts).map(view).collect();
     let view = RegistryView::new(
         Registry { official_images: true, ..registry },
         Arc::default(),
         upstreams,
-        rules,
-        Default::default(),
+        GroupPolicy::alone(&Group::with_rules(1, rules), Default::default()),
     );
     Snapshot { registries: [(RegistryId(1), Arc::new(view))].into_iter().collect(), ..Snapshot::default() }
 }

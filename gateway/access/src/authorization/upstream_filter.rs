@@ -29,7 +29,8 @@ pub(super) fn apply(
     // must not be able to take over this registry's images that way. A reservation by another group's upstream
     // therefore excludes only later upstreams and public registries, which must not learn the name. It is ignored if the
     // registry's own group has reserved the name.
-    let owners: Vec<_> = view.upstreams.iter().map(|upstream| (upstream, upstream.policy.owns(repository))).collect();
+    let owners: Vec<_> =
+        view.open_to(repository).map(|upstream| (upstream, upstream.policy.owns(repository))).collect();
     let is_owned_in_group = owners.iter().any(|(upstream, owns)| *owns && upstream.other_group.is_none());
 
     let has_owner = owners.iter().any(|(_, owns)| *owns);
@@ -86,7 +87,6 @@ mod tests {
             registry,
             Arc::default(),
             (1..).zip(upstreams).map(view).collect(),
-            Default::default(),
             Default::default(),
         ));
         let (allowed, denial) = apply(&registry, &"team/app".parse().unwrap(), None);

@@ -11,7 +11,6 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::query::{Consistency, DryRun, DryRunQuery};
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::{MetaError, MetaStoreExt as _};
-use tokio::sync::Mutex;
 
 use super::Call;
 use crate::error::ApiError;
@@ -19,40 +18,6 @@ use crate::hazards::{Displacement, Examiner};
 
 /// How often a change is examined, if other changes keep coming between the examination and the command.
 const EXAMINATIONS_MAX: usize = 100;
-
-/// The result of the steps of a preview so far.
-pub(crate) struct PreviewState {
-    examiner: Examiner,
-    proposals: Vec<Proposal>,
-    /// The configuration before the first step.
-    initial: Configuration,
-    pub(super) configuration: Configuration,
-    pub(crate) hazards: Vec<Hazard>,
-}
-
-impl PreviewState {
-    pub(crate) async fn begin(call: &Call) -> Result<Self, ApiError> {
-        let configuration = call.configuration().await?;
-        Ok(Self {
-            examiner: call.examiner(),
-            proposals: Vec::new(),
-            initial: configuration.clone(),
-            configuration,
-            hazards: Vec::new(),
-        })
-    }
-
-    /// The private names that the steps so far displace as a whole.
-    pub(crate) async fn displaced(&mut self) -> Vec<Displacement> {
-        self.examiner.displaced(&self.initial, &self.configuration).await
-    }
-
-    pub(super) fn report(&mut self, hazard: Hazard) {
-        if !self.hazards.contains(&hazard) {
-            self.hazards.push(hazard);
-        }
-    }
-}
 
 /// A command that has been examined and proposed.
 pub(super) struct Examined {
@@ -64,7 +29,7 @@ pub(super) struct Examined {
 }
 
 /// Whether a command can change which upstreams a registry asks for a name without a host, or in which order.
-fn may_displace(command: &Command) -> bool {
+pub(crate) fn may_displace(command: &Command) -> bool {
     matches!(
         command,
         Command::UpdateUpstream { .. }
@@ -78,9 +43,10 @@ fn may_displace(command: &Command) -> bool {
 /// Whether a command can have a hazard. The match has no wildcard, so that a new command needs a decision here.
 #[expect(clippy::match_same_arms, reason = "each arm has its own reason")]
 #[deny(clippy::wildcard_enum_match_arm)]
-pub(super) fn may_be_hazardous(command: &Command) -> bool {
+pub(crate) fn may_be_hazardous(command: &Command) -> bool {
     match command {
         Command::Within { command, .. } => may_be_hazardous(command),
+        Command::Transaction(commands) => commands.iter().any(may_be_hazardous),
 
         // These decide which images clients get, and from where.
         Command::ChangeRules { rules, if_rules, .. } => rules.filtered(|rule| rule.effect != Effect::Pin) != *if_rules,
@@ -207,6 +173,20 @@ impl Call {
         examiner.displaced(before, after).await
     }
 
+    /// All hazards of a change from one configuration to another. `displaced` are the private names whose sources it
+    /// would forget.
+    pub(crate) async fn hazards_between(
+        &self,
+        examiner: &mut Examiner,
+        [before, after]: [&Configuration; 2],
+        displaced: &[Displacement],
+        open_shared_upstreams: bool,
+    ) -> Result<Vec<Hazard>, ApiError> {
+        let mut hazards = examiner.hazards(before, after, displaced, open_shared_upstreams).await?;
+        hazards.extend(self.pins_lost_between(before, after).await?);
+        Ok(hazards)
+    }
+
     /// Proposes a command, unless it has hazards that the call does not accept.
     pub(super) async fn examine_and_propose(
         &self,
@@ -230,8 +210,8 @@ impl Call {
 
             let displaced = self.displaced_by(command, &mut examiner, [&before, &after]).await;
             if !self.accepted.is_all() {
-                let mut hazards = examiner.hazards(&before, &after, &displaced, open_shared_upstreams).await?;
-                hazards.extend(self.pins_lost_between(&before, &after).await?);
+                let mut hazards =
+                    self.hazards_between(&mut examiner, [&before, &after], &displaced, open_shared_upstreams).await?;
                 hazards.retain(|hazard| !self.accepted.accepts(hazard));
                 if !hazards.is_empty() {
                     return Err(ApiError::Hazards(hazards));
@@ -262,39 +242,5 @@ impl Call {
     pub(super) async fn configuration_after(&self, command: &Command) -> Result<Configuration, ApiError> {
         let proposal = Proposal { at: self.now(), command: self.limited(command, false, None) };
         Ok(self.common.newest_available(&DryRunQuery(vec![proposal])).await?.configuration)
-    }
-
-    /// Adds a command to a preview. Returns the outcome and the configuration that the command would have.
-    pub(super) async fn preview_change(
-        &self,
-        preview: &Mutex<PreviewState>,
-        command: Command,
-        open_shared_upstreams: bool,
-    ) -> Result<(Outcome, Configuration), ApiError> {
-        let mut guard = preview.lock().await;
-        let state = &mut *guard;
-        let at = self.now();
-
-        // The earlier commands have passed their limits, which are costly to check again.
-        let mut proposals = state.proposals.clone();
-        proposals.push(Proposal { at, command: self.limited(&command, open_shared_upstreams, None) });
-        let DryRun { configuration, outcome } =
-            *self.common.meta.query(&DryRunQuery(proposals), Consistency::Local).await?;
-        let outcome = outcome?;
-
-        if may_be_hazardous(&command) {
-            let displaced =
-                self.displaced_by(&command, &mut state.examiner, [&state.configuration, &configuration]).await;
-            let mut hazards =
-                state.examiner.hazards(&state.configuration, &configuration, &displaced, open_shared_upstreams).await?;
-            hazards.extend(self.pins_lost_between(&state.configuration, &configuration).await?);
-            for hazard in hazards {
-                state.report(hazard);
-            }
-        }
-
-        state.proposals.push(Proposal { at, command });
-        state.configuration = configuration.clone();
-        Ok((outcome, configuration))
     }
 }

@@ -1,5 +1,6 @@
 //! Defines `Call`, the context that every API handler receives: the caller, the requested page, and shared helper methods.
 
+mod company;
 mod edit;
 mod examination;
 mod group_isolation;
@@ -31,15 +32,14 @@ use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::time::Timestamp;
 use roadstead_records::audit::record::ChangeRecord;
 use serde::Serialize;
-use tokio::sync::Mutex;
 use tracing::{info, warn};
 
 pub(crate) use self::edit::CHANGE_TRIES_MAX;
 use self::examination::Examined;
-pub(crate) use self::examination::PreviewState;
+pub(crate) use self::examination::{may_be_hazardous, may_displace};
 pub(crate) use self::purges::Purged;
 use crate::audited_changes::{AuditedChange, created_id, described, recalled_repository};
-use crate::audited_values::{self, cut, may_change_access, only_blocks};
+use crate::audited_values::{self, Settings, cut, may_change_access, only_blocks};
 use crate::error::{ApiError, ErrorFormat};
 use crate::hazards::Displacement;
 use crate::pagination::{ListExtent, PageParams};
@@ -48,11 +48,12 @@ use crate::services::{
     AccessServices, CommonServices, DiagnosisServices, MaintenanceServices, ReportServices, Services, SettingsServices,
 };
 use crate::sources::forgetting;
+use crate::steps::{Staged, StepContext};
 
 /// The key under which admins take turns. No group has this ID.
 const ADMINS: GroupId = GroupId(0);
 
-const NO_ROOM_FOR_RECORDS: &str = "too many changes were made today, and the audit log has no room for more: ask an admin, or try again after midnight UTC";
+pub(crate) const NO_ROOM_FOR_RECORDS: &str = "too many changes were made today, and the audit log has no room for more: ask an admin, or try again after midnight UTC";
 
 /// A call of the management API with verified credentials and parsed parameters.
 #[derive(Clone)]
@@ -82,8 +83,8 @@ pub(crate) struct Call {
     /// Whether private names keep their sources when a change displaces them. Otherwise that is a hazard, and accepting
     /// it forgets these sources.
     pub(crate) keeps_sources: bool,
-    /// Set if the call is a step of a preview. It then sees the result of the earlier steps, and changes nothing.
-    pub(crate) preview: Option<Arc<Mutex<PreviewState>>>,
+    /// Set if the call is a [step](crate::steps). It then sees the result of the earlier steps, and changes nothing.
+    pub(crate) step: Option<StepContext>,
 }
 
 /// An API call, together with the services `S` that its handler needs (for example those for reports).
@@ -141,7 +142,7 @@ calls! {
     MaintenanceCall = MaintenanceServices, maintenance;
 }
 
-#[derive(Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct ChangeOptions {
     /// The rules that the change adds and removes, for the audit log.
     pub(crate) rules: Option<RuleChanges>,
@@ -165,15 +166,21 @@ impl Call {
         let common = Arc::clone(&self.common);
         let caller = self.caller.clone();
         async move {
-            let has_lost_rights = |snapshot: &Snapshot| {
-                let current = caller.renewed(snapshot);
-                current.is_none_or(|current| !current.role.includes(caller.role) || current.group != caller.group)
-            };
             tokio::select! {
                 () = common.draining.cancelled() => {}
-                () = common.snapshots.wait_until(has_lost_rights) => {}
+                () = common.snapshots.wait_until(|snapshot| has_lost_rights(&caller, snapshot)) => {}
             }
         }
+    }
+
+    /// Fails if the caller has lost its role or group since the call began.
+    pub(crate) fn check_rights_unchanged(&self) -> Result<(), ApiError> {
+        if has_lost_rights(&self.caller, &self.snapshot()) { Err(ApiError::Unauthorized) } else { Ok(()) }
+    }
+
+    /// Whether the call is a step of a transaction, which checks some things only for its result.
+    pub(crate) fn is_in_transaction(&self) -> bool {
+        self.step.as_ref().is_some_and(|step| step.is_in_transaction)
     }
 
     pub(crate) fn is_admin(&self) -> bool {
@@ -189,15 +196,15 @@ impl Call {
         self.common.snapshots.current()
     }
 
-    pub(crate) async fn configuration(&self) -> Result<Configuration, ApiError> {
-        if let Some(preview) = &self.preview {
-            return Ok(preview.lock().await.configuration.clone());
+    pub(crate) async fn configuration(&self) -> Result<Arc<Configuration>, ApiError> {
+        if let Some(step) = &self.step {
+            return Ok(Arc::clone(&step.configuration));
         }
         // Asking the nodes would only wait for those that are gone, and the others may be behind this gateway.
         if self.outlives_quorum && self.common.snapshots.contact().is_without_quorum() {
-            return Ok(Configuration::clone(&self.common.snapshots.configuration()));
+            return Ok(self.common.snapshots.configuration());
         }
-        Ok(self.common.configuration().await?)
+        Ok(Arc::new(self.common.configuration().await?))
     }
 
     /// The configuration for a page of a report. Reading the newest one for every page would make a long report cost more
@@ -206,7 +213,7 @@ impl Call {
         if self.page.page > 1 {
             return Ok(self.common.snapshots.configuration());
         }
-        Ok(Arc::new(self.configuration().await?))
+        self.configuration().await
     }
 
     /// Applies a configuration change and records it in the audit log. Returns its outcome and the new configuration.
@@ -232,15 +239,19 @@ impl Call {
         command: Command,
         options: ChangeOptions,
     ) -> Result<(Outcome, Configuration), ApiError> {
+        if self.may_bind_other_groups(&command) {
+            return self.change_as_checked(command, options).await;
+        }
+
         // Concurrent examinations would make each other start again.
         let needs_turn = !self.is_admin() || self.must_examine(&command);
         let turn = if needs_turn { self.take_turn().await } else { None };
         self.change_in_turn(turn, command, options, None).await
     }
 
-    /// Waits for the other changes of the caller's group, or of admins, at this gateway. A preview does not wait.
-    async fn take_turn(&self) -> Option<Slot> {
-        if self.preview.is_some() {
+    /// Waits for the other changes of the caller's group, or of admins, at this gateway. A step does not wait.
+    pub(crate) async fn take_turn(&self) -> Option<Slot> {
+        if self.step.is_some() {
             return None;
         }
         Some(self.common.change_turns.take(&self.limited_group().unwrap_or(ADMINS)).await)
@@ -258,14 +269,16 @@ impl Call {
         if let Some(purged) = Purged::by(&command) {
             self.examine_purge(purged).await?;
             // A purge changes nothing in the configuration of a preview.
-            if self.preview.is_some() {
-                return Ok((Outcome::Done, self.configuration().await?));
+            if let Some(step) = &self.step {
+                return Ok((Outcome::Done, Configuration::clone(&step.configuration)));
             }
         }
-        if let Some(preview) = &self.preview {
-            return self.preview_change(preview, command, options.open_shared_upstreams).await;
+        if self.step.is_some() {
+            let staged =
+                Staged { command, options, about: self.about.get().copied(), keeps_sources: self.keeps_sources };
+            return Err(ApiError::Staged(Box::new(staged)));
         }
-        if !self.can_confirm() && examination::may_be_hazardous(&command) {
+        if !self.can_confirm() && may_be_hazardous(&command) {
             self.protect_pins_from(&command).await?;
         }
 
@@ -306,7 +319,7 @@ impl Call {
 
     /// Returns the group whose limits apply to this caller's configuration changes: the caller's own group. `None` for
     /// admins, who have no such limits.
-    fn limited_group(&self) -> Option<GroupId> {
+    pub(crate) fn limited_group(&self) -> Option<GroupId> {
         (!self.is_admin()).then_some(self.caller.group)
     }
 
@@ -365,8 +378,8 @@ impl Call {
             Err(error) => Err(error),
         };
         if let Some(before) = &before {
-            let after = result.as_ref().ok().map(|(_, after)| after);
-            audited_values::complete(&mut change, &command, before, after);
+            let after = result.as_ref().ok().map(|(_, after)| Settings::of(after));
+            audited_values::complete(&mut change, &command, &Settings::of(before), after.as_ref());
         }
         if let Ok((_, after)) = &result {
             change.related.extend(recalled_repository(&command, after));
@@ -377,16 +390,27 @@ impl Call {
         Ok(Applied { outcome, configuration, displaced })
     }
 
-    /// Wraps a command with the limits of this caller.
-    fn limited(&self, command: &Command, open_shared_upstreams: bool, if_unchanged_since: Option<Revision>) -> Command {
+    /// The limits on the size of the configuration for this caller.
+    pub(crate) fn quota(&self) -> ConfigurationQuota {
         let total = limits::CONFIGURATION_MAX;
         let per_group = if self.is_admin() { total } else { self.common.limits.configuration_per_group };
+        ConfigurationQuota { per_group, total }
+    }
+
+    /// Wraps a command with the limits of this caller.
+    pub(crate) fn limited(
+        &self,
+        command: &Command,
+        open_shared_upstreams: bool,
+        if_unchanged_since: Option<Revision>,
+    ) -> Command {
         Command::Within {
-            quota: ConfigurationQuota { per_group, total },
+            quota: self.quota(),
             open_shared_upstreams: open_shared_upstreams && self.is_admin(),
             if_unchanged_since,
             remembers_removals: true,
             keeps_cooldowns: true,
+            searched_max: Some(self.common.limits.upstreams_per_registry),
             command: Box::new(command.clone()),
         }
     }
@@ -427,11 +451,29 @@ impl Call {
         outcome: String,
         admin_outcome: Option<String>,
     ) {
-        if self.preview.is_some() {
+        if self.step.is_some() {
             return;
         }
 
-        let AuditedChange { action, object, related, group, values, mut rules, changes_access } = what;
+        let changes_access = what.changes_access;
+        let record = self.change_record(what, &outcome, admin_outcome.as_deref());
+
+        // A group without room can still block images. Repeats of that are merged, so that they cannot fill the log.
+        let has_room = self.limited_group().is_none_or(|group| self.common.audit.has_room_for_change(group, false));
+        if changes_access && has_room {
+            self.common.audit.access_change(record, self.limited_group()).await;
+        } else {
+            self.common.audit.change(record).await;
+        }
+    }
+
+    pub(crate) fn change_record(
+        &self,
+        what: AuditedChange,
+        outcome: &str,
+        admin_outcome: Option<&str>,
+    ) -> ChangeRecord {
+        let AuditedChange { action, object, related, group, values, mut rules, changes_access: _ } = what;
         for text in rules.iter_mut().flat_map(|rules| rules.added.iter_mut().chain(&mut rules.removed)) {
             *text = cut(text);
         }
@@ -450,9 +492,9 @@ impl Call {
             self.fields.iter().filter(|name| *name != "if_updated_at").cloned().collect()
         };
 
-        let outcome = cut(&outcome);
-        let admin_outcome = admin_outcome.as_deref().map(cut);
-        let record = ChangeRecord {
+        let outcome = cut(outcome);
+        let admin_outcome = admin_outcome.map(cut);
+        ChangeRecord {
             at: self.now(),
             request: self.request.clone(),
             principal: self.caller.name().into(),
@@ -467,14 +509,6 @@ impl Call {
                 outcome,
                 admin_outcome,
             },
-        };
-
-        // A group without room can still block images. Repeats of that are merged, so that they cannot fill the log.
-        let has_room = self.limited_group().is_none_or(|group| self.common.audit.has_room_for_change(group, false));
-        if changes_access && has_room {
-            self.common.audit.access_change(record, self.limited_group()).await;
-        } else {
-            self.common.audit.change(record).await;
         }
     }
 
@@ -492,6 +526,11 @@ impl Call {
     pub(crate) fn paged<R: Serialize>(&self, body: &R, extent: ListExtent) -> Result<Reply<R>, ApiError> {
         Ok(Reply::json(body)?.with(self.page.headers(extent, &self.base, &self.uri)))
     }
+}
+
+fn has_lost_rights(caller: &AuthenticatedPrincipal, snapshot: &Snapshot) -> bool {
+    let current = caller.renewed(snapshot);
+    current.is_none_or(|current| !current.role.includes(caller.role) || current.group != caller.group)
 }
 
 /// Checks the parameter `if_updated_at`. `updated_at` is `None` if the object no longer exists.

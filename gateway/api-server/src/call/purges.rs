@@ -31,26 +31,20 @@ impl<'a> Purged<'a> {
 }
 
 impl Call {
-    /// Refuses a purge that has a hazard, unless the call accepts it. A preview only reports it.
+    /// Refuses a purge that has a hazard, unless the call accepts it. A step of a preview accepts none, so that all are reported.
     pub(crate) async fn examine_purge(&self, purged: Purged<'_>) -> Result<(), ApiError> {
-        if self.can_confirm() && self.preview.is_none() && self.accepted.contains(HazardKind::PinnedImageLost) {
+        if self.can_confirm() && self.step.is_none() && self.accepted.contains(HazardKind::PinnedImageLost) {
             return Ok(());
         }
 
-        let mut hazards = self.lost_pins(&self.configuration().await?, purged).await?;
-        if let Some(preview) = &self.preview {
-            let mut state = preview.lock().await;
-            for hazard in hazards {
-                state.report(hazard);
+        let configuration = self.configuration().await?;
+        let mut hazards = self.lost_pins(&configuration, &configuration.groups, purged).await?;
+        if self.step.is_none() {
+            if !self.can_confirm() {
+                return refuse_losses(&hazards);
             }
-            return Ok(());
+            hazards.retain(|hazard| !self.accepted.accepts(hazard));
         }
-
-        if !self.can_confirm() {
-            return refuse_losses(&hazards);
-        }
-
-        hazards.retain(|hazard| !self.accepted.accepts(hazard));
         if hazards.is_empty() { Ok(()) } else { Err(ApiError::Hazards(hazards)) }
     }
 

@@ -5,7 +5,7 @@
 //! is forgotten.
 
 use roadstead_access::authorization::{Candidates, KnownSource, Restriction};
-use roadstead_api::hazard::{DisplacedNames, Hazard, HazardKind};
+use roadstead_api::hazard::{Hazard, HazardKind};
 use roadstead_proto::cache::source::RepositorySource;
 use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::image::name::RepositoryName;
@@ -20,12 +20,6 @@ pub(crate) struct Displacement {
     /// Sorted.
     pub(crate) repositories: Vec<RepositoryName>,
     pub(crate) hazard: Hazard,
-}
-
-impl From<Displacement> for DisplacedNames {
-    fn from(Displacement { registry, repositories, hazard }: Displacement) -> Self {
-        Self { registry_id: registry.0, repositories: repositories.iter().map(ToString::to_string).collect(), hazard }
-    }
 }
 
 /// What happens to the pulls of a displaced name once its source is forgotten.

@@ -13,28 +13,25 @@ use roadstead_proto::configuration::upstream::{Upstream, UpstreamSettings};
 pub(super) struct Lineup<'a> {
     pub(super) registry: &'a Registry,
     pub(super) upstreams: Vec<&'a Upstream>,
+    by_id: HashMap<UpstreamId, &'a Upstream>,
 }
 
 impl<'a> Lineup<'a> {
-    pub(super) fn all(configuration: &'a Configuration) -> BTreeMap<RegistryId, Self> {
-        let upstreams: HashMap<UpstreamId, &Upstream> =
-            configuration.upstreams.iter().map(|upstream| (upstream.id, upstream)).collect();
-        let mut all: BTreeMap<RegistryId, Self> = configuration
-            .registries
-            .iter()
-            .map(|registry| (registry.id, Self { registry, upstreams: Vec::new() }))
-            .collect();
+    pub(super) fn new(registry: &'a Registry, upstreams: impl IntoIterator<Item = &'a Upstream>) -> Self {
+        let upstreams = Vec::from_iter(upstreams);
+        Self { registry, by_id: upstreams.iter().map(|upstream| (upstream.id, *upstream)).collect(), upstreams }
+    }
 
-        for link in &configuration.links {
-            if let Some(lineup) = all.get_mut(&link.registry) {
-                lineup.upstreams.extend(upstreams.get(&link.upstream).copied());
-            }
-        }
-        all
+    pub(super) fn all(configuration: &'a Configuration) -> BTreeMap<RegistryId, Self> {
+        let lineup = |registry: &'a Registry| {
+            let links = configuration.links_of(registry.id);
+            (registry.id, Self::new(registry, links.filter_map(|link| configuration.upstream(link.upstream))))
+        };
+        configuration.registries.iter().map(lineup).collect()
     }
 
     pub(super) fn upstream(&self, id: UpstreamId) -> Option<&'a Upstream> {
-        self.upstreams.iter().copied().find(|upstream| upstream.id == id)
+        self.by_id.get(&id).copied()
     }
 
     pub(super) fn is_shared(&self, upstream: &Upstream) -> bool {

@@ -26,7 +26,7 @@ impl Sample {
     }
 
     pub(super) fn lineup(&self) -> Lineup<'_> {
-        Lineup { registry: &self.registry, upstreams: self.upstreams.iter().collect() }
+        Lineup::new(&self.registry, &self.upstreams)
     }
 }
 

@@ -52,6 +52,6 @@ pub(crate) async fn list(
 
 pub(crate) async fn delete(call: SettingsCall, id: String) -> Result<(), ApiError> {
     let entry = entry_of_id(&id).ok_or(ApiError::NotFound)?;
-    call.upstream(&call.configuration().await?, entry.upstream.0)?;
+    call.upstream(&*call.configuration().await?, entry.upstream.0)?;
     if call.purge_entry(entry).await? { Ok(()) } else { Err(ApiError::NotFound) }
 }

@@ -6,6 +6,7 @@ use roadstead_proto::configuration::registry::{Link, LinkId};
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::outcome::Outcome;
 
+use super::ANY_NUMBER_OF_UPSTREAMS;
 use crate::call::{Call, ChangeOptions};
 use crate::error::ApiError;
 
@@ -41,7 +42,7 @@ async fn link_upstream(
     let registry = call.registry(&configuration, fields.registry_id)?;
     let upstream = call.upstream(&configuration, fields.upstream_id)?;
 
-    let at_most = call.common.limits.upstreams_per_registry;
+    let at_most = ANY_NUMBER_OF_UPSTREAMS;
     let command = Command::Link { registry: registry.id, upstream: upstream.id, at_most, across_groups };
     let (outcome, _) = call.change_with(command, options).await?;
     let Outcome::Linked { link, position } = outcome else { return Err(ApiError::unexpected(&outcome)) };
@@ -53,7 +54,7 @@ pub(crate) async fn move_link(
     id: u64,
     LinkPosition { position }: LinkPosition,
 ) -> Result<api::Link, ApiError> {
-    let link = find_link(&call, &call.configuration().await?, id)?;
+    let link = find_link(&call, &*call.configuration().await?, id)?;
 
     // A position past the end means the last one. A position below 1 becomes 0, which is refused.
     let position = u32::try_from(position.max(0)).unwrap_or(u32::MAX);
@@ -63,6 +64,6 @@ pub(crate) async fn move_link(
 }
 
 pub(crate) async fn delete(call: Call, id: u64) -> Result<(), ApiError> {
-    let link = find_link(&call, &call.configuration().await?, id)?;
+    let link = find_link(&call, &*call.configuration().await?, id)?;
     call.execute(Command::Unlink(link.id)).await
 }

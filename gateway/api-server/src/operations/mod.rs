@@ -12,3 +12,7 @@ pub(crate) mod links;
 pub(crate) mod own_secrets;
 pub(crate) mod registries;
 pub(crate) mod upstreams;
+
+/// The value of a command's `at_most` for the upstreams of a registry. Only those that it searches in order are limited,
+/// by `searched_max` of the enclosing command.
+pub(crate) const ANY_NUMBER_OF_UPSTREAMS: usize = usize::MAX;

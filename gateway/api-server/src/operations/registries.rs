@@ -4,7 +4,7 @@ use roadstead_api::spec::{description, name};
 use roadstead_api::{GroupName, RegistryFields, RegistrySpec};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::prefix::Prefix;
-use roadstead_proto::configuration::registry::Registry;
+use roadstead_proto::configuration::registry::{GroupRef, Registry};
 use roadstead_proto::metadata::command::{Command, CreateRegistry, UpdateRegistry};
 
 use crate::call::{Call, ChangeOptions, SettingsCall, find_group};
@@ -16,16 +16,19 @@ pub(crate) async fn create(
     group: GroupName,
     fields: RegistryFields,
 ) -> Result<(Registry, Configuration), ApiError> {
-    match find_group(&call.configuration().await?, &group) {
-        Ok(existing) => call.authorise(existing.id)?,
+    let (group, create_group) = match find_group(&*call.configuration().await?, &group) {
+        Ok(existing) => {
+            call.authorise(existing.id)?;
+            (GroupRef::Id(existing.id), false)
+        }
         // If the group does not exist, an admin's call creates it. Other callers get 404.
-        Err(_) if call.is_admin() => {}
+        Err(_) if call.is_admin() => (group.reference().ok_or_else(|| ApiError::invalid("id"))?, true),
         Err(error) => return Err(error),
-    }
+    };
 
     let command = Command::CreateRegistry(CreateRegistry {
-        group: group.reference().ok_or_else(|| ApiError::invalid("id"))?,
-        create_group: call.is_admin(),
+        group,
+        create_group,
         name: name(&fields.name.unwrap_or_default())?,
         description: fields.description.as_deref().map(description).transpose()?.flatten(),
         at_most: call.common.limits.registries_per_group,

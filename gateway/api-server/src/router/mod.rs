@@ -3,10 +3,12 @@
 mod handler;
 
 use std::any::TypeId;
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, LazyLock, OnceLock};
 
+use axum::body::Body;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, Request, State};
 use axum::response::Response;
@@ -18,12 +20,16 @@ use http::request::Parts;
 use http::{HeaderValue, Uri};
 use roadstead_access::authentication::AuthenticatedPrincipal;
 use roadstead_access::authentication::error::AuthError;
-use roadstead_api::endpoints::{Endpoint, Operation, Parameter};
+use roadstead_api::endpoints::{Endpoint, Operation, Parameter, ParameterLocation};
 use roadstead_api::hazard::{ACCEPT_HAZARDS, AcceptedHazards, KEEP_SOURCES, PreviewStep};
 use roadstead_base::config::AnonymousPull;
+use roadstead_base::http_server::request_body::BodyError;
 use roadstead_base::http_server::{Authentication, Authorized, IncomingRequest, request_body};
 use roadstead_base::limits::buffer_memory::{Buffer, BufferOwner};
+use roadstead_base::limits::concurrency::{ConcurrencyLimits, Slot};
+use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::token::Role;
+use roadstead_proto::limits;
 use roadstead_rpc::pb::admin::v1::{NodeRole, NodeStatus};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -36,6 +42,9 @@ use crate::pagination::PageParams;
 use crate::reply::EncodedReply;
 use crate::services::{CommonServices, DiagnosisServices, Services, usage_query};
 use crate::{openapi, params, presented_token};
+
+/// How many requests with a large body a gateway serves at once. Each group gets one of them, and admins get one.
+const LARGE_REQUESTS_MAX: usize = 8;
 
 /// A handler whose types have been checked against its endpoint, and then erased.
 type ErasedHandler<C = Call> = Arc<dyn Fn(C, &Arc<Services>, JsonArguments) -> Started + Send + Sync>;
@@ -63,6 +72,8 @@ pub(super) struct Route {
     handler: ErasedHandler,
     /// The handler for calls without credentials. Most endpoints have none, and refuse such calls.
     anonymous: Option<ErasedHandler<AnonymousCall>>,
+    /// Set if a body may be as large as a whole configuration. The key is the caller's group, or `None` for an admin.
+    large_requests: Option<ConcurrencyLimits<Option<GroupId>>>,
 }
 
 impl Route {
@@ -104,15 +115,53 @@ impl Route {
     fn erased(endpoint: Operation, checked_type: TypeId, handler: ErasedHandler) -> Self {
         // The methods with which clients build requests, such as `read_as`, change the type of an endpoint.
         assert!(checked_type == endpoint.declared_type, "{} must be routed with its declared types", endpoint.id);
-        Self { endpoint, parameters: OnceLock::new(), handler, anonymous: None }
+        Self { endpoint, parameters: OnceLock::new(), handler, anonymous: None, large_requests: None }
     }
 
-    /// Runs the handler for one step of the preview that `call` belongs to.
+    /// Accepts a body with as much configuration as the caller may store.
+    pub(super) fn with_large_bodies(self) -> Self {
+        Self { large_requests: Some(ConcurrencyLimits::new(LARGE_REQUESTS_MAX, 1)), ..self }
+    }
+
+    /// Reads the body of a request, if the endpoint uses it. The slot must be held for as long as the body is in use.
+    async fn read_body(
+        &self,
+        services: &Services,
+        caller: &AuthenticatedPrincipal,
+        body: Body,
+    ) -> Result<(Bytes, Option<Slot>), ApiError> {
+        if !self.endpoint.takes_body() {
+            return Ok((Bytes::new(), None));
+        }
+        let Some(large_requests) = &self.large_requests else {
+            let buffer = Buffer::new(&services.router.buffers, BufferOwner::Group(caller.group));
+            return Ok((request_body::read(body, buffer).await.map_err(ApiError::Body)?, None));
+        };
+
+        let group = (caller.role != Role::Admin).then_some(caller.group);
+        let per_group = usize::try_from(services.common.limits.configuration_per_group).unwrap_or(usize::MAX);
+        let of_role =
+            if group.is_some() { per_group.saturating_mul(limits::TRANSACTION_BODY_FACTOR) } else { usize::MAX };
+        let max = of_role.clamp(limits::API_BODY_MAX, limits::TRANSACTION_BODY_MAX);
+        if !caller.has_role(self.endpoint.role, caller.group) {
+            drop(request_body::read_large(body, 0).await);
+            return Err(ApiError::Forbidden);
+        }
+
+        let slot = large_requests.take(&group).await;
+        match request_body::read_large(body, max).await {
+            Ok(body) => Ok((body, Some(slot))),
+            Err(BodyError::TooLarge) => Err(ApiError::TransactionTooLarge(max)),
+            Err(error) => Err(ApiError::Body(error)),
+        }
+    }
+
+    /// Runs the handler for one [step](crate::steps) of a preview or a transaction.
     pub(super) async fn run_step(
         &self,
         call: Call,
         services: &Arc<Services>,
-        step: PreviewStep,
+        step: &PreviewStep,
     ) -> Result<EncodedReply, ApiError> {
         if self.endpoint.role == Role::Admin && !call.is_admin() {
             return Err(ApiError::Forbidden);
@@ -120,13 +169,20 @@ impl Route {
 
         let (mut head, ()) = http::Request::new(()).into_parts();
         head.method = self.endpoint.method.clone();
-        let path = HashMap::from([("id".to_owned(), step.id)]);
-        let body = Bytes::from(step.body);
+        let path = HashMap::from([("id".to_owned(), step.id.clone())]);
+        let body = Bytes::from(step.body.clone());
 
-        let parameters = self.parameters.get_or_init(|| self.endpoint.parameters());
-        let parameters = params::read(parameters, self.endpoint.unknown_parameters(), &path, &head, &body).await?;
+        // A step has no query, so its body has all parameters.
+        let mut parameters = Cow::from(self.parameters.get_or_init(|| self.endpoint.parameters()));
+        if !self.endpoint.takes_body() {
+            for parameter in parameters.to_mut().iter_mut().filter(|one| one.location == ParameterLocation::Query) {
+                parameter.location = ParameterLocation::Body;
+            }
+        }
+
+        let parameters = params::read(&parameters, self.endpoint.unknown_parameters(), &path, &head, &body).await?;
         let keeps_sources = call.keeps_sources || is_of_gitlab(&self.endpoint);
-        let call = Call { role: self.endpoint.role, keeps_sources, ..call };
+        let call = Call { role: self.endpoint.role, keeps_sources, about: OnceLock::new(), ..call };
         (self.handler)(call, services, JsonArguments::new(parameters))?.await
     }
 }
@@ -220,13 +276,7 @@ async fn answer(
         // The path parameter is not valid text.
         Err(_) => return Err(ApiError::invalid("id")),
     };
-    // The body is read only if the endpoint uses it.
-    let owner = BufferOwner::Group(caller.group);
-    let body = if route.endpoint.takes_body() {
-        request_body::read(body, Buffer::new(&services.router.buffers, owner)).await.map_err(ApiError::Body)?
-    } else {
-        Bytes::new()
-    };
+    let (body, _slot) = route.read_body(services, &caller, body).await?;
     let parameters = params::read(parameters, unknown, &path, &head, &body).await?;
 
     // The rights are checked again, because the caller may have lost them while it slowly sent the body.
@@ -258,7 +308,7 @@ async fn answer(
         about: OnceLock::new(),
         accepted,
         keeps_sources,
-        preview: None,
+        step: None,
     };
 
     match (route.handler)(call, services, arguments)?.await {

@@ -8,9 +8,9 @@ mod access;
 pub(crate) mod attention;
 mod diagnosis;
 mod maintenance;
-mod policy;
+pub(crate) mod policy;
 mod reports;
-mod settings;
+pub(crate) mod settings;
 
 use crate::router::Route;
 
@@ -37,9 +37,11 @@ pub(super) fn routes() -> Vec<Route> {
         policy::withheld::routes(),
         policy::holds::routes(),
         policy::hold_review::routes(),
+        settings::configuration::routes(),
         settings::webhooks::routes(),
         settings::registries::routes(),
         policy::rules::routes(),
+        policy::inherited_rules::routes(),
         reports::storage::routes(),
         reports::traffic::routes(),
         settings::upstreams::routes(),

@@ -72,7 +72,7 @@ async fn show(call: SettingsCall, id: u64) -> Result<UpstreamWithRegistries, Api
 
 async fn update(call: SettingsCall, id: u64, fields: GitLabUpstreamFields) -> Result<GitLabUpstream, ApiError> {
     // An upstream that the caller cannot see is reported before an invalid field.
-    call.upstream(&call.configuration().await?, id)?;
+    call.upstream(&*call.configuration().await?, id)?;
 
     let (upstream, _) = upstreams::update(&call, id, UpstreamSpec::try_from(fields)?).await?;
     Ok(GitLabUpstream::from(&upstream))

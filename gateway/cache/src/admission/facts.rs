@@ -46,7 +46,7 @@ pub fn query(
     repository: &RepositoryName,
     digests: Vec<Digest>,
 ) -> FactsQuery {
-    let of_host = registry.upstreams.iter().filter(|other| other.host == view.host);
+    let of_host = registry.at_host(&view.host);
     FactsQuery {
         group: registry.registry.group,
         name: view.full_name(repository),

@@ -14,7 +14,7 @@ use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::image::tag_history::{SeenDigest, TagHistory};
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::policy::{
-    Basis, Decision, Evidence, ImageRules, Lookup, ManifestTraits, Obstacle, is_on_probation,
+    Admitted, Basis, Decision, Evidence, ImageRules, Lookup, ManifestTraits, Obstacle, StoredEvidence, is_on_probation,
 };
 use roadstead_proto::records::facts::{DigestFacts, FactsKey, FactsQuery};
 use roadstead_proto::time::Timestamp;
@@ -28,6 +28,15 @@ use crate::resolve::{Resolved, ServeError};
 const FACTS_AT_ONCE: usize = 8;
 
 static NO_RULES: LazyLock<ImageRules> = LazyLock::new(ImageRules::default);
+
+/// Admits the current digest in a group that has no rules and no recalls, which needs no evidence.
+pub(super) fn without_rules(digest: Digest) -> Option<(Admitted, Basis<'static>)> {
+    static NO_EVIDENCE: LazyLock<StoredEvidence> = LazyLock::new(StoredEvidence::default);
+    match NO_RULES.decide(&Reference::Digest(digest), &*NO_EVIDENCE) {
+        Decision::Serve(admitted, basis) => Some((admitted, basis)),
+        Decision::Refuse(_) | Decision::Need(_) => None,
+    }
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
@@ -152,6 +161,11 @@ impl<'a> Inquiry<'a> {
         Ok(())
     }
 
+    /// Whether this decision or the client's next request needs the facts that the recording of the manifest creates.
+    fn depends_on_record(&self) -> bool {
+        self.rules.restricts_digests() || self.image_tag().is_some_and(|tag| self.rules.judges_pin(tag))
+    }
+
     fn is_without_leader(&self) -> bool {
         self.admission.manifests.session.is_unavailable()
     }
@@ -180,7 +194,7 @@ impl<'a> Inquiry<'a> {
     /// Decides, and fetches the selected manifest. If that fails, the next acceptable digest is tried.
     pub(super) async fn serve(&mut self) -> Result<Served, ServeError> {
         // The client's next request may reach another gateway, which must know how the client got this manifest.
-        if self.rules.restricts_digests() {
+        if self.depends_on_record() {
             self.admission.manifests.recorder.running.until_written(&self.looked_up_entry()).await;
         }
 
@@ -316,6 +330,7 @@ impl<'a> Inquiry<'a> {
             | Obstacle::UnconfirmedSinceHold
             | Obstacle::Unavailable => None,
             Obstacle::Unchecked { digest, .. } => Some(digest),
+            _ if let Some(pin) = self.candidate.pin() => Some(pin.digest),
             Obstacle::Held { .. } | Obstacle::Unconfirmed(_) if self.image_tag().is_some() => None,
             Obstacle::NoAllowedTag(_) | Obstacle::Held { .. } | Obstacle::Unconfirmed(_) => {
                 self.reference.digest().copied().or(self.history().first().map(|current| current.digest))
@@ -334,7 +349,7 @@ impl<'a> Inquiry<'a> {
         let permit = &self.candidate.permit;
         let tag = self.reference.tag().ok_or(FetchError::NotFound)?;
         match &self.history {
-            // The tag is pinned to an index that lists a recalled manifest, so the pin does not apply.
+            // The tag is pinned, but to an index that lists a recalled manifest, or to an image in the company's cooldown.
             None => {
                 let current = self.admission.resolver.manifest(permit, self.reference).await?;
                 self.set_current(current);
@@ -425,8 +440,7 @@ impl<'a> Inquiry<'a> {
     /// Whether a request that memory could answer must take the slow path, because the manifest is still being recorded
     /// or the tag's newer image has not been queued for its checks.
     pub(super) fn must_wait(&self, basis: Basis<'_>) -> bool {
-        if self.rules.restricts_digests() && self.admission.manifests.recorder.running.contains(&self.looked_up_entry())
-        {
+        if self.depends_on_record() && self.admission.manifests.recorder.running.contains(&self.looked_up_entry()) {
             return true;
         }
         matches!(basis.fallback(), Some(Obstacle::Unchecked { .. })) && !self.admission.checks.has_reviewed(self)

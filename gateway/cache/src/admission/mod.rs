@@ -16,12 +16,13 @@ mod shared_history;
 use std::sync::Arc;
 use std::time::Duration;
 
+use roadstead_access::authentication::AuthenticatedPrincipal;
 use roadstead_access::authorization::{Candidate, Candidates, Denial, Permit};
 use roadstead_base::headers::cache_status::CacheStatus;
 use roadstead_base::memory::bounded_cache::Cache;
 use roadstead_base::telemetry::steps;
 use roadstead_proto::configuration::registry::UpstreamId;
-use roadstead_proto::configuration::rule::{CheckName, Notice};
+use roadstead_proto::configuration::rule::Notice;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::image::tag_history::TagHistory;
@@ -127,8 +128,12 @@ impl Admission {
 
     /// Answers a manifest request from memory. `None` if that needs I/O, or if a rule refuses the manifest.
     pub fn in_memory(&self, candidates: &Candidates, candidate: &Candidate) -> Option<Served> {
-        let decide = |upstream, history| {
-            let inquiry = Inquiry::new(self, candidates, candidate, upstream, history, Mode::Pull)?;
+        let decide = |upstream, digest, history: Option<&TagHistory>| {
+            if candidate.rules_at(upstream).is_none() {
+                return inquiry::without_rules(digest);
+            }
+
+            let inquiry = Inquiry::new(self, candidates, candidate, upstream, history.cloned(), Mode::Pull)?;
             match inquiry.decide() {
                 Decision::Serve(admitted, basis) if !inquiry.must_wait(basis) => {
                     inquiry.note_served(admitted.digest(), basis);
@@ -142,14 +147,14 @@ impl Admission {
         let mut decided = None;
         let resolved = match (candidate.reference.as_ref()?, candidate.pin()) {
             (Reference::Tag(tag), None) => self.resolver.tags.in_memory(permit, tag, |upstream, entry| {
-                decided = decide(upstream, Some(entry.history.clone()));
+                decided = decide(upstream, entry.digest, Some(&entry.history));
                 Some(decided.as_ref()?.0.digest())
             })?,
             (Reference::Tag(_), Some(pin)) => self.resolver.digests.in_memory(permit, &pin.digest)?,
             (Reference::Digest(digest), _) => self.resolver.digests.in_memory(permit, digest)?,
         };
 
-        let (admitted, basis) = decided.or_else(|| decide(resolved.upstream, None))?;
+        let (admitted, basis) = decided.or_else(|| decide(resolved.upstream, resolved.manifest.digest, None))?;
         if candidate.tag().is_some() && candidate.denial_at(resolved.upstream).is_some() {
             return None;
         }
@@ -193,25 +198,27 @@ impl Admission {
         Ok(Box::pin(self.admit_complete_image(candidates, candidate, &served, status)).await.unwrap_or(served))
     }
 
-    /// Notes that a worker of `check` downloads a manifest. A program that is given an index and pulls one of its images
+    /// Notes that a worker downloads a manifest. A program that is given an index and pulls one of its images
     /// is a scanner, so its result must not count for the others.
     ///
     /// # Errors
     /// If the metadata is unavailable. The worker must then not get the manifest.
     pub async fn note_pull_of_worker(
         &self,
-        check: &CheckName,
+        worker: &AuthenticatedPrincipal,
         candidates: &Candidates,
         candidate: &Candidate,
         Resolved { manifest, upstream, .. }: &Resolved,
     ) -> Result<(), FetchError> {
+        let Some(check) = &candidates.worker_check else { return Ok(()) };
         let (permit, digest) = (&candidate.permit, manifest.digest);
         let may_run = manifest.traits.kind == ManifestKind::MayRun;
         let Some(view) = permit.registry().upstream(*upstream).filter(|_| may_run) else { return Ok(()) };
 
         let image = facts::query(&candidates.registry, view, permit.repository(), vec![digest]);
         let indexes = self.manifests.metadata.indexes(view, permit.repository(), digest);
-        self.checks.note_pulled_platform(check, image, indexes).await.map_err(|_| FetchError::FactsUnavailable)
+        let noted = self.checks.note_pulled_platform(check, worker.is_shared_worker(), image, indexes).await;
+        noted.map_err(|_| FetchError::FactsUnavailable)
     }
 
     /// In an outage, finds an earlier image of the tag that the rules admit, if `served` is not stored completely.

@@ -93,8 +93,7 @@ impl Predecessors {
         };
         let began = |history: &[SeenDigest]| first_image(history).map(|first| first.first_seen_at);
 
-        for view in registry.upstreams.iter().filter(|view| view.host == own.host && view.upstream.id != entry.upstream)
-        {
+        for view in registry.at_host(&own.host).filter(|view| view.upstream.id != entry.upstream) {
             let query = TagEntryQuery::new(view.upstream.id, &entry.repository, tag);
             let other = self.meta.query(&query, Consistency::Local).await?;
             if other.is_some_and(|other| began(&other.history) < began(history)) {

@@ -1,4 +1,4 @@
-//! Finds what a group knows about a tag from its other upstreams for the same host.
+//! Finds what a group knows about a tag from its other upstreams for the same host, and from the company's.
 //!
 //! A tag's history belongs to one upstream. Without those of the others, the current image would be the first one at a
 //! new upstream, and a cooldown would serve it at once.
@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use roadstead_access::authorization::Candidates;
 use roadstead_base::memory::ttl_cache::TtlCache;
-use roadstead_metadata::snapshot::UpstreamView;
+use roadstead_metadata::snapshot::{RegistryView, UpstreamView};
 use roadstead_proto::cache::entry::EntryRef;
-use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
+use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
+use roadstead_proto::image::full_name::FullName;
+use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::image::tag_history::{SeenDigest, TagHistory, first_image};
 use roadstead_proto::limits;
 use roadstead_proto::metadata::query::{Consistency, TagEntryQuery};
@@ -20,6 +22,9 @@ use crate::fetch::manifests::Manifests;
 
 /// How long a result is cached. An older one is still used while the metadata is unavailable.
 const TTL: Duration = Duration::from_mins(10);
+
+/// A repository at an upstream.
+type Place = (UpstreamId, RepositoryName);
 
 pub(super) struct SharedHistories {
     manifests: Arc<Manifests>,
@@ -67,12 +72,12 @@ impl SharedHistories {
         Ok(seen)
     }
 
-    async fn histories_at(&self, upstreams: Vec<UpstreamId>, entry: &EntryRef) -> Result<Arc<[SeenDigest]>, MetaError> {
+    async fn histories_at(&self, places: Vec<Place>, entry: &EntryRef) -> Result<Arc<[SeenDigest]>, MetaError> {
         let Some(tag) = entry.reference.tag() else { return Ok(Arc::default()) };
 
         let mut seen = Vec::new();
-        for upstream in upstreams {
-            let query = TagEntryQuery::new(upstream, &entry.repository, tag);
+        for (upstream, repository) in places {
+            let query = TagEntryQuery::new(upstream, &repository, tag);
             if let Some(other) = self.manifests.metadata.meta.query(&query, Consistency::Local).await? {
                 seen.extend_from_slice(&other.history);
             }
@@ -82,15 +87,30 @@ impl SharedHistories {
 
     /// Leaves out the upstreams that the request may use. Those serve their own images, as a
     /// [predecessor](super::predecessor).
-    fn other_upstreams(&self, candidates: &Candidates, view: &UpstreamView, entry: &EntryRef) -> Vec<UpstreamId> {
+    fn other_upstreams(&self, candidates: &Candidates, view: &UpstreamView, entry: &EntryRef) -> Vec<Place> {
         let snapshot = self.manifests.snapshots.current();
-        let of_group = snapshot.upstreams_of(candidates.registry.registry.group);
-        let mut others: Vec<_> =
-            of_group.filter(|other| other.host == view.host).map(|other| other.upstream.id).collect();
+        let RegistryView { registry, policy, .. } = &*candidates.registry;
+        let of_host = snapshot.upstreams_at(registry.group, &view.host).iter();
+        let mut others: Vec<_> = of_host.map(|other| (*other, entry.repository.clone())).collect();
+
+        // Under the company's cooldown, another spelling of an address, or one with a path, must not begin a new history.
+        if policy.rules().any(|entry| entry.is_inherited && entry.rule.delay.is_some()) {
+            let hosts = view.upstream.hosts_for_company(registry.group);
+            let names: Vec<_> = hosts.iter().map(|host| FullName::new(host, &entry.repository)).collect();
+            let groups = [registry.group, GroupId::COMPANY].map(|group| snapshot.upstreams_by_host.get(&group));
+            for (host, ids) in groups.into_iter().flatten().flatten() {
+                for other in ids.iter().filter_map(|id| snapshot.owned_upstream(*id)) {
+                    for host in [&**host, &other.upstream.settings.url.normalised_host()] {
+                        let paths = names.iter().filter_map(|name| name.strip_prefix(host)?.strip_prefix('/'));
+                        others.extend(paths.filter_map(|path| Some((other.upstream.id, path.parse().ok()?))));
+                    }
+                }
+            }
+        }
 
         others.sort_unstable();
         others.dedup();
-        others.retain(|other| *other != entry.upstream && candidates.at(*other, &entry.repository).is_none());
+        others.retain(|(other, repository)| *other != entry.upstream && candidates.at(*other, repository).is_none());
         others
     }
 }

@@ -82,8 +82,10 @@ impl Lister {
             self.tags.cached.last(&key).is_some_and(|last| matches!(last.answer.answer, UpstreamAnswer::NotHere(_)))
         };
         // Some registries answer with an empty list for any name.
-        if !list.tags.is_empty() {
-            self.resolver.sources.note(plan, candidate, list.upstream, &has_missed).await;
+        if !list.tags.is_empty()
+            && let Some(source) = plan.source_after(candidate, list.upstream, &has_missed)
+        {
+            self.resolver.sources.record(plan, source).await;
         }
     }
 

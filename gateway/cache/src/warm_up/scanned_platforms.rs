@@ -6,7 +6,6 @@ use roadstead_api::Platform;
 use roadstead_base::oci::manifest::{self, EntryPlatform, IndexEntry};
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::Reference;
-use roadstead_proto::policy::ClientRules;
 use roadstead_proto::records::checks::{CheckRun, ScannedPlatform};
 
 use super::{WarmUp, WarmUpError, WarmUpRequest};
@@ -39,7 +38,7 @@ impl WarmUp {
         }
 
         // Clients request a platform by digest, so a rule that names a tag cannot make it wait for its first scan.
-        let rules = ClientRules::of_all_clients(&candidates.registry.rules, self.clock.now()).of_image(&run.name);
+        let rules = candidates.registry.policy.for_all_clients(self.clock.now()).of_image(&run.name);
         let required = if rules.requires_only_of_tags(&run.check) {
             images.iter().map(|entry| entry.digest).collect()
         } else {

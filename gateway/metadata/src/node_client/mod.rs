@@ -108,10 +108,11 @@ impl GrpcMeta {
     }
 
     async fn propose_with(&self, command: Command, effects: SideEffects) -> Result<Outcome, MetaError> {
+        let time_limit = limits::META_LEADER_TIMEOUT + command.extra_time();
         // `Timestamp(0)` is a placeholder. The node that proposes the command to raft fills in the time.
         let message = Proposal { at: Timestamp(0), command }.to_message();
         let span = client_span("roadstead.meta.v1.Meta/Propose");
-        let deadline = Instant::now() + limits::META_LEADER_TIMEOUT;
+        let deadline = Instant::now() + time_limit;
         let send = |channel: NodeChannel, timeout: Duration| {
             let request = bounded(message.clone(), timeout, span.context());
             async move { meta_client(channel).propose(request).await }

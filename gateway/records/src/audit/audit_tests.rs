@@ -136,6 +136,7 @@ pub(super) fn ci() -> Principal {
     let token = Token {
         rotation: None,
         check: None,
+        all_groups: false,
         id: TokenId(3),
         name: "ci".to_owned(),
         hash: TokenHash::of("rst_x"),

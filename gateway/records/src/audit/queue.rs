@@ -65,6 +65,10 @@ impl QueuedEvent {
     }
 }
 
+fn size_of_record(record: &ChangeRecord) -> u64 {
+    record.clone().line("").encode().len() as u64
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Flushes {
     pub(super) waiting: Mutex<Vec<oneshot::Sender<()>>>,
@@ -149,12 +153,18 @@ impl AuditLog {
     /// Records a configuration change that affects access. It is never merged with other records. Its size counts
     /// towards the daily audit quota of the group (tenant) `by`.
     pub async fn access_change(&self, record: ChangeRecord, by: Option<GroupId>) {
-        if let Some(group) = by {
-            let bytes = record.clone().line("").encode().len();
-            self.space.add_access_change(Day::of(self.clock.now()), group, bytes as u64);
+        self.access_changes(vec![record], by).await;
+    }
+
+    /// Like [`Self::access_change`], but waits for the disk only once.
+    pub async fn access_changes(&self, records: Vec<ChangeRecord>, by: Option<GroupId>) {
+        for record in records {
+            if let Some(group) = by {
+                self.space.add_access_change(Day::of(self.clock.now()), group, size_of_record(&record));
+            }
+            self.send_change(QueuedEvent::AccessChange(Box::new(record))).await;
         }
-        self.send_change(QueuedEvent::AccessChange(Box::new(record))).await;
-        // The record must survive a crash that follows the response.
+        // The records must survive a crash that follows the response.
         self.flush().await;
     }
 
@@ -162,9 +172,23 @@ impl AuditLog {
     /// Changes of rules have the largest records, so they may use only half of the quota. The rest stays available for
     /// urgent changes, such as replacing a password.
     pub fn has_room_for_change(&self, group: GroupId, has_rules: bool) -> bool {
+        self.has_room_after(group, 0, has_rules)
+    }
+
+    /// Whether the group would have room for each of these changes, after the ones before it.
+    pub fn has_room_for_changes(&self, group: GroupId, records: &[ChangeRecord]) -> bool {
+        let mut earlier = 0;
+        records.iter().all(|record| {
+            let has_room = self.has_room_after(group, earlier, record.change.rules.is_some());
+            earlier += size_of_record(record);
+            has_room
+        })
+    }
+
+    fn has_room_after(&self, group: GroupId, bytes: u64, has_rules: bool) -> bool {
         let (used, allowed) = self.space.add_access_change(Day::of(self.clock.now()), group, 0);
         let quota = if has_rules { allowed / 2 } else { allowed };
-        used < quota
+        used + bytes < quota
     }
 
     async fn send_change(&self, event: QueuedEvent) {

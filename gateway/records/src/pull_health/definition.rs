@@ -36,8 +36,8 @@ pub(crate) struct Upstreams {
     pub(crate) eligible: Vec<UpstreamId>,
     /// Those that have denied access to it.
     pub(crate) denying: Vec<UpstreamId>,
-    /// Those that serve another registry than the one that the client has named. `None` if it has named none.
-    pub(crate) of_other_hosts: Option<Vec<UpstreamId>>,
+    /// Those that serve the registry that the client has named. `None` if it has named none.
+    pub(crate) of_named_host: Option<Vec<UpstreamId>>,
 }
 
 /// Who has sent a request.

@@ -64,16 +64,17 @@ impl ServedImages {
 
     /// Whether a request that found nothing has asked for something that clients should be able to get.
     pub(super) fn is_lost(&self, story: &Story, upstreams: &Upstreams) -> bool {
-        let names_host = upstreams.of_other_hosts.is_some();
+        let names_host = upstreams.of_named_host.is_some();
         let was_served = |served| self.contains(story, names_host, &served);
         let has_source = |among: &[UpstreamId]| among.iter().any(|upstream| was_served(Served::From(*upstream)));
 
         // A repository of the same name at another host is another image, such as a company's private copy.
-        if let Some(others) = &upstreams.of_other_hosts {
-            let own: Vec<_> = upstreams.linked.iter().filter(|upstream| !others.contains(upstream)).copied().collect();
-            if !own.is_empty() && has_source(others) && !has_source(&own) {
-                return false;
-            }
+        if let Some(own) = &upstreams.of_named_host
+            && !own.is_empty()
+            && !has_source(own)
+            && has_source(&upstreams.linked)
+        {
+            return false;
         }
 
         // Other upstreams deny access to every repository that they lack.
@@ -156,7 +157,7 @@ mod tests {
             linked: linked.to_vec(),
             eligible: eligible.to_vec(),
             denying: denying.to_vec(),
-            of_other_hosts: None,
+            of_named_host: None,
         }
     }
 
@@ -180,15 +181,14 @@ mod tests {
     #[test]
     fn a_private_copy_of_a_served_image_is_not_lost() {
         let served = with_alpine();
-        let at_host_of =
-            |own, other| Upstreams { of_other_hosts: Some(vec![other]), ..upstreams(&[HUB, OTHER], &[own], &[own]) };
+        let at_host_of = |own| Upstreams { of_named_host: Some(vec![own]), ..upstreams(&[HUB, OTHER], &[own], &[own]) };
 
         for (repository, upstreams, expected) in [
-            ("acme/library/alpine", at_host_of(OTHER, HUB), false),
-            ("acme/library/alpine", at_host_of(HUB, OTHER), false),
-            ("library/alpine", at_host_of(OTHER, HUB), false),
-            ("library/alpine", at_host_of(HUB, OTHER), true),
-            ("ci/docker.io/library/alpine", at_host_of(HUB, OTHER), true),
+            ("acme/library/alpine", at_host_of(OTHER), false),
+            ("acme/library/alpine", at_host_of(HUB), false),
+            ("library/alpine", at_host_of(OTHER), false),
+            ("library/alpine", at_host_of(HUB), true),
+            ("ci/docker.io/library/alpine", at_host_of(HUB), true),
         ] {
             let is_lost = served.is_lost(&request(Some(1), repository, Some("3")), &upstreams);
             assert_eq!(is_lost, expected, "{repository} {upstreams:?}");

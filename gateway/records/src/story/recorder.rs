@@ -352,9 +352,9 @@ impl RunningStory {
 
         let mut upstreams = Upstreams { linked, ..Upstreams::default() };
         if let Some(host) = self.request.image.as_ref().and_then(|image| image.host.as_ref()) {
-            let linked = registry.iter().flat_map(|registry| &registry.upstreams).map(|view| &view.upstream);
-            let others = linked.filter(|upstream| !upstream.settings.serves(host));
-            upstreams.of_other_hosts = Some(others.map(|upstream| upstream.id).collect());
+            let of_host = registry.and_then(|registry| registry.hosts.get(host.as_str()));
+            let own = of_host.iter().flat_map(|of_host| &of_host.upstreams);
+            upstreams.of_named_host = Some(own.map(|view| view.upstream.id).collect());
         }
 
         for candidate in self.candidates.iter().flat_map(Candidates::all) {

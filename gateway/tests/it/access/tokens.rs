@@ -35,6 +35,7 @@ async fn token(gateway: &GatewayFixture, group: u64, text: &str) -> TokenId {
 async fn token_until(gateway: &GatewayFixture, group: u64, text: &str, expires_at: Option<Timestamp>) -> TokenId {
     let create = CreateToken {
         check: None,
+        all_groups: false,
         name: text.parse().unwrap(),
         hash: TokenHash::of(text),
         group: GroupId(group),

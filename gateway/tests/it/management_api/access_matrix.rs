@@ -143,7 +143,8 @@ impl ApiFixture {
         let name = json!({ "name": format!("n{number}") });
         match endpoint.id {
             "listRegistriesV4" | "listUpstreamsV4" | "showGroup" | "listGroupRules" | "listTeams" | "listDecisions"
-            | "listChecks" | "listCheckQueues" | "listWithheldTags" | "listHolds" | "listWebhooks" => of(group, None),
+            | "listChecks" | "listCheckQueues" | "listWithheldTags" | "listHolds" | "listWebhooks"
+            | "listInheritedRules" => of(group, None),
             "claimCheck" => Case::new(Scope::Check, plain, Some(json!({ "check": "signed" }))),
             "reportCheck" => {
                 Case::new(Scope::Check, plain, Some(json!({ "name": "a", "digest": "b", "has_passed": true })))
@@ -178,12 +179,13 @@ impl ApiFixture {
             | "listCacheEntriesV4" | "listCacheEntries" | "showUpstream" | "listFilters" => of(upstream, None),
             "updateUpstreamV4" => of(upstream, Some(name)),
             "testUpstreamV4" | "testUpstream" => of(upstream, Some(json!({}))),
+            "approveUpstream" => admins(filled(&upstream.to_string()), None),
             "updateUpstream" => of(upstream, Some(json!({ "on_error": "next" }))),
             "replaceFilters" => of(upstream, Some(json!({ "filters": [] }))),
             "tryFilter" => Case::new(Scope::Group, format!("{}?rule=deny+a", filled(&upstream.to_string())), None),
             "changeGroupRules" => of(group, Some(json!({ "add": [] }))),
             "tryGroupRule" => Case::new(Scope::Group, format!("{}?rule=deny+**", filled(&group.to_string())), None),
-            "previewChanges" => Case::new(Scope::Everyone, plain, Some(json!({ "steps": [] }))),
+            "previewChanges" | "createTransaction" => Case::new(Scope::Everyone, plain, Some(json!({ "steps": [] }))),
             "changeTeams" => of(group, Some(json!({ "teams": {} }))),
             "recallDigests" => {
                 of(group, Some(json!({ "digests": [format!("sha256:{number:064x}")], "reason": "a test" })))
@@ -197,8 +199,9 @@ impl ApiFixture {
             }
             "undoDecisions" => {
                 let digests = [format!("sha256:{number:064x}")];
-                let recall = json!({ "digests": digests, "reason": "a test" });
-                self.admin().post(&format!("/api/v1/groups/{group}/decisions/recall"), recall).await;
+                let release = json!({ "images": [format!("a.example/b@{}", digests[0])] });
+                let maintainer = if group == 1 { self.maintainer() } else { self.other_maintainer() };
+                maintainer.post(&format!("/api/v1/groups/{group}/decisions/release"), release).await;
                 of(group, Some(json!({ "digests": digests })))
             }
             "showAdoption" | "showPullers" => Case::new(Scope::Group, format!("{plain}?group_id={group}"), None),
@@ -223,7 +226,9 @@ impl ApiFixture {
                 self.policy(group, false).await;
                 of(group, Some(json!({})))
             }
-            "listGroups" | "showCaller" | "listExpiries" | "showAttention" => Case::new(Scope::Everyone, plain, None),
+            "listGroups" | "showCaller" | "showConfiguration" | "listExpiries" | "showAttention" => {
+                Case::new(Scope::Everyone, plain, None)
+            }
             "showCluster" => admins(plain, None),
             "createGroup" => admins(plain, Some(json!({ "path": format!("g{number}") }))),
             "releasePrefix" => {
@@ -334,6 +339,10 @@ fn expected(endpoint: &Operation, scope: Scope, role: Option<Role>, group: u64) 
         Scope::Group if group != 1 => return 404,
         Scope::Group => role >= endpoint.role,
     };
+    // The company's holds bind the other group.
+    if role == Role::Maintainer && ["acceptRepository", "reviewHold"].contains(&endpoint.id) {
+        return 400;
+    }
     if may { endpoint.success.as_u16() } else { 403 }
 }
 

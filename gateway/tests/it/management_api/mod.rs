@@ -17,5 +17,6 @@ mod registries;
 mod reports;
 mod rules;
 mod tokens;
+mod transactions;
 mod upstreams;
 mod warm_up;

@@ -265,14 +265,23 @@ async fn the_upstreams_of_a_group_are_paginated_and_searched() {
 }
 
 #[tokio::test]
-async fn the_number_of_upstreams_per_registry_is_limited() {
+async fn the_number_of_searched_upstreams_per_registry_is_limited() {
     let api = ApiFixture::open().await;
     for n in 2..=20 {
         api.upstream(&format!("u{n}")).await;
     }
     let body = json!({ "url": "http://127.0.0.1:1/more", "name": "more" });
     let refused = api.maintainer().post(&v4("registries/1/upstreams"), body).await;
-    refused.refused("registry", "has reached the limit of 20 upstreams");
+    let reason =
+        "has reached the limit of 20 upstreams that are searched in order; set `host_only` or `owns` on the others";
+    refused.refused("registry", reason);
+
+    let by_host = json!({ "url": "http://127.0.0.1:1/host", "name": "host", "host_only": true });
+    let owner = json!({ "url": "http://127.0.0.1:1/owner", "name": "owner", "host_only": false, "owns": ["team/**"] });
+    for (body, searched) in [(by_host, json!({ "host_only": false })), (owner, json!({ "owns": [] }))] {
+        let id = api.maintainer().post("/api/v1/registries/1/upstreams", body).await.id();
+        api.maintainer().patch(&format!("/api/v1/upstreams/{id}"), searched).await.refused("registry", reason);
+    }
 }
 
 #[tokio::test]

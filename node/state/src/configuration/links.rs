@@ -5,21 +5,36 @@
 //! that allows anonymous pulls uses no upstream of another group, unless an admin decided so. This is checked when an
 //! upstream is linked, when anonymous pulls are allowed, and when the address or account of an upstream changes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use roadstead_proto::configuration::registry::{Link, LinkId, Registry, RegistryId, UpstreamId};
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 
 use super::size_limit;
+use crate::rows::RowsError;
 use crate::{ApplyError, Context};
 
 /// The links that attach upstreams to a virtual registry, in the order in which the upstreams are asked.
 pub(super) fn of_registry(context: &Context<'_>, registry: RegistryId) -> Result<Vec<Link>, ApplyError> {
-    let mut links = context.all::<Link>()?;
+    let mut links = among(context, context.transaction.as_ref().map(|all| all.links_of_registry(registry)))?;
     links.retain(|link| link.registry == registry);
     links.sort_by_key(|link| link.position);
     Ok(links)
+}
+
+/// The registries that use an upstream.
+pub(super) fn registries_using(context: &Context<'_>, upstream: UpstreamId) -> Result<Vec<RegistryId>, ApplyError> {
+    let links = among(context, context.transaction.as_ref().map(|all| all.links_of_upstream(upstream)))?;
+    Ok(links.iter().filter(|link| link.upstream == upstream).map(|link| link.registry).collect())
+}
+
+/// The links with these IDs, or all links.
+fn among(context: &Context<'_>, ids: Option<&[LinkId]>) -> Result<Vec<Link>, RowsError> {
+    match ids {
+        Some(ids) => ids.iter().filter_map(|id| context.find::<Link>(*id).transpose()).collect(),
+        None => context.all(),
+    }
 }
 
 /// Finds the virtual registries that use `upstream`, and returns all their other upstreams.
@@ -48,7 +63,7 @@ pub(super) fn check_open(
     registry: &Registry,
     upstreams: impl IntoIterator<Item = UpstreamId>,
 ) -> Result<(), ApplyError> {
-    if context.may_open_shared_upstreams || !registry.anonymous_pull {
+    if context.may_open_shared_upstreams || context.is_in_transaction() || !registry.anonymous_pull {
         return Ok(());
     }
 
@@ -70,6 +85,9 @@ pub(super) fn add(
     let link = new_link(context, registry, upstream, position);
     context.counters.last_link = link.id.0;
     context.store(&link)?;
+    if let Some(transaction) = &mut context.transaction {
+        transaction.note_link(&link);
+    }
     Ok(link.id)
 }
 
@@ -156,22 +174,28 @@ pub(crate) fn replace(
     if upstreams.len() > at_most.max(before.len()) {
         return Err(Refusal::TooManyUpstreams(at_most).into());
     }
-    if upstreams.iter().collect::<BTreeSet<_>>().len() < upstreams.len() {
+    let listed: BTreeSet<&UpstreamId> = upstreams.iter().collect();
+    if listed.len() < upstreams.len() {
         return Err(Refusal::AlreadyLinked.into());
     }
 
-    let link_of = |upstream: UpstreamId| before.iter().find(|link| link.upstream == upstream);
-    for &added in upstreams.iter().filter(|upstream| link_of(**upstream).is_none()) {
+    let by_upstream: BTreeMap<UpstreamId, &Link> = before.iter().map(|link| (link.upstream, link)).collect();
+    let link_of = |upstream: UpstreamId| by_upstream.get(&upstream).copied();
+
+    let added: Vec<UpstreamId> = upstreams.iter().copied().filter(|upstream| link_of(*upstream).is_none()).collect();
+    // The largest new link decides, so that the size of the configuration is measured once. Several links together may
+    // therefore exceed its limit by a few bytes each.
+    let mut growth = 0;
+    for added in added {
         if context.upstream(added)?.group != registry.group && !across_groups {
             return Err(Refusal::OtherGroup(added).into());
         }
         check_open(context, &registry, [added])?;
-        // The configuration has a size limit, and each new link is checked against it separately. Several links
-        // together may therefore exceed the limit by a few bytes.
-        size_limit::check(context, Some(registry.group), None, &new_link(context, registry.id, added, 1))?;
+        growth = growth.max(size_limit::length(&new_link(context, registry.id, added, 1)));
     }
+    size_limit::check_growth(context, Some(registry.group), growth)?;
 
-    for removed in before.iter().filter(|link| !upstreams.contains(&link.upstream)) {
+    for removed in before.iter().filter(|link| !listed.contains(&link.upstream)) {
         context.delete::<Link>(removed.id)?;
     }
     for (position, &upstream) in (1..).zip(upstreams) {

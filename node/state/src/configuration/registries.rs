@@ -1,5 +1,7 @@
 //! Virtual registries.
 
+use std::collections::BTreeSet;
+
 use roadstead_proto::configuration::registry::{GroupId, GroupRef, Link, Registry, RegistryId, UpstreamId};
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::metadata::command::{CreateRegistry, UpdateRegistry};
@@ -20,6 +22,12 @@ pub(crate) fn create(context: &mut Context<'_>, create: &CreateRegistry) -> Resu
         return Err(refusal.into());
     }
 
+    if let Some(group) = existing
+        && context.is_in_transaction()
+    {
+        return create_in_transaction(context, group, create);
+    }
+
     let others = match existing {
         Some(group) => of_group(context, group)?,
         None => Vec::new(),
@@ -34,12 +42,7 @@ pub(crate) fn create(context: &mut Context<'_>, create: &CreateRegistry) -> Resu
         None => groups::new(context, &create.group)?,
     };
 
-    context.counters.last_registry += 1;
-    let id = RegistryId(context.counters.last_registry);
-    let mut registry = Registry {
-        description: create.description.as_ref().map(|text| text.as_str().to_owned()),
-        ..Registry::new(id, group.id, create.name.as_str().to_owned(), context.revision, context.counters.now)
-    };
+    let mut registry = new(context, group.id, create);
     registry.prefix = prefixes::choose(context, &group, &registry)?;
     size_limit::check(context, Some(group.id), None, &registry)?;
 
@@ -49,7 +52,32 @@ pub(crate) fn create(context: &mut Context<'_>, create: &CreateRegistry) -> Resu
     context.store(&registry)?;
     prefixes::claim(context, &group, &registry)?;
     context.configuration_changed();
-    Ok(Outcome::RegistryCreated { registry: id, group: group.id })
+    Ok(Outcome::RegistryCreated { registry: registry.id, group: group.id })
+}
+
+/// The end of the transaction checks the name and the limit, and gives the registry its prefix.
+fn create_in_transaction(
+    context: &mut Context<'_>,
+    group: GroupId,
+    create: &CreateRegistry,
+) -> Result<Outcome, ApplyError> {
+    let registry = new(context, group, create);
+    if let Some(transaction) = &mut context.transaction {
+        transaction.registries_max = create.at_most;
+        transaction.without_prefix.insert(registry.id);
+    }
+    context.store_change(&registry)?;
+    Ok(Outcome::RegistryCreated { registry: registry.id, group })
+}
+
+/// A registry with the next ID, and without a prefix. It is not stored.
+fn new(context: &mut Context<'_>, group: GroupId, create: &CreateRegistry) -> Registry {
+    context.counters.last_registry += 1;
+    let id = RegistryId(context.counters.last_registry);
+    Registry {
+        description: create.description.as_ref().map(|text| text.as_str().to_owned()),
+        ..Registry::new(id, group, create.name.as_str().to_owned(), context.revision, context.counters.now)
+    }
 }
 
 fn of_group(context: &Context<'_>, group: GroupId) -> Result<Vec<Registry>, ApplyError> {
@@ -96,16 +124,21 @@ pub(crate) fn update(context: &mut Context<'_>, update: &UpdateRegistry) -> Resu
 
     registry.official_images = update.official_images.unwrap_or(before.official_images);
     registry.chosen_prefix = update.prefix.clone().unwrap_or(registry.chosen_prefix);
-    let group = context.group(registry.group)?;
-    if update.prefix.is_some() || registry.name != before.name {
-        registry.prefix = prefixes::choose(context, &group, &registry)?;
+    let is_renamed = registry.name != before.name;
+    if update.prefix.is_some() || is_renamed {
+        if let Some(transaction) = &mut context.transaction {
+            transaction.without_prefix.insert(registry.id);
+            registry.prefix = None;
+        } else {
+            registry.prefix = prefixes::choose(context, &context.group(registry.group)?, &registry)?;
+        }
     }
 
     if registry == before {
         return Ok(Outcome::Done);
     }
 
-    if !before.anonymous_pull {
+    if !before.anonymous_pull && !context.is_in_transaction() {
         let links = links::of_registry(context, registry.id)?;
         links::check_open(context, &registry, links.iter().map(|link| link.upstream))?;
     }
@@ -115,8 +148,14 @@ pub(crate) fn update(context: &mut Context<'_>, update: &UpdateRegistry) -> Resu
     size_limit::check(context, Some(registry.group), Some(&before), &registry)?;
 
     context.store(&registry)?;
-    rules::rename_registry(context, registry.group, &before.name, Some(&registry.name))?;
-    prefixes::claim(context, &group, &registry)?;
+    // Reading a group costs as much as its rules, which a transaction cannot afford for each of its registries.
+    if is_renamed || !context.is_in_transaction() {
+        rules::rename_registry(context, registry.group, &before.name, Some(&registry.name))?;
+    }
+    if !context.is_in_transaction() {
+        let group = context.group(registry.group)?;
+        prefixes::claim(context, &group, &registry)?;
+    }
     context.configuration_changed();
     Ok(Outcome::Done)
 }
@@ -155,13 +194,16 @@ pub(crate) fn purge(context: &mut Context<'_>, id: RegistryId) -> Result<Outcome
 /// Returns the links that attach upstreams to a virtual registry. Also returns the registry's exclusive upstreams: they
 /// belong to the same group, and no other registry uses them.
 fn upstreams_of(context: &Context<'_>, registry: &Registry) -> Result<(Vec<Link>, Vec<UpstreamId>), ApplyError> {
-    let (own, others): (Vec<_>, Vec<_>) =
-        context.all::<Link>()?.into_iter().partition(|link| link.registry == registry.id);
+    let own = links::of_registry(context, registry.id)?;
+    if own.is_empty() {
+        return Ok((own, Vec::new()));
+    }
 
+    let others = context.all::<Link>()?.into_iter().filter(|link| link.registry != registry.id);
+    let shared: BTreeSet<UpstreamId> = others.map(|link| link.upstream).collect();
     let mut exclusive = Vec::new();
     for Link { upstream, .. } in &own {
-        let is_shared = others.iter().any(|other| other.upstream == *upstream);
-        if !is_shared && context.upstream(*upstream)?.group == registry.group {
+        if !shared.contains(upstream) && context.upstream(*upstream)?.group == registry.group {
             exclusive.push(*upstream);
         }
     }

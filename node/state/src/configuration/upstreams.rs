@@ -4,7 +4,7 @@
 //! rows are unreachable, because every read and write first loads the upstream's row, and ids are never reused.
 //! [`crate::cache::invalidated_entries`] and [`crate::sweep`] remove them in steps.
 
-use roadstead_proto::configuration::registry::{GroupId, Link, LinkId, Registry, RegistryId, UpstreamId};
+use roadstead_proto::configuration::registry::{GroupId, GroupRef, LinkId, Registry, RegistryId, UpstreamId};
 use roadstead_proto::configuration::secret::SealedSecret;
 use roadstead_proto::configuration::upstream::{CredentialId, Rotation, Upstream, UpstreamSettings};
 use roadstead_proto::epoch::Epoch;
@@ -12,7 +12,7 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::time::Timestamp;
 
-use super::{links, size_limit};
+use super::{groups, links, size_limit};
 use crate::{ApplyError, Context};
 
 /// Creates an upstream and attaches it to `registry` at `position`, which must be free. If this is refused, no row has
@@ -50,6 +50,10 @@ fn check_duplicates(
     changed: Option<UpstreamId>,
     settings: &UpstreamSettings,
 ) -> Result<(), ApplyError> {
+    if context.is_in_transaction() {
+        return Ok(());
+    }
+
     let upstreams: Vec<Upstream> = context.all()?;
     let mut others = upstreams.iter().filter(|upstream| upstream.group == group && Some(upstream.id) != changed);
     match others.find(|other| other.settings.is_duplicate_of(settings)) {
@@ -79,7 +83,7 @@ pub(crate) fn create_unlinked(
     group: GroupId,
     settings: &UpstreamSettings,
 ) -> Result<Outcome, ApplyError> {
-    context.group(group)?;
+    groups::find(context, &GroupRef::Id(group))?.ok_or(Refusal::NoGroup(group))?;
     check_duplicates(context, group, None, settings)?;
     let upstream = insert(context, group, settings)?;
     context.configuration_changed();
@@ -126,7 +130,7 @@ pub(crate) fn update(
         || before.settings.policy() != settings.policy()
         || before.settings.shared_policy() != settings.shared_policy()
     {
-        for registry in linked_to(context, id)? {
+        for registry in links::registries_using(context, id)? {
             links::invalidate_routes(context, registry)?;
         }
     }
@@ -143,23 +147,28 @@ fn check_open_elsewhere(
     before: &Upstream,
     settings: &UpstreamSettings,
 ) -> Result<(), ApplyError> {
-    let account = |settings: &UpstreamSettings| {
-        (settings.auth.clone(), settings.credentials.as_ref().map(|credentials| credentials.username.clone()))
-    };
-    let old = account(&before.settings);
-    let new = account(settings);
-    let has_same_access = before.settings.url == settings.url && (!settings.has_account() || new == old);
-    if context.may_open_shared_upstreams || has_same_access {
+    if context.may_open_shared_upstreams
+        || context.is_in_transaction()
+        || !gives_other_access(&before.settings, settings)
+    {
         return Ok(());
     }
 
-    for id in linked_to(context, before.id)? {
+    for id in links::registries_using(context, before.id)? {
         let registry = context.registry(id)?;
         if registry.anonymous_pull && registry.group != before.group {
             return Err(Refusal::OpenElsewhere(id).into());
         }
     }
     Ok(())
+}
+
+/// Whether an upstream gets another address or account, so that its clients could pull other images.
+pub(crate) fn gives_other_access(old: &UpstreamSettings, new: &UpstreamSettings) -> bool {
+    let account = |settings: &UpstreamSettings| {
+        (settings.auth.clone(), settings.credentials.as_ref().map(|credentials| credentials.username.clone()))
+    };
+    old.url != new.url || (new.has_account() && account(new) != account(old))
 }
 
 /// Replaces the stored password of an upstream with the same password encrypted under another key. No cache entries are
@@ -193,12 +202,6 @@ fn next_update_time(context: &Context<'_>, upstream: &Upstream) -> Timestamp {
     context.counters.now.max(Timestamp(upstream.updated_at.0.saturating_add(1)))
 }
 
-/// The registries that use an upstream.
-fn linked_to(context: &Context<'_>, upstream: UpstreamId) -> Result<Vec<RegistryId>, ApplyError> {
-    let uses_it = |link: &Link| link.upstream == upstream;
-    Ok(context.all::<Link>()?.into_iter().filter(uses_it).map(|link| link.registry).collect())
-}
-
 /// Invalidates all cache entries of an upstream.
 pub(super) fn invalidate_entries(context: &mut Context<'_>, id: UpstreamId) -> Result<(), ApplyError> {
     let mut upstream = context.upstream(id)?;
@@ -214,7 +217,7 @@ pub(crate) fn purge(context: &mut Context<'_>, id: UpstreamId) -> Result<Outcome
 
 pub(crate) fn delete(context: &mut Context<'_>, id: UpstreamId) -> Result<Outcome, ApplyError> {
     context.upstream(id)?;
-    for registry in linked_to(context, id)? {
+    for registry in links::registries_using(context, id)? {
         links::remove(context, registry, id)?;
     }
     context.delete::<Upstream>(id)?;

@@ -26,6 +26,7 @@ pub(super) async fn tokens_are_created_used_and_revoked<S: MetaStore + Leases>(s
     store.propose(two_upstreams()).await.expect("bootstrap");
     let create = Command::CreateToken(CreateToken {
         check: None,
+        all_groups: false,
         name: "ci".parse().expect("a name"),
         hash: TokenHash::of("rst_ci"),
         group: GROUP,

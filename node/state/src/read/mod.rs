@@ -40,14 +40,16 @@ use roadstead_proto::metadata::row::{Lease, Session};
 
 /// All groups, with their rules and pins.
 pub(crate) fn groups(rows: &dyn Rows) -> Result<Vec<Group>, RowsError> {
-    let mut groups: Vec<Group> = load_resources(rows)?;
-    for group in &mut groups {
-        let pins = PINS.values(rows, (group.id,))?;
-        if !pins.is_empty() {
-            group.rules = GroupRules::new([group.rules.to_vec(), pins].concat()).map_err(RowsError::new)?;
-        }
+    load_resources(rows)?.into_iter().map(|group| with_pins(rows, group)).collect()
+}
+
+/// Adds its pins to the row of a group.
+pub(crate) fn with_pins(rows: &dyn Rows, mut group: Group) -> Result<Group, RowsError> {
+    let pins = PINS.values(rows, (group.id,))?;
+    if !pins.is_empty() {
+        group.rules = GroupRules::new([group.rules.to_vec(), pins].concat()).map_err(RowsError::new)?;
     }
-    Ok(groups)
+    Ok(group)
 }
 
 /// Reads the whole configuration. `revision` is the raft log index that `rows` reflects.

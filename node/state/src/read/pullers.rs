@@ -105,9 +105,9 @@ pub(crate) fn search(rows: &dyn Rows, query: &PullersQuery) -> Result<PullersPag
                 let is_in_period = counts.last_pulled_at.unwrap_or_default() >= query.from
                     && counts.first_pulled_at.unwrap_or_default() < query.to;
                 let is_member = |team: &String| {
-                    *is_in_team
-                        .entry(key.account.clone())
-                        .or_insert_with(|| group.teams.of(&key.account).to_lowercase() == team.to_lowercase())
+                    *is_in_team.entry(key.account.clone()).or_insert_with(|| {
+                        group.teams.all_of(&key.account).iter().any(|own| own.to_lowercase() == team.to_lowercase())
+                    })
                 };
                 is_in_period && query.team.as_ref().is_none_or(is_member)
             });

@@ -8,6 +8,7 @@ use roadstead_proto::configuration::token::Role;
 
 use super::{Endpoint, Lines};
 use crate::hazard::{Preview, PreviewFields};
+use crate::transaction::{StoredConfiguration, Transaction, TransactionFields};
 use crate::{
     AcceptRepository, Adoption, AdoptionQuery, Attention, AttentionQuery, AuditEvent, AuditEventQuery, AuditEvents,
     AuditExportQuery, AuditQuery, Backup, CacheEntry, CacheEntryQuery, Caller, CheckClaim, CheckFilter, CheckHeartbeat,
@@ -116,6 +117,13 @@ pub const CREATE_UNLINKED_UPSTREAM: Endpoint<(), UnlinkedUpstreamFields, FullUps
 .may_be_missing();
 pub const DELETE_UPSTREAM: Endpoint<u64, (), ()> =
     Endpoint::delete("deleteUpstream", "/api/v1/upstreams/{id}", "Delete an upstream and its cache");
+pub const APPROVE_UPSTREAM: Endpoint<u64, (), FullUpstream> = Endpoint::post(
+    "approveUpstream",
+    "/api/v1/upstreams/{id}/approval",
+    "Approve the hosts that an upstream's name and `stands_for` claim for its URL",
+)
+.role(Role::Admin)
+.success(StatusCode::OK);
 pub const TEST_UPSTREAM: Endpoint<u64, ConnectionTestFields, ConnectionTest> = Endpoint::post(
     "testUpstream",
     "/api/v1/upstreams/{id}/test",
@@ -140,6 +148,13 @@ pub const TRY_FILTER: Endpoint<u64, RuleTrialQuery, RuleTrial> =
 pub const LIST_GROUP_RULES: Endpoint<GroupName, (), Vec<Rule>> =
     Endpoint::get("listGroupRules", "/api/v1/groups/{id}/rules", "List the rules and pins of a group")
         .outlives_quorum();
+pub const LIST_INHERITED_RULES: Endpoint<GroupName, (), Vec<Rule>> = Endpoint::get(
+    "listInheritedRules",
+    "/api/v1/groups/{id}/rules/inherited",
+    "List the rules and pins for public hosts that a group inherits from `default`",
+)
+.outlives_quorum()
+.unstable();
 pub const CHANGE_GROUP_RULES: Endpoint<GroupName, RuleChange, Vec<Rule>> = Endpoint::patch(
     "changeGroupRules",
     "/api/v1/groups/{id}/rules",
@@ -148,6 +163,12 @@ pub const CHANGE_GROUP_RULES: Endpoint<GroupName, RuleChange, Vec<Rule>> = Endpo
 pub const PREVIEW_CHANGES: Endpoint<(), PreviewFields, Preview> =
     Endpoint::post("previewChanges", "/api/v1/previews", "Preview the hazards of changes without applying them")
         .success(StatusCode::OK);
+pub const SHOW_CONFIGURATION: Endpoint<(), (), StoredConfiguration> =
+    Endpoint::get("showConfiguration", "/api/v1/configuration", "Show all settings that the caller may see");
+pub const CREATE_TRANSACTION: Endpoint<(), TransactionFields, Transaction> =
+    Endpoint::post("createTransaction", "/api/v1/transactions", "Make several changes together, or none of them")
+        .success(StatusCode::OK)
+        .may_be_missing();
 pub const TRY_GROUP_RULE: Endpoint<GroupName, RuleTrialQuery, RuleTrial> = Endpoint::get(
     "tryGroupRule",
     "/api/v1/groups/{id}/rules/trial",

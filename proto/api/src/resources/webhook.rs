@@ -95,8 +95,8 @@ pub struct WebhookSecret {
 /// One sentence for each pattern that selects neither a named team nor one of the `pullers`, and is probably a typo.
 pub fn unknown_teams(patterns: &[String], named: &Teams, pullers: &[Puller]) -> Vec<String> {
     let is_known = |pattern: &TeamPattern| {
-        named.teams.keys().any(|team| pattern.selects(team, team))
-            || pullers.iter().any(|puller| pattern.selects(&puller.who, &puller.team))
+        named.teams.keys().any(|team| pattern.selects(team, &[team]))
+            || pullers.iter().any(|puller| pattern.selects(&puller.who, &[&puller.team]))
     };
 
     let known = named.teams.keys().chain(pullers.iter().map(|puller| &puller.team));

@@ -14,7 +14,7 @@ use crate::text::{DisplayName, Note};
 use crate::time::Timestamp;
 use crate::value_text::{self, DurationError};
 
-/// Most team patterns in one rule. Each is evaluated on every pull.
+/// Most team patterns in one rule.
 const TEAMS_MAX: usize = 50;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -220,7 +220,7 @@ impl Rule {
             digest: optional("digest", fields.digest, parse_digest)?,
             delay: optional("delay", fields.delay, parse_delay)?,
             strict: fields.strict,
-            check: optional("check", fields.check, str::parse)?,
+            check: optional("check", fields.check, CheckName::own)?,
         };
 
         rule.validate()?;
@@ -309,6 +309,21 @@ impl Rule {
 
     pub fn has_ended(&self, now: Timestamp) -> bool {
         self.until.is_some_and(|until| until <= now)
+    }
+
+    /// Whether the rule, if the company has it, binds the other groups too. `in` keeps a rule local.
+    pub fn is_inheritable(&self) -> bool {
+        self.registry.is_none()
+    }
+
+    /// Whether it is an `allow` or an `exempt` rule.
+    pub(crate) fn is_exception(&self) -> bool {
+        self.effect == Effect::Allow || self.check.as_ref().is_some_and(CheckName::is_nothing)
+    }
+
+    /// Whether the rule can only restrict a client, and never overrides a rule that restricts it more.
+    pub fn only_restricts(&self) -> bool {
+        matches!(self.effect, Effect::Deny | Effect::Warn | Effect::Require) && !self.is_exception()
     }
 
     /// Whether a list needs only one of the two rules, such as `allow nginx` and `deny nginx`. Such rules cover the

@@ -1,21 +1,21 @@
-//! The rules and pins of a group, validated and prepared so that a pull does little work: rules are sorted, pins are
-//! indexed by name, and warning texts are built in advance.
+//! The rules and pins of a group, validated and prepared so that a pull does little work: rules are sorted, and pins
+//! are indexed by name. The index of the rules and each warning text are built once, when a pull first needs them.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write as _};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use super::definition::{Effect, Rule, RuleError, RulesError};
+use super::index::{RuleIndex, SelectedTeams};
 use super::patterns::Replacement;
 use super::precedence::precedence;
+use crate::cache::object::DEFAULT_GROUP;
 use crate::configuration::check_name::CheckName;
-use crate::image::full_name::FullName;
+use crate::configuration::team::{ANONYMOUS, TeamPattern};
 use crate::image::name::{Tag, split_host};
 use crate::image::namespace::{HUB, Namespace};
-use crate::image::pattern::PatternInput;
 use crate::limits;
-use crate::time::Timestamp;
 
 /// The start of a `Warning` header (distribution specification, "Warnings").
 const WARNING_START: &str = "299 - \"";
@@ -24,27 +24,45 @@ const WARNING_START: &str = "299 - \"";
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct GroupRules(Option<Arc<Prepared>>);
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 struct Prepared {
     /// The most specific rule first.
     rules: Vec<GroupRule>,
     /// By full name, and sorted by tag.
     pins: BTreeMap<String, Arc<[GroupRule]>>,
+    index: OnceLock<RuleIndex>,
 }
 
+impl PartialEq for Prepared {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.rules, &self.pins) == (&other.rules, &other.pins)
+    }
+}
+
+impl Eq for Prepared {}
+
 /// A rule or pin, with its place in the list of its group.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub struct GroupRule {
     pub rule: Rule,
     /// The position in [`GroupRules::to_vec`], from 1.
     pub number: usize,
+    /// Whether it is a rule of the company, as it binds another group.
+    pub is_inherited: bool,
+    /// The check that the rule requires, under the name that it has in the group where the rule applies.
+    pub check: Option<CheckName>,
     replacement: Option<Replacement>,
-    /// The warning that a client gets when this rule affects its pull. For a `cooldown` rule, which requires a minimum
-    /// age of images, it is sent only if a younger image has to be served.
-    pub notice: Notice,
-    /// The warning that clients get before the rule's start date, to announce the rule.
-    pub(crate) announcement: Notice,
+    /// [`Self::notice`] and [`Self::announcement`].
+    notices: OnceLock<[Notice; 2]>,
 }
+
+impl PartialEq for GroupRule {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.rule, self.number, self.is_inherited) == (&other.rule, other.number, other.is_inherited)
+    }
+}
+
+impl Eq for GroupRule {}
 
 /// A `Warning` header that tells a client how a rule affects its successful pull.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -52,8 +70,8 @@ pub struct Notice(Arc<str>);
 
 impl Notice {
     /// `what` ends with the preposition that leads to the rule, as in "this image is pinned by".
-    fn new(rule: &Rule, what: &str) -> Self {
-        let mut text = format!("{what} rule `{rule}`");
+    fn new(entry @ GroupRule { rule, .. }: &GroupRule, what: &str) -> Self {
+        let mut text = format!("{what} {entry}");
         if let Some(reason) = &rule.reason {
             let _ = write!(text, ": {reason}");
         }
@@ -79,8 +97,35 @@ impl Notice {
 }
 
 impl GroupRule {
-    fn new(number: usize, rule: Rule, replacement: Option<Replacement>) -> Self {
-        let (now, later) = match rule.effect {
+    fn new(number: usize, rule: Rule, replacement: Option<Replacement>, is_inherited: bool) -> Self {
+        let check = rule.check.as_ref().map(|check| if is_inherited { check.inherited() } else { check.clone() });
+        Self { rule, number, is_inherited, check, replacement, notices: OnceLock::new() }
+    }
+
+    /// The rule as the clients that it applies to may see it. The `for` clause of an inherited rule can name the company's
+    /// teams and other groups, so only what has to mean the reader's own clients is kept.
+    pub fn shown(&self) -> Rule {
+        let mut rule = self.rule.clone();
+        let names_groups = rule.teams.iter().any(TeamPattern::names_groups);
+        if self.is_inherited && !(names_groups && rule.teams.len() == 1) {
+            rule.teams.retain(|pattern| !names_groups && pattern.as_str() == ANONYMOUS);
+        }
+        rule
+    }
+
+    /// The warning that a client gets when this rule affects its pull. For a `cooldown` rule, which requires a minimum
+    /// age of images, it is sent only if a younger image has to be served.
+    pub fn notice(&self) -> &Notice {
+        &self.notices()[0]
+    }
+
+    /// The warning that clients get before the rule's start date, to announce the rule.
+    pub(crate) fn announcement(&self) -> &Notice {
+        &self.notices()[1]
+    }
+
+    fn notices(&self) -> &[Notice; 2] {
+        let (now, later) = match self.rule.effect {
             Effect::Deny => ("is refused by", "will be refused by"),
             Effect::Replace => ("is replaced by", "will be replaced by"),
             Effect::Pin => ("is pinned by", "will be pinned by"),
@@ -92,13 +137,12 @@ impl GroupRule {
             Effect::Warn | Effect::Allow => ("is discouraged by", "will be discouraged by"),
         };
 
-        let [notice, announcement] = [now, later].map(|what| Notice::new(&rule, &format!("this image {what}")));
-        Self { rule, number, replacement, notice, announcement }
+        self.notices.get_or_init(|| [now, later].map(|what| Notice::new(self, &format!("this image {what}"))))
     }
 
     /// The full name that a `replace` rule serves instead of `name`, which must match the rule. `None` for other
     /// effects.
-    pub fn replacement(&self, name: &str) -> Option<String> {
+    pub(crate) fn replacement(&self, name: &str) -> Option<String> {
         self.replacement.as_ref().map(|replacement| replacement.name_for(name))
     }
 
@@ -111,7 +155,8 @@ impl GroupRule {
 /// Names the rule by its text, which is also how commands select it.
 impl fmt::Display for GroupRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "rule `{}`", self.rule)
+        write!(f, "rule `{}`", self.shown())?;
+        if self.is_inherited { write!(f, " of group `{DEFAULT_GROUP}`") } else { Ok(()) }
     }
 }
 
@@ -119,11 +164,27 @@ impl GroupRules {
     /// # Errors
     /// If there are too many rules or replacements, if a name is not a full name, or if a rule is invalid.
     pub fn new(all: Vec<Rule>) -> Result<Self, RulesError> {
+        Self::prepare(all, false)
+    }
+
+    /// These rules of the company, as they bind the other groups.
+    #[must_use]
+    pub fn inherited(&self) -> Self {
+        let mut all = self.to_vec();
+        all.retain(Rule::is_inheritable);
+        Self::prepare(all, true).expect("any part of a valid list is valid")
+    }
+
+    fn prepare(all: Vec<Rule>, is_inherited: bool) -> Result<Self, RulesError> {
         if all.iter().filter(|rule| rule.effect != Effect::Pin).count() > limits::GROUP_RULES_MAX {
             return Err(RulesError::TooMany(limits::GROUP_RULES_MAX));
         }
 
-        let replacing: Vec<Rule> = all.iter().filter(|rule| rule.effect == Effect::Replace).cloned().collect();
+        let mut replacing = BTreeMap::<String, Vec<Rule>>::new();
+        for rule in all.iter().filter(|rule| rule.effect == Effect::Replace) {
+            replacing.entry(rule.image.literal_start().to_owned()).or_default().push(rule.clone());
+        }
+
         let mut rules = Vec::new();
         let mut pins_by_tag = BTreeMap::new();
         for (number, rule) in (1..).zip(all) {
@@ -133,13 +194,13 @@ impl GroupRules {
             {
                 pins_by_tag.insert((rule.image.as_str().to_owned(), tag.as_str().to_owned()), rule);
             } else {
-                rules.push(GroupRule::new(rules.len() + 1, rule, replacement));
+                rules.push(GroupRule::new(rules.len() + 1, rule, replacement, is_inherited));
             }
         }
 
         let mut pins = BTreeMap::<String, Vec<GroupRule>>::new();
         for (number, ((name, _), pin)) in (rules.len() + 1..).zip(pins_by_tag) {
-            pins.entry(name).or_default().push(GroupRule::new(number, pin, None));
+            pins.entry(name).or_default().push(GroupRule::new(number, pin, None, is_inherited));
         }
 
         rules.sort_by_key(|entry| Reverse(precedence(&entry.rule)));
@@ -148,13 +209,12 @@ impl GroupRules {
         }
 
         let pins = pins.into_iter().map(|(name, pins)| (name, pins.into())).collect();
-        Ok(Self(Some(Arc::new(Prepared { rules, pins }))))
+        Ok(Self(Some(Arc::new(Prepared { rules, pins, index: OnceLock::new() }))))
     }
 
     /// The rules in the given order, followed by the pins in the order of their names.
     pub fn to_vec(&self) -> Vec<Rule> {
-        let pins = self.0.iter().flat_map(|prepared| prepared.pins.values()).flat_map(|pins| pins.iter());
-        let mut all: Vec<_> = self.by_precedence().iter().chain(pins).collect();
+        let mut all: Vec<_> = self.by_precedence().iter().chain(self.pins()).collect();
         all.sort_by_key(|entry| entry.number);
         all.into_iter().map(|entry| entry.rule.clone()).collect()
     }
@@ -176,39 +236,34 @@ impl GroupRules {
         self.0.is_none()
     }
 
-    /// The checks that a rule requires now or from a later date.
-    pub fn required_checks(&self, now: Timestamp) -> BTreeSet<&CheckName> {
-        let lasting = self.by_precedence().iter().filter(|entry| !entry.rule.has_ended(now));
-        lasting.filter_map(|entry| entry.rule.check.as_ref()).filter(|check| !check.is_nothing()).collect()
-    }
-
-    /// Whether requests by digest for the full name `name` may be denied to some client, in some registry, at some
-    /// time. Only an `allow` rule without teams, a registry or dates overrides a less specific `deny` rule here.
-    pub fn may_deny(&self, name: &FullName) -> bool {
-        let name = PatternInput::new(name);
-        let always_allows = |rule: &Rule| {
-            rule.effect == Effect::Allow
-                && rule.teams.is_empty()
-                && rule.registry.is_none()
-                && rule.from.or(rule.until).is_none()
-        };
-
-        self.by_precedence()
-            .iter()
-            .map(|entry| &entry.rule)
-            .filter(|rule| rule.effect == Effect::Deny || always_allows(rule))
-            .find(|rule| rule.matches_tag(None) && rule.image.matches_input(&name))
-            .is_some_and(|rule| rule.effect == Effect::Deny)
-    }
-
-    /// Whether any rule is a cooldown, whatever its dates are.
-    pub fn has_cooldown(&self) -> bool {
-        self.by_precedence().iter().any(|entry| entry.rule.effect == Effect::Cooldown)
-    }
-
     /// The rules without the pins, the most specific first.
     pub fn by_precedence(&self) -> &[GroupRule] {
         self.0.as_ref().map_or(&[], |prepared| &prepared.rules)
+    }
+
+    /// The pins, in the order of their names.
+    pub fn pins(&self) -> impl Iterator<Item = &GroupRule> {
+        self.0.iter().flat_map(|prepared| prepared.pins.values()).flat_map(|pins| pins.iter())
+    }
+
+    fn index(&self) -> Option<&RuleIndex> {
+        let prepared = self.0.as_ref()?;
+        Some(prepared.index.get_or_init(|| RuleIndex::new(&prepared.rules)))
+    }
+
+    /// Whether any rule has a `for` clause.
+    pub(crate) fn names_teams(&self) -> bool {
+        self.index().is_some_and(RuleIndex::names_teams)
+    }
+
+    /// See [`RuleIndex::select`].
+    pub(crate) fn select(&self, account: &str, teams: &[&str], group: &str) -> SelectedTeams {
+        self.index().map(|index| index.select(account, teams, group)).unwrap_or_default()
+    }
+
+    /// The positions in [`Self::by_precedence`] of the rules for a full name. See [`RuleIndex::matching`].
+    pub(crate) fn matching(&self, name: &str, teams: Option<&SelectedTeams>) -> Vec<usize> {
+        self.index().map(|index| index.matching(name, teams)).unwrap_or_default()
     }
 
     pub(crate) fn pins_of(&self, name: &str) -> Option<Arc<[GroupRule]>> {
@@ -216,8 +271,8 @@ impl GroupRules {
     }
 }
 
-/// Validates one rule of a group. `replacing` are all `replace` rules of the group.
-fn validate(rule: &Rule, replacing: &[Rule]) -> Result<Option<Replacement>, RuleError> {
+/// Validates one rule of a group. `replacing` are all `replace` rules of the group, by the literal start of their image.
+fn validate(rule: &Rule, replacing: &BTreeMap<String, Vec<Rule>>) -> Result<Option<Replacement>, RuleError> {
     let replacement = rule.validate()?;
     let image = rule.image.as_str();
     if !image.starts_with("**") {
@@ -228,11 +283,9 @@ fn validate(rule: &Rule, replacing: &[Rule]) -> Result<Option<Replacement>, Rule
     check_full_name("instead", target)?;
 
     // If several patterns match a name, the longest of their literal starts begins with all the others.
-    let may_overlap = |other: &&Rule| {
-        let is_pattern = other.image.as_str().contains('*');
-        other.image == rule.image || (is_pattern && image.starts_with(other.image.literal_start()))
-    };
-    let targets: BTreeSet<_> = replacing.iter().filter(may_overlap).map(Rule::replacement_name).collect();
+    let starts = (0..=image.len()).filter_map(|length| replacing.get(&image[..length]));
+    let may_overlap = |other: &&Rule| other.image == rule.image || other.image.as_str().contains('*');
+    let targets: BTreeSet<_> = starts.flatten().filter(may_overlap).map(Rule::replacement_name).collect();
     if targets.len() > limits::REPLACEMENTS_MAX {
         return Err(RuleError::new(
             "image",

@@ -26,6 +26,7 @@
 
 mod definition;
 mod group_rules;
+mod index;
 mod patterns;
 mod precedence;
 mod text;
@@ -34,6 +35,7 @@ mod upstream_policy;
 pub use super::check_name::CheckName;
 pub use definition::{Effect, Rule, RuleError, RuleFields, RulesError};
 pub use group_rules::{GroupRule, GroupRules, Notice, at_hub};
+pub(crate) use index::SelectedTeams;
 pub use patterns::{ImagePattern, OwnedImages, OwnedImagesError, TagPattern};
 pub(crate) use precedence::precedence;
 pub use text::{RuleTextError, duration_text, time_text};

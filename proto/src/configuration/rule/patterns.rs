@@ -60,6 +60,12 @@ impl ImagePattern {
         self.as_str().split('*').next().unwrap_or_default()
     }
 
+    /// The characters before the first wildcard, in the written and in the expanded form.
+    pub(super) fn literal_starts(&self) -> impl Iterator<Item = &str> {
+        let forms = std::iter::once(&self.written).chain(&self.qualified);
+        forms.map(|form| form.as_str().split('*').next().unwrap_or_default())
+    }
+
     /// Whether the pattern can match full names that begin with `host`.
     pub fn may_be_at(&self, host: &str) -> bool {
         let (start, host) = (self.literal_start(), format!("{host}/"));

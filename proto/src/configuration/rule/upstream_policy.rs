@@ -119,6 +119,11 @@ impl UpstreamPolicy {
         self.owns.iter().any(|pattern| pattern.matches(repository))
     }
 
+    /// Every name that is reserved for this upstream begins with one of these texts.
+    pub fn owned_starts(&self) -> impl Iterator<Item = &str> {
+        self.owns.iter().flat_map(ImagePattern::literal_starts)
+    }
+
     /// Whether the image is reserved by a pattern whose first segment has no wildcard.
     pub fn owns_literally(&self, repository: &RepositoryName) -> bool {
         let start = repository.as_str().split_inclusive('/').next().unwrap_or_default();

@@ -5,7 +5,7 @@ use std::str::FromStr;
 use url::Url;
 
 use crate::image::name::{NameError, RepositoryName};
-use crate::image::namespace::Namespace;
+use crate::image::namespace::{HUB, Namespace};
 use crate::limits;
 
 /// The address of an upstream registry, in the form `https://host[:port][/base]`. Its API is then at `/base/v2/`. A
@@ -111,6 +111,23 @@ impl UpstreamUrl {
     /// The registry host as it appears in image references, in its validated form. `None` if the address has a path.
     pub fn namespace(&self) -> Option<Namespace> {
         self.registry_host()?.parse().ok()
+    }
+
+    /// The start of the full names that this address's images really have: its host in the spelling of rules, and its path.
+    /// `https://Index.Docker.IO.:443/v2/library` gives `docker.io/library`.
+    pub fn normalised_host(&self) -> String {
+        let host = self.url.host_str().unwrap_or_default().trim_end_matches('.');
+        let is_hub = Namespace::host(host).is_ok_and(|host| host.is_docker_hub());
+        let mut name = if is_hub { HUB } else { host }.to_owned();
+        if let Some(port) = self.url.port().filter(|port| ![80, 443].contains(port)) {
+            name = format!("{name}:{port}");
+        }
+
+        let prefix = self.repository_prefix.as_ref().map(RepositoryName::as_str);
+        for part in self.url.path().split('/').chain(prefix).filter(|part| !part.is_empty()) {
+            name = format!("{name}/{}", part.to_lowercase());
+        }
+        name
     }
 
     /// Whether this is Docker Hub, whose official images live under `library/`.

@@ -123,11 +123,14 @@ proptest! {
                 let if_unchanged_since = revision.map(Revision);
                 let quota = ConfigurationQuota { per_group, total };
                 let command = Box::new(command);
-                Command::Within { quota, open_shared_upstreams, if_unchanged_since, remembers_removals, keeps_cooldowns: !remembers_removals, command }
+                Command::Within { quota, open_shared_upstreams, if_unchanged_since, remembers_removals, keeps_cooldowns: !remembers_removals, searched_max: remembers_removals.then_some(20), command }
             }
             None => command,
         };
         assert_round_trip(&Proposal { at, command: command.clone() });
+        if quota.is_none() {
+            assert_round_trip(&Proposal { at, command: Command::Transaction(vec![command.clone(); 2]) });
+        }
         assert_query_round_trip(AnyQuery::DryRun(DryRunQuery(vec![Proposal { at, command }])));
     }
 
@@ -154,7 +157,7 @@ proptest! {
         assert_round_trip(&Upstream { id: UpstreamId(a), group, settings, epoch: Epoch(d), created_at, updated_at });
 
         let PutToken { name, hash, group, role, expires_at } = token;
-        assert_round_trip(&Token { check: None, rotation: None, id: TokenId(a), name, hash, group, role, created_at, expires_at });
+        assert_round_trip(&Token { check: None, all_groups: false, rotation: None, id: TokenId(a), name, hash, group, role, created_at, expires_at });
         assert_round_trip(&Counters {
             now: created_at,
             last_group: a,
@@ -170,6 +173,7 @@ proptest! {
             restored_at: updated_at,
             last_recall: Revision(a),
             last_revocation: Revision(b),
+            company_binds_groups: a > b,
         });
     }
 
@@ -301,7 +305,7 @@ proptest! {
         assert_round_trip(&LastUse { at: created_at });
 
         let PutToken { name, hash, group, role, expires_at } = token;
-        let token = Token { check: None, rotation: None, id: TokenId(a), name, hash, group, role, created_at, expires_at };
+        let token = Token { check: None, all_groups: false, rotation: None, id: TokenId(a), name, hash, group, role, created_at, expires_at };
         let tokens = vec![TokenView { token, last_used_at: maybe }];
         assert_round_trip(&AnyAnswer::Tokens(tokens));
         assert_query_round_trip(AnyQuery::Tokens(TokensQuery(maybe.map(|at| GroupId(at.0)))));

@@ -157,7 +157,7 @@ pub(super) fn settings() -> impl Strategy<Value = UpstreamSettings> {
             owns,
             ca: next.then(|| "pem".into()),
             stands_for: gone.then(|| "quay.io".parse().expect("a host")),
-            approved: ApprovedSettings { stands_for: gone, hardened: next },
+            approved: ApprovedSettings { stands_for: gone, name: gone != next, hardened: next },
             host_only: gone,
             auth: Auth {
                 method: if next { AuthMethod::Aws } else { AuthMethod::File },
@@ -321,7 +321,7 @@ pub(super) fn access_command() -> impl Strategy<Value = Command> {
         |(name, hash, group, role, expires_at)| {
             let hash = TokenHash(hash);
             let group = GroupId(group);
-            Command::CreateToken(CreateToken { check: None, name, hash, group, role, expires_at })
+            Command::CreateToken(CreateToken { check: None, all_groups: false, name, hash, group, role, expires_at })
         },
     );
     let token_use = (any::<u64>(), time()).prop_map(|(token, used_at)| TokenUse { token: TokenId(token), used_at });

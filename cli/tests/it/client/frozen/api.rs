@@ -49,7 +49,7 @@ fn stable_part(document: &Value) -> Value {
 }
 
 /// All that was true must stay so. No request that existed may demand more, and no field that existed may get a first
-/// limit or another type. A changed limit is refused even if it is higher, which is too strict, but safe.
+/// limit or another type. Of the changed limits, only a higher one on the length of a text in a request is accepted.
 fn incompatibilities(old: &Value, new: &Value) -> Vec<String> {
     let [before, now] = [&stable_part(old), new].map(|document| facts("", document));
     let had = |start: String| before.range(start.clone()..).next().is_some_and(|fact| fact.starts_with(&start));
@@ -67,8 +67,21 @@ fn incompatibilities(old: &Value, new: &Value) -> Vec<String> {
             }
         }
     };
-    let gone = before.difference(&now).map(|fact| format!("no longer:{fact}"));
-    gone.chain(now.difference(&before).filter(demands_more).map(|fact| format!("now:{fact}"))).collect()
+    let length = |facts: &BTreeSet<String>, start: &str| {
+        facts.range(start.to_owned()..).next()?.strip_prefix(start)?.parse::<u64>().ok()
+    };
+    let accepts_more = |fact: &&String| {
+        let start = fact.trim_end_matches(|char: char| char.is_ascii_digit());
+        let is_of_request = start.contains(" requestBody ") && start.ends_with(" maxLength = ");
+        is_of_request && length(&before, start).is_some_and(|old| length(&now, start) > Some(old))
+    };
+    let gone = before.difference(&now).filter(|fact| !accepts_more(fact)).map(|fact| format!("no longer:{fact}"));
+    gone.chain(
+        now.difference(&before)
+            .filter(|fact| demands_more(fact) && !accepts_more(fact))
+            .map(|fact| format!("now:{fact}")),
+    )
+    .collect()
 }
 
 async fn current() -> Value {
@@ -100,6 +113,8 @@ async fn stable_endpoints_get_only_additions() {
         ("/components/schemas/Token/properties/id", "type", "string".into(), false),
         ("/components/schemas/Token/properties/id", "type", ["integer", "null"].into(), false),
         (&format!("{request}/properties/name"), "minLength", 10.into(), false),
+        (&format!("{request}/properties/check"), "maxLength", 39.into(), false),
+        (&format!("{request}/properties/check"), "maxLength", 41.into(), true),
         (request, "required", ["name", "group_id", "role", "check"].into(), false),
     ] {
         let mut new = old.clone();

@@ -1,5 +1,7 @@
 //! The handlers for the GitLab instance whose CI job tokens are accepted.
 
+use std::sync::Arc;
+
 use roadstead_api::{self as api, GitLab, GitLabChange, RuleChanges, v1};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::metadata::command::Command;
@@ -22,7 +24,7 @@ fn shown(configuration: &Configuration) -> Result<GitLab, ApiError> {
 }
 
 async fn show(call: Call) -> Result<GitLab, ApiError> {
-    shown(&call.configuration().await?)
+    shown(&*call.configuration().await?)
 }
 
 async fn replace(call: Call, change: GitLabChange) -> Result<GitLab, ApiError> {
@@ -31,7 +33,7 @@ async fn replace(call: Call, change: GitLabChange) -> Result<GitLab, ApiError> {
 
 async fn replacement(
     call: &Call,
-    configuration: Configuration,
+    configuration: Arc<Configuration>,
     GitLabChange { settings, if_updated_at, if_absent }: &GitLabChange,
 ) -> Result<(Command, ChangeOptions), ApiError> {
     let stored = configuration.gitlab.as_ref();

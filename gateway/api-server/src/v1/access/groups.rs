@@ -31,14 +31,18 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn list(call: Call) -> Result<Reply<Vec<api::Group>>, ApiError> {
     let configuration = call.configuration().await?;
-    let used = used_by(&configuration, call.caller.group);
+    call.page_of(visible(&call, &configuration), api::Group::from)
+}
+
+/// The groups that the caller may know of: its own, and those whose upstreams it uses.
+pub(crate) fn visible<'a>(call: &Call, configuration: &'a Configuration) -> Vec<&'a Group> {
+    let used = used_by(configuration, call.caller.group);
     let upstreams = configuration.upstreams.iter().filter(|upstream| used.contains(&upstream.id));
     let sharing: HashSet<GroupId> = upstreams.map(|upstream| upstream.group).collect();
     let is_visible = |group: &&Group| {
         call.caller.role.audits_all_groups() || call.caller.group == group.id || sharing.contains(&group.id)
     };
-    let visible = configuration.groups.iter().filter(is_visible);
-    call.page_of(visible, api::Group::from)
+    configuration.groups.iter().filter(is_visible).collect()
 }
 
 async fn create(call: Call, fields: GroupSpec) -> Result<api::Group, ApiError> {
@@ -105,7 +109,9 @@ fn teams_command(
     let stored: HashSet<_> = group.teams.as_slice().iter().flat_map(|team| &team.members).collect();
     let new_members = teams.iter().flat_map(|team| &team.members).filter(|member| !stored.contains(member));
     team_case::check_members(configuration, &group, new_members)?;
-    team_case::check_new_teams(configuration, &group, &teams)?;
+    if !call.is_in_transaction() {
+        team_case::check_new_teams(configuration, &group, &teams)?;
+    }
 
     Ok((Command::ChangeTeams { group: group.id, teams }, ChangeOptions::default()))
 }

@@ -40,7 +40,7 @@ async fn create(call: Call, fields: IdentityProviderSpec) -> Result<IdentityProv
 }
 
 async fn replace(call: Call, id: u64, fields: IdentityProviderSpec) -> Result<IdentityProvider, ApiError> {
-    find(&call.configuration().await?, id)?;
+    find(&*call.configuration().await?, id)?;
     put(&call, Some(IdentityProviderId(id)), &fields).await
 }
 

@@ -3,7 +3,7 @@
 
 pub(super) mod expiries;
 mod gitlab;
-mod groups;
+pub(super) mod groups;
 mod identity_providers;
 mod secret_key_rotation;
 mod sign_in_rules;

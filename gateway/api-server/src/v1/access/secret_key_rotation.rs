@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::future::ready;
+use std::sync::Arc;
 
 use roadstead_api::{Resealed, SealedUnder, Secrets, v1};
 use roadstead_base::secrets::encryption::{KeyId, Keyring, Purpose, SealError};
@@ -60,7 +61,7 @@ fn reseal_command(keyring: &Keyring, secret: StoredSecret<'_>) -> Result<Command
 async fn store(call: &AccessCall, secret: StoredSecret<'_>, command: Command) -> Result<(), ApiError> {
     let StoredSecret::Webhook(read_group, webhook) = secret else { return call.change(command).await.map(drop) };
 
-    let if_unchanged = |configuration: Configuration| {
+    let if_unchanged = |configuration: Arc<Configuration>| {
         let mut groups = configuration.groups.iter();
         let is_unchanged = groups.any(|group| group.id == read_group.id && group.webhooks.contains(webhook));
         ready(if is_unchanged { Ok((command.clone(), ChangeOptions::default())) } else { Err(ApiError::Changed) })

@@ -68,7 +68,7 @@ fn name(limit: Limit) -> &'static str {
         Limit::Registries => "virtual registries",
         Limit::Rules => "rules",
         Limit::TeamPatterns => "team patterns",
-        Limit::Upstreams => "upstreams per registry",
+        Limit::Upstreams => "searched upstreams per registry",
         Limit::Tags => "tags",
         Limit::Webhooks => "webhooks",
     }
@@ -92,7 +92,7 @@ fn remedy(limit: Limit) -> &'static str {
         Limit::Registries => "Delete unused registries, or raise `registries_per_group`.",
         Limit::Rules => "Combine rules with wildcards, or remove expired rules.",
         Limit::TeamPatterns => "Replace lists of projects with patterns such as `shop/**`.",
-        Limit::Upstreams => "Remove unused upstreams from the registry, or raise `upstreams_per_registry`.",
+        Limit::Upstreams => "Set `host_only` or `owns` on some of its upstreams, or raise `upstreams_per_registry`.",
         Limit::Webhooks => "Let one webhook serve several teams.",
     }
 }

@@ -45,7 +45,7 @@ async fn pulled(
 ) -> Result<Pulled, ApiError> {
     let image: ImageReference = image.parse().map_err(|_| ApiError::invalid("image"))?;
     let repositories = Vec::from_iter(image.repository.official().into_iter().chain([image.repository.clone()]));
-    let registry = call.registry(&call.configuration().await?, registry_id)?;
+    let registry = call.registry(&*call.configuration().await?, registry_id)?;
     let now = call.now();
 
     let mut clients = Vec::new();

@@ -72,7 +72,7 @@ async fn change(call: Call, group_name: GroupName, change: RuleChange) -> Result
         let options = ChangeOptions { rules: rule_changes(&before, &after), ..Default::default() };
         let [before, after] = [before, after].map(HashSet::<_>::from_iter);
         let new_teams = after.difference(&before).flat_map(|rule| &rule.teams);
-        team_case::check_selection(&configuration, &group, new_teams)?;
+        team_case::check_rules(&configuration, &group, new_teams, call.is_admin())?;
 
         let command = Command::ChangeRules {
             group: group.id,

@@ -61,7 +61,7 @@ async fn show(call: ReportCall, query: AdoptionQuery) -> Result<Reply<Adoption>,
 
 async fn compute_report(
     call: ReportCall,
-    configuration: Configuration,
+    configuration: Arc<Configuration>,
     group: Option<GroupId>,
     registry: Option<u64>,
     days: u32,

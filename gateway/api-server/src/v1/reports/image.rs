@@ -175,7 +175,7 @@ async fn purge(
     // The purge is examined before the first entry is deleted, so that a refusal changes nothing.
     call.examine_purge(Purged::Repository(upstream, &repository)).await?;
     let mut purged = PurgedImage { entries: 0, is_complete: true };
-    if call.preview.is_some() {
+    if call.step.is_some() {
         return Ok(purged);
     }
 

@@ -16,7 +16,7 @@ use roadstead_proto::metadata::command::Command;
 
 use crate::call::{ChangeOptions, SettingsCall};
 use crate::error::ApiError;
-use crate::operations::registries;
+use crate::operations::{ANY_NUMBER_OF_UPSTREAMS, registries};
 use crate::reply::Reply;
 use crate::router::Route;
 
@@ -33,7 +33,7 @@ pub(crate) fn routes() -> Vec<Route> {
 }
 
 /// All settings of a registry, as this gateway serves it.
-fn full_registry(call: &SettingsCall, configuration: &Configuration, registry: &Registry) -> FullRegistry {
+pub(super) fn full_registry(call: &SettingsCall, configuration: &Configuration, registry: &Registry) -> FullRegistry {
     let mut upstreams = configuration.links_of(registry.id).filter_map(|link| configuration.upstream(link.upstream));
     let has_account = upstreams.any(|upstream| upstream.settings.has_account());
 
@@ -84,9 +84,9 @@ async fn update(call: SettingsCall, id: u64, fields: RegistrySpec) -> Result<Ful
 }
 
 async fn release_prefix(call: SettingsCall, id: String) -> Result<(), ApiError> {
-    let mut claims = call.configuration().await?.prefixes.into_iter();
-    let claim = claims.find(|claim| id == claim.prefix.as_str()).ok_or(ApiError::NotFound)?;
-    call.execute(Command::ReleasePrefix(claim.prefix)).await
+    let configuration = call.configuration().await?;
+    let claim = configuration.prefixes.iter().find(|claim| id == claim.prefix.as_str()).ok_or(ApiError::NotFound)?;
+    call.execute(Command::ReleasePrefix(claim.prefix.clone())).await
 }
 
 /// Replaces the registry's list of upstreams in one command, so that no pull sees a partly changed list.
@@ -110,7 +110,7 @@ fn links_command(
     let command = Command::ReplaceLinks {
         registry: registry.id,
         upstreams: order.upstream_ids.iter().copied().map(UpstreamId).collect(),
-        at_most: call.common.limits.upstreams_per_registry,
+        at_most: ANY_NUMBER_OF_UPSTREAMS,
         across_groups: call.is_admin(),
     };
     Ok((command, ChangeOptions { rules: None, open_shared_upstreams: order.open_shared_upstreams == Some(true) }))

@@ -1,6 +1,7 @@
 //! The handlers that list, add, change, delete and test the webhooks of a group.
 
 use std::future::ready;
+use std::sync::Arc;
 
 use roadstead_api::spec::WHOLE_OBJECT;
 use roadstead_api::{self as api, GroupName, WebhookChange, WebhookName, WebhookSecret, WebhookSpec, v1};
@@ -10,7 +11,7 @@ use roadstead_proto::configuration::team::TeamPattern;
 use roadstead_proto::configuration::webhook::Webhook;
 use roadstead_proto::limits::WEBHOOKS_MAX;
 use roadstead_proto::metadata::command::Command;
-use roadstead_proto::records::notices::{DeliveryStep, OutboxesQuery};
+use roadstead_proto::records::notices::{DeliveryStep, Outbox, OutboxesQuery};
 use tracing::warn;
 
 use crate::call::{ChangeOptions, SettingsCall};
@@ -32,20 +33,23 @@ async fn list(call: SettingsCall, group_name: GroupName) -> Result<Vec<api::Webh
     let group = call.load_group(&group_name).await?;
     let query = OutboxesQuery { group: group.id, webhook: None };
     let outboxes = call.common.newest_available(&query).await?.outboxes;
-    let shown = |Webhook { name, host, teams, reports_moves, .. }| {
-        let outbox = outboxes.iter().find(|outbox| outbox.webhook == name).cloned().unwrap_or_default();
-        api::Webhook {
-            name,
-            host,
-            teams: teams.iter().map(|team| team.as_str().to_owned()).collect(),
-            reports_moves,
-            pending: outbox.pending() as u64,
-            dropped: outbox.dropped,
-            delivered_at: outbox.delivered_at.map(Into::into),
-            error: outbox.error,
-        }
+    let with_outbox = |webhook: &Webhook| {
+        shown(webhook, outboxes.iter().find(|outbox| outbox.webhook == webhook.name).cloned().unwrap_or_default())
     };
-    Ok(Vec::from_iter(group.webhooks.into_iter().map(shown)))
+    Ok(group.webhooks.iter().map(with_outbox).collect())
+}
+
+pub(super) fn shown(webhook: &Webhook, outbox: Outbox) -> api::Webhook {
+    api::Webhook {
+        name: webhook.name.clone(),
+        host: webhook.host.clone(),
+        teams: webhook.teams.iter().map(|team| team.as_str().to_owned()).collect(),
+        reports_moves: webhook.reports_moves,
+        pending: outbox.pending() as u64,
+        dropped: outbox.dropped,
+        delivered_at: outbox.delivered_at.map(Into::into),
+        error: outbox.error,
+    }
 }
 
 async fn put(call: SettingsCall, group_name: GroupName, spec: WebhookSpec) -> Result<WebhookSecret, ApiError> {
@@ -100,7 +104,7 @@ async fn update(call: SettingsCall, group_name: GroupName, change: WebhookChange
 
 async fn update_command(
     call: &SettingsCall,
-    configuration: Configuration,
+    configuration: Arc<Configuration>,
     group_name: &GroupName,
     change: WebhookChange,
 ) -> Result<(Command, ChangeOptions), ApiError> {
@@ -142,12 +146,12 @@ fn find_webhook(
 }
 
 async fn delete(call: SettingsCall, group_name: GroupName, WebhookName { name }: WebhookName) -> Result<(), ApiError> {
-    let (group, _) = find_webhook(&call, &call.configuration().await?, &group_name, &name)?;
+    let (group, _) = find_webhook(&call, &*call.configuration().await?, &group_name, &name)?;
     call.execute(Command::ChangeWebhook { group, name, webhook: None }).await
 }
 
 async fn test(call: SettingsCall, group_name: GroupName, WebhookName { name }: WebhookName) -> Result<(), ApiError> {
-    let (group, webhook) = find_webhook(&call, &call.configuration().await?, &group_name, &name)?;
+    let (group, webhook) = find_webhook(&call, &*call.configuration().await?, &group_name, &name)?;
     let is_reader = false;
     let _slot = call.services.connection_tests.take(&(group, is_reader)).await;
     let sent = call.services.webhooks.send_test(group, &webhook).await;
