@@ -67,7 +67,8 @@ pub(super) fn respond(head: &ResponseHead<'_>, body: Body) -> Response {
         headers.insert(CONTENT_TYPE, value(media_type));
     }
     if let Some(age) = head.age {
-        headers.insert(AGE, age.as_secs().into());
+        // With the default TTL, nearly every tag has been confirmed within the last second.
+        headers.insert(AGE, if age.as_secs() == 0 { HeaderValue::from_static("0") } else { age.as_secs().into() });
     }
     if head.immutable {
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("max-age=31536000, immutable"));

@@ -1,8 +1,8 @@
 //! Serves the HTTP requests of one client connection, and closes it.
 
 use std::future::poll_fn;
+use std::io::{self, IoSlice};
 use std::net::IpAddr;
-use std::ops::{Deref, DerefMut};
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering};
 use std::sync::{Arc, LazyLock};
@@ -11,6 +11,8 @@ use std::task::{Context, Poll, ready};
 use axum::body::Body;
 use axum::response::IntoResponse as _;
 use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::Either;
 use futures::task::AtomicWaker;
 use http::header::{CONTENT_LENGTH, CONTENT_SECURITY_POLICY, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
@@ -20,6 +22,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use roadstead_rpc::Connection;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tracing::debug;
 
 use super::request::{Authorized, IncomingRequest, RequestHandler};
@@ -39,6 +42,9 @@ const RESPONSE_HEADERS_MAX_BYTES: usize = 8 * 1024;
 /// A `Content-Security-Policy` that blocks all active content. It is for responses that are not web pages, in case a
 /// browser displays one anyway.
 const NO_ACTIVE_CONTENT: HeaderValue = HeaderValue::from_static("default-src 'none'; frame-ancestors 'none'; sandbox");
+
+/// A response of up to this size, such as most manifests, is copied into one buffer. The kernel sends that with less work.
+const JOINED_MAX_BYTES: usize = 4 * 1024;
 
 /// Concurrent requests of an HTTP/2 connection.
 const STREAMS_MAX: u32 = 100;
@@ -169,9 +175,16 @@ impl ClientConnection {
     }
 
     async fn serve_http(self: Arc<Self>, Established { stream, client, is_tls }: Established) {
-        let stream = Pin::new(ClientStream { stream, connection: Arc::clone(&self) });
+        let stream = ClientStream { stream, joined: Vec::new(), connection: Arc::clone(&self) };
         let connection = Arc::clone(&self);
-        let service = service_fn(move |request| Arc::clone(&connection).handle(request, client, is_tls));
+        let service = service_fn(move |request: Request<Incoming>| {
+            let is_http_1 = request.version() < Version::HTTP_2;
+            let mut answer = Box::pin(Arc::clone(&connection).handle(request, client, is_tls));
+            // Before hyper polls the answer, it reads from the connection again. A request that has been answered by then
+            // has given the read buffer back, so that hyper need not allocate another one.
+            let at_once = if is_http_1 { (&mut answer).now_or_never() } else { None };
+            at_once.map_or(Either::Right(answer), |response| Either::Left(std::future::ready(response)))
+        });
         let mut http = pin!(PROTOCOL.serve_connection(TokioIo::new(stream), service));
 
         let mut is_shutting_down = false;
@@ -375,6 +388,8 @@ impl http_body::Body for RunningBody {
 /// (RFC 9112 §8). If such a body fails, the stream is therefore reset and not closed.
 struct ClientStream {
     stream: Box<dyn Connection>,
+    /// The head and the body of the last small response.
+    joined: Vec<u8>,
     connection: Arc<ClientConnection>,
 }
 
@@ -388,17 +403,45 @@ impl Drop for ClientStream {
     }
 }
 
-/// With this, `Pin<ClientStream>` implements `AsyncRead` and `AsyncWrite` by those of the stream.
-impl Deref for ClientStream {
-    type Target = Box<dyn Connection>;
-
-    fn deref(&self) -> &Self::Target {
-        &self.stream
+impl AsyncRead for ClientStream {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(cx, buffer)
     }
 }
 
-impl DerefMut for ClientStream {
-    fn deref_mut(&mut self) -> &mut Self::Target {
-        &mut self.stream
+impl AsyncWrite for ClientStream {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let Self { stream, joined, .. } = self.get_mut();
+        let length = parts.iter().map(|part| part.len()).sum();
+        if length > JOINED_MAX_BYTES {
+            return Pin::new(stream).poll_write_vectored(cx, parts);
+        }
+
+        joined.clear();
+        joined.reserve_exact(length);
+        for part in parts {
+            joined.extend_from_slice(part);
+        }
+        Pin::new(stream).poll_write(cx, joined)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }

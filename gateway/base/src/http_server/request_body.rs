@@ -12,7 +12,7 @@ use crate::limits::buffer_memory::Buffer;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BodyError {
-    /// The body is longer than [`limits::API_BODY_MAX`].
+    /// The body is longer than its limit, which is usually [`limits::API_BODY_MAX`].
     TooLarge,
     /// The body broke off, or took longer than `limits::REQUEST_BODY_TIMEOUT`.
     Broken,
@@ -32,6 +32,27 @@ pub async fn read(body: Body, buffer: Buffer) -> Result<Bytes, BodyError> {
     }
 
     let _slot = pending.try_take(&owner).ok_or(BodyError::Busy)?;
+    tokio::time::timeout(limits::REQUEST_BODY_TIMEOUT, reading).await.unwrap_or(Err(BodyError::Broken))
+}
+
+/// Reads a body of up to `max` bytes outside the shared memory budget. The caller must limit how many it reads at once.
+///
+/// A longer body is discarded up to [`limits::TRANSACTION_BODY_MAX`], because most clients read the response only after
+/// they have sent all of it.
+pub async fn read_large(mut body: Body, max: usize) -> Result<Bytes, BodyError> {
+    let reading = async {
+        let (mut bytes, mut length) = (Vec::new(), 0);
+        while length <= limits::TRANSACTION_BODY_MAX
+            && let Some(frame) = body.frame().await
+        {
+            let Ok(data) = frame.map_err(|_| BodyError::Broken)?.into_data() else { continue };
+            length += data.len();
+            if length <= max {
+                bytes.extend_from_slice(&data);
+            }
+        }
+        if length <= max { Ok(bytes.into()) } else { Err(BodyError::TooLarge) }
+    };
     tokio::time::timeout(limits::REQUEST_BODY_TIMEOUT, reading).await.unwrap_or(Err(BodyError::Broken))
 }
 

@@ -1,11 +1,11 @@
 //! Decides which id a request has in logs, records and its response.
 
+use std::io::Write as _;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
-use roadstead_proto::image::digest::encode_hex;
 use roadstead_proto::records::story::search_terms::is_request_id;
 
 pub(super) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
@@ -22,6 +22,7 @@ fn next_id() -> HeaderValue {
     // If the system provides no random number, the counter starts at 0. Two processes may then produce equal ids, which
     // is better than failing the request.
     static LAST: LazyLock<AtomicU64> = LazyLock::new(|| AtomicU64::new(getrandom::u64().unwrap_or_default()));
-    let hex = encode_hex(&LAST.fetch_add(1, Ordering::Relaxed).to_be_bytes());
-    HeaderValue::from_maybe_shared(Bytes::from(hex)).unwrap_or(HeaderValue::from_static("-"))
+    let mut hex = [0; 16];
+    let _ = write!(&mut hex[..], "{:016x}", LAST.fetch_add(1, Ordering::Relaxed));
+    HeaderValue::from_maybe_shared(Bytes::from_owner(hex)).unwrap_or(HeaderValue::from_static("-"))
 }

@@ -108,7 +108,7 @@ pub(super) fn is_in_doubt(
 /// Whether a hold of the repository has ended since the upstream answered for a tag at `checked_at`. The upstream must then
 /// be asked again, because an image that has waited is served only once it is confirmed.
 pub(super) fn predates_end_of_hold(permit: &Permit, view: &UpstreamView, checked_at: Timestamp) -> bool {
-    permit.registry().decisions.has_hold_ended_after(checked_at, || view.full_name(permit.repository()))
+    permit.registry().policy.decisions().has_hold_ended_after(checked_at, || view.full_name(permit.repository()))
 }
 
 /// How often an unchanged answer of this upstream is written to the metadata. Other gateways count `stale_if_error` from

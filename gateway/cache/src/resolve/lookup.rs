@@ -15,15 +15,18 @@ use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::time::Timestamp;
 use roadstead_upstream::health::source::Circuit;
+use smallvec::SmallVec;
 
 use super::decision::{Reply, Step};
 use super::freshness::{Stored, is_in_doubt, recording_interval, shares_confirmations};
 use crate::fetch::manifests::{Manifest, Manifests};
 use crate::metadata_cache::{CachedTag, TagAnswers};
 
+pub(super) type Steps<'a> = SmallVec<[Step<'a>; 1]>;
+
 pub(super) struct Lookup<'a> {
     manifests: &'a Manifests,
-    pub(super) targets: Vec<Target<'a>>,
+    pub(super) targets: SmallVec<[Target<'a>; 1]>,
     /// The permit and the tag under which the route is recorded. `None` if the name has a host, or is a signature.
     route: Option<(&'a Permit, &'a Tag)>,
     lacks_source: bool,
@@ -94,7 +97,7 @@ impl<'a> Lookup<'a> {
 
     /// The lookup of the tag that `candidates` are for.
     pub(super) fn of_plan(manifests: &'a Manifests, candidates: &'a Candidates) -> Self {
-        let mut targets = Vec::new();
+        let mut targets = SmallVec::new();
         for (position, candidate) in candidates.all().iter().enumerate() {
             let is_pinned = candidate.pin().is_some();
             let of_candidate =
@@ -108,7 +111,7 @@ impl<'a> Lookup<'a> {
     }
 
     /// The input of the decision. A manifest that has not been loaded counts as not stored, unless `is_assumed`.
-    pub(super) fn steps(&self, is_assumed: bool, now: Timestamp) -> Vec<Step<'a>> {
+    pub(super) fn steps(&self, is_assumed: bool, now: Timestamp) -> Steps<'a> {
         self.targets.iter().map(|target| self.step(target, is_assumed, now)).collect()
     }
 

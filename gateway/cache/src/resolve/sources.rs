@@ -44,6 +44,21 @@ impl Plan {
     pub fn for_client(self, client: &ClientKey, held: &RequestSlots) -> Self {
         Self { candidates: self.candidates.for_client(client, Some(held)), ..self }
     }
+
+    /// The source to record once `upstream` of `candidate` has served the name, if it changes. `has_missed` says whether
+    /// an upstream has said "not here".
+    pub(crate) fn source_after(
+        &self,
+        candidate: &Candidate,
+        upstream: UpstreamId,
+        has_missed: &dyn Fn(&Candidate, &UpstreamView) -> bool,
+    ) -> Option<RepositorySource> {
+        let before = self.source.as_deref();
+        if !self.may_set_source || before.is_some_and(|source| self.candidates.confirms(source, upstream)) {
+            return None;
+        }
+        self.candidates.source_after(before, candidate, upstream, has_missed).filter(|after| before != Some(after))
+    }
 }
 
 fn key(candidates: &Candidates) -> SourceKey {
@@ -68,6 +83,13 @@ impl Sources {
 
     /// Notes that `upstream` of `candidate` has served a manifest.
     pub async fn note_manifest(&self, plan: &Plan, candidate: &Candidate, upstream: UpstreamId) {
+        if let Some(source) = self.after_manifest(plan, candidate, upstream) {
+            Box::pin(self.record(plan, source)).await;
+        }
+    }
+
+    /// The source to record once `upstream` of `candidate` has served a manifest, if it changes.
+    pub fn after_manifest(&self, plan: &Plan, candidate: &Candidate, upstream: UpstreamId) -> Option<RepositorySource> {
         let metadata = &self.manifests.metadata;
         let has_missed = |candidate: &Candidate, view: &UpstreamView| {
             let (permit, Some(reference)) = (&candidate.permit, &candidate.reference) else { return false };
@@ -81,33 +103,11 @@ impl Sources {
             };
             was_passed || metadata.failures.last_miss(view, &key).is_some()
         };
-        self.note(plan, candidate, upstream, &has_missed).await;
+        plan.source_after(candidate, upstream, &has_missed)
     }
 
-    /// Notes that `upstream` of `candidate` has served the name. `has_missed` says whether an upstream has said "not here".
-    pub(crate) async fn note(
-        &self,
-        Plan { candidates, source: before, may_set_source }: &Plan,
-        candidate: &Candidate,
-        upstream: UpstreamId,
-        has_missed: &(dyn Fn(&Candidate, &UpstreamView) -> bool + Sync),
-    ) {
-        if !may_set_source || before.as_ref().is_some_and(|source| candidates.confirms(source, upstream)) {
-            return;
-        }
-
-        let after = candidates.source_after(before.as_deref(), candidate, upstream, has_missed);
-        if let Some(source) = after.filter(|after| before.as_deref() != Some(after)) {
-            Box::pin(self.record(candidates, before.as_ref(), Arc::new(source))).await;
-        }
-    }
-
-    async fn record(
-        &self,
-        candidates: &Candidates,
-        before: Option<&Arc<RepositorySource>>,
-        source: Arc<RepositorySource>,
-    ) {
+    pub(crate) async fn record(&self, Plan { candidates, source: before, .. }: &Plan, source: RepositorySource) {
+        let (before, source) = (before.as_ref(), Arc::new(source));
         let key = key(candidates);
         let Some(Proposed { source, replaces }) = self.manifests.metadata.sources.propose(&key, before, source) else {
             return;
@@ -138,9 +138,8 @@ impl Sources {
             }
         });
 
-        let has_choice =
-            candidates.registry.upstreams.iter().filter(|view| !view.upstream.settings.needs_host()).nth(1);
-        if is_new && has_choice.is_some() && !self.manifests.session.is_unavailable() {
+        let mut without_host = candidates.registry.upstreams.iter().filter(|view| !view.upstream.settings.needs_host());
+        if is_new && without_host.nth(1).is_some() && !self.manifests.session.is_unavailable() {
             drop(timeout(RECORDING_WAIT, recording).await);
         }
     }

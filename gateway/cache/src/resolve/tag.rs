@@ -23,7 +23,7 @@ use tracing::debug;
 
 use super::decision::{self, Decision, Reply, Step, Wait, decide, decide_signature};
 use super::freshness::Stored;
-use super::lookup::{Lookup, Target};
+use super::lookup::{Lookup, Steps, Target};
 use super::rejections::RejectionWatch;
 use super::result::{ResolveResult, Resolved};
 use super::tag_request::{TagRequest, TagRequests};
@@ -140,7 +140,7 @@ impl TagResolver {
     }
 
     /// Decides as far as that needs no request. An upstream that has just said "not here" is not asked again.
-    fn decide<'a>(&self, lookup: &mut Lookup<'a>) -> (Decision, Vec<Step<'a>>) {
+    fn decide<'a>(&self, lookup: &mut Lookup<'a>) -> (Decision, Steps<'a>) {
         loop {
             let now = self.manifests.clock.now();
             let steps = lookup.steps(false, now);
