@@ -157,7 +157,7 @@ fn holds_of_evicted(
         let Some(recall) = puller.digest.parse().ok().filter(|digest| digests.contains(digest)) else { continue };
         let pulled_in = GroupId(puller.group_id);
         if !holds.iter().any(|hold| hold.name.as_str() == puller.name && hold.covers(pulled_in)) {
-            let only_in = Some(pulled_in).filter(|_| group != Some(pulled_in));
+            let only_in = (group != Some(pulled_in)).then_some(pulled_in);
             requests.insert(HoldRequest { name: FullName::from_stored(puller.name.as_str()), only_in, recall });
         }
     }
