@@ -15,7 +15,19 @@ pub struct ImageFilter {
     text: String,
     kind: ImageFilterKind,
     /// The host that full names must have.
-    pub host: Option<String>,
+    pub host: Option<FilterHost>,
+    /// Another way to read the same text.
+    alternative: Option<Box<Self>>,
+}
+
+/// The host at the start of a filter.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum FilterHost {
+    /// An upstream stands for it. It may include a path, as in `harbor.example/proxy`.
+    Upstream(String),
+    /// No upstream stands for it, although one may have in the past. It may also be a part of a path that only looks like
+    /// a host, as in `gitlab.example/my.group/app`.
+    Other(String),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,8 +40,19 @@ enum ImageFilterKind {
 
 impl ImageFilter {
     #[must_use]
-    pub fn at_host(self, host: Option<String>) -> Self {
+    pub fn at_host(self, host: Option<FilterHost>) -> Self {
         Self { host, ..self }
+    }
+
+    /// Adds a second reading of an ambiguous text. Only [`Self::readings`] takes it into account.
+    #[must_use]
+    pub fn or(self, alternative: Option<Self>) -> Self {
+        Self { alternative: alternative.map(Box::new), ..self }
+    }
+
+    /// This filter and its alternative.
+    pub fn readings(&self) -> impl Iterator<Item = &Self> {
+        std::iter::once(self).chain(self.alternative.as_deref())
     }
 
     /// The filter as written, without the host.
@@ -39,12 +62,20 @@ impl ImageFilter {
 
     /// Like [`Self::matches`], for a name with its host.
     pub fn matches_full_name(&self, name: &str, suffix: &str) -> bool {
-        let is_path = |path| self.matches(path, suffix);
+        let mut paths = name.match_indices('/').map(|(at, _)| &name[at + 1..]);
         match &self.host {
-            Some(host) => name.strip_prefix(host).and_then(|rest| rest.strip_prefix('/')).is_some_and(is_path),
+            Some(FilterHost::Upstream(host)) => self.matches_below(host, name, suffix),
+            Some(FilterHost::Other(host)) => {
+                self.matches_below(host, name, suffix) || paths.any(|path| self.matches_below(host, path, suffix))
+            }
             // A host may include a path, so any segment can be the first of the repository.
-            None => name.match_indices('/').any(|(at, _)| is_path(&name[at + 1..])),
+            None => paths.any(|path| self.matches(path, suffix)),
         }
+    }
+
+    fn matches_below(&self, host: &str, name: &str, suffix: &str) -> bool {
+        let path = name.strip_prefix(host).and_then(|rest| rest.strip_prefix('/'));
+        path.is_some_and(|path| self.matches(path, suffix))
     }
 
     /// Whether an image matches; `suffix` is the text after the repository name: `:<tag>`, `@<digest>` or nothing.
@@ -78,7 +109,7 @@ impl FromStr for ImageFilter {
         } else {
             ImageFilterKind::Substring(text.to_ascii_lowercase())
         };
-        Ok(Self { text: text.to_owned(), kind, host: None })
+        Ok(Self { text: text.to_owned(), kind, host: None, alternative: None })
     }
 }
 

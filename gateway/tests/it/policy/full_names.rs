@@ -71,18 +71,37 @@ async fn why_shows_no_host_without_a_token() {
 #[tokio::test]
 async fn a_filter_with_a_host_selects_only_the_image_of_that_host() {
     let api = with_one_path_at_two_hosts().await;
-    for report in ["audit?kind=pull", "usage?group_by=image"] {
-        let names = async |filter: &str| {
-            let mut names = api.admin().get(&format!("/api/v1/{report}&image={filter}")).await.each("name");
-            names.sort_by_key(Value::to_string);
-            names.dedup();
-            names
-        };
-        let both = ["dhi.io/team/store", "docker.io/team/store"];
-        eventually("both pulls are recorded", async || names("team/store").await == both).await;
-        for name in both {
-            assert_eq!(names(name).await, [name], "{report}");
-        }
+    let names = async |filter: &str| {
+        let mut names = api.admin().get(&format!("/api/v1/usage?group_by=image&image={filter}")).await.each("name");
+        names.sort_by_key(Value::to_string);
+        names.dedup();
+        names
+    };
+
+    let both = ["dhi.io/team/store", "docker.io/team/store"];
+    eventually("both pulls are recorded", async || names("team/store").await == both).await;
+    for name in both {
+        assert_eq!(names(name).await, [name]);
+        let records = api.audited(&format!("image={name}"), "name").await;
+        assert!(records.iter().all(|record| record["name"] == name), "{records:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_host_without_an_upstream_selects_no_image_of_another_host() {
+    let api = with_one_path_at_two_hosts().await;
+    let audited = async |filter: &str| {
+        let page = api.admin().get(&format!("/api/v1/audit/events?image={filter}")).await.body;
+        Vec::from_iter(page["events"].as_array().unwrap().iter().map(|event| event["records"][0]["name"].clone()))
+    };
+    eventually("both pulls are recorded", async || audited("team/store").await.len() == 2).await;
+
+    assert!(audited("quay.io/team/store").await.is_empty());
+    assert_eq!(api.admin().get("/api/v1/usage?image=quay.io/team/store").await.body, json!([]));
+
+    assert_eq!(api.admin().delete("/api/v1/upstreams/1").await.status, 204);
+    for filter in ["docker.io/team/store", "index.docker.io/team/store:1"] {
+        assert_eq!(audited(filter).await, ["docker.io/team/store"], "{filter}");
     }
 }
 

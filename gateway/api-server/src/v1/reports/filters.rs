@@ -1,13 +1,13 @@
 //! The filters that reports have in common, and which of their values a caller may use.
 
 use roadstead_api::iso8601;
-use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::day::Day;
 use roadstead_proto::image::filter::ImageFilter;
-use roadstead_proto::image_reference::{without_command, without_registry};
+use roadstead_proto::image_reference::without_command;
 use roadstead_proto::time::Timestamp;
 
+use super::image_filter::KnownNames;
 use crate::call::ReportCall;
 use crate::error::ApiError;
 
@@ -51,43 +51,18 @@ pub(super) fn ordered_span(
     Ok((start, end))
 }
 
-/// Parses the parameter `image`. The host of an upstream may include a path, as in `harbor.example/proxy`. A host that
-/// no upstream stands for is ignored, because it may be that of Roadstead, and so is a registry's prefix after it.
+/// Parses the parameter `image`. The address of Roadstead is ignored, with the path that selects a registry. Any other host
+/// selects the images of that host, whether or not it has an upstream.
 pub(super) fn image(call: &ReportCall, text: Option<&str>) -> Result<Option<ImageFilter>, ApiError> {
-    let text = without_command(text.unwrap_or_default());
     let snapshot = call.snapshot();
-    let below_roadstead = without_address(&snapshot, text);
-
-    let split = split_upstream_host(call, &snapshot, text);
-    let (host, path) = split.or_else(|| split_upstream_host(call, &snapshot, below_roadstead)).unzip();
-    let path = path.unwrap_or(below_roadstead);
-    if path.is_empty() {
-        return Ok(None);
-    }
-
-    let filter: ImageFilter = path.parse().map_err(|_| ApiError::invalid("image"))?;
-    Ok(Some(filter.at_host(host)))
-}
-
-fn split_upstream_host<'a>(call: &ReportCall, snapshot: &Snapshot, text: &'a str) -> Option<(String, &'a str)> {
     let visible =
         snapshot.upstreams().filter(|view| call.covers_all_groups() || call.caller.can_see(view.pulling_group()));
-    let splits = visible.filter_map(|view| {
-        let rest = text.strip_prefix(&*view.host)?;
-        let path = if ["", "/"].contains(&rest) { "**" } else { rest.strip_prefix('/')? };
-        Some((view.host.to_string(), path))
-    });
-    splits.max_by_key(|(host, _)| host.len())
-}
-
-/// Removes the host of a name, and the part of its path that selects a registry.
-fn without_address<'a>(snapshot: &Snapshot, text: &'a str) -> &'a str {
-    let path = without_registry(text);
-    let has_only_host = text.split_once('/').is_some_and(|(_, rest)| rest == path);
-    match path.split_once('/') {
-        Some((prefix, rest)) if has_only_host && snapshot.prefixes.contains_key(prefix) => rest,
-        _ => path,
-    }
+    let names = KnownNames {
+        own_host: call.base.split('/').nth(2).unwrap_or_default(),
+        upstream_hosts: visible.map(|view| &*view.host).collect(),
+        is_prefix: &|text| snapshot.prefixes.contains_key(text),
+    };
+    names.filter(without_command(text.unwrap_or_default())).map_err(|_| ApiError::invalid("image"))
 }
 
 /// Checks that the caller can see the registry and the upstream. Whoever sees all groups may also ask about deleted ones.

@@ -8,6 +8,7 @@ use http::{HeaderMap, HeaderValue};
 use roadstead_api::{INCOMPLETE_HEADER, Usage, UsageFormat, UsageGrouping, UsageQuery, csv, v1};
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
+use roadstead_proto::image::filter::FilterHost;
 use roadstead_proto::limits;
 use roadstead_proto::records::statistics::{Resolution, Series, StatisticsPage, StatisticsQuery, StatisticsRow};
 
@@ -18,7 +19,7 @@ use crate::pagination::ListExtent;
 use crate::reply::{self, CsvExport, Reply};
 use crate::router::Route;
 
-/// The response header that is set if the usage report is incomplete because some data was not read.
+/// The response header that is set if a report is incomplete, because some data was not read or has a gap.
 pub(super) const INCOMPLETE: HeaderName = HeaderName::from_static(INCOMPLETE_HEADER);
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -65,12 +66,11 @@ async fn usage(call: ReportCall, query: UsageQuery) -> Result<Reply<Vec<Usage>>,
     let by_day = keeps(UsageGrouping::Day);
     let snapshot = call.snapshot();
     let image = image(&call, query.image.as_deref())?;
-    let host = image.as_ref().and_then(|filter| filter.host.as_deref());
     let statistics_query = StatisticsQuery {
         resolution: if by_day { Resolution::Day } else { Resolution::Total },
         group,
         registry: query.registry_id.map(RegistryId),
-        upstreams: snapshot.upstreams().filter(|view| Some(&*view.host) == host).map(|view| view.upstream.id).collect(),
+        upstreams: upstreams_of(&snapshot, image.as_ref().and_then(|filter| filter.host.as_ref())),
         image: image.as_ref().map(|filter| filter.as_str().to_owned()),
         by_registry: keeps(UsageGrouping::Image),
         by_upstream: keeps(UsageGrouping::Image),
@@ -82,8 +82,9 @@ async fn usage(call: ReportCall, query: UsageQuery) -> Result<Reply<Vec<Usage>>,
         ..StatisticsQuery::total(Series::Images, from, to)
     };
 
+    let has_gaps = !call.common.completeness.of_counts(from..to).await.gaps.is_empty();
     if is_csv && !has_field("per_page") && !has_field("page") {
-        return export(&call, &statistics_query, by_day).await;
+        return Ok(export(&call, &statistics_query, by_day).await?.with(incomplete_if(has_gaps)));
     }
 
     let StatisticsPage { rows, has_next, is_cut, .. } =
@@ -92,13 +93,24 @@ async fn usage(call: ReportCall, query: UsageQuery) -> Result<Reply<Vec<Usage>>,
 
     let reply = if is_csv { Reply::csv(&rows) } else { Reply::json(&rows)? };
     let pagination = page.headers(ListExtent { has_next, total: None }, &call.base, &call.uri);
-    Ok(reply.with(pagination).with(completeness(is_cut)))
+    Ok(reply.with(pagination).with(incomplete_if(is_cut || has_gaps)))
+}
+
+/// The upstreams whose statistics a host selects. An empty list selects all.
+fn upstreams_of(snapshot: &Snapshot, host: Option<&FilterHost>) -> Vec<UpstreamId> {
+    const NO_UPSTREAM: UpstreamId = UpstreamId(u64::MAX);
+    match host {
+        None => Vec::new(),
+        Some(FilterHost::Upstream(host)) => {
+            snapshot.upstreams().filter(|view| *view.host == **host).map(|view| view.upstream.id).collect()
+        }
+        Some(FilterHost::Other(_)) => vec![NO_UPSTREAM],
+    }
 }
 
 /// Streams all rows as CSV.
 async fn export(call: &ReportCall, query: &StatisticsQuery, has_day: bool) -> Result<Reply<Vec<Usage>>, ApiError> {
     let statistics = Arc::clone(&call.services.statistics);
-    statistics.flush().await;
     let mut report = statistics.report(call.caller.group, query).await?;
     let first = report.next_page(&statistics, limits::STATISTICS_PER_PAGE_MAX).await?;
 
@@ -114,11 +126,11 @@ async fn export(call: &ReportCall, query: &StatisticsQuery, has_day: bool) -> Re
 
     let snapshot = call.snapshot();
     let pages = stream::iter([Ok(first.rows)]).chain(others).map(move |rows| Ok(named(rows?, has_day, &snapshot)));
-    Ok(reply::export::usage(pages.boxed(), call.until_end()).with(completeness(is_marked_as_cut)))
+    Ok(reply::export::csv_pages(pages.boxed(), call.until_end()).with(incomplete_if(is_marked_as_cut)))
 }
 
-fn completeness(is_cut: bool) -> HeaderMap {
-    is_cut.then(|| (INCOMPLETE, HeaderValue::from_static("true"))).into_iter().collect()
+pub(super) fn incomplete_if(is_incomplete: bool) -> HeaderMap {
+    is_incomplete.then(|| (INCOMPLETE, HeaderValue::from_static("true"))).into_iter().collect()
 }
 
 fn named(rows: Vec<StatisticsRow>, has_day: bool, snapshot: &Snapshot) -> Vec<Usage> {
