@@ -6,6 +6,7 @@
 //! sha256/<hex>.<token>        the content
 //! sha256/<hex>.<token>.sums   its checksums, if it is larger than one chunk
 //! audit/<day>/<kind>-<hour>/  segments of the audit log
+//! audit-index/<day>/          indexes of the audit log, which can be rebuilt
 //! backups/<time>/<n>[.last]   the parts of a backup of the metadata
 //! uploads/<object>/<id>       buckets only: records of running multipart uploads
 //! roadstead-store             the marker: identifies a Roadstead store and its layout version
@@ -174,6 +175,103 @@ pub(crate) fn parse_segment_folder(path: &Path) -> Option<SegmentFolder> {
 pub(crate) fn parse_segment(path: &Path) -> Option<SegmentName> {
     let (folder, file) = within_segments(path)?.rsplit_once('/')?;
     SegmentName::new(SegmentFolder::parse(folder)?, file)
+}
+
+/// The folder of all indexes of the audit log.
+pub(crate) const AUDIT_INDEXES: &str = "audit-index";
+
+/// The time that one index of the audit log covers: a day, or one of its hours (UTC). Spans are ordered by their start,
+/// and a day comes before its hours.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct IndexSpan {
+    day: Day,
+    hour: Option<u64>,
+}
+
+impl IndexSpan {
+    pub fn of_day(day: Day) -> Self {
+        Self { day, hour: None }
+    }
+
+    pub fn hours_of(day: Day) -> impl Iterator<Item = Self> {
+        (0..24).map(move |hour| Self { day, hour: Some(hour) })
+    }
+
+    pub fn day(self) -> Day {
+        self.day
+    }
+
+    pub fn is_day(self) -> bool {
+        self.hour.is_none()
+    }
+
+    /// Inclusive.
+    pub fn start(self) -> Timestamp {
+        Timestamp(self.day.start().0 + self.hour.unwrap_or(0) * HOUR_MS)
+    }
+
+    /// Exclusive.
+    pub fn end(self) -> Timestamp {
+        Timestamp(self.day.start().0 + self.hour.map_or(24, |hour| hour + 1) * HOUR_MS)
+    }
+}
+
+/// Identifies an index of the audit log, as in `2026-11-27/all-1795824900000` or `2026-11-27/13-1795788900000`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct IndexName {
+    pub span: IndexSpan,
+    /// Tells apart the indexes that were built for the same span.
+    pub build: u64,
+}
+
+impl fmt::Display for IndexName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { span: IndexSpan { day, hour }, build } = self;
+        match hour {
+            Some(hour) => write!(f, "{day}/{hour:02}-{build}"),
+            None => write!(f, "{day}/all-{build}"),
+        }
+    }
+}
+
+/// The files of one index.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum IndexPart {
+    Seal,
+    Blocks,
+    Directory,
+}
+
+impl IndexPart {
+    pub const ALL: [Self; 3] = [Self::Seal, Self::Blocks, Self::Directory];
+
+    fn extension(self) -> &'static str {
+        match self {
+            Self::Seal => "seal",
+            Self::Blocks => "blocks",
+            Self::Directory => "directory",
+        }
+    }
+}
+
+pub(crate) fn index_day_path(day: Day) -> Path {
+    Path::from(format!("{AUDIT_INDEXES}/{day}"))
+}
+
+pub(crate) fn index_path(name: IndexName, part: IndexPart) -> Path {
+    Path::from(format!("{AUDIT_INDEXES}/{name}.{}", part.extension()))
+}
+
+/// Parses an [`index_path`].
+pub(crate) fn parse_index(path: &Path) -> Option<(IndexName, IndexPart)> {
+    let (day, file) = path.as_ref().strip_prefix(AUDIT_INDEXES)?.strip_prefix('/')?.split_once('/')?;
+    let (hour, rest) = file.split_once('-')?;
+    let (build, extension) = rest.split_once('.')?;
+
+    let span = IndexSpan { day: day.parse().ok()?, hour: hour.parse().ok().filter(|hour| *hour < 24) };
+    let name = IndexName { span, build: build.parse().ok()? };
+    let part = IndexPart::ALL.into_iter().find(|part| part.extension() == extension)?;
+    (index_path(name, part) == *path).then_some((name, part))
 }
 
 /// The folder of all backups.
@@ -409,6 +507,20 @@ mod tests {
             format!("md5/{hex}.1"),
         ] {
             assert_eq!(parse(&Path::from(name.clone())), None, "{name}");
+        }
+    }
+
+    #[test]
+    fn an_index_has_exactly_one_path() {
+        let day = Day(20_784);
+        for span in IndexSpan::hours_of(day).chain([IndexSpan::of_day(day)]) {
+            let name = IndexName { span, build: 7 };
+            assert_eq!(parse_index(&index_path(name, IndexPart::Seal)), Some((name, IndexPart::Seal)));
+        }
+
+        assert!(parse_index(&"audit-index/2026-11-27/09-7.blocks".into()).is_some());
+        for file in ["9-7.blocks", "24-7.blocks", "any-7.blocks", "all-07.blocks", "all-7.txt", "all-7"] {
+            assert_eq!(parse_index(&format!("audit-index/2026-11-27/{file}").into()), None, "{file}");
         }
     }
 

@@ -11,6 +11,7 @@ use object_store::path::Path;
 use object_store::{ObjectStore as _, ObjectStoreExt as _};
 use roadstead_proto::day::Day;
 
+use super::audit_indexes::AuditIndexes;
 use super::error::{failed_to, ignore_missing, without_object};
 use super::format_marker::check_present;
 use super::handle::ObjectStoreState;
@@ -24,6 +25,8 @@ pub struct Segment {
     pub name: SegmentName,
     /// The size of the audit log file in bytes.
     pub size: u64,
+    /// Changes when the file is replaced with other content.
+    pub e_tag: Option<String>,
 }
 
 /// Why a file of the audit log could not be read.
@@ -58,6 +61,11 @@ impl ObjectTier {
 }
 
 impl Segments {
+    /// Access to the indexes of these files.
+    pub fn indexes(&self) -> AuditIndexes {
+        AuditIndexes(Arc::clone(&self.0))
+    }
+
     /// Writes a file of the audit log, replacing any file of the same name. A name is only reused when a write is
     /// repeated because its response was lost, and then the content is the same.
     pub async fn put(&self, name: &SegmentName, bytes: Bytes) -> Result<()> {
@@ -97,7 +105,7 @@ impl Segments {
     async fn list(&self, prefix: Path) -> Result<Vec<Segment>> {
         let listed = self.0.store.list(Some(&prefix));
         let segments = listed.try_filter_map(async |meta| {
-            Ok(paths::parse_segment(&meta.location).map(|name| Segment { name, size: meta.size }))
+            Ok(paths::parse_segment(&meta.location).map(|name| Segment { name, size: meta.size, e_tag: meta.e_tag }))
         });
         let segments: Result<Vec<Segment>, _> = segments.try_collect().await;
         let mut segments = segments.map_err(failed_to(Operation::List))?;

@@ -45,6 +45,7 @@ fn remove_from_directory(root: &Path, before: SystemTime) -> io::Result<()> {
     let is_old = |path: &Path| fs::metadata(path).and_then(|file| file.modified()).is_ok_and(|at| at < before);
     let days = folders_in(&root.join(paths::SEGMENTS))?;
     let mut dated = folders_in(&root.join(paths::BACKUPS))?;
+    dated.extend(folders_in(&root.join(paths::AUDIT_INDEXES))?);
     for day in days {
         dated.extend(folders_in(&day)?);
         dated.push(day);

@@ -25,11 +25,11 @@ pub(super) struct LocalStore {
 
 /// Turns a request into blocking work. It then counts as running until its system calls return, even if its caller has
 /// given up. Besides, `LocalFileSystem` makes some of those calls on the thread that polls it.
-fn blocking<T>(request: impl Future<Output = T>) -> impl FnOnce() -> T {
+pub(super) fn blocking<T>(request: impl Future<Output = T>) -> impl FnOnce() -> T {
     move || Handle::current().block_on(request)
 }
 
-fn stalled(error: io::Error) -> Error {
+pub(super) fn stalled(error: io::Error) -> Error {
     Error::Generic { store: "local", source: Box::new(error) }
 }
 

@@ -3,6 +3,7 @@
 //! [`ObjectTier`] opens the store and implements [`crate::blob::BlobStore`]. Each operation has a file of its own. The files of the audit
 //! log are stored beside the objects, as [`Segments`], and so are the [`ClusterObjects`].
 
+mod audit_indexes;
 mod audit_log_segments;
 mod blocks;
 mod cluster_objects;
@@ -26,6 +27,8 @@ mod upload_concurrency;
 mod write;
 
 pub use crate::paths::{BackupKind, BackupName, BackupPart, SegmentFolder, SegmentKind, SegmentName};
+pub use crate::paths::{IndexName, IndexPart, IndexSpan};
+pub use audit_indexes::{AuditIndexes, StoredIndex};
 pub use audit_log_segments::{Segment, SegmentError, Segments};
 pub use cluster_objects::{Backup, ClusterObjects};
 pub(crate) use error::{ignore_missing, without_object};

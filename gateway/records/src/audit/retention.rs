@@ -1,4 +1,5 @@
-//! Deletes the oldest days of the audit log: those past the retention time, and further ones if the log is too large.
+//! Deletes the oldest days of the audit log with their indexes: those past the retention time, and further ones if the log
+//! is too large.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use roadstead_base::reference_clock::ReferenceClock;
 use roadstead_proto::day::Day;
 use roadstead_proto::limits;
 use roadstead_storage::error::StorageError;
-use roadstead_storage::object::{Segment, Segments};
+use roadstead_storage::object::{Segment, Segments, StoredIndex};
 use tracing::warn;
 
 use super::queue::AuditLog;
@@ -39,6 +40,10 @@ fn size(segments: &[Segment]) -> u64 {
     segments.iter().map(|segment| stored_size(segment.size)).sum()
 }
 
+fn index_size(index: &StoredIndex) -> u64 {
+    index.sizes.values().copied().map(stored_size).sum()
+}
+
 /// The oldest of `segments`, as many as have to be deleted to bring `stored` bytes down to `limit`.
 fn oldest_excess(mut segments: Vec<Segment>, mut stored: u64, limit: u64) -> Vec<Segment> {
     segments.sort_unstable_by_key(|segment| first_record_at(&segment.name));
@@ -64,7 +69,9 @@ impl AuditRetention {
         let today = Day::of(self.clock.now());
         let limit = self.space.limit();
         self.measure(today, days).await?;
-        let mut stored: u64 = days.0.values().sum();
+        // The limits of the log hold even if its indexes cannot be listed. The indexer deletes what is left of them.
+        let indexes = self.segments.indexes().all().await.unwrap_or_default();
+        let mut stored = days.0.values().sum::<u64>() + indexes.iter().map(index_size).sum::<u64>();
 
         let oldest = Day::of(self.clock.confirmed().unwrap_or_default()).before(AUDIT_KEPT_DAYS);
         // Records dated in the future, by a clock that was ahead, would outlast all others. So if space is short, they
@@ -92,6 +99,10 @@ impl AuditRetention {
             self.delete(segments).await?;
             *bytes = bytes.saturating_sub(deleted);
             stored = stored.saturating_sub(deleted);
+            for index in indexes.iter().filter(|index| index.name.span.day() == day) {
+                self.segments.indexes().delete(index.name).await?;
+                stored = stored.saturating_sub(index_size(index));
+            }
             if !is_expired {
                 self.record_deletion(day, limit).await;
             }

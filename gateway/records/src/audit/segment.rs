@@ -10,9 +10,9 @@ use flate2::{Compression, GzBuilder};
 use roadstead_base::secrets::encryption::Keyring;
 use roadstead_proto::image::digest::{decode_hex, encode_hex};
 use roadstead_proto::limits;
-use roadstead_storage::object::SegmentName;
+use roadstead_storage::object::{IndexName, SegmentName};
 
-use super::tail::SegmentTail;
+use super::file_content::FileContent;
 
 const PURPOSE: &str = "roadstead audit log v1";
 /// The prefix of the HMAC in the comment of the gzip header.
@@ -25,16 +25,34 @@ pub(super) const SEGMENT_READ_MAX: u64 = 2 * limits::AUDIT_SEGMENT_BYTES;
 pub struct SegmentFormat {
     /// The current key, then those from before a key rotation.
     keys: Arc<[hmac::Key]>,
+    pub(super) index_key: IndexKey,
+}
+
+/// Signs indexes. It depends on the release, which decides what a pull is, and on all secret keys, which decide which
+/// files are verified. An index is thus rebuilt when either changes, and its format needs no compatibility.
+#[derive(Debug, Clone)]
+pub(super) struct IndexKey(Arc<hmac::Key>);
+
+impl IndexKey {
+    fn new(keyring: &Keyring) -> Self {
+        let keys = keyring.derived(concat!("roadstead audit index ", env!("CARGO_PKG_VERSION")));
+        Self(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, keys.as_flattened())))
+    }
+
+    pub(super) fn for_index(&self, name: IndexName) -> hmac::Key {
+        file_key(&self.0, &name)
+    }
 }
 
 /// Derives a separate HMAC key for each file name, so that a file fails verification if it is renamed.
-fn file_key(key: &hmac::Key, name: &SegmentName) -> hmac::Key {
+fn file_key(key: &hmac::Key, name: &impl ToString) -> hmac::Key {
     hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(key, name.to_string().as_bytes()).as_ref())
 }
 
 impl SegmentFormat {
     pub fn new(keyring: &Keyring) -> Self {
-        Self { keys: keyring.derived(PURPOSE).iter().map(|key| hmac::Key::new(hmac::HMAC_SHA256, key)).collect() }
+        let keys = keyring.derived(PURPOSE).iter().map(|key| hmac::Key::new(hmac::HMAC_SHA256, key)).collect();
+        Self { keys, index_key: IndexKey::new(keyring) }
     }
 
     pub(super) fn encode(&self, name: &SegmentName, lines: &[u8]) -> std::io::Result<Vec<u8>> {
@@ -48,7 +66,7 @@ impl SegmentFormat {
     }
 
     /// Decodes a file as far as it is readable.
-    pub(super) fn decode(&self, name: &SegmentName, file: &[u8]) -> SegmentTail {
+    pub(super) fn decode(&self, name: &SegmentName, file: &[u8]) -> FileContent {
         let mut lines = Vec::new();
         let mut decoder = GzDecoder::new(file);
         let is_whole = decoder.by_ref().take(SEGMENT_READ_MAX).read_to_end(&mut lines).is_ok();
@@ -63,7 +81,7 @@ impl SegmentFormat {
                 self.keys.iter().any(|key| hmac::verify(&file_key(key, name), &lines, &tag).is_ok())
             });
 
-        SegmentTail { lines, is_verified, ..SegmentTail::default() }
+        FileContent { lines, is_verified }
     }
 }
 

@@ -8,8 +8,9 @@ use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::day::Day;
 use roadstead_proto::limits::AUDIT_SEGMENT_BYTES;
 
-/// The size limit of the audit log if the object store has no known size limit: about half a billion records.
-pub const AUDIT_MAX_BYTES: u64 = 50_000_000_000;
+/// The size limit of the audit log if the object store has no known size limit: twice what a region of 20 busy gateways
+/// writes in 400 days, with its indexes.
+pub const AUDIT_MAX_BYTES: u64 = 100_000_000_000;
 /// The size limit of the audit log is divided by this number to get the daily limit for uncompressed records. Records
 /// compress to about a seventh, so the log holds several weeks even if every day reaches its limit.
 const DAYS_MIN: u64 = 4;

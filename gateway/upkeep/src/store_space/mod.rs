@@ -9,6 +9,7 @@
 //! `roadstead_state::eviction` chooses what to evict. [`roadstead_cache::stored_objects`] counts
 //! reads.
 
+mod audit_indexing;
 mod audit_quota;
 mod bucket_owner;
 mod eviction_thresholds;
@@ -37,6 +38,7 @@ use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
 use roadstead_proto::offload::offload;
 use roadstead_records::audit::AuditRetention;
+use roadstead_records::audit::read::AuditReader;
 use roadstead_storage::blob::BlobStore;
 use roadstead_storage::disk_tier::DiskTier;
 use roadstead_storage::local_files::free_space::{Volume, volume_of};
@@ -84,6 +86,7 @@ pub struct SpaceManager {
     pub metrics: UpkeepMetrics,
     pub scrubber: Arc<Scrubber>,
     pub audit: AuditRetention,
+    pub audit_reader: Arc<AuditReader>,
     pub settings: SpaceSettings,
     /// How long a presigned URL of the object store stays valid. Zero if clients are not redirected to such URLs.
     pub url_expiry: Duration,
@@ -153,7 +156,7 @@ async fn measure_volume(path: &std::path::Path) -> std::io::Result<Volume> {
 }
 
 impl SpaceManager {
-    /// Checks the space in use, evicts, verifies objects and limits the audit log, for ever.
+    /// Checks the space in use, evicts, verifies objects, and limits and indexes the audit log, for ever.
     pub async fn run(self) {
         let mut progress = KeeperProgress::default();
         let work = async {
@@ -166,7 +169,7 @@ impl SpaceManager {
                 drop(timeout(limits::FAST_CHECK_EVERY, self.objects.until_check_due()).await);
             }
         };
-        tokio::join!(work, self.scrub(), self.limit_audit_log());
+        tokio::join!(work, self.scrub(), self.limit_audit_log(), self.index_audit_log());
     }
 
     /// Periodically compares the store with the metadata, and verifies stored objects. Never returns.
