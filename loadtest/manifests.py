@@ -2,12 +2,17 @@
 """Measures what a cached manifest costs, with wrk, in alternating rounds. Needs Linux, wrk and nginx.
 
     loadtest/manifests.py ROADSTEAD [--previous ROADSTEAD] [--rounds 12] [--seconds 2]
+    sudo loadtest/manifests.py ROADSTEAD --hosts
 
 It compares the server with nginx and with another build, and a team's pull under 1,100 rules with one under none. wrk needs
 far less CPU time than the load driver, so it shows small differences that the driver hides.
+
+With --hosts, it compares a server that has 500 automatic upstreams with one that has five. Their stand-in needs a public
+address, so the script then moves to network and mount namespaces of its own. That needs root, and openssl.
 """
 
 import argparse
+import ctypes
 import hashlib
 import json
 import os
@@ -25,6 +30,8 @@ from urllib.request import Request, urlopen
 MEDIA_TYPE = "application/vnd.oci.image.manifest.v1+json"
 IMAGE = "library/alpine"
 COMPANY_RULES, GROUP_RULES = 1000, 100
+PUBLIC_ADDRESS, DOMAIN = "11.0.0.1", "public.example"
+HOST_COUNTS, HOSTS_PER_TOKEN = (5, 500), 100
 
 
 def digest_of(content: bytes) -> str:
@@ -112,7 +119,7 @@ def start_nginx(stack: ExitStack, directory: Path, workers: int, settings: str, 
     return start(stack, port, ["nginx", "-p", str(directory), "-c", f"{port}.conf", "-e", "stderr"], directory)
 
 
-def start_roadstead(stack: ExitStack, directory: Path, program: str, origin: Server) -> Server:
+def start_roadstead(stack: ExitStack, directory: Path, program: str, origin: Server, *options: str) -> Server:
     port = free_port()
     (directory / f"{port}.toml").write_text(f"""
         listen = "127.0.0.1:{port}"
@@ -120,7 +127,7 @@ def start_roadstead(stack: ExitStack, directory: Path, program: str, origin: Ser
         data_dir = "{port}"
         allow_upstream_networks = ["127.0.0.0/8"]
         upstream = [{{ name = "hub", url = "http://127.0.0.1:{origin.port}", stands_for = "docker.io" }}]""")
-    return start(stack, port, [program, "serve", "--config", f"{port}.toml"], directory)
+    return start(stack, port, [program, "serve", "--config", f"{port}.toml", *options], directory)
 
 
 def rules(count: int, host: str) -> list[dict[str, object]]:
@@ -154,6 +161,63 @@ def team_load(name: str, server: Server, directory: Path, program: str, rules_of
     return Load("a team's tag", name, server, f"/v2/shop_all/{IMAGE}/manifests/3.20", {"Authorization": f"Bearer {token}"})
 
 
+def enter_own_namespaces() -> None:
+    new_network, new_mounts = 0x4000_0000, 0x2_0000
+    if ctypes.CDLL(None).unshare(new_network | new_mounts) != 0:
+        raise SystemExit("--hosts needs root, to create network and mount namespaces")
+    subprocess.run(["mount", "--make-rprivate", "/"], check=True)
+
+
+def start_public_hosts(stack: ExitStack, directory: Path, locations: str) -> Server:
+    """Gives each host below DOMAIN a public address, and a certificate whose authority is ca.pem."""
+    names = " ".join(f"host-{number}.{DOMAIN}" for number in range(max(HOST_COUNTS)))
+    (directory / "hosts").write_text("127.0.0.1 localhost\n" + "".join(f"{PUBLIC_ADDRESS} {name}\n" for name in names.split()))
+    certificate = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1"
+    for line in [
+        "ip link set lo up",
+        f"ip address add {PUBLIC_ADDRESS}/32 dev lo",
+        "mount --bind hosts /etc/hosts",
+        f"{certificate} -subj /CN=authority -keyout ca.key -out ca.pem",
+        f"{certificate} -subj /CN=hosts -CA ca.pem -CAkey ca.key -keyout hosts.key -out hosts.pem "
+        f"-addext subjectAltName=DNS:*.{DOMAIN} -addext basicConstraints=CA:FALSE",
+    ]:
+        subprocess.run(line.split(), cwd=directory, capture_output=True, check=True)
+
+    tls = f"listen {PUBLIC_ADDRESS}:443 ssl; ssl_certificate hosts.pem; ssl_certificate_key hosts.key;"
+    return start_nginx(stack, directory, 1, "", f"{tls} {locations}")
+
+
+def host_loads(count: int, server: Server, directory: Path, program: str) -> list[Load]:
+    """Pulls from `count` new hosts, with several tokens because each may create only a part of the upstreams."""
+    base, admin_token = f"http://127.0.0.1:{server.port}", (directory / str(server.port) / "admin-token").read_text().strip()
+    environment = {**os.environ, "ROADSTEAD_URL": base, "ROADSTEAD_TOKEN": admin_token}
+    headers: dict[str, str] = {}
+    for number in range(count):
+        if number % HOSTS_PER_TOKEN == 0:
+            command = [program, "token", "create", f"ci-{number}", "--output", "json"]
+            created = subprocess.run(command, env=environment, stdout=subprocess.PIPE, check=True).stdout
+            headers = {"Authorization": f"Bearer {json.loads(created)['token']}"}
+        urlopen(Request(f"{base}/v2/all/host-{number}.{DOMAIN}/{IMAGE}/manifests/3.20", headers=headers)).close()
+
+    names = {"automatic": f"host-{count - 1}.{DOMAIN}/{IMAGE}", "without host": IMAGE}
+    return [Load(workload, f"{count} hosts", server, f"/v2/all/{name}/manifests/3.20", headers) for workload, name in names.items()]
+
+
+def usual_loads(stack: ExitStack, directory: Path, program: str, previous: str | None, origin: Server) -> list[Load]:
+    proxy = f"location / {{ proxy_pass http://127.0.0.1:{origin.port}; proxy_http_version 1.1; proxy_cache all; proxy_cache_valid 200 1d; }}"
+    servers = {"nginx": start_nginx(stack, directory, 2, "proxy_cache_path cache keys_zone=all:10m use_temp_path=off;", proxy)}
+    for name, build in {"previous": previous, "Roadstead": program}.items():
+        if build:
+            servers[name] = start_roadstead(stack, directory, build, origin)
+
+    references = {"by tag": "3.20", "by digest": DIGEST}
+    loads = [Load(workload, name, server, f"/v2/all/{IMAGE}/manifests/{reference}") for workload, reference in references.items() for name, server in servers.items()]
+    many = {"default": rules(COMPANY_RULES, "registry.example.com"), "shop": rules(GROUP_RULES, "shop.example.com")}
+    for name, rules_of in {"no rules": {}, "1,100 rules": many}.items():
+        loads.append(team_load(name, start_roadstead(stack, directory, program, origin), directory, program, rules_of))
+    return loads
+
+
 def report(loads: list[Load]) -> None:
     print(f"{'WORKLOAD':14}{'SERVER':14}{'REQUESTS/S':>11}{'RATIO':>7}{'CPU µs':>9}{'RATIO':>7}")
     for load in loads:
@@ -167,29 +231,26 @@ def main() -> None:
     parser = argparse.ArgumentParser(description="Measures what a cached manifest costs.")
     parser.add_argument("roadstead", type=os.path.abspath)
     parser.add_argument("--previous", type=os.path.abspath, help="another build to compare with")
+    parser.add_argument("--hosts", action="store_true", help="compare 500 automatic upstreams with five")
     parser.add_argument("--rounds", type=int, default=12)
     parser.add_argument("--seconds", type=int, default=2)
     arguments = parser.parse_args()
     program = arguments.roadstead
+    if arguments.hosts:
+        enter_own_namespaces()
 
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         # The workers of nginx may run as another user.
         directory.chmod(0o755)
         manifests = f"location ~ /manifests/ {{ default_type {MEDIA_TYPE}; add_header Docker-Content-Digest {DIGEST}; return 200 '{MANIFEST}'; }}"
-        origin = start_nginx(stack, directory, 1, "", f"location = /v2/ {{ return 200; }} {manifests} location / {{ return 404; }}")
-
-        proxy = f"location / {{ proxy_pass http://127.0.0.1:{origin.port}; proxy_http_version 1.1; proxy_cache all; proxy_cache_valid 200 1d; }}"
-        servers = {"nginx": start_nginx(stack, directory, 2, "proxy_cache_path cache keys_zone=all:10m use_temp_path=off;", proxy)}
-        for name, build in {"previous": arguments.previous, "Roadstead": program}.items():
-            if build:
-                servers[name] = start_roadstead(stack, directory, build, origin)
-
-        references = {"by tag": "3.20", "by digest": DIGEST}
-        loads = [Load(workload, name, server, f"/v2/all/{IMAGE}/manifests/{reference}") for workload, reference in references.items() for name, server in servers.items()]
-        many = {"default": rules(COMPANY_RULES, "registry.example.com"), "shop": rules(GROUP_RULES, "shop.example.com")}
-        for name, rules_of in {"no rules": {}, "1,100 rules": many}.items():
-            loads.append(team_load(name, start_roadstead(stack, directory, program, origin), directory, program, rules_of))
+        locations = f"location = /v2/ {{ return 200; }} {manifests} location / {{ return 404; }}"
+        if arguments.hosts:
+            origin, loads = start_public_hosts(stack, directory, locations), []
+            for count in HOST_COUNTS:
+                loads += host_loads(count, start_roadstead(stack, directory, program, origin, "--upstream-ca", "ca.pem"), directory, program)
+        else:
+            loads = usual_loads(stack, directory, program, arguments.previous, start_nginx(stack, directory, 1, "", locations))
 
         for number in range(arguments.rounds):
             print(f"round {number + 1} of {arguments.rounds}", end="\r", flush=True)

@@ -104,6 +104,7 @@ async fn create_team(meta: &dyn MetaStore, number: usize) -> Result<Team, Failur
         name: name.parse()?,
         description: None,
         at_most: TEAMS,
+        auto_upstreams: false,
     };
     let Outcome::RegistryCreated { registry, group } = meta.propose(Command::CreateRegistry(create)).await? else {
         return Err("no registry was created".into());

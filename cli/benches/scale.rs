@@ -276,8 +276,12 @@ fn mebibytes(bytes: u64) -> String {
 async fn bootstrap(directory: &Path) -> Result<Registry, Failure> {
     let node = start(directory).await?;
     let upstream = UpstreamSettings::new("hub", "https://registry.example".parse()?);
-    let bootstrap =
-        Bootstrap { group_path: "default".into(), registry_name: "default".into(), upstreams: vec![upstream] };
+    let bootstrap = Bootstrap {
+        group_path: "default".into(),
+        registry_name: "default".into(),
+        upstreams: vec![upstream],
+        auto_upstreams: false,
+    };
     node.meta().propose(command::Command::Bootstrap(bootstrap)).await?;
     let configuration = node.meta().configuration(Consistency::Local).await?;
     let registry = configuration.registries.first().ok_or("no registry")?.clone();

@@ -337,35 +337,28 @@ pub struct DueRuns {
     #[prost(uint64, tag = "2")]
     pub since: u64,
 }
-/// Searches one page of the images in use for a finding.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct FindingQuery {
-    /// Absent for all groups.
-    #[prost(uint64, optional, tag = "1")]
-    pub group: ::core::option::Option<u64>,
-    #[prost(string, tag = "2")]
-    pub id: ::prost::alloc::string::String,
-    #[prost(uint64, tag = "3")]
-    pub now: u64,
-    /// The `next` of the previous page.
-    #[prost(bytes = "vec", optional, tag = "4")]
-    pub after: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+/// The number by which the index of findings refers to a scan. Each group counts its own.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScanNumber {
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
 }
+/// The scans in one block of numbers that have a finding.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct FindingPage {
-    /// The digests whose latest scan has the finding.
-    #[prost(string, repeated, tag = "1")]
-    pub digests: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The number of images on this page, of those without a current scan, and of those with a truncated one.
+pub struct ScanOffsets {
+    /// From the first number of the block, in ascending order.
+    #[prost(uint32, repeated, tag = "1")]
+    pub offsets: ::prost::alloc::vec::Vec<u32>,
+}
+/// What decides whether an image counts as in use, and as scanned.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CoverageClass {
+    /// The day of the last pull, since 1970-01-01.
+    #[prost(uint32, tag = "1")]
+    pub used_on: u32,
+    /// From when no scan is current, rounded down to the hour. 0 without a scan.
     #[prost(uint64, tag = "2")]
-    pub images: u64,
-    #[prost(uint64, tag = "3")]
-    pub unscanned: u64,
-    #[prost(uint64, tag = "4")]
-    pub truncated: u64,
-    /// Set if another page follows.
-    #[prost(bytes = "vec", optional, tag = "5")]
-    pub next: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+    pub scan_expires_at: u64,
 }
 /// The order in which workers get the runs that are due, the most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
@@ -599,6 +592,11 @@ pub struct Registry {
     pub chosen_prefix: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(bool, tag = "12")]
     pub official_images: bool,
+    #[prost(bool, tag = "13")]
+    pub auto_upstreams: bool,
+    /// sorted
+    #[prost(string, repeated, tag = "14")]
+    pub removed_hosts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A prefix that a registry has, or has had.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -658,6 +656,7 @@ pub struct Link {
     pub registry: u64,
     #[prost(uint64, tag = "3")]
     pub upstream: u64,
+    /// the highest value for an automatic upstream
     #[prost(uint32, tag = "4")]
     pub position: u32,
 }
@@ -773,6 +772,9 @@ pub struct UpstreamSettings {
     pub fall_through: ::core::option::Option<bool>,
     #[prost(bool, tag = "23")]
     pub name_is_approved: bool,
+    /// set only for an automatic upstream
+    #[prost(string, optional, tag = "24")]
+    pub created_for: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Upstream {
@@ -1829,6 +1831,672 @@ pub struct PlatformsQuery {
     #[prost(string, tag = "2")]
     pub name: ::prost::alloc::string::String,
 }
+/// The value of a row of the table `statistics by day`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Counts {
+    /// docs/reference/audit.md has the definition. Gateways report `lookups` and `client_downloads` instead, from which
+    /// the state machine counts the pulls.
+    #[prost(uint64, tag = "1")]
+    pub pulls: u64,
+    /// Pulls whose first request was served without asking an upstream.
+    #[prost(uint64, tag = "2")]
+    pub hits: u64,
+    /// Requests of clients that ended with an error, other than those in `refused_pulls`.
+    #[prost(uint64, tag = "3")]
+    pub failed_pulls: u64,
+    /// Requests of clients that a rule refused.
+    #[prost(uint64, tag = "4")]
+    pub refused_pulls: u64,
+    /// Bytes of manifests and blobs that clients received, also by a redirect to the object store.
+    #[prost(uint64, tag = "5")]
+    pub served_bytes: u64,
+    /// Bytes of manifests and blobs that upstreams sent.
+    #[prost(uint64, tag = "6")]
+    pub downloaded_bytes: u64,
+    /// How long the gateway waited for `downloaded_bytes` and their response headers, in microseconds.
+    #[prost(uint64, tag = "7")]
+    pub download_micros: u64,
+    /// Requests for manifests, blobs and lists. Sign-ins and redirects are part of their request.
+    #[prost(uint64, tag = "8")]
+    pub upstream_requests: u64,
+    /// Requests without a usable answer, and downloads that broke off.
+    #[prost(uint64, tag = "9")]
+    pub upstream_faults: u64,
+    /// Requests that were not sent, because the upstream was paused after faults.
+    #[prost(uint64, tag = "10")]
+    pub paused_requests: u64,
+    /// The time until the response headers or the fault, summed over `upstream_requests`.
+    #[prost(uint64, tag = "11")]
+    pub response_micros: u64,
+    /// Manifests other than indexes that upstreams have sent. They count against the pull limit of Docker Hub.
+    #[prost(uint64, tag = "12")]
+    pub manifest_downloads: u64,
+    /// How often clients resolved a tag or checked a digest, whether or not a download followed. Only in the series of
+    /// images and digests.
+    #[prost(uint64, tag = "13")]
+    pub lookups: u64,
+    /// The time of the last answered request. Only in the series of images.
+    #[prost(uint64, tag = "14")]
+    pub last_pulled_at: u64,
+    /// The time of the first answered request. Only in the series of digests.
+    #[prost(uint64, tag = "15")]
+    pub first_pulled_at: u64,
+    /// How often clients downloaded the manifest of an image. Only in the series of images, and in that of digests, where
+    /// an index counts too.
+    #[prost(uint64, tag = "16")]
+    pub client_downloads: u64,
+}
+/// The value of a row of the table `statistics by half hour`: the half hours of one day.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HalfHourCounts {
+    /// For each half hour with counts, in ascending order: its index in the day, a bit mask, and the counts that are not
+    /// zero. Bit 0 stands for field 1 of Counts. A query decodes some 400,000 half hours, and one packed list is faster
+    /// than as many messages.
+    #[prost(uint64, repeated, tag = "1")]
+    pub numbers: ::prost::alloc::vec::Vec<u64>,
+}
+/// The value of a row of the table `statistics by week`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WeekCounts {
+    /// The counts of each day, from the first day of the week until the last one that has any.
+    #[prost(message, repeated, tag = "1")]
+    pub days: ::prost::alloc::vec::Vec<Counts>,
+}
+/// The number of rows of one series on one day or in one week, of one group or of all.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RowCount {
+    #[prost(uint64, tag = "1")]
+    pub rows: u64,
+}
+/// Counts with their labels. A label is absent or empty if the series does not have it, if a query has summed over it,
+/// or if the day's limit on rows was reached.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StatisticsRow {
+    /// The start of the period.
+    #[prost(uint64, tag = "1")]
+    pub start: u64,
+    #[prost(enumeration = "Series", tag = "2")]
+    pub series: i32,
+    /// The group of the registry. Ignored in a command.
+    #[prost(uint64, optional, tag = "3")]
+    pub group: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "4")]
+    pub registry: ::core::option::Option<u64>,
+    /// Besides the general cases, this label is absent for a request that failed before an upstream delivered anything.
+    #[prost(uint64, optional, tag = "5")]
+    pub upstream: ::core::option::Option<u64>,
+    #[prost(string, tag = "6")]
+    pub repository: ::prost::alloc::string::String,
+    /// Besides the general cases, this label is empty for blobs, and for pulls by digest.
+    #[prost(string, tag = "7")]
+    pub tag: ::prost::alloc::string::String,
+    /// `token:ci`, `job:group/project`, `anonymous` or `background`.
+    #[prost(string, tag = "8")]
+    pub account: ::prost::alloc::string::String,
+    /// The text of a rule. It is used instead of the rule's position, which changes when rules are reordered.
+    #[prost(string, tag = "9")]
+    pub rule: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "10")]
+    pub counts: ::core::option::Option<Counts>,
+    #[prost(string, tag = "11")]
+    pub digest: ::prost::alloc::string::String,
+    /// Only in the series of digests: the start of the image's full name at the time of the requests.
+    #[prost(string, tag = "12")]
+    pub host: ::prost::alloc::string::String,
+    /// Only in a command: the counts were reported before, and are now subtracted.
+    #[prost(bool, tag = "40")]
+    pub is_withdrawn: bool,
+}
+/// Adds what a gateway has counted since its last report.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecordStatistics {
+    #[prost(message, repeated, tag = "1")]
+    pub rows: ::prost::alloc::vec::Vec<StatisticsRow>,
+}
+/// Sums the half hours of a series that overlap a time span. A day whose half hours are not stored counts as a whole.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StatisticsQuery {
+    #[prost(uint64, tag = "1")]
+    pub from: u64,
+    /// The end of the time span, exclusive.
+    #[prost(uint64, tag = "2")]
+    pub to: u64,
+    #[prost(enumeration = "Series", tag = "3")]
+    pub series: i32,
+    #[prost(enumeration = "Resolution", tag = "4")]
+    pub resolution: i32,
+    #[prost(uint64, optional, tag = "5")]
+    pub group: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "6")]
+    pub registry: ::core::option::Option<u64>,
+    /// Empty for all upstreams.
+    #[prost(uint64, repeated, tag = "7")]
+    pub upstreams: ::prost::alloc::vec::Vec<u64>,
+    /// The text of an `ImageFilter`.
+    #[prost(string, optional, tag = "8")]
+    pub image: ::core::option::Option<::prost::alloc::string::String>,
+    /// The exact name of a repository. Unlike `image`, it keeps the node from reading the rows of other repositories.
+    #[prost(string, optional, tag = "18")]
+    pub repository: ::core::option::Option<::prost::alloc::string::String>,
+    /// Each `by_` field groups the sums by a label, like `GROUP BY` in SQL. Sums are always grouped by rule.
+    #[prost(bool, tag = "10")]
+    pub by_group: bool,
+    #[prost(bool, tag = "11")]
+    pub by_registry: bool,
+    #[prost(bool, tag = "12")]
+    pub by_upstream: bool,
+    /// Groups the sums by repository and tag.
+    #[prost(bool, tag = "13")]
+    pub by_image: bool,
+    #[prost(bool, tag = "14")]
+    pub by_account: bool,
+    /// Orders the sums of a period by their pulls, and not by their labels.
+    #[prost(bool, tag = "15")]
+    pub most_pulled_first: bool,
+    /// The number of sums to skip.
+    #[prost(uint64, tag = "16")]
+    pub offset: u64,
+    /// The most sums to return. The node lowers it to `STATISTICS_SUMS_MAX`.
+    #[prost(uint64, tag = "17")]
+    pub limit: u64,
+    /// If set, the node sums only the next slice of the stored rows, which bounds its work. Empty for the first slice, and
+    /// otherwise the `next_slice` of the previous one. Several slices may have sums with the same labels.
+    #[prost(bytes = "vec", optional, tag = "19")]
+    pub slice: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct StatisticsPage {
+    /// The newest period first. Periods without counts are left out.
+    #[prost(message, repeated, tag = "1")]
+    pub rows: ::prost::alloc::vec::Vec<StatisticsRow>,
+    /// Whether counts may be missing. Either the query reached its row limit before the oldest days, or it selects
+    /// particular images and some pulls were recorded without their image.
+    #[prost(bool, tag = "2")]
+    pub is_cut: bool,
+    /// Whether more sums follow.
+    #[prost(bool, tag = "3")]
+    pub has_next: bool,
+    /// Set if the query has asked for a slice, and another one follows.
+    #[prost(bytes = "vec", optional, tag = "4")]
+    pub next_slice: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+}
+/// The value of a row of the table `pulls`: how one account has pulled one image.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AccountPulls {
+    #[prost(message, repeated, tag = "1")]
+    pub variants: ::prost::alloc::vec::Vec<PullVariant>,
+}
+/// The pulls of one account that have the same labels. These are as in `StatisticsRow`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PullVariant {
+    #[prost(uint64, tag = "1")]
+    pub upstream: u64,
+    #[prost(string, tag = "2")]
+    pub host: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub tag: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub rule: ::prost::alloc::string::String,
+    /// The hash of the pulled platform, if the row is that of its index.
+    #[prost(bytes = "vec", tag = "5")]
+    pub platform: ::prost::alloc::vec::Vec<u8>,
+    #[prost(message, optional, tag = "6")]
+    pub counts: ::core::option::Option<Counts>,
+}
+/// How far the records of an earlier release have been converted.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecordMigration {
+    #[prost(enumeration = "MigrationStage", tag = "1")]
+    pub stage: i32,
+    /// The last key that the stage has examined.
+    #[prost(bytes = "vec", optional, tag = "2")]
+    pub after: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+}
+/// The number of records of one group, or of all.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PullerCount {
+    #[prost(uint64, tag = "1")]
+    pub rows: u64,
+    /// When a pull was last left out for lack of room; 0 if never.
+    #[prost(uint64, tag = "2")]
+    pub dropped_at: u64,
+}
+/// A gateway whose session has ended without its doing. It may have lost counts, and may serve an old configuration.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LostGateway {
+    #[prost(string, tag = "1")]
+    pub gateway: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub at: u64,
+    /// Whether it has opened a session since, or an admin has declared that it is gone.
+    #[prost(bool, tag = "3")]
+    pub is_accounted_for: bool,
+    #[prost(string, tag = "4")]
+    pub region: ::prost::alloc::string::String,
+    /// Whether its session was ended by a restore. It may then still be using the old nodes.
+    #[prost(bool, tag = "5")]
+    pub is_from_before_restore: bool,
+}
+/// Selects rows of the series of digests. An empty list or text selects all.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PullersQuery {
+    #[prost(uint64, optional, tag = "1")]
+    pub group: ::core::option::Option<u64>,
+    #[prost(string, repeated, tag = "2")]
+    pub digests: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "3")]
+    pub repositories: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, tag = "4")]
+    pub team: ::prost::alloc::string::String,
+    /// A row is selected if the time between its first and last pull overlaps `from..to`.
+    #[prost(uint64, tag = "5")]
+    pub from: u64,
+    #[prost(uint64, tag = "6")]
+    pub to: u64,
+    /// Further digests. They are looked for only in the repositories that have one of `digests`, or have them cached.
+    #[prost(string, repeated, tag = "7")]
+    pub recalled_too: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The first hexadecimal digits of a hash. If set, only `group` applies, and the page has only `matching_digests`.
+    #[prost(string, tag = "8")]
+    pub hash_prefix: ::prost::alloc::string::String,
+    /// With `repositories`: selects the accounts that have asked for this tag.
+    #[prost(string, tag = "9")]
+    pub tag: ::prost::alloc::string::String,
+    /// Selects the digests in whose latest scan this was found, instead of `digests` and `repositories`.
+    #[prost(string, tag = "10")]
+    pub finding: ::prost::alloc::string::String,
+    /// The time for which the coverage of the scans is counted.
+    #[prost(uint64, tag = "11")]
+    pub now: u64,
+    /// The `next` of the previous page.
+    #[prost(bytes = "vec", optional, tag = "12")]
+    pub after: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+    /// The most pairs of an account and an image on the page.
+    #[prost(uint64, optional, tag = "13")]
+    pub limit: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PullersPage {
+    /// A platform is left out if the same account has a row for its index.
+    #[prost(message, repeated, tag = "1")]
+    pub rows: ::prost::alloc::vec::Vec<StatisticsRow>,
+    /// Whether the digests have too many related manifests to follow them all.
+    #[prost(bool, tag = "2")]
+    pub is_cut: bool,
+    /// As in `PullerCount`.
+    #[prost(uint64, tag = "3")]
+    pub dropped_at: u64,
+    /// The refusals of clients that may fall back to the origin.
+    #[prost(message, repeated, tag = "6")]
+    pub refusals: ::prost::alloc::vec::Vec<StatisticsRow>,
+    /// The digests of `rows` that are recalled, or that list a recalled manifest.
+    #[prost(message, repeated, tag = "7")]
+    pub recalled: ::prost::alloc::vec::Vec<RecalledImage>,
+    /// The pulled or refused digests that start with the query's `hash_prefix`.
+    #[prost(string, repeated, tag = "8")]
+    pub matching_digests: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Set if another page follows.
+    #[prost(bytes = "vec", optional, tag = "20")]
+    pub next: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
+    /// Set if the query has a `finding`.
+    #[prost(message, optional, tag = "21")]
+    pub scans: ::core::option::Option<ScanTotals>,
+    /// Whether records of an earlier release are missing, because they have not been converted yet.
+    #[prost(bool, tag = "22")]
+    pub is_migrating: bool,
+}
+/// How far the scans cover the images in use.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ScanTotals {
+    #[prost(uint64, tag = "1")]
+    pub images: u64,
+    /// The number of images without a current scan.
+    #[prost(uint64, tag = "2")]
+    pub unscanned: u64,
+    /// Whether the least severe findings of a scan were dropped.
+    #[prost(bool, tag = "3")]
+    pub has_truncated: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecalledImage {
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
+    #[prost(string, tag = "2")]
+    pub digest: ::prost::alloc::string::String,
+}
+/// How much of a limit is used.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Allowance {
+    #[prost(uint64, tag = "1")]
+    pub used: u64,
+    #[prost(uint64, tag = "2")]
+    pub max: u64,
+}
+/// How much of the limits that the state machine enforces is used.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Allowances {
+    /// The whole configuration, in bytes.
+    #[prost(message, optional, tag = "1")]
+    pub configuration: ::core::option::Option<Allowance>,
+    #[prost(message, repeated, tag = "2")]
+    pub groups: ::prost::alloc::vec::Vec<GroupAllowances>,
+}
+/// For a limit that all groups share, `max` depends on how much the other groups use.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GroupAllowances {
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
+    /// In bytes. The gateways' `configuration_per_group` applies in addition.
+    #[prost(message, optional, tag = "2")]
+    pub configuration: ::core::option::Option<Allowance>,
+    /// The records of who pulled, and the rows of the series of images.
+    #[prost(message, optional, tag = "3")]
+    pub records: ::core::option::Option<Allowance>,
+    /// The rows of the fullest other daily series, today or yesterday.
+    #[prost(message, optional, tag = "5")]
+    pub other_statistics: ::core::option::Option<Allowance>,
+    /// The number of digests with facts. Its limit is a setting of the gateways.
+    #[prost(uint64, tag = "6")]
+    pub digests: u64,
+}
+/// What the counts of a registry and an upstream are broken down by.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Series {
+    /// All counts, not broken down.
+    Totals = 0,
+    /// `manifest_downloads` by account.
+    Accounts = 1,
+    /// `refused_pulls` by rule.
+    Rules = 2,
+    /// What clients were served, by repository, tag and account. The stored row without a tag has the `lookups` and
+    /// `client_downloads` of the whole repository, which queries leave out. After `IMAGE_DETAILS_KEPT_DAYS`, only the
+    /// sums by image and the sums by account remain, so a query for both gets rows without an account.
+    Images = 3,
+    /// `refused_pulls` by repository, tag and account. This is a separate series because clients can invent any number of
+    /// names, which must not use up the rows for served images.
+    RefusedImages = 4,
+    /// Answers with a manifest, by repository, digest, account and the requested tag.
+    /// Stored in the table `pulls`, and not by day. A row without a digest reports a loss.
+    /// A row with a rule counts the refusals of a client that may fall back to the origin. Its digest is all zeros if the
+    /// request was refused before the digest was known.
+    Digests = 5,
+}
+impl Series {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Totals => "SERIES_TOTALS",
+            Self::Accounts => "SERIES_ACCOUNTS",
+            Self::Rules => "SERIES_RULES",
+            Self::Images => "SERIES_IMAGES",
+            Self::RefusedImages => "SERIES_REFUSED_IMAGES",
+            Self::Digests => "SERIES_DIGESTS",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SERIES_TOTALS" => Some(Self::Totals),
+            "SERIES_ACCOUNTS" => Some(Self::Accounts),
+            "SERIES_RULES" => Some(Self::Rules),
+            "SERIES_IMAGES" => Some(Self::Images),
+            "SERIES_REFUSED_IMAGES" => Some(Self::RefusedImages),
+            "SERIES_DIGESTS" => Some(Self::Digests),
+            _ => None,
+        }
+    }
+}
+/// The length of the periods that a query sums over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Resolution {
+    /// One period for the whole time span.
+    Total = 0,
+    Day = 1,
+    Hour = 2,
+    HalfHour = 3,
+}
+impl Resolution {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Total => "RESOLUTION_TOTAL",
+            Self::Day => "RESOLUTION_DAY",
+            Self::Hour => "RESOLUTION_HOUR",
+            Self::HalfHour => "RESOLUTION_HALF_HOUR",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RESOLUTION_TOTAL" => Some(Self::Total),
+            "RESOLUTION_DAY" => Some(Self::Day),
+            "RESOLUTION_HOUR" => Some(Self::Hour),
+            "RESOLUTION_HALF_HOUR" => Some(Self::HalfHour),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum MigrationStage {
+    /// Moves the rows of the table `pullers` to the table `pulls`.
+    Pulls = 0,
+    /// Adds the stored findings to their index.
+    Findings = 1,
+    /// Counts the images in use, and their scans.
+    ScanCoverage = 2,
+    Complete = 3,
+}
+impl MigrationStage {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Pulls => "MIGRATION_STAGE_PULLS",
+            Self::Findings => "MIGRATION_STAGE_FINDINGS",
+            Self::ScanCoverage => "MIGRATION_STAGE_SCAN_COVERAGE",
+            Self::Complete => "MIGRATION_STAGE_COMPLETE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "MIGRATION_STAGE_PULLS" => Some(Self::Pulls),
+            "MIGRATION_STAGE_FINDINGS" => Some(Self::Findings),
+            "MIGRATION_STAGE_SCAN_COVERAGE" => Some(Self::ScanCoverage),
+            "MIGRATION_STAGE_COMPLETE" => Some(Self::Complete),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Marks {
+    #[prost(string, tag = "1")]
+    pub gateway: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub region: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub run: u64,
+    #[prost(uint64, tag = "4")]
+    pub sequence: u64,
+    #[prost(uint64, tag = "5")]
+    pub started_at: u64,
+    #[prost(uint64, optional, tag = "6")]
+    pub ended_at: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "7")]
+    pub counted: u64,
+    #[prost(uint64, tag = "8")]
+    pub uploaded: u64,
+    #[prost(bool, tag = "9")]
+    pub is_settled: bool,
+    /// absent: unknown
+    #[prost(message, optional, tag = "10")]
+    pub position: ::core::option::Option<LogPosition>,
+    #[prost(uint64, optional, tag = "11")]
+    pub partly_counted: ::core::option::Option<u64>,
+    #[prost(message, repeated, tag = "12")]
+    pub uncounted: ::prost::alloc::vec::Vec<Period>,
+    #[prost(uint64, tag = "13")]
+    pub reported_at: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogPosition {
+    #[prost(uint64, tag = "1")]
+    pub file: u64,
+    #[prost(uint64, tag = "2")]
+    pub offset: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Period {
+    #[prost(uint64, tag = "1")]
+    pub from: u64,
+    #[prost(uint64, tag = "2")]
+    pub to: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecordMarks {
+    #[prost(message, optional, tag = "1")]
+    pub marks: ::core::option::Option<Marks>,
+    #[prost(uint64, repeated, tag = "2")]
+    pub adopts: ::prost::alloc::vec::Vec<u64>,
+    #[prost(message, optional, tag = "3")]
+    pub rows: ::core::option::Option<RecordStatistics>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Gap {
+    #[prost(enumeration = "RecordSet", tag = "1")]
+    pub records: i32,
+    #[prost(enumeration = "GapCause", tag = "2")]
+    pub cause: i32,
+    #[prost(string, optional, tag = "3")]
+    pub gateway: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "4")]
+    pub region: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "5")]
+    pub from: u64,
+    #[prost(uint64, tag = "6")]
+    pub to: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MarksHistory {
+    #[prost(message, repeated, tag = "1")]
+    pub gaps: ::prost::alloc::vec::Vec<Gap>,
+    #[prost(message, repeated, tag = "2")]
+    pub regions: ::prost::alloc::vec::Vec<FormerRegion>,
+    #[prost(uint64, tag = "3")]
+    pub restored_at: u64,
+    #[prost(uint64, tag = "4")]
+    pub forgotten_until: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FormerRegion {
+    #[prost(string, tag = "1")]
+    pub region: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub until: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MarksView {
+    #[prost(message, repeated, tag = "1")]
+    pub runs: ::prost::alloc::vec::Vec<Marks>,
+    #[prost(message, optional, tag = "2")]
+    pub history: ::core::option::Option<MarksHistory>,
+    #[prost(message, repeated, tag = "3")]
+    pub sessions: ::prost::alloc::vec::Vec<Session>,
+    #[prost(message, repeated, tag = "4")]
+    pub lost_gateways: ::prost::alloc::vec::Vec<LostGateway>,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum RecordSet {
+    Counts = 0,
+    AuditLog = 1,
+}
+impl RecordSet {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Counts => "RECORD_SET_COUNTS",
+            Self::AuditLog => "RECORD_SET_AUDIT_LOG",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RECORD_SET_COUNTS" => Some(Self::Counts),
+            "RECORD_SET_AUDIT_LOG" => Some(Self::AuditLog),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum GapCause {
+    /// old gaps that were merged, or a cause from a newer version
+    Several = 0,
+    /// a connected gateway cannot deliver its records
+    Late = 1,
+    /// a gateway has disappeared
+    NoContact = 2,
+    /// a gateway has ended with records on its disk
+    Stopped = 3,
+    /// a gateway has ended with records in its memory
+    Crash = 4,
+    /// a gateway had no room for records
+    Dropped = 5,
+    Restore = 6,
+    /// the metadata had no room for records
+    Limit = 7,
+    /// the marks cannot be read or written
+    NoMarks = 8,
+}
+impl GapCause {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Several => "GAP_CAUSE_SEVERAL",
+            Self::Late => "GAP_CAUSE_LATE",
+            Self::NoContact => "GAP_CAUSE_NO_CONTACT",
+            Self::Stopped => "GAP_CAUSE_STOPPED",
+            Self::Crash => "GAP_CAUSE_CRASH",
+            Self::Dropped => "GAP_CAUSE_DROPPED",
+            Self::Restore => "GAP_CAUSE_RESTORE",
+            Self::Limit => "GAP_CAUSE_LIMIT",
+            Self::NoMarks => "GAP_CAUSE_NO_MARKS",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "GAP_CAUSE_SEVERAL" => Some(Self::Several),
+            "GAP_CAUSE_LATE" => Some(Self::Late),
+            "GAP_CAUSE_NO_CONTACT" => Some(Self::NoContact),
+            "GAP_CAUSE_STOPPED" => Some(Self::Stopped),
+            "GAP_CAUSE_CRASH" => Some(Self::Crash),
+            "GAP_CAUSE_DROPPED" => Some(Self::Dropped),
+            "GAP_CAUSE_RESTORE" => Some(Self::Restore),
+            "GAP_CAUSE_LIMIT" => Some(Self::Limit),
+            "GAP_CAUSE_NO_MARKS" => Some(Self::NoMarks),
+            _ => None,
+        }
+    }
+}
 /// The messages that a webhook has not accepted yet.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Outbox {
@@ -2022,396 +2690,6 @@ impl DeliveryState {
         }
     }
 }
-/// The value of a row of the table `statistics by day`.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Counts {
-    /// docs/reference/audit.md has the definition. Gateways report `lookups` and `client_downloads` instead, from which
-    /// the state machine counts the pulls.
-    #[prost(uint64, tag = "1")]
-    pub pulls: u64,
-    /// Pulls whose first request was served without asking an upstream.
-    #[prost(uint64, tag = "2")]
-    pub hits: u64,
-    /// Requests of clients that ended with an error, other than those in `refused_pulls`.
-    #[prost(uint64, tag = "3")]
-    pub failed_pulls: u64,
-    /// Requests of clients that a rule refused.
-    #[prost(uint64, tag = "4")]
-    pub refused_pulls: u64,
-    /// Bytes of manifests and blobs that clients received, also by a redirect to the object store.
-    #[prost(uint64, tag = "5")]
-    pub served_bytes: u64,
-    /// Bytes of manifests and blobs that upstreams sent.
-    #[prost(uint64, tag = "6")]
-    pub downloaded_bytes: u64,
-    /// How long the gateway waited for `downloaded_bytes` and their response headers, in microseconds.
-    #[prost(uint64, tag = "7")]
-    pub download_micros: u64,
-    /// Requests for manifests, blobs and lists. Sign-ins and redirects are part of their request.
-    #[prost(uint64, tag = "8")]
-    pub upstream_requests: u64,
-    /// Requests without a usable answer, and downloads that broke off.
-    #[prost(uint64, tag = "9")]
-    pub upstream_faults: u64,
-    /// Requests that were not sent, because the upstream was paused after faults.
-    #[prost(uint64, tag = "10")]
-    pub paused_requests: u64,
-    /// The time until the response headers or the fault, summed over `upstream_requests`.
-    #[prost(uint64, tag = "11")]
-    pub response_micros: u64,
-    /// Manifests other than indexes that upstreams have sent. They count against the pull limit of Docker Hub.
-    #[prost(uint64, tag = "12")]
-    pub manifest_downloads: u64,
-    /// How often clients resolved a tag or checked a digest, whether or not a download followed. Only in the series of
-    /// images and digests.
-    #[prost(uint64, tag = "13")]
-    pub lookups: u64,
-    /// The time of the last answered request. Only in the series of images.
-    #[prost(uint64, tag = "14")]
-    pub last_pulled_at: u64,
-    /// The time of the first answered request. Only in the series of digests.
-    #[prost(uint64, tag = "15")]
-    pub first_pulled_at: u64,
-    /// How often clients downloaded the manifest of an image. Only in the series of images, and in that of digests, where
-    /// an index counts too.
-    #[prost(uint64, tag = "16")]
-    pub client_downloads: u64,
-}
-/// The value of a row of the table `statistics by half hour`: the half hours of one day.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct HalfHourCounts {
-    /// For each half hour with counts, in ascending order: its index in the day, a bit mask, and the counts that are not
-    /// zero. Bit 0 stands for field 1 of Counts. A query decodes some 400,000 half hours, and one packed list is faster
-    /// than as many messages.
-    #[prost(uint64, repeated, tag = "1")]
-    pub numbers: ::prost::alloc::vec::Vec<u64>,
-}
-/// The value of a row of the table `statistics by week`.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct WeekCounts {
-    /// The counts of each day, from the first day of the week until the last one that has any.
-    #[prost(message, repeated, tag = "1")]
-    pub days: ::prost::alloc::vec::Vec<Counts>,
-}
-/// The number of rows of one series on one day or in one week, of one group or of all.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RowCount {
-    #[prost(uint64, tag = "1")]
-    pub rows: u64,
-}
-/// Counts with their labels. A label is absent or empty if the series does not have it, if a query has summed over it,
-/// or if the day's limit on rows was reached.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct StatisticsRow {
-    /// The start of the period.
-    #[prost(uint64, tag = "1")]
-    pub start: u64,
-    #[prost(enumeration = "Series", tag = "2")]
-    pub series: i32,
-    /// The group of the registry. Ignored in a command.
-    #[prost(uint64, optional, tag = "3")]
-    pub group: ::core::option::Option<u64>,
-    #[prost(uint64, optional, tag = "4")]
-    pub registry: ::core::option::Option<u64>,
-    /// Besides the general cases, this label is absent for a request that failed before an upstream delivered anything.
-    #[prost(uint64, optional, tag = "5")]
-    pub upstream: ::core::option::Option<u64>,
-    #[prost(string, tag = "6")]
-    pub repository: ::prost::alloc::string::String,
-    /// Besides the general cases, this label is empty for blobs, and for pulls by digest.
-    #[prost(string, tag = "7")]
-    pub tag: ::prost::alloc::string::String,
-    /// `token:ci`, `job:group/project`, `anonymous` or `background`.
-    #[prost(string, tag = "8")]
-    pub account: ::prost::alloc::string::String,
-    /// The text of a rule. It is used instead of the rule's position, which changes when rules are reordered.
-    #[prost(string, tag = "9")]
-    pub rule: ::prost::alloc::string::String,
-    #[prost(message, optional, tag = "10")]
-    pub counts: ::core::option::Option<Counts>,
-    #[prost(string, tag = "11")]
-    pub digest: ::prost::alloc::string::String,
-    /// Only in the series of digests: the start of the image's full name at the time of the requests.
-    #[prost(string, tag = "12")]
-    pub host: ::prost::alloc::string::String,
-}
-/// Adds what a gateway has counted since its last report.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct RecordStatistics {
-    #[prost(message, repeated, tag = "1")]
-    pub rows: ::prost::alloc::vec::Vec<StatisticsRow>,
-}
-/// Sums the half hours of a series that overlap a time span. A day whose half hours are not stored counts as a whole.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct StatisticsQuery {
-    #[prost(uint64, tag = "1")]
-    pub from: u64,
-    /// The end of the time span, exclusive.
-    #[prost(uint64, tag = "2")]
-    pub to: u64,
-    #[prost(enumeration = "Series", tag = "3")]
-    pub series: i32,
-    #[prost(enumeration = "Resolution", tag = "4")]
-    pub resolution: i32,
-    #[prost(uint64, optional, tag = "5")]
-    pub group: ::core::option::Option<u64>,
-    #[prost(uint64, optional, tag = "6")]
-    pub registry: ::core::option::Option<u64>,
-    /// Empty for all upstreams.
-    #[prost(uint64, repeated, tag = "7")]
-    pub upstreams: ::prost::alloc::vec::Vec<u64>,
-    /// The text of an `ImageFilter`.
-    #[prost(string, optional, tag = "8")]
-    pub image: ::core::option::Option<::prost::alloc::string::String>,
-    /// The exact name of a repository. Unlike `image`, it keeps the node from reading the rows of other repositories.
-    #[prost(string, optional, tag = "18")]
-    pub repository: ::core::option::Option<::prost::alloc::string::String>,
-    /// Each `by_` field groups the sums by a label, like `GROUP BY` in SQL. Sums are always grouped by rule.
-    #[prost(bool, tag = "10")]
-    pub by_group: bool,
-    #[prost(bool, tag = "11")]
-    pub by_registry: bool,
-    #[prost(bool, tag = "12")]
-    pub by_upstream: bool,
-    /// Groups the sums by repository and tag.
-    #[prost(bool, tag = "13")]
-    pub by_image: bool,
-    #[prost(bool, tag = "14")]
-    pub by_account: bool,
-    /// Orders the sums of a period by their pulls, and not by their labels.
-    #[prost(bool, tag = "15")]
-    pub most_pulled_first: bool,
-    /// The number of sums to skip.
-    #[prost(uint64, tag = "16")]
-    pub offset: u64,
-    /// The most sums to return. The node lowers it to `STATISTICS_SUMS_MAX`.
-    #[prost(uint64, tag = "17")]
-    pub limit: u64,
-    /// If set, the node sums only the next slice of the stored rows, which bounds its work. Empty for the first slice, and
-    /// otherwise the `next_slice` of the previous one. Several slices may have sums with the same labels.
-    #[prost(bytes = "vec", optional, tag = "19")]
-    pub slice: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct StatisticsPage {
-    /// The newest period first. Periods without counts are left out.
-    #[prost(message, repeated, tag = "1")]
-    pub rows: ::prost::alloc::vec::Vec<StatisticsRow>,
-    /// Whether counts may be missing. Either the query reached its row limit before the oldest days, or it selects
-    /// particular images and some pulls were recorded without their image.
-    #[prost(bool, tag = "2")]
-    pub is_cut: bool,
-    /// Whether more sums follow.
-    #[prost(bool, tag = "3")]
-    pub has_next: bool,
-    /// Set if the query has asked for a slice, and another one follows.
-    #[prost(bytes = "vec", optional, tag = "4")]
-    pub next_slice: ::core::option::Option<::prost::alloc::vec::Vec<u8>>,
-}
-/// The number of rows of one group, or of all, in the table `pullers`.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct PullerCount {
-    #[prost(uint64, tag = "1")]
-    pub rows: u64,
-    /// When a pull was last left out for lack of room; 0 if never.
-    #[prost(uint64, tag = "2")]
-    pub dropped_at: u64,
-}
-/// A gateway whose session has ended without its doing. It may have lost counts, and may serve an old configuration.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct LostGateway {
-    #[prost(string, tag = "1")]
-    pub gateway: ::prost::alloc::string::String,
-    #[prost(uint64, tag = "2")]
-    pub at: u64,
-    /// Whether it has opened a session since, or an admin has declared that it is gone.
-    #[prost(bool, tag = "3")]
-    pub is_accounted_for: bool,
-    #[prost(string, tag = "4")]
-    pub region: ::prost::alloc::string::String,
-    /// Whether its session was ended by a restore. It may then still be using the old nodes.
-    #[prost(bool, tag = "5")]
-    pub is_from_before_restore: bool,
-}
-/// Selects rows of the series of digests. An empty list or text selects all.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct PullersQuery {
-    #[prost(uint64, optional, tag = "1")]
-    pub group: ::core::option::Option<u64>,
-    #[prost(string, repeated, tag = "2")]
-    pub digests: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    #[prost(string, repeated, tag = "3")]
-    pub repositories: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    #[prost(string, tag = "4")]
-    pub team: ::prost::alloc::string::String,
-    /// A row is selected if the time between its first and last pull overlaps `from..to`.
-    #[prost(uint64, tag = "5")]
-    pub from: u64,
-    #[prost(uint64, tag = "6")]
-    pub to: u64,
-    /// Further digests. They are looked for only in the repositories that have one of `digests`, or have them cached.
-    #[prost(string, repeated, tag = "7")]
-    pub recalled_too: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The first hexadecimal digits of a hash. If set, only `group` applies, and the page has only `matching_digests`.
-    #[prost(string, tag = "8")]
-    pub hash_prefix: ::prost::alloc::string::String,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct PullersPage {
-    /// A platform is left out if the same account has a row for its index.
-    #[prost(message, repeated, tag = "1")]
-    pub rows: ::prost::alloc::vec::Vec<StatisticsRow>,
-    /// Whether the query has reached a limit.
-    #[prost(bool, tag = "2")]
-    pub is_cut: bool,
-    /// As in `PullerCount`.
-    #[prost(uint64, tag = "3")]
-    pub dropped_at: u64,
-    #[prost(message, repeated, tag = "4")]
-    pub lost_gateways: ::prost::alloc::vec::Vec<LostGateway>,
-    /// When a backup was last restored, which has lost the pulls since that backup; 0 if never.
-    #[prost(uint64, tag = "5")]
-    pub restored_at: u64,
-    /// The refusals of clients that may fall back to the origin.
-    #[prost(message, repeated, tag = "6")]
-    pub refusals: ::prost::alloc::vec::Vec<StatisticsRow>,
-    /// The digests of `rows` that are recalled, or that list a recalled manifest.
-    #[prost(message, repeated, tag = "7")]
-    pub recalled: ::prost::alloc::vec::Vec<RecalledImage>,
-    /// The pulled or refused digests that start with the query's `hash_prefix`.
-    #[prost(string, repeated, tag = "8")]
-    pub matching_digests: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RecalledImage {
-    #[prost(uint64, tag = "1")]
-    pub group: u64,
-    #[prost(string, tag = "2")]
-    pub digest: ::prost::alloc::string::String,
-}
-/// How much of a limit is used.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Allowance {
-    #[prost(uint64, tag = "1")]
-    pub used: u64,
-    #[prost(uint64, tag = "2")]
-    pub max: u64,
-}
-/// How much of the limits that the state machine enforces is used.
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Allowances {
-    /// The whole configuration, in bytes.
-    #[prost(message, optional, tag = "1")]
-    pub configuration: ::core::option::Option<Allowance>,
-    #[prost(message, repeated, tag = "2")]
-    pub groups: ::prost::alloc::vec::Vec<GroupAllowances>,
-}
-/// All groups share these limits, so each `max` depends on how much the other groups use.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct GroupAllowances {
-    #[prost(uint64, tag = "1")]
-    pub group: u64,
-    /// In bytes. The gateways' `configuration_per_group` applies in addition.
-    #[prost(message, optional, tag = "2")]
-    pub configuration: ::core::option::Option<Allowance>,
-    /// The rows of the table `pullers`. From `max` on, anonymous pulls and refusals get no new rows.
-    #[prost(message, optional, tag = "3")]
-    pub pullers: ::core::option::Option<Allowance>,
-    /// The daily or weekly rows of the series of images, today or yesterday, whichever is fullest.
-    #[prost(message, optional, tag = "4")]
-    pub image_statistics: ::core::option::Option<Allowance>,
-    /// The same for the fullest of the other daily series.
-    #[prost(message, optional, tag = "5")]
-    pub other_statistics: ::core::option::Option<Allowance>,
-    /// The number of digests with facts. Its limit is a setting of the gateways.
-    #[prost(uint64, tag = "6")]
-    pub digests: u64,
-}
-/// What the counts of a registry and an upstream are broken down by.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum Series {
-    /// All counts, not broken down.
-    Totals = 0,
-    /// `manifest_downloads` by account.
-    Accounts = 1,
-    /// `refused_pulls` by rule.
-    Rules = 2,
-    /// What clients were served, by repository, tag and account. The stored row without a tag has the `lookups` and
-    /// `client_downloads` of the whole repository, which queries leave out. After `IMAGE_DETAILS_KEPT_DAYS`, only the
-    /// sums by image and the sums by account remain, so a query for both gets rows without an account.
-    Images = 3,
-    /// `refused_pulls` by repository, tag and account. This is a separate series because clients can invent any number of
-    /// names, which must not use up the rows for served images.
-    RefusedImages = 4,
-    /// Answers with a manifest, by repository, digest, account and the requested tag.
-    /// Stored in the table `pullers`, and not by day. A row without a digest reports a loss.
-    /// A row with a rule counts the refusals of a client that may fall back to the origin. Its digest is all zeros if the
-    /// request was refused before the digest was known.
-    Digests = 5,
-}
-impl Series {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Totals => "SERIES_TOTALS",
-            Self::Accounts => "SERIES_ACCOUNTS",
-            Self::Rules => "SERIES_RULES",
-            Self::Images => "SERIES_IMAGES",
-            Self::RefusedImages => "SERIES_REFUSED_IMAGES",
-            Self::Digests => "SERIES_DIGESTS",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "SERIES_TOTALS" => Some(Self::Totals),
-            "SERIES_ACCOUNTS" => Some(Self::Accounts),
-            "SERIES_RULES" => Some(Self::Rules),
-            "SERIES_IMAGES" => Some(Self::Images),
-            "SERIES_REFUSED_IMAGES" => Some(Self::RefusedImages),
-            "SERIES_DIGESTS" => Some(Self::Digests),
-            _ => None,
-        }
-    }
-}
-/// The length of the periods that a query sums over.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
-#[repr(i32)]
-pub enum Resolution {
-    /// One period for the whole time span.
-    Total = 0,
-    Day = 1,
-    Hour = 2,
-    HalfHour = 3,
-}
-impl Resolution {
-    /// String value of the enum field names used in the ProtoBuf definition.
-    ///
-    /// The values are not transformed in any way and thus are considered stable
-    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
-    pub fn as_str_name(&self) -> &'static str {
-        match self {
-            Self::Total => "RESOLUTION_TOTAL",
-            Self::Day => "RESOLUTION_DAY",
-            Self::Hour => "RESOLUTION_HOUR",
-            Self::HalfHour => "RESOLUTION_HALF_HOUR",
-        }
-    }
-    /// Creates an enum from field names used in the ProtoBuf definition.
-    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
-        match value {
-            "RESOLUTION_TOTAL" => Some(Self::Total),
-            "RESOLUTION_DAY" => Some(Self::Day),
-            "RESOLUTION_HOUR" => Some(Self::Hour),
-            "RESOLUTION_HALF_HOUR" => Some(Self::HalfHour),
-            _ => None,
-        }
-    }
-}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Proposal {
     /// the proposing node's clock; the state machine ignores small steps back in time
@@ -2438,7 +2716,7 @@ pub struct Proposal {
     pub searched_max: ::core::option::Option<u64>,
     #[prost(
         oneof = "proposal::Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 58, 59, 60, 61, 85, 62, 95, 100, 101, 102, 63, 84, 64, 65, 66, 67, 69, 70, 80, 81, 82, 83, 110, 111, 130"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 28, 29, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 42, 43, 44, 45, 46, 47, 48, 49, 50, 51, 52, 53, 54, 55, 58, 59, 60, 61, 85, 62, 95, 100, 101, 102, 120, 63, 84, 64, 65, 66, 67, 69, 70, 80, 81, 82, 83, 110, 111, 125, 130, 150, 151"
     )]
     pub command: ::core::option::Option<proposal::Command>,
 }
@@ -2572,6 +2850,8 @@ pub mod proposal {
         ForgetSources(super::ForgetSources),
         #[prost(message, tag = "102")]
         DeriveSources(super::DeriveSources),
+        #[prost(message, tag = "120")]
+        MigrateRecords(super::MigrateRecords),
         #[prost(message, tag = "63")]
         ExpireSessions(super::EndSessions),
         #[prost(message, tag = "84")]
@@ -2600,8 +2880,14 @@ pub mod proposal {
         RecordPlatforms(super::RecordPlatforms),
         #[prost(message, tag = "111")]
         DemoteImages(super::DemoteImages),
+        #[prost(message, tag = "125")]
+        RecordMarks(super::RecordMarks),
         #[prost(message, tag = "130")]
         Transaction(super::Transaction),
+        #[prost(message, tag = "150")]
+        CreateAutomaticUpstream(super::CreateAutomaticUpstream),
+        #[prost(message, tag = "151")]
+        ExpireAutomaticUpstream(super::ExpireAutomaticUpstream),
     }
 }
 /// Changes of the configuration that are applied together or not at all.
@@ -2628,6 +2914,8 @@ pub struct Bootstrap {
     pub registry_name: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "3")]
     pub upstreams: ::prost::alloc::vec::Vec<UpstreamSettings>,
+    #[prost(bool, tag = "4")]
+    pub auto_upstreams: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RecordStories {
@@ -2670,6 +2958,8 @@ pub struct CreateRegistry {
     /// limit for registries per group
     #[prost(uint64, tag = "6")]
     pub at_most: u64,
+    #[prost(bool, tag = "7")]
+    pub auto_upstreams: bool,
     #[prost(oneof = "create_registry::Group", tags = "1, 2")]
     pub group: ::core::option::Option<create_registry::Group>,
 }
@@ -2701,6 +2991,10 @@ pub struct UpdateRegistry {
     pub prefix: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(bool, optional, tag = "7")]
     pub official_images: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "8")]
+    pub auto_upstreams: ::core::option::Option<bool>,
+    #[prost(string, optional, tag = "9")]
+    pub restored_host: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ChangeRules {
@@ -2783,6 +3077,9 @@ pub struct ForgetSources {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeriveSources {}
+/// Converts the next batch of the records of who pulled, and of the findings, that an earlier release has stored.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MigrateRecords {}
 /// An upstream has rejected its account, or has accepted it again.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetRejection {
@@ -2858,6 +3155,29 @@ pub struct DeleteRegistry {
 pub struct PurgeRegistry {
     #[prost(uint64, tag = "1")]
     pub id: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CreateAutomaticUpstream {
+    #[prost(uint64, tag = "1")]
+    pub registry: u64,
+    #[prost(message, optional, tag = "2")]
+    pub settings: ::core::option::Option<UpstreamSettings>,
+    /// limits on automatic upstreams
+    #[prost(uint64, tag = "3")]
+    pub per_client: u64,
+    #[prost(uint64, tag = "4")]
+    pub per_group: u64,
+    #[prost(uint64, tag = "5")]
+    pub total: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExpireAutomaticUpstream {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(uint64, tag = "2")]
+    pub unused_since: u64,
+    #[prost(string, repeated, tag = "3")]
+    pub protected: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateUpstream {
@@ -3430,7 +3750,7 @@ pub struct ReadRequest {
     pub consistency: i32,
     #[prost(
         oneof = "read_request::Query",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 70, 75, 76, 14, 15, 16, 18, 19, 20, 21, 22, 23, 24, 80, 25, 26, 27, 30, 31, 32, 33, 34, 35, 40, 45"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 110, 13, 70, 75, 76, 14, 15, 16, 18, 19, 20, 21, 22, 23, 24, 80, 25, 26, 27, 30, 31, 120, 33, 34, 35, 40, 45"
     )]
     pub query: ::core::option::Option<read_request::Query>,
 }
@@ -3460,6 +3780,8 @@ pub mod read_request {
         IsSignedOut(super::SignOut),
         #[prost(message, tag = "12")]
         Statistics(super::StatisticsQuery),
+        #[prost(message, tag = "110")]
+        Marks(super::AllQuery),
         #[prost(message, tag = "13")]
         FetchedFrom(super::FetchedFromQuery),
         #[prost(message, tag = "70")]
@@ -3501,8 +3823,8 @@ pub mod read_request {
         CheckList(super::CheckListQuery),
         #[prost(message, tag = "31")]
         CheckQueue(super::CheckQueueQuery),
-        #[prost(message, tag = "32")]
-        Finding(super::FindingQuery),
+        #[prost(message, tag = "120")]
+        IsMigrated(super::AllQuery),
         #[prost(message, tag = "33")]
         NewNotices(super::NoticeKeys),
         #[prost(message, tag = "34")]
@@ -3583,7 +3905,7 @@ pub struct AllQuery {}
 pub struct QueryResponse {
     #[prost(
         oneof = "query_response::Response",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 70, 75, 76, 13, 14, 15, 17, 18, 19, 20, 21, 22, 23, 80, 24, 25, 35, 26, 30, 31, 32, 33, 40, 45"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 70, 75, 76, 110, 13, 14, 15, 17, 18, 19, 20, 21, 22, 23, 80, 24, 25, 35, 26, 30, 120, 32, 33, 40, 45"
     )]
     pub response: ::core::option::Option<query_response::Response>,
 }
@@ -3621,6 +3943,8 @@ pub mod query_response {
         Source(super::SourceView),
         #[prost(message, tag = "76")]
         Sources(super::SourcesPage),
+        #[prost(message, tag = "110")]
+        Marks(super::MarksView),
         #[prost(message, tag = "13")]
         Storage(super::StorageView),
         #[prost(message, tag = "14")]
@@ -3653,8 +3977,8 @@ pub mod query_response {
         Allowances(super::Allowances),
         #[prost(message, tag = "30")]
         CheckQueue(super::CheckQueue),
-        #[prost(message, tag = "31")]
-        Finding(super::FindingPage),
+        #[prost(bool, tag = "120")]
+        IsMigrated(bool),
         #[prost(message, tag = "32")]
         NewNotices(super::NoticeKeys),
         #[prost(message, tag = "33")]
@@ -4149,7 +4473,7 @@ pub struct EntriesEvicted {
 pub struct Outcome {
     #[prost(
         oneof = "outcome::Outcome",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 30"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 120, 30, 35"
     )]
     pub outcome: ::core::option::Option<outcome::Outcome>,
 }
@@ -4201,8 +4525,12 @@ pub mod outcome {
         ResultsVoided(super::ResultsVoided),
         #[prost(message, tag = "22")]
         SourcesDerived(super::SourcesDerived),
+        #[prost(message, tag = "120")]
+        RecordsMigrated(super::RecordsMigrated),
         #[prost(message, tag = "30")]
         Committed(super::Committed),
+        #[prost(bool, tag = "35")]
+        UpstreamExpired(bool),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4230,6 +4558,11 @@ pub struct InvalidatedDropped {
     pub entries: u64,
     #[prost(bool, tag = "2")]
     pub complete: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecordsMigrated {
+    #[prost(bool, tag = "1")]
+    pub is_complete: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SourcesDerived {
@@ -4383,6 +4716,10 @@ pub mod refusal {
         PrefixReserved = 39,
         NoCheckRun = 40,
         TooManyDigests = 41,
+        AutomaticUpstream = 42,
+        TooManyHostsOfClient = 43,
+        TooManyHostsOfGroup = 44,
+        TooManyHosts = 45,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -4433,6 +4770,10 @@ pub mod refusal {
                 Self::PrefixReserved => "KIND_PREFIX_RESERVED",
                 Self::NoCheckRun => "KIND_NO_CHECK_RUN",
                 Self::TooManyDigests => "KIND_TOO_MANY_DIGESTS",
+                Self::AutomaticUpstream => "KIND_AUTOMATIC_UPSTREAM",
+                Self::TooManyHostsOfClient => "KIND_TOO_MANY_HOSTS_OF_CLIENT",
+                Self::TooManyHostsOfGroup => "KIND_TOO_MANY_HOSTS_OF_GROUP",
+                Self::TooManyHosts => "KIND_TOO_MANY_HOSTS",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -4482,6 +4823,10 @@ pub mod refusal {
                 "KIND_PREFIX_RESERVED" => Some(Self::PrefixReserved),
                 "KIND_NO_CHECK_RUN" => Some(Self::NoCheckRun),
                 "KIND_TOO_MANY_DIGESTS" => Some(Self::TooManyDigests),
+                "KIND_AUTOMATIC_UPSTREAM" => Some(Self::AutomaticUpstream),
+                "KIND_TOO_MANY_HOSTS_OF_CLIENT" => Some(Self::TooManyHostsOfClient),
+                "KIND_TOO_MANY_HOSTS_OF_GROUP" => Some(Self::TooManyHostsOfGroup),
+                "KIND_TOO_MANY_HOSTS" => Some(Self::TooManyHosts),
                 _ => None,
             }
         }

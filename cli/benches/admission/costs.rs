@@ -274,7 +274,12 @@ async fn start(directory: &Path) -> Result<Node, Failure> {
 /// Creates a registry with one upstream, and rules that require all checks for all images.
 async fn configure(meta: &LocalMeta) -> Result<(), Failure> {
     let upstreams = vec![UpstreamSettings::new("registry.example", "https://registry.example".parse()?)];
-    let bootstrap = Bootstrap { group_path: "default".to_owned(), registry_name: "default".to_owned(), upstreams };
+    let bootstrap = Bootstrap {
+        group_path: "default".to_owned(),
+        registry_name: "default".to_owned(),
+        upstreams,
+        auto_upstreams: false,
+    };
     meta.propose(Command::Bootstrap(bootstrap)).await?;
 
     let group = meta.configuration(Consistency::Linearizable).await?.groups.pop().ok_or("there is no group")?;

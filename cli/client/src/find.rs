@@ -197,6 +197,11 @@ fn position<T: Named>(all: &[T], name: &str, names: &Names) -> Result<usize> {
         matches = (0..all.len()).filter(has_label).collect();
     }
 
+    // A pull must not make a name ambiguous that a person has chosen.
+    if matches.iter().any(|index| !all[*index].is_automatic()) {
+        matches.retain(|index| !all[*index].is_automatic());
+    }
+
     let kind = T::KIND;
     let name = shown(name);
     match matches[..] {

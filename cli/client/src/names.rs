@@ -23,6 +23,11 @@ pub(super) trait Named: DeserializeOwned {
     fn id(&self) -> u64;
     fn group(&self) -> u64;
     fn name(&self) -> &str;
+
+    /// Whether a pull has created the object.
+    fn is_automatic(&self) -> bool {
+        false
+    }
 }
 
 impl Named for FullRegistry {
@@ -58,6 +63,10 @@ impl Named for FullUpstream {
 
     fn name(&self) -> &str {
         &self.common.name
+    }
+
+    fn is_automatic(&self) -> bool {
+        self.automatic.is_some()
     }
 }
 

@@ -16,7 +16,12 @@ use crate::settings::upstreams::InitialUpstream;
 /// its upstreams. The registry is named after its prefix.
 pub(crate) fn bootstrap(settings: &Settings, keyring: &Keyring) -> Result<Bootstrap, SealError> {
     let upstreams = settings.upstreams.iter().map(|upstream| sealed(upstream, keyring)).collect::<Result<_, _>>()?;
-    Ok(Bootstrap { group_path: DEFAULT_GROUP.to_owned(), registry_name: prefix::FIRST.to_owned(), upstreams })
+    Ok(Bootstrap {
+        group_path: DEFAULT_GROUP.to_owned(),
+        registry_name: prefix::FIRST.to_owned(),
+        upstreams,
+        auto_upstreams: true,
+    })
 }
 
 /// Encrypts the password of an upstream, so that the metadata never contains it in plain text.
@@ -29,7 +34,7 @@ fn sealed(upstream: &InitialUpstream, keyring: &Keyring) -> Result<UpstreamSetti
 /// Returns the registry with the lowest ID, and its upstreams in the order in which a pull tries them.
 pub(crate) fn first_registry(configuration: &Configuration) -> Option<(&Registry, Vec<&Upstream>)> {
     let registry = configuration.registries.iter().min_by_key(|registry| registry.id)?;
-    let mut links: Vec<_> = configuration.links_of(registry.id).collect();
+    let mut links: Vec<_> = configuration.configured_links_of(registry.id).collect();
     links.sort_by_key(|link| link.position);
     Some((registry, links.iter().filter_map(|link| configuration.upstream(link.upstream)).collect()))
 }

@@ -49,7 +49,7 @@ pub(super) struct Settings<'a> {
 impl<'a> Settings<'a> {
     pub(super) fn of(configuration: &'a Configuration) -> Self {
         let mut namesakes = HashMap::new();
-        for upstream in &configuration.upstreams {
+        for upstream in configuration.configured_upstreams() {
             *namesakes.entry((upstream.group, upstream.settings.name.as_str())).or_default() += 1;
         }
         Self { configuration, namesakes }
@@ -200,7 +200,7 @@ fn upstream_name(all: &Settings<'_>, registry: &Registry, id: UpstreamId) -> Opt
 }
 
 fn lookup_order(all: &Settings<'_>, registry: &Registry) -> Vec<String> {
-    all.links_of(registry.id).filter_map(|link| upstream_name(all, registry, link.upstream)).collect()
+    all.configured_links_of(registry.id).filter_map(|link| upstream_name(all, registry, link.upstream)).collect()
 }
 
 fn texts(items: &[impl ToString]) -> Value {
@@ -279,6 +279,8 @@ fn registry_settings(all: &Settings<'_>, registry: &Registry) -> Value {
         "prefix": registry.pull_prefix(),
         "anonymous_pull": registry.anonymous_pull,
         "official_images": registry.official_images,
+        "auto_upstreams": registry.auto_upstreams.then_some(true),
+        "removed_hosts": texts(&registry.removed_hosts),
         "upstreams": lookup_order(all, registry),
         "warm_up_images": warm_up["images"],
         "warm_up_platforms": warm_up["platforms"],

@@ -37,6 +37,9 @@ pub struct HttpRequest {
     pub group: Option<GroupId>,
     /// Certificate authorities (PEM) that the upstream's settings add to the trusted ones.
     pub ca: Option<Arc<str>>,
+    /// Whether a client has chosen the upstream, and not the operator. The request may then reach only port 443 of a
+    /// public address, without a proxy or a client certificate.
+    pub is_public_only: bool,
 }
 
 impl fmt::Debug for HttpRequest {
@@ -169,6 +172,8 @@ pub enum AddressRemedy {
     AllowNetwork,
     /// A blob download was redirected to a private address, by a server outside that network.
     AllowBlobRedirects,
+    /// The upstream is automatic, so no setting of the gateway applies to it.
+    CreateUpstream,
     /// Any other redirect or token realm from outside the network. Allowing the network would not help.
     None,
 }
@@ -181,6 +186,9 @@ fn advice(remedy: AddressRemedy, network: &IpNet) -> String {
         AddressRemedy::AllowBlobRedirects => "the gateway's operator can allow layer downloads from this host with \
                                               `private_blob_redirects = true` in an [[upstream_connection]]"
             .to_owned(),
+        AddressRemedy::CreateUpstream => {
+            "automatic upstreams use only public addresses, so create an upstream for the host".to_owned()
+        }
         AddressRemedy::None => {
             "an upstream outside that network may not use it as a redirect target or token realm".to_owned()
         }

@@ -6,6 +6,7 @@
 pub mod admission;
 pub mod cluster;
 pub mod fetch;
+pub mod first_use;
 pub mod listing;
 pub mod metadata_cache;
 pub mod metrics;

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::direct_entry::Ticket;
 use roadstead_proto::configuration::identity_provider::{GitLabInstance, IdentityProvider, SignInRule};
 use roadstead_proto::configuration::label::Label;
 use roadstead_proto::configuration::prefix::Prefix;
@@ -13,7 +14,7 @@ use roadstead_proto::configuration::registry::{
 use roadstead_proto::configuration::rule::UpstreamPolicy;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::token::{Token, TokenHash};
-use roadstead_proto::configuration::upstream::{Credentials, RegistryBaseUrl, SourceId, Upstream};
+use roadstead_proto::configuration::upstream::{AutomaticHost, Credentials, RegistryBaseUrl, SourceId, Upstream};
 use roadstead_proto::epoch::Revision;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::RepositoryName;
@@ -69,6 +70,8 @@ pub struct Snapshot {
 pub struct TokenIndex {
     by_hash: HashMap<TokenHash, Arc<Token>>,
     by_id: HashMap<TokenId, Arc<Token>>,
+    /// The keys of `by_hash`, by their tickets.
+    tickets: HashMap<Ticket, TokenHash>,
     /// Kept apart from `by_hash`, so that a wrong clock cannot make a revoked secret valid again.
     former: HashMap<TokenHash, Arc<Token>>,
 }
@@ -85,6 +88,7 @@ impl FromIterator<Token> for TokenIndex {
             index.by_hash.insert(token.hash, Arc::clone(&token));
             index.by_id.insert(token.id, token);
         }
+        index.tickets = index.by_hash.keys().map(|hash| (Ticket::of(hash), *hash)).collect();
         index
     }
 }
@@ -93,6 +97,11 @@ impl TokenIndex {
     /// Finds the token that a client presented. For a previous secret, the result has that secret's expiry time.
     pub fn presented(&self, hash: &TokenHash) -> Option<&Arc<Token>> {
         self.by_hash.get(hash)
+    }
+
+    /// Like [`Self::presented`], for the secret that a ticket was derived from.
+    pub fn of_ticket(&self, ticket: Ticket) -> Option<&Arc<Token>> {
+        self.presented(self.tickets.get(&ticket)?)
     }
 
     pub fn of(&self, id: TokenId) -> Option<&Arc<Token>> {
@@ -146,7 +155,18 @@ pub struct RegistryView {
     searches: Option<[Arc<RegistryView>; 2]>,
     /// The hosts by their names without a port. `None` if a name has several ports. Empty in reduced views.
     only_ports: HashMap<String, Option<Namespace>>,
+    /// The hosts that the upstreams of people have. Any client can add an automatic upstream, so that must never change
+    /// what the names of the others mean. Empty in reduced views.
+    configured_hosts: HashMap<String, HostUse, SeededHasher>,
     index: Option<Box<UpstreamIndex>>,
+}
+
+/// How the upstreams that people have configured use a host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum HostUse {
+    Whole,
+    /// Only with a path, as in `harbor.example/proxy`.
+    Paths,
 }
 
 /// An upstream as one group (tenant) uses it, with its credentials decrypted. If several groups share an upstream, each
@@ -198,21 +218,27 @@ impl RegistryView {
     /// Builds a registry from its upstreams in lookup order.
     pub fn new(registry: Registry, label: Arc<Label>, upstreams: Vec<Arc<UpstreamView>>, policy: GroupPolicy) -> Self {
         let mut by_host = HashMap::<String, Vec<_>>::new();
-        let (own, shared): (Vec<_>, Vec<_>) = upstreams.iter().partition(|view| view.other_group.is_none());
-        for view in own.into_iter().chain(shared) {
+        let mut ordered: Vec<_> = upstreams.iter().collect();
+        ordered.sort_by_key(|view| (view.upstream.settings.is_automatic(), view.other_group.is_some()));
+        for view in ordered {
             let naming = view.upstream.naming_for(registry.group);
-            let aliases = naming.namespaces().flat_map(Namespace::aliases).map(|alias| alias.to_string());
+            let spellings = naming.namespaces().flat_map(|host| [host.normalised(), host]);
+            let aliases = spellings.flat_map(Namespace::aliases).map(|alias| alias.to_string());
             for host in aliases.chain([naming.host()]).collect::<BTreeSet<_>>() {
                 by_host.entry(host).or_default().push(Arc::clone(view));
             }
         }
+
+        let configured = by_host.iter().filter(|(_, views)| !views[0].upstream.settings.is_automatic());
+        let configured: Vec<&String> = configured.map(|(address, _)| address).collect();
 
         let has_rules = upstreams.iter().any(|view| view.has_rules());
         let registry = Arc::new(registry);
         let whole = Self {
             registry,
             label,
-            only_ports: only_ports(by_host.keys()),
+            only_ports: only_ports(configured.iter().copied()),
+            configured_hosts: host_uses(&configured),
             index: UpstreamIndex::of(&upstreams),
             upstreams,
             is_narrowed: false,
@@ -261,19 +287,27 @@ impl RegistryView {
     /// The upstreams that stand for the host of the name `host/path`, and the repository that they are asked for.
     /// `None` if no upstream stands for it.
     pub fn for_host(&self, host: &str, path: &RepositoryName) -> Option<(&Arc<Self>, RepositoryName)> {
-        if let Some(view) = self.hosts.get(host) {
+        if let Some(view) = self.hosts.get(host)
+            && !(view.upstreams[0].upstream.settings.is_automatic() && self.configured_hosts.contains_key(host))
+        {
             let is_hub = view.at_host(HUB).next().is_some();
             let official = if is_hub { path.official() } else { None };
             return Some((view, official.unwrap_or_else(|| path.clone())));
         }
 
-        // An upstream's address may have a path, as in `harbor.example/proxy`. The longest one wins.
+        // An upstream's address may have a path, as in `harbor.example/proxy`. The longest one wins, so an automatic
+        // upstream for the whole host comes last.
         let name = format!("{host}/{path}");
         name.rmatch_indices('/').find_map(|(slash, _)| {
             let view = self.hosts.get(&name[..slash])?;
             let repository = name[slash + 1..].parse().ok()?;
             Some((view, repository))
         })
+    }
+
+    /// Whether an upstream that a person has configured stands for this host.
+    pub fn has_configured_host(&self, host: &str) -> bool {
+        self.configured_hosts.get(host) == Some(&HostUse::Whole)
     }
 
     /// The registry reduced to the upstreams of one host.
@@ -299,6 +333,7 @@ impl RegistryView {
             hosts: HashMap::default(),
             searches: None,
             only_ports: HashMap::new(),
+            configured_hosts: HashMap::default(),
             index: None,
         }
     }
@@ -352,6 +387,17 @@ impl RegistryView {
     }
 }
 
+fn host_uses(addresses: &[&String]) -> HashMap<String, HostUse, SeededHasher> {
+    let mut uses = HashMap::<String, HostUse, SeededHasher>::default();
+    for address in addresses {
+        match address.split_once('/') {
+            Some((host, _)) => _ = uses.entry(host.to_owned()).or_insert(HostUse::Paths),
+            None => _ = uses.insert((*address).clone(), HostUse::Whole),
+        }
+    }
+    uses
+}
+
 fn only_ports<'a>(addresses: impl Iterator<Item = &'a String>) -> HashMap<String, Option<Namespace>> {
     let mut ports = HashMap::<String, Option<Namespace>>::new();
     for host in addresses.filter_map(|address| address.split('/').next()?.parse::<Namespace>().ok()) {
@@ -366,10 +412,14 @@ impl Snapshot {
     pub fn build(configuration: Configuration, keyring: &Keyring) -> Self {
         let policies = configuration.policies();
         let groups: HashMap<GroupId, Group> = configuration.groups.into_iter().map(|group| (group.id, group)).collect();
-        let upstream_labels = labels(
-            &groups,
-            configuration.upstreams.iter().map(|upstream| (upstream.id.0, upstream.group, &*upstream.settings.name)),
-        );
+        // A pull must not rename the metrics of another upstream, so the configured ones are labelled among themselves.
+        let upstream_names = |with_automatic: bool| {
+            let listed =
+                configuration.upstreams.iter().filter(move |one| with_automatic || !one.settings.is_automatic());
+            listed.map(|upstream| (upstream.id.0, upstream.group, &*upstream.settings.name))
+        };
+        let mut upstream_labels = labels(&groups, upstream_names(true));
+        upstream_labels.extend(labels(&groups, upstream_names(false)));
         let registry_labels = labels(
             &groups,
             configuration.registries.iter().map(|registry| (registry.id.0, registry.group, &*registry.name)),
@@ -523,6 +573,13 @@ impl UpstreamView {
         let host = upstream.settings.host().into();
         let is_public = upstream.settings.is_public();
         Self { source: upstream.source(), sign_in, upstream, host, policy, label, other_group: None, is_public }
+    }
+
+    /// The automatic upstream that a registry of `group` would get for a host. It has no ID.
+    pub fn provisional(group: GroupId, host: &AutomaticHost) -> Self {
+        let upstream = Upstream::unsaved(group, host.settings(String::new()));
+        let label = Label { name: host.name().to_string(), ..Label::default() };
+        Self::new(upstream, Arc::new(label), UpstreamCredentials::Anonymous)
     }
 
     /// Whether the upstream stands for Docker Hub.

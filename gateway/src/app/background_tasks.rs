@@ -14,14 +14,16 @@ use roadstead_cache::metadata_cache::MetadataCache;
 use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_proto::metadata::outcome::Changed;
 use roadstead_records::audit::{AuditRetention, AuditSpace, AuditTasks};
+use roadstead_records::marks::Reporter;
 use roadstead_upkeep::cleanup::AgeLimits;
 use roadstead_upkeep::entry_quota::EntryQuota;
 use roadstead_upkeep::facts_quota::FactsQuota;
 use roadstead_upkeep::images_in_use::{ImageChanges, ImagesInUse};
 use roadstead_upkeep::limit_watch::LimitWatch;
 use roadstead_upkeep::store_space::SpaceManager;
+use roadstead_upkeep::unused_upstreams::UnusedUpstreams;
 use roadstead_upkeep::warm_up_schedule::WarmUpSchedule;
-use roadstead_upkeep::{credential_alerts, expiry_watch, source_derivation, sweep};
+use roadstead_upkeep::{credential_alerts, expiry_watch, migration, sweep};
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::authentication::known_repositories;
 use tokio_util::sync::CancellationToken;
@@ -60,11 +62,12 @@ pub(super) fn start(
     spawn(until(stop, first_signing_key::run(Arc::clone(meta), Arc::clone(snapshots), Arc::clone(keyring))));
     spawn(until(stop, known_repositories::load(Arc::clone(meta), snapshots.current(), Arc::clone(client))));
     spawn(until(stop, Arc::clone(&services.pull_health).load()));
-    spawn(until(stop, source_derivation::run(Arc::clone(meta))));
+    spawn(until(stop, migration::derive_sources(Arc::clone(meta))));
+    spawn(until(stop, migration::migrate_records(Arc::clone(meta))));
 
     // Tasks that write the audit log, statistics and backups, and that warn about credentials, limits, clocks and
     // the object store.
-    for task in recording_tasks(services, inputs.audit_tasks, stop) {
+    for task in recording_tasks(services, inputs.audit_tasks, inputs.reporter, stop) {
         spawn(task);
     }
     spawn(until(stop, credential_alerts::run(inputs.refusals, Arc::clone(&services.audit), Arc::clone(clock))));
@@ -77,6 +80,7 @@ pub(super) fn start(
 
     // Tasks that delete old cache content, download images on a schedule, and watch those in use.
     spawn(until(stop, sweep::run(Arc::clone(meta), Arc::clone(clock_check))));
+    spawn(until(stop, unused_upstreams(services).run()));
     spawn(until(stop, age_limits(services).run()));
     spawn(until(stop, entry_quota(services).run()));
     spawn(until(stop, facts_quota(services).run()));
@@ -88,16 +92,17 @@ pub(super) fn start(
 }
 
 /// Creates the background tasks that write the audit log, the statistics and other records of requests.
-fn recording_tasks(services: &Services, audit: AuditTasks, stop: &CancellationToken) -> [BoxFuture<'static, ()>; 5] {
-    // The statistics task stops after the audit log, because the audit writer still adds the last requests to the
-    // statistics.
-    let counted = CancellationToken::new();
+fn recording_tasks(
+    services: &Services,
+    audit: AuditTasks,
+    reporter: Reporter,
+    stop: &CancellationToken,
+) -> [BoxFuture<'static, ()>; 4] {
     [
         Box::pin(Arc::clone(&services.usage).run(stop.clone())),
         Box::pin(Arc::clone(&services.fetch.recorder).run(stop.clone())),
         Box::pin(Arc::clone(&services.stories).run(stop.clone())),
-        Box::pin(audit.run(stop.clone(), counted.clone())),
-        Box::pin(Arc::clone(&services.statistics).run(counted)),
+        Box::pin(reporter.run(audit, stop.clone())),
     ]
 }
 
@@ -170,6 +175,15 @@ fn until(stop: &CancellationToken, task: impl Future<Output = ()> + Send + 'stat
     Box::pin(stop.clone().run_until_cancelled_owned(task).map(drop))
 }
 
+fn unused_upstreams(services: &Services) -> UnusedUpstreams {
+    UnusedUpstreams {
+        meta: Arc::clone(&services.meta),
+        clock_check: Arc::clone(&services.clock_check),
+        audit: Arc::clone(&services.audit),
+        protected: services.config.space.protected_images.clone(),
+    }
+}
+
 fn age_limits(services: &Services) -> AgeLimits {
     AgeLimits {
         meta: Arc::clone(&services.meta),
@@ -208,6 +222,7 @@ fn space_manager(services: &Services, audit: AuditRetention) -> SpaceManager {
     let FetchServices { store, objects, session, snapshots, metrics, .. } = services.fetch.clone();
     SpaceManager {
         audit,
+        audit_reader: Arc::clone(&services.audit_reader),
         meta: Arc::clone(&services.meta),
         store,
         disk: services.fetch.disk.clone(),
@@ -236,5 +251,6 @@ fn warm_up_schedule(services: &Services) -> WarmUpSchedule {
 fn images_in_use(services: &Services, changes: Arc<ImageChanges>) -> ImagesInUse {
     let FetchServices { session, snapshots, metrics, .. } = services.fetch.clone();
     let (meta, webhooks) = (Arc::clone(&services.meta), Arc::clone(&services.webhooks));
-    ImagesInUse { meta, session, snapshots, changes, webhooks, metrics: metrics.upkeep }
+    let completeness = Arc::clone(&services.completeness);
+    ImagesInUse { meta, completeness, session, snapshots, changes, webhooks, metrics: metrics.upkeep }
 }

@@ -17,13 +17,16 @@ use roadstead_cache::listing::Lister;
 use roadstead_cache::pulls::Pulls;
 use roadstead_cache::shared_content::SharedContent;
 use roadstead_cache::warm_up::NewerImages;
+use roadstead_proto::configuration::direct_entry::DIRECT_PATH;
 use roadstead_proto::configuration::prefix::Prefix;
 
 use super::fetch_services::FetchServices;
 use super::services::Services;
 use super::web_interface::is_for_pages;
 use crate::health;
-use crate::pull::{BlobResponder, ManifestResponder, PullAuthorizer, PullHandler, UnfinishedRequests};
+use crate::pull::{
+    BlobResponder, ManifestResponder, PullAuthorizer, PullHandler, UnfinishedRequests, is_for_direct_entry,
+};
 use crate::token_endpoint::TokenEndpoint;
 
 /// Handles requests on the public listener. Pull paths are parsed by hand, because an HTTP router would take as long as
@@ -75,6 +78,7 @@ fn pull_handler(services: &Services) -> PullHandler {
             public_url: PublicUrl::new(config.public_url.clone()),
             anonymous_pull: config.anonymous_pull,
             mirror_registry: config.mirror_registry,
+            first_uses: Arc::clone(&services.warm_up.first_uses),
         },
         lister: Arc::new(Lister::new(
             client,
@@ -138,12 +142,12 @@ impl RequestHandler for PublicHandler {
 
 impl PublicHandler {
     /// Replaces a virtual registry's path prefix in a URI with the path that contains the registry's ID. This applies
-    /// to `/PREFIX/v2…` and to the token endpoint below `/PREFIX`. Returns the new URI and the prefix, or `None` for
-    /// other paths.
+    /// to `/PREFIX/v2…`, and to the token endpoint and the direct entry below `/PREFIX`. Returns the new URI and the
+    /// prefix, or `None` for other paths.
     fn resolve_prefix(&self, uri: &Uri) -> Option<(Uri, Prefix)> {
         let target = uri.path_and_query()?.as_str().strip_prefix('/')?;
         let (prefix, rest) = target.split_at(target.find('/')?);
-        if !rest.starts_with("/v2") && !rest.starts_with(TOKEN_PATH) {
+        if !rest.starts_with("/v2") && !rest.starts_with(TOKEN_PATH) && !rest.starts_with(DIRECT_PATH) {
             return None;
         }
 
@@ -160,6 +164,10 @@ impl PublicHandler {
         if let Some((uri, prefix)) = self.resolve_prefix(&request.head.uri) {
             request.head.uri = uri;
             request.head.extensions.insert(prefix);
+        }
+
+        if is_for_direct_entry(&request.head) {
+            return Box::pin(self.pull_handler.serve_direct(request)).await;
         }
 
         let path = request.head.uri.path();

@@ -21,6 +21,7 @@ use roadstead_cache::fetch::manifests::ManifestMemory;
 use roadstead_cache::fetch::other_regions::Regions;
 use roadstead_cache::fetch::record::Recorder;
 use roadstead_cache::fetch::spool::SpoolSpace;
+use roadstead_cache::first_use::FirstUses;
 use roadstead_cache::metadata_cache::MetadataCache;
 use roadstead_cache::resolve::Resolver;
 use roadstead_cache::stored_objects::StoredObjects;
@@ -35,6 +36,7 @@ use roadstead_records::audit::read::AuditReader;
 use roadstead_records::audit::refused_sign_ins::RefusedSignIns;
 use roadstead_records::audit::segment::SegmentFormat;
 use roadstead_records::audit::{self, AuditRetention, AuditSpace, AuditStorage, AuditTasks};
+use roadstead_records::marks::{Completeness, Reporter, ReporterServices};
 use roadstead_records::pull_health::PullHealth;
 use roadstead_records::statistics::{ClientRequestCounter, Statistics, UsageLog};
 use roadstead_records::story::StoryLog;
@@ -47,6 +49,7 @@ use roadstead_upkeep::webhook_client::WebhookClient;
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::authentication::credential_guard::RefusedCredentials;
 use roadstead_upstream::health::cluster_failures::ClusterFailures;
+use roadstead_upstream::metrics::UpstreamMetrics;
 use roadstead_upstream::parallel_ranges::ParallelRanges;
 use roadstead_upstream::passwords::Passwords;
 use roadstead_upstream::transport::observed_exchange::ObservedExchange;
@@ -85,6 +88,7 @@ pub(super) struct Services {
     pub(super) blobs: Arc<Blobs>,
     pub(super) usage: Arc<UsageLog>,
     pub(super) statistics: Arc<Statistics>,
+    pub(super) completeness: Arc<Completeness>,
     pub(super) warm_up: Arc<WarmUp>,
     pub(super) scrubber: Arc<Scrubber>,
     pub(super) backups: Arc<Backups>,
@@ -94,6 +98,7 @@ pub(super) struct Services {
 /// The values that are created at startup and then moved into the background tasks.
 pub(super) struct TaskInputs {
     pub(super) audit_tasks: AuditTasks,
+    pub(super) reporter: Reporter,
     pub(super) audit_retention: AuditRetention,
     pub(super) refusals: Refusals,
     pub(super) store_check: StoreCheck,
@@ -120,8 +125,33 @@ impl Services {
         let ranges = config.limits.smallest_range.map(ParallelRanges::new);
         let blobs = Arc::new(fetch.blobs(Arc::clone(&meta), space, ranges));
 
+        // Create the audit log, and the components that work without a client.
+        let Metrics { records, registries, .. } = fetch.metrics.clone();
+        let pull_health = Arc::new(PullHealth::new(Arc::clone(&statistics), Arc::clone(&fetch.clock), records));
+        let counter = ClientRequestCounter::new(Arc::clone(&statistics), Arc::clone(&pull_health), registries);
+        let (audit_tasks, audit_reader, audit_retention) =
+            open_audit(&config, &fetch, counter, segments, &keyring, &clock)?;
+        let audit = Arc::clone(&audit_retention.log);
+        let reporter_services = ReporterServices {
+            meta: Arc::clone(&meta),
+            statistics: Arc::clone(&statistics),
+            log: Arc::clone(&audit),
+            snapshots: Arc::clone(&fetch.snapshots),
+            clock: Arc::clone(&fetch.clock),
+            region: config.region.clone(),
+        };
+        let reporter = Reporter::new(reporter_services, &audit_tasks);
+
         let usage = Arc::new(UsageLog::new(&meta, Arc::clone(&fetch.clock), config.region.clone()));
+        let first_uses = Arc::new(FirstUses::new(
+            first_use_client(&config, &fetch, &exchange, &keyring, &clock),
+            Arc::clone(&meta),
+            Arc::clone(&fetch.snapshots),
+            Arc::clone(&audit),
+            Arc::clone(&fetch.clock),
+        ));
         let warm_up = Arc::new(WarmUp {
+            first_uses,
             admission: Arc::new(Admission::new(Arc::clone(&resolver), Arc::clone(&meta), config.timeouts.stale)),
             clock: Arc::clone(&fetch.clock),
             resolver: Arc::clone(&resolver),
@@ -152,14 +182,7 @@ impl Services {
             warm_up: Arc::clone(&warm_up),
         });
 
-        // Create the audit log, the records of failed pulls and the health checks.
-        let Metrics { records, registries, .. } = fetch.metrics.clone();
-        let pull_health = Arc::new(PullHealth::new(Arc::clone(&statistics), Arc::clone(&fetch.clock), records));
-        let counter = ClientRequestCounter::new(Arc::clone(&statistics), Arc::clone(&pull_health), registries);
-        let (audit_tasks, audit_reader, audit_retention) =
-            open_audit(&config, &fetch, counter, segments, &keyring, &clock)?;
-        let audit = Arc::clone(&audit_retention.log);
-
+        // Create the records of failed pulls and the health checks.
         let name = config.gateway.0.clone();
         let failures = ClusterFailures::new(name, Arc::clone(&fetch.client), Arc::clone(&fetch.clock));
         let stories = Arc::new(StoryLog::new(
@@ -168,6 +191,7 @@ impl Services {
             Arc::clone(&fetch.snapshots),
             Arc::clone(&fetch.clock),
             Arc::clone(&pull_health),
+            Arc::clone(&audit),
         ));
 
         let clock_check = Arc::new(clock_check(&fetch, Arc::clone(&clock)));
@@ -210,11 +234,12 @@ impl Services {
             blobs,
             usage,
             statistics,
+            completeness: reporter.completeness(),
             warm_up,
             scrubber,
             backups,
         };
-        Ok((services, TaskInputs { audit_tasks, audit_retention, refusals, store_check }))
+        Ok((services, TaskInputs { audit_tasks, reporter, audit_retention, refusals, store_check }))
     }
 }
 
@@ -310,6 +335,28 @@ async fn fetch_services(
         tasks,
     };
     Ok((context, refusals))
+}
+
+/// The client for hosts that have no upstream yet. It has no account, and its requests appear in no metric or statistic.
+fn first_use_client(
+    config: &Config,
+    fetch: &FetchServices,
+    exchange: &Arc<dyn HttpExchange>,
+    keyring: &Keyring,
+    clock: &Arc<ReferenceClock>,
+) -> UpstreamClient {
+    let observed =
+        ObservedExchange { inner: Arc::clone(exchange), names: keyring.cluster_names(), clock: Arc::clone(clock) };
+    let (client, _refusals) = UpstreamClient::new(
+        Arc::new(observed),
+        Arc::clone(&fetch.clock),
+        UpstreamMetrics::default(),
+        Arc::new(drop),
+        config.timeouts,
+        stagger(&config.gateway),
+        Arc::clone(fetch.client.passwords()),
+    );
+    client
 }
 
 /// Loads the configuration, and keeps the metric labels of upstreams and registries in step with its changes.

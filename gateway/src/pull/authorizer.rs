@@ -14,6 +14,7 @@ use roadstead_api::NO_FALLBACK_HEADER;
 use roadstead_base::config::AnonymousPull;
 use roadstead_base::http_server::Authentication;
 use roadstead_base::oci::pull_path::{ApiBase, NO_REGISTRY, RepositoryAddress};
+use roadstead_cache::first_use::FirstUses;
 use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::clock::Clock;
@@ -25,6 +26,7 @@ use tracing::{debug, warn};
 
 use super::client_limit::{UnfinishedRequests, address_key};
 use super::error::PullError;
+use super::first_use;
 use super::request::{RequestHead, credentials, has_jwt};
 use super::route::{self, Pull, PullRequest};
 
@@ -39,6 +41,7 @@ pub(crate) struct PullAuthorizer {
     pub(crate) anonymous_pull: AnonymousPull,
     /// The virtual registry that serves requests whose path names no registry (`/v2/<name>`).
     pub(crate) mirror_registry: Option<RegistryId>,
+    pub(crate) first_uses: Arc<FirstUses>,
 }
 
 impl PullAuthorizer {
@@ -166,7 +169,12 @@ impl PullAuthorizer {
         let (base, address) = as_written(head);
         let api = format!("{}{base}", self.public_url.of(head));
         let is_runner = head.headers.contains_key(NO_FALLBACK_HEADER);
-        let challenge = if is_runner && reason == ChallengeReason::Invalid && !has_jwt(head) {
+
+        // After a `Bearer` challenge, containerd would answer with the pull's login, which is meant for the origin.
+        let names_host = head.uri.query().is_some_and(|query| query.split('&').any(|pair| pair.starts_with("ns=")));
+        let has_installed_token =
+            (is_runner && reason == ChallengeReason::Invalid) || (names_host && credentials(head).is_some());
+        let challenge = if has_installed_token && !has_jwt(head) {
             challenge::without_retry(&api)
         } else {
             challenge::bearer(&api, reason, address.as_ref())
@@ -212,15 +220,12 @@ impl PullAuthorizer {
         authorization::candidates(&access, pull.image_request(), self.clock.now()).map_err(|error| match error {
             NoCandidate::NeedsToken => self.challenge(ChallengeReason::UsesAccount, head),
             NoCandidate::Denied(denial) => PullError::Denied { name: pull.name(&pull.repository), denial },
-            NoCandidate::UnknownHost(host) if pull.with_host.is_some() => {
-                PullError::UnknownHost(host, snapshot.registry_argument(registry))
+            NoCandidate::FirstUse(wanted) => PullError::FirstUse(wanted),
+            NoCandidate::UnknownHost(host) => {
+                let settings = &access.registry.registry;
+                let reason = settings.automatic_host(&host).err().filter(|_| settings.auto_upstreams);
+                first_use::no_upstream(snapshot, pull, head, registry, host, reason.map(Into::into))
             }
-            NoCandidate::UnknownHost(namespace) => PullError::UnknownNamespace {
-                registry_id: registry,
-                registry: Arc::clone(&access.registry.label),
-                namespace,
-                has_path: pull.registry.is_some(),
-            },
         })
     }
 

@@ -10,10 +10,11 @@ use axum::response::Response;
 use http::header::{ALLOW, CONTENT_RANGE, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderName, HeaderValue, StatusCode};
 use roadstead_access::authentication::challenge::ChallengeReason;
-use roadstead_access::authorization::{CheckProgress, Denial};
+use roadstead_access::authorization::{CheckProgress, Denial, FirstUse};
 use roadstead_api::unknown_host;
 use roadstead_base::telemetry::steps;
 use roadstead_cache::fetch::error::FetchError;
+use roadstead_cache::first_use::{NotCreated, NotServed};
 use roadstead_proto::configuration::label::Label;
 use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::error::ErrorCode;
@@ -50,14 +51,17 @@ pub(super) enum PullError {
     UnknownRegistry,
     /// The image name begins with a host, such as `quay.io/`, that no upstream serves. The text identifies the registry
     /// in the suggested command.
-    UnknownHost(Namespace, String),
+    UnknownHost(Namespace, String, Option<Box<NoUpstream>>),
     /// No upstream serves the host in the `ns` query parameter, which containerd sends to mirrors.
     UnknownNamespace {
         registry_id: RegistryId,
         registry: Arc<Label>,
         namespace: Namespace,
         has_path: bool,
+        reason: Option<Box<NoUpstream>>,
     },
+    /// The host needs an automatic upstream. A client gets this only if that has just been removed again.
+    FirstUse(Box<FirstUse>),
     /// A rule denies the image.
     Denied {
         name: String,
@@ -86,6 +90,40 @@ pub(super) enum PullError {
     TooManyRequests,
     /// The request has already passed through this cluster, so one of the upstreams leads back to it.
     Loop,
+    Direct(DirectError),
+}
+
+/// Why a registry that creates upstreams has created none for a host.
+#[derive(Debug)]
+pub(super) struct NoUpstream {
+    pub(super) reason: NotCreated,
+    pub(super) message: String,
+    /// Whether the client is told that the origin has denied access, and not only that the image was not found.
+    pub(super) reports_denied_access: bool,
+}
+
+/// Why a request of a runner with a direct entry is not redirected, or not yet.
+#[derive(Debug)]
+pub(super) enum DirectError {
+    /// The first entry does not serve the request, and the direct entry will redirect it.
+    Continued {
+        /// Whether the request is for the manifest of an image, and not for a layer or a signature.
+        is_image: bool,
+    },
+    /// The ticket is missing, or belongs to no valid token.
+    Ticket,
+    NoHost,
+    PushWithoutHost,
+    /// The image is Roadstead's to serve.
+    Declined,
+    /// A refusal for a client that has to go on as if the content did not exist.
+    Withheld(Arc<Denial>),
+}
+
+impl From<DirectError> for PullError {
+    fn from(error: DirectError) -> Self {
+        Self::Direct(error)
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -218,6 +256,9 @@ impl PullError {
         match self {
             Self::Fetch { error, .. } | Self::UnprovenNotFound { error, .. } => Some(error.cause()),
             Self::Denied { denial, .. } => Some(denial.to_string()),
+            Self::UnknownHost(_, _, Some(reason)) | Self::UnknownNamespace { reason: Some(reason), .. } => {
+                Some(reason.message.clone())
+            }
             Self::UnknownNamespace { namespace, has_path, .. } => {
                 let suffix = if *has_path { "" } else { ", and the request path has no registry prefix" };
                 Some(format!("the registry has no upstream for {namespace}{suffix}"))
@@ -255,6 +296,7 @@ fn describe(error: &PullError) -> ErrorResponse {
 
     match error {
         PullError::Route(error) => describe_route_error(error),
+        PullError::Direct(error) => describe_direct_error(error),
         PullError::SignIn { challenge, job_without_rule: Some(_), .. } => ErrorResponse::plain(
             StatusCode::UNAUTHORIZED,
             OciCode::Unauthorized,
@@ -313,7 +355,11 @@ fn describe(error: &PullError) -> ErrorResponse {
             "the virtual registry does not exist, or the token has no access to it: check its prefix with `roadstead \
              registry list`, or check the mirror_registry setting if the name has no prefix",
         ),
-        PullError::UnknownHost(host, registry) => name_unknown(&unknown_host(host, registry)),
+        PullError::UnknownHost(_, _, Some(reason)) | PullError::UnknownNamespace { reason: Some(reason), .. } => {
+            describe_no_upstream(reason)
+        }
+        PullError::FirstUse(_) => unavailable("the upstream for this host has just been removed: try again"),
+        PullError::UnknownHost(host, registry, None) => name_unknown(&unknown_host(host, registry)),
         PullError::UnknownNamespace { namespace, .. } => name_unknown(&format!(
             "the registry has no upstream for {namespace}: link or add an upstream with its address, \
              or mark a mirror of it with `--stands-for {}`",
@@ -367,6 +413,55 @@ fn describe(error: &PullError) -> ErrorResponse {
 
 fn is_being_checked(denial: &Denial) -> bool {
     denial.unchecked().is_some_and(|unchecked| unchecked.progress == CheckProgress::InProgress)
+}
+
+fn describe_direct_error(error: &DirectError) -> ErrorResponse {
+    let not_found = |message: &str| ErrorResponse::plain(StatusCode::NOT_FOUND, OciCode::NameUnknown, message);
+    let forbidden = |message: &str| ErrorResponse::plain(StatusCode::FORBIDDEN, OciCode::Denied, message);
+
+    match error {
+        // An engine prints this only if the origin fails too. It would report a 404 as "not found", whatever the cause is.
+        DirectError::Continued { is_image: true } => forbidden(
+            "only a direct pull can get this image; if that has failed, check the name and the job's login for the registry",
+        ),
+        DirectError::Continued { is_image: false } => not_found("only a direct pull can get this content"),
+        DirectError::Ticket => forbidden(
+            "this runner's token is missing or no longer valid: run `roadstead client-config install` with the current token",
+        ),
+        DirectError::NoHost => not_found("the request names no valid origin in its parameter ns"),
+        DirectError::PushWithoutHost => ErrorResponse::plain(
+            StatusCode::METHOD_NOT_ALLOWED,
+            OciCode::Unsupported,
+            "to push to this host, run `roadstead client-config install docker --include HOST` on this runner",
+        )
+        .with_header(ALLOW, "GET, HEAD"),
+        DirectError::Declined => not_found(
+            "only images that Roadstead may not read are redirected to their origin, and this is not known to be one",
+        ),
+        DirectError::Withheld(denial) => not_found(&denial.to_string()).with_summary(denial.summary()),
+    }
+}
+
+fn describe_no_upstream(NoUpstream { reason, message, reports_denied_access }: &NoUpstream) -> ErrorResponse {
+    let response = |status, code| ErrorResponse::plain(status, code, message).with_summary(reason.to_string());
+    let too_many = || response(StatusCode::TOO_MANY_REQUESTS, OciCode::Toomanyrequests);
+
+    match reason {
+        NotCreated::TooManyAttempts => too_many().retry_after(None),
+        NotCreated::NotStored => response(StatusCode::SERVICE_UNAVAILABLE, OciCode::Unavailable).retry_after(None),
+        NotCreated::NotServed(NotServed::Fault(fault)) => match fault.code() {
+            ErrorCode::ResourceExhausted => too_many().retry_after(fault.retry_after()),
+            ErrorCode::PermissionDenied => response(StatusCode::FORBIDDEN, OciCode::Denied),
+            ErrorCode::DeadlineExceeded => response(StatusCode::GATEWAY_TIMEOUT, OciCode::Unavailable),
+            _ => response(StatusCode::BAD_GATEWAY, OciCode::Unavailable).retry_after(fault.retry_after()),
+        },
+        NotCreated::NotServed(NotServed::Unreachable(_)) => response(StatusCode::BAD_GATEWAY, OciCode::Unavailable),
+        // Docker and containerd print the status line of a 403, but only "not found" for a 404.
+        NotCreated::NotServed(NotServed::Refused) | NotCreated::Limit(_) if *reports_denied_access => {
+            response(StatusCode::FORBIDDEN, OciCode::Denied)
+        }
+        _ => response(StatusCode::NOT_FOUND, OciCode::NameUnknown),
+    }
 }
 
 fn describe_route_error(error: &RouteError) -> ErrorResponse {

@@ -28,8 +28,8 @@ pub(super) fn failed(id: &HeaderValue, error: &PullError) {
         PullError::Fetch { name, error, .. } | PullError::UnprovenNotFound { name, error, .. } => {
             warn!(request = ?id, %name, error = error.detail(), "pull failed");
         }
-        PullError::UnknownNamespace { registry, namespace, .. } => warn!(
-            request = ?id, %registry, %namespace,
+        PullError::UnknownNamespace { registry, namespace, reason, .. } => warn!(
+            request = ?id, %registry, %namespace, reason = reason.as_ref().map(|why| why.reason.to_string()),
             "refused a mirror request, so the client bypasses the cache: the registry has no upstream for the \
              requested host"
         ),

@@ -5,12 +5,16 @@ mod authorizer;
 mod blob;
 mod bucket_redirect;
 mod client_limit;
+mod direct_entry;
+mod direct_pull;
 mod error;
+mod first_use;
 mod log_level;
 mod manifest;
 pub(crate) mod metrics;
 mod multipart;
 mod not_found_hint;
+mod origin_url;
 pub mod range;
 mod referrers;
 mod request;
@@ -23,6 +27,7 @@ mod tag_list;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use axum::body::Body;
 use axum::response::Response;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -36,6 +41,7 @@ pub(crate) use self::authorizer::PullAuthorizer;
 pub(crate) use self::blob::BlobResponder;
 pub(crate) use self::client_limit::UnfinishedRequests;
 use self::client_limit::client_key;
+pub(crate) use self::direct_entry::is_for_direct_entry;
 use self::error::{Hint, PullError, RequestedContent, render};
 pub(crate) use self::manifest::ManifestResponder;
 use self::metrics::PullMetrics;
@@ -152,6 +158,12 @@ impl PullHandler {
         let mut story = PullStory::new(&self.stories, &pull, pull.registry.or(mirror_registry), request, started);
 
         let (principal, candidates) = self.authorizer.authorize(&pull, request).await;
+        let candidates = match (candidates, &principal) {
+            (Err(PullError::FirstUse(wanted)), Some(principal)) => {
+                Box::pin(self.authorizer.create_upstream(&pull, *wanted, principal, request)).await
+            }
+            (candidates, _) => candidates,
+        };
         let is_authorized = candidates.is_ok();
         let answer = match candidates {
             Ok(candidates) => {
@@ -161,12 +173,19 @@ impl PullHandler {
             Err(error) => Err(Box::new((error, None))),
         };
 
+        let mut goes_on = false;
         let mut response = match answer {
             Ok(response) => response,
             Err(failure) => {
-                let (error, other_image) = *failure;
+                let (mut error, other_image) = *failure;
+                if let Some(principal) = &principal {
+                    error =
+                        Box::pin(self.before_direct_entry(&pull, &error, principal, request)).await.unwrap_or(error);
+                }
+                goes_on = matches!(error, PullError::Direct(_));
                 match self.authorizer.rejected_token(&error, request) {
                     Some(token) => story.reject(&token),
+                    None if goes_on => {}
                     None => story.fail(&error),
                 }
                 PullResponse { other_image, ..self.refuse(&error, request) }
@@ -181,13 +200,16 @@ impl PullHandler {
 
         let story = story.end(principal.as_ref());
         let name = if response.upstream.is_none() { self.authorizer.full_name(&pull) } else { None };
-        let audited =
-            principal.and_then(|principal| self.audited_pull(pull, name, principal, request, started, is_authorized));
+        // A pull that goes on at the direct entry is recorded there.
+        let audited = match principal {
+            Some(principal) if !goes_on => self.audited_pull(pull, name, principal, request, started, is_authorized),
+            _ => None,
+        };
         let cache = response.cache;
         let response = self.audited(response, audited);
         match story {
             Some(story) => (cache, story.respond(response, cache, respond::abort_step)),
-            None => (cache, response),
+            None => (cache, response.map(Body::new)),
         }
     }
 
@@ -421,7 +443,8 @@ impl PullHandler {
         let mut unknown_host = None;
         match error {
             PullError::SignIn { reason: ChallengeReason::Invalid, .. } if !has_jwt(request.head) => {
-                self.refused_sign_ins.add(request.client, request.id);
+                let rejected = self.authorizer.rejected_token(error, request);
+                self.refused_sign_ins.add(request.client, request.id, rejected.as_ref());
             }
             PullError::UnknownNamespace { registry_id, namespace, .. } => {
                 self.registry_metrics.mirror_request_refused(*registry_id, namespace);

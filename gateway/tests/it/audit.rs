@@ -13,6 +13,7 @@ use roadstead_proto::records::statistics::{Counts, Series, StatisticsRow};
 use roadstead_synthetic::image::Image;
 use serde_json::{Value, json};
 
+use crate::support::api::records_of;
 use crate::support::gateway::{Answer, GatewayFixture, blob, client, eventually, manifest};
 
 const ADMIN: &str = "rst_admin";
@@ -46,9 +47,14 @@ async fn api(gateway: &GatewayFixture, token: &str, path: &str) -> Answer {
 }
 
 async fn list(gateway: &GatewayFixture, query: &str) -> Vec<Value> {
-    let answer = api(gateway, ADMIN, &format!("/api/v1/audit?{query}")).await;
+    let answer = api(gateway, ADMIN, &format!("/api/v1/audit/events?{query}")).await;
     assert_eq!(answer.status, 200, "{}", String::from_utf8_lossy(&answer.body));
-    serde_json::from_slice(&answer.body).unwrap()
+    records_of(&serde_json::from_slice(&answer.body).unwrap())
+}
+
+/// The records in the local files, including those of served layers, which no event has.
+fn stored(gateway: &GatewayFixture) -> Vec<Value> {
+    gateway.spooled_audit_lines().lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
 }
 
 /// Waits until the list has this many records, and returns it.
@@ -70,7 +76,7 @@ async fn a_pull_is_recorded_with_its_response() {
     gateway.request(Method::GET, &blob("a/b", &layer), &[("range", "bytes=0-9")]).await;
     gateway.request(Method::GET, &manifest("a/b", "gone"), &[]).await;
 
-    let found_records = records(&gateway, "kind=pull", 4).await;
+    let found_records = records(&gateway, "kind=pull", 3).await;
     let of = |part: &str| found_records.iter().find(|record| record.to_string().contains(part)).unwrap().clone();
     let mut pull = of("mine");
     pull["duration_ms"] = Value::Null;
@@ -88,7 +94,7 @@ async fn a_pull_is_recorded_with_its_response() {
 
     let head = of("HEAD");
     assert_eq!((&head["bytes"], &head["cache"], &head["reference"]), (&json!(0), &json!("hit"), &json!("x")));
-    let part = of("\"blob\"");
+    let part = stored(&gateway).into_iter().find(|record| record["operation"] == "blob").unwrap();
     assert_eq!((&part["bytes"], &part["status"], &part["digest"]), (&json!(10), &json!(206), &json!(layer)));
     let missing = of("\"gone\"");
     assert_eq!(
@@ -119,7 +125,7 @@ async fn a_cancelled_body_is_recorded_with_the_bytes_sent() {
     let mut response = gateway.send(Method::GET, &url, &[]).await.unwrap();
     response.chunk().await.unwrap();
     drop(response);
-    let blobs = async || list(&gateway, "kind=pull").await.into_iter().find(|record| record["operation"] == "blob");
+    let blobs = async || stored(&gateway).into_iter().find(|record| record["operation"] == "blob");
     eventually("its record is written", async || blobs().await.is_some()).await;
     let record = blobs().await.unwrap();
     let bytes = record["bytes"].as_u64().unwrap();
@@ -153,6 +159,7 @@ async fn maintainers_read_the_records_of_their_group_and_readers_none() {
         name: "theirs".parse().unwrap(),
         description: None,
         at_most: 10,
+        auto_upstreams: false,
     };
     let created = gateway.meta.propose(Command::CreateRegistry(create)).await.unwrap();
     let Outcome::RegistryCreated { group, .. } = created else { panic!("no registry: {created:?}") };
@@ -174,12 +181,12 @@ async fn maintainers_read_the_records_of_their_group_and_readers_none() {
         ("rst_nobody", "", 401, 0),
         ("rst_ours", "?image=***", 400, 0),
         ("rst_ours", "?from=yesterday", 400, 0),
-        ("rst_ours", "?page=9999", 400, 0),
+        ("rst_ours", "?cursor=9999", 400, 0),
     ] {
-        let answer = api(&gateway, principal, &format!("/api/v1/audit{query}")).await;
+        let answer = api(&gateway, principal, &format!("/api/v1/audit/events{query}")).await;
         assert_eq!(answer.status, status, "{principal} {query}");
         let found_records: Value = serde_json::from_slice(&answer.body).unwrap();
-        assert_eq!(found_records.as_array().map_or(0, Vec::len), count, "{principal} {query}");
+        assert_eq!(records_of(&found_records).len(), count, "{principal} {query}");
     }
 }
 
@@ -190,8 +197,14 @@ async fn only_admins_see_the_records_of_a_former_group_with_the_same_id() {
     let (gateway, _) = with_image(GatewayFixture::start().await, &[1000]).await;
     let create_group = async || {
         let name = "theirs".parse().unwrap();
-        let create =
-            CreateRegistry { group: GroupRef::Id(ID), create_group: true, name, description: None, at_most: 10 };
+        let create = CreateRegistry {
+            group: GroupRef::Id(ID),
+            create_group: true,
+            name,
+            description: None,
+            at_most: 10,
+            auto_upstreams: false,
+        };
         let created = gateway.meta.propose(Command::CreateRegistry(create)).await.unwrap();
         let Outcome::RegistryCreated { registry, .. } = created else { panic!("no registry: {created:?}") };
         registry.0
@@ -211,8 +224,8 @@ async fn only_admins_see_the_records_of_a_former_group_with_the_same_id() {
 
     assert_ne!(list(&gateway, "group_id=7").await, Vec::<Value>::new());
     for query in ["", "?from=1970-01-01T00:00:00Z"] {
-        let answer = api(&gateway, "rst_successor", &format!("/api/v1/audit{query}")).await;
-        assert_eq!(serde_json::from_slice::<Value>(&answer.body).unwrap(), json!([]), "{query}");
+        let answer = api(&gateway, "rst_successor", &format!("/api/v1/audit/events{query}")).await;
+        assert_eq!(serde_json::from_slice::<Value>(&answer.body).unwrap()["events"], json!([]), "{query}");
     }
 }
 
@@ -227,7 +240,7 @@ async fn only_admins_see_a_refused_pull_with_the_token_of_another_group() {
     assert_eq!(refused.status, 404);
 
     let sees_it = async |reader| {
-        String::from_utf8_lossy(&api(&gateway, reader, "/api/v1/audit").await.body).contains("rst_theirs")
+        String::from_utf8_lossy(&api(&gateway, reader, "/api/v1/audit/events").await.body).contains("rst_theirs")
     };
     eventually("the admin sees the pull", async || sees_it(ADMIN).await).await;
     assert!(!sees_it("rst_ours").await);
@@ -246,8 +259,9 @@ async fn maintainers_see_the_pulls_of_another_group_from_their_open_registry() {
         assert_eq!(answer.status, status);
     }
     assert!(records(&gateway, "kind=pull", 2).await.iter().all(|record| record["group_id"] == 1));
-    let sees_it =
-        async || String::from_utf8_lossy(&api(&gateway, "rst_ours", "/api/v1/audit").await.body).contains("rst_theirs");
+    let sees_it = async || {
+        String::from_utf8_lossy(&api(&gateway, "rst_ours", "/api/v1/audit/events").await.body).contains("rst_theirs")
+    };
     eventually("the maintainer sees the pulls", sees_it).await;
 }
 
@@ -350,11 +364,7 @@ async fn records_survive_a_restart_and_usage_is_counted() {
     assert_eq!(std::fs::read_dir(day).unwrap().count(), 1, "it is in the store");
     let local = std::fs::read_dir(gateway.folder.path().join("audit/test")).unwrap();
     assert_eq!(Vec::from_iter(local.map(|file| file.unwrap().file_name())), ["reserve"]);
-    let pages: Vec<_> = [1, 2].map(|page| format!("per_page=2&page={page}")).into();
-    let lengths = [list(&gateway, &pages[0]).await.len(), list(&gateway, &pages[1]).await.len()];
-    assert_eq!(lengths, [2, 1]);
-    let next = api(&gateway, ADMIN, "/api/v1/audit?per_page=2").await;
-    assert_eq!((next.header("x-next-page"), next.header("x-total")), ("2", ""));
+    assert_eq!(list(&gateway, "kind=pull").await.len(), 3);
 
     let usage = api(&gateway, ADMIN, "/api/v1/usage?image=a/b:x&group_by=who").await;
     let usage: Value = serde_json::from_slice(&usage.body).unwrap();

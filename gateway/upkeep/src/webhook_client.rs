@@ -151,6 +151,7 @@ impl WebhookClient {
             referred_by: None,
             group: Some(group),
             ca: None,
+            is_public_only: false,
         };
 
         let host = &webhook.host;

@@ -426,8 +426,19 @@ impl UpstreamClient {
 
         let group = Some(view.upstream.group);
         let ca = view.upstream.settings.ca.clone();
-        let request =
-            HttpRequest { method, url: url.clone(), headers, body: None, timeout, bulk, referred_by, group, ca };
+        let is_public_only = view.upstream.settings.is_automatic();
+        let request = HttpRequest {
+            method,
+            url: url.clone(),
+            headers,
+            body: None,
+            timeout,
+            bulk,
+            referred_by,
+            group,
+            ca,
+            is_public_only,
+        };
         deadline.waits_for(url);
         error_context::send(&*self.exchange, request).await
     }

@@ -48,8 +48,8 @@ use table::COUNTERS;
 use transaction::Transaction;
 
 use crate::configuration::{
-    cleanup_policies, decisions, first_start, groups, holds, identity_providers, links, prefixes, registries, rules,
-    signing_keys, tokens, upstreams, webhooks,
+    automatic_upstreams, cleanup_policies, decisions, first_start, groups, holds, identity_providers, links, prefixes,
+    registries, rules, served_hosts, signing_keys, tokens, upstreams, webhooks,
 };
 use crate::records::checks;
 #[cfg(any(test, feature = "test-util"))]
@@ -265,25 +265,33 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::DeleteRegistry(id) => registries::delete(context, *id),
         Command::PurgeRegistry(id) => registries::purge(context, *id),
         Command::CreateUpstream { registry, settings, at_most } => {
-            upstreams::create(context, *registry, settings, *at_most)
+            served_hosts::change(context, |context| upstreams::create(context, *registry, settings, *at_most))
+        }
+        Command::CreateAutomaticUpstream { registry, settings, limits } => {
+            automatic_upstreams::create(context, *registry, settings, *limits)
+        }
+        Command::ExpireAutomaticUpstream { id, unused_since, protected } => {
+            automatic_upstreams::expire(context, *id, *unused_since, protected)
         }
         Command::CreateUnlinkedUpstream { group, settings } => upstreams::create_unlinked(context, *group, settings),
         Command::UpdateUpstream { id, settings, if_updated_at } => {
-            upstreams::update(context, *id, settings, *if_updated_at)
+            served_hosts::change(context, |context| upstreams::update(context, *id, settings, *if_updated_at))
         }
         Command::ResealCredentials { upstream, password, id, if_updated_at } => {
             upstreams::reseal(context, *upstream, password, *id, *if_updated_at)
         }
         Command::PurgeUpstream(id) => upstreams::purge(context, *id),
-        Command::DeleteUpstream(id) => upstreams::delete(context, *id),
-        Command::Link { registry, upstream, at_most, across_groups } => {
+        Command::DeleteUpstream(id) => served_hosts::change(context, |context| upstreams::delete(context, *id)),
+        Command::Link { registry, upstream, at_most, across_groups } => served_hosts::change(context, |context| {
             links::create(context, *registry, *upstream, *at_most, *across_groups)
-        }
+        }),
         Command::ReplaceLinks { registry, upstreams, at_most, across_groups } => {
-            links::replace(context, *registry, upstreams, *at_most, *across_groups)
+            served_hosts::change(context, |context| {
+                links::replace(context, *registry, upstreams, *at_most, *across_groups)
+            })
         }
         Command::MoveLink { id, position } => links::change_position(context, *id, *position),
-        Command::Unlink(id) => links::delete(context, *id),
+        Command::Unlink(id) => served_hosts::change(context, |context| links::delete(context, *id)),
         Command::PutToken(token) => tokens::put(context, token),
         Command::SetAdminToken(hash) => tokens::set_admin(context, *hash),
         Command::SignOut { owner, ends_at } => sign_outs::add(context, owner, *ends_at),
@@ -323,7 +331,10 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::OpenSession(registration) => leases::open_session(context, registration),
         Command::EndSessions(ids) => leases::end_sessions(context, ids),
         Command::ExpireSessions(ids) => leases::expire_sessions(context, ids),
-        Command::RemoveGateways(gateways) => leases::account_for_gateways(context, gateways),
+        Command::RemoveGateways(gateways) => {
+            records::marks::end_runs(context, gateways)?;
+            leases::account_for_gateways(context, gateways)
+        }
         Command::Acquire(request) => leases::acquire(context, request),
         Command::Release { key, token } => leases::release(context, key, *token),
         Command::Complete(completion) => cache::entries::complete(context, completion),
@@ -341,6 +352,7 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
             context.begin_inheritance()?;
             cache::sources::derive_next(context)
         }
+        Command::MigrateRecords => records::migration::step(context),
         Command::DropInvalidated => cache::invalidated_entries::drop_next(context),
         Command::Sweep(confirmed) => sweep::step(context, *confirmed),
         Command::RecordUsage { region, touches } => cache::entries::record_usage(context, region, touches),
@@ -350,6 +362,7 @@ fn dispatch(context: &mut Context<'_>, command: &Command) -> Result<Outcome, App
         Command::DemoteImages { region, upstream, repository, digests } => {
             cache::demotion::demote(context, region, *upstream, repository, digests)
         }
+        Command::RecordMarks(marks) => records::marks::record(context, marks),
         Command::RecordStories(stories) => records::stories::record(context, stories),
         Command::RecordStatistics(rows) => records::statistics::record(context, rows),
     }

@@ -27,12 +27,15 @@ use roadstead_proto::time::Timestamp;
 
 use crate::cache::{last_used, rejections, removal, sources, tags};
 use crate::configuration::tokens;
-use crate::records::{digests, platforms, pullers, stories};
+use crate::records::pullers::{legacy, pulls};
+use crate::records::statistics::{self, Layout};
+use crate::records::{digests, platforms, pull_indexes, stories};
 use crate::rows::{InvalidKey, RawRow, RowsError};
 use crate::table::{
     self, ANNOUNCED_EVENTS, CONTENT_ACCESS, DESCRIPTORS, DIGEST_FACTS, DIGEST_ORIGINS, ENTRY_COUNTS, ENTRY_USES,
-    LOCATIONS, LOST_GATEWAYS, MISSING_SIGNATURES, PLATFORMS, PULLERS, PURGES, REGISTRIES, REJECTIONS, REVOKED_SECRETS,
-    ROUTES, SIGN_OUTS, STATISTICS_BY_DAY, STORIES, SWEEP, TAGS, TOKENS, TableId, UPSTREAMS, USAGE,
+    LOCATIONS, LOST_GATEWAYS, MISSING_SIGNATURES, PLATFORMS, PULLED_DIGESTS, PULLED_TAGS, PULLERS, PULLS, PURGES,
+    REGISTRIES, REJECTIONS, REVOKED_SECRETS, ROUTES, SIGN_OUTS, STATISTICS_BY_DAY, STORIES, SWEEP, TAGS, TOKENS,
+    TableId, UPSTREAMS, USAGE,
 };
 use crate::{ApplyError, Context, read};
 
@@ -58,7 +61,7 @@ const UNCACHED_USE_KEPT: Duration = Duration::from_hours(24);
 
 /// The tables that the daily sweep examines, in order. `Routes`, `Usage` and `EntryUses` come after `Tags`, because
 /// their rows become obsolete when their tag is removed.
-const TABLES: [TableId; 21] = [
+const TABLES: [TableId; 24] = [
     TableId::StatisticsByDay,
     TableId::StatisticsByHalfHour,
     TableId::StatisticsByWeek,
@@ -80,6 +83,9 @@ const TABLES: [TableId; 21] = [
     TableId::AnnouncedEvents,
     TableId::RevokedSecrets,
     TableId::Platforms,
+    TableId::Pulls,
+    TableId::PulledTags,
+    TableId::PulledDigests,
 ];
 
 /// Examines the next batch of rows, and removes the obsolete ones. If the previous sweep is complete and began on
@@ -200,7 +206,7 @@ impl Sweep {
     fn new(context: &Context<'_>, confirmed: Timestamp) -> Result<Self, ApplyError> {
         let links = context.all::<Link>()?;
         let positions: BTreeSet<_> = links.iter().map(|link| (link.registry, link.position)).collect();
-        let has_lower = |link: &&Link| positions.contains(&(link.registry, link.position + 1));
+        let has_lower = |link: &&Link| positions.contains(&(link.registry, link.position.wrapping_add(1)));
         let reserving = links.iter().filter(has_lower).map(|link| link.upstream).collect();
         let day_of_statistics = day_of_statistics(context, confirmed)?;
         Ok(Self { confirmed, day_of_statistics, links, reserving, epochs: BTreeMap::new() })
@@ -225,10 +231,18 @@ impl Sweep {
 
         let is_obsolete = match table {
             TableId::StatisticsByDay => {
-                table::is_key_of_series(&key, Series::Images)
-                    || self.is_of_day_older_than(&key, limits::STATISTICS_KEPT_DAYS)
+                let is_obsolete = table::is_key_of_series(&key, Series::Images)
+                    || self.is_of_day_older_than(&key, limits::STATISTICS_KEPT_DAYS);
+                if is_obsolete {
+                    statistics::release(context, Layout::Day, raw)?;
+                }
+                is_obsolete
             }
-            TableId::StatisticsByHalfHour | TableId::StatisticsByWeek => true,
+            TableId::StatisticsByWeek => {
+                statistics::release(context, Layout::Week, raw)?;
+                true
+            }
+            TableId::StatisticsByHalfHour => true,
             TableId::Tokens => {
                 let token = TOKENS.row(raw).value()?;
                 let is_long_past = |at| self.confirmed.since(at) > EXPIRED_TOKEN_KEPT;
@@ -286,7 +300,18 @@ impl Sweep {
                 let (_, digest) = DIGEST_ORIGINS.row(raw).key()?;
                 LOCATIONS.first(context.rows, (digest,), None)?.is_none()
             }
-            TableId::Pullers => pullers::expires(context, &PULLERS.row(raw), self.confirmed)?,
+            TableId::Pullers => legacy::expires(context, &PULLERS.row(raw), self.confirmed)?,
+            TableId::Pulls => pulls::expires(context, &PULLS.row(raw), self.confirmed)?,
+            TableId::PulledTags => {
+                let row = PULLED_TAGS.row(raw);
+                let (group, ..) = row.key()?;
+                pull_indexes::expires(context, group, row.value()?, self.confirmed)?
+            }
+            TableId::PulledDigests => {
+                let row = PULLED_DIGESTS.row(raw);
+                let (_, _, group, _) = row.key()?;
+                pull_indexes::expires(context, group, row.value()?, self.confirmed)?
+            }
             TableId::AnnouncedEvents => ANNOUNCED_EVENTS.row(raw).value()?.at < self.confirmed,
             TableId::DigestFacts => {
                 return Ok(digests::remove_if_expired(context, &DIGEST_FACTS.row(raw), self.confirmed)?);

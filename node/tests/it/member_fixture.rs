@@ -83,6 +83,7 @@ pub(crate) async fn bootstrap(meta: &LocalMeta) {
         group_path: "default".into(),
         registry_name: "default".into(),
         upstreams: vec![],
+        auto_upstreams: false,
     });
     meta.propose(command).await.expect("the first configuration");
 }

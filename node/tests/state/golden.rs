@@ -42,8 +42,11 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::row::{Children, EntryCount, EntryUse, Indexed, LastUse};
 use roadstead_proto::pb::meta::v1 as pb;
+use roadstead_proto::records::checks::{CoverageClass, ScanNumber, ScanOffsets};
 use roadstead_proto::records::facts::{DigestRecord, FactsCount};
+use roadstead_proto::records::marks::{FormerRegion, LogPosition, Marks, MarksHistory, Period, RecordMarks};
 use roadstead_proto::records::platforms::{PlatformPulls, PulledPlatform};
+use roadstead_proto::records::pulls::{AccountPulls, MigrationStage, PullVariant, PullsKey, RecordMigration};
 use roadstead_proto::records::statistics::{
     Counts, HalfHourCounts, PullerKey, RowCount, Series, StatisticsRow, WeekCounts,
 };
@@ -115,6 +118,31 @@ fn table_numbers() {
     for table in TableId::ALL {
         golden.lines += &format!("{} {}\n", table.id(), table.name());
         assert_eq!(TableId::from_id(table.id()), Some(table));
+    }
+}
+
+#[test]
+fn pulls_and_findings() {
+    let mut golden = Golden::new("pulls_and_findings");
+    let variant = PullVariant {
+        upstream: Some(UpstreamId(1)),
+        host: Some("a".to_owned()),
+        tag: "b".parse().ok(),
+        rule: Some("c".to_owned()),
+        platform: Some(digest()),
+        counts: Counts { lookups: 2, ..Counts::default() },
+    };
+    golden.add(&AccountPulls { variants: vec![variant] });
+    golden.add(&RecordMigration { stage: MigrationStage::Findings.into(), after: Some(vec![1]) });
+    golden.add(&ScanNumber { number: 1 });
+    golden.add(&ScanOffsets { offsets: vec![1, 2047] });
+    golden.add(&CoverageClass { used_on: 1, scan_expires_at: 2 });
+    golden.add(&Proposal { at: Timestamp(1), command: Command::MigrateRecords });
+
+    for overflow_tag in [None, "b".parse().ok()] {
+        let (repository, account) = ("a".parse().unwrap(), "c".to_owned());
+        let key = PullsKey { group: GroupId(1), repository, digest: digest(), overflow_tag, account };
+        golden.lines += &format!("PullsKey {}\n", hex(&table::PULLS.key_bytes(key)));
     }
 }
 
@@ -217,6 +245,7 @@ fn statistics() {
         account: Some("c".to_owned()),
         rule: Some("d".to_owned()),
         counts: few,
+        is_withdrawn: false,
     };
 
     // Only the protobuf message can hold a malformed digest. It must be read as a missing one.
@@ -408,6 +437,37 @@ fn sources() {
     ] {
         golden.add(&Proposal { at: Timestamp(8), command });
     }
+}
+
+#[test]
+fn marks() {
+    let mut golden = Golden::new("marks");
+    let region: RegionId = "r".parse().unwrap();
+    let marks = Marks {
+        gateway: "g".to_owned(),
+        region: region.clone(),
+        run: 1,
+        sequence: 2,
+        started_at: Timestamp(3),
+        ended_at: Some(Timestamp(4)),
+        counted: Timestamp(5),
+        uploaded: Timestamp(6),
+        is_settled: true,
+        position: Some(LogPosition { file: 7, offset: 8 }),
+        partly_counted: Some(Timestamp(9)),
+        uncounted: vec![Period { from: Timestamp(10), to: Timestamp(11) }],
+        reported_at: Timestamp(12),
+    };
+    golden.add(&marks);
+    golden.add(&MarksHistory {
+        gaps: marks.dropped().collect(),
+        regions: vec![FormerRegion { region, until: Timestamp(1) }],
+        restored_at: Timestamp(2),
+        forgotten_until: Timestamp(3),
+    });
+
+    let report = RecordMarks { marks, adopts: vec![1], rows: vec![StatisticsRow::default()] };
+    golden.add(&Proposal { at: Timestamp(2), command: Command::RecordMarks(report) });
 }
 
 #[test]
@@ -665,10 +725,13 @@ fn commands_of_the_management_api() {
         name: "n".parse().unwrap(),
         description: Some("d".parse().unwrap()),
         at_most: 7,
+        auto_upstreams: false,
     };
     let update = |description| UpdateRegistry {
         prefix: Some("ci".parse().ok()),
         official_images: Some(true),
+        auto_upstreams: None,
+        restored_host: None,
         id: RegistryId(1),
         name: Some("n".parse().unwrap()),
         description,

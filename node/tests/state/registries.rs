@@ -89,6 +89,7 @@ fn a_created_registry_has_the_requested_settings() {
         name: "hub".parse().unwrap(),
         description: Some("all of it".parse().unwrap()),
         at_most: 1,
+        auto_upstreams: false,
     }));
     assert_eq!(created.changes[0].kind, Changed::Configuration);
     let row = state.registry_row(RegistryId(1));

@@ -53,6 +53,7 @@ fn command() -> impl Strategy<Value = Command> {
         group_path: "default".into(),
         registry_name: "default".into(),
         upstreams: vec![settings("https://a.example".into()), settings("https://b.example".into())],
+        auto_upstreams: false,
     });
     let acquire = (entry(), 1u64..20, 1u64..6).prop_map(|(entry, session, epoch)| {
         Command::Acquire(AcquireRequest {
@@ -171,8 +172,7 @@ fn configuration_command() -> impl Strategy<Value = Command> {
                 create_group,
                 name: name.parse().unwrap(),
                 description: None,
-                at_most,
-            })
+                at_most, auto_upstreams: false })
         }),
         1 => (registry(), proptest::option::of("[xyz]"), proptest::option::of(any::<bool>())).prop_map(
             |(id, name, anonymous_pull)| {

@@ -19,7 +19,8 @@ const REGISTRY: RegistryId = RegistryId(1);
 fn installation() -> StateFixture {
     let mut state = StateFixture::new();
     let upstreams = vec![anonymous_upstream("a")];
-    let bootstrap = Bootstrap { group_path: "default".into(), registry_name: "all".into(), upstreams };
+    let bootstrap =
+        Bootstrap { group_path: "default".into(), registry_name: "all".into(), upstreams, auto_upstreams: false };
     assert_eq!(recorded(&mut state, Command::Bootstrap(bootstrap)), None);
     state
 }

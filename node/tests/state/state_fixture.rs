@@ -133,6 +133,7 @@ pub(crate) fn create_registry(group: &str, name: &str) -> Command {
         name: name.parse().unwrap(),
         description: None,
         at_most: MANY,
+        auto_upstreams: false,
     })
 }
 

@@ -207,6 +207,10 @@ fn without_copy(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (Str
     let allowed = || explained.upstreams.iter().filter(|upstream| upstream.eligibility == Eligibility::Allowed);
     let pair = |answer: &str, detail: &str| (answer.to_owned(), detail.to_owned());
 
+    if explained.creates_upstream {
+        return pair("is not cached.", "If its host is public and serves it, the next pull will create an upstream.");
+    }
+
     if allowed().next().is_none() {
         if let Some(RepositorySource { repository, host, is_private: true, .. }) = &explained.source {
             let detail = format!(

@@ -4,6 +4,7 @@ mod check_name;
 pub mod cleanup_policy;
 pub mod counterpart;
 pub mod decision;
+pub mod direct_entry;
 pub mod gitlab_project_rules;
 pub mod hold;
 mod id;
@@ -112,6 +113,16 @@ impl Configuration {
     pub fn links_of(&self, registry: RegistryId) -> impl Iterator<Item = &Link> {
         let first = self.links.partition_point(|link| link.registry < registry);
         self.links[first..].iter().take_while(move |link| link.registry == registry)
+    }
+
+    /// Like [`Self::links_of`], without the automatic upstreams.
+    pub fn configured_links_of(&self, registry: RegistryId) -> impl Iterator<Item = &Link> {
+        self.links_of(registry).take_while(|link| !link.is_automatic())
+    }
+
+    /// The upstreams that people have created.
+    pub fn configured_upstreams(&self) -> impl Iterator<Item = &Upstream> {
+        self.upstreams.iter().filter(|upstream| !upstream.settings.is_automatic())
     }
 
     pub fn registries_using(&self, upstream: UpstreamId) -> impl Iterator<Item = &Registry> {

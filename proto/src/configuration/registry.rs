@@ -8,6 +8,7 @@ use super::rule::GroupRules;
 use super::team::{Teams, account_named};
 use super::webhook::Webhook;
 use crate::epoch::Revision;
+use crate::image::namespace::Namespace;
 use crate::limits;
 use crate::time::Timestamp;
 
@@ -164,6 +165,10 @@ pub struct Registry {
     pub chosen_prefix: Option<Prefix>,
     /// Whether a one-word name such as `python` falls back to `library/python` at Docker Hub if no upstream has it.
     pub official_images: bool,
+    /// Whether the first pull from a public host creates an upstream for it. See [`Self::automatic_host`].
+    pub auto_upstreams: bool,
+    /// The normalised hosts that get no automatic upstream, because a person has removed their upstream. Sorted.
+    pub removed_hosts: Vec<Namespace>,
     /// Whether pulls without a token are allowed.
     pub anonymous_pull: bool,
     /// Images that are downloaded regularly, before a client pulls them.
@@ -234,6 +239,8 @@ impl Registry {
             prefix: None,
             chosen_prefix: None,
             official_images: false,
+            auto_upstreams: false,
+            removed_hosts: Vec::new(),
             anonymous_pull: false,
             warm_up: None,
             routing,
@@ -257,8 +264,18 @@ pub struct Link {
     pub id: LinkId,
     pub registry: RegistryId,
     pub upstream: UpstreamId,
-    /// The upstream's position in the registry, from 1 and without gaps. The upstream at 1 is asked first.
+    /// The upstream's position in the registry, from 1 and without gaps, or [`Self::AUTOMATIC`]. The upstream at 1 is
+    /// asked first.
     pub position: u32,
+}
+
+impl Link {
+    /// The position of every automatic upstream. They follow all others, and are no part of the order that people edit.
+    pub const AUTOMATIC: u32 = u32::MAX;
+
+    pub fn is_automatic(&self) -> bool {
+        self.position == Self::AUTOMATIC
+    }
 }
 
 #[cfg(test)]

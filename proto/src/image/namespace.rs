@@ -81,6 +81,18 @@ impl Namespace {
         }
     }
 
+    /// The host as rules name it: without the default port `:443`, and without the final dot of an absolute DNS name.
+    #[must_use]
+    pub fn normalised(&self) -> Self {
+        let name = self.without_port();
+        let port = &self.0[name.len()..];
+        let is_default = port.strip_prefix(':').is_some_and(|number| number.trim_start_matches('0') == "443");
+        if !is_default && !name.ends_with('.') {
+            return self.clone();
+        }
+        Self([name.trim_end_matches('.'), if is_default { "" } else { port }].concat().into())
+    }
+
     /// Whether this is a name of Docker Hub.
     pub fn is_docker_hub(&self) -> bool {
         DOCKER_HUB.contains(&self.as_str())
@@ -132,6 +144,19 @@ mod tests {
         }
         assert_eq!(Namespace::host("hub"), Err(NamespaceError));
         assert_eq!("Docker.IO".parse::<Namespace>().unwrap().as_str(), "docker.io");
+    }
+
+    #[test]
+    fn a_normalised_host_has_no_default_port_and_no_final_dot() {
+        for (text, expected) in [
+            ("NVCR.io", "nvcr.io"),
+            ("nvcr.io:443", "nvcr.io"),
+            ("nvcr.io..:0443", "nvcr.io"),
+            ("nvcr.io.:5000", "nvcr.io:5000"),
+            ("[::1]:443", "[::1]"),
+        ] {
+            assert_eq!(text.parse::<Namespace>().unwrap().normalised().as_str(), expected, "{text}");
+        }
     }
 
     proptest! {

@@ -21,14 +21,16 @@ use crate::configuration::rule::{CheckName, GroupRules};
 use crate::configuration::secret::SealedSecret;
 use crate::configuration::team::Team;
 use crate::configuration::token::{Role, TokenHash, TokenUse};
-use crate::configuration::upstream::{CredentialId, UpstreamSettings};
+use crate::configuration::upstream::{AutomaticLimits, CredentialId, UpstreamSettings};
 use crate::configuration::webhook::Webhook;
 use crate::epoch::{FencingToken, Revision};
 use crate::image::digest::Digest;
 use crate::image::full_name::FullName;
 use crate::image::name::RepositoryName;
+use crate::image::namespace::Namespace;
 use crate::metadata::fleet::Registration;
 use crate::records::checks::{CheckClaim, CheckReport, CheckRequest, VoidResults};
+use crate::records::marks::RecordMarks;
 use crate::records::notices::{AddNotices, DeliveryStep};
 use crate::records::platforms::PulledPlatform;
 use crate::records::statistics::StatisticsRow;
@@ -192,6 +194,20 @@ pub enum Command {
         /// The limit on the registry's upstreams. It is part of the command, so that all raft members apply the same
         /// limit.
         at_most: usize,
+    },
+    /// Creates the upstream for a public host that a client has named. Does nothing if the registry has one by now.
+    CreateAutomaticUpstream {
+        registry: RegistryId,
+        settings: UpstreamSettings,
+        limits: AutomaticLimits,
+    },
+    /// Removes an automatic upstream, unless one of its images is pinned, held, protected, or was used after
+    /// `unused_since`.
+    ExpireAutomaticUpstream {
+        id: UpstreamId,
+        unused_since: Timestamp,
+        /// Patterns of the images that must not be evicted.
+        protected: Vec<ProtectedImages>,
     },
     /// Creates an upstream that no registry uses yet.
     CreateUnlinkedUpstream {
@@ -428,6 +444,9 @@ pub enum Command {
     /// Derives the next batch of sources from the data of a release that did not record them. Does nothing once that
     /// is complete.
     DeriveSources,
+    /// Converts the next batch of the records of who pulled, and of the findings, that an earlier release has stored. From
+    /// the first such command on, all commands write these in their present form.
+    MigrateRecords,
     /// Adds a gateway's download counts and last-use times to the cache entries.
     RecordUsage {
         /// The region of the gateway that reports the downloads.
@@ -438,6 +457,8 @@ pub enum Command {
     RecordStories(Vec<Story>),
     /// Adds a gateway's counts of pulls and upstream requests to the stored statistics.
     RecordStatistics(Vec<StatisticsRow>),
+    /// Adds counts like `RecordStatistics`, but only once, and records how far their gateway has got.
+    RecordMarks(RecordMarks),
 }
 
 /// The initial configuration of a new installation: one group with one virtual registry.
@@ -449,6 +470,8 @@ pub struct Bootstrap {
     pub registry_name: String,
     /// The registry's upstreams, in the order in which they are asked for an image.
     pub upstreams: Vec<UpstreamSettings>,
+    /// Whether the registry creates upstreams on first use.
+    pub auto_upstreams: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -462,6 +485,8 @@ pub struct CreateRegistry {
     pub description: Option<Description>,
     /// The limit on the number of registries in the group.
     pub at_most: usize,
+    /// Whether the registry creates upstreams on first use.
+    pub auto_upstreams: bool,
 }
 
 /// Changes to a registry; `None` leaves a field as it is.
@@ -477,6 +502,9 @@ pub struct UpdateRegistry {
     /// derived from the registry's name again.
     pub prefix: Option<Option<Prefix>>,
     pub official_images: Option<bool>,
+    pub auto_upstreams: Option<bool>,
+    /// A host whose upstream a person has removed, and that may get an automatic one again.
+    pub restored_host: Option<Namespace>,
     /// The registry's warm-up list: images that are downloaded regularly, before clients pull them. `Some(None)` clears
     /// the list.
     ///
@@ -495,6 +523,8 @@ impl UpdateRegistry {
             anonymous_pull: None,
             prefix: None,
             official_images: None,
+            auto_upstreams: None,
+            restored_host: None,
             warm_up: None,
         }
     }

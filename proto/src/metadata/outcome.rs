@@ -36,7 +36,9 @@ pub enum Outcome {
         /// The group of the new registry. The command may have created the group too.
         group: GroupId,
     },
-    /// The result of `Command::CreateUpstream`.
+    /// The result of `Command::ExpireAutomaticUpstream`: whether the upstream was removed.
+    UpstreamExpired(bool),
+    /// The result of `Command::CreateUpstream` and `Command::CreateAutomaticUpstream`.
     UpstreamCreated {
         upstream: UpstreamId,
         /// The id of the upstream's entry in the virtual registry's list of upstreams.
@@ -79,6 +81,10 @@ pub enum Outcome {
         /// Number of rows removed.
         rows: u64,
         /// Whether today's scan for obsolete rows has finished.
+        is_complete: bool,
+    },
+    /// The result of `Command::MigrateRecords`.
+    RecordsMigrated {
         is_complete: bool,
     },
     /// The result of `Command::DeriveSources`.

@@ -105,6 +105,17 @@ pub enum Refusal {
     /// The upstream is already linked to the registry.
     #[error("is already linked to this registry")]
     AlreadyLinked,
+    #[error(
+        "was created automatically for one registry, and has no place in a lookup order; create an upstream for its \
+         host instead"
+    )]
+    AutomaticUpstream(UpstreamId),
+    #[error("this client has reached its limit of {0} automatic upstreams")]
+    TooManyHostsOfClient(usize),
+    #[error("the group has reached its limit of {0} automatic upstreams")]
+    TooManyHostsOfGroup(usize),
+    #[error("the installation has reached its limit of {0} automatic upstreams")]
+    TooManyHosts(usize),
     /// Positions start at 1.
     #[error("must be 1 or more")]
     InvalidPosition,
@@ -175,6 +186,9 @@ impl Refusal {
             | Self::TooManyIdentityProviders(_)
             | Self::TooManySignInRules(_)
             | Self::TooManyDigests(_)
+            | Self::TooManyHostsOfClient(_)
+            | Self::TooManyHostsOfGroup(_)
+            | Self::TooManyHosts(_)
             | Self::GroupFull(_)
             | Self::ConfigurationFull(_) => ErrorCode::ResourceExhausted,
             Self::InvalidPosition => ErrorCode::InvalidArgument,
@@ -192,6 +206,7 @@ impl Refusal {
             | Self::HasCleanupPolicy(_)
             | Self::DuplicateUpstream(_)
             | Self::AlreadyLinked
+            | Self::AutomaticUpstream(_)
             | Self::OpensSharedUpstream(_)
             | Self::OpenElsewhere(_)
             | Self::Changed
@@ -218,7 +233,7 @@ impl Refusal {
             | Self::TooManyRegistries(_)
             | Self::GroupFull(_)
             | Self::HasCleanupPolicy(_) => Some("group"),
-            Self::AlreadyLinked => Some("upstream"),
+            Self::AlreadyLinked | Self::AutomaticUpstream(_) => Some("upstream"),
             Self::OpensSharedUpstream(_) => Some("anonymous_pull"),
             Self::InvalidPosition => Some("position"),
             Self::TooManyUpstreams(_) => Some("registry"),

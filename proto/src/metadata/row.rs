@@ -27,7 +27,8 @@ pub struct Counters {
     pub last_signing_key: u64,
     pub last_identity_provider: u64,
     pub last_sign_in_rule: u64,
-    /// The raft revision at which the configuration last changed.
+    /// The raft revision at which the configuration last changed. The creation and expiry of automatic upstreams do
+    /// not count.
     pub configuration: Revision,
     /// The revision of the newest row that has expired from `table::PURGES`.
     ///

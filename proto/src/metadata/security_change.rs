@@ -65,12 +65,17 @@ impl Command {
                     anonymous_pull,
                     prefix,
                     official_images,
+                    auto_upstreams,
+                    restored_host: _,
                     id: _,
                     name: _,
                     description: _,
                     warm_up: _,
                 } = update;
-                let affects_pulls = anonymous_pull.is_some() || prefix.is_some() || official_images.is_some();
+                let affects_pulls = anonymous_pull.is_some()
+                    || prefix.is_some()
+                    || official_images.is_some()
+                    || auto_upstreams.is_some();
                 affects_pulls.then_some(SecurityChange::Revocation)
             }
 
@@ -94,6 +99,8 @@ impl Command {
 
             // The routine work of gateways and workers.
             Self::ConfirmDigest { .. }
+            | Self::CreateAutomaticUpstream { .. }
+            | Self::ExpireAutomaticUpstream { .. }
             | Self::SetRejection { .. }
             | Self::RecordPlatforms { .. }
             | Self::DemoteImages { .. }
@@ -123,8 +130,10 @@ impl Command {
             | Self::RecordSource { .. }
             | Self::ForgetSources { .. }
             | Self::DeriveSources
+            | Self::MigrateRecords
             | Self::RecordUsage { .. }
             | Self::RecordStories(_)
+            | Self::RecordMarks(_)
             | Self::RecordStatistics(_) => None,
         }
     }

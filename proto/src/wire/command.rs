@@ -5,6 +5,7 @@ use super::field_types::WireField;
 use crate::cache::entry::TagKey;
 use crate::cache::lease::AcquireRequest;
 use crate::configuration::registry::{GroupId, GroupRef};
+use crate::configuration::upstream::AutomaticLimits;
 use crate::epoch::Revision;
 use crate::image::name::Reference;
 use crate::metadata::command::{Bootstrap, Command, Proposal, PutToken};
@@ -15,8 +16,8 @@ use crate::time::Timestamp;
 variant_by_variant! {
     Command => proposal::Command;
     messages {
-        [Command::Bootstrap(Bootstrap { group_path, registry_name, upstreams })] =
-            Bootstrap { group_path, registry_name, upstreams },
+        [Command::Bootstrap(Bootstrap { group_path, registry_name, upstreams, auto_upstreams })] =
+            Bootstrap { group_path, registry_name, upstreams, auto_upstreams },
         [Command::CreateGroup(path)] = CreateGroup { path },
         [Command::DeleteGroup(id)] = DeleteGroup { id },
         [Command::ChangeRules { group, rules, unpinned, if_rules }] = ChangeRules { group, rules, unpinned, if_rules },
@@ -36,6 +37,10 @@ variant_by_variant! {
         [Command::PurgeRegistry(id)] = PurgeRegistry { id },
 
         [Command::CreateUpstream { registry, settings, at_most }] = CreateUpstream { registry, settings, at_most },
+        [Command::CreateAutomaticUpstream { registry, settings, limits: AutomaticLimits { per_client, per_group, total } }] =
+            CreateAutomaticUpstream { registry, settings, per_client, per_group, total },
+        [Command::ExpireAutomaticUpstream { id, unused_since, protected }] =
+            ExpireAutomaticUpstream { id, unused_since, protected },
         [Command::CreateUnlinkedUpstream { group, settings }] = CreateUnlinkedUpstream { group, settings },
         [Command::UpdateUpstream { id, settings, if_updated_at }] = UpdateUpstream { id, settings, if_updated_at },
         [Command::DeleteUpstream(id)] = DeleteUpstream { id },
@@ -96,6 +101,7 @@ variant_by_variant! {
         [Command::RecordSource { key, source, replaces, limit }] = RecordSource { key, source, replaces, limit },
         [Command::ForgetSources { registry, repositories }] = ForgetSources { registry, repositories },
         [Command::DeriveSources] = DeriveSources {},
+        [Command::MigrateRecords] = MigrateRecords {},
         [Command::Sweep(confirmed)] = Sweep { confirmed },
     }
     values {
@@ -110,6 +116,7 @@ variant_by_variant! {
         [Command::VoidResults(void)] = VoidResults(void),
         [Command::ReportCheck(report)] = ReportCheck(report),
         [Command::RecordStatistics(rows)] = RecordStatistics(rows),
+        [Command::RecordMarks(marks)] = RecordMarks(marks),
         [Command::AddNotices(notices)] = AddNotices(notices),
         [Command::RecordDelivery(step)] = RecordDelivery(step),
     }

@@ -88,6 +88,10 @@ refusals! {
     HasCleanupPolicy(group),
     NoCheckRun,
     TooManyDigests(limit),
+    AutomaticUpstream(id),
+    TooManyHostsOfClient(limit),
+    TooManyHostsOfGroup(limit),
+    TooManyHosts(limit),
 }
 
 variant_by_variant! {
@@ -100,12 +104,14 @@ variant_by_variant! {
         [Ok(Outcome::Linked { link, position })] = Linked { link, position },
         [Ok(Outcome::InvalidatedDropped { entries, is_complete: complete })] = InvalidatedDropped { entries, complete },
         [Ok(Outcome::Swept { rows, is_complete: complete })] = Swept { rows, complete },
+        [Ok(Outcome::RecordsMigrated { is_complete })] = RecordsMigrated { is_complete },
         [Ok(Outcome::SourcesDerived { is_complete })] = SourcesDerived { is_complete },
         [Ok(Outcome::UnusedDropped { next })] = UnusedDropped { next },
     }
     values {
         [Ok(Outcome::GroupCreated(id))] = GroupCreated(id),
         [Ok(Outcome::UnlinkedUpstreamCreated(id))] = UnlinkedUpstreamCreated(id),
+        [Ok(Outcome::UpstreamExpired(is_removed))] = UpstreamExpired(is_removed),
         [Ok(Outcome::TokenCreated(id))] = TokenCreated(id),
         [Ok(Outcome::SigningKeyAdded(id))] = SigningKeyAdded(id),
         [Ok(Outcome::IdentityProviderPut(id))] = IdentityProviderPut(id),

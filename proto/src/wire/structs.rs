@@ -38,8 +38,8 @@ use crate::pb::meta::v1 as pb;
 use crate::records::allowances::{Allowances, GroupAllowances};
 use crate::records::checks::{
     Acceptance, CheckClaim, CheckListQuery, CheckQueue, CheckQueueQuery, CheckRun, CheckState, ChecksPage, ChecksQuery,
-    DueRuns, Finding, FindingPage, FindingQuery, Findings, FindingsSummary, RepositoryTurn, RequiredPeriod,
-    ScannedPlatform, SharedWorkers, Turns, VoidResults,
+    DueRuns, Finding, Findings, FindingsSummary, RepositoryTurn, RequiredPeriod, ScannedPlatform, SharedWorkers, Turns,
+    VoidResults,
 };
 use crate::records::facts::{
     DigestFacts, DigestRecord, FactsKey, FactsPage, FactsQuery, ImageInUse, InUsePage, InUseQuery, PassesChanged,
@@ -73,7 +73,8 @@ macro_rules! used_directly {
 }
 
 used_directly! {
-    Allowance, Evicted, FactsCount, GroupUsage, HalfHourCounts, ResultsVoided, RowCount, StorySpace
+    Allowance, CoverageClass, Evicted, FactsCount, GroupUsage, HalfHourCounts, RecordMigration, ResultsVoided, RowCount,
+    ScanNumber, ScanOffsets, ScanTotals, StorySpace
 }
 
 /// Encodes a duration as seconds, for fields that are marked `in seconds` below. By default, durations are encoded as
@@ -108,12 +109,12 @@ field_by_field! {
     HoldRequest { name, only_in, recall }
     Registry {
         id, group, name, description, anonymous_pull, routing, created_at, updated_at, warm_up, prefix, chosen_prefix,
-        official_images
+        official_images, auto_upstreams, removed_hosts
     }
     WarmUp { images, platforms, every_hours, pulled_days, last_run }
     WarmUpRun { ended_at, failed, images, errors }
-    CreateRegistry { group, create_group, name, description, at_most }
-    UpdateRegistry { id, name, description, anonymous_pull, prefix, official_images, warm_up }
+    CreateRegistry { group, create_group, name, description, at_most, auto_upstreams }
+    UpdateRegistry { id, name, description, anonymous_pull, prefix, official_images, warm_up, auto_upstreams, restored_host }
     Rule { effect, image, tag, instead, reason, teams, registry, from, until, digest, delay in seconds, strict, check }
     PrefixClaim { prefix, group_path, registry, since }
     Link { id, registry, upstream, position }
@@ -193,8 +194,6 @@ field_by_field! {
     CheckQueueQuery { group, check, now, limit, all_groups }
     CheckQueue { due, worker_seen_at }
     DueRuns { count, since }
-    FindingQuery { group, id, now, after }
-    FindingPage { digests, images, unscanned, truncated, next }
 
     // Facts about digests.
     DigestRecord {
@@ -258,7 +257,7 @@ field_by_field! {
 
     // The use of limits.
     Allowances { configuration, groups }
-    GroupAllowances { group, configuration, pullers, image_statistics, other_statistics, digests }
+    GroupAllowances { group, configuration, records, other_statistics, digests }
 
     // Records of failed and slow requests.
     Story {

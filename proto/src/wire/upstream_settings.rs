@@ -33,6 +33,7 @@ impl Record for UpstreamSettings {
             hardened_is_approved: self.approved.hardened,
             hardened: self.hardened,
             counterparts: self.counterparts.to_wire(),
+            created_for: self.created_for.to_wire(),
         }
     }
 
@@ -68,6 +69,7 @@ impl Record for UpstreamSettings {
             },
             hardened: m.hardened,
             counterparts: field!(counterparts),
+            created_for: field!(created_for),
         })
     }
 }

@@ -10,6 +10,7 @@ mod cluster;
 mod demo;
 mod differential;
 mod disks;
+mod first_use;
 mod gitea;
 mod gitlab;
 mod guides;

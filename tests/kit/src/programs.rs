@@ -56,9 +56,11 @@ pub fn loadtest_program() -> PathBuf {
 }
 
 /// `roadstead` with these arguments. `directory` is its working directory and its home.
+///
+/// A new server looks up any host that a pull names. With zero attempts, glibc reads `/etc/hosts` but sends no DNS query.
 pub fn command(directory: &Path, args: &[&str]) -> Command {
     let mut command = clean_command(roadstead_program(), directory);
-    command.args(args);
+    command.args(args).env("RES_OPTIONS", "attempts:0");
     command
 }
 

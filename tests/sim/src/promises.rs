@@ -64,7 +64,12 @@ pub(crate) fn run(scenario: &str, seed: u64, sabotage: Option<Sabotage>) -> io::
             prefetch: NonZeroUsize::new(prefetch).map(|at_once| Prefetch { at_once }),
             running: Default::default(),
         };
-        let bootstrap = Bootstrap { group_path: "default".into(), registry_name: "default".into(), upstreams: vec![] };
+        let bootstrap = Bootstrap {
+            group_path: "default".into(),
+            registry_name: "default".into(),
+            upstreams: vec![],
+            auto_upstreams: false,
+        };
         let hash = TokenHash::of(ADMIN_TOKEN);
         let token = PutToken { name: "admin".into(), hash, group: GroupId(1), role: Role::Admin, expires_at: None };
         for command in [Command::Bootstrap(bootstrap), Command::PutToken(token)] {

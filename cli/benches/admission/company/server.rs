@@ -169,7 +169,12 @@ async fn start_node(directory: &Path, upstream_url: &str, clock: Arc<SkippingClo
     node.ready().await?;
 
     let upstreams = vec![UpstreamSettings::new("upstream", upstream_url.parse()?)];
-    let bootstrap = Bootstrap { group_path: "default".to_owned(), registry_name: "default".to_owned(), upstreams };
+    let bootstrap = Bootstrap {
+        group_path: "default".to_owned(),
+        registry_name: "default".to_owned(),
+        upstreams,
+        auto_upstreams: false,
+    };
     node.meta().propose(Command::Bootstrap(bootstrap)).await?;
     node.meta().propose(Command::SetAdminToken(TokenHash::of(ADMIN_TOKEN))).await?;
     Ok(node)

@@ -4,8 +4,8 @@ use anyhow::bail;
 use roadstead_api::cache_is_lost;
 use roadstead_api::hazard::{AcceptedHazards, PreviewFields};
 use roadstead_api::{
-    FullRegistry, FullRegistryFields, FullUpstream, GroupName, GroupQuery, RegistryFields, RegistrySpec, Request,
-    UpstreamOrder, v1,
+    FullRegistry, FullRegistryFields, FullUpstream, GroupName, GroupQuery, RegistryFields, RegistrySpec, RemovedHost,
+    Request, UpstreamOrder, v1,
 };
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_proto::metadata::query::DRY_RUN_IDS;
@@ -40,8 +40,8 @@ pub enum Command {
         /// The group, by ID or path; an admin token creates it if necessary [default: the token's group]
         #[arg(long)]
         group: Option<GroupName>,
-        /// Copy the upstreams and --official-images setting from this registry, but not anonymous pulls, rules
-        /// or the warm-up
+        /// Copy the upstreams, --official-images and --auto-upstreams from this registry, but not anonymous pulls,
+        /// rules or the warm-up
         ///
         /// The new registry is created in the same group, unless --group is set.
         #[arg(long, value_name = "REGISTRY", conflicts_with = "anonymous_pull")]
@@ -75,6 +75,14 @@ pub enum Command {
         #[command(flatten)]
         consent: Consent,
     },
+    /// Let a host whose upstream was removed get an automatic upstream again
+    RestoreHost {
+        /// The host, such as nvcr.io
+        host: String,
+        /// The registry, by ID or name [default: `all`, or the token's only registry]
+        #[arg(long)]
+        registry: Option<String>,
+    },
     /// Release the former prefix of a renamed or deleted registry (admins only)
     ReleasePrefix {
         /// The prefix to release. Pulls that use it will no longer reach the registry, and anyone can claim it
@@ -103,6 +111,9 @@ pub struct Settings {
     /// Whether a one-word name that no upstream has resolves to Docker Hub's library/NAME
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     official_images: Option<bool>,
+    /// Whether the first pull from a public host creates an upstream for it [default: on in a group's first registry]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    auto_upstreams: Option<bool>,
     /// Whether clients can pull without a token
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     anonymous_pull: Option<bool>,
@@ -130,7 +141,15 @@ pub async fn run(api: &Api, command: Command) -> Result {
         }
         Command::Update {
             name: None,
-            settings: Settings { description: None, anonymous_pull: None, prefix: None, official_images: None, .. },
+            settings:
+                Settings {
+                    description: None,
+                    anonymous_pull: None,
+                    prefix: None,
+                    official_images: None,
+                    auto_upstreams: None,
+                    ..
+                },
             ..
         } => bail!(InputError::NoChange("registry update")),
         Command::Update { registry, name, settings, acceptance } => {
@@ -161,6 +180,15 @@ pub async fn run(api: &Api, command: Command) -> Result {
             consent.ask_about(consequences).await?;
             api.accepting(AcceptedHazards::all()).call(action, request).await?;
             CommandOutput::new(format!("Deleted registry {registry}.\n"), json!({"deleted": registry.id}))
+        }
+        Command::RestoreHost { host, registry } => {
+            let registry = crate::find::registry(api, registry.as_deref()).await?;
+            let request = v1::RESTORE_HOST.id(registry.id()).fields(&RemovedHost { host: host.clone() });
+            let changed = api.call(format!("restore the host {}", cell(&host)), request).await?;
+            let result = if changed.removed_hosts == registry.removed_hosts { "was not" } else { "is no longer" };
+            let text =
+                format!("{} {result} among the removed hosts of registry `{}`.\n", cell(&host), cell(registry.name()));
+            CommandOutput::new(text, changed.into_json())
         }
         Command::ReleasePrefix { prefix, consent } => {
             consent.ask([format!("Pulls with the prefix {prefix} will fail, or get the images of its next owner.")])?;
@@ -199,6 +227,7 @@ async fn create(
     let creation = v1::CREATE_REGISTRY.id(group).fields(&fields);
     if let Some(model) = &model {
         settings.official_images.get_or_insert(model.official_images);
+        settings.auto_upstreams.get_or_insert(model.auto_upstreams);
     }
 
     let (access, model_upstreams) = (access(&settings), model.as_ref().map(upstreams_of));
@@ -267,9 +296,7 @@ async fn properties_of(api: &Api, registry: Received<FullRegistry>) -> Result {
 async fn unshared_upstreams(api: &Api, registry: &ResolvedObject) -> Result<Vec<String>> {
     let group = api.call(format!("show registry {registry}"), v1::SHOW_REGISTRY.id(registry.id)).await?.group();
     let mut all = names::all::<FullUpstream>(api).await?.into_value();
-    all.retain(|upstream| {
-        upstream.group() == group && upstream.registry_upstreams.iter().map(|link| link.registry_id).eq([registry.id])
-    });
+    all.retain(|upstream| upstream.group() == group && upstream.registry_ids().eq([registry.id]));
     Ok(all.into_iter().map(|upstream| upstream.common.name).collect())
 }
 
@@ -279,6 +306,7 @@ fn access(settings: &Settings) -> FullRegistryFields {
         anonymous_pull: settings.anonymous_pull,
         prefix: settings.prefix.clone(),
         official_images: settings.official_images,
+        auto_upstreams: settings.auto_upstreams,
         open_shared_upstreams: settings.open_shared_upstreams.then_some(true),
     }
 }

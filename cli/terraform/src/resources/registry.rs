@@ -71,6 +71,11 @@ fn changed_settings(registry: &Object, settings: &Object) -> Object {
             changed.insert(name.to_owned(), wanted);
         }
     }
+    // Unless this is set, the server's choice stays.
+    let auto_upstreams = field(settings, "auto_upstreams");
+    if !auto_upstreams.is_null() && auto_upstreams != field(registry, "auto_upstreams") {
+        changed.insert("auto_upstreams".to_owned(), auto_upstreams.clone());
+    }
     changed
 }
 
@@ -88,6 +93,7 @@ impl Resource for Registry {
                 Attribute::of(&spec::REGISTRY, "anonymous_pull"),
                 Attribute::of(&spec::REGISTRY, "prefix"),
                 Attribute::of(&spec::REGISTRY, "official_images"),
+                Attribute::of(&spec::REGISTRY, "auto_upstreams"),
                 Attribute::of(&spec::REGISTRY, "open_shared_upstreams"),
                 Attribute::required(
                     "upstream_ids",

@@ -124,7 +124,9 @@ impl Resource for Upstream {
     }
 
     async fn list(&self, server: &Server<'_>) -> Result<Vec<Object>, Failure> {
-        server.list(v1::LIST_UPSTREAMS.unfiltered()).await
+        let mut all = server.list(v1::LIST_UPSTREAMS.unfiltered()).await?;
+        all.retain(|upstream| field(upstream, "automatic").is_null());
+        Ok(all)
     }
 
     async fn create(&self, server: &Server<'_>, settings: &Object) -> Result<Object, Failure> {

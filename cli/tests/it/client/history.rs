@@ -72,7 +72,7 @@ async fn a_name_finds_the_only_registry_that_has_served_it() {
         let history = console.does(&["image", "history", name]);
         assert!(history.contains(&image.digest()[..19]) && history.contains("Registry: dev"), "{history}");
     }
-    let advice = console.fails(1, &["image", "explain", full, "--registry=all"]);
+    let advice = console.does(&["image", "explain", full, "--registry=all"]);
     assert!(advice.contains("--registry dev") && !advice.contains("upstream create"), "{advice}");
 
     console.does(&["image", "recall", full, "--reason", "it corrupts orders", "--no-hold"]);

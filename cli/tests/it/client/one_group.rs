@@ -116,6 +116,8 @@ async fn only_the_long_help_has_the_options_for_groups() {
 async fn a_suggested_command_names_the_registry() {
     let console = Console::new().await;
 
+    console.does(&["registry", "update", "all", "--auto-upstreams", "false"]);
+
     let refused = printed(&console, 1, "image explain gcr.io/acme/app");
     assert!(refused.contains("`roadstead upstream create gcr.io --registry all`"), "{refused}");
 }

@@ -138,7 +138,7 @@ async fn a_doubtful_rule_is_added_only_with_yes() {
     let console = Console::new().await;
     let count = || console.json(&["rule", "list"]).as_array().unwrap().len();
     for (before, (rule, doubt)) in [
-        ("deny quay.io/**", "No upstream serves the host of quay.io/**"),
+        ("deny qauy.io/**", "No upstream serves the host of qauy.io/**"),
         ("replace library/demo:1 with library/absent", "library/absent:1 does not exist"),
         ("deny library/demo for shpo", "No team `shpo` has pulled"),
     ]

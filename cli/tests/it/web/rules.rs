@@ -48,16 +48,16 @@ async fn a_rule_is_added_in_one_step_or_the_form_says_why_not() {
     assert!(deny("Demo", "new").await.html.contains("a character that is not allowed"));
     // The second value confirms the doubts about another rule.
     for add in ["new", "deny ghcr.io/**"] {
-        let html = deny("quay.io/**", add).await.html;
-        assert!(html.contains("No upstream serves the host of quay.io/**"), "{html}");
-        assert!(html.contains("value=\"deny quay.io/**\">Save anyway"), "{html}");
+        let html = deny("qauy.io/**", add).await.html;
+        assert!(html.contains("No upstream serves the host of qauy.io/**"), "{html}");
+        assert!(html.contains("value=\"deny qauy.io/**\">Save anyway"), "{html}");
     }
     assert_eq!(listed(&admin).await, [""; 0]);
 
-    assert_eq!(deny("quay.io/**", "deny quay.io/**").await.location, LIST);
+    assert_eq!(deny("qauy.io/**", "deny qauy.io/**").await.location, LIST);
     assert_eq!(deny("library/demo", "new").await.location, LIST);
     let completed = format!("deny {}", env.full_name("library/demo"));
-    assert_eq!(listed(&admin).await, ["deny quay.io/**", &completed]);
+    assert_eq!(listed(&admin).await, ["deny qauy.io/**", &completed]);
     assert_eq!(env.get(&roadstead, "manifests/1").await.status(), 403);
 }
 

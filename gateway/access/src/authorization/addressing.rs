@@ -72,9 +72,9 @@ pub fn split_host(
     let (first, path) = name::split_host(name.as_str())?;
     let written: Namespace = first.parse().ok()?;
     let host = match ns {
-        Some(ns) if ns.is_same_registry(&written) || ns.without_port() == first => ns.clone(),
+        Some(ns) if ns.is_same_registry(&written) || ns.without_port().trim_end_matches('.') == first => ns.clone(),
         Some(_) => return None,
-        None if registry.hosts.contains_key(first) => written,
+        None if registry.has_configured_host(first) => written,
         None if registry.owners(name).next().is_some() => return None,
         None => registry.only_port_of(first).cloned().unwrap_or(written),
     };

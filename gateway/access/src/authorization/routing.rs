@@ -4,7 +4,7 @@
 //!
 //! | the request has | candidates |
 //! |---|---|
-//! | a host, in the name or in `ns` | the upstreams that stand for it |
+//! | a host, in the name or in `ns` | the upstreams that stand for it, or else its [first use](super::first_use) |
 //! | no prefix and no host | Docker Hub, unless an upstream owns the name; without Docker Hub, as in the next row |
 //! | a prefix and no host | the upstreams in order; then the official image `library/…`, if the registry allows it |
 //!
@@ -25,6 +25,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use roadstead_metadata::snapshot::{RegistryView, UpstreamView};
+use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::rule::GroupRule;
 use roadstead_proto::configuration::team::ANONYMOUS;
 use roadstead_proto::image::full_name::FullName;
@@ -36,6 +37,7 @@ use roadstead_proto::time::Timestamp;
 
 use super::candidate::{AppliedReplacement, Candidate, Candidates, ImageRequest};
 use super::denial::Denial;
+use super::first_use::{self, FirstUse};
 use super::permit::Permit;
 use super::registry_access::RegistryAccess;
 use super::upstream_filter;
@@ -43,8 +45,10 @@ use super::upstream_filter;
 /// Why a name can mean no image.
 #[derive(Debug, Clone)]
 pub enum NoCandidate {
-    /// No upstream stands for the host that the client named.
+    /// No upstream stands for the host that the client named, and none may be created.
     UnknownHost(Namespace),
+    /// The rules allow the image, but its host needs an automatic upstream first.
+    FirstUse(Box<FirstUse>),
     /// Rules deny all images that the name could mean.
     Denied(Arc<Denial>),
     /// The name may mean an image at an upstream with an account, which this client may not use.
@@ -110,8 +114,11 @@ pub(super) fn candidates_under(
     }
     list.add_replacements_for_digest(access.may_use_accounts);
 
-    let ListBuilder { mut candidates, has_allowed, denied, excluded, .. } = list;
+    let ListBuilder { mut candidates, has_allowed, denied, excluded, first_use, .. } = list;
     if !has_allowed {
+        if let Some(first_use) = first_use {
+            return Err(NoCandidate::FirstUse(first_use));
+        }
         if let Some(denial) = denied.or(excluded.clone()) {
             return Err(NoCandidate::Denied(denial));
         }
@@ -145,7 +152,8 @@ pub fn before_rules(registry: &Arc<RegistryView>, request: &ImageRequest) -> Vec
     let mut all = Vec::new();
     for (view, repository) in std::iter::once(written).chain(official) {
         let (view, _) = upstream_filter::apply(&view, &repository, None);
-        all.extend(view.upstreams.iter().map(|upstream| (Arc::clone(upstream), repository.clone())));
+        let stored = view.upstreams.iter().filter(|upstream| !first_use::is_provisional(upstream));
+        all.extend(stored.map(|upstream| (Arc::clone(upstream), repository.clone())));
     }
     all
 }
@@ -154,12 +162,12 @@ pub fn before_rules(registry: &Arc<RegistryView>, request: &ImageRequest) -> Vec
 /// for a name without a host, which is what clients of a mirror mean by it. Pulls may have got any of them in the past.
 pub fn past_meanings(registry: &Arc<RegistryView>, request: &ImageRequest) -> Vec<(Arc<UpstreamView>, RepositoryName)> {
     let Ok((written, official)) = repositories(registry, request) else { return Vec::new() };
-    let at_hub = if request.host.is_none() { registry.for_host(HUB, &request.repository) } else { None };
-    let at_hub = at_hub.map(|(view, repository)| (Arc::clone(view), repository));
+    let at_host = registry.for_host(request.host.as_ref().map_or(HUB, Namespace::as_str), &request.repository);
+    let at_host = at_host.map(|(view, repository)| (Arc::clone(view), repository));
 
     let mut all: Vec<(Arc<UpstreamView>, RepositoryName)> = Vec::new();
-    for (view, repository) in std::iter::once(written).chain(official).chain(at_hub) {
-        for upstream in &view.upstreams {
+    for (view, repository) in std::iter::once(written).chain(official).chain(at_host) {
+        for upstream in view.upstreams.iter().filter(|upstream| !first_use::is_provisional(upstream)) {
             if !all.iter().any(|(other, name)| other.upstream.id == upstream.upstream.id && *name == repository) {
                 all.push((Arc::clone(upstream), repository.clone()));
             }
@@ -173,7 +181,7 @@ pub fn full_name(registry: &Arc<RegistryView>, request: &ImageRequest) -> Option
     let mut names = before_rules(registry, request).into_iter().map(|(view, repository)| view.full_name(&repository));
     let Some(first) = names.next() else {
         let host = request.host.as_ref()?;
-        return Some(FullName::new(host.as_str(), &request.repository));
+        return Some(FullName::new(host.normalised().as_str(), &request.repository));
     };
     names.all(|name| name == first).then_some(first)
 }
@@ -189,7 +197,8 @@ fn repositories(
     let name = &request.repository;
     let at = |host: &str| registry.for_host(host, name).map(|(view, repository)| (Arc::clone(view), repository));
     if let Some(host) = &request.host {
-        let written = at(host.as_str()).ok_or_else(|| NoCandidate::UnknownHost(host.clone()))?;
+        let written =
+            first_use::for_host(registry, host, name).ok_or_else(|| NoCandidate::UnknownHost(host.clone()))?;
         return Ok((written, None));
     }
 
@@ -229,6 +238,8 @@ struct ListBuilder<'a> {
     denied: Option<Arc<Denial>>,
     /// The denial of an upstream that is not on the list.
     excluded: Option<Arc<Denial>>,
+    /// The first allowed image whose host has no upstream yet. It counts only if no other image is allowed.
+    first_use: Option<Box<FirstUse>>,
     /// For a request by digest: the replacements of the names so far, by full name, each with its rules. They are added
     /// at the end.
     replacements: Vec<(String, Option<(Candidate, ClientRules)>)>,
@@ -245,12 +256,41 @@ impl<'a> ListBuilder<'a> {
             has_allowed: false,
             denied: None,
             excluded: None,
+            first_use: None,
             replacements,
         }
     }
 
     /// Adds a repository at those of its upstreams that may be asked. Returns whether the list goes on after it.
     fn add(&mut self, whole: Candidate, rules: &ClientRules) -> ControlFlow<()> {
+        let Some(host) = first_use::new_host(&whole) else { return self.add_by_rules(whole, rules) };
+
+        // The image is judged like any other, and is then taken off the list. A replacement of it stays there.
+        let (start, had_allowed) = (self.candidates.len(), self.has_allowed);
+        let flow = self.add_by_rules(whole, rules);
+        let is_provisional = |candidate: &mut Candidate| first_use::new_host(candidate).is_some();
+        let provisional: Vec<_> = self.candidates.extract_if(start.., is_provisional).collect();
+        let Some(candidate) = provisional.first() else { return flow };
+
+        self.has_allowed = had_allowed;
+        if let Some(denial) = candidate.denial_at(UpstreamId(0)).or_else(|| candidate.requested_recall()) {
+            self.denied.get_or_insert_with(|| Arc::new(denial));
+            return flow;
+        }
+
+        self.first_use.get_or_insert_with(|| {
+            Box::new(FirstUse {
+                registry: Arc::clone(&self.registry.registry),
+                host,
+                repository: candidate.permit.repository().clone(),
+                reference: candidate.manifest(),
+                if_unavailable: None,
+            })
+        });
+        flow
+    }
+
+    fn add_by_rules(&mut self, whole: Candidate, rules: &ClientRules) -> ControlFlow<()> {
         let (repository, tag) = (whole.permit.repository(), whole.tag());
         let (view, excluded) = upstream_filter::apply(&whole.permit.registry, repository, tag);
         let with_name = |denial: Denial| {
@@ -283,7 +323,7 @@ impl<'a> ListBuilder<'a> {
                 Some(rule) if rule.rule.replacement_name().is_some() => {
                     self.push_some(&whole, &view, asked);
                     match replacement(self.registry, &whole, upstream, rule, &of_image) {
-                        Some(replacement) => drop(self.add(replacement, &rules.after_replacement(rule))),
+                        Some(replacement) => self.add_replacement(replacement, rules, rule, upstream),
                         None => self.excluded = Some(Arc::new(Denial::of_group(rule, Some(upstream.upstream.id)))),
                     }
                     let has_wildcard = rule.rule.image.as_str().contains('*');
@@ -316,6 +356,24 @@ impl<'a> ListBuilder<'a> {
 
         self.push_some(&whole, &view, asked);
         ControlFlow::Continue(())
+    }
+
+    /// Adds the image that `rule` puts in the place of one at `upstream`.
+    fn add_replacement(
+        &mut self,
+        replacement: Candidate,
+        rules: &ClientRules,
+        rule: &GroupRule,
+        upstream: &UpstreamView,
+    ) {
+        let is_first = self.first_use.is_none();
+        let _ = self.add(replacement, &rules.after_replacement(rule));
+
+        // As long as its host has no upstream, the replacement cannot be fetched.
+        if is_first && let Some(first_use) = &mut self.first_use {
+            self.excluded = Some(Arc::new(Denial::of_group(rule, Some(upstream.upstream.id))));
+            first_use.if_unavailable.clone_from(&self.excluded);
+        }
     }
 
     /// For a request by digest, remembers the replacements of `whole` at `upstream`.
@@ -375,7 +433,7 @@ impl<'a> ListBuilder<'a> {
 }
 
 /// The candidate that `rule` puts in place of `original` at `upstream`, where it has the rules `rules`. `None` if no
-/// upstream stands for the replacement's host.
+/// upstream stands for the replacement's host, and none may be created.
 fn replacement(
     registry: &RegistryView,
     original: &Candidate,
@@ -385,7 +443,7 @@ fn replacement(
 ) -> Option<Candidate> {
     let target = rules.replacement(rule)?;
     let (host, path) = target.split_once('/')?;
-    let (view, repository) = registry.for_host(host, &path.parse().ok()?)?;
+    let (view, repository) = first_use::for_host(registry, &host.parse().ok()?, &path.parse().ok()?)?;
 
     let image_tag = original.tag().filter(|tag| tag.subject().is_none());
     let other_tag = image_tag.and(rule.replacement_tag()).cloned().map(Reference::Tag);
@@ -395,7 +453,7 @@ fn replacement(
         None => (upstream.full_name(original.permit.repository()), upstream),
     };
     Some(Candidate {
-        permit: Permit::new(Arc::clone(view), repository),
+        permit: Permit::new(view, repository),
         reference: other_tag.or_else(|| original.reference.clone()),
         replaced: Some(Arc::new(AppliedReplacement { original: name, upstream: Arc::clone(upstream), notice })),
         rules: Vec::new(),

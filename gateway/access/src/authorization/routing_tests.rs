@@ -48,7 +48,7 @@ fn meanings(rules: &[&str], name: &str) -> String {
     };
     match candidates(&access, request, Timestamp(0)) {
         Ok(found) => found.all().iter().map(names).collect::<Vec<_>>().join(" | "),
-        Err(NoCandidate::UnknownHost(_)) => "unknown".to_owned(),
+        Err(NoCandidate::UnknownHost(_) | NoCandidate::FirstUse(_)) => "unknown".to_owned(),
         Err(NoCandidate::NeedsToken) => "needs a token".to_owned(),
         Err(NoCandidate::Denied(_)) => "denied".to_owned(),
     }

@@ -53,6 +53,8 @@ pub(crate) fn may_be_hazardous(command: &Command) -> bool {
         Command::UpdateRegistry(UpdateRegistry {
             anonymous_pull,
             official_images,
+            auto_upstreams: _,
+            restored_host: _,
             id: _,
             name: _,
             description: _,
@@ -115,6 +117,8 @@ pub(crate) fn may_be_hazardous(command: &Command) -> bool {
 
         // Servers and workers send these in the course of their work.
         Command::Bootstrap(_)
+        | Command::CreateAutomaticUpstream { .. }
+        | Command::ExpireAutomaticUpstream { .. }
         | Command::ConfirmDigest { .. }
         | Command::SetRejection { .. }
         | Command::RecordPlatforms { .. }
@@ -144,8 +148,10 @@ pub(crate) fn may_be_hazardous(command: &Command) -> bool {
         | Command::RecordRoute(..)
         | Command::RecordSource { .. }
         | Command::DeriveSources
+        | Command::MigrateRecords
         | Command::RecordUsage { .. }
         | Command::RecordStories(_)
+        | Command::RecordMarks(_)
         | Command::RecordStatistics(_) => false,
     }
 }

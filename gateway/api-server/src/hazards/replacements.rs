@@ -30,6 +30,7 @@ use roadstead_upstream::requests::manifest_requests;
 use super::policy_changes::{AffectedGroups, PolicyChange};
 use super::usage::{Clients, Usage};
 use crate::adoption::work_limit::WorkLimit;
+use crate::rules::lint::is_at_known_new_host;
 use crate::services::CommonServices;
 
 /// The most requests that one examination sends to upstreams. A mistake in a wildcard rule shows in the first few.
@@ -221,13 +222,13 @@ fn route(snapshot: &Snapshot, pull: &ReplacedPull, now: Timestamp) -> Option<Rou
     }
 
     let (name, target) = (&registry.registry.name, &pull.target);
-    if serving(registry, target).is_none() {
+    if serving(registry, target).is_none() && !is_at_known_new_host(registry, target) {
         return Some(Route::Refused(format!("Registry `{name}` has no upstream for the replacement {target}")));
     }
     match authorization::candidates(&access.with_account(Some(&pull.account)), request, now) {
         Ok(candidates) => candidates.all().iter().find(|found| found.replaced.is_some()).cloned().map(Route::Asks),
         Err(NoCandidate::Denied(denial)) => Some(Route::Refused(format!("The replacement is refused: {denial}"))),
-        Err(NoCandidate::UnknownHost(_) | NoCandidate::NeedsToken) => None,
+        Err(NoCandidate::UnknownHost(_) | NoCandidate::FirstUse(_) | NoCandidate::NeedsToken) => None,
     }
 }
 

@@ -10,13 +10,24 @@ use roadstead_proto::metadata::command::{Command, CreateRegistry, UpdateRegistry
 use crate::call::{Call, ChangeOptions, SettingsCall, find_group};
 use crate::error::ApiError;
 
+/// Which new registries have `auto_upstreams`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AutoUpstreams {
+    /// A further registry is usually meant to have exactly the upstreams that it is given.
+    InFirstOfGroup,
+    /// The GitLab-compatible API can neither show nor change the setting.
+    Never,
+}
+
 /// Creates a registry without upstreams. Returns it with the new configuration.
 pub(crate) async fn create(
     call: &Call,
     group: GroupName,
     fields: RegistryFields,
+    auto_upstreams: AutoUpstreams,
 ) -> Result<(Registry, Configuration), ApiError> {
-    let (group, create_group) = match find_group(&*call.configuration().await?, &group) {
+    let before = call.configuration().await?;
+    let (group, create_group) = match find_group(&before, &group) {
         Ok(existing) => {
             call.authorise(existing.id)?;
             (GroupRef::Id(existing.id), false)
@@ -26,7 +37,9 @@ pub(crate) async fn create(
         Err(error) => return Err(error),
     };
 
+    let is_first = before.registries.iter().all(|other| GroupRef::Id(other.group) != group);
     let command = Command::CreateRegistry(CreateRegistry {
+        auto_upstreams: is_first && auto_upstreams == AutoUpstreams::InFirstOfGroup,
         group,
         create_group,
         name: name(&fields.name.unwrap_or_default())?,
@@ -56,6 +69,7 @@ pub(crate) async fn update(
         anonymous_pull: access.anonymous_pull,
         prefix,
         official_images: access.official_images,
+        auto_upstreams: access.auto_upstreams,
         ..UpdateRegistry::of(registry.id)
     });
     let options = ChangeOptions { rules: None, open_shared_upstreams: access.open_shared_upstreams == Some(true) };

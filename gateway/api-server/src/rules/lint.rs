@@ -7,9 +7,11 @@ use roadstead_access::authentication::Principal;
 use roadstead_access::authorization::{self, ImageRequest, NoCandidate};
 use roadstead_api::DeniedImage;
 use roadstead_base::config::AnonymousPull;
+use roadstead_cache::first_use::is_behind_proxy;
 use roadstead_metadata::snapshot::RegistryView;
 use roadstead_proto::configuration::rule::{Effect, ImagePattern, Rule};
 use roadstead_proto::image::name::{Reference, Tag, split_tag};
+use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::limits;
 use roadstead_upstream::error::UpstreamAnswer;
 use roadstead_upstream::protocol::deadline::Deadline;
@@ -20,9 +22,22 @@ use super::completion::RuleCheck;
 /// A replacement is looked up for this many of the images that were pulled most.
 const TRIED_MAX: usize = 10;
 
-/// Whether a registry has an upstream for a host that `name` can match.
+/// Whether a registry has an upstream for a host that `name` can match, or is sure to get one on first use.
 pub(super) fn serves(registry: &RegistryView, name: &ImagePattern) -> bool {
-    registry.upstreams.iter().any(|view| name.may_be_at(&view.host))
+    registry.upstreams.iter().any(|view| name.may_be_at(&view.host)) || is_at_known_new_host(registry, name.as_str())
+}
+
+/// Whether a registry may create an upstream for a host that a full name or a pattern can have.
+pub(crate) fn may_create_upstream(registry: &RegistryView, name: &str) -> bool {
+    let host = name.split('/').next().unwrap_or_default();
+    let is_eligible = || host.parse().is_ok_and(|host| registry.registry.automatic_host(&host).is_ok());
+    registry.registry.auto_upstreams && !is_behind_proxy() && (host.contains('*') || is_eligible())
+}
+
+/// Like [`may_create_upstream`], but only for a well-known host. Any other one may be a typo.
+pub(crate) fn is_at_known_new_host(registry: &RegistryView, name: &str) -> bool {
+    let host = name.split('/').next().and_then(|host| host.parse::<Namespace>().ok());
+    host.is_some_and(|host| host.is_public()) && may_create_upstream(registry, name)
 }
 
 impl RuleCheck<'_> {
@@ -32,10 +47,15 @@ impl RuleCheck<'_> {
         let affected: Vec<_> = self.registries.iter().filter(|registry| serves(registry, &rule.image)).collect();
         let inheriting = || self.inheriting.iter().find(|registry| serves(registry, &rule.image));
         let Some(registry) = affected.first().copied().or_else(inheriting) else {
-            return vec![format!(
-                "No upstream serves the host of {}, so the rule matches no pulls.",
-                rule.image.as_str()
-            )];
+            let name = rule.image.as_str();
+            let mut all = self.registries.iter().chain(&self.inheriting);
+            if !all.any(|registry| may_create_upstream(registry, name)) {
+                return vec![format!("No upstream serves the host of {name}, so the rule matches no pulls.")];
+            }
+
+            // An allowlist has to name a host before anything can be pulled from it.
+            let doubt = format!("No upstream serves the host of {name} yet, so check its spelling.");
+            return Vec::from_iter((rule.effect != Effect::Allow).then_some(doubt));
         };
 
         if let Some(digest) = rule.digest
@@ -50,6 +70,12 @@ impl RuleCheck<'_> {
             affected.iter().find(|registry| target.parse().is_ok_and(|target| !serves(registry, &target)))
         {
             let name = &lacking.registry.name;
+            if may_create_upstream(lacking, target) {
+                return vec![format!(
+                    "Registry `{name}` has no upstream for {target} yet, and refuses these pulls unless that is a public \
+                     image. Try it with `roadstead image warm`."
+                )];
+            }
             return vec![format!(
                 "Registry `{name}` has no upstream for {target}, so it would refuse these pulls. Add the upstream \
                  there, or limit the rule to another registry."
@@ -91,7 +117,7 @@ impl RuleCheck<'_> {
         let candidates = match authorization::candidates(&access, request, self.call.now()) {
             Ok(candidates) => candidates,
             Err(NoCandidate::Denied(denial)) => return Some(format!("is denied: {denial}")),
-            Err(NoCandidate::UnknownHost(_) | NoCandidate::NeedsToken) => return None,
+            Err(NoCandidate::UnknownHost(_) | NoCandidate::FirstUse(_) | NoCandidate::NeedsToken) => return None,
         };
 
         let candidate = &candidates.all()[0];

@@ -3,7 +3,7 @@
 pub(crate) mod admission_changes;
 pub(crate) mod company;
 pub(crate) mod completion;
-mod lint;
+pub(crate) mod lint;
 pub(crate) mod team_case;
 pub(crate) mod trial;
 

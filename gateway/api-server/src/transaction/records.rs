@@ -139,6 +139,7 @@ fn is_about(command: &Command, field: &str) -> bool {
             "prefix" => update.prefix.is_some() || update.name.is_some(),
             "anonymous_pull" => update.anonymous_pull.is_some(),
             "official_images" => update.official_images.is_some(),
+            "auto_upstreams" => update.auto_upstreams.is_some(),
             _ => field.starts_with("warm_up") && update.warm_up.is_some(),
         },
         _ => true,
@@ -153,7 +154,7 @@ fn of_links(
     before: &Settings<'_>,
     after: &Settings<'_>,
 ) -> Vec<AuditedChange> {
-    let [old, new] = [before, after].map(|all| all.links_of(registry).collect::<Vec<&Link>>());
+    let [old, new] = [before, after].map(|all| all.configured_links_of(registry).collect::<Vec<&Link>>());
     let [old_ids, new_ids] =
         [&old, &new].map(|links| links.iter().map(|link| link.upstream).collect::<HashSet<UpstreamId>>());
     let (kept_before, removed): (Vec<&Link>, Vec<&Link>) =

@@ -109,7 +109,7 @@ type ByHost<'a> = HashMap<String, Vec<&'a Upstream>>;
 impl<'a> Rivals<'a> {
     fn new(configuration: &'a Configuration) -> Self {
         let mut rivals = Self { by_name: HashMap::new(), by_source: HashMap::new() };
-        for upstream @ Upstream { group, settings, .. } in &configuration.upstreams {
+        for upstream @ Upstream { group, settings, .. } in configuration.configured_upstreams() {
             rivals.by_name.entry((*group, &settings.name)).or_default().push(upstream);
             let of_source = rivals.by_source.entry((*group, settings.source_key())).or_default();
             of_source.entry(settings.host()).or_default().push(upstream);

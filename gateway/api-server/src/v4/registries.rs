@@ -4,7 +4,7 @@ use roadstead_api::{GroupName, Registry, RegistryFields, RegistryUpstream, Regis
 
 use crate::call::{Call, SettingsCall};
 use crate::error::ApiError;
-use crate::operations::registries;
+use crate::operations::registries::{self, AutoUpstreams};
 use crate::router::Route;
 
 pub(super) fn routes() -> Vec<Route> {
@@ -26,7 +26,7 @@ async fn list(call: Call, group_name: GroupName) -> Result<Vec<Registry>, ApiErr
 }
 
 async fn create(call: Call, group: GroupName, fields: RegistryFields) -> Result<Registry, ApiError> {
-    let (registry, _) = registries::create(&call, group, fields).await?;
+    let (registry, _) = registries::create(&call, group, fields, AutoUpstreams::Never).await?;
     Ok(Registry::from(&registry))
 }
 

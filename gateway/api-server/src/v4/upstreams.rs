@@ -37,14 +37,14 @@ async fn list(
         let name = upstream.settings.name.to_lowercase();
         upstream.group == group.id && words.split_whitespace().all(|word| name.contains(word))
     };
-    call.page_of(configuration.upstreams.iter().filter(matches), GitLabUpstream::from)
+    call.page_of(configuration.configured_upstreams().filter(matches), GitLabUpstream::from)
 }
 
 async fn list_of_registry(call: SettingsCall, id: u64) -> Result<Vec<UpstreamOfRegistry>, ApiError> {
     let configuration = call.configuration().await?;
     let registry = call.registry(&configuration, id)?;
 
-    let upstreams = configuration.links_of(registry.id).filter_map(|link| {
+    let upstreams = configuration.configured_links_of(registry.id).filter_map(|link| {
         let upstream = configuration.upstream(link.upstream)?;
         let common = GitLabUpstream { common: call.shown_upstream(upstream), ..upstream.into() };
         Some(UpstreamOfRegistry { common, registry_upstream: link.into() })

@@ -127,6 +127,14 @@ pub fn not_here(upstream: &str) -> Step {
     Step::new(StepKind::Fetch, format!("Upstream `{upstream}` does not have it.")).with_upstream(Some(upstream))
 }
 
+/// The sentence for a host that has no upstream yet.
+pub fn first_use(host: &str) -> Step {
+    let text = format!(
+        "The rules allow the image. If {host} serves it without an account, an upstream is created for that host."
+    );
+    Step::new(StepKind::Routing, text)
+}
+
 pub fn else_means(name: &str) -> Step {
     Step::new(StepKind::Routing, format!("If none of them has it, {name} is tried instead."))
 }

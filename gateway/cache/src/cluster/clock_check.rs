@@ -72,6 +72,7 @@ impl ClockCheck {
     async fn ask_upstreams(&self) {
         let snapshot = self.snapshots.current();
         let mut upstreams: Vec<_> = snapshot.registries.values().flat_map(|registry| &registry.upstreams).collect();
+        upstreams.retain(|view| !view.upstream.settings.is_automatic());
         upstreams.sort_by_key(|view| view.upstream.id);
         upstreams.dedup_by_key(|view| view.upstream.id);
 

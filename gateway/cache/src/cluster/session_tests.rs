@@ -30,6 +30,7 @@ impl Cluster {
             group_path: "default".into(),
             registry_name: "default".into(),
             upstreams: vec![UpstreamSettings::new("one", "https://one".parse().unwrap())],
+            auto_upstreams: false,
         };
         meta.propose(Command::Bootstrap(bootstrap)).await.unwrap();
         let configuration = meta.configuration(roadstead_proto::metadata::query::Consistency::Local).await.unwrap();

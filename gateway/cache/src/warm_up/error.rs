@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use roadstead_access::authorization::Denial;
+use roadstead_access::authorization::{Denial, FirstUse};
 use roadstead_api::unknown_host;
 use roadstead_proto::configuration::registry::RegistryId;
 use roadstead_proto::image::digest::Digest;
@@ -11,6 +11,7 @@ use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::image_reference::ImageReferenceError;
 
 use crate::fetch::error::FetchError;
+use crate::first_use::NotCreated;
 
 /// Why an image could not be downloaded ahead of its first pull. As with [`FetchError`], the `Display` text is shown to
 /// users who are not admins. `detail` adds the cause.
@@ -22,6 +23,10 @@ pub enum WarmUpError {
     OtherRegistry(RegistryId),
     #[error("{}", unknown_host(.0, .1))]
     NoUpstream(Namespace, String),
+    #[error("nothing has been pulled from {} yet", .0.host.name())]
+    FirstUse(Box<FirstUse>),
+    #[error("{}", .2.message(.0, .1))]
+    NotCreated(Namespace, String, Box<NotCreated>),
     #[error("no upstream has this image; for the official Docker Hub image, use {0}")]
     OneWord(RepositoryName),
     #[error("the registry does not exist, or you do not have access to it")]

@@ -43,6 +43,7 @@ use crate::admission::{Admission, Served};
 use crate::fetch::blobs::Blobs;
 use crate::fetch::error::{FetchError, upstream_fault};
 use crate::fetch::manifests::Manifest;
+use crate::first_use::{Creator, FirstUses};
 use crate::metadata_cache::MetadataCache;
 use crate::platforms::{self, MANIFESTS_MAX, SIGNATURE_MAX_BYTES};
 use crate::resolve::{Recheck, Resolved, Resolver, ServeError};
@@ -73,6 +74,7 @@ pub struct WarmUp {
     pub client: Arc<UpstreamClient>,
     pub usage: Arc<UsageLog>,
     pub meta: Arc<dyn MetaStore>,
+    pub first_uses: Arc<FirstUses>,
 }
 
 /// How much of an image is stored.
@@ -184,7 +186,7 @@ impl WarmUp {
         report: impl Fn(WarmUpProgress) + Sync,
     ) -> Result<WarmImage, WarmUpError> {
         let (mut first, mut denial) = (None, None);
-        for candidates in self.candidates_of_all_teams(request, name)? {
+        for candidates in self.candidates_with_new_upstream(request, name).await? {
             let is_reported = first.is_none();
             let report_first = |progress| {
                 if is_reported {
@@ -326,6 +328,29 @@ impl WarmUp {
         self.route(request, name, |access, image, now| authorization::candidates_of_all_teams(access, &image, now))
     }
 
+    /// Like [`Self::candidates_of_all_teams`], but first creates the automatic upstream that a pull would create.
+    async fn candidates_with_new_upstream(
+        &self,
+        request: WarmUpRequest<'_>,
+        name: &str,
+    ) -> Result<Vec<Candidates>, WarmUpError> {
+        let wanted = match self.candidates_of_all_teams(request, name) {
+            Err(WarmUpError::FirstUse(wanted)) => wanted,
+            lists => return lists,
+        };
+
+        // Only a schedule warms up without a principal, and a maintainer has written that.
+        let is_local = matches!(request.principal, Principal::Anonymous);
+        let creator = Creator { principal: request.principal.clone(), address: None, is_local, request: None };
+        match self.first_uses.create(&wanted, &creator).await {
+            Ok(()) => self.candidates_of_all_teams(request, name),
+            Err(reason) => {
+                let registry = self.snapshots.current().registry_argument(request.registry);
+                Err(WarmUpError::NotCreated(wanted.host.name().clone(), registry, Box::new(reason)))
+            }
+        }
+    }
+
     fn route<T>(
         &self,
         request: WarmUpRequest<'_>,
@@ -345,6 +370,7 @@ impl WarmUp {
         find(&access, image, self.clock.now()).map_err(|error| match error {
             NoCandidate::NeedsToken => WarmUpError::NoRegistry,
             NoCandidate::Denied(denial) => WarmUpError::Denied(denial),
+            NoCandidate::FirstUse(wanted) => WarmUpError::FirstUse(wanted),
             NoCandidate::UnknownHost(host) => {
                 WarmUpError::NoUpstream(host, snapshot.registry_argument(request.registry))
             }

@@ -40,8 +40,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::audited_requests::is_audited;
 use super::body::AuditedBody;
+use super::events::{EventPage, EventSearch};
 use super::queue::{AUDIT_QUEUE, AuditLog};
-use super::read::{AUDIT_QUERIES_PER_GROUP_MAX, AuditError, AuditFilter, AuditPage, AuditReader, AuditSearch};
+use super::read::{AUDIT_QUERIES_PER_GROUP_MAX, AuditError, AuditFilter, AuditReader};
 use super::record::{AuditedPull, ChangeRecord, PullOutcome, PullRecord, ResolvedNames};
 use super::retention::AUDIT_KEPT_DAYS;
 use super::segment::SegmentFormat;
@@ -50,7 +51,7 @@ use crate::metrics::RecordMetrics;
 
 const KEY: &str = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
 /// Noon of 2026-11-27.
-pub(super) const NOON: Timestamp = Timestamp(1_795_780_800_000);
+pub(crate) const NOON: Timestamp = Timestamp(1_795_780_800_000);
 const TODAY: Day = Day(20_784);
 
 /// The audit log of a gateway, with an object store that fails on demand.
@@ -58,7 +59,7 @@ pub(super) struct Fixture {
     pub(super) log: Arc<AuditLog>,
     pub(super) tasks: AuditTasks,
     pub(super) reader: AuditReader,
-    retention: AuditRetention,
+    pub(super) retention: AuditRetention,
     /// The number of requests that the observer has seen.
     observed: Arc<AtomicU64>,
     pub(super) clock: Arc<ManualClock>,
@@ -70,7 +71,7 @@ pub(super) struct Fixture {
 }
 
 impl RequestObserver for Arc<AtomicU64> {
-    fn observe(&mut self, records: &[&PullRecord], _: &Snapshot) {
+    fn observe(&mut self, records: &mut [&mut PullRecord], _: &Snapshot) {
         self.fetch_add(records.len() as u64, Ordering::Relaxed);
     }
 }
@@ -82,7 +83,14 @@ pub(super) async fn fixture() -> Fixture {
     let hub = UpstreamSettings::new("hub", "https://hub.example".parse().unwrap());
     let group_path = "default".to_owned();
     let registry_name = "default".to_owned();
-    meta.propose(Command::Bootstrap(Bootstrap { group_path, registry_name, upstreams: vec![hub] })).await.unwrap();
+    meta.propose(Command::Bootstrap(Bootstrap {
+        group_path,
+        registry_name,
+        upstreams: vec![hub],
+        auto_upstreams: false,
+    }))
+    .await
+    .unwrap();
     fixture_with(clock, meta, FaultyStore::in_memory(), Arc::new(TempDir::new().unwrap()), "gw").await
 }
 
@@ -148,7 +156,7 @@ pub(super) fn ci() -> Principal {
     Principal::Authenticated(AuthenticatedPrincipal::of_token(&Arc::new(token)))
 }
 
-pub(super) fn audited_pull(image: &str, method: Method) -> AuditedPull {
+pub(crate) fn audited_pull(image: &str, method: Method) -> AuditedPull {
     let (repository, tag) = image.split_once(':').unwrap();
     AuditedPull {
         request: HeaderValue::from_static("r-1"),
@@ -167,7 +175,7 @@ pub(super) fn audited_pull(image: &str, method: Method) -> AuditedPull {
     }
 }
 
-pub(super) fn outcome(status: u16, cache: &'static str) -> PullOutcome {
+pub(crate) fn outcome(status: u16, cache: &'static str) -> PullOutcome {
     let digest = Some(HeaderValue::from_static("sha256:ab"));
     PullOutcome {
         status,
@@ -237,8 +245,20 @@ impl Fixture {
         self.segments.of_day(day).await.unwrap().into_iter().map(|segment| segment.name).collect()
     }
 
-    async fn query(&self, query: AuditSearch) -> AuditPage {
-        self.reader.read(GroupId(1), &query).await.unwrap()
+    async fn query(&self, search: EventSearch) -> EventPage {
+        self.reader.events(GroupId(1), search, 5000).await.unwrap()
+    }
+
+    /// The records in the local files, oldest first.
+    fn spooled_records(&self) -> Vec<Record> {
+        let files = spool::files(&self.tasks.uploader.dir).unwrap();
+        let text: String = files.iter().map(|file| std::fs::read_to_string(&file.path).unwrap()).collect();
+        text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    }
+
+    /// The records of all events, newest first.
+    async fn records(&self) -> Vec<Record> {
+        self.query(all_records()).await.events.into_iter().flat_map(|event| event.records).collect()
     }
 
     /// The images of all pulls, newest first.
@@ -259,16 +279,20 @@ fn first_folder(day: Day) -> SegmentFolder {
     SegmentFolder::of(SegmentKind::Pulls, day.start())
 }
 
-fn all_records() -> AuditSearch {
-    AuditSearch { to: Timestamp(u64::MAX / 2), take: 1000, ..AuditSearch::default() }
+fn all_records() -> EventSearch {
+    during(Timestamp(0)..Timestamp(u64::MAX / 2))
 }
 
-fn images(page: &AuditPage) -> Vec<String> {
+fn during(period: std::ops::Range<Timestamp>) -> EventSearch {
+    EventSearch { period, ..EventSearch::default() }
+}
+
+fn images(page: &EventPage) -> Vec<String> {
     let image = |record: &Record| match &record.body {
         RecordBody::Pull(pull) => format!("{}:{}", pull.image, pull.reference),
         RecordBody::Change(change) => change.action.clone(),
     };
-    page.records.iter().map(image).collect()
+    page.events.iter().map(|event| image(event.first())).collect()
 }
 
 #[tokio::test]
@@ -329,6 +353,8 @@ fn special_characters_in_names_are_escaped() {
         bytes: 7,
         duration: Duration::from_millis(1234),
         is_partial: true,
+        retries: 0,
+        problem: None,
     };
 
     let line =
@@ -373,7 +399,7 @@ async fn a_long_download_is_recorded_in_parts() {
     let body = Body::from_stream(body.map(Ok::<_, std::io::Error>));
     let blob = AuditedPull { operation: "blob", ..audited_pull("a/b:1", Method::GET) };
     let mut body =
-        AuditedBody::new(body, Arc::clone(&fixture.log), blob, outcome(200, "miss"), |_| "broken".to_owned());
+        AuditedBody::new(body, Arc::clone(&fixture.log), Some((blob, outcome(200, "miss"))), |_| "broken".to_owned());
 
     let mut recorded = Vec::new();
     for seconds in [10, 10, 10, 10, 40] {
@@ -381,7 +407,7 @@ async fn a_long_download_is_recorded_in_parts() {
         pieces.send(Bytes::from_static(b"1000 bytes")).unwrap();
         body.frame().await.unwrap().unwrap();
         fixture.write().await;
-        recorded.push(fixture.query(all_records()).await.records.len());
+        recorded.push(fixture.spooled_records().len());
     }
     assert_eq!(recorded, [0, 0, 1, 1, 2], "every half minute");
 
@@ -390,12 +416,11 @@ async fn a_long_download_is_recorded_in_parts() {
     drop(body);
     fixture.write().await;
 
-    let page = fixture.query(all_records()).await;
-    let parts = page.records.iter().map(|record| match &record.body {
+    let parts = fixture.spooled_records().into_iter().map(|record| match &record.body {
         RecordBody::Pull(pull) => (pull.bytes, pull.is_partial),
         RecordBody::Change(_) => panic!("unexpected record of a change"),
     });
-    assert_eq!(parts.collect::<Vec<_>>(), [(3, false), (20, true), (30, true)], "all bytes, each once");
+    assert_eq!(parts.collect::<Vec<_>>(), [(30, true), (20, true), (3, false)], "all bytes, each once");
 }
 
 #[tokio::test]
@@ -555,7 +580,7 @@ async fn remaining_records_are_uploaded_and_counted_at_shutdown() {
         "other",
     );
     let tasks = std::mem::replace(&mut fixture.tasks, empty.await.tasks);
-    let running = tokio::spawn(tasks.run(stop.clone(), CancellationToken::new()));
+    let running = tokio::spawn(tasks.run(stop.clone()));
 
     for tag in 0..100 {
         fixture.record_pull(&format!("a/b:{tag}"), 1);
@@ -616,7 +641,9 @@ async fn the_oldest_days_of_a_log_that_is_too_large_are_deleted() {
     assert_eq!(fixture.segments.days().await.unwrap(), [TODAY.before(1), TODAY], "whole days");
     assert_eq!(fixture.retention.space.stored(), 6 * 4096);
     fixture.write().await;
-    assert_eq!(fixture.images().await, ["audit_log.delete_day"; 2], "the log says what it lacks");
+    let filter = AuditFilter { kind: Some(RecordKind::Change), ..AuditFilter::default() };
+    let changes = fixture.query(EventSearch { filter, ..all_records() }).await;
+    assert_eq!(images(&changes), ["audit_log.delete_day"; 2], "the log says what it lacks");
 
     fixture.retention.space.set_limit(2 * 4096, 1);
     fixture.retention.apply(&mut sizes).await.unwrap();
@@ -638,13 +665,13 @@ async fn repeated_pulls_are_counted_in_one_record() {
     assert_eq!(fixture.images().await.len(), 11, "the first ten, and the other one");
     fixture.clock.advance(Duration::from_secs(60));
     fixture.tasks.writer.tick().await;
-    let page = fixture.query(all_records()).await;
-    let counted: Vec<_> = page.records.iter().filter(|record| record.count.is_some()).collect();
+    let records = fixture.records().await;
+    let counted: Vec<_> = records.iter().filter(|record| record.count.is_some()).collect();
     let [record] = counted[..] else { panic!("expected one record: {counted:?}") };
     let RecordBody::Pull(pull) = &record.body else { panic!("{record:?}") };
     assert_eq!((record.count, &*pull.image, &*pull.reference, pull.bytes), (Some(990), "a/b", "loop", 990 * 7));
     assert_eq!(record.first_at.as_ref(), Some(&record.at));
-    assert_eq!(page.records.len(), 12);
+    assert_eq!(records.len(), 12);
     assert_eq!(fixture.observed.load(Ordering::Relaxed), 1001, "the statistics count all of them");
 }
 
@@ -665,7 +692,7 @@ async fn changed_and_forged_files_are_reported() {
     assert!(fixture.upload().await);
 
     let is_unverified = async |fixture: &Fixture| -> Vec<bool> {
-        fixture.query(all_records()).await.records.iter().map(|record| record.is_unverified).collect()
+        fixture.records().await.iter().map(|record| record.is_unverified).collect()
     };
     assert_eq!(is_unverified(&fixture).await, [false]);
     assert!(!fixture.has_metric("roadstead_audit_unverified_total", ""));
@@ -708,13 +735,10 @@ async fn three_gateways(fixture: &Fixture) -> Vec<String> {
 async fn records_of_all_gateways_are_paginated_newest_first() {
     let fixture = fixture().await;
     let all = three_gateways(&fixture).await;
-    for take in [1, 7, 100, 999, 2400] {
-        for skip in [0, 3 * take, 2400 - take, 2400] {
-            let page = fixture.query(AuditSearch { skip, take, ..all_records() }).await;
-            let expected: Vec<_> = all.iter().skip(skip).take(take).cloned().collect();
-            assert_eq!((images(&page), page.has_next), (expected, skip + take < 2400), "{skip} {take}");
-            assert_eq!(page.looked_back_to, None);
-        }
+
+    for size in [100, 999, 2400] {
+        let events = super::event_tests::paged(&fixture, all_records().period, size).await;
+        assert_eq!(images(&EventPage { events, ..EventPage::default() }), all, "{size}");
     }
 }
 
@@ -725,41 +749,22 @@ async fn a_query_for_the_newest_records_reads_only_the_newest_segments() {
     // The segments of the first minutes fail, but the query does not need them.
     fixture.store.fail_at(Op::Get, "-0000000000000000.", When::Always, FaultKind::Unavailable);
     fixture.store.fail_at(Op::Get, "-0000000000000001.", When::Always, FaultKind::Unavailable);
-    let page = fixture.query(AuditSearch { take: 20, ..all_records() }).await;
+
+    let page = fixture.reader.events(GroupId(1), all_records(), 20).await.unwrap();
     assert_eq!(images(&page), all[..20]);
-    let whole = fixture.reader.read(GroupId(1), &AuditSearch { take: 2400, ..all_records() }).await;
+    let whole = fixture.reader.events(GroupId(1), all_records(), 2400).await;
     assert!(whole.is_err(), "a segment that cannot be read is an error");
 }
 
 #[tokio::test]
-async fn a_large_segment_is_read_again_only_for_records_before_its_tail() {
+async fn the_newest_record_is_found_anywhere_in_a_growing_file() {
     let mut fixture = fixture().await;
-    let at = |millis| NOON.after(Duration::from_millis(millis));
-    for number in 0..100 {
-        fixture.log.change(change(at(number), &format!("n{number}"), ("upstream", 1), 10_000)).await;
-    }
-    fixture.write().await;
-    fixture.close_active_file().await;
-    assert!(fixture.upload().await);
-    let newest = AuditSearch { take: 2, ..all_records() };
-    assert_eq!(images(&fixture.query(newest.clone()).await), ["n99", "n98"]);
-    assert_eq!(fixture.images().await.len(), 100);
-
-    fixture.store.fail_at(Op::Get, ".jsonl", When::Always, FaultKind::Unavailable);
-    assert_eq!(images(&fixture.query(newest).await), ["n99", "n98"]);
-    assert!(fixture.reader.read(GroupId(1), &all_records()).await.is_err());
-}
-
-#[tokio::test]
-async fn the_newest_record_is_found_before_the_tail_of_a_growing_file() {
-    let mut fixture = fixture().await;
-    let newest = AuditSearch { take: 1, ..all_records() };
     for (millis, action, size, expected) in
         [(9, "first", 1, "first"), (1, "large", 200_000, "first"), (2, "late", 1, "first"), (10, "last", 1, "last")]
     {
         fixture.log.change(change(NOON.after(Duration::from_millis(millis)), action, ("upstream", 1), size)).await;
         fixture.write().await;
-        assert_eq!(images(&fixture.query(newest.clone()).await), [expected], "after {action}");
+        assert_eq!(fixture.images().await[0], expected, "after {action}");
     }
 }
 
@@ -769,10 +774,10 @@ async fn records_are_filtered_by_time() {
     let all = three_gateways(&fixture).await;
     let from = NOON.after(Duration::from_millis(120_000));
     let to = NOON.after(Duration::from_millis(120_700));
-    let page = fixture.query(AuditSearch { from, to, ..all_records() }).await;
+    let page = fixture.query(during(from..to)).await;
     assert_eq!(images(&page), ["c0200", "b0200", "a0200"], "`to` is exclusive");
-    assert_eq!(images(&fixture.query(AuditSearch { from: to, to: from, ..all_records() }).await), [""; 0]);
-    let yesterday = AuditSearch { to: TODAY.start(), ..all_records() };
+    assert_eq!(images(&fixture.query(during(to..from)).await), [""; 0]);
+    let yesterday = during(Timestamp(0)..TODAY.start());
     assert_eq!(images(&fixture.query(yesterday).await), [""; 0]);
     assert_eq!(all.len(), 2400);
 }
@@ -783,7 +788,7 @@ async fn queries_that_continue_where_the_last_one_stopped_return_every_record_on
     // More files cover each moment than a query may read, and they span two hours.
     fixture.reader.files_max = 2;
     let mut expected = Vec::new();
-    for minute in 0..6 {
+    for minute in 0..12 {
         for gateway in 0..3 {
             let at = NOON.before(Duration::from_mins(3)).after(Duration::from_millis(minute * 60_000 + gateway));
             let action = format!("n{minute}{gateway}");
@@ -798,13 +803,13 @@ async fn queries_that_continue_where_the_last_one_stopped_return_every_record_on
     loop {
         let page = fixture.query(query.clone()).await;
         found.extend(images(&page));
-        let Some(back_to) = page.looked_back_to else { break };
-        assert!(back_to < query.to, "the query made no progress");
-        query.to = back_to;
+        let Some(cursor) = page.next else { break };
+        assert!(query.cursor.is_none_or(|last| cursor.before < last.before), "the query made no progress");
+        query.cursor = Some(cursor);
     }
 
     assert_eq!(found, expected);
-    assert!(query.to < all_records().to, "one query read everything");
+    assert!(query.cursor.is_some(), "one query read everything");
 }
 
 #[tokio::test]
@@ -814,7 +819,7 @@ async fn a_query_touches_only_the_hours_and_the_kind_that_it_needs() {
     for tag in ["noon", "later"] {
         fixture.record_pull(&format!("a/b:{tag}"), 1);
         fixture.write().await;
-        fixture.clock.advance(Duration::from_hours(1));
+        fixture.clock.advance(Duration::from_mins(70));
     }
     fixture.tasks.writer.close().await;
     assert!(fixture.upload().await);
@@ -824,11 +829,11 @@ async fn a_query_touches_only_the_hours_and_the_kind_that_it_needs() {
     };
 
     let filter = AuditFilter { kind: Some(RecordKind::Change), ..AuditFilter::default() };
-    assert_eq!(images(&fixture.query(AuditSearch { filter, ..all_records() }).await), ["token.create"]);
+    assert_eq!(images(&fixture.query(EventSearch { filter, ..all_records() }).await), ["token.create"]);
     assert_eq!(listed_hours(), ["changes-12"]);
 
-    let from = NOON.after(Duration::from_hours(1));
-    assert_eq!(images(&fixture.query(AuditSearch { from, ..all_records() }).await), ["a/b:later"]);
+    let later = during(NOON.after(Duration::from_mins(70))..all_records().period.end);
+    assert_eq!(images(&fixture.query(later).await), ["a/b:later"]);
     assert_eq!(listed_hours(), ["changes-12", "pulls-13"]);
 }
 
@@ -838,8 +843,8 @@ async fn a_query_that_times_out_without_progress_fails() {
     put_unverified(&fixture, "gw", NOON, 1, b"").await;
     fixture.store.fail_at(Op::Get, ".jsonl", When::Always, FaultKind::Held(Gate::default()));
 
-    let query = AuditSearch { to: NOON.after(Duration::from_secs(1)), ..all_records() };
-    let page = fixture.reader.read(GroupId(1), &query).await;
+    let query = during(NOON..NOON.after(Duration::from_secs(1)));
+    let page = fixture.reader.events(GroupId(1), query, 10).await;
 
     assert!(matches!(page, Err(AuditError::Slow)), "{page:?}");
 }
@@ -850,15 +855,15 @@ async fn a_slow_query_reports_how_far_it_got_and_blocks_no_other_group() {
     let fixture = fixture().await;
     let all = three_gateways(&fixture).await;
     let gate = Gate::default();
-    fixture.store.fail_at(Op::Get, "-0000000000000004.", When::Always, FaultKind::Held(gate.clone()));
-    let query = AuditSearch { take: 2400, ..all_records() };
-    let newest = AuditSearch { take: 20, ..all_records() };
+    let earlier = NOON.before(Duration::from_mins(30));
+    put_unverified(&fixture, "slow", earlier, 0, &change(earlier, "oldest", ("x", 1), 1).line("slow").encode()).await;
+    fixture.store.fail_at(Op::Get, "slow-", When::Always, FaultKind::Held(gate.clone()));
 
     // Two queries run. The next two start when those time out, and the last two have waited too long by then.
-    let slow = (0..3 * AUDIT_QUERIES_PER_GROUP_MAX).map(|_| fixture.reader.read(GroupId(1), &query));
+    let slow = (0..3 * AUDIT_QUERIES_PER_GROUP_MAX).map(|_| fixture.reader.events(GroupId(1), all_records(), 2400));
     let other = async {
         gate.arrival().await;
-        images(&fixture.reader.read(GroupId(2), &newest).await.unwrap())
+        images(&fixture.reader.events(GroupId(2), all_records(), 20).await.unwrap())
     };
     let began = tokio::time::Instant::now();
     let ((outcome, at), slow) = tokio::join!(other.map(|page| (page, began.elapsed())), join_all(slow));
@@ -867,12 +872,12 @@ async fn a_slow_query_reports_how_far_it_got_and_blocks_no_other_group() {
     assert!(at < limits::SCAN_TIMEOUT, "{at:?}");
     assert!(began.elapsed() < 3 * limits::SCAN_TIMEOUT, "{:?}", began.elapsed());
     let page = slow.into_iter().next().unwrap().unwrap();
-    let back_to = page.looked_back_to.expect("the query read everything");
-    assert!(page.records.len() > 1000 && images(&page) == all[..page.records.len()]);
+    assert!(page.next.is_some(), "the query read everything");
+    assert!(!page.events.is_empty() && images(&page) == all[..page.events.len()]);
 
     gate.open();
-    let rest = fixture.query(AuditSearch { to: back_to, ..query }).await;
-    assert_eq!((page.records.len() + rest.records.len(), rest.looked_back_to), (2400, None));
+    let rest = fixture.query(EventSearch { cursor: page.next, ..all_records() }).await;
+    assert_eq!((page.events.len() + rest.events.len(), rest.next), (2401, None));
 }
 
 #[tokio::test]

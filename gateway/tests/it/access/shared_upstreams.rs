@@ -20,7 +20,8 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 async fn with_other(mut gateway: GatewayFixture) -> GatewayFixture {
     let group = "other".parse().unwrap();
     let name = "other".parse().unwrap();
-    let create = CreateRegistry { group, create_group: true, name, description: None, at_most: 10 };
+    let create =
+        CreateRegistry { group, create_group: true, name, description: None, at_most: 10, auto_upstreams: false };
     gateway.meta.propose(Command::CreateRegistry(create)).await.unwrap();
     let link = Command::Link { registry: OTHER_GROUP, upstream: UpstreamId(1), at_most: 10, across_groups: true };
     gateway.meta.propose(link).await.unwrap();
@@ -138,7 +139,8 @@ async fn a_change_of_another_group_does_not_repeat_a_request() {
         gateway.upstream().wait_for(|counters| counters.total() > 0).await;
         let group = "other".parse().unwrap();
         let name = "other".parse().unwrap();
-        let create = CreateRegistry { group, create_group: true, name, description: None, at_most: 10 };
+        let create =
+            CreateRegistry { group, create_group: true, name, description: None, at_most: 10, auto_upstreams: false };
         gateway.meta.propose(Command::CreateRegistry(create)).await.unwrap();
         let url = format!("{}/v2/virtual_registries/container/2/{}", gateway.base(), manifest("a", "x"));
         let before = format!("{}/v2/virtual_registries/container/3/{}", gateway.base(), manifest("a", "x"));

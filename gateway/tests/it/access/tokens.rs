@@ -56,6 +56,7 @@ async fn another_group(gateway: &GatewayFixture) -> GroupId {
         name: "theirs".parse().unwrap(),
         description: None,
         at_most: 10,
+        auto_upstreams: false,
     };
     let Outcome::RegistryCreated { group, .. } = gateway.meta.propose(Command::CreateRegistry(create)).await.unwrap()
     else {

@@ -82,6 +82,7 @@ impl ApiFixture {
             name: format!("r{number}").parse().unwrap(),
             description: None,
             at_most: usize::MAX,
+            auto_upstreams: false,
         };
         let Outcome::RegistryCreated { registry, .. } = self.does(Command::CreateRegistry(create)).await else {
             panic!("a registry")
@@ -171,6 +172,7 @@ impl ApiFixture {
             | "showRegistry" => of(registry, None),
             "updateRegistryV4" => of(registry, Some(name)),
             "updateRegistry" => of(registry, Some(json!({ "anonymous_pull": true }))),
+            "restoreHost" => of(registry, Some(json!({ "host": "nvcr.io" }))),
             "replaceRegistryUpstreams" => of(registry, Some(json!({ "upstream_ids": [loose, upstream] }))),
             "testNewUpstreamV4" => of(group, Some(address)),
             "testNewUpstream" => of(group, Some(json!({ "url": address["url"] }))),
@@ -226,7 +228,7 @@ impl ApiFixture {
                 self.policy(group, false).await;
                 of(group, Some(json!({})))
             }
-            "listGroups" | "showCaller" | "showConfiguration" | "listExpiries" | "showAttention" => {
+            "listGroups" | "showCaller" | "showConfiguration" | "listExpiries" | "showAttention" | "showCoverage" => {
                 Case::new(Scope::Everyone, plain, None)
             }
             "showCluster" => admins(plain, None),
@@ -255,7 +257,7 @@ impl ApiFixture {
                 let path = format!("{plain}?registry_id={registry}&image=library/alpine:3.20");
                 Case::new(Scope::Group, path, None)
             }
-            "listRegistries" | "listUpstreams" | "listAuditRecords" | "listUsage" | "showStorage" => {
+            "listRegistries" | "listUpstreams" | "listUsage" | "showStorage" => {
                 Case::new(Scope::Group, format!("{plain}?group_id={group}"), None)
             }
             "listAuditEvents" | "exportAuditEvents" => {

@@ -88,6 +88,7 @@ async fn a_group_takes_no_images_in_use_from_another() {
         name: "other".parse().unwrap(),
         description: None,
         at_most: 10,
+        auto_upstreams: false,
     };
     let Ok(Outcome::RegistryCreated { registry, .. }) = gateway.meta.propose(Command::CreateRegistry(other)).await
     else {

@@ -57,6 +57,7 @@ impl ApiFixture {
             name: "theirs".parse().unwrap(),
             description: None,
             at_most: 10,
+            auto_upstreams: false,
         };
         gateway.meta.propose(Command::CreateRegistry(registry)).await.unwrap();
         for (text, group, role) in TOKENS {
@@ -139,6 +140,12 @@ impl ApiClient<'_> {
 
     pub(crate) async fn get(self, path: &str) -> Reply {
         self.call(Method::GET, path, None).await
+    }
+
+    /// The records of the newest events in the audit log, as a list.
+    pub(crate) async fn audit_records(self, query: &str) -> Reply {
+        let reply = self.get(&format!("/api/v1/audit/events?{query}")).await;
+        Reply { body: records_of(&reply.body).into(), ..reply }
     }
 
     pub(crate) async fn post(self, path: &str, body: Value) -> Reply {
@@ -227,4 +234,10 @@ impl Reply {
 pub(crate) fn is_time(value: &Value) -> bool {
     let text = value.as_str().unwrap_or_default();
     text.len() == 24 && text.ends_with('Z') && text.as_bytes()[10] == b'T' && text.as_bytes()[19] == b'.'
+}
+
+/// The records in a page of audit events. An error has none.
+pub(crate) fn records_of(page: &Value) -> Vec<Value> {
+    let events = page["events"].as_array().into_iter().flatten();
+    events.flat_map(|event| event["records"].as_array().unwrap().clone()).collect()
 }

@@ -35,7 +35,7 @@ use roadstead_storage::testing::signing::SigningStore;
 use roadstead_synthetic::registry::{self, Upstream};
 use roadstead_upstream::ReqwestExchange;
 use roadstead_upstream::transport::connection_settings::Transport;
-use roadstead_upstream::transport::private_addresses::{NameResolver, NetworkPolicy, SystemNames};
+use roadstead_upstream::transport::private_addresses::{NameResolver, NetworkPolicy};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -44,6 +44,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::pulls::docker_hub::RedirectToUpstream;
 pub(crate) use crate::support::answer::{Answer, blob, manifest, read};
+use crate::support::internet::{LocalNames, PublicHosts, WithPublicHosts};
 use crate::support::lease_connection::LeaseConnection;
 use crate::tags::clocks::CorrectDate;
 
@@ -73,6 +74,8 @@ pub(crate) struct GatewayFixture {
     transport: Transport,
     /// Resolves the host names of upstreams.
     names: Arc<dyn NameResolver>,
+    /// Take effect at the next start.
+    pub(crate) public_hosts: Option<Arc<PublicHosts>>,
     /// Take effect at the next start.
     pub(crate) timeouts: Timeouts,
     /// The content of the key file.
@@ -167,7 +170,8 @@ impl GatewayFixture {
             prefetch: None,
             mirror: Some(RegistryId(1)),
             transport: to_loopback(),
-            names: Arc::new(SystemNames),
+            names: Arc::new(LocalNames),
+            public_hosts: None,
             timeouts: Timeouts { stale: STALE, takeover: TIMEOUT, slow_download: TIMEOUT, ..Timeouts::default() },
             keys: KEY.to_owned(),
             as_hub: false,
@@ -294,6 +298,7 @@ impl GatewayFixture {
             group_path: "default".into(),
             registry_name: "default".into(),
             upstreams: self.settings.clone(),
+            auto_upstreams: false,
         };
         self.meta.propose(Command::Bootstrap(bootstrap)).await.unwrap();
         // Tests count the requests for names of one word.
@@ -394,6 +399,10 @@ impl GatewayFixture {
         } else {
             Arc::new(exchange)
         };
+        let exchange = match &self.public_hosts {
+            Some(hosts) => Arc::new(WithPublicHosts(exchange, Arc::clone(hosts))),
+            None => exchange,
+        };
         let components = Components {
             nodes: None,
             meta: Arc::clone(&self.meta) as Arc<_>,
@@ -447,6 +456,14 @@ impl GatewayFixture {
     pub(crate) async fn restart(&mut self) {
         self.stop().await;
         self.start_gateway().await;
+    }
+
+    /// The text of the audit files that are still on the gateway's disk, whether or not they have been uploaded.
+    pub(crate) fn spooled_audit_lines(&self) -> String {
+        let dir = self.folder.path().join("audit/test");
+        let files = [dir.join("uncounted"), dir].into_iter().filter_map(|dir| std::fs::read_dir(dir).ok()).flatten();
+        let paths = files.map(|file| file.unwrap().path()).filter(|path| path.to_string_lossy().contains(".jsonl"));
+        paths.filter_map(|path| std::fs::read_to_string(path).ok()).collect()
     }
 
     /// Restarts the gateway with these redirect settings, over a store with presigned URLs.

@@ -4,6 +4,7 @@ pub(crate) mod answer;
 pub(crate) mod api;
 pub(crate) mod ci_system;
 pub(crate) mod gateway;
+pub(crate) mod internet;
 pub(crate) mod lease_connection;
 pub(crate) mod random;
 mod recording;

@@ -70,6 +70,7 @@ async fn first_answer_after_push(gateway: &GatewayFixture, other: &OtherGateway,
         name: "later".parse().unwrap(),
         description: None,
         at_most: 10,
+        auto_upstreams: false,
     };
     gateway.meta.propose(Command::CreateRegistry(registry)).await.unwrap();
     let link = Command::Link { registry: RegistryId(2), upstream: UpstreamId(1), at_most: 10, across_groups: false };

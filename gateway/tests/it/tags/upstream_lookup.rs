@@ -209,6 +209,7 @@ async fn tag_lists_and_other_registries_do_not_use_the_lower_upstream_either() {
         name: "other".parse().unwrap(),
         description: None,
         at_most: 10,
+        auto_upstreams: false,
     };
     gateway.meta.propose(Command::CreateRegistry(other)).await.unwrap();
     for upstream in [UpstreamId(1), UpstreamId(2)] {

@@ -287,6 +287,7 @@ async fn private_blob_redirects_allow_nothing_else_and_are_recommended_only_wher
             referred_by,
             group: None,
             ca: None,
+            is_public_only: false,
         };
 
         let sent = exchange.send(request).await;

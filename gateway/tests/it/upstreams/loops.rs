@@ -65,6 +65,7 @@ async fn an_upstream_may_be_another_registry_of_the_same_cluster() {
         name: "inner".parse().unwrap(),
         description: None,
         at_most: 10,
+        auto_upstreams: false,
     };
     gateway.meta.propose(Command::CreateRegistry(create)).await.unwrap();
     lead(&gateway, 1, &registry_of(&gateway, 2)).await;
@@ -135,7 +136,8 @@ async fn an_upstream_does_not_get_the_access_of_local_clients() {
 
     let group = "other".parse().unwrap();
     let name = "other".parse().unwrap();
-    let create = CreateRegistry { group, create_group: true, name, description: None, at_most: 10 };
+    let create =
+        CreateRegistry { group, create_group: true, name, description: None, at_most: 10, auto_upstreams: false };
     gateway.meta.propose(Command::CreateRegistry(create)).await.unwrap();
     let url = format!("{}/v2/virtual_registries/container/1", local.base());
     let settings = UpstreamSettings::new("theirs", url.parse().unwrap());

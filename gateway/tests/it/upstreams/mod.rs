@@ -3,6 +3,7 @@
 mod answer_table;
 mod error_kinds;
 mod fair_queuing;
+mod first_use;
 mod forbidden_addresses;
 mod loops;
 mod password_sources;

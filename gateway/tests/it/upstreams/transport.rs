@@ -187,6 +187,7 @@ async fn a_request_is_repeated_if_the_server_closes_its_idle_connection_just_the
         referred_by: None,
         group: None,
         ca: None,
+        is_public_only: false,
     };
 
     let exchange = ReqwestExchange::new(&to_loopback()).unwrap();
@@ -300,7 +301,8 @@ async fn another_group_cannot_use_the_client_certificate() {
 
     let group = "other".parse().unwrap();
     let name = "other".parse().unwrap();
-    let create = CreateRegistry { group, create_group: true, name, description: None, at_most: 10 };
+    let create =
+        CreateRegistry { group, create_group: true, name, description: None, at_most: 10, auto_upstreams: false };
     gateway.meta.propose(Command::CreateRegistry(create)).await.unwrap();
     let settings = UpstreamSettings::new("same", gateway.upstream().url().parse().unwrap());
     gateway.meta.propose(Command::CreateUpstream { registry: RegistryId(2), settings, at_most: 10 }).await.unwrap();
@@ -379,6 +381,7 @@ async fn connection_errors_state_cause_and_remedy() {
             referred_by: None,
             group: None,
             ca: None,
+            is_public_only: false,
         };
 
         match ReqwestExchange::new(&transport).unwrap().send(request).await {

@@ -25,6 +25,7 @@ fn label(field: &str) -> String {
         "ca" => "CA certificates",
         "ttl_seconds" => "TTL",
         "cadence" => "Time between runs",
+        "auto_upstreams" => "Create upstreams on first use",
         "expires_at" => "Expiry",
         "fall_through" => "Ask later upstreams for missing tags",
         "host_only" => "Only for names that include its host",
@@ -57,9 +58,10 @@ fn label(field: &str) -> String {
 /// Formats a time, a duration or a choice. `None` for any other value, which is shown as it was recorded.
 fn value(field: &str, text: &str, clock: &LocalClock) -> Option<String> {
     let number = || text.parse::<u64>().ok();
-    let is_switch = ["anonymous_pull", "enabled", "fall_through", "hardened", "host_only", "official_images"]
-        .contains(&field)
-        || field.starts_with("notify_on_");
+    let is_switch =
+        ["anonymous_pull", "auto_upstreams", "enabled", "fall_through", "hardened", "host_only", "official_images"]
+            .contains(&field)
+            || field.starts_with("notify_on_");
 
     Some(match (field, text) {
         (_, "true") if is_switch => "yes".to_owned(),

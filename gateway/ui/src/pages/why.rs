@@ -142,7 +142,7 @@ impl<'a> WhyPage<'a> {
         let registry = self.story.and_then(|story| story.registry_id);
         let mut upstreams = upstreams
             .iter()
-            .filter(|upstream| upstream.registry_upstreams.iter().any(|link| Some(link.registry_id) == registry))
+            .filter(|upstream| upstream.registry_ids().any(|id| Some(id) == registry))
             .map(|upstream| &upstream.common);
         let at_fault = self.story.and_then(|story| story.upstream.as_deref());
         let upstream = upstreams.find(|upstream| Some(upstream.name.as_str()) == at_fault);

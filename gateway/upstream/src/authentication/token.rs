@@ -222,6 +222,7 @@ impl UpstreamTokens {
             is_own: sent.is_own,
             credentials,
             ca: settings.ca.clone(),
+            is_public_only: settings.is_automatic(),
             account,
         };
 
@@ -254,6 +255,7 @@ struct TokenFetch {
     is_own: bool,
     credentials: Option<HeaderValue>,
     ca: Option<Arc<str>>,
+    is_public_only: bool,
     account: UpstreamAccount,
 }
 
@@ -405,6 +407,7 @@ impl TokenFetch {
                 referred_by: chain.referred_by,
                 group: Some(self.account.group),
                 ca: self.ca.clone(),
+                is_public_only: self.is_public_only,
             };
             let response = error_context::send(&*self.tokens.exchange, request).await?;
             if !is_redirect(response.status) {

@@ -114,6 +114,7 @@ impl CloudApi {
             referred_by: None,
             group: None,
             ca: None,
+            is_public_only: false,
         };
 
         let response = self.exchange.send(request).await.map_err(|error| error.to_string())?;

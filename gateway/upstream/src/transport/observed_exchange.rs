@@ -66,8 +66,8 @@ impl HttpExchange for ObservedExchange {
 
         // The `Date` header of a response is used to check this gateway's clock, but only if it comes from the upstream
         // itself. A redirect may lead to a CDN, which may return a cached, old date. A request without a `group` goes
-        // to an identity provider, and is not used either.
-        let is_upstream = request.referred_by.is_none() && request.group.is_some();
+        // to an identity provider, and is not used either. Nor is a host that any client can name.
+        let is_upstream = request.referred_by.is_none() && request.group.is_some() && !request.is_public_only;
         let server = is_upstream.then(|| request.url.authority().to_owned());
         let source = if request.group == Some(GroupId(1)) {
             TimeSource::UpstreamOfFirstGroup

@@ -3,11 +3,14 @@
 //! Each request uses the client for the origin of its URL, also after a redirect. Blobs use HTTP/1.1 unless an origin
 //! is configured otherwise. Each download then has a connection, and thereby a TCP window, of its own, whereas HTTP/2
 //! would send all downloads from a host through one.
+//!
+//! Requests for automatic upstreams use a second set of clients, whose network policy allows only public addresses. They
+//! never find a pooled connection to a private address, wherever a redirect, a token realm or a changed DNS record leads.
 
 use std::collections::HashMap;
 use std::fmt;
 use std::future::ready;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -18,14 +21,16 @@ use http::{HeaderValue, Version};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::Mutex;
 use reqwest::tls::TlsInfo;
-use roadstead_base::http_exchange::{ExchangeError, ForbiddenAddress, HttpExchange, HttpRequest, HttpResponse};
+use roadstead_base::http_exchange::{
+    AddressRemedy, ExchangeError, ForbiddenAddress, HttpExchange, HttpRequest, HttpResponse,
+};
 use roadstead_https::Proxies;
 use roadstead_proto::configuration::upstream::UpstreamUrl;
 use roadstead_proto::limits;
 use roadstead_storage::error::with_causes;
 use url::{Host, Url};
 
-use super::connection_settings::{Certificates, ConnectionSettings, HttpVersion, Transport};
+use super::connection_settings::{Certificates, ConnectionSettings, HttpVersion, OriginConnection, Transport};
 use super::error::{connection_error, exchange_error, is_broken};
 use super::ipv6_tunnel::{TunnelClient, tunnel_client};
 use super::private_addresses::{
@@ -60,6 +65,9 @@ pub struct ReqwestExchange {
     resolver: Arc<GuardedResolver>,
     transport: Arc<Transport>,
     by_ca: Arc<Mutex<ClientsByCa>>,
+    names: Arc<dyn NameResolver>,
+    /// Sends the requests that are `is_public_only`. Created on first use.
+    public: Arc<OnceLock<Result<Self, TransportError>>>,
 }
 
 impl fmt::Debug for ReqwestExchange {
@@ -70,7 +78,7 @@ impl fmt::Debug for ReqwestExchange {
 }
 
 /// The transport could not be set up.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, Clone, thiserror::Error)]
 #[error("the HTTP client for upstreams cannot be set up: {0}")]
 pub struct TransportError(String);
 
@@ -132,7 +140,7 @@ impl ReqwestExchange {
     pub fn resolving(transport: &Transport, names: Arc<dyn NameResolver>) -> Result<Self, TransportError> {
         let proxies = [&Proxies::of_process().https, &Proxies::of_process().http].into_iter().flatten();
         let proxies = proxies.filter_map(|proxy| proxy.target.uri().host()).map(str::to_owned).collect();
-        let resolver = Arc::new(GuardedResolver::new(names, transport.network.clone(), proxies));
+        let resolver = Arc::new(GuardedResolver::new(Arc::clone(&names), transport.network.clone(), proxies));
 
         let default_settings = ConnectionSettings::default();
         let default_clients = Clients::new(transport, &default_settings, &resolver)?;
@@ -153,7 +161,28 @@ impl ReqwestExchange {
             resolver,
             transport: Arc::new(transport.clone()),
             by_ca: Arc::default(),
+            names,
+            public: Arc::default(),
         })
+    }
+
+    /// The transport for a request of an automatic upstream to `url`.
+    fn public_for(&self, url: &Url) -> Result<&Self, ExchangeError> {
+        // Upstreams with the same address share their downloads, so leaving out the certificate would not be enough.
+        let has_identity =
+            |connection: &OriginConnection| connection.settings.identity.is_some() && connection.host.is_host_of(url);
+        let obstacle = if url.scheme() != "https" || url.port().is_some() {
+            "use only HTTPS on port 443"
+        } else if Proxies::of_process().for_url(url).is_some() {
+            "do not use the proxy, behind which addresses cannot be checked"
+        } else if self.transport.connections.iter().any(has_identity) {
+            "do not use hosts that have a client certificate"
+        } else {
+            let public = self.public.get_or_init(|| Self::resolving(&self.transport.public(), Arc::clone(&self.names)));
+            return public.as_ref().map_err(|error| ExchangeError::Connection(error.to_string().into()));
+        };
+        let text = format!("automatic upstreams {obstacle}; create an upstream with `roadstead upstream create`");
+        Err(ExchangeError::Connection(text.into()))
     }
 
     /// The clients that also trust an upstream's own certificate authorities, `ca`. They are created on first use.
@@ -290,6 +319,18 @@ impl HttpExchange for ReqwestExchange {
     }
 
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, ExchangeError> {
+        if request.is_public_only {
+            let public = self.public_for(&request.url)?;
+            let referral = request.referred_by.map(|_| Referral::Other);
+            let response = on_behalf_of(request.group, public.exchange(request, referral)).await;
+            return response.map_err(|error| match error {
+                ExchangeError::Forbidden(address) => {
+                    ForbiddenAddress { remedy: AddressRemedy::CreateUpstream, ..address }.into()
+                }
+                other => other,
+            });
+        }
+
         let referral = self.referral(&request);
         let response = on_behalf_of(request.group, self.exchange(request, referral)).await;
         match referral {
@@ -313,7 +354,8 @@ impl ReqwestExchange {
     }
 
     async fn exchange(&self, request: HttpRequest, referral: Option<Referral>) -> Result<HttpResponse, ExchangeError> {
-        let HttpRequest { method, url, mut headers, body: content, timeout, bulk, referred_by, group, ca } = request;
+        let HttpRequest { method, url, mut headers, body: content, timeout, bulk, referred_by, group, ca, .. } =
+            request;
         let is_at_private_host = referral == Some(Referral::BlobAtPrivateHost);
         self.resolver.admit(&url).await?;
         if let Some(group) = group

@@ -33,6 +33,7 @@ pub(crate) fn bootstrap(context: &mut Context<'_>, bootstrap: &Bootstrap) -> Res
     let id = RegistryId(context.counters.last_registry);
     let mut registry = Registry::new(id, group.id, bootstrap.registry_name.clone(), context.revision, now);
     registry.official_images = true;
+    registry.auto_upstreams = bootstrap.auto_upstreams;
     registry.prefix = prefixes::choose(context, &group, &registry)?;
 
     context.store(&group)?;

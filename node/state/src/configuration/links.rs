@@ -1,13 +1,14 @@
 //! Links between virtual registries and upstreams. A link gives one upstream a position in a registry's lookup order.
 //!
-//! Invariants: the positions of a registry's links run from 1 without gaps. An upstream is linked at most once to a
+//! Invariants: the positions of a registry's links run from 1 without gaps, apart from those of
+//! [automatic upstreams](super::automatic_upstreams). An upstream is linked at most once to a
 //! registry. Each change invalidates the registry's routes (its records of which upstream serves each tag). A registry
 //! that allows anonymous pulls uses no upstream of another group, unless an admin decided so. This is checked when an
 //! upstream is linked, when anonymous pulls are allowed, and when the address or account of an upstream changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use roadstead_proto::configuration::registry::{Link, LinkId, Registry, RegistryId, UpstreamId};
+use roadstead_proto::configuration::registry::{GroupId, Link, LinkId, Registry, RegistryId, UpstreamId};
 use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::refusal::Refusal;
 
@@ -15,8 +16,15 @@ use super::size_limit;
 use crate::rows::RowsError;
 use crate::{ApplyError, Context};
 
-/// The links that attach upstreams to a virtual registry, in the order in which the upstreams are asked.
+/// The lookup order of a virtual registry, which leaves out its automatic upstreams.
 pub(super) fn of_registry(context: &Context<'_>, registry: RegistryId) -> Result<Vec<Link>, ApplyError> {
+    let mut links = including_automatic(context, registry)?;
+    links.retain(|link| !link.is_automatic());
+    Ok(links)
+}
+
+/// All links of a virtual registry, in the order in which the upstreams are asked.
+pub(super) fn including_automatic(context: &Context<'_>, registry: RegistryId) -> Result<Vec<Link>, RowsError> {
     let mut links = among(context, context.transaction.as_ref().map(|all| all.links_of_registry(registry)))?;
     links.retain(|link| link.registry == registry);
     links.sort_by_key(|link| link.position);
@@ -116,8 +124,9 @@ pub(super) fn invalidate_routes(context: &mut Context<'_>, id: RegistryId) -> Re
 /// Detaches an upstream from a virtual registry, and renumbers the remaining upstreams. The registry also forgets which
 /// upstream serves each tag.
 pub(super) fn remove(context: &mut Context<'_>, registry: RegistryId, upstream: UpstreamId) -> Result<(), ApplyError> {
-    let (removed, remaining): (Vec<_>, Vec<_>) =
-        of_registry(context, registry)?.into_iter().partition(|link| link.upstream == upstream);
+    let (removed, mut remaining): (Vec<_>, Vec<_>) =
+        including_automatic(context, registry)?.into_iter().partition(|link| link.upstream == upstream);
+    remaining.retain(|link| !link.is_automatic());
     for link in removed {
         context.delete::<Link>(link.id)?;
     }
@@ -126,7 +135,34 @@ pub(super) fn remove(context: &mut Context<'_>, registry: RegistryId, upstream: 
 }
 
 fn link(context: &Context<'_>, id: LinkId) -> Result<Link, ApplyError> {
-    Ok(context.find(id)?.ok_or(Refusal::NoLink(id))?)
+    Ok(context.find::<Link>(id)?.filter(|link| !link.is_automatic()).ok_or(Refusal::NoLink(id))?)
+}
+
+/// Fails unless a registry of `group` may add an upstream to its lookup order.
+fn check_linkable(
+    context: &Context<'_>,
+    group: GroupId,
+    id: UpstreamId,
+    across_groups: bool,
+) -> Result<(), ApplyError> {
+    let upstream = context.upstream(id)?;
+    if upstream.group != group && !across_groups {
+        return Err(Refusal::OtherGroup(id).into());
+    }
+    if upstream.settings.is_automatic() {
+        return Err(Refusal::AutomaticUpstream(id).into());
+    }
+    Ok(())
+}
+
+/// Appends an upstream that is no longer automatic to the lookup order of its registry.
+pub(super) fn give_position(context: &mut Context<'_>, upstream: UpstreamId) -> Result<(), ApplyError> {
+    let registry = *registries_using(context, upstream)?.first().ok_or(Refusal::NoUpstream(upstream))?;
+    let position = next_position(&of_registry(context, registry)?, usize::MAX)?;
+    let link = including_automatic(context, registry)?.into_iter().find(|link| link.upstream == upstream);
+
+    context.store(&Link { position, ..link.ok_or(Refusal::NoUpstream(upstream))? })?;
+    invalidate_routes(context, registry)
 }
 
 pub(crate) fn create(
@@ -138,9 +174,7 @@ pub(crate) fn create(
 ) -> Result<Outcome, ApplyError> {
     let registry = context.registry(registry)?;
     let Registry { id, group, .. } = registry;
-    if context.upstream(upstream)?.group != group && !across_groups {
-        return Err(Refusal::OtherGroup(upstream).into());
-    }
+    check_linkable(context, group, upstream, across_groups)?;
 
     let links = of_registry(context, id)?;
     if links.iter().any(|link| link.upstream == upstream) {
@@ -187,9 +221,7 @@ pub(crate) fn replace(
     // therefore exceed its limit by a few bytes each.
     let mut growth = 0;
     for added in added {
-        if context.upstream(added)?.group != registry.group && !across_groups {
-            return Err(Refusal::OtherGroup(added).into());
-        }
+        check_linkable(context, registry.group, added, across_groups)?;
         check_open(context, &registry, [added])?;
         growth = growth.max(size_limit::length(&new_link(context, registry.id, added, 1)));
     }

@@ -1,6 +1,7 @@
 //! Applies the commands that change the configuration. These modules enforce unique names, detect conflicting changes,
 //! and delete dependent objects.
 
+pub(crate) mod automatic_upstreams;
 pub(crate) mod cleanup_policies;
 pub(crate) mod decisions;
 pub(crate) mod first_start;
@@ -11,6 +12,7 @@ pub(crate) mod links;
 pub(crate) mod prefixes;
 pub(crate) mod registries;
 pub(crate) mod rules;
+pub(crate) mod served_hosts;
 pub(crate) mod signing_keys;
 pub mod size_limit;
 pub(crate) mod tokens;

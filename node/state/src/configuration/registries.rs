@@ -76,6 +76,7 @@ fn new(context: &mut Context<'_>, group: GroupId, create: &CreateRegistry) -> Re
     let id = RegistryId(context.counters.last_registry);
     Registry {
         description: create.description.as_ref().map(|text| text.as_str().to_owned()),
+        auto_upstreams: create.auto_upstreams,
         ..Registry::new(id, group, create.name.as_str().to_owned(), context.revision, context.counters.now)
     }
 }
@@ -123,6 +124,8 @@ pub(crate) fn update(context: &mut Context<'_>, update: &UpdateRegistry) -> Resu
     }
 
     registry.official_images = update.official_images.unwrap_or(before.official_images);
+    registry.auto_upstreams = update.auto_upstreams.unwrap_or(before.auto_upstreams);
+    registry.removed_hosts.retain(|host| Some(host) != update.restored_host.as_ref());
     registry.chosen_prefix = update.prefix.clone().unwrap_or(registry.chosen_prefix);
     let is_renamed = registry.name != before.name;
     if update.prefix.is_some() || is_renamed {
@@ -194,7 +197,7 @@ pub(crate) fn purge(context: &mut Context<'_>, id: RegistryId) -> Result<Outcome
 /// Returns the links that attach upstreams to a virtual registry. Also returns the registry's exclusive upstreams: they
 /// belong to the same group, and no other registry uses them.
 fn upstreams_of(context: &Context<'_>, registry: &Registry) -> Result<(Vec<Link>, Vec<UpstreamId>), ApplyError> {
-    let own = links::of_registry(context, registry.id)?;
+    let own = links::including_automatic(context, registry.id)?;
     if own.is_empty() {
         return Ok((own, Vec::new()));
     }

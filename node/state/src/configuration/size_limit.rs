@@ -4,18 +4,20 @@
 //! The size is not stored, but computed from the rows whenever the configuration grows. So it is always correct, and
 //! the same on every replica. The computation only reads the length of each row, which is cheap compared with the
 //! reload that each change causes on every gateway.
+//!
+//! Automatic upstreams do not count, so that pulls cannot take the room for a person's change. Their number is limited.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use roadstead_proto::configuration::ConfigurationQuota;
 use roadstead_proto::configuration::decision::DigestDecision;
 use roadstead_proto::configuration::hold::Hold;
-use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::configuration::registry::{GroupId, Link};
 use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::wire::{Record, group_of_row};
 
 use crate::rows::{Rows, RowsError, raw_pages};
-use crate::table::{Key as _, TableId};
+use crate::table::{Key as _, LINKS, TableId, UPSTREAMS};
 use crate::{ApplyError, Context};
 
 /// The tables that make up the configuration.
@@ -52,8 +54,8 @@ pub struct ConfigurationSize {
     pub total: u64,
 }
 
-/// Computes the size of the configuration in bytes. The result is an upper bound for the encoded message that gateways
-/// load.
+/// Computes the size of the configuration in bytes. Apart from automatic upstreams, the result is an upper bound for the
+/// encoded message that gateways load.
 ///
 /// # Errors
 /// If the rows cannot be read.
@@ -70,10 +72,20 @@ pub(crate) struct ConfigurationSizes {
 
 impl ConfigurationSizes {
     pub(crate) fn measure(rows: &dyn Rows) -> Result<Self, RowsError> {
+        let mut automatic = BTreeSet::new();
+        for link in LINKS.values(rows, ())?.into_iter().filter(Link::is_automatic) {
+            automatic.insert((TableId::Links, LINKS.key_bytes(link.id)));
+            automatic.insert((TableId::Upstreams, UPSTREAMS.key_bytes(link.upstream)));
+        }
+
         let mut sizes = Self::default();
         for table in TABLES {
             for page in raw_pages(rows, table, Vec::new(), None, SCAN_SIZE) {
                 for (key, row) in &page? {
+                    if !automatic.is_empty() && automatic.contains(&(table, key.clone())) {
+                        continue;
+                    }
+
                     let mut length = (row.len() + ROW_OVERHEAD) as u64;
                     sizes.total += length;
 

@@ -4,7 +4,7 @@
 //! rows are unreachable, because every read and write first loads the upstream's row, and ids are never reused.
 //! [`crate::cache::invalidated_entries`] and [`crate::sweep`] remove them in steps.
 
-use roadstead_proto::configuration::registry::{GroupId, GroupRef, LinkId, Registry, RegistryId, UpstreamId};
+use roadstead_proto::configuration::registry::{GroupId, GroupRef, Link, LinkId, Registry, RegistryId, UpstreamId};
 use roadstead_proto::configuration::secret::SealedSecret;
 use roadstead_proto::configuration::upstream::{CredentialId, Rotation, Upstream, UpstreamSettings};
 use roadstead_proto::epoch::Epoch;
@@ -54,7 +54,8 @@ fn check_duplicates(
         return Ok(());
     }
 
-    let upstreams: Vec<Upstream> = context.all()?;
+    let mut upstreams: Vec<Upstream> = context.all()?;
+    upstreams.retain(|upstream| !upstream.settings.is_automatic());
     let mut others = upstreams.iter().filter(|upstream| upstream.group == group && Some(upstream.id) != changed);
     match others.find(|other| other.settings.is_duplicate_of(settings)) {
         Some(duplicate) => Err(Refusal::DuplicateUpstream(duplicate.id).into()),
@@ -72,10 +73,32 @@ pub(crate) fn create(
     check_duplicates(context, registry.group, None, settings)?;
     let position = links::next_position(&links::of_registry(context, registry.id)?, at_most)?;
 
+    // The automatic upstream for the same address becomes the new one, so that its cache and tag histories stay.
+    if let Some(upstream) = automatic_at(context, registry.id, settings)? {
+        update(context, upstream, settings, None)?;
+        let links = links::of_registry(context, registry.id)?;
+        let link = links.last().ok_or(Refusal::NoUpstream(upstream))?.id;
+        return Ok(Outcome::UpstreamCreated { upstream, link, position });
+    }
+
     let (upstream, link) = add(context, &registry, position, settings)?;
     links::invalidate_routes(context, registry.id)?;
     context.configuration_changed();
     Ok(Outcome::UpstreamCreated { upstream, link, position })
+}
+
+/// The automatic upstream of a registry that an upstream with these settings would duplicate.
+fn automatic_at(
+    context: &Context<'_>,
+    registry: RegistryId,
+    settings: &UpstreamSettings,
+) -> Result<Option<UpstreamId>, ApplyError> {
+    for link in links::including_automatic(context, registry)?.into_iter().filter(Link::is_automatic) {
+        if context.upstream(link.upstream)?.settings.is_duplicate_of(settings) {
+            return Ok(Some(link.upstream));
+        }
+    }
+    Ok(None)
 }
 
 pub(crate) fn create_unlinked(
@@ -104,14 +127,15 @@ pub(crate) fn update(
     // The accounts are compared by their credential ids and not by the encrypted passwords, because encrypting the same
     // password again gives another ciphertext.
     let source_changed = before.settings.url != settings.url || !before.settings.is_same_account(settings);
-    if source_changed || before.settings.owns != settings.owns {
+    if source_changed || before.settings.owns != settings.owns || before.settings.is_automatic() {
         // The initial configuration may already contain duplicates, and it must remain possible to edit their other
         // settings.
         check_duplicates(context, before.group, Some(id), settings)?;
     }
     check_open_elsewhere(context, &before, settings)?;
 
-    let mut settings = settings.clone();
+    // An automatic upstream that a person changes becomes an ordinary one.
+    let mut settings = UpstreamSettings { created_for: None, ..settings.clone() };
     settings.note_rotation(&before.settings, Rotation { at: context.counters.now, revision: context.revision });
     let invalidates_entries = source_changed && settings.rotation().is_none();
     let upstream = Upstream {
@@ -120,7 +144,11 @@ pub(crate) fn update(
         updated_at: next_update_time(context, &before),
         ..before.clone()
     };
-    size_limit::check(context, Some(before.group), Some(&before), &upstream)?;
+    let counted = if before.settings.is_automatic() { None } else { Some(&before) };
+    size_limit::check(context, Some(before.group), counted, &upstream)?;
+    if before.settings.is_automatic() {
+        links::give_position(context, id)?;
+    }
 
     // Each virtual registry remembers which upstream serves a tag. These records become invalid when the upstream's
     // address or account changes. They also become invalid when a setting changes which images the upstream is asked

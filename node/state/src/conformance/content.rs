@@ -244,7 +244,8 @@ pub(super) async fn content_is_shared_by_upstreams_that_could_download_it<S: Met
         (false, "its rules deny that repository with its host", upstream(registry, 1, "a.example/library/**")),
     ];
     let upstreams = cases.iter().map(|(_, _, settings)| settings.clone()).collect();
-    let bootstrap = Bootstrap { group_path: "default".into(), registry_name: "default".into(), upstreams };
+    let bootstrap =
+        Bootstrap { group_path: "default".into(), registry_name: "default".into(), upstreams, auto_upstreams: false };
     store.propose(Command::Bootstrap(bootstrap)).await.expect("bootstrap");
     let session = session(store, "gateway-1").await;
     let may_share = async |id| !content(store, &blob(id, "team/app")).await.upstreams[0].reusable_from.is_empty();

@@ -68,6 +68,7 @@ pub(super) fn two_upstreams() -> Command {
         group_path: "default".into(),
         registry_name: "default".into(),
         upstreams: vec![settings("a", "https://a.example"), settings("b", "https://b.example")],
+        auto_upstreams: false,
     })
 }
 

@@ -18,6 +18,7 @@ fn create(group: GroupRef, name: &str) -> Command {
         name: name.parse().expect("a name"),
         description: Some("of the suite".parse().expect("a description")),
         at_most: 10,
+        auto_upstreams: false,
     })
 }
 

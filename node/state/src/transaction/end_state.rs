@@ -125,15 +125,17 @@ fn check_registries(before: &Objects, after: &Objects, max: usize) -> Result<(),
 
 fn check_duplicates(before: &Objects, after: &Objects) -> Result<(), Violation> {
     let mut alike = HashMap::<_, Vec<&Upstream>>::new();
-    for upstream in after.upstreams.values() {
+    let configured = || after.upstreams.values().filter(|upstream| !upstream.settings.is_automatic());
+    for upstream in configured() {
         alike
             .entry((upstream.group, upstream.settings.source_key(), &upstream.settings.owns))
             .or_default()
             .push(upstream);
     }
 
-    for Upstream { id, group, settings, .. } in after.upstreams.values().rev() {
-        if before.upstreams.get(id).is_some_and(|former| former.settings.is_duplicate_of(settings)) {
+    for Upstream { id, group, settings, .. } in configured().rev() {
+        let former = before.upstreams.get(id).map(|former| &former.settings);
+        if former.is_some_and(|former| former.is_duplicate_of(settings) && !former.is_automatic()) {
             continue;
         }
 

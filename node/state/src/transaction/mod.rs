@@ -18,6 +18,7 @@ use self::end_state::Objects;
 pub use self::end_state::{Subject, Violation};
 use self::overlay::Overlay;
 use crate::configuration::prefixes;
+use crate::configuration::served_hosts::{self, ServedHosts};
 use crate::configuration::size_limit::ConfigurationSizes;
 use crate::rows::{Rows, RowsError};
 use crate::{ApplyError, Context, dispatch};
@@ -26,6 +27,7 @@ use crate::{ApplyError, Context, dispatch};
 pub(crate) struct Transaction {
     before: Objects,
     sizes_before: ConfigurationSizes,
+    hosts_before: ServedHosts,
     /// The links that each registry and upstream has had. Some may have been deleted since.
     links_of_registries: BTreeMap<RegistryId, Vec<LinkId>>,
     links_of_upstreams: BTreeMap<UpstreamId, Vec<LinkId>>,
@@ -40,6 +42,7 @@ impl Transaction {
         let mut transaction = Self {
             before: Objects::load(rows)?,
             sizes_before: ConfigurationSizes::measure(rows)?,
+            hosts_before: ServedHosts::load(rows)?,
             links_of_registries: BTreeMap::new(),
             links_of_upstreams: BTreeMap::new(),
             without_prefix: BTreeSet::new(),
@@ -88,6 +91,7 @@ pub(crate) fn finish(context: &mut Context<'_>) -> Result<Result<(), Violation>,
     if let Err(violation) = prefixes::assign(context, &transaction.without_prefix)? {
         return Ok(Err(violation));
     }
+    served_hosts::reconcile(context, &transaction.hosts_before)?;
     end_state::check(context, &transaction)
 }
 

@@ -11,17 +11,17 @@ use crate::hazard::{Preview, PreviewFields};
 use crate::transaction::{StoredConfiguration, Transaction, TransactionFields};
 use crate::{
     AcceptRepository, Adoption, AdoptionQuery, Attention, AttentionQuery, AuditEvent, AuditEventQuery, AuditEvents,
-    AuditExportQuery, AuditQuery, Backup, CacheEntry, CacheEntryQuery, Caller, CheckClaim, CheckFilter, CheckHeartbeat,
-    CheckQueue, CheckReport, CheckResult, CheckTask, CleanupPolicy, CleanupPolicySpec, Cluster, ConnectionTest,
-    ConnectionTestFields, DecisionEffects, DigestDecision, Expiry, Explanation, ExplanationQuery, FilterList,
-    ForgetSourcesFields, ForgottenSources, FullRegistry, FullUpstream, Garbage, GarbageFields, GitLab, GitLabChange,
-    Group, GroupName, GroupQuery, GroupSpec, HistoryQuery, HoldReview, HoldsQuery, IdentityProvider,
-    IdentityProviderSpec, ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageQuery, Images, KnownImage, Link,
-    LinkPosition, LoginToken, Machines, NewToken, ProposedSecret, PullLimitUse, Pulled, PulledQuery, Pullers,
-    PullersQuery, PurgedImage, Recall, Record, Refusals, RegistryFields, RegistrySpec, Release, RepositoryHold,
-    Resealed, Revocation, RotateToken, RotatedToken, Rule, RuleChange, RuleTrial, RuleTrialQuery, Savings,
-    SavingsQuery, ScheduledWarmUp, Scrub, Secrets, SharedLinkFields, SignInRule, SignInRuleSpec, SigningKey, Storage,
-    StorageQuery, StoredBackup, Teams, TeamsChange, Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery,
+    AuditExportQuery, Backup, CacheEntry, CacheEntryQuery, Caller, CheckClaim, CheckFilter, CheckHeartbeat, CheckQueue,
+    CheckReport, CheckResult, CheckTask, CleanupPolicy, CleanupPolicySpec, Cluster, ConnectionTest,
+    ConnectionTestFields, Coverage, CoverageQuery, DecisionEffects, DigestDecision, Expiry, Explanation,
+    ExplanationQuery, FilterList, ForgetSourcesFields, ForgottenSources, FullRegistry, FullUpstream, Garbage,
+    GarbageFields, GitLab, GitLabChange, Group, GroupName, GroupQuery, GroupSpec, HistoryQuery, HoldReview, HoldsQuery,
+    IdentityProvider, IdentityProviderSpec, ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageQuery, Images,
+    KnownImage, Link, LinkPosition, LoginToken, Machines, NewToken, ProposedSecret, PullLimitUse, Pulled, PulledQuery,
+    Pullers, PullersQuery, PurgedImage, Recall, Refusals, RegistryFields, RegistrySpec, Release, RemovedHost,
+    RepositoryHold, Resealed, Revocation, RotateToken, RotatedToken, Rule, RuleChange, RuleTrial, RuleTrialQuery,
+    Savings, SavingsQuery, ScheduledWarmUp, Scrub, Secrets, SharedLinkFields, SignInRule, SignInRuleSpec, SigningKey,
+    Storage, StorageQuery, StoredBackup, Teams, TeamsChange, Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery,
     UndoDecisions, UnlinkedUpstreamFields, UpstreamOrder, UpstreamSpec, Usage, UsageQuery, VoidChecks, VoidedChecks,
     WarmUpFields, WarmUpSpec, WarmedImage, Webhook, WebhookChange, WebhookName, WebhookSecret, WebhookSpec, Why,
     WhyQuery, WithheldQuery, WithheldTags,
@@ -73,6 +73,11 @@ pub const REPLACE_REGISTRY_UPSTREAMS: Endpoint<u64, UpstreamOrder, FullRegistry>
     "replaceRegistryUpstreams",
     "/api/v1/registries/{id}/upstreams",
     "Replace the upstreams of a virtual registry in one step",
+);
+pub const RESTORE_HOST: Endpoint<u64, RemovedHost, FullRegistry> = Endpoint::post(
+    "restoreHost",
+    "/api/v1/registries/{id}/restore_host",
+    "Let a host whose upstream was removed get an automatic upstream again",
 );
 pub const RELEASE_PREFIX: Endpoint<String, (), ()> =
     Endpoint::delete("releasePrefix", "/api/v1/prefixes/{id}", "Release a former prefix of a virtual registry")
@@ -479,16 +484,10 @@ pub const DELETE_CLEANUP_POLICY: Endpoint<GroupName, (), ()> = Endpoint::delete(
 
 // The audit log, statistics and the cluster.
 
-pub const LIST_AUDIT_RECORDS: Endpoint<(), AuditQuery, Vec<Record>> =
-    Endpoint::get("listAuditRecords", "/api/v1/audit", "List the stored requests and changes, newest first")
-        .role(Role::Auditor)
-        .may_be_missing()
-        .paginated();
 pub const LIST_AUDIT_EVENTS: Endpoint<(), AuditEventQuery, AuditEvents> =
     Endpoint::get("listAuditEvents", "/api/v1/audit/events", "List whole pulls, changes and sign-ins, newest first")
         .role(Role::Auditor)
-        .may_be_missing()
-        .unstable();
+        .may_be_missing();
 pub const EXPORT_AUDIT_EVENTS: Endpoint<(), AuditExportQuery, Lines<AuditEvent>> =
     Endpoint::get("exportAuditEvents", "/api/v1/audit/export", "Export all pulls, changes and sign-ins of a period")
         .role(Role::Auditor)
@@ -507,6 +506,8 @@ pub const SHOW_PULLERS: Endpoint<(), PullersQuery, Pullers> =
         .may_be_missing()
         .also_csv()
         .unstable();
+pub const SHOW_COVERAGE: Endpoint<(), CoverageQuery, Coverage> =
+    Endpoint::get("showCoverage", "/api/v1/coverage", "Show what the records of a period lack").unstable();
 pub const SHOW_ADOPTION: Endpoint<(), AdoptionQuery, Adoption> =
     Endpoint::get("showAdoption", "/api/v1/adoption", "Show how many pulls use hardened images")
         .may_be_missing()

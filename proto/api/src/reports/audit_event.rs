@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::audit::{ChangeLine, FieldChange, HIDDEN, PullLine, Record, RecordBody, RuleChanges, UNKNOWN_PRINCIPAL};
 use super::usage::AuditQuery;
-use crate::{Time, csv};
+use crate::{Coverage, Time, csv};
 
 /// Most events in one response. The export has no limit.
 pub const AUDIT_EVENTS_MAX: usize = 5000;
@@ -45,7 +45,7 @@ pub struct AuditExportQuery {
     pub filter: AuditEventFilter,
     /// The format of the response. Default: JSON Lines.
     pub format: Option<ExportFormat>,
-    /// Ends a complete export with a line of the kind `end`. Default: false.
+    /// Ends an export that was not cut off with a line of the kind `end`. Default: false.
     pub mark_end: Option<bool>,
 }
 
@@ -67,6 +67,11 @@ impl ExportFormat {
     /// See [`AuditExportQuery::mark_end`].
     pub fn end_line(self) -> String {
         self.line("end", "This export is complete.")
+    }
+
+    /// Takes the place of [`Self::end_line`] if the export has an event of the kind `gap`.
+    pub fn end_with_gaps_line(self) -> String {
+        self.line("end", "This export has reached its end, but has gaps.")
     }
 
     /// The last line of an export that has failed.
@@ -91,6 +96,10 @@ pub struct AuditEvents {
     pub next_cursor: Option<String>,
     /// How far back the search has got; null once it has covered the period.
     pub searched_back_to: Option<Time>,
+    /// Which records had not reached the log, in the part of the period that this page covers. Records that a gateway has
+    /// dropped are events of the kind `gap` instead.
+    #[serde(default)]
+    pub coverage: Coverage,
 }
 
 names! {
@@ -98,7 +107,7 @@ names! {
     EventKind {
         /// One client has asked for one image, however many requests that took.
         Pull = "pull",
-        /// A pull that was refused or has failed.
+        /// A pull that was refused, or has failed at a manifest or a layer.
         FailedPull = "failed_pull",
         /// Requests that count as no pull, such as those for a signature.
         Request = "request",
@@ -142,9 +151,17 @@ impl AuditEvent {
         self.records.iter().filter_map(Record::pull)
     }
 
+    /// The request that stands for the failure of a pull. `None` if it has not failed, or if a retry has succeeded.
+    pub fn failed_request(&self) -> Option<&PullLine> {
+        let mut failed = self.pulls().filter(|pull| pull.has_failed() && self.kind != EventKind::Pull);
+        // A client that was asked to wait gets its real answer last.
+        let first = failed.next()?;
+        Some(if first.status == 429 { failed.last().unwrap_or(first) } else { first })
+    }
+
     pub fn has_failed(&self) -> bool {
         match &self.first().body {
-            RecordBody::Pull(pull) => pull.has_failed(),
+            RecordBody::Pull(_) => self.failed_request().is_some(),
             RecordBody::Change(change) => change.outcome != "ok",
         }
     }
@@ -178,7 +195,7 @@ impl AuditEvent {
             }
             RecordBody::Pull(pull) => {
                 let done = if self.pulls().all(|pull| pull.method == "HEAD") { "revalidated" } else { "pulled" };
-                let verb = if pull.has_failed() { "tried to pull" } else { done };
+                let verb = if self.has_failed() { "tried to pull" } else { done };
                 [verb.to_owned(), with_reference(pull.shown_name(), &pull.reference), String::new()]
             }
         };
@@ -203,11 +220,18 @@ impl AuditEvent {
     /// Like [`Self::details`], but `reword` replaces the API's name and values of each changed field.
     pub fn details_with(&self, reword: impl Fn(&FieldChange) -> FieldChange) -> Vec<String> {
         match &self.first().body {
-            RecordBody::Pull(pull) => match (&pull.requested, &pull.warning) {
-                (Some(name), _) => vec![format!("in place of {name}")],
-                (None, Some(warning)) => vec![format!("with the warning “{warning}”")],
-                (None, None) => Vec::new(),
-            },
+            RecordBody::Pull(pull) => {
+                let by_rule = match (&pull.requested, &pull.warning) {
+                    (Some(name), _) => Some(format!("in place of {name}")),
+                    (None, warning) => warning.as_ref().map(|warning| format!("with the warning “{warning}”")),
+                };
+                let by_failure = match self.failed_request() {
+                    Some(failed) if failed.operation == "blob" && pull.operation != "blob" => Some("failed at a layer"),
+                    None if self.pulls().any(PullLine::has_failed) => Some("after a retry"),
+                    _ => None,
+                };
+                by_rule.into_iter().chain(by_failure.map(str::to_owned)).collect()
+            }
             RecordBody::Change(change) => {
                 let fields = change.changes.iter().map(|field| field_text(&reword(field)));
                 fields.chain(change.rules.as_ref().map(rules_text)).collect()
@@ -230,16 +254,20 @@ impl AuditEvent {
     }
 
     pub fn result(&self) -> String {
+        let served = self.pulls().find(|pull| !pull.has_failed());
         let fetched = self.pulls().find(|pull| matches!(pull.cache.as_str(), "miss" | "collapsed"));
         match &self.first().body {
             RecordBody::Change(change) if self.has_failed() => change.outcome.clone(),
             RecordBody::Change(_) => "done".to_owned(),
-            RecordBody::Pull(pull) => match (pull.status, fetched) {
-                (404, _) => "not found".to_owned(),
-                (401 | 403, _) => "denied".to_owned(),
-                (status, _) if pull.has_failed() => format!("{status}, failed"),
+            RecordBody::Pull(first) => match (self.failed_request().map(|failed| failed.status), fetched) {
+                (Some(404), _) => "not found".to_owned(),
+                (Some(401 | 403), _) => "denied".to_owned(),
+                (Some(status), _) => format!("{status}, failed"),
+                _ if first.is_direct() => "direct, from the origin".to_owned(),
                 (_, Some(pull)) => format!("from {}", pull.upstream.as_deref().unwrap_or("an upstream")),
-                (_, None) if let Some(upstream) = &pull.upstream => format!("from the cache of {upstream}"),
+                (_, None) if let Some(upstream) = &served.unwrap_or(first).upstream => {
+                    format!("from the cache of {upstream}")
+                }
                 (_, None) => "from the cache".to_owned(),
             },
         }
@@ -283,6 +311,8 @@ fn change_phrase(change: &ChangeLine) -> [String; 3] {
         (_, "sign_in") => ("sign in at", "signed in at", ""),
         (_, "sign_out") => ("sign out", "signed out", ""),
         (_, "forget_source") => ("forget the source of", "forgot the source of", "in"),
+        (_, "first_use") => ("create the automatic", "created the automatic", ""),
+        (_, "expire") => ("remove the unused", "removed the unused", ""),
         (_, "take_over") => ("take over", "took over", ""),
         (_, "update" | "*") => ("change", "changed", ""),
         (_, "undo") => ("undo the recall or release of", "undid the recall or release of", ""),

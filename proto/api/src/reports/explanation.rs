@@ -55,6 +55,9 @@ pub struct Explanation {
     pub source: Option<RepositorySource>,
     /// The upstreams in lookup order.
     pub upstreams: Vec<ExplainedUpstream>,
+    /// Whether the host has no upstream yet, and a pull would try to create one.
+    #[serde(default)]
+    pub creates_upstream: bool,
     /// Whether the rules, or the settings of the registry and the gateway, refuse a pull without a token.
     pub needs_token: bool,
     /// The tokens and CI jobs that may pull the image; null unless the caller is a maintainer or an admin.

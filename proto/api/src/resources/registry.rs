@@ -50,16 +50,26 @@ pub struct FullRegistry {
     pub needs_token: bool,
     /// Whether clients on other machines can also pull without a token.
     pub is_public: bool,
-    /// The upstreams of the virtual registry, in lookup order.
+    /// The upstreams of the virtual registry, in lookup order. Automatic upstreams are left out.
     pub registry_upstreams: Vec<RegistryUpstream>,
     /// The path prefix that an admin has chosen, such as `ci` in `cache.example/ci/library/python`; null if the prefix
     /// is derived from the registry's name.
     pub prefix: Option<String>,
     /// Whether a one-word name such as `alpine` falls back to `library/alpine` at Docker Hub, if no upstream has it.
     pub official_images: bool,
+    /// Whether the first pull from a public host creates an upstream for that host.
+    #[serde(default)]
+    pub auto_upstreams: bool,
+    /// Whether `auto_upstreams` is on and takes effect. It has no effect if the gateway is behind a proxy.
+    #[serde(default)]
+    pub creates_upstreams: bool,
+    /// The hosts that get no automatic upstream, because a person has removed their upstream.
+    #[serde(default)]
+    pub removed_hosts: Vec<String>,
     /// The path between host and repository name in an image reference.
     pub pull_prefix: String,
     /// The registry hosts that this virtual registry mirrors, as clients name them in the `?ns=` query parameter.
+    /// Those of automatic upstreams are left out.
     pub mirrors: Vec<String>,
     /// Whether this virtual registry serves the pulls whose path names no virtual registry.
     pub default_mirror: bool,
@@ -101,6 +111,9 @@ pub struct FullRegistryFields {
     /// Whether a one-word name such as `alpine` falls back to `library/alpine` at Docker Hub, if no upstream has it.
     /// With this setting, a missing hardened image goes unnoticed.
     pub official_images: Option<bool>,
+    /// Whether the first pull from a public host creates an upstream for that host. By default, this is on for the first
+    /// registry of a group.
+    pub auto_upstreams: Option<bool>,
     /// Confirms that clients without a token may pull from upstreams of other groups, if the registry uses any. Only for admins.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub open_shared_upstreams: Option<bool>,
@@ -156,6 +169,8 @@ impl From<FullRegistryFields> for RegistrySpec {
 }
 
 impl Spec for RegistrySpec {
+    const DEPENDENT_DEFAULTS: &[&str] = &["auto_upstreams"];
+
     fn example() -> Value {
         json!({ "name": "example" })
     }
@@ -169,6 +184,7 @@ impl Spec for RegistrySpec {
             "anonymous_pull": self.access.anonymous_pull.unwrap_or_default(),
             "prefix": self.access.parsed_prefix()?.flatten().as_ref().map(Prefix::as_str),
             "official_images": self.access.official_images.unwrap_or_default(),
+            "auto_upstreams": self.access.auto_upstreams,
         }))
     }
 }
@@ -183,6 +199,14 @@ pub struct UpstreamOrder {
     pub if_upstream_ids: Option<Vec<u64>>,
     /// Confirms that clients without a token may pull from the added upstreams of other groups. Only for admins.
     pub open_shared_upstreams: Option<bool>,
+}
+
+/// A host whose upstream a person has removed from a virtual registry.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct RemovedHost {
+    /// The host, such as `nvcr.io`.
+    #[schemars(length(max = limits::NAME_MAX))]
+    pub host: String,
 }
 
 impl From<&domain::Registry> for Registry {
@@ -201,7 +225,7 @@ impl From<&domain::Registry> for Registry {
 impl RegistryUpstream {
     /// The upstreams of a registry, by position.
     pub fn list(configuration: &Configuration, registry: RegistryId) -> Vec<Self> {
-        let links = configuration.links_of(registry);
+        let links = configuration.configured_links_of(registry);
         links.map(|link| Self { id: link.id.0, position: link.position, upstream_id: link.upstream.0 }).collect()
     }
 }

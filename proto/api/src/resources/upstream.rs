@@ -104,11 +104,23 @@ pub struct FullUpstream {
     pub counterparts: Vec<String>,
     /// The upstream's position in each virtual registry that uses it.
     pub registry_upstreams: Vec<UpstreamPosition>,
+    /// Set if a pull has created the upstream and no person has changed it since; otherwise null. Such an upstream has no
+    /// position.
+    pub automatic: Option<AutomaticUse>,
     /// Why the last request to this upstream failed at a gateway of the cluster; null if no gateway reports a failure.
     pub failure: Option<UpstreamFailure>,
     /// How much of the upstream's pull rate limit is left; null if the upstream has reported no limit for the current
     /// time window.
     pub pull_limit: Option<PullLimit>,
+}
+
+/// The origin of an automatic upstream.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct AutomaticUse {
+    /// The ID of the only virtual registry that uses the upstream.
+    pub registry_id: u64,
+    /// The account whose pull created the upstream, such as `token:ci`.
+    pub created_for: String,
 }
 
 /// The pull limit that an upstream has last reported to a gateway of the cluster.
@@ -212,6 +224,12 @@ impl From<&domain::Upstream> for GitLabUpstream {
 }
 
 impl FullUpstream {
+    /// The IDs of the virtual registries that use the upstream, also if it is automatic.
+    pub fn registry_ids(&self) -> impl Iterator<Item = u64> {
+        let linked = self.registry_upstreams.iter().map(|link| link.registry_id);
+        linked.chain(self.automatic.as_ref().map(|automatic| automatic.registry_id))
+    }
+
     /// The user or role that the upstream signs in as, for display. `None` if the upstream is anonymous.
     pub fn account(&self) -> Option<String> {
         if let Some(account) = self.auth_as.as_ref().or(self.common.username.as_ref()) {
@@ -236,7 +254,7 @@ impl FullUpstream {
     }
 }
 
-/// Leaves `registry_upstreams`, `failure` and `pull_limit` empty. The caller fills them in.
+/// Leaves `registry_upstreams`, `automatic`, `failure` and `pull_limit` empty. The caller fills them in.
 impl From<&domain::Upstream> for FullUpstream {
     fn from(upstream: &domain::Upstream) -> Self {
         let settings = &upstream.settings;
@@ -259,6 +277,7 @@ impl From<&domain::Upstream> for FullUpstream {
             auth_file: Some(settings.auth.file.clone()).filter(|text| !text.is_empty()),
             counterparts: settings.counterparts.texts(),
             registry_upstreams: Vec::new(),
+            automatic: None,
             failure: None,
             pull_limit: None,
         }
@@ -274,7 +293,12 @@ impl From<&Link> for UpstreamPosition {
 impl UpstreamPosition {
     /// The positions of an upstream in all virtual registries.
     pub fn list(configuration: &Configuration, upstream: UpstreamId) -> Vec<Self> {
-        configuration.links.iter().filter(|link| link.upstream == upstream).map(Self::from).collect()
+        configuration
+            .links
+            .iter()
+            .filter(|link| link.upstream == upstream && !link.is_automatic())
+            .map(Self::from)
+            .collect()
     }
 }
 

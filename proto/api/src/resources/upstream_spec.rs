@@ -229,11 +229,15 @@ impl UpstreamSpec {
         let Ok(Some(url)) = self.common.connection.parsed_url() else { return None };
         let new = self.clone().with_defaults(by).stored().ok()?;
 
-        all.iter().filter(|existing| existing.common.group_id == group).find(|existing| {
-            let reported = json!(existing);
-            existing.common.url.parse().is_ok_and(|existing_url| url.is_same_address(&existing_url))
-                && ["username", "auth", "auth_as", "auth_file", "owns"].iter().all(|name| reported[name] == new[name])
-        })
+        all.iter().filter(|existing| existing.common.group_id == group && existing.automatic.is_none()).find(
+            |existing| {
+                let reported = json!(existing);
+                existing.common.url.parse().is_ok_and(|existing_url| url.is_same_address(&existing_url))
+                    && ["username", "auth", "auth_as", "auth_file", "owns"]
+                        .iter()
+                        .all(|name| reported[name] == new[name])
+            },
+        )
     }
 
     /// Explains why this change of `stored` was refused as a duplicate, and what to do instead. Passwords are not
@@ -244,6 +248,7 @@ impl UpstreamSpec {
         let username = connection.username.as_deref().or(stored.common.username.as_deref()).unwrap_or_default();
         let is_same = |other: &&FullUpstream| {
             other.common.id != stored.common.id
+                && other.automatic.is_none()
                 && other.common.group_id == stored.common.group_id
                 && other.common.username.as_deref().unwrap_or_default() == username
                 && url.as_ref().is_some_and(|url| other.common.url.parse().is_ok_and(|own| url.is_same_address(&own)))

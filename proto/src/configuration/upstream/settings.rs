@@ -188,6 +188,8 @@ pub struct UpstreamSettings {
     /// Names the hardened image of this upstream that can replace a given ordinary image. An entry is needed only if
     /// the replacement cannot be found by the image's name and tag.
     pub counterparts: CounterpartExceptions,
+    /// For an automatic upstream: the account whose pull created it, such as `token:ci`.
+    pub created_for: Option<String>,
 }
 
 impl UpstreamSettings {
@@ -292,6 +294,11 @@ impl UpstreamSettings {
         !self.host_only && self.owns.patterns().is_empty()
     }
 
+    /// Whether a pull has created the upstream, and no person has changed it since.
+    pub fn is_automatic(&self) -> bool {
+        self.created_for.is_some()
+    }
+
     /// Whether the upstream uses any credentials, and is not accessed anonymously.
     pub fn has_account(&self) -> bool {
         self.credentials.is_some() || self.auth.method != AuthMethod::Password
@@ -374,6 +381,7 @@ impl UpstreamSettings {
             approved: ApprovedSettings::default(),
             hardened: false,
             counterparts: CounterpartExceptions::default(),
+            created_for: None,
         }
     }
 }

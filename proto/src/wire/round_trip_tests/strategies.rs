@@ -28,8 +28,8 @@ use crate::configuration::rule::{Effect, GroupRules, OwnedImages, Rule, Rules};
 use crate::configuration::secret::SealedSecret;
 use crate::configuration::token::{Role, TokenHash, TokenUse};
 use crate::configuration::upstream::{
-    ApprovedSettings, Auth, AuthMethod, CredentialId, Credentials, OnError, OnNotFound, RegistryBaseUrl, Rotation,
-    SourceId, UpstreamSettings,
+    ApprovedSettings, Auth, AuthMethod, AutomaticLimits, CredentialId, Credentials, OnError, OnNotFound,
+    RegistryBaseUrl, Rotation, SourceId, UpstreamSettings,
 };
 use crate::epoch::{Epoch, FencingToken, Revision};
 use crate::image::digest::{Algorithm, Digest};
@@ -156,6 +156,7 @@ pub(super) fn settings() -> impl Strategy<Value = UpstreamSettings> {
             rules,
             owns,
             ca: next.then(|| "pem".into()),
+            created_for: gone.then(|| "token:ci".to_owned()),
             stands_for: gone.then(|| "quay.io".parse().expect("a host")),
             approved: ApprovedSettings { stands_for: gone, name: gone != next, hardened: next },
             host_only: gone,
@@ -392,7 +393,14 @@ pub(super) fn access_command() -> impl Strategy<Value = Command> {
 pub(super) fn configuration_command() -> impl Strategy<Value = Command> {
     let create = (group_ref(), any::<bool>(), name(), option::of(description()), any::<usize>()).prop_map(
         |(group, create_group, name, description, at_most)| {
-            Command::CreateRegistry(CreateRegistry { group, create_group, name, description, at_most })
+            Command::CreateRegistry(CreateRegistry {
+                group,
+                create_group,
+                name,
+                description,
+                at_most,
+                auto_upstreams: create_group,
+            })
         },
     );
     let description = option::of(option::of(description()));
@@ -404,6 +412,8 @@ pub(super) fn configuration_command() -> impl Strategy<Value = Command> {
                 id: RegistryId(id),
                 prefix,
                 official_images: anonymous_pull,
+                auto_upstreams: anonymous_pull,
+                restored_host: anonymous_pull.and_then(|_| "nvcr.io".parse().ok()),
                 name,
                 description,
                 anonymous_pull,
@@ -417,7 +427,18 @@ pub(super) fn configuration_command() -> impl Strategy<Value = Command> {
     let link = any::<(u64, u64, usize, bool)>().prop_map(|(registry, upstream, at_most, across_groups)| {
         Command::Link { registry: RegistryId(registry), upstream: UpstreamId(upstream), at_most, across_groups }
     });
+    let automatic =
+        (any::<u64>(), settings(), any::<[usize; 3]>(), time()).prop_flat_map(|(id, settings, limits, at)| {
+            let [per_client, per_group, total] = limits;
+            let limits = AutomaticLimits { per_client, per_group, total };
+            let protected = vec!["app".parse().expect("a pattern")];
+            prop_oneof![
+                Just(Command::CreateAutomaticUpstream { registry: RegistryId(id), settings, limits }),
+                Just(Command::ExpireAutomaticUpstream { id: UpstreamId(id), unused_since: at, protected }),
+            ]
+        });
     let for_declarations = prop_oneof![
+        automatic,
         any::<(u64, Vec<u64>, usize, bool)>().prop_map(|(registry, upstreams, at_most, across_groups)| {
             let upstreams = upstreams.into_iter().map(UpstreamId).collect();
             Command::ReplaceLinks { registry: RegistryId(registry), upstreams, at_most, across_groups }
@@ -447,7 +468,7 @@ pub(super) fn configuration_command() -> impl Strategy<Value = Command> {
 
 pub(super) fn command() -> impl Strategy<Value = Command> {
     let bootstrap = (".{0,9}", ".{0,9}", vec(settings(), 0..3)).prop_map(|(group_path, registry_name, upstreams)| {
-        Command::Bootstrap(Bootstrap { group_path, registry_name, upstreams })
+        Command::Bootstrap(Bootstrap { group_path, registry_name, auto_upstreams: upstreams.is_empty(), upstreams })
     });
     let update = (any::<u64>(), settings(), option::of(time())).prop_map(|(id, settings, if_updated_at)| {
         Command::UpdateUpstream { id: UpstreamId(id), settings, if_updated_at }
@@ -632,6 +653,10 @@ pub(super) fn outcome() -> impl Strategy<Value = Result<Outcome, Refusal>> {
             Refusal::TooManySignInRules(limit),
             Refusal::DuplicateUpstream(UpstreamId(id)),
             Refusal::AlreadyLinked,
+            Refusal::AutomaticUpstream(UpstreamId(id)),
+            Refusal::TooManyHostsOfClient(limit),
+            Refusal::TooManyHostsOfGroup(limit),
+            Refusal::TooManyHosts(limit),
             Refusal::OpensSharedUpstream(UpstreamId(id)),
             Refusal::OpenElsewhere(RegistryId(id)),
             Refusal::InvalidPosition,

@@ -56,6 +56,7 @@ async fn bootstrap(context: SimContext) -> turmoil::Result {
         group_path: "default".into(),
         registry_name: "default".into(),
         upstreams: vec![UpstreamSettings::new("upstream", UPSTREAM.parse().expect("a url"))],
+        auto_upstreams: false,
     };
     for _ in 0..MAX_ATTEMPTS {
         if meta.propose(Command::Bootstrap(bootstrap.clone())).await.is_ok() {

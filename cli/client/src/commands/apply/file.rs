@@ -16,7 +16,6 @@ use roadstead_cli_common::upstream_table::UpstreamTable;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::upstream::UpstreamUrl;
 use roadstead_proto::text_file;
-use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
 use super::tables::default_group;
@@ -53,15 +52,28 @@ pub(super) struct Group {
     pub(super) cleanup_policy: Option<CleanupPolicySpec>,
 }
 
-/// Deserializes rules, whose `from` and `until` may be dates of TOML instead of strings.
-fn rules_with_dates<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<Rule>>, D::Error> {
-    let mut rules = Vec::<toml::Table>::deserialize(deserializer)?;
-    for (_, value) in rules.iter_mut().flat_map(toml::Table::iter_mut) {
-        if let Some(date) = value.as_datetime() {
-            *value = date.to_string().into();
+/// A rule whose `from` and `until` may be dates of TOML instead of strings. Converting each rule by itself gives an
+/// error the line of that rule.
+#[derive(Deserialize)]
+#[serde(try_from = "toml::Table")]
+struct WrittenRule(Rule);
+
+impl TryFrom<toml::Table> for WrittenRule {
+    type Error = String;
+
+    fn try_from(mut rule: toml::Table) -> Result<Self, String> {
+        for (_, value) in &mut rule {
+            if let Some(date) = value.as_datetime() {
+                *value = date.to_string().into();
+            }
         }
+        without_unknown_keys(toml::Value::from(rule)).map(Self).map_err(|error| error.message().to_owned())
     }
-    without_unknown_keys(toml::Value::from(rules)).map_err(|error| D::Error::custom(error.message()))
+}
+
+fn rules_with_dates<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<Rule>>, D::Error> {
+    let rules = Vec::<WrittenRule>::deserialize(deserializer)?;
+    Ok(Some(rules.into_iter().map(|WrittenRule(rule)| rule).collect()))
 }
 
 /// One `[[registry]]` table. It repeats the fields of [`RegistrySpec`] instead of using `#[serde(flatten)]`, with which
@@ -75,6 +87,7 @@ struct RegistryTable {
     anonymous_pull: Option<bool>,
     prefix: Option<String>,
     official_images: Option<bool>,
+    auto_upstreams: Option<bool>,
     upstreams: Option<Vec<UpstreamEntry>>,
     #[serde(default, deserialize_with = "without_unknown_keys")]
     warm_up: Option<WarmUpSpec>,
@@ -234,10 +247,26 @@ fn parse_group(Group { path, rules, teams, cleanup_policy }: Group) -> Result<Gr
 }
 
 fn parse_registry(table: RegistryTable) -> Result<Registry, String> {
-    let RegistryTable { group, name, description, anonymous_pull, prefix, official_images, upstreams, warm_up } = table;
+    let RegistryTable {
+        group,
+        name,
+        description,
+        anonymous_pull,
+        prefix,
+        official_images,
+        auto_upstreams,
+        upstreams,
+        warm_up,
+    } = table;
     let settings = RegistrySpec {
         common: RegistryFields { name: Some(name.clone()), description },
-        access: FullRegistryFields { anonymous_pull, prefix, official_images, open_shared_upstreams: None },
+        access: FullRegistryFields {
+            anonymous_pull,
+            prefix,
+            official_images,
+            auto_upstreams,
+            open_shared_upstreams: None,
+        },
     };
     settings.stored().map_err(|error| format!("registry `{}`: {error}", shown(&name)))?;
 

@@ -57,7 +57,7 @@ impl Planner<'_> {
         if let Some(name) = self.desired.all_groups().find(|name| self.actual.group(name) != Some(own)) {
             bail!(
                 "the token belongs to group {own} and cannot change group {}; set `group = \"{own}\"` in each table \
-                 of the file, because it defaults to `default`",
+                 of the file, because it defaults to `default`, and `path = \"{own}\"` in `[[group]]`",
                 shown(name),
                 own = shown(&self.actual.path(own))
             );
@@ -172,11 +172,13 @@ impl Planner<'_> {
         let description = current.common.description.clone().unwrap_or_default();
         let description = difference.field("description", &description, desired.settings.common.description.as_ref());
 
-        let FullRegistryFields { anonymous_pull, prefix, official_images, .. } = &desired.settings.access;
+        let FullRegistryFields { anonymous_pull, prefix, official_images, auto_upstreams, .. } =
+            &desired.settings.access;
         let mut access = FullRegistryFields {
             anonymous_pull: difference.field("anonymous_pull", &current.anonymous_pull, anonymous_pull.as_ref()),
             prefix: difference.field("prefix", &current.prefix.clone().unwrap_or_default(), prefix.as_ref()),
             official_images: difference.field("official_images", &current.official_images, official_images.as_ref()),
+            auto_upstreams: difference.field("auto_upstreams", &current.auto_upstreams, auto_upstreams.as_ref()),
             open_shared_upstreams: None,
         };
 
@@ -419,7 +421,10 @@ impl Planner<'_> {
             None => String::new(),
         };
 
-        Ok(format!("+ {object}: {}{account}", shown(&desired.url)))
+        // An admin who applies the file approves this host.
+        let stands_for = desired.all_fields().stands_for.filter(|host| !host.is_empty());
+        let stands_for = stands_for.map(|host| format!(", stands for {}", shown(&host))).unwrap_or_default();
+        Ok(format!("+ {object}: {}{stands_for}{account}", shown(&desired.url)))
     }
 }
 

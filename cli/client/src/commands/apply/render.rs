@@ -192,6 +192,7 @@ fn registry(text: &mut String, registry: &FullRegistry, upstreams: &[String], gr
     let _ = writeln!(text, "anonymous_pull = {}", registry.anonymous_pull);
     line(text, "prefix", registry.prefix.as_deref().unwrap_or_default());
     let _ = writeln!(text, "official_images = {}", registry.official_images);
+    let _ = writeln!(text, "auto_upstreams = {}", registry.auto_upstreams);
     let _ = writeln!(text, "upstreams = [{}]", upstreams.join(", "));
 }
 

@@ -162,6 +162,7 @@ description = \"\"
 anonymous_pull = false
 prefix = \"\"
 official_images = false
+auto_upstreams = false
 upstreams = [\"hub\"]
 
 [[group]]

@@ -92,7 +92,7 @@ pub(crate) async fn list(api: &Api, flags: ListFlags) -> Result {
     let requested_registry = find::registry_id(api, registry).await?;
     let registry_of_prefix = prefixed.and_then(|image| image.registry).map(|id| id.0);
     if let Some(registry) = requested_registry.or(registry_of_prefix) {
-        upstreams.retain(|upstream| upstream.registry_upstreams.iter().any(|link| link.registry_id == registry));
+        upstreams.retain(|upstream| upstream.registry_ids().any(|id| id == registry));
     }
 
     let search = search.map(path_part);

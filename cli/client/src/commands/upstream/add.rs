@@ -5,8 +5,8 @@ use anyhow::{Context as _, bail};
 use roadstead_api::error::ApiErrorCode;
 use roadstead_api::hazard::AcceptedHazards;
 use roadstead_api::{
-    ConnectionFailureCode, ConnectionTest, FullRegistry, FullUpstream, KNOWN_REGISTRIES, KnownRegistry, UpstreamSpec,
-    v1,
+    ConnectionFailureCode, ConnectionTest, FullRegistry, FullUpstream, KNOWN_REGISTRIES, KnownRegistry, RemovedHost,
+    UpstreamSpec, v1,
 };
 use roadstead_cli_common::api::{Api, ApiError, Received};
 use roadstead_proto::configuration::upstream::AuthMethod;
@@ -113,7 +113,7 @@ pub(super) async fn run(
             }
             created => {
                 let created = created?;
-                let tested = test_password(api, &created, no_test).await?;
+                let tested = test_password(api, &registry, &created, no_test).await?;
                 let by_host = lookup_order::host_note(&created, &registry.pull_prefix).unwrap_or_default();
                 let result = format!("Created upstream `{}` for {}.", cell(created.name()), cell(&created.common.url));
                 let sign_in = if created.account().is_some() && !registry.is_public { NEEDS_TOKEN } else { "" };
@@ -148,8 +148,8 @@ pub(super) async fn run(
 
 /// Tests the connection of a newly created upstream that has a password, and deletes the upstream if the test fails.
 /// The test cannot run before the creation, because the server uses an upstream's custom CA certificate only once the
-/// upstream is stored.
-async fn test_password(api: &Api, upstream: &FullUpstream, no_test: bool) -> Result<String> {
+/// upstream is stored. `before` is the registry without it.
+async fn test_password(api: &Api, before: &FullRegistry, upstream: &FullUpstream, no_test: bool) -> Result<String> {
     let id = upstream.id();
     if no_test || upstream.common.username.is_none() || upstream.auth != AuthMethod::Password.into() {
         let name = identify::<FullUpstream>(api, &id.to_string()).await?.name;
@@ -161,6 +161,10 @@ async fn test_password(api: &Api, upstream: &FullUpstream, no_test: bool) -> Res
     // The deletion only restores the state before the command.
     let api = api.accepting(AcceptedHazards::all());
     api.call("delete the new upstream after its failed test", v1::DELETE_UPSTREAM.id(id)).await?;
+    let after = api.call("show the registry", v1::SHOW_REGISTRY.id(before.id())).await?.into_value();
+    for host in after.removed_hosts.into_iter().filter(|host| !before.removed_hosts.contains(host)) {
+        api.call("restore the upstream's host", v1::RESTORE_HOST.id(before.id()).fields(&RemovedHost { host })).await?;
+    }
     bail!(
         "the upstream was not added, because its connection test failed: {reason}; fix the problem, or add it anyway \
          with --no-test"

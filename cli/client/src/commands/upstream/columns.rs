@@ -41,7 +41,7 @@ pub(super) const LIST_COLUMNS: [NamedColumn<FullUpstream>; 5] = [
 
 fn registries(upstream: &FullUpstream, names: &Names) -> String {
     let name = |id| names.known_registry(id).unwrap_or_else(|| "(of another group)".to_owned());
-    joined(upstream.registry_upstreams.iter().map(|link| name(link.registry_id)))
+    joined(upstream.registry_ids().map(name))
 }
 
 /// `host_only` has no effect on an upstream that owns names.
@@ -52,6 +52,7 @@ fn needs_host(upstream: &FullUpstream) -> bool {
 fn notes(upstream: &FullUpstream, _: &Names) -> String {
     let notes = [
         upstream.failure.as_ref().map(|_| "FAILS".to_owned()),
+        upstream.automatic.as_ref().map(|_| "automatic".to_owned()),
         upstream.hardened.then(|| "hardened".to_owned()),
         upstream.account().map(|_| format!("logs in as {}", flags::account(upstream))),
         needs_host(upstream).then(|| "host only".to_owned()),

@@ -156,8 +156,14 @@ pub(crate) async fn in_lookup_order(api: &Api, registry: u64) -> Result<(String,
     let registry = api.call("list the registry's upstreams", v1::SHOW_REGISTRY.id(registry)).await?;
     let all = names::all::<FullUpstream>(api).await?;
     let upstreams = linked_upstreams(&registry, &all);
+    let other_hosts = other_hosts(&registry, &all);
     if upstreams.is_empty() {
-        return Ok(("This registry has no upstreams, so nothing can be pulled.\n".to_owned(), json!(upstreams)));
+        let text = if other_hosts.is_empty() {
+            "This registry has no upstreams, so nothing can be pulled.\n"
+        } else {
+            other_hosts.trim_start()
+        };
+        return Ok((text.to_owned(), json!(upstreams)));
     }
 
     let names = Names::of_groups(api).await?;
@@ -165,8 +171,29 @@ pub(crate) async fn in_lookup_order(api: &Api, registry: u64) -> Result<(String,
     let of_registry = all.iter().filter(|upstream| upstreams.iter().any(|listed| listed.common.id == upstream.id()));
     let failures =
         of_registry.filter_map(|upstream| Some((names::name(&labels, upstream.id()), upstream.failure.as_ref()?)));
-    let text = rows(&names.columns(&COLUMNS), &upstreams) + &upstream_failure::paragraph(failures);
+    let text = rows(&names.columns(&COLUMNS), &upstreams) + &other_hosts + &upstream_failure::paragraph(failures);
     Ok((text, json!(upstreams)))
+}
+
+/// A paragraph on the hosts outside the lookup order. Empty if the registry serves none.
+fn other_hosts(registry: &FullRegistry, all: &[FullUpstream]) -> String {
+    let is_automatic =
+        |upstream: &&FullUpstream| upstream.automatic.as_ref().is_some_and(|own| own.registry_id == registry.id());
+    let automatic: Vec<_> = all.iter().filter(is_automatic).map(|upstream| cell(upstream.name())).collect();
+
+    let mut text = String::new();
+    if registry.creates_upstreams {
+        text += "Any other public host gets an upstream on first use.\n";
+    } else if registry.auto_upstreams {
+        text += "No upstreams are created on first use, because the gateway is behind a proxy.\n";
+    }
+    if !automatic.is_empty() {
+        text += &format!("Automatic upstreams: {}\n", automatic.join(", "));
+    }
+    if registry.auto_upstreams && !registry.removed_hosts.is_empty() {
+        text += &format!("Removed hosts, which get none: {}\n", cell(registry.removed_hosts.join(", ")));
+    }
+    if text.is_empty() { text } else { format!("\n{text}") }
 }
 
 /// The upstreams among `all` that a registry uses, in lookup order.

@@ -84,6 +84,7 @@ pub(super) async fn send(
         referred_by: None,
         group: None,
         ca: None,
+        is_public_only: false,
     };
 
     let response = async {

@@ -13,6 +13,7 @@ use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::text::{counted, list, sentence, size};
 
 use super::item::{Scope, item, subject};
+use crate::rules::lint::may_create_upstream;
 use crate::services::Services;
 
 /// A store without a limit is worth a mention only once it costs money.
@@ -164,6 +165,9 @@ fn unmatched_rules(scope: &Scope<'_>, group: &Group) -> Vec<AttentionItem> {
     };
     let mut rules = group.rules.to_vec();
     rules.retain(|rule| !is_at(rule, &own_hosts) && !may_match_elsewhere(rule));
+    // The first pull from a public host gives it an upstream.
+    let bound = || scope.registries.iter().filter(|view| [view.registry.group, GroupId::COMPANY].contains(&group.id));
+    rules.retain(|rule| !bound().any(|view| may_create_upstream(view, rule.image.as_str())));
 
     let describe = |rule: &Rule| {
         let place = scope.in_group(group.id);

@@ -39,14 +39,14 @@ impl<'a> Scope<'a> {
         let used = used_by(all, call.caller.group);
 
         let mut positions = HashMap::<_, Vec<_>>::new();
-        for link in &all.links {
+        for link in all.links.iter().filter(|link| !link.is_automatic()) {
             positions.entry(link.upstream).or_default().push(UpstreamPosition::from(link));
         }
 
         Self {
             groups: all.groups.iter().filter(|group| is_own(group.id)).collect(),
             registries: all.registries.iter().filter(|registry| is_own(registry.group)).collect(),
-            upstreams: all.upstreams.iter().filter(|one| is_own(one.group) || used.contains(&one.id)).collect(),
+            upstreams: all.configured_upstreams().filter(|one| is_own(one.group) || used.contains(&one.id)).collect(),
             positions,
         }
     }
@@ -91,8 +91,8 @@ fn settings_of(call: &Call, all: &Configuration, group: &Group) -> GroupSettings
     }
 }
 
-/// A hash of the settings that the caller sees. It ignores other groups, tokens, recalls and the results of scheduled
-/// work, so that none of them makes a transaction fail.
+/// A hash of the settings that the caller sees. It ignores other groups, tokens, recalls, automatic upstreams and the
+/// results of scheduled work, so that none of them makes a transaction fail.
 pub(crate) fn version(call: &Call, all: &Configuration) -> String {
     let Scope { groups, registries, upstreams, positions } = Scope::new(call, all);
     let mut bytes = Vec::new();
@@ -108,7 +108,7 @@ pub(crate) fn version(call: &Call, all: &Configuration) -> String {
             warm_up.last_run = None;
         }
         bytes.extend(registry.encode());
-        bytes.extend(all.links_of(registry.id).flat_map(|link| link.encode()));
+        bytes.extend(all.configured_links_of(registry.id).flat_map(|link| link.encode()));
     }
     for upstream in upstreams {
         bytes.extend(upstream.encode());

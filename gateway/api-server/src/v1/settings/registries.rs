@@ -5,17 +5,19 @@ use std::future::ready;
 
 use roadstead_access::authorization;
 use roadstead_api::{
-    FullRegistry, GroupName, GroupQuery, RegistryFields, RegistrySpec, RegistryUpstream, UpstreamOrder, v1,
+    FullRegistry, GroupName, GroupQuery, RegistryFields, RegistrySpec, RegistryUpstream, RemovedHost, UpstreamOrder, v1,
 };
 use roadstead_base::config::AnonymousPull;
+use roadstead_cache::first_use::is_behind_proxy;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::prefix::Prefix;
 use roadstead_proto::configuration::registry::{Registry, UpstreamId};
 use roadstead_proto::image::namespace::Namespace;
-use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::command::{Command, UpdateRegistry};
 
 use crate::call::{ChangeOptions, SettingsCall};
 use crate::error::ApiError;
+use crate::operations::registries::AutoUpstreams;
 use crate::operations::{ANY_NUMBER_OF_UPSTREAMS, registries};
 use crate::reply::Reply;
 use crate::router::Route;
@@ -28,13 +30,15 @@ pub(crate) fn routes() -> Vec<Route> {
         Route::new(v1::UPDATE_REGISTRY, update),
         Route::new(v1::DELETE_REGISTRY, registries::delete),
         Route::new(v1::REPLACE_REGISTRY_UPSTREAMS, replace_upstreams),
+        Route::new(v1::RESTORE_HOST, restore_host),
         Route::new(v1::RELEASE_PREFIX, release_prefix),
     ]
 }
 
 /// All settings of a registry, as this gateway serves it.
 pub(super) fn full_registry(call: &SettingsCall, configuration: &Configuration, registry: &Registry) -> FullRegistry {
-    let mut upstreams = configuration.links_of(registry.id).filter_map(|link| configuration.upstream(link.upstream));
+    let mut upstreams =
+        configuration.configured_links_of(registry.id).filter_map(|link| configuration.upstream(link.upstream));
     let has_account = upstreams.any(|upstream| upstream.settings.has_account());
 
     FullRegistry {
@@ -46,6 +50,9 @@ pub(super) fn full_registry(call: &SettingsCall, configuration: &Configuration, 
         pull_prefix: registry.pull_prefix(),
         prefix: registry.chosen_prefix.as_ref().map(Prefix::to_string),
         official_images: registry.official_images,
+        auto_upstreams: registry.auto_upstreams,
+        creates_upstreams: registry.auto_upstreams && !is_behind_proxy(),
+        removed_hosts: registry.removed_hosts.iter().map(ToString::to_string).collect(),
         mirrors: mirrors(configuration, registry),
         default_mirror: call.services.mirror_registry == Some(registry.id),
         warm_up_failures: registry.warm_up.as_ref().and_then(|list| list.last_run.as_ref()).map_or(0, |run| run.failed),
@@ -53,7 +60,8 @@ pub(super) fn full_registry(call: &SettingsCall, configuration: &Configuration, 
 }
 
 fn mirrors(configuration: &Configuration, registry: &Registry) -> Vec<String> {
-    let upstreams = configuration.links_of(registry.id).filter_map(|link| configuration.upstream(link.upstream));
+    let upstreams =
+        configuration.configured_links_of(registry.id).filter_map(|link| configuration.upstream(link.upstream));
     let hosts =
         upstreams.flat_map(|upstream| upstream.naming_for(registry.group).namespaces()).flat_map(Namespace::aliases);
     hosts.map(|host| host.to_string()).collect::<BTreeSet<_>>().into_iter().collect()
@@ -68,7 +76,7 @@ async fn list(call: SettingsCall, query: GroupQuery) -> Result<Reply<Vec<FullReg
 }
 
 async fn create(call: SettingsCall, group: GroupName, fields: RegistryFields) -> Result<FullRegistry, ApiError> {
-    let (registry, configuration) = registries::create(&call, group, fields).await?;
+    let (registry, configuration) = registries::create(&call, group, fields, AutoUpstreams::InFirstOfGroup).await?;
     Ok(full_registry(&call, &configuration, &registry))
 }
 
@@ -81,6 +89,19 @@ async fn show(call: SettingsCall, id: u64) -> Result<FullRegistry, ApiError> {
 async fn update(call: SettingsCall, id: u64, fields: RegistrySpec) -> Result<FullRegistry, ApiError> {
     let (registry, configuration) = registries::update(&call, id, fields).await?;
     Ok(full_registry(&call, &configuration, &registry))
+}
+
+async fn restore_host(
+    call: SettingsCall,
+    id: u64,
+    RemovedHost { host }: RemovedHost,
+) -> Result<FullRegistry, ApiError> {
+    let registry = call.load_registry(id).await?;
+    let host: Namespace = host.parse().map_err(|error| ApiError::field("host", error))?;
+
+    let update = UpdateRegistry { restored_host: Some(host.normalised()), ..UpdateRegistry::of(registry.id) };
+    let (_, configuration) = call.change(Command::UpdateRegistry(update)).await?;
+    Ok(full_registry(&call, &configuration, &call.registry(&configuration, id)?))
 }
 
 async fn release_prefix(call: SettingsCall, id: String) -> Result<(), ApiError> {
@@ -102,7 +123,7 @@ fn links_command(
     order: &UpstreamOrder,
 ) -> Result<(Command, ChangeOptions), ApiError> {
     let registry = call.registry(configuration, id)?;
-    let current: Vec<u64> = configuration.links_of(registry.id).map(|link| link.upstream.0).collect();
+    let current: Vec<u64> = configuration.configured_links_of(registry.id).map(|link| link.upstream.0).collect();
     if order.if_upstream_ids.as_ref().is_some_and(|expected| *expected != current) {
         return Err(ApiError::Changed);
     }

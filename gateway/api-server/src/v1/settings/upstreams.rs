@@ -3,8 +3,8 @@
 use std::collections::{HashMap, HashSet};
 
 use roadstead_api::{
-    FullUpstream, GroupQuery, PullLimit, UnlinkedUpstreamFields, UpstreamFailure, UpstreamPosition, UpstreamSpec, spec,
-    v1,
+    AutomaticUse, FullUpstream, GroupQuery, PullLimit, UnlinkedUpstreamFields, UpstreamFailure, UpstreamPosition,
+    UpstreamSpec, spec, v1,
 };
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
@@ -63,7 +63,11 @@ fn full_upstream(
     limits: &HashMap<UpstreamId, PullLimit>,
     upstream: &Upstream,
 ) -> FullUpstream {
+    let automatic = upstream.settings.created_for.clone().and_then(|created_for| {
+        Some(AutomaticUse { registry_id: configuration.registries_using(upstream.id).next()?.id.0, created_for })
+    });
     FullUpstream {
+        automatic,
         failure: failure(call, configuration, failing, upstream),
         pull_limit: limits.get(&upstream.id).cloned(),
         ..stored_upstream(call, configuration, upstream, UpstreamPosition::list(configuration, upstream.id))
@@ -153,14 +157,14 @@ async fn show(call: SettingsCall, id: u64) -> Result<FullUpstream, ApiError> {
 /// Updates an upstream. Its address and its rules change atomically, so that a new address is never used with the old
 /// rules.
 async fn update(call: SettingsCall, id: u64, fields: UpstreamSpec) -> Result<FullUpstream, ApiError> {
-    if let Some(name) = &fields.common.name
-        && !call.is_in_transaction()
-    {
+    if !call.is_in_transaction() {
         let configuration = call.configuration().await?;
-        let upstream = call.upstream(&configuration, id)?;
-        let name = spec::name(name)?;
-        if name.as_str() != upstream.settings.name {
-            check_name(&of_group(&configuration, upstream.group), name.as_str())?;
+        let Upstream { group, settings, .. } = call.upstream(&configuration, id)?;
+        let new_name = fields.common.name.as_deref().map(spec::name).transpose()?;
+        let name = new_name.as_ref().map_or(settings.name.as_str(), |name| name.as_str());
+        // An automatic upstream becomes one that files refer to by its name.
+        if name != settings.name || settings.is_automatic() {
+            check_name(&of_group(&configuration, group), name)?;
         }
     }
 
@@ -198,7 +202,7 @@ async fn create_unlinked(call: SettingsCall, fields: UnlinkedUpstreamFields) -> 
 }
 
 fn of_group(configuration: &Configuration, group: GroupId) -> Vec<&UpstreamSettings> {
-    configuration.upstreams.iter().filter(|other| other.group == group).map(|other| &other.settings).collect()
+    configuration.configured_upstreams().filter(|other| other.group == group).map(|other| &other.settings).collect()
 }
 
 /// Checks the host and the name of a new upstream against `others` of its group, unless one of them is a duplicate.

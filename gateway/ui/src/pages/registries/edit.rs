@@ -23,6 +23,7 @@ fn values(registry: &FullRegistry) -> Fields {
         .with("description", registry.common.description.as_deref().unwrap_or_default())
         .with("prefix", registry.prefix.as_deref().unwrap_or_default())
         .with("official_images", registry.official_images)
+        .with("auto_upstreams", registry.auto_upstreams)
         .with("anonymous_pull", registry.anonymous_pull)
 }
 
@@ -54,6 +55,7 @@ async fn update_registry(visit: &Visit, registry: &FullRegistry) -> Result<()> {
     let access = FullRegistryFields {
         anonymous_pull: changed("anonymous_pull", registry.anonymous_pull),
         official_images: changed("official_images", registry.official_images),
+        auto_upstreams: changed("auto_upstreams", registry.auto_upstreams),
         prefix: changes_prefix.then(|| form.text("prefix").to_owned()),
         open_shared_upstreams: form.parsed("open_shared_upstreams"),
     };

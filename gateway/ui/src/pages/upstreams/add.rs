@@ -39,7 +39,7 @@ async fn render(visit: &Visit, registry: &FullRegistry, form: Form, test: TestRe
     let mut upstreams = visit.upstreams().await?;
     upstreams.retain(|upstream| {
         let is_used = registry.link_to(upstream.common.id).is_some();
-        !is_used && visit.may_change(upstream.common.group_id)
+        !is_used && upstream.automatic.is_none() && visit.may_change(upstream.common.group_id)
     });
 
     let groups = visit.groups().await?;

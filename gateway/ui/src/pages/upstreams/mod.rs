@@ -111,9 +111,9 @@ impl<'a> UpstreamPage<'a> {
 
         let mut registries = Vec::new();
         for registry in visit.registries().await? {
-            if registry.link_to(upstream.common.id).is_some() {
-                let may_change_registry = visit.may_change(registry.common.group_id);
-                registries.push((registry, may_change_registry));
+            if upstream.registry_ids().any(|id| id == registry.common.id) {
+                let may_remove = visit.may_change(registry.common.group_id) && upstream.automatic.is_none();
+                registries.push((registry, may_remove));
             }
         }
 
@@ -145,6 +145,13 @@ fn status(visit: &Visit, upstream: &FullUpstream, test: &TestResult) -> (Badge, 
         None if upstream.pull_limit.as_ref().is_some_and(|limit| limit.is_low) => (
             Badge::new(Sign::Warn, "Pull limit low"),
             "Cached images are still served. Using an account at the upstream may raise the limit.".to_owned(),
+        ),
+        None if let Some(automatic) = &upstream.automatic => (
+            Badge::new(Sign::Well, "No known problems"),
+            format!(
+                "A pull by {} created this upstream. If you save a change, it becomes an ordinary one.",
+                automatic.created_for
+            ),
         ),
         None => (
             Badge::new(Sign::Well, "No known problems"),

@@ -73,7 +73,7 @@ pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
         format!("Delete “{}”?", upstream.name),
         format!(
             "This deletes the upstream’s credentials, filters and cached images. Pulls will fail for images that \
-             only this upstream has.{others}"
+             only this upstream has, and none is created automatically for its host.{others}"
         ),
         address(id),
     )

@@ -49,6 +49,16 @@ impl Transport {
     pub fn to_any_address(self) -> Self {
         Self { network: NetworkPolicy::open(), ..self }
     }
+
+    /// These settings without any exception for private networks, and without the origins that have a client certificate.
+    pub(super) fn public(&self) -> Self {
+        let mut public = Self { network: NetworkPolicy::default(), ..self.clone() };
+        public.connections.retain(|connection| connection.settings.identity.is_none());
+        for connection in &mut public.connections {
+            connection.settings.private_blob_redirects = false;
+        }
+        public
+    }
 }
 
 /// The TLS and HTTP settings for connections to one host and port.

@@ -64,7 +64,12 @@ async fn no_acknowledged_write_is_lost_under_random_kills() {
     let kills = in_short_and_long(10, 200);
     let writes = in_short_and_long(3_000, 100_000);
     let mut cluster = ClusterFixture::start(Topology { gateways: 0, ..THREE }).await;
-    let bootstrap = Bootstrap { group_path: "trials".into(), registry_name: "trials".into(), upstreams: Vec::new() };
+    let bootstrap = Bootstrap {
+        group_path: "trials".into(),
+        registry_name: "trials".into(),
+        upstreams: Vec::new(),
+        auto_upstreams: false,
+    };
     cluster.meta().propose(Command::Bootstrap(bootstrap)).await.unwrap();
 
     let writers = Writers::start(16, seed, || cluster.meta());

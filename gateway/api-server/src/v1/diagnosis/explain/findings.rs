@@ -137,6 +137,7 @@ impl Findings<'_> {
             stored_elsewhere: !self.content.elsewhere.is_empty() && access.is_some(),
             stored_images: self.image.images.clone(),
             upstreams: (1..).zip(&self.registry.upstreams).map(|(at, view)| self.upstream(at, view)).collect(),
+            creates_upstream: false,
             needs_token: true,
             source: None,
             who_may_pull: None,

@@ -4,6 +4,7 @@
 mod findings;
 mod hidden_upstreams;
 mod history;
+mod new_host;
 mod pullers;
 mod rule_effects;
 mod stored_images;
@@ -16,6 +17,7 @@ use roadstead_api::{self as api, Eligibility, Explanation, ExplanationQuery, Rul
 use roadstead_base::config::AnonymousPull;
 use roadstead_base::telemetry::steps;
 use roadstead_cache::admission;
+use roadstead_cache::first_use::{NotCreated, is_behind_proxy};
 use roadstead_cache::resolve::PullForecast;
 use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
 use roadstead_proto::cache::entry::Freshness;
@@ -149,18 +151,30 @@ fn add_effects_of_recalls(call: &DiagnosisCall, view: &RegistryView, explained: 
 /// Says why a registry cannot serve a host. If another registry serves it, the advice to add an upstream would be wrong:
 /// it could open private images to the clients of this one.
 fn unknown_host(call: &DiagnosisCall, snapshot: &Snapshot, view: &RegistryView, host: &Namespace) -> String {
+    served_elsewhere(call, snapshot, view, host).unwrap_or_else(|| {
+        let registry = snapshot.registry_argument(view.registry.id);
+        match view.registry.automatic_host(host) {
+            Err(reason) if view.registry.auto_upstreams => NotCreated::from(reason).message(host, &registry),
+            _ => api::unknown_host(host, &registry),
+        }
+    })
+}
+
+/// Names another registry of the caller that has an upstream for a host.
+fn served_elsewhere(
+    call: &DiagnosisCall,
+    snapshot: &Snapshot,
+    view: &RegistryView,
+    host: &Namespace,
+) -> Option<String> {
     let serves_host = |other: &&Arc<RegistryView>| {
         let mut hosts = other.hosts.keys();
         call.caller.can_see(other.registry.group) && hosts.any(|served| served.split('/').next() == Some(host.as_str()))
     };
     let others = snapshot.registries.values().filter(|other| other.registry.id != view.registry.id);
-    match others.filter(serves_host).min_by_key(|other| other.registry.id.0) {
-        Some(other) => {
-            let registry = snapshot.registry_argument(other.registry.id);
-            format!("{} is served by another registry; select it with `--registry {registry}`", shell_word(host))
-        }
-        None => api::unknown_host(host, &snapshot.registry_argument(view.registry.id)),
-    }
+    let other = others.filter(serves_host).min_by_key(|other| other.registry.id.0)?;
+    let registry = snapshot.registry_argument(other.registry.id);
+    Some(format!("{} is served by another registry; select it with `--registry {registry}`", shell_word(host)))
 }
 
 /// Explains what a pull of `image` would get, without asking an upstream. Also returns the repository name under which
@@ -182,6 +196,32 @@ async fn explain_name(
         Err(NoCandidate::UnknownHost(host)) => {
             let reason = unknown_host(call, snapshot, view, &host);
             return Err(ApiError::field("image", format!("cannot be pulled: {reason}")));
+        }
+        Err(NoCandidate::FirstUse(wanted)) if is_behind_proxy() => {
+            let reason =
+                NotCreated::BehindProxy.message(wanted.host.name(), &snapshot.registry_argument(view.registry.id));
+            return Err(ApiError::field("image", format!("cannot be pulled: {reason}")));
+        }
+        Err(NoCandidate::FirstUse(wanted)) => {
+            let (host, reference) = (wanted.host.name(), wanted.reference.as_ref().unwrap_or(&requested));
+            let mut step = steps::first_use(host.as_str());
+            if let Some(advice) = served_elsewhere(call, snapshot, view, host) {
+                step.text = format!("{} {advice}.", step.text);
+            }
+            let explained = new_host::explained(view.registry.id, host, &wanted.repository, reference, step);
+            return Ok((request.repository, Explanation { creates_upstream: true, ..explained }, Vec::new()));
+        }
+        Err(NoCandidate::Denied(denial))
+            if let Some(host) = &request.host
+                && view.for_host(host.normalised().as_str(), &request.repository).is_none() =>
+        {
+            let step = steps::denied(&denial);
+            let explained = new_host::explained(view.registry.id, host, &request.repository, &requested, step);
+            return Ok((
+                request.repository,
+                Explanation { refused: Some(denial.to_string()), ..explained },
+                Vec::new(),
+            ));
         }
         Err(NoCandidate::NeedsToken) => return Err(ApiError::NotFound),
         Err(NoCandidate::Denied(denial)) => {
@@ -307,7 +347,7 @@ async fn gather_findings<'a>(
     let (source, history) = of_copy.or(histories.into_iter().next()).unzip();
     let history = history.unwrap_or_default();
     let first = permit.map_or(registry, Permit::registry).upstreams.first().map(|view| view.upstream.id);
-    let mut source = source.or(first);
+    let mut source = source.or(permit.err().and_then(Denial::upstream)).or(first);
 
     let mut by_rules = RuleEffects::default();
     if let (Ok(explained), Reference::Tag(_), Some(source)) = (allowed, reference, source) {

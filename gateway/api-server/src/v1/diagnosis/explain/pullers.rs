@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use roadstead_access::authentication::Principal;
-use roadstead_access::authorization::{self, ImageRequest};
+use roadstead_access::authorization::{self, ImageRequest, NoCandidate};
 use roadstead_api::{Explanation, PermittedPuller};
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::Configuration;
@@ -79,8 +79,9 @@ impl Pull<'_> {
             return false;
         };
         let access = access.with_account(account);
-        let Ok(candidates) = authorization::candidates(&access, self.request.clone(), self.call.now()) else {
-            return false;
+        let candidates = match authorization::candidates(&access, self.request.clone(), self.call.now()) {
+            Ok(candidates) => candidates,
+            Err(reason) => return matches!(reason, NoCandidate::FirstUse(_)),
         };
 
         // The name may be allowed at some upstreams, but denied at the one that has the image.

@@ -1,0 +1,372 @@
+//! Upstreams that are created on first use. The end-to-end tests cover their addresses, TLS and several processes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use reqwest::Method;
+use roadstead_synthetic::image::Image;
+use roadstead_synthetic::registry::{Auth, Config, Fault, TokenAuth, Upstream};
+use serde_json::{Value, json};
+
+use crate::support::answer::Answer;
+use crate::support::api::{ApiFixture, of_group};
+use crate::support::gateway::{GatewayFixture, eventually};
+use crate::support::internet::PublicHosts;
+
+const HOST: &str = "one.public.example";
+const DAY: Duration = Duration::from_hours(24);
+
+/// A registry that creates upstreams, and a public registry with the image `app:1` and the private repository `secret`.
+struct Fixture {
+    api: ApiFixture,
+    public: Upstream,
+    hosts: Arc<PublicHosts>,
+    image: Image,
+}
+
+impl Fixture {
+    async fn start() -> Self {
+        let auth = Auth::Token(TokenAuth { private: ["secret".to_owned()].into(), ..TokenAuth::default() });
+        let public = Upstream::start(Config { auth, ..Config::default() }).await.unwrap();
+        let image = Image::builder(1).layers(&[1000, 2000]).build();
+        public.push("app", "1", &image);
+        public.push("secret", "1", &image);
+
+        let hosts = Arc::new(PublicHosts { registry: public.addr(), asked: Default::default() });
+        let mut gateway = GatewayFixture::start().await;
+        gateway.public_hosts = Some(Arc::clone(&hosts));
+        gateway.restart().await;
+
+        let api = ApiFixture::over(gateway).await;
+        assert_eq!(api.admin().patch("/api/v1/registries/1", json!({ "auto_upstreams": true })).await.status, 200);
+        Self { api, public, hosts, image }
+    }
+
+    async fn get(&self, path: &str) -> Answer {
+        self.api.gateway.request(Method::GET, path, &[("authorization", "Bearer rst_reader")]).await
+    }
+
+    /// Pulls `app:1` from a host.
+    async fn pull(&self, host: &str) -> Answer {
+        self.get(&format!("{host}/app/manifests/1")).await
+    }
+
+    async fn automatic(&self) -> Vec<Value> {
+        let mut all = self.api.admin().get("/api/v1/upstreams").await.body.as_array().unwrap().clone();
+        all.retain(|upstream| !upstream["automatic"].is_null());
+        all
+    }
+
+    async fn automatic_names(&self) -> Vec<String> {
+        self.automatic().await.iter().map(|upstream| upstream["name"].as_str().unwrap().to_owned()).collect()
+    }
+
+    fn requests(&self) -> usize {
+        self.hosts.asked.lock().unwrap().len()
+    }
+
+    async fn changes(&self, action: &str) -> Vec<Value> {
+        let mut records = self.api.admin().audit_records("kind=change").await.body.as_array().unwrap().clone();
+        records.retain(|record| record["action"] == action);
+        records
+    }
+}
+
+#[track_caller]
+fn assert_refused(answer: &Answer, status: u16, words: &str) {
+    assert!(answer.status == status && answer.message().contains(words), "{}: {}", answer.status, answer.message());
+}
+
+#[tokio::test]
+async fn any_spelling_of_a_host_leads_to_one_upstream() {
+    let fixture = Fixture::start().await;
+    let digest = fixture.image.digest();
+
+    for path in [
+        format!("app/manifests/{digest}?ns=ONE.Public.example.:443"),
+        format!("app/manifests/1?ns={HOST}"),
+        format!("{HOST}/app/manifests/1"),
+    ] {
+        assert_eq!(fixture.get(&path).await.digest(), digest, "{path}");
+    }
+    let layer = fixture.image.layers()[0].digest();
+    assert_eq!(fixture.get(&format!("{HOST}/app/blobs/{layer}")).await.digest(), layer);
+
+    let [upstream] = &fixture.automatic().await[..] else { panic!("expected one upstream") };
+    assert_eq!(upstream["automatic"], json!({ "registry_id": 1, "created_for": "token:rst_reader" }));
+    assert_eq!((&upstream["url"], &upstream["host_only"]), (&json!(format!("https://{HOST}")), &json!(true)));
+    assert_eq!(fixture.get("app/manifests/1").await.status, 404, "a name without a host is not sent there");
+
+    let [record] = &fixture.changes("upstream.first_use").await[..] else { panic!("expected one record") };
+    assert_eq!((&record["object"]["name"], &record["principal"]["name"]), (&json!(HOST), &json!("rst_reader")));
+}
+
+#[tokio::test]
+async fn a_host_that_serves_no_manifest_gets_a_clear_error_and_no_upstream() {
+    let fixture = Fixture::start().await;
+    let own_port = format!("app/manifests/1?ns=localhost:{}", fixture.public.addr().port());
+    let layer = format!("{HOST}/app/blobs/{}", fixture.image.layers()[0].digest());
+    fixture.public.set_faults([Fault::status(500, "UNKNOWN").of("broken")]);
+
+    for (path, status, words) in [
+        ("typo.example/app/manifests/1", 404, "is misspelt or has no public address"),
+        ("private.example/app/manifests/1", 404, "is misspelt or has no public address"),
+        (&own_port, 404, "only for public hosts on port 443"),
+        ("docker.io/library/app/manifests/1", 404, "Docker Hub gets no automatic upstream"),
+        ("one.public.example/app/manifests/2", 404, "does not have the image"),
+        ("one.public.example/secret/manifests/1", 403, "denies access to the image without an account"),
+        ("one.public.example/other/manifests/broken", 502, "responded with 500"),
+        ("one.public.example/app/tags/list", 404, "no image has been pulled from the host yet"),
+        (&layer, 404, "no image has been pulled from the host yet"),
+    ] {
+        assert_refused(&fixture.get(path).await, status, words);
+    }
+
+    assert_eq!(fixture.automatic().await, [] as [Value; 0]);
+    assert!(!fixture.api.gateway.metrics().await.contains(".example"));
+    assert_eq!(fixture.pull(HOST).await.status, 200, "the failures of other repositories do not block the host");
+}
+
+#[tokio::test]
+async fn a_refusal_is_asked_for_only_once() {
+    let fixture = Fixture::start().await;
+    let paths = ["private.example/app/manifests/1", "one.public.example/secret/manifests/1"];
+    join_all(paths.map(|path| fixture.get(path))).await;
+    let requests = fixture.requests();
+
+    join_all(paths.repeat(100).into_iter().map(|path| fixture.get(path))).await;
+
+    assert_eq!(fixture.requests(), requests);
+}
+
+#[tokio::test]
+async fn a_pull_token_covers_a_host_that_has_no_upstream_yet() {
+    let fixture = Fixture::start().await;
+    let gateway = &fixture.api.gateway;
+    let url = format!("{}/jwt/auth?scope=repository:virtual_registries/container/1/{HOST}/app:pull", gateway.base());
+    let issued = gateway.request_url(Method::GET, &url, &[("authorization", "Bearer rst_reader")]).await;
+    let bearer =
+        format!("Bearer {}", serde_json::from_slice::<Value>(&issued.body).unwrap()["token"].as_str().unwrap());
+
+    let headers = [("authorization", bearer.as_str()), ("x-forwarded-for", "203.0.113.1")];
+    let answer = gateway.request(Method::GET, &format!("{HOST}/app/manifests/1"), &headers).await;
+
+    assert_eq!(answer.digest(), fixture.image.digest());
+    assert_eq!(fixture.automatic().await[0]["automatic"]["created_for"], "token:rst_reader");
+}
+
+#[tokio::test]
+async fn private_repositories_at_the_host_do_not_make_its_upstream_look_broken() {
+    let fixture = Fixture::start().await;
+    fixture.pull(HOST).await;
+
+    for tag in 0..20 {
+        assert!(fixture.get(&format!("{HOST}/secret/manifests/{tag}")).await.status != 200);
+    }
+
+    let attention = fixture.api.admin().get("/api/v1/attention").await.body;
+    assert!(!attention.to_string().contains(HOST), "{attention}");
+    fixture.public.push("app", "2", &fixture.image);
+    assert_eq!(fixture.get(&format!("{HOST}/app/manifests/2")).await.status, 200);
+}
+
+#[tokio::test]
+async fn a_client_that_invents_hosts_is_stopped_and_stops_nobody_else() {
+    let fixture = Fixture::start().await;
+
+    let mut last = None;
+    for number in 0..1000 {
+        last = Some(fixture.pull(&format!("host-{number}.example")).await);
+    }
+
+    assert_refused(&last.unwrap(), 429, "has named too many hosts");
+    assert_eq!(fixture.requests(), 60);
+    let path = format!("{HOST}/app/manifests/1");
+    let other = fixture.api.gateway.request(Method::GET, &path, &[("authorization", "Bearer rst_maintainer")]).await;
+    assert_eq!(other.status, 200);
+
+    fixture.api.gateway.clock.advance(Duration::from_secs(1));
+    assert_eq!(fixture.pull("two.public.example").await.status, 200);
+}
+
+#[tokio::test]
+async fn only_a_member_of_the_group_or_a_local_client_creates_an_upstream() {
+    let fixture = Fixture::start().await;
+    let (gateway, path) = (&fixture.api.gateway, format!("{HOST}/app/manifests/1"));
+    let remote = ("x-forwarded-for", "203.0.113.1");
+
+    for headers in [&[remote][..], &[remote, ("authorization", "Bearer rst_other_reader")]] {
+        assert_refused(&gateway.request(Method::GET, &path, headers).await, 404, "only a pull with a token");
+    }
+    assert_eq!(fixture.requests(), 0);
+
+    assert_eq!(gateway.get(&path).await.status, 200);
+    assert_eq!(gateway.request(Method::GET, &path, &[remote]).await.status, 200);
+}
+
+#[tokio::test]
+async fn the_rules_of_the_company_and_the_group_apply_before_any_request() {
+    let fixture = Fixture::start().await;
+    let api = &fixture.api;
+    api.admin().patch("/api/v1/registries/2", json!({ "auto_upstreams": true })).await;
+    api.add_rule("deny **").await;
+    api.add_rule(&format!("allow {HOST}/**")).await;
+    let own = json!({ "add": [{ "effect": "deny", "image": format!("{HOST}/app") }] });
+    assert_eq!(api.other_maintainer().patch("/api/v1/groups/2/rules", own).await.status, 200);
+    let recalled = Image::builder(2).build();
+    let recall = json!({ "digests": [recalled.digest()], "reason": "it is poisoned" });
+    assert_eq!(api.admin().post("/api/v1/groups/1/decisions/recall", recall).await.status, 200);
+
+    assert_refused(&fixture.pull("two.public.example").await, 403, "deny **");
+    assert_refused(&fixture.get("app/manifests/1?ns=Two.public.example.:443").await, 403, "deny **");
+    assert_refused(&fixture.get(&format!("{HOST}/app/manifests/{}", recalled.digest())).await, 403, "poisoned");
+    for host in [HOST, "two.public.example"] {
+        let url = format!("{}/v2/virtual_registries/container/2/{host}/app/manifests/1", api.gateway.base());
+        let answer = api.gateway.request_url(Method::GET, &url, &[("authorization", "Bearer rst_other_reader")]).await;
+        assert_refused(&answer, 403, "deny");
+    }
+
+    assert_eq!(fixture.requests(), 0);
+    assert_eq!(fixture.pull(HOST).await.status, 200);
+}
+
+#[tokio::test]
+async fn a_replacement_or_a_pin_decides_what_the_new_host_is_asked_for() {
+    let fixture = Fixture::start().await;
+    fixture.api.add_rule(&format!("replace old.public.example/app with {HOST}/app")).await;
+    fixture.api.add_rule(&format!("pin two.public.example/app:gone to {}", fixture.image.digest())).await;
+
+    let layer = fixture.image.layers()[0].digest();
+    assert_eq!(fixture.pull("old.public.example").await.digest(), fixture.image.digest());
+    assert_eq!(fixture.get(&format!("old.public.example/app/blobs/{layer}")).await.digest(), layer);
+    assert_eq!(fixture.get("two.public.example/app/manifests/gone").await.digest(), fixture.image.digest());
+
+    assert_eq!(fixture.automatic_names().await, [HOST, "two.public.example"]);
+    assert!(!fixture.hosts.asked.lock().unwrap().iter().any(|host| host.starts_with("old.")));
+}
+
+#[tokio::test]
+async fn an_automatic_upstream_takes_no_names_from_those_that_people_have_configured() {
+    let fixture = Fixture::start().await;
+    let (api, own) = (&fixture.api, Image::builder(2).build());
+    let url = api.gateway.upstream().url();
+    for (name, fields) in [
+        ("owner", json!({ "url": format!("{url}/v2/one"), "stands_for": HOST, "owns": ["team/**"] })),
+        ("dotted", json!({ "url": format!("{url}/v2/two"), "owns": ["two.public.example/team/**"] })),
+        ("path", json!({ "url": "https://three.public.example/v2/team" })),
+    ] {
+        let mut fields = fields;
+        fields["name"] = json!(name);
+        assert_eq!(api.admin().post("/api/v1/registries/1/upstreams", fields).await.status, 201, "{name}");
+    }
+    api.gateway.upstream().push("one/team/app", "1", &own);
+    api.gateway.upstream().push("two/two.public.example/team/app", "1", &own);
+    fixture.public.push("team/app", "1", &fixture.image);
+
+    for host in [HOST, "two.public.example", "three.public.example"] {
+        assert_eq!(fixture.pull(host).await.digest(), fixture.image.digest(), "{host}");
+    }
+    let requests = fixture.requests();
+
+    assert_eq!(fixture.get(&format!("{HOST}/team/app/manifests/1")).await.digest(), own.digest());
+    assert_eq!(fixture.get("two.public.example/team/app/manifests/1").await.digest(), own.digest());
+    assert_eq!(fixture.get("three.public.example/team/app/manifests/1").await.status, 200);
+    assert_eq!(fixture.requests(), requests);
+}
+
+#[tokio::test]
+async fn a_removed_host_gets_no_upstream_until_it_is_restored() {
+    let fixture = Fixture::start().await;
+    let maintainer = fixture.api.maintainer();
+    fixture.pull(HOST).await;
+
+    let id = &fixture.automatic().await[0]["id"];
+    assert_eq!(maintainer.delete(&format!("/api/v1/upstreams/{id}")).await.status, 204);
+
+    assert_refused(&fixture.pull(HOST).await, 404, "registry restore-host");
+    assert_eq!(maintainer.get("/api/v1/registries/1").await.body["removed_hosts"], json!([HOST]));
+
+    let restored = maintainer.post("/api/v1/registries/1/restore_host", json!({ "host": HOST })).await;
+    assert_eq!(restored.body["removed_hosts"], json!([]));
+    assert_eq!(fixture.pull(HOST).await.status, 200);
+}
+
+#[tokio::test]
+async fn a_pull_changes_nothing_that_a_file_or_a_transaction_depends_on() {
+    let fixture = Fixture::start().await;
+    let admin = fixture.api.admin();
+    let before = admin.get("/api/v1/configuration").await.body;
+    let last_revocation = fixture.api.gateway.configuration().await.last_revocation;
+
+    assert_eq!(fixture.pull(HOST).await.status, 200);
+
+    assert_eq!(admin.get("/api/v1/configuration").await.body, before);
+    assert_eq!(fixture.api.gateway.configuration().await.last_revocation, last_revocation, "no backup is due");
+    assert_eq!(admin.get(&of_group("1", "upstreams")).await.each("name"), ["first"]);
+
+    // The transaction was planned before the pull, and gives the host an upstream of the same name.
+    let step = |operation, id, body: Value| json!({ "operation": operation, "id": id, "body": body.to_string() });
+    let new = roadstead_proto::metadata::query::DRY_RUN_IDS + 1;
+    let steps = [
+        step("createUnlinkedUpstream", "", json!({ "group_id": 1, "name": HOST, "url": format!("https://{HOST}") })),
+        step("replaceRegistryUpstreams", "1", json!({ "upstream_ids": [1, new], "if_upstream_ids": [1] })),
+    ];
+    let body = json!({ "steps": steps, "if_version": before["version"] }).to_string();
+    let headers = [("private-token", "rst_admin"), ("content-type", "application/json")];
+    let url = format!("{}/api/v1/transactions", fixture.api.gateway.base());
+    let applied = fixture.api.gateway.send_body(Method::POST, &url, &headers, body).await.unwrap();
+
+    assert!(applied.status().is_success(), "{:?}", applied.text().await);
+    assert_eq!(fixture.automatic().await, [] as [Value; 0]);
+    assert_eq!(fixture.pull(HOST).await.status, 200);
+}
+
+#[tokio::test]
+async fn only_the_first_registry_of_a_group_creates_upstreams_by_default() {
+    let api = ApiFixture::open().await;
+    let create = async |path: &str, name: &str| {
+        let id = api.admin().post(path, json!({ "name": name })).await.id();
+        api.admin().get(&format!("/api/v1/registries/{id}")).await.body["creates_upstreams"].clone()
+    };
+
+    assert_eq!(create("/api/v1/groups/shop/registries", "first").await, true);
+    assert_eq!(create("/api/v1/groups/shop/registries", "second").await, false);
+    assert_eq!(create(&of_group("77", "registries"), "gitlab").await, false);
+}
+
+#[tokio::test]
+async fn a_warm_up_creates_the_upstream_and_an_explanation_does_not() {
+    let fixture = Fixture::start().await;
+    let maintainer = fixture.api.maintainer();
+    fixture.api.add_rule("deny two.public.example/**").await;
+    let explain =
+        async |host: &str| maintainer.get(&format!("/api/v1/explain?registry_id=1&image={host}/app:1")).await.body;
+
+    let (allowed, denied) = (explain(HOST).await, explain("two.public.example").await);
+
+    assert_eq!((&allowed["name"], &allowed["refused"]), (&json!(format!("{HOST}/app")), &Value::Null), "{allowed}");
+    assert!(allowed["steps"][0]["text"].as_str().unwrap().contains("an upstream is created"), "{allowed}");
+    assert_eq!((&allowed["creates_upstream"], &denied["creates_upstream"]), (&json!(true), &json!(false)));
+    assert!(allowed["who_may_pull"].to_string().contains("rst_reader"), "{allowed}");
+    assert!(denied["refused"].as_str().unwrap().contains("deny two.public.example/**"), "{denied}");
+    assert_eq!(fixture.requests(), 0);
+
+    let lines = maintainer.post("/api/v1/registries/1/warm_up", json!({ "images": [format!("{HOST}/app:1")] })).await;
+    assert_eq!(lines.body.as_array().unwrap().last().unwrap()["is_complete"], true, "{lines:?}");
+    assert_eq!(fixture.automatic_names().await, [HOST]);
+}
+
+#[tokio::test]
+async fn an_upstream_that_nobody_uses_for_ninety_days_is_removed_and_can_come_back() {
+    let fixture = Fixture::start().await;
+    fixture.pull(HOST).await;
+    fixture.pull("two.public.example").await;
+    fixture.api.add_rule(&format!("pin two.public.example/app:1 to {}", fixture.image.digest())).await;
+
+    fixture.api.gateway.clock.advance(91 * DAY);
+
+    eventually("the expiry is recorded", async || !fixture.changes("upstream.expire").await.is_empty()).await;
+    assert_eq!(fixture.automatic_names().await, ["two.public.example"]);
+    assert_eq!(fixture.pull(HOST).await.status, 200);
+}
