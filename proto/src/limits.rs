@@ -88,23 +88,19 @@ pub const SIGNING_KEY_KEPT: Duration = Duration::from_hours(24);
 /// That is more than a person pages through; GitLab's own limit is 50,000.
 pub const ENTRIES_SCAN_MAX: usize = 100_000;
 
-/// Most rows that the per-image statistics may add per day. There is one row of about 100 bytes for each combination of
-/// image, tag and account. Pulls beyond the limit are summed in one row per registry. The weekly sums by image and by
-/// account may each add as many rows per week.
-///
-/// An image takes one row for its repository and one for each tag, so 2,000 projects with 20 images each take 80,000
-/// rows. One group (tenant) may use half of the limit, and is warned at 80% of that.
-pub const IMAGE_ROWS_MAX: u64 = 250_000;
 /// Most rows that each of these statistics may add per day: totals, downloads by account, refusals by rule, and refused
 /// images. One group (tenant) may use half of the rows. Beyond the limit, requests are still counted, but not broken
 /// down by upstream, account or rule. The limit is enough for 2,000 projects that each cause downloads from four
 /// upstreams.
 pub const SERIES_ROWS_MAX: u64 = 20_000;
-/// Most rows that record which account got which digest. One group may use half of them, and its anonymous clients a
-/// third. A pull adds about three rows, unless the account has pulled the same digest before.
+/// The records that one group may have: those of who pulled which digest, and the rows of the per-image statistics. They
+/// have about 100 bytes each. A fleet with 2,000 projects and 5,000 new images a day levels off at some 18 million.
 ///
-/// A third is enough for 2,000 new anonymous runners a day that pull five images each. A row has about 150 bytes.
-pub const PULLER_ROWS_MAX: u64 = 10_000_000;
+/// From here on, only the pulls of authenticated clients get new records, up to [`RECORDS_PER_GROUP_MAX`].
+pub const RECORDS_PER_GROUP: u64 = 30_000_000;
+/// The number of records from which a group gets no new ones at all. The margin is enough for all pulls of that fleet,
+/// so that neither statistics nor anonymous clients can displace them.
+pub const RECORDS_PER_GROUP_MAX: u64 = RECORDS_PER_GROUP + RECORDS_PER_GROUP / 2;
 /// How long an account's last pull of a digest is remembered. A pod pulls its image once and may run for months.
 pub const PULLERS_KEPT: Duration = Duration::from_hours(90 * 24);
 /// Most descriptors of one manifest that the metadata records. Images have at most 127 layers, and the largest indexes
@@ -112,8 +108,8 @@ pub const PULLERS_KEPT: Duration = Duration::from_hours(90 * 24);
 pub const DESCRIPTORS_PER_MANIFEST: usize = 1000;
 /// Most digests in one recall, or in one question about who pulled them.
 pub const DIGESTS_MAX: usize = 1000;
-/// Most rows in an answer about who pulled images. Beyond that, the answer says that it is incomplete.
-pub const PULLERS_FOUND_MAX: usize = 50_000;
+/// Most entries on one page of an answer about who pulled images: some 3 MB of JSON.
+pub const PULLERS_PER_PAGE_MAX: usize = 10_000;
 /// How many days the daily statistics are kept. More than a year, so that an image that is pulled once a year still
 /// appears.
 pub const STATISTICS_KEPT_DAYS: u32 = 400;
@@ -144,8 +140,6 @@ pub const AUDIT_SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
 /// How long audit records are collected in one local file before the next file is begun. This bounds how many records
 /// are lost if the disk fails.
 pub const AUDIT_SEGMENT_AGE: Duration = Duration::from_mins(1);
-/// Most records of an audit query over all pages. For older records, query an earlier time range.
-pub const AUDIT_RECORDS_MAX: usize = 10_000;
 /// How long a request may scan the audit log or the records of stored objects before it returns a partial result: half
 /// the usual timeout of proxies, and enough for a few million objects.
 pub const SCAN_TIMEOUT: Duration = Duration::from_secs(10);

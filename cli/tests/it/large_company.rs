@@ -45,7 +45,7 @@ const ROWS_PER_COMMAND: usize = 1000;
 /// A debug build on a busy machine is many times slower than a release.
 const REPORT_TIMEOUT: Duration = Duration::from_mins(10);
 
-fn serve(directory: &Path) -> Roadstead {
+pub(crate) fn serve(directory: &Path) -> Roadstead {
     let mut command = process::Command::new(env!("CARGO_BIN_EXE_roadstead"));
     command.args(["serve", "--listen=127.0.0.1:0", "--admin-listen=127.0.0.1:0"]);
     command.args(["--allow-upstream-network=127.0.0.0/8", &format!("--upstream=docker.io={UPSTREAM_URL}")]);
@@ -105,6 +105,7 @@ async fn record(directory: &Path, days: u64) {
     node.ready().await.unwrap();
     let meta = node.meta();
     add_hardened_upstream(&*meta).await;
+    meta.propose(Command::MigrateRecords).await.unwrap();
 
     let now = Timestamp(SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis().try_into().unwrap());
     for days_ago in (0..days).rev() {
@@ -118,12 +119,12 @@ async fn record(directory: &Path, days: u64) {
     while let Outcome::Swept { is_complete: false, .. } = meta.propose(Command::Sweep(now)).await.unwrap() {}
 
     let allowances = meta.query(&AllowancesQuery, Consistency::Local).await.unwrap();
-    let used = allowances.groups[0].image_statistics;
-    assert!(used.used == 2 * PULLS_PER_DAY && used.percent() < 80, "no warning is due: {used:?}");
+    let used = allowances.groups[0].records;
+    assert!(used.percent() < 80, "no warning is due: {used:?}");
     node.shutdown().await.unwrap();
 }
 
-fn print_sizes(directory: &Path) {
+pub(crate) fn print_sizes(directory: &Path) {
     for (table, (rows, bytes)) in fill::table_sizes(directory).unwrap() {
         println!("{:<24} {rows:>9} rows {bytes:>11} bytes", table.name());
     }

@@ -17,6 +17,7 @@ mod expiry;
 mod failing_bucket;
 mod first_start;
 mod large_company;
+mod large_fleet;
 mod listener_tls;
 mod listeners;
 mod nodes;

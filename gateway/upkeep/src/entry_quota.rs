@@ -17,7 +17,7 @@ use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
 use roadstead_proto::time::Timestamp;
 use roadstead_records::statistics::UsageLog;
 use tokio::time::sleep;
-use tracing::{debug, warn};
+use tracing::{debug, info, warn};
 
 use roadstead_cache::cluster::clock_check::ClockCheck;
 use roadstead_cache::stored_objects::StoredObjects;
@@ -32,7 +32,7 @@ const STEP_PAUSE: Duration = Duration::from_secs(1);
 const FIRST_ROUND_KEEPS: Duration = Duration::from_hours(4096 * 24);
 /// A group gets no new cache entries once it has this multiple of its quota. This hard limit protects the disks of the
 /// metadata nodes, because the normal cleanup never removes entries that were used in the last hour.
-const FULL_QUOTAS: u64 = 2;
+pub(crate) const FULL_QUOTAS: u64 = 2;
 
 pub struct EntryQuota {
     pub meta: Arc<dyn MetaStore>,
@@ -157,7 +157,7 @@ impl EntryQuota {
     ) -> Result<(), MetaError> {
         let path = self.clock_check.snapshots.current().group_path(group);
         let quota = kind.quota(self.entries_per_group);
-        warn!(
+        info!(
             group = path,
             ?kind,
             entries = entries.count(kind),

@@ -21,7 +21,7 @@ use roadstead_records::audit::AuditSpace;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, warn};
 
-use crate::entry_quota::{EntryKind, entries_by_group};
+use crate::entry_quota::{EntryKind, FULL_QUOTAS, entries_by_group};
 use crate::metrics::UpkeepMetrics;
 
 /// The usage from which a limit is logged, in percent. The alert `RoadsteadLimitNear` has the same threshold.
@@ -38,10 +38,9 @@ pub enum Limit {
     Digests,
     GroupConfiguration,
     IdentityProviders,
-    ImageStatistics,
     NodeVolume,
     OtherStatistics,
-    Pullers,
+    Records,
     Registries,
     Rules,
     Tags,
@@ -51,17 +50,16 @@ pub enum Limit {
 }
 
 impl Limit {
-    const ALL: [Self; 16] = [
+    const ALL: [Self; 15] = [
         Self::AuditLog,
         Self::CacheEntries,
         Self::Configuration,
         Self::Digests,
         Self::GroupConfiguration,
         Self::IdentityProviders,
-        Self::ImageStatistics,
         Self::NodeVolume,
         Self::OtherStatistics,
-        Self::Pullers,
+        Self::Records,
         Self::Registries,
         Self::Rules,
         Self::Tags,
@@ -79,10 +77,9 @@ impl Limit {
             Self::Digests => "digests",
             Self::GroupConfiguration => "group_configuration",
             Self::IdentityProviders => "identity_providers",
-            Self::ImageStatistics => "image_statistics",
             Self::NodeVolume => "node_volume",
             Self::OtherStatistics => "other_statistics",
-            Self::Pullers => "pullers",
+            Self::Records => "records",
             Self::Registries => "registries",
             Self::Rules => "rules",
             Self::Tags => "tags",
@@ -222,16 +219,18 @@ pub async fn measure_metadata(meta: &dyn MetaStore, settings: &Limits) -> Result
             used: entries.get(&group).map_or(0, |entries| entries.count(kind)),
             max: kind.quota(entries_per_group),
         };
+        // It is normal for a cache to stay at its quota. Only a group whose entries are in use grows on, until it gets none.
+        let mut content = of_kind(EntryKind::Content);
+        content.max = content.max.saturating_mul(FULL_QUOTAS);
         let mut configuration = of_group.configuration;
         configuration.max = configuration.max.min(configuration_per_group);
 
         for (limit, allowance) in [
-            (Limit::CacheEntries, of_kind(EntryKind::Content)),
+            (Limit::CacheEntries, content),
             (Limit::Tags, of_kind(EntryKind::Tags)),
             (Limit::Digests, Allowance { used: of_group.digests, max: entries_per_group }),
             (Limit::GroupConfiguration, configuration),
-            (Limit::Pullers, of_group.pullers),
-            (Limit::ImageStatistics, of_group.image_statistics),
+            (Limit::Records, of_group.records),
             (Limit::OtherStatistics, of_group.other_statistics),
         ] {
             readings.push(Reading { limit, group: Some(group), node: None, allowance });

@@ -81,6 +81,20 @@ pub fn fill_passes(directory: &Path, digests: u64, checks: &[CheckName], now: Ti
     })
 }
 
+/// Lets `change` read and write the rows of a stopped member in one transaction, without the raft log.
+///
+/// # Errors
+/// Returns an error if the state cannot be read or written.
+pub fn edit(directory: &Path, change: impl FnOnce(&mut dyn RowsMut) -> Result<(), RowsError>) -> io::Result<()> {
+    let state = StateFile::open(Disk::plain(), directory)?;
+    let old = state.read()?;
+    state.replace(|new| {
+        old.for_each(|key, value| new.put_whole(key, value))?;
+        change(new).map_err(failed)?;
+        old.applied_state()
+    })
+}
+
 /// The number of rows, and the bytes of their keys and values, in each table of a stopped member that has rows.
 ///
 /// # Errors

@@ -4,11 +4,11 @@ use roadstead_proto::configuration::registry::{GroupId, RegistryId};
 use roadstead_proto::day::Day;
 use roadstead_proto::limits;
 use roadstead_proto::records::allowances::{Allowance, GroupAllowances};
-use roadstead_proto::records::statistics::{Series, StatisticsRow};
+use roadstead_proto::records::statistics::StatisticsRow;
 use roadstead_state::configuration::size_limit::configuration_size;
 use roadstead_state::read;
 
-use crate::image_statistics::{FREE_ROWS, pulled};
+use crate::image_statistics::pulled;
 use crate::state_fixture::StateFixture;
 
 const TODAY: Day = Day(20_784);
@@ -31,35 +31,32 @@ fn one_pull_each(registry: RegistryId, repositories: u64) -> Vec<StatisticsRow> 
 }
 
 #[test]
-fn the_image_statistics_are_at_100_percent_when_rows_are_merged_and_for_the_next_day() {
+fn the_records_of_a_group_are_at_100_percent_when_its_statistics_lose_images() {
     let (mut state, one, two) = two_groups();
-    state.crowd();
-    state.report(one_pull_each(two, 2000));
-    state.report(one_pull_each(one, FREE_ROWS));
+    state.migrate_records();
+    state.pretend_records(limits::RECORDS_PER_GROUP - 10);
 
-    let max = (FREE_ROWS - 2000) / 2;
-    assert_eq!(of_first_group(&state).image_statistics, Allowance { used: max, max });
+    state.report(one_pull_each(two, 20));
+    state.report(one_pull_each(one, 20));
+
+    let max = limits::RECORDS_PER_GROUP;
+    assert_eq!(of_first_group(&state).records, Allowance { used: max, max });
     assert_eq!(of_first_group(&state).other_statistics.percent(), 0);
-
-    for (days_later, percent) in [(1, 100), (7, 0)] {
-        state.now = TODAY.after(days_later).start();
-        state.report(one_pull_each(one, 0));
-        assert_eq!(of_first_group(&state).image_statistics.percent(), percent);
-    }
 }
 
 #[test]
-fn the_records_of_who_pulled_are_measured_against_the_limit_of_anonymous_clients() {
-    let (mut state, one, two) = two_groups();
-    let served = |registry: RegistryId| StatisticsRow {
-        series: Series::Digests,
-        digest: format!("sha256:{:064x}", 1).parse().ok(),
-        ..pulled(TODAY, registry, "app:1", "token:ci", 1)
-    };
-    state.report([served(one), served(two)]);
+fn rows_of_statistics_count_as_records_until_they_are_swept_whichever_release_has_stored_them() {
+    let (mut state, one, _) = two_groups();
+    state.report(one_pull_each(one, 3));
+    state.migrate_records();
+    state.report(one_pull_each(one, 5));
+    assert_eq!(state.records(), 5 + 5 + 1, "each image has a daily and a weekly row, and the account a weekly one");
 
-    let max = (limits::PULLER_ROWS_MAX - 1) / 3;
-    assert_eq!(of_first_group(&state).pullers, Allowance { used: 1, max });
+    state.sweep_after_days(limits::IMAGE_DETAILS_KEPT_DAYS + 1);
+    assert_eq!(state.records(), 5 + 1);
+
+    state.sweep_after_days(limits::STATISTICS_KEPT_DAYS);
+    assert_eq!(state.records(), 0);
 }
 
 #[test]

@@ -4,11 +4,11 @@ use roadstead_proto::configuration::registry::{RegistryId, UpstreamId};
 use roadstead_proto::day::Day;
 use roadstead_proto::limits;
 use roadstead_proto::records::statistics::{
-    Counts, Resolution, RowCount, Series, StatisticsPage, StatisticsQuery, StatisticsRow,
+    Counts, Resolution, Series, StatisticsPage, StatisticsQuery, StatisticsRow,
 };
 use roadstead_proto::time::Timestamp;
 use roadstead_state::read;
-use roadstead_state::table::{DAY_ROW_COUNTS, RowCountKey, TableId};
+use roadstead_state::table::TableId;
 
 use crate::state_fixture::StateFixture;
 use crate::statistics::ever;
@@ -16,9 +16,8 @@ use crate::statistics::ever;
 const ONE: RegistryId = RegistryId(1);
 const TWO: RegistryId = RegistryId(2);
 const TODAY: Day = Day(20_784);
-/// The rows that remain for today after [`StateFixture::crowd`], and how many of them a single group may take.
-pub(crate) const FREE_ROWS: u64 = 10_000;
-const GROUP_ROWS_MAX: u64 = FREE_ROWS / 2;
+/// The rows that the first group has room for after [`StateFixture::crowd`].
+const FREE_ROWS: u64 = 100;
 
 /// Metadata with registries 1 and 2 on a certain day.
 fn with_registries() -> StateFixture {
@@ -26,6 +25,7 @@ fn with_registries() -> StateFixture {
     state.registry("1", "hub");
     state.registry("1", "quay");
     state.now = TODAY.start();
+    state.migrate_records();
     state
 }
 
@@ -69,11 +69,9 @@ fn everything() -> StatisticsQuery {
 }
 
 impl StateFixture {
-    /// Counts all but [`FREE_ROWS`] of today's rows as taken by other groups, so that a test reaches the limit quickly.
-    pub(crate) fn crowd(&mut self) {
-        let key = RowCountKey { day: Day::of(self.now), series: Series::Images, group: None };
-        let count = RowCount { rows: limits::IMAGE_ROWS_MAX - FREE_ROWS };
-        DAY_ROW_COUNTS.put(&mut self.rows, key, &count).unwrap();
+    /// Lets a test reach the limit quickly.
+    fn crowd(&mut self) {
+        self.pretend_records(limits::RECORDS_PER_GROUP - FREE_ROWS);
     }
 
     fn usage(&self, query: &StatisticsQuery) -> StatisticsPage {
@@ -114,17 +112,18 @@ fn reported_pulls_are_added_up() {
 }
 
 #[test]
-fn pulls_beyond_the_row_limit_of_a_group_are_added_to_one_row_per_registry() {
+fn pulls_beyond_the_limit_of_a_group_are_added_to_one_row_per_registry() {
     let mut state = with_registries();
     state.crowd();
 
-    state.report(one_pull_each(ONE, 0, GROUP_ROWS_MAX + 5));
+    // Each image takes a daily and a weekly row, and the account takes one more.
+    state.report(one_pull_each(ONE, 0, FREE_ROWS / 2 + 5));
     state.report(one_pull_each(TWO, 0, 3));
     state.report(one_pull_each(ONE, 2, 4));
 
     assert_eq!(
         state.rows_in(TableId::StatisticsByDay) as u64,
-        GROUP_ROWS_MAX + 2 + 2,
+        FREE_ROWS / 2 + 2 + 2,
         "with two overflow rows and two row counts"
     );
     let common_row = |registry| StatisticsQuery { registry: Some(RegistryId(registry)), limit: 1, ..everything() };
@@ -132,40 +131,34 @@ fn pulls_beyond_the_row_limit_of_a_group_are_added_to_one_row_per_registry() {
     assert_eq!(state.lines(&common_row(2)), ["784 2 - - 3"]);
     let third = StatisticsQuery { image: Some("a/n3".to_owned()), limit: 1, ..everything() };
     assert_eq!(state.lines(&third), ["784 1 a/n3 ci 2"], "existing rows are still updated");
-
-    state.report(vec![pulled(TODAY.after(1), ONE, "a/b", "ci", 1)]);
-    assert_eq!(
-        state.lines(&StatisticsQuery { from: TODAY.after(1).start(), ..everything() }),
-        ["785 1 a/b ci 1"],
-        "another day"
-    );
 }
 
 #[test]
-fn a_query_for_one_image_is_marked_as_cut_on_a_day_that_reached_the_row_limit() {
+fn a_query_for_one_image_is_marked_as_cut_on_a_day_that_reached_the_limit() {
     let mut state = with_registries();
+    let name = "a/n30";
+    state.report(vec![pulled(TODAY.after(1), ONE, name, "ci", 1)]);
     state.crowd();
-    state.report(one_pull_each(ONE, 0, GROUP_ROWS_MAX + 5));
-    state.report(vec![pulled(TODAY.after(1), ONE, "a/n3000", "ci", 1)]);
+    state.report(one_pull_each(ONE, 0, FREE_ROWS));
 
-    let name = "a/n3000";
     let by_filter = StatisticsQuery { image: Some(name.to_owned()), ..everything() };
     let by_repository = StatisticsQuery { repository: name.parse().ok(), ..everything() };
     for query in [by_filter, by_repository] {
-        assert_eq!(state.lines(&query), ["785 1 a/n3000 ci 1", "784 1 a/n3000 ci 1"]);
+        assert_eq!(state.lines(&query), ["785 1 a/n30 ci 1", "784 1 a/n30 ci 1"]);
         assert!(state.usage(&query).is_cut);
         assert!(!state.usage(&StatisticsQuery { from: TODAY.after(1).start(), ..query }).is_cut);
     }
 }
 
 #[test]
-fn a_group_with_many_tags_leaves_rows_for_other_groups() {
+fn a_group_at_its_limit_takes_no_room_from_another() {
     let mut state = with_registries();
     let other = state.registry("2", "hub");
     state.crowd();
 
     state.report(one_pull_each(ONE, 0, FREE_ROWS));
     state.report(one_pull_each(other, 0, 1000));
+
     let query = StatisticsQuery { registry: Some(other), limit: 2000, ..everything() };
     let found = state.usage(&query).rows;
     assert_eq!(
@@ -173,14 +166,6 @@ fn a_group_with_many_tags_leaves_rows_for_other_groups() {
         (1000, true),
         "each pull has its own row"
     );
-
-    // The number of rows per day is limited for any number of groups.
-    for group in 3..10 {
-        let registry = state.registry(&group.to_string(), "hub");
-        state.report(one_pull_each(registry, 0, GROUP_ROWS_MAX));
-    }
-    let overflow_rows_and_row_counts = 9 + 10;
-    assert!(state.rows_in(TableId::StatisticsByDay) as u64 <= FREE_ROWS + overflow_rows_and_row_counts);
 }
 
 #[test]

@@ -11,17 +11,15 @@ pub struct Allowances {
     pub groups: Vec<GroupAllowances>,
 }
 
-/// One group's use of the limits that all groups share. Each `max` depends on how much the other groups use.
+/// One group's use of its limits. For a limit that all groups share, `max` depends on how much the other groups use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GroupAllowances {
     pub group: GroupId,
     /// In bytes. The gateways' `configuration_per_group` applies in addition.
     pub configuration: Allowance,
-    /// The rows that record who has pulled which digest. From `max` on, anonymous pulls and refusals get no new rows.
-    pub pullers: Allowance,
-    /// The daily or weekly rows of the series of images, today or yesterday, whichever is fullest.
-    pub image_statistics: Allowance,
-    /// The same for the fullest of the other daily series.
+    /// The records of who pulled, and the rows of the series of images.
+    pub records: Allowance,
+    /// The rows of the fullest other daily series, today or yesterday.
     pub other_statistics: Allowance,
     /// The number of digests with facts. Its limit is a setting of the gateways.
     pub digests: u64,

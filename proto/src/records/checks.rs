@@ -12,7 +12,7 @@ use crate::configuration::team::TeamPattern;
 use crate::image::digest::Digest;
 use crate::image::full_name::FullName;
 use crate::image::name::{RepositoryName, Tag};
-pub use crate::pb::meta::v1::{CheckPriority, ResultsVoided, Severity};
+pub use crate::pb::meta::v1::{CheckPriority, CoverageClass, ResultsVoided, ScanNumber, ScanOffsets, Severity};
 use crate::time::Timestamp;
 
 /// How long a run belongs to a worker after its last sign of life.
@@ -339,33 +339,6 @@ pub struct DueRuns {
     pub since: Option<Timestamp>,
 }
 
-/// Searches one page of the images in use for a finding.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FindingQuery {
-    /// `None` selects all groups.
-    pub group: Option<GroupId>,
-    /// See [`Findings::contains`].
-    pub id: String,
-    pub now: Timestamp,
-    /// The [`FindingPage::next`] of the previous page.
-    pub after: Option<Vec<u8>>,
-}
-
-/// The response to a [`FindingQuery`].
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct FindingPage {
-    /// The digests whose latest scan has the finding.
-    pub digests: Vec<Digest>,
-    /// The number of images on this page.
-    pub images: u64,
-    /// How many of those images have no current scan.
-    pub unscanned: u64,
-    /// How many of those images have a scan whose least severe findings were dropped.
-    pub truncated: u64,
-    /// Set if another page follows.
-    pub next: Option<Vec<u8>>,
-}
-
 /// A repository at one upstream of a registry, through which a worker can pull.
 #[derive(Debug, Clone, Copy)]
 pub struct CheckSource<'a> {
@@ -623,14 +596,6 @@ impl Findings {
         Self { findings, is_truncated }
     }
 
-    /// Whether the list has a finding, ignoring case. Some scanners append the package, as in `CVE-2027-1234-zlib`.
-    pub fn contains(&self, id: &str) -> bool {
-        self.findings
-            .iter()
-            .filter_map(|finding| finding.id.split_at_checked(id.len()))
-            .any(|(start, rest)| start.eq_ignore_ascii_case(id) && (rest.is_empty() || rest.starts_with('-')))
-    }
-
     /// Summarizes the findings that `other` does not have. `None` if there are none.
     pub fn not_in(&self, other: &Self) -> Option<FindingsSummary> {
         let known: HashSet<&str> = other.findings.iter().map(|finding| finding.id.as_str()).collect();
@@ -688,7 +653,7 @@ mod tests {
         let minor = (0..3000).map(|number| finding(format!("CVE-2027-{}", 30_000 + number), Severity::Low));
         let findings = Findings::new(minor.chain([finding("CVE-2027-99999", Severity::Critical)]).collect());
 
-        assert!(findings.is_truncated && findings.contains("cve-2027-99999"));
+        assert!(findings.is_truncated && findings.findings.iter().any(|finding| finding.id.starts_with("CVE-2027-99999")));
         let summary = findings.summary().unwrap().to_string();
         assert!(summary.starts_with("CVE-2027-99999 (critical), CVE-2027-30000 (low),"), "{summary}");
         assert!(summary.ends_with(" and 995 more"), "{summary}");

@@ -7,7 +7,7 @@ use crate::day::Day;
 use crate::image::digest::Digest;
 use crate::image::name::{RepositoryName, Tag};
 use crate::limits;
-pub use crate::pb::meta::v1::{HalfHourCounts, Resolution, RowCount, Series};
+pub use crate::pb::meta::v1::{HalfHourCounts, Resolution, RowCount, ScanTotals, Series};
 use crate::time::Timestamp;
 
 const HALF_HOUR_MS: u64 = 30 * 60 * 1000;
@@ -15,6 +15,10 @@ pub const HALF_HOURS_PER_DAY: u8 = 48;
 
 /// The digest in the row of a request that was refused before its digest was known.
 pub const UNKNOWN_DIGEST: Digest = Digest::Sha256([0; 32]);
+
+/// Takes the place of the rule in the row of a direct pull. As after a refusal, Roadstead has not served the image, so it
+/// does not count as in use. This text is stored, and no rule has it.
+pub const DIRECT_PULL: &str = "direct";
 
 /// Longest account name, in characters. Most are project paths.
 const ACCOUNT_NAME_MAX: usize = 128;
@@ -130,6 +134,14 @@ impl Counts {
         }
     }
 
+    /// Takes back what [`Self::add`] has added, except for the times.
+    pub fn subtract(&mut self, mut other: Self) {
+        self.client_downloads = self.client_downloads.saturating_sub(other.client_downloads);
+        for (sum, count) in self.sums().into_iter().zip(other.sums()) {
+            *sum = sum.saturating_sub(*count);
+        }
+    }
+
     /// The number of pulls behind one account's lookups and downloads in one repository. A pull is a lookup, a download,
     /// or one of each, so every download is paired with a lookup while there is one left.
     pub fn distinct_pulls(&self) -> u64 {
@@ -230,6 +242,9 @@ pub struct StatisticsRow {
     /// Only in the series of digests. See [`PullerKey::host`].
     pub host: Option<String>,
     pub counts: Counts,
+    /// Only in a command: the counts were reported before, and are now subtracted. A pull is counted with its manifest,
+    /// and may then fail at a layer. The series of digests is never corrected.
+    pub is_withdrawn: bool,
 }
 
 /// Sums the half hours of a series that overlap a time span. A day whose half hours are not stored counts as a whole.
@@ -326,16 +341,21 @@ impl PullerKey {
     pub fn is_refusal(&self) -> bool {
         self.rule.is_some()
     }
+
+    /// Whether Roadstead has not served the requests because it has redirected them to the origin.
+    pub fn is_direct(&self) -> bool {
+        self.rule.as_deref() == Some(DIRECT_PULL)
+    }
 }
 
-/// A stored row of the series of digests.
+/// A row of the series of digests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PullerRow {
     pub key: PullerKey,
     pub counts: Counts,
 }
 
-/// How many rows one group, or all groups, have in the series of digests.
+/// How many records one group, or all groups, have towards [`limits::RECORDS_PER_GROUP`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct PullerCount {
     pub rows: u64,
@@ -343,20 +363,32 @@ pub struct PullerCount {
     pub dropped_at: Option<Timestamp>,
 }
 
-/// Selects rows of the series of digests. `None` or an empty list selects all.
+/// Selects one page of the rows of the series of digests. `None` or an empty list selects all.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PullersQuery {
     pub group: Option<GroupId>,
     pub digests: Vec<Digest>,
     pub repositories: Vec<RepositoryName>,
+    /// With `repositories`: selects the accounts that have asked for this tag, with all their rows for its digests.
+    pub tag: Option<Tag>,
+    /// Selects the digests whose latest scan has this finding, instead of `digests` and `repositories`. An ID matches in
+    /// any case, and also with a suffix that begins with `-`, such as the name of a package.
+    pub finding: Option<String>,
     pub team: Option<String>,
     /// A row is selected if the time between its first and last pull overlaps `from..to`.
     pub from: Timestamp,
     pub to: Timestamp,
-    /// Further digests. They are looked for only in the repositories that have one of `digests`, or have them cached.
+    /// Further digests. Unlike `digests`, they do not lead to the clients of their indexes.
     pub recalled_too: Vec<Digest>,
     /// The first hexadecimal digits of a hash. If set, only `group` applies, and the page has only `matching_digests`.
     pub hash_prefix: Option<String>,
+    /// The time for which [`PullersPage::scans`] is counted.
+    pub now: Timestamp,
+    /// The [`PullersPage::next`] of the previous page.
+    pub after: Option<Vec<u8>>,
+    /// The most pairs of an account and an image on the page. `None` for a caller that reads only one
+    /// page, which is then marked as cut if another follows.
+    pub limit: Option<usize>,
 }
 
 /// The answer to a [`PullersQuery`].
@@ -370,13 +402,16 @@ pub struct PullersPage {
     pub recalled: Vec<RecalledImage>,
     /// The pulled or refused digests that start with the query's `hash_prefix`.
     pub matching_digests: Vec<Digest>,
-    /// Whether the query has reached a limit.
+    /// Whether the digests have too many related manifests to follow them all.
     pub is_cut: bool,
     /// See [`PullerCount::dropped_at`].
     pub dropped_at: Option<Timestamp>,
-    /// When a backup was last restored, which lost the pulls since that backup.
-    pub restored_at: Option<Timestamp>,
-    pub lost_gateways: Vec<LostGateway>,
+    /// Whether records of an earlier release are missing, because they have not been converted yet.
+    pub is_migrating: bool,
+    /// Set if the query has a `finding`.
+    pub scans: Option<ScanTotals>,
+    /// Set if another page follows. A node bounds its work, so even an empty page may have one.
+    pub next: Option<Vec<u8>>,
 }
 
 /// A digest that a recall blocks in one group.

@@ -4,6 +4,7 @@ use super::codec::{DecodeError, Record};
 use super::field_types::WireField;
 use crate::configuration::registry::GroupId;
 use crate::pb::meta::v1 as pb;
+use crate::records::pulls::{AccountPulls, PullVariant};
 use crate::records::statistics::{
     Counts, LostGateway, PullerCount, PullerKey, PullerRow, PullersPage, PullersQuery, RecalledImage, Series,
     StatisticsPage, StatisticsQuery, StatisticsRow, WeekCounts,
@@ -18,7 +19,7 @@ field_by_field! {
     WeekCounts { days }
     StatisticsRow {
         start, series, group, registry, upstream, repository, tag, account, rule, digest in reported_digest, host,
-        counts
+        counts, is_withdrawn
     }
     StatisticsQuery {
         from, to, series, resolution, group, registry, upstreams, image, repository, by_group, by_registry, by_upstream,
@@ -27,8 +28,10 @@ field_by_field! {
     StatisticsPage { rows, is_cut, has_next, next_slice }
 
     PullerCount { rows, dropped_at }
-    PullersQuery { group, digests, repositories, team, from, to, recalled_too, hash_prefix }
-    PullersPage { rows, refusals, recalled, matching_digests, is_cut, dropped_at, restored_at, lost_gateways }
+    PullersQuery { group, digests, repositories, team, from, to, recalled_too, hash_prefix, tag, finding, now, after, limit }
+    PullersPage { rows, refusals, recalled, matching_digests, is_cut, dropped_at, is_migrating, scans, next }
+    AccountPulls { variants }
+    PullVariant { upstream, host, tag, rule, platform, counts }
     RecalledImage { group, digest }
     LostGateway { gateway, region, at, is_accounted_for, is_from_before_restore }
 }

@@ -3,10 +3,12 @@
 use std::ffi::OsString;
 
 use anyhow::bail;
-use roadstead_api::{GroupName, PullersQuery, Webhook, WebhookChange, WebhookName, WebhookSpec, v1};
+use roadstead_api::{GroupName, Time, UsageQuery, Webhook, WebhookChange, WebhookName, WebhookSpec, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::connection::ServerAccess;
+use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::records::facts::IN_USE;
 use roadstead_proto::text::{count, shell_word};
 use serde_json::json;
 
@@ -133,9 +135,10 @@ async fn unknown_teams(api: &Api, group: &GroupName, patterns: &[String]) -> Res
         return Ok(Vec::new());
     }
 
-    let query = PullersQuery { group_id: Some(group.clone()), ..PullersQuery::default() };
-    let pulled = api.call("list the teams that have pulled", v1::SHOW_PULLERS.fields(&query)).await?;
-    Ok(roadstead_api::unknown_teams(patterns, &named, &pulled.pullers).iter().map(cell).collect())
+    let since = Time::from(SystemClock.now().before(IN_USE));
+    let query = UsageQuery::of_accounts(group.clone(), since.to_string());
+    let usage = api.list("list the teams that have pulled", v1::LIST_USAGE.fields(&query)).await?;
+    Ok(roadstead_api::unknown_teams(patterns, &named, &usage).iter().map(cell).collect())
 }
 
 pub async fn run(api: &Api, command: Command) -> Result {

@@ -1,6 +1,9 @@
 //! A gauge shows how close the fullest group is to each limit.
 
+use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::limits::GROUP_RULES_MAX;
+use roadstead_proto::metadata::MetaStoreExt as _;
+use roadstead_proto::metadata::query::{Consistency, EntryCountsQuery};
 use serde_json::json;
 
 use super::helpers::{RULES, image, rule, with_one_upstream};
@@ -37,4 +40,18 @@ async fn the_gauge_has_the_usage_of_the_fullest_group() {
         let percent = usage(&api, limit).await.unwrap();
         assert!((1..80).contains(&percent), "{limit}: {percent}");
     }
+}
+
+#[tokio::test]
+async fn a_cache_that_has_filled_its_quota_is_not_near_a_limit() {
+    let mut api = with_one_upstream().await;
+    api.pull_after_a_night_with(&image(1)).await;
+    let counts = api.gateway.meta.query(&EntryCountsQuery, Consistency::Local).await.unwrap();
+    let entries = counts.0.iter().flat_map(|(_, count)| count.costs(GroupId(1))).map(|(_, cost)| cost).sum();
+
+    api.gateway.limits.entries_per_group = entries;
+    api.gateway.restart().await;
+
+    eventually("the entries are measured", async || usage(&api, "cache_entries").await > Some(0)).await;
+    assert!(usage(&api, "cache_entries").await < Some(80));
 }

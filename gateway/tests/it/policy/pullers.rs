@@ -61,7 +61,8 @@ async fn a_digest_or_an_image_leads_to_its_clients_also_those_that_only_checked(
         assert_eq!(api.who(query).await, [""; 0], "{query}");
     }
     let records = api.audited(&format!("image={}", image(1).digest()), "digest").await;
-    assert_eq!(records.len(), 3, "two answers for the tag, and the check");
+    let of_index = records.iter().filter(|record| record["digest"] == image(1).digest());
+    assert_eq!(of_index.count(), 3, "two answers for the tag, and the check");
 }
 
 #[tokio::test]
@@ -152,4 +153,24 @@ async fn a_pull_keeps_its_name_when_the_upstream_is_deleted() {
     assert_eq!(api.pulled_names().await, ["corp.example/app"; 2]);
     assert_eq!(api.who("image=corp.example/app").await.len(), 2);
     assert_eq!(api.who("image=quay.io/app").await, [""; 0]);
+}
+
+#[tokio::test]
+async fn a_long_answer_continues_at_its_cursor_and_a_csv_file_has_all_pages() {
+    let api = with_two_clients().await;
+    let page = async |query: &str| api.maintainer().get(&format!("/api/v1/pullers?image=app&limit=1{query}")).await;
+
+    let first = page("").await.body;
+    let second = page(&format!("&cursor={}", first["next_cursor"].as_str().unwrap())).await.body;
+
+    assert_eq!(
+        [&first["pullers"][0]["who"], &second["pullers"][0]["who"]],
+        ["token:rst_maintainer", "token:rst_reader"]
+    );
+    assert_eq!(second["next_cursor"], Value::Null);
+    page("&cursor=x").await.refused("cursor", "is not valid. Pass the `next_cursor` of the previous response");
+
+    let url = format!("{}/api/v1/pullers?image=app&limit=1&format=csv", api.gateway.base());
+    let csv = api.gateway.request_url(Method::GET, &url, &[("authorization", &format!("Bearer {DATA}"))]).await;
+    assert_eq!(String::from_utf8_lossy(&csv.body).matches(",served").count(), 2);
 }

@@ -1,4 +1,4 @@
-//! Reads how much of the limits that all groups share is used, so that a gateway can warn before one is reached.
+//! Reads how much of each limit on the metadata is used, so that a gateway can warn before one is reached.
 
 use roadstead_proto::configuration::registry::{Group, GroupId};
 use roadstead_proto::day::Day;
@@ -9,15 +9,10 @@ use roadstead_proto::records::statistics::Series;
 use super::facts;
 use super::single::counters;
 use crate::configuration::size_limit::ConfigurationSizes;
-use crate::records::pullers;
+use crate::records::bound;
 use crate::records::statistics::Partition;
 use crate::resource_tables::load_resources;
 use crate::rows::{Rows, RowsError};
-
-/// A group may grow while it has less than remains free, so it can get half of what the other groups leave.
-const HALF: u64 = 2;
-/// Anonymous pulls are recorded while their group has less than half of what remains free.
-const THIRD: u64 = 3;
 
 const OTHER_SERIES: [Series; 4] = [Series::Totals, Series::Accounts, Series::Rules, Series::RefusedImages];
 
@@ -28,7 +23,6 @@ const OTHER_SERIES: [Series; 4] = [Series::Totals, Series::Accounts, Series::Rul
 pub fn of_all_groups(rows: &dyn Rows) -> Result<Allowances, RowsError> {
     let today = Day::of(counters(rows)?.now);
     let sizes = ConfigurationSizes::measure(rows)?;
-    let all_pullers = Allowance { used: pullers::count(rows, None)?.rows, max: limits::PULLER_ROWS_MAX };
     let configuration = Allowance { used: sizes.total, max: limits::CONFIGURATION_MAX };
 
     let mut groups = Vec::new();
@@ -36,41 +30,30 @@ pub fn of_all_groups(rows: &dyn Rows) -> Result<Allowances, RowsError> {
         let id = group.id;
         groups.push(GroupAllowances {
             group: id,
-            configuration: share(configuration, sizes.of(id).group, HALF),
-            pullers: share(all_pullers, pullers::count(rows, Some(id))?.rows, THIRD),
-            image_statistics: fullest(rows, id, today, image_partitions)?,
-            other_statistics: fullest(rows, id, today, other_partitions)?,
+            configuration: share(configuration, sizes.of(id).group),
+            records: Allowance { used: bound::count(rows, Some(id))?.rows, max: limits::RECORDS_PER_GROUP },
+            other_statistics: fullest_series(rows, id, today)?,
             digests: facts::count(rows, id)?.rows,
         });
     }
     Ok(Allowances { configuration, groups })
 }
 
-/// The allowance of a group that has `used` of `all`, and may have one in `parts` of what the other groups leave.
-fn share(all: Allowance, used: u64, parts: u64) -> Allowance {
+/// The allowance of a group that has `used` of `all`. It may grow while it has less than remains free, so it can get half
+/// of what the other groups leave.
+fn share(all: Allowance, used: u64) -> Allowance {
     let of_others = all.used.saturating_sub(used);
-    Allowance { used, max: all.max.saturating_sub(of_others) / parts }
-}
-
-fn image_partitions(day: Day) -> Vec<Partition> {
-    vec![Partition::of_day(day, Series::Images), Partition::images_of_week(day), Partition::accounts_of_week(day)]
-}
-
-fn other_partitions(day: Day) -> Vec<Partition> {
-    OTHER_SERIES.map(|series| Partition::of_day(day, series)).into()
+    Allowance { used, max: all.max.saturating_sub(of_others) / 2 }
 }
 
 /// Yesterday counts too, so that a warning does not end at midnight, when the counts start again.
-fn fullest(
-    rows: &dyn Rows,
-    group: GroupId,
-    today: Day,
-    partitions_of: fn(Day) -> Vec<Partition>,
-) -> Result<Allowance, RowsError> {
+fn fullest_series(rows: &dyn Rows, group: GroupId, today: Day) -> Result<Allowance, RowsError> {
     let mut shares = Vec::new();
-    for partition in [today.before(1), today].into_iter().flat_map(partitions_of) {
-        let all = Allowance { used: partition.row_count(rows, None)?, max: partition.rows_max() };
-        shares.push(share(all, partition.row_count(rows, Some(group))?, HALF));
+    for day in [today.before(1), today] {
+        for partition in OTHER_SERIES.map(|series| Partition::of_day(day, series)) {
+            let all = Allowance { used: partition.row_count(rows, None)?, max: limits::SERIES_ROWS_MAX };
+            shares.push(share(all, partition.row_count(rows, Some(group))?));
+        }
     }
     Ok(shares.into_iter().max_by_key(|allowance| allowance.percent()).unwrap_or_default())
 }

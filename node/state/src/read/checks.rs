@@ -1,4 +1,4 @@
-//! Reads the runs of checks, their queues and their findings.
+//! Reads the runs of checks and their queues.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use roadstead_proto::configuration::rule::CheckName;
 use roadstead_proto::image::name::Reference;
 use roadstead_proto::records::checks::{
     CheckKey, CheckListQuery, CheckPriority, CheckQueue, CheckQueueQuery, CheckRun, CheckState, ChecksPage,
-    ChecksQuery, DueRuns, FindingPage, FindingQuery,
+    ChecksQuery, DueRuns,
 };
 use roadstead_proto::time::Timestamp;
 
@@ -17,11 +17,11 @@ use super::facts::is_tag_of;
 use crate::configuration::decisions;
 use crate::rows::{Rows, RowsError};
 use crate::table::{
-    CHECK_LIST, CHECK_QUEUE, CHECK_SCHEDULE, CHECK_STATES, CHECKS, DIGEST_FACTS, FINDINGS, GROUPS, Lane, LaneKey,
-    QueuedPriority, Row, ScheduleKey, TOKENS, TurnKey,
+    CHECK_LIST, CHECK_QUEUE, CHECK_SCHEDULE, CHECK_STATES, CHECKS, GROUPS, Lane, LaneKey, QueuedPriority, ScheduleKey,
+    TOKENS, TurnKey,
 };
 
-/// The number of rows that are read at once, and the number of digests that one search for a finding examines.
+/// The number of rows that are read at once.
 const BATCH: usize = 500;
 
 pub(crate) fn state(rows: &dyn Rows, group: GroupId, check: &CheckName) -> Result<CheckState, RowsError> {
@@ -224,45 +224,4 @@ fn due_runs(
         DueRuns { count: times.clone().count() as u64, since: times.min() }
     });
     Ok(CheckQueue { due: due.to_vec(), worker_seen_at: None })
-}
-
-pub(crate) fn with_finding(rows: &dyn Rows, query: &FindingQuery) -> Result<FindingPage, RowsError> {
-    let after = query.after.as_deref();
-    let mut batch = match query.group {
-        Some(group) => DIGEST_FACTS.scan(rows, (group,), after, BATCH)?,
-        None => DIGEST_FACTS.scan(rows, (), after, BATCH)?,
-    };
-
-    let mut page = FindingPage::default();
-    for stored in &batch {
-        let Some(key) = stored.try_key() else { continue };
-        let facts = stored.value()?;
-        if !facts.is_in_use(query.now) {
-            continue;
-        }
-
-        let runs = CHECKS.values(rows, (key.group, key.digest, &key.name))?;
-        let has_current_scan = runs.iter().filter_map(|run| run.scan.as_ref()).any(|scan| query.now < scan.expires_at);
-
-        let mut is_truncated = false;
-        for row in FINDINGS.scan(rows, (key.group, key.digest, &key.name), None, usize::MAX)? {
-            let findings = row.value()?;
-            if findings.contains(&query.id) {
-                page.digests.push(key.digest);
-            }
-            is_truncated |= findings.is_truncated;
-        }
-
-        // A platform is counted with its index.
-        if facts.indexes.is_empty() {
-            page.images += 1;
-            page.unscanned += u64::from(!has_current_scan);
-        }
-        page.truncated += u64::from(is_truncated);
-    }
-
-    if batch.len() == BATCH {
-        page.next = batch.pop().map(Row::into_cursor);
-    }
-    Ok(page)
 }

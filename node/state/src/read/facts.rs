@@ -23,7 +23,7 @@ use super::takeovers::TakeoverFinder;
 use crate::policy;
 use crate::rows::{Rows, RowsError};
 use crate::table::{
-    CONTENT_ACCESS, DIGEST_FACTS, ENTRY_USES, FACTS_COUNTS, PARENTS, PULLERS, ReferenceKind, Row, TAGS,
+    CONTENT_ACCESS, DIGEST_FACTS, ENTRY_USES, FACTS_COUNTS, PARENTS, PULLERS, PULLS, ReferenceKind, Row, TAGS,
 };
 
 /// The most tags that are read for one digest, and the most that a list of tags has.
@@ -247,8 +247,17 @@ impl LazyRules<'_> {
 /// Adds the tags under which clients have got a digest, and for which its own row had no room.
 fn add_served_tags(rows: &dyn Rows, query: &FactsQuery, facts: &mut DigestFacts) -> Result<(), RowsError> {
     let mut tags = BTreeSet::from_iter(facts.served_tags.drain(..));
-    for row in PULLERS.rows_under(rows, (query.group, &query.repository, &facts.digest), TAGS_PAGE).take(PULLERS_MAX) {
-        let puller = row?.key()?;
+    let image = (query.group, &query.repository, &facts.digest);
+    let mut pullers = Vec::new();
+    for row in PULLERS.scan(rows, image, None, PULLERS_MAX)? {
+        pullers.push(row.key()?);
+    }
+    for row in PULLS.scan(rows, image, None, PULLERS_MAX)? {
+        let key = row.key()?;
+        pullers.extend(row.value()?.variants.into_iter().map(|variant| variant.into_row(&key).key));
+    }
+
+    for puller in pullers {
         let is_of_name = puller.upstream.is_some_and(|upstream| query.upstreams.contains(&upstream));
         if is_of_name && !puller.is_refusal() && tags.len() < SERVED_TAGS_MAX {
             tags.extend(puller.tag);

@@ -17,7 +17,9 @@ mod takeovers;
 
 pub use entries::{entries, entry, entry_counts};
 pub use objects::{objects, storage, unknown_objects};
-pub(super) use single::{content_access, has_entry, is_live, location, locations, references, upstream};
+pub(super) use single::{
+    content_access, has_begun_migration, has_entry, is_live, is_migrated, location, locations, references, upstream,
+};
 pub use single::{counters, usage};
 pub use statistics::statistics;
 

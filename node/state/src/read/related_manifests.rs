@@ -37,7 +37,7 @@ pub(crate) struct RelatedManifests<'a> {
 }
 
 /// The tags or the indexes that lead to a manifest in the repository of `place`.
-pub(super) fn parents(
+pub(crate) fn parents(
     rows: &dyn Rows,
     place: &EntryRef,
     digest: &Digest,

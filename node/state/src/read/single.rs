@@ -6,9 +6,10 @@ use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::metadata::row::Counters;
+use roadstead_proto::records::pulls::MigrationStage;
 
 use crate::rows::{Rows, RowsError};
-use crate::table::{CONTENT_ACCESS, COUNTERS, LOCATIONS, REFERENCES, TAGS, UPSTREAMS, USAGE};
+use crate::table::{CONTENT_ACCESS, COUNTERS, LOCATIONS, RECORD_MIGRATION, REFERENCES, TAGS, UPSTREAMS, USAGE};
 
 /// Most regions that are listed for one digest.
 const REGIONS_MAX: usize = 64;
@@ -74,4 +75,15 @@ pub(crate) fn content_access(
 ) -> Result<Option<ContentAccess>, RowsError> {
     let access = CONTENT_ACCESS.get(rows, (upstream.id, repository, digest))?;
     Ok(access.filter(|access| access.upstream_epoch == upstream.epoch))
+}
+
+/// Whether commands write the records of who pulled, and the findings, in their present form. Until then, they keep the
+/// effect that they had in releases 0.1 and 0.2.
+pub(crate) fn has_begun_migration(rows: &dyn Rows) -> Result<bool, RowsError> {
+    RECORD_MIGRATION.contains(rows, ())
+}
+
+/// Whether all records of earlier releases have been converted.
+pub(crate) fn is_migrated(rows: &dyn Rows) -> Result<bool, RowsError> {
+    Ok(RECORD_MIGRATION.get(rows, ())?.is_some_and(|progress| progress.stage() == MigrationStage::Complete))
 }

@@ -15,8 +15,9 @@ use roadstead_proto::time::Timestamp;
 
 use super::checks::{baseline, runs};
 use super::facts;
+use super::pull_indexes::{self, PulledImage};
 use crate::read::facts::{NamedRepository, count, covering_indexes, record};
-use crate::rows::RowsError;
+use crate::rows::{Rows, RowsError};
 use crate::table::{DIGEST_FACTS, GROUPS, Row};
 use crate::{ApplyError, Context, read};
 
@@ -81,13 +82,20 @@ pub(crate) fn remove_if_expired(
 
     let is_needed = row.is_in_use(now)
         || now.since(row.first_seen_at) <= IN_USE
-        || !read::references(context.rows, &key.digest, 1)?.is_empty();
+        || !read::references(context.rows, &key.digest, 1)?.is_empty()
+        || is_in_pulled_index(context.rows, &key, &row, now)?;
     if is_needed && GROUPS.contains(context.rows, key.group)? {
         return Ok(false);
     }
 
     runs::remove_with_facts(context, key, &row)?;
     Ok(true)
+}
+
+/// Clients that only revalidate an index never pull its platforms, but the findings of its scan are stored with those.
+fn is_in_pulled_index(rows: &dyn Rows, key: &FactsKey, row: &DigestRecord, now: Timestamp) -> Result<bool, RowsError> {
+    let platform = PulledImage { group: key.group, repository: row.repository.clone(), digest: key.digest };
+    pull_indexes::is_in_pulled_index(rows, &platform, now)
 }
 
 /// Sets the limit of a group. While more than four fifths of it are used, removes the rows of digests that were never
@@ -108,7 +116,11 @@ pub(crate) fn limit(
     for stored in &batch {
         let Some(key) = stored.try_key() else { continue };
         let row = stored.value()?;
-        if !row.was_served() && context.counters.now.since(row.first_seen_at) > UNSERVED_KEPT {
+        let now = context.counters.now;
+        if !row.was_served()
+            && now.since(row.first_seen_at) > UNSERVED_KEPT
+            && !is_in_pulled_index(context.rows, &key, &row, now)?
+        {
             runs::remove_with_facts(context, key, &row)?;
         }
     }

@@ -11,6 +11,7 @@ use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::metadata::outcome::Changed;
 use roadstead_proto::records::facts::{DigestRecord, FactsCount, FactsKey, Pass, PassesChanged};
 
+use super::scan_coverage;
 use crate::read::facts::{NamedRepository, count, record};
 use crate::rows::{InvalidKey, RowsError};
 use crate::table::{DIGEST_FACTS, FACTS_COUNTS};
@@ -48,8 +49,13 @@ pub(crate) fn update(
         row.upstream = upstream;
         row.repository = place.repository.clone();
     }
+    let use_before = scan_coverage::use_of(&row);
     change(&mut row);
     DIGEST_FACTS.put(context.rows, &key, &row)?;
+
+    if scan_coverage::use_of(&row) != use_before {
+        scan_coverage::update(context, &key)?;
+    }
     Ok(true)
 }
 
@@ -100,6 +106,7 @@ fn announce(context: &mut Context<'_>, key: FactsKey, passed: Vec<Pass>) {
 /// Removes a row. The runs of its checks must have been removed, because they record their passes in it.
 pub(super) fn remove(context: &mut Context<'_>, key: FactsKey, row: &DigestRecord) -> Result<(), RowsError> {
     DIGEST_FACTS.delete(context.rows, &key)?;
+    scan_coverage::update(context, &key)?;
 
     let count = count(context.rows, key.group)?;
     store_count(context, key.group, FactsCount { rows: count.rows.saturating_sub(1), ..count })?;

@@ -8,9 +8,9 @@
 //! and by account without the image. Doing that at once, and not when the daily rows expire, lets most reports read the
 //! small sums for recent days too.
 //!
-//! Clients choose some labels, so the number of rows per day is limited for each kind of statistic (series). A group
-//! (tenant) may add a row only while it has fewer rows than remain free. One group can therefore take at most half of
-//! the rows.
+//! Clients choose some labels, so the number of rows is limited. Those of images count towards the [`bound`] of their
+//! group. Each other kind of statistic (series) has a limit for each day, of which a group (tenant) may take a row only
+//! while it has fewer than remain free. One group can therefore take at most half of those.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,12 +21,19 @@ use roadstead_proto::limits;
 use roadstead_proto::metadata::outcome::{Changed, Outcome};
 use roadstead_proto::records::statistics::{Counts, HalfHour, HalfHourCounts, RowCount, Series, StatisticsRow};
 
-use crate::rows::{Rows, RowsError};
+use super::bound::{self, Importance};
+use crate::rows::{InvalidKey, RawRow, Rows, RowsError};
 use crate::table::{
-    self, DAY_ROW_COUNTS, HALF_HOUR_ROW_COUNTS, Labels, REGISTRIES, RowCountKey, STATISTICS_BY_DAY,
+    self, DAY_ROW_COUNTS, HALF_HOUR_ROW_COUNTS, Key as _, Labels, REGISTRIES, RowCountKey, STATISTICS_BY_DAY,
     STATISTICS_BY_HALF_HOUR, STATISTICS_BY_WEEK, StatisticsKey, Table, TableId, WEEK_ROW_COUNTS,
 };
-use crate::{ApplyError, Context};
+use crate::{ApplyError, Context, read};
+
+/// In releases 0.1 and 0.2, the rows of images of one day or week had this limit, which all groups shared.
+const LEGACY_IMAGE_ROWS_MAX: u64 = 250_000;
+
+/// [`Counts::add`] or [`Counts::subtract`].
+type Combine = fn(&mut Counts, Counts);
 
 /// Adds the counts that a gateway has reported to the statistics. Ignores counts of deleted virtual registries.
 pub(crate) fn record(context: &mut Context<'_>, rows: &[StatisticsRow]) -> Result<Outcome, ApplyError> {
@@ -60,18 +67,19 @@ pub(crate) fn record(context: &mut Context<'_>, rows: &[StatisticsRow]) -> Resul
             tag: row.tag.as_ref().map_or("", Tag::as_str),
             rule: row.rule.as_deref().unwrap_or_default(),
         };
+        let combine: Combine = if row.is_withdrawn { Counts::subtract } else { Counts::add };
         let key = key_within_limit(context, Partition::of_day(half_hour.day(), series), labels)?;
         if series == Series::Images && counts.distinct_pulls() > 0 {
-            counts = count_pulls(context, half_hour, labels, &key, counts)?;
+            counts = count_pulls(context, half_hour, labels, &key, counts, combine)?;
         }
         if series == Series::Images {
-            roll_up(context, half_hour.day(), labels, counts)?;
+            roll_up(context, half_hour.day(), labels, counts, combine)?;
         }
         if series.has_days() {
-            add_to_day(context, &key, counts)?;
+            add_to_day(context, &key, counts, combine)?;
         }
         if series.has_half_hours() {
-            add_to_half_hour(context, &key, half_hour, counts)?;
+            add_to_half_hour(context, &key, half_hour, counts, combine)?;
         }
     }
 
@@ -89,7 +97,7 @@ pub(crate) enum Layout {
     Week,
 }
 
-/// The rows of one series for one day or week. They are adjacent in their table, and share a limit.
+/// The rows of one series for one day or week. They are adjacent in their table, and are counted together.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Partition {
     pub(crate) layout: Layout,
@@ -143,12 +151,9 @@ impl Partition {
         }
     }
 
-    /// The most rows that all groups together may add.
-    pub(crate) fn rows_max(self) -> u64 {
-        if self.series == Series::Images || self.layout == Layout::Week {
-            return limits::IMAGE_ROWS_MAX;
-        }
-        limits::SERIES_ROWS_MAX
+    /// Whether the rows count towards the [`bound`] of their group, instead of a limit of the partition.
+    fn holds_records(self) -> bool {
+        self.series == Series::Images || self.layout == Layout::Week
     }
 
     /// The rows that a group has added, or that all groups have if `group` is `None`.
@@ -173,16 +178,17 @@ fn count_pulls(
     labels: Labels<'_>,
     image_key: &StatisticsKey,
     reported: Counts,
+    combine: Combine,
 ) -> Result<Counts, RowsError> {
     let Counts { lookups, client_downloads, .. } = reported;
     let images = Partition::of_day(at.day(), Series::Images);
     let repository_key = key_within_limit(context, images, Labels { tag: "", ..labels })?;
     let mut sum = STATISTICS_BY_DAY.get(context.rows, &repository_key)?.unwrap_or_default();
     let known_pulls = sum.distinct_pulls();
-    sum.add(Counts { lookups, client_downloads, ..Counts::default() });
+    combine(&mut sum, Counts { lookups, client_downloads, ..Counts::default() });
     STATISTICS_BY_DAY.put(context.rows, &repository_key, &sum)?;
 
-    let pulls = sum.distinct_pulls() - known_pulls;
+    let pulls = sum.distinct_pulls().abs_diff(known_pulls);
     let hits = reported.hits.min(pulls);
     if pulls > 0 {
         let totals_key = key_within_limit(
@@ -191,8 +197,8 @@ fn count_pulls(
             Labels { repository: "", account: "", tag: "", ..labels },
         )?;
         let totals = Counts { pulls, hits, ..Counts::default() };
-        add_to_day(context, &totals_key, totals)?;
-        add_to_half_hour(context, &totals_key, at, totals)?;
+        add_to_day(context, &totals_key, totals, combine)?;
+        add_to_half_hour(context, &totals_key, at, totals, combine)?;
     }
 
     // A tag keeps its own lookups, so that a query can give it the pulls that were counted by their download.
@@ -218,8 +224,19 @@ fn key_within_limit(
 
     let total_rows = partition.row_count(context.rows, None)?;
     let group_rows = partition.row_count(context.rows, labels.group)?;
-    if group_rows >= partition.rows_max().saturating_sub(total_rows) {
-        return Ok(partition.key(overflow));
+    if let Some(group) = labels.group
+        && partition.holds_records()
+        && read::has_begun_migration(context.rows)?
+    {
+        if !bound::has_room(context.rows, group, Importance::Dispensable)? {
+            return Ok(partition.key(overflow));
+        }
+        bound::add(context, group, 1)?;
+    } else {
+        let rows_max = if partition.holds_records() { LEGACY_IMAGE_ROWS_MAX } else { limits::SERIES_ROWS_MAX };
+        if group_rows >= rows_max.saturating_sub(total_rows) {
+            return Ok(partition.key(overflow));
+        }
     }
 
     let row_counts = partition.row_counts();
@@ -228,8 +245,52 @@ fn key_within_limit(
     Ok(key)
 }
 
+/// The number of records that a stored row stands for, with their group, if it is the count of such a partition.
+fn counted_records(layout: Layout, raw: RawRow) -> Result<Option<(GroupId, u64)>, RowsError> {
+    // The counts have the same form in all tables.
+    let row = DAY_ROW_COUNTS.row(raw);
+    let Some(RowCountKey { day, series, group: Some(group) }) = row.try_key() else { return Ok(None) };
+    if !(Partition { layout, first_day: day, series }).holds_records() {
+        return Ok(None);
+    }
+    Ok(Some((group, row.value()?.rows)))
+}
+
+/// Adds the rows that an earlier release has stored to the [`bound`] of their groups. It reads only their counts.
+pub(super) fn count_stored_rows(context: &mut Context<'_>) -> Result<(), RowsError> {
+    for (layout, table) in [(Layout::Day, STATISTICS_BY_DAY.id()), (Layout::Week, STATISTICS_BY_WEEK.id())] {
+        let mut after = None;
+        while let Some(first) = context.rows.scan(table, &[], after.as_deref(), 1)?.pop() {
+            let day = Day::read(&mut first.0.as_slice()).ok_or(InvalidKey(table))?;
+            for raw in context.rows.scan(table, &table::row_counts_of(day), None, usize::MAX)? {
+                if let Some((group, records)) = counted_records(layout, raw)? {
+                    bound::add(context, group, records)?;
+                }
+            }
+            after = Some(STATISTICS_BY_DAY.start_of((day.after(1),)));
+        }
+    }
+    Ok(())
+}
+
+/// Called for each row that the sweep removes. The count of a partition follows its rows, and frees their room.
+pub(crate) fn release(context: &mut Context<'_>, layout: Layout, raw: RawRow) -> Result<(), RowsError> {
+    if let Some((group, records)) = counted_records(layout, raw)?
+        && read::has_begun_migration(context.rows)?
+    {
+        bound::remove(context, group, records)?;
+    }
+    Ok(())
+}
+
 /// Adds the counts of one account for one image to the week's sums by image and by account.
-fn roll_up(context: &mut Context<'_>, day: Day, labels: Labels<'_>, counts: Counts) -> Result<(), RowsError> {
+fn roll_up(
+    context: &mut Context<'_>,
+    day: Day,
+    labels: Labels<'_>,
+    counts: Counts,
+    combine: Combine,
+) -> Result<(), RowsError> {
     for (partition, labels) in [
         (Partition::images_of_week(day), Labels { account: "", ..labels }),
         (Partition::accounts_of_week(day), Labels { repository: "", tag: "", ..labels }),
@@ -241,15 +302,20 @@ fn roll_up(context: &mut Context<'_>, day: Day, labels: Labels<'_>, counts: Coun
         if week.days.len() <= index {
             week.days.resize(index + 1, Counts::default());
         }
-        week.days[index].add(counts);
+        combine(&mut week.days[index], counts);
         STATISTICS_BY_WEEK.put(context.rows, &key, &week)?;
     }
     Ok(())
 }
 
-fn add_to_day(context: &mut Context<'_>, key: &StatisticsKey, counts: Counts) -> Result<(), RowsError> {
+fn add_to_day(
+    context: &mut Context<'_>,
+    key: &StatisticsKey,
+    counts: Counts,
+    combine: Combine,
+) -> Result<(), RowsError> {
     let mut sum = STATISTICS_BY_DAY.get(context.rows, key)?.unwrap_or_default();
-    sum.add(counts);
+    combine(&mut sum, counts);
     STATISTICS_BY_DAY.put(context.rows, key, &sum)
 }
 
@@ -258,10 +324,11 @@ fn add_to_half_hour(
     key: &StatisticsKey,
     at: HalfHour,
     counts: Counts,
+    combine: Combine,
 ) -> Result<(), RowsError> {
     let packed = STATISTICS_BY_HALF_HOUR.get(context.rows, key)?.unwrap_or_default();
     let mut half_hours: BTreeMap<u8, Counts> = unpack(&packed)?.into_iter().collect();
-    half_hours.entry(at.index()).or_default().add(counts);
+    combine(half_hours.entry(at.index()).or_default(), counts);
     STATISTICS_BY_HALF_HOUR.put(context.rows, key, &HalfHourCounts::pack(half_hours))
 }
 

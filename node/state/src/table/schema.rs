@@ -28,10 +28,14 @@ use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::metadata::row::{
     Children, Counters, EntryCount, EntryUse, Indexed, LastUse, Lease, Purge, Session, SweepProgress,
 };
-use roadstead_proto::records::checks::{CheckKey, CheckRun, CheckState, Findings};
+use roadstead_proto::records::checks::{
+    CheckKey, CheckRun, CheckState, CoverageClass, Findings, ScanNumber, ScanOffsets,
+};
 use roadstead_proto::records::facts::{DigestRecord, FactsCount, FactsKey};
+use roadstead_proto::records::marks::{Marks, MarksHistory};
 use roadstead_proto::records::notices::Outbox;
 use roadstead_proto::records::platforms::PlatformPulls;
+use roadstead_proto::records::pulls::{AccountPulls, PullsKey, RecordMigration};
 use roadstead_proto::records::statistics::{
     Counts, HalfHourCounts, LostGateway, PullerCount, PullerKey, RowCount, WeekCounts,
 };
@@ -231,7 +235,7 @@ tables! {
     /// The digests that were recalled, released or accepted.
     DECISIONS: Table<DecisionKey, DigestDecision> = (45, DigestDecisions, "decisions");
 
-    /// Which account has pulled which digest, or was refused it. Also holds [`PULLER_COUNTS`].
+    /// What releases 0.1 and 0.2 had instead of [`PULLS`]. Also holds [`PULLER_COUNTS`].
     PULLERS: Table<PullerKey, Counts> = (46, Pullers, "pullers");
 
     /// The gateways that did not end their session themselves, by name.
@@ -296,7 +300,43 @@ tables! {
 
     /// The platforms that each group pulls from a repository.
     PLATFORMS: Table<(GroupId, FullName), PlatformPulls> = (70, Platforms, "platforms");
+
+    /// How far each process of a gateway has counted and uploaded, by the gateway's name and the number of the run.
+    MARKS: Table<(String, u64), Marks> = (75, Marks, "marks");
+
+    /// The gaps in the records that belong to no row of [`MARKS`].
+    MARKS_HISTORY: Table<(), MarksHistory> = (76, MarksHistory, "marks history");
+
+    /// The progress of converting the records of an earlier release. Commands write the tables below once this row exists.
+    RECORD_MIGRATION: Table<(), RecordMigration> = (80, RecordMigration, "record migration");
+
+    /// How each account has pulled each image, or was refused it.
+    PULLS: Table<PullsKey, AccountPulls> = (81, Pulls, "pulls");
+
+    /// An index of [`PULLS`] by tag, with the day of the last pull.
+    PULLED_TAGS: Table<(GroupId, RepositoryName, Tag, Digest), LastUse> = (82, PulledTags, "pulled tags");
+
+    /// An index of [`PULLS`] by digest. The last part is the digest of the rows: the same one, or an index that lists it.
+    PULLED_DIGESTS: Table<(Digest, RepositoryName, GroupId, Digest), LastUse> = (83, PulledDigests, "pulled digests");
+
+    /// The number of each row of [`FINDINGS`].
+    SCAN_NUMBERS: Table<(Digest, GroupId, FullName, CheckName), ScanNumber> = (84, ScanNumbers, "scan numbers");
+
+    /// The reverse of [`SCAN_NUMBERS`]. Also holds [`LAST_SCAN_NUMBERS`].
+    NUMBERED_SCANS: Table<(GroupId, u64, Digest), Empty> = (85, NumberedScans, "numbered scans");
+
+    /// An index of [`FINDINGS`] by block of scan numbers and by finding.
+    FINDING_INDEX: Table<(GroupId, u64, Unterminated), ScanOffsets> = (86, FindingIndex, "finding index");
+
+    /// The class in which each pulled image is counted in [`COVERAGE_COUNTS`].
+    COVERAGE_CLASSES: Table<FactsKey, CoverageClass> = (87, CoverageClasses, "coverage classes");
+
+    /// The number of images by the day of their last pull and the expiry of their scan.
+    COVERAGE_COUNTS: Table<(GroupId, Day, Timestamp), RowCount> = (88, CoverageCounts, "coverage counts");
 }
+
+/// The last number that each group has given to a scan.
+pub const LAST_SCAN_NUMBERS: Table<GroupId, ScanNumber> = Table::new(TableId::NumberedScans);
 
 /// The runs that wait for their due time. They share the table of [`CHECK_QUEUE`], in lanes of their own.
 pub const CHECK_SCHEDULE: Table<ScheduleKey, QueuedPriority> = Table::new(TableId::CheckQueue);
@@ -313,7 +353,7 @@ pub const HALF_HOUR_ROW_COUNTS: Table<RowCountKey, RowCount> = Table::new(TableI
 /// How many rows each series has in [`STATISTICS_BY_WEEK`].
 pub const WEEK_ROW_COUNTS: Table<RowCountKey, RowCount> = Table::new(TableId::StatisticsByWeek);
 
-/// How many rows each group has in [`PULLERS`].
+/// How many records each group has towards its limit.
 pub const PULLER_COUNTS: Table<PullerCountKey, PullerCount> = Table::new(TableId::Pullers);
 
 impl TableId {

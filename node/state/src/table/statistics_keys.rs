@@ -4,6 +4,7 @@ use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::day::Day;
 use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{RepositoryName, Tag};
+use roadstead_proto::records::pulls::PullsKey;
 use roadstead_proto::records::statistics::{PullerKey, Series};
 use roadstead_proto::time::Timestamp;
 
@@ -132,11 +133,28 @@ impl AsKey<Self> for RowCountKey {
     }
 }
 
+/// The bytes with which each [`RowCountKey`] of a day begins.
+pub fn row_counts_of(day: Day) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    (day, ROW_COUNT).write(&mut bytes);
+    bytes
+}
+
 /// Whether a stored key belongs to a series, as a [`StatisticsKey`] or a [`RowCountKey`].
 pub fn is_key_of_series(key: &[u8], series: Series) -> bool {
     let after_day = key.get(size_of::<u64>()..).unwrap_or_default();
     after_day.strip_prefix(&[ROW_COUNT]).unwrap_or(after_day).first() == Some(&(series as u8))
 }
+
+// No tag is empty.
+stored_as!(Option<Tag>: String, |tag| tag.as_ref().map_or("", Tag::as_str), |text| Some(text.parse().ok()));
+struct_key!(PullsKey {
+    group: GroupId,
+    repository: RepositoryName,
+    digest: Digest,
+    overflow_tag: Option<Tag>,
+    account: String
+});
 
 /// A missing tag is stored as an empty text, whereas a missing rule is left out. A host shares the text of the tag, after
 /// an `@`, which no tag contains.
@@ -173,7 +191,7 @@ impl AsKey<Self> for PullerKey {
     }
 }
 
-/// The key of the number of pullers that a group has, or that all groups have if it is `None`. The stored key begins
+/// The key of the number of records that a group has, or that all groups have if it is `None`. The stored key begins
 /// with a zero, where a [`PullerKey`] has its group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PullerCountKey(pub Option<GroupId>);

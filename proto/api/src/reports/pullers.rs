@@ -7,10 +7,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::usage::TIME_MAX;
-use crate::{DigestDecision, GroupName, Time, UsageFormat, csv};
+use crate::{Coverage, DigestDecision, GroupName, Time, UsageFormat, csv};
 
 /// A request header with which a client declares that it never falls back to the origin. `roadstead client-config` sets
-/// it in the mode `enforce`. It only affects reports: the refusals of such a client are not listed as possible pulls.
+/// it in the mode `enforce`. The refusals of such a client are not listed as possible pulls. With the value `direct`, it
+/// also announces [a direct entry](roadstead_proto::configuration::direct_entry).
 pub const NO_FALLBACK_HEADER: &str = "roadstead-no-fallback";
 
 /// Selects the pulls to report.
@@ -36,23 +37,32 @@ pub struct PullersQuery {
     /// Continues a search for machines: the value of `machines.looked_back_to` in the previous response.
     #[schemars(length(max = TIME_MAX))]
     pub machines_before: Option<String>,
-    /// The format of the response. CSV lists only who pulled, and sets the `X-Incomplete` header if any may be
-    /// missing.
+    /// Continues a search with the same filters: the value of `next_cursor` in the previous response.
+    #[schemars(length(max = limits::REQUEST_TARGET_MAX))]
+    pub cursor: Option<String>,
+    /// About how many entries to return. Default: 1,000.
+    #[schemars(range(min = 1, max = limits::PULLERS_PER_PAGE_MAX))]
+    pub limit: Option<usize>,
+    /// The format of the response. CSV lists only who pulled, from all pages, and sets the `X-Incomplete` header if any
+    /// may be missing.
     pub format: Option<UsageFormat>,
 }
 
-/// Who pulled each digest, across all gateways.
+/// One page of who pulled each digest, across all gateways.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Pullers {
-    /// One sentence for each reason why the result may be incomplete.
+    /// One sentence for each reason why the result may be incomplete, including the gaps in `coverage`.
     pub missing: Vec<String>,
+    /// How far the answer reaches, and which pulls were not recorded. That of the first page applies to all.
+    #[serde(default)]
+    pub coverage: Coverage,
     /// The full digest, if the query names a digest or its first digits.
     pub digest: Option<String>,
     /// The recall or release of the digest, if the query names a digest.
     pub decision: Option<DigestDecision>,
     /// How many images were searched, if the query names a finding.
     pub scans: Option<ScanCoverage>,
-    /// Who pulled, sorted by team.
+    /// Who pulled, sorted by team within the page. In rare cases, another page has the same client and digest again.
     pub pullers: Vec<Puller>,
     /// The clients that were refused, and that may have pulled the image from its origin instead. Their `digest` is
     /// empty if the request was refused before it was known.
@@ -60,6 +70,9 @@ pub struct Pullers {
     /// The machines behind the tokens in `pullers`. Absent unless the query names a digest and sets `with_machines`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machines: Option<Machines>,
+    /// Set if the answer continues on another page, which can follow even an empty one. Pass it as `cursor`.
+    #[serde(default)]
+    pub next_cursor: Option<String>,
 }
 
 /// The machines that have used a shared token, according to the audit log.
@@ -112,6 +125,9 @@ pub struct Puller {
     pub digest: String,
     /// Whether that digest is recalled in the group.
     pub is_recalled: bool,
+    /// Whether they were redirected to the origin. `digest` is then empty for their requests by tag.
+    #[serde(default)]
+    pub is_direct: bool,
     /// When they first pulled the digest.
     pub first_at: Time,
     /// When they last pulled the digest.
@@ -178,7 +194,56 @@ impl Puller {
     }
 }
 
+/// Sorts the entries of several pages by team, and joins those of the same client and image.
+fn merge(pullers: &mut Vec<Puller>) {
+    fn labels(puller: &Puller) -> impl Ord {
+        (puller.group_id, &puller.team, &puller.who, &puller.name, &puller.digest, puller.is_direct)
+    }
+
+    pullers.sort_by(|left, right| labels(left).cmp(&labels(right)));
+    // An identical entry is a repetition. Any other one counts further pulls.
+    pullers.dedup();
+    pullers.dedup_by(|later, first| {
+        if labels(later) != labels(first) {
+            return false;
+        }
+
+        first.tags.append(&mut later.tags);
+        first.pulls += later.pulls;
+        if later.first_at.as_str() < first.first_at.as_str() {
+            first.first_at = later.first_at.clone();
+        }
+        if later.last_at.as_str() > first.last_at.as_str() {
+            first.last_at = later.last_at.clone();
+        }
+        true
+    });
+}
+
 impl Pullers {
+    /// Adds the next page of the same search. Once that is the last one, the entries are sorted like those of one page.
+    pub fn extend(&mut self, page: Self) {
+        for reason in page.missing {
+            if !self.missing.contains(&reason) {
+                self.missing.push(reason);
+            }
+        }
+        self.pullers.extend(page.pullers);
+        self.refused.extend(page.refused);
+        self.decision = self.decision.take().or(page.decision);
+
+        self.next_cursor = page.next_cursor;
+        if self.next_cursor.is_none() {
+            merge(&mut self.pullers);
+            merge(&mut self.refused);
+        }
+    }
+
+    /// Whether nobody is listed, either as served or as refused.
+    pub fn is_empty(&self) -> bool {
+        self.pullers.is_empty() && self.refused.is_empty()
+    }
+
     /// The number of teams that pulled, such as `2 teams`.
     pub fn summary(&self) -> String {
         let teams: BTreeSet<_> = self.pullers.iter().map(|puller| (puller.group_id, &puller.team)).collect();
@@ -197,7 +262,7 @@ impl Pullers {
     }
 
     pub fn to_csv(&self) -> String {
-        let served = self.pullers.iter().map(|puller| (puller, "served"));
+        let served = self.pullers.iter().map(|puller| (puller, if puller.is_direct { "direct" } else { "served" }));
         let refused = self.refused.iter().map(|puller| (puller, "refused"));
 
         let mut text = "group_id,team,who,name,tags,digest,first_at,last_at,pulls,addresses,outcome\r\n".to_owned();
@@ -205,7 +270,7 @@ impl Pullers {
             let Puller { group_id, team, who, name, tags, digest, first_at, last_at, pulls, .. } = puller;
             let team = csv::name(team);
             let tags = csv::name(&Vec::from_iter(tags.iter().cloned()).join(" "));
-            let addresses = if outcome == "served" { self.addresses_of(puller).join(" ") } else { String::new() };
+            let addresses = if outcome == "refused" { String::new() } else { self.addresses_of(puller).join(" ") };
             text += &csv::line(&[
                 group_id, &team, who, name, &tags, digest, first_at, last_at, pulls, &addresses, &outcome,
             ]);

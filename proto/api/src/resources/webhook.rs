@@ -1,12 +1,12 @@
 use std::collections::BTreeSet;
 
 use roadstead_proto::configuration::secret::Secret;
-use roadstead_proto::configuration::team::TeamPattern;
+use roadstead_proto::configuration::team::{self, Team, TeamPattern};
 use roadstead_proto::limits;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Puller, Teams, Time};
+use crate::{Teams, Time, Usage};
 
 /// A longer list of teams would not help to spot a typo.
 const TEAMS_SHOWN_MAX: usize = 50;
@@ -92,15 +92,21 @@ pub struct WebhookSecret {
     pub secret: String,
 }
 
-/// One sentence for each pattern that selects neither a named team nor one of the `pullers`, and is probably a typo.
-pub fn unknown_teams(patterns: &[String], named: &Teams, pullers: &[Puller]) -> Vec<String> {
+/// One sentence for each pattern that selects neither a named team nor an account in `usage`, and is probably a typo.
+pub fn unknown_teams(patterns: &[String], named: &Teams, usage: &[Usage]) -> Vec<String> {
+    let parsed = |(name, members): (&String, &Vec<String>)| Team {
+        name: name.clone(),
+        members: members.iter().filter_map(|member| member.parse().ok()).collect(),
+    };
+    let teams = team::Teams::default().with(&Vec::from_iter(named.teams.iter().map(parsed)));
+    let accounts = || usage.iter().filter_map(|row| row.who.as_deref());
     let is_known = |pattern: &TeamPattern| {
         named.teams.keys().any(|team| pattern.selects(team, &[team]))
-            || pullers.iter().any(|puller| pattern.selects(&puller.who, &[&puller.team]))
+            || accounts().any(|account| pattern.selects(account, &[teams.of(account)]))
     };
 
-    let known = named.teams.keys().chain(pullers.iter().map(|puller| &puller.team));
-    let known: BTreeSet<&str> = known.map(String::as_str).collect();
+    let known = named.teams.keys().map(String::as_str).chain(accounts().map(|account| teams.of(account)));
+    let known: BTreeSet<&str> = known.collect();
     let hint = if known.is_empty() || known.len() > TEAMS_SHOWN_MAX {
         String::new()
     } else {

@@ -8,7 +8,7 @@ use crate::metadata::refusal::Refusal;
 use crate::pb::meta::v1 as pb;
 use crate::records::checks::{
     CheckListQuery, CheckQueue, CheckQueueQuery, CheckReport, CheckRequest, CheckRun, CheckState, ChecksQuery,
-    FindingPage, FindingQuery, VoidResults,
+    VoidResults,
 };
 use crate::records::facts::DigestRecord;
 use crate::wire::Record;
@@ -166,8 +166,4 @@ fn queries_and_their_responses_survive_a_round_trip() {
         all_groups: true,
     });
     round_trip::<CheckQueue>(&pb::CheckQueue { due, worker_seen_at: 0 });
-
-    let page = pb::FindingPage { digests: vec![digest()], images: 3, unscanned: 2, truncated: 1, next: Some(vec![4]) };
-    round_trip::<FindingQuery>(&pb::FindingQuery { group: None, id: "CVE-1".into(), now: 1, after: Some(vec![4]) });
-    round_trip::<FindingPage>(&page);
 }

@@ -9,6 +9,7 @@ use crate::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use crate::metadata::command::{Command, Proposal};
 use crate::pb::meta::v1 as pb;
 use crate::records::allowances::{Allowance, Allowances, GroupAllowances};
+use crate::records::pulls::{AccountPulls, PullVariant};
 use crate::records::statistics::{
     Counts, LostGateway, PullerKey, PullerRow, PullersPage, PullersQuery, RecalledImage, Resolution, Series,
     StatisticsPage, StatisticsQuery, StatisticsRow, UNKNOWN_DIGEST, WeekCounts,
@@ -56,10 +57,8 @@ fn a_refusal_without_an_upstream_or_a_digest_keeps_its_placeholders() {
 
 #[test]
 fn allowances_survive_a_round_trip() {
-    let [configuration, pullers, image_statistics, other_statistics] =
-        [0, 1, 2, 3].map(|used| Allowance { used, max: 2 * used });
-    let group =
-        GroupAllowances { group: GroupId(1), configuration, pullers, image_statistics, other_statistics, digests: 4 };
+    let [configuration, records, other_statistics] = [0, 1, 2].map(|used| Allowance { used, max: 2 * used });
+    let group = GroupAllowances { group: GroupId(1), configuration, records, other_statistics, digests: 4 };
     assert_round_trip(&Allowances { configuration, groups: vec![group] });
 }
 
@@ -83,6 +82,7 @@ proptest! {
             account,
             rule,
             counts,
+            is_withdrawn: id.is_some(),
         };
         assert_round_trip(&Proposal { at: start, command: Command::RecordStatistics(vec![row.clone()]) });
         assert_round_trip(&WeekCounts { days: vec![Counts::default(), counts] });
@@ -113,21 +113,31 @@ proptest! {
             to: at,
             recalled_too: vec![digest],
             hash_prefix: text.clone(),
+            tag: entry.reference.tag().cloned(),
+            finding: text.clone(),
+            now: at,
+            after: Some(vec![1]),
+            limit: Some(2),
         });
 
         let group = GroupId(1);
         let upstream = number.map(UpstreamId);
         let tag = entry.reference.tag().cloned();
         let (repository, host) = (entry.repository, text.clone());
+        let platform = number.map(|_| digest);
+        let variant = PullVariant { upstream, host: host.clone(), tag: tag.clone(), rule: text.clone(), platform, counts };
+        assert_round_trip(&AccountPulls { variants: vec![variant] });
+
         let key = PullerKey { group, repository, digest, upstream, host, account, tag, rule: text };
         let gateway = "eu-1".to_owned();
         let lost = LostGateway { gateway, region, at, is_accounted_for: true, is_from_before_restore: false };
+        assert_round_trip(&lost);
         assert_round_trip(&PullersPage {
             rows: vec![PullerRow { key, counts }],
             recalled: vec![RecalledImage { group, digest }],
             matching_digests: vec![digest],
             dropped_at: number.map(Timestamp),
-            lost_gateways: vec![lost],
+            next: Some(vec![1]),
             ..PullersPage::default()
         });
     }

@@ -204,7 +204,8 @@ mod tests {
         ] {
             let list = Findings::new(findings(sarif.as_bytes()).unwrap());
             assert_eq!(list.findings[0].to_string(), "CVE-2027-1234 (critical)", "{scanner}");
-            assert!(!list.contains("CVE-2020-9999"), "{scanner} mentions it only in its help");
+            let has_mentioned = list.findings.iter().any(|finding| finding.id.starts_with("CVE-2020-9999"));
+            assert!(!has_mentioned, "{scanner} mentions it only in its help");
         }
     }
 

@@ -5,11 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use roadstead_api::{GroupName, Machines, Puller, Pullers, PullersQuery, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::text_forms::UNKNOWN;
+use roadstead_proto::limits;
 use roadstead_proto::text::{count, short_id};
 use serde_json::json;
 
 use crate::audit_search::AuditSearch;
 use crate::commands::usage;
+use crate::coverage;
 use crate::error::Result;
 use crate::find::ImageNames;
 use crate::machines;
@@ -69,15 +71,36 @@ impl Filter {
         };
 
         let Self { team, from, to } = self;
-        Ok(PullersQuery { image: image.map(without_prefix), team, group_id, from, to, ..PullersQuery::default() })
+        let limit = Some(limits::PULLERS_PER_PAGE_MAX);
+        Ok(PullersQuery {
+            image: image.map(without_prefix),
+            team,
+            group_id,
+            from,
+            to,
+            limit,
+            ..PullersQuery::default()
+        })
     }
 }
 
-async fn read(api: &Api, query: &PullersQuery) -> Result<Pullers> {
-    let answer = api.call("find out who pulled", v1::SHOW_PULLERS.fields(query)).await?.into_value();
-    if answer.pullers.is_empty()
-        && let Some(team) = &query.team
-    {
+/// Reads all pages of the answer. `reduce` may take entries out of each, so that they need not all stay in memory.
+async fn read(api: &Api, query: &PullersQuery, mut reduce: impl FnMut(&mut Pullers)) -> Result<Pullers> {
+    let mut has_pulls = false;
+    let mut read_page = async |cursor| {
+        let query = PullersQuery { cursor, ..query.clone() };
+        let mut page = api.call("find out who pulled", v1::SHOW_PULLERS.fields(&query)).await?.into_value();
+        has_pulls |= !page.pullers.is_empty();
+        reduce(&mut page);
+        anyhow::Ok(page)
+    };
+
+    let mut answer = read_page(None).await?;
+    while let Some(cursor) = answer.next_cursor.take() {
+        answer.extend(read_page(Some(cursor)).await?);
+    }
+
+    if !has_pulls && let Some(team) = &query.team {
         eprintln!("No pulls by the team `{}` were found. Omit --team to include all teams.", cell(team));
     }
     Ok(answer)
@@ -98,7 +121,7 @@ const COLUMNS: [Column<Puller>; 6] = [
 pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result<()> {
     let Flags { image, filter, group, csv } = flags;
     let query = filter.into_query(api, Some(image), group).await?;
-    let mut answer = read(api, &query).await?;
+    let mut answer = read(api, &query, |_| {}).await?;
     if csv {
         eprint!("{}", incomplete(&answer));
     } else {
@@ -124,7 +147,7 @@ pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) ->
     } else {
         say(CommandOutput::new(machines::text("The tokens were used from these machines:", &found), json!(answer)));
     }
-    outcome
+    outcome.and(coverage::outcome(&answer.coverage))
 }
 
 /// Searches the audit log for the whole period in which the digest was pulled. After an error, `found` has the
@@ -173,32 +196,42 @@ async fn report(api: &Api, query: &PullersQuery, answer: &Pullers) -> Result<Str
 }
 
 /// Lists each pulled image once, as `name:tag@digest`. Other programs read the list, so warnings go to standard error.
-pub(super) async fn pulled(api: &Api, PulledFlags { image, filter, group }: PulledFlags) -> Result {
+pub(super) async fn pulled(api: &Api, flags: PulledFlags, say: impl Fn(CommandOutput)) -> Result<()> {
+    let PulledFlags { image, filter, group } = flags;
     let query = filter.into_query(api, image, group).await?;
-    let mut answer = read(api, &query).await?;
+    let mut tags_of = BTreeMap::<(String, String), BTreeSet<String>>::new();
+    let mut has_recalled = false;
+    let answer = read(api, &query, |page| {
+        page.refused.clear();
+        for Puller { name, digest, tags, is_recalled, .. } in page.pullers.drain(..) {
+            has_recalled |= is_recalled;
+            // A direct pull of a tag has no digest.
+            if !is_recalled && !digest.is_empty() {
+                tags_of.entry((name, digest)).or_default().extend(tags);
+            }
+        }
+    })
+    .await?;
+
     eprint!("{}", incomplete(&answer));
-    if answer.pullers.extract_if(.., |puller| puller.is_recalled).count() > 0 {
+    if has_recalled {
         eprintln!("Recalled digests are omitted.");
     }
 
-    let tagged: BTreeSet<_> = answer
-        .pullers
-        .iter()
-        .filter(|puller| !puller.tags.is_empty())
-        .map(|puller| (&puller.name, &puller.digest))
-        .collect();
-    let listed = answer
-        .pullers
-        .iter()
-        .filter(|puller| !puller.tags.is_empty() || !tagged.contains(&(&puller.name, &puller.digest)));
-    let images: BTreeSet<_> = listed
-        .flat_map(|puller| puller.tagged_names().into_iter().map(|name| format!("{name}@{}", puller.digest)))
-        .collect();
-    Ok(CommandOutput::new(images.iter().map(|image| cell(image) + "\n").collect::<String>(), json!(images)).verbatim())
+    let mut images = BTreeSet::new();
+    for ((name, digest), tags) in tags_of {
+        if tags.is_empty() {
+            images.insert(format!("{name}@{digest}"));
+        }
+        images.extend(tags.iter().map(|tag| format!("{name}:{tag}@{digest}")));
+    }
+    say(CommandOutput::new(images.iter().map(|image| cell(image) + "\n").collect::<String>(), json!(images)).verbatim());
+    coverage::outcome(&answer.coverage)
 }
 
 fn incomplete(answer: &Pullers) -> String {
-    answer.missing.iter().map(|reason| format!("The answer may be incomplete. {}\n", cell(reason))).collect()
+    let reasons = answer.missing.iter().map(|reason| format!("The answer may be incomplete. {}\n", cell(reason)));
+    reasons.chain([coverage::reach(&answer.coverage)]).collect()
 }
 
 pub(super) fn text(answer: &Pullers) -> String {
@@ -221,7 +254,8 @@ fn tables(pullers: &[Puller]) -> String {
     let mut images: BTreeMap<String, Vec<Puller>> = BTreeMap::new();
     for puller in pullers {
         let recalled = if puller.is_recalled { " (recalled)" } else { "" };
-        let title = format!("{}  {}{recalled}", joined(puller.tagged_names()), cell(short_id(&puller.digest)));
+        let direct = if puller.is_direct { " (direct)" } else { "" };
+        let title = format!("{}  {}{direct}{recalled}", joined(puller.tagged_names()), cell(short_id(&puller.digest)));
         images.entry(title).or_default().push(puller.clone());
     }
 

@@ -4,6 +4,7 @@
 //! The tests ask only for what does not expire, because the fixture gets older.
 
 mod api;
+mod pullers;
 mod record;
 
 use std::process::Command;

@@ -61,10 +61,9 @@ fn name(limit: Limit) -> &'static str {
         Limit::Digests => "tracked digests",
         Limit::GroupConfiguration => "the size of the configuration",
         Limit::IdentityProviders => "identity providers",
-        Limit::ImageStatistics => "daily image statistics",
         Limit::NodeVolume => "disk space for the metadata",
         Limit::OtherStatistics => "daily request statistics",
-        Limit::Pullers => "pull records",
+        Limit::Records => "records of pulls",
         Limit::Registries => "virtual registries",
         Limit::Rules => "rules",
         Limit::TeamPatterns => "team patterns",
@@ -78,17 +77,16 @@ fn name(limit: Limit) -> &'static str {
 fn remedy(limit: Limit) -> &'static str {
     match limit {
         Limit::AuditLog => "Raise the storage budget, or copy the oldest records elsewhere before they are deleted.",
-        Limit::CacheEntries => "Delete unused images, or raise `entries_per_group`.",
+        Limit::CacheEntries => "Too many images are in use or protected to be dropped. Raise `entries_per_group`.",
         Limit::Configuration => "Remove obsolete pins, recalls and releases, and revoke unused tokens.",
         Limit::Digests | Limit::Tags => "Raise `entries_per_group`. Deleting images does not help.",
         Limit::GroupConfiguration => "Remove obsolete pins, recalls and releases, or raise `configuration_per_group`.",
         Limit::IdentityProviders => "Remove the identity providers that you no longer use.",
-        Limit::ImageStatistics => "At the limit, reports omit some images, but the audit log still has their pulls.",
         Limit::NodeVolume => {
             "Enlarge the data directory's volume, or free space on it. Without space, changes and recalls fail."
         }
         Limit::OtherStatistics => "Use `roadstead why` to find clients that request many refused names.",
-        Limit::Pullers => "Give short-lived runners a token, because each anonymous address is recorded separately.",
+        Limit::Records => "Give short-lived runners a token, because each anonymous address is recorded separately.",
         Limit::Registries => "Delete unused registries, or raise `registries_per_group`.",
         Limit::Rules => "Combine rules with wildcards, or remove expired rules.",
         Limit::TeamPatterns => "Replace lists of projects with patterns such as `shop/**`.",
@@ -112,6 +110,6 @@ mod tests {
     #[test]
     fn a_limit_in_bytes_is_shown_as_a_size() {
         assert_eq!(amount(Limit::AuditLog, 45_000_000_000), "45.0 GB");
-        assert_eq!(amount(Limit::ImageStatistics, 9_000), "9,000");
+        assert_eq!(amount(Limit::Records, 9_000), "9,000");
     }
 }

@@ -1,23 +1,23 @@
-//! Answers who has got a digest or an image, and says what the answer may lack.
+//! Answers who has got a digest or an image, one page at a time, and says what the answer may lack.
 
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::{StreamExt as _, stream};
 use http::HeaderValue;
-use roadstead_api::{self as api, Puller, Pullers, PullersSubject, ScanCoverage, UsageFormat, v1};
+use roadstead_api::{self as api, Coverage, Puller, Pullers, PullersSubject, ScanCoverage, UsageFormat, v1};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::decision::{DecisionKind, DigestDecision};
 use roadstead_proto::configuration::registry::GroupId;
-use roadstead_proto::configuration::rule::time_text;
-use roadstead_proto::image::digest::Digest;
+use roadstead_proto::image::digest::{Digest, decode_hex, encode_hex};
 use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::image_reference::ImageReference;
 use roadstead_proto::limits;
-use roadstead_proto::records::checks::{FindingPage, FindingQuery};
-use roadstead_proto::records::statistics::{PullersPage, PullersQuery};
+use roadstead_proto::records::statistics::{PullerKey, PullersPage, PullersQuery, ScanTotals, UNKNOWN_DIGEST};
 use roadstead_proto::text::{count, counted, list};
 use roadstead_proto::time::Timestamp;
-use roadstead_records::statistics::pullers::{FoundPullers, queries, sum};
+use roadstead_records::statistics::pullers::sum;
 use tokio::time::Instant;
 
 use super::filters::{INVALID_DIGEST, ordered_span, time};
@@ -26,11 +26,12 @@ use super::usage::INCOMPLETE;
 use super::{machines, pullers_in_period};
 use crate::call::ReportCall;
 use crate::error::ApiError;
-use crate::reply::{CsvExport, Reply};
+use crate::reply::{self, CsvExport, Reply};
 use crate::router::Route;
 
-/// How long the scans are searched for a finding. The answer must reach the client before its timeout of a minute.
-const SEARCH_TIME_MAX: Duration = Duration::from_secs(40);
+/// The entries on a page, unless the caller sets a limit.
+const LIMIT_DEFAULT: usize = 1000;
+const MIGRATING: &str = "The records of the previous release are still being converted. Try again in a few minutes.";
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![Route::new(v1::SHOW_PULLERS, show)]
@@ -38,53 +39,26 @@ pub(crate) fn routes() -> Vec<Route> {
 
 async fn show(call: ReportCall, query: api::PullersQuery) -> Result<Reply<Pullers>, ApiError> {
     let configuration = call.configuration().await?;
-    let group = call.listed_group(&configuration, query.group_id.as_ref())?;
-    let (from, to) = ordered_span(&call, query.from.as_deref(), query.to.as_deref())?;
-    // The clock of another gateway may be ahead, so there is no end unless the caller sets one.
-    let to = if query.to.is_some() { to } else { Timestamp(u64::MAX) };
-    let from = if query.from.is_some() { from } else { Timestamp(0) };
-    let mut search =
-        PullersQuery { group, team: query.team.filter(|team| !team.is_empty()), from, to, ..Default::default() };
+    let search = Search::parse(&call, &configuration, &query).await?;
+    let PullersQuery { group, from, to, .. } = search.query;
+    let digest = search.query.digests.first().copied();
 
-    let (mut digest, mut finding, mut image) = (None, None, None);
-    if let Some(text) = query.image.as_deref().map(str::trim) {
-        match PullersSubject::of(text) {
-            PullersSubject::Digest(full) => digest = Some(full),
-            PullersSubject::ShortDigest(digits) => digest = Some(expand(&call, &configuration, group, &digits).await?),
-            PullersSubject::InvalidDigest => return Err(ApiError::field("image", INVALID_DIGEST)),
-            PullersSubject::Finding => finding = Some(text),
-            PullersSubject::Image => {
-                image = Some(text.parse::<ImageReference>().map_err(|error| ApiError::field("image", error))?);
-            }
-        }
-    }
-
-    // The host of an upstream may have a path, so the repository may be any end of the name.
-    if let Some(image) = &image {
-        let path = &image.repository;
-        let ends = std::iter::successors(path.without_first_segment(), RepositoryName::without_first_segment);
-        search.repositories = ends.chain([path.clone()]).chain(path.official()).collect();
-    }
-
-    let mut answer = match finding {
-        Some(finding) => with_finding(&call, &configuration, finding, search).await?,
-        None => pullers(&call, &configuration, digest.as_slice(), search).await?,
-    };
-    if let Some(image) = &image {
-        answer.pullers.retain(is_of(image));
-        answer.refused.retain(is_of(image));
-        if answer.pullers.is_empty() && answer.refused.is_empty() && may_be_start_of_digest(image) {
-            return Err(ApiError::field("image", INVALID_DIGEST));
-        }
+    let mut answer = search.page(&call, &configuration, query.cursor.as_deref()).await?;
+    let is_whole = query.cursor.is_none() && answer.next_cursor.is_none();
+    if is_whole && answer.is_empty() && search.image.as_ref().is_some_and(may_be_start_of_digest) {
+        return Err(ApiError::field("image", INVALID_DIGEST));
     }
 
     answer.digest = digest.map(|digest| digest.to_string());
     if let Some(digest) = &answer.digest
         && query.with_machines == Some(true)
     {
+        // One search of the audit log serves the tokens of all pages.
+        let all = if is_whole { None } else { Some(search.all_pages(&call, &configuration).await?) };
+        let pullers = &all.as_ref().unwrap_or(&answer).pullers;
         let group = group.map(|id| id.0);
         let before = time("machines_before", query.machines_before.as_deref(), false)?.map_or(to, |at| at.min(to));
-        answer.machines = Some(machines::behind(&call, group, digest, &answer.pullers, from..before).await);
+        answer.machines = Some(machines::behind(&call, group, digest, pullers, from..before).await);
     }
 
     let decisions = decisions(&configuration, group).filter(|decision| Some(decision.digest) == digest);
@@ -98,16 +72,192 @@ async fn show(call: ReportCall, query: api::PullersQuery) -> Result<Reply<Puller
         .min_by_key(|decision| (decision.kind != DecisionKind::Recalled, decision.group, decision.cause))
         .map(Into::into);
 
-    if query.format != Some(UsageFormat::Csv) {
-        return Reply::json(&answer);
+    if query.format == Some(UsageFormat::Csv) {
+        return Ok(export(call, configuration, search, answer));
+    }
+    Reply::json(&answer)
+}
+
+/// A question about who pulled, whose answer may have several pages.
+struct Search {
+    query: PullersQuery,
+    /// The nodes select the repositories that this name may mean, under any host.
+    image: Option<ImageReference>,
+}
+
+impl Search {
+    async fn parse(
+        call: &ReportCall,
+        configuration: &Configuration,
+        request: &api::PullersQuery,
+    ) -> Result<Self, ApiError> {
+        let group = call.listed_group(configuration, request.group_id.as_ref())?;
+        let (from, to) = ordered_span(call, request.from.as_deref(), request.to.as_deref())?;
+        let is_export = request.format == Some(UsageFormat::Csv);
+        let mut query = PullersQuery {
+            group,
+            team: request.team.clone().filter(|team| !team.is_empty()),
+            from: if request.from.is_some() { from } else { Timestamp(0) },
+            // The clock of another gateway may be ahead, so there is no end unless the caller sets one.
+            to: if request.to.is_some() { to } else { Timestamp(u64::MAX) },
+            now: call.now(),
+            limit: request.limit.or(Some(if is_export { limits::PULLERS_PER_PAGE_MAX } else { LIMIT_DEFAULT })),
+            ..PullersQuery::default()
+        };
+
+        let Some(text) = request.image.as_deref().map(str::trim) else { return Ok(Self { query, image: None }) };
+        match PullersSubject::of(text) {
+            PullersSubject::Digest(digest) => Ok(Self::of_digests(configuration, &[digest], query)),
+            PullersSubject::ShortDigest(digits) => {
+                let digest = expand(call, configuration, group, &digits).await?;
+                Ok(Self::of_digests(configuration, &[digest], query))
+            }
+            PullersSubject::InvalidDigest => Err(ApiError::field("image", INVALID_DIGEST)),
+            PullersSubject::Finding => {
+                query.finding = Some(text.to_owned());
+                Ok(Self { query, image: None })
+            }
+            PullersSubject::Image => {
+                let image: ImageReference = text.parse().map_err(|error| ApiError::field("image", error))?;
+                // The host of an upstream may have a path, so the repository may be any end of the name.
+                let path = &image.repository;
+                let ends = std::iter::successors(path.without_first_segment(), RepositoryName::without_first_segment);
+                query.repositories = ends.chain([path.clone()]).chain(path.official()).collect();
+                query.tag = image.reference.as_ref().and_then(Reference::tag).cloned();
+                Ok(Self { query, image: Some(image) })
+            }
+        }
     }
 
-    let reply = Reply::csv(&answer);
-    let lacks_machines = answer.machines.as_ref().is_some_and(|machines| machines.looked_back_to.is_some());
-    if answer.missing.is_empty() && !lacks_machines {
-        return Ok(reply);
+    /// Asks who has got one of `digests`, or a digest that was recalled with one.
+    fn of_digests(configuration: &Configuration, digests: &[Digest], query: PullersQuery) -> Self {
+        let named = BTreeSet::from_iter(digests);
+        let caused = decisions(configuration, query.group)
+            .filter(|decision| decision.cause.is_some_and(|cause| named.contains(&cause)));
+        let recalled_too = caused.map(|decision| decision.digest).collect();
+        Self { query: PullersQuery { digests: digests.to_vec(), recalled_too, ..query }, image: None }
     }
-    Ok(reply.with([(INCOMPLETE, HeaderValue::from_static("true"))].into_iter().collect()))
+
+    /// The page at `cursor`. If the filters leave it empty, the following ones are read too, as far as time allows.
+    async fn page(
+        &self,
+        call: &ReportCall,
+        configuration: &Configuration,
+        cursor: Option<&str>,
+    ) -> Result<Pullers, ApiError> {
+        let end = Instant::now() + limits::SCAN_TIMEOUT;
+        let mut answer = self.read(call, configuration, cursor).await?;
+        while answer.is_empty()
+            && Instant::now() < end
+            && let Some(cursor) = answer.next_cursor.take()
+        {
+            answer.extend(self.read(call, configuration, Some(&cursor)).await?);
+        }
+        Ok(answer)
+    }
+
+    async fn all_pages(&self, call: &ReportCall, configuration: &Configuration) -> Result<Pullers, ApiError> {
+        let mut answer = self.read(call, configuration, None).await?;
+        while let Some(cursor) = answer.next_cursor.take() {
+            answer.extend(self.read(call, configuration, Some(&cursor)).await?);
+        }
+        Ok(answer)
+    }
+
+    /// Asks a node once.
+    async fn read(
+        &self,
+        call: &ReportCall,
+        configuration: &Configuration,
+        cursor: Option<&str>,
+    ) -> Result<Pullers, ApiError> {
+        let invalid = || ApiError::field("cursor", "is not valid. Pass the `next_cursor` of the previous response");
+        let after = cursor.map(|text| decode_hex(text).ok_or_else(invalid)).transpose()?;
+        let query = PullersQuery { after, ..self.query.clone() };
+
+        let slot = call.services.usage_reports.take(&call.caller.group).await;
+        let from = query.from.max(call.now().before(limits::PULLERS_KEPT));
+        let coverage = call.common.completeness.of_counts(from..self.served_until(configuration)).await;
+        let mut page = call.common.newest_available(&query).await?;
+        drop(slot);
+
+        let uncertainty = pullers_in_period::narrow(call, &mut page, &query).await;
+        let coverage = Coverage::from(&coverage.with_limit(page.dropped_at, from));
+        let mut missing = coverage.gap_sentences();
+        missing.extend(limits_of_search(call, &page, query.from));
+        missing.extend(uncertainty);
+        missing.extend(page.scans.iter().flat_map(gaps_in_scans));
+
+        // A direct pull of a tag may have got any digest, so a search for digests lists it only as possible.
+        let is_for_digests = !query.digests.is_empty() || query.finding.is_some();
+        let is_pull = |key: &PullerKey| key.is_direct() && !(is_for_digests && key.digest == UNKNOWN_DIGEST);
+        page.rows.extend(page.refusals.extract_if(.., |row| is_pull(&row.key)));
+
+        let mut answer = Pullers {
+            missing,
+            coverage,
+            scans: page.scans.map(|scans| ScanCoverage { images_in_use: scans.images, unscanned: scans.unscanned }),
+            pullers: sum(page.rows, &page.recalled, configuration),
+            refused: sum(page.refusals, &page.recalled, configuration),
+            next_cursor: page.next.as_deref().map(encode_hex),
+            ..Pullers::default()
+        };
+        if let Some(image) = &self.image {
+            answer.pullers.retain(is_of(image));
+            answer.refused.retain(is_of(image));
+        }
+        Ok(answer)
+    }
+
+    /// The end of the time in which a pull could be missing. No gateway has served a digest since its recall.
+    fn served_until(&self, configuration: &Configuration) -> Timestamp {
+        let PullersQuery { group, to, ref digests, .. } = self.query;
+        let mut recalled_at = HashMap::new();
+        for recall in configuration.decisions.iter().filter(|decision| decision.kind == DecisionKind::Recalled) {
+            if recall.only_group().is_none_or(|only| Some(only) == group) {
+                recalled_at.entry(recall.digest).or_insert(recall.at.after(Duration::from_millis(1)));
+            }
+        }
+        digests.iter().map(|digest| recalled_at.get(digest).copied().unwrap_or(to)).max().unwrap_or(to)
+    }
+}
+
+/// Everyone who has got one of `digests`, or a digest that was recalled with one.
+pub(crate) async fn pullers(
+    call: &ReportCall,
+    configuration: &Configuration,
+    digests: &[Digest],
+    query: PullersQuery,
+) -> Result<Pullers, ApiError> {
+    let query = PullersQuery { limit: Some(limits::PULLERS_PER_PAGE_MAX), ..query };
+    Search::of_digests(configuration, digests, query).all_pages(call, configuration).await
+}
+
+/// Streams `first` and all following pages as CSV. The headers can only say what `first` lacks. If a later page lacks
+/// something, the export ends with that reason instead.
+fn export(call: ReportCall, configuration: Arc<Configuration>, search: Search, first: Pullers) -> Reply<Pullers> {
+    let lacks_machines = first.machines.as_ref().is_some_and(|machines| machines.looked_back_to.is_some());
+    let is_incomplete = !first.missing.is_empty() || lacks_machines;
+    let headers = is_incomplete.then(|| (INCOMPLETE, HeaderValue::from_static("true"))).into_iter().collect();
+
+    let end = call.until_end();
+    let shared = Arc::new((call, configuration, search, first.machines.clone()));
+    let others = stream::try_unfold((first.next_cursor.clone(), None::<String>), move |(cursor, gap)| {
+        let shared = Arc::clone(&shared);
+        async move {
+            let (call, configuration, search, machines) = &*shared;
+            let Some(cursor) = cursor else {
+                let unannounced = gap.filter(|_| !is_incomplete);
+                return unannounced.map_or(Ok(None), |gap| Err(format!("of this: {}", gap.trim_end_matches('.'))));
+            };
+
+            let page = search.read(call, configuration, Some(&cursor)).await;
+            let page = page.map_err(|_| "the metadata is unavailable".to_owned())?;
+            let state = (page.next_cursor.clone(), gap.or_else(|| page.missing.first().cloned()));
+            Ok(Some((Pullers { machines: machines.clone(), ..page }, state)))
+        }
+    });
+    reply::export::csv_pages(stream::iter([Ok(first)]).chain(others).boxed(), end).with(headers)
 }
 
 impl CsvExport for Pullers {
@@ -141,6 +291,9 @@ async fn expand(
         matches.extend(listing.with_digest(&format!("sha256:{digits}")).into_values());
     }
 
+    if matches.is_empty() && pulled.is_migrating {
+        return Err(ApiError::field("image", format_args!("matches no digest so far. {MIGRATING}")));
+    }
     only_match(&matches).map_err(|reason| ApiError::field("image", reason))
 }
 
@@ -158,54 +311,17 @@ fn only_match(matches: &BTreeSet<Digest>) -> Result<Digest, String> {
     }
 }
 
-/// Who has got a digest in which a check has found something.
-async fn with_finding(
-    call: &ReportCall,
-    configuration: &Configuration,
-    finding: &str,
-    search: PullersQuery,
-) -> Result<Pullers, ApiError> {
-    let found = search_scans(call, search.group, finding).await?;
-    let digests = found.digests;
-    let mut answer =
-        if digests.is_empty() { Pullers::default() } else { pullers(call, configuration, &digests, search).await? };
-
-    let in_use = counted(found.images, "image");
-    if found.next.is_some() {
-        answer.missing.push(format!("The search ran out of time after {in_use}. Search one group at a time."));
+/// The reasons why a search for a finding may have missed images.
+fn gaps_in_scans(scans: &ScanTotals) -> Vec<String> {
+    let mut missing = Vec::new();
+    if scans.unscanned > 0 {
+        let in_use = counted(scans.images, "image");
+        missing.push(format!("There is no current scan for {} of the {in_use} in use.", count(scans.unscanned)));
     }
-    if found.unscanned > 0 {
-        answer.missing.push(format!("There is no current scan for {} of the {in_use} in use.", count(found.unscanned)));
+    if scans.has_truncated {
+        missing.push("The least severe findings of some images were dropped, because there were too many.".to_owned());
     }
-    if found.truncated > 0 {
-        let scans = counted(found.truncated, "image");
-        answer.missing.push(format!("The least severe findings of {scans} were dropped, because there were too many."));
-    }
-    answer.scans = Some(ScanCoverage { images_in_use: found.images, unscanned: found.unscanned });
-    Ok(answer)
-}
-
-/// Searches the scans of all images in use, and adds up the pages. The result has a `next` if time ran out.
-async fn search_scans(call: &ReportCall, group: Option<GroupId>, finding: &str) -> Result<FindingPage, ApiError> {
-    let _slot = call.services.usage_reports.take(&call.caller.group).await;
-    // An image is in use only once its pull has been recorded.
-    call.services.statistics.flush().await;
-
-    let mut query = FindingQuery { group, id: finding.to_owned(), now: call.now(), after: None };
-    let mut found = FindingPage::default();
-    let end = Instant::now() + SEARCH_TIME_MAX;
-    loop {
-        let page = call.common.newest_available(&query).await?;
-        found.digests.extend(page.digests);
-        found.images += page.images;
-        found.unscanned += page.unscanned;
-        found.truncated += page.truncated;
-
-        query.after = page.next;
-        if query.after.is_none() || Instant::now() >= end {
-            return Ok(FindingPage { next: query.after, ..found });
-        }
-    }
+    missing
 }
 
 pub(crate) fn parse_digest(field: &'static str, text: &str) -> Result<Digest, ApiError> {
@@ -244,48 +360,9 @@ pub(crate) fn decisions(all: &Configuration, group: Option<GroupId>) -> impl Ite
         .filter(move |decision| !decision.is_marker() && group.is_none_or(|group| decision.holds_in(group)))
 }
 
-/// Who has got one of `digests`, or a digest that was recalled with one. Without digests, `search` alone decides.
-pub(crate) async fn pullers(
-    call: &ReportCall,
-    configuration: &Configuration,
-    digests: &[Digest],
-    search: PullersQuery,
-) -> Result<Pullers, ApiError> {
-    let slot = call.services.usage_reports.take(&call.caller.group).await;
-    call.services.statistics.flush().await;
-    let mut found = FoundPullers::default();
-    let batches = queries(&search, digests, &Vec::from_iter(decisions(configuration, search.group)));
-    for query in batches {
-        found.add(call.common.newest_available(&query).await?);
-        if found.page.is_cut {
-            break;
-        }
-    }
-    drop(slot);
-
-    let mut page = found.page;
-    let uncertainty = pullers_in_period::narrow(call, &mut page, &search).await;
-
-    // No gateway has served a digest since its recall.
-    let mut recalled_at = HashMap::new();
-    for recall in configuration.decisions.iter().filter(|decision| decision.kind == DecisionKind::Recalled) {
-        if recall.only_group().is_none_or(|group| Some(group) == search.group) {
-            recalled_at.entry(recall.digest).or_insert(recall.at);
-        }
-    }
-    let ends = digests.iter().map(|digest| recalled_at.get(digest).copied().unwrap_or(search.to));
-    let until = ends.max().unwrap_or(search.to);
-    let mut missing = reasons_for_gaps(call, &page, search.from, until);
-    missing.extend(uncertainty);
-    let (pullers, refused) =
-        (sum(page.rows, &page.recalled, configuration), sum(page.refusals, &page.recalled, configuration));
-    Ok(Pullers { missing, digest: None, decision: None, scans: None, pullers, refused, machines: None })
-}
-
-/// The reasons why pulls between the times `from` and `until` may be missing.
-fn reasons_for_gaps(call: &ReportCall, page: &PullersPage, from: Timestamp, until: Timestamp) -> Vec<String> {
+/// The reasons why a search from `from` on may have missed pulls that were recorded.
+fn limits_of_search(call: &ReportCall, page: &PullersPage, from: Timestamp) -> Vec<String> {
     let oldest = call.now().before(limits::PULLERS_KEPT);
-    let is_in_period = |at: Timestamp| at > from.max(oldest);
 
     let mut missing = Vec::new();
     if Timestamp(0) < from && from < oldest {
@@ -293,50 +370,12 @@ fn reasons_for_gaps(call: &ReportCall, page: &PullersPage, from: Timestamp, unti
     }
     if page.is_cut {
         missing.push(
-            "There are too many pulls for one response. Narrow the search to an image, a team or a shorter period."
+            "The digests are in too many repositories or indexes to follow them all. Also search by the image's name."
                 .to_owned(),
         );
     }
-    if let Some(at) = page.dropped_at
-        && is_in_period(at)
-    {
-        missing.push(format!(
-            "Some pulls were not recorded because the record limit was reached, most recently at {}.",
-            time_text(at)
-        ));
-    }
-    if let Some(at) = page.restored_at
-        && is_in_period(at)
-    {
-        let at = time_text(at);
-        missing.push(format!(
-            "A backup was restored at {at}. Pulls from shortly before the restore are only in the audit log."
-        ));
-    }
-
-    let first_pull = page.rows.iter().map(|row| row.counts.first_pulled_at).min().flatten().unwrap_or_default();
-    let lost_in_period = page.lost_gateways.iter().filter(|lost| is_in_period(lost.at) && lost.at >= first_pull);
-    if let Some(lost) = lost_in_period.max_by_key(|lost| lost.at) {
-        let at = time_text(lost.at);
-        missing.push(format!(
-            "A gateway that is killed loses up to a minute of pulls. The last gateway to lose contact was {}, at {at}.",
-            lost.gateway
-        ));
-    }
-
-    let session = &call.services.session;
-    let fleet = session.fleet();
-    if session.is_unavailable() {
-        missing.push("The metadata has no quorum, so the newest pulls are missing.".to_owned());
-    }
-    let others = fleet.gateways.iter().filter(|member| member.registration.gateway != *session.gateway());
-    let unsent =
-        others.filter_map(|member| member.report.as_ref()?.unsent_since).chain(call.services.statistics.unsent_since());
-    if let Some(since) = unsent.min().filter(|since| *since < until) {
-        missing.push(format!(
-            "Some pulls since {} are not recorded yet; gateways report them every minute.",
-            time_text(since)
-        ));
+    if page.is_migrating {
+        missing.push(MIGRATING.to_owned());
     }
     missing
 }

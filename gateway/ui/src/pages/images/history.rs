@@ -1,6 +1,6 @@
 //! The table of the digests that a tag has pointed to, with their status, their checks and who pulled them.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
 
 use askama::Template;
@@ -9,6 +9,8 @@ use roadstead_api::{
     CheckResult, CheckState, DecisionKind, Explanation, FullRegistry, GroupName, Pullers, PullersQuery, Rule,
     TagDigest, TagState, v1,
 };
+use roadstead_proto::limits;
+use tokio::time::{Instant, timeout_at};
 
 use super::status::{check_sign, served, state_badge};
 use crate::components::{Badge, ImageName, Pager, Sign, State};
@@ -32,8 +34,8 @@ pub struct History<'a> {
     /// The name of the image whose page shows this history. The history's forms redirect to that page after a change.
     page: &'a str,
     explained: &'a Explanation,
-    /// Who pulled the repository. `None` if the visitor may not see that, or if it could not be read.
-    pullers: Option<Pullers>,
+    /// Who pulled each shown digest. `None` if the visitor may not see that, or if it could not be read.
+    pullers: Option<BTreeMap<&'a str, Pullers>>,
     rows: Pager,
     may_change: bool,
     /// The URL of the form that ends the repository's hold, if it has one and the visitor may use the form.
@@ -62,14 +64,16 @@ impl<'a> History<'a> {
             holds = holds_of(visit, group, &explained.name).await.unwrap_or_default();
         }
 
+        let rows = Pager::first(DIGESTS_SHOWN, visit.uri.path(), &visit.query, "digests", count);
+        let shown = rows.of(&explained.by_rules.history);
         Some(Self {
             visit,
             registry: registry.common.id,
             group,
             page,
             explained,
-            pullers: if visit.is_auditor() { read_pullers(visit, group, &explained.name).await } else { None },
-            rows: Pager::first(DIGESTS_SHOWN, visit.uri.path(), &visit.query, "digests", count),
+            pullers: if visit.is_auditor() { read_pullers(visit, group, shown).await } else { None },
+            rows,
             may_change,
             accept: accept_link(visit, group, &holds),
         })
@@ -126,19 +130,25 @@ impl<'a> History<'a> {
         by_rules.required_checks.iter().map(cell).collect()
     }
 
-    /// How many teams have pulled a digest, under any tag of the repository or by the digest itself.
+    /// How many teams the page of a digest lists. That includes those that pulled only one of its platforms.
     fn pulled_by(&self, seen: &TagDigest) -> String {
-        let Some(answer) = &self.pullers else { return "Show".to_owned() };
-        let of_digest = answer.pullers.iter().filter(|puller| puller.digest == seen.digest);
-        let teams: HashSet<&str> = of_digest.map(|puller| puller.team.as_str()).collect();
-        if teams.is_empty() { "None recorded".to_owned() } else { counted(teams.len() as u64, "team") }
+        let answer = self.pullers.as_ref().and_then(|answers| answers.get(seen.digest.as_str()));
+        let Some(answer) = answer else { return "Show".to_owned() };
+        let teams: HashSet<&str> = answer.pullers.iter().map(|puller| puller.team.as_str()).collect();
+        match (counted(teams.len() as u64, "team"), &answer.next_cursor) {
+            (counted, Some(_)) => format!("At least {counted}"),
+            (_, None) if teams.is_empty() => "None recorded".to_owned(),
+            (counted, None) => counted,
+        }
     }
 
     /// Why the column "Pulled by" cannot be relied on, if it cannot.
     fn pullers_warning(&self) -> Option<State> {
+        let answers = self.pullers.iter().flat_map(BTreeMap::values);
+        let reasons: BTreeSet<&str> = answers.flat_map(|answer| &answer.missing).map(String::as_str).collect();
         let text = match &self.pullers {
-            Some(answer) if answer.missing.is_empty() => return None,
-            Some(answer) => format!("The number of teams may be too low. {}", answer.missing.join(" ")),
+            Some(_) if reasons.is_empty() => return None,
+            Some(_) => format!("The number of teams may be too low. {}", Vec::from_iter(reasons).join(" ")),
             None if self.visit.is_auditor() => {
                 "The number of teams could not be loaded. Reload to try again.".to_owned()
             }
@@ -193,12 +203,21 @@ pub fn pin_address(registry: u64, explained: &Explanation, digest: &str, page: &
     rule_form::address(registry, &values.with("page", page))
 }
 
-/// Reads the clients of one repository. The query does not touch other repositories.
-async fn read_pullers(visit: &Visit, group: u64, name: &str) -> Option<Pullers> {
-    let query =
-        PullersQuery { image: Some(name.to_owned()), group_id: Some(GroupName::Id(group)), ..PullersQuery::default() };
-    let answer = tokio::time::timeout(PULLERS_TIMEOUT, visit.api.call(v1::SHOW_PULLERS.fields(&query))).await;
-    answer.ok()?.ok()
+/// Reads the clients of each digest.
+async fn read_pullers<'a>(visit: &Visit, group: u64, digests: &'a [TagDigest]) -> Option<BTreeMap<&'a str, Pullers>> {
+    let end = Instant::now() + PULLERS_TIMEOUT;
+    let mut answers = BTreeMap::new();
+    for seen in digests {
+        let query = PullersQuery {
+            image: Some(seen.digest.clone()),
+            group_id: Some(GroupName::Id(group)),
+            limit: Some(limits::PULLERS_PER_PAGE_MAX),
+            ..PullersQuery::default()
+        };
+        let answer = timeout_at(end, visit.api.call(v1::SHOW_PULLERS.fields(&query))).await;
+        answers.insert(seen.digest.as_str(), answer.ok()?.ok()?);
+    }
+    Some(answers)
 }
 
 /// The cell for one check of one digest. The API has a `result` only for the newest digests and the served one.

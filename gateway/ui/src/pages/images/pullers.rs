@@ -24,6 +24,8 @@ use crate::pages::company;
 use crate::pages::holds::{accept_link, holds_of};
 use crate::visit::Visit;
 
+/// The entries that are read at once. That is enough for all projects of a large company to have pulled one image.
+const ENTRIES_READ: usize = 3000;
 /// The most refused clients that the page lists.
 const REFUSED_SHOWN: usize = 100;
 /// The number of digests that are shown at first for an image or a finding.
@@ -101,11 +103,18 @@ pub(super) async fn page(visit: &Visit, form: Form, effects: Option<DecisionEffe
         // The search for machines is slow, so it runs only on request, and never delays the result of a recall.
         with_machines: (visit.query.has("find_machines") && effects.is_none()).then_some(true),
         machines_before: visit.query.optional("before"),
+        cursor: visit.query.optional("cursor"),
+        limit: Some(ENTRIES_READ),
         ..PullersQuery::default()
     };
     if visit.query.has("csv") {
-        let query =
-            PullersQuery { format: Some(UsageFormat::Csv), with_machines: Some(true), machines_before: None, ..query };
+        let query = PullersQuery {
+            image: query.image,
+            group_id: query.group_id,
+            format: Some(UsageFormat::Csv),
+            with_machines: Some(true),
+            ..PullersQuery::default()
+        };
         return visit.download(v1::SHOW_PULLERS.fields(&query), "pulls").await;
     }
 
@@ -174,7 +183,7 @@ async fn pinned_tags(visit: &Visit, digest: Option<&str>) -> Vec<String> {
 
 /// Keeps the most recent row of each digest in each group, the most recently pulled digest first.
 fn one_per_digest(pullers: &[Puller]) -> Vec<&Puller> {
-    let mut rows: Vec<&Puller> = pullers.iter().collect();
+    let mut rows: Vec<&Puller> = pullers.iter().filter(|puller| !puller.digest.is_empty()).collect();
     rows.sort_by(|left, right| right.last_at.as_str().cmp(left.last_at.as_str()));
 
     let mut seen = BTreeSet::new();
@@ -252,6 +261,7 @@ impl WhoPage<'_> {
 
         let teams = answer.summary();
         sentences.push(match (&answer.scans, answer.pullers.is_empty()) {
+            _ if self.is_partial() => format!("The results have several parts. This one has pulls by {teams}."),
             (Some(_), true) => "No stored scan of a pulled image reports this finding.".to_owned(),
             (Some(_), false) => format!("Images with this finding were pulled by {teams} in the last 90 days."),
             (None, true) => "No pulls recorded in the last 90 days.".to_owned(),
@@ -261,6 +271,16 @@ impl WhoPage<'_> {
             sentences.push("Some clients were refused and may have pulled directly from the origin.".to_owned());
         }
         sentences.join(" ")
+    }
+
+    /// Whether the answer is too long to be read at once, so that other parts precede or follow this one.
+    fn is_partial(&self) -> bool {
+        self.answer.next_cursor.is_some() || self.visit.query.has("cursor")
+    }
+
+    /// The URL of the part of the results that begins at `cursor`. An empty one stands for the first part.
+    fn part_address(&self, cursor: &str) -> String {
+        self.visit.query.clone().with("cursor", cursor).with("clients", "").with("digests", "").link(PATH)
     }
 
     /// What the search does not cover, even if the API reports no gaps.
@@ -279,7 +299,7 @@ impl WhoPage<'_> {
              still be running an image that it pulled earlier."
                 .to_owned(),
         );
-        if self.answer.digest.is_some() && self.answer.pullers.is_empty() {
+        if self.answer.digest.is_some() && self.answer.pullers.is_empty() && !self.is_partial() {
             limits.push(
                 "Image IDs and layer digests are not searched. Use the manifest digest, which Docker lists under \
                  RepoDigests."
@@ -295,7 +315,7 @@ impl WhoPage<'_> {
     }
 
     fn csv_address(&self) -> Option<String> {
-        let has_rows = !self.answer.pullers.is_empty() || !self.answer.refused.is_empty();
+        let has_rows = !self.answer.is_empty() || self.is_partial();
         has_rows.then(|| self.visit.query.clone().with("csv", "yes").link(PATH))
     }
 

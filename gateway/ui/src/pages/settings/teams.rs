@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use askama::Template;
-use roadstead_api::{GroupQuery, PullersQuery, Rule, TeamsChange, v1};
+use roadstead_api::{GroupQuery, Rule, TeamsChange, UsageQuery, v1};
 use roadstead_proto::configuration::team::TeamPattern;
+use roadstead_proto::records::facts::IN_USE;
 
 use super::frame::{Headline, TEAMS};
 use crate::components::{Form, Pager, Picker, Question, picked_values};
@@ -171,9 +172,9 @@ async fn doubts_about_new(visit: &Visit, scope: &Scope, members: &[String]) -> R
     let (known, subject) = if visit.is_admin() {
         (token_members(visit, scope).await?, "No token")
     } else {
-        let query = PullersQuery { group_id: Some(scope.id()), ..PullersQuery::default() };
-        let pulled = visit.api.call(v1::SHOW_PULLERS.fields(&query)).await?;
-        (pulled.pullers.into_iter().map(|puller| puller.who).collect(), "No token that has pulled")
+        let query = UsageQuery::of_accounts(scope.id(), visit.clock.before(IN_USE).to_string());
+        let usage = visit.api.list(v1::LIST_USAGE.fields(&query), usize::MAX).await?;
+        (usage.entries.into_iter().filter_map(|row| row.who).collect(), "No token that has pulled")
     };
     unknown.retain(|pattern| !known.iter().any(|account| pattern.matches(account)));
     Ok(unknown.iter().map(|pattern| format!("{subject} matches “{}”.", pattern.as_str())).collect())

@@ -4,8 +4,9 @@
 
 use askama::Template;
 use http::StatusCode;
-use roadstead_api::{PullersQuery, Webhook, WebhookChange, WebhookName, WebhookSpec, unknown_teams, v1};
+use roadstead_api::{UsageQuery, Webhook, WebhookChange, WebhookName, WebhookSpec, unknown_teams, v1};
 use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::records::facts::IN_USE;
 
 use super::frame::{Headline, WEBHOOKS};
 use crate::components::{Badge, Command, Form, Pager, Picker, Question, Sign, picked_values};
@@ -197,9 +198,9 @@ async fn doubts_about_new(visit: &Visit, scope: &Scope, teams: &[String]) -> Res
         return Ok(Vec::new());
     }
 
-    let query = PullersQuery { group_id: Some(scope.id()), ..PullersQuery::default() };
-    let pulled = visit.api.call(v1::SHOW_PULLERS.fields(&query)).await?;
-    Ok(unknown_teams(&added, &named, &pulled.pullers))
+    let query = UsageQuery::of_accounts(scope.id(), visit.clock.before(IN_USE).to_string());
+    let usage = visit.api.list(v1::LIST_USAGE.fields(&query), usize::MAX).await?;
+    Ok(unknown_teams(&added, &named, &usage.entries))
 }
 
 async fn create(visit: &Visit, scope: &Scope, teams: &[String]) -> Result {

@@ -3,7 +3,7 @@
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::records::checks::{CheckKey, CheckPriority, CheckRun, Scan, worker_in};
 
-use super::runs;
+use super::{findings, runs};
 use crate::rows::{Rows, RowsError};
 use crate::table::{CHECKS, FINDINGS, TOKENS};
 use crate::{Context, read};
@@ -18,7 +18,7 @@ pub(super) fn adopt_pass(context: &mut Context<'_>, run: &mut CheckRun) -> Resul
     let Some(passed) = passed_run(context.rows, run)? else { return Ok(false) };
 
     if let Some(findings) = FINDINGS.get(context.rows, passed.key())? {
-        FINDINGS.put(context.rows, run.key(), &findings)?;
+        findings::set(context, &run.key(), Some(&findings))?;
     }
 
     let group = run.group;

@@ -7,10 +7,12 @@
 //! In another group, a check of the company has runs of its own under its inherited name. [`shared`] workers serve those.
 //! Such a run may take a pass from the [`company`].
 //!
-//! Two modules lie below these: [`requests`] creates runs for gateways and for baselines, and [`runs`] writes their rows.
+//! Three modules lie below these: [`requests`] creates runs for gateways and for baselines, [`runs`] writes their rows, and
+//! [`findings`] stores what their scans have found.
 
 pub(crate) mod baseline;
 mod company;
+pub(crate) mod findings;
 mod platforms;
 pub(crate) mod queue;
 mod requests;

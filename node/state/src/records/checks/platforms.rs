@@ -11,11 +11,11 @@ use roadstead_proto::metadata::outcome::Changed;
 use roadstead_proto::records::checks::{CheckKey, CheckPriority, CheckRequest, CheckRun, Scan, ScannedPlatform};
 
 use super::requests::{URGENT_RETRY, request_run};
-use super::runs;
+use super::{findings, runs};
 use crate::Context;
 use crate::read::facts::{NamedRepository, covering_indexes, record};
 use crate::rows::{Rows, RowsError};
-use crate::table::{CHECKS, FINDINGS};
+use crate::table::CHECKS;
 
 /// The most indexes whose results are updated at once. Any other one catches up when it is next claimed.
 const INDEXES_MAX: usize = 64;
@@ -38,7 +38,7 @@ pub(super) fn split(
         request_run(context, wanted)?;
     }
 
-    FINDINGS.delete(context.rows, index.key())?;
+    findings::set(context, &index.key(), None)?;
     runs::change(context, index, |index| {
         // A pass stays as it was earned, whichever platforms have come into use since.
         let has_no_pass = index.passes().is_empty();

@@ -14,7 +14,7 @@ use roadstead_proto::records::checks::{
 use roadstead_proto::time::{DAY, Timestamp};
 
 use super::requests::{PROMPT_RETRIES, URGENT_RETRY};
-use super::{baseline, platforms, runs};
+use super::{baseline, findings, platforms, runs};
 use crate::read::checks::state;
 use crate::rows::RowsError;
 use crate::table::{CHECK_STATES, CHECKS, FINDINGS, Row};
@@ -133,7 +133,7 @@ fn store_findings(
     if let Some(summary) = before.and_then(|before| findings.not_in(&before)) {
         scan.added = Some(AddedFindings { summary, at: now });
     }
-    FINDINGS.put(context.rows, run.key(), findings)?;
+    findings::set(context, &run.key(), Some(findings))?;
     Ok(scan)
 }
 
@@ -186,7 +186,7 @@ pub(crate) fn void(context: &mut Context<'_>, void: &VoidResults) -> Result<Outc
 
         let has_lost_pass = remaining.passes() != run.passes();
         if remaining.scan.is_none() {
-            FINDINGS.delete(context.rows, run.key())?;
+            findings::set(context, &run.key(), None)?;
         }
         runs::change(context, &mut run, |run| {
             *run = CheckRun {

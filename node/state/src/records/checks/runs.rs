@@ -1,14 +1,15 @@
-//! Writes a run together with all that follows from it: its index rows, and the passes in the facts of its digest.
+//! Writes a run together with all that follows from it: its index rows, the passes in the facts of its digest, and the
+//! coverage of the scans.
 
 use roadstead_proto::records::checks::{CheckPriority, CheckRun};
 use roadstead_proto::records::facts::{DigestRecord, FactsKey};
 
+use super::findings;
 use crate::Context;
-use crate::records::facts;
+use crate::records::{facts, scan_coverage};
 use crate::rows::{RowsError, RowsMut};
 use crate::table::{
-    CHECK_LIST, CHECK_QUEUE, CHECK_SCHEDULE, CHECKS, CheckListKey, Empty, FINDINGS, Lane, QueuedPriority, ScheduleKey,
-    TurnKey,
+    CHECK_LIST, CHECK_QUEUE, CHECK_SCHEDULE, CHECKS, CheckListKey, Empty, Lane, QueuedPriority, ScheduleKey, TurnKey,
 };
 
 /// Changes a run, and stores it with all that follows from it. The change must leave the run's key as it is.
@@ -18,11 +19,16 @@ pub(super) fn change(
     change: impl FnOnce(&mut CheckRun),
 ) -> Result<(), RowsError> {
     let passes_before = run.passes();
+    let scan_before = (run.scan.clone(), run.platforms.clone());
     remove_from_indexes(context.rows, run)?;
 
     change(run);
     run.is_ready = run.priority != CheckPriority::Repeat && run.due_at <= context.counters.now;
     store_run(context.rows, run)?;
+
+    if (&run.scan, &run.platforms) != (&scan_before.0, &scan_before.1) {
+        scan_coverage::update(context, &run.facts_key())?;
+    }
 
     let passes = run.passes();
     if passes != passes_before {
@@ -69,7 +75,7 @@ pub(crate) fn remove_with_facts(
 ) -> Result<(), RowsError> {
     for run in CHECKS.values(context.rows, (key.group, key.digest, &key.name))? {
         remove_from_indexes(context.rows, &run)?;
-        FINDINGS.delete(context.rows, run.key())?;
+        findings::set(context, &run.key(), None)?;
         CHECKS.delete(context.rows, run.key())?;
     }
     facts::remove(context, key, record)
