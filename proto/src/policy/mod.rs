@@ -10,6 +10,7 @@
 mod admission;
 mod client_rules;
 mod digests;
+mod direct;
 mod evidence;
 mod group_policy;
 mod holds;
@@ -23,6 +24,7 @@ mod takeover;
 
 pub use admission::{Admitted, Basis, Decision, Obstacle};
 pub use client_rules::{Audience, Client, ClientRules};
+pub use direct::DirectObstacle;
 pub use evidence::{Evidence, Lookup, ManifestKind, ManifestTraits, StoredEvidence};
 pub use group_policy::{GroupPolicy, Policies};
 pub use image_rules::ImageRules;

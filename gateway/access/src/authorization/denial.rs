@@ -53,6 +53,14 @@ enum Reason {
     UnconfirmedSinceHold,
     /// The client is a worker, and has asked for something that it need not check.
     Worker,
+    /// Roadstead may not read the image, and the client may not get it from the origin either.
+    NotDirect {
+        /// What forbids the direct pull, such as ``rule `deny **` ``.
+        cause: String,
+        /// The rule, if one is the cause.
+        rule: Option<DenyingRule>,
+        remedy: String,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -146,6 +154,20 @@ impl Denial {
         Some(Self::new(reason, Some(source)))
     }
 
+    pub(super) fn of_recall(recall: &DigestDecision) -> Self {
+        Self::new(Reason::Recalled(recall.clone()), None)
+    }
+
+    /// The refusal of a direct pull by something other than a rule.
+    pub(super) fn of_direct_pull(cause: String, remedy: String) -> Self {
+        Self::new(Reason::NotDirect { cause, rule: None, remedy }, None)
+    }
+
+    pub(super) fn of_rule_against_direct_pull(rule: &GroupRule, remedy: String) -> Self {
+        let rule = DenyingRule::from(rule);
+        Self::new(Reason::NotDirect { cause: rule.to_string(), rule: Some(rule), remedy }, None)
+    }
+
     /// The denial of a tag that `rule` pins to a digest which neither the cache nor an upstream has.
     pub fn of_pin(rule: &GroupRule) -> Self {
         Self::of_group(rule, None)
@@ -159,7 +181,11 @@ impl Denial {
             Reason::Unchecked(_, Unchecked { progress: CheckProgress::Failed(_), .. }) => TagState::FailedCheck,
             Reason::Unchecked(..) => TagState::WaitingForCheck,
             Reason::Held { .. } | Reason::Unconfirmed(_) | Reason::UnconfirmedSinceHold => TagState::InCooldown,
-            Reason::Rule(_) | Reason::NoAllowedTag(_) | Reason::NotAllowed { .. } | Reason::Worker => TagState::Denied,
+            Reason::Rule(_)
+            | Reason::NoAllowedTag(_)
+            | Reason::NotAllowed { .. }
+            | Reason::Worker
+            | Reason::NotDirect { .. } => TagState::Denied,
         }
     }
 
@@ -190,6 +216,7 @@ impl Denial {
                 format!("{subject} was recalled: {reason}")
             }
             Reason::Recalled(_) => format!("{subject} was recalled"),
+            Reason::NotDirect { cause, remedy, .. } => format!("a direct pull is blocked by {cause}; {remedy}"),
             Reason::Unaccepted { .. } => format!("{subject} waits until its repository is accepted after a recall"),
             Reason::Rule(_)
             | Reason::NotAllowed { .. }
@@ -216,6 +243,11 @@ impl Denial {
     /// Whether the rule is one of the company's, in another group.
     pub fn is_inherited(&self) -> bool {
         self.rule().is_some_and(|rule| rule.is_inherited)
+    }
+
+    /// The upstream that the image would have come from.
+    pub fn upstream(&self) -> Option<UpstreamId> {
+        self.source
     }
 
     pub fn is_of_group(&self) -> bool {
@@ -256,6 +288,7 @@ impl Denial {
             | Reason::Held { rule, .. }
             | Reason::Unconfirmed(rule)
             | Reason::Unchecked(rule, _) => Some(rule),
+            Reason::NotDirect { rule, .. } => rule.as_ref(),
             Reason::NotAllowed { .. }
             | Reason::Recalled(_)
             | Reason::Unaccepted { .. }
@@ -280,6 +313,7 @@ impl From<&Denial> for RuleRefusal {
             (None, Reason::Recalled(_) | Reason::Unaccepted { .. } | Reason::UnconfirmedSinceHold) => {
                 format!("{GROUP_KEY_PREFIX}recalled digests")
             }
+            (None, Reason::NotDirect { cause, .. }) => format!("{GROUP_KEY_PREFIX}direct pulls blocked by {cause}"),
             (None, Reason::Worker) => format!("{GROUP_KEY_PREFIX}images that a worker need not check"),
             (None, _) => "no allow rule matches".to_owned(),
         };
@@ -304,7 +338,7 @@ impl DenyingRule {
     /// Who can release a digest from the rule, to be appended to a sentence.
     fn release_hint(&self) -> &'static str {
         if self.is_inherited {
-            "; an admin can release it with `roadstead image release --group default`"
+            "; an admin can release it with `roadstead image release IMAGE --group default`"
         } else {
             "; a maintainer can release it with `roadstead image release`"
         }
@@ -383,6 +417,9 @@ impl fmt::Display for Denial {
                 "it has waited during a hold of its repository, and the upstream has not confirmed it for this tag since; \
                  retry when the upstream answers",
             ),
+            Reason::NotDirect { cause, remedy, .. } => {
+                write!(f, "Roadstead has no access to it, and a direct pull from its origin is blocked by {cause}; {remedy}")
+            }
             Reason::Worker => f.write_str(
                 "a worker may pull only the digests that need its check, and images that are exempt from checks; \
                      allow this one with the rule `exempt IMAGE from checks`",

@@ -56,6 +56,12 @@ pub async fn read_large(mut body: Body, max: usize) -> Result<Bytes, BodyError> 
     tokio::time::timeout(limits::REQUEST_BODY_TIMEOUT, reading).await.unwrap_or(Err(BodyError::Broken))
 }
 
+/// Reads a body of any size without keeping it, until it ends or stalls. A client that is still sending may otherwise see a
+/// broken connection instead of the response.
+pub async fn discard(mut body: Body) {
+    while let Ok(Some(Ok(_))) = tokio::time::timeout(limits::REQUEST_BODY_TIMEOUT, body.frame()).await {}
+}
+
 async fn read_all(mut body: Body, mut buffer: Buffer) -> Result<Bytes, BodyError> {
     while let Some(frame) = body.frame().await {
         let Ok(data) = frame.map_err(|_| BodyError::Broken)?.into_data() else { continue };

@@ -167,6 +167,20 @@ impl Resolver {
         self.tags.manifests.metadata.is_access_denied(permit, reference).await
     }
 
+    /// Whether the first candidate's upstream denies access to a repository that has never been served. Asks for the
+    /// reference as a manifest, because access is denied to a whole repository. False if the metadata is unavailable.
+    pub async fn is_closed(&self, candidates: &Candidates) -> bool {
+        let Candidate { permit, reference: Some(reference), .. } = &candidates.all()[0] else { return false };
+        for view in &permit.registry().upstreams {
+            if self.tags.manifests.metadata.has_fetched_from(view, permit.repository()).await.unwrap_or(true) {
+                return false;
+            }
+        }
+
+        matches!(self.manifest(permit, reference).await, Err(FetchError::NotFound))
+            && self.is_access_denied(permit, reference).await
+    }
+
     /// Predicts how a pull of a tag would be answered, without a request to any upstream.
     pub async fn forecast(&self, permit: &Permit, tag: &Tag) -> PullForecast {
         let (_, forecast) = self.tags.forecast(Lookup::of_permit(&self.tags.manifests, permit, tag)).await;

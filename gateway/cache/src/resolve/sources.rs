@@ -12,6 +12,7 @@ use roadstead_proto::configuration::registry::UpstreamId;
 use roadstead_proto::configuration::upstream::OnError;
 use roadstead_proto::image::name::Reference;
 use roadstead_proto::limits;
+use roadstead_proto::metadata::MetaError;
 use roadstead_proto::metadata::command::Command;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info};
@@ -66,6 +67,14 @@ fn key(candidates: &Candidates) -> SourceKey {
 }
 
 impl Sources {
+    /// The source of a name without a host, if it has one.
+    ///
+    /// # Errors
+    /// If the metadata is unavailable.
+    pub async fn of(&self, key: &SourceKey) -> Result<Option<Arc<RepositorySource>>, MetaError> {
+        self.manifests.metadata.sources.get(key).await
+    }
+
     pub async fn plan(&self, candidates: Candidates) -> Plan {
         if !candidates.is_searched {
             return Plan { candidates, source: None, may_set_source: false };

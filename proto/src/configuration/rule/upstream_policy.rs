@@ -114,6 +114,15 @@ impl UpstreamPolicy {
         }
     }
 
+    /// Whether the rules allow a repository without regard to its tags.
+    pub fn allows_all_tags(&self, repository: &RepositoryName) -> bool {
+        let matching = self.rules.iter().filter(|rule| rule.image.matches(repository));
+        match matching.max_by_key(|rule| precedence(rule)) {
+            Some(rule) => rule.effect == Effect::Allow && rule.tag.is_none(),
+            None => self.decide(repository, None).allowed,
+        }
+    }
+
     /// Whether the image is reserved for this upstream, so that no other upstream is asked for it.
     pub fn owns(&self, repository: &RepositoryName) -> bool {
         self.owns.iter().any(|pattern| pattern.matches(repository))

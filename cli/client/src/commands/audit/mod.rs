@@ -2,20 +2,19 @@
 
 mod export;
 
-use std::collections::HashSet;
-
 use roadstead_api::{
-    AUDIT_EVENTS_MAX, AuditEvent, AuditEventFilter, AuditEventQuery, AuditEvents, AuditQuery, ExportFormat, Record,
+    AUDIT_EVENTS_MAX, AuditEvent, AuditEventFilter, AuditEventQuery, AuditEvents, AuditQuery, EventKind, ExportFormat,
     RecordKind, Time, TrafficFilter, v1,
 };
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::{Format, named};
 use roadstead_cli_common::exit::progress;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::usage::FilterFlags;
 use crate::audit_search::AuditSearch;
-use crate::error::Result;
+use crate::coverage;
+use crate::error::{ClientError, Result};
 use crate::names::has_groups;
 use crate::output::{CommandOutput, cell, exact_time, short_image};
 
@@ -23,11 +22,12 @@ pub(crate) const LONG_ABOUT: &str = "\
 Show the audit log of pulls, changes and sign-ins, newest first. By default, it covers the last 30 days.
 
 The search continues until it has covered the period or reached --limit. Press Ctrl-C to stop it and see the events
-that it has found so far. To get every event of a period, use --export.
+that it has found so far. To get every event of a period, use --export. If records of the searched time may be
+missing, the command says which, and exits with status 1.
 
 Auditors and maintainers see their own group's events. Global auditors and admins see those of all groups. A change
-shows its old and new values, but never a password. Only failures have a result. With `--output json`, a pull has one
-record for each manifest that the client requested, which also names the upstream and says whether the cache had it.
+shows its old and new values, but never a password. Only failures have a result. With `--output json`, each event has
+the records of its requests, which also name the upstream and say whether the cache had the image.
 
 Examples:
   roadstead audit --kind change --upstream docker-hub
@@ -85,14 +85,16 @@ pub async fn run(api: &Api, flags: Flags, format: Format, say: impl Fn(CommandOu
         return outcome;
     }
 
+    let has_gaps = !found.coverage.gaps.is_empty() || found.events.iter().any(|event| event.kind == EventKind::Gap);
     say(match format {
-        Format::Json => CommandOutput::new("", records(&found.events)),
+        Format::Json => CommandOutput::new("", json!(found.events)),
         Format::Table => CommandOutput::early_text(text(&mut found.events, has_groups)),
     });
+    eprint!("{}", coverage::text(&found.coverage));
     if let Some(cursor) = found.next_cursor {
         progress(format_args!("These are the newest events. To see older ones, add `--cursor {}`.", cell(cursor)));
     }
-    outcome
+    outcome.and(if has_gaps { Err(ClientError::Gaps.into()) } else { Ok(()) })
 }
 
 /// Adds pages to `found` until it has `limit` events, or the period is covered.
@@ -109,6 +111,15 @@ async fn read(
         let request = api.read("read the audit log", v1::LIST_AUDIT_EVENTS.fields(&query));
         let page = search.request(found.searched_back_to.as_ref().map(Time::as_str), request).await?;
 
+        // Each page has the gaps of its own part of the period, and the first one reaches the least far.
+        if found.searched_back_to.is_none() {
+            found.coverage = page.coverage;
+        } else {
+            let mut gaps = page.coverage.gaps;
+            gaps.retain(|gap| !found.coverage.gaps.contains(gap));
+            found.coverage.gaps.extend(gaps);
+        }
+
         found.events.extend(page.events);
         found.searched_back_to = page.searched_back_to;
         found.next_cursor = page.next_cursor;
@@ -117,14 +128,6 @@ async fn read(
         }
     }
     Ok(())
-}
-
-/// The stored records of the events, newest first. A merged record is listed once, even if several events have it.
-fn records(events: &[AuditEvent]) -> Value {
-    let mut merged = HashSet::new();
-    let mut records: Vec<&Record> = events.iter().flat_map(|event| event.records.iter().rev()).collect();
-    records.retain(|record| record.count.is_none() || merged.insert(record.encode()));
-    json!(records)
 }
 
 /// A line for each event, with its details below. It is not a table, so that a terminal wraps long lines.
@@ -152,7 +155,7 @@ fn what(event: &AuditEvent) -> String {
     }
 
     lines.extend(event.details().into_iter().map(|detail| format!("  {}", cell(detail))));
-    if event.has_failed() {
+    if event.has_failed() || event.pulls().any(|pull| pull.is_direct()) {
         lines.push(format!("  Result: {}", cell(event.result())));
     }
     if event.is_unverified() {
