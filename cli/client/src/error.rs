@@ -48,6 +48,8 @@ pub(crate) enum ClientError {
     Interrupted(&'static str, String),
     #[error("the search was interrupted, so the result is incomplete")]
     SearchInterrupted,
+    #[error("the result is incomplete, because records of the period may be missing")]
+    Gaps,
     #[error("{0} is not an image name; write it as you would for docker pull, such as library/alpine:3.20")]
     NoImage(String),
 }

@@ -7,6 +7,7 @@ mod audit_search;
 mod commands;
 mod confirmation;
 mod consent;
+mod coverage;
 mod error;
 mod find;
 mod machines;
@@ -34,7 +35,7 @@ use roadstead_cli_common::connection::{CA_VARIABLE, Connection, ServerAccess};
 use roadstead_cli_common::exit::print;
 use roadstead_cli_common::implied_server;
 use runtimes::Machine;
-pub use runtimes::hosts_toml::HostsToml;
+pub use runtimes::hosts_toml;
 
 /// The end of the long help text of every command.
 const AFTER_LONG_HELP: &str = "\

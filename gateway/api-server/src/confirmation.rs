@@ -21,9 +21,6 @@ const CONFIRMATION_WAIT: Duration = Duration::from_secs(8);
 /// How long a change also waits for a node that responds, but has not applied it yet.
 const NODE_CATCH_UP: Duration = Duration::from_secs(2);
 const POLL_EVERY: Duration = Duration::from_millis(100);
-/// For at least this long, a gateway that has lost contact is assumed to be still serving. One that was killed and
-/// replaced under another name looks the same, and must not fail changes for long.
-const LOST_GATEWAY_SERVES: Duration = Duration::from_hours(1);
 
 /// Stands for the gateways that may be missing from the answer, if no current list of them can be read.
 const UNKNOWN_GATEWAYS: &str = "any that have just connected or lost contact";
@@ -137,19 +134,14 @@ async fn wait_for_gateways(call: &ReportCall, revision: Revision) -> Arc<Fleet> 
 
 /// Whether a gateway that has lost contact may still be serving.
 ///
-/// It is assumed to be gone once it would have stopped accepting tokens. That does not hold if it may still reach a
-/// node that lacks the change: a member that is cut off, or a node from before a restore. Nor does it hold if its whole
-/// region is silent, because no gateway can have replaced it then.
+/// It may for as long as it can reach a node that lacks the change, such as a member that is cut off.
 pub(crate) fn may_serve(common: &CommonServices, fleet: &Fleet, lost: &LostGateway, has_stale_node: bool) -> bool {
     if lost.is_accounted_for {
         return false;
     }
-    if has_stale_node || lost.is_from_before_restore {
-        return true;
-    }
 
-    let serves_for = LOST_GATEWAY_SERVES.max(common.snapshots.contact().grace_period());
     let has_region_contact =
         lost.region == common.region || fleet.gateways.iter().any(|member| member.registration.region == lost.region);
-    !has_region_contact || common.clock.now().since(lost.at) < serves_for
+    let serves_until = lost.serves_until(common.snapshots.contact().grace_period(), has_region_contact);
+    has_stale_node || common.clock.now() < serves_until
 }

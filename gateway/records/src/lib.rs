@@ -2,8 +2,9 @@
 //! (*stories*). A pull never waits for any of them.
 
 pub mod audit;
+pub mod marks;
 pub mod metrics;
 pub mod pull_health;
-mod pull_request;
+mod pulls;
 pub mod statistics;
 pub mod story;

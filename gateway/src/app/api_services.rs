@@ -49,6 +49,7 @@ pub(super) fn api_services(services: &Services) -> api::Services {
             snapshots,
             audit: Arc::clone(&services.audit),
             statistics: Arc::clone(&services.statistics),
+            completeness: Arc::clone(&services.completeness),
             client: Arc::clone(&client),
             keyring: Arc::clone(&services.keyring),
             clock: Arc::clone(&clock),

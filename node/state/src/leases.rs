@@ -52,7 +52,7 @@ pub(super) fn expire_sessions(context: &mut Context<'_>, ids: &[SessionId]) -> R
     end_sessions(context, ids)
 }
 
-/// Notes that lost gateways are back, or gone for good. Their rows stay, because they explain gaps in the pull counts.
+/// Notes that lost gateways are back, or gone for good.
 pub(super) fn account_for_gateways(context: &mut Context<'_>, gateways: &[String]) -> Result<Outcome, ApplyError> {
     for gateway in gateways {
         if let Some(lost) = LOST_GATEWAYS.get(context.rows, Unterminated(gateway))? {

@@ -13,12 +13,12 @@ use crate::configuration::Configuration;
 use crate::image::tag_history::HISTORY_MAX;
 use crate::pb::meta::v1::{query_response, read_request};
 use crate::records::allowances::Allowances;
-use crate::records::checks::{
-    CheckListQuery, CheckQueue, CheckQueueQuery, ChecksPage, ChecksQuery, FindingPage, FindingQuery,
-};
+use crate::records::checks::{CheckListQuery, CheckQueue, CheckQueueQuery, ChecksPage, ChecksQuery};
 use crate::records::facts::{FactsCount, FactsPage, FactsQuery, InUsePage, InUseQuery};
+use crate::records::marks::{MarksQuery, MarksView};
 use crate::records::notices::{ClientsPage, ClientsQuery, NoticeKeys, Outboxes, OutboxesQuery};
 use crate::records::platforms::{PlatformPulls, PlatformsQuery};
+use crate::records::pulls::MigrationQuery;
 use crate::records::statistics::{PullersPage, PullersQuery, StatisticsPage, StatisticsQuery};
 use crate::records::story::search::{FoundStories, StoryQuery};
 use crate::wire::{DecodeError, WireField};
@@ -141,8 +141,10 @@ queries! {
 
     // Records of pulls, and notices.
     Statistics(StatisticsQuery) -> StatisticsPage,
+    Marks(MarksQuery) -> MarksView,
     Pullers(PullersQuery) -> PullersPage,
     Clients(ClientsQuery) -> ClientsPage,
+    IsMigrated(MigrationQuery) -> bool,
     Stories(StoryQuery) -> FoundStories,
     Outboxes(OutboxesQuery) -> Outboxes,
     NewNotices(NewNoticesQuery) -> NoticeKeys,
@@ -153,7 +155,6 @@ queries! {
     InUse(InUseQuery) -> InUsePage,
     Platforms(PlatformsQuery) -> PlatformPulls,
     CheckQueue(CheckQueueQuery) -> CheckQueue,
-    Finding(FindingQuery) -> FindingPage,
     Checks(ChecksQuery) -> ChecksPage;
     CheckList(CheckListQuery) -> ChecksPage as Checks
 }
@@ -165,6 +166,7 @@ impl AnyQuery {
     pub fn scans(&self) -> bool {
         match self {
             Self::IsSignedOut(_)
+            | Self::IsMigrated(_)
             | Self::Source(_)
             | Self::Route(_)
             | Self::TagEntry(_)
@@ -196,12 +198,12 @@ impl AnyQuery {
             | Self::Objects(_)
             | Self::UnknownObjects(_)
             | Self::Statistics(_)
+            | Self::Marks(_)
             | Self::Pullers(_)
             | Self::Clients(_)
             | Self::Stories(_)
             | Self::NewNotices(_)
             | Self::InUse(_)
-            | Self::Finding(_)
             | Self::CheckList(_) => true,
         }
     }

@@ -2,8 +2,11 @@
 
 pub mod allowances;
 pub mod checks;
+pub mod coverage;
 pub mod facts;
+pub mod marks;
 pub mod notices;
 pub mod platforms;
+pub mod pulls;
 pub mod statistics;
 pub mod story;

@@ -51,7 +51,9 @@ use crate::pb::meta::v1 as pb;
 use crate::records::allowances::Allowance;
 use crate::records::checks::{CheckClaim, CheckPriority, CheckRun, Severity};
 use crate::records::facts::{DigestFacts, FactsKey, Pass};
+use crate::records::marks::{GapCause, MarksQuery, RecordSet};
 use crate::records::notices::{DeliveryState, NoticeKey};
+use crate::records::pulls::MigrationQuery;
 use crate::records::statistics::{Counts, Resolution, Series};
 use crate::records::story::search_terms::SearchTerms;
 use crate::records::story::{Cause, StepKind};
@@ -102,7 +104,7 @@ wire_fields! {
     // A gateway must still be able to read a run that has a value from a newer version.
     CheckPriority, Severity => i32: |value| (*value).into(), |number| Some(Self::try_from(number).unwrap_or_default());
     // As usual in protobuf, an unknown value is read as the default.
-    DeliveryState, Resolution, Series
+    DeliveryState, GapCause, RecordSet, Resolution, Series
         => i32: |value| (*value).into(), |number| Some(Self::try_from(number).unwrap_or_default());
     // A kind from a newer version only affects how the steps of a pull are grouped.
     StepKind => i32: |kind| (*kind).into(), |number| Some(Self::try_from(number).unwrap_or_default());
@@ -163,7 +165,8 @@ wire_fields! {
         |m| Some((UpstreamId(m.upstream), valid(m.count)?));
 
     // Queries without arguments or with a single one, and answers that are a list or an optional value.
-    AllowancesQuery, ConfigurationQuery, EntryCountsQuery => pb::AllQuery: |_| pb::AllQuery {}, |_| Some(Self);
+    AllowancesQuery, ConfigurationQuery, EntryCountsQuery, MarksQuery, MigrationQuery
+        => pb::AllQuery: |_| pb::AllQuery {}, |_| Some(Self);
     CachedEntryQuery, EntryUsageQuery => pb::EntryRef: |query| query.0.to_wire(), |m| valid(m).map(Self);
     SourceQuery => pb::SourceKey: |query| query.0.to_wire(), |m| valid(m).map(Self);
     Option<RepositorySource> => pb::SourceView: |source| pb::SourceView { source: source.to_wire() }, |m| valid(m.source);

@@ -14,6 +14,7 @@ mod command;
 mod field_types;
 mod hand_written;
 mod lease;
+mod marks;
 mod outcome;
 mod query;
 mod reshaped;

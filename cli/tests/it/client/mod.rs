@@ -8,6 +8,7 @@ mod audit_export;
 mod client_config;
 mod company_decisions;
 mod company_permissions;
+mod completeness;
 mod company_rules;
 mod concurrent_edits;
 mod confirmations;

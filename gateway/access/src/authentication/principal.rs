@@ -7,7 +7,7 @@ use roadstead_api::PrincipalLine;
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, SignInRuleId, TokenId};
 use roadstead_proto::configuration::rule::CheckName;
-use roadstead_proto::configuration::token::{Role, Token};
+use roadstead_proto::configuration::token::{Role, Token, TokenHash};
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::records::story::Explanation;
 use roadstead_proto::time::Timestamp;
@@ -262,6 +262,34 @@ impl AuthenticatedPrincipal {
 }
 
 impl Principal {
+    /// The principal behind an audit record, for counting its request again. It has only a name, and belongs to no group.
+    pub fn recorded(line: &PrincipalLine) -> Self {
+        let (group, role) = (GroupId(0), Role::Reader);
+        let external = |subject| {
+            let identity = ExternalIdentity { subject, name: line.name.as_str().into(), ends_at: None };
+            PrincipalSource::External(identity, SignInSettingsVersion(0))
+        };
+
+        let source = match (line.id, &line.subject) {
+            _ if line.kind == PrincipalKind::Anonymous.label() => return Self::Anonymous,
+            (Some(id), _) => PrincipalSource::Token(Arc::new(Token {
+                id: TokenId(id),
+                name: line.name.clone(),
+                hash: TokenHash([0; 32]),
+                group,
+                role,
+                created_at: Timestamp(0),
+                expires_at: Some(Timestamp(0)),
+                rotation: None,
+                check: None,
+                all_groups: false,
+            })),
+            (None, Some(subject)) => external(Subject::Person(0, subject.clone())),
+            (None, None) => external(Subject::SignInRule(0)),
+        };
+        Self::Authenticated(AuthenticatedPrincipal { group, role, source, jwt: None, task: None })
+    }
+
     pub fn is_worker(&self) -> bool {
         matches!(self, Self::Authenticated(principal) if principal.check().is_some())
     }

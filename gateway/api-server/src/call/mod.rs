@@ -331,6 +331,7 @@ impl Call {
     ) -> Result<Applied, ApiError> {
         let principal = self.caller.name();
         let snapshot = self.snapshot();
+        let _under_way = self.common.audit.begin_change();
 
         let (before, applied, displaced) = if self.must_examine(&command) {
             let Examined { before, applied, displaced } =
@@ -508,6 +509,7 @@ impl Call {
                 rules,
                 outcome,
                 admin_outcome,
+                client: None,
             },
         }
     }

@@ -4,6 +4,8 @@
 //! client takes it for complete. A proxy may hide that, so it first says so in a last line.
 
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -11,14 +13,14 @@ use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt as _, TryStreamExt as _, future};
 use roadstead_api::endpoints::{JSON_LINES, Lines};
-use roadstead_api::{AuditEvent, ExportFormat, Usage, csv};
+use roadstead_api::{AuditEvent, EventKind, ExportFormat, RecordBody, csv};
 use roadstead_proto::offload::offload;
 use roadstead_records::audit::export;
 use roadstead_records::audit::read::{AuditError, EventStream};
 use tokio::time::timeout;
 use tracing::warn;
 
-use super::{CsvExport as _, Reply};
+use super::{CsvExport, Reply};
 
 /// Whole lines. An error is the reason why the export is incomplete.
 type Parts = BoxStream<'static, Result<Vec<u8>, String>>;
@@ -28,13 +30,23 @@ const ENDED: &str = "the server is stopping, or your access has ended";
 /// The longest silence in an export. Proxies commonly close a connection that is idle for 30 or 60 seconds.
 const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(20);
 
-/// `last_line` follows the events of a complete export. The export is aborted when `end` completes.
+/// If `marks_end`, a last line follows the events. The export is aborted when `end` completes.
 pub(crate) fn audit_events(
     events: EventStream,
     format: ExportFormat,
-    last_line: Option<String>,
+    marks_end: bool,
     end: impl Future<Output = ()> + Send + 'static,
 ) -> Reply<Lines<AuditEvent>> {
+    let has_gap = Arc::new(AtomicBool::new(false));
+    let found_gap = Arc::clone(&has_gap);
+    let events = events.inspect_ok(move |batch| {
+        found_gap.fetch_or(batch.iter().any(is_loss), Ordering::Relaxed);
+    });
+    let last_line = async move {
+        let line = if has_gap.load(Ordering::Relaxed) { format.end_with_gaps_line() } else { format.end_line() };
+        Ok(if marks_end { line.into_bytes() } else { Vec::new() })
+    };
+
     let lines = events.and_then(move |batch| async move {
         if batch.is_empty() {
             return Ok(Vec::new());
@@ -42,8 +54,7 @@ pub(crate) fn audit_events(
         offload(move || export::lines(format, &batch)).await.map_err(AuditError::from)
     });
     let head = stream::iter([Ok(export::head(format).into())]);
-    let tail = stream::iter(last_line.map(|line| Ok(line.into_bytes())));
-    let parts = head.chain(lines).chain(tail).map_err(|error| error.to_string());
+    let parts = head.chain(lines).chain(stream::once(last_line)).map_err(|error| error.to_string());
     let parts = kept_alive(parts.boxed(), move || format.keep_alive_line());
 
     let media_type = if format == ExportFormat::Csv { csv::MEDIA_TYPE } else { JSON_LINES };
@@ -51,18 +62,25 @@ pub(crate) fn audit_events(
     Reply::new(Body::from_stream(parts), media_type)
 }
 
-/// The export is aborted when `end` completes. An error of `pages` is its reason.
-pub(crate) fn usage(
-    pages: BoxStream<'static, Result<Vec<Usage>, String>>,
+/// Joins the pages of a report into one CSV file. The export is aborted when `end` completes. An error of `pages` is its
+/// reason.
+pub(crate) fn csv_pages<R: CsvExport + Default + 'static>(
+    pages: BoxStream<'static, Result<R, String>>,
     end: impl Future<Output = ()> + Send + 'static,
-) -> Reply<Vec<Usage>> {
-    let head = Vec::<Usage>::new().export();
+) -> Reply<R> {
+    let head = R::default().export();
     let head_length = head.len();
     let lines = pages.map_ok(move |rows| rows.export().into_bytes().split_off(head_length));
     let parts = stream::iter([Ok(head.into_bytes())]).chain(lines);
 
     let parts = aborting(parts.boxed(), end, |message| csv::line(&[&message]));
     Reply::new(Body::from_stream(parts), csv::MEDIA_TYPE)
+}
+
+/// Whether an event says that records were lost. A gap that names an object only says on which day the log begins.
+fn is_loss(event: &AuditEvent) -> bool {
+    event.kind == EventKind::Gap
+        && matches!(&event.first().body, RecordBody::Change(change) if change.object.name.is_none())
 }
 
 /// Passes on `parts`, and fills each long silence with a `line`.

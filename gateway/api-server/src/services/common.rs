@@ -15,6 +15,7 @@ use roadstead_proto::epoch::Revision;
 use roadstead_proto::metadata::query::{ConfigurationQuery, Consistency};
 use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _, Query};
 use roadstead_records::audit::queue::AuditLog;
+use roadstead_records::marks::Completeness;
 use roadstead_records::statistics::Statistics;
 use roadstead_upstream::UpstreamClient;
 use tokio_util::sync::CancellationToken;
@@ -27,6 +28,8 @@ pub struct CommonServices {
     pub audit: Arc<AuditLog>,
     /// The pulls that this gateway has served. They are flushed before the images in use are read.
     pub statistics: Arc<Statistics>,
+    /// Tells what the records of the past lack.
+    pub completeness: Arc<Completeness>,
     /// With the keyring, this lets the examination of a change look up the replacements that its rules name.
     pub client: Arc<UpstreamClient>,
     pub keyring: Arc<Keyring>,

@@ -185,6 +185,7 @@ async fn commit(call: &Call, drafted: Drafted) -> Result<(), ApiError> {
         return Err(ApiError::TransactionTooLarge(limits::TRANSACTION_ENTRY_MAX));
     }
 
+    let _under_way = call.common.audit.begin_change();
     let applied = call.common.meta.propose(proposal.command).await;
     if let Err(MetaError::Refused(refusal)) = applied {
         return Err(refusal.into());

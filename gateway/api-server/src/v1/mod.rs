@@ -32,6 +32,7 @@ pub(super) fn routes() -> Vec<Route> {
         diagnosis::recent_activity::routes(),
         reports::pullers::routes(),
         reports::machines::routes(),
+        reports::coverage::routes(),
         policy::decisions::routes(),
         policy::checks::routes(),
         policy::withheld::routes(),

@@ -70,9 +70,11 @@ impl FleetReporter {
         let (disk_bytes, disk_limit_bytes) = self.disk.as_ref().map(|disk| disk.usage()).unzip();
         let configuration = self.snapshots.current().revision;
 
-        // After a recall, its author wants to know at once who has got the digest.
-        let has_changed = self.reported.swap(configuration.0, Ordering::Relaxed) != configuration.0;
-        if has_changed && self.statistics.unsent_since().is_some() {
+        // After a recall, its author wants to know at once who has got the digest, and that nobody is missing.
+        let reported = self.reported.swap(configuration.0, Ordering::Relaxed);
+        if (1..self.snapshots.current().last_recall.0).contains(&reported) {
+            self.statistics.report_until(self.clock.now());
+        } else if reported != configuration.0 && self.statistics.unsent_since().is_some() {
             self.statistics.send_soon();
         }
 

@@ -1,6 +1,6 @@
 //! Encodes the events of an export, as CSV or as lines of JSON.
 
-use roadstead_api::{AuditEvent, ExportFormat, csv};
+use roadstead_api::{AuditEvent, EventKind, ExportFormat, csv};
 
 const COLUMNS: &str = "time,who,what,details,result,digests,request_id,verified,client,kind,count,group_id,image\r\n";
 
@@ -33,11 +33,16 @@ fn csv_line(event: &AuditEvent) -> String {
     let mut digests: Vec<&str> = event.pulls().filter_map(|pull| pull.digest.as_deref()).collect();
     digests.dedup();
 
+    let mut details = event.details();
+    if event.kind == EventKind::Gap && first.gateway != "-" {
+        details.push(format!("at gateway {}", first.gateway));
+    }
+
     csv::line(&[
         &event.at,
         &csv::name(&event.who()),
         &event.what(),
-        &event.details().join("; "),
+        &details.join("; "),
         &event.result(),
         &digests.join(" "),
         &csv::name(&first.request_id),

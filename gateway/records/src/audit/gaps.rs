@@ -10,12 +10,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use roadstead_api::{GAP_ACTION, Record, iso8601};
 use roadstead_proto::day::Day;
+use roadstead_proto::records::marks::Period;
 use roadstead_proto::time::Timestamp;
 use roadstead_storage::object::SegmentKind;
 
-use super::record::ChangeRecord;
-use super::repeated_events::MERGE_FOR;
-use super::spool::SpoolLine;
+use super::record::{ChangeRecord, MERGE_FOR};
+use super::spool_line::SpoolLine;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum GapCause {
@@ -62,10 +62,14 @@ impl Gap {
 }
 
 /// The gap for the part of a `period` that lies before the oldest records. It is not stored, because it moves every day.
+///
+/// Unlike other gaps, it names an object: the first day of the log. It is no error, because a new server may just have
+/// had nothing to record.
 pub(super) fn before_the_log(period: Range<Timestamp>, kept_since: Timestamp) -> Record {
     let day = Day::of(kept_since);
     let outcome = format!("records before {day} may be missing, because the log deletes its oldest days");
     let change = ChangeRecord::by_system(period.end.min(kept_since), GAP_ACTION, outcome);
+    let change = change.about("audit_log", None, Some(day.to_string()));
     Record { first_at: Some(iso8601::format(period.start)), ..change.line("-") }
 }
 
@@ -77,6 +81,8 @@ pub(super) struct Losses(Mutex<UnmarkedLosses>);
 struct UnmarkedLosses {
     gaps: BTreeMap<(SegmentKind, GapCause), Gap>,
     marked_at: Option<Timestamp>,
+    /// When pulls were lost before they could be counted.
+    unobserved: Option<Period>,
 }
 
 impl Losses {
@@ -88,6 +94,15 @@ impl Losses {
         gap.first_at = gap.first_at.min(at);
         gap.last_at = gap.last_at.max(at);
         gap.records += 1;
+
+        if (kind, cause) == (SegmentKind::Pulls, GapCause::Queue) {
+            let moment = Period::including(at, at);
+            unmarked.unobserved = Some(unmarked.unobserved.map_or(moment, |earlier| earlier.joined(moment)));
+        }
+    }
+
+    pub(super) fn take_unobserved(&self) -> Option<Period> {
+        self.0.lock().unobserved.take()
     }
 
     /// The time of the oldest record that was lost without a mark.

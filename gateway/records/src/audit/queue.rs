@@ -1,21 +1,19 @@
 //! Accepts audit records. A pull never waits here: if the queue is full, its record is dropped and counted.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use roadstead_access::authentication::Principal;
-use roadstead_api::UNKNOWN_PRINCIPAL;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::day::Day;
 use roadstead_proto::time::{Monotonic, Timestamp};
 use roadstead_storage::object::SegmentKind;
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 
+use super::checkpoint::{ChangeUnderWay, ChangesUnderWay, Checkpoint, CheckpointRequest, CheckpointRequests, Purpose};
 use super::gaps::{GapCause, Losses};
-use super::record::{AuditedPull, ChangeRecord, PullOutcome, PullRecord};
+use super::record::{AuditedPull, ChangeRecord, Problem, PullOutcome, PullRecord};
 use super::space_limit::AuditSpace;
 use crate::metrics::RecordMetrics;
 
@@ -52,7 +50,7 @@ impl QueuedEvent {
     pub(super) fn is_signed_in(&self) -> bool {
         match self {
             Self::Pull(record) => matches!(record.pull.principal, Principal::Authenticated(_)),
-            Self::Change(record) | Self::AccessChange(record) => record.principal.kind != UNKNOWN_PRINCIPAL,
+            Self::Change(record) | Self::AccessChange(record) => !record.is_refused_sign_in(),
         }
     }
 
@@ -69,19 +67,11 @@ fn size_of_record(record: &ChangeRecord) -> u64 {
     record.clone().line("").encode().len() as u64
 }
 
-#[derive(Debug, Default)]
-pub(super) struct Flushes {
-    pub(super) waiting: Mutex<Vec<oneshot::Sender<()>>>,
-    pub(super) requested: Notify,
-}
-
 /// Sends records to the writer task.
 pub struct AuditLog {
-    /// Set when a record finds no room in the queue, until the writer has noticed.
-    pub(super) has_dropped: Arc<AtomicBool>,
     pub(super) losses: Arc<Losses>,
-    /// The searches that wait for the writer.
-    pub(super) flushes: Arc<Flushes>,
+    pub(super) checkpoints: Arc<CheckpointRequests>,
+    pub(super) changes_under_way: Arc<ChangesUnderWay>,
     events: mpsc::Sender<QueuedEvent>,
     space: Arc<AuditSpace>,
     clock: Arc<dyn Clock>,
@@ -98,9 +88,9 @@ impl AuditLog {
         let (events, records) = mpsc::channel(AUDIT_QUEUE);
         (
             Self {
-                has_dropped: Arc::default(),
                 losses: Arc::default(),
-                flushes: Arc::default(),
+                checkpoints: Arc::default(),
+                changes_under_way: Arc::default(),
                 events,
                 space,
                 clock,
@@ -117,26 +107,55 @@ impl AuditLog {
 
     /// Waits until everything that this gateway has recorded or counted can be found by a search.
     pub async fn flush(&self) {
-        let (sender, written) = oneshot::channel();
-        self.flushes.waiting.lock().push(sender);
-        self.flushes.requested.notify_one();
-        let _ = tokio::time::timeout(FLUSH_TIMEOUT, written).await;
+        let _ = tokio::time::timeout(FLUSH_TIMEOUT, self.checkpoint(Purpose::Search, drop)).await;
+    }
+
+    /// Returns the result of `then`, which the writer calls once it has caught up. Never returns after the writer's end.
+    pub(crate) async fn checkpoint<T: Send + 'static>(
+        &self,
+        purpose: Purpose,
+        then: impl FnOnce(Checkpoint) -> T + Send + 'static,
+    ) -> Option<T> {
+        let (sender, answer) = oneshot::channel();
+        let then = Box::new(move |checkpoint| drop(sender.send(then(checkpoint))));
+        self.checkpoints.waiting.lock().push(CheckpointRequest { purpose, then });
+        self.checkpoints.added.notify_one();
+        answer.await.ok()
+    }
+
+    /// To be called before a change is proposed, and kept until it is recorded. If the process is killed in between, the
+    /// change lies in the gap that the crash leaves.
+    pub fn begin_change(&self) -> ChangeUnderWay {
+        self.changes_under_way.begin(self.clock.now())
     }
 
     /// Records the end of a pull. `bytes` were sent since its previous record.
     pub fn pull(&self, pull: AuditedPull, outcome: PullOutcome, bytes: u64) {
-        self.record(pull, outcome, bytes, false);
+        self.record(pull, outcome, bytes, false, None);
+    }
+
+    /// Like [`Self::pull`], for a request that has failed.
+    pub(crate) fn failure(&self, pull: AuditedPull, outcome: PullOutcome, bytes: u64, problem: Arc<dyn Problem>) {
+        self.record(pull, outcome, bytes, false, Some(problem));
     }
 
     /// Writes an interim record for a download that is still running. `bytes` were sent since its previous record.
     pub(super) fn progress(&self, pull: &AuditedPull, outcome: &PullOutcome, bytes: u64) {
-        self.record(pull.clone(), outcome.clone(), bytes, true);
+        self.record(pull.clone(), outcome.clone(), bytes, true, None);
     }
 
-    fn record(&self, pull: AuditedPull, outcome: PullOutcome, bytes: u64, is_partial: bool) {
+    fn record(
+        &self,
+        pull: AuditedPull,
+        outcome: PullOutcome,
+        bytes: u64,
+        is_partial: bool,
+        problem: Option<Arc<dyn Problem>>,
+    ) {
         let at = self.clock.now();
         let duration = pull.began.elapsed();
-        self.send(QueuedEvent::Pull(Box::new(PullRecord { pull, outcome, at, bytes, duration, is_partial })));
+        let record = PullRecord { pull, outcome, at, bytes, duration, is_partial, retries: 0, problem };
+        self.send(QueuedEvent::Pull(Box::new(record)));
     }
 
     /// The monotonic time of the clock that the audit log uses.
@@ -203,7 +222,6 @@ impl AuditLog {
         let has_room = event.is_signed_in() || self.events.capacity() > AUDIT_QUEUE / 4;
         let (kind, at) = (event.kind(), event.at());
         if !has_room || self.events.try_send(event).is_err() {
-            self.has_dropped.fetch_or(kind == SegmentKind::Pulls, Ordering::Relaxed);
             self.losses.add(kind, GapCause::Queue, at);
             self.metrics.audit_dropped.add("queue", 1);
         }

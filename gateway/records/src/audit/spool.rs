@@ -14,18 +14,18 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use roadstead_proto::limits;
+use roadstead_proto::records::marks::LogPosition;
 use roadstead_proto::time::Timestamp;
 use roadstead_storage::local_files::free_space::FreeSpaceFloor;
 use roadstead_storage::object::{SegmentFolder, SegmentKind, SegmentName};
 
+use super::file_content::time_of;
 use super::gaps::{Gap, GapCause};
-use super::tail::time_of;
+use super::run_note::RunNote;
+use super::spool_line::SpoolLine;
 
 /// How much older than the first line of its file a line may be. Searches rely on this to skip files by their start time.
 pub(super) const LATE_LINES: Duration = Duration::from_mins(2);
-/// The file that exists while something is only in memory, such as the counts of repeated requests. It contains the time
-/// since when.
-const UNSAVED: &str = "unsaved";
 /// The file that takes up space until the disk is full, and is then deleted to make room for vital lines.
 const RESERVE: &str = "reserve";
 /// Enough for several hundred changes.
@@ -56,6 +56,8 @@ impl ActiveSegments {
 pub(super) struct AuditSpool {
     dir: PathBuf,
     gateway: String,
+    /// The numbers of the run, and of its newest file.
+    run: u64,
     sequence: u64,
     floor: FreeSpaceFloor,
     active: ActiveSegments,
@@ -68,27 +70,12 @@ pub(super) struct AuditSpool {
 #[derive(Debug)]
 struct ActiveSpoolFile {
     file: File,
+    /// Its position among the files of the run, from 1.
+    index: u64,
     folder: SegmentFolder,
     first: Timestamp,
     bytes: u64,
     is_synced: bool,
-}
-
-/// An encoded record with its kind and time.
-#[derive(Debug, Clone)]
-pub(super) struct SpoolLine {
-    pub(super) kind: SegmentKind,
-    pub(super) at: Timestamp,
-    pub(super) bytes: Vec<u8>,
-    /// Set for a change that affects access, and for a gap. Such a line may use the space that the spool otherwise leaves
-    /// free, and is kept until it can be written.
-    pub(super) is_vital: bool,
-}
-
-impl SpoolLine {
-    fn folder(&self) -> SegmentFolder {
-        SegmentFolder::of(self.kind, self.at)
-    }
 }
 
 impl AuditSpool {
@@ -101,6 +88,7 @@ impl AuditSpool {
         let mut spool = Self {
             dir,
             gateway,
+            run: sequence,
             sequence,
             floor,
             active,
@@ -211,24 +199,20 @@ impl AuditSpool {
         // numbers, and a deleted file can be noticed.
         self.sequence = number;
         File::open(&self.dir)?.sync_all()?;
-        Ok(ActiveSpoolFile { file, folder, first, bytes: 0, is_synced: true })
+        Ok(ActiveSpoolFile { file, index: self.last_file(), folder, first, bytes: 0, is_synced: true })
     }
 
-    /// Notes on the disk since when something is only in memory, so that the next process can mark a gap if this one is
-    /// killed.
-    pub(super) fn set_unsaved_since(&mut self, since: Option<Timestamp>) -> io::Result<()> {
-        let path = self.dir.join(UNSAVED);
-        let Some(since) = since else { return fs::remove_file(path) };
+    /// How many files this run has created.
+    pub(super) fn last_file(&self) -> u64 {
+        self.sequence.wrapping_sub(self.run)
+    }
 
-        match fs::write(&path, since.0.to_string()) {
-            Err(error) if is_full(&error) && self.release_reserve() => fs::write(path, since.0.to_string()),
-            written => written,
+    /// The position after all lines of pulls.
+    pub(super) fn end_of_pulls(&self) -> LogPosition {
+        match self.open.get(&SegmentKind::Pulls) {
+            Some(open) => LogPosition { file: open.index, offset: open.bytes },
+            None => LogPosition { file: self.last_file() + 1, offset: 0 },
         }
-    }
-
-    /// What an earlier process has last passed to [`Self::set_unsaved_since`].
-    pub(super) fn unsaved_since(&self) -> Option<Timestamp> {
-        fs::read_to_string(self.dir.join(UNSAVED)).ok()?.parse().ok().map(Timestamp)
     }
 
     /// The kinds of the active files that should be closed: they have reached their maximum age, or the clock was set
@@ -249,13 +233,13 @@ impl AuditSpool {
         std::mem::take(&mut self.has_closed)
     }
 
-    /// Syncs written lines to the disk.
-    pub(super) fn sync(&mut self) -> io::Result<()> {
+    /// Syncs written lines to the disk, and then writes the note that vouches for them.
+    pub(super) fn sync_and_note(&mut self, note: &RunNote) -> io::Result<()> {
         for open in self.open.values_mut().filter(|open| !open.is_synced) {
             open.is_synced = true;
             open.file.sync_data()?;
         }
-        Ok(())
+        note.write(&self.dir)
     }
 
     /// Closes the active files that are old enough to be uploaded.
@@ -266,10 +250,16 @@ impl AuditSpool {
     }
 
     /// Closes all active files.
-    pub(super) fn close(&mut self) {
+    pub(super) fn close_files(&mut self) {
         self.close_file(SegmentKind::Pulls);
         self.close_file(SegmentKind::Changes);
+    }
+
+    /// Ends the run with its last note.
+    pub(super) fn close(&mut self, note: &RunNote) -> io::Result<()> {
+        self.close_files();
         self.release_reserve();
+        note.create(&self.dir)
     }
 
     /// Syncs and closes an active file, so that it can be uploaded.
@@ -314,14 +304,17 @@ pub(super) fn first_record_at(name: &SegmentName) -> Option<Timestamp> {
     name.file().rsplit('-').nth(1)?.parse().ok().map(Timestamp)
 }
 
+/// The number of a file, which follows that of its run.
+pub(super) fn sequence_of(name: &SegmentName) -> u64 {
+    let digits = name.file().rsplit('-').next().and_then(|end| end.split('.').next());
+    u64::from_str_radix(digits.unwrap_or_default(), 16).unwrap_or_default()
+}
+
 /// A number that tells a file from the others of its time. It grows from one file of a process to the next.
 pub(super) fn file_number(name: &SegmentName) -> u64 {
-    let mut parts = name.file().rsplitn(3, '-');
-    let digits = parts.next().and_then(|end| end.split('.').next()).unwrap_or_default();
-    let gateway = parts.nth(1).unwrap_or_default();
-
+    let gateway = name.file().rsplitn(3, '-').nth(2).unwrap_or_default();
     let of_gateway = gateway.bytes().fold(0_u64, |hash, byte| hash.wrapping_mul(65_599).wrapping_add(byte.into()));
-    u64::from_str_radix(digits, 16).unwrap_or_default().wrapping_add(of_gateway << 24)
+    sequence_of(name).wrapping_add(of_gateway << 24)
 }
 
 /// The suffix of an audit log file's name in the object store. The local file is uncompressed and has no such suffix.
@@ -332,10 +325,17 @@ fn path_of(dir: &Path, name: &SegmentName) -> PathBuf {
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct SpoolFile {
+pub(crate) struct SpoolFile {
     pub(super) name: SegmentName,
     pub(super) path: PathBuf,
     pub(super) size: u64,
+}
+
+impl SpoolFile {
+    /// The file has no record from before this time.
+    pub(crate) fn start(&self) -> Timestamp {
+        first_record_at(&self.name).unwrap_or_default().before(LATE_LINES)
+    }
 }
 
 /// Parses the name of a local file, as [`path_of`] forms it.

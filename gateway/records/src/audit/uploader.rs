@@ -17,6 +17,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::files::AuditError;
+use super::index;
+use super::run_files;
 use super::segment::SegmentFormat;
 use super::space_limit::{AuditSpace, stored_size};
 use super::spool::{self, ActiveSegments};
@@ -39,6 +41,8 @@ pub(super) struct Uploader {
     pub(super) metrics: RecordMetrics,
     /// Notified when a local audit log file is finished and ready for upload.
     pub(super) segment_closed: Arc<Notify>,
+    /// Notified whenever all closed files have been uploaded.
+    pub(super) uploaded: Arc<Notify>,
     /// How long uploads may continue after the stop.
     pub(super) last_upload_timeout: Duration,
 }
@@ -56,7 +60,12 @@ impl Uploader {
         let limited = self.disk.sync(0, move || {
             let files = spool::closed_files(&dir, &active).unwrap_or_default();
             let volume = volume_of(&dir).map_or(u64::MAX, |volume| volume.total);
-            spool::limit_size(&files, AUDIT_SPOOL_MAX.min(volume / AUDIT_SPOOL_PART).min(space), &gateway)
+            let max_bytes = AUDIT_SPOOL_MAX.min(volume / AUDIT_SPOOL_PART).min(space);
+
+            // Uploaded files get the room that is left. Nothing is lost with them, unless this process is killed.
+            let room = max_bytes.saturating_sub(files.iter().map(|file| file.size).sum());
+            spool::limit_size(&run_files::uncounted(&dir).unwrap_or_default(), room, &gateway);
+            spool::limit_size(&files, max_bytes, &gateway)
         });
         if let Ok(lost) = limited.await
             && lost > 0
@@ -87,10 +96,14 @@ impl Uploader {
             let outcome = if put.is_ok() { "shipped" } else { "failed" };
             self.metrics.audit_segments.add(outcome, 1);
             put?;
+            index::invalidate(&self.segments, &file.name).await?;
 
             self.space.add_stored(size);
-            self.disk.write(move || std::fs::remove_file(file.path)).await??;
+            let dir = self.dir.clone();
+            self.disk.write(move || run_files::set_aside(&dir, &file)).await??;
         }
+
+        self.uploaded.notify_one();
         Ok(())
     }
 

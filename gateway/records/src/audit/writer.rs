@@ -1,8 +1,7 @@
 //! The background task that writes audit records to local files, from where they are later uploaded.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -12,6 +11,7 @@ use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::clock::Clock;
 use roadstead_proto::limits;
+use roadstead_proto::records::marks::Period;
 use roadstead_proto::time::Timestamp;
 use roadstead_storage::local_files::disk::LocalDisk;
 use roadstead_storage::local_files::free_space::FreeSpaceFloor;
@@ -21,14 +21,18 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
+use super::checkpoint::{ChangesUnderWay, Checkpoint, CheckpointRequests, Purpose, QUEUEING, Saved};
 use super::gaps::{Gap, GapCause, Losses};
-use super::queue::{AUDIT_QUEUE, AuditLog, Flushes, QueuedEvent};
+use super::queue::{AUDIT_QUEUE, AuditLog, QueuedEvent};
 use super::read::AuditReader;
-use super::record::{PullRecord, ResolvedNames};
-use super::repeated_events::{EventMerger, MERGE_FOR};
+use super::record::{MERGE_FOR, PullRecord, ResolvedNames};
+use super::repeated_events::EventMerger;
+use super::run_files::RunFiles;
+use super::run_note::{RunNote, note_path};
 use super::segment::SegmentFormat;
 use super::space_limit::AuditSpace;
-use super::spool::{AuditSpool, SpoolLine};
+use super::spool::AuditSpool;
+use super::spool_line::SpoolLine;
 use super::uploader::Uploader;
 use crate::metrics::RecordMetrics;
 
@@ -37,6 +41,9 @@ use crate::metrics::RecordMetrics;
 const AUDIT_GATHER: Duration = Duration::from_millis(20);
 /// How often records are synced to the disk. A power failure loses the records of this time.
 const AUDIT_SYNC_EVERY: Duration = Duration::from_secs(1);
+
+/// The file in which versions 0.1 and 0.2 noted since when something was only in memory.
+const UNSAVED: &str = "unsaved";
 
 /// Records taken from the queue at a time.
 const BATCH: usize = 1024;
@@ -52,8 +59,8 @@ pub struct AuditStorage {
     pub segments: Segments,
     pub format: SegmentFormat,
     pub space: Arc<AuditSpace>,
-    /// The number at which the numbering of the audit log files starts. Random, so that no two processes use the same
-    /// numbers.
+    /// The number of this run, at which the numbering of the audit log files starts. Random, so that no two processes
+    /// use the same numbers.
     pub sequence: u64,
     /// The free space to leave on the disk. Only changes that affect access may use it. Other records are
     /// dropped, so that the metadata can still be written to the same disk.
@@ -64,10 +71,7 @@ pub struct AuditStorage {
 /// runs in the task that writes the audit log, so a pull takes no lock for it.
 pub trait RequestObserver: Send + Sync {
     /// Called with each batch of requests. `records` are in the order in which the requests ended.
-    fn observe(&mut self, records: &[&PullRecord], snapshot: &Snapshot);
-
-    /// Called after requests were dropped because the queue was full.
-    fn observe_loss(&mut self, _snapshot: &Snapshot) {}
+    fn observe(&mut self, records: &mut [&mut PullRecord], snapshot: &Snapshot);
 }
 
 /// The background tasks of the audit log.
@@ -75,6 +79,20 @@ pub struct AuditTasks {
     pub(super) writer: AuditWriter,
     pub(super) events: mpsc::Receiver<QueuedEvent>,
     pub(super) uploader: Uploader,
+    /// The earlier runs of this gateway whose marks may not be final, oldest first.
+    pub(crate) earlier_runs: Vec<RunNote>,
+    unstarted: Unstarted,
+}
+
+/// Removes the note of a run that is abandoned during its start. It has served nothing, so it must not look like a crash.
+struct Unstarted(Option<PathBuf>);
+
+impl Drop for Unstarted {
+    fn drop(&mut self) {
+        if let Some(note) = &self.0 {
+            let _ = std::fs::remove_file(note);
+        }
+    }
 }
 
 /// Limits the warnings about records that cannot be written, because a full disk refuses every record. A metric counts
@@ -93,11 +111,13 @@ pub(super) struct AuditWriter {
     space: Arc<AuditSpace>,
     gateway: String,
     observer: Box<dyn RequestObserver>,
-    has_dropped: Arc<AtomicBool>,
     losses: Arc<Losses>,
-    flushes: Arc<Flushes>,
-    /// What was last passed to [`AuditSpool::set_unsaved_since`].
-    noted_unsaved_since: Option<Timestamp>,
+    checkpoints: Arc<CheckpointRequests>,
+    changes_under_way: Arc<ChangesUnderWay>,
+    /// All records from before this time have been taken from the queue.
+    taken_until: Timestamp,
+    /// The note of this run, as it was last written.
+    note: RunNote,
     snapshots: Arc<Snapshots>,
     clock: Arc<dyn Clock>,
     metrics: RecordMetrics,
@@ -117,6 +137,14 @@ pub fn open(
 ) -> std::io::Result<(Arc<AuditLog>, AuditTasks, AuditReader)> {
     let AuditStorage { dir, disk, gateway, segments, format, space, sequence, floor } = storage;
     let spool = AuditSpool::open(dir.clone(), &gateway, sequence, floor)?;
+    let now = clock.now();
+    let note = RunNote { gateway: gateway.clone(), run: sequence, started_at: now, saved: now, ended_at: None };
+    let (earlier_runs, gaps) = take_over(&dir, &note)?;
+    if let Err(error) = note.create(&dir) {
+        warn!(%error, "the audit log spool cannot be written: after a crash, pulls will not be counted again");
+    }
+
+    let unstarted = Unstarted(Some(note_path(&dir, sequence)));
     let (log, events) = AuditLog::new(Arc::clone(&space), Arc::clone(&clock), metrics.clone());
 
     let segment_closed = Arc::new(Notify::new());
@@ -131,15 +159,13 @@ pub fn open(
         space: Arc::clone(&space),
         metrics: metrics.clone(),
         segment_closed: Arc::clone(&segment_closed),
+        uploaded: Arc::default(),
         last_upload_timeout: limits::LAST_EXPORT_TIMEOUT,
     };
 
-    let noted_unsaved_since = spool.unsaved_since();
-    let gaps = noted_unsaved_since.map(|since| gaps_of_killed_process(since, clock.now()));
-    let unwritten = Arc::new(Mutex::new(gaps.into_iter().flatten().map(|gap| gap.line(&gateway)).collect()));
+    let unwritten = Arc::new(Mutex::new(gaps));
     let spool = Arc::new(Mutex::new(spool));
     let merger = EventMerger::default();
-    let has_dropped = Arc::clone(&log.has_dropped);
     let writer = AuditWriter {
         spool,
         unwritten,
@@ -148,28 +174,48 @@ pub fn open(
         space,
         gateway,
         observer,
-        has_dropped,
         losses: Arc::clone(&log.losses),
-        flushes: Arc::clone(&log.flushes),
-        noted_unsaved_since,
+        checkpoints: Arc::clone(&log.checkpoints),
+        changes_under_way: Arc::clone(&log.changes_under_way),
+        taken_until: now,
+        note,
         snapshots,
         clock,
         metrics,
         segment_closed,
     };
-    Ok((Arc::new(log), AuditTasks { writer, events, uploader }, reader))
+    Ok((Arc::new(log), AuditTasks { writer, events, uploader, earlier_runs, unstarted }, reader))
 }
 
-/// A process that was killed has lost the repeats that it had counted since `first_at`.
-fn gaps_of_killed_process(first_at: Timestamp, now: Timestamp) -> [Gap; 2] {
+/// Reads the notes of earlier runs, and ends those that were killed. Returns the notes of the same gateway, and the lines
+/// that mark the crashes in the log.
+fn take_over(dir: &Path, new: &RunNote) -> std::io::Result<(Vec<RunNote>, Vec<SpoolLine>)> {
+    let mut notes = RunNote::all_in(dir)?;
+    let mut lines = Vec::new();
+    for note in notes.iter_mut().filter(|note| note.ended_at.is_none()) {
+        lines.extend(crash_lines(&note.gateway, note.saved, new.started_at));
+        note.ended_at = Some(Period::including(note.saved, new.started_at).to);
+        // If this fails, the next run marks the crash again.
+        let _ = note.write(dir);
+    }
+
+    if let Some(since) = std::fs::read_to_string(dir.join(UNSAVED)).ok().and_then(|text| text.parse().ok()) {
+        lines.extend(crash_lines(&new.gateway, Timestamp(since), new.started_at));
+    }
+    let _ = std::fs::remove_file(dir.join(UNSAVED));
+
+    // A directory with the note of another gateway may be a copy, whose original is still counting.
+    for foreign in notes.extract_if(.., |note| note.gateway != new.gateway) {
+        let _ = foreign.remove(dir);
+    }
+    Ok((notes, lines))
+}
+
+/// A search finds a record only near its time, so these mark just the start of the gap. The marks have all of it.
+fn crash_lines(gateway: &str, first_at: Timestamp, now: Timestamp) -> [SpoolLine; 2] {
     let last_at = first_at.after(MERGE_FOR).min(now).max(first_at);
-    [SegmentKind::Pulls, SegmentKind::Changes].map(|kind| Gap {
-        kind,
-        cause: GapCause::Killed,
-        first_at,
-        last_at,
-        records: 0,
-    })
+    let gap = |kind| Gap { kind, cause: GapCause::Killed, first_at, last_at, records: 0 };
+    [SegmentKind::Pulls, SegmentKind::Changes].map(|kind| gap(kind).line(gateway))
 }
 
 impl AuditTasks {
@@ -178,31 +224,48 @@ impl AuditTasks {
         self.uploader.last_upload_timeout = timeout;
     }
 
-    /// Writes and uploads audit records until `stop` is cancelled, and then processes what is left. Cancels `written`
-    /// once the last record has been written and passed to the `RequestObserver`.
-    pub async fn run(self, stop: CancellationToken, written: CancellationToken) {
-        let Self { writer, events, uploader } = self;
+    pub(crate) fn own_run(&self) -> &RunNote {
+        &self.writer.note
+    }
+
+    pub(crate) fn files(&self) -> RunFiles {
+        RunFiles { dir: self.uploader.dir.clone(), disk: self.uploader.disk.clone() }
+    }
+
+    /// Notified whenever all closed files have been uploaded.
+    pub(crate) fn uploaded(&self) -> Arc<Notify> {
+        Arc::clone(&self.uploader.uploaded)
+    }
+
+    /// Writes and uploads audit records until `stop` is cancelled, and then processes what is left. The last checkpoint
+    /// has observed everything until the end of the run.
+    pub(crate) async fn run(self, stop: CancellationToken) -> Checkpoint {
+        let Self { writer, events, uploader, mut unstarted, .. } = self;
+        unstarted.0.take();
+
+        let written = CancellationToken::new();
         let writes = async {
-            writer.run(events, stop).await;
+            let last = writer.run(events, stop).await;
             written.cancel();
+            last
         };
-        tokio::join!(writes, uploader.run(written.clone()));
+        tokio::join!(writes, uploader.run(written.clone())).0
     }
 }
 
 impl AuditWriter {
-    async fn run(mut self, mut events: mpsc::Receiver<QueuedEvent>, stop: CancellationToken) {
+    async fn run(mut self, mut events: mpsc::Receiver<QueuedEvent>, stop: CancellationToken) -> Checkpoint {
         let mut ticks = tokio::time::interval(AUDIT_SYNC_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut batch = Vec::with_capacity(BATCH);
-        let flushes = Arc::clone(&self.flushes);
+        let checkpoints = Arc::clone(&self.checkpoints);
 
         loop {
             tokio::select! {
                 biased;
                 _ = ticks.tick() => self.tick().await,
                 () = stop.cancelled() => break,
-                () = flushes.requested.notified() => self.flush(&mut events).await,
+                () = checkpoints.added.notified() => self.catch_up(&mut events).await,
                 count = events.recv_many(&mut batch, BATCH) => {
                     // All senders were dropped.
                     if count == 0 {
@@ -225,18 +288,22 @@ impl AuditWriter {
         while events.recv_many(&mut batch, BATCH).await > 0 {
             self.write(std::mem::take(&mut batch)).await;
         }
-        self.close().await;
+        self.close().await
     }
 
-    pub(super) async fn write(&mut self, events: Vec<QueuedEvent>) {
-        let pulls = events.iter().filter_map(|event| match event {
-            QueuedEvent::Pull(pull) => Some(&**pull),
+    pub(super) async fn write(&mut self, mut events: Vec<QueuedEvent>) {
+        let pulls = events.iter_mut().filter_map(|event| match event {
+            QueuedEvent::Pull(pull) => Some(&mut **pull),
             QueuedEvent::Change(_) | QueuedEvent::AccessChange(_) => None,
         });
         let snapshot = self.snapshots.current();
-        self.observer.observe(&pulls.collect::<Vec<_>>(), &snapshot);
-        if self.has_dropped.swap(false, Ordering::Relaxed) {
-            self.observer.observe_loss(&snapshot);
+        self.observer.observe(&mut pulls.collect::<Vec<_>>(), &snapshot);
+        events.retain_mut(|event| match event {
+            QueuedEvent::Pull(pull) => pull.problem.take().is_none_or(|problem| problem.is_audited()),
+            QueuedEvent::Change(_) | QueuedEvent::AccessChange(_) => true,
+        });
+        if let Some(last) = events.last() {
+            self.taken_until = self.taken_until.max(last.at().before(QUEUEING));
         }
 
         let daily_max = self.space.daily_max();
@@ -248,36 +315,54 @@ impl AuditWriter {
         }
 
         self.append(lines).await;
-        self.note_unsaved().await;
     }
 
-    /// Writes what is queued or counted, and then wakes the searches that wait for it.
-    async fn flush(&mut self, events: &mut mpsc::Receiver<QueuedEvent>) {
-        let waiting = std::mem::take(&mut *self.flushes.waiting.lock());
+    /// Writes what is queued or counted, and then answers the requests for a checkpoint.
+    async fn catch_up(&mut self, events: &mut mpsc::Receiver<QueuedEvent>) {
+        let requests = std::mem::take(&mut *self.checkpoints.waiting.lock());
+        let now = self.clock.now();
         let queued = std::iter::from_fn(|| events.try_recv().ok()).take(AUDIT_QUEUE).collect();
         self.write(queued).await;
+        self.taken_until = now.before(QUEUEING);
 
         let snapshot = self.snapshots.current();
         let lines = self.merger.take_counts(|event| record_of(event, &self.gateway, &snapshot));
         self.append(lines).await;
         self.mark(self.losses.take_all(self.clock.now())).await;
-        drop(waiting);
+
+        if requests.iter().any(|request| request.purpose == Purpose::Upload) {
+            self.with_spool(AuditSpool::close_files).await;
+            self.segment_closed.notify_one();
+        }
+        let checkpoint = self.checkpoint();
+        for request in requests {
+            let dropped = if request.purpose == Purpose::Report { self.losses.take_unobserved() } else { None };
+            (request.then)(Checkpoint { dropped, ..checkpoint });
+        }
+    }
+
+    fn checkpoint(&self) -> Checkpoint {
+        // The spool is locked only by a write that has stalled.
+        let spool = self.spool.try_lock().filter(|_| !self.disk.is_stalled());
+        let has_unwritten_pulls = self.unwritten.lock().iter().any(|line| line.kind == SegmentKind::Pulls);
+        Checkpoint {
+            observed: self.taken_until,
+            saved: spool.as_ref().map(|spool| Saved { until: self.saved_until(), last_file: spool.last_file() }),
+            position: spool.filter(|_| !has_unwritten_pulls).map(|spool| spool.end_of_pulls()),
+            dropped: None,
+        }
+    }
+
+    /// All records from before this time are in the files, or a gap stands for them.
+    fn saved_until(&self) -> Timestamp {
+        let unwritten = self.unwritten.lock().iter().map(|line| line.at.before(MERGE_FOR)).min();
+        let in_memory = [self.merger.counting_since(), self.losses.since(), self.changes_under_way.since(), unwritten];
+        in_memory.into_iter().flatten().fold(self.taken_until, Timestamp::min)
     }
 
     async fn mark(&mut self, gaps: Vec<Gap>) {
         let lines = gaps.into_iter().map(|gap| gap.line(&self.gateway)).collect();
         self.append(lines).await;
-    }
-
-    /// Keeps the spool's note of what would be lost with this process up to date.
-    async fn note_unsaved(&mut self) {
-        let oldest_unwritten = self.unwritten.lock().iter().map(|line| line.at).min();
-        let since = [self.merger.counting_since(), self.losses.since(), oldest_unwritten].into_iter().flatten().min();
-        if since != self.noted_unsaved_since && !self.disk.is_stalled() {
-            self.noted_unsaved_since = since;
-            // A disk that refuses this also refuses records, which is reported.
-            let _ = self.with_spool(move |spool| spool.set_unsaved_since(since)).await;
-        }
     }
 
     /// Writes the summary records for repeated events. If the same pull or configuration change occurs many times, its
@@ -328,15 +413,16 @@ impl AuditWriter {
         }
 
         self.mark(self.losses.take_due(now)).await;
-        self.note_unsaved().await;
 
         // Returns early if there is nothing to do. Otherwise an idle gateway would start a blocking task every second.
-        if self.spool.try_lock().is_none_or(|spool| spool.is_idle(now)) {
+        let note = RunNote { saved: self.saved_until().max(self.note.started_at), ..self.note.clone() };
+        if self.spool.try_lock().is_none_or(|spool| spool.is_idle(now) && note == self.note) {
             return;
         }
 
+        self.note = note.clone();
         let tick = self.with_spool(move |spool| {
-            let synced = spool.sync();
+            let synced = spool.sync_and_note(&note);
             spool.close_due(now);
             (spool.take_closed(), synced)
         });
@@ -351,13 +437,18 @@ impl AuditWriter {
     }
 
     /// Writes the outstanding merged records, closes the current log files and wakes the upload task.
-    pub(super) async fn close(&mut self) {
+    pub(super) async fn close(&mut self) -> Checkpoint {
         self.write_merged().await;
         self.mark(self.losses.take_all(self.clock.now())).await;
-        self.note_unsaved().await;
 
-        self.with_spool(AuditSpool::close).await;
+        self.taken_until = self.clock.now().max(self.taken_until).after(Duration::from_millis(1));
+        let note = RunNote { saved: self.saved_until(), ended_at: Some(self.taken_until), ..self.note.clone() };
+        if let Some(Err(error)) = self.with_spool(move |spool| spool.close(&note)).await {
+            warn!(%error, "the audit log spool could not be synced to disk");
+        }
+
         self.segment_closed.notify_one();
+        Checkpoint { dropped: self.losses.take_unobserved(), ..self.checkpoint() }
     }
 
     /// Returns `None` if the disk has stalled. The writer then carries on, because the usage statistics and changes of

@@ -1,4 +1,4 @@
-//! Sends a gateway's buffered data, such as counters, to the metadata store, in batches and with retries.
+//! Sends a gateway's buffered data, such as the uses of cache entries, to the metadata store, in batches and with retries.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -43,14 +43,14 @@ pub(crate) struct BatchSender<B> {
     meta: Arc<dyn MetaStore>,
     buffer: Mutex<B>,
     unconfirmed: Mutex<VecDeque<Command>>,
-    /// Held during a send. The value is whether the last send has failed.
-    sending: tokio::sync::Mutex<bool>,
+    /// Held during a send.
+    sending: tokio::sync::Mutex<()>,
     due: Notify,
 }
 
 impl<B: Buffer> BatchSender<B> {
     pub fn new(meta: Arc<dyn MetaStore>, buffer: B) -> Self {
-        let sending = tokio::sync::Mutex::new(false);
+        let sending = tokio::sync::Mutex::new(());
         Self { meta, buffer: Mutex::new(buffer), unconfirmed: Mutex::default(), sending, due: Notify::new() }
     }
 
@@ -70,10 +70,6 @@ impl<B: Buffer> BatchSender<B> {
         self.unconfirmed.lock().iter().cloned().collect()
     }
 
-    pub fn has_unconfirmed(&self) -> bool {
-        !self.unconfirmed.lock().is_empty()
-    }
-
     /// Makes [`Self::run`] send without waiting for the interval, or for the pause after a failed send.
     pub fn send_soon(&self) {
         self.due.notify_one();
@@ -81,32 +77,11 @@ impl<B: Buffer> BatchSender<B> {
 
     /// Sends the buffered items now. Returns whether the metadata has confirmed all of them.
     pub async fn send(&self) -> bool {
-        let mut has_failed = self.sending.lock().await;
-        self.send_exclusively(&mut has_failed).await
-    }
-
-    /// Sends the buffered counts before a query of the statistics, so that the answer includes them. Does nothing if
-    /// the last send has failed, because each retry of a command risks counting it twice.
-    pub async fn flush(self: &Arc<Self>) {
-        let sender = Arc::clone(self);
-        // The send runs in a task of its own. If it were cancelled with the request, its command would be repeated and
-        // might count twice.
-        let sent = tokio::spawn(async move {
-            let mut has_failed = sender.sending.lock().await;
-            if !*has_failed {
-                sender.send_exclusively(&mut has_failed).await;
-            }
-        });
-        let _ = timeout(FLUSH_TIMEOUT, sent).await;
-    }
-
-    async fn send_exclusively(&self, has_failed: &mut bool) -> bool {
+        let _sending = self.sending.lock().await;
         let sent = self.propose_all().await;
         if let Err(error) = &sent {
             debug!(%error, "{} could not be sent to the metadata; retrying later", B::CONTENT);
         }
-
-        *has_failed = sent.is_err();
         sent.is_ok()
     }
 
@@ -173,7 +148,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn commands_outlast_an_outage_and_are_sent_once_but_not_by_a_query() {
+    async fn commands_outlast_an_outage_and_are_sent_once() {
         let meta = Arc::new(InMemoryMeta::new(Arc::new(ManualClock::at(Timestamp(0)))));
         let groups = async || meta.configuration(Consistency::Local).await.unwrap().groups.len();
         let sender = Arc::new(BatchSender::new(Arc::clone(&meta) as _, vec!["a"]));
@@ -183,8 +158,6 @@ mod tests {
         assert!(!sender.send().await);
         assert_eq!(sender.unconfirmed().len(), 1, "later items stay in the buffer");
         meta.set_outage(false);
-        sender.flush().await;
-        assert_eq!(groups().await, 0);
         assert!(sender.send().await && sender.send().await);
         assert_eq!(groups().await, 2);
     }
@@ -205,16 +178,16 @@ mod tests {
 
             meta.set_outage(false);
             sleep(MOMENT).await;
-            assert!(sender.has_unconfirmed(), "a retry may count twice, so it does not follow at once");
+            assert!(!sender.unconfirmed().is_empty(), "a retry may count twice, so it does not follow at once");
         };
 
         fail_to_send("a").await;
         sleep(<Vec<&str>>::RETRY_PAUSE).await;
-        assert!(!sender.has_unconfirmed(), "the pause is over");
+        assert!(sender.unconfirmed().is_empty(), "the pause is over");
 
         fail_to_send("b").await;
         sender.send_soon();
         sleep(MOMENT).await;
-        assert!(!sender.has_unconfirmed(), "the request ends the pause");
+        assert!(sender.unconfirmed().is_empty(), "the request ends the pause");
     }
 }

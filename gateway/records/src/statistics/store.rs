@@ -1,35 +1,25 @@
-//! A gateway's access to the statistics in the metadata: it adds its counts once a minute, and reads those of all
-//! gateways.
+//! A gateway's access to the statistics in the metadata: it collects its own counts for the
+//! [reporter](crate::marks::Reporter), and reads those of all gateways.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use roadstead_base::limits::concurrency::ConcurrencyLimits;
-use roadstead_base::memory::hasher::SeededHasher;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::day::Day;
 use roadstead_proto::limits::STATISTICS_SUMS_MAX;
-use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
-use roadstead_proto::records::statistics::{
-    Counts, Resolution, Series, StatisticsPage, StatisticsQuery, StatisticsRow,
-};
+use roadstead_proto::records::statistics::{Resolution, StatisticsPage, StatisticsQuery, StatisticsRow};
 use roadstead_proto::time::Timestamp;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
-use super::batch_sender::{BatchSender, Buffer};
+use super::unsent::Unsent;
 use crate::metrics::RecordMetrics;
 
-/// Maximum number of statistics rows in one write to the metadata: about 150 KiB of the raft log.
-const ROWS_PER_COMMAND: usize = 1000;
-/// Rows that are kept while the metadata is unavailable, some 400 bytes each. That is all of a day's images and digests
-/// for 2,000 projects with 20 images each.
-const WAITING_MAX: usize = 200_000;
 /// Most sums that one query collects from its slices, some 400 bytes each. That is a week in which 2,000 projects pull
 /// 20 other images every day.
 const SLICED_SUMS_MAX: usize = 600_000;
@@ -42,7 +32,7 @@ const UNFINISHED_KEPT: Duration = Duration::from_mins(1);
 
 /// Sends this gateway's counts to the statistics in the metadata, and queries the statistics of all gateways.
 pub struct Statistics {
-    sender: Arc<BatchSender<UnsentRows>>,
+    pub(crate) unsent: Unsent,
     meta: Arc<dyn MetaStore>,
     queries: ConcurrencyLimits<GroupId>,
     metrics: RecordMetrics,
@@ -101,72 +91,39 @@ impl Report {
     }
 }
 
-/// The counts that have not been sent yet. Each key is a row whose `counts` are zero.
-#[derive(Default)]
-struct UnsentRows {
-    rows: HashMap<StatisticsRow, Counts, SeededHasher>,
-    /// The time of the first pull in `rows`, and of that in the last batch.
-    since: Option<Timestamp>,
-    batch_since: Option<Timestamp>,
-}
-
-impl Buffer for UnsentRows {
-    const CONTENT: &'static str = "statistics";
-    const INTERVAL: Duration = Duration::from_mins(1);
-
-    fn take_commands(&mut self) -> Vec<Command> {
-        let row = |(labels, counts)| StatisticsRow { counts, ..labels };
-        self.batch_since = self.since.take();
-        let rows: Vec<_> = std::mem::take(&mut self.rows).into_iter().map(row).collect();
-        rows.chunks(ROWS_PER_COMMAND).map(|rows| Command::RecordStatistics(rows.to_vec())).collect()
-    }
-}
-
 impl Statistics {
     pub fn new(meta: Arc<dyn MetaStore>, metrics: RecordMetrics) -> Self {
         let queries = ConcurrencyLimits::new(QUERIES_MAX, QUERIES_OF_A_GROUP_MAX);
-        let sender = Arc::new(BatchSender::new(Arc::clone(&meta), UnsentRows::default()));
-        Self { sender, meta, queries, metrics, unfinished: Mutex::default() }
+        Self { unsent: Unsent::default(), meta, queries, metrics, unfinished: Mutex::default() }
     }
 
     /// Adds the counts of a row to those with the same period and labels.
-    pub fn add(&self, mut row: StatisticsRow) {
-        let counts = std::mem::take(&mut row.counts);
-        if counts.is_zero() {
-            return;
+    pub fn add(&self, row: StatisticsRow) {
+        if !self.unsent.add(row) {
+            self.metrics.audit_dropped.add("statistics", 1);
         }
-
-        self.sender.with_buffer(|UnsentRows { rows, since, .. }| {
-            if rows.len() >= WAITING_MAX && !rows.contains_key(&row) {
-                self.metrics.audit_dropped.add("statistics", 1);
-                if row.series != Series::Digests {
-                    return;
-                }
-                row = StatisticsRow { series: row.series, registry: row.registry, ..StatisticsRow::default() };
-            }
-
-            *since = since.or(counts.first_pulled_at);
-            rows.entry(row).or_default().add(counts);
-        });
     }
 
     /// The time of the oldest pull that the metadata does not have yet.
     pub fn unsent_since(&self) -> Option<Timestamp> {
-        self.sender.with_buffer(|unsent| match unsent.batch_since {
-            Some(since) if self.sender.has_unconfirmed() => Some(since),
-            _ => unsent.since,
-        })
+        self.unsent.since()
     }
 
     /// Sends the buffered counts in the background without waiting for the minute to pass, even after a failed send.
     pub fn send_soon(&self) {
-        self.sender.send_soon();
+        self.unsent.request_report();
+    }
+
+    /// Like [`Self::send_soon`], but moves the marks past `now` even if there are no counts. Until then,
+    /// [`Self::unsent_since`] is set.
+    pub fn report_until(&self, now: Timestamp) {
+        self.unsent.demand_report(now);
     }
 
     /// Sends this gateway's buffered counts to the metadata now, so that a report includes the pulls that it has just
-    /// served.
-    pub async fn flush(&self) {
-        self.sender.flush().await;
+    /// served. Returns whether the metadata has all of them.
+    pub async fn flush(&self) -> bool {
+        self.unsent.flush().await
     }
 
     /// Runs a statistics query, subject to the concurrency limit of the caller's group (tenant). If the raft group has
@@ -299,11 +256,6 @@ impl Statistics {
         let (answer, used) = read.await.map_err(|error| MetaError::Unavailable(error.to_string()))?;
         *consistency = used;
         answer
-    }
-
-    /// Sends the buffered counts to the metadata every minute until `stop` is cancelled, and then one last time.
-    pub async fn run(self: Arc<Self>, stop: CancellationToken) {
-        self.sender.run(&stop).await;
     }
 }
 

@@ -225,6 +225,22 @@ async fn a_warn_rule_notifies_its_teams_in_messages_that_are_short_enough() {
 }
 
 #[tokio::test]
+async fn every_team_hears_of_a_recall_if_the_record_of_who_pulled_has_a_gap() {
+    pause_time();
+    let (api, _) = with_tags_in_use(1).await;
+    let receiver = api.add_webhook(json!({ "name": "bystander", "teams": ["other"] })).await;
+    let lost = api.gateway.peer_named("lost").await;
+    api.until_gateways(2).await;
+    lost.kill_and_end_session(&api.gateway).await;
+    api.wait(MINUTE).await;
+
+    api.recall(image(1).digest()).await;
+
+    let notice = api.next_notices(&receiver, 1).await.remove(0);
+    assert_eq!([&notice["kind"], &notice["may_have_other_users"]], [&json!("recalled"), &json!(true)]);
+}
+
+#[tokio::test]
 async fn a_hold_is_one_notice_however_many_tags_are_in_use() {
     pause_time();
     let (api, receiver) = with_tags_in_use(4).await;

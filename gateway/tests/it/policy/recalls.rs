@@ -208,7 +208,7 @@ async fn a_recall_waits_for_the_other_gateways_and_names_one_that_has_lost_conta
     let effects = api.recall(image(2).digest()).await;
     assert_eq!(effects["unconfirmed_gateways"], json!(["lost"]));
     assert_eq!(effects["pulled"]["pullers"][0]["who"], "token:rst_maintainer", "it has pulled at the second gateway");
-    assert!(effects["pulled"]["missing"][0].as_str().unwrap().contains("The last gateway to lose contact was lost"));
+    assert!(effects["pulled"]["missing"][0].as_str().unwrap().starts_with("Records of gateway lost in region"));
     assert_eq!(at_second().await, image(1).digest());
 }
 

@@ -26,6 +26,7 @@ use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
 use roadstead_proto::records::checks::CheckQueueQuery;
 use roadstead_proto::records::notices::OutboxesQuery;
+use roadstead_records::marks::Completeness;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
@@ -47,6 +48,7 @@ const MEASURED_CHECKS_MAX: u64 = 10_000;
 
 pub struct ImagesInUse {
     pub meta: Arc<dyn MetaStore>,
+    pub completeness: Arc<Completeness>,
     pub session: Arc<Session>,
     pub snapshots: Arc<Snapshots>,
     pub changes: Arc<ImageChanges>,
@@ -120,6 +122,7 @@ impl ImagesInUse {
         let reviewer = Reviewer {
             group,
             meta: Arc::clone(&self.meta),
+            completeness: Arc::clone(&self.completeness),
             snapshots: Arc::clone(&self.snapshots),
             clock: Arc::clone(&self.webhooks.clock),
             signals: Arc::clone(&signals),

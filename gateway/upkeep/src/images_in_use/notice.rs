@@ -103,7 +103,7 @@ impl Recipients {
         };
 
         // Slack and Mattermost read these three as markup, and `@` as a mention. Names of projects come from CI jobs.
-        let text = format!("`{image}` {predicate}. {}", users(&recipient.teams));
+        let text = format!("`{image}` {predicate}. {}", users(&recipient.teams, event.may_have_unknown_clients));
         let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('@', "@\u{200b}");
 
         let notice = json!({
@@ -113,6 +113,7 @@ impl Recipients {
             "digest": digest.to_string(),
             "new_digest": new_digest.map(|digest| digest.to_string()),
             "teams": Vec::from_iter(recipient.teams.iter().take(LISTED_TEAMS_MAX)),
+            "may_have_other_users": event.may_have_unknown_clients,
             "link": link,
             "text": format!("{text} {link}"),
         });
@@ -120,7 +121,7 @@ impl Recipients {
     }
 }
 
-fn users(teams: &BTreeSet<String>) -> String {
+fn users(teams: &BTreeSet<String>, may_have_others: bool) -> String {
     if teams.is_empty() {
         return "It is in use, but the record of who pulled it is incomplete.".to_owned();
     }
@@ -129,7 +130,9 @@ fn users(teams: &BTreeSet<String>) -> String {
     if teams.len() > TEAMS_MAX {
         named.push("…");
     }
-    format!("Used by {}.", named.join(", "))
+    let others =
+        if may_have_others { ", and perhaps by others, because the record of who pulled has a gap" } else { "" };
+    format!("Used by {}{others}.", named.join(", "))
 }
 
 /// The body of a request. It has no field `type`, because Mattermost refuses types that it does not know.

@@ -9,6 +9,7 @@ use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::policy::{ClientRules, ImageRules, StoredEvidence, Successor, TagStatus};
 use roadstead_proto::records::checks::{CheckPriority, CheckRun};
 use roadstead_proto::records::facts::{IN_USE, ImageInUse, TagInUse, Takeover};
+use roadstead_proto::records::marks::Gap;
 use roadstead_proto::time::Timestamp;
 
 use super::events::{Event, HeldTakeover, ImageUse};
@@ -43,8 +44,8 @@ pub(super) struct Viewer {
 #[derive(Default)]
 pub(super) struct Clients {
     pub accounts: BTreeMap<Digest, BTreeMap<Option<Tag>, BTreeSet<String>>>,
-    /// When a pull of the group last found no room in the records.
-    pub dropped_at: Option<Timestamp>,
+    /// When pulls may have gone unrecorded.
+    pub gaps: Vec<Gap>,
 }
 
 impl Repository<'_> {
@@ -114,7 +115,7 @@ impl Repository<'_> {
 impl Clients {
     pub(super) fn may_be_incomplete(&self, image: &ImageInUse, now: Timestamp) -> bool {
         let since = image.facts.first_seen_at.unwrap_or_default().max(now.before(IN_USE));
-        self.dropped_at.is_some_and(|at| at >= since)
+        self.gaps.iter().any(|gap| gap.to > since)
     }
 
     /// Whether an account has got a digest in any way.

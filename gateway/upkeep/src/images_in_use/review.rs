@@ -21,9 +21,12 @@ use roadstead_proto::metadata::refusal::Refusal;
 use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
 use roadstead_proto::policy::GroupPolicy;
 use roadstead_proto::records::checks::{CheckPriority, CheckSource};
+use roadstead_proto::records::coverage::Coverage;
 use roadstead_proto::records::facts::{IN_USE, ImageInUse};
 use roadstead_proto::records::notices::{AddNotices, ClientsQuery, ImageClient, NewNotice, NoticeKey, NoticeKeys};
 use roadstead_proto::time::Timestamp;
+use roadstead_records::marks::Completeness;
+use tokio::sync::OnceCell;
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep};
 use tracing::debug;
@@ -47,6 +50,7 @@ const BATCH: usize = 200;
 pub(super) struct Reviewer {
     pub group: GroupId,
     pub meta: Arc<dyn MetaStore>,
+    pub completeness: Arc<Completeness>,
     pub snapshots: Arc<Snapshots>,
     pub clock: Arc<dyn Clock>,
     pub signals: Arc<GroupSignals>,
@@ -70,6 +74,8 @@ struct Review<'a> {
     policy: GroupPolicy,
     registries: Vec<&'a RegistryView>,
     recipients: &'a mut Recipients,
+    /// What the records of who pulled cover. It is read when the first repository needs it.
+    coverage: OnceCell<Coverage>,
     now: Timestamp,
 }
 
@@ -143,6 +149,7 @@ impl Reviewer {
                 policy: snapshot.policies.of(group.id),
                 registries: registries_of(&snapshot, group.id),
                 recipients,
+                coverage: OnceCell::new(),
                 now,
             };
             if let Err(error) = review.run(scope).await {
@@ -282,6 +289,8 @@ impl Review<'_> {
         let own = upstreams.filter(|view| view.full_name(repository.path) == repository.name);
         let own: HashSet<UpstreamId> = own.map(|view| view.upstream.id).collect();
 
+        let coverage =
+            self.coverage.get_or_init(|| self.reviewer.completeness.of_reported_counts(from..self.now)).await;
         let mut clients = Clients::default();
         loop {
             let page = self.reviewer.meta.query(&query, Consistency::Local).await?;
@@ -291,7 +300,7 @@ impl Review<'_> {
                 }
             }
 
-            clients.dropped_at = page.dropped_at;
+            clients.gaps = coverage.clone().with_limit(page.dropped_at, from).gaps;
             query.after = page.next;
             if query.after.is_none() {
                 return Ok(clients);

@@ -3,10 +3,11 @@
 use std::io::{self, IsTerminal as _, Write as _};
 
 use anyhow::Context as _;
-use roadstead_api::{AuditEventFilter, AuditExportQuery, ExportFormat, v1};
+use roadstead_api::{AuditEventFilter, AuditExportQuery, ExportFormat, RecordSource, v1};
 use roadstead_cli_common::api::{Api, ApiError};
 use roadstead_proto::text::counted;
 
+use crate::coverage;
 use crate::error::{ClientError, Result};
 use crate::output::{ProgressLine, size};
 
@@ -14,9 +15,11 @@ use crate::output::{ProgressLine, size};
 struct Export {
     keep_alive_line: String,
     end_line: String,
+    end_with_gaps_line: String,
     /// The start of a line whose end has not arrived.
     pending: Vec<u8>,
-    is_complete: bool,
+    has_ended: bool,
+    has_gaps: bool,
 }
 
 impl Export {
@@ -24,8 +27,10 @@ impl Export {
         Self {
             keep_alive_line: format.keep_alive_line(),
             end_line: format.end_line(),
+            end_with_gaps_line: format.end_with_gaps_line(),
             pending: Vec::new(),
-            is_complete: false,
+            has_ended: false,
+            has_gaps: false,
         }
     }
 
@@ -38,8 +43,9 @@ impl Export {
 
         let mut output = String::new();
         for line in String::from_utf8_lossy(&lines).split_inclusive('\n') {
-            self.is_complete = line == self.end_line;
-            if !self.is_complete && line != self.keep_alive_line {
+            self.has_gaps = line == self.end_with_gaps_line;
+            self.has_ended = self.has_gaps || line == self.end_line;
+            if !self.has_ended && line != self.keep_alive_line {
                 output += line;
             }
         }
@@ -48,6 +54,9 @@ impl Export {
 }
 
 pub(super) async fn run(api: &Api, filter: AuditEventFilter, format: ExportFormat) -> Result<()> {
+    let (from, to) = (filter.common.from.clone(), filter.common.to.clone());
+    // The export is read afterwards, so it reaches at least this far.
+    let coverage = coverage::read(api, RecordSource::AuditLog, from, to).await;
     let query = AuditExportQuery { filter, format: Some(format), mark_end: Some(true) };
     let request = v1::EXPORT_AUDIT_EVENTS.fields(&query);
     // The lines themselves show the progress if they go to the terminal.
@@ -79,7 +88,7 @@ pub(super) async fn run(api: &Api, filter: AuditEventFilter, format: ExportForma
 
     // A proxy can turn a broken connection into a normal end.
     let is_cut = match received {
-        Ok(()) => written.is_ok() && !export.is_complete,
+        Ok(()) => written.is_ok() && !export.has_ended,
         Err(ApiError::ConnectionLost { .. }) if bytes > 0 => true,
         Err(error) => return Err(error.into()),
     };
@@ -92,7 +101,14 @@ pub(super) async fn run(api: &Api, filter: AuditEventFilter, format: ExportForma
 
     match written.and_then(|()| io::stdout().flush()) {
         // A reader that stops early, such as `head`, is not an error.
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-        written => written.context("cannot write to standard output, so the export is incomplete"),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
+        written => written.context("cannot write to standard output, so the export is incomplete")?,
     }
+
+    eprint!("{}", coverage::reach(&coverage));
+    if export.has_gaps {
+        eprintln!("The rows of the kind `gap` say what the export lacks.");
+        return Err(ClientError::Gaps.into());
+    }
+    Ok(())
 }

@@ -4,7 +4,7 @@ mod export;
 
 use roadstead_api::{
     AUDIT_EVENTS_MAX, AuditEvent, AuditEventFilter, AuditEventQuery, AuditEvents, AuditQuery, EventKind, ExportFormat,
-    RecordKind, Time, TrafficFilter, v1,
+    RecordBody, RecordKind, Time, TrafficFilter, v1,
 };
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::{Format, named};
@@ -85,7 +85,7 @@ pub async fn run(api: &Api, flags: Flags, format: Format, say: impl Fn(CommandOu
         return outcome;
     }
 
-    let has_gaps = !found.coverage.gaps.is_empty() || found.events.iter().any(|event| event.kind == EventKind::Gap);
+    let has_gaps = !found.coverage.gaps.is_empty() || found.events.iter().any(is_loss);
     say(match format {
         Format::Json => CommandOutput::new("", json!(found.events)),
         Format::Table => CommandOutput::early_text(text(&mut found.events, has_groups)),
@@ -95,6 +95,12 @@ pub async fn run(api: &Api, flags: Flags, format: Format, say: impl Fn(CommandOu
         progress(format_args!("These are the newest events. To see older ones, add `--cursor {}`.", cell(cursor)));
     }
     outcome.and(if has_gaps { Err(ClientError::Gaps.into()) } else { Ok(()) })
+}
+
+/// Whether an event says that records were lost. A gap that names an object only says on which day the log begins.
+fn is_loss(event: &AuditEvent) -> bool {
+    event.kind == EventKind::Gap
+        && matches!(&event.first().body, RecordBody::Change(change) if change.object.name.is_none())
 }
 
 /// Adds pages to `found` until it has `limit` events, or the period is covered.

@@ -87,7 +87,7 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
         Command::Withheld(flags) => withheld::list(api, flags).await.map(say),
         Command::Explain { image, registry, team } => explain::run(api, image.join(" "), registry, team).await.map(say),
         Command::Who(flags) => who::run(api, flags, say).await,
-        Command::Pulled(flags) => who::pulled(api, flags).await.map(say),
+        Command::Pulled(flags) => who::pulled(api, flags, say).await,
         Command::History(image) => tag::history(api, image).await.map(say),
         Command::Pin(flags) => tag::pin(api, flags).await.map(say),
         Command::Unpin(image) => tag::unpin(api, image).await.map(say),

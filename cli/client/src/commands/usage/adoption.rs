@@ -42,6 +42,7 @@ pub async fn run(api: &Api, flags: Flags) -> Result {
     let registry_id = number::<FullRegistry>(api, flags.registry).await?;
     let query =
         AdoptionQuery { weeks: Some(flags.days.div_ceil(7).into()), group_id: flags.group, registry_id, format: None };
+    super::warn_of_gaps(api, super::time(&format!("{}d", flags.days)).ok(), None).await;
     let adoption = api.call("show the adoption of hardened images", v1::SHOW_ADOPTION.fields(&query)).await?;
     let names = Names::load(api).await?;
     Ok(CommandOutput::new(adoption_text(&adoption, &names, flags.limit), adoption.into_json()))

@@ -6,7 +6,7 @@ mod tables;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use roadstead_api::{
-    FullRegistry, FullUpstream, GroupName, Request, SavingsQuery, Time, TrafficFilter, TrafficGrouping, v1,
+    FullRegistry, FullUpstream, GroupName, RecordSource, Request, SavingsQuery, Time, TrafficFilter, TrafficGrouping, v1,
 };
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::named;
@@ -16,7 +16,7 @@ use roadstead_proto::time::DAY;
 use serde::de::DeserializeOwned;
 
 use crate::error::Result;
-use crate::find;
+use crate::{coverage, find};
 use crate::names::Names;
 use crate::output::CommandOutput;
 
@@ -94,6 +94,7 @@ pub async fn run(api: &Api, command: Command) -> Result {
     match command {
         Command::Savings { by, price_per_gb, filter } => {
             let filter = filter.resolve(api).await?;
+            warn_of_gaps(api, filter.from.clone(), filter.to.clone()).await;
             let query = SavingsQuery { filter, group_by: Some(by), price_per_gb };
             fetch_report(api, v1::SHOW_SAVINGS.fields(&query), |savings, names| tables::savings(savings, by, names))
                 .await
@@ -104,6 +105,11 @@ pub async fn run(api: &Api, command: Command) -> Result {
         }
         Command::Adoption(flags) => adoption::run(api, flags).await,
     }
+}
+
+/// These reports are approximate anyway, so a gap is no error here.
+async fn warn_of_gaps(api: &Api, from: Option<String>, to: Option<String>) {
+    eprint!("{}", coverage::text(&coverage::read(api, RecordSource::Counts, from, to).await));
 }
 
 async fn fetch_report<T: DeserializeOwned>(

@@ -52,14 +52,19 @@ async fn serves_all_as_before(release: &RecordedRelease, env: TestEnv, options: 
     }
     let unconfirmed = console.fails(1, &["image", "accept", "library/demo", "--group", "default"]);
     assert!(unconfirmed.contains("old.example/library/demo has been held since"), "{unconfirmed}");
-    for report in ["audit", "image list", "image who library/demo", "check list", "usage savings", "cache du"] {
+    for report in ["image list", "check list", "usage savings", "cache du"] {
         console.does(&report.split(' ').collect::<Vec<_>>());
     }
 
-    // That release had no auditors.
-    if release.version != "0.1" {
-        console.does(&["audit", "--token-file", "auditor.token"]);
+    // The data has a lost gateway, whose records may be missing. Release 0.1 had no auditors.
+    let as_auditor = (release.version != "0.1").then_some("audit --limit 1000 --token-file auditor.token");
+    for report in ["audit --limit 1000", "image who library/demo"].into_iter().chain(as_auditor) {
+        let said = console.types(&report.split(' ').collect::<Vec<_>>());
+        assert!(said.out.contains("old.example/library/demo"), "{said:?}");
+        assert!(said.code == Some(0) || said.err.contains("records of the period may be missing"), "{said:?}");
     }
+    let exported = console.types(&["audit", "--from", "2020-01-01", "--export", "csv"]);
+    assert!(exported.code == Some(1) && exported.out.contains("Records of gateway lost in region"), "{exported:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,41 +3,29 @@
 use std::net::IpAddr;
 
 use futures::{StreamExt as _, stream};
-use http::{HeaderName, HeaderValue};
 use roadstead_api::endpoints::Lines;
 use roadstead_api::{
     AUDIT_EVENTS_MAX, AuditEvent, AuditEventFilter, AuditEventQuery, AuditEvents, AuditExportQuery, AuditQuery,
-    ExportFormat, PullersSubject, Record, iso8601, v1,
+    Coverage, ExportFormat, PullersSubject, v1,
 };
-use roadstead_proto::limits;
 use roadstead_proto::time::Timestamp;
 use roadstead_records::audit::events::{Cursor, EventPage, EventSearch};
-use roadstead_records::audit::read::{AuditError, AuditFilter, AuditPage, AuditReader, AuditSearch};
+use roadstead_records::audit::read::{AuditError, AuditFilter, AuditReader};
+use roadstead_records::marks::with_gap_events;
 use tracing::warn;
 
-use super::filters::{INVALID_DIGEST, authorise, image, ordered_span, span};
+use super::filters::{INVALID_DIGEST, authorise, image, ordered_span};
+use super::usage::incomplete_if;
 use crate::call::{Call, ReportCall};
 use crate::error::ApiError;
-use crate::pagination::ListExtent;
 use crate::reply::{self, Reply};
 use crate::router::Route;
-
-/// The response header that says how far back in time the audit log was searched. To search older records, a client
-/// repeats the request with this value as the parameter `to`.
-const LOOKED_BACK_TO: HeaderName = HeaderName::from_static("x-looked-back-to");
-/// The response header with the start of the requested period. The default start depends on `to`, so a client that
-/// continues a search passes this value as the parameter `from`.
-const PERIOD_START: HeaderName = HeaderName::from_static("x-period-start");
 
 /// The number of events in a page, unless the request sets a limit.
 const EVENTS_DEFAULT: usize = 100;
 
 pub(crate) fn routes() -> Vec<Route> {
-    vec![
-        Route::new(v1::LIST_AUDIT_RECORDS, list_records),
-        Route::new(v1::LIST_AUDIT_EVENTS, list_events),
-        Route::new(v1::EXPORT_AUDIT_EVENTS, export_events),
-    ]
+    vec![Route::new(v1::LIST_AUDIT_EVENTS, list_events), Route::new(v1::EXPORT_AUDIT_EVENTS, export_events)]
 }
 
 async fn list_events(call: ReportCall, query: AuditEventQuery) -> Result<Reply<AuditEvents>, ApiError> {
@@ -46,25 +34,35 @@ async fn list_events(call: ReportCall, query: AuditEventQuery) -> Result<Reply<A
         cursor.map_err(|()| ApiError::invalid_because("cursor", "is not from an earlier page of this search"))?;
     let size = query.limit.unwrap_or(EVENTS_DEFAULT).clamp(1, AUDIT_EVENTS_MAX);
 
-    let EventPage { events, next } = match event_search(&call, query.filter, cursor).await? {
-        Some(search) => call.services.audit_reader.events(call.caller.group, search, size).await.map_err(read_error)?,
-        None => EventPage::default(),
+    let Some(search) = event_search(&call, query.filter, cursor).await? else {
+        let region = Some(call.common.region.to_string());
+        let coverage = Coverage { region, until: call.now().into(), ..Coverage::default() };
+        return Reply::json(&AuditEvents { coverage, ..AuditEvents::default() });
     };
+    let mut coverage = call.common.completeness.of_log(search.period.clone()).await;
+    let page = call.services.audit_reader.events(call.caller.group, search, size).await;
+    let EventPage { events, next } = page.map_err(read_error)?;
 
+    coverage.gaps.retain(|gap| {
+        cursor.is_none_or(|start| gap.from <= start.reached()) && next.is_none_or(|end| gap.to > end.reached())
+    });
     let next_cursor = next.map(|cursor| cursor.to_string());
     let searched_back_to = next.map(|cursor| cursor.reached().into());
-    Reply::json(&AuditEvents { events, next_cursor, searched_back_to })
+    Reply::json(&AuditEvents { events, next_cursor, searched_back_to, coverage: Coverage::from(&coverage) })
 }
 
 async fn export_events(call: ReportCall, query: AuditExportQuery) -> Result<Reply<Lines<AuditEvent>>, ApiError> {
-    let events = match event_search(&call, query.filter, None).await? {
-        Some(search) => call.services.audit_reader.export(call.caller.group, search).await.map_err(read_error)?,
-        None => stream::empty().boxed(),
+    let format = query.format.unwrap_or(ExportFormat::JsonLines);
+    let export = |events| reply::export::audit_events(events, format, query.mark_end == Some(true), call.until_end());
+    let Some(search) = event_search(&call, query.filter, None).await? else {
+        return Ok(export(stream::empty().boxed()));
     };
 
-    let format = query.format.unwrap_or(ExportFormat::JsonLines);
-    let last_line = (query.mark_end == Some(true)).then(|| format.end_line());
-    Ok(reply::export::audit_events(events, format, last_line, call.until_end()))
+    let from = search.period.start;
+    let coverage = call.common.completeness.of_log(search.period.clone()).await;
+    let headers = incomplete_if(!coverage.gaps.is_empty());
+    let events = call.services.audit_reader.export(call.caller.group, search).await.map_err(read_error)?;
+    Ok(export(with_gap_events(events, coverage, from)).with(headers))
 }
 
 /// `None` if the caller may see nothing of the period.
@@ -86,10 +84,6 @@ async fn event_search(
     let (from, to) = ordered_span(call, common.from.as_deref(), common.to.as_deref())?;
     let from = cursor.map_or(from, |cursor| cursor.from);
     let Some(from) = confine(call, &mut filter, from, to) else { return Ok(None) };
-
-    if cursor.is_none() {
-        call.common.audit.flush().await;
-    }
 
     let set_up_at = call.snapshot().groups.values().map(|group| group.created_at).min();
     Ok(Some(EventSearch { period: from..to, filter, is_for_admin: call.is_admin(), set_up_at, cursor }))
@@ -113,42 +107,18 @@ async fn record_filter(call: &ReportCall, query: &AuditQuery) -> Result<AuditFil
     })
 }
 
-async fn list_records(call: ReportCall, query: AuditQuery) -> Result<Reply<Vec<Record>>, ApiError> {
-    let filter = record_filter(&call, &query).await?;
-    let (from, to) = span(&call, query.from.as_deref(), query.to.as_deref())?;
-
-    let page = call.page;
-    let size = usize::try_from(page.per_page).unwrap_or(limits::PER_PAGE_MAX);
-    let skip = usize::try_from(page.page - 1).unwrap_or(usize::MAX).saturating_mul(size);
-    if skip.saturating_add(size) > limits::AUDIT_RECORDS_MAX {
-        let most = limits::AUDIT_RECORDS_MAX;
-        return Err(ApiError::invalid_because(
-            "page",
-            format!("is beyond the first {most} records; set an earlier `to` to see older ones"),
-        ));
-    }
-
-    let search = AuditSearch { from, to, filter, skip, take: size, is_one_per_machine: false };
-    let mut found = read_visible(&call, &call.services.audit_reader, search).await.map_err(read_error)?;
-    for record in &mut found.records {
-        record.prepare_for_reader(call.is_admin());
-    }
-
-    let reply = call.paged(&found.records, ListExtent { has_next: found.has_next, total: None })?;
-    let times = [(PERIOD_START, Some(from)), (LOOKED_BACK_TO, found.looked_back_to)];
-    let headers =
-        times.into_iter().filter_map(|(name, at)| Some((name, HeaderValue::from_str(&iso8601::format(at?)).ok()?)));
-    Ok(reply.with(headers.collect()))
-}
-
-/// Searches the records that the caller may see.
+/// Reads the next `size` events that the caller may see, or fewer.
 pub(crate) async fn read_visible(
     call: &Call,
     reader: &AuditReader,
-    mut search: AuditSearch,
-) -> Result<AuditPage, AuditError> {
-    let Some(from) = confine(call, &mut search.filter, search.from, search.to) else { return Ok(AuditPage::default()) };
-    reader.read(call.caller.group, &AuditSearch { from, ..search }).await
+    mut search: EventSearch,
+    size: usize,
+) -> Result<EventPage, AuditError> {
+    let period = search.period;
+    let Some(from) = confine(call, &mut search.filter, period.start, period.end) else {
+        return Ok(EventPage::default());
+    };
+    reader.events(call.caller.group, EventSearch { period: from..period.end, ..search }, size).await
 }
 
 /// Narrows a search to what the caller may see, and returns its new start. `None` if nothing is left.

@@ -3,11 +3,14 @@
 //! The metadata counts pulls by token. Only the audit log has addresses, so an answer covers as much of the log as one
 //! query may read, and says where it stopped so that the client can continue.
 
-use std::collections::{BTreeSet, HashSet};
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use roadstead_api::{Machine, Machines, Puller, Record, RecordBody, RecordKind, Time, v1};
+use roadstead_api::{
+    AUDIT_EVENTS_MAX, Coverage, EventKind, Machine, Machines, Puller, Record, RecordBody, RecordKind, Time, v1,
+};
 use roadstead_proto::configuration::registry::TokenId;
 use roadstead_proto::configuration::rule::time_text;
 use roadstead_proto::configuration::token::Token;
@@ -15,7 +18,9 @@ use roadstead_proto::limits;
 use roadstead_proto::records::story::Cause;
 use roadstead_proto::records::story::search::{STORIES_FOUND_MAX, StoryQuery};
 use roadstead_proto::time::Timestamp;
-use roadstead_records::audit::read::{AuditFilter, AuditSearch};
+use roadstead_records::audit::events::EventSearch;
+use roadstead_records::audit::read::AuditFilter;
+use tokio::time::Instant;
 use tracing::warn;
 
 use super::audit::read_visible;
@@ -25,6 +30,8 @@ use crate::router::Route;
 
 /// Widens the searched period, because the statistics and the audit log do not take the time at the same moment.
 const MARGIN: Duration = Duration::from_mins(2);
+/// The number of machines after which a search stops.
+const MACHINES_MAX: usize = 10_000;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![Route::new(v1::SHOW_OUTDATED_MACHINES, outdated)]
@@ -128,42 +135,55 @@ struct LastPulls {
 /// The newest matching pull of each token at each address.
 async fn last_pulls(call: &ReportCall, filter: AuditFilter, from: Timestamp, to: Timestamp) -> LastPulls {
     let filter = AuditFilter { kind: Some(RecordKind::Pull), ..filter };
-    let search = AuditSearch { from, to, filter, skip: 0, take: limits::AUDIT_RECORDS_MAX, is_one_per_machine: true };
-    call.common.audit.flush().await;
-    let page = match read_visible(call, &call.services.audit_reader, search).await {
-        Ok(page) => page,
-        Err(error) => {
-            warn!(error = &error as &dyn std::error::Error, "the audit log cannot be read");
-            let missing = vec!["The audit log, which has the addresses, cannot be read right now.".to_owned()];
-            return LastPulls { records: Vec::new(), looked_back_to: None, missing };
-        }
-    };
+    // A pull that began earlier may have requests in the period.
+    let mut search = EventSearch { period: from.before(MARGIN)..to, filter, ..EventSearch::default() };
+    let coverage = Coverage::from(&call.common.completeness.of_log(from..to).await);
 
-    // A full page may lack records of the same millisecond as its last one.
-    let oldest_listed = page.records.last().filter(|_| page.has_next).and_then(Record::time);
-    let looked_back_to = oldest_listed.map(|at| at.after(Duration::from_millis(1))).or(page.looked_back_to);
+    let deadline = Instant::now() + limits::SCAN_TIMEOUT;
+    let mut newest: HashMap<_, Record> = HashMap::new();
+    let mut gap_at = None;
+    loop {
+        let page = match read_visible(call, &call.services.audit_reader, search.clone(), AUDIT_EVENTS_MAX).await {
+            Ok(page) => page,
+            // What has been found is returned, with the place at which the client can continue.
+            Err(_) if search.cursor.is_some() => break,
+            Err(error) => {
+                warn!(error = &error as &dyn std::error::Error, "the audit log cannot be read");
+                let missing = vec!["The audit log, which has the addresses, cannot be read right now.".to_owned()];
+                return LastPulls { records: Vec::new(), looked_back_to: None, missing };
+            }
+        };
+
+        for event in page.events {
+            let is_gap = event.kind == EventKind::Gap;
+            for record in event.records.into_iter().filter(|record| record.time() >= Some(from)) {
+                let machine = (record.principal.id, record.client().map(str::to_owned));
+                if is_gap {
+                    gap_at = gap_at.max(record.time());
+                } else if search.filter.matches(&record)
+                    && newest.get(&machine).is_none_or(|known| known.at < record.at)
+                {
+                    newest.insert(machine, record);
+                }
+            }
+        }
+
+        search.cursor = page.next;
+        if search.cursor.is_none() || newest.len() >= MACHINES_MAX || Instant::now() >= deadline {
+            break;
+        }
+    }
+
+    let mut records = Vec::from_iter(newest.into_values());
+    records.sort_by_cached_key(|record| (Reverse(record.time()), record.client().map(str::to_owned)));
+    // Further pulls of the cursor's millisecond may follow.
+    let looked_back_to = search.cursor.map(|cursor| cursor.reached().after(Duration::from_millis(1)));
 
     let mut missing = Vec::from_iter(
-        page.gap_at
-            .map(|at| format!("Audit records from around {} were lost. `roadstead audit` shows why.", time_text(at))),
+        gap_at.map(|at| format!("Audit records from around {} were lost. `roadstead audit` shows why.", time_text(at))),
     );
-    missing.extend(unseen_gateways(call, to));
-    LastPulls { records: page.records, looked_back_to: looked_back_to.map(Time::from), missing }
-}
-
-/// The reasons why this gateway cannot read all records that other gateways have written before `to`.
-pub(super) fn unseen_gateways(call: &ReportCall, to: Timestamp) -> Vec<String> {
-    let mut missing = Vec::new();
-    let session = &call.services.session;
-    let fleet = session.fleet();
-    let neighbours = session.neighbours(&fleet).count();
-    if neighbours > 0 && to > call.now().before(limits::AUDIT_SEGMENT_AGE) {
-        missing.push("Pulls at other gateways take about a minute to appear in the audit log.".to_owned());
-    }
-    if fleet.gateways.len() > neighbours + 1 {
-        missing.push("Only this region's audit log was searched. Ask a gateway in each other region too.".to_owned());
-    }
-    missing
+    missing.extend(coverage.gap_sentences().into_iter().chain(coverage.reach()));
+    LastPulls { records, looked_back_to: looked_back_to.map(Time::from), missing }
 }
 
 fn machine_of(record: &Record) -> Option<Machine> {

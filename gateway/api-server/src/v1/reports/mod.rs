@@ -2,8 +2,10 @@
 
 pub(crate) mod adoption;
 pub(crate) mod audit;
+pub(crate) mod coverage;
 mod filters;
 pub(crate) mod image;
+mod image_filter;
 pub(crate) mod images;
 pub(crate) mod machines;
 pub(crate) mod pullers;

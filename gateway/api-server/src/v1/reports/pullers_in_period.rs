@@ -9,7 +9,6 @@ use roadstead_records::audit::pullers::UnconfirmedPullers;
 use roadstead_records::audit::read::{AuditError, AuditFilter};
 
 use super::audit::confine;
-use super::machines::unseen_gateways;
 use crate::call::ReportCall;
 
 const UNCERTAIN: &str = "Some of the listed clients pulled before and after the period, and perhaps not within it. \
@@ -46,7 +45,7 @@ async fn search_log(
         AuditFilter { kind: Some(RecordKind::Pull), group: query.group.map(|id| id.0), ..AuditFilter::default() };
     let Some(from) = confine(call, &mut filter, period.start, period.end) else { return Ok(false) };
 
-    call.common.audit.flush().await;
+    let coverage = call.common.completeness.of_log(query.from..query.to).await;
     let reader = &call.services.audit_reader;
     let search = EventSearch { period: from..period.end, filter, ..EventSearch::default() };
     let mut batches = reader.export(call.caller.group, search).await?;
@@ -59,5 +58,5 @@ async fn search_log(
     }
 
     let is_kept = reader.reaches_back_to(query.from).await?;
-    Ok(is_kept && !unconfirmed.is_log_incomplete && unseen_gateways(call, query.to).is_empty())
+    Ok(is_kept && !unconfirmed.is_log_incomplete && coverage.is_whole())
 }
