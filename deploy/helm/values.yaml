@@ -132,8 +132,16 @@ service:
 
 # Make the Kubernetes cluster's machines pull through Roadstead, using a DaemonSet that writes containerd's hosts.toml.
 machines:
-  # The registries to mirror, as they appear in image names, such as docker.io. If empty, no DaemonSet is created.
+  # The registries to mirror, as they appear in image names, such as docker.io. Without any, and without `allHosts`,
+  # no DaemonSet is created.
   mirrors: []
+  # Mirror every other registry too, except those in `exclude` and that of Roadstead's own image. Requires `tokenSecret`.
+  allHosts: false
+  # The registries that a machine needs in order to start: those of the pause image, network plugin, DNS and storage driver.
+  exclude: [registry.k8s.io]
+  # A Secret whose `token` key holds a token from `roadstead token create`. The machines use it for all pulls, and pods
+  # can then pull private images with their own pull secrets.
+  tokenSecret: ""
   # The prefix of the virtual registry to pull from. `helm test` uses it too.
   prefix: all
   # This must match containerd's `config_path`.

@@ -4,9 +4,10 @@ import contextlib
 import json
 import os
 import re
+import shutil
 import threading
 
-from installed import BUCKET, KUBERNETES_DIR, MACHINE, PROGRAMS, UPSTREAM, Release, bucket_and_upstream, loop_of_pulls, pull, run, wait_until
+from installed import BUCKET, IMAGE, KUBERNETES_DIR, MACHINE, PROGRAMS, UPSTREAM, Release, bucket_and_upstream, loop_of_pulls, pull, run, server, wait_until
 from releases import PAGES, documented, merged
 
 ONE_NODE = {"nodes": {"replicas": 1}}
@@ -135,6 +136,61 @@ def test_a_pod_without_a_secret_is_pulled_through_it(directory):
 
         release.helm("uninstall")
         wait_until(lambda: not any(hosts.iterdir()), "containerd's configuration is removed")
+
+
+@contextlib.contextmanager
+def private_registry(directory, hosts):
+    """Yields the host of a registry with the upstream's images, a CA that the machine trusts, and the account `acme`."""
+    name, port = "registry.example.com", 5443
+    add_host(MACHINE, name)
+    names = ["-subj", "/CN=private", "-addext", f"subjectAltName=DNS:{name}"]
+    (hosts / f"{name}:{port}").mkdir()
+    certificate, key = hosts / f"{name}:{port}/ca.crt", directory / "private.key"
+    run(*"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes".split(), *names, "-keyout", key, "-out", certificate)
+    # The password is `secret`.
+    (directory / "htpasswd").write_text("acme:$2b$04$nTroyMfmKTUjsZfpUMe3VO5fqDjS2vlDIINM7oXRy0KrGrruPTYou")
+
+    settings = json.loads((directory / "registry.json").read_text())
+    settings["http"] = {"addr": f"{MACHINE}:{port}", "tls": {"certificate": str(certificate), "key": str(key)}}
+    settings["auth"] = {"htpasswd": {"realm": "private", "path": str(directory / "htpasswd")}}
+    (directory / "private.json").write_text(json.dumps(settings))
+    try:
+        with server(port, "docker-registry", "serve", directory / "private.json"):
+            yield f"{name}:{port}"
+    finally:
+        shutil.rmtree(certificate.parent)
+
+
+def test_with_all_hosts_a_pull_secret_works_and_a_rule_applies_at_any_registry(directory):
+    hosts = KUBERNETES_DIR / "certs.d"
+    default = hosts / "_default/hosts.toml"
+    with bucket_and_upstream(directory), private_registry(directory, hosts) as private, Release(directory, ONE_NODE) as release:
+        release.upgrade()
+        release.follow_page("token", **release.access())
+        release.upgrade(merged(documented("all-hosts"), {"machines": {"hostsDirectory": str(hosts)}}))
+        wait_until(default.exists, "containerd is configured")
+        release.kubectl("create", "secret", "docker-registry", "own", f"--docker-server={private}", "--docker-username=acme", "--docker-password=secret")
+
+        def start(name, image):
+            overrides = json.dumps({"spec": {"imagePullSecrets": [{"name": "own"}]}})
+            release.kubectl("run", name, "--image", image, "--image-pull-policy", "Always", "--restart", "Never", "--overrides", overrides, "--", "true")
+
+        for name, host in {"public": "docker.io", "private": private}.items():
+            start(name, f"{host}/{IMAGE}")
+            release.kubectl("wait", f"pod/{name}", "--for", "jsonpath={.status.phase}=Succeeded", "--timeout", "2m")
+            wait_until(lambda: "token:machines" in json.dumps(release.roadstead("image", "who", f"{host}/{IMAGE}")), "the pull is recorded")
+
+        release.roadstead("rule", "create", "deny **/busybox", "--yes")
+        for name, host in {"denied-private": private, "denied-unknown": "other.example.com"}.items():
+            start(name, f"{host}/{IMAGE}")
+            wait_until(lambda: "403 Forbidden" in release.kubectl("events", "--for", f"pod/{name}"), "the pull is refused")
+
+        before = default.read_text()
+        release.kubectl("patch", "secret", "machines", "--patch", json.dumps({"stringData": {"token": create_token(release)}}))
+        wait_until(lambda: default.read_text() != before, "the machine has the new token")
+
+        release.helm("uninstall")
+        wait_until(lambda: [file.name for file in hosts.glob("*/*")] == ["ca.crt"], "containerd's configuration is removed")
 
 
 def test_a_worker_checks_an_image(directory):

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use roadstead_cli_common::text_forms::HostPort;
+use roadstead_proto::image::namespace::Namespace;
 
 use crate::settings::tls::ClusterTlsOptions;
 
@@ -94,6 +95,18 @@ pub(crate) struct Mirror {
     /// containerd's `config_path`
     #[arg(long, value_name = "DIRECTORY")]
     pub(crate) directory: PathBuf,
+
+    /// A file with the machines' token. It is read again when it changes
+    #[arg(long, value_name = "FILE")]
+    pub(crate) machine_token_file: Option<PathBuf>,
+
+    /// Also mirror every other host. Without a token of the machine, pods' tokens could reach the origins
+    #[arg(long, requires = "machine_token_file")]
+    pub(crate) all_hosts: bool,
+
+    /// A host that --all-hosts leaves alone; can be repeated
+    #[arg(long, value_name = "HOST")]
+    pub(crate) exclude: Vec<Namespace>,
 
     /// Registry hosts as they appear in image names, such as docker.io
     #[arg(value_name = "REGISTRY")]

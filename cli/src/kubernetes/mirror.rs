@@ -6,23 +6,30 @@
 //! Without the files, the machine would bypass every rule and recall. In an upgrade, the chart therefore starts the
 //! successor first, and only the last process on a machine removes them.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, TryLockError};
 use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, ensure};
 use reqwest::Url;
 use roadstead_cli_common::exit::progress;
-use roadstead_client::HostsToml;
+use roadstead_cli_common::saved_logins::host_of;
+use roadstead_client::hosts_toml::{
+    self, ANY_HOST, DAEMON_SET_MARK, EXCLUSION_FILE, EXCLUSION_TEXT, FILE_NAME, HostsToml, is_of_daemon_set,
+};
+use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::image::namespace::Namespace;
+use roadstead_proto::text_file;
 use tokio_util::sync::CancellationToken;
 
 use super::flags::Mirror;
 use crate::startup::signals;
 
-/// The start of each `hosts.toml` that this command writes. Files without it are never replaced or removed.
-const MARK: &str = "# Written by `roadstead kubernetes mirror`";
-const FILE: &str = "hosts.toml";
+/// How soon a rotated token is noticed. The kubelet itself takes about a minute to update a mounted Secret.
+const TOKEN_READ_EVERY: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(flags: &Mirror) -> Result<()> {
     let shutdown = CancellationToken::new();
@@ -30,11 +37,27 @@ pub(super) async fn run(flags: &Mirror) -> Result<()> {
 
     let presence = Presence::announce(&flags.directory).context(cannot_change(&flags.directory))?;
     let url = resolve_service_name(flags.url.clone())?;
-    write_hosts_files(&flags.directory, &flags.registries, &url)?;
-    progress(format_args!("containerd pulls from {} through {url}", flags.registries.join(", ")));
+    let mut token = read_token(flags)?;
+    write_files(flags, &url, token.as_ref())?;
+    let hosts = if flags.all_hosts { "all hosts".to_owned() } else { flags.registries.join(", ") };
+    progress(format_args!("containerd pulls from {hosts} through {url}"));
 
-    shutdown.cancelled().await;
+    while tokio::time::timeout(TOKEN_READ_EVERY, shutdown.cancelled()).await.is_err() {
+        let current = read_token(flags)?;
+        if current != token {
+            token = current;
+            write_files(flags, &url, token.as_ref())?;
+            progress(format_args!("containerd has the new token"));
+        }
+    }
     presence.leave(&flags.directory).context(cannot_change(&flags.directory))
+}
+
+fn read_token(flags: &Mirror) -> Result<Option<Secret>> {
+    let Some(path) = &flags.machine_token_file else { return Ok(None) };
+    let token = text_file::secret_in(path).with_context(|| format!("cannot read {}", path.display()))?;
+    ensure!(!token.expose().is_empty(), "the key `token` of the Secret in machines.tokenSecret is empty");
+    Ok(Some(token))
 }
 
 /// A shared lock on containerd's directory, by which the processes on a machine know of each other.
@@ -52,7 +75,7 @@ impl Presence {
     fn leave(self, directory: &Path) -> io::Result<()> {
         self.0.unlock()?;
         match self.0.try_lock() {
-            Ok(()) => remove_except(directory, &[]),
+            Ok(()) => remove_except(directory, &BTreeMap::new()),
             Err(TryLockError::WouldBlock) => Ok(()),
             Err(TryLockError::Error(error)) => Err(error),
         }
@@ -72,72 +95,126 @@ fn resolve_service_name(mut url: Url) -> Result<Url> {
     Ok(url)
 }
 
-fn write_hosts_files(directory: &Path, registries: &[String], url: &Url) -> Result<()> {
-    let path = |registry: &String| directory.join(registry).join(FILE);
-    if let Some(registry) = registries.iter().find(|registry| path(registry).exists() && !is_own(&path(registry))) {
-        bail!(
-            "the machine already has its own hosts.toml for {registry}; remove it, or remove {registry} from \
-             machines.mirrors"
+fn write_files(flags: &Mirror, url: &Url, token: Option<&Secret>) -> Result<()> {
+    let directory = &flags.directory;
+    let files = desired_files(flags, url, token).context(cannot_change(directory))?;
+    for path in files.keys() {
+        ensure!(
+            !path.exists() || is_of_daemon_set(path),
+            "the machine already has its own {}; remove it, or leave its host out of machines.mirrors, or turn off \
+             machines.allHosts",
+            path.strip_prefix(directory).unwrap_or(path).display()
         );
     }
 
-    for registry in registries {
-        // A pod's login is a token for Roadstead.
-        let hosts = HostsToml::enforced(registry, url.as_str()).without_origin();
-        let content = format!("{MARK}. Uninstalling the Helm chart removes this file.\n{hosts}");
-        let folder = directory.join(registry);
-        replace(&folder, &content).context(cannot_change(&folder))?;
+    // `_default` comes last, so that it never applies to a host that has a folder in the end.
+    let (last, first): (Vec<_>, Vec<_>) =
+        files.iter().partition(|(path, _)| path.starts_with(directory.join(ANY_HOST)));
+    for (path, content) in first.into_iter().chain(last) {
+        replace(path, content, if token.is_some() { 0o600 } else { 0o644 }).context(cannot_change(path))?;
     }
 
-    // If an earlier run was killed, its `hosts.toml` files are still there. This removes them for the registries that
-    // are no longer listed.
-    remove_except(directory, registries).context(cannot_change(directory))
+    // If an earlier run was killed, its files are still there.
+    remove_except(directory, &files).context(cannot_change(directory))
+}
+
+/// The content of each file, by its path.
+fn desired_files(flags: &Mirror, url: &Url, token: Option<&Secret>) -> io::Result<BTreeMap<PathBuf, String>> {
+    let mut files = BTreeMap::new();
+    let mut hosts: BTreeSet<String> = flags.registries.iter().cloned().collect();
+    if flags.all_hosts {
+        let excluded = flags.exclude.iter().cloned().flat_map(Namespace::aliases).map(|host| host.to_string());
+        let exempt: BTreeSet<String> = excluded.chain([host_of(url)]).filter(|host| !hosts.contains(host)).collect();
+        for host in &exempt {
+            files.insert(hosts_toml::folder_of(&flags.directory, host).join(EXCLUSION_FILE), EXCLUSION_TEXT.to_owned());
+        }
+
+        let with_folder = hosts_toml::hosts_that_need_a_file(&flags.directory, is_of_daemon_set)?;
+        hosts.extend(with_folder.difference(&exempt).cloned());
+        hosts.insert(ANY_HOST.to_owned());
+    }
+
+    for host in &hosts {
+        let folder = hosts_toml::folder_of(&flags.directory, host);
+        let file = HostsToml::enforced(host, url.as_str());
+        let file = match token {
+            Some(token) => file.with_token(token.clone()).with_certificates_in(&folder)?,
+            // A pod's login is a token for Roadstead.
+            None => file.without_origin(),
+        };
+        files.insert(folder.join(FILE_NAME), file.to_string());
+    }
+    Ok(files)
 }
 
 fn cannot_change(path: &Path) -> String {
     format!("cannot change {}", path.display())
 }
 
-/// Replaces `hosts.toml` atomically, because containerd reads the file for each pull.
-fn replace(folder: &Path, content: &str) -> io::Result<()> {
+/// Replaces a file atomically, because containerd reads it for each pull.
+fn replace(path: &Path, content: &str, mode: u32) -> io::Result<()> {
+    let folder = path.parent().unwrap_or(Path::new("."));
     std::fs::create_dir_all(folder)?;
     let mut file = tempfile::NamedTempFile::new_in(folder)?;
-    file.write_all(content.as_bytes())?;
-    file.as_file().set_permissions(std::fs::Permissions::from_mode(0o644))?;
+    write!(file, "{DAEMON_SET_MARK}. Uninstalling the Helm chart removes this file.\n{content}")?;
+    file.as_file().set_permissions(std::fs::Permissions::from_mode(mode))?;
     file.as_file().sync_all()?;
-    file.persist(folder.join(FILE))?;
+    file.persist(path)?;
     Ok(())
 }
 
-fn remove_except(directory: &Path, registries: &[String]) -> io::Result<()> {
-    for folder in std::fs::read_dir(directory)? {
-        let folder = folder?;
-        let file = folder.path().join(FILE);
-        if is_own(&file) && !registries.iter().any(|registry| folder.file_name() == registry.as_str()) {
-            std::fs::remove_file(file)?;
-            // The registry's folder is removed too: as long as it exists, containerd does not apply the `_default`
-            // configuration to that registry. The removal fails harmlessly if the folder contains other files.
-            drop(std::fs::remove_dir(folder.path()));
+fn remove_except(directory: &Path, kept: &BTreeMap<PathBuf, String>) -> io::Result<()> {
+    let mut folders = vec![directory.join(ANY_HOST)];
+    for entry in std::fs::read_dir(directory)? {
+        folders.push(entry?.path());
+    }
+
+    for folder in folders {
+        for file in [FILE_NAME, EXCLUSION_FILE].map(|name| folder.join(name)) {
+            if is_of_daemon_set(&file) && !kept.contains_key(&file) {
+                std::fs::remove_file(file)?;
+                // The registry's folder is removed too: as long as it exists, containerd does not apply the `_default`
+                // configuration to that registry. The removal fails harmlessly if the folder contains other files.
+                drop(std::fs::remove_dir(&folder));
+            }
         }
     }
     Ok(())
-}
-
-fn is_own(file: &Path) -> bool {
-    std::fs::read_to_string(file).is_ok_and(|text| text.starts_with(MARK))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn flags(directory: &Path, registries: &[&str]) -> Mirror {
+        Mirror {
+            url: "http://10.96.0.7/all".parse().unwrap(),
+            directory: directory.to_owned(),
+            machine_token_file: None,
+            all_hosts: false,
+            exclude: Vec::new(),
+            registries: registries.iter().map(|registry| (*registry).to_owned()).collect(),
+        }
+    }
+
+    fn mirror(directory: &Path, registry: &str) -> Result<()> {
+        let flags = flags(directory, &[registry]);
+        write_files(&flags, &flags.url, None)
+    }
+
+    fn write_own(directory: &Path, file: &str) {
+        let path = directory.join(file);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, "server = 'https://other.example'").unwrap();
+    }
+
     #[test]
     fn only_the_last_process_on_a_machine_removes_the_files() {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path();
-        let file = directory.join("docker.io").join(FILE);
+        let file = directory.join("docker.io").join(FILE_NAME);
         let [old, new] = [(); 2].map(|()| Presence::announce(directory).unwrap());
-        write_hosts_files(directory, &["docker.io".to_owned()], &"http://10.96.0.7/all".parse().unwrap()).unwrap();
+        mirror(directory, "docker.io").unwrap();
 
         old.leave(directory).unwrap();
         assert!(file.exists());
@@ -149,18 +226,38 @@ mod tests {
     fn only_its_own_files_are_replaced_and_removed() {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path();
-        let url = "http://10.96.0.7/all".parse().unwrap();
-        let mirror = |registry: &str| write_hosts_files(directory, &[registry.to_owned()], &url);
-        replace(&directory.join("quay.io"), "server = 'https://other.example'").unwrap();
+        write_own(directory, "quay.io/hosts.toml");
 
-        mirror("docker.io").unwrap();
-        let content = std::fs::read_to_string(directory.join("docker.io").join(FILE)).unwrap();
+        mirror(directory, "docker.io").unwrap();
+        let content = std::fs::read_to_string(directory.join("docker.io").join(FILE_NAME)).unwrap();
         assert!(content.contains("server = \"http://10.96.0.7/all\"") && !content.contains("docker.io"), "{content}");
-        assert!(mirror("quay.io").unwrap_err().to_string().contains("has its own hosts.toml for quay.io"));
-        mirror("ghcr.io").unwrap();
+        assert!(mirror(directory, "quay.io").unwrap_err().to_string().contains("has its own quay.io/hosts.toml"));
+        mirror(directory, "ghcr.io").unwrap();
         let exist = || ["docker.io", "ghcr.io", "quay.io"].map(|registry| directory.join(registry).exists());
         assert_eq!(exist(), [false, true, true]);
-        remove_except(directory, &[]).unwrap();
+        remove_except(directory, &BTreeMap::new()).unwrap();
         assert_eq!(exist(), [false, false, true]);
+    }
+
+    #[test]
+    fn all_hosts_include_those_with_a_ca_but_not_the_excluded_ones() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path();
+        write_own(directory, "own.example/ca.crt");
+        let flags =
+            Mirror { all_hosts: true, exclude: vec!["registry.k8s.io".parse().unwrap()], ..flags(directory, &[]) };
+
+        write_files(&flags, &flags.url, Some(&Secret::new("rst_nodes"))).unwrap();
+
+        let file = |host: &str| directory.join(host).join(FILE_NAME);
+        assert!(std::fs::read_to_string(file(ANY_HOST)).unwrap().contains("server = \"http://10.96.0.7/all/_direct\""));
+        assert_eq!(file(ANY_HOST).metadata().unwrap().permissions().mode() & 0o777, 0o600);
+        assert!(std::fs::read_to_string(file("own.example")).unwrap().contains("ca = [\"ca.crt\"]"));
+        for host in ["registry.k8s.io", "10.96.0.7"] {
+            assert!(directory.join(host).is_dir() && !file(host).exists(), "{host}");
+        }
+
+        remove_except(directory, &BTreeMap::new()).unwrap();
+        assert_eq!(directory.read_dir().unwrap().count(), 1);
     }
 }

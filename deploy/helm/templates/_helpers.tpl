@@ -130,6 +130,11 @@ imagePullPolicy: {{ .Values.image.pullPolicy }}
 securityContext: {{- toYaml .Values.securityContext | nindent 2 }}
 {{- end }}
 
+{{- /* The registry of Roadstead's own image. */}}
+{{- define "roadstead.imageHost" -}}
+{{ regexFind "^([^/]+[.:][^/]*|localhost)/" .Values.image.repository | trimSuffix "/" | default "docker.io" }}
+{{- end }}
+
 {{- define "roadstead.commandResources" -}}
 resources:
   requests: {cpu: 10m, memory: 32Mi}

@@ -1,4 +1,4 @@
-{{- if .Values.machines.mirrors }}
+{{- if or .Values.machines.mirrors .Values.machines.allHosts }}
 {{- $machines := .Values.machines }}
 apiVersion: apps/v1
 kind: DaemonSet
@@ -25,13 +25,31 @@ spec:
       containers:
         - name: mirror
           {{- $url := printf "%s/%s" (include "roadstead.url" .) $machines.prefix }}
-          args: {{ concat (list "kubernetes" "mirror" "--url" $url "--directory" "/hosts") $machines.mirrors | toJson }}
+          {{- $args := list "kubernetes" "mirror" "--url" $url "--directory" "/hosts" }}
+          {{- if $machines.tokenSecret }}
+            {{- $args = concat $args (list "--machine-token-file" "/token/token") }}
+          {{- end }}
+          {{- if $machines.allHosts }}
+            {{- $args = append $args "--all-hosts" }}
+            {{- /* Names with the prefix must reach Roadstead with the pod's own login. */}}
+            {{- range concat (default list $machines.exclude) (list (include "roadstead.imageHost" .) .Values.host) | compact | uniq }}
+              {{- $args = concat $args (list "--exclude" .) }}
+            {{- end }}
+          {{- end }}
+          args: {{ concat $args $machines.mirrors | toJson }}
           {{- $container := include "roadstead.container" . | fromYaml }}
           {{- set $container "securityContext" (omit $container.securityContext "runAsNonRoot" "runAsUser" "runAsGroup") | toYaml | nindent 10 }}
           {{- include "roadstead.commandResources" . | nindent 10 }}
           volumeMounts:
             - {name: hosts, mountPath: /hosts}
+            {{- if $machines.tokenSecret }}
+            - {name: token, mountPath: /token, readOnly: true}
+            {{- end }}
       volumes:
+        {{- with $machines.tokenSecret }}
+        - name: token
+          secret: {secretName: {{ quote . }}}
+        {{- end }}
         - name: hosts
           hostPath: {path: {{ quote $machines.hostsDirectory }}, type: DirectoryOrCreate}
 {{- end }}

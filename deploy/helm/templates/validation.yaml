@@ -37,7 +37,11 @@
   {{- fail "set service.type to NodePort or LoadBalancer: service.nodePort requires it" }}
 {{- end }}
 
-{{- $registry := regexFind "^([^/]+[.:][^/]*|localhost)/" .Values.image.repository | trimSuffix "/" | default "docker.io" }}
+{{- if and .Values.machines.allHosts (not .Values.machines.tokenSecret) }}
+  {{- fail "set machines.tokenSecret: machines.allHosts requires it, because pods' own tokens would otherwise reach the registries" }}
+{{- end }}
+
+{{- $registry := include "roadstead.imageHost" . }}
 {{- if has $registry .Values.machines.mirrors }}
   {{- fail (printf "machines.mirrors includes %s, which hosts Roadstead's own image, so Roadstead would depend on itself to start: remove that entry, or set image.repository to a copy in another registry" $registry) }}
 {{- end }}

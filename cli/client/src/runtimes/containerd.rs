@@ -74,7 +74,7 @@ pub(crate) fn pause_image(machine: &Machine) -> Option<PauseImage> {
         table.get("pinned_images").and_then(|images| images.get("sandbox")).or(table.get("sandbox_image"))?.as_str()
     });
 
-    let name = configured.unwrap_or(DEFAULT_PAUSE_IMAGE);
+    let name = configured.filter(|name| !name.is_empty()).unwrap_or(DEFAULT_PAUSE_IMAGE);
     let host = name.parse::<ImageReference>().ok()?.namespace.map_or_else(|| HUB.to_owned(), |host| host.to_string());
     Some(PauseImage { name: name.to_owned(), host })
 }

@@ -21,6 +21,8 @@ pub(crate) const MIRRORS_SETTING: &str = "registry-mirrors";
 const MIRROR_PATH_SINCE: u32 = 25;
 /// The first major version that reads `hosts.toml`, provided that it uses the containerd image store.
 const HOSTS_TOML_SINCE: u32 = 28;
+/// The first version that knows the capability `referrers` in `hosts.toml`.
+const REFERRERS_SINCE: [u32; 2] = [29, 1];
 
 /// The drivers of the classic image store that the containerd image store lacks. Docker starts with such a driver, but
 /// every pull fails.
@@ -51,7 +53,7 @@ struct RegistryConfig {
 }
 
 /// The entries of Docker's `insecure-registries`, without the loopback networks that it always has.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct InsecureRegistries {
     pub(crate) hosts: Vec<String>,
     pub(crate) networks: Vec<String>,
@@ -72,7 +74,7 @@ impl InsecureRegistries {
             entries.extend(insecure.map(|(name, _)| name.as_str()));
             entries.extend(insecure_networks.iter().flatten().map(String::as_str));
         }
-        entries.retain(|entry| !["127.0.0.0/8", "::1/128"].contains(entry));
+        entries.retain(|entry| !["", "127.0.0.0/8", "::1/128"].contains(entry));
         entries.sort_unstable();
         entries.dedup();
 
@@ -97,6 +99,11 @@ impl DockerEngine {
     fn is_at_least(&self, version: u32) -> bool {
         let major = self.server_version.split('.').next().and_then(|major| major.parse::<u32>().ok());
         major.is_none_or(|major| major >= version)
+    }
+
+    pub(crate) fn knows_referrers(&self) -> bool {
+        let numbers = self.server_version.split('.').map_while(|number| number.parse::<u32>().ok());
+        numbers.take(2).ge(REFERRERS_SINCE)
     }
 
     pub(crate) fn has_containerd_store(&self) -> bool {
@@ -203,6 +210,7 @@ pub(super) fn mirror_route(
         login: None,
         setting: MIRRORS_SETTING,
         sends_host: engine.is_none_or(DockerEngine::has_containerd_store),
+        has_direct_entry: false,
     }))
 }
 

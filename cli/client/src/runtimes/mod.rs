@@ -6,7 +6,7 @@ pub(crate) mod containerd;
 pub(crate) mod cri;
 pub(crate) mod docker;
 pub(crate) mod docker_config;
-pub(crate) mod hosts_toml;
+pub mod hosts_toml;
 pub(crate) mod podman;
 pub(crate) mod podman_login;
 pub(crate) mod podman_policy;
@@ -90,6 +90,8 @@ pub(crate) struct HostRoute {
     pub(crate) setting: &'static str,
     /// Whether the client's requests name the host, as in `?ns=docker.io`.
     pub(crate) sends_host: bool,
+    /// Whether Roadstead can redirect the client to the origin of an image that it may not read.
+    pub(crate) has_direct_entry: bool,
 }
 
 /// Whether a client reads the files that `client-config install` writes.
@@ -285,10 +287,9 @@ impl InstalledClient {
 
     /// The routes to the server at `address` in the kind of files that `client-config install` writes.
     pub(crate) fn routes_in_files(&self, machine: &Machine, address: &Address) -> io::Result<Vec<HostRoute>> {
-        match self.runtime {
-            Runtime::Docker => hosts_toml::routes(&machine.etc.join(docker::CERTS_DIR), address),
-            Runtime::Containerd => hosts_toml::routes(&machine.etc.join(containerd::CERTS_DIR), address),
-            Runtime::Podman => podman::routes(machine, address),
+        match self.runtime.certs_dir(machine) {
+            Some(certs_dir) => hosts_toml::routes(&certs_dir, address),
+            None => podman::routes(machine, address),
         }
     }
 
@@ -309,6 +310,15 @@ impl Runtime {
             Self::Docker => "docker",
             Self::Podman => "podman",
             Self::Containerd => "containerd",
+        }
+    }
+
+    /// The folder with the client's `hosts.toml` files. `None` for podman.
+    pub(crate) fn certs_dir(self, machine: &Machine) -> Option<PathBuf> {
+        match self {
+            Self::Docker => Some(machine.etc.join(docker::CERTS_DIR)),
+            Self::Containerd => Some(machine.etc.join(containerd::CERTS_DIR)),
+            Self::Podman => None,
         }
     }
 
@@ -352,8 +362,12 @@ impl Runtime {
 
 /// The hosts that a registry serves. A loopback address would mean another machine on each runner, so it is left out.
 pub(crate) fn remote_hosts(registry: &FullRegistry) -> Vec<Namespace> {
-    let is_local = |host: &&String| Url::parse(&format!("http://{host}")).is_ok_and(|url| is_loopback(&url));
     registry.mirrors.iter().filter(|host| !is_local(host)).filter_map(|host| host.parse().ok()).collect()
+}
+
+/// Whether `host`, which may have a port, means the client's own machine.
+fn is_local(host: &str) -> bool {
+    Url::parse(&format!("http://{host}")).is_ok_and(|url| is_loopback(&url))
 }
 
 /// Turns the error for a missing `path` into `None`, and adds the path to other errors.

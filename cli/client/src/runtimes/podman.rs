@@ -38,7 +38,8 @@ struct HostList {
 
 #[derive(Debug, Default, Deserialize)]
 pub(crate) struct PodmanRegistry {
-    prefix: Option<String>,
+    #[serde(default)]
+    prefix: String,
     #[serde(default)]
     location: String,
     #[serde(default, rename = "mirror")]
@@ -76,11 +77,18 @@ pub(crate) struct PodmanSettings {
     drop_in_folders: Vec<PathBuf>,
 }
 
+impl PodmanRegistry {
+    /// To podman, an empty prefix is the same as none, and a final slash means nothing.
+    fn effective_prefix(&self) -> &str {
+        if self.prefix.is_empty() { &self.location } else { &self.prefix }.trim_end_matches('/')
+    }
+}
+
 impl Entry {
     /// The settings that make this entry differ from having none. `None` if there are none.
     pub(crate) fn notable_settings(&self) -> Option<String> {
         let PodmanRegistry { location, mirrors, insecure, .. } = &self.registry;
-        let is_moved = !location.is_empty() && *location != self.prefix;
+        let is_moved = !location.is_empty() && location.trim_end_matches('/') != self.prefix;
         let settings = [(*insecure, "`insecure`"), (!mirrors.is_empty(), "a mirror"), (is_moved, "another location")];
 
         let names: Vec<_> = settings.into_iter().filter(|(is_set, _)| *is_set).map(|(_, name)| name).collect();
@@ -116,7 +124,7 @@ impl PodmanSettings {
                 hosts("block").map(|location| PodmanRegistry { location, blocked: true, ..Default::default() });
 
             for registry in insecure.chain(blocked).chain(registries) {
-                let prefix = registry.prefix.clone().unwrap_or_else(|| registry.location.clone());
+                let prefix = registry.effective_prefix().to_owned();
                 settings.entries.insert(prefix.clone(), Entry { prefix, registry, file: file.clone() });
             }
             if let Some(helpers) = credential_helpers {
@@ -187,6 +195,7 @@ pub(super) fn routes(machine: &Machine, address: &Address) -> io::Result<Vec<Hos
                 login,
                 setting: FILE_NAME,
                 sends_host: true,
+                has_direct_entry: false,
             });
         }
     }

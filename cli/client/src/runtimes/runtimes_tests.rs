@@ -1,4 +1,4 @@
-use super::hosts_toml::HostsToml;
+use super::hosts_toml::{ANY_HOST, HostsToml, OriginTransport};
 use super::*;
 
 const SERVER: &str = "https://roadstead.example";
@@ -76,6 +76,52 @@ fn generated_files_are_read_back_with_their_mode_and_token() {
 }
 
 #[test]
+fn only_an_enforcing_file_with_a_token_has_a_direct_entry_and_that_lacks_the_token() {
+    let mirror = address(SERVER).mirror();
+    for host in ["own.example", ANY_HOST] {
+        for origin_transport in [OriginTransport::Tls, OriginTransport::Insecure] {
+            for (mode, token) in [(Mode::Enforce, true), (Mode::Enforce, false), (Mode::Fallback, true)] {
+                let token = token.then(|| Secret::new("rst_pool"));
+                let has_entry = mode == Mode::Enforce && token.is_some();
+
+                let file =
+                    HostsToml { mode, token, origin_transport, ..HostsToml::enforced(host, &mirror) }.to_string();
+
+                let route = routes_of_hosts_toml(&file).remove(0);
+                assert_eq!((route.mode, route.has_direct_entry, &*route.path), (mode, has_entry, PREFIX), "{file}");
+                let table: toml::Table = file.parse().unwrap();
+                let in_first_entry = table["host"][&mirror].to_string().matches("authorization").count();
+                assert_eq!(file.matches("authorization").count(), in_first_entry, "{file}");
+            }
+        }
+    }
+}
+
+#[test]
+fn podman_takes_an_empty_prefix_for_none_and_ignores_a_final_slash() {
+    for names in
+        ["prefix = ''\nlocation = 'quay.io'", "location = 'quay.io/'", "prefix = 'quay.io/'\nlocation = 'quay.io'"]
+    {
+        let content = format!("[[registry]]\n{names}\nblocked = true");
+        let (_folder, machine) = machine(&[("etc/containers/registries.conf", &content)]);
+
+        let settings = podman::PodmanSettings::without_roadstead(&machine).unwrap();
+
+        let entry = settings.entry_for("quay.io").expect(names);
+        assert!(entry.registry.blocked && entry.notable_settings().is_none(), "{names}");
+    }
+}
+
+#[test]
+fn docker_knows_referrers_from_version_29_1() {
+    for (version, is_known) in
+        [("28.5.2+dfsg4", false), ("29.0.4", false), ("29.1.0", true), ("30.0.0", true), ("dev", false)]
+    {
+        assert_eq!(engine(version, "", "").knows_referrers(), is_known, "{version}");
+    }
+}
+
+#[test]
 fn any_other_endpoint_that_serves_pulls_is_a_fallback() {
     let mirror = format!("[host.'{SERVER}/all']\n");
     let push_only = "server = 'https://registry-1.docker.io'\ncapabilities = ['push']\n";
@@ -86,6 +132,7 @@ fn any_other_endpoint_that_serves_pulls_is_a_fallback() {
         (mirror.clone(), Mode::Fallback),
         // Without `server`, clients ignore the top-level capabilities.
         (format!("capabilities = ['push']\n{mirror}"), Mode::Fallback),
+        (format!("server = ''\ncapabilities = ['push']\n{mirror}"), Mode::Fallback),
     ] {
         assert_eq!(routes_of_hosts_toml(&file)[0].mode, mode, "{file}");
     }

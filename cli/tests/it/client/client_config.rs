@@ -14,9 +14,11 @@ use super::console::{CommandOutput, Console, run_with_input, said};
 
 const HUB_FILE: &str = "etc/docker/certs.d/docker.io/hosts.toml";
 const GHCR_FILE: &str = "etc/docker/certs.d/ghcr.io/hosts.toml";
+const DEFAULT_FILE: &str = "etc/docker/certs.d/_default/hosts.toml";
 /// With `referrers` or without a list, Docker 29 would need the origin for every pull.
 const USABLE_ORIGIN: &str = r#"capabilities = ["pull", "resolve", "push"]"#;
-const SETUP_FILES: [&str; 2] = ["_roadstead.json", "_roadstead.token"];
+/// The files that route no pulls.
+const OTHER_FILES: [&str; 3] = ["_roadstead.json", "_roadstead.token", "roadstead-excluded"];
 const WAY_OUT: &str = "`roadstead client-config mode fallback`";
 const CONTAINERD_STORE: &str = r#"[["driver-type", "io.containerd.snapshotter.v1"]]"#;
 
@@ -65,8 +67,22 @@ impl RunnerFixture {
     fn file_count(&self) -> usize {
         files(&self.console.env.path("etc"))
             .iter()
-            .filter(|file| !SETUP_FILES.iter().any(|name| file.ends_with(name)))
+            .filter(|file| !OTHER_FILES.iter().any(|name| file.ends_with(name)))
             .count()
+    }
+
+    /// Leaves the files of a version that knew only the hosts with an upstream.
+    fn install_as_earlier_version(&self) {
+        self.install("");
+        let file = "etc/docker/certs.d/_roadstead.json";
+        let mut stored: serde_json::Value = self.read(file).parse().unwrap();
+        stored["setup"].as_object_mut().unwrap().remove("all_hosts");
+        self.write(file, &format!("{stored:#}"));
+        std::fs::remove_dir_all(self.console.env.path(DEFAULT_FILE).parent().unwrap()).unwrap();
+    }
+
+    fn exists(&self, file: &str) -> bool {
+        self.console.env.path(file).exists()
     }
 
     /// Installs `client` in the machine image `image/`.
@@ -116,12 +132,14 @@ async fn install_writes_a_private_file_for_each_host_and_is_idempotent() {
 
     let output = runner.install("");
 
-    for host in ["docker.io", "registry-1.docker.io", "index.docker.io", "registry.hub.docker.com", "ghcr.io"] {
+    for host in
+        ["docker.io", "registry-1.docker.io", "index.docker.io", "registry.hub.docker.com", "ghcr.io", "_default"]
+    {
         let path = runner.console.env.path(&format!("etc/docker/certs.d/{host}/hosts.toml"));
         assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600, "{host}");
     }
-    assert_eq!(runner.file_count(), 5, "a loopback address gets no file");
-    assert!(output.contains("Mode      enforce") && output.contains("A job's own credentials"), "{output}");
+    assert_eq!(runner.file_count(), 6, "a loopback address gets no file");
+    assert!(output.contains("Mode      enforce") && output.contains("Hosts     all\n"), "{output}");
     assert!(!output.contains(&runner.read("pool.token")));
     assert!(runner.install("").starts_with("No files need to change."));
 }
@@ -153,16 +171,190 @@ async fn files_of_others_are_never_overwritten_or_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_host_that_is_no_longer_served_loses_its_file_and_keeps_its_certificates() {
+async fn a_host_with_a_folder_gets_a_file_that_keeps_its_certificates() {
     let runner = RunnerFixture::new().await;
-    runner.console.configure("docker/certs.d/ghcr.io/ca.crt", "");
+    for host in ["ghcr.io", "own.example_5000_"] {
+        runner.console.configure(&format!("docker/certs.d/{host}/ca.crt"), "");
+    }
+
     runner.install("");
-    assert!(runner.read(GHCR_FILE).contains(r#"ca = ["ca.crt"]"#), "pushes still trust the origin's CA");
+
+    for file in [GHCR_FILE, "etc/docker/certs.d/own.example_5000_/hosts.toml"] {
+        assert_eq!(runner.read(file).matches(r#"ca = ["ca.crt"]"#).count(), 2, "for pushes and redirects: {file}");
+    }
+    runner.client_config("remove docker");
+    assert_eq!(files(&runner.console.env.path("etc")).len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_folder_that_cannot_get_a_file_is_left_alone_and_reported() {
+    let runner = RunnerFixture::new().await;
+    runner.console.configure("docker/certs.d/own.example/hosts.toml", "# ours");
+    runner.console.configure("docker/certs.d/first.example/ca.crt", "");
+    std::os::unix::fs::symlink("first.example", runner.console.env.path("etc/docker/certs.d/second.example")).unwrap();
+
+    let output = runner.install("").replace('\n', " ");
+
+    assert!(output.contains("first.example, own.example and second.example keep their own settings"), "{output}");
+    assert!(!runner.exists("etc/docker/certs.d/first.example/hosts.toml"));
+    let report = runner.console.doctor(&[]);
+    assert!(report.out.contains("first.example, own.example, second.example bypass Roadstead"), "{report:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_fails_for_a_host_that_has_escaped_through_a_new_folder() {
+    let runner = RunnerFixture::new().await;
+    runner.install("--exclude excluded.example");
+    runner.console.configure("docker/certs.d/own.example/ca.crt", "");
+
+    let report = runner.console.doctor(&[]);
+
+    assert!(report.code == Some(1) && report.out.contains("pulls from own.example bypass"), "{report:?}");
+    assert!(report.out.contains("warning: pulls from excluded.example bypass"), "{report:?}");
+    runner.install("--exclude excluded.example");
+    assert_eq!(runner.console.doctor(&[]).code, Some(0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn adding_or_removing_an_upstream_needs_no_new_installation() {
+    let runner = RunnerFixture::new().await;
+    runner.install("");
 
     runner.console.does(&["upstream", "delete", "ghcr.io", "--yes"]);
+    runner.console.does(&["upstream", "create", "own", "https://own.example", "--no-test", "--yes"]);
 
-    assert!(runner.install("").contains(&format!("Removed {GHCR_FILE}\n\n")));
-    assert_eq!(runner.file_count(), 5);
+    let report = runner.console.doctor(&[]);
+    assert!(report.code == Some(0) && !report.out.contains("bypass"), "{report:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_configured_machine_keeps_its_hosts_until_all_are_asked_for_and_confirmed() {
+    let runner = RunnerFixture::new().await;
+    runner.install_as_earlier_version();
+
+    assert!(runner.install("--yes").contains("--all-hosts"));
+    runner.client_config("mode enforce");
+    assert!(!runner.exists(DEFAULT_FILE));
+    assert!(runner.console.doctor(&[]).out.contains("with --all-hosts"));
+
+    let stopped = runner.try_install("--all-hosts");
+    assert!(stopped.code == Some(1) && stopped.err.contains("cannot push"), "{stopped:?}");
+    assert!(!runner.exists(DEFAULT_FILE));
+
+    runner.install("--all-hosts --yes");
+    for options in ["", "--all-hosts"] {
+        assert!(runner.install(options).starts_with("No files need to change.") && runner.exists(DEFAULT_FILE));
+    }
+    assert!(!runner.console.doctor(&[]).out.contains("bypass"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn settings_for_any_host_make_a_machine_count_as_configured() {
+    for (file, content, name) in [
+        ("docker/daemon.json", r#"{"insecure-registries": ["10.0.0.0/8"]}"#, "10.0.0.0/8"),
+        ("docker/certs.d/_default/hosts.toml", "# ours", "_default"),
+    ] {
+        let runner = RunnerFixture::new().await;
+        runner.console.configure(file, content);
+
+        assert!(runner.install("--yes").contains("--all-hosts"), "{file}");
+
+        assert!(!runner.exists(DEFAULT_FILE) || runner.read(DEFAULT_FILE) == content, "{file}");
+        let stopped = runner.try_install("--all-hosts");
+        assert!(stopped.code == Some(1) && stopped.err.contains(name), "{stopped:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_limit_on_pushes_is_said_first_when_a_machine_begins_to_enforce() {
+    let runner = RunnerFixture::new().await;
+    let installed = runner.install("");
+    assert!(!runner.client_config("mode fallback").out.contains("cannot push"));
+
+    let switched = runner.client_config("mode enforce").out;
+
+    for output in [installed, switched] {
+        assert!(output.starts_with("Warning: In enforce mode, Docker before 29.7 cannot push"), "{output}");
+    }
+    runner.install("--include own.example:5000");
+    assert!(runner.read("etc/docker/certs.d/own.example:5000/hosts.toml").contains("\"https://own.example:5000\""));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_docker_that_knows_referrers_gets_that_capability() {
+    let runner = RunnerFixture::new().await;
+
+    for (version, is_named) in [("29.1.0", true), ("28.5.2", false)] {
+        runner.set_engine(version, CONTAINERD_STORE);
+        runner.client_config("install docker --mode fallback --token-file pool.token");
+
+        assert_eq!(runner.read(DEFAULT_FILE).contains("referrers"), is_named, "{version}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_a_token_gets_neither_other_hosts_nor_a_direct_entry() {
+    let runner = RunnerFixture::new().await;
+    runner.console.install("ctr", "exit 1");
+    let install = "install containerd --mode enforce --token-file pool.token --root .";
+    runner.client_config(install);
+    assert!(runner.exists("etc/containerd/certs.d/_default"));
+
+    runner.client_config(&format!("{install} --no-token"));
+
+    assert!(!runner.exists("etc/containerd/certs.d/_default"));
+    assert!(!runner.read("etc/containerd/certs.d/ghcr.io/hosts.toml").contains("_direct"));
+    assert!(runner.console.doctor(&[]).out.contains("With --no-token, they cannot be covered"));
+    assert_eq!(runner.client_config(&format!("{install} --no-token --all-hosts")).code, Some(64));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn podmans_policy_refuses_other_hosts_only_while_the_rules_do_and_is_restored() {
+    const FILE: &str = "home/.config/containers/policy.json";
+    const ORIGINAL: &str = "{\"default\":  [{\"type\": \"insecureAcceptAnything\"}]}";
+    let runner = RunnerFixture::new().await;
+    runner.console.install("podman", "exit 1");
+    runner.write(FILE, ORIGINAL);
+    let install =
+        || runner.client_config("install podman --mode enforce --token-file pool.token --exclude own.example");
+    install();
+    assert_eq!(runner.read(FILE), ORIGINAL);
+    assert!(runner.console.doctor(&[]).out.contains("podman cannot send unknown hosts"));
+
+    for rule in ["allow nvcr.io/nvidia/*", "deny **"] {
+        runner.console.does(&["rule", "create", rule, "--yes"]);
+    }
+    let outdated = runner.console.doctor(&[]);
+    assert!(outdated.code == Some(1) && outdated.out.contains("have changed"), "{outdated:?}");
+    assert_eq!(install().code, Some(0));
+
+    let policy: serde_json::Value = runner.read(FILE).parse().unwrap();
+    let scopes = &policy["transports"]["docker"];
+    assert_eq!(scopes[""], json!([{"type": "reject"}]));
+    for scope in ["docker.io", "ghcr.io", "own.example", "nvcr.io/nvidia"] {
+        assert_eq!(scopes[scope], policy["default"], "{scope}");
+    }
+    assert!(install().out.starts_with("No files need to change."));
+    assert!(runner.console.doctor(&[]).out.contains("policy.json refuses the images of other hosts"));
+
+    for undo in ["mode fallback", "remove podman"] {
+        runner.client_config("mode enforce");
+        assert_ne!(runner.read(FILE), ORIGINAL);
+        runner.client_config(undo);
+        assert!(runner.read(FILE) == ORIGINAL && !runner.exists(&format!("{FILE}.roadstead")), "{undo}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rejected_token_is_not_answered_with_a_request_for_the_pulls_own_login() {
+    let runner = RunnerFixture::new().await;
+    runner.console.does(&["registry", "update", "1", "--anonymous-pull", "false", "--yes"]);
+    let url = format!("{}/all/v2/acme/app/manifests/1?ns=ghcr.io", runner.console.roadstead.url);
+    let request = runner.console.env.client.head(url).header("x-forwarded-for", "192.0.2.1");
+
+    let response = request.basic_auth("ci", Some("rst_expired")).send().await.unwrap();
+
+    assert!(response.headers()["www-authenticate"].to_str().unwrap().starts_with("Roadstead "), "{response:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -327,7 +519,7 @@ async fn while_the_server_is_down_install_changes_nothing_but_the_mode_and_never
 
     assert_eq!(switched.code, Some(0), "{switched:?}");
     assert!(runner.read(HUB_FILE).contains("dial_timeout") && runner.read(HUB_FILE).contains(USABLE_ORIGIN));
-    assert_eq!(runner.file_count(), 4, "the excluded host stays excluded");
+    assert_eq!(runner.file_count(), 5, "the excluded host stays excluded");
 
     let rotation = runner.client_config("install docker --mode enforce --token-file other.token --exclude ghcr.io");
     assert_eq!(rotation.code, Some(1), "{rotation:?}");
@@ -450,8 +642,10 @@ async fn only_the_machines_own_settings_turn_off_tls_for_an_origin() {
 
     runner.write("etc/docker/daemon.json", r#"{"insecure-registries": ["plain.example", "own.example"]}"#);
     runner.install("");
-    assert_eq!(origin("plain.example"), r#"server = "http://plain.example""#);
-    assert_eq!(origin("own.example"), r#"server = "https://own.example", skip_verify = true"#);
+    for host in ["plain.example", "own.example"] {
+        assert!(origin(host).starts_with(&format!(r#"server = "http://{host}", skip_verify = true"#)), "{host}");
+    }
+    assert!(!runner.read(DEFAULT_FILE).contains("skip_verify") && !runner.read(HUB_FILE).contains("skip_verify"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

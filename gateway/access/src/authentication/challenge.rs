@@ -89,7 +89,7 @@ pub fn bearer(base_url: &str, reason: ChallengeReason, pull: Option<&RepositoryA
     value
 }
 
-/// The value of `WWW-Authenticate` for an enforcing runner whose token was rejected.
+/// The value of `WWW-Authenticate` for a runner whose installed token was rejected.
 ///
 /// No client knows this scheme, so Docker and containerd give up and print the response's status line. After a `Bearer`
 /// challenge, they would try again without the token, and print only how that has failed.

@@ -149,6 +149,8 @@ impl SignIn<'_> {
             // accept it at `/v2/`, yet denies access to a repository with a Basic challenge. Answering that challenge
             // would make a correct password look wrong.
             Some(Challenge::Basic) if sent.is_some() => token_renewal(),
+            // Without an account, this is the registry's way of denying access to the repository.
+            Some(Challenge::Basic) if is_own && !self.has_credentials() => None,
             // The first challenge is always answered. A second one is answered only if another token could help: the
             // last token was an outdated one from the cache, has been revoked (`invalid_token`), or has a different
             // scope than the challenge asks for.

@@ -9,7 +9,7 @@
 use roadstead_testkit::Sandbox;
 use roadstead_testkit::documentation::page;
 
-use super::fixture::{RunnerFixture, Trust};
+use super::fixture::{PUBLIC_HOST, RunnerFixture, Trust};
 use super::gitlab_ci::FUNCTIONS;
 use crate::guides::installation::follow;
 use crate::support::distribution::ADDRESS;
@@ -61,7 +61,7 @@ fn follow_the_guide(trust: Trust) {
     sandbox.write("buildctl", BUILDCTL);
     sandbox.run(&format!("{FUNCTIONS}; {STAND_INS}; {}", remove_images("docker")));
     runner.enforce();
-    sandbox.run("roadstead rule create 'deny docker.io/library/denied'");
+    sandbox.run("roadstead rule create 'deny **/library/denied'");
 
     sandbox.write("app/Dockerfile", "FROM alpine:3.20\nCOPY --from=ghcr.io/library/tool:1 /tool /\n");
     follow(&sandbox, &page("guides/builders").chapter("Buildx container builders"));
@@ -74,9 +74,14 @@ fn follow_the_guide(trust: Trust) {
     assert!(settings.contains("images.example.com/all"), "{settings}");
 
     sandbox.set("EXPERIMENTAL_BUILDKIT_SOURCE_POLICY", sandbox.path(".docker/buildx/roadstead-policy.json"));
-    for host in ["docker.io", "index.docker.io", "registry-1.docker.io"] {
+    for host in ["docker.io", "index.docker.io", "registry-1.docker.io", PUBLIC_HOST] {
         let printed = sandbox.fails(&format!("echo FROM {host}/library/denied:1 | docker buildx build -"));
         assert!(printed.contains("403 Forbidden"), "{host}: {printed}");
+    }
+    let with_port = sandbox.fails("echo FROM ghcr.io:443/library/denied:1 | docker buildx build -");
+    assert!(with_port.contains("denied by policy"), "{with_port}");
+    for prefix in [PUBLIC_HOST, "images.example.com/all"] {
+        sandbox.run(&format!("echo FROM {prefix}/library/tool:1 | docker buildx build -"));
     }
     assert_eq!(runner.direct_requests(), [""; 0]);
 

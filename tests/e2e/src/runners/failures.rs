@@ -8,7 +8,7 @@ use super::fixture::{
     start_current_docker, trust_public_registries,
 };
 use crate::guides::installation::start_server;
-use crate::support::engines::{DOCKER_SETTINGS, docker_version};
+use crate::support::engines::{DOCKER_SETTINGS, docker_version, remove_images};
 use crate::support::public_registries::{self, CA_FILE, PRIVATE_REPOSITORY};
 use crate::support::push_attested;
 
@@ -144,7 +144,7 @@ async fn podman_uses_the_runners_token_beside_a_jobs_own_logins_and_only_for_roa
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_private_image_is_listed_in_fallback_mode_and_explained_in_enforce_mode() {
+async fn a_private_image_is_listed_in_fallback_mode_and_explained_to_podman_in_enforce_mode() {
     let sandbox = Sandbox::new();
     let upstreams = public_registries::start(&sandbox).await;
     push_attested(&upstreams[0], PRIVATE_REPOSITORY, "1", 10);
@@ -163,19 +163,14 @@ async fn a_private_image_is_listed_in_fallback_mode_and_explained_in_enforce_mod
     sandbox.until(&format!("roadstead why --cause not_found | grep {PRIVATE_REPOSITORY}"));
 
     sandbox.run("roadstead client-config mode enforce");
-    let [docker, cri, podman] = failed_pulls(&sandbox, &image);
+    sandbox.run(&format!("{}; docker pull {image}", remove_images("docker")));
 
-    // Docker and containerd print only the status line.
-    assert!(podman.contains("if the image is private"), "{podman}");
-    for log in [docker, cri] {
-        assert!(log.contains("image is private") && log.contains("ask an admin"), "{log}");
-        sandbox.write("job.log", &log);
-        assert!(
-            sandbox.json("roadstead why - --output json <job.log")["advice"].to_string().contains("image is private")
-        );
-    }
+    let log = sandbox.fails(&format!("podman pull {image}"));
+    assert!(log.contains("if the image is private"), "{log}");
+    sandbox.write("job.log", &log);
+    assert!(sandbox.json("roadstead why - --output json <job.log")["advice"].to_string().contains("image is private"));
 
-    sandbox.run(&format!("{install} docker --mode enforce --exclude docker.io; docker pull {image}"));
+    sandbox.run(&format!("{install} podman --mode enforce --exclude docker.io; podman pull {image}"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,4 +1,5 @@
-//! A runner with a current Docker, containerd and podman, a server, and two origins under their real names.
+//! A runner with a current Docker, containerd and podman, a server, two origins under their real names, and two
+//! without an upstream.
 
 use roadstead_testkit::{Process, Roadstead, Sandbox};
 
@@ -11,6 +12,10 @@ pub const ORIGINS_ADDRESS: &str = "10.77.0.2";
 pub const SERVER_ADDRESS: &str = "10.77.0.3";
 const ORIGIN_HOSTS: [&str; 5] =
     ["docker.io", "index.docker.io", "registry-1.docker.io", "registry.hub.docker.com", "ghcr.io"];
+/// Origins without an upstream. The first has a public address, which exists only in the test's network namespace.
+pub const PUBLIC_HOST: &str = "registry.vendor.example.org";
+pub const PRIVATE_HOST: &str = "registry.example.com";
+const PUBLIC_ADDRESS: &str = "11.77.0.2";
 const NEW_CERTIFICATE: &str = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
 pub const CONTAINERD_STORE: &str = r#"{"features": {"containerd-snapshotter": true}}"#;
 
@@ -22,7 +27,8 @@ pub const USER: &str = "acme";
 pub const PASSWORD: &str = "secret";
 
 /// nginx gives the registry TLS and access control, and logs who has sent which credentials. While the file `outage`
-/// exists, it answers 503. While `layer-outage` exists, it does so for blobs only.
+/// exists, it answers 503. While `layer-outage` exists, it does so for blobs only. One host denies access with
+/// a web page, and the others as a registry does.
 const ORIGINS_CONF: &str = r#"
     daemon off;
     user root;
@@ -34,14 +40,21 @@ const ORIGINS_CONF: &str = r#"
             ~^(GET|HEAD)/v2/(?!acme/). off;
             default registry;
         }
+        map $host $denial {
+            PUBLIC_HOST '<html><body>401 Authorization Required</body></html>';
+            default '{"errors": [{"code": "UNAUTHORIZED", "message": "authentication required"}]}';
+        }
         server {
             listen ORIGINS_ADDRESS:443 ssl;
+            listen PUBLIC_ADDRESS:443 ssl;
             ssl_certificate DIRECTORY/origins.pem;
             ssl_certificate_key DIRECTORY/origins.key;
             client_max_body_size 0;
             set $failing "";
             auth_basic $realm;
             auth_basic_user_file DIRECTORY/htpasswd;
+            error_page 401 @denied;
+            location @denied { return 401 $denial; }
             location / {
                 if (-e DIRECTORY/layer-outage) { set $failing $uri; }
                 if ($failing ~ /blobs/sha) { return 503; }
@@ -64,7 +77,7 @@ pub enum Trust {
 
 pub struct RunnerFixture<'a> {
     pub sandbox: &'a Sandbox,
-    /// The registry behind both origins.
+    /// The registry behind all origins.
     pub registry: Distribution<'a>,
     _roadstead: Roadstead,
     _processes: [Process; 2],
@@ -90,9 +103,12 @@ impl<'a> RunnerFixture<'a> {
     }
 
     fn with_containerd(sandbox: &'a Sandbox, trust: Trust, start_containerd: impl Fn(&Sandbox) -> Process) -> Self {
-        sandbox.run("ip address add 10.77.0.1/24 dev lo");
-        sandbox.hosts(&format!("{ORIGINS_ADDRESS} {}\n{SERVER_ADDRESS} images.example.com", ORIGIN_HOSTS.join(" ")));
-        create_certificate(sandbox, "origins", &ORIGIN_HOSTS);
+        sandbox.run(&format!("ip address add 10.77.0.1/24 dev lo; ip address add {PUBLIC_ADDRESS}/32 dev lo"));
+        sandbox.hosts(&format!(
+            "{ORIGINS_ADDRESS} {} {PRIVATE_HOST}\n{PUBLIC_ADDRESS} {PUBLIC_HOST}\n{SERVER_ADDRESS} images.example.com",
+            ORIGIN_HOSTS.join(" ")
+        ));
+        create_certificate(sandbox, "origins", &[&ORIGIN_HOSTS[..], &[PUBLIC_HOST, PRIVATE_HOST]].concat());
         sandbox.run(&format!(
             "{NEW_CERTIFICATE} -subj /CN=company -keyout company.key -out company.pem
              {NEW_CERTIFICATE} -subj /CN=server -keyout server.key -out server.pem -CA company.pem -CAkey company.key \
@@ -168,6 +184,8 @@ fn start_origins(sandbox: &Sandbox) -> Process {
     let settings = ORIGINS_CONF
         .replace("DIRECTORY", &sandbox.path("").display().to_string())
         .replace("ORIGINS_ADDRESS", ORIGINS_ADDRESS)
+        .replace("PUBLIC_ADDRESS", PUBLIC_ADDRESS)
+        .replace("PUBLIC_HOST", PUBLIC_HOST)
         .replace("REGISTRY_ADDRESS", ADDRESS);
     sandbox.write("origins.conf", &settings);
     sandbox.write("htpasswd", &format!("{USER}:{{PLAIN}}{PASSWORD}\n"));

@@ -7,9 +7,9 @@ use roadstead_testkit::Sandbox;
 use roadstead_testkit::documentation::{Text, page};
 use serde_json::{Value, json};
 
-use super::CTR_HOSTS;
 use super::docker_in_docker::CURRENT_DOCKER;
 use super::fixture::{RunnerFixture, start_cri, trust_public_registries};
+use super::{CTR_HOSTS, cri};
 use crate::gitlab::{GITLAB_URL, start_gitlab};
 use crate::guides::installation::{follow, start_server};
 use crate::support::distribution::ACCEPT;
@@ -127,23 +127,9 @@ async fn builds_in_docker_in_docker_name_each_job_whichever_user_it_runs_as() {
     assert_eq!(runner.direct_requests(), [""; 0]);
 }
 
-/// Calls `PullImage` of the CRI, as the kubelet does with a pull secret. Returns whether it succeeded.
 fn kubelet_pulls(sandbox: &Sandbox, image: &str, login: Option<&Value>) -> bool {
-    let field = |number: u8, data: &[u8]| [&[number << 3 | 2, data.len().try_into().unwrap()], data].concat();
-    let mut message = field(1, &field(1, image.as_bytes()));
-    if let Some(login) = login {
-        let [username, password] = ["username", "password"].map(|key| login[key].as_str().unwrap().as_bytes());
-        message.extend(field(2, &[field(1, username), field(2, password)].concat()));
-    }
-    let frame = [&[0, 0, 0, 0, message.len().try_into().unwrap()], &message[..]].concat();
-    std::fs::write(sandbox.path("request"), frame).unwrap();
-
-    let headers = sandbox.run(
-        "curl -sS --http2-prior-knowledge --unix-socket /run/containerd/containerd.sock --data-binary @request \
-         -H 'content-type: application/grpc' -D - -o /dev/null http://cri/runtime.v1.ImageService/PullImage",
-    );
-    println!("{headers}");
-    headers.contains("grpc-status: 0")
+    let login = login.map(|login| ["username", "password"].map(|key| login[key].as_str().unwrap()));
+    cri::pull(sandbox, image, login).is_ok()
 }
 
 #[tokio::test(flavor = "multi_thread")]

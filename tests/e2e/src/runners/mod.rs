@@ -2,7 +2,9 @@
 
 mod attestations;
 mod buildx;
+mod cri;
 mod docker_in_docker;
+mod every_host;
 mod failures;
 mod fallback;
 mod fixture;
@@ -95,8 +97,8 @@ async fn pulls_and_builds_go_through_the_cache_and_pushes_to_the_origin() {
         |line: &&String| line.starts_with("GET") && (line.contains("/manifests/") || line.contains("/blobs/sha"));
     assert_eq!(runner.direct_requests().iter().find(is_download), None);
     assert_runner_token_stayed_secret(&runner);
-    let records = sandbox.json("roadstead audit --kind pull --output json");
-    let records = records.as_array().unwrap();
+    let events = sandbox.json("roadstead audit --kind pull --output json");
+    let records: Vec<_> = events.as_array().unwrap().iter().map(|event| &event["records"][0]).collect();
     assert!(!records.is_empty() && records.iter().all(|record| record["principal"]["name"] == "pool"), "{records:?}");
 }
 

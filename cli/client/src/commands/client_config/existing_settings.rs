@@ -6,12 +6,13 @@ use std::path::Path;
 use anyhow::Context as _;
 use roadstead_proto::text::list;
 
+use super::coverage::has_own_default;
 use super::layout::{Client, Layout};
 use super::setup::Setup;
 use crate::error::Result;
 use crate::runtimes::Machine;
-use crate::runtimes::docker::{self, DockerEngine, InsecureRegistries};
-use crate::runtimes::hosts_toml::{self, ANY_HOST, OriginTransport};
+use crate::runtimes::docker::{self, InsecureRegistries};
+use crate::runtimes::hosts_toml::{self, ANY_HOST};
 use crate::runtimes::podman::{self, PodmanSettings};
 use crate::runtimes::podman_policy::SignaturePolicy;
 
@@ -26,9 +27,9 @@ pub(super) struct Findings {
 /// The machine, and what is known from elsewhere.
 pub(super) struct ExistingSettings<'a> {
     pub(super) machine: &'a Machine,
-    pub(super) engine: Option<&'a DockerEngine>,
-    /// The hosts that an earlier run has covered. Their losses have been confirmed.
-    pub(super) confirmed: Vec<&'a str>,
+    pub(super) insecure: &'a InsecureRegistries,
+    /// What an earlier run has set up. Its losses have been confirmed.
+    pub(super) installed: Option<&'a Setup>,
     /// The hosts whose upstream has no TLS, according to the server.
     pub(super) plain_upstreams: &'a [String],
 }
@@ -40,10 +41,8 @@ impl ExistingSettings<'_> {
         match layout {
             Layout::HostFolders { certs_dir, .. } => {
                 findings.losses.extend(self.lost_default(certs_dir, setup));
-                if client == Client::Docker {
-                    let insecure = InsecureRegistries::of(&self.machine.etc, self.engine)?;
-                    findings.losses.extend(self.insecure_registries(&insecure, setup));
-                }
+                findings.losses.extend(self.insecure_networks(setup));
+                findings.warnings.extend(hosts_with_own_settings(certs_dir, setup)?);
                 if client == Client::Dind {
                     findings.losses.extend(self.insecure_registries_of_jobs(setup));
                 }
@@ -58,41 +57,40 @@ impl ExistingSettings<'_> {
     }
 
     fn new_hosts<'s>(&self, setup: &'s Setup) -> Vec<&'s str> {
-        setup.host_names().into_iter().filter(|host| !self.confirmed.contains(host)).collect()
+        let confirmed = self.installed.map(Setup::host_names).unwrap_or_default();
+        setup.host_names().into_iter().filter(|host| !confirmed.contains(host)).collect()
     }
 
     /// Clients read `_default` only for hosts without a folder of their own.
     fn lost_default(&self, certs_dir: &Path, setup: &Setup) -> Option<String> {
-        let default = certs_dir.join(ANY_HOST);
         let mut hosts = self.new_hosts(setup);
         hosts.retain(|host| !hosts_toml::folder_of(certs_dir, host).exists());
 
-        let is_in_use = default.read_dir().is_ok_and(|mut files| files.next().is_some());
-        (is_in_use && !hosts.is_empty()).then(|| {
+        let remedy =
+            if setup.covers_all_hosts() { "copy them into its own directory" } else { "skip it with --exclude" };
+        (has_own_default(certs_dir) && !hosts.is_empty()).then(|| {
             format!(
-                "The settings in {} will no longer apply to {}. To keep them for a host, skip it with --exclude.",
-                default.display(),
+                "The settings in {} will no longer apply to {}. To keep them for a host, {remedy}.",
+                certs_dir.join(ANY_HOST).display(),
                 list(&hosts)
             )
         })
     }
 
-    /// Once a host has a `hosts.toml`, Docker ignores `insecure-registries` for it.
-    fn insecure_registries(&self, insecure: &InsecureRegistries, setup: &mut Setup) -> Option<String> {
-        for host in setup.hosts.iter_mut().filter(|host| insecure.hosts.contains(&host.name)) {
-            // Docker allows both for such a host, but `hosts.toml` needs a choice. Only that choice is the server's.
-            let is_plain = self.plain_upstreams.contains(&host.name);
-            host.origin = if is_plain { OriginTransport::PlainHttp } else { OriginTransport::UnverifiedTls };
+    /// Whether a host is in one of Docker's insecure networks depends on DNS at the time of each request, so that cannot
+    /// be carried over.
+    fn insecure_networks(&self, setup: &Setup) -> Option<String> {
+        let mut hosts = self.new_hosts(setup);
+        hosts.retain(|host| !docker::is_public(host) && !self.insecure.hosts.iter().any(|listed| listed == host));
+        if setup.covers_all_hosts() && !self.installed.is_some_and(Setup::covers_all_hosts) {
+            hosts = vec!["any host"];
         }
 
-        // Whether a host is in a network depends on DNS at the time of each push, so that cannot be carried over.
-        let mut hosts = self.new_hosts(setup);
-        hosts.retain(|host| !docker::is_public(host) && !insecure.hosts.iter().any(|listed| listed == host));
-        (!insecure.networks.is_empty() && !hosts.is_empty()).then(|| {
+        (!self.insecure.networks.is_empty() && !hosts.is_empty()).then(|| {
             format!(
-                "The networks in Docker's `insecure-registries` ({}) will no longer apply to {}. If pushes to such a \
-                 host need that setting, list the host there by name.",
-                insecure.networks.join(", "),
+                "The networks in Docker's `insecure-registries` ({}) will no longer apply to {}. If a host needs that \
+                 setting, list it there by name.",
+                self.insecure.networks.join(", "),
                 list(&hosts)
             )
         })
@@ -171,4 +169,23 @@ impl ExistingSettings<'_> {
         }
         Ok(())
     }
+}
+
+/// Names the hosts that escape `_default`, because their folder cannot be given a file.
+fn hosts_with_own_settings(certs_dir: &Path, setup: &Setup) -> Result<Option<String>> {
+    if !setup.covers_all_hosts() {
+        return Ok(None);
+    }
+
+    let (covered, exempt) = (setup.host_names(), setup.exempt_hosts());
+    let mut hosts: Vec<String> = hosts_toml::host_folders(certs_dir)?.into_iter().map(|(host, _)| host).collect();
+    hosts.retain(|host| !covered.contains(&host.as_str()) && !exempt.contains(host));
+    Ok((!hosts.is_empty()).then(|| {
+        format!(
+            "Pulls from {} keep their own settings, and may bypass Roadstead. To cover such a host, remove its \
+             hosts.toml from {}, or replace its link there with a copy, and run this command again.",
+            list(&hosts),
+            certs_dir.display()
+        )
+    }))
 }

@@ -2,7 +2,6 @@
 //! virtual registry.
 
 use std::io;
-use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
@@ -11,7 +10,7 @@ use roadstead_api::{Caller, FullRegistry, Role, v1};
 use roadstead_cli_common::api::{Api, ApiError};
 use roadstead_cli_common::exit::sentence;
 use roadstead_cli_common::saved_logins::host_of;
-use roadstead_cli_common::text_forms::{shown, terminal, wrapped};
+use roadstead_cli_common::text_forms::{terminal, wrapped};
 use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::text::list;
 use roadstead_proto::text_file;
@@ -19,31 +18,34 @@ use rustix::process::geteuid;
 use serde_json::json;
 use url::Url;
 
+use super::allowlist;
+use super::coverage::Coverage;
 use super::existing_settings::{ExistingSettings, Findings};
-use super::layout::{self, Client, DIND_DIR, Layout};
+use super::layout::{self, Client, Layout};
 use super::managed_files::{FilePlan, create_public_folders, ensure_within};
-use super::setup::{CoveredHost, Options, Setup};
+use super::setup::{Options, Setup};
+use super::warnings::{self, leading, paragraphs};
 use crate::consent::Consent;
 use crate::error::{InputError, Result};
 use crate::find::{self, Named as _};
 use crate::output::{CommandOutput, cell, time};
+use crate::runtimes::docker::{DockerEngine, InsecureRegistries};
 use crate::runtimes::docker_config::DockerConfig;
-use crate::runtimes::hosts_toml::OriginTransport;
-use crate::runtimes::podman_login::unused_token_warning;
-use crate::runtimes::{Address, FileSupport, InstalledClient, Machine, Mode, buildx, containerd, docker, remote_hosts};
+use crate::runtimes::{Address, FileSupport, InstalledClient, Machine, Mode, buildx, containerd, docker, hosts_toml};
 
 pub(super) const LONG_ABOUT: &str = "\
 Configure a container client on this machine to pull through Roadstead.
 
-Pulls from every host that the registry serves then go through Roadstead under their usual names. Pushes and logins
-still go to the origin. No restart is needed.
+Pulls then go through Roadstead under their usual names, and pushes and logins still go to the origin. No restart is
+needed. Docker and containerd send every host to Roadstead, and podman those that have an upstream. A machine that is
+already configured keeps to the hosts with an upstream until you pass --all-hosts.
 
 The token that you run this command with is written to the configuration files, so use the runner's token,
-which must have the reader role. Run it again after you rotate the token or add an upstream. While the server is
-unreachable, it can switch a configured machine to fallback, but never back to enforce.
+which must have the reader role. Run it again after you rotate the token. While the server is unreachable, it can
+switch a configured machine to fallback, but never back to enforce.
 
-The command never replaces a file that it did not write. If the new files would cancel one of the machine's settings
-for a host, it carries that setting over, or names it and asks for confirmation.";
+The command never replaces a file that it did not write, but may add entries to podman's policy.json. If the new files
+would cancel one of the machine's settings, it carries that setting over, or names it and asks for confirmation.";
 
 const OTHER_USERS: &str =
     "Other users who have configured podman have their own files. Run this command as each of them.";
@@ -75,6 +77,13 @@ pub(super) struct InstallFlags {
     /// Do not send pulls from this host through Roadstead; can be repeated
     #[arg(long, value_name = "HOST")]
     exclude: Vec<Namespace>,
+    /// Configure this host although it has no upstream, so that Docker can push to it in `enforce` mode, or podman pulls
+    /// from it through Roadstead; can be repeated
+    #[arg(long, value_name = "HOST")]
+    include: Vec<Namespace>,
+    /// Cover every host on a machine that is already configured; asks first, and lists what would stop
+    #[arg(long, conflicts_with = "no_token")]
+    all_hosts: bool,
     /// Do not store a token, because the registry allows anonymous pulls or jobs bring their own tokens
     #[arg(long)]
     no_token: bool,
@@ -103,12 +112,13 @@ pub(super) struct RemoveFlags {
     target: Target,
 }
 
-/// What the server says. It is untrusted input for files that root writes, so the prefix and the hosts are validated.
+/// What the server says. It is untrusted input for files that root writes, so the prefix is validated.
 struct ServerAnswer {
     registry: FullRegistry,
     address: Address,
-    hosts: Vec<Namespace>,
-    /// The hosts whose upstream has no TLS.
+    /// For podman, see [`Setup::allowlist`].
+    allowlist: Option<Vec<String>>,
+    /// For Docker-in-Docker, the hosts whose upstream has no TLS.
     plain_upstreams: Vec<String>,
     /// The owner of the token. `None` for `--no-token`.
     token_owner: Option<Caller>,
@@ -121,7 +131,7 @@ pub(super) async fn install(
     authorities: Option<&Path>,
     host: Machine,
 ) -> Result {
-    let InstallFlags { client, target, mode, exclude, no_token, consent } = flags;
+    let InstallFlags { client, target, mode, exclude, include, all_hosts, no_token, consent } = flags;
     let machine = target.machine(host)?;
     let layout = Layout::of(*client, &machine)?;
     let installed = Setup::read(layout.setup_folder()).context(CANNOT_READ)?;
@@ -137,6 +147,7 @@ pub(super) async fn install(
         authorities: authorities.map(read_certificates).transpose()?,
         registry: registry.map(str::to_owned),
         excluded: exclude.iter().map(Namespace::to_string).collect(),
+        included: include.iter().map(Namespace::to_string).collect(),
     };
     let answer = match ask_server(api, flags, registry).await {
         Ok(answer) => answer,
@@ -151,35 +162,57 @@ pub(super) async fn install(
         }
     };
 
-    // This is no error, so that machines still boot after an upstream has been deleted.
-    let served = remote_hosts(&answer.registry);
-    for host in exclude.iter().filter(|host| !served.contains(host)) {
-        warnings.push(format!("`--exclude {host}` has no effect, because the registry does not serve that host."));
-    }
-
     // A company's CA may be only in this machine's trust store. All of the store is copied, so that the files still
     // work when the server gets a certificate from another of its CAs.
     let is_other_system = client.runtime().is_none() || (machine.is_image && machine.root != Path::new("/"));
     let needs_authorities = is_other_system && !answer.address.is_plain_http;
 
-    let covered = |host: &Namespace| CoveredHost { name: host.to_string(), origin: OriginTransport::Tls };
+    let engine = running.as_ref().and_then(|client| client.engine.as_ref());
+    let insecure =
+        if *client == Client::Docker { InsecureRegistries::of(&machine.etc, engine)? } else { Default::default() };
+    let coverage = Coverage { client: *client, layout: &layout, installed: installed.as_ref(), insecure: &insecure };
+
     let mut setup = Setup {
-        options,
         mode: *mode,
         registry_id: answer.address.registry,
         prefix: answer.address.path.clone(),
-        hosts: answer.hosts.iter().map(covered).collect(),
+        hosts: Vec::new(),
+        all_hosts: *all_hosts || coverage.has_all_hosts_by_default(options.has_token),
+        knows_referrers: engine.is_some_and(DockerEngine::knows_referrers),
+        allowlist: answer.allowlist.clone(),
         credential_helpers: Vec::new(),
         system_authorities: needs_authorities.then(system_authorities).flatten(),
+        options,
     };
+    setup.hosts = coverage.hosts(&setup, &answer.registry)?;
+    if setup.covers_all_hosts() && matches!(layout, Layout::HostFolders { .. }) {
+        let mirror = setup.address().mirror();
+        ensure!(
+            hosts_toml::has_direct_entry(api, &mirror).await?,
+            "nothing was changed: the server does not answer below {mirror}/_direct/, which clients need for private \
+             images. Upgrade the server first, or let its proxy pass on that path"
+        );
+    }
+
     let existing = ExistingSettings {
         machine: &machine,
-        engine: running.as_ref().and_then(|client| client.engine.as_ref()),
-        confirmed: installed.as_ref().map(Setup::host_names).unwrap_or_default(),
+        insecure: &insecure,
+        installed: installed.as_ref(),
         plain_upstreams: &answer.plain_upstreams,
     };
     let Findings { mut losses, warnings: of_settings } = existing.carry_over(*client, &layout, &mut setup)?;
     warnings.extend(of_settings);
+
+    // A new machine is only told of these limits. One that is configured has not had them so far, and must confirm them.
+    let mut notices = warnings::new_limits(*client, &layout, &setup, installed.as_ref());
+    let is_extension = setup.covers_all_hosts() && !installed.as_ref().is_some_and(Setup::covers_all_hosts);
+    if is_extension && coverage.is_configured() {
+        losses.extend(warnings::dependency_on_server(&layout, &setup));
+        losses.extend(notices.iter().cloned());
+        if target.dry_run {
+            notices.clear();
+        }
+    }
 
     let mut files = Vec::new();
     if let Layout::Podman { is_for_user, .. } = layout
@@ -213,14 +246,21 @@ pub(super) async fn install(
     if answer.registry.needs_token && !setup.options.has_token {
         warnings.push("The registry needs a token, so pulls fail unless the job brings its own.".to_owned());
     }
-    warnings.extend(job_token_warning(*client, &setup, *mode));
-    warnings.extend(general_warnings(&setup, *client, &layout, &machine));
-    warnings.extend(dependency_warnings(&setup, *client, &machine));
-    let text = format!("{}\n{}{}", plan.describe(target.dry_run), summary(&setup, &answer), paragraphs(&warnings));
-    Ok(CommandOutput::new(
-        text,
-        json!({"files": plan, "mode": mode, "hosts": setup.host_names(), "warnings": warnings}),
-    ))
+    warnings.extend(warnings::of_job_tokens(*client, &setup, *mode));
+    warnings.extend(warnings::of_setup(&setup, *client, &layout, &machine));
+    warnings.extend(warnings::of_dependencies(&setup, *client, &machine));
+
+    let changes = plan.describe(target.dry_run);
+    let text =
+        format!("{}{changes}\n{}{}", leading(&notices), summary(&setup, &layout, &answer), paragraphs(&warnings));
+    let json = json!({
+        "files": plan,
+        "mode": mode,
+        "hosts": setup.host_names(),
+        "all_hosts": setup.covers_all_hosts(),
+        "warnings": ([notices, warnings].concat()),
+    });
+    Ok(CommandOutput::new(text, json))
 }
 
 async fn ask_server(api: &Api, flags: &InstallFlags, registry: Option<&str>) -> Result<ServerAnswer> {
@@ -239,8 +279,10 @@ async fn ask_server(api: &Api, flags: &InstallFlags, registry: Option<&str>) -> 
         address.url
     );
 
-    let hosts = served_hosts(&registry, &flags.exclude)?;
-    Ok(ServerAnswer { registry, address, hosts, plain_upstreams: plain_upstreams(api).await?, token_owner })
+    let needs_allowlist = flags.client == Client::Podman && token_owner.is_some();
+    let allowlist = if needs_allowlist { allowlist::fetch(api, &registry).await? } else { None };
+    let plain_upstreams = if flags.client == Client::Dind { plain_upstreams(api).await? } else { Vec::new() };
+    Ok(ServerAnswer { registry, address, allowlist, plain_upstreams, token_owner })
 }
 
 /// Lets configuration management switch to `fallback` while the server is down. It never switches back, because a run
@@ -260,7 +302,7 @@ fn switch_in_outage(
     let is_dry_run = flags.target.dry_run;
     let mode = if installed.mode == Mode::Fallback { Mode::Fallback } else { flags.mode };
 
-    if !is_outage || installed.options != *options {
+    if !is_outage || installed.options != *options || (flags.all_hosts && !installed.all_hosts) {
         if mode != flags.mode {
             return Err(error.context("nothing was changed, and the mode stays fallback"));
         }
@@ -277,7 +319,7 @@ fn switch_in_outage(
                     back, run this command again.";
         warnings.push(text.to_owned());
     }
-    warnings.extend(job_token_warning(flags.client, &installed, mode));
+    warnings.extend(warnings::of_job_tokens(flags.client, &installed, mode));
 
     let plan = set_mode(machine, layout, installed, mode, is_dry_run)?;
     let text = format!("{}\nMode      {}\n{}", plan.describe(is_dry_run), meaning(mode), paragraphs(&warnings));
@@ -291,7 +333,7 @@ pub(super) fn switch(flags: &ModeFlags, host: Machine, say: impl Fn(CommandOutpu
     let machine = target.machine(host)?;
 
     let (mut clients, mut plans, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut of_root, mut failures) = (Vec::new(), Vec::new());
+    let (mut notices, mut of_root, mut failures) = (Vec::new(), Vec::new(), Vec::new());
     for (other, layout) in Layout::all(&machine) {
         if client.is_some_and(|client| client != other) {
             continue;
@@ -301,7 +343,13 @@ pub(super) fn switch(flags: &ModeFlags, host: Machine, say: impl Fn(CommandOutpu
             Ok(Some((setup, plan))) => {
                 clients.push(other.name());
                 plans.push(plan);
-                warnings.extend(job_token_warning(other, &setup, *mode));
+                notices.extend(warnings::new_limits(
+                    other,
+                    &layout,
+                    &Setup { mode: *mode, ..setup.clone() },
+                    Some(&setup),
+                ));
+                warnings.extend(warnings::of_job_tokens(other, &setup, *mode));
             }
             Err(error) if is_permission_denied(&error) => of_root.push(other.name()),
             Err(error) => failures.push(format!("{} was not switched: {}", other.name(), sentence(&*error))),
@@ -323,7 +371,9 @@ pub(super) fn switch(flags: &ModeFlags, host: Machine, say: impl Fn(CommandOutpu
     if !clients.is_empty() {
         let plan = FilePlan::joined(plans);
         let (changes, names) = (plan.describe(target.dry_run), clients.join(", "));
-        let text = format!("{changes}\nClients   {names}\nMode      {}\n{}", meaning(*mode), paragraphs(&warnings));
+        let (first, last) = (leading(&notices), paragraphs(&warnings));
+        let text = format!("{first}{changes}\nClients   {names}\nMode      {}\n{last}", meaning(*mode));
+        let warnings = [notices, warnings].concat();
         say(CommandOutput::new(text, json!({"files": plan, "mode": mode, "clients": clients, "warnings": warnings})));
     } else if failures.is_empty() {
         bail!(
@@ -354,23 +404,8 @@ fn is_permission_denied(error: &anyhow::Error) -> bool {
     cause.is_some_and(|cause| cause.kind() == io::ErrorKind::PermissionDenied) && !geteuid().is_root()
 }
 
-fn job_token_warning(client: Client, setup: &Setup, mode: Mode) -> Option<String> {
-    let text = match mode {
-        Mode::Enforce => {
-            "To keep job tokens from the origins, containerd no longer contacts these hosts at all. Pushes to them \
-             with ctr or nerdctl fail on this machine."
-        }
-        Mode::Fallback => {
-            "If a runner gives this node job tokens in DOCKER_AUTH_CONFIG, remove that line from its configuration \
-             first. In fallback mode, containerd sends those tokens to the origins, and pulls fail where an origin \
-             rejects them."
-        }
-    };
-    client.may_forward_job_tokens(setup).then(|| text.to_owned())
-}
-
 fn set_mode(machine: &Machine, layout: &Layout, installed: Setup, mode: Mode, is_dry_run: bool) -> Result<FilePlan> {
-    let plan = FilePlan::new(&machine.root, layout.files(&Setup { mode, ..installed })?, Vec::new())?;
+    let plan = FilePlan::new(&machine.root, layout.files(&Setup { mode, ..installed })?, layout.candidates()?)?;
     if !is_dry_run {
         plan.apply()?;
     }
@@ -384,7 +419,7 @@ pub(super) fn remove(RemoveFlags { client, target }: &RemoveFlags, host: Machine
     if *client == Client::Podman {
         candidates.extend(layout::removable_helpers(&machine));
     }
-    let plan = FilePlan::new(&machine.root, Vec::new(), candidates)?;
+    let plan = FilePlan::new(&machine.root, layout.policy_files(None)?, candidates)?;
 
     if !target.dry_run {
         if let Some(config) = docker_config(*client, &machine)?
@@ -434,19 +469,6 @@ async fn runner_token(api: &Api) -> Result<Caller> {
         cell(&caller.name)
     );
     Ok(caller)
-}
-
-/// The hosts that the registry serves, without the excluded ones.
-fn served_hosts(registry: &FullRegistry, excluded: &[Namespace]) -> Result<Vec<Namespace>> {
-    let mut hosts = remote_hosts(registry);
-    hosts.retain(|host| !excluded.iter().any(|other| other.is_same_registry(host)));
-    ensure!(
-        !hosts.is_empty(),
-        "registry `{}` serves no host that could be configured; add an upstream with `roadstead upstream create`, \
-         or name the host that an existing one mirrors with `roadstead upstream update UPSTREAM --stands-for HOST`",
-        cell(registry.name())
-    );
-    Ok(hosts)
 }
 
 async fn plain_upstreams(api: &Api) -> Result<Vec<String>> {
@@ -516,98 +538,19 @@ fn meaning(mode: Mode) -> &'static str {
     }
 }
 
-fn summary(setup: &Setup, ServerAnswer { registry, token_owner, .. }: &ServerAnswer) -> String {
+fn summary(setup: &Setup, layout: &Layout, ServerAnswer { registry, token_owner, .. }: &ServerAnswer) -> String {
     let token = match token_owner {
         Some(Caller { name, expires_at: Some(end), .. }) => format!("{}, valid until {} UTC", cell(name), time(end)),
         Some(Caller { name, .. }) => cell(name),
         None => "none".to_owned(),
     };
-    let hosts = wrapped(&setup.host_names().join(", "), terminal::text_width().saturating_sub(10)).join("\n          ");
+    let has_all_hosts = setup.covers_all_hosts() && matches!(layout, Layout::HostFolders { .. });
+    let hosts = match &setup.options.excluded[..] {
+        [] if has_all_hosts => "all".to_owned(),
+        excluded if has_all_hosts => format!("all except {}", list(excluded)),
+        _ => setup.host_names().join(", "),
+    };
+    let hosts = wrapped(&hosts, terminal::text_width().saturating_sub(10)).join("\n          ");
     let (registry, mode) = (cell(registry.name()), meaning(setup.mode));
     format!("Registry  {registry}\nHosts     {hosts}\nToken     {token}\nMode      {mode}\n")
-}
-
-fn paragraphs(warnings: &[String]) -> String {
-    let lines = warnings.iter().map(|warning| wrapped(&format!("Warning: {}", shown(warning)), terminal::text_width()));
-    lines.map(|lines| format!("\n{}\n", lines.join("\n"))).collect()
-}
-
-fn general_warnings(setup: &Setup, client: Client, layout: &Layout, machine: &Machine) -> Vec<String> {
-    let address = setup.address();
-    let of_mode = match setup.mode {
-        Mode::Enforce => {
-            "A job's own credentials no longer give access to private images on these hosts. To keep using them, \
-             exclude the host with --exclude, or add an upstream that can read the images."
-        }
-        Mode::Fallback => {
-            "Rules, checks and recalls can be bypassed on this machine. To enforce them, use `--mode enforce`."
-        }
-    };
-    let mut warnings = vec![of_mode.to_owned()];
-
-    if let Some(token) = setup.token() {
-        if address.is_plain_http && !address.is_loopback {
-            warnings.push("The server does not use TLS, so the token is sent unencrypted.".to_owned());
-        }
-        if client == Client::Podman {
-            warnings.push("The token is stored per user. Run this command as each user that pulls images.".to_owned());
-            warnings.extend(unused_token_warning(&machine.auth_files, &address.prefix(), &token));
-        }
-    }
-
-    match layout {
-        Layout::HostFolders { .. } if client == Client::Dind => warnings.push(format!(
-            "This applies only to containers that mount /etc/{DIND_DIR} at /etc/{}, where jobs then cannot write. \
-             Docker 28 and later read the files for builds, and then ignore a job's `--registry-mirror`. `docker pull` \
-             and `docker run` bypass Roadstead unless the job's engine has the containerd image store, and so do all \
-             pulls of earlier versions.",
-            docker::CERTS_DIR
-        )),
-        Layout::Buildx { final_folder, .. } if setup.mode == Mode::Enforce => warnings.push(format!(
-            "This applies only to new builders. They still fall back to the origin unless the jobs have this variable: \
-             {}={}. With it, `docker build` no longer finds base images that exist only on this machine.",
-            buildx::POLICY_VARIABLE,
-            final_folder.join(buildx::POLICY_FILE).display()
-        )),
-        Layout::Buildx { .. } => warnings.push("This applies only to new builders.".to_owned()),
-        Layout::HostFolders { .. } | Layout::Podman { .. } => {}
-    }
-    warnings
-}
-
-/// Warns if the machine could need Roadstead in order to start Roadstead, or to start any pod.
-fn dependency_warnings(setup: &Setup, client: Client, machine: &Machine) -> Vec<String> {
-    let mut warnings = Vec::new();
-    if setup.mode != Mode::Enforce || client.runtime().is_none() {
-        return warnings;
-    }
-
-    if client == Client::Containerd
-        && let Some(image) = containerd::pause_image(machine)
-        && let Some(host) = setup.host_names().into_iter().find(|host| *host == image.host)
-    {
-        let when = if setup.options.has_token {
-            "while Roadstead is down"
-        } else {
-            "while Roadstead is down or requires a token"
-        };
-        warnings.push(format!(
-            "Every pod needs the pause image, {}. Unless it is already on this machine, no pod can start {when}. \
-             Use `--exclude {host}`, and also exclude the hosts of the network plugin and, if it \
-             runs in this cluster, of Roadstead's own image.",
-            image.name
-        ));
-    }
-    if !machine.is_image && is_this_machine(&setup.options.url) {
-        let text = "Roadstead runs on this machine. If it runs in a container, exclude the host of its own image with \
-                    --exclude, or the machine would need Roadstead in order to start Roadstead.";
-        warnings.push(text.to_owned());
-    }
-    warnings
-}
-
-/// Only an address of this machine can be bound.
-fn is_this_machine(url: &Url) -> bool {
-    let addresses = url.socket_addrs(|| None).unwrap_or_default();
-    addresses.iter().any(|address| UdpSocket::bind((address.ip(), 0)).is_ok())
 }

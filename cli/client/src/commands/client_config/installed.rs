@@ -5,12 +5,15 @@ use std::io;
 use std::path::Path;
 
 use anyhow::Context as _;
+use roadstead_api::FullRegistry;
+use roadstead_cli_common::api::Api;
 use roadstead_cli_common::connection::{Connection, ServerAccess};
 use roadstead_cli_common::exit::progress;
 use roadstead_proto::configuration::secret::Secret;
 use url::Url;
 
-use super::layout::{Client, Layout};
+use super::allowlist;
+use super::layout::{Client, Layout, scopes_for_podman};
 use super::setup::Setup;
 use crate::error::Result;
 use crate::runtimes::{HostRoute, Machine, Mode, Runtime, hosts_toml};
@@ -82,15 +85,58 @@ pub(crate) fn routes(runtime: Runtime, machine: &Machine, host: &str) -> Option<
         login: None,
         setting: hosts_toml::FILE_NAME,
         sends_host: true,
+        has_direct_entry: setup.mode == Mode::Enforce && setup.options.has_token,
     };
-    Some(setup.host_names().into_iter().map(route).collect())
+    let any_host = setup.covers_all_hosts().then_some(hosts_toml::ANY_HOST);
+    Some(setup.host_names().into_iter().chain(any_host).map(route).collect())
 }
 
-/// The names and tokens of the configured clients that run in containers, where `doctor` cannot ask them.
-pub(crate) fn container_tokens(machine: &Machine) -> Vec<(&'static str, Secret)> {
-    let token_of = |(client, layout): (Client, Layout)| {
-        let setup = Setup::read(layout.setup_folder()).ok()??;
-        Some((client.name(), setup.token()?))
+/// Whether an enforcing podman was configured for other rules than the server has now.
+pub(crate) async fn is_allowlist_outdated(api: &Api, machine: &Machine, registries: &[FullRegistry]) -> Result<bool> {
+    let Ok(layout) = Layout::of(Client::Podman, machine) else { return Ok(false) };
+    let Some(setup) = Setup::read_without_token(layout.setup_folder())? else { return Ok(false) };
+    let Some(registry) = registries.iter().find(|registry| registry.common.id == setup.registry_id) else {
+        return Ok(false);
     };
-    Layout::all(machine).filter(|(client, _)| client.runtime().is_none()).filter_map(token_of).collect()
+    if setup.mode != Mode::Enforce || !setup.covers_all_hosts() || setup.address().host != api.host() {
+        return Ok(false);
+    }
+
+    let current = Setup { allowlist: allowlist::fetch(api, registry).await?, ..setup.clone() };
+    Ok(scopes_for_podman(&current) != scopes_for_podman(&setup))
+}
+
+/// Whether a client was configured with `--no-token`.
+pub(crate) fn is_without_token(runtime: Runtime, machine: &Machine) -> bool {
+    let mut layouts = Layout::all(machine).filter(|(client, _)| client.runtime() == Some(runtime));
+    layouts.any(|(_, layout)| {
+        matches!(Setup::read_without_token(layout.setup_folder()), Ok(Some(setup)) if !setup.options.has_token)
+    })
+}
+
+/// A configured client that runs in a container, where `doctor` cannot ask it.
+pub(crate) struct ContainerClient {
+    pub(crate) name: &'static str,
+    pub(crate) mode: Mode,
+    pub(crate) has_token: bool,
+    /// `None` if there is none, or if this user cannot read it.
+    pub(crate) token: Option<Secret>,
+    pub(crate) covers_all_hosts: bool,
+    pub(crate) excluded: Vec<String>,
+}
+
+pub(crate) fn container_clients(machine: &Machine) -> Vec<ContainerClient> {
+    let read = |(client, layout): (Client, Layout)| {
+        let folder = layout.setup_folder();
+        let setup = Setup::read(folder).or_else(|_| Setup::read_without_token(folder)).ok()??;
+        Some(ContainerClient {
+            name: client.name(),
+            mode: setup.mode,
+            has_token: setup.options.has_token,
+            token: setup.token(),
+            covers_all_hosts: setup.covers_all_hosts(),
+            excluded: setup.options.excluded,
+        })
+    };
+    Layout::all(machine).filter(|(client, _)| client.runtime().is_none()).filter_map(read).collect()
 }

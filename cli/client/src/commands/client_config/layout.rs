@@ -8,16 +8,19 @@ use rustix::process::geteuid;
 use serde_json::json;
 
 use super::managed_files::{MARKER, ManagedFile};
+use super::policy_files;
 use super::setup::{self, CoveredHost, Setup};
 use crate::error::Result;
-use crate::runtimes::hosts_toml::{self, HostsToml, OriginTls};
-use crate::runtimes::{Machine, Mode, Runtime, buildx, containerd, docker, entries, podman, runner_login};
+use crate::runtimes::hosts_toml::{self, ANY_HOST, EXCLUSION_FILE, EXCLUSION_TEXT, HostsToml, OriginTransport};
+use crate::runtimes::{
+    Machine, Mode, Runtime, buildx, containerd, docker, entries, podman, podman_policy, runner_login,
+};
 
 /// The copy of the server's CA. In a host's folder, the extension `.crt` would also make it a CA of the origin.
 const CA_FILE: &str = "roadstead-ca.pem";
 /// The copy in the folder of the server's own host, which clients find by its extension.
 const SERVER_CA_FILE: &str = "roadstead-ca.crt";
-const HOST_FILES: [&str; 3] = [hosts_toml::FILE_NAME, CA_FILE, SERVER_CA_FILE];
+const HOST_FILES: [&str; 4] = [hosts_toml::FILE_NAME, CA_FILE, SERVER_CA_FILE, EXCLUSION_FILE];
 /// The folder that becomes `/etc/docker/certs.d` in a Docker-in-Docker container, relative to `/etc`. The rest of
 /// `/etc/docker` belongs to the job, because a `daemon.json` would change how it builds and what it pushes.
 pub(super) const DIND_DIR: &str = "docker-in-docker/certs.d";
@@ -69,7 +72,13 @@ pub(super) enum Layout {
     /// Docker and containerd have a folder for each host.
     HostFolders { certs_dir: PathBuf, client: Client },
     /// podman's login always belongs to a user, even if the rest of its configuration applies to all users.
-    Podman { config_dir: PathBuf, is_for_user: bool, login_file: PathBuf },
+    Podman {
+        config_dir: PathBuf,
+        is_for_user: bool,
+        login_file: PathBuf,
+        /// The places of the policies that the user may change. The user's own comes first.
+        policies: Vec<PathBuf>,
+    },
     Buildx {
         folder: PathBuf,
         /// The path of `folder` on the running machine, which differs while a machine image is built.
@@ -89,7 +98,9 @@ impl Layout {
                 let user_dir = machine.home.as_ref().context(NO_HOME)?.join(podman::USER_DIR);
                 let is_root = machine.is_image || geteuid().is_root();
                 let is_for_user = !is_root || podman::ignores_system_files(machine);
+                let system_policy = is_root.then(|| podman_policy::system_file(machine));
                 Self::Podman {
+                    policies: podman_policy::user_file(machine).into_iter().chain(system_policy).collect(),
                     login_file: user_dir.join(runner_login::FILE_NAME),
                     config_dir: if is_for_user { user_dir } else { machine.etc.join("containers") },
                     is_for_user,
@@ -128,6 +139,7 @@ impl Layout {
             Self::Podman { config_dir, login_file, .. } => podman_files(setup, config_dir, login_file),
             Self::Buildx { folder, final_folder } => buildx_files(setup, folder, final_folder),
         };
+        files.extend(self.policy_files(scopes_for_podman(setup).as_deref())?);
         files.extend(setup.files(self.setup_folder()));
 
         if matches!(self, Self::Podman { is_for_user: true, .. } | Self::Buildx { .. }) {
@@ -136,12 +148,37 @@ impl Layout {
         Ok(files)
     }
 
+    /// The policies of podman that a setup changes, if it refuses other hosts.
+    pub(super) fn editable_policies(&self) -> Vec<&PathBuf> {
+        let Self::Podman { policies, is_for_user, .. } = self else { return Vec::new() };
+        let in_use = policies.iter().filter(|policy| policy.exists()).take(if *is_for_user { 1 } else { usize::MAX });
+        in_use.filter(|policy| policy_files::is_editable(policy)).collect()
+    }
+
+    /// The files that make podman refuse all images outside the `kept` scopes. Without `kept`, they undo that.
+    pub(super) fn policy_files(&self, kept: Option<&[String]>) -> Result<Vec<ManagedFile>> {
+        let Self::Podman { policies, .. } = self else { return Ok(Vec::new()) };
+
+        let editable = self.editable_policies();
+        let mut files = Vec::new();
+        for policy in policies {
+            files.extend(policy_files::files(policy, kept.filter(|_| editable.contains(&policy)))?);
+        }
+        Ok(files)
+    }
+
     /// The paths at which an earlier run may have written a file, in the order in which they can be removed.
     pub(super) fn candidates(&self) -> Result<Vec<PathBuf>> {
         let mut paths = match self {
-            Self::HostFolders { certs_dir, .. } => in_each_folder(certs_dir, &HOST_FILES)?,
-            Self::Podman { config_dir, login_file, .. } => {
+            Self::HostFolders { certs_dir, .. } => {
+                // Otherwise, a host would fall to `_default` for a moment.
+                let mut paths = in_each_folder(certs_dir, &HOST_FILES)?;
+                paths.sort_by_key(|path| !path.starts_with(certs_dir.join(ANY_HOST)));
+                paths
+            }
+            Self::Podman { config_dir, login_file, policies, .. } => {
                 let mut paths = vec![config_dir.join(podman::DROP_IN), login_file.clone()];
+                paths.extend(policies.iter().map(|policy| policy_files::record_of(policy)));
                 paths.extend(in_each_folder(&config_dir.join("certs.d"), &[SERVER_CA_FILE])?);
                 paths
             }
@@ -166,7 +203,13 @@ fn server_ca(setup: &Setup, certs_dir: &Path) -> Option<ManagedFile> {
 
 fn host_folders(setup: &Setup, certs_dir: &Path, client: Client) -> Result<Vec<ManagedFile>> {
     let mut files = Vec::from_iter(server_ca(setup, certs_dir));
-    for CoveredHost { name, origin } in &setup.hosts {
+    let mut hosts = setup.hosts.clone();
+    if setup.covers_all_hosts() {
+        files.extend(setup.exempt_hosts().iter().filter_map(|host| exclusion(certs_dir, host)));
+        hosts.push(CoveredHost { name: ANY_HOST.to_owned(), origin: OriginTransport::Tls });
+    }
+
+    for CoveredHost { name, origin } in &hosts {
         let folder = hosts_toml::folder_of(certs_dir, name);
         if folder.is_symlink() {
             bail!(
@@ -178,24 +221,52 @@ fn host_folders(setup: &Setup, certs_dir: &Path, client: Client) -> Result<Vec<M
 
         let mut hosts = HostsToml {
             origin_transport: *origin,
-            origin_tls: OriginTls::in_folder(&folder)?,
+            knows_referrers: setup.knows_referrers,
             token: setup.token(),
             mode: setup.mode,
-            ..HostsToml::enforced(name, &setup.address().mirror())
+            ..HostsToml::enforced(name, &setup.address().mirror()).with_certificates_in(&folder)?
         };
         if setup.mode == Mode::Enforce && client.may_forward_job_tokens(setup) {
             hosts = hosts.without_origin();
         }
 
         // Each folder has its own copy of the CA, so that it also works where it is mounted into a container.
+        let mut in_folder = Vec::new();
         if let Some(pem) = setup.authorities() {
-            files.push(ManagedFile::commented(folder.join(CA_FILE), &pem).for_one_host());
+            in_folder.push(ManagedFile::commented(folder.join(CA_FILE), &pem));
             hosts.mirror_ca = Some(CA_FILE);
         }
-        let file = ManagedFile::commented(folder.join(hosts_toml::FILE_NAME), &hosts.to_string()).for_one_host();
-        files.push(if hosts.token.is_some() { file.secret() } else { file });
+        let file = ManagedFile::commented(folder.join(hosts_toml::FILE_NAME), &hosts.to_string());
+        in_folder.push(if hosts.token.is_some() { file.secret() } else { file });
+        files.extend(in_folder.into_iter().map(|file| if name == ANY_HOST { file } else { file.for_one_host() }));
     }
     Ok(files)
+}
+
+/// Keeps `_default` from applying to `host`. A link does so already, and may lead to another host's folder.
+fn exclusion(certs_dir: &Path, host: &str) -> Option<ManagedFile> {
+    let folder = hosts_toml::folder_of(certs_dir, host);
+    (!folder.is_symlink()).then(|| ManagedFile::commented(folder.join(EXCLUSION_FILE), EXCLUSION_TEXT))
+}
+
+/// The scopes outside which podman must refuse all images. `None` if it should refuse none.
+pub(super) fn scopes_for_podman(setup: &Setup) -> Option<Vec<String>> {
+    let allowed = setup.allowlist.as_ref()?;
+    if setup.mode != Mode::Enforce || !setup.covers_all_hosts() {
+        return None;
+    }
+
+    // For the hosts that it serves, Roadstead applies the rules itself.
+    let hosts = setup.host_names();
+    let on_other_hosts = allowed.iter().filter(|scope| !hosts.contains(&scope.split('/').next().unwrap_or_default()));
+    Some(
+        hosts
+            .iter()
+            .map(|host| (*host).to_owned())
+            .chain(setup.exempt_hosts())
+            .chain(on_other_hosts.cloned())
+            .collect(),
+    )
 }
 
 fn podman_files(setup: &Setup, config_dir: &Path, login_file: &Path) -> Vec<ManagedFile> {
@@ -226,8 +297,17 @@ fn buildx_files(setup: &Setup, folder: &Path, final_folder: &Path) -> Vec<Manage
     let settings = buildx::buildkitd_toml(&address, &hosts, authorities.as_deref());
     files.push(ManagedFile::commented(folder.join(buildx::SETTINGS_FILE), &settings));
 
+    // `fallback` has no rules, so that the variable that names the policy can stay set in both modes.
+    let mut rules = Vec::new();
+    if setup.mode == Mode::Enforce {
+        rules = buildx::rules_for_hosts(&address, &hosts);
+        if setup.covers_all_hosts() {
+            rules.extend(buildx::rules_for_other_hosts(&address, &setup.exempt_hosts()));
+        }
+    }
+
     // JSON has no comments, but Buildx ignores unknown keys.
-    let policy = json!({"//": MARKER, "rules": buildx::policy_rules(&address, &hosts, setup.mode)});
+    let policy = json!({"//": MARKER, "rules": rules});
     files.push(ManagedFile::verbatim(folder.join(buildx::POLICY_FILE), format!("{policy:#}\n")));
     files
 }

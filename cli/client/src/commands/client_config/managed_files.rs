@@ -1,4 +1,5 @@
-//! Brings a set of files to a desired state, and touches only files that this command has written.
+//! Brings a set of files to a desired state. It replaces and removes only files that this command has written, unless a
+//! file is declared as an edit of someone else's.
 
 use std::fs::{self, Permissions};
 use std::io::{self, Write as _};
@@ -26,6 +27,7 @@ pub(super) struct ManagedFile {
     mode: u32,
     is_in_home: bool,
     is_for_one_host: bool,
+    is_edit: bool,
 }
 
 impl ManagedFile {
@@ -36,7 +38,13 @@ impl ManagedFile {
 
     /// A file whose content already has the [`MARKER`].
     pub(super) fn verbatim(path: PathBuf, content: String) -> Self {
-        Self { path, content, mode: WORLD_READABLE, is_in_home: false, is_for_one_host: false }
+        Self { path, content, mode: WORLD_READABLE, is_in_home: false, is_for_one_host: false, is_edit: false }
+    }
+
+    /// Someone else's file with new content, which was derived from its current one. It keeps its permissions.
+    pub(super) fn edited(path: PathBuf, content: String) -> io::Result<Self> {
+        let mode = fs::metadata(&path)?.permissions().mode() & 0o777;
+        Ok(Self { mode, is_edit: true, ..Self::verbatim(path, content) })
     }
 
     /// Makes the file readable only by its owner.
@@ -115,6 +123,11 @@ impl Existing {
     }
 }
 
+/// Whether this command has written the file at `path`.
+pub(super) fn is_managed(path: &Path) -> bool {
+    matches!(Existing::at(path), Ok(Existing::Managed { .. }))
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Action {
@@ -151,6 +164,7 @@ impl FilePlan {
                 Existing::Nothing => Action::Create,
                 Existing::Managed { content, mode } if content == file.content && mode == file.mode => Action::Keep,
                 Existing::Managed { .. } => Action::Update,
+                Existing::Foreign if file.is_edit => Action::Update,
                 Existing::Foreign => {
                     foreign.push(file);
                     continue;

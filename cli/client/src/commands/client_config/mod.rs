@@ -1,12 +1,16 @@
 //! `roadstead client-config`: makes a container client pull through this server, without changing image names.
 
+mod allowlist;
+mod coverage;
 mod existing_settings;
 mod install;
 pub(crate) mod installed;
 mod layout;
 mod managed_files;
+mod policy_files;
 mod setup;
 mod snippet;
+mod warnings;
 
 use std::ffi::OsString;
 use std::path::Path;

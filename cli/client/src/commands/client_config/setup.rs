@@ -4,12 +4,14 @@
 //! in another mode while the server is down, and `doctor` can find the server. All users can read it. The token is
 //! therefore in a second file, which only its owner can read.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
 use anyhow::Context as _;
 use roadstead_cli_common::connection::{Connection, TokenSource};
 use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::text_file;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -33,7 +35,17 @@ pub(super) struct Setup {
     pub(super) registry_id: u64,
     /// Its path prefix, such as `all`.
     pub(super) prefix: String,
+    /// The hosts that the files name.
     pub(super) hosts: Vec<CoveredHost>,
+    /// Whether the files should apply to all other hosts too. See [`Self::covers_all_hosts`].
+    #[serde(default)]
+    pub(super) all_hosts: bool,
+    /// Whether the client is a Docker that knows the capability `referrers`.
+    #[serde(default)]
+    pub(super) knows_referrers: bool,
+    /// For podman, what the rules allow on other hosts. `None` unless they deny the rest.
+    #[serde(default)]
+    pub(super) allowlist: Option<Vec<String>>,
     /// For podman, the credential helpers that the machine had before.
     pub(super) credential_helpers: Vec<String>,
     /// The PEM certificates that this machine's system trusts, for a client that has another trust store.
@@ -53,6 +65,8 @@ pub(super) struct Options {
     /// The value of `--registry`.
     pub(super) registry: Option<String>,
     pub(super) excluded: Vec<String>,
+    #[serde(default)]
+    pub(super) included: Vec<String>,
 }
 
 /// A registry host whose pulls go through Roadstead.
@@ -107,7 +121,7 @@ impl Setup {
         self.options.token.as_deref().map(Secret::new)
     }
 
-    /// The PEM certificates with which the client verifies the server, in addition to its own. They apply to no origin.
+    /// The PEM certificates with which the client verifies the server, in addition to its own.
     pub(super) fn authorities(&self) -> Option<String> {
         let sources = [&self.options.authorities, &self.system_authorities];
         sources.into_iter().flatten().cloned().reduce(|all, pem| all + &pem)
@@ -115,6 +129,18 @@ impl Setup {
 
     pub(super) fn host_names(&self) -> Vec<&str> {
         self.hosts.iter().map(|host| host.name.as_str()).collect()
+    }
+
+    /// Without a token, a pull's login may be a job's token. It could then reach the origin of any host.
+    pub(super) fn covers_all_hosts(&self) -> bool {
+        self.all_hosts && self.options.has_token
+    }
+
+    /// The hosts whose pulls never go through the files: the excluded ones, and the server's own, for prefixed names.
+    pub(super) fn exempt_hosts(&self) -> Vec<String> {
+        let excluded = self.options.excluded.iter().filter_map(|host| host.parse().ok()).flat_map(Namespace::aliases);
+        let hosts: BTreeSet<String> = excluded.map(|host| host.to_string()).chain([self.address().host]).collect();
+        hosts.into_iter().collect()
     }
 
     /// Connects to the server as the client does. `folder` is where this is stored. The file `ca` replaces the installed

@@ -93,7 +93,7 @@ impl ConfiguredClient {
         }
         if matches!(self, Self::Docker | Self::Containerd | Self::Podman) {
             advice.push(
-                "This covers only docker.io and includes no token. To configure all hosts with a token, run \
+                "This covers only docker.io and includes no token. To configure further hosts with a token, run \
                  `roadstead client-config install`"
                     .to_owned(),
             );

@@ -1,6 +1,7 @@
 //! The checks of `roadstead doctor` for a container client: which of its pulls reach Roadstead, with which token, and
 //! whether a refusal holds.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use roadstead_api::{FullRegistry, Time, v1};
@@ -13,11 +14,12 @@ use roadstead_proto::text::{counted, shell_word};
 
 use super::Check;
 use super::Outcome::{self, Failed, Note, Passed, Warning};
+use super::coverage::{self, OtherHosts};
 use crate::commands::client_config::installed;
 use crate::find::Named as _;
 use crate::names::Names;
 use crate::output::cell;
-use crate::runtimes::hosts_toml::ANY_HOST;
+use crate::runtimes::hosts_toml::{self, ANY_HOST, EXCLUSION_FILE};
 use crate::runtimes::podman_login::{Credential, PodmanLogin};
 use crate::runtimes::{
     Address, FileSupport, HUB, HostRoute, InstalledClient, Machine, Mode, Runtime, docker, podman, remote_hosts,
@@ -32,6 +34,11 @@ pub(super) struct ClientState {
     /// Whether the client has files that point to Roadstead, but does not read them.
     has_ignored_files: bool,
     routes: io::Result<Vec<HostRoute>>,
+    other_hosts: OtherHosts,
+    /// The hosts to which `_default` does not apply, because they have a folder.
+    hosts_with_folder: Vec<String>,
+    /// Those of them that are not excluded, and whose folder has no `hosts.toml`.
+    escaping_hosts: Vec<String>,
     /// Whether only root can read the client's files. The routes are then those that were installed, without the token.
     has_hidden_files: bool,
     /// Why podman does not use the token that `client-config install` has stored.
@@ -66,7 +73,28 @@ impl ClientState {
 
         let is_podman = client.runtime == Runtime::Podman;
         let token_warning = if is_podman { podman::installed_token_warning(machine, &address) } else { None };
-        Self { client, address, support, has_ignored_files, routes, has_hidden_files, token_warning }
+        let other_hosts = OtherHosts::of(client.runtime, machine, routes.as_deref().unwrap_or_default());
+        let (mut hosts_with_folder, mut escaping_hosts) = (Vec::new(), Vec::new());
+        if let Some(certs_dir) = client.runtime.certs_dir(machine).filter(|_| other_hosts == OtherHosts::Covered) {
+            let folders = hosts_toml::host_folders(&certs_dir).unwrap_or_default();
+            hosts_with_folder.extend(folders.into_iter().map(|(host, _)| host));
+
+            let is_excluded = |host: &String| hosts_toml::folder_of(&certs_dir, host).join(EXCLUSION_FILE).exists();
+            escaping_hosts.extend(hosts_toml::hosts_that_need_a_file(&certs_dir, |_| false).unwrap_or_default());
+            escaping_hosts.retain(|host| *host != address.host && !is_excluded(host));
+        }
+        Self {
+            client,
+            address,
+            support,
+            has_ignored_files,
+            routes,
+            other_hosts,
+            hosts_with_folder,
+            escaping_hosts,
+            has_hidden_files,
+            token_warning,
+        }
     }
 
     /// Whether the client sends the pulls from any host to Roadstead.
@@ -87,7 +115,29 @@ impl ClientState {
     /// The route that the pulls from `host` take.
     pub(super) fn route(&self, host: &str) -> Option<&HostRoute> {
         let routes = self.routes.as_ref().ok()?;
-        routes.iter().find(|route| route.host == host).or_else(|| routes.iter().find(|route| route.host == ANY_HOST))
+        let own = routes.iter().find(|route| route.host == host);
+        if own.is_some() || self.hosts_with_folder.iter().any(|other| other == host) {
+            return own;
+        }
+        routes.iter().find(|route| route.host == ANY_HOST)
+    }
+
+    /// Whether `registry` has an answer for the requests of this route: an image, or a redirect to its origin.
+    pub(super) fn is_served(&self, registry: &FullRegistry, route: &HostRoute) -> bool {
+        let host = route.host.split('/').next().unwrap_or_default();
+        let needs_no_upstream =
+            registry.creates_upstreams || route.has_direct_entry || self.other_hosts == OtherHosts::Covered;
+        let is_hub = host.parse::<Namespace>().is_ok_and(|host| host.is_docker_hub());
+        !route.sends_host || (needs_no_upstream && !is_hub) || registry.mirrors.iter().any(|served| served == host)
+    }
+
+    /// The hosts that bypass Roadstead, although a registry of the client serves them, or it sends all others there.
+    fn bypassing_hosts(&self, routes: &[HostRoute], registries: &[FullRegistry]) -> Vec<String> {
+        let served = routes.iter().filter_map(|route| route.registry(registries)).flat_map(remote_hosts);
+        let mut hosts: BTreeSet<String> = served.map(|host| host.to_string()).collect();
+        hosts.extend(self.hosts_with_folder.iter().cloned());
+        hosts.retain(|host| !self.escaping_hosts.contains(host));
+        hosts.into_iter().filter(|host| *host != self.address.host && self.route(host).is_none()).collect()
     }
 
     fn check(&self, outcome: Outcome, says: impl Into<String>) -> Check {
@@ -117,6 +167,18 @@ impl ClientState {
         if let Some(registries) = registries {
             checks.extend(self.route_checks(routes, registries, names));
         }
+
+        let name = self.client.runtime.name();
+        checks.extend(coverage::bypass_check(name, &self.bypassing_hosts(routes, registries.unwrap_or_default())));
+        if let Some(route) = routes.iter().find(|route| route.host == ANY_HOST) {
+            checks.extend(coverage::escape_check(name, &self.escaping_hosts, route.mode));
+        }
+        if routes.iter().any(|route| route.setting != docker::MIRRORS_SETTING) {
+            checks.extend(self.other_hosts.check(name));
+        }
+        if registries.is_some() {
+            checks.extend(coverage::direct_entry_check(api, name, &self.address, routes).await);
+        }
         checks.extend(self.refusal_check(routes));
         checks.extend(self.login_checks(routes));
         if self.has_hidden_files {
@@ -128,7 +190,7 @@ impl ClientState {
         for token in routes.iter().filter_map(|route| route.token.as_ref()) {
             if !tokens.contains(&token) {
                 tokens.push(token);
-                checks.push(token_check(api, self.client.runtime.name(), token).await);
+                checks.push(token_check(api, name, token).await);
             }
         }
         checks
@@ -204,7 +266,7 @@ impl ClientState {
         let mut checks = Vec::new();
 
         let (served, unserved): (Vec<&HostRoute>, Vec<&HostRoute>) =
-            routes.iter().partition(|route| serves(registry, route));
+            routes.iter().partition(|route| self.is_served(registry, route));
         if !unserved.is_empty() {
             let says = format!(
                 "its `{}` sends pulls of {} to Roadstead, but registry `{name}` has no such upstream; add one with \
@@ -246,18 +308,6 @@ impl ClientState {
                 route.setting
             );
             checks.push(self.check(Passed, says));
-        }
-
-        let hosts = remote_hosts(registry);
-        let bypassed: Vec<&str> =
-            hosts.iter().map(Namespace::as_str).filter(|host| self.route(host).is_none()).collect();
-        if !bypassed.is_empty() {
-            let says = format!(
-                "warning: pulls from {} bypass Roadstead; unless that is intended, run {}",
-                bypassed.join(", "),
-                self.install_command()
-            );
-            checks.push(self.check(Warning, says));
         }
         checks
     }
@@ -337,14 +387,11 @@ pub(super) async fn token_check(api: &Api, client: &str, token: &Secret) -> Chec
     Check::new(client, Passed, says)
 }
 
-/// Whether `registry` has an upstream for the requests of this route.
-pub(super) fn serves(registry: &FullRegistry, route: &HostRoute) -> bool {
-    let host = route.host.split('/').next().unwrap_or_default();
-    !route.sends_host || host == ANY_HOST || registry.mirrors.iter().any(|served| served == host)
-}
-
 fn hosts(routes: &[&HostRoute]) -> String {
-    let names: Vec<_> =
-        routes.iter().map(|route| if route.host == ANY_HOST { "all other hosts" } else { &route.host }).collect();
+    let mut names: Vec<&str> =
+        routes.iter().map(|route| route.host.as_str()).filter(|host| *host != ANY_HOST).collect();
+    if names.len() < routes.len() {
+        names.push("all other hosts");
+    }
     names.join(", ")
 }

@@ -1,6 +1,7 @@
 //! `roadstead doctor`: checks a server, and whether the container clients of this machine pull through it.
 
 mod clients;
+mod coverage;
 mod login;
 mod pull;
 
@@ -18,7 +19,7 @@ use serde_json::json;
 use self::Outcome::{Failed, Note, Passed, Remedy, Warning};
 use self::clients::ClientState;
 use self::pull::TestPull;
-use super::client_config::installed::{OUTAGE_REMEDY, container_tokens, is_configured, is_enforced};
+use super::client_config::installed::{OUTAGE_REMEDY, container_clients, is_configured, is_enforced};
 use super::status::next_step;
 use crate::error::{AlreadyReported, Result};
 use crate::find::{Named as _, registry};
@@ -34,13 +35,13 @@ address and token. It changes no settings. It checks that the server responds, t
 clients can sign in and that the registry has upstreams. It also lists what needs attention, as `roadstead status` does.
 
 For each installed client (docker, podman, containerd), it checks that the client reads its configuration and has a
-valid token. It also reports which hosts go through Roadstead, and whether a refused pull falls back to the origin.
+valid token. It also reports which hosts bypass Roadstead, and whether a refused pull falls back to the origin.
 Once a client uses Roadstead, those that do not are left out.
 
 Use --pull to pull an image and verify that Roadstead served it. The image is pulled by its usual name if the client
 sends that host to Roadstead, and with the registry's prefix otherwise. Use --refused with an image that a rule
-refuses, to verify that the client cannot get it from somewhere else. With containerd, both pull through the
-Container Runtime Interface (CRI), as the kubelet does.
+refuses, to verify that the client cannot get it from somewhere else, and that it also asks Roadstead about a host
+without an upstream. With containerd, both pull through the Container Runtime Interface (CRI), as the kubelet does.
 
 A check is marked `ok` if it passed, `!!` if it needs a look, and `NO` if it failed. Lines without a mark are notes.
 The last line sums them up.
@@ -147,12 +148,20 @@ pub async fn run(api: &Api, flags: Flags, machine: &Machine, say: impl Fn(Comman
     for client in &installed {
         let registries = registry.is_some().then_some(registries.as_slice());
         checks.extend(client.checks(api, registries, &names).await);
+        if let Some(registries) = registries
+            && client.client.runtime == Runtime::Podman
+        {
+            checks.extend(coverage::policy_check(api, machine, registries).await);
+        }
         if has_bad_certificate {
             checks.extend(client.certificate_advice());
         }
     }
-    for (client, token) in container_tokens(machine) {
-        checks.push(clients::token_check(api, client, &token).await);
+    for client in container_clients(machine) {
+        checks.extend(coverage::container_checks(&client));
+        if let Some(token) = &client.token {
+            checks.push(clients::token_check(api, client.name, token).await);
+        }
     }
     if installed.is_empty() && flags.with.is_none() {
         checks.push(Check::new("clients", Note, "docker, podman and ctr are not installed"));
@@ -182,6 +191,7 @@ pub async fn run(api: &Api, flags: Flags, machine: &Machine, say: impl Fn(Comman
             }
             if let Some(name) = &flags.refused {
                 checks.push(test_pull(name, client).await?.expect_refusal(api).await);
+                checks.extend(pull::try_host_without_upstream(api, client, machine).await);
             }
         }
     }

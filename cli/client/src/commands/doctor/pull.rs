@@ -15,8 +15,8 @@ use roadstead_proto::image_reference::{ImageReference, without_registry};
 use roadstead_proto::text::shell_word;
 
 use super::Check;
-use super::Outcome::{Failed, Passed};
-use super::clients::{ClientState, serves};
+use super::Outcome::{Failed, Passed, Warning};
+use super::clients::ClientState;
 use crate::error::{ClientError, Result};
 use crate::find::Named as _;
 use crate::runtimes::docker::DockerEngine;
@@ -26,6 +26,9 @@ use crate::runtimes::{HUB, InstalledClient, Machine, Mode, Runtime, cri};
 /// they end. In a cluster, the wait may be too short if one process serves the pull and another answers the audit
 /// query.
 const AUDITED_WITHIN: Duration = Duration::from_secs(10);
+
+/// A host that has no upstream, and that no name server knows.
+const UNKNOWN_HOST: &str = "roadstead-doctor.invalid";
 
 /// A pull with a container client.
 pub(super) struct TestPull {
@@ -154,7 +157,7 @@ impl TestPull {
         let path = format!("{}{suffix}", image.repository);
 
         if let Some(route) = state.route(host)
-            && let Some(registry) = route.registry(registries).filter(|registry| serves(registry, route))
+            && let Some(registry) = route.registry(registries).filter(|registry| state.is_served(registry, route))
         {
             let puller = Puller::by_name(client, machine, format!("{host}/{path}")).await;
             let is_in_virtual_machine = client.engine.as_ref().is_some_and(DockerEngine::is_desktop);
@@ -170,7 +173,11 @@ impl TestPull {
 
         let mut in_name = path.clone();
         if let Some(host) = image.namespace.as_ref().filter(|host| !host.is_docker_hub()) {
-            if selected.is_none_or(|registry| !registry.mirrors.iter().any(|served| served == host.as_str())) {
+            let is_served = |registry: &FullRegistry| {
+                let can_be_created = registry.creates_upstreams && host.without_port() == host.as_str();
+                can_be_created || registry.mirrors.iter().any(|served| served == host.as_str())
+            };
+            if !selected.is_some_and(is_served) {
                 let registry = selected.map_or_else(|| address.registry.to_string(), FullRegistry::argument);
                 bail!(roadstead_api::unknown_host(host, &registry));
             }
@@ -266,6 +273,29 @@ impl TestPull {
             ),
         }
     }
+}
+
+/// Checks that the client asks Roadstead about a host without an upstream. `None` if its files do not tell it to.
+///
+/// The host does not exist, so any answer is Roadstead's. A client prints that in preference to its failure to connect.
+pub(super) async fn try_host_without_upstream(api: &Api, state: &ClientState, machine: &Machine) -> Option<Check> {
+    let route = state.route(UNKNOWN_HOST)?;
+    let puller = Puller::by_name(&state.client, machine, format!("{UNKNOWN_HOST}/probe:1")).await;
+    let message = puller.run().await.err().unwrap_or_default();
+
+    let is_answered = message.ends_with("not found") || message.contains("(request ") || message.contains(&api.host());
+    let (outcome, result) = match route.mode {
+        _ if message.contains(&format!("{UNKNOWN_HOST}/v2/")) => (
+            Failed,
+            "bypassed Roadstead, so rules are not enforced for hosts without an upstream. Reload the engine, and check \
+             its log for configuration errors"
+                .to_owned(),
+        ),
+        Mode::Enforce if is_answered => (Passed, "reached Roadstead, so rules also apply to hosts without an upstream".to_owned()),
+        Mode::Fallback if is_answered => (Passed, "reached Roadstead first, although that host has no upstream".to_owned()),
+        _ => (Warning, format!("does not show whether hosts without an upstream reach Roadstead: {message}")),
+    };
+    Some(Check::new("any host", outcome, format!("{puller} {result}")))
 }
 
 /// Polls the server until it reports that a rule has refused `image` since `before.now_ms`.

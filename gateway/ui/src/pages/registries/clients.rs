@@ -52,7 +52,9 @@ impl Clients {
         let install_text = "Save a reader token in a file named `token`, and run this command on each machine. Image \
                             names stay the same. If Roadstead is down or refuses a pull, the machine uses the origin \
                             registry. To make rules and recalls binding, use `--mode enforce`, with which such pulls fail.";
-        let docker_text = format!("{install_text} This requires Docker 28 or later with the containerd image store.");
+        let all_hosts_text = format!("{install_text} A new machine sends every registry’s images through Roadstead.");
+        let docker_text = format!("{all_hosts_text} This requires Docker 28 or later with the containerd image store.");
+        let podman_text = format!("{install_text} podman covers only the hosts that have an upstream.");
         let gitlab_text = format!("{docker_text} `.gitlab-ci.yml` needs no change.");
         let github_text = "Jobs log in with their ID token, which lasts five minutes, so repeat the login in each step that pulls. An \
              admin must first add GitHub as an identity provider in Settings.";
@@ -60,8 +62,8 @@ impl Clients {
         let tabs = vec![
             tab("docker", "docker", example_advice(registry), [login("docker"), Some(pull)]),
             tab("runner", "Docker runner", &docker_text, [Some(install("docker")), None]),
-            tab("containerd", "containerd", install_text, [Some(install("containerd")), None]),
-            tab("podman", "podman", install_text, [Some(install("podman")), None]),
+            tab("containerd", "containerd", &all_hosts_text, [Some(install("containerd")), None]),
+            tab("podman", "podman", &podman_text, [Some(install("podman")), None]),
             tab("gitlab", "GitLab CI", &gitlab_text, [Some(install("docker")), None]),
             tab("github", "GitHub Actions", github_text, [Some(github), None]),
             tab("kubernetes", "Kubernetes", secret_text, [Some(secret), None]),
