@@ -18,6 +18,7 @@ use http::{HeaderValue, Method, StatusCode};
 use roadstead_access::authentication::credentials::PresentedCredentials;
 use roadstead_access::authentication::error::AuthError;
 use roadstead_access::authentication::jwt::{self, JwtGrant, Subject};
+use roadstead_access::authentication::outdated_secrets::RejectedToken;
 use roadstead_access::authentication::scope::Scopes;
 use roadstead_access::authentication::{Authenticator, Principal};
 use roadstead_access::authorization::{self, ImageRequest};
@@ -103,7 +104,7 @@ impl RequestHandler for TokenEndpoint {
         let response = refusal(&reason, &id);
         story.refuse(response.status());
         if matches!(reason, TokenRefusal::Credentials(AuthError::Malformed | AuthError::Unknown)) {
-            self.refused_sign_ins.add(client, &id);
+            self.refused_sign_ins.add(client, &id, self.rejected_token(&request).as_ref());
         }
         response
     }
@@ -147,12 +148,18 @@ impl TokenEndpoint {
         }
     }
 
+    /// The token whose outdated secret is the request's password, if there is one.
+    fn rejected_token(&self, request: &TokenRequest) -> Option<RejectedToken> {
+        let password = request.password.as_ref()?.as_ref().ok()?;
+        self.authenticator.rejected_token(password, &self.snapshots.current())
+    }
+
     /// Adds the reason for a failed sign-in to the diagnostic record that `roadstead why` shows. Unlike the response to
     /// the client, the record says whether the token has expired. The group (tenant) that owns the token can read the
     /// record.
     fn explain(&self, reason: &TokenRefusal, request: &TokenRequest, story: &mut RunningStory) {
-        if let (TokenRefusal::Credentials(AuthError::Unknown), Some(Ok(password))) = (reason, &request.password)
-            && let Some(token) = self.authenticator.rejected_token(password, &self.snapshots.current())
+        if matches!(reason, TokenRefusal::Credentials(AuthError::Unknown))
+            && let Some(token) = self.rejected_token(request)
         {
             story.reject(&token);
             return;
@@ -208,7 +215,7 @@ impl TokenEndpoint {
                         // An access token of Docker Hub is no guess: Docker sends it to its mirror with every pull.
                         let is_of_hub = password.as_ref().is_ok_and(|password| password.expose().starts_with("dckr_"));
                         if matches!(error, AuthError::Malformed | AuthError::Unknown) && !is_of_hub {
-                            self.refused_sign_ins.add(client, id);
+                            self.refused_sign_ins.add(client, id, self.rejected_token(request).as_ref());
                         }
                         Principal::Anonymous
                     }

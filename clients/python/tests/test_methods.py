@@ -101,9 +101,9 @@ ENDPOINTS: List[Endpoint] = [
     ("v1 patch", lambda c: c.v1("upstreams", 3).patch(hardened=False), "PATCH", "/api/v1/upstreams/3", {"hardened": False}),
     (
         "v1 iterate",
-        lambda c: list(c.v1("audit").iterate(from_=date(2030, 1, 2), who="ci")),
+        lambda c: list(c.v1("usage").iterate(from_=date(2030, 1, 2), image="a")),
         "GET",
-        "/api/v1/audit?per_page=100&from=2030-01-02&who=ci",
+        "/api/v1/usage?per_page=100&from=2030-01-02&image=a",
         None,
     ),
     ("v1 csv", lambda c: c.v1("usage").csv(from_="2030-01-02"), "GET", "/api/v1/usage?from=2030-01-02&format=csv", None),

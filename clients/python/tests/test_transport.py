@@ -5,7 +5,7 @@ import unittest
 from datetime import datetime, timedelta, timezone
 from email.utils import format_datetime
 
-from virtual_registry_client import ApiError, Forbidden, Invalid, NotFound, RateLimited, Unauthorized, Unreachable
+from virtual_registry_client import ApiError, Forbidden, Incomplete, Invalid, NotFound, RateLimited, Unauthorized, Unreachable
 
 from .fake_server import TOKEN, FakeServer, Reply
 
@@ -168,34 +168,39 @@ class Pages(unittest.TestCase):
         self.assertEqual(server.paths(), [path, path + "&page=2", path + "&page=2"])
 
     def test_link_header_is_used_without_x_next_page(self) -> None:
-        next_link = '<http://internal.example/api/v1/audit?cursor=abc&per_page=100>; rel="next"'
+        next_link = '<http://internal.example/api/v1/images?cursor=abc&per_page=100>; rel="next"'
         link = f'{next_link}, <http://internal.example/>; rel="first"'
         with FakeServer(Reply(200, [{"at": "1"}], {"Link": link}), Reply(200, [{"at": "2"}])) as server:
-            records = list(server.client().v1("audit").iterate(kind="pull"))
+            records = list(server.client().v1("images").iterate(search="a"))
         self.assertEqual([record["at"] for record in records], ["1", "2"])
-        self.assertEqual(server.paths()[1], "/api/v1/audit?per_page=100&kind=pull&cursor=abc")
+        self.assertEqual(server.paths()[1], "/api/v1/images?per_page=100&search=a&cursor=abc")
         first = Reply(200, [], {"Link": '<http://internal.example/?page=1>; rel="first"'})
         with FakeServer(first) as server:
             self.assertEqual(list(server.client().v1("groups").iterate()), [])
         self.assertEqual(len(server.requests), 1)
 
-    def test_audit_log_continues_from_x_looked_back_to(self) -> None:
-        partial = {"X-Looked-Back-To": "2030-01-01T00:00:00.000Z"}
+    def test_audit_events_continue_with_their_cursor(self) -> None:
         pages = [
-            Reply(200, [{"at": "3"}], {"X-Next-Page": "2"}),
-            Reply(200, [{"at": "2"}], partial),
-            Reply(200, [{"at": "1"}]),
+            Reply(200, {"events": [{"at": "2", "kind": "pull"}], "next_cursor": "a"}),
+            Reply(200, {"events": [], "next_cursor": "b"}),
+            Reply(200, {"events": [{"at": "1", "kind": "pull"}], "next_cursor": None}),
         ]
         with FakeServer(*pages) as server:
-            records = list(server.client().v1("audit").iterate(from_="2029-01-01"))
-        self.assertEqual([record["at"] for record in records], ["3", "2", "1"])
-        path = "/api/v1/audit?per_page=100&from=2029-01-01"
-        self.assertEqual(server.paths(), [path, path + "&page=2", path + "&to=2030-01-01T00%3A00%3A00.000Z"])
-        with FakeServer(*[Reply(200, [], partial)] * 9) as server, self.assertRaisesRegex(ApiError, "pagination loop"):
-            list(server.client().v1("audit").iterate())
-        with FakeServer(Reply(200, [], partial)) as server:
-            list(server.client().v1("groups").iterate())
-        self.assertEqual(len(server.requests), 1)
+            events = list(server.client().v1("audit", "events").iterate(from_="2029-01-01"))
+        self.assertEqual([event["at"] for event in events], ["2", "1"])
+        path = "/api/v1/audit/events?from=2029-01-01"
+        self.assertEqual(server.paths(), [path, path + "&cursor=a", path + "&cursor=b"])
+        with FakeServer(*[pages[0]] * 9) as server, self.assertRaisesRegex(ApiError, "pagination loop"):
+            list(server.client().v1("audit", "events").iterate())
+
+    def test_a_gap_in_the_audit_log_is_raised_after_the_last_event(self) -> None:
+        gap = {"gateway": "gw-b", "from": "2030-01-01T00:00:00.000Z", "to": None, "reason": "it cannot upload"}
+        page = {"events": [{"at": "1", "kind": "pull"}], "next_cursor": None, "coverage": {"gaps": [gap]}}
+        with FakeServer(Reply(200, page)) as server:
+            events = server.client().v1("audit", "events").iterate()
+            self.assertEqual(next(events)["at"], "1")
+            with self.assertRaisesRegex(Incomplete, "records of gw-b from 2030.* until now may be missing"):
+                next(events)
 
     def test_iterator_fetches_pages_on_demand(self) -> None:
         with FakeServer(Reply(200, [{"id": "a"}], {"X-Next-Page": "2"})) as server:

@@ -52,7 +52,7 @@ pub(crate) fn server_causes() -> impl Iterator<Item = Cause> {
 static PULLS: Family = Family::new(
     Counter,
     "roadstead_registry_pulls_total",
-    "Pulls that a virtual registry has served. If a pull's requests reach several gateways, each of them \
+    "Pulls for which a virtual registry has served a manifest, even if they fail later. If a pull's requests reach several gateways, each of them \
          may count the pull",
 )
 .starting_at_zero();

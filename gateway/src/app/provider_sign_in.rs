@@ -72,7 +72,7 @@ impl ProviderSignIn {
 
         let result = self.session_token(attempt, code).await.inspect_err(log_failure);
         if matches!(result, Err(SignInError::Refused(_) | SignInError::IdToken(_) | SignInError::NoRule { .. })) {
-            self.refused_sign_ins.add(client, request);
+            self.refused_sign_ins.add(client, request, None);
         }
         result
     }

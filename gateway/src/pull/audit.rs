@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use axum::body::Body;
 use axum::response::Response;
 use roadstead_access::authentication::Principal;
 use roadstead_base::headers::content_headers::DOCKER_CONTENT_DIGEST;
@@ -56,7 +55,7 @@ impl PullHandler {
     }
 
     /// Wraps the body of a response, so that the pull is written to the audit log when the body ends.
-    pub(super) fn audited(&self, response: PullResponse, pull: Option<AuditedPull>) -> Response {
+    pub(super) fn audited(&self, response: PullResponse, pull: Option<AuditedPull>) -> Response<AuditedBody> {
         let PullResponse {
             response,
             cache,
@@ -71,7 +70,9 @@ impl PullHandler {
         } = response;
 
         let status = response.status().as_u16();
-        let Some(mut pull) = pull.filter(|pull| is_audited(pull, status)) else { return response };
+        let Some(mut pull) = pull.filter(|pull| is_audited(pull, status)) else {
+            return response.map(|body| AuditedBody::new(body, Arc::clone(&self.audit), None, respond::abort_cause));
+        };
         if let Some(other) = other_image {
             other.rename(&mut pull);
         }
@@ -90,6 +91,6 @@ impl PullHandler {
             redirected_bytes,
         };
         response
-            .map(|body| Body::new(AuditedBody::new(body, Arc::clone(&self.audit), pull, outcome, respond::abort_cause)))
+            .map(|body| AuditedBody::new(body, Arc::clone(&self.audit), Some((pull, outcome)), respond::abort_cause))
     }
 }

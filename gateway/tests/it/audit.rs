@@ -362,8 +362,9 @@ async fn records_survive_a_restart_and_usage_is_counted() {
     gateway.restart().await;
     let day = gateway.folder.path().join("blobs/audit/1970-01-01");
     assert_eq!(std::fs::read_dir(day).unwrap().count(), 1, "it is in the store");
-    let local = std::fs::read_dir(gateway.folder.path().join("audit/test")).unwrap();
-    assert_eq!(Vec::from_iter(local.map(|file| file.unwrap().file_name())), ["reserve"]);
+    let entries = |folder| std::fs::read_dir(gateway.folder.path().join(folder)).unwrap().count();
+    assert_eq!(entries("audit/test"), 3, "only the reserve, the new process's note and `uncounted` are left");
+    assert_eq!(entries("audit/test/uncounted"), 0);
     assert_eq!(list(&gateway, "kind=pull").await.len(), 3);
 
     let usage = api(&gateway, ADMIN, "/api/v1/usage?image=a/b:x&group_by=who").await;

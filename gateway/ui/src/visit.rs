@@ -6,16 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use askama::DynTemplate;
+use axum::body::Body;
 use axum::extract::FromRequestParts;
 use axum::response::{IntoResponse as _, Redirect, Response};
+use futures::StreamExt as _;
 use http::StatusCode;
-use http::header::{CONTENT_DISPOSITION, SET_COOKIE};
+use http::header::{CONTENT_DISPOSITION, CONTENT_LENGTH, SET_COOKIE};
 use http::request::Parts;
 use roadstead_api::client::ResponseError;
 use roadstead_api::hazard::{PreviewFields, PreviewStep};
 use roadstead_api::{
     Caller, FullRegistry, FullUpstream, Group, GroupName, INCOMPLETE_HEADER, LinkFields, Request, Role,
-    SharedLinkFields, v1,
+    SharedLinkFields, csv, v1,
 };
 use roadstead_proto::time::Timestamp;
 use serde::de::DeserializeOwned;
@@ -174,7 +176,11 @@ impl Visit {
     ///
     /// An incomplete report is named `<name>-incomplete.csv`, because a warning inside the file would break parsers.
     pub async fn download<T>(&self, request: Request<T>, name: &'static str) -> Result {
-        let answer = self.api.send(request.read_as()).await?;
+        let mut answer = self.api.send(request.read_as()).await?;
+        answer.headers_mut().remove(CONTENT_LENGTH);
+        let mark = futures::stream::iter([Ok(csv::BYTE_ORDER_MARK.into())]);
+        let answer = answer.map(|body| Body::from_stream(mark.chain(body.into_data_stream())));
+
         let suffix = if answer.headers().contains_key(INCOMPLETE_HEADER) { "-incomplete" } else { "" };
         Ok(([(CONTENT_DISPOSITION, format!("attachment; filename=\"{name}{suffix}.csv\""))], answer).into_response())
     }

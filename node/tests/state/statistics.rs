@@ -186,3 +186,29 @@ fn traffic_of_a_gateway_whose_clock_is_far_ahead_counts_now() {
     state.report([pulls(at(TODAY.after(2), 5), 1, 1, 1)]);
     assert_eq!(state.pulls_by_period(&ever(Totals, Resolution::HalfHour)), [(state.now, 1)]);
 }
+
+#[test]
+fn a_withdrawn_pull_is_subtracted_from_every_sum() {
+    let mut state = with_registries();
+    let pull = StatisticsRow {
+        series: Series::Images,
+        repository: "app".parse().ok(),
+        tag: "1".parse().ok(),
+        account: Some("token:ci".to_owned()),
+        counts: Counts { hits: 1, lookups: 1, client_downloads: 1, ..Counts::default() },
+        ..pulls(at(TODAY, 0), 1, 1, 0)
+    };
+    let withdrawn = StatisticsRow { is_withdrawn: true, ..pull.clone() };
+    state.report([pull.clone(), pull]);
+
+    // The last one takes back a pull that was never counted.
+    for expected in [1, 0, 0] {
+        state.report([withdrawn.clone()]);
+
+        let by_account = StatisticsQuery { by_image: true, by_account: true, ..ever(Series::Images, Resolution::Day) };
+        let by_image = StatisticsQuery { by_account: false, ..by_account.clone() };
+        for query in [ever(Totals, Resolution::Day), ever(Totals, Resolution::HalfHour), by_image, by_account] {
+            assert_eq!(state.pull_sums(&query).iter().sum::<u64>(), expected, "{query:?}");
+        }
+    }
+}

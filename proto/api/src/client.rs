@@ -236,7 +236,7 @@ fn invalid_json_error(headers: &HeaderMap, error: &serde_json::Error) -> Respons
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{AuditQuery, GroupName, RegistryFields, v1};
+    use crate::{GroupName, RegistryFields, UsageQuery, v1};
 
     fn sent<R>(request: Request<R>) -> String {
         let request = encode_request(&request.operation, &request.arguments).unwrap();
@@ -251,9 +251,9 @@ mod tests {
 
     #[test]
     fn a_query_has_the_given_fields_also_if_they_are_empty() {
-        let query = AuditQuery { image: Some("a&b".to_owned()), error: Some(String::new()), ..AuditQuery::default() };
-        let request = v1::LIST_AUDIT_RECORDS.fields(&query).page(2, 50);
-        assert_eq!(sent(request), "GET /api/v1/audit?error=&image=a%26b&page=2&per_page=50 ");
+        let query = UsageQuery { image: Some("a&b".to_owned()), from: Some(String::new()), ..UsageQuery::default() };
+        let request = v1::LIST_USAGE.fields(&query).page(2, 50);
+        assert_eq!(sent(request), "GET /api/v1/usage?from=&image=a%26b&page=2&per_page=50 ");
     }
 
     #[test]

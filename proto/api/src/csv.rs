@@ -3,6 +3,9 @@
 use std::fmt::Display;
 
 pub const MEDIA_TYPE: &str = "text/csv; charset=utf-8";
+/// Without this at the start of a file, Excel reads it in the system's code page. Many other parsers take it for a part of
+/// the first column's name, so only the web interface's downloads have it.
+pub const BYTE_ORDER_MARK: &str = "\u{feff}";
 
 /// One line of CSV, with its line break.
 ///

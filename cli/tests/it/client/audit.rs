@@ -26,8 +26,8 @@ async fn a_change_shows_only_the_values_that_differ_and_no_password() {
     }
     console.until(|| console.does(&["audit"]).contains("hardened: false → true")).await;
 
-    let records = console.json(&["audit", "--limit", "2"]);
-    let fields: Vec<_> = records.as_array().unwrap().iter().map(|record| &record["fields"]).collect();
+    let events = console.json(&["audit", "--limit", "2"]);
+    let fields: Vec<_> = events.as_array().unwrap().iter().map(|event| &event["records"][0]["fields"]).collect();
     assert_eq!(json!(fields), json!([["hardened"], ["password"]]));
     assert!(console.does(&["audit"]).contains("password: replaced"));
     assert!(!console.json(&["audit"]).to_string().contains("hunter"));
@@ -60,9 +60,9 @@ async fn the_command_continues_until_it_has_every_record_once() {
         console.env.get(&console.roadstead, &format!("manifests/gone-{number}")).await;
     }
     let failed = || console.json(&["audit", "--failed", "--limit", "1000"]).as_array().unwrap().clone();
-    console.until(|| failed().iter().any(|record| record["reference"] == "gone-109")).await;
+    console.until(|| failed().iter().any(|event| event["records"][0]["reference"] == "gone-109")).await;
 
-    let mut references: Vec<_> = failed().iter().map(|record| record["reference"].to_string()).collect();
+    let mut references: Vec<_> = failed().iter().map(|event| event["records"][0]["reference"].to_string()).collect();
     references.sort_unstable();
     let mut expected: Vec<_> = (0..110).map(|number| json!(format!("gone-{number}")).to_string()).collect();
     expected.sort_unstable();

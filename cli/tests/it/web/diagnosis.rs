@@ -1,5 +1,6 @@
 //! The audit log, and the page that explains a failed pull.
 
+use roadstead_synthetic::registry::Fault;
 use roadstead_testkit::eventually;
 
 use super::browser::Browser;
@@ -24,6 +25,36 @@ async fn the_headline_and_the_csv_of_the_audit_log_follow_the_filter() {
     assert!(failed.contains("<p>1 failed pull in the last 24 hours."), "{failed}");
     let sign_ins = csv("kind=sign_in").await;
     assert!(sign_ins.contains(",'@formula,signed in,") && !sign_ins.contains("pulled"), "{sign_ins}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_download_tells_a_spreadsheet_that_it_is_utf_8() {
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
+
+    for path in ["/ui/audit/csv", "/ui/adoption/csv", "/ui/who?image=library/demo&csv=yes"] {
+        let file = admin.request(reqwest::Method::GET, path).send().await.unwrap().bytes().await.unwrap();
+
+        let first_column = file.strip_prefix("\u{feff}".as_bytes()).unwrap_or_else(|| panic!("{path}: {file:?}"));
+        assert!(first_column[0].is_ascii_lowercase() && file.ends_with(b"\r\n"), "{path}: {file:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_overview_gives_no_all_clear_after_a_restart_in_an_outage() {
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    env.pull(&roadstead, TAG).await;
+    env.upstream.set_faults([Fault::status(500, "UNKNOWN")]);
+    assert_eq!(env.get(&roadstead, "manifests/new").await.status(), 502);
+    roadstead.stop();
+
+    let roadstead = env.start();
+    let overview = Browser::admin(&env, &roadstead).await.open("/ui/").await.html;
+
+    assert!(overview.contains("Status incomplete") && overview.contains("Failed earlier"), "{overview}");
+    assert!(!overview.contains("No issues") && !overview.contains("Healthy"), "{overview}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

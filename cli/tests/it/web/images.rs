@@ -267,7 +267,7 @@ async fn the_name_of_an_incomplete_csv_file_says_so() {
     for (subject, name) in [(env.image.digest(), "pulls.csv"), ("CVE-2027-1234", "pulls-incomplete.csv")] {
         let csv = admin.request(Method::GET, &format!("/ui/who?image={subject}&csv=yes")).send().await.unwrap();
         assert_eq!(csv.headers()[CONTENT_DISPOSITION], format!("attachment; filename=\"{name}\""));
-        assert!(csv.text().await.unwrap().starts_with("group_id,team,"));
+        assert!(csv.text().await.unwrap().trim_start_matches('\u{feff}').starts_with("group_id,team,"));
     }
 }
 

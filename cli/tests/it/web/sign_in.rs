@@ -125,7 +125,8 @@ async fn the_audit_log_has_each_sign_in_and_tells_people_of_one_name_apart() {
     Browser::admin(&env, &roadstead).await;
     // The stop writes all records.
     roadstead.stop();
-    let records = api(&env, &start_with(&env, &issuer), Method::GET, "audit?kind=sign_in", json!({})).await;
+    let page = api(&env, &start_with(&env, &issuer), Method::GET, "audit/events?kind=sign_in", json!({})).await;
+    let records: Value = page["events"].as_array().unwrap().iter().map(|event| event["records"][0].clone()).collect();
     let sign_ins = records.as_array().unwrap().iter().filter(|record| record["action"] == "sign_in");
     let principals: Vec<_> = sign_ins.map(|record| &record["principal"]).collect();
     let ada = |sub| json!({"kind": "person", "id": null, "name": "ada", "subject": format!("{sub} at {}", issuer.url)});

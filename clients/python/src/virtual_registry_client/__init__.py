@@ -20,7 +20,17 @@ from .answers import (
     UpstreamDetails,
 )
 from .client import VirtualRegistryClient
-from .errors import ApiError, ConfigurationError, Forbidden, Invalid, NotFound, RateLimited, Unauthorized, Unreachable
+from .errors import (
+    ApiError,
+    ConfigurationError,
+    Forbidden,
+    Incomplete,
+    Invalid,
+    NotFound,
+    RateLimited,
+    Unauthorized,
+    Unreachable,
+)
 
 __all__ = [
     "ApiError",
@@ -29,6 +39,7 @@ __all__ = [
     "ConfigurationError",
     "ConnectionTest",
     "Forbidden",
+    "Incomplete",
     "Invalid",
     "LinkedUpstream",
     "NotFound",

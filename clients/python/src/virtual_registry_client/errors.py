@@ -68,6 +68,10 @@ class Unreachable(ApiError):
     """The server did not respond. `status` is 0. The server may still have applied the change."""
 
 
+class Incomplete(ApiError):
+    """Records of the searched period may be missing. It is raised after the last result, and names the gaps."""
+
+
 _BY_STATUS = {
     400: Invalid,
     401: Unauthorized,

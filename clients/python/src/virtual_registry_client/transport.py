@@ -91,14 +91,8 @@ class Transport:
         lines = (Response(response.status, response.headers, line) for line in response.body.splitlines())
         return [self._parse_json(method, path, line) for line in lines]
 
-    def pages(
-        self, path: str, *, query: Optional[Query] = None, continuation: Optional[tuple[str, str]] = None
-    ) -> Iterator[Any]:
-        """Yields every item of a list. Each page is fetched when its first item is needed.
-
-        `continuation` is for lists that the server may end early: the response header with the position that the server
-        reached, and the query parameter that continues from there.
-        """
+    def pages(self, path: str, *, query: Optional[Query] = None) -> Iterator[Any]:
+        """Yields every item of a list. Each page is fetched when its first item is needed."""
         page_query: Dict[str, Union[None, str, int, bool]] = {"per_page": _PER_PAGE, **(query or {})}
         requested_pages: set[str] = set()
         while True:
@@ -108,19 +102,29 @@ class Transport:
                 raise self._error(response.status, f"GET {path}", "the response is not a JSON array")
             yield from items
             next_page = _next_page(response.headers)
-            position = response.headers.get(continuation[0]) if continuation else None
-            if next_page is not None:
-                page_query = {**page_query, **next_page}
-            elif continuation and position:
-                page_query = {**page_query, "page": None, continuation[1]: position}
-            else:
+            if next_page is None:
                 return
+            page_query = {**page_query, **next_page}
             page = urlencode(_query_parameters(page_query))
             # Prevents an infinite loop if the server returns the same next page again.
             if page in requested_pages:
                 message = "pagination loop: the server returned a next page that was already requested"
                 raise self._error(response.status, f"GET {path}", message)
             requested_pages.add(page)
+
+    def cursor_pages(self, path: str, *, query: Query) -> Iterator[Dict[str, Any]]:
+        """Yields every page of a search that continues with `next_cursor`. Each is fetched when it is needed."""
+        cursor = query.get("cursor")
+        while True:
+            page = self.json("GET", path, query={**query, "cursor": cursor})
+            if not isinstance(page, dict):
+                raise self._error(200, f"GET {path}", "the response is not a JSON object")
+            yield page
+            if page.get("next_cursor") is None:
+                return
+            if page["next_cursor"] == cursor:
+                raise self._error(200, f"GET {path}", "pagination loop: the server returned the same cursor again")
+            cursor = page["next_cursor"]
 
     def send(
         self,

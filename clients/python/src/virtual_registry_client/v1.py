@@ -8,6 +8,7 @@ from __future__ import annotations
 from datetime import date, datetime, timezone
 from typing import Any, Dict, Iterator, List
 
+from .errors import Incomplete
 from .transport import Transport
 
 
@@ -46,14 +47,25 @@ class Endpoint:
         self._transport.json("DELETE", self._path)
 
     def iterate(self, **query: Any) -> Iterator[Any]:
-        """Iterates over a paginated list, fetching each page on demand.
+        """Iterates over a paginated list, or over the events of `audit/events`, fetching each page on demand.
 
-        An audit log query returns at most 10,000 records, after which the iterator raises `Invalid`. To read older
-        records, repeat the query with an earlier `to`.
+        After the last event, the iterator raises `Incomplete` if the audit log has a gap in the period.
         """
-        # The server ends a search of the audit log early if it takes too long, and says how far back it looked.
-        continuation = ("X-Looked-Back-To", "to") if self._path == "/api/v1/audit" else None
-        return self._transport.pages(self._path, query=_parameters(query), continuation=continuation)
+        if self._path == "/api/v1/audit/events":
+            return self._events(_parameters(query))
+        return self._transport.pages(self._path, query=_parameters(query))
+
+    def _events(self, query: Dict[str, Any]) -> Iterator[Any]:
+        reasons: List[str] = []
+        for page in self._transport.cursor_pages(self._path, query=query):
+            yield from page["events"]
+            for gap in page.get("coverage", {}).get("gaps", []):
+                gateway = gap["gateway"] or "any gateway"
+                period = f"from {gap['from'] or 'an unknown time'} until {gap['to'] or 'now'}"
+                reasons.append(f"records of {gateway} {period} may be missing, because {gap['reason']}")
+            reasons += [event["records"][0]["outcome"] for event in page["events"] if event["kind"] == "gap"]
+        if reasons:
+            raise Incomplete(200, "; ".join(dict.fromkeys(reasons)), request=f"GET {self._path}")
 
     def run(self, **fields: Any) -> List[Any]:
         """Starts a long-running operation, such as a warm-up, waits for it to finish, and returns its progress lines."""

@@ -390,7 +390,8 @@ async fn signed_in(
         )),
         Err(AuthError::NoRule(_) | AuthError::ExpiredIdToken) => Err(ApiError::Unauthorized),
         Err(AuthError::Malformed | AuthError::Unknown) => {
-            services.router.refused_sign_ins.add(origin.client, &origin.id);
+            let rejected = services.router.authenticator.rejected_token(&token, &snapshot);
+            services.router.refused_sign_ins.add(origin.client, &origin.id, rejected.as_ref());
             Err(ApiError::Unauthorized)
         }
     }

@@ -489,7 +489,8 @@ async fn files_of_an_earlier_process_are_uploaded_and_torn_lines_are_skipped() {
     let meta = first.meta;
     let store = first.store;
     let dir = first.dir;
-    drop((first.log, first.tasks));
+    // A killed process runs no destructors.
+    std::mem::forget(first.tasks);
     let torn = [std::fs::read(&path).unwrap(), b"{\"at\":\"2026-11-27T12:00:00.0".to_vec()].concat();
     std::fs::write(&path, torn).unwrap();
     std::fs::write(path.with_file_name("notes.txt"), "not ours").unwrap();

@@ -33,15 +33,23 @@ pub struct AuditedBody {
     pull: Option<(AuditedPull, PullOutcome)>,
 }
 
+/// A request that has ended, with the bytes that were sent since its previous record.
+pub(crate) type EndedPull = (AuditedPull, PullOutcome, u64);
+
 impl AuditedBody {
+    /// `pull` is `None` for a request that is not audited.
     pub fn new(
         body: Body,
         log: Arc<AuditLog>,
-        pull: AuditedPull,
-        outcome: PullOutcome,
+        pull: Option<(AuditedPull, PullOutcome)>,
         cause: fn(&axum::Error) -> String,
     ) -> Self {
-        Self { body, sent: 0, recorded_at: log.monotonic(), log, cause, pull: Some((pull, outcome)) }
+        Self { body, sent: 0, recorded_at: log.monotonic(), log, cause, pull }
+    }
+
+    /// Leaves the final record to the caller.
+    pub(crate) fn end(&mut self) -> Option<EndedPull> {
+        self.pull.take().map(|(pull, outcome)| (pull, outcome, self.sent))
     }
 
     /// Logs the failure of the body and notes it for the audit record, under the request id. The client only sees its
@@ -105,8 +113,8 @@ impl http_body::Body for AuditedBody {
 
 impl Drop for AuditedBody {
     fn drop(&mut self) {
-        if let Some((pull, outcome)) = self.pull.take() {
-            self.log.pull(pull, outcome, self.sent);
+        if let Some((pull, outcome, bytes)) = self.end() {
+            self.log.pull(pull, outcome, bytes);
         }
     }
 }

@@ -18,14 +18,14 @@ use roadstead_storage::object::{SegmentFolder, SegmentKind, SegmentName};
 use roadstead_storage::testing::faulty::{FaultKind, Op, When};
 
 use super::events::EventSearch;
-use super::queue::AUDIT_QUEUE;
+use super::queue::{AUDIT_QUEUE, QueuedEvent};
 use super::read::AuditFilter;
 use super::record::{AuditedPull, PullOutcome, PullRecord, ResolvedNames};
 use super::refused_sign_ins::RefusedSignIns;
 use super::tests::{Fixture, NOON, audited_pull, fixture, outcome};
-use crate::statistics::pull_definition::OpenLookups;
+use crate::statistics::pull_counts::PullCounter;
 
-const ALL_TIME: Range<Timestamp> = Timestamp(0)..Timestamp(u64::MAX / 2);
+pub(super) const ALL_TIME: Range<Timestamp> = Timestamp(0)..Timestamp(u64::MAX / 2);
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Engine {
@@ -126,6 +126,8 @@ fn timeline(pulls: &[Pull]) -> (Vec<(PullRecord, usize)>, Tally) {
                     bytes: 1,
                     duration: Duration::ZERO,
                     is_partial: false,
+                    retries: 0,
+                    problem: None,
                 };
                 timeline.push((record, usize::from(pull.gateways >> step & 1)));
             }
@@ -137,7 +139,7 @@ fn timeline(pulls: &[Pull]) -> (Vec<(PullRecord, usize)>, Tally) {
 }
 
 /// Records the requests at two gateways, and returns the first one. Its last records are not uploaded.
-async fn recorded(timeline: &[(PullRecord, usize)]) -> Fixture {
+pub(super) async fn recorded(timeline: &[(PullRecord, usize)]) -> Fixture {
     let first = fixture().await;
     let second = first.process("other").await;
     let mut gateways = [first, second];
@@ -153,7 +155,7 @@ async fn recorded(timeline: &[(PullRecord, usize)]) -> Fixture {
         }
 
         let gateway = &mut gateways[*gateway];
-        gateway.log.pull(record.pull.clone(), record.outcome.clone(), record.bytes);
+        gateway.log.send(QueuedEvent::Pull(Box::new(record.clone())));
         gateway.write().await;
     }
 
@@ -169,11 +171,11 @@ fn search(period: Range<Timestamp>, filter: AuditFilter) -> EventSearch {
     EventSearch { period, filter, ..EventSearch::default() }
 }
 
-async fn exported(fixture: &Fixture, filter: AuditFilter) -> Vec<AuditEvent> {
+pub(super) async fn exported(fixture: &Fixture, filter: AuditFilter) -> Vec<AuditEvent> {
     fixture.reader.export(GroupId(1), search(ALL_TIME, filter)).await.unwrap().try_concat().await.unwrap()
 }
 
-async fn paged(fixture: &Fixture, period: Range<Timestamp>, size: usize) -> Vec<AuditEvent> {
+pub(super) async fn paged(fixture: &Fixture, period: Range<Timestamp>, size: usize) -> Vec<AuditEvent> {
     let mut search = search(period, AuditFilter::default());
     let mut events = Vec::new();
     loop {
@@ -197,10 +199,10 @@ fn tally(events: &[AuditEvent]) -> Tally {
 
 /// The number of pulls that the statistics report, if each machine has its own token.
 fn counted_by_statistics(timeline: &[(PullRecord, usize)]) -> u64 {
-    let mut lookups = [OpenLookups::default(), OpenLookups::default()];
+    let mut counters = [PullCounter::default(), PullCounter::default()];
     let mut by_machine = BTreeMap::<_, Counts>::new();
     for (record, gateway) in timeline {
-        by_machine.entry(record.pull.client).or_default().add(lookups[*gateway].count(record).counts);
+        by_machine.entry(record.pull.client).or_default().add(counters[*gateway].count(&mut record.clone()).counts);
     }
     by_machine.values().map(Counts::distinct_pulls).sum()
 }
@@ -301,6 +303,33 @@ async fn pulls_that_overlap_for_minutes_add_up() {
     let fixture = recorded(&timeline).await;
 
     assert_eq!(tally(&paged(&fixture, ALL_TIME, 25).await), expected);
+}
+
+/// A replay that begins in the middle of the chain lacks the index of its first platform, and has none left for the last.
+#[tokio::test]
+async fn a_chain_of_pulls_that_is_longer_than_a_replay_gains_a_pull_but_loses_none() {
+    // Each platform is requested after the next pull's index.
+    let (timeline, expected) = timeline(&[Pull { step_ms: 4000, repeats_every_ms: 3100, ..pull(2, 0, 0, 150) }]);
+    let fixture = recorded(&timeline).await;
+
+    let whole = exported(&fixture, AuditFilter::default()).await;
+    let mut found = tally(&whole);
+
+    let gained = found.remove(&("10.0.0.2".to_owned(), Digest::sha256(b"1 amd64").to_string()));
+    assert!(gained <= Some(2), "{gained:?}");
+    assert_eq!(found, expected);
+    assert!(paged(&fixture, ALL_TIME, 30).await == whole);
+}
+
+#[tokio::test]
+async fn a_pull_whose_platform_an_overlapping_one_has_taken_waits_for_the_last_one() {
+    let (timeline, expected) = timeline(&[
+        Pull { step_ms: 1794, repeats_every_ms: 1794, gateways: 106, ..pull(2, 3, 118_235, 35) },
+        Pull { step_ms: 235, ..pull(2, 0, 118_000, 1) },
+    ]);
+    let fixture = recorded(&timeline).await;
+
+    assert_eq!(tally(&exported(&fixture, AuditFilter::default()).await), expected);
 }
 
 #[tokio::test]
@@ -463,7 +492,7 @@ async fn refused_sign_ins_are_written_after_a_minute_and_at_a_stop() {
     let refused = RefusedSignIns::new(fixture.log.clone(), fixture.clock.clone());
     let refuse_twenty = || {
         for _ in 0..20 {
-            refused.add("10.0.0.7".parse().unwrap(), &HeaderValue::from_static("r"));
+            refused.add("10.0.0.7".parse().unwrap(), &HeaderValue::from_static("r"), None);
         }
     };
     let total = async |fixture: &Fixture| -> u64 {

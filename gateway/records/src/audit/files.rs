@@ -1,10 +1,9 @@
-//! Lists and reads the files of the audit log, on the local disk and in the object store. Caches the last lines of each
-//! file, so that a query for the newest records does not decompress and parse whole files again.
+//! Lists and reads the files of the audit log, on the local disk and in the object store. Caches small files, because each
+//! page of a search reads those around its start again.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
-use std::io::{self, Read as _, Seek as _, SeekFrom};
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,26 +19,25 @@ use roadstead_storage::local_files::disk::LocalDisk;
 use roadstead_storage::object::{SegmentError, SegmentFolder, SegmentName, Segments};
 use tracing::{debug, warn};
 
+use super::file_content::FileContent;
 use super::segment::{SEGMENT_READ_MAX, SegmentFormat};
 use super::spool;
-use super::tail::SegmentTail;
 use crate::metrics::RecordMetrics;
 
 /// Number of concurrent requests of one query for small things: compressed files, and listings.
 pub(super) const CONCURRENT_REQUESTS: usize = 16;
-/// How many bytes at the end of an audit log file are cached in memory. This is about 200 records, enough for two pages
-/// of search results.
-pub(super) const TAIL_BYTES: usize = 128 * 1024;
-/// Memory budget, in bytes, for caching the last lines of audit log files.
-const TAILS_MEMORY: u64 = 8 * 1024 * 1024;
-/// Bytes of memory that the cached end of a file takes besides its lines.
-const TAIL_OVERHEAD: usize = 300;
+/// The largest file that is cached in memory: about 200 records.
+const CACHED_FILE_MAX: usize = 128 * 1024;
+/// Memory budget, in bytes, for cached files.
+const CACHE_BYTES: u64 = 8 * 1024 * 1024;
+/// Bytes of memory that a cached file takes besides its lines.
+const CACHED_FILE_OVERHEAD: usize = 300;
 /// The largest compressed file that is downloaded before a query needs it.
 const PREFETCH_BYTES_MAX: u64 = 256 * 1024;
 
-/// The cache key of an audit log file: its name, and its size if it is in the object store. The size is included so
-/// that a file that was replaced in the bucket is read and verified again.
-type TailKey = (SegmentName, Option<u64>);
+/// The name and the size of a file in the object store. The size is included so that a file that was replaced in the
+/// bucket is read and verified again.
+type CacheKey = (SegmentName, u64);
 
 /// Why the audit log could not be read or uploaded.
 #[derive(Debug, thiserror::Error)]
@@ -78,8 +76,8 @@ impl SegmentSource {
         Some(Self { first_record_at: spool::first_record_at(&name)?, name, path, size, prefetched: None })
     }
 
-    fn key(&self) -> TailKey {
-        (self.name.clone(), self.path.is_none().then_some(self.size))
+    fn key(&self) -> CacheKey {
+        (self.name.clone(), self.size)
     }
 
     /// All records in this file are older than the returned time.
@@ -97,10 +95,10 @@ impl SegmentSource {
 pub(super) struct AuditFiles {
     dir: PathBuf,
     disk: LocalDisk,
-    segments: Segments,
-    format: SegmentFormat,
+    pub(super) segments: Segments,
+    pub(super) format: SegmentFormat,
     metrics: RecordMetrics,
-    tails: Cache<TailKey, Arc<SegmentTail>>,
+    cache: Cache<CacheKey, Arc<FileContent>>,
 }
 
 impl AuditFiles {
@@ -111,9 +109,10 @@ impl AuditFiles {
         format: SegmentFormat,
         metrics: RecordMetrics,
     ) -> Self {
-        let weigh =
-            |_: &TailKey, tail: &Arc<SegmentTail>| u32::try_from(TAIL_OVERHEAD + tail.lines.len()).unwrap_or(u32::MAX);
-        Self { dir, disk, segments, format, metrics, tails: Cache::weighed(TAILS_MEMORY, weigh) }
+        let weigh = |_: &CacheKey, content: &Arc<FileContent>| {
+            u32::try_from(CACHED_FILE_OVERHEAD + content.lines.capacity()).unwrap_or(u32::MAX)
+        };
+        Self { dir, disk, segments, format, metrics, cache: Cache::weighed(CACHE_BYTES, weigh) }
     }
 
     /// The files that have not been uploaded yet. A query lists them before the object store, so that it does not miss
@@ -184,80 +183,36 @@ impl AuditFiles {
         Ok(sources)
     }
 
-    /// What is cached of a file.
-    pub(super) fn cached_tail(&self, source: &SegmentSource) -> Option<Arc<SegmentTail>> {
-        self.tails.get(&source.key())
-    }
-
     /// Downloads a small file without decompressing it, so that many downloads can overlap in little memory. A failure
     /// is ignored here, and reported when the file is read.
     pub(super) async fn prefetch(&self, source: &mut SegmentSource) {
-        if source.path.is_none() && source.size <= PREFETCH_BYTES_MAX {
+        if source.path.is_none() && source.size <= PREFETCH_BYTES_MAX && !self.cache.contains_key(&source.key()) {
             source.prefetched = self.segments.get(&source.name, PREFETCH_BYTES_MAX).await.ok();
         }
     }
 
-    /// The cached last lines of an audit log file, or the whole file if none are cached. If a local file has grown,
-    /// only its new lines are read.
-    pub(super) async fn read_tail(
-        &self,
-        source: &SegmentSource,
-        kept_bytes: usize,
-    ) -> Result<Option<Arc<SegmentTail>>, AuditError> {
-        match self.cached_tail(source) {
-            Some(tail) if source.path.is_none() || tail.end() == source.size => Ok(Some(tail)),
-            Some(tail) if tail.end() < source.size => self.read(source, SegmentTail::clone(&tail), kept_bytes).await,
-            _ => self.read_whole(source, kept_bytes).await,
-        }
-    }
-
-    /// Reads a whole audit log file, and caches its last `kept_bytes`. `None` if the file was removed.
-    pub(super) async fn read_whole(
-        &self,
-        source: &SegmentSource,
-        kept_bytes: usize,
-    ) -> Result<Option<Arc<SegmentTail>>, AuditError> {
-        // Local files count as verified without an HMAC. An attacker who can write to the data directory could also
-        // read the HMAC key.
-        self.read(source, SegmentTail { is_verified: true, ..SegmentTail::default() }, kept_bytes).await
-    }
-
-    /// Reads an audit log file. For a local file, only the bytes after `cached` are read. A file in the object store is
-    /// always read in full.
-    async fn read(
-        &self,
-        source: &SegmentSource,
-        cached: SegmentTail,
-        kept_bytes: usize,
-    ) -> Result<Option<Arc<SegmentTail>>, AuditError> {
-        let tails = self.tails.clone();
-        let key = source.key();
-        // This closure runs in the blocking task, so that the result is cached even if the query is cancelled.
-        let cache_tail = move |tail: SegmentTail| {
-            tails.insert(key, Arc::new(tail.shortened(kept_bytes)));
-            Arc::new(tail)
+    /// Reads an audit log file. `None` if it was removed.
+    pub(super) async fn read(&self, source: &SegmentSource) -> Result<Option<Arc<FileContent>>, AuditError> {
+        let Some(path) = source.path.clone() else {
+            return match self.cache.get(&source.key()) {
+                Some(content) => Ok(Some(content)),
+                None => self.download(source).await,
+            };
         };
 
-        if let Some(path) = source.path.clone() {
-            let cache_tail = cache_tail.clone();
-            match self.disk.read(move || read_remainder(&path, cached).map(cache_tail)).await? {
-                Ok(tail) => return Ok(Some(tail)),
-                // The file may have been uploaded and removed since it was listed.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return Err(AuditError::Spool(error)),
-            }
+        match self.disk.read(move || std::fs::read(path)).await? {
+            // Local files count as verified without an HMAC. An attacker who can write to the data directory could also
+            // read the HMAC key.
+            Ok(lines) => Ok(Some(Arc::new(FileContent { lines, is_verified: true }))),
+            // The file may have been uploaded and removed since it was listed.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => self.download(source).await,
+            Err(error) => Err(AuditError::Spool(error)),
         }
-
-        self.download(source, cache_tail).await
     }
 
-    /// Downloads and decodes a whole file from the object store. `None` if it was deleted. One that is too large to read
-    /// has no lines, and is not verified.
-    async fn download(
-        &self,
-        source: &SegmentSource,
-        cache_tail: impl FnOnce(SegmentTail) -> Arc<SegmentTail> + Send + 'static,
-    ) -> Result<Option<Arc<SegmentTail>>, AuditError> {
+    /// Downloads and decodes a file from the object store. `None` if it was deleted. One that is too large to read has no
+    /// lines, and is not verified.
+    async fn download(&self, source: &SegmentSource) -> Result<Option<Arc<FileContent>>, AuditError> {
         let downloaded = match &source.prefetched {
             Some(file) => Ok(file.clone()),
             None => self.segments.get(&source.name, SEGMENT_READ_MAX).await,
@@ -277,24 +232,21 @@ impl AuditFiles {
 
         let format = self.format.clone();
         let metrics = self.metrics.clone();
-        let name = source.name.clone();
+        let cache = self.cache.clone();
+        let key = (source.name.clone(), file.len() as u64);
         let decoding = offload(move || {
-            let decoded = format.decode(&name, &file);
-            if !decoded.is_verified {
-                report_unverified(&metrics, &name);
+            let (name, _) = &key;
+            let content = Arc::new(format.decode(name, &file));
+            if !content.is_verified {
+                report_unverified(&metrics, name);
             }
-            cache_tail(decoded)
+            if content.lines.len() <= CACHED_FILE_MAX {
+                cache.insert(key, Arc::clone(&content));
+            }
+            content
         });
         Ok(Some(decoding.await?))
     }
-}
-
-/// Appends the rest of the file to `cached`. Blocks.
-fn read_remainder(path: &Path, mut cached: SegmentTail) -> io::Result<SegmentTail> {
-    let mut file = File::open(path)?;
-    file.seek(SeekFrom::Start(cached.end()))?;
-    file.read_to_end(&mut cached.lines)?;
-    Ok(cached)
 }
 
 fn report_unverified(metrics: &RecordMetrics, name: &SegmentName) {

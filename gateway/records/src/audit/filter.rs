@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use roadstead_access::authentication::identity_providers::external_identity::job_account;
-use roadstead_api::{PullLine, PullersSubject, Record, RecordBody, RecordKind};
+use roadstead_api::{AuditEvent, EventKind, Record, RecordBody, RecordKind};
 use roadstead_proto::configuration::team::Teams;
 use roadstead_proto::image::filter::ImageFilter;
 use roadstead_storage::object::SegmentKind;
 
+use super::image_match;
 use super::record::SEVERAL;
 
 /// Conditions on a record. `None` matches everything.
@@ -39,19 +40,22 @@ pub struct AuditFilter {
 impl AuditFilter {
     /// The kind of file that holds all matching records, if there is only one.
     pub(super) fn segment_kind(&self) -> Option<SegmentKind> {
-        Some(match self.kind? {
+        let is_for_image = self.image.is_some() || self.served.is_some();
+        Some(match self.kind.or(is_for_image.then_some(RecordKind::Pull))? {
             RecordKind::Pull => SegmentKind::Pulls,
             RecordKind::Change | RecordKind::SignIn => SegmentKind::Changes,
         })
     }
 
-    /// False if the text of a line shows that its record cannot match. This is much quicker than parsing the line.
-    pub(super) fn may_match(&self, line: &[u8]) -> bool {
-        let (Some(digests), Ok(text)) = (&self.served, std::str::from_utf8(line)) else { return true };
-        let served = text.split_once(r#""digest":""#).and_then(|(_, rest)| rest.split('"').next());
-        served.is_none_or(|digest| digests.contains(digest))
+    pub(super) fn matches_event(&self, event: &AuditEvent) -> bool {
+        // The request that has failed, such as that for a layer, need not be the one that names the image.
+        let has_error = |text: &String| {
+            event.kind != EventKind::Pull && event.records.iter().any(|record| has_error(record, self.kind, text))
+        };
+        self.error.as_ref().is_none_or(has_error) && event.records.iter().any(|record| self.matches(record))
     }
 
+    /// Whether a record meets all conditions other than `error`.
     pub fn matches(&self, record: &Record) -> bool {
         let (registry, upstream) = match &record.body {
             RecordBody::Pull(pull) => (Some(pull.registry_id), pull.upstream_id),
@@ -67,8 +71,10 @@ impl AuditFilter {
             && matches(self.group, record.group_id)
             && matches(self.registry, registry)
             && matches(self.upstream, upstream)
-            && self.image.as_ref().is_none_or(|image| matches_image(image, record))
-            && self.error.as_ref().is_none_or(|text| has_error(record, self.kind, text))
+            && self
+                .image
+                .as_ref()
+                .is_none_or(|image| record.pull().is_some_and(|pull| image_match::matches(image, pull)))
             && self.client.is_none_or(|client| record.client().and_then(|text| text.parse().ok()) == Some(client))
             && matches(self.token, record.principal.id)
             && self.served.as_ref().is_none_or(|digests| may_have_served(record, digests))
@@ -100,58 +106,4 @@ fn may_have_served(record: &Record, digests: &BTreeSet<String>) -> bool {
     let RecordBody::Pull(pull) = &record.body else { return false };
     pull.reference == SEVERAL
         || (pull.status < 400 && pull.digest.as_ref().is_some_and(|digest| digests.contains(digest)))
-}
-
-fn matches_image(image: &ImageFilter, record: &Record) -> bool {
-    let RecordBody::Pull(pull) = &record.body else { return false };
-    // The image is `*` in a record that sums up pulls of several images. Such a record matches every image filter.
-    if pull.image == SEVERAL {
-        return true;
-    }
-
-    let separator = if pull.reference.contains(':') { '@' } else { ':' };
-    let suffix = format!("{separator}{}", pull.reference);
-    let matches_with_suffix = |suffix: &str| match &pull.name {
-        Some(name) => image.matches_full_name(name, suffix),
-        None => image.matches(&pull.image, suffix),
-    };
-    if matches_with_suffix(&suffix) {
-        return true;
-    }
-
-    let filters_by_digest = image.as_str().contains("sha256:") || image.as_str().contains("sha512:");
-    if filters_by_digest
-        && let Some(digest) = &pull.digest
-        && matches_with_suffix(&format!("@{digest}"))
-    {
-        return true;
-    }
-
-    // A shortened digest is compared as the filter writes it, with or without the tag in front.
-    if let Some(digest) = named_digest(image, pull)
-        && (matches_with_suffix(&format!("@{digest}")) || matches_with_suffix(&format!("{suffix}@{digest}")))
-    {
-        return true;
-    }
-
-    // If a rule replaced the image, the filter also matches the image that the client asked for.
-    let requested = pull.requested.as_deref().and_then(split_off_reference);
-    requested.is_some_and(|(name, suffix)| image.matches_full_name(name, suffix))
-}
-
-/// The end of a filter, if it is the digest of the request or its first digits, with or without the algorithm.
-fn named_digest<'a>(image: &'a ImageFilter, pull: &PullLine) -> Option<&'a str> {
-    let named = image.as_str().rsplit('@').next()?;
-    let digits = named.strip_prefix("sha256:").or(named.strip_prefix("sha512:")).unwrap_or(named);
-    let (_, hash) = pull.digest.as_ref().unwrap_or(&pull.reference).split_once(':')?;
-
-    let is_named = hash.get(..digits.len()).is_some_and(|start| start.eq_ignore_ascii_case(digits));
-    (digits.len() >= PullersSubject::SHORT_DIGITS && is_named).then_some(named)
-}
-
-/// Splits `host/path:tag` or `host/path@digest` before the `:` or `@`. The colon of a port is skipped.
-fn split_off_reference(image: &str) -> Option<(&str, &str)> {
-    let path_start = image.find('/')?;
-    let path_length = image[path_start..].find([':', '@'])?;
-    image.split_at_checked(path_start + path_length)
 }

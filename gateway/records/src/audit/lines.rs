@@ -13,10 +13,10 @@ use roadstead_proto::offload::offload;
 use roadstead_proto::time::Timestamp;
 use roadstead_storage::object::{SegmentFolder, SegmentKind, SegmentName};
 
-use super::files::{AuditError, AuditFiles, CONCURRENT_REQUESTS, SegmentSource, TAIL_BYTES};
+use super::file_content::{FileContent, time_of};
+use super::files::{AuditError, AuditFiles, CONCURRENT_REQUESTS, SegmentSource};
 use super::gaps::{Gap, GapCause};
 use super::spool;
-use super::tail::{SegmentTail, time_of};
 
 /// Most lines that one step returns.
 const LINES_OF_A_STEP: usize = 1000;
@@ -52,8 +52,6 @@ pub(super) struct Lines {
     files: Arc<AuditFiles>,
     period: Range<Timestamp>,
     kind: Option<SegmentKind>,
-    /// Selects the lines to return. It runs before a line is copied.
-    is_wanted: fn(&[u8]) -> bool,
     local: Vec<SegmentSource>,
     /// The days and the hours that have not been listed, oldest first.
     days: Vec<Day>,
@@ -79,7 +77,6 @@ impl Lines {
         files: Arc<AuditFiles>,
         period: Range<Timestamp>,
         kind: Option<SegmentKind>,
-        is_wanted: fn(&[u8]) -> bool,
     ) -> Result<Self, AuditError> {
         let local = files.local().await?;
         let mut days = Vec::from_iter(files.days(&local).await?);
@@ -89,7 +86,6 @@ impl Lines {
             files,
             period,
             kind,
-            is_wanted,
             local,
             days,
             hours: Vec::new(),
@@ -174,19 +170,14 @@ impl Lines {
         self.prefetch().await;
         let Some(file) = self.unread.pop_front() else { return Ok(()) };
 
-        let content = match self.files.read_tail(&file.source, TAIL_BYTES).await? {
-            Some(tail) if tail.offset > 0 => self.files.read_whole(&file.source, TAIL_BYTES).await?,
-            whole => whole,
-        };
-        let Some(content) = content else { return Ok(()) };
+        let Some(content) = self.files.read(&file.source).await? else { return Ok(()) };
         let size = content.lines.len();
         self.files_read += 1;
         self.bytes_read += size;
 
         let name = file.source.name.clone();
         let period = self.period.clone();
-        let is_wanted = self.is_wanted;
-        let lines = offload(move || split(&content, &name, &period, is_wanted)).await?;
+        let lines = offload(move || split(&content, &name, &period)).await?;
 
         // A name only tells when a file begins. A busy gateway fills dozens of files in a minute, and it is not known
         // which of them has the newest line until all have been read.
@@ -209,8 +200,7 @@ impl Lines {
 
         let mut downloads = Vec::new();
         for file in self.unread.iter_mut().take(CONCURRENT_REQUESTS) {
-            let is_cached = self.files.cached_tail(&file.source).is_some_and(|tail| tail.offset == 0);
-            if !std::mem::replace(&mut file.is_prefetched, true) && !is_cached {
+            if !std::mem::replace(&mut file.is_prefetched, true) {
                 downloads.push(self.files.prefetch(&mut file.source));
             }
         }
@@ -218,24 +208,17 @@ impl Lines {
     }
 }
 
-fn split(
-    content: &SegmentTail,
-    name: &SegmentName,
-    period: &Range<Timestamp>,
-    is_wanted: fn(&[u8]) -> bool,
-) -> Vec<Line> {
+fn split(content: &FileContent, name: &SegmentName, period: &Range<Timestamp>) -> Vec<Line> {
     let file = spool::file_number(name);
     let mut lines = Vec::new();
     let mut add = |offset: usize, bytes: &[u8]| {
-        if is_wanted(bytes)
-            && let Some(at) = time_of(bytes).filter(|at| period.contains(at))
-        {
+        if let Some(at) = time_of(bytes).filter(|at| period.contains(at)) {
             let position = Position { at, is_single: true, file, offset: offset as u64 };
             lines.push(Line { position, bytes: bytes.into(), is_verified: content.is_verified });
         }
     };
 
-    for (offset, bytes) in content.lines_backwards() {
+    for (offset, bytes) in content.numbered_lines() {
         add(offset, bytes);
     }
     if let Some(gap) = unreadable_part(content, name) {
@@ -245,7 +228,7 @@ fn split(
 }
 
 /// The gap for a file that was damaged in the object store, so that some or all of its lines cannot be read.
-fn unreadable_part(content: &SegmentTail, name: &SegmentName) -> Option<Gap> {
+fn unreadable_part(content: &FileContent, name: &SegmentName) -> Option<Gap> {
     if content.is_verified || content.lines.ends_with(b"\n") {
         return None;
     }

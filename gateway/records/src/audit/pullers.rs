@@ -11,8 +11,7 @@ use roadstead_api::{AuditEvent, EventKind, Record};
 use roadstead_proto::records::statistics::{PullerKey, PullerRow, UNKNOWN_DIGEST, account_label};
 use roadstead_proto::time::Timestamp;
 
-use super::record::SEVERAL;
-use super::repeated_events::MERGE_FOR;
+use super::record::{MERGE_FOR, SEVERAL};
 
 /// The rows with pulls before and after a period, for which none within it has been found yet.
 pub struct UnconfirmedPullers {
@@ -65,7 +64,9 @@ impl UnconfirmedPullers {
                     Some(tag) => tag.as_str() == pull.reference,
                     None => digest == pull.reference || key.digest == UNKNOWN_DIGEST,
                 };
-                let has_outcome = if key.is_refusal() {
+                let has_outcome = if key.is_direct() {
+                    pull.is_direct()
+                } else if key.is_refusal() {
                     pull.status >= 400
                 } else {
                     pull.status < 400 && pull.digest == Some(digest)

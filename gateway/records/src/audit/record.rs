@@ -1,12 +1,16 @@
 //! The events that the audit log records, and the line that each of them becomes.
 
+use std::fmt::Debug;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http::{HeaderValue, Method};
 use roadstead_access::authentication::Principal;
 use roadstead_access::authorization::RuleRefusal;
-use roadstead_api::{ChangeLine, ObjectLine, PrincipalLine, PullLine, Record, RecordBody, iso8601};
+use roadstead_api::{
+    ChangeLine, ObjectLine, PrincipalLine, PullLine, Record, RecordBody, RefusalLine, UNKNOWN_PRINCIPAL, iso8601,
+};
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::rule::Notice;
 use roadstead_proto::image::full_name::FullName;
@@ -76,6 +80,13 @@ pub struct PullOutcome {
     pub redirected_bytes: u64,
 }
 
+impl PullOutcome {
+    /// Whether the client was redirected to the origin.
+    pub fn is_direct(&self) -> bool {
+        self.cache == roadstead_api::DIRECT_CACHE_STATUS
+    }
+}
+
 /// The audit record of a finished pull, or an interim record of a long download. It is encoded later by the writer
 /// task, so that the pull does not wait for the encoding.
 #[derive(Debug, Clone)]
@@ -90,6 +101,29 @@ pub struct PullRecord {
     pub duration: Duration,
     /// Whether another record of the same pull follows.
     pub is_partial: bool,
+    /// How many of the requests that it stands for were retries of a failed one.
+    pub retries: u64,
+    /// Set for a failed request, until it has been counted.
+    pub problem: Option<Arc<dyn Problem>>,
+}
+
+/// The details of a failed request, which wait to learn its part in a pull.
+pub trait Problem: Debug + Send + Sync {
+    /// Whether the request belongs in the audit log. Otherwise it is only counted.
+    fn is_audited(&self) -> bool;
+
+    fn set_part(&self, part: Part);
+}
+
+/// The part that a failed request plays in its pull.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Part {
+    /// It has made the pull fail.
+    First,
+    /// It makes no further pull fail, but the client may report its error.
+    Further,
+    /// The client is only looking for another way to get what it was refused, so the request is of no interest.
+    Aftermath,
 }
 
 /// A change to the configuration, or a refused attempt at one.
@@ -104,6 +138,14 @@ pub struct ChangeRecord {
     /// What was changed. Its old and new values come from the stored configuration and never from the request, whose
     /// values may be secret.
     pub change: ChangeLine,
+}
+
+/// A merged record stands for the repeated events of at most one minute of the clock. A period of whole minutes thus has
+/// all of them or none. If the process is killed, the counts of the current minute are lost.
+pub(super) const MERGE_FOR: Duration = Duration::from_mins(1);
+
+pub(super) fn start_of_minute(at: Timestamp) -> Timestamp {
+    Timestamp(at.0 - at.0 % millis(MERGE_FOR))
 }
 
 /// Placeholder in a merged record for a value that may differ between the merged events.
@@ -127,12 +169,12 @@ fn text(value: &HeaderValue) -> &str {
 
 impl PullRecord {
     pub fn line(&self, gateway: &str, names: ResolvedNames<'_>) -> Record {
-        let Self { pull, outcome, at, bytes, duration, is_partial } = self;
+        let Self { pull, outcome, at, bytes, duration, is_partial, retries, .. } = self;
         let name = match names.host {
             Some(host) => Some([host, pull.repository.as_str()].join("/")),
             None => pull.name.clone().map(String::from),
         };
-        let has_manifest = pull.operation == "manifest" && pull.method == Method::GET && outcome.status < 400;
+        let has_manifest = pull.operation == "manifest" && pull.method == Method::GET && outcome.status < 300;
 
         let line = PullLine {
             registry_id: pull.registry.0,
@@ -156,6 +198,15 @@ impl PullRecord {
             is_partial: *is_partial,
             secret_generation: pull.secret_generation(),
             client: Some(pull.client.to_string()),
+            refusal: outcome.refusal.as_ref().map(|refusal| RefusalLine {
+                rule: refusal.rule.clone(),
+                upstream_id: refusal.upstream.map(|id| id.0),
+                digest: refusal.digest.map(|digest| digest.to_string()),
+            }),
+            redirected_bytes: Some(outcome.redirected_bytes).filter(|bytes| *bytes > 0),
+            is_worker: pull.principal.is_worker(),
+            may_fall_back: (outcome.status >= 400).then_some(pull.may_fall_back),
+            retries: Some(*retries).filter(|retries| *retries > 0),
         };
         Record {
             at: iso8601::format(*at),
@@ -172,6 +223,10 @@ impl PullRecord {
 }
 
 impl ChangeRecord {
+    pub(super) fn is_refused_sign_in(&self) -> bool {
+        self.principal.kind == UNKNOWN_PRINCIPAL || self.change.client.is_some()
+    }
+
     /// The record of something that the gateway did without a request. It has no group and no object.
     pub fn by_system(at: Timestamp, action: &str, outcome: String) -> Self {
         Self {

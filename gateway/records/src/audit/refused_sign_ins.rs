@@ -6,6 +6,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use http::HeaderValue;
+use roadstead_access::authentication::AuthenticatedPrincipal;
+use roadstead_access::authentication::outdated_secrets::{RejectedToken, Rejection};
 use roadstead_api::{PrincipalLine, UNKNOWN_PRINCIPAL};
 use roadstead_base::telemetry::log_limit::LogLimit;
 use roadstead_proto::clock::Clock;
@@ -25,13 +27,14 @@ impl RefusedSignIns {
         Self { audit, clock, warnings: LogLimit::new() }
     }
 
-    /// Records a refused sign-in. Like a pull, it never waits for the audit log.
-    pub fn add(&self, client: IpAddr, request: &HeaderValue) {
+    /// Records a refused sign-in. Like a pull, it never waits for the audit log. `rejected` is the token whose outdated
+    /// secret the client has sent, if it is known.
+    pub fn add(&self, client: IpAddr, request: &HeaderValue, rejected: Option<&RejectedToken>) {
         if self.warnings.allows() {
             warn!(%client, ?request, "sign-ins with wrong credentials were refused; the audit log has all of them");
         }
 
-        let record = ChangeRecord {
+        let mut record = ChangeRecord {
             request: request.clone(),
             principal: PrincipalLine {
                 kind: UNKNOWN_PRINCIPAL.to_owned(),
@@ -40,6 +43,17 @@ impl RefusedSignIns {
             },
             ..ChangeRecord::by_system(self.clock.now(), "sign_in", "wrong credentials were refused".to_owned())
         };
+        if let Some(RejectedToken { token, reason }) = rejected {
+            let outcome = match reason {
+                Rejection::Expired(_) => "the token has expired",
+                Rejection::Rotated => "the token has been rotated, and its previous secret was refused",
+                Rejection::Revoked => "the token has been revoked",
+            };
+            record.principal = AuthenticatedPrincipal::of_token(token).name().into();
+            record.group = Some(token.group);
+            record.change.outcome = outcome.to_owned();
+            record.change.client = Some(client.to_string());
+        }
         self.audit.send(QueuedEvent::Change(Box::new(record)));
     }
 }

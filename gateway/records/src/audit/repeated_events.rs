@@ -8,7 +8,6 @@
 use std::collections::HashMap;
 use std::hash::BuildHasher as _;
 use std::net::IpAddr;
-use std::time::Duration;
 
 use roadstead_api::{Record, RecordBody, UNKNOWN_PRINCIPAL, iso8601};
 use roadstead_base::headers::client_address::ClientNetwork;
@@ -17,15 +16,12 @@ use roadstead_proto::day::Day;
 use roadstead_proto::time::Timestamp;
 
 use super::queue::QueuedEvent;
-use super::record::SEVERAL;
-use super::spool::SpoolLine;
+use super::record::{SEVERAL, start_of_minute};
+use super::spool_line::SpoolLine;
 
 /// This many equal pulls or configuration changes get their own audit record; further ones are only counted. CI jobs
 /// that start together thus remain visible one by one.
 const EQUAL_RECORDS: u32 = 10;
-/// How long repeated events are counted before one merged audit record is written for them. If the process is killed,
-/// the counts of up to this period are lost.
-pub(super) const MERGE_FOR: Duration = Duration::from_mins(1);
 /// Maximum number of distinct events (pulls and configuration changes) that are remembered in order to detect repeats.
 /// Repeats of an event can share one audit record. In the worst case, the remembered events take about 12 MiB.
 const MERGE_MAX: usize = 16_384;
@@ -74,7 +70,8 @@ struct DailyBytes {
 /// records, so that more of their events are merged.
 #[derive(Debug, Default)]
 pub(super) struct EventMerger {
-    events: HashMap<u64, EqualEvents, SeededHasher>,
+    /// By their minute and their hash.
+    events: HashMap<(Timestamp, u64), EqualEvents, SeededHasher>,
     /// When the first event in `events` was added.
     began: Timestamp,
     day: Day,
@@ -135,7 +132,7 @@ impl EventMerger {
 
         let client = client_hash(&event);
         let detail = self.bytes_of(&event).detail(client, daily_max);
-        let equal = self.events.entry(event_hash(&event, client, detail)).or_default();
+        let equal = self.events.entry((start_of_minute(at), event_hash(&event, client, detail))).or_default();
         let is_refused_sign_in = matches!(event, QueuedEvent::Change(_)) && !event.is_signed_in();
         let own_records = if detail == Detail::Full && !is_refused_sign_in { EQUAL_RECORDS } else { 1 };
         if equal.recorded >= own_records {
@@ -157,8 +154,7 @@ impl EventMerger {
 
     /// Whether it is time to write the merged records for the repeated events counted so far.
     pub(super) fn is_due(&self, now: Timestamp) -> bool {
-        // `distance` is an absolute difference, so that the merged records are still written if the clock was set back.
-        let is_old = now.distance(self.began) >= MERGE_FOR;
+        let is_old = start_of_minute(now) != start_of_minute(self.began);
         !self.events.is_empty() && (is_old || self.events.len() >= MERGE_MAX)
     }
 
@@ -169,9 +165,9 @@ impl EventMerger {
         lines
     }
 
-    /// Since when events may have been counted without being written.
+    /// The time of the oldest event that has been counted without being written.
     pub(super) fn counting_since(&self) -> Option<Timestamp> {
-        (!self.events.is_empty()).then_some(self.began)
+        self.events.values().filter_map(|equal| Some(equal.merged.as_ref()?.first_at)).min()
     }
 
     /// Returns the merged records of the events counted so far. Further repeats are still only counted.
@@ -199,9 +195,12 @@ impl MergedEvents {
         Self { count: 1, bytes: event.bytes(), first_at: event.at(), last: event, client, detail }
     }
 
-    fn add(&mut self, event: QueuedEvent) {
+    fn add(&mut self, mut event: QueuedEvent) {
         self.count += 1;
         self.bytes += event.bytes();
+        if let (QueuedEvent::Pull(new), QueuedEvent::Pull(earlier)) = (&mut event, &self.last) {
+            new.retries += earlier.retries;
+        }
         self.last = event;
     }
 
@@ -313,12 +312,13 @@ fn event_hash(event: &QueuedEvent, client: u64, detail: Detail) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use http::Method;
+    use std::time::Duration;
 
+    use http::Method;
     use roadstead_proto::image::full_name::FullName;
 
     use super::*;
-    use crate::audit::record::{AuditedPull, PullRecord, ResolvedNames};
+    use crate::audit::record::{AuditedPull, MERGE_FOR, PullRecord, ResolvedNames};
     use crate::audit::tests::{NOON, audited_pull, change, outcome};
 
     const DAILY_MAX: u64 = 1_000_000;
@@ -335,6 +335,8 @@ mod tests {
             bytes: 5,
             duration: Duration::ZERO,
             is_partial: false,
+            retries: 0,
+            problem: None,
         }))
     }
 

@@ -1,13 +1,11 @@
-//! What a failed pull is.
+//! Whose errors can make a pull fail.
 //!
-//! A registry refuses many requests in normal operation, so the status code is not enough. A pull has failed if a client
-//! that Roadstead is meant to serve got an error or an incomplete response, or gave up waiting for one.
+//! A registry refuses many requests in normal operation, so the status code is not enough. An error counts if a client
+//! that Roadstead is meant to serve got it or an incomplete response, or gave up waiting for one.
 
 use std::time::Duration;
 
-use http::{Method, StatusCode};
 use roadstead_proto::configuration::registry::UpstreamId;
-use roadstead_proto::image::name::Reference;
 use roadstead_proto::records::story::{Cause, Story};
 
 /// A client that hangs up after the gateway has sent no content for this long has timed out, and was not cancelled.
@@ -18,11 +16,8 @@ pub(crate) const CLIENT_LEFT_WAITING: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone)]
 pub(crate) struct Ending {
     pub(crate) client: Client,
-    pub(crate) method: Method,
     /// Whether the client closed the connection although the gateway was neither failing nor keeping it waiting.
     pub(crate) is_cancelled: bool,
-    /// Whether the client may go on to pull from the origin.
-    pub(crate) may_fall_back: bool,
     /// Whether an index that was served lists the requested manifest.
     pub(crate) is_listed: bool,
     pub(crate) upstreams: Upstreams,
@@ -54,20 +49,10 @@ pub(crate) enum Client {
     Worker,
 }
 
-pub(super) fn is_failed_pull(story: &Story, ending: &Ending) -> bool {
+/// Whether the request has failed in the course of a pull. [`crate::pulls`] decides what that does to the pull.
+pub(crate) fn is_failure_in_pull(story: &Story, ending: &Ending) -> bool {
     let is_list = matches!(story.operation.as_str(), "tags" | "referrers");
-    if !story.has_failed || ending.is_cancelled || is_list || is_probe(story, ending) {
-        return false;
-    }
-
-    // Verifiers look for a signature in several places.
-    let tag = story.reference.as_ref().and_then(Reference::tag);
-    if story.cause.is_not_found() && tag.is_some_and(|tag| tag.subject().is_some()) {
-        return false;
-    }
-
-    // The client is asked to wait for a running check, and retries by itself.
-    if story.cause == Cause::CheckPending && story.status == StatusCode::TOO_MANY_REQUESTS {
+    if !story.has_failed || ending.is_cancelled || is_list {
         return false;
     }
 
@@ -79,11 +64,6 @@ pub(super) fn is_failed_pull(story: &Story, ending: &Ending) -> bool {
         Client::Unidentified => !is_client_error(story),
         Client::Worker => false,
     }
-}
-
-/// Tools use HEAD to find out whether a repository has a blob.
-pub(super) fn is_probe(story: &Story, ending: &Ending) -> bool {
-    story.operation == "blob" && ending.method == Method::HEAD
 }
 
 pub(super) fn is_client_error(story: &Story) -> bool {
@@ -101,25 +81,17 @@ mod tests {
     }
 
     fn by(client: Client) -> Ending {
-        Ending {
-            client,
-            method: Method::GET,
-            is_cancelled: false,
-            may_fall_back: false,
-            is_listed: false,
-            upstreams: Upstreams::default(),
-        }
+        Ending { client, is_cancelled: false, is_listed: false, upstreams: Upstreams::default() }
     }
 
     #[test]
-    fn a_refusal_is_a_failed_pull_unless_it_is_part_of_normal_operation() {
+    fn an_error_counts_if_its_client_is_meant_to_be_served() {
         for (status, cause, client, expected) in [
             (502, Cause::UpstreamUnavailable, Client::Identified, true),
             (200, Cause::DamagedContent, Client::Identified, true),
             (404, Cause::NotFound, Client::Identified, true),
             (403, Cause::Rule, Client::Identified, true),
             (403, Cause::CheckPending, Client::Identified, true),
-            (429, Cause::CheckPending, Client::Identified, false),
             (429, Cause::RateLimit, Client::Identified, true),
             (401, Cause::SignIn, Client::Identified, false),
             (401, Cause::SignIn, Client::LockedOut, true),
@@ -128,25 +100,21 @@ mod tests {
             (503, Cause::Gateway, Client::Unidentified, true),
             (502, Cause::UpstreamUnavailable, Client::Worker, false),
         ] {
-            assert_eq!(is_failed_pull(&story(status, cause), &by(client)), expected, "{status} {cause:?} {client:?}");
+            assert_eq!(
+                is_failure_in_pull(&story(status, cause), &by(client)),
+                expected,
+                "{status} {cause:?} {client:?}"
+            );
         }
     }
 
     #[test]
-    fn lists_probes_missing_signatures_and_cancelled_pulls_are_not_failed_pulls() {
+    fn lists_and_cancelled_requests_do_not_count() {
         let ending = by(Client::Identified);
-        let signature = format!("sha256-{}.sig", "a".repeat(64)).parse().ok().map(Reference::Tag);
-        let missing = story(404, Cause::NotFound);
+        let list = Story { operation: "referrers".to_owned(), ..story(404, Cause::NotFound) };
 
-        assert!(!is_failed_pull(&Story { operation: "referrers".to_owned(), ..missing.clone() }, &ending));
-        assert!(!is_failed_pull(&Story { reference: signature.clone(), ..missing }, &ending));
-        assert!(is_failed_pull(&Story { reference: signature, ..story(502, Cause::UpstreamUnavailable) }, &ending));
-
-        let blob = Story { operation: "blob".to_owned(), ..story(502, Cause::UpstreamUnavailable) };
-        assert!(is_failed_pull(&blob, &ending));
-        assert!(!is_failed_pull(&blob, &Ending { method: Method::HEAD, ..ending.clone() }));
-
-        assert!(is_failed_pull(&story(0, Cause::Slow), &ending));
-        assert!(!is_failed_pull(&story(0, Cause::Slow), &Ending { is_cancelled: true, ..ending }));
+        assert!(!is_failure_in_pull(&list, &ending));
+        assert!(is_failure_in_pull(&story(0, Cause::Slow), &ending));
+        assert!(!is_failure_in_pull(&story(0, Cause::Slow), &Ending { is_cancelled: true, ..ending }));
     }
 }

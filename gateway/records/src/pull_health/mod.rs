@@ -1,19 +1,18 @@
 //! Whether pulls succeed.
 //!
-//! [`definition`] decides what a failed pull is, [`open_pulls`] which requests belong to the same one, and [`window`]
-//! when so many have failed that someone must act.
+//! [`definition`] decides whose errors count, [`crate::pulls`] which requests belong to the same pull, and [`window`] when
+//! so many have failed that someone must act.
 //! The overview, `status`, `doctor`, `why`, the statistics, the metrics and the alerts all get their numbers from here.
 //! No decision has a list of causes to watch for, so a cause that nobody has foreseen is reported like any other.
 //!
-//! A successful pull does no work for this module: it is counted later, by the task that writes the audit log.
+//! A pull does no work for this module: it is counted later, by the task that writes the audit log.
 
 pub(crate) mod definition;
-mod open_pulls;
 mod served_images;
 mod window;
 
-use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use roadstead_base::metrics::KeyValue;
@@ -21,22 +20,42 @@ use roadstead_proto::clock::Clock;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::records::statistics::{Counts, HalfHour, Series, StatisticsRow};
-use roadstead_proto::records::story::{Cause, Story};
-use roadstead_proto::time::Monotonic;
+use roadstead_proto::records::story::Story;
+use roadstead_proto::time::{Monotonic, Timestamp};
+use tokio::sync::watch;
 
 use self::definition::Ending;
-pub(crate) use self::open_pulls::Part;
-use self::open_pulls::{OpenPulls, Request};
 use self::served_images::ServedImages;
-pub use self::window::Tally;
-use self::window::{Failure, PULLS_COUNTED_FOR, Window};
+use self::window::{Failure, Window};
+pub use self::window::{PULLS_COUNTED_FOR, Tally};
 use crate::metrics::{RecordMetrics, server_causes};
 use crate::statistics::Statistics;
+
+/// How long a reader waits for failures that have not been counted. That takes 20 ms, unless the disk has stalled.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The row of statistics for one failed pull.
+pub(crate) fn failed_pull_row(registry: RegistryId, at: Timestamp) -> StatisticsRow {
+    StatisticsRow {
+        start: HalfHour::of(at).start(),
+        series: Series::Totals,
+        registry: Some(registry),
+        counts: Counts { failed_pulls: 1, ..Counts::default() },
+        ..StatisticsRow::default()
+    }
+}
+
+/// How many failed requests have entered the queue of the audit log, and how many have left it.
+#[derive(Debug, Clone, Copy, Default)]
+struct Backlog {
+    entered: u64,
+    left: u64,
+}
 
 /// Counts the pulls that this gateway has served, and those that have failed.
 pub struct PullHealth {
     window: Mutex<Window>,
-    open_pulls: OpenPulls,
+    backlog: watch::Sender<Backlog>,
     served_images: ServedImages,
     statistics: Arc<Statistics>,
     started_at: Monotonic,
@@ -48,7 +67,7 @@ impl PullHealth {
     pub fn new(statistics: Arc<Statistics>, clock: Arc<dyn Clock>, metrics: RecordMetrics) -> Self {
         Self {
             window: Mutex::default(),
-            open_pulls: OpenPulls::default(),
+            backlog: watch::Sender::default(),
             served_images: ServedImages::default(),
             statistics,
             started_at: clock.monotonic(),
@@ -76,44 +95,42 @@ impl PullHealth {
         self.window.lock().add_served(self.clock.monotonic(), group, pulls);
     }
 
-    /// Notes that a client has received a manifest that was not in memory, so it has begun another pull.
-    pub(crate) fn begin_pull(&self, client: IpAddr, repository: &RepositoryName) {
-        self.open_pulls.close(client, repository);
+    /// Takes back a pull that was served `age` ago, because it also counts as failed.
+    pub(crate) fn remove_served(&self, group: GroupId, age: Duration) {
+        self.window.lock().remove_served(self.clock.monotonic(), group, age);
     }
 
-    /// Counts a request that has had a problem, if it is the first of a failed pull. Returns its part in that pull, or
-    /// `None` if it belongs to no failed pull.
-    ///
-    /// `registry` is the registry whose statistics count the failure.
-    pub(crate) fn add_problem(&self, story: &Story, ending: &Ending, registry: Option<RegistryId>) -> Option<Part> {
-        let now = self.clock.monotonic();
-        let request = |is_symptom| Request { story, ending, is_symptom, at: now };
-        if !definition::is_failed_pull(story, ending) {
-            // containerd looks for a refused manifest among the blobs. The record of that 404 would hide the refusal.
-            let is_aftermath = definition::is_probe(story, ending) && self.open_pulls.is_aftermath(&request(false));
-            return is_aftermath.then_some(Part::Aftermath);
-        }
-
+    /// Counts a failed pull, with the request that has made it fail.
+    pub(crate) fn add_failure(&self, story: &Story, ending: &Ending) {
         let failure = Failure::of(story, || ending.is_listed || self.served_images.is_lost(story, &ending.upstreams));
-        let part = self.open_pulls.add(&request(failure != Failure::NeverServed));
-        if part != Part::First {
-            return Some(part);
-        }
-
-        self.window.lock().add_failure(now, story.group, failure);
+        self.window.lock().add_failure(self.clock.monotonic(), story.group, failure);
         self.metrics.failed_pulls.add(story.cause.name(), 1);
+    }
 
-        // The statistics count the refusals of rules from the audit records, which name the rule.
-        if registry.is_some() && !matches!(story.cause, Cause::Rule | Cause::CheckPending) {
-            self.statistics.add(StatisticsRow {
-                start: HalfHour::of(story.at).start(),
-                series: Series::Totals,
-                registry,
-                counts: Counts { failed_pulls: 1, ..Counts::default() },
-                ..StatisticsRow::default()
-            });
+    /// Counts a pull that has failed at the token endpoint, before it named an image's tag or digest. `registry` is the
+    /// registry whose statistics count it.
+    pub(crate) fn add_failed_sign_in(&self, story: &Story, ending: &Ending, registry: Option<RegistryId>) {
+        self.add_failure(story, ending);
+        if let Some(registry) = registry {
+            self.statistics.add(failed_pull_row(registry, story.at));
         }
-        Some(Part::First)
+    }
+
+    /// Notes that a failed request waits to be counted.
+    pub(crate) fn enter_backlog(&self) {
+        self.backlog.send_modify(|backlog| backlog.entered += 1);
+    }
+
+    pub(crate) fn leave_backlog(&self) {
+        self.backlog.send_modify(|backlog| backlog.left += 1);
+    }
+
+    /// Waits until the requests that have failed so far are counted, and their stories can be found.
+    pub async fn catch_up(&self) {
+        let mut backlog = self.backlog.subscribe();
+        let entered = backlog.borrow().entered;
+        let caught_up = async { backlog.wait_for(|backlog| backlog.left >= entered).await.is_ok() };
+        let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, caught_up).await;
     }
 
     /// Sums up the last five minutes, for one group or for all.

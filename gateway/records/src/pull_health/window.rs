@@ -20,7 +20,7 @@ use roadstead_proto::time::Monotonic;
 use super::definition::is_client_error;
 
 /// How long a pull is counted.
-pub(super) const PULLS_COUNTED_FOR: Duration = Duration::from_mins(5);
+pub const PULLS_COUNTED_FOR: Duration = Duration::from_mins(5);
 /// Pulls leave the window together if they ended within this time.
 const SLOT_LENGTH: Duration = Duration::from_secs(15);
 /// The most failures in one slot whose repository and client are kept. Clients can invent any number of names.
@@ -124,6 +124,13 @@ struct Failures<'a> {
 impl Window {
     pub(super) fn add_served(&mut self, now: Monotonic, group: GroupId, pulls: u64) {
         *self.slot(now).served.entry(group).or_default() += pulls;
+    }
+
+    pub(super) fn remove_served(&mut self, now: Monotonic, group: GroupId, age: Duration) {
+        let since_then = self.0.iter_mut().filter(|slot| now.since(slot.start) < age + SLOT_LENGTH);
+        if let Some(pulls) = since_then.filter_map(|slot| slot.served.get_mut(&group)).find(|pulls| **pulls > 0) {
+            *pulls -= 1;
+        }
     }
 
     pub(super) fn add_failure(&mut self, now: Monotonic, group: Option<GroupId>, failure: Failure) {

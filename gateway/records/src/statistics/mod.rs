@@ -5,11 +5,13 @@
 //! its own requests.
 
 mod batch_sender;
-mod client_requests;
+pub(crate) mod client_requests;
 mod entry_usage;
-pub(crate) mod pull_definition;
+pub(crate) mod pull_counts;
 pub mod pullers;
+pub(crate) mod recount;
 mod store;
+pub(crate) mod unsent;
 
 pub(crate) use batch_sender::{BatchSender, Buffer, FLUSH_TIMEOUT};
 pub use client_requests::ClientRequestCounter;

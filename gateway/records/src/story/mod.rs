@@ -10,6 +10,7 @@
 //! story a second later, even if the gateway that wrote it has stopped. Stories have a fixed space, and each gateway a
 //! fixed rate of writes, so that failing clients cannot overload the nodes.
 
+mod failed_request;
 mod recorder;
 mod store;
 

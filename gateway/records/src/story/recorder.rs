@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use axum::response::Response;
@@ -19,16 +19,22 @@ use roadstead_access::authentication::{AuthenticatedPrincipal, Principal};
 use roadstead_access::authorization::{self, Candidates, ImageRequest};
 use roadstead_api::iso8601;
 use roadstead_base::headers::client_address::OverTls;
+use roadstead_base::oci::pull_path::NO_REGISTRY;
 use roadstead_base::telemetry::steps;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId};
 use roadstead_proto::records::story::{Cause, Step, StepKind, Story};
 use roadstead_proto::trace::{ExportWhen, Span, TRACEPARENT, Trace, TraceContext};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
+use super::failed_request::FailedRequest;
 use super::store::StoryLog;
-use crate::pull_health::Part;
-use crate::pull_health::definition::{CLIENT_LEFT_WAITING, Client, Ending, Upstreams};
+use crate::audit::audited_requests::is_audited;
+use crate::audit::body::{AuditedBody, EndedPull};
+use crate::audit::record::{AuditedPull, PullOutcome};
+use crate::pull_health::definition::{CLIENT_LEFT_WAITING, Client, Ending, Upstreams, is_failure_in_pull};
 
+/// The status in the audit record of a request that ended without a response, as in the logs of nginx.
+const NO_RESPONSE: u16 = 499;
 /// A response is slow if its headers take this long.
 const SLOW_HEADERS: Duration = Duration::from_secs(5);
 /// A body is slow if it takes this long, at less than [`SLOW_BYTES_PER_SECOND`].
@@ -73,6 +79,8 @@ pub struct RunningStory {
     waiting_since: Option<Duration>,
     sent: u64,
     is_complete: bool,
+    /// The final audit record, which is written together with the story.
+    audited: Option<EndedPull>,
     _running: TaskTrackerToken,
 }
 
@@ -108,6 +116,7 @@ impl RunningStory {
             waiting_since: Some(Duration::ZERO),
             sent: 0,
             is_complete: false,
+            audited: None,
             _running: log.running.token(),
         })
     }
@@ -153,23 +162,19 @@ impl RunningStory {
     /// body fails, `explain` describes the error for the diagnostic record.
     pub fn respond(
         mut self: Box<Self>,
-        response: Response,
+        mut response: Response<AuditedBody>,
         cache: &'static str,
         explain: fn(&axum::Error) -> Step,
     ) -> Response {
         self.response = Some((response.status(), cache, self.trace.elapsed()));
-        if response.status().is_success()
-            && self.request.operation == "manifest"
-            && let Some(image) = &self.request.image
-        {
-            self.log.pull_health.begin_pull(self.request.client, &image.repository);
-        }
 
         let length = response.headers().get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
         let has_body = self.method == Method::GET && length != Some(0) && !response.body().is_end_stream();
         if !has_body || !response.status().is_success() {
+            let bytes = if has_body { response.body().size_hint().lower() } else { 0 };
+            self.audited = response.body_mut().end().map(|(pull, outcome, _)| (pull, outcome, bytes));
             self.is_complete = true;
-            return response;
+            return response.map(Body::new);
         }
 
         response.map(|body| Body::new(StoryBody { body, story: self, length, explain }))
@@ -335,14 +340,7 @@ impl RunningStory {
 
         let is_at_fault = self.failure.is_some() || self.log.has_closed_connections() || self.is_left_waiting(duration);
         let is_cancelled = !self.is_complete && !is_at_fault;
-        Ending {
-            client,
-            method: self.method.clone(),
-            is_cancelled,
-            may_fall_back: self.request.may_fall_back,
-            is_listed: self.is_listed,
-            upstreams: self.upstreams(steps),
-        }
+        Ending { client, is_cancelled, is_listed: self.is_listed, upstreams: self.upstreams(steps) }
     }
 
     fn upstreams(&self, steps: &[Step]) -> Upstreams {
@@ -369,18 +367,76 @@ impl RunningStory {
         upstreams
     }
 
-    /// Counts the request if it is a failed pull, and stores its record.
-    fn record(&self, mut story: Story, duration: Duration) {
+    /// Ends the trace. Returns the story of the request if it has had a problem.
+    fn end(&self, duration: Duration) -> Option<Story> {
+        let traced = self.trace.take_steps();
+        let explanation = self.explanation(&traced, duration).filter(|step| !self.is_expected(step));
+
+        let export = if explanation.is_some() { ExportWhen::Always } else { ExportWhen::Sampled };
+        let span = self.trace.end(export, || format!("{} {}", self.method, self.route()));
+        if explanation.is_none() && span.context().is_none() {
+            return None;
+        }
+
+        let steps = self.all_steps(traced, explanation.as_ref(), duration);
+        self.export_span(span, &steps, explanation.as_ref().and_then(|step| step.cause));
+        Some(self.build_story(explanation?, steps))
+    }
+
+    /// Passes a failed request to the task that counts pulls and writes the audit log.
+    fn record_failure(&mut self, story: Story, ending: Ending) {
+        let has_record = self.audited.is_some();
+        let Some((pull, mut outcome, bytes)) = self.audited.take().or_else(|| self.unanswered(&story)) else {
+            return self.record_failed_sign_in(story, &ending);
+        };
+
+        outcome.error.get_or_insert_with(|| story.cause.name().to_owned());
+        let is_audited = has_record || (self.response.is_none() && pull.has_access && is_audited(&pull, NO_RESPONSE));
+        let problem = FailedRequest::new(&self.log, story, ending, is_audited);
+        self.log.audit.failure(pull, outcome, bytes, Arc::new(problem));
+    }
+
+    /// Describes a request that has no audit record: it got no response, or is of a kind that is not audited. `None` if it
+    /// is for a token.
+    fn unanswered(&self, story: &Story) -> Option<EndedPull> {
+        let pull = AuditedPull {
+            request: self.request.id.clone(),
+            principal: self.principal.clone().unwrap_or(Principal::Anonymous),
+            has_access: self.candidates.is_some(),
+            registry: self.request.registry.unwrap_or(NO_REGISTRY),
+            repository: story.repository.clone()?,
+            name: story.name.clone(),
+            reference: story.reference.clone()?,
+            requested: None,
+            operation: self.request.operation,
+            method: self.method.clone(),
+            client: self.request.client,
+            may_fall_back: self.request.may_fall_back,
+            began: Instant::now().checked_sub(self.trace.elapsed()).unwrap_or_else(Instant::now),
+        };
+        let outcome = PullOutcome {
+            status: self.response.map_or(NO_RESPONSE, |(status, ..)| status.as_u16()),
+            cache: "none",
+            upstream: None,
+            digest: None,
+            is_image: false,
+            error: None,
+            unknown_host: None,
+            refusal: None,
+            warning: None,
+            redirected_bytes: 0,
+        };
+        Some((pull, outcome, 0))
+    }
+
+    fn record_failed_sign_in(&self, story: Story, ending: &Ending) {
         // A client of another group must not be able to change a registry's statistics.
         let snapshot = self.log.snapshots.current();
         let registry = story.registry.and_then(|id| snapshot.registries.get(&id)).map(|view| &view.registry);
         let registry = registry.filter(|registry| Some(registry.group) == story.group).map(|registry| registry.id);
 
-        let part = self.log.pull_health.add_problem(&story, &self.ending(&story.steps, duration), registry);
-        story.is_failed_pull = part == Some(Part::First);
-        if part != Some(Part::Aftermath) {
-            self.log.add(story);
-        }
+        self.log.pull_health.add_failed_sign_in(&story, ending, registry);
+        self.log.add(Story { is_failed_pull: true, ..story });
     }
 
     fn route(&self) -> &'static str {
@@ -424,19 +480,16 @@ impl RunningStory {
 impl Drop for RunningStory {
     fn drop(&mut self) {
         let duration = self.trace.elapsed();
-        let traced = self.trace.take_steps();
-        let explanation = self.explanation(&traced, duration).filter(|step| !self.is_expected(step));
-
-        let export = if explanation.is_some() { ExportWhen::Always } else { ExportWhen::Sampled };
-        let span = self.trace.end(export, || format!("{} {}", self.method, self.route()));
-        if explanation.is_none() && span.context().is_none() {
-            return;
+        if let Some(story) = self.end(duration) {
+            let ending = self.ending(&story.steps, duration);
+            if is_failure_in_pull(&story, &ending) {
+                return self.record_failure(story, ending);
+            }
+            self.log.add(story);
         }
 
-        let steps = self.all_steps(traced, explanation.as_ref(), duration);
-        self.export_span(span, &steps, explanation.as_ref().and_then(|step| step.cause));
-        if let Some(explanation) = explanation {
-            self.record(self.build_story(explanation, steps), duration);
+        if let Some((pull, outcome, bytes)) = self.audited.take() {
+            self.log.audit.pull(pull, outcome, bytes);
         }
     }
 }
@@ -444,12 +497,18 @@ impl Drop for RunningStory {
 /// A response body that counts its bytes and notes its errors for the request's diagnostic record. The request counts
 /// as ended when the body is dropped.
 struct StoryBody {
-    body: Body,
+    body: AuditedBody,
     story: Box<RunningStory>,
     /// The value of `Content-Length`. It is needed to detect the end of the body, because the server stops polling
     /// after that many bytes.
     length: Option<u64>,
     explain: fn(&axum::Error) -> Step,
+}
+
+impl Drop for StoryBody {
+    fn drop(&mut self) {
+        self.story.audited = self.body.end();
+    }
 }
 
 impl http_body::Body for StoryBody {

@@ -21,6 +21,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::audit::queue::AuditLog;
 use crate::pull_health::PullHealth;
 use crate::statistics::{BatchSender, Buffer, FLUSH_TIMEOUT};
 
@@ -44,6 +45,7 @@ pub struct StoryLog {
     pub(super) snapshots: Arc<Snapshots>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) pull_health: Arc<PullHealth>,
+    pub(super) audit: Arc<AuditLog>,
     sender: BatchSender<UnsentStories>,
     pub(super) running: TaskTracker,
     /// Set at shutdown: the time at which the gateway closes its remaining connections.
@@ -110,6 +112,7 @@ impl StoryLog {
         snapshots: Arc<Snapshots>,
         clock: Arc<dyn Clock>,
         pull_health: Arc<PullHealth>,
+        audit: Arc<AuditLog>,
     ) -> Self {
         Self {
             gateway,
@@ -118,6 +121,7 @@ impl StoryLog {
             snapshots,
             clock,
             pull_health,
+            audit,
             running: TaskTracker::new(),
             closes_at: OnceLock::new(),
         }
@@ -140,6 +144,7 @@ impl StoryLog {
     /// Searches the records of failed or slow requests of all gateways. Also returns whether the result is complete:
     /// without a raft quorum, the newest records of other gateways are missing.
     pub async fn search(&self, query: &StoryQuery) -> (FoundStories, bool) {
+        self.pull_health.catch_up().await;
         let mut unsent: Vec<Story> = self.sender.with_buffer(|unsent| unsent.stories.values().cloned().collect());
         for command in self.sender.unconfirmed() {
             if let Command::RecordStories(stories) = command {

@@ -36,7 +36,7 @@ fn long_rules(effect: &str, round: u32) -> Value {
 /// The newest hundred change records, the newest first.
 async fn changes(api: &mut ApiFixture) -> Vec<Value> {
     api.gateway.restart().await;
-    api.admin().get("/api/v1/audit?kind=change&per_page=100").await.body.as_array().unwrap().clone()
+    api.admin().audit_records("kind=change").await.body.as_array().unwrap().clone()
 }
 
 fn new_values<'a>(records: &'a [Value], field: &str) -> Vec<&'a str> {

@@ -228,17 +228,17 @@ async fn failed_sign_ins_are_recorded_with_the_client_address() {
             .await;
         assert_eq!(refused.unwrap().status().as_u16(), 401);
     }
-    let audit = format!("{}/api/v1/audit?kind=sign_in", gateway.base());
+    let audit = format!("{}/api/v1/audit/events?kind=sign_in", gateway.base());
     let recorded = async || {
         let answer = gateway.request_url(Method::GET, &audit, &[("private-token", "rst_admin")]).await;
         let records = String::from_utf8_lossy(&answer.body).into_owned();
-        records.matches(r#""action":"sign_in""#).count() == 1 && records.contains(r#""name":"127.0.0.1""#)
+        records.matches(r#""action":"sign_in""#).count() == 2 && records.contains(r#""name":"127.0.0.1""#)
     };
-    eventually("the first is recorded at once, and the others with the next summary", recorded).await;
+    eventually("the first has its own record, and the others share one", recorded).await;
 
-    let changes = format!("{}/api/v1/audit?kind=change", gateway.base());
+    let changes = format!("{}/api/v1/audit/events?kind=change", gateway.base());
     let changes = gateway.request_url(Method::GET, &changes, &[("private-token", "rst_admin")]).await;
-    assert_eq!(String::from_utf8_lossy(&changes.body), "[]", "a refused sign-in is not a change");
+    assert!(String::from_utf8_lossy(&changes.body).contains(r#""events":[]"#), "a refused sign-in is not a change");
 }
 
 #[tokio::test]

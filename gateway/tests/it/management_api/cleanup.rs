@@ -152,7 +152,7 @@ async fn used_images_are_kept_completely_and_unused_ones_removed() {
     assert_eq!(cached(&api).await, 5, "the tag of the old image stays");
 
     let told = async || {
-        let records = api.admin().get("/api/v1/audit?kind=change").await.body;
+        let records = api.admin().audit_records("kind=change").await.body;
         records.as_array().is_some_and(|records| {
             records.iter().any(|record| {
                 record["action"] == "cleanup_policy.run"

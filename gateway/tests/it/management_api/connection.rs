@@ -114,7 +114,7 @@ async fn open_and_closed_ports_are_indistinguishable() {
         assert!(started.elapsed() >= Duration::from_millis(200), "{url} was answered sooner than a silent port");
     }
 
-    let outcomes = async || api.maintainer().get("/api/v1/audit?kind=change").await.each("outcome");
+    let outcomes = async || api.maintainer().audit_records("kind=change").await.each("outcome");
     eventually("all tests are recorded", async || outcomes().await.len() == 4).await;
     let outcomes = outcomes().await;
     assert!(outcomes.iter().all(|outcome| *outcome == outcomes[0]), "{outcomes:?}");
@@ -253,7 +253,7 @@ async fn a_connection_test_is_recorded_with_its_address() {
     let api = impatient().await;
     api.tried(json!({ "username": "robot", "password": "hunter2" })).await;
     api.maintainer().post(&v4("upstreams/1/test"), json!({ "url": "http://127.0.0.1:1" })).await;
-    let found = async || api.admin().get("/api/v1/audit?kind=change").await;
+    let found = async || api.admin().audit_records("kind=change").await;
     eventually("both are recorded", async || found().await.body.as_array().unwrap().len() == 2).await;
     let records = found().await.body;
     let of = |id: Value| records.as_array().unwrap().iter().find(|record| record["object"]["id"] == id).unwrap();
@@ -279,7 +279,7 @@ async fn a_connection_test_is_recorded_when_the_client_disconnects() {
         reply = api.reader().post(&path, json!({})) => panic!("the upstream has not answered: {reply:?}"),
         () = eventually("the upstream has received the test request", async || upstream.counters().total() > 0) => {}
     }
-    let found = async || api.admin().get("/api/v1/audit?kind=change").await.each("action");
+    let found = async || api.admin().audit_records("kind=change").await.each("action");
     assert_eq!(found().await, Vec::<Value>::new(), "it is not over");
     upstream.release();
     eventually("the test is in the audit log", async || found().await == [json!("upstream.test")]).await;
@@ -326,7 +326,7 @@ async fn the_audit_log_does_not_show_what_only_an_admin_learns_from_a_test() {
     api.gateway.upstream().stop().await;
     let tested = api.admin().post(&v4("upstreams/1/test"), json!({})).await.body;
     assert!(tested["result"].as_str().unwrap().contains("Connection failed"), "{tested}");
-    let recorded = async || api.maintainer().get("/api/v1/audit?kind=change").await.body.to_string();
+    let recorded = async || api.maintainer().audit_records("kind=change").await.body.to_string();
     crate::support::gateway::eventually("the test is in the audit log", async || recorded().await.contains("Error:"))
         .await;
     assert!(!recorded().await.contains("refused"));
@@ -353,7 +353,7 @@ async fn an_admin_gets_the_same_cause_everywhere_and_others_get_it_nowhere() {
             (why.as_str(), "/summary"),
             ("/api/v1/attention", "/items"),
             ("/api/v1/upstreams/1", "/failure/cause"),
-            ("/api/v1/audit?kind=change", "/0/outcome"),
+            ("/api/v1/audit/events?kind=change", "/events/0/records/0/outcome"),
         ] {
             let has_cause = async || {
                 api.admin().get(path).await.body.pointer(pointer).is_some_and(|text| text.to_string().contains(cause))

@@ -68,7 +68,7 @@ async fn secrets_are_encrypted_again_with_a_new_key() {
     let epoch = api.gateway.configuration().await.upstreams[0].epoch;
     let resealed = admin.post("/api/v1/secrets/reseal", json!({})).await;
     assert_eq!((resealed.status, &resealed.body), (200, &json!({ "resealed": 1, "left": 0 })));
-    let recorded = async || admin.get("/api/v1/audit?upstream_id=1").await.each("action") == [json!("upstream.reseal")];
+    let recorded = async || admin.audit_records("upstream_id=1").await.each("action") == [json!("upstream.reseal")];
     eventually("the change is in the audit log", recorded).await;
     assert_eq!(admin.get("/api/v1/secrets").await.body["sealed_under"], json!([under(&current, 2)]));
     let upstream = api.gateway.configuration().await.upstreams[0].clone();

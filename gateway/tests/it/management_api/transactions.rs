@@ -88,7 +88,7 @@ async fn each_change_has_its_own_audit_record_with_the_real_ids() {
     ];
     assert_eq!(send(api.admin(), steps).await.status, 200);
 
-    let records = api.admin().get("/api/v1/audit?kind=change&per_page=100").await.body;
+    let records = api.admin().audit_records("kind=change").await.body;
     let mut lines = Vec::new();
     for record in records.as_array().unwrap() {
         assert_eq!((&record["group_id"], &record["outcome"]), (&json!(3), &json!("ok")), "{record}");

@@ -176,7 +176,7 @@ async fn only_an_admin_undoes_the_companys_recall_or_ends_its_hold() {
     assert_eq!((api.other_gets(SECRET).await, api.other_gets(APP).await), (3, 1));
 
     let [of_company, of_group] = [api.maintainer(), api.other_maintainer()];
-    let audited = "/api/v1/audit?kind=change";
+    let audited = "/api/v1/audit/events?kind=change";
     eventually("the group sees the record", async || {
         of_group.get(audited).await.body.to_string().contains("repository.accept")
     })

@@ -252,7 +252,7 @@ async fn a_stored_claim_earns_no_exception_until_an_admin_approves_it() {
         assert_eq!(unapproved(api.admin()).await.len(), 0);
         assert!(api.gateway.configuration().await.upstream(UpstreamId(2)).unwrap().has_approved_host());
 
-        let audited = async || api.admin().get("/api/v1/audit?kind=change").await.body.to_string();
+        let audited = async || api.admin().audit_records("kind=change").await.body.to_string();
         eventually("the approval is recorded", async || audited().await.contains("unapproved_hosts")).await;
     }
 }

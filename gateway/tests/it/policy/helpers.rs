@@ -220,7 +220,7 @@ impl ApiFixture {
     /// The audit records that the query selects and that have this field.
     pub(super) async fn audited(&self, query: &str, field: &str) -> Vec<Value> {
         let read = async || {
-            let records = self.admin().get(&format!("/api/v1/audit?{query}")).await.body;
+            let records = self.admin().audit_records(query).await.body;
             records.as_array().unwrap().iter().filter(|record| !record[field].is_null()).cloned().collect::<Vec<_>>()
         };
         eventually("the audit log has the record", async || !read().await.is_empty()).await;

@@ -58,7 +58,7 @@ async fn a_gateway_serves_without_its_stalled_disk_and_says_so() {
 
     drop(stall);
     assert!(storage_items(&api).await.is_empty());
-    let has_record = async || api.admin().get("/api/v1/audit?kind=pull").await.body.to_string().contains(&layers[0]);
+    let has_record = async || api.gateway.spooled_audit_lines().contains(&layers[0]);
     eventually("the audit record of the pull has waited for the disk", has_record).await;
 }
 

@@ -117,7 +117,7 @@ async fn a_refused_password_is_paused_for_a_minute_and_reported() {
     assert_eq!(pull_all().await, 4, "the same after a minute");
 
     assert!(gateway.counted("roadstead_upstream_credentials_refused", " 1").await);
-    let audit = format!("{}/api/v1/audit?kind=change", gateway.base());
+    let audit = format!("{}/api/v1/audit/events?kind=change", gateway.base());
     let recorded = async || {
         let answer = gateway.request_url(Method::GET, &audit, &[("private-token", "rst_admin")]).await;
         String::from_utf8_lossy(&answer.body).matches("refused its stored credentials").count() == 2

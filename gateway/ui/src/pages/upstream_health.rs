@@ -2,9 +2,10 @@
 
 use askama::Template;
 use roadstead_api::{
-    FullUpstream, PullLimit, TrafficFilter, TrafficGrouping, TrafficPeriod, TrafficQuery, TrafficStep, v1,
+    AttentionQuery, FullUpstream, PullLimit, TrafficFilter, TrafficGrouping, TrafficPeriod, TrafficQuery, TrafficStep,
+    v1,
 };
-use roadstead_proto::time::DAY;
+use roadstead_proto::time::{DAY, HOUR};
 
 use crate::components::{Bar, FailureTimeline, Sign, State};
 use crate::format::{self, LocalClock, count, counted, timestamp};
@@ -33,15 +34,16 @@ impl UpstreamHealth {
         let query = TrafficQuery { group_by: Some(TrafficGrouping::Upstream), ..query };
         let traffic = visit.api.call(v1::SHOW_TRAFFIC.fields(&query)).await;
         let periods = traffic.map(|traffic| traffic.periods).unwrap_or_default();
-        upstreams.into_iter().map(|upstream| Self::new(upstream, &periods, &visit.clock)).collect()
+        let is_unconfirmed = is_unconfirmed_since_restart(visit, &periods).await;
+        upstreams.into_iter().map(|upstream| Self::new(upstream, &periods, is_unconfirmed, &visit.clock)).collect()
     }
 
-    fn new(upstream: FullUpstream, periods: &[TrafficPeriod], clock: &LocalClock) -> Self {
+    fn new(upstream: FullUpstream, periods: &[TrafficPeriod], is_unconfirmed: bool, clock: &LocalClock) -> Self {
         let periods: Vec<&TrafficPeriod> =
             periods.iter().filter(|period| period.owner.upstream_id == Some(upstream.common.id)).collect();
 
         Self {
-            state: current_state(&upstream, &periods),
+            state: current_state(&upstream, &periods, is_unconfirmed),
             timeline: failure_timeline(&periods, clock),
             latency: mean_latency(&periods),
             manifest_downloads: periods.iter().map(|period| period.manifest_downloads).sum(),
@@ -56,11 +58,25 @@ impl UpstreamHealth {
     }
 }
 
+/// Whether an upstream has had faults, and the gateway has served no pull since its recent start. It then does not know
+/// which upstreams are still failing.
+async fn is_unconfirmed_since_restart(visit: &Visit, periods: &[TrafficPeriod]) -> bool {
+    let recent = visit.clock.now.before(HOUR);
+    if !periods.iter().any(|period| period.upstream_faults > 0 && timestamp(&period.start) >= recent) {
+        return false;
+    }
+
+    let attention = visit.api.call(v1::SHOW_ATTENTION.fields(&AttentionQuery::default())).await;
+    attention.is_ok_and(|attention| attention.pulls.has_just_started && attention.pulls.served == 0)
+}
+
 /// An ongoing failure or a low pull limit takes precedence over the traffic statistics.
-fn current_state(upstream: &FullUpstream, periods: &[&TrafficPeriod]) -> State {
+fn current_state(upstream: &FullUpstream, periods: &[&TrafficPeriod], is_unconfirmed: bool) -> State {
     let requests: u64 = periods.iter().map(|period| period.upstream_requests).sum();
     let faults: u64 = periods.iter().map(|period| period.upstream_faults).sum();
     let has_pulls = periods.iter().any(|period| period.pulls > 0);
+    let latest = periods.iter().max_by_key(|period| timestamp(&period.start));
+    let may_be_failing = is_unconfirmed && latest.is_some_and(|period| period.upstream_faults > 0);
 
     match (&upstream.failure, &upstream.pull_limit) {
         (Some(failure), _) if failure.refuses_credentials => State::new(Sign::Bad, "Credentials rejected"),
@@ -72,7 +88,7 @@ fn current_state(upstream: &FullUpstream, periods: &[&TrafficPeriod]) -> State {
         // This is common for a shared upstream, because another group's requests may keep the cache fresh.
         _ if requests == 0 && has_pulls => State::new(Sign::Dot, "Served from cache"),
         _ if requests == 0 => State::new(Sign::Waiting, "No requests"),
-        _ if faults >= requests => State::new(Sign::Waiting, "Failed earlier"),
+        _ if faults >= requests || may_be_failing => State::new(Sign::Waiting, "Failed earlier"),
         _ => State::new(Sign::Well, "Healthy"),
     }
 }

@@ -200,6 +200,7 @@ impl Sum {
             counts: self.counts,
             digest: None,
             host: None,
+            is_withdrawn: false,
         })
     }
 }

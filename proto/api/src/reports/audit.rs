@@ -1,4 +1,4 @@
-//! The records of the audit log. The API returns them as they are stored, one line of JSON each.
+//! The records of the audit log. Each is stored as one line of JSON, and the API returns it as part of an event.
 
 use roadstead_proto::time::Timestamp;
 use schemars::JsonSchema;
@@ -97,7 +97,7 @@ pub struct PullLine {
     pub upstream_id: Option<u64>,
     /// The name of the upstream.
     pub upstream: Option<String>,
-    /// Cache status, such as `hit` or `miss`.
+    /// Cache status, such as `hit` or `miss`. `direct` if the client was redirected to the origin.
     pub cache: String,
     /// HTTP status of the response.
     pub status: u16,
@@ -121,6 +121,39 @@ pub struct PullLine {
     pub secret_generation: Option<u64>,
     /// The IP address of the client.
     pub client: Option<String>,
+    /// Set if a rule has refused the request. This field and the next two are only stored, so that a gateway can count
+    /// the request again after a crash.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub refusal: Option<RefusalLine>,
+    /// The size of the blob, if the client was redirected to the object store for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub redirected_bytes: Option<u64>,
+    /// Whether the client is the worker of a check.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[schemars(skip)]
+    pub is_worker: bool,
+    /// Whether the client may answer this failure by pulling from the origin. This field and the next one are only
+    /// stored, to tell which requests belong to one pull.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub may_fall_back: Option<bool>,
+    /// How many of the record's requests were retries of a failed one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub retries: Option<u64>,
+}
+
+/// The rule that has refused a request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RefusalLine {
+    /// The text of the rule.
+    pub rule: String,
+    /// The upstream whose image was refused.
+    pub upstream_id: Option<u64>,
+    /// The digest that was refused, if the rule is about one.
+    pub digest: Option<String>,
 }
 
 /// The details of a change in an audit record.
@@ -152,6 +185,9 @@ pub struct ChangeLine {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(skip)]
     pub admin_outcome: Option<String>,
+    /// The IP address of a client that tried to sign in with a revoked, rotated or expired token. Absent otherwise.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client: Option<String>,
 }
 
 /// The action of a record that says that other records were lost.
@@ -236,6 +272,9 @@ impl PrincipalLine {
     }
 }
 
+/// The cache status of a request that was redirected to its origin.
+pub const DIRECT_CACHE_STATUS: &str = "direct";
+
 impl PullLine {
     /// The full name of the image, or its repository if the upstream is unknown.
     pub fn shown_name(&self) -> &str {
@@ -244,6 +283,11 @@ impl PullLine {
 
     pub fn has_failed(&self) -> bool {
         self.status >= 400 || self.error.is_some()
+    }
+
+    /// Whether the client was redirected to the origin.
+    pub fn is_direct(&self) -> bool {
+        self.cache == DIRECT_CACHE_STATUS
     }
 }
 
@@ -285,14 +329,22 @@ impl Record {
     pub fn client(&self) -> Option<&str> {
         match &self.body {
             RecordBody::Pull(pull) => pull.client.as_deref(),
-            RecordBody::Change(_) => (self.principal.kind == UNKNOWN_PRINCIPAL).then_some(&self.principal.name),
+            RecordBody::Change(_) if self.principal.kind == UNKNOWN_PRINCIPAL => Some(&self.principal.name),
+            RecordBody::Change(change) => change.client.as_deref(),
         }
     }
 
     /// Removes the fields that are only stored. An admin gets the detailed outcome of a change.
     pub fn prepare_for_reader(&mut self, is_admin: bool) {
         match &mut self.body {
-            RecordBody::Pull(pull) => pull.is_image = None,
+            RecordBody::Pull(pull) => {
+                pull.is_image = None;
+                pull.refusal = None;
+                pull.redirected_bytes = None;
+                pull.is_worker = false;
+                pull.may_fall_back = None;
+                pull.retries = None;
+            }
             RecordBody::Change(change) => {
                 if let Some(outcome) = change.admin_outcome.take().filter(|_| is_admin) {
                     change.outcome = outcome;

@@ -10,6 +10,9 @@ use super::unpacked;
 /// The keys of an OpenAPI document that are only for people.
 const PROSE: [&str; 6] = ["description", "summary", "title", "examples", "info", "tags"];
 
+/// The stable endpoints that were removed on purpose, as a path and a method. The changelog gives the upgrade step for each.
+const REMOVED: [(&str, &str); 1] = [("/api/v1/audit", "get")];
+
 /// Each value of a document with its path. The order of a list does not matter, and a parameter is known by its name.
 fn facts(path: &str, value: &Value) -> BTreeSet<String> {
     match value {
@@ -84,6 +87,16 @@ fn incompatibilities(old: &Value, new: &Value) -> Vec<String> {
     .collect()
 }
 
+/// A release's document without the [`REMOVED`] endpoints. Their schemas stay frozen if another stable endpoint has them.
+fn without_removed(mut document: Value) -> Value {
+    for (path, method) in REMOVED {
+        if let Some(methods) = document["paths"].get_mut(path).and_then(Value::as_object_mut) {
+            methods.remove(method);
+        }
+    }
+    document
+}
+
 async fn current() -> Value {
     super::record::openapi(&super::Console::new().await).await.parse().unwrap()
 }
@@ -93,7 +106,17 @@ async fn the_api_is_compatible() {
     let current = current().await;
     for release in recorded_releases() {
         let frozen = std::fs::read_to_string(unpacked(&release).await.path("openapi.json")).unwrap().parse().unwrap();
-        assert_eq!(incompatibilities(&frozen, &current), [""; 0]);
+        assert_eq!(incompatibilities(&without_removed(frozen), &current), [""; 0]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_removed_endpoint_is_gone_and_has_an_upgrade_step() {
+    let current = current().await;
+    let changelog = include_str!("../../../../../CHANGELOG.md");
+    for (path, method) in REMOVED {
+        assert_eq!(current["paths"][path][method], Value::Null, "{path}");
+        assert!(changelog.contains(&format!("`{} {path}`", method.to_uppercase())), "the changelog lacks {path}");
     }
 }
 

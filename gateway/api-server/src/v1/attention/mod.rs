@@ -83,15 +83,18 @@ async fn show(call: AllServicesCall, query: AttentionQuery) -> Result<Attention,
         Ok(found)
     };
     let readings = &services.diagnosis.limit_readings;
-    let (servers, checks, tags, webhooks, limits) = tokio::join!(
+    services.diagnosis.pull_health.catch_up().await;
+    let pulls = Pulls::read(&services.diagnosis, &scope);
+    let since_restart = async { Ok(pulls.since_restart(&services.diagnosis, &scope).await) };
+    let (servers, checks, tags, webhooks, limits, restart) = tokio::join!(
         read(&call, Role::Admin, "the cluster", servers),
         read(&call, Role::Reader, "workers", checks::read(&call, &scope)),
         read(&call, Role::Reader, "tags", tags::read(&call, &scope, &services.reports.tag_statuses)),
         read(&call, Role::Maintainer, "webhooks", webhooks::read(&call, &scope)),
         read(&call, Role::Maintainer, "limits", limits::read(&call, &scope, readings)),
+        read(&call, Role::Reader, "earlier pulls", since_restart),
     );
 
-    let pulls = Pulls::read(&services.diagnosis, &scope);
     let mut items = urgent_items(services, &scope, &pulls, registry);
     items.extend(upstreams::low_pull_limits(&SettingsCall::from_call(Call::clone(&call), services), &scope, registry));
     items.extend(upstreams::unapproved_hosts(&scope, registry));
@@ -101,7 +104,7 @@ async fn show(call: AllServicesCall, query: AttentionQuery) -> Result<Attention,
     items.extend(settings::items(services, &scope, registry));
     items.extend(teams::items(&call.common.snapshots.configuration(), &scope));
 
-    Ok(Attention { pulls: pulls.report(), ..attention(items, [servers, checks, tags, webhooks, limits], scope.now) })
+    Ok(Attention { pulls: pulls.report(), ..attention(items, [servers, checks, tags, webhooks, limits, restart], scope.now) })
 }
 
 /// The items of all sources that can find an error, except for the state of the cluster. `registry` narrows the

@@ -1,9 +1,12 @@
 //! Whether pulls succeed, and the item that says so if they do not. The other items explain why.
 
 use roadstead_api::{AttentionItem, AttentionKind, AttentionSeverity, RecentPulls};
+use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::records::story::Cause;
-use roadstead_records::pull_health::Tally;
+use roadstead_proto::records::story::search::{STORIES_FOUND_MAX, StoryQuery};
+use roadstead_records::pull_health::{PULLS_COUNTED_FOR, Tally};
 
+use super::Findings;
 use super::item::{Scope, ago, item, subject};
 use crate::services::DiagnosisServices;
 
@@ -12,6 +15,7 @@ const SERVE_STORED_IMAGES: &str = "Their images are still stored. If the registr
 
 /// The recent pulls of the caller's group at this gateway. An admin sees those of all groups.
 pub(super) struct Pulls {
+    group: Option<GroupId>,
     tally: Tally,
     /// `None` if the cluster has no other gateway.
     gateway: Option<String>,
@@ -24,10 +28,25 @@ impl Pulls {
         let session = &services.session;
         let gateway = (session.fleet().gateways.len() > 1).then(|| session.gateway().0.clone());
         Self {
+            group,
             tally: services.pull_health.tally(group),
             gateway,
             has_just_started: services.pull_health.has_just_started(),
         }
+    }
+
+    /// A restart empties the tally. If pulls were failing before it, only the next pull shows whether they still are.
+    pub(super) async fn since_restart(&self, services: &DiagnosisServices, scope: &Scope<'_>) -> Findings {
+        if !self.has_just_started || self.tally.served + self.tally.failed > 0 {
+            return Findings::default();
+        }
+
+        let query = StoryQuery { group: self.group, now: scope.now, limit: STORIES_FOUND_MAX, ..StoryQuery::default() };
+        let (found, _) = services.stories.search(&query).await;
+        let were_failing =
+            found.stories.iter().any(|story| story.is_failed_pull && scope.now.since(story.at) < PULLS_COUNTED_FOR);
+        let unchecked = were_failing.then(|| "whether the pulls that failed before the restart now succeed".to_owned());
+        Findings { unchecked: Vec::from_iter(unchecked), ..Findings::default() }
     }
 
     pub(super) fn report(&self) -> RecentPulls {

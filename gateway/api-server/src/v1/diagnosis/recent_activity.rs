@@ -12,7 +12,8 @@ use roadstead_proto::limits;
 use roadstead_proto::records::story::search::{STORIES_FOUND_MAX, StoryQuery};
 use roadstead_proto::records::story::search_terms::SearchTerms;
 use roadstead_proto::time::Timestamp;
-use roadstead_records::audit::read::{AuditError, AuditFilter, AuditSearch};
+use roadstead_records::audit::events::EventSearch;
+use roadstead_records::audit::read::{AuditError, AuditFilter};
 
 use super::why;
 use crate::call::DiagnosisCall;
@@ -25,8 +26,8 @@ const LOOK_FOR: Duration = Duration::from_secs(2);
 /// How far back the audit log is searched for a successful pull. The span is short to limit what the search reveals:
 /// callers with the reader role may use it, but may not read the audit log itself.
 const SUCCESSES_OF: Duration = Duration::from_hours(1);
-/// Maximum number of audit records that one search reads. Records of other tags and of similar names count towards it.
-const RECORDS_MAX: usize = 1000;
+/// Maximum number of events that one search reads. Those of other tags and of similar names count towards it.
+const EVENTS_MAX: usize = 1000;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![Route::new(v1::SHOW_PULLED, pulled)]
@@ -34,9 +35,13 @@ pub(crate) fn routes() -> Vec<Route> {
 
 /// Reads the newest audit records from `from` until now.
 async fn search(call: &DiagnosisCall, filter: AuditFilter, from: Timestamp) -> Result<Vec<Record>, AuditError> {
-    let query =
-        AuditSearch { from, to: Timestamp(call.now().0 + 1), filter, take: RECORDS_MAX, ..AuditSearch::default() };
-    Ok(read_visible(call, &call.services.audit_reader, query).await?.records)
+    // An event that began earlier may have requests in the period.
+    let period = from.before(limits::SAME_PULL)..Timestamp(call.now().0 + 1);
+    let search = EventSearch { period, filter, ..EventSearch::default() };
+    let page = read_visible(call, &call.services.audit_reader, search, EVENTS_MAX).await?;
+
+    let records = page.events.into_iter().flat_map(|event| event.records);
+    Ok(records.filter(|record| record.time() >= Some(from)).collect())
 }
 
 async fn pulled(
@@ -67,7 +72,7 @@ async fn pulled(
                 Some(requested) => requested.parse().is_ok_and(|parsed: ImageReference| parsed.repository == *name),
                 None => pull.image == name.as_str(),
             };
-            if pull.status < 400 && repositories.iter().any(is_requested) {
+            if pull.status < 400 && !pull.is_direct() && repositories.iter().any(is_requested) {
                 clients.push(pull.client);
             }
         }

@@ -3,5 +3,6 @@
 mod adoption;
 mod images;
 mod pull_counts;
+mod pull_outcomes;
 mod storage;
 mod traffic;

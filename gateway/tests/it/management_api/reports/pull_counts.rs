@@ -113,13 +113,18 @@ async fn a_pull_that_falls_back_to_the_origin_is_one_failure_or_one_refusal() {
     assert_eq!(api.admin().patch("/api/v1/upstreams/1", rules).await.status, 200);
     let platform = &index.images()[0];
 
+    // A client can fall back only if it uses Roadstead as a mirror.
+    let ask_mirror = async |method, path: String| {
+        let url = format!("{}/virtual_registries/container/1/v2/{path}", api.gateway.base());
+        assert!(api.gateway.request_url(method, &url, &[]).await.status.is_client_error());
+    };
     for repository in ["private", "denied", "private", "denied"] {
-        api.gateway.request(Method::HEAD, &manifest(repository, "x"), &[]).await;
+        ask_mirror(Method::HEAD, manifest(repository, "x")).await;
         for digest in [index.digest(), platform.digest()] {
-            api.gateway.get(&manifest(repository, digest)).await;
+            ask_mirror(Method::GET, manifest(repository, digest)).await;
         }
         for part in platform.blobs() {
-            assert!(api.gateway.get(&blob(repository, part.digest())).await.status.is_client_error());
+            ask_mirror(Method::GET, blob(repository, part.digest())).await;
         }
     }
     api.request_manifests(&[(Method::GET, "single")]).await;

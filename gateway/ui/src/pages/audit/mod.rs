@@ -183,7 +183,7 @@ async fn summary_for_today(visit: &Visit) -> String {
         None | Some((0, 0)) => "Every pull and every change is recorded.".to_owned(),
         Some((pulls, 0)) => format!("Today: {} and no failures.", counted(pulls, "pull")),
         Some((pulls, failed)) => {
-            format!("Today: {} and {}.", counted(pulls, "pull"), counted(failed, "failed request"))
+            format!("Today: {} and {}.", counted(pulls, "pull"), counted(failed, "failed pull"))
         }
     }
 }
@@ -225,7 +225,7 @@ fn result(event: &AuditEvent) -> State {
         return State::new(Sign::Well, event.result());
     }
 
-    let sign = match event.pulls().next().map(|pull| pull.status) {
+    let sign = match event.failed_request().map(|pull| pull.status) {
         None | Some(401 | 403 | 404) => Sign::Warn,
         Some(_) => Sign::Bad,
     };
