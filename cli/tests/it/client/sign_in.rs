@@ -92,9 +92,11 @@ async fn a_recall_and_its_hold_survive_a_restore_and_who_says_what_the_restore_h
     std::fs::remove_dir_all(env.data("node")).unwrap();
     let console = Console { roadstead: roadstead_testkit::Roadstead::start(env.serve(&["--restore"])), env };
     assert!(console.fails(1, &["image", "accept", "library/demo"]).contains("has been held since"));
-    let who = console.does(&["image", "who", &digest]);
+    let output = console.types(&["image", "who", &digest]);
+    let who = output.out;
+    assert_eq!(output.code, Some(1), "{who}");
     assert!(
-        who.contains("was recalled") && who.contains("anonymous") && who.contains("A backup was restored"),
+        who.contains("was recalled") && who.contains("anonymous") && who.contains("a backup was restored"),
         "{who}"
     );
 }
