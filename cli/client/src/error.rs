@@ -48,7 +48,10 @@ pub(crate) enum ClientError {
     Interrupted(&'static str, String),
     #[error("the search was interrupted, so the result is incomplete")]
     SearchInterrupted,
-    #[error("the result is incomplete, because records of the period may be missing")]
+    #[error(
+        "the result is incomplete, because records of the period may be missing; for a complete answer about the time \
+         after the last gap, use --from TIME"
+    )]
     Gaps,
     #[error("{0} is not an image name; write it as you would for docker pull, such as library/alpine:3.20")]
     NoImage(String),

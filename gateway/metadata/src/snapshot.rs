@@ -153,8 +153,9 @@ pub struct RegistryView {
     pub hosts: HashMap<String, Arc<RegistryView>, SeededHasher>,
     /// The two results of [`RegistryView::search`]. `None` in reduced views.
     searches: Option<[Arc<RegistryView>; 2]>,
-    /// The hosts by their names without a port. `None` if a name has several ports. Empty in reduced views.
-    only_ports: HashMap<String, Option<Namespace>>,
+    /// For each name that people's upstreams have only with a port: the oldest of them, and its host. Empty in reduced
+    /// views.
+    first_ports: HashMap<String, (UpstreamId, Namespace)>,
     /// The hosts that the upstreams of people have. Any client can add an automatic upstream, so that must never change
     /// what the names of the others mean. Empty in reduced views.
     configured_hosts: HashMap<String, HostUse, SeededHasher>,
@@ -237,7 +238,7 @@ impl RegistryView {
         let whole = Self {
             registry,
             label,
-            only_ports: only_ports(configured.iter().copied()),
+            first_ports: first_ports(&by_host),
             configured_hosts: host_uses(&configured),
             index: UpstreamIndex::of(&upstreams),
             upstreams,
@@ -332,7 +333,7 @@ impl RegistryView {
             policy: self.policy.clone(),
             hosts: HashMap::default(),
             searches: None,
-            only_ports: HashMap::new(),
+            first_ports: HashMap::new(),
             configured_hosts: HashMap::default(),
             index: None,
         }
@@ -381,9 +382,15 @@ impl RegistryView {
         positions.into_iter().flatten().map(|position| &self.upstreams[position]).chain(all)
     }
 
-    /// The host that clients mean by a name without its port, if the upstreams have only one of that name.
-    pub fn only_port_of(&self, name: &str) -> Option<&Namespace> {
-        self.only_ports.get(name)?.as_ref()
+    /// The host with a port that clients mean by `name/path`, if any. The name stays with the upstream that had it
+    /// first, so an automatic upstream neither takes private names nor loses those that rules were written for. Only
+    /// `owns` takes names from it.
+    pub fn host_with_port(&self, name: &str, path: &RepositoryName) -> Option<&Namespace> {
+        let (first, host) = self.first_ports.get(name)?;
+        let has_older_automatic = self.hosts.get(name).is_some_and(|view| view.upstreams[0].upstream.id < *first);
+        let is_owned =
+            || self.for_host(host.as_str(), path).is_some_and(|(view, path)| view.owners(&path).next().is_some());
+        (!has_older_automatic || is_owned()).then_some(host)
     }
 }
 
@@ -398,11 +405,22 @@ fn host_uses(addresses: &[&String]) -> HashMap<String, HostUse, SeededHasher> {
     uses
 }
 
-fn only_ports<'a>(addresses: impl Iterator<Item = &'a String>) -> HashMap<String, Option<Namespace>> {
-    let mut ports = HashMap::<String, Option<Namespace>>::new();
-    for host in addresses.filter_map(|address| address.split('/').next()?.parse::<Namespace>().ok()) {
-        let known = ports.entry(host.without_port().to_owned()).or_insert_with(|| Some(host.clone()));
-        known.take_if(|known| *known != host);
+fn first_ports(by_host: &HashMap<String, Vec<Arc<UpstreamView>>>) -> HashMap<String, (UpstreamId, Namespace)> {
+    let mut configured = Vec::new();
+    for (address, views) in by_host {
+        let oldest = views.iter().filter(|view| !view.upstream.settings.is_automatic()).map(|view| view.upstream.id);
+        let host = address.split('/').next().and_then(|host| host.parse::<Namespace>().ok());
+        configured.extend(oldest.min().zip(host));
+    }
+    configured.sort_by(|(id, host), (other_id, other)| (id, host.as_str()).cmp(&(other_id, other.as_str())));
+
+    let mut ports = HashMap::new();
+    for (id, host) in &configured {
+        ports.entry(host.without_port().to_owned()).or_insert_with(|| (*id, host.clone()));
+    }
+    // A name that an upstream has without a port means itself.
+    for (_, host) in &configured {
+        ports.remove(host.as_str());
     }
     ports
 }

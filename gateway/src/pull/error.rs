@@ -455,7 +455,9 @@ fn describe_no_upstream(NoUpstream { reason, message, reports_denied_access }: &
             ErrorCode::DeadlineExceeded => response(StatusCode::GATEWAY_TIMEOUT, OciCode::Unavailable),
             _ => response(StatusCode::BAD_GATEWAY, OciCode::Unavailable).retry_after(fault.retry_after()),
         },
-        NotCreated::NotServed(NotServed::Unreachable(_)) => response(StatusCode::BAD_GATEWAY, OciCode::Unavailable),
+        NotCreated::NotServed(NotServed::Unreachable | NotServed::Untrusted(_)) => {
+            response(StatusCode::BAD_GATEWAY, OciCode::Unavailable)
+        }
         // Docker and containerd print the status line of a 403, but only "not found" for a 404.
         NotCreated::NotServed(NotServed::Refused) | NotCreated::Limit(_) if *reports_denied_access => {
             response(StatusCode::FORBIDDEN, OciCode::Denied)

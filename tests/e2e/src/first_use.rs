@@ -13,6 +13,7 @@ const HOSTS: &str = "11.0.0.1 public.example moving.example website.example\n10.
 const NAMES: [&str; 4] = ["public.example", "moving.example", "website.example", "private.example"];
 /// The operator has allowed the private network, which must make no difference.
 const OPTIONS: &str = "--upstream-ca ca.pem --allow-upstream-network 10.77.0.0/24";
+const RESTORE: &str = "roadstead registry restore-host public.example --registry all";
 
 /// Two registries on port 443, which both have the image `app:1`.
 struct Internet {
@@ -66,13 +67,15 @@ async fn a_new_installation_pulls_from_any_public_host_and_its_files_ignore_that
 
     assert_eq!(sandbox.read("pulled/manifest.json").as_bytes(), internet.image.manifest().bytes().trim_ascii());
     assert!(sandbox.run("roadstead registry show all").contains("Automatic upstreams: public.example"));
+    assert!(sandbox.run("roadstead upstream show public.example").contains("This upstream is automatic"));
+    assert!(sandbox.run("roadstead audit --image public 2>&1").contains("finds a host only by its whole name"));
     assert!(sandbox.run("roadstead audit").contains("created the automatic upstream public.example"));
     sandbox.run("roadstead export | cmp - before.toml; roadstead apply --prune --yes --file before.toml");
     assert_eq!(automatic(&sandbox), "public.example");
 
     sandbox.run("roadstead upstream delete public.example --yes");
-    assert!(get(&sandbox, "public.example/app/manifests/1").contains("registry restore-host"));
-    sandbox.run("roadstead registry restore-host public.example");
+    assert!(get(&sandbox, "public.example/app/manifests/1").contains(RESTORE));
+    sandbox.run(RESTORE);
     assert!(get(&sandbox, "public.example/app/manifests/1").ends_with(" 200"));
 }
 
@@ -120,6 +123,20 @@ async fn a_token_realm_at_a_private_address_is_not_asked() {
 
     assert!(refused.contains("leads to an address that is not public"), "{refused}");
     assert_eq!((internet.private.counters().connections(), automatic(&sandbox)), (0, String::new()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_advice_for_an_untrusted_certificate_works() {
+    let sandbox = Sandbox::new();
+    let _internet = Internet::start(&sandbox, Auth::None).await;
+    let _roadstead = sandbox.serve("");
+    let advice = "roadstead upstream create public.example --registry all --upstream-ca";
+
+    let refused = get(&sandbox, "public.example/app/manifests/1");
+    assert!(refused.contains("has no trusted certificate") && refused.contains(advice), "{refused}");
+
+    sandbox.run(&format!("{advice} ca.pem"));
+    assert!(get(&sandbox, "public.example/app/manifests/1").ends_with(" 200"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

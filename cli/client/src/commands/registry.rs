@@ -111,7 +111,7 @@ pub struct Settings {
     /// Whether a one-word name that no upstream has resolves to Docker Hub's library/NAME
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     official_images: Option<bool>,
-    /// Whether the first pull from a public host creates an upstream for it [default: on in a group's first registry]
+    /// Whether the first pull from a public host creates an upstream for it
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     auto_upstreams: Option<bool>,
     /// Whether clients can pull without a token
@@ -185,9 +185,11 @@ pub async fn run(api: &Api, command: Command) -> Result {
             let registry = crate::find::registry(api, registry.as_deref()).await?;
             let request = v1::RESTORE_HOST.id(registry.id()).fields(&RemovedHost { host: host.clone() });
             let changed = api.call(format!("restore the host {}", cell(&host)), request).await?;
-            let result = if changed.removed_hosts == registry.removed_hosts { "was not" } else { "is no longer" };
-            let text =
-                format!("{} {result} among the removed hosts of registry `{}`.\n", cell(&host), cell(registry.name()));
+            let text = format!(
+                "{} is no longer among the removed hosts of registry `{}`.\n",
+                cell(&host),
+                cell(registry.name())
+            );
             CommandOutput::new(text, changed.into_json())
         }
         Command::ReleasePrefix { prefix, consent } => {

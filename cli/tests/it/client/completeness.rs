@@ -28,6 +28,10 @@ async fn after_a_crash_the_pulls_are_counted_again_and_the_gap_fails_all_but_a_r
         assert!((said.out.clone() + &said.err).contains("may be missing, because"), "{said:?}");
     }
 
+    let who = console.types(&["image", "who", digest]);
+    assert!(who.out.matches("may be missing, because").count() == 1 && !who.out.contains("were lost"), "{who:?}");
+    assert!(who.err.contains("--from TIME"), "{who:?}");
+
     let recalled = console.does(&["image", "recall", digest, "--reason", "test", "--yes"]);
     assert!(recalled.contains("may be incomplete") && recalled.contains("Pulled by 1 team"), "{recalled}");
 }

@@ -61,7 +61,7 @@ fn belongs_to_mirror(
 }
 
 /// Splits `quay.io/team/app` into host and path. As in Docker, the first segment is a host if it contains a dot. A name
-/// cannot contain a port, so the host also stands for the port that `ns` names, or for its only port at an upstream.
+/// cannot contain a port, so the host also stands for the port that `ns` names, or for the port of an upstream.
 ///
 /// `None` if the name has no host, has another one than `ns`, or is a name such as `my.team/app` that an upstream owns.
 pub fn split_host(
@@ -70,15 +70,15 @@ pub fn split_host(
     ns: Option<&Namespace>,
 ) -> Option<(Namespace, RepositoryName)> {
     let (first, path) = name::split_host(name.as_str())?;
-    let written: Namespace = first.parse().ok()?;
+    let (written, path): (Namespace, RepositoryName) = (first.parse().ok()?, path.parse().ok()?);
     let host = match ns {
         Some(ns) if ns.is_same_registry(&written) || ns.without_port().trim_end_matches('.') == first => ns.clone(),
         Some(_) => return None,
         None if registry.has_configured_host(first) => written,
         None if registry.owners(name).next().is_some() => return None,
-        None => registry.only_port_of(first).cloned().unwrap_or(written),
+        None => registry.host_with_port(first, &path).cloned().unwrap_or(written),
     };
-    Some((host, path.parse().ok()?))
+    Some((host, path))
 }
 
 /// Reads a name that a person gave as a pull through `registry` would. Also returns the registry that the name selects,

@@ -7,8 +7,10 @@ use roadstead_access::authorization::{self, ImageRequest};
 use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
 use roadstead_proto::configuration::rule::{Rule, at_hub};
 use roadstead_proto::image::name::{RepositoryName, split_host};
+use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::image_reference::ImageReference;
 
+use super::lint::may_create_upstream;
 use crate::adoption::work_limit::WorkLimit;
 use crate::call::ReportCall;
 use crate::error::ApiError;
@@ -35,6 +37,14 @@ fn meanings(registry: &Arc<RegistryView>, request: &ImageRequest) -> Vec<(Arc<Up
     with_prefix
 }
 
+/// Whether `pattern` leaves out the port of `host`, although mirror requests can also reach that host on port 443.
+fn is_port_ambiguous(registry: &RegistryView, host: &Namespace, pattern: &str) -> bool {
+    let name = host.without_port();
+    name != host.as_str()
+        && !pattern.to_ascii_lowercase().contains(host.as_str())
+        && (registry.hosts.contains_key(name) || may_create_upstream(registry, name))
+}
+
 impl RuleCheck<'_> {
     pub(crate) async fn complete(&self, mut rule: Rule) -> Result<Rule, ApiError> {
         let image = self.full_name("image", rule.image.as_str()).await?;
@@ -47,7 +57,7 @@ impl RuleCheck<'_> {
         Ok(rule)
     }
 
-    /// The one full name that a pull of `pattern` can mean. A name with an unknown host stays as it is.
+    /// The one full name that a pull of `pattern` can mean. A name with an unknown host keeps that host.
     async fn full_name(&self, field: &'static str, pattern: &str) -> Result<String, ApiError> {
         if self.registries.iter().any(|registry| registry.hosts.contains_key(pattern)) {
             return Ok(format!("{pattern}/**"));
@@ -75,6 +85,13 @@ impl RuleCheck<'_> {
             let segments = request.repository.as_str().split('/').count() - usize::from(is_completed);
             let path = pattern.rmatch_indices('/').nth(segments - 1).map_or(pattern, |(at, _)| &pattern[at + 1..]);
             for (view, repository) in work.run(|| meanings(registry, &request)).await.unwrap_or_default() {
+                if let Some(host) = request.host.as_ref().filter(|host| is_port_ambiguous(registry, host, pattern))
+                    && !view.policy.owns(&repository)
+                {
+                    let choices = format!("{host}/{path} or {}:443/{path}", host.without_port());
+                    return Err(ApiError::field(field, format_args!("`{pattern}` is ambiguous; write {choices}")));
+                }
+
                 let name = if view.is_hub() {
                     at_hub(path)
                 } else if repository == request.repository {
@@ -90,6 +107,13 @@ impl RuleCheck<'_> {
         let mut names = Vec::from_iter(names);
         if names.len() == 1 {
             return Ok(names.remove(0));
+        }
+        // An automatic upstream will have the normalised host.
+        if names.is_empty()
+            && let Some((host, path)) = host
+            && let Ok(host) = host.parse::<Namespace>()
+        {
+            return Ok(format!("{}/{path}", host.normalised()));
         }
         if names.is_empty() || names.iter().any(|name| name == pattern) {
             return Ok(pattern.to_owned());

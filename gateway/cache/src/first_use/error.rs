@@ -4,6 +4,7 @@ use roadstead_api::unknown_host;
 use roadstead_proto::configuration::upstream::IneligibleHost;
 use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::metadata::refusal::Refusal;
+use roadstead_proto::text::shell_word;
 use roadstead_upstream::requests::first_manifest::NotServed;
 
 /// `Display` is a clause for the client.
@@ -29,13 +30,37 @@ pub enum NotCreated {
 }
 
 impl NotCreated {
-    /// The whole message, with the way to create the upstream by hand if that can help. `registry` is the value for
-    /// `--registry`.
+    /// The whole message, with advice. `registry` is the value for `--registry`.
     pub fn message(&self, host: &Namespace, registry: &str) -> String {
         if self.is_temporary() {
             return format!("the registry has no upstream for {host} yet: {self}");
         }
-        format!("{self}, so {}", unknown_host(host, registry))
+
+        let target = format!("{} --registry {registry}", shell_word(host));
+        let create = format!("roadstead upstream create {target}");
+        let advice = match self {
+            Self::Ineligible(IneligibleHost::Removed) => {
+                format!("to undo that, run `roadstead registry restore-host {target}`")
+            }
+            Self::NeedsManifest => "pull an image from it first".to_owned(),
+            Self::NotServed(NotServed::NotPublic | NotServed::LookupFailed) => format!(
+                "check the spelling; a private registry needs `{create}`, and its network in the server's \
+                 `--allow-upstream-network`"
+            ),
+            Self::NotServed(NotServed::Unreachable) => {
+                "check the spelling, and that the server may connect to the host".to_owned()
+            }
+            Self::NotServed(NotServed::Untrusted(problem)) => {
+                format!("{problem}; to trust a private CA, run `{create} --upstream-ca FILE`")
+            }
+            Self::NotServed(NotServed::NoRegistry) => "check that the image's name starts with its registry".to_owned(),
+            Self::NotServed(NotServed::NotFound) => "check the image's name and tag".to_owned(),
+            Self::NotServed(NotServed::Refused) => {
+                format!("check the name; for a private image, run `{create} --username NAME --password-file FILE`")
+            }
+            _ => return format!("{self}, so {}", unknown_host(host, registry)),
+        };
+        format!("{self}, so the registry has no upstream for {host}: {advice}")
     }
 
     /// Whether the same request may succeed soon, without a person changing anything.

@@ -192,7 +192,9 @@ impl FirstUses {
             NotServed::NotPublic => (None, ANSWER_KEPT),
             NotServed::LookupFailed => (None, FAULT_KEPT),
             NotServed::Refused => (Some(repository), ANSWER_KEPT),
-            NotServed::Unreachable(_) | NotServed::NoRegistry | NotServed::Fault(_) => (Some(repository), FAULT_KEPT),
+            NotServed::Unreachable | NotServed::Untrusted(_) | NotServed::NoRegistry | NotServed::Fault(_) => {
+                (Some(repository), FAULT_KEPT)
+            }
             // The repository may have other tags.
             NotServed::NotFound => return,
         };

@@ -172,7 +172,14 @@ impl ApiFixture {
             | "showRegistry" => of(registry, None),
             "updateRegistryV4" => of(registry, Some(name)),
             "updateRegistry" => of(registry, Some(json!({ "anonymous_pull": true }))),
-            "restoreHost" => of(registry, Some(json!({ "host": "nvcr.io" }))),
+            "restoreHost" => {
+                let host = format!("removed-{number}.example");
+                self.admin().patch(&format!("/api/v1/registries/{registry}"), json!({ "auto_upstreams": true })).await;
+                let fields = json!({ "url": address["url"], "name": host });
+                let made = self.made(&format!("/api/v1/registries/{registry}/upstreams"), fields).await;
+                assert_eq!(self.admin().delete(&format!("/api/v1/upstreams/{made}")).await.status, 204);
+                of(registry, Some(json!({ "host": host })))
+            }
             "replaceRegistryUpstreams" => of(registry, Some(json!({ "upstream_ids": [loose, upstream] }))),
             "testNewUpstreamV4" => of(group, Some(address)),
             "testNewUpstream" => of(group, Some(json!({ "url": address["url"] }))),

@@ -584,6 +584,8 @@ async fn a_direct_pull_is_recorded_as_one_pull_and_not_as_a_failure() {
     .await;
     let pulls = events("kind=pull").await;
     assert_eq!((&pulls[0]["records"][0]["cache"], &pulls[2]), (&json!("direct"), &Value::Null), "{pulls}");
+    let event: roadstead_api::AuditEvent = serde_json::from_value(pulls[0].clone()).unwrap();
+    assert!(event.what().starts_with("was sent to the origin for "), "{}", event.what());
     let all = events("").await;
     assert!(all.as_array().unwrap().iter().all(|event| event["kind"] != "failed_pull"), "{all}");
     assert!(!api.gateway.counted("roadstead_failed_pulls", "").await);

@@ -62,6 +62,26 @@ impl Fixture {
         self.automatic().await.iter().map(|upstream| upstream["name"].as_str().unwrap().to_owned()).collect()
     }
 
+    /// Adds a person's upstream for a host with a port. It has another image as `app:1` and `team/app:1`.
+    async fn add_private(&self, host: &str, owns: &[&str]) -> Image {
+        let (origin, image) = (self.api.gateway.upstream(), Image::builder(2).build());
+        let folder = host.replace(['.', ':'], "-");
+        for repository in ["app", "team/app"] {
+            origin.push(&format!("{folder}/{repository}"), "1", &image);
+        }
+
+        let url = format!("{}/v2/{folder}", origin.url());
+        let fields = json!({ "name": folder, "url": url, "stands_for": host, "owns": owns });
+        let created = self.api.admin().post("/api/v1/registries/1/upstreams", fields).await;
+        assert_eq!(created.status, 201, "{created:?}");
+        image
+    }
+
+    /// The response to a trial of `deny IMAGE`, as text.
+    async fn try_denial(&self, image: &str) -> String {
+        self.api.admin().get(&format!("/api/v1/groups/1/rules/trial?rule=deny+{image}")).await.body.to_string()
+    }
+
     fn requests(&self) -> usize {
         self.hosts.asked.lock().unwrap().len()
     }
@@ -276,6 +296,72 @@ async fn an_automatic_upstream_takes_no_names_from_those_that_people_have_config
 }
 
 #[tokio::test]
+async fn an_automatic_upstream_keeps_its_names_and_rules_when_another_port_gets_an_upstream() {
+    let fixture = Fixture::start().await;
+    fixture.pull(HOST).await;
+    fixture.pull("two.public.example").await;
+
+    let private = fixture.add_private(&format!("{HOST}:5000"), &[]).await;
+    fixture.add_private("two.public.example:5000", &["team/**"]).await;
+
+    assert_eq!(fixture.pull(HOST).await.digest(), fixture.image.digest());
+    assert_eq!(fixture.get(&format!("app/manifests/1?ns={HOST}:5000")).await.digest(), private.digest());
+    assert_eq!(fixture.pull("two.public.example").await.digest(), fixture.image.digest());
+    assert_eq!(fixture.get("two.public.example/team/app/manifests/1").await.digest(), private.digest());
+    let trial = fixture.try_denial(&format!("{HOST}/app")).await;
+    assert!(trial.contains(&format!(r#""rule":"deny {HOST}/app""#)) && !trial.contains(":5000"), "{trial}");
+}
+
+#[tokio::test]
+async fn an_upstream_with_a_port_keeps_its_names_whatever_is_added_later() {
+    let fixture = Fixture::start().await;
+    let private = fixture.add_private(&format!("{HOST}:5000"), &[]).await;
+
+    fixture.add_private(&format!("{HOST}:4000"), &["other/**"]).await;
+    assert_eq!(fixture.pull(HOST).await.digest(), private.digest());
+    assert_eq!(fixture.requests(), 0);
+
+    assert_eq!(fixture.get(&format!("app/manifests/1?ns={HOST}")).await.digest(), fixture.image.digest());
+    let requests = fixture.requests();
+    assert_eq!(fixture.pull(HOST).await.digest(), private.digest());
+    assert_eq!(fixture.requests(), requests);
+}
+
+#[tokio::test]
+async fn a_rule_needs_the_port_if_its_name_can_mean_two_images() {
+    let fixture = Fixture::start().await;
+    fixture.add_private(&format!("{HOST}:5000"), &[]).await;
+
+    let trial = fixture.try_denial(&format!("{HOST}/app")).await;
+    assert!(trial.contains(&format!("is ambiguous; write {HOST}:5000/app or {HOST}:443/app")), "{trial}");
+    for (written, stored) in [(":5000", ":5000"), (":443", "")] {
+        let trial = fixture.try_denial(&format!("{HOST}{written}/app")).await;
+        assert!(trial.contains(&format!(r#""rule":"deny {HOST}{stored}/app""#)), "{trial}");
+    }
+
+    fixture.api.admin().patch("/api/v1/registries/1", json!({ "auto_upstreams": false })).await;
+    let trial = fixture.try_denial(&format!("{HOST}/app")).await;
+    assert!(trial.contains(&format!(r#""rule":"deny {HOST}:5000/app""#)), "{trial}");
+}
+
+#[tokio::test]
+async fn each_refusal_has_its_own_advice() {
+    let fixture = Fixture::start().await;
+
+    for (name, advice, suggests_upstream) in [
+        ("typo.example/app", "check the spelling", true),
+        ("private.example/app", "--allow-upstream-network", true),
+        ("one.public.example/missing", "check the image's name and tag", false),
+        ("one.public.example/secret", "--username NAME --password-file FILE", true),
+    ] {
+        let message = fixture.get(&format!("{name}/manifests/1")).await.message();
+
+        assert!(message.contains(advice) && !message.contains("--stands-for"), "{message}");
+        assert_eq!(message.contains("upstream create"), suggests_upstream, "{message}");
+    }
+}
+
+#[tokio::test]
 async fn a_removed_host_gets_no_upstream_until_it_is_restored() {
     let fixture = Fixture::start().await;
     let maintainer = fixture.api.maintainer();
@@ -284,12 +370,15 @@ async fn a_removed_host_gets_no_upstream_until_it_is_restored() {
     let id = &fixture.automatic().await[0]["id"];
     assert_eq!(maintainer.delete(&format!("/api/v1/upstreams/{id}")).await.status, 204);
 
-    assert_refused(&fixture.pull(HOST).await, 404, "registry restore-host");
+    assert_refused(&fixture.pull(HOST).await, 404, &format!("registry restore-host {HOST} --registry "));
     assert_eq!(maintainer.get("/api/v1/registries/1").await.body["removed_hosts"], json!([HOST]));
 
     let restored = maintainer.post("/api/v1/registries/1/restore_host", json!({ "host": HOST })).await;
     assert_eq!(restored.body["removed_hosts"], json!([]));
     assert_eq!(fixture.pull(HOST).await.status, 200);
+
+    let repeated = maintainer.post("/api/v1/registries/1/restore_host", json!({ "host": HOST })).await;
+    assert!(repeated.status == 400 && repeated.body.to_string().contains("removed hosts"), "{repeated:?}");
 }
 
 #[tokio::test]

@@ -35,8 +35,11 @@ pub enum NotServed {
     #[error("{NO_ADDRESS}")]
     LookupFailed,
     /// No HTTPS connection to the host itself could be made.
-    #[error("{0}")]
-    Unreachable(&'static str),
+    #[error("could not be reached by HTTPS on port 443")]
+    Unreachable,
+    /// The text says what is wrong with the certificate.
+    #[error("has no trusted certificate")]
+    Untrusted(String),
     #[error("does not respond like a registry, or leads to an address that is not public")]
     NoRegistry,
     #[error("denies access to the image without an account, or does not have it")]
@@ -85,10 +88,11 @@ fn meaning(fault: UpstreamFault, is_at_host: bool) -> NotServed {
                 NotServed::NotPublic
             }
             ConnectionErrorKind::Unresolved => NotServed::LookupFailed,
-            ConnectionErrorKind::Certificate => NotServed::Unreachable("has no trusted certificate"),
-            ConnectionErrorKind::Broken | ConnectionErrorKind::Other => {
-                NotServed::Unreachable("could not be reached by HTTPS on port 443")
+            ConnectionErrorKind::Certificate => {
+                // The remedy in parentheses is for an upstream that exists.
+                NotServed::Untrusted(text.split(" (").next().unwrap_or_default().to_owned())
             }
+            ConnectionErrorKind::Broken | ConnectionErrorKind::Other => NotServed::Unreachable,
         },
         UpstreamFault::Status { status: StatusCode::NOT_FOUND, .. } => NotServed::NotFound,
         // A web server that asks for a password in front of a registry sends its own page.

@@ -190,6 +190,10 @@ impl AuditEvent {
             RecordBody::Pull(pull) if self.kind == EventKind::Request => {
                 ["requested".to_owned(), with_reference(pull.shown_name(), &pull.reference), String::new()]
             }
+            RecordBody::Pull(pull) if pull.is_direct() && !self.has_failed() => {
+                let name = with_reference(pull.shown_name(), &pull.reference);
+                ["was sent to the origin for".to_owned(), name, String::new()]
+            }
             RecordBody::Pull(pull) if pull.operation == "blob" => {
                 ["tried to pull a layer of".to_owned(), pull.shown_name().to_owned(), String::new()]
             }

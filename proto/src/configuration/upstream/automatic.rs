@@ -25,7 +25,7 @@ pub enum IneligibleHost {
     DockerHub,
     #[error("`auto_upstreams` is off for this registry")]
     Off,
-    #[error("the upstream of the host was removed, which `roadstead registry restore-host` undoes")]
+    #[error("the upstream of the host was removed")]
     Removed,
 }
 

@@ -407,6 +407,21 @@ async fn dockers_own_settings_for_hosts_keep_working_under_the_rules_and_after_r
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn doctor_does_not_take_a_fallback_for_a_bypass() {
+    let sandbox = Sandbox::new();
+    let runner = RunnerFixture::start_current(&sandbox);
+    runner.registry.push_image("library/denied", &["amd64"]).await;
+    sandbox.run("roadstead rule create 'deny docker.io/library/denied'");
+    runner.enforce();
+    sandbox.run("roadstead client-config mode fallback");
+
+    for client in ["docker", "containerd"] {
+        let report = sandbox.fails(&format!("roadstead doctor --refused library/denied:1 --with {client}"));
+        assert!(report.contains("reached Roadstead first"), "{report}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn doctor_tries_a_host_without_an_upstream() {
     let sandbox = Sandbox::new();
     let runner = RunnerFixture::start_current(&sandbox);

@@ -42,7 +42,7 @@ pub struct Flags {
     /// Show only failed pulls, or the failures of another `--kind`
     #[arg(long)]
     failed: bool,
-    /// Show only pulls of this image; accepts part of a name, a pattern with *, or at least 12 digits of a digest
+    /// Show only pulls of this image; accepts a whole host, part of the name after the host, a pattern with *, or at least 12 digits of a digest
     #[arg(long)]
     image: Option<String>,
     /// Show only this token, job or person (part of the name is enough), or a team as team:NAME
@@ -68,6 +68,7 @@ pub struct Flags {
 pub async fn run(api: &Api, flags: Flags, format: Format, say: impl Fn(CommandOutput)) -> Result<()> {
     let Flags { kind, failed, image, who, client, filter, limit, cursor, export } = flags;
     let TrafficFilter { from, to, group_id, registry_id, upstream_id } = filter.resolve(api).await?;
+    let may_be_part_of_host = image.as_ref().is_some_and(|text| !text.contains(['/', ':', '@']));
     // The `error` filter is a substring match, so an empty string selects all records that have an error.
     let error = failed.then(String::new);
     let common = AuditQuery { from, to, kind, registry_id, upstream_id, image, who, group_id, error };
@@ -90,6 +91,9 @@ pub async fn run(api: &Api, flags: Flags, format: Format, say: impl Fn(CommandOu
         Format::Json => CommandOutput::new("", json!(found.events)),
         Format::Table => CommandOutput::early_text(text(&mut found.events, has_groups)),
     });
+    if may_be_part_of_host && found.events.is_empty() {
+        eprintln!("--image finds a host only by its whole name, such as quay.io.");
+    }
     eprint!("{}", coverage::text(&found.coverage));
     if let Some(cursor) = found.next_cursor {
         progress(format_args!("These are the newest events. To see older ones, add `--cursor {}`.", cell(cursor)));

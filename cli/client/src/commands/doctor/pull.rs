@@ -245,7 +245,7 @@ impl TestPull {
             Err(error) => return Check::failed("refusal", &error),
         };
         let result = self.puller.run().await;
-        let is_refused = match is_refused(api, &self.image, &before).await {
+        let is_refused = match has_failed(api, &self.image, Some(Cause::Rule), &before).await {
             Ok(is_refused) => is_refused,
             Err(error) => return Check::failed("refusal", &error),
         };
@@ -277,31 +277,46 @@ impl TestPull {
 
 /// Checks that the client asks Roadstead about a host without an upstream. `None` if its files do not tell it to.
 ///
-/// The host does not exist, so any answer is Roadstead's. A client prints that in preference to its failure to connect.
+/// The host does not exist, so any answer is Roadstead's. A client that falls back may print only its failure to connect
+/// to the host, so the server's records decide then.
 pub(super) async fn try_host_without_upstream(api: &Api, state: &ClientState, machine: &Machine) -> Option<Check> {
     let route = state.route(UNKNOWN_HOST)?;
-    let puller = Puller::by_name(&state.client, machine, format!("{UNKNOWN_HOST}/probe:1")).await;
+    let image = format!("{UNKNOWN_HOST}/probe:1");
+    let before = match pulled(api, state.address.registry, &image, None).await {
+        Ok(before) => before,
+        Err(error) => return Some(Check::failed("any host", &error)),
+    };
+    let puller = Puller::by_name(&state.client, machine, image.clone()).await;
     let message = puller.run().await.err().unwrap_or_default();
 
-    let is_answered = message.ends_with("not found") || message.contains("(request ") || message.contains(&api.host());
+    let has_tried_origin = message.contains(&format!("{UNKNOWN_HOST}/v2/"));
+    let mut is_answered = !has_tried_origin
+        && (message.ends_with("not found") || message.contains("(request ") || message.contains(&api.host()));
+    if route.mode == Mode::Fallback && !is_answered {
+        is_answered = match has_failed(api, &image, None, &before).await {
+            Ok(is_recorded) => is_recorded,
+            Err(error) => return Some(Check::failed("any host", &error)),
+        };
+    }
+
     let (outcome, result) = match route.mode {
-        _ if message.contains(&format!("{UNKNOWN_HOST}/v2/")) => (
+        Mode::Enforce if is_answered => (Passed, "reached Roadstead, so rules also apply to hosts without an upstream".to_owned()),
+        Mode::Fallback if is_answered => (Passed, "reached Roadstead first, although that host has no upstream".to_owned()),
+        _ if has_tried_origin => (
             Failed,
             "bypassed Roadstead, so rules are not enforced for hosts without an upstream. Reload the engine, and check \
              its log for configuration errors"
                 .to_owned(),
         ),
-        Mode::Enforce if is_answered => (Passed, "reached Roadstead, so rules also apply to hosts without an upstream".to_owned()),
-        Mode::Fallback if is_answered => (Passed, "reached Roadstead first, although that host has no upstream".to_owned()),
         _ => (Warning, format!("does not show whether hosts without an upstream reach Roadstead: {message}")),
     };
     Some(Check::new("any host", outcome, format!("{puller} {result}")))
 }
 
-/// Polls the server until it reports that a rule has refused `image` since `before.now_ms`.
-async fn is_refused(api: &Api, image: &str, before: &Pulled) -> Result<bool, ApiError> {
+/// Polls the server until it reports a failed pull of `image` since `before.now_ms`, with this cause if one is given.
+async fn has_failed(api: &Api, image: &str, cause: Option<Cause>, before: &Pulled) -> Result<bool, ApiError> {
     let deadline = Instant::now() + AUDITED_WITHIN;
-    let query = WhyQuery { text: Some(image.to_owned()), cause: Some(Cause::Rule), limit: Some(1) };
+    let query = WhyQuery { text: Some(image.to_owned()), cause, limit: Some(1) };
     loop {
         let why = api.call("look for the refusal", v1::WHY.fields(&query)).await?;
         let refused_at = why.stories.first().and_then(|story| Time::parse(story.at.as_str()));

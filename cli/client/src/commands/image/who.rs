@@ -141,6 +141,8 @@ pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) ->
     }
 
     answer.machines = answer.digest.is_some().then(|| found.clone());
+    // These gaps have been printed already.
+    found.missing.retain(|reason| !answer.missing.contains(reason));
     if csv {
         eprint!("{}", machines::gaps(&found));
         say(CommandOutput::new(answer.to_csv(), json!(answer)).verbatim());

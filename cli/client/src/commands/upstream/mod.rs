@@ -216,6 +216,10 @@ pub async fn run(
         Command::Show { upstream } => {
             let upstream: Received<FullUpstream> = find(api, &upstream).await?;
             let mut tables = String::new();
+            if let Some(automatic) = &upstream.automatic {
+                tables +=
+                    &format!("\nThis upstream is automatic: a pull by {} created it.\n", cell(&automatic.created_for));
+            }
             if !upstream.filters.is_empty() {
                 tables += &format!("\n{}", rows(&filter::COLUMNS, &upstream.filters));
             }

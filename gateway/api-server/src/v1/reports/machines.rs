@@ -137,7 +137,11 @@ async fn last_pulls(call: &ReportCall, filter: AuditFilter, from: Timestamp, to:
     let filter = AuditFilter { kind: Some(RecordKind::Pull), ..filter };
     // A pull that began earlier may have requests in the period.
     let mut search = EventSearch { period: from.before(MARGIN)..to, filter, ..EventSearch::default() };
-    let coverage = Coverage::from(&call.common.completeness.of_log(from..to).await);
+    let coverage = call.common.completeness.of_log(from..to).await;
+    let is_in_coverage = |gap_record: &Record| {
+        let start = gap_record.first_at.as_deref().and_then(Time::parse).or(gap_record.time());
+        coverage.gaps.iter().any(|gap| Some(gap.from) <= gap_record.time() && start <= Some(gap.to))
+    };
 
     let deadline = Instant::now() + limits::SCAN_TIMEOUT;
     let mut newest: HashMap<_, Record> = HashMap::new();
@@ -159,7 +163,7 @@ async fn last_pulls(call: &ReportCall, filter: AuditFilter, from: Timestamp, to:
             for record in event.records.into_iter().filter(|record| record.time() >= Some(from)) {
                 let machine = (record.principal.id, record.client().map(str::to_owned));
                 if is_gap {
-                    gap_at = gap_at.max(record.time());
+                    gap_at = gap_at.max(record.time().filter(|_| !is_in_coverage(&record)));
                 } else if search.filter.matches(&record)
                     && newest.get(&machine).is_none_or(|known| known.at < record.at)
                 {
@@ -182,6 +186,7 @@ async fn last_pulls(call: &ReportCall, filter: AuditFilter, from: Timestamp, to:
     let mut missing = Vec::from_iter(
         gap_at.map(|at| format!("Audit records from around {} were lost. `roadstead audit` shows why.", time_text(at))),
     );
+    let coverage = Coverage::from(&coverage);
     missing.extend(coverage.gap_sentences().into_iter().chain(coverage.reach()));
     LastPulls { records, looked_back_to: looked_back_to.map(Time::from), missing }
 }

@@ -97,9 +97,13 @@ async fn restore_host(
     RemovedHost { host }: RemovedHost,
 ) -> Result<FullRegistry, ApiError> {
     let registry = call.load_registry(id).await?;
-    let host: Namespace = host.parse().map_err(|error| ApiError::field("host", error))?;
+    let host = host.parse::<Namespace>().map_err(|error| ApiError::field("host", error))?.normalised();
+    if !registry.removed_hosts.contains(&host) {
+        let reason = "is not among the removed hosts of this registry, which `roadstead registry show` lists";
+        return Err(ApiError::field("host", reason));
+    }
 
-    let update = UpdateRegistry { restored_host: Some(host.normalised()), ..UpdateRegistry::of(registry.id) };
+    let update = UpdateRegistry { restored_host: Some(host), ..UpdateRegistry::of(registry.id) };
     let (_, configuration) = call.change(Command::UpdateRegistry(update)).await?;
     Ok(full_registry(&call, &configuration, &call.registry(&configuration, id)?))
 }

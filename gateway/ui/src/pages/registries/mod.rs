@@ -11,8 +11,8 @@ use axum::extract::Path;
 use axum::response::{IntoResponse as _, Redirect};
 use axum::routing::{get, post};
 use roadstead_api::{
-    FullRegistry, GroupName, GroupQuery, LinkPosition, RegistryUpstream, SavingsQuery, ScheduledWarmUp, TrafficFilter,
-    v1,
+    FullRegistry, FullUpstream, GroupName, GroupQuery, LinkPosition, RegistryUpstream, SavingsQuery, ScheduledWarmUp,
+    TrafficFilter, v1,
 };
 use roadstead_proto::time::DAY;
 
@@ -65,6 +65,7 @@ struct RegistryPage<'a> {
     status: Badge,
     remark: String,
     order: Vec<RankedUpstream>,
+    automatic: Vec<FullUpstream>,
     /// The number of the group's rules and pins that apply in this registry.
     rule_count: u64,
     /// Whether the company's rules apply too. `rule_count` leaves them out.
@@ -113,7 +114,11 @@ struct FilterRow {
 async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
     let all = visit.registries().await?;
     let registry = all.iter().find(|registry| registry.common.id == id).ok_or_else(PageError::not_found)?;
-    let order = ranked_upstreams(&visit, registry).await?;
+    let of_its_group = GroupQuery { group_id: Some(GroupName::Id(registry.common.group_id)) };
+    let upstreams = visit.list(v1::LIST_UPSTREAMS.fields(&of_its_group)).await?;
+    let is_automatic = |upstream: &FullUpstream| upstream.automatic.as_ref().is_some_and(|own| own.registry_id == id);
+    let (automatic, others) = upstreams.into_iter().partition(is_automatic);
+    let order = ranked_upstreams(&visit, registry, others).await;
     let filter = TrafficFilter { registry_id: Some(id), ..TrafficFilter::default() };
     let query = SavingsQuery { filter, ..SavingsQuery::default() };
     let pulls = visit.api.call(v1::SHOW_SAVINGS.fields(&query)).await.map_or(0, |saved| saved.total.pulls);
@@ -140,15 +145,18 @@ async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
         inherits: !GroupName::Id(registry.common.group_id).is_company(),
         filters,
         order,
+        automatic,
         warm_up,
         clients: Clients::of(&visit, registry),
     };
     visit.page(&registry.common.name, &page)
 }
 
-async fn ranked_upstreams(visit: &Visit, registry: &FullRegistry) -> Result<Vec<RankedUpstream>> {
-    let of_its_group = GroupQuery { group_id: Some(GroupName::Id(registry.common.group_id)) };
-    let mut upstreams = visit.list(v1::LIST_UPSTREAMS.fields(&of_its_group)).await?;
+async fn ranked_upstreams(
+    visit: &Visit,
+    registry: &FullRegistry,
+    mut upstreams: Vec<FullUpstream>,
+) -> Vec<RankedUpstream> {
     upstreams.retain(|upstream| registry.link_to(upstream.common.id).is_some());
 
     let mut order = Vec::new();
@@ -160,7 +168,7 @@ async fn ranked_upstreams(visit: &Visit, registry: &FullRegistry) -> Result<Vec<
     }
 
     order.sort_by_key(|place| place.link.position);
-    Ok(order)
+    order
 }
 
 fn status(registry: &FullRegistry, order: &[RankedUpstream]) -> Badge {
