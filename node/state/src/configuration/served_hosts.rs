@@ -70,7 +70,8 @@ pub(crate) fn change(
     context: &mut Context<'_>,
     command: impl FnOnce(&mut Context<'_>) -> Result<Outcome, ApplyError>,
 ) -> Result<Outcome, ApplyError> {
-    if context.is_in_transaction() {
+    // The comparison decodes all upstreams twice.
+    if context.is_in_transaction() || !is_in_use(context)? {
         return command(context);
     }
 
@@ -78,6 +79,12 @@ pub(crate) fn change(
     let outcome = command(context)?;
     reconcile(context, &before)?;
     Ok(outcome)
+}
+
+/// Whether any registry has the setting, or anything that is left from it.
+fn is_in_use(context: &Context<'_>) -> Result<bool, RowsError> {
+    let is_concerned = |registry: &Registry| registry.auto_upstreams || !registry.removed_hosts.is_empty();
+    Ok(context.all::<Registry>()?.iter().any(is_concerned) || context.all::<Link>()?.iter().any(Link::is_automatic))
 }
 
 /// Changes nothing in a registry that has never had `auto_upstreams`, as the logs of earlier versions require.
