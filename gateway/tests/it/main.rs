@@ -3,6 +3,7 @@
 
 mod access;
 mod audit;
+mod audit_index;
 mod cluster;
 mod conventions;
 mod downloads;

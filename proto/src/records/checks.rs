@@ -653,7 +653,9 @@ mod tests {
         let minor = (0..3000).map(|number| finding(format!("CVE-2027-{}", 30_000 + number), Severity::Low));
         let findings = Findings::new(minor.chain([finding("CVE-2027-99999", Severity::Critical)]).collect());
 
-        assert!(findings.is_truncated && findings.findings.iter().any(|finding| finding.id.starts_with("CVE-2027-99999")));
+        assert!(
+            findings.is_truncated && findings.findings.iter().any(|finding| finding.id.starts_with("CVE-2027-99999"))
+        );
         let summary = findings.summary().unwrap().to_string();
         assert!(summary.starts_with("CVE-2027-99999 (critical), CVE-2027-30000 (low),"), "{summary}");
         assert!(summary.ends_with(" and 995 more"), "{summary}");

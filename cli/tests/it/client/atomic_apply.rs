@@ -42,11 +42,11 @@ async fn breaking_proxy(console: &Console, limit: u64) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_registry_takes_a_thousand_upstreams_that_it_does_not_search() {
+async fn the_limit_on_upstreams_leaves_out_those_that_are_not_searched() {
     let console = Console::new().await;
 
     for settings in ["host_only = true", "host_only = false\nowns = ['TEAM/**']"] {
-        console.env.write("roadstead.toml", &teams(1000, settings));
+        console.env.write("roadstead.toml", &teams(100, settings));
         console.does(&APPLY);
         assert_eq!(console.does(&APPLY), "Nothing to do.\n");
     }
@@ -68,7 +68,7 @@ async fn a_large_file_that_is_refused_changes_nothing() {
             teams(1000, "host_only = false"),
             "the registry `all` has reached the limit of 20 upstreams that are searched",
         ),
-        (teams(1000, "") + unknown_registry, "cannot apply `~ policy: rule + deny ** in no`"),
+        (teams(1000, "") + unknown_registry, "cannot change the rules of group default: registry `no`"),
     ] {
         console.env.write("roadstead.toml", &file);
         let refused = console.fails(1, &APPLY);

@@ -91,7 +91,8 @@ async fn an_image_under_the_rules_of_both_groups_is_released_in_two_advised_step
         }
         let refusal = shop.pull("shop.example/demo").await.unwrap_err();
         shop.until_known("shop.example/demo:1").await;
-        let by_company = [&advised(&refusal)[..], &["shop.example/demo:1", "--yes"]].concat();
+        let advice = refusal.replace("IMAGE", "shop.example/demo:1");
+        let by_company = [&advised(&advice)[..], &["--yes"]].concat();
 
         let forbidden = shop.types_in("shop", &by_company);
         assert!(forbidden.err.contains("only an admin can release"), "{forbidden:?}");

@@ -43,8 +43,8 @@ mod spool_line;
 mod uploader;
 mod writer;
 
-pub use index::AuditIndexer;
 pub use checkpoint::ChangeUnderWay;
+pub use index::AuditIndexer;
 pub use retention::{AuditRetention, StoredDays};
 pub use space_limit::{AUDIT_MAX_BYTES, AuditSpace};
 pub use writer::{AuditStorage, AuditTasks, RequestObserver, open};

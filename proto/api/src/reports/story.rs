@@ -265,7 +265,8 @@ impl Cause {
             Self::NotFound => {
                 "Check the registry's prefix, the name and the tag. A private image is also reported as not found, \
                  because Roadstead does not use the job's own login. Add an upstream with an account that can read \
-                 it, or leave out its host with `roadstead client-config install --exclude`."
+                 it. Docker and containerd can pull it directly after `roadstead client-config install` with a token; \
+                 for other clients, leave out its host with `--exclude`."
             }
             Self::TagDeleted => {
                 "The last image of the tag is still stored. `roadstead image pin` serves it again. If the registry has \

@@ -85,7 +85,7 @@ pub struct UsageQuery {
     /// Filter by registry.
     pub registry_id: Option<u64>,
     /// Filter by image. A value that contains `*` is a wildcard pattern, and one that contains `:` must match the end
-    /// of the name. Any other value matches as a substring. Start with an upstream's host to select that host's images.
+    /// of the name. Any other value matches as a substring. Start with a host to select that host's images.
     #[schemars(length(max = limits::PATTERN_MAX))]
     pub image: Option<String>,
     /// Filter by group.
@@ -119,6 +119,13 @@ names! {
     UsageFormat {
         Json = "json",
         Csv = "csv",
+    }
+}
+
+impl UsageQuery {
+    /// Asks for one row for each token or project that has pulled in a group since a time.
+    pub fn of_accounts(group: GroupName, from: String) -> Self {
+        Self { group_id: Some(group), from: Some(from), group_by: Some(UsageGrouping::Who), ..Self::default() }
     }
 }
 

@@ -16,6 +16,7 @@ use roadstead_cli_common::upstream_table::UpstreamTable;
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::upstream::UpstreamUrl;
 use roadstead_proto::text_file;
+use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
 use super::tables::default_group;
@@ -52,28 +53,19 @@ pub(super) struct Group {
     pub(super) cleanup_policy: Option<CleanupPolicySpec>,
 }
 
-/// A rule whose `from` and `until` may be dates of TOML instead of strings. Converting each rule by itself gives an
-/// error the line of that rule.
-#[derive(Deserialize)]
-#[serde(try_from = "toml::Table")]
-struct WrittenRule(Rule);
-
-impl TryFrom<toml::Table> for WrittenRule {
-    type Error = String;
-
-    fn try_from(mut rule: toml::Table) -> Result<Self, String> {
+/// Deserializes rules, whose `from` and `until` may be dates of TOML instead of strings. An error gets the line on which
+/// the list begins, so it also names the rule's position.
+fn rules_with_dates<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<Rule>>, D::Error> {
+    let read = |(position, mut rule): (usize, toml::Table)| {
         for (_, value) in &mut rule {
             if let Some(date) = value.as_datetime() {
                 *value = date.to_string().into();
             }
         }
-        without_unknown_keys(toml::Value::from(rule)).map(Self).map_err(|error| error.message().to_owned())
-    }
-}
-
-fn rules_with_dates<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<Rule>>, D::Error> {
-    let rules = Vec::<WrittenRule>::deserialize(deserializer)?;
-    Ok(Some(rules.into_iter().map(|WrittenRule(rule)| rule).collect()))
+        without_unknown_keys::<_, Rule>(toml::Value::from(rule))
+            .map_err(|error| D::Error::custom(format_args!("{} (rule {position} of the list)", error.message())))
+    };
+    (1..).zip(Vec::<toml::Table>::deserialize(deserializer)?).map(read).collect::<Result<_, _>>().map(Some)
 }
 
 /// One `[[registry]]` table. It repeats the fields of [`RegistrySpec`] instead of using `#[serde(flatten)]`, with which

@@ -55,6 +55,11 @@ fn invalid_files_are_rejected() {
 
     for (text, part) in [
         ("\nport = 1".to_owned(), "line 2: unknown field `port`"),
+        (
+            "[[group]]\npath = 'a'\nrules = [\n{ effect = 'deny', image = 'a' },\n{ effect = 'ban', image = 'b' },\n]"
+                .to_owned(),
+            "(rule 2 of the list)",
+        ),
         (format!("{upstream}url = 'https://hub.example'\npassword = 'hunter2'"), "must not be written in the file"),
         (format!("{upstream}url = 'https://me:hunter2@hub.example'"), "`url` of upstream `hub` is invalid"),
         (

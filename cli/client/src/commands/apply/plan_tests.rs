@@ -116,6 +116,12 @@ fn each_difference_is_a_line() {
 }
 
 #[test]
+fn the_plan_names_the_host_that_a_new_upstream_stands_for() {
+    let text = format!("{MCR}stands_for = 'docker.io'\n[[registry]]\nname = 'new'\nupstreams = ['mcr']");
+    assert_eq!(lines(&text, &actual())[1], "+ upstream default/mcr: https://mcr.example, stands for docker.io");
+}
+
+#[test]
 fn a_new_upstream_is_shown_with_the_first_registry_that_lists_it() {
     let text = format!(
         "{MCR}[[registry]]\nname = 'ci'\nupstreams = ['mcr', 'hub', 'quay']\n[[registry]]\nname = 'new'\nupstreams = ['mcr']"

@@ -11,6 +11,7 @@ use roadstead_api::{
     UpstreamSpec, WebhookName, v1,
 };
 use roadstead_cli_common::api::{Api, ApiError};
+use roadstead_cli_common::text_forms::shown;
 use roadstead_proto::limits::TRANSACTION_BODY_MAX;
 use roadstead_proto::metadata::query::DRY_RUN_IDS;
 
@@ -83,6 +84,8 @@ impl<'a> Transaction<'a> {
 
         let action = match &step.action {
             Action::SetUpstreams { object, .. } => format!("set the upstreams of {object}"),
+            Action::ChangeRules { group, .. } => format!("change the rules of group {}", shown(group)),
+            Action::ChangeTeams { group, .. } => format!("change the teams of group {}", shown(group)),
             _ => format!("apply `{}`", step.lines.first().map_or("", String::as_str)),
         };
         ApiError::of_preview(action, body.clone())

@@ -212,6 +212,13 @@ fn held_digest<'a>(explained: &'a Explanation, start: Option<&'a String>) -> Res
                 name(explained)
             );
         }
+        if seen.is_some_and(TagDigest::is_recalled) {
+            return anyhow!(
+                "this digest of {} is recalled, and a release does not lift a recall; `roadstead image recall --list` \
+                 shows who recalled it",
+                name(explained)
+            );
+        }
         anyhow!(
             "no cooldown or check holds this digest of {}; run `roadstead image warm` to look for a newer digest, or \
              use --team to apply a team's rules",

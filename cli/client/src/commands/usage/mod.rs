@@ -6,7 +6,8 @@ mod tables;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use roadstead_api::{
-    FullRegistry, FullUpstream, GroupName, RecordSource, Request, SavingsQuery, Time, TrafficFilter, TrafficGrouping, v1,
+    FullRegistry, FullUpstream, GroupName, RecordSource, Request, SavingsQuery, Time, TrafficFilter, TrafficGrouping,
+    v1,
 };
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::named;
@@ -16,9 +17,9 @@ use roadstead_proto::time::DAY;
 use serde::de::DeserializeOwned;
 
 use crate::error::Result;
-use crate::{coverage, find};
 use crate::names::Names;
 use crate::output::CommandOutput;
+use crate::{coverage, find};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {

@@ -104,7 +104,10 @@ async fn show(call: AllServicesCall, query: AttentionQuery) -> Result<Attention,
     items.extend(settings::items(services, &scope, registry));
     items.extend(teams::items(&call.common.snapshots.configuration(), &scope));
 
-    Ok(Attention { pulls: pulls.report(), ..attention(items, [servers, checks, tags, webhooks, limits, restart], scope.now) })
+    Ok(Attention {
+        pulls: pulls.report(),
+        ..attention(items, [servers, checks, tags, webhooks, limits, restart], scope.now)
+    })
 }
 
 /// The items of all sources that can find an error, except for the state of the cluster. `registry` narrows the

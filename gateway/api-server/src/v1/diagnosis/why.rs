@@ -326,9 +326,10 @@ fn not_found_advice(story: &story::Story) -> Option<String> {
     if let Some(upstream) = story.upstream().map(shell_word) {
         return Some(format!(
             "Check the name, because many registries also deny access to images that do not exist. If it is right, the \
-             image is private, and Roadstead does not use the job's own login. Let the upstream's account read it, set \
-             another account with `roadstead upstream update {upstream} --username USER --password-stdin`, or leave \
-             out the host with `roadstead client-config install --exclude`."
+             image is private, and Roadstead does not use the job's own login. Let the upstream's account read it, or \
+             set another account with `roadstead upstream update {upstream} --username USER --password-stdin`. Docker \
+             and containerd can pull it directly after `roadstead client-config install` with a token; for other \
+             clients, leave out the host with `--exclude`."
         ));
     }
     (story.operation == "blob").then(|| LOST_LAYER.to_owned())

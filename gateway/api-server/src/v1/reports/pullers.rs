@@ -184,6 +184,10 @@ impl Search {
         let uncertainty = pullers_in_period::narrow(call, &mut page, &query).await;
         let coverage = Coverage::from(&coverage.with_limit(page.dropped_at, from));
         let mut missing = coverage.gap_sentences();
+        // The other gateways always lag a little, but this one has just tried to report everything.
+        if coverage.pending_gateways.contains(&call.services.session.gateway().0) {
+            missing.push("The newest pulls at this gateway are not recorded yet; try again in a minute.".to_owned());
+        }
         missing.extend(limits_of_search(call, &page, query.from));
         missing.extend(uncertainty);
         missing.extend(page.scans.iter().flat_map(gaps_in_scans));
