@@ -4,6 +4,14 @@
 //!
 //! The pulls are not made: they are drawn at random, and proposed to the node as the commands that gateways would send. Then
 //! `roadstead serve` runs on that node, and answers the questions over HTTP.
+//!
+//! The fleet has 38 teams, each with one registry and five upstreams. Its 400 projects make 2.5 million pulls a month
+//! of 600 images, whose popularity follows Zipf's law. The pulls are spread evenly over the day, which fills more
+//! half-hourly rows than a real fleet would. One pull in fifty records a story, which fills the space for stories. The
+//! hardened upstreams are unreachable, so the adoption report runs without their tag lists.
+//!
+//! `--days 40` fills all half-hourly rows, and `--days 400` all daily ones. With more than 40 days, the node's file is
+//! larger than in production, because old half-hourly rows are removed only by one sweep at the end.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};

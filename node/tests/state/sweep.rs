@@ -224,11 +224,13 @@ fn a_token_is_removed_a_week_after_it_has_expired() {
 }
 
 #[test]
-fn the_documentation_says_for_each_table_what_removes_its_rows() {
-    let page =
-        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/developers/retention.md")).unwrap();
+fn the_comment_of_each_table_says_what_deletes_its_rows() {
+    let schema = include_str!("../../state/src/table/schema.rs");
+
     for table in TableId::ALL {
-        assert!(page.contains(&format!("`{}`", table.name())), "{}", table.name());
+        let end = format!("\"{}\");", table.name());
+        let declaration = schema.split("\n\n").find(|paragraph| paragraph.contains(&end)).unwrap();
+        assert!(declaration.contains("/// Deleted ") || declaration.contains("/// Never deleted"), "{declaration}");
     }
 }
 

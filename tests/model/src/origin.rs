@@ -3,6 +3,15 @@
 //!
 //! The other promises are judged by what a registry has told the gateways. These are judged by what it has, so they
 //! also fail if a gateway does not ask.
+//!
+//! - While the origin answers, every tag and tag list is the origin's, and an unchanged tag is not downloaded again.
+//! - While it is unsteady, a pull gets the stored image unconfirmed only if its own attempts have all failed or taken
+//!   four seconds, or if five attempts in a row have just failed, or three have got 429. A single failure causes no
+//!   error, unless a download hangs.
+//! - While the host of its layers is down, a tag that has moved can be pulled within four attempts. It gives the new
+//!   image once that host is back.
+//! - While it fails, every platform that was pulled under a tag can be pulled, and the tag goes back no further than to
+//!   the last image that each platform has had. Tag lists have all pulled tags, and a warning.
 
 use std::fmt;
 

@@ -1,6 +1,22 @@
 //! The real gateway and node code under a deterministic simulation.
 //!
-//! `docs/developers/simulation.md` describes the design and what is not simulated.
+//! `docs/developers/testing.md` says how to run it, and what it does not cover. The node, gateway and storage crates
+//! run whole, with unmodified libraries. These parts are replaced:
+//!
+//! - Hosts, the network and monotonic time, by turmoil. Each host has a paused tokio runtime, and the hosts take turns
+//!   to run for one millisecond. See `Dialer::through`, `grpc::serve`, `server::Listener` and
+//!   `Gateway::with_peers_through`.
+//! - Wall clocks, through `Clock`. Each host has its own, which a scenario can skew.
+//! - Threads, through `proto::offload`. Offloaded work runs as a task on the host's runtime, and takes a random time of
+//!   less than 4 ms.
+//! - `getrandom` and `clock_gettime`, by mad-turmoil at link time. That also seeds tokio's scheduling and the iteration
+//!   order of hash maps.
+//! - Database disks, through `FileAccess`. They are in memory, and a crash keeps a random subset of the unsynced
+//!   writes.
+//! - The bucket, which is in memory behind `FaultyStore`, and the upstream, through `HttpExchange`.
+//!
+//! During a run, clients pull, two writers change the configuration, and two watchers receive the changes. At the end,
+//! all faults are removed, every client must finish its pulls, and the configuration is read back.
 
 mod clock;
 mod content;

@@ -234,7 +234,7 @@ pub const JOBS: &[Job] = &[
     ]),
     job("record-log", Task, "add the raft logs of new state machine tests to tests/formats", &[RECORD_LOG]),
     job("golden", Task, "write the golden files and the generated pages again", &[
-        "UPDATE_GOLDEN=1 cargo test --workspace --locked -- golden:: the_reference_pages_are_current the_documentation_is_up_to_date",
+        "UPDATE_GOLDEN=1 cargo test --workspace --locked -- golden:: the_reference_pages_are_current",
         TOOLS,
         BUILD,
         concat!("UPDATE_GOLDEN=1 ", e2e!("test(/^metric_names::/)")),

@@ -2,7 +2,7 @@
 
 use roadstead_synthetic::registry::{self, Auth, Effect, Fault, Kind, Redirect, TokenAuth};
 
-use super::lines;
+use super::cases;
 use super::runner::{ClientResult, Pull, case};
 
 const MISSED: u64 = 4_000_000;
@@ -32,9 +32,7 @@ fn redirected(blobs: u64, targets: u64) -> [(Kind, u64); 2] {
     [(Kind::BlobGet, blobs), (Kind::CdnGet, targets)]
 }
 
-lines! {
-    "Blobs",
-
+cases! {
     the_connection_is_reset_in_the_middle => case("the connection is reset in the middle of 60 MB, once")
         .layer(60_000_000)
         .with_faults([on_get(Effect::Reset { after: 40_000_000 }).times(1)])

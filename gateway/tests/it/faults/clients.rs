@@ -1,4 +1,4 @@
-//! The effects of clients on a download. Each entry here describes a test of the same name in this file.
+//! The effects of clients on a download.
 
 use std::time::Duration;
 
@@ -9,65 +9,9 @@ use roadstead_synthetic::content::digest_of;
 use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
-use super::runner::DocumentedFault;
 use crate::support::gateway::{GatewayFixture, blob, eventually, read};
 
 const SIZE: u64 = 9_000_000;
-
-fn line(test: &'static str, fault: &str, client: &str, stored: &str, requests: &str) -> DocumentedFault {
-    let [fault, client, stored, requests] = [fault, client, stored, requests].map(str::to_owned);
-    DocumentedFault { test, fault, client, stored, requests }
-}
-
-pub(super) fn documented_faults() -> (&'static str, Vec<DocumentedFault>) {
-    let lines = vec![
-        line("the_only_client_disconnects", "the only client disconnects in the middle", "–", "yes", "1 blob GET"),
-        line(
-            "a_client_stalls",
-            "one client stops reading while another pulls",
-            "200, every byte, both",
-            "yes",
-            "1 blob GET",
-        ),
-        line(
-            "ranges_of_an_uncached_blob",
-            "16 concurrent ranges of an uncached blob",
-            "206, the bytes of each range as soon as they are downloaded",
-            "yes",
-            "1 blob GET",
-        ),
-        line("a_head_of_an_uncached_blob", "HEAD of an uncached blob", "200 and its size", "nothing", "1 blob HEAD"),
-        line(
-            "sixty_four_clients_with_full_disks",
-            "all disks are full, and 64 clients pull concurrently",
-            "200, every byte, all of them",
-            "nothing",
-            "1 blob GET",
-        ),
-        line(
-            "a_client_stalls_with_full_disks",
-            "all disks are full, and one of two clients stops reading",
-            "the reading client: 200, every byte; the other one: cut after the stall timeout",
-            "nothing",
-            "1 blob GET",
-        ),
-        line(
-            "a_client_arrives_late_with_full_disks",
-            "all disks are full, and a client arrives late in the download",
-            "200, every byte",
-            "nothing",
-            "2 blob GET",
-        ),
-        line(
-            "the_only_client_disconnects_with_full_disks",
-            "all disks are full, and the only client disconnects",
-            "–",
-            "nothing",
-            "1 blob GET, cancelled",
-        ),
-    ];
-    ("Clients", lines)
-}
 
 async fn cold(gateway: &GatewayFixture, faults: impl IntoIterator<Item = Fault>) -> String {
     let image = Image::builder(1).layers(&[SIZE]).build();
@@ -88,6 +32,7 @@ async fn ends_with(mut gateway: GatewayFixture, layer: &str, gets: u64, stored: 
     assert!(left.is_empty(), "{left:?}");
 }
 
+/// The download continues, and the layer is stored.
 #[tokio::test]
 async fn the_only_client_disconnects() {
     let gateway = GatewayFixture::start().await;
@@ -100,6 +45,7 @@ async fn the_only_client_disconnects() {
     ends_with(gateway, &layer, 1, true).await;
 }
 
+/// One client stops reading while another pulls. Both get every byte from one download.
 #[tokio::test]
 async fn a_client_stalls() {
     let gateway = GatewayFixture::start().await;
@@ -110,6 +56,7 @@ async fn a_client_stalls() {
     ends_with(gateway, &layer, 1, true).await;
 }
 
+/// Sixteen concurrent ranges share one download, and each is sent as soon as its bytes arrive.
 #[tokio::test]
 async fn ranges_of_an_uncached_blob() {
     let gateway = GatewayFixture::start().await;
@@ -175,6 +122,7 @@ async fn with_full_disk(standstill: Duration) -> GatewayFixture {
     GatewayFixture::start().await.with_timeouts(timeouts, Duration::from_secs(20)).await.with_full_disk().await
 }
 
+/// The client that stops reading is cut off after the stall timeout, and the other gets every byte.
 #[tokio::test]
 async fn a_client_stalls_with_full_disks() {
     // Long enough that the reading client does not count as stalled on a busy machine.
@@ -191,6 +139,7 @@ async fn a_client_stalls_with_full_disks() {
     ends_with(gateway, &layer, 1, false).await;
 }
 
+/// The late client gets every byte, from a second download.
 #[tokio::test]
 async fn a_client_arrives_late_with_full_disks() {
     let gateway = GatewayFixture::start().await.with_full_disk().await;
@@ -207,6 +156,7 @@ async fn a_client_arrives_late_with_full_disks() {
     ends_with(gateway, &layer, 2, false).await;
 }
 
+/// The download is cancelled.
 #[tokio::test]
 async fn the_only_client_disconnects_with_full_disks() {
     let gateway = with_full_disk(Duration::from_secs(2)).await;

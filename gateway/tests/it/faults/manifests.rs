@@ -2,7 +2,7 @@
 
 use roadstead_synthetic::registry::{Effect, Fault, Kind};
 
-use super::lines;
+use super::cases;
 use super::runner::{Case, ClientResult, Pull, case};
 
 /// A pull by tag.
@@ -22,9 +22,7 @@ const SCHEMA_1: &str = r#"{"schemaVersion":1,"name":"a/b","tag":"x","fsLayers":[
 
 const BAD_GATEWAY: ClientResult = ClientResult::Error(502, "UNAVAILABLE");
 
-lines! {
-    "Manifests",
-
+cases! {
     a_manifest_is_wrong => tag("one byte is wrong, and `Docker-Content-Digest` matches the correct manifest",
         [on_get(Effect::Corrupt { at: 10 })]).expect(BAD_GATEWAY),
     a_manifest_by_digest_is_wrong => tag("one byte is wrong, and there is no `Docker-Content-Digest`",

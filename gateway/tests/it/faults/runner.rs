@@ -1,4 +1,4 @@
-//! An entry of the table as data, and the code that runs it.
+//! A case as data, and the code that runs it.
 
 use std::time::Duration;
 
@@ -10,15 +10,6 @@ use roadstead_synthetic::image::Image;
 use roadstead_synthetic::registry::{self, Fault, Kind};
 
 use crate::support::gateway::{GatewayFixture, StoreKind, blob, eventually, manifest, pause_time, read};
-
-/// An entry as text for the documentation.
-pub(crate) struct DocumentedFault {
-    pub(crate) test: &'static str,
-    pub(crate) fault: String,
-    pub(crate) client: String,
-    pub(crate) stored: String,
-    pub(crate) requests: String,
-}
 
 /// The pulled object.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -171,26 +162,6 @@ impl Case {
     pub(crate) fn sending_at_most(mut self, percent: u64) -> Self {
         self.bytes_percent = Some(percent);
         self
-    }
-
-    pub(crate) fn line(&self, test: &'static str) -> DocumentedFault {
-        let client = match self.client {
-            ClientResult::Complete => "200, every byte".to_owned(),
-            ClientResult::Error(status, code) => format!("{status} `{code}`"),
-            ClientResult::Interrupted => "200, then cut".to_owned(),
-            ClientResult::InterruptedOrBadGateway => "200, then cut; or 502 `UNAVAILABLE`".to_owned(),
-        };
-        let stored = if self.stored == Stored::Yes { "yes" } else { "nothing" };
-        let mut requests: Vec<String> =
-            self.requests.iter().map(|(kind, count)| format!("{count} {}", name(*kind))).collect();
-        if let Some(percent) = self.bytes_percent {
-            requests.push(format!("at most {}.{:02} × the bytes", percent / 100, percent % 100));
-        }
-        let mut fault = self.fault.to_owned();
-        if self.pull == Pull::LayerOfManifest {
-            fault.push_str(" (after a pull of the manifest)");
-        }
-        DocumentedFault { test, fault, client, stored: stored.to_owned(), requests: requests.join(", ") }
     }
 
     pub(crate) async fn play(mut self) {
@@ -366,19 +337,3 @@ const KINDS: [Kind; 11] = [
     Kind::CdnHead,
     Kind::Other,
 ];
-
-fn name(kind: Kind) -> &'static str {
-    match kind {
-        Kind::Ping => "ping",
-        Kind::Token => "token",
-        Kind::ManifestGet => "manifest GET",
-        Kind::ManifestHead => "manifest HEAD",
-        Kind::BlobGet => "blob GET",
-        Kind::BlobHead => "blob HEAD",
-        Kind::Tags => "tags",
-        Kind::Referrers => "referrers",
-        Kind::CdnGet => "GET at the redirect's target",
-        Kind::CdnHead => "HEAD at the redirect's target",
-        Kind::Other => "other",
-    }
-}

@@ -4,7 +4,7 @@ use roadstead_storage::testing::failing_writes::WriteFailure;
 use roadstead_storage::testing::faulty::{FaultKind, FaultyStore, Op, When};
 use roadstead_synthetic::registry::Kind;
 
-use super::lines;
+use super::cases;
 use super::runner::{Case, Pull, case};
 use crate::support::gateway::StoreKind;
 
@@ -21,9 +21,7 @@ fn bucket(fault: &'static str, op: Op, when: When, kind: FaultKind) -> Case {
     case(fault).with_store(StoreKind::BucketAndDisk(store)).not_stored()
 }
 
-lines! {
-    "Storage",
-
+cases! {
     the_disk_accepts_nothing => failing("the directory's disk rejects all writes", WriteFailure::AtOpen),
     the_disk_is_full_in_the_middle => failing("the directory's disk is full after 3 MB of the layer", WriteFailure::After(3_000_000)),
     the_commit_fails => failing("the directory stores the whole layer and fails to commit it", WriteFailure::AtCommit),

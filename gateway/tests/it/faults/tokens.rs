@@ -4,7 +4,7 @@ use roadstead_synthetic::registry::{
     self, Auth, Credentials, Effect, Fault, Kind, TokenAuth, TokenField, TokenRefusal,
 };
 
-use super::lines;
+use super::cases;
 use super::runner::{Case, ClientResult, Pull, case};
 
 fn registry(auth: TokenAuth) -> registry::Config {
@@ -27,9 +27,7 @@ fn credentials() -> Option<Credentials> {
     Some(Credentials::new("user", "right"))
 }
 
-lines! {
-    "Tokens",
-
+cases! {
     the_endpoint_fails => tag("the token endpoint returns 500", [Fault::status(500, "UNKNOWN").on(Kind::Token)])
         .requests([(Kind::ManifestGet, 3), (Kind::Token, 3)]),
     the_endpoint_limits => tag("the token endpoint returns 429", [Fault::status(429, "TOOMANYREQUESTS").on(Kind::Token)])

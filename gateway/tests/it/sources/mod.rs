@@ -3,6 +3,13 @@
 //! [`episodes`] says what happens, and [`cluster`] makes it happen at the gateways and the [`origins`]. The [`ledger`]
 //! records what the origins have and what clients have got. The [`oracle`] judges each response by the ledger and the
 //! table in `docs/reference/cache.md`, without the gateway's code or its stored sources.
+//!
+//! No public host may learn of a name, or serve it, unless the table gives that host a turn. The first upstream in turn
+//! that has the content must serve it, whatever was purged, deleted or restarted. A fresh tag must cause no request.
+//!
+//! Even seeds have the default settings, and odd ones those of the GitLab-compatible API. Where the documentation
+//! leaves a repository's source open, the episode stops requesting it. Other tests cover pins, replacements, `owns`,
+//! one-word names and upstreams that hang.
 
 mod cluster;
 mod episodes;

@@ -1,5 +1,7 @@
-//! Profiles of well-known registries, each as a [`Config`]. Their behaviour and its sources are described in
-//! `docs/developers/synthetic-upstream.md`.
+//! Profiles of well-known registries, each as a [`Config`].
+//!
+//! The comment of each [`Profile`] names the project or issue that documents a quirk, and lists the guesses, which no
+//! source confirms. Profiles that are "reconstructed from documentation" have not been compared with the real registry.
 
 use std::fmt;
 use std::str::FromStr;
@@ -14,28 +16,58 @@ use super::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Profile {
     /// Docker Hub, `registry-1.docker.io`.
+    ///
+    /// Tokens last 300 s (jib #691). It allows 100 pulls an hour, or 200 with a login. An index and its image are one
+    /// pull, and `HEAD`, tokens and blobs are not limited. A missing repository returns 401, like a private one.
     DockerHub,
     /// Docker Hardened Images, `dhi.io`.
+    ///
+    /// Everything needs a login. Guesses: the realm, the lifetime of tokens, and the status of redirects.
     Dhi,
     /// Microsoft Container Registry, `mcr.microsoft.com`.
     Mcr,
     /// Quay, `quay.io`.
+    ///
+    /// It allows anonymous access (nasty PR #217), and manifests have no `mediaType` (kraken #288). Guesses: the token
+    /// field, and the status of redirects.
     Quay,
     /// GitHub Container Registry, `ghcr.io`.
+    ///
+    /// One namespace is always limited (falcosecurity/plugins #1069). The token endpoint returns 403 for a private or
+    /// missing repository (tunnel-client #75), a password sent as a token gets 403 (CopilotKit PR #5239), and a media
+    /// type that is not in `Accept` gets 404 (niks3 #229). Guesses: the token's fields, and the status of redirects.
     Ghcr,
     /// Amazon ECR Public, `public.ecr.aws`.
+    ///
+    /// `HEAD` of a blob returns 401 with any token (containers-roadmap #2671), and there is no `ETag` (dockstore
+    /// #4376). Guesses: the realm, and the token's lifetime and field.
     EcrPublic,
     /// Azure Container Registry, `*.azurecr.io`.
+    ///
+    /// A token request by `POST` returns 400 (containerd), and listing tags needs the action `metadata_read` (renovate
+    /// #14708). Guesses: the realm, the service, the token's fields, and the need for a login.
     Acr,
     /// A Harbor that caches another registry in the project `proxy`.
+    ///
+    /// `proxy/NAME` redirects to `proxy/library/NAME`. `HEAD` of a blob returns 404 until it has been fetched (harbor
+    /// #22609), and a name with one segment returns 400 (harbor #23271). Guesses: the realm, the service, anonymous
+    /// access, and the lifetime of tokens.
     Harbor,
     /// `registry.k8s.io`, which redirects to other registries. Reconstructed from documentation.
+    ///
+    /// Even `HEAD` and requests for missing blobs are redirected, to a second registry on the CDN's port. Requests
+    /// there count as `cdn_get` and `cdn_head`, whatever they ask for.
     Kubernetes,
     /// Google Artifact Registry, `*-docker.pkg.dev`. Reconstructed from documentation.
+    ///
+    /// A token request by `POST` returns 404 (containerd). Guesses: the token's lifetime and field, and the status of
+    /// redirects.
     Google,
     /// A private Amazon ECR, for a role that may pull but not list images. Reconstructed from documentation.
     Ecr,
     /// Chainguard, `cgr.dev`, whose catalogue is the repositories that were pushed. Reconstructed from documentation.
+    ///
+    /// Guesses: the token's fields, and the status of redirects.
     Chainguard,
     /// A registry without quirks: no authentication and no redirects.
     Plain,

@@ -43,7 +43,7 @@
 //! # Ok(()) }
 //! ```
 //!
-//! Each table needs a rule that removes its rows. `docs/developers/retention.md` lists these rules.
+//! Each table needs a rule that deletes its rows, and the table's comment states that rule.
 
 mod access;
 mod cache_keys;

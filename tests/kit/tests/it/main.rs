@@ -121,8 +121,9 @@ fn the_time_limits_have_the_values_of_their_constants() {
     let is_program = |name: &str| name.ends_with(".rs") && !name.contains("tests") && !name.starts_with("loadtest/");
     let program: String = sources().into_iter().filter(|(name, _)| is_program(name)).map(|(_, text)| text).collect();
     let durations: Vec<&str> = program.lines().filter(|line| line.contains(": Duration = Duration::from_")).collect();
-    let page = fs::read_to_string(repository("docs/reference/time-limits.md")).unwrap();
-    for row in page.lines().filter(|line| line.starts_with("| ") && !line.starts_with("| Time limit |")) {
+    let page = fs::read_to_string(repository("docs/reference/limits.md")).unwrap();
+    let (_, time_limits) = page.split_once("\n## Time limits\n").unwrap();
+    for row in time_limits.lines().filter(|line| line.starts_with("| ") && !line.starts_with("| Time limit |")) {
         let cells: Vec<&str> = row.trim_matches('|').split('|').map(str::trim).collect();
         let name = cells.last().unwrap().trim_matches('`');
         let start = format!("const {name}: Duration = Duration::from_");

@@ -1,4 +1,14 @@
 //! The guarantees, stated over what the [`Ledger`] held before a response.
+//!
+//! - Guarantee 1: A recalled manifest is not served until its recall is undone. While its repository is held, a tag
+//!   serves only images that it has served before. Afterwards, it serves an image that waited only if the upstream has
+//!   had it under that tag since.
+//! - Guarantee 2: A manifest that a team has in use is not refused to that team.
+//! - Guarantee 3: A protected tag keeps serving, and goes back to an older image only after a recall.
+//! - Guarantee 4: Whatever a tag resolves to can be fetched by digest, with its platforms, at the other gateway.
+//! - Guarantee 5: Nothing unchecked or held is served, even in an outage. A gateway that has the facts in memory keeps
+//!   serving, and repositories without rules are unaffected.
+//! - Guarantee 6: `explain` predicts the pull that follows it.
 
 use roadstead_proto::time::Timestamp;
 use serde_json::Value;

@@ -2,6 +2,13 @@
 //!
 //! [`episodes`] says what happens, [`cluster`] makes it happen, and [`ledger`] records what was observed. The
 //! [`invariants`] judge responses by the ledger alone, so they do not repeat the decision that they test.
+//!
+//! Every run has each episode once. The seed determines their order and who takes part, but not the timing of
+//! background work. The test therefore waits until the gateways have recorded their downloads before it moves the
+//! clock, evicts images or asks for an explanation, and until they have noticed an eviction before it pulls again.
+//!
+//! In the output, `#7` is the seventh image that was pushed, and `#7/1` its first platform. Other tests cover pins,
+//! releases, replacements and takeovers by another upstream.
 
 mod cluster;
 mod episodes;

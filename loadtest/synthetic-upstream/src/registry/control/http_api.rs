@@ -1,5 +1,5 @@
 //! `/_control/…`: reads the counters and changes the upstream over HTTP, for scripts. These requests are not counted.
-//! `docs/developers/synthetic-upstream.md` lists them.
+//! `docs/developers/testing.md` lists them.
 
 use std::sync::Arc;
 

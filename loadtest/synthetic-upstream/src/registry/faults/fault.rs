@@ -1,4 +1,7 @@
 //! Faults as data: which requests they affect, how often, and how.
+//!
+//! Over HTTP/1.1, no fault can make a body longer than its `Content-Length`, because the client would read the extra
+//! bytes as the next response.
 
 use std::num::NonZeroU64;
 use std::time::Duration;

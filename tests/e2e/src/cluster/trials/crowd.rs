@@ -1,4 +1,8 @@
 //! With redirects on, many clients pull a layer that is not stored yet.
+//!
+//! `the_bucket_serves_a_crowd` has 300 clients pull a layer of 16 MB through three gateways. Each gateway is limited to
+//! 400 Mbit/s, the upstream sends the layer in four seconds, and the S3 server has no limit. The bytes of the gateways
+//! include what they send to each other and to the bucket.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,11 @@
 //! The network is partitioned, in one direction or both; links are slow and lose packets.
+//!
+//! Each process has its own network namespace. Packets are dropped with iptables, and links are throttled with `tc
+//! tbf`. If the kernel lacks a feature, the trial reports that it skipped that part.
+//!
+//! A gateway that cannot reach the nodes, or the leader of a download, downloads for its own clients, so a blob may be
+//! downloaded twice. When the raft leader is cut off, writes resume as soon as there is a new one, but one that was
+//! sent in the first second may time out after five.
 
 use std::time::Duration;
 

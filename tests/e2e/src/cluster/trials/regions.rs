@@ -1,5 +1,7 @@
 //! Two regions with a bucket each; the second one has a learner instead of a voter. Tests what is copied between them,
 //! and what works when they are separated.
+//!
+//! The processes are connected through relays, which can add latency.
 
 use std::fs;
 
