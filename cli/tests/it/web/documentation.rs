@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use reqwest::Method;
+use reqwest::header::CONTENT_TYPE;
 use url::Url;
 
 use super::browser::Browser;
@@ -42,6 +44,12 @@ async fn without_a_token_every_link_leads_to_a_page_and_its_heading() {
     assert!(pages.contains_key("/ui/docs/images/why.png") && pages.contains_key("/ui/docs/SECURITY.md"));
     assert!(pages["/ui/docs/running/helm.md"].contains("<code>deploy/helm/values.yaml</code>"));
     assert_eq!(stranger.open("/ui/docs/book.toml").await.status, 404);
+
+    // A browser shows a drawing only if it has the right media type.
+    for (picture, media_type) in [("why.png", "image/png"), ("pull-path.svg", "image/svg+xml")] {
+        let response = stranger.request(Method::GET, &format!("/ui/docs/images/{picture}")).send().await.unwrap();
+        assert_eq!(response.headers()[CONTENT_TYPE], media_type);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,7 +5,7 @@
 //! is exempt only if it has exactly the fields of the OCI specification, each at most once. Anything else may run.
 //!
 //! [`ManifestKind::Statements`] rests on the declared types of the layers alone, which podman ignores. Such a manifest
-//! may still run, so it is exempt only under a cosign tag. SECURITY.md lists this as an accepted limit.
+//! may still run, so it is exempt only under a cosign tag. The threat model lists this as an accepted limit.
 
 use std::collections::BTreeMap;
 

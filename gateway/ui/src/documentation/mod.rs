@@ -69,7 +69,9 @@ async fn show(Extension(browser): Extension<Arc<Browser>>, visit: Result<Visit>)
     if path.starts_with("images")
         && let Some(image) = FILES.get_file(path)
     {
-        return Ok(([(CONTENT_TYPE, "image/png")], image.contents()).into_response());
+        let is_drawing = path.extension().is_some_and(|extension| extension == "svg");
+        let media_type = if is_drawing { "image/svg+xml" } else { "image/png" };
+        return Ok(([(CONTENT_TYPE, media_type)], image.contents()).into_response());
     }
 
     let page = PAGES.get(path).ok_or_else(PageError::not_found)?;

@@ -1,6 +1,6 @@
 //! A hostile publisher disguises an image as an attachment, which needs no check. Whatever Roadstead exempts when it is
 //! requested by digest, neither containerd nor podman may be able to run it. That does not hold under a cosign tag,
-//! which SECURITY.md lists as an accepted limit.
+//! which the threat model lists as an accepted limit.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -188,7 +188,7 @@ impl Case {
     }
 
     /// Why this pull may fail through Roadstead although it succeeds directly. The guarantee allows only policy, the
-    /// protections in SECURITY.md, schema 1, and a pause that the failure justifies.
+    /// protections in the threat model, schema 1, and a pause that the failure justifies.
     pub fn exception(&self, pull: Pull) -> Option<&'static str> {
         let Disturbance { effects, target, times } = self.disturbance.as_ref()?;
         match (&effects[0], target, times, pull) {
