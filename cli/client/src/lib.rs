@@ -204,12 +204,15 @@ pub async fn run(command: Command, variable: impl Fn(&str) -> Option<OsString>) 
         if let Err(error) = print(&output.shown(access.output)) {
             unprinted.set(Some(error));
         }
+        eprint!("{}", output.remarks(access.output));
     };
 
     match command {
         Command::Status(_) => status::run(&own_or_installed_api()?, say).await?,
         Command::Ui(_) => say(login::ui::run(&api()?).await?),
-        Command::Image(WithSubcommand { command, .. }) => image::run(&own_or_installed_api()?, command, say).await?,
+        Command::Image(WithSubcommand { command, .. }) => {
+            image::run(&own_or_installed_api()?, command, access.output, say).await?;
+        }
         Command::Audit(WithFlags { flags, .. }) => audit::run(&api()?, flags, access.output, say).await?,
         Command::Group(WithSubcommand { command, .. }) => say(group::run(&api()?, command).await?),
         Command::Team(WithSubcommand { command, .. }) => say(team::run(&api()?, command).await?),

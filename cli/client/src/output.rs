@@ -1,24 +1,29 @@
-//! Renders results as a table and as JSON.
+//! Renders results as a table, as JSON and as CSV.
 
 use std::fmt::Display;
-use std::time::SystemTime;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use roadstead_api::Time;
 use roadstead_cli_common::api::Received;
 use roadstead_cli_common::arguments::Format;
-use roadstead_cli_common::text_forms::{UNKNOWN, aligned, aligned_rows, fitted, shown, terminal};
+use roadstead_cli_common::text_forms::{UNKNOWN, aligned, aligned_rows, csv, fitted, shown, terminal};
+use roadstead_proto::clock::{Clock as _, SystemClock};
 pub(super) use roadstead_proto::text::size;
+use roadstead_proto::time::Timestamp;
 use serde_json::Value;
 
 pub(super) const INCOMPLETE: &str = "The usage data was truncated at a limit, so these numbers are too low.\n";
 
-/// The result of a command, both as text and as JSON. `--output` selects which one is printed.
+/// The result of a command, in all formats. `--output` selects which one is printed.
 #[derive(Debug)]
 pub(crate) struct CommandOutput {
     text: String,
     /// `None` for an early part of the text, whose data is in the JSON of a later output.
     json: Option<Value>,
+    /// `None` if the CSV has the rows of `json`.
+    csv: Option<String>,
+    /// What CSV has no place for, such as a warning that rows are left out.
+    remarks: String,
     is_verbatim: bool,
 }
 
@@ -27,12 +32,12 @@ pub(super) type Column<T> = (&'static str, fn(&T) -> String);
 
 impl CommandOutput {
     pub(super) fn new(text: impl Into<String>, json: Value) -> Self {
-        Self { text: text.into(), json: Some(json), is_verbatim: false }
+        Self { json: Some(json), ..Self::early_text(text.into()) }
     }
 
     /// The first part of a text whose rest takes long. It prints nothing as JSON, which must be a single document.
     pub(super) fn early_text(text: String) -> Self {
-        Self { text, json: None, is_verbatim: false }
+        Self { text, json: None, csv: None, remarks: String::new(), is_verbatim: false }
     }
 
     /// The output for a list: a table with one row per item. If the list is empty, the message in `none` is printed
@@ -47,10 +52,40 @@ impl CommandOutput {
         Self::new(properties(columns, &item), item.into_json())
     }
 
-    /// Appends `more` to the text output. The JSON output is unchanged.
+    /// Appends `more` to the text output. The JSON and the CSV are unchanged.
     pub(super) fn and(mut self, more: &str) -> Self {
         self.text.push_str(more);
+        self.remarks.push_str(more);
         self
+    }
+
+    /// Sets the rows of the CSV, for a command whose JSON has more than its main table.
+    pub(super) fn with_rows(self, rows: &Value) -> Self {
+        Self { csv: Some(csv(rows)), ..self }
+    }
+
+    /// Like [`Self::with_rows`], for the rows in one field of the JSON.
+    pub(super) fn with_rows_at(self, pointer: &str) -> Self {
+        let csv = self.json.as_ref().and_then(|json| json.pointer(pointer)).map(csv);
+        Self { csv, ..self }
+    }
+
+    /// Sets a CSV that has its own columns.
+    pub(super) fn with_csv(self, csv: String) -> Self {
+        Self { csv: Some(csv), ..self }
+    }
+
+    /// Warns the reader of the CSV if rows are missing. The text and the JSON must say that themselves.
+    pub(super) fn complete_if(mut self, is_complete: bool) -> Self {
+        if !is_complete {
+            self.remarks.push_str("These rows are incomplete. To see why, run the command without `--output csv`.\n");
+        }
+        self
+    }
+
+    /// What goes to standard error.
+    pub(super) fn remarks(&self, format: Format) -> &str {
+        if format == Format::Csv { self.remarks.trim_start() } else { "" }
     }
 
     /// Marks the text as the content of a file, which is not wrapped even on a terminal.
@@ -63,6 +98,7 @@ impl CommandOutput {
             Format::Table if self.is_verbatim => self.text.clone(),
             Format::Table => fitted(&self.text, terminal::widths().stdout),
             Format::Json => self.json.as_ref().map(|json| format!("{json:#}\n")).unwrap_or_default(),
+            Format::Csv => self.csv.clone().or_else(|| self.json.as_ref().map(csv)).unwrap_or_default(),
         }
     }
 }
@@ -166,11 +202,14 @@ pub(super) fn short_image(repository: &str, reference: &str) -> String {
 /// Formats a time for a table, relative to now: `5m ago` or `in 3d`.
 pub(super) fn age(at: &Time) -> String {
     let text = at.as_str();
-    let Ok(at) = humantime::parse_rfc3339_weak(&seconds(text)) else { return seconds(text) };
-    match SystemTime::now().duration_since(at) {
-        Ok(age) => format!("{} ago", rough_duration(age.as_secs())),
-        Err(future) => format!("in {}", rough_duration(future.duration().as_secs())),
-    }
+    let Some(at) = Time::parse(text) else { return seconds(text) };
+
+    // Without the fraction of a second, an event that has just happened on a server with a slightly faster clock is
+    // less likely to be shown in the future.
+    let at = Timestamp(at.0 - at.0 % 1000);
+    let now = SystemClock.now();
+    let distance = rough_duration(now.distance(at).as_secs());
+    if at <= now { format!("{distance} ago") } else { format!("in {distance}") }
 }
 
 /// Like [`age`], but returns `otherwise` if `at` is `None`.
@@ -179,7 +218,7 @@ pub(super) fn age_or(at: Option<&Time>, otherwise: &str) -> String {
 }
 
 /// Formats a duration in one unit, as `kubectl` does: `45s`, `12m`, `3h`, `89d`.
-fn rough_duration(seconds: u64) -> String {
+pub(super) fn rough_duration(seconds: u64) -> String {
     match seconds {
         0..120 => format!("{seconds}s"),
         120..7200 => format!("{}m", seconds / 60),

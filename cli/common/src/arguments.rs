@@ -12,6 +12,8 @@ pub enum Format {
     Table,
     /// The server's JSON response
     Json,
+    /// The rows of the table, with the fields of the JSON
+    Csv,
 }
 
 /// A clap parser for an enum that accepts the name of each value in `all`. `--help` lists these names.

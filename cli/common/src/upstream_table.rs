@@ -13,6 +13,7 @@ use roadstead_api::spec::{Field, FieldKind, upstream_settings};
 use roadstead_api::{KnownRegistry, Rule, UpstreamSpec};
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::upstream::UpstreamUrl;
+use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::limits;
 use roadstead_proto::text_file;
 use serde::de::{DeserializeSeed, Error as _, IgnoredAny, MapAccess, Visitor};
@@ -197,14 +198,34 @@ impl From<&KnownRegistry> for UpstreamTable {
 impl FromStr for UpstreamTable {
     type Err = !;
 
-    /// Parses `NAME=URL`. Text of any other form gives an upstream with an empty name, and validation rejects that
-    /// later. No error is returned here, because clap would print the text with the error, and the URL may contain a
-    /// password.
+    /// Parses `NAME=URL`, or [a short form](name_and_url). Any other text gives an upstream with an empty name, and
+    /// validation rejects that later. No error is returned here, because clap would print the text with the error, and the
+    /// URL may contain a password.
     fn from_str(text: &str) -> Result<Self, !> {
         // In `https://host/?a=b`, the `=` belongs to the URL, and the name is missing.
-        let (name, url) = text.split_once('=').filter(|(name, _)| !name.contains("://")).unwrap_or(("", text));
-        Ok(Self { name: name.to_owned(), url: url.to_owned(), ..Self::default() })
+        let (name, url) = match text.split_once('=').filter(|(name, _)| !name.contains("://")) {
+            Some((name, url)) => (name.to_owned(), url.to_owned()),
+            None => name_and_url(text).unwrap_or_default(),
+        };
+        Ok(Self { name, url, ..Self::default() })
     }
+}
+
+/// The name and the URL of an upstream that is given by one word: a known registry such as `quay`, a host, or a URL. A URL
+/// without a path is named after its host.
+pub fn name_and_url(text: &str) -> Option<(String, String)> {
+    if text.contains("://") {
+        let host = text.parse::<UpstreamUrl>().ok()?.normalised_host();
+        return (!host.contains('/')).then(|| (host, text.to_owned()));
+    }
+
+    let url = match KnownRegistry::find(text) {
+        Some(known) if known.is_cloud() => return None,
+        Some(known) => known.url.to_owned(),
+        None => format!("https://{}", Namespace::host(text).ok()?),
+    };
+    // `user:password` looks like a host with a port, and must not become a name that errors repeat.
+    url.parse::<UpstreamUrl>().is_ok().then(|| (text.to_owned(), url))
 }
 
 /// A file or variable holds no password.
@@ -223,6 +244,25 @@ pub fn valid_password(password: Secret, source: String) -> Result<Secret, Invali
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn one_word_can_give_the_name_and_the_url() {
+        for (text, expected) in [
+            ("gcr.io", Some(("gcr.io", "https://gcr.io"))),
+            ("quay", Some(("quay", "https://quay.io"))),
+            ("https://nvcr.io/", Some(("nvcr.io", "https://nvcr.io/"))),
+            ("https://registry-1.docker.io", Some(("docker.io", "https://registry-1.docker.io"))),
+            ("http://registry.example:5000", Some(("registry.example:5000", "http://registry.example:5000"))),
+            ("https://harbor.example/v2/proxy", None),
+            ("https://user:hunter2@registry.example", None),
+            ("user:hunter2", None),
+            ("ecr", None),
+            ("mine", None),
+        ] {
+            let expected = expected.map(|(name, url)| (name.to_owned(), url.to_owned()));
+            assert_eq!(name_and_url(text), expected, "{text}");
+        }
+    }
 
     /// Helm refuses keys that the schema of the chart does not list.
     #[test]

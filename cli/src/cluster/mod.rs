@@ -21,6 +21,7 @@ use call::NodeAdmin;
 use flags::{Command, DiscardSecrets, NodeAccess, NodeCommand, Restore};
 use roadstead_cli_common::arguments::Format;
 use roadstead_cli_common::exit::sentence;
+use roadstead_cli_common::text_forms::csv;
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_rpc::ProcessRole;
 use secrets::Metadata;
@@ -121,11 +122,11 @@ async fn perform(admin: &NodeAdmin, command: NodeCommand) -> Result<String> {
         NodeCommand::Init { others, .. } => members::init(admin, others).await,
         NodeCommand::Status { output, json, .. } => {
             let cluster = admin.status().await?;
-            if json || output == Format::Json {
-                Ok(status::json(&cluster))
-            } else {
-                Ok(status::table(&cluster, SystemClock.now()))
-            }
+            Ok(match if json { Format::Json } else { output } {
+                Format::Table => status::table(&cluster, SystemClock.now()),
+                Format::Json => format!("{:#}\n", status::json(&cluster)),
+                Format::Csv => csv(&status::json(&cluster)["nodes"]),
+            })
         }
         NodeCommand::Add { id, address, learner, .. } => members::add(admin, id, &address, !learner).await,
         NodeCommand::Remove { id: Some(id), .. } => members::remove(admin, id).await,

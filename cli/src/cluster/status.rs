@@ -1,11 +1,11 @@
 //! Renders the cluster status as a table and as JSON.
 
 use std::fmt::Write as _;
-use std::time::{Duration, UNIX_EPOCH};
 
 use roadstead_cli_common::text_forms::{UNKNOWN, aligned, shown};
 use roadstead_proto::pb::meta::v1::FleetMember;
 use roadstead_proto::time::{Timestamp, WrongClock};
+use roadstead_proto::time_format;
 use roadstead_rpc::pb::admin::v1::{NodeRole, NodeStatus, StatusResponse};
 use serde_json::{Value, json};
 
@@ -124,11 +124,11 @@ fn seconds(millis: u64) -> String {
 }
 
 fn rfc3339(millis: u64) -> String {
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(millis)).to_string()
+    time_format::rfc3339(Timestamp(millis))
 }
 
 /// Renders the status as JSON. Names and meanings of fields are stable; new fields may be added.
-pub(super) fn json(status: &StatusResponse) -> String {
+pub(super) fn json(status: &StatusResponse) -> Value {
     let end = end_of_log(status);
     let text = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     let nodes = status.nodes.iter().map(|node| {
@@ -170,15 +170,14 @@ pub(super) fn json(status: &StatusResponse) -> String {
 
     let wrong_clocks = wrong_clocks(status)
         .map(|clock| json!({ "owner": clock.owner, "compared_with": clock.compared_with, "ahead_ms": clock.ahead_ms }));
-    let cluster = json!({
+    json!({
         "cluster": text(&status.cluster),
         "leader": (status.leader != 0).then_some(status.leader),
         "term": status.term,
         "nodes": nodes.collect::<Vec<Value>>(),
         "gateways": gateways,
         "wrong_clocks": wrong_clocks.collect::<Vec<Value>>(),
-    });
-    format!("{cluster:#}\n")
+    })
 }
 
 #[cfg(test)]

@@ -92,7 +92,7 @@ fn missing_values_are_shown_as_unknown() {
     let text = table(&StatusResponse { leader: 0, ..cluster() }, NOW);
     assert!(text.contains("term 4, leader unknown\n"), "{text}");
 
-    let json: Value = serde_json::from_str(&json(&without_leader)).unwrap();
+    let json = json(&without_leader);
     for missing in ["cluster", "leader", "gateways"] {
         assert_eq!(json[missing], Value::Null, "{missing}");
     }
@@ -101,7 +101,7 @@ fn missing_values_are_shown_as_unknown() {
 
 #[test]
 fn json_uses_null_for_missing_values() {
-    let json: Value = serde_json::from_str(&json(&cluster())).unwrap();
+    let json = json(&cluster());
     assert_eq!((&json["leader"], &json["term"]), (&1.into(), &4.into()));
     assert_eq!((&json["nodes"][1]["role"], &json["nodes"][1]["lag"]), (&"learner".into(), &34.into()));
     assert_eq!(json["nodes"][2]["error"], "connection refused");

@@ -167,10 +167,10 @@ pub(crate) struct PullOptions {
     #[arg(long, value_name = "NUMBER", hide_short_help = true)]
     pub(crate) requests_per_client: usize,
 
-    /// An upstream, such as `quay=https://quay.io`. Can be repeated, in lookup order. Replaces the `[[upstream]]` list
+    /// An upstream, such as `gcr.io`, `https://nvcr.io` or `NAME=URL`. Can be repeated, in lookup order. Replaces the `[[upstream]]` list
     /// in the configuration file. Applies on the first start only [default: Docker Hub, MCR, Quay, GHCR and
     /// registry.k8s.io]
-    #[arg(long = "upstream", value_name = "NAME=URL")]
+    #[arg(long = "upstream", value_name = "UPSTREAM")]
     #[serde(rename = "upstream")]
     pub(crate) upstreams: Vec<UpstreamTable>,
 

@@ -78,7 +78,7 @@ fn resolve_one(
     if spec::name(&name).is_err() {
         // The message does not quote the upstream, because its URL may contain a password.
         bail!(
-            "upstream number {number} has no valid name; write --upstream as NAME=URL, such as \
+            "upstream number {number} has no valid name; write --upstream as a host, or as NAME=URL, such as \
              quay=https://quay.io, with a name of 1 to {} characters without line breaks",
             limits::NAME_MAX
         );

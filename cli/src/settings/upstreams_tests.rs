@@ -19,9 +19,9 @@ fn in_file(text: &str) -> Result<InitialUpstream> {
 
 #[test]
 fn flags_keep_their_order_and_take_the_common_ttl() {
-    let upstreams = flags(&["b=https://b.example", "a=http://127.0.0.1:5000"]).unwrap();
+    let upstreams = flags(&["b=https://b.example", "a=http://127.0.0.1:5000", "gcr.io", "https://nvcr.io"]).unwrap();
     let names: Vec<&str> = upstreams.iter().map(|upstream| upstream.settings.name.as_str()).collect();
-    assert_eq!(names, ["b", "a"]);
+    assert_eq!(names, ["b", "a", "gcr.io", "nvcr.io"]);
     assert!(upstreams.iter().all(|upstream| upstream.settings.ttl == DAY && upstream.credentials.is_none()));
 }
 
@@ -52,7 +52,10 @@ fn an_internal_registry_is_not_searched_after_a_public_one() {
 #[test]
 fn mistakes_are_sentences_that_repeat_no_url() {
     for (texts, part) in [
-        (&["https://user:hunter2@host"][..], "upstream number 1 has no valid name; write --upstream as NAME=URL"),
+        (
+            &["https://user:hunter2@host"][..],
+            "upstream number 1 has no valid name; write --upstream as a host, or as NAME=URL",
+        ),
         (&["a=https://a.example", "https://b.example/?x=y"], "upstream number 2 has no valid name"),
         (&["=https://a.example"], "upstream number 1 has no valid name"),
         (&["a\nb=https://a.example"], "upstream number 1 has no valid name"),

@@ -10,7 +10,7 @@ async fn invalid_flags_are_refused_with_an_explanation() {
     for (args, part) in [
         (&["--listen", "8080"][..], "expected an IP address and a port"),
         (&["--admin-listen", "localhost"], "expected an IP address and a port"),
-        (&["--upstream", "https://quay.io"], "upstream number 1 has no valid name; write --upstream as NAME=URL"),
+        (&["--upstream", "mine"], "upstream number 1 has no valid name; write --upstream as a host, or as NAME=URL"),
         (&["--upstream", "a=quay.io"], "the url of upstream `a` cannot be used"),
         (&["--upstream", "a=https://user:hunter2@quay.io"], "must not contain credentials"),
         (&["--ttl", "soon"], "`soon` is not a duration"),

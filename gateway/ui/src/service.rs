@@ -36,6 +36,9 @@ const NO_METADATA: &str =
 /// Maximum size of a form from a signed-in visitor, in bytes. The largest forms hold CA certificates or a list of
 /// images.
 const FORM_MAX: usize = 256 * 1024;
+/// Maximum size of a form with a pasted log, in bytes. GitLab's runners cut a job's log at 4 MB by default, and a form's
+/// encoding can double that.
+const LOG_FORM_MAX: usize = 8 * 1024 * 1024;
 /// Maximum size of a form from a visitor who is not signed in, in bytes. The largest such form is the sign-in with a
 /// token.
 const PUBLIC_FORM_MAX: usize = 16 * 1024;
@@ -136,10 +139,17 @@ impl WebInterface {
 
         let signed_in = self.session(api, browser).await?;
         if is_form {
-            let limit = if signed_in.is_some() { FORM_MAX } else { PUBLIC_FORM_MAX };
+            let (limit, advice) = match head.uri.path() {
+                _ if signed_in.is_none() => (PUBLIC_FORM_MAX, ""),
+                "/ui/why" | "/ui/search" => {
+                    (LOG_FORM_MAX, " Paste the end of the log, or pipe it to “roadstead why -”.")
+                }
+                _ => (FORM_MAX, ""),
+            };
             let body = tokio::time::timeout(limits::REQUEST_BODY_TIMEOUT, axum::body::to_bytes(body, limit)).await;
             let Ok(Ok(form)) = body else {
-                let message = format!("The form is incomplete, or larger than {}.", crate::format::bytes(limit as u64));
+                let message =
+                    format!("The form is incomplete, or larger than {}.{advice}", crate::format::bytes(limit as u64));
                 return Err(PageError::new(StatusCode::PAYLOAD_TOO_LARGE, message));
             };
             browser.form = Fields::parse(&form);

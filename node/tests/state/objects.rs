@@ -483,6 +483,7 @@ fn the_hit_ratio_is_close_to_that_of_an_ideal_lru_cache() {
     const PULLS: u32 = 8_000;
 
     let (mut state, upstream) = with_one_upstream();
+    let group = state.upstream_row(upstream).group;
     let layer = |image: usize| vec![b'x'; 100 + image * 37 % 900 + image];
     let size = |image: usize| layer(image).len() as u64 + 4;
     let budget = (0..IMAGES).map(size).sum::<u64>() / 10;
@@ -513,15 +514,18 @@ fn the_hit_ratio_is_close_to_that_of_an_ideal_lru_cache() {
         if !is_hit {
             state.pull_image(upstream, &name, &manifest[4..], &layer);
         }
-        state.use_entry(&tag(upstream, &name, "1.0"), 1);
-        state.use_entry(&by_digest(upstream, &name, &layer), 1);
-        let usage = state.storage().usage;
+        let touch = |entry| Touch { entry, group, downloads: 1, downloaded_at: state.now };
+        let touches = vec![touch(tag(upstream, &name, "1.0")), touch(by_digest(upstream, &name, &layer))];
+        state.propose(Command::RecordUsage { region: state.region(), touches }).unwrap();
+
+        let mut usage = state.storage().usage;
         if usage.bytes() >= budget / 100 * 92 {
             state.evict(budget / 100 * 89, &[]);
             let objects = state.storage().retired.iter().map(|retired| (retired.revision, retired.object)).collect();
             state.propose(Command::ForgetRetired { region: RegionId::default_region(), objects }).unwrap();
+            usage = state.storage().usage;
         }
-        assert!(state.storage().usage.bytes() <= budget);
+        assert!(usage.bytes() <= budget);
     }
 
     assert!(ideal_hits > PULLS / 4 && f64::from(hits) >= 0.95 * f64::from(ideal_hits), "{hits} of {ideal_hits}");

@@ -25,7 +25,8 @@ pub fn name(name: &str) -> String {
     if is_numeric || is_truth_value { format!("'{name}") } else { name.to_owned() }
 }
 
-fn escaped(mut cell: String) -> String {
+/// One cell of text, escaped as in [`line()`].
+pub fn escaped(mut cell: String) -> String {
     if cell.trim_start().starts_with(['=', '+', '-', '@']) {
         cell.insert(0, '\'');
     }

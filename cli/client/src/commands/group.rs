@@ -39,6 +39,8 @@ pub enum Command {
         registry: Option<String>,
     },
     /// Delete a group that has no registries, upstreams, tokens or sign-in rules (admins only)
+    ///
+    /// Its teams, webhooks, rules, recalls, releases and cleanup policy are deleted with it.
     Delete {
         /// The group, by ID or path
         group: String,

@@ -196,14 +196,16 @@ impl<'a> Group<'a> {
         };
         let [own, inherited] =
             [&*self.rules, &self.inherited].map(|rules| Vec::from_iter(rules.iter().filter(is_listed)));
+        let rows = json!([&own[..], &inherited[..]].concat());
 
-        match search {
+        let output = match search {
             Some(_) if own.is_empty() && inherited.is_empty() => {
                 CommandOutput::new("No rules match.\n".to_owned(), json!([]))
             }
             Some(_) => CommandOutput::new(list(self.standing, &own, &inherited), json!(own)),
             None => CommandOutput::new(list(self.standing, &own, &inherited), self.rules.into_json()),
-        }
+        };
+        output.with_rows(&rows)
     }
 
     /// Tries a rule, and returns it with full names.

@@ -225,5 +225,6 @@ fn output(teams: Members) -> CommandOutput {
     } else {
         aligned(&["TEAM", "MEMBERS"], teams.iter().map(|(name, members)| vec![cell(name), joined(members)]))
     };
-    CommandOutput::new(text, json!(Teams { teams }))
+    let rows = teams.iter().map(|(name, members)| json!({ "name": name, "members": members })).collect();
+    CommandOutput::new(text, json!(Teams { teams })).with_rows(&rows)
 }

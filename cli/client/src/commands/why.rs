@@ -13,6 +13,7 @@ use roadstead_cli_common::text_forms::{UNKNOWN, terminal, with_short_digests, wr
 use roadstead_proto::records::story::search_terms::SearchTerms;
 use roadstead_proto::text::shell_word;
 use roadstead_proto::text_file;
+use serde_json::{Value, json};
 
 use super::client_config::installed::{OUTAGE_REMEDY, is_enforced};
 use crate::error::{InputError, Result};
@@ -105,10 +106,30 @@ pub async fn run(api: &Api, flags: Flags, machine: &Machine, say: impl Fn(Comman
     if !why.is_complete {
         text.push_str("\nThe metadata nodes have no quorum, so recent requests at other gateways are missing.\n");
     }
-    say(CommandOutput::new(text, why.into_json()));
+    let (rows, is_complete) = (csv_rows(&why), why.is_complete && !why.has_more_groups);
+    say(CommandOutput::new(text, why.into_json()).with_rows(&rows).complete_if(is_complete));
 
     ensure!(is_found, "no cause was found; run `roadstead image explain IMAGE` to see what a pull would do now");
     Ok(())
+}
+
+/// A row for each group of a list, or else for each matching request.
+fn csv_rows(why: &Why) -> Value {
+    let row = |story: &Story| {
+        let Story { at, request_id, cause, summary, .. } = story;
+        json!({ "image": image(story), "at": at, "request_id": request_id, "cause": cause, "summary": summary })
+    };
+    if why.groups.is_empty() {
+        return why.stories.iter().map(row).collect();
+    }
+
+    let of_group = |group: &FailureGroup| {
+        let mut row = row(&group.latest);
+        row["image"] = json!(group.image);
+        row["pulls"] = json!(group.pulls);
+        row
+    };
+    why.groups.iter().map(of_group).collect()
 }
 
 /// A server whose certificate was rejected is not down.

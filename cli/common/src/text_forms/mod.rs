@@ -22,6 +22,7 @@ macro_rules! serde_as_text {
     };
 }
 
+mod csv;
 mod duration;
 mod host_port;
 mod network;
@@ -32,6 +33,7 @@ pub mod terminal;
 mod toml_error;
 mod wrap;
 
+pub use csv::csv;
 pub use duration::DurationText;
 pub use host_port::{HostPort, listen_address};
 pub use network::Network;

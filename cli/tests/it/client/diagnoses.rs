@@ -19,6 +19,32 @@ async fn the_page_of_a_firewall_is_not_blamed_on_the_credentials() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_rate_limit_and_an_outage_are_not_blamed_on_the_url() {
+    for (fault, cause) in
+        [(Fault::status(503, "UNAVAILABLE"), "is failing"), (Fault::status(429, "TOOMANYREQUESTS"), "rate limit")]
+    {
+        let console = Console::new().await;
+        console.env.upstream.set_faults([fault]);
+
+        let tested = console.fails(1, &["upstream", "test", "local"]);
+        assert!(tested.contains(cause) && !tested.contains("URL"), "{tested}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_list_of_upstreams_shows_settings_that_delay_changes() {
+    let console = Console::new().await;
+    let url = console.env.upstream.url().replace("127.0.0.1", "127.0.0.2");
+    let name = console.json(&["upstream", "create", &url])["name"].as_str().unwrap().to_owned();
+    assert_eq!(format!("http://{name}"), url);
+    assert!(!console.does(&["upstream", "list"]).contains("TTL"));
+
+    console.does(&["upstream", "update", &name, "--ttl", "1315008m", "--on-not-found", "stale"]);
+    let list = console.does(&["upstream", "list"]);
+    assert!(list.contains("TTL 1315008m (913d), stale on 404"), "{list}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_password_that_another_upstream_has_is_refused_with_its_name() {
     let console = Console::new().await;
     let url = console.env.upstream.url();

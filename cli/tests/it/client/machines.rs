@@ -102,4 +102,16 @@ async fn why_follows_an_anonymous_retry_back_to_the_token_of_the_same_machine() 
 
     assert!(explanations[0].contains("The token is `pool`"), "{explanations:?}");
     assert!(!explanations[1].contains("`pool`"), "{explanations:?}");
+
+    // A client that is refused at the token endpoint does not retry, so the next request is a pull of its own.
+    let client = reqwest::Client::builder().no_proxy().tls_certs_only([]).build().unwrap();
+    let sign_in = format!("{}/all/jwt/auth?scope=repository:library/other:pull", console.roadstead.url);
+    assert_eq!(client.get(sign_in).basic_auth("ci", Some(&pool)).send().await.unwrap().status(), 401);
+    let manifest = format!("{}/all/v2/library/other/manifests/1", console.roadstead.url);
+    let second = client.get(&manifest).bearer_auth(&anonymous).send().await.unwrap();
+    let id = second.headers()["x-request-id"].to_str().unwrap();
+    console.until(|| console.types(&["why", id]).code == Some(0)).await;
+    for text in [id, "initializing source docker://library/other:1: unauthorized: authentication required"] {
+        assert_eq!(console.json(&["why", text])["stories"][0]["request_id"], id, "{text}");
+    }
 }

@@ -13,6 +13,7 @@ mod completeness;
 mod concurrent_edits;
 mod confirmations;
 mod console;
+mod csv;
 mod diagnoses;
 mod doctor;
 mod errors;

@@ -86,7 +86,7 @@ async fn the_address_of_an_explanation_can_be_shared_and_has_no_secret_of_the_lo
     let env = TestEnv::new().await;
     let roadstead = env.start();
     let error = r#"pinging container registry c: Get "https://c/v2/": http: server gave HTTP response to HTTPS client"#;
-    let log = format!("PASSWORD=hunter2\n{error}\n{}", "Cleaning up\n".repeat(500));
+    let log = format!("PASSWORD=hunter2\n{error}\n{}", "Cleaning up\n".repeat(25_000));
     let address = Browser::admin(&env, &roadstead).await.send("/ui/why", &[("text", &log)]).await.location;
     assert!(!address.contains("hunter2"), "{address}");
     let colleague = Browser::with_role(&env, &roadstead, "reader").await;

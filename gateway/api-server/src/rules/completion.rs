@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use roadstead_access::authorization::{self, ImageRequest};
 use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
-use roadstead_proto::configuration::rule::{Rule, at_hub};
+use roadstead_proto::configuration::rule::{CheckName, Effect, Rule, at_hub};
 use roadstead_proto::image::name::{RepositoryName, split_host};
 use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::image_reference::ImageReference;
@@ -45,9 +45,23 @@ fn is_port_ambiguous(registry: &RegistryView, host: &Namespace, pattern: &str) -
         && (registry.hosts.contains_key(name) || may_create_upstream(registry, name))
 }
 
+/// The pattern for a lone `*`, which is meant for every image and not only for Docker Hub's official ones. That is not
+/// assumed for a rule that lets images through.
+fn all_images(rule: &Rule) -> Result<String, ApiError> {
+    let is_exemption =
+        rule.check.as_ref().is_some_and(CheckName::is_nothing) || rule.delay.is_some_and(|delay| delay.is_zero());
+    if is_exemption || matches!(rule.effect, Effect::Allow | Effect::Replace) {
+        return Err(ApiError::field("image", format_args!("`*` is ambiguous; write ** or {}", at_hub("*"))));
+    }
+    Ok("**".to_owned())
+}
+
 impl RuleCheck<'_> {
     pub(crate) async fn complete(&self, mut rule: Rule) -> Result<Rule, ApiError> {
-        let image = self.full_name("image", rule.image.as_str()).await?;
+        let image = match rule.image.as_str() {
+            "*" => all_images(&rule)?,
+            pattern => self.full_name("image", pattern).await?,
+        };
         rule.image = image.parse().map_err(|_| ApiError::invalid("image"))?;
 
         if let (Some(short), Some(instead)) = (rule.replacement_name(), &rule.instead) {

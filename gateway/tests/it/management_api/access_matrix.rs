@@ -45,7 +45,7 @@ impl Case {
     }
 }
 
-/// Objects of a group that only a single call uses.
+/// Objects of a group that at most one call changes.
 #[derive(Clone, Copy)]
 struct Objects {
     number: u64,
@@ -199,6 +199,9 @@ impl ApiFixture {
             "recallDigests" => {
                 of(group, Some(json!({ "digests": [format!("sha256:{number:064x}")], "reason": "a test" })))
             }
+            "previewRecall" => {
+                Case::new(Scope::Group, format!("{}?digest=sha256:{number:064x}", filled(&group.to_string())), None)
+            }
             "releaseImages" => of(group, Some(json!({ "images": [format!("a.example/b@sha256:{number:064x}")] }))),
             "acceptRepository" | "reviewHold" => {
                 let repository = format!("a.example/held{number}");
@@ -282,7 +285,7 @@ impl ApiFixture {
             "showImage" => Case::new(Scope::Group, format!("{}?image=a", filled(&registry.to_string())), None),
             "purgeImage" => of(upstream, Some(json!({ "image": "a" }))),
             "forgetSources" => of(registry, Some(json!({ "names": ["a"] }))),
-            "showWarmUp" | "deleteWarmUp" => of(registry, None),
+            "showWarmUp" | "deleteWarmUp" | "showPullPaths" => of(registry, None),
             "scrubStorage" | "takeOverStorage" | "listBackups" | "createBackup" => admins(plain, None),
             "createSigningKey" | "resealSecrets" | "collectGarbage" | "rotateAdminToken" => {
                 admins(plain, Some(json!({})))
@@ -375,15 +378,23 @@ async fn every_role_has_exactly_its_permissions() {
 
     let mut calls = 0;
     for endpoint in endpoints() {
-        for (token, role) in callers {
-            for group in [1, 2] {
+        for group in [1, 2] {
+            let mut callers = callers.into_iter().peekable();
+            while callers.peek().is_some() {
                 let objects = api.objects(group).await;
                 let Case { scope, path, body } = api.case(&endpoint, group, objects).await;
-                let reply = api.client(token).call(endpoint.method.clone(), &path, body).await;
-                let expected = expected(&endpoint, scope, role, group);
-                assert_eq!(reply.status, expected, "{} {path} as {token:?}: {:?}", endpoint.id, reply.body);
+
+                // A read and a refusal change nothing, so the next caller can have the same objects.
+                for (token, role) in callers.by_ref() {
+                    let reply = api.client(token).call(endpoint.method.clone(), &path, body.clone()).await;
+                    let expected = expected(&endpoint, scope, role, group);
+                    assert_eq!(reply.status, expected, "{} {path} as {token:?}: {:?}", endpoint.id, reply.body);
+                    calls += 1;
+                    if expected < 400 && !endpoint.method.is_safe() {
+                        break;
+                    }
+                }
                 api.clear(objects).await;
-                calls += 1;
             }
         }
     }

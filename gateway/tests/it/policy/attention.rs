@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::checks::{Worker, fail_a_new_image, with_a_passed_image};
 use super::helpers::{DAY, image, with_one_upstream};
-use crate::support::api::{ApiClient, ApiFixture};
+use crate::support::api::{ApiClient, ApiFixture, v4};
 use crate::support::gateway::{GatewayFixture, eventually, manifest, pause_time};
 use crate::support::webhook_receiver::{Fault as ReceiverFault, Receiver};
 
@@ -381,6 +381,34 @@ async fn a_limit_that_is_nearly_reached_is_shown_to_the_maintainers_of_its_group
     assert_eq!(near["subject"]["name"], "registries");
     assert_eq!(find(api.reader(), "limit_near").await, None);
     assert_other_group_sees_nothing(&api).await;
+}
+
+#[tokio::test]
+async fn old_defaults_are_noted_until_an_upstream_from_before_the_upgrade_is_saved() {
+    let api = ApiFixture::open().await;
+    let create = async |name: &str| {
+        let fields = json!({ "name": name, "url": format!("http://127.0.0.1:1/{name}") });
+        api.admin().post(&v4("registries/1/upstreams"), fields).await.id()
+    };
+
+    // With the clock set back, these seem to have been stored before the gateway's first start.
+    let now = api.gateway.clock.now();
+    api.gateway.clock.set(now.before(10 * MINUTE));
+    let old = [create("updated").await, create("kept").await];
+    api.gateway.clock.set(now.after(MINUTE));
+    create("new").await;
+
+    let changes = [json!({ "ttl_seconds": 1, "on_not_found": "gone" }), json!({ "ttl_seconds": 86_400 })];
+    for (id, change) in old.into_iter().zip(changes) {
+        let item = until_listed(api.admin(), "old_defaults").await;
+        assert_eq!((&item["subject"]["id"], &item["severity"]), (&json!(id), &json!("info")));
+        assert_eq!(item["command"], format!("roadstead upstream update {id} --ttl 1s --on-not-found gone"));
+        assert_eq!(find(api.reader(), "old_defaults").await.unwrap()["command"], Value::Null);
+        assert_other_group_sees_nothing(&api).await;
+
+        assert_eq!(api.admin().patch(&format!("/api/v1/upstreams/{id}"), change).await.status, 200);
+    }
+    assert_eq!(find(api.admin(), "old_defaults").await, None);
 }
 
 #[tokio::test]

@@ -25,11 +25,14 @@ async fn a_short_name_is_completed_if_it_can_mean_only_one_image() {
         ("deny all/team/app", "deny docker.io/team/app"),
         ("deny cache.example.com/all/dhi.io/node", "deny dhi.io/node"),
         ("deny dhi.io", "deny dhi.io/**"),
+        ("deny *:latest", "deny **:latest"),
+        ("deny py*", "deny docker.io/library/py*"),
         ("warn docker.io/python:3.*", "warn docker.io/library/python:3.*"),
         ("replace bitnami/** with legacy/**", "replace docker.io/bitnami/** with docker.io/legacy/**"),
     ] {
         assert_eq!(api.try_rule(short).await.body["rule"], full);
     }
+    api.try_rule("allow *").await.refused("image", "`*` is ambiguous; write ** or docker.io/library/*");
 }
 
 #[tokio::test]

@@ -678,11 +678,28 @@ pub(crate) fn to_loopback() -> Transport {
 }
 
 /// Raises the soft limit on open files, as the program does when it starts. All tests of this process share the limit,
-/// and some hold both ends of hundreds of connections.
+/// and some hold both ends of hundreds of connections. If the limit is too low, this ends the process, because hundreds
+/// of unrelated tests would fail.
 fn raise_open_files() {
-    let limit = getrlimit(Resource::Nofile);
-    // Some systems refuse to go that high, and most tests work with the current limit.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+    const NEEDED: u64 = 4096;
+    static ONCE: std::sync::Once = std::sync::Once::new();
+
+    ONCE.call_once(|| {
+        let limit = getrlimit(Resource::Nofile);
+        // macOS has no hard limit, but refuses an unlimited soft one.
+        let highest = limit.maximum.or(limit.current.map(|current| current.max(2 * NEEDED)));
+        let _ = setrlimit(Resource::Nofile, Rlimit { current: highest, ..limit });
+
+        if let Some(files) = getrlimit(Resource::Nofile).current.filter(|files| *files < NEEDED) {
+            let message = format!(
+                "\nerror: the gateway's tests need {NEEDED} open files, but the limit is {files}. Raise the hard limit \
+                 (`ulimit -Hn`) in /etc/security/limits.conf, or with `--ulimit nofile={NEEDED}` in Docker.\n"
+            );
+            // The test harness would swallow the output of `eprintln!`.
+            let _ = std::io::Write::write_all(&mut std::io::stderr(), message.as_bytes());
+            std::process::exit(1);
+        }
+    });
 }
 
 /// The client follows no redirects, because tests check them. It does not read the system's certificate authorities,

@@ -99,7 +99,7 @@ fn action(visit: &Visit, item: &AttentionItem) -> Option<Action> {
         AttentionKind::CredentialsRefused | AttentionKind::UpstreamFailing | AttentionKind::TagsUnconfirmed => {
             ("View upstream", upstream)
         }
-        AttentionKind::HostUnapproved => ("View upstream", upstream),
+        AttentionKind::HostUnapproved | AttentionKind::OldDefaults => ("View upstream", upstream),
         AttentionKind::PullLimitLow => ("View usage", format!("{upstream}#limit")),
         AttentionKind::WarmUpFailed => ("View failures", format!("/ui/registries/{}#warm", subject.id?)),
         // The item has a command only if the visitor may end the hold.

@@ -14,7 +14,7 @@ use roadstead_proto::time::Timestamp;
 use serde_json::json;
 
 use crate::components::{Badge, Chart, Form, ImageName, Prose, Series, Sign};
-use crate::error::Result;
+use crate::error::{PageError, Result};
 use crate::fields::Fields;
 use crate::format::{self, LocalClock};
 use crate::pages::upstream_health::HALF_HOUR_MS;
@@ -68,7 +68,10 @@ pub fn end_of(text: &str) -> &str {
 }
 
 pub async fn explain(visit: &Visit, text: &str) -> Result {
-    let terms = Some(SearchTerms::of(text)).filter(|terms| !terms.is_empty()).map(|terms| terms.to_string());
+    // Reading a long log must not delay the pulls that share this thread.
+    let pasted = text.to_owned();
+    let terms = tokio::task::spawn_blocking(move || SearchTerms::of(&pasted)).await.map_err(PageError::internal)?;
+    let terms = Some(terms).filter(|terms| !terms.is_empty()).map(|terms| terms.to_string());
     let query = Fields::of("text", end_of(text)).with("cause", visit.query.text("cause"));
     let fields = json!({ "text": terms.clone().or_else(|| query.optional("text")), "cause": query.optional("cause") });
     let (why, form) = match visit.api.call(v1::WHY.unchecked_fields(fields)).await {

@@ -144,6 +144,8 @@ names! {
         LimitNear = "limit_near",
         /// An upstream outside the group `default` claims another host than that of its URL, without an admin's approval.
         HostUnapproved = "host_unapproved",
+        /// An upstream has had the TTL and the `on_not_found` of version 0.1 since before the upgrade.
+        OldDefaults = "old_defaults",
         /// A setting works, but is risky or has no effect. It may be intended.
         QuestionableSetting = "questionable_setting",
         /// Any other item. Later versions add kinds, which clients should read as this one.
@@ -185,6 +187,7 @@ impl AttentionKind {
             | Self::TagsStuck
             | Self::WebhookFailing
             | Self::HostUnapproved
+            | Self::OldDefaults
             | Self::QuestionableSetting
             | Self::LimitNear
             | Self::Other => false,

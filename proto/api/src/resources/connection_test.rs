@@ -65,8 +65,12 @@ names! {
         Timeout = "timeout",
         /// The server's TLS certificate is not accepted.
         CertificateRejected = "certificate_rejected",
-        /// The server responded with an error status that is not about the credentials.
+        /// The server responded with a status that a registry would not send, such as 404.
         UnexpectedStatus = "unexpected_status",
+        /// The server is limiting the gateway's requests.
+        RateLimited = "rate_limited",
+        /// The server responded with a 5xx status.
+        ServerError = "server_error",
         /// The request was refused whatever the credentials are, for example by a firewall or a web filter.
         Blocked = "blocked",
         /// The registry rejected the credentials, or requires some.
@@ -77,7 +81,8 @@ names! {
         RenewalFailed = "renewal_failed",
         /// The registry works, but the host that serves its layers does not.
         LayersUnreachable = "layers_unreachable",
-        /// Any other failure.
+        /// Any other failure. Later versions add codes, which clients should read as this one.
+        #[serde(other)]
         Other = "other",
     }
 }
@@ -86,13 +91,20 @@ impl ConnectionFailure {
     /// The reason in a form for people. It adds what a bare status does not say.
     pub fn explained(&self) -> String {
         let reason = &self.reason;
-        if self.code != ConnectionFailureCode::Blocked {
-            return reason.clone();
+        match self.code {
+            ConnectionFailureCode::Blocked => format!(
+                "the request was blocked ({reason}), probably by a firewall, a proxy or the registry's CDN; ask for \
+                 the gateway's access to this host to be allowed"
+            ),
+            ConnectionFailureCode::RateLimited => format!(
+                "the upstream's rate limit was reached ({reason}); try again later, or use an account with a higher \
+                 limit"
+            ),
+            ConnectionFailureCode::ServerError => {
+                format!("the upstream, or a proxy in front of it, is failing ({reason}); try again later")
+            }
+            _ => reason.clone(),
         }
-        format!(
-            "the request was blocked ({reason}), probably by a firewall, a proxy or the registry's CDN; ask for the \
-             gateway's access to this host to be allowed"
-        )
     }
 }
 

@@ -34,7 +34,7 @@ const CLIENT_PHRASES: [&str; 10] = [
 const FINAL_ERRORS: [&str; 4] = ["failed to solve", "error building image", "creating build container", "job failed"];
 /// Registry errors that can appear on a line of their own, without the client's name or the image. Docker prints them
 /// like that. BuildKit does too, below the line that names the image.
-const BARE_ERRORS: [&str; 3] = ["toomanyrequests:", "unauthorized: authentication", "manifest unknown"];
+const BARE_ERRORS: [&str; 4] = ["toomanyrequests:", "unauthorized: authentication", "manifest unknown", "unknown blob"];
 /// Phrases about pulling a build cache. Such a failure is harmless, because a build continues without its cache.
 const BUILD_CACHE: [&str; 6] =
     ["importing cache", "cache importer", "--cache-from", "cached layer", "from cache", "cache pull"];

@@ -101,6 +101,19 @@ pub(super) fn certain_images_in(line: &str) -> Vec<ImageReference> {
     words_of(line).windows(3).filter_map(certain_image).collect()
 }
 
+/// Whether `image` is a bare word that nothing in `text` introduces as an image. In Compose's `db Pulling`, for example,
+/// the word is the name of a service.
+pub(super) fn is_guess(image: &ImageReference, text: &str) -> bool {
+    let name = image.to_string();
+    let introduces = |line: &str| {
+        certain_images_in(line).contains(image)
+            || words_of(line)
+                .array_windows()
+                .any(|[first, second, word]| word.text == name && announces_image(first, second))
+    };
+    !name.contains(['/', ':']) && !text.lines().filter(|line| line.contains(&name)).any(introduces)
+}
+
 fn is_separator(char: char) -> bool {
     char.is_whitespace() || char.is_control() || "\"'`(),;[]<>\\".contains(char)
 }
@@ -145,6 +158,11 @@ fn parse(name: &str) -> Option<ImageReference> {
 
 fn is_before_image(word: &str) -> bool {
     BEFORE_IMAGE.iter().any(|keyword| keyword.eq_ignore_ascii_case(word))
+}
+
+/// Whether an image usually follows these two words.
+fn announces_image(first: &Word<'_>, second: &Word<'_>) -> bool {
+    is_before_image(second.text) || matches!((first.text, second.text), ("manifest", "for") | ("to", "solve"))
 }
 
 /// Parses the last of three consecutive words as an image, if it is certainly one. Either its form shows that, as in
@@ -206,7 +224,7 @@ fn possible_image(words: &[Word<'_>]) -> Option<ImageReference> {
         // `name:tag` may be an image, unless it looks like a file with a line number, or a host with a port.
         Some((name, tag)) => !name.contains('.') && !tag.parse::<u16>().is_ok_and(|port| port == 80 || port >= 443),
         None => {
-            let is_announced = is_before_image(second.text) || (first.text, second.text) == ("manifest", "for");
+            let is_announced = announces_image(&first, &second);
             let ends_phrase = word.has_punctuation || matches!((next.text, last.text), ("from", _) | ("not", "found"));
             let is_object = is_announced && (next.text.is_empty() || (ends_phrase && !second.has_punctuation));
             // The image can also begin a message, as in `Error: nginx: not found`, or in Compose's `nginx Pulling`.

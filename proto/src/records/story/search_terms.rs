@@ -6,7 +6,7 @@ use std::fmt;
 
 use super::ci_log::{self, NO_ERROR};
 pub use super::mentions::is_request_id;
-use super::mentions::{failed_digests, images_in, marked, request_ids_in};
+use super::mentions::{failed_digests, images_in, is_guess, marked, request_ids_in};
 use super::symptom::{SYMPTOMS, Symptom, has_any, symptoms_in};
 use super::{Cause, Story};
 use crate::configuration::registry::RegistryId;
@@ -22,12 +22,17 @@ const TERMS_MAX: usize = 4;
 /// always prints the first phrase, whichever was found.
 const DOCKER_HUB_PHRASES: [&str; 2] = ["registry-1.docker.io", "docker.com/increase-rate-limit"];
 
+/// Follows the images in the `Display` form of the search terms if they are only guessed.
+const GUESSED: &str = "(guessed)";
+
 /// The terms of a search for failed requests, extracted from text that a user has pasted. Their `Display` form contains
 /// only the terms, because the rest of the text may contain secrets.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SearchTerms {
     request_ids: Vec<String>,
     images: Vec<ImageReference>,
+    /// Whether the images of an error are bare words that may mean something else, such as the services of Compose.
+    is_guessed: bool,
     /// The image with its host, if the text is only a name or a pull command.
     full_name: Option<String>,
     /// The host of the image in an error. It may be that of Roadstead.
@@ -36,8 +41,8 @@ pub struct SearchTerms {
     symptoms: Vec<Symptom>,
     /// Whether the images were taken from a log in which no pull error was recognised.
     has_no_error: bool,
-    /// Whether the text is an error from Docker Hub that names no image. `docker pull` prints such an error when its
-    /// mirror has failed and its fallback to Docker Hub fails too.
+    /// Whether the text is an error from Docker Hub that names no image, except perhaps a guessed one. `docker pull`
+    /// prints such an error when its mirror has failed and its fallback to Docker Hub fails too.
     is_from_docker_hub: bool,
 }
 
@@ -57,8 +62,8 @@ fn last_distinct<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
 impl SearchTerms {
     /// Extracts the terms from a client's output, a pull command, an image, a digest or a request id.
     pub fn of(text: &str) -> Self {
-        let text = ci_log::cleaned(text);
-        let text = text.trim();
+        let whole = ci_log::cleaned(text);
+        let text = whole.trim();
         let word = if text.contains(char::is_whitespace) { None } else { Some(text) };
         let in_command = if text.contains('\n') { None } else { Some(without_command(text)) };
 
@@ -73,6 +78,7 @@ impl SearchTerms {
         let named = marked(text, "(image ").chain(in_command).filter(|name| name.parse::<Digest>().is_err());
         let in_lines = text.lines().filter(|line| !line.contains("(image ")).flat_map(images_in);
         let images = last_distinct(in_lines.chain(named.filter_map(|name| name.parse().ok())));
+        let are_all_guesses = text.contains(GUESSED) || images.iter().all(|image| is_guess(image, &whole));
         let host = marked(text, "(host ").next().and_then(|host| host.parse().ok());
         let host = host.or_else(|| images.iter().rev().find_map(|image| image.namespace.clone()));
 
@@ -85,6 +91,7 @@ impl SearchTerms {
 
         let terms = Self {
             has_no_error: !images.is_empty() && text.contains(NO_ERROR),
+            is_guessed: false,
             is_from_docker_hub: false,
             request_ids: last_distinct(request_ids.map(str::to_owned)),
             images,
@@ -94,8 +101,17 @@ impl SearchTerms {
             symptoms: symptoms_in(text),
         };
 
+        let has_error = !terms.symptoms.is_empty() && !terms.shows_no_failure();
+        let names_only_images = !terms.images.is_empty() && terms.request_ids.is_empty() && terms.digests.is_empty();
+        let is_guessed = has_error && names_only_images && are_all_guesses;
         let names_hub = has_any(&text.to_lowercase(), &DOCKER_HUB_PHRASES);
-        Self { is_from_docker_hub: names_hub && !terms.is_specific() && !terms.symptoms.is_empty(), ..terms }
+        let is_from_docker_hub = names_hub && has_error && (is_guessed || !terms.is_specific());
+        Self { is_guessed, is_from_docker_hub, ..terms }
+    }
+
+    /// The terms without their images, if these are only guessed.
+    pub fn without_guess(&self) -> Option<Self> {
+        self.is_guessed.then(|| Self { images: Vec::new(), is_guessed: false, ..self.clone() })
     }
 
     /// Resolves image names such as `team/alpine`, whose first segment selects a virtual registry. `registry_of`
@@ -163,7 +179,7 @@ impl SearchTerms {
 
     /// Whether the text is an error of Docker Hub that names no image.
     pub fn is_from_docker_hub(&self) -> bool {
-        self.is_from_docker_hub
+        self.is_from_docker_hub && !self.is_guessed
     }
 
     pub fn is_empty(&self) -> bool {
@@ -224,10 +240,10 @@ impl SearchTerms {
 
     /// Whether the recorded request certainly belongs to the pull whose output the user has pasted. A matching request
     /// id proves that. A matching image or digest is enough only if the output shows an error, has no request id, and
-    /// names no other host.
+    /// names no other host. A guessed image is never enough.
     pub fn identify(&self, story: &Story) -> bool {
         let has_error = !self.has_no_error && !self.shows_no_failure();
-        let may_be_meant = has_error && self.request_ids.iter().all(|id| self.may_be_image(id));
+        let may_be_meant = has_error && !self.is_guessed && self.request_ids.iter().all(|id| self.may_be_image(id));
         self.names(story) || (may_be_meant && self.have_content_of(story) && self.other_host(story).is_none())
     }
 
@@ -328,6 +344,9 @@ impl fmt::Display for SearchTerms {
         }
         for image in &self.images {
             write!(f, "(image {image}) ")?;
+        }
+        if self.is_guessed {
+            write!(f, "{GUESSED} ")?;
         }
         if let Some(name) = &self.full_name {
             write!(f, "(name {name}) ")?;

@@ -14,7 +14,19 @@ fn expanded(text: &str) -> String {
 }
 
 /// What clients print, and the terms in it.
-const TEXTS: [(&str, &str); 22] = [
+const TEXTS: [(&str, &str); 28] = [
+    (
+        "Copying blob #\nlevel=fatal msg=\"reading blob #: Error fetching blob: invalid status code from registry 404 (Not Found)\"",
+        "(digest #) manifest unknown",
+    ),
+    ("Error: reading blob #: fetching blob: StatusCode: 429, \"\"", "(digest #) 429 too many requests"),
+    ("1: Pulling from a/b\nunknown blob", "(image a/b:1) manifest unknown"),
+    (" db Pulling \nError response from daemon: toomanyrequests: wait", "(image db) (guessed) 429 too many requests"),
+    (
+        " db Pulling \ntoomanyrequests: see https://www.docker.com/increase-rate-limit",
+        "(image db) (guessed) registry-1.docker.io 429 too many requests",
+    ),
+    ("$ docker pull db\n db Pulling \ntoomanyrequests: wait", "(image db) 429 too many requests"),
     ("Error response from daemon: received unexpected HTTP status: 502 Bad Gateway", "502 bad gateway"),
     ("received unexpected HTTP status: 504 Gateway Timeout (request 1f)", "(request 1f) 504 gateway timeout"),
     (
@@ -126,6 +138,15 @@ fn other_programs_and_pulls_that_work_change_no_terms() {
 }
 
 #[test]
+fn without_its_guessed_name_a_log_has_the_terms_of_its_error() {
+    for error in ["toomanyrequests: wait", "toomanyrequests: see https://www.docker.com/increase-rate-limit"] {
+        let error = format!("Error response from daemon: {error}");
+        assert_eq!(terms_of(&[" db Pulling ", &error]).without_guess(), Some(terms_of(&[&error])));
+        assert_eq!(terms_of(&["$ docker pull db", &error]).without_guess(), None);
+    }
+}
+
+#[test]
 fn a_request_id_outlasts_errors_for_the_same_image() {
     let elsewhere = "initializing source docker://quay.io/a:cache: unauthorized: access is denied";
     assert_eq!(terms_of(&[NOT_FOUND, elsewhere]), terms_of(&[NOT_FOUND]));
@@ -139,6 +160,7 @@ fn a_story_that_fits_may_be_of_another_pull() {
     for (text, story, fits, is_identified) in [
         ("502 Bad Gateway", &of_tag, true, false),
         ("alpine", &of_tag, true, true),
+        (" alpine Pulling \nError response from daemon: 502 Bad Gateway", &of_tag, true, false),
         ("STEP 1/2: FROM alpine:3\nSTEP 2/2: RUN make\n1 test failed", &of_tag, true, false),
         ("3: Pulling from alpine\nStatus: Downloaded newer image for alpine:3", &of_tag, false, false),
         ("image alpine@#: 502 Bad Gateway", &of_tag, false, false),
@@ -251,7 +273,6 @@ fn an_image_is_found_in_any_form() {
         ("RemoteDockerImage(imageName=nginx:1, policy=always) ", "nginx:1"),
         ("Error: \u{1b}[31mnginx:1\u{1b}[0m: ", "nginx:1"),
         ("ERROR: failed to solve: nginx: ", "nginx"),
-        (" nginx Pulling\nError response from daemon: ", "nginx"),
         ("Error: 'team/app': ", "team/app"),
         ("failed image=team/app:1 error=", "team/app:1"),
         ("Error: could not download oci://c:8080/team/chart: ", "team/chart"),

@@ -14,7 +14,7 @@ use serde_json::json;
 use super::usage::FilterFlags;
 use crate::audit_search::AuditSearch;
 use crate::coverage;
-use crate::error::{ClientError, Result};
+use crate::error::{ClientError, InputError, Result};
 use crate::names::has_groups;
 use crate::output::{CommandOutput, cell, exact_time, short_image};
 
@@ -22,7 +22,7 @@ pub(crate) const LONG_ABOUT: &str = "\
 Show the audit log of pulls, changes and sign-ins, newest first. By default, it covers the last 30 days.
 
 The search continues until it has covered the period or reached --limit. Press Ctrl-C to stop it and see the events
-that it has found so far. To get every event of a period, use --export. If records of the searched time may be
+that it has found so far. To get every event of a period, use --export or `--output csv`. If records of the searched time may be
 missing, the command says which, and exits with status 1.
 
 Auditors and maintainers see their own group's events. Global auditors and admins see those of all groups. A change
@@ -32,7 +32,9 @@ the records of its requests, which also name the upstream and say whether the ca
 Examples:
   roadstead audit --kind change --upstream docker-hub
   roadstead audit --image library/python --from 24h
-  roadstead audit --from 2026-12-01 --to 2026-12-31 --export csv > december.csv";
+  roadstead audit --from 2026-12-01 --to 2026-12-31 --output csv > december.csv";
+
+const LIMIT_DEFAULT: u32 = 20;
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
@@ -53,9 +55,9 @@ pub struct Flags {
     client: Option<std::net::IpAddr>,
     #[command(flatten)]
     filter: FilterFlags,
-    /// Maximum number of events to list
-    #[arg(long, value_name = "NUMBER", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..))]
-    limit: u32,
+    /// Maximum number of events to list [default: 20]
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
+    limit: Option<u32>,
     /// Continue an earlier search that had the same filters, with the value that it printed
     #[arg(long)]
     cursor: Option<String>,
@@ -73,14 +75,19 @@ pub async fn run(api: &Api, flags: Flags, format: Format, say: impl Fn(CommandOu
     let error = failed.then(String::new);
     let common = AuditQuery { from, to, kind, registry_id, upstream_id, image, who, group_id, error };
     let filter = AuditEventFilter { common, client: client.map(|address| address.to_string()) };
-    if let Some(format) = export {
+    if let Some(format) = export.or((format == Format::Csv).then_some(ExportFormat::Csv)) {
+        if limit.is_some() || cursor.is_some() {
+            let reason =
+                "CSV has every matching event, so remove --limit and --cursor, and narrow it with --from and --to";
+            return Err(InputError::Invalid(reason.to_owned()).into());
+        }
         return export::run(api, filter, format).await;
     }
 
     let has_groups = has_groups(api).await?;
     let mut found = AuditEvents { next_cursor: cursor, ..AuditEvents::default() };
     let mut search = AuditSearch::new();
-    let outcome = read(api, filter, limit as usize, &mut search, &mut found).await;
+    let outcome = read(api, filter, limit.unwrap_or(LIMIT_DEFAULT) as usize, &mut search, &mut found).await;
     search.end();
     if outcome.is_err() && found.searched_back_to.is_none() {
         return outcome;
@@ -88,7 +95,7 @@ pub async fn run(api: &Api, flags: Flags, format: Format, say: impl Fn(CommandOu
 
     let has_gaps = !found.coverage.gaps.is_empty() || found.events.iter().any(is_loss);
     say(match format {
-        Format::Json => CommandOutput::new("", json!(found.events)),
+        Format::Json | Format::Csv => CommandOutput::new("", json!(found.events)),
         Format::Table => CommandOutput::early_text(text(&mut found.events, has_groups)),
     });
     if may_be_part_of_host && found.events.is_empty() {

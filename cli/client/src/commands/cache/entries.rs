@@ -137,7 +137,7 @@ pub(crate) async fn list(api: &Api, flags: ListFlags) -> Result {
     let query = CacheEntryQuery { search: in_path, reserved: reserved.then_some(true) };
     let entries = find(&query, most).await?;
 
-    let mut text = match (entries.is_empty(), reserved) {
+    let text = match (entries.is_empty(), reserved) {
         (false, _) => {
             // The first column is left out if the user has named the upstream.
             let columns = if upstream.is_some() { &COLUMNS[1..] } else { &COLUMNS[..] };
@@ -147,23 +147,25 @@ pub(crate) async fn list(api: &Api, flags: ListFlags) -> Result {
         (true, false) if search.is_some() => "No matching cache entries.\n".to_owned(),
         (true, false) => "Nothing is cached.\n".to_owned(),
     };
+
+    let mut notes = String::new();
     if entries.len() == most {
         let which = if reserved { "first" } else { "newest" };
-        text += &format!("\nShowing the {which} {limit} entries. Use --limit to see more.\n");
+        notes += &format!("\nShowing the {which} {limit} entries. Use --limit to see more.\n");
     }
 
     let reserved_tags = CacheEntryQuery { reserved: Some(true), ..query };
     if !reserved && let Some(ListedEntry { upstream, host, entry }) = find(&reserved_tags, 1).await?.first() {
         let tag = cell(format!("{host}/{}", entry.relative_path.replace("/manifests/", ":")));
-        text += &format!(
+        notes += &format!(
             "\nTags that `{}` served in the past, such as {tag}, are reserved for it. Use --reserved to list them.\n",
             cell(upstream)
         );
     }
     if upstream.is_none() {
-        text += &shared_upstreams::note(api).await?;
+        notes += &shared_upstreams::note(api).await?;
     }
-    Ok(CommandOutput::new(text, entries.iter().map(|listed| json!(listed.entry)).collect()))
+    Ok(CommandOutput::new(text, entries.iter().map(|listed| json!(listed.entry)).collect()).and(&notes))
 }
 
 /// Converts an image name into the substring to search for in the paths of entries: `alpine:3.20` becomes

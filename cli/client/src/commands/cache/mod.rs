@@ -66,9 +66,10 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
             let query = StorageQuery { group_id: group, group_by: Some(by) };
             let storage = api.call("show the storage usage", v1::SHOW_STORAGE.fields(&query)).await?;
             let names = Names::load(api).await?;
+            let is_complete = storage.is_complete && storage.uses.len() < STORAGE_USES_MAX;
             let output = CommandOutput::new(storage_text(&storage, &names), storage.into_json());
             let note = shared_upstreams::note(api).await?;
-            output.and(&note)
+            output.with_rows_at("/uses").complete_if(is_complete).and(&note)
         }
     };
 

@@ -18,6 +18,7 @@ mod who;
 mod withheld;
 
 use roadstead_cli_common::api::Api;
+use roadstead_cli_common::arguments::Format;
 
 use self::discovery::without_pull_command;
 use crate::consent::Acceptance;
@@ -81,12 +82,12 @@ pub enum Command {
     ForgetSource(forget_source::Flags),
 }
 
-pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Result<()> {
+pub async fn run(api: &Api, command: Command, format: Format, say: impl Fn(CommandOutput)) -> Result<()> {
     match command {
         Command::List(flags) => list::list(api, flags).await.map(say),
         Command::Withheld(flags) => withheld::list(api, flags).await.map(say),
         Command::Explain { image, registry, team } => explain::run(api, image.join(" "), registry, team).await.map(say),
-        Command::Who(flags) => who::run(api, flags, say).await,
+        Command::Who(flags) => who::run(api, flags, format, say).await,
         Command::Pulled(flags) => who::pulled(api, flags, say).await,
         Command::History(image) => tag::history(api, image).await.map(say),
         Command::Pin(flags) => tag::pin(api, flags).await.map(say),

@@ -56,7 +56,8 @@ impl Image {
 }
 
 pub(super) async fn history(api: &Api, image: Image) -> Result {
-    Ok(output(&image.look_up(api).await?, ""))
+    let found = image.look_up(api).await?;
+    Ok(output(&found, "").with_rows(&json!(found.named.by_rules.history)))
 }
 
 pub(super) async fn pin(api: &Api, flags: PinFlags) -> Result {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use roadstead_api::{GroupName, Machines, Puller, Pullers, PullersQuery, v1};
 use roadstead_cli_common::api::Api;
+use roadstead_cli_common::arguments::Format;
 use roadstead_cli_common::text_forms::UNKNOWN;
 use roadstead_proto::limits;
 use roadstead_proto::text::{count, short_id};
@@ -42,7 +43,7 @@ pub struct Flags {
     /// Only include pulls in this group, by ID or path
     #[arg(long)]
     group: Option<GroupName>,
-    /// Print CSV
+    /// Short for `--output csv`
     #[arg(long)]
     csv: bool,
 }
@@ -118,8 +119,9 @@ const COLUMNS: [Column<Puller>; 6] = [
     ("LAST (UTC)", |puller| time(&puller.last_at)),
 ];
 
-pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) -> Result<()> {
+pub(super) async fn run(api: &Api, flags: Flags, format: Format, say: impl Fn(CommandOutput)) -> Result<()> {
     let Flags { image, filter, group, csv } = flags;
+    let csv = csv || format == Format::Csv;
     let query = filter.into_query(api, Some(image), group).await?;
     let mut answer = read(api, &query, |_| {}).await?;
     if csv {
@@ -145,7 +147,7 @@ pub(super) async fn run(api: &Api, flags: Flags, say: impl Fn(CommandOutput)) ->
     found.missing.retain(|reason| !answer.missing.contains(reason));
     if csv {
         eprint!("{}", machines::gaps(&found));
-        say(CommandOutput::new(answer.to_csv(), json!(answer)).verbatim());
+        say(CommandOutput::new(answer.to_csv(), json!(answer)).verbatim().with_csv(answer.to_csv()));
     } else {
         say(CommandOutput::new(machines::text("The tokens were used from these machines:", &found), json!(answer)));
     }

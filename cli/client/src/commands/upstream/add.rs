@@ -9,8 +9,8 @@ use roadstead_api::{
     UpstreamSpec, v1,
 };
 use roadstead_cli_common::api::{Api, ApiError, Received};
+use roadstead_cli_common::upstream_table::name_and_url;
 use roadstead_proto::configuration::upstream::AuthMethod;
-use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::text::shell_word;
 
 use super::{NEEDS_TOKEN, lookup_order};
@@ -28,32 +28,25 @@ pub(super) fn long_about() -> String {
     format!(
         "Create an upstream at the end of a registry's lookup order, or reuse an identical upstream\n\nIf \
          you provide a password, it is tested, and the upstream is kept only if the test succeeds.\n\nIf the name is \
-         a host, such as public.ecr.aws, you can omit the URL. An upstream serves only image names that \
+         a host, such as public.ecr.aws, you can omit the URL. If you give only a URL, its host is the \
+         name. An upstream serves only image names that \
          include its host, unless it is Docker Hub, stands for it, has --owns, or --host-only is false. These names are \
          preconfigured:\n{}",
         KNOWN_REGISTRIES.iter().map(line).collect::<String>()
     )
 }
 
-/// Fills in the URL that follows from the upstream's name. The server chooses the defaults of all other settings.
+/// Fills in the URL that follows from the upstream's name, or the reverse. The server chooses the defaults of all other settings.
 pub(super) fn complete(mut fields: UpstreamSpec) -> Result<UpstreamSpec, InputError> {
-    let name = fields.common.name.clone().unwrap_or_default();
-    let known = KnownRegistry::find(&name);
-    let connection = &mut fields.common.connection;
-    connection.url = Some(match (connection.url.take(), known) {
-        (Some(url), _) => url,
-        (None, Some(known)) if !known.is_cloud() => known.url.to_owned(),
-        (None, None) if Namespace::host(&name).is_ok() => format!("https://{name}"),
-        (None, _) => {
-            return Err(InputError::Invalid(format!(
-                "`{name}` must be followed by a URL, such as {}; `roadstead upstream create --help` lists the \
-                 registries that do not need one",
-                known.map_or("https://registry.example", |known| known.url)
-            )));
-        }
-    });
+    let given = fields.common.name.clone().unwrap_or_default();
+    let known = KnownRegistry::find(&given);
+    if fields.common.connection.url.is_none() {
+        let (name, url) = name_and_url(&given).ok_or_else(|| InputError::Invalid(missing_argument(&given, known)))?;
+        fields.common.name = Some(name);
+        fields.common.connection.url = Some(url);
+    }
 
-    let url = connection.parsed_url().ok().flatten();
+    let url = fields.common.connection.parsed_url().ok().flatten();
     let cloud = url.as_ref().and_then(AuthMethod::of_cloud_at);
     if let Some(known) = known
         && known.is_cloud()
@@ -68,6 +61,18 @@ pub(super) fn complete(mut fields: UpstreamSpec) -> Result<UpstreamSpec, InputEr
         )));
     }
     Ok(fields)
+}
+
+fn missing_argument(given: &str, known: Option<&KnownRegistry>) -> String {
+    // A URL is not repeated, because it may contain a password.
+    if given.contains("://") {
+        return "put a name before this URL, as in `roadstead upstream create NAME URL`".to_owned();
+    }
+    format!(
+        "`{given}` must be followed by a URL, such as {}; `roadstead upstream create --help` lists the registries that \
+         do not need one",
+        known.map_or("https://registry.example", |known| known.url)
+    )
 }
 
 /// Runs `roadstead upstream create`. Returns the new or reused upstream, and the text to print.

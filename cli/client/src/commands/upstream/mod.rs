@@ -51,7 +51,7 @@ pub enum Command {
     /// Create an upstream at the end of a registry's lookup order
     #[command(long_about = add::long_about())]
     Create {
-        /// A name, a host, or a well-known registry such as docker-hub, dhi, ghcr or ecr
+        /// A name, a host, a URL, or a well-known registry such as docker-hub, dhi, ghcr or ecr
         name: String,
         /// The upstream's URL, such as `https://registry-1.docker.io`
         // The field is not named `url`, because the global `--url` option is the address of the Roadstead server.
@@ -374,6 +374,8 @@ fn advice(code: roadstead_api::ConnectionFailureCode) -> &'static str {
         Code::CredentialsRefused => "; store new ones with `roadstead upstream update`",
         Code::NotTested
         | Code::Blocked
+        | Code::RateLimited
+        | Code::ServerError
         | Code::CertificateRejected
         | Code::TokenHostNotAllowed
         | Code::RenewalFailed

@@ -7,6 +7,7 @@ use roadstead_api::{Adoption, AdoptionCounts, AdoptionQuery, Effect, FullRegistr
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::text_forms::{UNKNOWN, aligned};
 use roadstead_proto::text::{count, counted, percent};
+use serde_json::{Value, json};
 
 use super::days_since;
 use crate::error::Result;
@@ -45,7 +46,24 @@ pub async fn run(api: &Api, flags: Flags) -> Result {
     super::warn_of_gaps(api, super::time(&format!("{}d", flags.days)).ok(), None).await;
     let adoption = api.call("show the adoption of hardened images", v1::SHOW_ADOPTION.fields(&query)).await?;
     let names = Names::load(api).await?;
-    Ok(CommandOutput::new(adoption_text(&adoption, &names, flags.limit), adoption.into_json()))
+    let text = adoption_text(&adoption, &names, flags.limit);
+    let (rows, is_complete) = (csv_rows(&adoption), adoption.is_complete);
+    Ok(CommandOutput::new(text, adoption.into_json()).with_rows(&rows).complete_if(is_complete))
+}
+
+/// A row for each image that can be replaced.
+fn csv_rows(adoption: &Adoption) -> Value {
+    let rows = adoption.images.iter().map(|entry| {
+        json!({
+            "name": entry.name,
+            "tag": entry.tag,
+            "registry_id": entry.registry_id,
+            "counterpart": entry.counterpart.tagged(),
+            "pulls": entry.pulls,
+            "teams": entry.teams,
+        })
+    });
+    rows.collect()
 }
 
 fn adoption_text(adoption: &Adoption, names: &Names, limit: usize) -> String {

@@ -3,18 +3,15 @@
 mod adoption;
 mod tables;
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use roadstead_api::{
-    FullRegistry, FullUpstream, GroupName, RecordSource, Request, SavingsQuery, Time, TrafficFilter, TrafficGrouping,
-    v1,
+    FullRegistry, FullUpstream, GroupName, RecordSource, SavingsQuery, Time, TrafficFilter, TrafficGrouping, v1,
 };
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::named;
 use roadstead_cli_common::text_forms::DurationText;
 use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::time::DAY;
-use serde::de::DeserializeOwned;
+use roadstead_proto::time_format;
 
 use crate::error::Result;
 use crate::names::Names;
@@ -71,10 +68,7 @@ impl FilterFlags {
 /// Parses the value of `--from` or `--to`. A duration such as `7d` is converted to the time that long ago.
 pub(super) fn time(text: &str) -> Result<String, &'static str> {
     match text.parse() {
-        Ok(DurationText(ago)) => {
-            let start = SystemTime::now().checked_sub(ago).unwrap_or(UNIX_EPOCH).max(UNIX_EPOCH);
-            Ok(humantime::format_rfc3339_seconds(start).to_string())
-        }
+        Ok(DurationText(ago)) => Ok(time_format::rfc3339(SystemClock.now().before(ago))),
         Err(_) if Time::parse(text).is_some() => Ok(text.to_owned()),
         Err(_) => Err(
             "expected a date such as 2026-11-01, a time such as 2026-11-01T08:00:00Z, or a duration such as 30m or 7d",
@@ -92,17 +86,24 @@ pub(super) fn days_since(text: &str) -> Result<u32, &'static str> {
 }
 
 pub async fn run(api: &Api, command: Command) -> Result {
+    const ACTION: &str = "show the usage";
+
     match command {
         Command::Savings { by, price_per_gb, filter } => {
             let filter = filter.resolve(api).await?;
             warn_of_gaps(api, filter.from.clone(), filter.to.clone()).await;
             let query = SavingsQuery { filter, group_by: Some(by), price_per_gb };
-            fetch_report(api, v1::SHOW_SAVINGS.fields(&query), |savings, names| tables::savings(savings, by, names))
-                .await
+            let savings = api.call(ACTION, v1::SHOW_SAVINGS.fields(&query)).await?;
+            let text = tables::savings(&savings, by, &Names::load(api).await?);
+            let is_complete = savings.span.is_complete;
+            Ok(CommandOutput::new(text, savings.into_json()).with_rows_at("/parts").complete_if(is_complete))
         }
         Command::PullLimit(filter) => {
             let filter = filter.resolve(api).await?;
-            fetch_report(api, v1::SHOW_PULL_LIMIT_USE.fields(&filter), tables::pull_limit).await
+            let limit = api.call(ACTION, v1::SHOW_PULL_LIMIT_USE.fields(&filter)).await?;
+            let text = tables::pull_limit(&limit, &Names::load(api).await?);
+            let is_complete = limit.span.is_complete;
+            Ok(CommandOutput::new(text, limit.into_json()).with_rows_at("/accounts").complete_if(is_complete))
         }
         Command::Adoption(flags) => adoption::run(api, flags).await,
     }
@@ -111,16 +112,6 @@ pub async fn run(api: &Api, command: Command) -> Result {
 /// These reports are approximate anyway, so a gap is no error here.
 async fn warn_of_gaps(api: &Api, from: Option<String>, to: Option<String>) {
     eprint!("{}", coverage::text(&coverage::read(api, RecordSource::Counts, from, to).await));
-}
-
-async fn fetch_report<T: DeserializeOwned>(
-    api: &Api,
-    request: Request<T>,
-    text: impl Fn(&T, &Names) -> String,
-) -> Result {
-    let answer = api.call("show the usage", request).await?;
-    let names = Names::load(api).await?;
-    Ok(CommandOutput::new(text(&answer, &names), answer.into_json()))
 }
 
 #[cfg(test)]

@@ -10,6 +10,8 @@ use roadstead_proto::configuration::token::Role;
 use roadstead_proto::text::{count, counted, shell_word};
 use roadstead_proto::time::Timestamp;
 
+use crate::v1::policy::holds::HoldVisibility;
+
 /// The most items of one kind. If there are more, the last one stands for the rest.
 const ITEMS_OF_A_KIND_MAX: usize = 6;
 
@@ -25,6 +27,7 @@ pub(super) struct Scope<'a> {
     pub(super) is_admin: bool,
     /// Whether the caller is a maintainer or an admin.
     pub(super) is_maintainer: bool,
+    pub(super) holds: HoldVisibility,
     pub(super) now: Timestamp,
 }
 
@@ -41,7 +44,17 @@ impl<'a> Scope<'a> {
 
         let role = caller.map_or(Role::Admin, |caller| caller.role);
         let is_maintainer = role >= Role::Maintainer;
-        Self { caller, snapshot, groups, registries, is_admin: role == Role::Admin, is_maintainer, now }
+        let is_admin = role == Role::Admin;
+        Self {
+            caller,
+            snapshot,
+            groups,
+            registries,
+            is_admin,
+            is_maintainer,
+            holds: HoldVisibility::new(is_admin),
+            now,
+        }
     }
 
     pub(super) fn can_see(&self, group: GroupId) -> bool {
@@ -144,6 +157,7 @@ fn plural(kind: AttentionKind) -> &'static str {
         AttentionKind::TokenRefused => "tokens that are being refused",
         AttentionKind::PreviousSecretInUse => "tokens whose previous secret is still in use",
         AttentionKind::HostUnapproved => "upstreams whose host no admin has approved",
+        AttentionKind::OldDefaults => "upstreams with the defaults of version 0.1",
         AttentionKind::QuestionableSetting => "settings to review",
         AttentionKind::LimitNear => "limits that are nearly reached",
         AttentionKind::Other => "other items",

@@ -14,6 +14,7 @@ mod holds;
 mod item;
 mod limits;
 pub(crate) mod metric;
+mod old_defaults;
 mod pulls;
 mod recalls;
 mod secrets;
@@ -63,7 +64,8 @@ struct Findings {
 async fn show(call: AllServicesCall, query: AttentionQuery) -> Result<Attention, ApiError> {
     let services = &call.services;
     let snapshot = call.snapshot();
-    let scope = Scope::new(Some(&call.caller), &snapshot, call.now());
+    let mut scope = Scope::new(Some(&call.caller), &snapshot, call.now());
+    let held = read(&call, Role::Reader, "held repositories", holds::widen(&call, &mut scope)).await;
     let registry = match query.registry_id {
         Some(id) => {
             let registry = snapshot.registries.get(&RegistryId(id)).ok_or(ApiError::NotFound)?;
@@ -86,19 +88,21 @@ async fn show(call: AllServicesCall, query: AttentionQuery) -> Result<Attention,
     services.diagnosis.pull_health.catch_up().await;
     let pulls = Pulls::read(&services.diagnosis, &scope);
     let since_restart = async { Ok(pulls.since_restart(&services.diagnosis, &scope).await) };
-    let (servers, checks, tags, webhooks, limits, restart) = tokio::join!(
+    let (servers, checks, tags, webhooks, limits, restart, old_defaults) = tokio::join!(
         read(&call, Role::Admin, "the cluster", servers),
         read(&call, Role::Reader, "workers", checks::read(&call, &scope)),
         read(&call, Role::Reader, "tags", tags::read(&call, &scope, &services.reports.tag_statuses)),
         read(&call, Role::Maintainer, "webhooks", webhooks::read(&call, &scope)),
         read(&call, Role::Maintainer, "limits", limits::read(&call, &scope, readings)),
         read(&call, Role::Reader, "earlier pulls", since_restart),
+        old_defaults::items(&call, &scope, registry),
     );
 
     let mut items = urgent_items(services, &scope, &pulls, registry);
     items.extend(upstreams::low_pull_limits(&SettingsCall::from_call(Call::clone(&call), services), &scope, registry));
     items.extend(upstreams::unapproved_hosts(&scope, registry));
     items.extend(upstreams::failed_warm_ups(&scope, registry));
+    items.extend(old_defaults);
     items.extend(recalls::items(&scope));
     items.extend(holds::items(&scope));
     items.extend(settings::items(services, &scope, registry));
@@ -106,7 +110,7 @@ async fn show(call: AllServicesCall, query: AttentionQuery) -> Result<Attention,
 
     Ok(Attention {
         pulls: pulls.report(),
-        ..attention(items, [servers, checks, tags, webhooks, limits, restart], scope.now)
+        ..attention(items, [servers, checks, held, tags, webhooks, limits, restart], scope.now)
     })
 }
 

@@ -83,16 +83,20 @@ pub(super) fn low_pull_limits(call: &SettingsCall, scope: &Scope<'_>, only: Opti
     items
 }
 
-/// Only an upstream from before admins had to approve hosts can have such a claim.
-pub(super) fn unapproved_hosts(scope: &Scope<'_>, only: Option<RegistryId>) -> Vec<AttentionItem> {
+/// The upstreams that the caller's group owns, or only those that the registry `only` uses.
+pub(super) fn owned<'a>(scope: &Scope<'a>, only: Option<RegistryId>) -> Vec<&'a Upstream> {
     let only = only.and_then(|id| scope.snapshot.registries.get(&id));
     let mut upstreams: Vec<_> = scope.snapshot.owned_upstreams.values().map(|view| &view.upstream).collect();
     upstreams.retain(|upstream| scope.can_see(upstream.group));
     upstreams.retain(|upstream| only.is_none_or(|registry| registry.upstream(upstream.id).is_some()));
     upstreams.sort_by_key(|upstream| upstream.id);
+    upstreams
+}
 
+/// Only an upstream from before admins had to approve hosts can have such a claim.
+pub(super) fn unapproved_hosts(scope: &Scope<'_>, only: Option<RegistryId>) -> Vec<AttentionItem> {
     let mut items = Vec::new();
-    for upstream in upstreams {
+    for upstream in owned(scope, only) {
         let hosts: Vec<_> = upstream.unapproved_hosts().iter().map(ToString::to_string).collect();
         if hosts.is_empty() {
             continue;
@@ -114,7 +118,7 @@ pub(super) fn unapproved_hosts(scope: &Scope<'_>, only: Option<RegistryId>) -> V
     items
 }
 
-fn title(scope: &Scope<'_>, upstream: &Upstream) -> String {
+pub(super) fn title(scope: &Scope<'_>, upstream: &Upstream) -> String {
     format!("Upstream `{}`{}", upstream.settings.name, scope.in_group(upstream.group))
 }
 

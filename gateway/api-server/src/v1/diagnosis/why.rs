@@ -26,7 +26,7 @@ use roadstead_proto::records::story::search::{FoundStories, STORIES_FOUND_MAX, S
 use roadstead_proto::records::story::search_terms::SearchTerms;
 use roadstead_proto::records::story::{self, Cause};
 use roadstead_proto::text::{sentence, shell_word};
-use roadstead_proto::time::millis;
+use roadstead_proto::time::{Timestamp, millis};
 
 use super::story_outline::{new_detail, outline};
 use crate::call::DiagnosisCall;
@@ -38,8 +38,8 @@ const STORIES_DEFAULT: usize = 20;
 /// How long an anonymous caller waits before each search of the recorded pull failures. Such searches also run one at a
 /// time, because each reads all records.
 const ANONYMOUS_SEARCH_PAUSE: Duration = Duration::from_millis(200);
-/// The longest time between a refused request and the client's anonymous retry.
-const RETRY_WITHIN: Duration = Duration::from_mins(1);
+/// The longest time between a refused request and the client's anonymous retry, which follows without a pause.
+const RETRY_WITHIN: Duration = Duration::from_secs(5);
 const WENT_ON: &str = " The client printed a different error: when a mirror fails, the client falls back to the next \
                        registry and reports only that registry's error.";
 const NAME_THE_IMAGE: &str =
@@ -148,7 +148,12 @@ async fn find_cause<F: Future<Output = (FoundStories, bool)>>(
     caller: Option<&AuthenticatedPrincipal>,
     search: impl Fn(StoryQuery) -> F,
 ) -> Why {
+    let since = query.now.before(limits::RECENT_FAILURE_AGE);
+    let query = without_wrong_guess(query, since, &search).await;
     let (mut found, is_complete) = search(query.clone()).await;
+    if !query.is_list() {
+        prefer_last_sign_in(&mut found.stories);
+    }
 
     if let Some(retry) = found.stories.first().filter(|_| caller.is_some())
         && let Some(attempt) = attempt_with_token(retry, &query, &search).await
@@ -160,7 +165,6 @@ async fn find_cause<F: Future<Output = (FoundStories, bool)>>(
 
     // The user's error text may not come from Roadstead: if a mirror fails, the client tries the next registry and
     // prints only that registry's error. So recent failures of the same image are searched too.
-    let since = query.now.before(limits::RECENT_FAILURE_AGE);
     let is_from_hub = query.terms.is_from_docker_hub();
     let hint = if is_from_hub { NAME_THE_IMAGE } else { "" };
     let has_recent = found.stories.iter().any(|story| story.at >= since);
@@ -190,10 +194,37 @@ async fn find_cause<F: Future<Output = (FoundStories, bool)>>(
     Why { is_certain: why.is_certain && !is_from_hub, advice: why.advice + hint + &doubt, ..why }
 }
 
+/// Drops the guessed images of a query, unless a pull of one of them has failed `since` then.
+async fn without_wrong_guess<F: Future<Output = (FoundStories, bool)>>(
+    query: StoryQuery,
+    since: Timestamp,
+    search: impl Fn(StoryQuery) -> F,
+) -> StoryQuery {
+    let (Some(others), Some(guessed)) = (query.terms.without_guess(), query.terms.at_mirror()) else { return query };
+
+    let (found, _) = search(StoryQuery { terms: guessed, last_failures_since: Some(since), ..query.clone() }).await;
+    if found.stories.is_empty() { StoryQuery { terms: others, ..query } } else { query }
+}
+
+/// If the best match is a refused sign-in, replaces it with the last one of the same machine.
+///
+/// A search ranks requests without a token last, so that strangers cannot hide the others. But whoever has tried a
+/// token and then none is looking at the second error.
+fn prefer_last_sign_in(stories: &mut [story::Story]) {
+    let Some(first) = stories.first().filter(|story| story.cause == Cause::SignIn) else { return };
+
+    let is_alike = |story: &story::Story| story.cause == Cause::SignIn && story.client == first.client;
+    let later = stories.iter().enumerate().filter(|(_, story)| is_alike(story) && story.at > first.at);
+    if let Some((index, _)) = later.max_by_key(|(_, story)| story.at) {
+        stories[..=index].rotate_right(1);
+    }
+}
+
 /// If `retry` was refused for lack of a token, finds the request before it in which the same machine has sent one.
 ///
 /// When Docker or containerd has a token in a hand-written `hosts.toml` and gets 401, it tries again anonymously. The
-/// job's log then names only that second request.
+/// job's log then names only that second request. A client whose token is refused at the token endpoint gives up
+/// instead, so a request after that belongs to another pull.
 async fn attempt_with_token<F: Future<Output = (FoundStories, bool)>>(
     retry: &story::Story,
     query: &StoryQuery,
@@ -215,8 +246,16 @@ async fn attempt_with_token<F: Future<Output = (FoundStories, bool)>>(
     };
     let (found, _) = search(of_machine).await;
 
-    let attempts = found.stories.into_iter().filter(|story| story.account != ANONYMOUS);
-    attempts.filter(|story| story.at.distance(retry.at) <= RETRY_WITHIN).min_by_key(|story| story.at.distance(retry.at))
+    let attempts = found.stories.into_iter().filter(|story| may_be_repeated_by(story, retry));
+    attempts.min_by_key(|story| story.at.distance(retry.at))
+}
+
+fn may_be_repeated_by(attempt: &story::Story, retry: &story::Story) -> bool {
+    let has_sent_token = attempt.account != ANONYMOUS && attempt.operation != "token";
+    let is_same_image = retry.reference.is_none() || retry.reference == attempt.reference;
+    // The clocks of two gateways may disagree about the order.
+    let is_earlier = attempt.at <= retry.at || attempt.gateway != retry.gateway;
+    has_sent_token && is_same_image && is_earlier && attempt.at.distance(retry.at) <= RETRY_WITHIN
 }
 
 /// Names the token of a request that was refused with 401. This is the only case in which readers learn the name

@@ -134,6 +134,20 @@ async fn a_failure_at_the_mirror_is_no_cause_if_the_next_registry_has_served_the
 }
 
 #[tokio::test]
+async fn the_name_of_a_compose_service_selects_a_request_only_if_its_image_has_failed() {
+    let api = ApiFixture::open().await;
+    for repository in ["library/redis", "library/postgres"] {
+        api.reader().story(id(&api.gateway.get(&manifest(repository, "1")).await)).await;
+        api.gateway.clock.set(api.gateway.clock.right_time().after(Duration::from_secs(1)));
+    }
+
+    for (service, repository) in [("db", "library/postgres"), ("redis", "library/redis")] {
+        let why = api.admin().why(&format!(" {service} Pulling \nError response from daemon: manifest unknown")).await;
+        assert_eq!((&why["stories"][0]["repository"], &why["is_certain"]), (&json!(repository), &json!(false)));
+    }
+}
+
+#[tokio::test]
 async fn a_mistyped_prefix_is_pointed_out() {
     let api = ApiFixture::open().await;
     for (repository, is_suspected) in [("cii/library/a", true), ("team/project/a", false)] {

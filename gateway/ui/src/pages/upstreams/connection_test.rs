@@ -122,6 +122,15 @@ impl TestResult {
         STEPS.into_iter().enumerate().filter(|(step, _)| applies(*step)).collect()
     }
 
+    /// The title of a failure that says nothing about the upstream's settings.
+    fn server_problem(&self) -> Option<&'static str> {
+        match self.code? {
+            Code::RateLimited => Some("Rate limit reached"),
+            Code::ServerError => Some("Server error"),
+            _ => None,
+        }
+    }
+
     fn fact(&self, step: &usize) -> Option<&String> {
         self.facts.get(*step).filter(|fact| !fact.is_empty())
     }
@@ -140,7 +149,7 @@ impl TestResult {
             CONNECT if self.code == Some(Code::Blocked) => "Blocked",
             CONNECT => "Unreachable",
             CERTIFICATE => "Certificate rejected",
-            REGISTRY => "Not a registry",
+            REGISTRY => self.server_problem().unwrap_or("Not a registry"),
             SIGN_IN if self.code == Some(Code::RenewalFailed) => "Credentials unavailable",
             SIGN_IN => "Authentication failed",
             LAYERS => "Layer download failed",
@@ -179,7 +188,7 @@ fn failed_step(code: Code) -> usize {
     match code {
         Code::NotTested | Code::ConnectionFailed | Code::Blocked | Code::Timeout | Code::Other => CONNECT,
         Code::CertificateRejected => CERTIFICATE,
-        Code::UnexpectedStatus => REGISTRY,
+        Code::UnexpectedStatus | Code::RateLimited | Code::ServerError => REGISTRY,
         Code::CredentialsRefused | Code::TokenHostNotAllowed | Code::RenewalFailed => SIGN_IN,
         Code::LayersUnreachable => LAYERS,
     }
