@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use http::StatusCode;
-use roadstead_access::authorization::{Candidate, Candidates, Restriction};
+use roadstead_access::authorization::{Candidate, Candidates, Restriction, written_name};
 use roadstead_cache::fetch::error::FetchError;
 use roadstead_cache::resolve::ServeError;
 use roadstead_metadata::snapshot::Snapshot;
@@ -186,11 +186,11 @@ fn missing_host(candidates: &Candidates, candidate: &Candidate) -> Option<Hint> 
         return None;
     }
 
-    let other = candidates.registry.upstreams.iter().find(|view| view.upstream.settings.needs_host())?;
-    Some(Hint::Correction(format!(
-        "for images from other registries, include the host in the name, as in {}",
-        other.full_name(repository)
-    )))
+    let registry = &candidates.registry;
+    let others = registry.upstreams.iter().filter(|view| view.upstream.settings.needs_host());
+    let mut names = others.filter_map(|view| written_name(registry, &view.full_name(repository)));
+    let name = names.find(|name| name != repository)?;
+    Some(Hint::Correction(format!("for images from other registries, include the host in the name, as in {name}")))
 }
 
 /// The step that sums up why no upstream has delivered the content. It says what the upstreams have answered, according

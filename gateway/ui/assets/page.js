@@ -59,7 +59,7 @@ on("toggle", "#palette", (palette, { newState }) => {
   if (newState === "open") palette.querySelector("input").focus();
 });
 // A field of one line would join the lines of a pasted log, so that one pull's error could be taken for another's.
-on("paste", '[action="/ui/search"] input[name=q], [action="/ui/images"] input[name=q]', (_, event) => {
+on("paste", '[action="/ui/search"] input[name=q]', (_, event) => {
   const text = event.clipboardData.getData("text").trim();
   if (!text.includes("\n")) return;
   event.preventDefault();
@@ -69,7 +69,7 @@ on("paste", '[action="/ui/search"] input[name=q], [action="/ui/images"] input[na
   form.submit();
 });
 // The form keeps a pasted error out of the address.
-on("click", '#hits a[href^="/ui/why?"][href*="%20"]', (link, event) => {
+on("click", '#hits a[href="/ui/why#pasted"]', (link, event) => {
   event.preventDefault();
   link.closest("#palette").querySelector("form").submit();
 });

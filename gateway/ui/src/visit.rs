@@ -116,6 +116,18 @@ impl Visit {
         self.list(v1::LIST_GROUPS).await
     }
 
+    /// The ID of the group that the query's `group` names by ID or path, or else of the visitor's own group.
+    pub async fn chosen_group(&self) -> Result<u64> {
+        match self.query.optional("group").as_deref().map(GroupName::from) {
+            None => Ok(self.caller.group_id),
+            Some(GroupName::Id(id)) => Ok(id),
+            Some(GroupName::Path(path)) => {
+                let found = self.groups().await?.into_iter().find(|group| group.path == path);
+                found.map(|group| group.id).ok_or_else(PageError::not_found)
+            }
+        }
+    }
+
     pub async fn registries(&self) -> Result<Vec<FullRegistry>> {
         self.list(v1::LIST_REGISTRIES.unfiltered()).await
     }

@@ -56,6 +56,44 @@ pub fn is_gone(explained: &Explanation) -> bool {
     explained.freshness == Freshness::Expired && source.is_some_and(|source| source.not_here)
 }
 
+/// Whether a pull is known to need a download, because no platform of the image is completely cached.
+fn needs_download(explained: &Explanation) -> bool {
+    let may_have_copy = |upstream: &ExplainedUpstream| {
+        upstream.eligibility == Eligibility::Allowed && (upstream.cached || upstream.hidden)
+    };
+    is_partly_cached(explained) || (explained.answered_by.is_none() && !explained.upstreams.iter().any(may_have_copy))
+}
+
+fn is_partly_cached(explained: &Explanation) -> bool {
+    !explained.stored_images.is_empty() && complete_images(explained).next().is_none()
+}
+
+/// Says why pulls fail although the rules allow a known digest. `None` unless it is missing from the cache, and cannot be
+/// downloaded.
+pub fn download_failure(explained: &Explanation) -> Option<String> {
+    let digest = explained.digest.as_deref().filter(|_| needs_download(explained))?;
+    let short = short_id(digest);
+
+    let source = find_upstream(explained, explained.asked_first.or(explained.answered_by));
+    if let Some(ExplainedUpstream { name, failure: Some(failure), .. }) = source {
+        let cached = if is_partly_cached(explained) { "only partly" } else { "not" };
+        return Some(format!("{short} is {cached} cached, and “{name}” is failing. {}", sentence(&failure.cause)));
+    }
+
+    // A pull whose pinned digest no upstream has is refused in the name of the pin.
+    let story = explained.last_failure.as_ref().filter(|_| explained.pin().is_some())?;
+    let is_missing = story.cause == Cause::Rule && story.summary.contains(digest);
+    is_missing.then(|| format!("{short} is not cached, and the last pull did not find it at any upstream."))
+}
+
+/// Says what stands between a pinned tag and its image. `None` if that is cached.
+pub fn pin_caveat(explained: &Explanation) -> Option<String> {
+    if let Some(failure) = download_failure(explained) {
+        return Some(format!("Pulls fail, because {failure}"));
+    }
+    needs_download(explained).then(|| "That image is not cached, so pulls fail unless an upstream has it.".to_owned())
+}
+
 /// The upstream whose rules deny the image, preferably one that has delivered the image before. `None` if a pull would
 /// be answered from the cache, or if an upstream that allows the image has delivered it.
 fn denying_upstream(explained: &Explanation) -> Option<&ExplainedUpstream> {
@@ -89,7 +127,8 @@ pub fn headline(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> (Str
     if let Some(pin) = explained.pin() {
         let digest = short_id(pin.digest.as_deref().unwrap_or_default());
         let by = pin.group.as_ref().map(|group| format!(" by group `{group}`")).unwrap_or_default();
-        return (format!("is pinned to {digest}{by}."), pin.reason.as_deref().map(sentence).unwrap_or_default());
+        let detail: Vec<_> = pin.reason.as_deref().map(sentence).into_iter().chain(pin_caveat(explained)).collect();
+        return (format!("is pinned to {digest}{by}."), detail.join(" "));
     }
 
     let (answer, mut detail) = availability(explained, time);
@@ -169,7 +208,11 @@ pub fn availability(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> 
         None => format!("It was downloaded from “{}”.", source.name),
     };
 
-    let is_partial = !explained.stored_images.is_empty() && complete_images(explained).next().is_none();
+    let is_partial = is_partly_cached(explained);
+    let grace = match &explained.served_until {
+        Some(until) => format!(" Pulls get the cached copy until {}, and fail after that.", time(until)),
+        None => " Pulls get the cached copy for up to a day.".to_owned(),
+    };
     let failing = find_upstream(explained, explained.asked_first).filter(|first| first.failure.is_some());
     let (answer, consequence) = match (explained.freshness, failing, &explained.fresh_until) {
         _ if is_gone(explained) => (
@@ -183,10 +226,9 @@ pub fn availability(explained: &Explanation, time: &dyn Fn(&Time) -> String) -> 
             format!("is cached, but “{}” is failing.", first.name),
             " Pulls get the cached copy, which may be out of date.",
         ),
-        (Freshness::Stale, ..) if source.not_here => (
-            format!("is cached, but “{}” no longer serves it.", source.name),
-            " Pulls get the cached copy for up to a day.",
-        ),
+        (Freshness::Stale, ..) if source.not_here => {
+            (format!("is cached, but “{}” no longer serves it.", source.name), grace.as_str())
+        }
         _ if is_partial => ("is partly cached.".to_owned(), " The next pull will download the missing layers."),
         (Freshness::Fresh, _, Some(until)) => (format!("is cached, and its TTL lasts until {}.", time(until)), ""),
         (Freshness::Fresh, _, None) => ("is cached and does not expire.".to_owned(), ""),

@@ -61,9 +61,18 @@ impl Hazard {
 }
 
 /// A short hash of what a question says, to tell whether it still says the same when it is answered. Counts, sizes and
-/// times are left out, because they change all the time.
+/// times are left out, because they change all the time. So is the noun after a number, which changes with it: `1 pull`
+/// becomes `2 pulls`, and `990 MB` becomes `1.01 GB`.
 pub fn fingerprint(question: &str) -> String {
-    let words: Vec<&str> = question.split_whitespace().filter(|word| word.contains(char::is_alphabetic)).collect();
+    let mut words = Vec::new();
+    let mut follows_number = false;
+    for word in question.split_whitespace() {
+        let is_unit = follows_number && word.trim_end_matches(['.', ',', ')']).chars().all(char::is_alphabetic);
+        if word.contains(char::is_alphabetic) && !is_unit {
+            words.push(word);
+        }
+        follows_number = word.trim_start_matches('(').replace([',', '.'], "").parse::<u64>().is_ok();
+    }
     Digest::sha256(words.join(" ").as_bytes()).to_string()["sha256:".len()..][..12].to_owned()
 }
 
@@ -285,6 +294,7 @@ mod tests {
         let confirmed: AcceptedHazards = confirmed.to_string().parse().unwrap();
 
         assert!(confirmed.accepts(&hazard("Opens `corp1` to 4 teams.")));
+        assert!(confirmed.accepts(&hazard("Opens `corp1` to 1 team.")));
         assert!(!confirmed.accepts(&hazard("Opens `corp2` to 3 teams.")));
     }
 

@@ -4,6 +4,9 @@
 use std::fmt;
 use std::str::FromStr;
 
+/// The options with which Docker, podman and skopeo select a platform.
+const PLATFORM_OPTIONS: [&str; 3] = ["--platform", "--arch", "--override-arch"];
+
 /// A platform of an image: `linux/amd64` or `linux/arm/v7`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Platform {
@@ -21,6 +24,37 @@ pub struct PlatformError;
 impl Default for Platform {
     fn default() -> Self {
         Self { os: "linux".to_owned(), architecture: "amd64".to_owned(), variant: None }
+    }
+}
+
+impl Platform {
+    /// Parses a platform as Docker does, which also accepts `arm64` and `linux/aarch64`.
+    pub fn of_docker(text: &str) -> Option<Self> {
+        let text = text.to_lowercase().replace("x86_64", "amd64");
+        let whole = if text.contains('/') { text } else { format!("linux/{text}") };
+        let Self { os, architecture, variant } = whole.parse().ok()?;
+
+        let architecture = match architecture.as_str() {
+            "linux" | "windows" => return None,
+            "i386" => "386".to_owned(),
+            "aarch64" => "arm64".to_owned(),
+            _ => architecture,
+        };
+        // Most indexes leave out the only common variant of arm64.
+        let variant = variant.filter(|variant| architecture != "arm64" || variant != "v8");
+        Some(Self { os, architecture, variant })
+    }
+
+    /// The platform that a pull command asks for. `None` if it has no such option, or if the text is only an image name.
+    pub fn of_command(command: &str) -> Result<Option<Self>, PlatformError> {
+        let words = command.split(|char: char| char.is_whitespace() || char == '=').filter(|word| !word.is_empty());
+        let mut rest = words.skip_while(|word| !PLATFORM_OPTIONS.contains(word));
+        if rest.next().is_none() {
+            return Ok(None);
+        }
+
+        let value = rest.next().unwrap_or_default().trim_matches(['"', '\'']);
+        Self::of_docker(value).map(Some).ok_or(PlatformError)
     }
 }
 
@@ -46,5 +80,25 @@ impl fmt::Display for Platform {
             write!(f, "/{variant}")?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pull_command_names_its_platform() {
+        for (command, expected) in [
+            ("nginx:1.27", None),
+            ("docker pull nginx:1.27", None),
+            ("docker pull --platform linux/arm64 nginx", Some("linux/arm64")),
+            ("docker pull nginx --platform='linux/arm/v7'", Some("linux/arm/v7")),
+            ("podman pull --arch aarch64 nginx", Some("linux/arm64")),
+        ] {
+            let platform = Platform::of_command(command).unwrap().map(|platform| platform.to_string());
+            assert_eq!(platform.as_deref(), expected, "{command}");
+        }
+        assert_eq!(Platform::of_command("docker pull --platform $TARGET nginx"), Err(PlatformError));
     }
 }

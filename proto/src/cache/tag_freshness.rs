@@ -47,6 +47,12 @@ impl TagEntry {
 
     /// Whether the upstream first reported the tag as missing less than a day ago.
     pub fn is_in_grace(&self, now: Timestamp) -> bool {
-        matches!(self.answer, TagAnswer::Gone { since } if now.since(since) < limits::TAG_GRACE)
+        self.end_of_grace(now).is_some()
+    }
+
+    /// When that day ends. `None` if the tag is not [in it](Self::is_in_grace).
+    pub fn end_of_grace(&self, now: Timestamp) -> Option<Timestamp> {
+        let TagAnswer::Gone { since } = self.answer else { return None };
+        (now.since(since) < limits::TAG_GRACE).then(|| since.after(limits::TAG_GRACE))
     }
 }

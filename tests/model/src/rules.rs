@@ -202,8 +202,9 @@ pub(crate) fn decision_change(
 
     let requests = [
         (before.2.is_empty(), "undo", serde_json::json!({ "digests": before.2 })),
-        (after.0.is_empty(), "recall", serde_json::json!({ "digests": after.0, "reason": "a test", "no_hold": true })),
+        // A digest that is already recalled cannot be released.
         (after.1.is_empty(), "release", serde_json::json!({ "images": after.1 })),
+        (after.0.is_empty(), "recall", serde_json::json!({ "digests": after.0, "reason": "a test", "no_hold": true })),
     ];
     requests.into_iter().filter(|(is_empty, ..)| !is_empty).map(|(_, action, fields)| (action, fields)).collect()
 }

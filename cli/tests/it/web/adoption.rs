@@ -34,6 +34,7 @@ async fn a_pulled_image_with_a_counterpart_is_shown_and_a_rule_is_tried_on_it() 
 
     let html = admin.open("/ui/adoption?weeks=1").await.html;
     assert!(html.contains("in the last 7 days") && html.contains("/ui/adoption/team?name=anonymous"), "{html}");
+    assert!(html.contains("Sorted by the share of pulls that could switch"), "{html}");
     let team = admin.open("/ui/adoption/team?name=anonymous").await;
     assert_eq!(team.headline(), "anonymous 1 image to replace");
     assert!(team.html.contains("/ui/policy/rule?effect=replace&#38;"), "{}", team.html);

@@ -1,5 +1,6 @@
 //! Forms that are refused, outdated or sent twice change nothing.
 
+use reqwest::Method;
 use roadstead_testkit::eventually;
 use serde_json::json;
 
@@ -117,4 +118,29 @@ async fn the_question_of_a_purge_names_the_pin_and_an_earlier_answer_does_not_co
     assert_eq!(admin.send(target, &question.hidden_fields("confirmed")).await.status, 303);
     let is_purged = async || !admin.send("/ui/upstreams/1/purge", &[]).await.html.contains("is pinned to");
     eventually("the pinned image is purged", is_purged).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pull_between_a_question_and_its_answer_does_not_void_the_answer() {
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
+    let token = json!({ "name": "ci", "group_id": 1, "role": "reader" });
+    let token = post(&env, &roadstead, &env.admin_token(), "tokens", token).await;
+    let revoke = format!("/ui/settings/tokens/{}/revoke", token["id"]);
+    let filter = [("filter", "deny library/demo"), ("accept_hazards", "pulls_refused")];
+    let revocation = admin.send(&revoke, &[]).await;
+    let addition = admin.send("/ui/upstreams/1/filters", &filter).await;
+
+    let pull = env.request(Method::GET, &roadstead, "manifests/1").bearer_auth(token["token"].as_str().unwrap());
+    assert_eq!(pull.send().await.unwrap().status(), 200);
+    eventually("both questions count the pull", async || {
+        admin.send(&revoke, &[]).await.html.contains("was last used")
+            && admin.send("/ui/upstreams/1/filters", &filter).await.html.contains("would have refused 1")
+    })
+    .await;
+
+    assert_eq!(admin.send("/ui/upstreams/1/filters", &addition.hidden_fields("confirmed")).await.status, 303);
+    let answer = [revocation.hidden_fields("confirmed"), vec![("confirmed", "ci")]].concat();
+    assert_eq!(admin.send(&revoke, &answer).await.status, 303);
 }

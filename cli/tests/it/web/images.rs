@@ -5,7 +5,7 @@ use reqwest::header::CONTENT_DISPOSITION;
 use roadstead_synthetic::image::Image;
 use roadstead_testkit::{Roadstead, eventually};
 
-use super::browser::Browser;
+use super::browser::{Browser, Page};
 use crate::test_env::{TAG, TestEnv};
 
 const PAGE: &str = "/ui/images/library/demo:1?registry=1";
@@ -116,15 +116,32 @@ async fn a_search_with_one_hit_leads_to_it() {
         ("CVE-2027-1234", "/ui/who?image=CVE-2027-1234"),
         ("local", "/ui/upstreams/1"),
         ("audit%20log", "/ui/audit"),
-        ("manifest%20unknown", "/ui/why?q=manifest%20unknown"),
     ] {
         assert_eq!(admin.open(&format!("/ui/search?q={text}")).await.location, expected, "{text}");
     }
+    assert!(admin.open("/ui/search?q=manifest%20unknown").await.headline().starts_with("Pull diagnosis"));
+}
 
-    // A link that repeated a whole log would be too long to follow, and would hold memory until it is read.
-    let log = "Downloading%20".repeat(1500) + "manifest%20unknown";
-    let link = admin.open(&format!("/ui/search?q={log}")).await.location;
-    assert!(link.len() < 3000 && link.ends_with("manifest%20unknown"), "a link of {} bytes", link.len());
+#[tokio::test(flavor = "multi_thread")]
+async fn a_password_in_a_searched_text_gets_into_no_url() {
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
+    for page in ["/ui/search", "/ui/images"] {
+        let html = admin.open(page).await.html;
+        assert!(html.contains(r#"role="search" method="post" action="/ui/search""#), "{html}");
+    }
+    assert_eq!(admin.send("/ui/search", &[("in", "images"), ("q", "demo")]).await.location, "/ui/images?q=demo");
+
+    for text in ["Error: login failed for robot:hunter2", "docker login -p hunter2", "https://robot:hunter2@a.example"]
+    {
+        let fields = [("in", "images"), ("q", text)];
+        let in_dialog = Page::of(admin.form("/ui/search", &fields[1..]).header("hx-request", "true")).await;
+        for page in [admin.send("/ui/search", &fields).await, in_dialog] {
+            let links = page.html.split("href=\"").skip(1).filter_map(|rest| rest.split('"').next());
+            assert!(!links.chain([page.location.as_str()]).any(|url| url.contains("hunter2")), "{text}: {}", page.html);
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -14,6 +14,7 @@ mod holds;
 mod images;
 mod issuer;
 mod one_group;
+mod outcomes;
 mod overview;
 mod policy;
 mod protection;

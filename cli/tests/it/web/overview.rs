@@ -23,7 +23,7 @@ async fn money_is_shown_once_the_visitor_has_set_a_price() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_first_day_has_totals_but_no_chart() {
+async fn the_first_pull_is_enough_for_a_chart() {
     let env = TestEnv::new().await;
     let roadstead = env.start();
     let browser = Browser::admin(&env, &roadstead).await;
@@ -31,7 +31,7 @@ async fn the_first_day_has_totals_but_no_chart() {
     eventually("the pull is counted", async || browser.open("/ui/").await.html.contains("Downloads saved")).await;
 
     let html = browser.open("/ui/").await.html;
-    assert!(html.contains("Cache savings") && !html.contains(r#"class="chart""#), "{html}");
+    assert!(html.contains("Cache savings") && html.contains(r#"class="chart""#), "{html}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -46,4 +46,26 @@ async fn an_upstream_has_bars_only_for_the_half_hours_with_requests() {
 
     // The pull may span the start of a half hour.
     eventually("the pull has a bar", async || matches!(bars().await, 1 | 2)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_pages_that_count_pulls_name_the_gap_of_a_crash() {
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    env.pull(&roadstead, TAG).await;
+    let browser = Browser::admin(&env, &roadstead).await;
+    eventually("the pull is counted", async || browser.open("/ui/").await.html.contains("Downloads saved")).await;
+    let preview = format!("/ui/policy/rule?effect=deny&image={}", env.full_name("library/unused"));
+    let pages = ["/ui/", "/ui/adoption", preview.as_str()];
+    for page in pages {
+        assert!(!browser.open(page).await.html.contains("may be missing, because"), "{page}");
+    }
+
+    roadstead.kill();
+    let roadstead = env.start();
+
+    let browser = Browser::admin(&env, &roadstead).await;
+    for page in pages {
+        eventually(page, async || browser.open(page).await.html.contains("may be missing, because")).await;
+    }
 }

@@ -1,11 +1,15 @@
 //! Registries, their upstreams, rules and warm-ups.
 
 use reqwest::header::SET_COOKIE;
+use roadstead_synthetic::image::{Form, Image};
+use roadstead_synthetic::index::Index;
 use tokio::task::JoinSet;
 
 use super::browser::Browser;
 use crate::test_env::{TAG, TestEnv};
 use roadstead_testkit::TIMEOUT;
+
+const WARM_UP: &str = "/ui/registries/1/warm-up";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upstream_whose_test_fails_is_added_only_on_request() {
@@ -104,7 +108,37 @@ async fn a_warm_up_reports_each_image() {
     let roadstead = env.start();
     let admin = Browser::admin(&env, &roadstead).await;
 
-    let page = admin.send("/ui/registries/1/warm-up", &[("images", "library/demo:1\nlibrary/missing:1")]).await;
+    let page = admin.send(WARM_UP, &[("images", "library/demo:1\nlibrary/missing:1")]).await;
     assert_eq!(page.html.matches("Cached:").count(), 1, "{}", page.html);
     assert!(page.html.contains("<b>missing</b>:1") && page.html.contains("Finished."), "{}", page.html);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_warm_up_gets_the_platform_of_a_pasted_command() {
+    let env = TestEnv::new().await;
+    let images = [(2, "amd64"), (3, "arm64")]
+        .map(|(seed, architecture)| Image::builder(seed).platform("linux", architecture).layers(&[100]).build());
+    env.upstream.push("team/app", TAG, &Index::new(Form::Oci, images.to_vec()));
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
+    let command = ("images", "docker pull --platform linux/arm64 team/app:1");
+
+    assert!(admin.send(WARM_UP, &[command]).await.html.contains("Cached:"));
+    assert_eq!(images.map(|image| env.upstream.counters().blob_gets(image.layers()[0].digest())), [0, 1]);
+
+    admin.send(WARM_UP, &[command, ("action", "schedule"), ("every_hours", "24")]).await;
+    assert!(admin.open(WARM_UP).await.html.contains(r#"value="linux/arm64""#));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_list_does_not_replace_a_warm_up_schedule() {
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
+    let save =
+        async |images| admin.send(WARM_UP, &[("images", images), ("action", "schedule"), ("every_hours", "24")]).await;
+    assert_eq!(save("library/demo:1").await.status, 303);
+
+    assert!(save("# nothing").await.html.contains("at least one image"));
+    assert!(admin.open(WARM_UP).await.html.contains("library/demo:1"));
 }

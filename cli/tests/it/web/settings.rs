@@ -4,6 +4,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use reqwest::header::SET_COOKIE;
 use roadstead_proto::day::Day;
+use roadstead_testkit::eventually;
 
 use super::browser::{Browser, Page};
 use crate::test_env::{TAG, TestEnv};
@@ -165,6 +166,36 @@ async fn a_backup_is_written_at_the_press_of_a_button() {
     let admin = Browser::admin(&env, &roadstead).await;
     assert_eq!(admin.send("/ui/settings/maintenance/backup", &[]).await.status, 303);
     assert!(admin.open("/ui/settings/maintenance").await.html.contains("Last backup: "));
+
+    // Backups are named after the second in which they begin.
+    eventually("an earlier backup is listed too", async || {
+        admin.send("/ui/settings/maintenance/backup", &[]).await;
+        admin.open("/ui/settings/maintenance").await.html.matches("-manual</code>").count() > 1
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_help_explains_every_role() {
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let html = Browser::admin(&env, &roadstead).await.open("/ui/help").await.html;
+
+    for role in ["Reader", "Auditor", "Maintainer", "Admin"] {
+        assert!(html.contains(&format!("<dt>{role}</dt>")), "{role}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rotation_says_when_the_token_now_expires() {
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
+    admin.send(TOKENS, &[("name", "ci")]).await;
+    let rotate = "/ui/settings/tokens/2/rotate";
+
+    assert!(admin.open(rotate).await.html.contains("Its lifetime starts again."));
+    assert!(admin.send(rotate, &[]).await.html.contains("It expires on "));
 }
 
 #[tokio::test(flavor = "multi_thread")]

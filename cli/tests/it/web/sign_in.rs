@@ -280,3 +280,20 @@ async fn a_link_replaces_the_session_of_another_token_only_after_a_question() {
     assert!(question.html.contains("Sign in as mallory") && question.html.contains("ends your session as admin"));
     assert_eq!(open(link_of(&env.admin_token()).await).await.location, "/ui/");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_link_of_a_revoked_token_leads_to_a_sign_in_that_works() {
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let token = json!({ "name": "former", "role": "reader", "group_id": 1 });
+    let token = api(&env, &roadstead, Method::POST, "tokens", token).await;
+    let request = env.client.get(format!("{}/ui/sign-in/link", roadstead.url));
+    let link = request.header("private-token", token["token"].as_str().unwrap()).send().await.unwrap();
+    let link = link.text().await.unwrap();
+    api(&env, &roadstead, Method::DELETE, &format!("tokens/{}", token["id"]), json!({})).await;
+
+    let page = stranger(&env, &roadstead).open(link.trim_matches('"')).await;
+
+    assert_eq!(page.headline(), "Expired sign-in link");
+    assert!(page.html.contains(r#"href="/ui/sign-in">Sign in with a token"#), "{}", page.html);
+}

@@ -2,6 +2,7 @@
 
 use axum::Router;
 use axum::routing::post;
+use serde_json::json;
 use tokio::net::TcpListener;
 
 use super::browser::Browser;
@@ -111,4 +112,26 @@ async fn a_reader_sees_teams_but_no_webhooks_and_changes_neither() {
         let fields = [("name", "mine"), ("members", "acme"), ("address", "http://127.0.0.1:1/")];
         assert_eq!(reader.send(form, &fields).await.status, 403, "{form}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_form_saves_into_the_group_of_its_path_and_the_deletion_of_that_group_lists_what_is_lost() {
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
+    super::policy::post(&env, &roadstead, &env.admin_token(), "groups", json!({ "path": "retail" })).await;
+    let [team_form, webhook_form] = [TEAM_FORM, WEBHOOK_FORM].map(|form| format!("{form}?group=retail"));
+    assert_eq!(admin.open(&team_form).await.headline(), "New team in “retail”");
+    assert_eq!(admin.open(&webhook_form).await.headline(), "New webhook in “retail”");
+    assert_eq!(admin.open(&format!("{TEAM_FORM}?group=misspelt")).await.status, 404);
+    assert_eq!(admin.open("/ui/who?group=retail&image=a").await.location, "/ui/who?image=a&group=2");
+
+    admin.send(&team_form, &[("name", "shop"), ("members", "acme/web")]).await;
+    admin.send(&webhook_form, &[("name", "chat"), ("address", "http://127.0.0.1:1/")]).await;
+
+    assert!(admin.open(TEAMS).await.html.contains("No teams yet"));
+    let groups = admin.open("/ui/settings/groups").await.html;
+    assert!(groups.contains("1 team and 1 webhook") && !groups.contains(">Empty<"), "{groups}");
+    let question = admin.send("/ui/settings/groups/2/delete", &[]).await.html;
+    assert!(question.contains("This also deletes its 1 team, 1 webhook and cleanup policy."), "{question}");
 }

@@ -1,10 +1,10 @@
 //! What the pages tell about an upstream: its pull limit, its connection, and its failures.
 
-use roadstead_synthetic::registry::{Auth, Credentials, Fault, TokenAuth};
+use roadstead_synthetic::registry::{Auth, Config, Credentials, Fault, TokenAuth, Upstream};
 
 use super::browser::Browser;
 use crate::test_env::{TAG, TestEnv};
-use roadstead_testkit::TIMEOUT;
+use roadstead_testkit::{Roadstead, TIMEOUT};
 
 /// The fields that the form of an upstream always has, and the button that skips the test.
 pub(super) const SETTINGS: [(&str, &str); 6] = [
@@ -123,4 +123,55 @@ async fn no_form_opens_an_account_to_anonymous_clients_unasked() {
 
     assert_eq!(admin.send("/ui/registries/1/edit", &open[..2]).await.status, 303);
     assert!(admin.send("/ui/registries/1/edit", &open).await.html.contains(warning));
+}
+
+/// The first pull command on a page that ends with a placeholder, as the path of a request for the manifest of `app:1`.
+fn manifest_path(html: &str) -> String {
+    let (before, _) = html.split_once("/IMAGE:TAG").unwrap_or_else(|| panic!("no command: {html}"));
+    let (_, name) = before.rsplit_once("docker pull ").unwrap();
+    format!("/v2/{}/app/manifests/1", name.split_once('/').unwrap().1)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_private_upstream_with_a_port_has_a_pull_command_that_works() {
+    let env = TestEnv::new().await;
+    env.upstream.push("app", TAG, &env.image);
+    let hub = Upstream::start(Config::default()).await.unwrap();
+    let hub_url = hub.url().replace("127.0.0.1", "localhost");
+    let roadstead = Roadstead::start(env.serve(&["--upstream", &format!("docker.io={hub_url}")]));
+    let admin = Browser::admin(&env, &roadstead).await;
+    let url = env.upstream.url();
+    let fields = [("name", "corp"), ("url", &url), ("username", "me"), ("password", "secret")];
+    assert_eq!(admin.send("/ui/registries/1/add", &[&SETTINGS[..], &fields].concat()).await.status, 303);
+    let get = async |path: &str| {
+        env.client.get(format!("{}{path}", roadstead.url)).bearer_auth(env.admin_token()).send().await.unwrap()
+    };
+
+    for page in ["/ui/upstreams/2", "/ui/registries/1"] {
+        let path = manifest_path(&admin.open(page).await.html);
+        assert_eq!(get(&path).await.status(), 200, "{page}: {path}");
+    }
+    let advice = get("/v2/all/team/app/manifests/1").await.text().await.unwrap();
+    assert!(advice.contains("as in 127.0.0.1/team/app"), "{advice}");
+
+    for page in ["/ui/registries/1", "/ui/registries/1/edit"] {
+        let html = admin.open(page).await.html;
+        assert!(html.contains("Pulls from “corp” require a token. Other images need none"), "{html}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_trailing_slash_in_the_url_keeps_the_password() {
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
+    let save = async |url: &str, password: &str| {
+        let fields = [("name", "local"), ("url", url), ("username", "me"), ("password", password)];
+        admin.send("/ui/upstreams/1", &[&SETTINGS[..], &fields, &[("accept_hazards", "all")]].concat()).await
+    };
+    let url = env.upstream.url();
+    assert_eq!(save(&url, "secret").await.status, 303);
+
+    assert_eq!(save(&format!("{url}/"), "").await.status, 303);
+    assert!(save(&format!("{url}/other"), "").await.html.contains("be blank"));
 }

@@ -81,6 +81,24 @@ pub fn split_host(
     Some((host, path))
 }
 
+/// The reverse of [`split_host`]: what a client writes after the registry's prefix to get the repository `full_name`.
+///
+/// The port is left out. So is the whole host if it would then mean another one, or none. `None` if the upstream is not
+/// asked for such a name, so that only mirror requests reach it.
+pub fn written_name(registry: &RegistryView, full_name: &str) -> Option<RepositoryName> {
+    let (host, path) = full_name.split_once('/')?;
+    let host: Namespace = host.parse().ok()?;
+
+    if let Ok(name) = format!("{}/{path}", host.without_port()).parse::<RepositoryName>()
+        && split_host(registry, &name, None).is_some_and(|(meant, _)| meant.normalised() == host.normalised())
+    {
+        return Some(name);
+    }
+
+    let (at_host, repository) = registry.for_host(host.as_str(), &path.parse().ok()?)?;
+    at_host.upstreams.iter().any(|view| !view.upstream.settings.needs_host()).then_some(repository)
+}
+
 /// Reads a name that a person gave as a pull through `registry` would. Also returns the registry that the name selects,
 /// if it begins with Roadstead's address and a prefix. A host is taken for that address only if it is neither a
 /// well-known registry nor the host of an upstream.

@@ -18,7 +18,7 @@ mod registry_access;
 mod routing;
 mod upstream_filter;
 
-pub use addressing::{request_for, split_host, split_prefix};
+pub use addressing::{request_for, split_host, split_prefix, written_name};
 pub use all_teams::candidates_of_all_teams;
 pub use candidate::{AppliedReplacement, Candidate, Candidates, ImageRequest};
 pub use denial::{CheckProgress, Denial, RuleRefusal};

@@ -10,6 +10,7 @@ use roadstead_base::config::AnonymousPull;
 use roadstead_cache::first_use::is_behind_proxy;
 use roadstead_metadata::snapshot::RegistryView;
 use roadstead_proto::configuration::rule::{Effect, ImagePattern, Rule};
+use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{Reference, Tag, split_tag};
 use roadstead_proto::image::namespace::Namespace;
 use roadstead_proto::limits;
@@ -47,6 +48,11 @@ impl RuleCheck<'_> {
         let affected: Vec<_> = self.registries.iter().filter(|registry| serves(registry, &rule.image)).collect();
         let inheriting = || self.inheriting.iter().find(|registry| serves(registry, &rule.image));
         let Some(registry) = affected.first().copied().or_else(inheriting) else {
+            // Direct pulls need no upstream.
+            if !pulled.is_empty() {
+                return Vec::new();
+            }
+
             let name = rule.image.as_str();
             let mut all = self.registries.iter().chain(&self.inheriting);
             if !all.any(|registry| may_create_upstream(registry, name)) {
@@ -104,6 +110,19 @@ impl RuleCheck<'_> {
             Some(format!("The replacement {target}{tag} {reason}."))
         });
         join_all(doubts).await.into_iter().flatten().collect()
+    }
+
+    /// Warns of a pin that would have no effect for now, because a rule denies or replaces its tag.
+    pub(crate) fn dormant_pin(&self, rule: &Rule) -> Option<String> {
+        let tag: Tag = rule.tag.as_ref().filter(|_| rule.effect == Effect::Pin)?.as_str().parse().ok()?;
+        let name = FullName::from_stored(rule.image.as_str());
+
+        self.registries.iter().find_map(|registry| {
+            let rules = registry.rules_for(String::new, self.call.now()).of_image(&name);
+            let entry = rules.denying_or_replacing(Some(&tag))?;
+            let verb = if entry.rule.effect == Effect::Deny { "denies" } else { "replaces" };
+            Some(format!("The {entry} {verb} this tag. The pin takes effect only when that rule no longer applies."))
+        })
     }
 
     /// Asks the upstreams for a manifest of an image, or for its list of tags. `None` if it exists or has a wildcard,

@@ -24,6 +24,7 @@ pub(super) fn routes() -> Vec<Route> {
         reports::usage::routes(),
         diagnosis::cluster::routes(),
         diagnosis::explain::routes(),
+        diagnosis::pull_paths::routes(),
         reports::image::routes(),
         reports::images::routes(),
         maintenance::cache::routes(),

@@ -27,7 +27,7 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{Reference, Tag};
 use roadstead_proto::image::tag_history::TagHistory;
 use roadstead_proto::metadata::MetaStore;
-use roadstead_proto::policy::{Admitted, Basis, Decision, ManifestKind};
+use roadstead_proto::policy::{Admitted, Basis, Decision, ImageRules, ManifestKind};
 use roadstead_proto::records::facts::FactsKey;
 use roadstead_proto::trace;
 
@@ -98,8 +98,15 @@ fn is_not_admitted(result: &Result<Served, ServeError>) -> bool {
 
 /// Whether the candidate's tag is under a cooldown, a check or a hold at `upstream`, or has had a recalled image.
 pub fn is_protected(candidate: &Candidate, upstream: UpstreamId, history: &TagHistory) -> bool {
-    let Some(tag) = candidate.tag().filter(|tag| tag.subject().is_none()) else { return false };
-    let Some(rules) = candidate.rules_at(upstream) else { return false };
+    let (Some(tag), Some(rules)) = (candidate.tag(), candidate.rules_at(upstream)) else { return false };
+    is_protected_by(rules, tag, history)
+}
+
+/// Like [`is_protected`], under the given rules.
+pub fn is_protected_by(rules: &ImageRules, tag: &Tag, history: &TagHistory) -> bool {
+    if tag.subject().is_some() {
+        return false;
+    }
 
     rules.cooldown(tag).is_some()
         || rules.required(Some(tag), rules.now()).next().is_some()

@@ -21,6 +21,8 @@ pub struct Question {
     pub back: String,
     /// A name that the visitor must type to confirm. It is set for actions after which pulls would fail.
     pub typed: Option<String>,
+    /// Sentences about past pulls and sizes. They change with every pull, so a confirmation does not depend on them.
+    figures: Option<String>,
 }
 
 #[derive(Template)]
@@ -42,12 +44,17 @@ impl Question {
     /// Creates a confirmation question that needs only a click, and no typed name.
     pub fn new(title: impl ToString, consequence: impl ToString, back: impl ToString) -> Self {
         let (title, consequence, back) = (title.to_string(), consequence.to_string(), back.to_string());
-        Self { title, consequence, back, typed: None }
+        Self { title, consequence, back, typed: None, figures: None }
     }
 
     #[must_use]
     pub fn must_type(self, name: &str) -> Self {
         Self { typed: Some(name.to_owned()), ..self }
+    }
+
+    #[must_use]
+    pub fn with_figures(self, figures: impl Into<Option<String>>) -> Self {
+        Self { figures: figures.into(), ..self }
     }
 
     /// Whether the visitor has confirmed this very question, and not one that said something else.

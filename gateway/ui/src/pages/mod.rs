@@ -12,6 +12,7 @@ mod holds;
 mod images;
 mod overview;
 mod policy;
+mod pull_paths;
 mod registries;
 mod rule_form;
 mod search;

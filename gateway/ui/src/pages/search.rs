@@ -28,6 +28,12 @@ const HITS_MAX: usize = 6;
 const OTHER_PAGES: [(&str, &str); 2] =
     [("Why did my pull fail?", "/ui/why"), ("Help, documentation and keyboard shortcuts", "/ui/help")];
 
+/// The link that stands for the diagnosis of the searched text, which it does not contain. The search dialog submits its
+/// form instead of following it.
+const PASTED: &str = "/ui/why#pasted";
+/// A text with more words is not offered as a query for the manual.
+const QUERY_WORDS_MAX: usize = 6;
+
 const AUDITORS_ONLY: &str = "Pull history was not searched, because that requires the auditor role. Ask an \
                              auditor or a maintainer to find out whether anyone pulled an affected image.";
 
@@ -66,6 +72,11 @@ impl Hit {
 
     /// The offer to search the manual. `None` if the text is not suitable as a query.
     fn manual(text: &str) -> Option<Self> {
+        let mut words = text.split_whitespace();
+        if words.clone().count() > QUERY_WORDS_MAX || !words.all(is_plain_word) {
+            return None;
+        }
+
         let link = documentation::search_address(text)?;
         Some(Self::new(link, format!("Search the documentation for “{text}”"), "documentation"))
     }
@@ -95,26 +106,34 @@ struct SearchPage<'a> {
     hits: Hits,
 }
 
-/// Runs a search. The search dialog sends its text by POST, because a pasted log may contain a secret, and proxies log
-/// URLs.
+/// Whether a word may be put in a URL. It may not if it has the punctuation with which commands, URLs and logs give a
+/// password.
+fn is_plain_word(word: &str) -> bool {
+    !word.starts_with('-') && word.chars().all(|char| char.is_alphanumeric() || "-_./?".contains(char))
+}
+
+/// Runs a search. The forms send their text by POST, because a pasted log may contain a secret, and proxies log URLs.
 async fn show(visit: Visit) -> Result {
     let pasted = if visit.form.has("q") { visit.form.text("q") } else { visit.query.text("q") };
     let text = why::end_of(pasted);
+    let is_name = matches!(SearchText::parse(text), SearchText::Word(word) if is_plain_word(word));
+    if visit.form.text("in") == "images" && is_name {
+        return Ok(Redirect::to(&Fields::of("q", text).link("/ui/images")).into_response());
+    }
+
     let hits = search(&visit, text).await;
 
     if visit.is_partial() {
         // The search dialog inserts this response into the current page, where a full error page would not fit. So a
         // failure is rendered as a search result.
-        let hits = hits.unwrap_or_else(|_| {
-            let retry = Fields::of("q", text).link("/ui/search");
-            Hits { offers: vec![Hit::new(retry, "The search failed", "see why")], ..Hits::default() }
-        });
+        let failed = |_| Hits { offers: vec![Hit::new(PASTED, "The search failed", "see why")], ..Hits::default() };
+        let hits = hits.unwrap_or_else(failed);
         return Ok(Html(hits.render()?).into_response());
     }
 
     let hits = hits?;
     match &hits.found[..] {
-        [only] if visit.form.has("q") && only.link.starts_with("/ui/why?") => why::explain(&visit, pasted).await,
+        [only] if only.link == PASTED => why::explain(&visit, pasted).await,
         [only] => Ok(Redirect::to(&only.link).into_response()),
         _ => visit.page("Search", &SearchPage { text, hits }),
     }
@@ -131,8 +150,7 @@ async fn search(visit: &Visit, text: &str) -> Result<Hits> {
     };
 
     if found.is_empty() && (text.contains(char::is_whitespace) || !text.contains(':')) {
-        let label = if is_request_id(text.as_bytes()) { "Explain this request" } else { "Explain this error" };
-        found.push(Hit::why(text, label));
+        found.push(Hit::new(PASTED, "Explain this error", "failed pulls"));
     }
 
     Ok(Hits { found, offers: Vec::from_iter(Hit::manual(text)), caveat: None })

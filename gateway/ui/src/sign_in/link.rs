@@ -115,7 +115,10 @@ async fn open(
 ) -> Result {
     let code = browser.query.text("code");
     let sealed = match unseal(&browser.backend.keyring, Purpose::SignInLink, browser.clock.now, code) {
-        Some(sealed) => Some((api.transport.with_token(&sealed.content).call(v1::WHOAMI).await?, sealed)),
+        Some(sealed) => match api.transport.with_token(&sealed.content).call(v1::WHOAMI).await {
+            Err(error) if error.status == StatusCode::UNAUTHORIZED => return refusal(&browser),
+            caller => Some((caller?, sealed)),
+        },
         None => None,
     };
 
@@ -123,14 +126,16 @@ async fn open(
     let is_other =
         |current: &&Caller| sealed.as_ref().is_none_or(|(caller, _)| caller.identity() != current.identity());
     let replaced = visit.as_ref().map(|visit| &visit.caller).filter(is_other).map(|caller| caller.name.as_str());
-    let page = |is_refused| {
-        layout::render(&browser, None, "Sign in", &LinkPage { browser: &browser, name, replaced, is_refused })
-    };
 
     // A POST counts as the visitor's confirmation, because `WebInterface` has already refused forms from other sites.
     let is_confirmed = method == Method::POST;
     if !is_confirmed && (replaced.is_some() || !is_direct(&method, &browser.headers)) {
-        return page(false);
+        return layout::render(
+            &browser,
+            None,
+            "Sign in",
+            &LinkPage { browser: &browser, name, replaced, is_refused: false },
+        );
     }
 
     let token = match &sealed {
@@ -142,10 +147,18 @@ async fn open(
         None => link.redeem(code, browser.clock.now),
     };
 
-    match token {
-        Some(token) => super::enter(&browser, api, &token, "").await,
-        None => Ok((StatusCode::FORBIDDEN, page(true)?).into_response()),
+    let Some(token) = token else { return refusal(&browser) };
+    match super::enter(&browser, api, &token, "").await {
+        Err(error) if error.status == StatusCode::UNAUTHORIZED => refusal(&browser),
+        entered => entered,
     }
+}
+
+/// The page for a link that has been used or has expired, or whose token no longer works. A 401 would lead to the sign-in
+/// form, and from there back to the link.
+fn refusal(browser: &Browser) -> Result {
+    let page = LinkPage { browser, name: "", replaced: None, is_refused: true };
+    Ok((StatusCode::FORBIDDEN, layout::render(browser, None, "Sign in", &page)?).into_response())
 }
 
 /// Whether the visitor opened the sign-in link directly, for example from a terminal or the address bar. Only such a

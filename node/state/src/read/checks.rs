@@ -18,7 +18,7 @@ use crate::configuration::decisions;
 use crate::rows::{Rows, RowsError};
 use crate::table::{
     CHECK_LIST, CHECK_QUEUE, CHECK_SCHEDULE, CHECK_STATES, CHECKS, GROUPS, Lane, LaneKey, QueuedPriority, ScheduleKey,
-    TOKENS, TurnKey,
+    TAGS, TOKENS, TurnKey,
 };
 
 /// The number of rows that are read at once.
@@ -189,6 +189,19 @@ fn is_shared(rows: &dyn Rows, group: GroupId, check: &CheckName) -> Result<bool,
     Ok(!TOKENS.values(rows, ())?.iter().any(|token| token.group == group && token.check.as_ref() == Some(check)))
 }
 
+/// Whether the tag that has led to a run's digest has since moved to one that is released from the check.
+fn is_superseded_by_release(rows: &dyn Rows, key: &CheckKey) -> Result<bool, RowsError> {
+    let Some(CheckRun { upstream, repository, tag: Some(tag), .. }) = CHECKS.get(rows, key)? else { return Ok(false) };
+    let Some(entry) = TAGS.get(rows, (upstream, &repository, &tag))? else { return Ok(false) };
+
+    for newer in entry.history.iter().take_while(|seen| seen.digest != key.digest) {
+        if decision_on(rows, &CheckKey { digest: newer.digest, ..key.clone() })? == Some(DecisionKind::Released) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Counts the due runs of one queue, and leaves out when a worker was seen.
 fn due_runs(
     rows: &dyn Rows,
@@ -212,9 +225,10 @@ fn due_runs(
         }
     }
 
-    // A released digest is served without its check, and a recalled one is refused whatever the result.
+    // A released digest is served without its check, and a recalled one is refused whatever the result. Nor does a tag
+    // wait for a digest that is older than a released one.
     for run in runs.iter_mut().filter(|run| matches!(run.priority, CheckPriority::Refused | CheckPriority::Requested)) {
-        if decision_on(rows, &run.key)?.is_some() {
+        if decision_on(rows, &run.key)?.is_some() || is_superseded_by_release(rows, &run.key)? {
             run.priority = CheckPriority::Background;
         }
     }

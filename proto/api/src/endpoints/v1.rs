@@ -17,14 +17,14 @@ use crate::{
     ExplanationQuery, FilterList, ForgetSourcesFields, ForgottenSources, FullRegistry, FullUpstream, Garbage,
     GarbageFields, GitLab, GitLabChange, Group, GroupName, GroupQuery, GroupSpec, HistoryQuery, HoldReview, HoldsQuery,
     IdentityProvider, IdentityProviderSpec, ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageQuery, Images,
-    KnownImage, Link, LinkPosition, LoginToken, Machines, NewToken, ProposedSecret, PullLimitUse, Pulled, PulledQuery,
-    Pullers, PullersQuery, PurgedImage, Recall, Refusals, RegistryFields, RegistrySpec, Release, RemovedHost,
-    RepositoryHold, Resealed, Revocation, RotateToken, RotatedToken, Rule, RuleChange, RuleTrial, RuleTrialQuery,
-    Savings, SavingsQuery, ScheduledWarmUp, Scrub, Secrets, SharedLinkFields, SignInRule, SignInRuleSpec, SigningKey,
-    Storage, StorageQuery, StoredBackup, Teams, TeamsChange, Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery,
-    UndoDecisions, UnlinkedUpstreamFields, UpstreamOrder, UpstreamSpec, Usage, UsageQuery, VoidChecks, VoidedChecks,
-    WarmUpFields, WarmUpSpec, WarmedImage, Webhook, WebhookChange, WebhookName, WebhookSecret, WebhookSpec, Why,
-    WhyQuery, WithheldQuery, WithheldTags,
+    KnownImage, Link, LinkPosition, LoginToken, Machines, NewToken, ProposedSecret, PullLimitUse, PullPaths, Pulled,
+    PulledQuery, Pullers, PullersQuery, PurgedImage, Recall, RecallPreview, RecallPreviewQuery, Refusals,
+    RegistryFields, RegistrySpec, Release, RemovedHost, RepositoryHold, Resealed, Revocation, RotateToken,
+    RotatedToken, Rule, RuleChange, RuleTrial, RuleTrialQuery, Savings, SavingsQuery, ScheduledWarmUp, Scrub, Secrets,
+    SharedLinkFields, SignInRule, SignInRuleSpec, SigningKey, Storage, StorageQuery, StoredBackup, Teams, TeamsChange,
+    Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery, UndoDecisions, UnlinkedUpstreamFields, UpstreamOrder,
+    UpstreamSpec, Usage, UsageQuery, VoidChecks, VoidedChecks, WarmUpFields, WarmUpSpec, WarmedImage, Webhook,
+    WebhookChange, WebhookName, WebhookSecret, WebhookSpec, Why, WhyQuery, WithheldQuery, WithheldTags,
 };
 
 // Groups, and the caller.
@@ -41,7 +41,7 @@ pub const CREATE_GROUP: Endpoint<(), GroupSpec, Group> =
 pub const SHOW_GROUP: Endpoint<GroupName, (), Group> =
     Endpoint::get("showGroup", "/api/v1/groups/{id}", "Show a group");
 pub const DELETE_GROUP: Endpoint<GroupName, (), ()> =
-    Endpoint::delete("deleteGroup", "/api/v1/groups/{id}", "Delete an empty group and its cleanup policy")
+    Endpoint::delete("deleteGroup", "/api/v1/groups/{id}", "Delete a group with its teams, webhooks and policy")
         .role(Role::Admin);
 pub const WHOAMI: Endpoint<(), (), Caller> =
     Endpoint::get("showCaller", "/api/v1/whoami", "Show the caller and its role").outlives_quorum();
@@ -79,6 +79,12 @@ pub const RESTORE_HOST: Endpoint<u64, RemovedHost, FullRegistry> = Endpoint::pos
     "/api/v1/registries/{id}/restore_host",
     "Let a host whose upstream was removed get an automatic upstream again",
 );
+pub const SHOW_PULL_PATHS: Endpoint<u64, (), PullPaths> = Endpoint::get(
+    "showPullPaths",
+    "/api/v1/registries/{id}/pull_paths",
+    "Show how clients name the images of each upstream, and which pulls need a token",
+)
+.unstable();
 pub const RELEASE_PREFIX: Endpoint<String, (), ()> =
     Endpoint::delete("releasePrefix", "/api/v1/prefixes/{id}", "Release a former prefix of a virtual registry")
         .role(Role::Admin);
@@ -199,6 +205,13 @@ pub const RECALL_DIGESTS: Endpoint<GroupName, Recall, DecisionEffects> = Endpoin
     "Recall digests, so that they are no longer served",
 )
 .success(StatusCode::OK);
+pub const PREVIEW_RECALL: Endpoint<GroupName, RecallPreviewQuery, RecallPreview> = Endpoint::get(
+    "previewRecall",
+    "/api/v1/groups/{id}/decisions/recall_preview",
+    "Show what tags would serve after the recall of a digest",
+)
+.role(Role::Maintainer)
+.unstable();
 pub const RELEASE_IMAGES: Endpoint<GroupName, Release, DecisionEffects> = Endpoint::post(
     "releaseImages",
     "/api/v1/groups/{id}/decisions/release",

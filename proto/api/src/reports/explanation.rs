@@ -22,6 +22,10 @@ pub struct Explanation {
     pub name: String,
     /// The tag or digest.
     pub reference: String,
+    /// What a client writes after Roadstead's address to pull the requested image. Null if only a client that uses
+    /// Roadstead as a mirror can pull it, because its host cannot be part of an image name.
+    #[serde(default)]
+    pub pull_name: Option<String>,
     #[serde(flatten)]
     pub by_rules: RuleOutcome,
     /// The steps that a pull would take, up to its first request to an upstream.
@@ -41,6 +45,9 @@ pub struct Explanation {
     /// When the cached copy stops being fresh. Null if it stays fresh forever, if nothing is cached, or if the copy
     /// became stale before the end of its TTL.
     pub fresh_until: Option<Time>,
+    /// When pulls will begin to fail, if the upstream has deleted the tag and the cached copy is still served.
+    #[serde(default)]
+    pub served_until: Option<Time>,
     /// The ID of the upstream that the cached copy came from; null if there is no usable copy.
     pub answered_by: Option<u64>,
     /// The upstream that a pull would try first; null if it would contact none.
@@ -124,6 +131,9 @@ pub struct RuleOutcome {
     pub team_rules: Vec<Rule>,
     /// The pin of the requested tag, if it has no effect because its digest is recalled.
     pub overruled_pin: Option<Rule>,
+    /// The pin of the requested tag, if it has no effect for now because pulls are refused or replaced.
+    #[serde(default)]
+    pub dormant_pin: Option<Rule>,
     /// Whether the requested repository is held after a recall.
     #[serde(default)]
     pub is_held: bool,

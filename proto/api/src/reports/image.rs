@@ -106,6 +106,10 @@ pub struct Image {
     pub tags_in_state: u64,
     /// Whether pulls of at least one of those tags fail. If false, each of them still serves a digest.
     pub refuses_pulls: bool,
+    /// The tags that were pulled in the last 30 days, and that the upstream has since deleted. Null if there are none, and
+    /// in responses about a single image.
+    #[serde(default)]
+    pub deleted_tags: Option<DeletedTags>,
     /// When the image was last pulled. If no pull is recorded, when it was downloaded.
     pub last_used_at: Time,
     /// When the last pull of the image failed, if that was in the past 24 hours. Null if the image was used since, or
@@ -120,6 +124,15 @@ pub struct Image {
     pub replaceable: bool,
     /// The full digest that the `digest` filter matched; null without that filter.
     pub digest: Option<String>,
+}
+
+/// The tags in use that their upstream no longer has.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DeletedTags {
+    /// The number of such tags. If pulls of some already fail, only those are counted.
+    pub count: u64,
+    /// When pulls of the first of them will begin to fail; null if they already do.
+    pub served_until: Option<Time>,
 }
 
 /// Names a repository.

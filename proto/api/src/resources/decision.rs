@@ -143,7 +143,7 @@ pub struct AcceptRepository {
 /// The images to release.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Release {
-    /// 1 to 1000 images, each as `FULL NAME@DIGEST`.
+    /// 1 to 1000 images, each as `FULL NAME@DIGEST`. The request is refused if one of them is recalled.
     pub images: Vec<String>,
     /// The reason, which is shown in the audit log.
     #[schemars(length(max = limits::RULE_NOTE_MAX))]
@@ -191,6 +191,29 @@ pub struct DecisionEffects {
     pub unconfirmed_gateways: Vec<String>,
     /// Who pulled the recalled digests.
     pub pulled: Pullers,
+}
+
+/// The recall to preview.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct RecallPreviewQuery {
+    /// The digest of a manifest.
+    #[schemars(
+        length(max = limits::NAME_MAX),
+        extend("examples" = ["sha256:e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855"])
+    )]
+    pub digest: String,
+}
+
+/// What the tags that now get a digest would get after its recall. It covers the groups that the recall binds, as far as
+/// the caller may see them.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RecallPreview {
+    /// The result of a recall that holds the repositories.
+    pub with_hold: Vec<RecalledTag>,
+    /// The result of a recall with `no_hold`.
+    pub without_hold: Vec<RecalledTag>,
+    /// Whether there are too many such tags to list.
+    pub has_more_tags: bool,
 }
 
 /// What a tag resolves to after a recall.

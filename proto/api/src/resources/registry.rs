@@ -88,6 +88,29 @@ pub struct RegistryUpstream {
     pub upstream_id: u64,
 }
 
+/// How clients pull from the upstreams of a virtual registry.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PullPaths {
+    /// Whether every pull needs a token, even one for a public image on the server's machine.
+    pub always_needs_token: bool,
+    /// The upstreams in lookup order, including automatic ones.
+    pub upstreams: Vec<PullPath>,
+}
+
+/// How clients pull from one upstream.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PullPath {
+    /// The ID of the upstream.
+    pub upstream_id: u64,
+    /// The name of the upstream.
+    pub upstream_name: String,
+    /// What stands between Roadstead's address and a repository of the upstream, such as `all/ghcr.io`. Null if only a
+    /// client that uses Roadstead as a mirror can reach the upstream, because its host cannot be part of an image name.
+    pub path: Option<String>,
+    /// Whether these pulls need a token, even on the server's machine.
+    pub needs_token: bool,
+}
+
 /// The settings that a virtual registry is created with. The GitLab-compatible API (`/api/v4`) supports only these.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RegistryFields {

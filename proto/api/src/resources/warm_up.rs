@@ -10,7 +10,8 @@ use crate::{Platform, Time};
 /// Images to download before a client pulls them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WarmUpFields {
-    /// At most 1,000 images, such as `nginx:1.27` or `quay.io/prometheus/prometheus`.
+    /// At most 1,000 images, such as `nginx:1.27` or `quay.io/prometheus/prometheus`. A pull command stands for its image,
+    /// and its `--platform` is downloaded too.
     #[schemars(length(max = WARM_UP_IMAGES_MAX), inner(length(max = WARM_UP_TEXT_MAX)))]
     pub images: Vec<String>,
     /// The platforms to download for multi-platform images. Default: `linux/amd64`.
@@ -110,9 +111,18 @@ pub const WARM_UP_HOURS_DEFAULT: u32 = 24;
 const WARM_UP_HOURS_MAX: u32 = 720;
 const PULLED_DAYS_MAX: u32 = 30;
 
+/// One image of a warm-up.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WantedImage {
+    /// The image without any surrounding pull command, which may contain a password that must not be stored or logged.
+    pub name: String,
+    /// Not empty.
+    pub platforms: Vec<Platform>,
+}
+
 impl WarmUpFields {
-    /// Checks the number and length of all texts, and parses the platforms.
-    pub fn checked_platforms(&self) -> Result<Vec<Platform>, FieldError> {
+    /// Checks the number and length of all texts, and parses the platforms that are given for all images.
+    fn given_platforms(&self) -> Result<Vec<Platform>, FieldError> {
         let platforms = self.platforms.as_deref().unwrap_or_default();
         if self.images.len() > WARM_UP_IMAGES_MAX {
             return Err(invalid("images")(format!("must have at most {WARM_UP_IMAGES_MAX} entries")));
@@ -124,25 +134,53 @@ impl WarmUpFields {
             return Err(invalid("platforms")(format!("must have at most {WARM_UP_PLATFORMS_MAX} entries")));
         }
 
-        if platforms.is_empty() {
-            return Ok(vec![Platform::default()]);
-        }
         let parse = |text: &String| text.parse().map_err(|error| invalid("platforms")(format!("{text:?} {error}")));
         platforms.iter().map(parse).collect()
     }
 
-    /// The images, with any surrounding pull command (`docker pull …`) removed. A pasted command may contain a
-    /// password, which must not be stored or logged.
-    pub fn image_names(&self) -> Vec<String> {
-        self.images.iter().map(|image| without_command(image).to_owned()).collect()
+    /// Validates the fields, and returns each image with the platforms to download.
+    pub fn wanted(&self) -> Result<Vec<WantedImage>, FieldError> {
+        let given = self.given_platforms()?;
+
+        let mut wanted = Vec::new();
+        for text in &self.images {
+            let name = without_command(text).to_owned();
+            let of_command = Platform::of_command(text)
+                .map_err(|error| invalid("images")(format!("has a command for {name:?} whose platform {error}")))?;
+
+            let mut platforms = given.clone();
+            platforms.extend(of_command.filter(|platform| !given.contains(platform)));
+            if platforms.is_empty() {
+                platforms.push(Platform::default());
+            }
+            wanted.push(WantedImage { name, platforms });
+        }
+        Ok(wanted)
     }
 }
 
 impl WarmUpSpec {
     /// Validates the fields, and converts them to the download schedule that is stored with a virtual registry.
     pub fn scheduled(&self) -> Result<domain::WarmUp, FieldError> {
-        let platforms = self.warm_up.checked_platforms()?.iter().map(ToString::to_string).collect();
-        let images = self.warm_up.image_names();
+        // A schedule has one list of platforms for all its images.
+        let mut platforms = self.warm_up.given_platforms()?;
+        let mut images = Vec::new();
+        for wanted in self.warm_up.wanted()? {
+            images.push(wanted.name);
+            for platform in wanted.platforms {
+                if !platforms.contains(&platform) {
+                    platforms.push(platform);
+                }
+            }
+        }
+        if platforms.is_empty() {
+            platforms.push(Platform::default());
+        }
+        if platforms.len() > WARM_UP_PLATFORMS_MAX {
+            return Err(invalid("platforms")(format!("must have at most {WARM_UP_PLATFORMS_MAX} entries")));
+        }
+
+        let platforms = platforms.iter().map(ToString::to_string).collect();
         if let Some(image) = images.iter().find(|image| image.parse::<ImageReference>().is_err()) {
             return Err(invalid("images")(format!("{image:?} is not a valid image reference")));
         }

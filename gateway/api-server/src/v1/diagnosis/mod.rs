@@ -2,6 +2,7 @@
 
 pub(crate) mod cluster;
 pub(crate) mod explain;
+pub(crate) mod pull_paths;
 pub(crate) mod recent_activity;
 mod story_outline;
 pub(crate) mod why;

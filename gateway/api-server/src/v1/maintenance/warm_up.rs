@@ -2,7 +2,7 @@
 
 use roadstead_access::authentication::Principal;
 use roadstead_api::endpoints::Lines;
-use roadstead_api::{ScheduledWarmUp, WARM_UP_HOURS_DEFAULT, WarmUpFields, WarmUpSpec, WarmedImage, v1};
+use roadstead_api::{ScheduledWarmUp, WARM_UP_HOURS_DEFAULT, WantedImage, WarmUpFields, WarmUpSpec, WarmedImage, v1};
 use roadstead_cache::warm_up::{WarmUpError, WarmUpProgress, WarmUpRequest};
 use roadstead_proto::configuration::registry::{Registry, WarmUp};
 use roadstead_proto::metadata::command::{Command, UpdateRegistry};
@@ -27,16 +27,12 @@ async fn download(call: MaintenanceCall, id: u64, fields: WarmUpFields) -> Resul
     let configuration = call.configuration().await?;
     let registry = call.registry(&configuration, id)?.id;
     call.common.snapshots.wait_for(configuration.revision).await;
-    let platforms = fields.checked_platforms()?;
+    let wanted = fields.wanted()?;
 
     Ok(progress::reply(call.until_end(), move |progress| async move {
         let warm_up = &call.services.warm_up;
-        let request = WarmUpRequest {
-            principal: &Principal::Authenticated(call.caller.clone()),
-            anonymous_pull: call.common.anonymous_pull,
-            registry,
-            platforms: &platforms,
-        };
+        let principal = &Principal::Authenticated(call.caller.clone());
+        let anonymous_pull = call.common.anonymous_pull;
 
         let mut failures = 0;
         let mut failed = |image: String, error: &WarmUpError| {
@@ -49,7 +45,8 @@ async fn download(call: MaintenanceCall, id: u64, fields: WarmUpFields) -> Resul
         };
 
         let mut stored = Vec::new();
-        for name in fields.image_names() {
+        for WantedImage { name, platforms } in wanted {
+            let request = WarmUpRequest { principal, anonymous_pull, registry, platforms: &platforms };
             let turn = call.services.warm_up_turns.take(&call.caller.group).await;
             let result = warm_up.image(request, &name, |state| progress.report(&warmed(&name, &state, false))).await;
             drop(turn);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use roadstead_access::authentication::worker_task::WorkerTask;
 use roadstead_access::authentication::{AuthenticatedPrincipal, Principal};
-use roadstead_access::authorization::split_host;
+use roadstead_access::authorization::written_name;
 use roadstead_api::{
     CheckClaim, CheckFilter, CheckHeartbeat, CheckQueue, CheckReport, CheckResult, CheckTask, Finding, GroupName,
     VoidChecks, VoidedChecks, v1,
@@ -233,12 +233,8 @@ async fn of_scan(call: &MaintenanceCall, report: checks::CheckReport) -> Result<
     })
 }
 
-/// A name cannot contain a port. The host is left out if it would mean another one without its port.
 fn pull_reference(registry: &RegistryView, run: &CheckRun) -> String {
-    let (host, path) = run.name.split_once('/').unwrap_or_default();
-    let name = format!("{}/{path}", host.split(':').next().unwrap_or(host));
-    let meant = name.parse().ok().and_then(|name| split_host(registry, &name, None));
-    let name = if meant.is_some_and(|(meant, _)| meant.as_str() == host) { &name } else { run.repository.as_str() };
+    let name = written_name(registry, &run.name).unwrap_or_else(|| run.repository.clone());
     format!("{}/{name}@{}", registry.registry.pull_prefix(), run.digest)
 }
 

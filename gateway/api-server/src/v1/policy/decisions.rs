@@ -11,7 +11,8 @@ use std::future::ready;
 
 use roadstead_api::spec::WHOLE_OBJECT;
 use roadstead_api::{
-    DecisionEffects, DecisionKind, DigestDecision, GroupName, Pullers, Recall, Release, Time, UndoDecisions, v1,
+    DecisionEffects, DecisionKind, DigestDecision, GroupName, Pullers, Recall, RecallPreview, RecallPreviewQuery,
+    Release, Time, UndoDecisions, v1,
 };
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::Configuration;
@@ -25,7 +26,8 @@ use roadstead_proto::image_reference::ImageReference;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::{ImagesQuery, TagView};
-use roadstead_proto::text::Note;
+use roadstead_proto::policy::ImageRules;
+use roadstead_proto::text::{Note, account, short_id};
 
 use super::holds;
 use super::recall_report::RecallReport;
@@ -46,6 +48,7 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![
         Route::new(v1::LIST_DECISIONS, list),
         Route::new(v1::RECALL_DIGESTS, recall),
+        Route::new(v1::PREVIEW_RECALL, preview_recall),
         Route::new(v1::RELEASE_IMAGES, release),
         Route::new(v1::UNDO_DECISIONS, undo),
     ]
@@ -75,8 +78,11 @@ async fn recalled_images(
     decisions: &[&domain::DigestDecision],
 ) -> Result<BTreeMap<Digest, FullName>, ApiError> {
     let mut names = BTreeMap::new();
-    for hold in configuration.holds.iter().filter(|hold| hold.covers(group) || hold.group == Some(group)) {
-        for digest in hold.recalls.iter().filter(|_| holds::is_visible(hold, group, call.is_admin())) {
+    let all: Vec<_> =
+        configuration.holds.iter().filter(|hold| hold.covers(group) || hold.group == Some(group)).collect();
+    let visibility = holds::HoldVisibility::read(call, group, &all).await?;
+    for hold in all.into_iter().filter(|hold| visibility.includes(hold, group)) {
+        for digest in &hold.recalls {
             names.entry(*digest).or_insert_with(|| hold.name.clone());
         }
     }
@@ -142,6 +148,23 @@ async fn recall(call: ReportCall, group_name: GroupName, request: Recall) -> Res
     Ok(DecisionEffects { unconfirmed_gateways, ..report.effects(&before, &configuration, pulled).await? })
 }
 
+async fn preview_recall(
+    call: ReportCall,
+    group_name: GroupName,
+    query: RecallPreviewQuery,
+) -> Result<RecallPreview, ApiError> {
+    let configuration = call.configuration().await?;
+    let group = scope(&call, &configuration, &group_name, false)?;
+    let shown = if call.is_admin() && binds_others(&configuration, group) { None } else { group };
+    let digest = parse_digest("digest", &query.digest)?;
+    call.common.snapshots.wait_for(configuration.revision).await;
+
+    let report = RecallReport { call: &call, group, shown, recalled: &[digest] };
+    report
+        .preview(Configuration::clone(&configuration), decision(&call, domain::DecisionKind::Recalled, digest, None))
+        .await
+}
+
 /// The missing holds for the repositories from which clients have pulled one of `digests`, but where it is no longer cached.
 fn holds_of_evicted(
     configuration: &Configuration,
@@ -166,15 +189,18 @@ fn holds_of_evicted(
 
 async fn release(call: ReportCall, group_name: GroupName, request: Release) -> Result<DecisionEffects, ApiError> {
     let configuration = call.configuration().await?;
-    let group = Some(call.group(&configuration, &group_name)?.id);
+    let id = call.group(&configuration, &group_name)?.id;
+    let group = Some(id);
     let reason = request.reason.as_deref().map(parse_reason).transpose()?;
     let images = parse_list("images", &request.images, |text| match parse_image("images", text)? {
         (None, _) => Err(ApiError::field("images", "must be full image names with a digest")),
         (Some(name), digest) => Ok((name, digest)),
     })?;
 
+    let rules = configuration.policies().of(id).for_all_clients(call.now());
     let mut add = Vec::new();
     for (name, digest) in images {
+        refuse_recalled(&call, id, &rules.of_image(&name), digest).await?;
         let limits = match (binds_others(&configuration, group), call.is_admin()) {
             (true, true) => groups_for_name(&call.snapshot(), &name),
             (true, false) => BTreeSet::from([group]),
@@ -189,6 +215,30 @@ async fn release(call: ReportCall, group_name: GroupName, request: Release) -> R
 
     let (_, unconfirmed_gateways) = store(&call, group, add, Vec::new()).await?;
     Ok(DecisionEffects { unconfirmed_gateways, ..DecisionEffects::default() })
+}
+
+/// Refuses to release a digest that is recalled, or lists a platform that is. The release would look like a success, and
+/// serve nothing.
+async fn refuse_recalled(call: &Call, group: GroupId, rules: &ImageRules, digest: Digest) -> Result<(), ApiError> {
+    if !rules.has_recalls() {
+        return Ok(());
+    }
+
+    let query = ImagesQuery { group: Some(group), digests: vec![digest] };
+    let platforms = call.common.newest_available(&query).await?.platforms;
+    let Some(recall) = [digest].into_iter().chain(platforms).find_map(|part| rules.recall(part)) else { return Ok(()) };
+
+    let recall = recall.cause.and_then(|index| rules.recall(index)).unwrap_or(recall);
+    let reason = recall.reason.as_ref().map(|reason| format!(" (“{reason}”)")).unwrap_or_default();
+    let (recalled, author) = (short_id(&recall.digest.to_string()), account(&recall.author));
+    Err(ApiError::field(
+        WHOLE_OBJECT,
+        format_args!(
+            "{} cannot be released, because {author} has recalled {recalled}{reason}. A release never lifts a recall, \
+             so undo that first",
+            short_id(&digest.to_string())
+        ),
+    ))
 }
 
 async fn undo(call: ReportCall, group_name: GroupName, request: UndoDecisions) -> Result<DecisionEffects, ApiError> {

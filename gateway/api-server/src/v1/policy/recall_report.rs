@@ -1,10 +1,10 @@
 //! Reports what a recall has changed: what its tags get now, which repositories are held, and which of their images are
-//! suspect.
+//! suspect. The first of these can also be previewed.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use roadstead_api::{DecisionEffects, NewImage, NewImages, Puller, Pullers, RecalledTag};
+use roadstead_api::{DecisionEffects, NewImage, NewImages, Puller, Pullers, RecallPreview, RecalledTag};
 use roadstead_cache::admission::facts::tag_evidence;
 use roadstead_metadata::snapshot::{RegistryView, Snapshot, UpstreamView};
 use roadstead_proto::configuration::Configuration;
@@ -16,7 +16,7 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::image::tag_history::SeenDigest;
 use roadstead_proto::metadata::query::{ImagesQuery, MovedTagsQuery, TagView};
-use roadstead_proto::policy::{Audience, ImageRules};
+use roadstead_proto::policy::{Audience, GroupPolicy, ImageRules, Policies};
 use roadstead_proto::records::statistics::PullersQuery;
 use roadstead_proto::text::list;
 use roadstead_proto::time::Timestamp;
@@ -99,7 +99,7 @@ impl RecallReport<'_> {
         held.sort_by(|left, right| left.name.cmp(&right.name));
         held.dedup_by(|left, right| left.name == right.name);
 
-        let tags = self.tags(before, &images.tags, &all, &pulled).await?;
+        let tags = self.tags(before, &configuration.policies(), &images.tags, &all, &pulled).await?;
         let later = self.later_images(&holds, &images.tags, &all).await?;
         let incomplete = own().filter(|decision| decision.is_incomplete && roots.contains(&decision.digest));
         Ok(DecisionEffects {
@@ -114,6 +114,41 @@ impl RecallReport<'_> {
             pulled,
             unconfirmed_gateways: Vec::new(),
         })
+    }
+
+    /// What the tags would get if `recall`, which is of the one digest of this report, were added to `configuration`.
+    pub(super) async fn preview(
+        &self,
+        mut configuration: Configuration,
+        recall: DigestDecision,
+    ) -> Result<RecallPreview, ApiError> {
+        let (call, digest) = (self.call, recall.digest);
+        let snapshot = call.snapshot();
+        let pulled = self.pullers(&configuration, self.shown).await?;
+        let images = call.common.newest_available(&ImagesQuery { group: self.shown, digests: vec![digest] }).await?;
+        let recalled: BTreeSet<_> = images.indexes.iter().copied().chain([digest]).collect();
+
+        configuration.decisions.push(DigestDecision { group: self.group, at: call.now(), ..recall });
+        let without_hold = self.tags(&snapshot, &configuration.policies(), &images.tags, &recalled, &pulled).await?;
+
+        let mut names = BTreeSet::new();
+        for registry in snapshot.registries.values().filter(|view| self.covers(view.registry.group)) {
+            for TagView { entry, .. } in &images.tags {
+                names.extend(registry.upstream(entry.upstream).map(|view| view.full_name(&entry.repository)));
+            }
+        }
+        configuration.holds.extend(names.into_iter().map(|name| Hold {
+            name,
+            group: self.group,
+            only_in: None,
+            recalls: vec![digest],
+            since: call.now(),
+            ended_at: None,
+            former_pins: Vec::new(),
+        }));
+        let with_hold = self.tags(&snapshot, &configuration.policies(), &images.tags, &recalled, &pulled).await?;
+
+        Ok(RecallPreview { with_hold, without_hold, has_more_tags: images.has_more_tags })
     }
 
     /// Whether another decision settles its digest for the report. That of a single group does not for the company.
@@ -178,10 +213,11 @@ impl RecallReport<'_> {
         Ok(NewImages { images: images.collect(), has_more })
     }
 
-    /// What those of `tags` get now that would otherwise get one of the digests `recalled`.
+    /// What those of `tags` get under the policies `after` that would otherwise get one of the digests `recalled`.
     async fn tags(
         &self,
         before: &Snapshot,
+        after: &Policies,
         tags: &[TagView],
         recalled: &BTreeSet<Digest>,
         pulled: &Pullers,
@@ -191,6 +227,7 @@ impl RecallReport<'_> {
         for registry in snapshot.registries.values().filter(|view| self.covers(view.registry.group)) {
             let group = registry.registry.group;
             let earlier = before.registries.get(&registry.registry.id).unwrap_or(registry);
+            let policy = after.of(group);
             for known @ TagView { entry, .. } in tags {
                 let (Some(view), Some(tag)) = (registry.upstream(entry.upstream), entry.reference.tag()) else {
                     continue;
@@ -210,7 +247,9 @@ impl RecallReport<'_> {
                     continue;
                 }
 
-                for (team, fallback) in self.fallbacks([earlier, registry], view, known, tag, recalled).await? {
+                for (team, fallback) in
+                    self.fallbacks(registry, [&earlier.policy, &policy], view, known, recalled).await?
+                {
                     let of_image = by_image.entry(format!("{name}:{tag}")).or_default();
                     of_image.entry(fallback).or_default().insert((group, team));
                 }
@@ -223,17 +262,18 @@ impl RecallReport<'_> {
     /// Those who may not pull it are left out, unless nobody may.
     async fn fallbacks(
         &self,
-        [earlier, registry]: [&RegistryView; 2],
+        registry: &RegistryView,
+        before_and_after: [&GroupPolicy; 2],
         view: &UpstreamView,
         TagView { entry, history }: &TagView,
-        tag: &Tag,
         recalled: &BTreeSet<Digest>,
     ) -> Result<Vec<(Option<String>, Fallback)>, ApiError> {
+        let Some(tag) = entry.reference.tag() else { return Ok(Vec::new()) };
         let evidence = tag_evidence(&*self.call.common.meta, registry, view, &entry.repository, history).await?;
         let served = |rules: &ImageRules| rules.decide(&entry.reference, &evidence).digest();
         let name = view.full_name(&entry.repository);
         let [old_audiences, mut audiences] =
-            [earlier, registry].map(|at| at.policy.audiences(&at.registry.name, &name, self.call.now()));
+            before_and_after.map(|policy| policy.audiences(&registry.registry.name, &name, self.call.now()));
 
         let restriction = |audience: &Audience| restriction(&audience.of_image, view, &entry.repository, tag);
         if audiences.iter().any(|audience| restriction(audience).is_none()) {

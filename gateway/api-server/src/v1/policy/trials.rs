@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::StreamExt as _;
-use roadstead_api::{GroupName, RuleTrial, RuleTrialQuery, v1};
+use roadstead_api::{Coverage, GroupName, RuleTrial, RuleTrialQuery, v1};
 use roadstead_metadata::snapshot::RegistryView;
 use roadstead_proto::configuration::registry::{GroupId, Registry};
 use roadstead_proto::configuration::rule::{Rule, RulesError};
@@ -18,8 +18,8 @@ use crate::router::Route;
 use crate::rules::admission_changes::admission_changes;
 use crate::rules::completion::RuleCheck;
 use crate::rules::trial::{RuleTrialReport, with_rule};
-use crate::rules::{company, team_case};
-use crate::v1::reports::adoption::{WEEKS_DEFAULT, WEEKS_MAX, read_weeks, within};
+use crate::rules::{company, direct_pulls, team_case};
+use crate::v1::reports::adoption::{WEEKS_DEFAULT, WEEKS_MAX, coverage_of_days, read_weeks, start_of_days, within};
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![Route::new(v1::TRY_FILTER, try_rule), Route::new(v1::TRY_GROUP_RULE, try_group_rule)]
@@ -30,11 +30,11 @@ async fn try_rule(call: ReportCall, id: u64, query: RuleTrialQuery) -> Result<Ru
     let upstream = call.upstream(&configuration, id)?;
     let group = (!call.is_admin()).then_some(upstream.group);
     let report = RuleTrialReport::new(&configuration, &upstream, &parse_rule(&query)?);
-    let (report, days) = read_pulls(&call, &query, group, report).await?;
+    let (report, days, coverage) = read_pulls(&call, &query, group, report).await?;
 
     // The filter also applies to the clients of other groups, about which the caller must learn nothing.
     let has_other_groups = group.is_some() && configuration.is_shared(&upstream);
-    Ok(RuleTrial { has_other_groups, ..report.finish(days) })
+    Ok(RuleTrial { has_other_groups, ..report.finish(days, coverage) })
 }
 
 async fn try_group_rule(call: ReportCall, group_name: GroupName, query: RuleTrialQuery) -> Result<RuleTrial, ApiError> {
@@ -72,17 +72,22 @@ async fn try_group_rule(call: ReportCall, group_name: GroupName, query: RuleTria
     let after = with_rule(&configuration, group.id, &rule)?;
     let proposed = after.policies();
     let report = RuleTrialReport::of_group(&configuration, &proposed, &group, &rule, call.now());
-    let (mut report, days) = read_pulls(&call, &query, (!covers_all_groups).then_some(group.id), Ok(report)).await?;
+    let only_group = (!covers_all_groups).then_some(group.id);
+    let (mut report, days, coverage) = read_pulls(&call, &query, only_group, Ok(report)).await?;
+
+    let direct = direct_pulls::read(&call, only_group, start_of_days(&call, days)).await;
+    report.add_direct(direct, &snapshot, &proposed, &rule, call.now()).await;
 
     if rule.check.is_some() {
         let affected = admission_changes(&call, &snapshot, &proposed, &rule, &report).await?;
         report.retain(|image, account| affected.contains(&(image.clone(), account.to_owned())));
     }
 
-    let mut trial = report.finish(days);
+    let mut trial = report.finish(days, coverage);
     if binds_other_groups {
-        trial.notes = company::notes(&configuration, &rule, &trial.refused, call.is_admin());
+        trial.notes.extend(company::notes(&configuration, &rule, &trial.refused, call.is_admin()));
     }
+    trial.notes.extend(check.dormant_pin(&rule));
 
     // `apply` tries the rules that it has just stored, and examining one can mean reading the images of every group.
     let mut stored = group.rules.by_precedence().iter().map(|entry| &entry.rule);
@@ -109,22 +114,24 @@ fn parse_rule(query: &RuleTrialQuery) -> Result<Rule, ApiError> {
     query.rule.parse().map_err(|error| ApiError::field("rule", error))
 }
 
-/// Adds the past pulls of a group, or of all groups, to a report. Also returns the number of days that they cover.
+/// Adds the past pulls of a group, or of all groups, to a report. Also returns the number of days that they cover, and
+/// what the statistics of those days lack.
 async fn read_pulls<'a>(
     call: &ReportCall,
     query: &RuleTrialQuery,
     group: Option<GroupId>,
     report: Result<RuleTrialReport<'a>, RulesError>,
-) -> Result<(RuleTrialReport<'a>, u32), ApiError> {
+) -> Result<(RuleTrialReport<'a>, u32, Coverage), ApiError> {
     let days = within("days", query.days, WEEKS_DEFAULT * WEEK_DAYS, WEEKS_MAX * WEEK_DAYS)?;
     // A rule may name teams, and older statistics no longer tell which team has pulled an image.
     let days = days.min(limits::IMAGE_DETAILS_KEPT_DAYS);
     let mut report = report?;
 
     let _slot = call.services.usage_reports.take(&call.caller.group).await;
+    let coverage = coverage_of_days(call, days).await;
     let mut weeks = read_weeks(call, Series::Images, PullFilter { group, ..PullFilter::default() }, days).await;
     while let Some(week) = weeks.next().await {
         report.add(week.ok()).await;
     }
-    Ok((report, days))
+    Ok((report, days, coverage))
 }

@@ -9,10 +9,11 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::future::join_all;
 use roadstead_api::{
-    IMAGE_USE_DAYS, Image, ImageCounts, ImageKind, ImageOrder, ImageQuery, ImageStateCount, Images, TagState, v1,
+    DeletedTags, IMAGE_USE_DAYS, Image, ImageCounts, ImageKind, ImageOrder, ImageQuery, ImageStateCount, Images,
+    TagState, v1,
 };
 use roadstead_proto::configuration::Configuration;
-use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
+use roadstead_proto::configuration::registry::{GroupId, RegistryId, UpstreamId};
 use roadstead_proto::configuration::token::Role;
 use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::day::Day;
@@ -25,6 +26,7 @@ use roadstead_proto::records::story::search::{STORIES_FOUND_MAX, StoryQuery};
 use roadstead_proto::time::Timestamp;
 
 use super::adoption::read_weeks;
+use super::deleted_tags::Place;
 use super::storage::for_each_object;
 use crate::adoption::report::AdoptionReport;
 use crate::adoption::weeks::{PullFilter, TeamCache};
@@ -99,13 +101,18 @@ async fn list(call: ReportCall, query: ImageQuery) -> Result<Reply<Images>, ApiE
         ImageOrder::Bytes => Reverse(image.bytes),
         ImageOrder::LastUsed => Reverse(image.last_used().0),
     });
-    let (images, extent) = call.page.cut(images, |(key, image)| Image {
+    let (mut images, extent) = call.page.cut(images, |(key, image)| Image {
         digest: digests.as_ref().and_then(|digests| digests.get(key)).map(ToString::to_string),
         state: states.of(key),
         tags_in_state: states.status_of(key).map_or(0, |status| status.tags),
         refuses_pulls: states.status_of(key).is_some_and(|status| status.refuses_pulls),
         ..shown(&call, &configuration, &listing, key, image)
     });
+    if query.image.is_none() {
+        for image in &mut images {
+            image.deleted_tags = deleted_tags(&call, &listing, image).await?;
+        }
+    }
 
     let similar = if matching.all == 0 { search.and_then(|text| listing.similar(&text)) } else { None };
     let body = Images {
@@ -118,6 +125,21 @@ async fn list(call: ReportCall, query: ImageQuery) -> Result<Reply<Images>, ApiE
         is_complete: !(listing.is_cut || (digests.is_some() && listing.lacks_digests)),
     };
     call.paged(&body, extent)
+}
+
+async fn deleted_tags(
+    call: &ReportCall,
+    listing: &ImageListing,
+    image: &Image,
+) -> Result<Option<DeletedTags>, ApiError> {
+    let snapshot = call.snapshot();
+    let registry = image.registry_id.and_then(|id| snapshot.registries.get(&RegistryId(id)));
+    let (Some(registry), Ok(repository)) = (registry, image.image.parse::<RepositoryName>()) else { return Ok(None) };
+
+    let key = (repository, UpstreamId(image.upstream_id));
+    let (Some(view), Some(pulls)) = (registry.upstream(key.1), listing.pulls.get(&key)) else { return Ok(None) };
+    let place = Place { call, registry, view, repository: &key.0 };
+    Ok(place.deleted_tags(&pulls.tags).await?)
 }
 
 /// The statuses of the tags of each upstream, in the group that owns the upstream.
@@ -241,6 +263,7 @@ pub(super) fn shown(
         state: None,
         tags_in_state: 0,
         refuses_pulls: false,
+        deleted_tags: None,
         last_used_at: image.last_used().into(),
         failed_at: failed_at(call, image).map(Into::into),
         denied: is_denied_by_registries

@@ -82,7 +82,7 @@ fn replaces_now(rule: &AppliedRule) -> bool {
 
 pub async fn show(visit: Visit) -> Result {
     let name = visit.query.text("name");
-    let group = visit.query.parsed("group").unwrap_or(visit.caller.group_id);
+    let group = visit.chosen_group().await?;
     let weeks = chosen_weeks(&visit);
     let adoption = visit.api.call(report(weeks, UsageFormat::Json)).await?;
 

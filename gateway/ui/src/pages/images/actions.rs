@@ -119,16 +119,12 @@ fn purge_question(chosen: &[SelectedImage<'_>], back: &str) -> Question {
     }
 
     let own: u64 = chosen.iter().map(|image| image.stored.bytes.saturating_sub(image.stored.shared_bytes)).sum();
-    let effect = if chosen.iter().any(|image| image.reference.is_some()) {
-        "Layers that other tags or images use are kept.".to_owned()
-    } else if chosen.iter().any(|image| image.stored.shared_bytes > 0) {
-        format!(
-            "This removes all tags of {} from the cache and frees {}. Shared layers are kept.",
-            list(&names),
-            bytes(own)
-        )
+    let shared = if chosen.iter().any(|image| image.stored.shared_bytes > 0) { " Shared layers are kept." } else { "" };
+    let (effect, freed) = if chosen.iter().any(|image| image.reference.is_some()) {
+        ("Layers that other tags or images use are kept.".to_owned(), None)
     } else {
-        format!("This removes all tags of {} from the cache and frees {}.", list(&names), bytes(own))
+        let freed = format!("This frees {}.{shared}", bytes(own));
+        (format!("This removes all tags of {} from the cache.", list(&names)), Some(freed))
     };
 
     let them = if chosen.len() == 1 { "it" } else { "them" };
@@ -137,6 +133,7 @@ fn purge_question(chosen: &[SelectedImage<'_>], back: &str) -> Question {
         format!("{effect} The next pull downloads {them} again from the upstream."),
         back,
     )
+    .with_figures(freed)
 }
 
 fn purge_steps(chosen: &[SelectedImage<'_>]) -> Vec<PreviewStep> {

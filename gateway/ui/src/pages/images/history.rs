@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
 
 use askama::Template;
-use roadstead_api::forecast::{has_inherited_obstacle, obstacle};
+use roadstead_api::forecast::{download_failure, has_inherited_obstacle, obstacle};
 use roadstead_api::{
     CheckResult, CheckState, DecisionKind, Explanation, FullRegistry, GroupName, Pullers, PullersQuery, Rule,
     TagDigest, TagState, v1,
@@ -94,6 +94,9 @@ impl<'a> History<'a> {
     fn status(&self, seen: &TagDigest) -> Badge {
         if seen.is_recalled() {
             return state_badge(TagState::Recalled);
+        }
+        if self.is_served(seen) && download_failure(self.explained).is_some() {
+            return Badge::new(Sign::Bad, "Not available");
         }
         if self.is_served(seen) {
             return state_badge(TagState::Serving);

@@ -5,9 +5,8 @@ use axum::extract::Path;
 use futures::future::join_all;
 use roadstead_api::{
     CheckResult, CheckState, Explanation, ExplanationQuery, FullRegistry, HistoryQuery, ImageDetails,
-    ImageDetailsQuery, ImageTag, Rule, TeamPulls, Time, Usage, v1,
+    ImageDetailsQuery, ImageTag, Rule, TagDigest, TeamPulls, Time, Usage, v1,
 };
-use roadstead_proto::image::name::split_host;
 use roadstead_proto::image_reference::{ImageReference, with_reference};
 
 use super::forecast::{self, Reason};
@@ -199,6 +198,11 @@ async fn choose_registry<'a>(
     registries.find(|registry| wanted.is_none_or(|id| registry.common.id == id)).ok_or_else(PageError::not_found)
 }
 
+/// Whether a pin makes the tag serve an earlier digest than `newest`.
+fn is_rolled_back(explained: &Explanation, newest: &TagDigest, served: &str) -> bool {
+    explained.pin().is_some() && newest.digest != served
+}
+
 fn sign_of(result: &CheckResult) -> Sign {
     status::check_sign(result.state, result.has_passed)
 }
@@ -226,9 +230,11 @@ impl ImagePage<'_> {
         may_pin(self.visit, self.registry.common.group_id, self.named)
     }
 
-    /// The group's own pin of the tag, even if a recall overrules it.
+    /// The group's own pin of the tag, even if it has no effect.
     fn stated_pin(&self) -> Option<&Rule> {
-        self.named.pin().or(self.named.by_rules.overruled_pin.as_ref()).filter(|pin| pin.group.is_none())
+        let by_rules = &self.named.by_rules;
+        let pin = self.named.pin().or(by_rules.overruled_pin.as_ref()).or(by_rules.dormant_pin.as_ref());
+        pin.filter(|pin| pin.group.is_none())
     }
 
     fn has_inherited_recall(&self) -> bool {
@@ -242,13 +248,16 @@ impl ImagePage<'_> {
         Some(pin_address(self.registry.common.id, self.named, digest, self.name))
     }
 
-    /// The label and URL of the link to the recall. It is for the served digest, or else for the newest one. During an
-    /// incident, the served digest is the previous one, which a second responder must not recall by mistake.
+    /// The label and URL of the link to the recall. It is for the served digest, or else for the newest one. After a
+    /// rollback or a recall, the served digest is the last good one, which must not be recalled by mistake.
     fn recall_link(&self) -> Option<(&'static str, String)> {
         let explained = self.named;
         let newest = explained.by_rules.history.first();
         let recall = explained.by_rules.recall.as_ref();
         let (label, digest) = match (status::served(explained), recall) {
+            (Some(digest), _) if let Some(newest) = newest.filter(|seen| is_rolled_back(explained, seen, digest)) => {
+                (if newest.is_recalled() { "View recall" } else { "Recall newest image…" }, newest.digest.as_str())
+            }
             (Some(digest), _) if !self.is_fallback(digest) => ("Recall…", digest),
             (_, Some(recall)) => ("View recall", recall.digest.as_str()),
             (Some(_), None) => return None,
@@ -306,20 +315,9 @@ impl ImagePage<'_> {
         query.with("who", audit::of_team(team)).with("days", 30).link("/ui/audit")
     }
 
-    fn command(&self, start: &str) -> Command {
+    fn command(&self, start: &str, pull_name: &str) -> Command {
         let option = if start.starts_with("podman") && !self.visit.is_secure() { " --tls-verify=false" } else { "" };
-        let (host, prefix) = (self.visit.quoted_host(), &self.registry.pull_prefix);
-        Command::new(format!("{start}{option} {host}/{prefix}/{}", self.name_after_prefix()))
-    }
-
-    /// The name as a client can write it after the registry's prefix, where a port is not valid. The gateway finds the
-    /// port of a host, unless the registry has that host with several ports. The host is left out in that case.
-    fn name_after_prefix(&self) -> String {
-        let Some((authority, path)) = split_host(self.name) else { return self.name.to_owned() };
-        let Some((host, _port)) = authority.split_once(':') else { return self.name.to_owned() };
-
-        let ports = self.registry.mirrors.iter().filter(|other| other.split(':').next() == Some(host)).count();
-        if ports <= 1 && host.contains('.') { format!("{host}/{path}") } else { path.to_owned() }
+        Command::new(format!("{start}{option} {}/{pull_name}", self.visit.quoted_host()))
     }
 
     fn may_change(&self) -> bool {

@@ -7,6 +7,7 @@ use axum::response::{IntoResponse as _, Redirect};
 use roadstead_api::{Image, ImageCounts, ImageKind, ImageOrder, ImageQuery, Images, TagState, v1};
 
 use super::SharedImages;
+use super::forecast::near_time;
 use super::status::{in_state, withheld_sign};
 use crate::components::{Badge, Bar, ImageName, Pager, Sign, State};
 use crate::error::Result;
@@ -192,6 +193,18 @@ fn badge(image: &Image) -> Option<Badge> {
 }
 
 impl ListPage<'_> {
+    /// The badge of a row whose upstream has deleted tags in use.
+    fn deletion(&self, image: &Image) -> Option<Badge> {
+        let deleted = image.deleted_tags.as_ref()?;
+        let tags = counted(deleted.count, "deleted tag");
+        Some(match &deleted.served_until {
+            Some(until) => {
+                Badge::new(Sign::Warn, format!("{tags}, served until {}", near_time(&self.visit.clock, until)))
+            }
+            None => Badge::new(Sign::Bad, format!("{tags}, pulls fail")),
+        })
+    }
+
     fn sorted_by(&self, order: &str) -> String {
         self.visit.query.clone().with("order", order).with("page", "").link(PATH)
     }

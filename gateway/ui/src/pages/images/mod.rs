@@ -8,6 +8,7 @@ mod list;
 mod new_images;
 mod pullers;
 mod recall;
+mod recall_outlook;
 mod shared;
 mod status;
 

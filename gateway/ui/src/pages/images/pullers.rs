@@ -11,10 +11,12 @@ use roadstead_api::{
     DecisionEffects, DecisionKind, DigestDecision, GroupName, Machines, Puller, Pullers, PullersQuery, PullersSubject,
     RepositoryHold, Time, UsageFormat, v1,
 };
+use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::image::name::{split_host, split_tag};
 use roadstead_proto::image_reference::ImageReference;
 
 use super::new_images::NewImageTable;
+use super::recall_outlook::RecallOutlook;
 use super::status::decision_badge;
 use super::{WHO_PATH as PATH, search_address, who_address};
 use crate::components::{Badge, Form, ImageName, Pager, Sign, State};
@@ -56,6 +58,8 @@ struct WhoPage<'a> {
     holds: Vec<RepositoryHold>,
     /// The tags that are pinned to the digest.
     pinned_tags: Vec<String>,
+    /// What a recall would do. `None` unless the page offers one.
+    outlook: Option<RecallOutlook>,
 }
 
 /// Replaces the answer if the API cannot tell which digest or image is meant.
@@ -88,7 +92,16 @@ pub(super) fn repository(visit: &Visit) -> Option<&str> {
     (split_host(name).is_some() && name.parse::<ImageReference>().is_ok()).then_some(name)
 }
 
+/// Whether the page's URL names its group by path. The page and its forms need the ID.
+pub(super) fn has_group_path(visit: &Visit) -> bool {
+    visit.query.has("group") && visit.query.parsed::<u64>("group").is_none()
+}
+
 pub async fn show(visit: Visit) -> Result {
+    if has_group_path(&visit) {
+        let query = visit.query.clone().with("group", visit.chosen_group().await?);
+        return Ok(Redirect::to(&query.link(PATH)).into_response());
+    }
     page(&visit, Form::default(), None).await
 }
 
@@ -141,7 +154,7 @@ pub(super) async fn page(visit: &Visit, form: Form, effects: Option<DecisionEffe
     };
     let pulled_digests = if answer.digest.is_some() { Vec::new() } else { one_per_digest(&answer.pullers) };
     let machines = answer.machines.as_ref().map_or(0, |machines| machines.found.len());
-    let page = WhoPage {
+    let mut page = WhoPage {
         visit,
         title: &title,
         group: searched,
@@ -157,7 +170,14 @@ pub(super) async fn page(visit: &Visit, form: Form, effects: Option<DecisionEffe
         holds: read_holds(visit, effects.as_ref()).await,
         pinned_tags: pinned_tags(visit, answer.digest.as_deref()).await,
         effects,
+        outlook: None,
     };
+    if let Some(digest) = &answer.digest
+        && page.offers_recall()
+    {
+        // A recall for all groups has the same effect as the company's.
+        page.outlook = Some(RecallOutlook::read(visit, searched.unwrap_or(GroupId::COMPANY.0), digest).await);
+    }
     visit.page(&title, &page)
 }
 
@@ -354,6 +374,10 @@ impl WhoPage<'_> {
     /// Whether the page offers to recall or release a digest.
     fn has_form(&self) -> bool {
         self.answer.digest.is_some() && self.visit.is_maintainer()
+    }
+
+    fn offers_recall(&self) -> bool {
+        self.has_form() && self.recall().is_none() && !self.is_release()
     }
 
     fn is_release(&self) -> bool {

@@ -2,12 +2,16 @@
 
 use roadstead_api::{DecisionKind, GroupName, Recall, Release, UndoDecisions, v1};
 
-use super::pullers::{digest, group, page, repository};
+use super::pullers::{digest, group, has_group_path, page, repository};
 use crate::components::Form;
-use crate::error::Result;
+use crate::error::{PageError, Result};
 use crate::visit::Visit;
 
 pub async fn change(visit: Visit) -> Result {
+    if has_group_path(&visit) {
+        return Err(PageError::not_found());
+    }
+
     let digests = Vec::from_iter(digest(&visit));
     let (reason, all_groups) = (visit.form.optional("reason"), visit.form.has("all"));
     let request = match visit.form.text("change") {

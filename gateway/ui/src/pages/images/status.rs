@@ -4,7 +4,8 @@
 //! This module also decides the colour of tags, digests and check results for all pages. Red means that pulls fail.
 
 use roadstead_api::forecast::{
-    availability, complete_images, delay_sentence, is_denied, is_gone, obstacle, recall_sentence,
+    availability, complete_images, delay_sentence, download_failure, is_denied, is_gone, obstacle, pin_caveat,
+    recall_sentence,
 };
 use roadstead_api::{CheckState, DecisionKind, Eligibility, Explanation, Freshness, TagState, Time};
 
@@ -67,11 +68,17 @@ pub fn badge(explained: &Explanation) -> Badge {
     if explained.by_rules.replaces.is_some() {
         return Badge::new(Sign::Dot, "Replaced");
     }
+    if is_gone(explained) {
+        return Badge::new(Sign::Bad, "Not found");
+    }
+    if download_failure(explained).is_some() {
+        return Badge::new(Sign::Bad, "Pulls fail");
+    }
     if explained.pin().is_some() {
         return state_badge(TagState::Pinned);
     }
-    if is_gone(explained) {
-        return Badge::new(Sign::Warn, "Not found");
+    if explained.served_until.is_some() {
+        return Badge::new(Sign::Warn, "Deleted at the upstream");
     }
     if let Some(state) = explained.by_rules.history.first().and_then(|newest| obstacle(explained, newest)) {
         return Badge::new(withheld_sign(state, true), in_state("Newest image", state));
@@ -125,7 +132,10 @@ pub fn summary(explained: &Explanation, clock: &LocalClock) -> String {
         let reason = pin.reason.as_ref().map(|reason| format!(": “{reason}”")).unwrap_or_default();
         let digest = short_id(pin.digest.as_deref().unwrap_or_default());
         let cause = if pin.group.is_some() { "the company has pinned the tag" } else { "the tag is pinned" };
-        sentences.push(format!("Serving {digest} because {cause} to it{reason}."));
+        match pin_caveat(explained) {
+            Some(caveat) => sentences.extend([sentence(&format!("{cause} to {digest}{reason}.")), caveat]),
+            None => sentences.push(format!("Serving {digest} because {cause} to it{reason}.")),
+        }
         sentences.extend(recall);
         return sentences.join(" ");
     }
@@ -135,7 +145,12 @@ pub fn summary(explained: &Explanation, clock: &LocalClock) -> String {
     let first = explained.upstreams.iter().find(|upstream| Some(upstream.id) == explained.asked_first);
     let will_confirm = first.is_some_and(|upstream| upstream.failure.is_none() && !upstream.not_here);
     match digest {
-        Some(digest) if !causes.is_empty() => sentences.push(format!("Serving {digest}.")),
+        _ if let Some(failure) = download_failure(explained) => {
+            sentences.push(format!("Pulls fail, because {failure}"))
+        }
+        Some(digest) if !causes.is_empty() && explained.served_until.is_none() => {
+            sentences.push(format!("Serving {digest}."))
+        }
         Some(digest) if is_complete && explained.freshness == Freshness::Fresh => {
             sentences.push(format!("Serving {digest} from the cache."));
         }

@@ -15,6 +15,8 @@ use crate::format::{self, LocalClock, timestamp};
 use crate::visit::Visit;
 
 const HOUR_MS: u64 = 3_600_000;
+/// The shortest time that the chart covers. A curve needs more than one point.
+const CHART_HOURS_MIN: u64 = 6;
 /// The name of the cookie with the visitor's price per GB of traffic and its currency. The server stores neither.
 const PRICE: &str = "price";
 
@@ -95,17 +97,12 @@ pub fn set_price(visit: &Visit) -> Result {
     Ok(([(SET_COOKIE, cookie)], Redirect::to("/ui/")).into_response())
 }
 
-/// The hourly chart of served and downloaded bytes. It begins with the first traffic. `None` until the traffic spans a
-/// day, because a few hours show no trend.
+/// The hourly chart of served and downloaded bytes. It begins with the first traffic, or earlier if that is very recent.
+/// `None` without traffic.
 fn chart(periods: &[TrafficPeriod], clock: &LocalClock) -> Option<Chart> {
     let hour_of = |period: &TrafficPeriod| timestamp(&period.start).0 / HOUR_MS;
-    let first = hour_of(periods.first()?);
-    let newest = hour_of(periods.last()?);
-    if newest < first + 24 {
-        return None;
-    }
-
-    let last = newest.max(clock.now.0 / HOUR_MS);
+    let last = hour_of(periods.last()?).max(clock.now.0 / HOUR_MS);
+    let first = hour_of(periods.first()?).min(last.saturating_sub(CHART_HOURS_MIN));
     let values = |bytes: fn(&TrafficPeriod) -> u64| {
         let mut values = vec![0.0; (first..=last).count()];
         for period in periods {

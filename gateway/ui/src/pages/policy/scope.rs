@@ -19,7 +19,7 @@ const TABS: [(&str, &str); 4] =
 /// The form suggests that a new check applies after this many days, so that a worker can check the images in use first.
 const CHECK_LEAD_DAYS: u32 = 7;
 
-/// The group that a request is about. The query names it with `group`, or with `in`, the ID of one of its registries.
+/// The group that a request is about. The query names it with `group`, by ID or path, or with `in`, the ID of one of its registries.
 /// The default is the visitor's own group.
 pub struct Scope {
     pub group: Group,
@@ -54,7 +54,7 @@ impl Scope {
     pub async fn of(visit: &Visit) -> Result<Self> {
         let id: u64 = match visit.query.parsed("in") {
             Some(registry) => visit.registry(registry).await?.common.group_id,
-            None => visit.query.parsed("group").unwrap_or(visit.caller.group_id),
+            None => visit.chosen_group().await?,
         };
 
         let groups = visit.groups().await?;
@@ -82,6 +82,11 @@ impl Scope {
 
     pub fn may_change_rule(&self, rule: &Rule) -> bool {
         rule.group.is_none() && if rule.is_inheritable() { self.may_change_all } else { self.may_change }
+    }
+
+    /// The title of a form. It names the group if the visitor could have chosen another one.
+    pub fn title(&self, title: String) -> String {
+        if self.choices.is_empty() { title } else { format!("{title} in “{}”", self.group.path) }
     }
 
     /// The group, as API requests name it.

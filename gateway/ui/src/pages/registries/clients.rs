@@ -1,11 +1,15 @@
 //! The commands and files that set up each client, as in `docs/guides/clients.md` and `docs/guides/ci-fleet.md`.
 
 use askama::Template;
-use roadstead_api::FullRegistry;
+use roadstead_api::{FullRegistry, PullPaths};
 use roadstead_proto::text::shell_word;
 
 use crate::components::{Command, Prose};
+use crate::pages::pull_paths;
 use crate::visit::Visit;
+
+/// The most upstreams for which a pull command is shown. Each upstream's own page has its command too.
+const EXAMPLES_MAX: usize = 5;
 
 #[derive(Template)]
 #[template(path = "registries/clients.html")]
@@ -25,12 +29,17 @@ struct Tab {
 }
 
 impl Clients {
-    pub fn of(visit: &Visit, registry: &FullRegistry) -> Self {
+    pub fn of(visit: &Visit, registry: &FullRegistry, paths: &PullPaths) -> Self {
         let word = visit.quoted_host();
         let base_url = &visit.base_url;
-        let path = registry.pull_prefix.trim_matches('/');
-        let pull = format!("docker pull {word}/{path}/library/alpine:3.20");
-        let login = |client| registry.needs_token.then(|| format!("{client} login {word} --username ci"));
+        let pulls = paths.upstreams.iter().filter_map(|upstream| pull_paths::command(visit, upstream));
+        let mut pulls: Vec<String> = pulls.take(EXAMPLES_MAX).collect();
+        pulls.dedup();
+        if pulls.is_empty() {
+            pulls.push(format!("docker pull {word}/{}/HOST/IMAGE:TAG", registry.pull_prefix));
+        }
+        let pull = &pulls[0];
+        let login = registry.needs_token.then(|| format!("docker login {word} --username ci"));
         let install = |client| install_command(visit, registry, client);
 
         let github = format!(
@@ -43,12 +52,14 @@ impl Clients {
             "kubectl create secret docker-registry roadstead --docker-server={word} --docker-username=ci --docker-password=\"$(cat token)\""
         );
 
-        let tab = |key, label, text: &str, commands: [Option<String>; 2]| Tab {
+        let tab = |key, label, text: &str, commands: Vec<String>| Tab {
             key,
             label,
             text: Prose::new(text),
-            commands: commands.into_iter().flatten().map(Command::new).collect(),
+            commands: commands.into_iter().map(Command::new).collect(),
         };
+        let pull_text = "Put the registry’s address in front of the image’s full name, and leave out any port of the \
+                         upstream. Each upstream’s page has its own command.";
         let install_text = "Save a reader token in a file named `token`, and run this command on each machine. Image \
                             names stay the same. If Roadstead is down or refuses a pull, the machine uses the origin \
                             registry. To make rules and recalls binding, use `--mode enforce`, with which such pulls fail.";
@@ -60,13 +71,13 @@ impl Clients {
              admin must first add GitHub as an identity provider in Settings.";
         let secret_text = "To cover whole nodes, see the containerd tab. For individual pods, create a pull secret.";
         let tabs = vec![
-            tab("docker", "docker", example_advice(registry), [login("docker"), Some(pull)]),
-            tab("runner", "Docker runner", &docker_text, [Some(install("docker")), None]),
-            tab("containerd", "containerd", &all_hosts_text, [Some(install("containerd")), None]),
-            tab("podman", "podman", &podman_text, [Some(install("podman")), None]),
-            tab("gitlab", "GitLab CI", &gitlab_text, [Some(install("docker")), None]),
-            tab("github", "GitHub Actions", github_text, [Some(github), None]),
-            tab("kubernetes", "Kubernetes", secret_text, [Some(secret), None]),
+            tab("docker", "docker", pull_text, login.into_iter().chain(pulls).collect()),
+            tab("runner", "Docker runner", &docker_text, vec![install("docker")]),
+            tab("containerd", "containerd", &all_hosts_text, vec![install("containerd")]),
+            tab("podman", "podman", &podman_text, vec![install("podman")]),
+            tab("gitlab", "GitLab CI", &gitlab_text, vec![install("docker")]),
+            tab("github", "GitHub Actions", github_text, vec![github]),
+            tab("kubernetes", "Kubernetes", secret_text, vec![secret]),
         ];
 
         Self { tabs, note: visit.plain_http_advice().map(Prose::new) }
@@ -80,14 +91,4 @@ pub fn install_command(visit: &Visit, registry: &FullRegistry, client: &str) -> 
         shell_word(&visit.base_url),
         registry.argument()
     )
-}
-
-/// The advice that is shown next to the example pull command. The example pulls `library/alpine:3.20`, which works only
-/// if the registry mirrors Docker Hub.
-fn example_advice(registry: &FullRegistry) -> &'static str {
-    if registry.mirrors.iter().any(|host| host == "docker.io") {
-        "Add the registry’s address in front of any image name."
-    } else {
-        "This registry does not mirror Docker Hub. Replace library/alpine:3.20 with an image from one of its upstreams."
-    }
 }

@@ -5,9 +5,10 @@ use axum::extract::Path;
 use roadstead_api::{FullRegistry, FullRegistryFields, RegistryFields, RegistrySpec, v1};
 
 use super::address;
-use crate::components::{Badge, Form, Question, Sign};
+use crate::components::{Form, Question};
 use crate::error::Result;
 use crate::fields::Fields;
+use crate::pages::pull_paths;
 use crate::visit::Visit;
 
 #[derive(Template)]
@@ -15,6 +16,8 @@ use crate::visit::Visit;
 struct EditRegistry<'a> {
     visit: &'a Visit,
     registry: &'a FullRegistry,
+    /// Says which pulls need a token.
+    access: String,
     form: Form,
 }
 
@@ -30,14 +33,19 @@ fn values(registry: &FullRegistry) -> Fields {
 pub async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
     let registry = visit.changeable_registry(id).await?;
     let form = Form::editing(values(&registry));
-    visit.page("Registry settings", &EditRegistry { visit: &visit, registry: &registry, form })
+    render(&visit, &registry, form).await
+}
+
+async fn render(visit: &Visit, registry: &FullRegistry, form: Form) -> Result {
+    let access = pull_paths::access(&pull_paths::read(visit, registry.common.id).await?);
+    visit.page("Registry settings", &EditRegistry { visit, registry, access, form })
 }
 
 pub async fn save(visit: Visit, Path(id): Path<u64>) -> Result {
     let registry = visit.changeable_registry(id).await?;
     if let Err(error) = update_registry(&visit, &registry).await {
         let form = Form::refused(&visit.form, error)?;
-        return visit.page("Registry settings", &EditRegistry { visit: &visit, registry: &registry, form });
+        return render(&visit, &registry, form).await;
     }
     visit.done(&address(id), "Saved the registry’s settings.")
 }

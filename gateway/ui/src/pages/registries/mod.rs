@@ -18,9 +18,9 @@ use roadstead_proto::time::DAY;
 
 use self::clients::Clients;
 pub(super) use self::clients::install_command;
-use super::rule_form;
 use super::upstream_health::UpstreamHealth;
 use super::upstreams::RuleText;
+use super::{pull_paths, rule_form};
 use crate::components::{Badge, ImageName, Prose, Sign};
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
@@ -127,8 +127,8 @@ async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
     if pulls > 0 {
         remark.push(format!("{} in the last 30 days.", counted(pulls, "pull")));
     }
-    let access = if registry.needs_token { "Pulls require a token." } else { "Anonymous pulls are allowed." };
-    remark.push(access.to_owned());
+    let paths = pull_paths::read(&visit, id).await?;
+    remark.push(pull_paths::access(&paths));
 
     let rule_count = rule_form::rules_in(&visit, registry).await?.len() as u64;
     let filters = filter_rows(&visit, registry, &order).await;
@@ -147,7 +147,7 @@ async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
         order,
         automatic,
         warm_up,
-        clients: Clients::of(&visit, registry),
+        clients: Clients::of(&visit, registry, &paths),
     };
     visit.page(&registry.common.name, &page)
 }

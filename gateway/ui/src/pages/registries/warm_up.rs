@@ -87,6 +87,10 @@ async fn run_action(visit: &Visit, id: u64) -> Result {
                 pulled_days,
                 every_hours: Some(form.parsed("every_hours").unwrap_or(0)),
             };
+            if fields.warm_up.images.is_empty() && pulled_days.is_none() {
+                return Err(PageError::field("images", "enter at least one image, or include recently pulled tags"));
+            }
+
             visit.api.call(v1::SCHEDULE_WARM_UP.id(id).fields(&fields)).await?;
             visit.done(&address(id), "Saved the warm-up schedule.")
         }
@@ -98,8 +102,12 @@ async fn run_action(visit: &Visit, id: u64) -> Result {
 fn requested(form: &Fields) -> Result<WarmUpFields> {
     let mut images = Vec::new();
     for (number, line) in (1..).zip(form.text("images").lines()) {
-        let content = line.split('#').next().unwrap_or_default();
-        for image in without_command(content).split(',').map(str::trim).filter(|image| !image.is_empty()) {
+        let content = line.split('#').next().unwrap_or_default().trim();
+        // A command is passed on whole, because it may name a platform.
+        let is_command = without_command(content) != content;
+        let entries = if is_command { vec![content] } else { content.split(',').map(str::trim).collect() };
+
+        for image in entries.into_iter().filter(|image| !image.is_empty()) {
             if image.parse::<ImageReference>().is_err() {
                 let reason = format!("line {number} is neither an image name nor a command that pulls one image");
                 return Err(PageError::field("images", reason));
@@ -112,6 +120,10 @@ fn requested(form: &Fields) -> Result<WarmUpFields> {
 
 /// Starts the downloads, and returns a page that shows the result of each image as it arrives.
 async fn download_now(visit: &Visit, id: u64, warm_up: WarmUpFields) -> Result {
+    if warm_up.images.is_empty() {
+        return Err(PageError::field("images", "enter at least one image"));
+    }
+
     let lines = visit.api.lines(v1::WARM_UP.id(id).fields(&warm_up)).await?;
     let results = stream::unfold(lines, |mut lines| async move {
         let image: WarmedImage = lines.next().await.ok()??;

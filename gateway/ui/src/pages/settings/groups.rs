@@ -2,7 +2,7 @@
 
 use askama::Template;
 use axum::extract::Path;
-use roadstead_api::{Group, GroupName, GroupSpec, RegistryFields, Token, v1};
+use roadstead_api::{DecisionKind, Group, GroupName, GroupSpec, RegistryFields, Token, v1};
 
 use super::frame::{GROUPS, Headline};
 use super::grant::Groups;
@@ -40,23 +40,30 @@ async fn list(visit: &Visit, form: &Form) -> Result {
     let upstreams = visit.upstreams().await?;
     let tokens: Vec<Token> =
         if visit.is_admin() { visit.list(v1::LIST_TOKENS.unfiltered()).await? } else { Vec::new() };
+    let sign_in_rules = if visit.is_admin() { visit.api.call(v1::LIST_SIGN_IN_RULES).await? } else { Vec::new() };
 
     let rows = Pager::page(GROUPS.path, &visit.query, "groups", list.total);
     let shown = list.rows(&visit.api, rows.range()).await?;
     let all = Groups(list.entries);
-    let groups = shown.iter().map(|group| {
-        let counts = [
+    let mut groups = Vec::new();
+    for group in &shown {
+        let mut parts = counted_parts([
             (registries.iter().filter(|registry| registry.common.group_id == group.id).count(), "registry"),
             (upstreams.iter().filter(|upstream| upstream.common.group_id == group.id).count(), "upstream"),
             (tokens.iter().filter(|token| token.group_id == group.id).count(), "token"),
-        ];
-        let parts = counts.iter().filter(|(count, _)| *count > 0);
-        let parts: Vec<String> = parts.map(|(count, noun)| counted(*count as u64, noun)).collect();
+            (
+                sign_in_rules.iter().filter(|rule| all.path_of(&rule.settings.group_id) == group.path).count(),
+                "sign-in rule",
+            ),
+        ]);
         let may_delete = visit.is_admin() && parts.is_empty() && !all.is_first(&group.id);
+        if may_delete {
+            parts = deleted_with(visit, group.id).await?;
+        }
+
         let is_open = visit.is_admin() || group.id == visit.caller.group_id;
-        GroupRow { group, contents: format::list(&parts), is_open, may_delete }
-    });
-    let groups = groups.collect();
+        groups.push(GroupRow { group, contents: format::list(&parts), is_open, may_delete });
+    }
 
     let headline = Headline::new(
         "Groups",
@@ -65,6 +72,31 @@ async fn list(visit: &Visit, form: &Form) -> Result {
     );
     let page = GroupsPage { visit, headline, groups, rows, form };
     GROUPS.frame(visit).await.form_page(form, &page)
+}
+
+/// Such as `2 teams`, for each count that is not zero.
+fn counted_parts<const N: usize>(counts: [(usize, &str); N]) -> Vec<String> {
+    let present = counts.into_iter().filter(|(count, _)| *count > 0);
+    present.map(|(count, noun)| counted(count as u64, noun)).collect()
+}
+
+/// What does not keep a group from being deleted, and is deleted with it.
+async fn deleted_with(visit: &Visit, id: u64) -> Result<Vec<String>> {
+    let group = || GroupName::Id(id);
+    let teams = visit.api.call(v1::LIST_TEAMS.id(group())).await?.teams;
+    let webhooks = visit.api.call(v1::LIST_WEBHOOKS.id(group())).await?;
+    let rules = visit.api.call(v1::LIST_GROUP_RULES.id(group())).await?;
+    let mut decisions = visit.list(v1::LIST_DECISIONS.id(group())).await?;
+    decisions.retain(|decision| decision.group_id == Some(id) && decision.cause.is_none());
+    let recalls = decisions.iter().filter(|decision| decision.kind == DecisionKind::Recalled).count();
+
+    Ok(counted_parts([
+        (teams.len(), "team"),
+        (webhooks.len(), "webhook"),
+        (rules.len(), "rule"),
+        (recalls, "recall"),
+        (decisions.len() - recalls, "release"),
+    ]))
 }
 
 pub async fn create(visit: Visit) -> Result {
@@ -94,9 +126,14 @@ pub async fn delete(visit: Visit, Path(id): Path<u64>) -> Result {
     visit.check_admin()?;
     let group = visit.api.call(v1::SHOW_GROUP.id(GroupName::Id(id))).await?;
 
+    let mut lost = deleted_with(&visit, id).await?;
+    lost.push("cleanup policy".to_owned());
     let question = Question::new(
         format!("Delete the group “{}”?", group.path),
-        "This also deletes its cleanup policy. You can reuse the path for a new group, which will have a different ID.",
+        format!(
+            "This also deletes its {}. You can reuse the path for a new group, which will have a different ID.",
+            format::list(&lost)
+        ),
         GROUPS.path,
     );
     if let Some(page) = visit.ask(question)? {

@@ -1,4 +1,4 @@
-//! The maintenance page. It shows the last backup, the signing keys and the secret keys, and has buttons that back up
+//! The maintenance page. It shows the backups, the signing keys and the secret keys, and has buttons that back up
 //! the metadata, verify the object store, or collect its garbage.
 
 use askama::Template;
@@ -11,6 +11,9 @@ use crate::error::Result;
 use crate::format::{self, counted};
 use crate::visit::Visit;
 
+/// The number of backups that are shown at first.
+const BACKUPS_SHOWN: usize = 5;
+
 #[derive(Template)]
 #[template(path = "settings/maintenance.html")]
 struct MaintenancePage<'a> {
@@ -18,7 +21,9 @@ struct MaintenancePage<'a> {
     headline: Headline,
     /// `None` if scheduled backups are turned off.
     schedule: Option<Backups>,
-    last_backup: Result<Option<StoredBackup>>,
+    /// The newest first.
+    backups: Result<Vec<StoredBackup>>,
+    backup_rows: Pager,
     secrets: Secrets,
     keys: Result<Vec<SigningKey>>,
     rows: Pager,
@@ -30,10 +35,20 @@ pub async fn show(visit: Visit) -> Result {
     let keys = keys.map(|keys| keys.into_iter().rev().collect::<Vec<_>>());
     let rows = Pager::page(MAINTENANCE.path, &visit.query, "keys", keys.as_ref().map_or(0, Vec::len));
     let schedule = visit.api.call(v1::SHOW_CLUSTER).await?.regions.into_iter().next().and_then(|own| own.backups);
-    let last_backup = visit.api.call(v1::LIST_BACKUPS).await.map(|all| all.into_iter().next());
+    let backups = visit.api.call(v1::LIST_BACKUPS).await;
+    let count = backups.as_ref().map_or(0, Vec::len);
+    let backup_rows = Pager::first(BACKUPS_SHOWN, MAINTENANCE.path, &visit.query, "backups", count);
 
-    let page =
-        MaintenancePage { visit: &visit, headline: headline(&secrets), schedule, last_backup, secrets, keys, rows };
+    let page = MaintenancePage {
+        visit: &visit,
+        headline: headline(&secrets),
+        schedule,
+        backups,
+        backup_rows,
+        secrets,
+        keys,
+        rows,
+    };
     MAINTENANCE.frame(&visit).await.page(&page)
 }
 

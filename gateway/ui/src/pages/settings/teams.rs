@@ -120,7 +120,7 @@ async fn render_form(visit: &Visit, scope: &Scope, mut form: Form, mut members: 
 
     let edited = visit.query.optional("name");
     let headline = Headline::new(
-        edited.as_ref().map_or_else(|| "New team".to_owned(), |name| format!("Team “{name}”")),
+        scope.title(edited.as_ref().map_or_else(|| "New team".to_owned(), |name| format!("Team “{name}”"))),
         "A client gets the rules of every team that lists it exactly, or else those of the team with the most specific \
          pattern. Reports count its pulls under one of its teams, including its earlier pulls.",
     );

@@ -199,10 +199,14 @@ fn value_page(visit: &Visit, frame: Frame<'_>, headline: Headline, value: &str) 
     frame.page(&TokenValuePage { headline, value: Command::new(value), login })
 }
 
-/// Shows a new secret, with the command that uses it: `docker login`, or the one that starts a worker.
+/// Shows a new secret and its expiry, with the command that uses it: `docker login`, or the one that starts a worker.
 fn secret_page(visit: &Visit, frame: Frame<'_>, new: &NewToken, status: &str, detail: &str) -> Result {
     let token = &new.common;
-    let headline = Headline::new(format!("Token “{}”", token.name), format!("{COPY_NOW} {detail}"));
+    let expiry = match &token.expires_at {
+        Some(end) => format!("It expires on {}.", visit.clock.format(timestamp(end), "%-d %B %Y at %H:%M")),
+        None => "It never expires.".to_owned(),
+    };
+    let headline = Headline::new(format!("Token “{}”", token.name), format!("{COPY_NOW} {expiry} {detail}").trim_end());
     let headline = headline.with_badge(Sign::Well, status);
     let Some(check) = &token.check else { return value_page(visit, frame, headline, &new.token) };
 
@@ -239,12 +243,8 @@ async fn create_token(visit: &Visit, group_id: GroupName, role: Role, check: Opt
     };
     let new = visit.api.call(v1::CREATE_TOKEN.fields(&fields)).await?;
 
-    let detail = match &new.common.expires_at {
-        Some(end) => format!("It expires on {}.", visit.clock.format(timestamp(end), "%-d %B %Y at %H:%M")),
-        None => "It never expires.".to_owned(),
-    };
     let frame = TOKENS.frame(visit).await;
-    secret_page(visit, frame, &new, "Created", &detail)
+    secret_page(visit, frame, &new, "Created", "")
 }
 
 pub async fn show_worker_form(visit: Visit) -> Result {
@@ -288,9 +288,12 @@ pub async fn create_login(visit: Visit) -> Result {
 pub async fn revoke(visit: Visit, Path(id): Path<u64>) -> Result {
     let token = visit.api.call(v1::SHOW_TOKEN.id(id)).await?;
 
-    let is_own = visit.caller.token_id == Some(id);
+    let own = if visit.caller.token_id == Some(id) {
+        "You are signed in with this token, so you will need another one to sign in again. "
+    } else {
+        ""
+    };
     let last_use = match &token.last_used_at {
-        _ if is_own => "You are signed in with this token, so you will need another one to sign in again.".to_owned(),
         Some(at) => format!("This token was last used on {}.", visit.clock.format(timestamp(at), "%-d %B %Y at %H:%M")),
         None => "This token has never been used.".to_owned(),
     };
@@ -298,9 +301,10 @@ pub async fn revoke(visit: Visit, Path(id): Path<u64>) -> Result {
     let lockout = token.lockout_warning(&all, visit.clock.now).map(|text| format!("{text} ")).unwrap_or_default();
     let question = Question::new(
         format!("Revoke “{}”?", token.name),
-        format!("{lockout}{last_use} Pulls and API requests that use it will fail. You cannot undo this."),
+        format!("{lockout}{own}Pulls and API requests that use it will fail. You cannot undo this."),
         TOKENS.path,
     )
+    .with_figures(own.is_empty().then_some(last_use))
     .must_type(&token.name);
 
     let request = v1::REVOKE_TOKEN.id(id);
@@ -314,10 +318,13 @@ pub async fn revoke(visit: Visit, Path(id): Path<u64>) -> Result {
 
 pub async fn show_rotation(visit: Visit, Path(id): Path<u64>) -> Result {
     let token = visit.api.call(v1::SHOW_TOKEN.id(id)).await?;
+    let lifetime = if token.expires_at.is_some() { " Its lifetime starts again." } else { "" };
     let headline = Headline::new(
         format!("Token “{}”", token.name),
-        "Rotating gives the token a new secret, and keeps its name, role and team. Both secrets can work for a while, \
-         so that you have time to update your clients.",
+        format!(
+            "Rotating gives the token a new secret, and keeps its name, role and team.{lifetime} Both secrets can work \
+             for a while, so that you have time to update your clients."
+        ),
     );
     let form = Form::new(Fields::of("overlap_seconds", limits::TOKEN_OVERLAP_DEFAULT.as_secs()));
     let issued_at = token.rotated_at.as_ref().unwrap_or(&token.created_at);

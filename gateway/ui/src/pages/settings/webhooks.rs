@@ -160,7 +160,7 @@ async fn render_form(visit: &Visit, scope: &Scope, mut form: Form, mut chosen: V
 
     let edited = visit.query.optional("name");
     let headline = Headline::new(
-        edited.as_ref().map_or_else(|| "New webhook".to_owned(), |name| format!("Webhook “{name}”")),
+        scope.title(edited.as_ref().map_or_else(|| "New webhook".to_owned(), |name| format!("Webhook “{name}”"))),
         "Roadstead posts notices to this URL as signed JSON. Choose teams to send only the notices about their images.",
     );
     let page = WebhookPage { headline, is_new: edited.is_none(), teams, back: scope.link(WEBHOOKS.path), form: &form };
@@ -259,13 +259,11 @@ pub async fn delete(visit: Visit) -> Result {
     let scope = changeable_scope(&visit).await?;
     let Webhook { name, host, pending, .. } = read_named(&visit, &scope).await?;
 
-    let mut consequence = format!("This webhook will stop sending notices to {host}.");
-    if pending > 0 {
-        consequence += &format!(" {} will be discarded.", counted(pending, "undelivered notice"));
-    }
+    let consequence = format!("This webhook will stop sending notices to {host}.");
+    let discarded = (pending > 0).then(|| format!("{} will be discarded.", counted(pending, "undelivered notice")));
 
     let back = scope.link(WEBHOOKS.path);
-    let question = Question::new(format!("Delete webhook “{name}”?"), consequence, &back);
+    let question = Question::new(format!("Delete webhook “{name}”?"), consequence, &back).with_figures(discarded);
     let notice = format!("Deleted webhook “{name}”.");
     let request = v1::DELETE_WEBHOOK.id(scope.id()).fields(&WebhookName { name });
     visit.ask_and_call(question, request, &back, &notice).await

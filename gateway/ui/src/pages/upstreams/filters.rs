@@ -55,8 +55,9 @@ pub async fn add(visit: &Visit, upstream: &FullUpstream) -> Result {
         ..Rule::from(&parsed)
     };
 
-    let consequence = consequence(visit, upstream, &rule).await;
-    let question = Question::new(format!("Add the filter “{rule}”?"), consequence, address(upstream.common.id));
+    let consequence = consequence(upstream, &rule);
+    let question = Question::new(format!("Add the filter “{rule}”?"), consequence, address(upstream.common.id))
+        .with_figures(past_pulls(visit, upstream, &rule).await);
     if let Some(page) = visit.ask(question)? {
         return Ok(page);
     }
@@ -78,28 +79,31 @@ fn at_its_field(error: PageError) -> PageError {
     }
 }
 
-async fn consequence(visit: &Visit, upstream: &FullUpstream, rule: &Rule) -> String {
+/// Says how many past pulls the filter would have refused. `None` if they cannot be read.
+async fn past_pulls(visit: &Visit, upstream: &FullUpstream, rule: &Rule) -> Option<String> {
     let query = RuleTrialQuery { rule: rule.to_string(), days: Some(7) };
-    let trial = visit.api.call(v1::TRY_FILTER.id(upstream.common.id).fields(&query)).await;
+    let trial = visit.api.call(v1::TRY_FILTER.id(upstream.common.id).fields(&query)).await.ok()?;
 
-    let scope = match &trial {
-        Ok(trial) if trial.has_other_groups => "This counts only your group, but other groups also use this upstream. ",
-        _ => "",
+    let refused = match trial.pullers {
+        0 => "not have refused any pulls".to_owned(),
+        _ => format!("have refused {}", counted(trial.pulls, "pull")),
     };
-    let past = match trial {
-        Ok(trial) if trial.pullers == 0 => {
-            "This filter would not have refused any pulls in the last 7 days. ".to_owned()
-        }
-        Ok(trial) => format!("This filter would have refused {} in the last 7 days. ", counted(trial.pulls, "pull")),
-        Err(_) => String::new(),
+    let scope = if trial.has_other_groups {
+        " This counts only your group, but other groups also use this upstream."
+    } else {
+        ""
     };
+    let summary = format!("This filter would {refused} in the last 7 days.{scope}");
+    Some([vec![summary], trial.coverage.gap_sentences()].concat().join(" "))
+}
+
+fn consequence(upstream: &FullUpstream, rule: &Rule) -> String {
     let is_first_allow =
         rule.effect == Effect::Allow && upstream.filters.iter().all(|other| other.effect == Effect::Deny);
     let others = if is_first_allow { " Any image that no filter allows will then be refused." } else { "" };
 
     format!(
-        "{past}{scope}The filter takes effect immediately in every registry that uses “{}”, even for cached \
-         images.{others}",
+        "The filter takes effect immediately in every registry that uses “{}”, even for cached images.{others}",
         upstream.common.name
     )
 }

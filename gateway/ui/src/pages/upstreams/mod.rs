@@ -14,14 +14,15 @@ use axum::response::IntoResponse as _;
 use axum::routing::{get, post};
 use http::StatusCode;
 use roadstead_api::error::ApiErrorCode;
-use roadstead_api::{FullRegistry, FullUpstream, v1};
+use roadstead_api::{FullRegistry, FullUpstream, PullPath, v1};
 
 use self::connection_test::{TestResult, test_saved};
 pub use self::filters::RuleText;
 use self::pull_limit::PullLimitSection;
+use super::pull_paths;
 use super::upstream_health::{UpstreamHealth, UpstreamTable};
 use crate::api::List;
-use crate::components::{Badge, Form, Pager, Prose, Sign};
+use crate::components::{Badge, Command, Form, Pager, Prose, Sign};
 use crate::error::{PageError, Result};
 use crate::format;
 use crate::visit::Visit;
@@ -89,6 +90,8 @@ struct UpstreamPage<'a> {
     test: TestResult,
     filter_form: Form,
     pull_limit: Option<PullLimitSection>,
+    /// How clients pull from the upstream through the first of `registries`.
+    pull_path: Option<PullPath>,
 }
 
 async fn show(visit: Visit, Path(id): Path<u64>) -> Result {
@@ -117,9 +120,27 @@ impl<'a> UpstreamPage<'a> {
             }
         }
 
+        let mut pull_path = None;
+        if let Some((registry, _)) = registries.first() {
+            let paths = pull_paths::read(visit, registry.common.id).await?.upstreams;
+            pull_path = paths.into_iter().find(|path| path.upstream_id == upstream.common.id);
+        }
+
         let pull_limit = PullLimitSection::read(visit, upstream).await;
         let filter_form = Form::default();
-        Ok(Self { visit, upstream, registries, may_change, status, remark, form, test, filter_form, pull_limit })
+        Ok(Self {
+            visit,
+            upstream,
+            registries,
+            may_change,
+            status,
+            remark,
+            form,
+            test,
+            filter_form,
+            pull_limit,
+            pull_path,
+        })
     }
 }
 

@@ -55,14 +55,14 @@ pub async fn purge(visit: Visit, Path(id): Path<u64>) -> Result {
     let query = StorageQuery { group_id: Some(GroupName::Id(upstream.group_id)), group_by: None };
     let storage = visit.api.call(v1::SHOW_STORAGE.fields(&query)).await;
     let used = storage.ok().and_then(|storage| storage.uses.into_iter().find(|used| used.upstream_id == Some(id)));
-    let freed =
-        used.map(|used| format!("This frees {}. ", format::bytes(used.bytes.saturating_sub(used.shared_bytes))));
+    let freed = used.map(|used| format!("This frees {}.", format::bytes(used.bytes.saturating_sub(used.shared_bytes))));
 
     let question = Question::new(
         format!("Purge the cache of “{}”?", upstream.name),
-        format!("{}The images are downloaded again on their next pull.{others}", freed.unwrap_or_default()),
+        format!("The images are downloaded again on their next pull.{others}"),
         address(id),
-    );
+    )
+    .with_figures(freed);
     let notice = format!("Purged the cache of “{}”.", upstream.name);
     visit.ask_and_call(question, v1::PURGE_UPSTREAM.id(id), &address(id), &notice).await
 }

@@ -8,7 +8,7 @@ use roadstead_api::{
 };
 use roadstead_proto::configuration::secret::Secret;
 use roadstead_proto::configuration::token::Role;
-use roadstead_proto::configuration::upstream::STALE_IF_ERROR_DEFAULT;
+use roadstead_proto::configuration::upstream::{STALE_IF_ERROR_DEFAULT, UpstreamUrl};
 use roadstead_proto::time::{DAY, HOUR};
 use serde_json::{Map, Value, json};
 
@@ -146,6 +146,14 @@ pub fn durations(form: &Form, name: &str, zero: &str) -> Vec<(u64, String)> {
     seconds.into_iter().map(|seconds| (seconds, format::span(seconds))).chain([(0, zero.to_owned())]).collect()
 }
 
+/// Whether the server takes both URLs for the same address, as it does if one ends with `/` or `/v2`.
+fn is_same_address(stored: &str, typed: &str) -> bool {
+    match (stored.parse::<UpstreamUrl>(), typed.parse()) {
+        (Ok(stored), Ok(typed)) => stored.is_same_address(&typed),
+        _ => false,
+    }
+}
+
 /// Extracts the URL and credentials from the form. The result is empty if they are unchanged. An empty password field
 /// keeps the stored password, and an empty user name removes the credentials.
 pub fn connection(form: &Fields, stored: Option<&FullUpstream>) -> ConnectionFields {
@@ -155,8 +163,9 @@ pub fn connection(form: &Fields, stored: Option<&FullUpstream>) -> ConnectionFie
     };
 
     let token_host = form.optional("token_host");
-    let has_moved = stored
-        .is_none_or(|stored| stored.common.url != url || (token_host.is_some() && token_host != stored.token_host));
+    let has_moved = stored.is_none_or(|stored| {
+        !is_same_address(&stored.common.url, &url) || (token_host.is_some() && token_host != stored.token_host)
+    });
     // A new password is always sent to the API together with the form's URL. Otherwise, if someone else had changed the
     // URL in the meantime, the password would be stored for the wrong server.
     let url = (form.has("password") || has_moved).then_some(url);

@@ -2,8 +2,6 @@
 
 use std::collections::HashMap;
 
-use roadstead_api::Platform;
-
 pub(super) type Variables = HashMap<String, String>;
 
 /// Limits the substitutions in one text, because variables may refer to each other in a cycle.
@@ -63,21 +61,4 @@ fn split_after_name(text: &str) -> (&str, &str) {
 pub(super) fn assignment(text: &str) -> Option<(String, String)> {
     let (name, value) = text.split(" #").next()?.split_once('=')?;
     Some((name.trim().to_owned(), value.trim().trim_matches(['"', '\'']).to_owned()))
-}
-
-/// Parses a platform as Docker does, which also accepts `arm64` and `linux/aarch64`.
-pub(super) fn parse_platform(text: &str) -> Option<Platform> {
-    let text = text.to_lowercase().replace("x86_64", "amd64");
-    let whole = if text.contains('/') { text } else { format!("linux/{text}") };
-    let Platform { os, architecture, variant } = whole.parse().ok()?;
-
-    let architecture = match architecture.as_str() {
-        "linux" | "windows" => return None,
-        "i386" => "386".to_owned(),
-        "aarch64" => "arm64".to_owned(),
-        _ => architecture,
-    };
-    // Most indexes leave out the only common variant of arm64.
-    let variant = variant.filter(|variant| architecture != "arm64" || variant != "v8");
-    Some(Platform { os, architecture, variant })
 }

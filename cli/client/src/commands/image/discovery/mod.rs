@@ -11,11 +11,11 @@ mod yaml_tree;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::path::Path;
 
-use roadstead_api::WARM_UP_TEXT_MAX;
+use roadstead_api::{Platform, WARM_UP_TEXT_MAX};
 use roadstead_proto::image_reference::{ImageReference, without_command};
 use roadstead_proto::text_file;
 
-use self::mention::{Mention, parse_platform};
+use self::mention::Mention;
 use self::yaml_tree::YamlError;
 
 /// Maximum number of images and errors in one list. It bounds the memory use.
@@ -142,6 +142,10 @@ impl ImageList {
         // If the text is a pull command, only its image is kept: the rest may contain a password, and must not be
         // printed.
         let image = without_command(text).to_owned();
+        let platform = match Platform::of_command(text) {
+            Ok(of_command) => of_command.map(|platform| platform.to_string()).or(platform),
+            Err(error) => return self.unreadable.push((image, format!("the platform in its command {error}"))),
+        };
         match image.parse::<ImageReference>() {
             Ok(_) if image.len() > WARM_UP_TEXT_MAX => self.unreadable.push((image, "it is too long".to_owned())),
             Ok(_) => {
@@ -196,7 +200,7 @@ impl ImageList {
         for mention in mentions {
             match mention {
                 Mention::Image { name, platform: written } => {
-                    let platform = parse_platform(&written).map(|platform| platform.to_string());
+                    let platform = Platform::of_docker(&written).map(|platform| platform.to_string());
                     if platform.is_none() && !written.is_empty() {
                         self.skip(format!("the platform {written} of {name}"), "pass it with --platform OS/ARCH");
                     }

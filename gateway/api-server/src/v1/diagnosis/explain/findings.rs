@@ -93,8 +93,8 @@ impl Findings<'_> {
         with_access.find_map(|at| Some((at.upstream, at.access.as_ref()?)))
     }
 
-    /// Builds the explanation. The caller fills in its fields `image`, `needs_token` and `who_may_pull`, and the failed
-    /// pulls.
+    /// Builds the explanation. The caller fills in its fields `image`, `pull_name`, `needs_token` and `who_may_pull`, and
+    /// the failed pulls.
     pub(super) fn explained(&self, call: &DiagnosisCall, steps: Vec<Step>) -> Explanation {
         let access = self.access();
         let stored_at = if is_in_a_region(&self.content) { access.map(|(upstream, _)| upstream) } else { None };
@@ -111,6 +111,8 @@ impl Findings<'_> {
             None => (api::Freshness::Absent, None, self.foreseen.asks),
         };
         let entry = if self.by_rules.is_pinned { None } else { self.foreseen.copy.as_ref().map(|(_, _, entry)| entry) };
+        let end_of_grace = entry.and_then(|entry| entry.end_of_grace(call.now()));
+        let served_until = end_of_grace.filter(|_| freshness == api::Freshness::Stale);
         let name = match self.source.and_then(|id| self.registry.upstream(id)) {
             Some(view) => view.full_name(self.repository).into(),
             None => self.repository.to_string(),
@@ -122,6 +124,7 @@ impl Findings<'_> {
             repository: self.repository.to_string(),
             name,
             reference: self.reference.to_string(),
+            pull_name: None,
             steps: self.steps(steps, freshness, asked_first),
             by_rules: self.rule_outcome(),
             refused: self.denial().map(ToString::to_string),
@@ -131,6 +134,7 @@ impl Findings<'_> {
             freshness,
             checked_at: entry.map(|entry| entry.checked_at.into()),
             fresh_until: entry.and_then(|entry| self.fresh_until(call, answered_by?, entry, freshness)),
+            served_until: served_until.map(Into::into),
             answered_by: answered_by.map(|id| id.0),
             asked_first: asked_first.map(|id| id.0),
             stored: self.content.location.is_some() && access.is_some(),

@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use roadstead_access::authentication::Principal;
 use roadstead_access::authorization::{self, Candidate, Candidates, Denial, NoCandidate, Permit, Restriction};
+use roadstead_api::forecast::is_denied;
 use roadstead_api::{self as api, Eligibility, Explanation, ExplanationQuery, Rule, v1};
 use roadstead_base::config::AnonymousPull;
 use roadstead_base::telemetry::steps;
@@ -87,7 +88,8 @@ async fn explain(
     let who_may_pull = may_see.then(|| pull.who_may_pull(&configuration, group));
     let mut body = Explanation { image, source, needs_token, who_may_pull, last_failure, ..explained };
     body.by_rules.team_rules = team_rules(view, &body, call.now());
-    add_effects_of_recalls(&call, view, &mut body);
+    body.pull_name = pull_name(view, &body);
+    add_pins_and_holds(&call, view, &mut body).await;
     if may_see && body.upstreams.iter().all(|upstream| !upstream.cached && !upstream.evicted) {
         body.deletion = last_deletion(&call, view, &repository, &reference).await;
     }
@@ -132,18 +134,37 @@ fn team_rules(view: &RegistryView, explained: &Explanation, now: Timestamp) -> V
     found
 }
 
-/// Adds what a recall has done to the requested image besides blocking a digest.
-fn add_effects_of_recalls(call: &DiagnosisCall, view: &RegistryView, explained: &mut Explanation) {
+/// See [`Explanation::pull_name`].
+fn pull_name(view: &RegistryView, explained: &Explanation) -> Option<String> {
+    let image: ImageReference = explained.requested().parse().ok()?;
+    let name = match &image.namespace {
+        Some(_) => authorization::written_name(view, &image.name())?,
+        None => image.repository.clone(),
+    };
+
+    let path = format!("{}/{name}", view.registry.pull_prefix());
+    Some(with_reference(&path, &image.reference_or_latest().to_string()))
+}
+
+/// Adds the hold of the requested image, and a pin that has no effect. The decision about a pull names neither.
+async fn add_pins_and_holds(call: &DiagnosisCall, view: &RegistryView, explained: &mut Explanation) {
     let (name, reference) = explained.replaced().unwrap_or((&explained.name, &explained.reference));
     let Some(name) = served_name(view, name) else { return };
     let rules = view.rules_for(String::new, call.now()).of_image(&name);
-    let pin = reference.parse::<Tag>().ok().and_then(|tag| rules.overruled_pin(&tag));
+    let tag = reference.parse::<Tag>().ok();
     let hold = rules.open_hold();
 
-    explained.by_rules.overruled_pin = pin.map(Rule::from);
+    explained.by_rules.overruled_pin = tag.as_ref().and_then(|tag| rules.overruled_pin(tag)).map(Rule::from);
+    if explained.by_rules.replaces.is_some() || is_denied(explained) {
+        explained.by_rules.dormant_pin = tag.as_ref().and_then(|tag| rules.pin(tag)).map(|pin| Rule::from(pin.rule));
+    }
+
     // A hold that keeps one of this tag's images waiting is no secret to those who pull the tag.
     let is_waiting = explained.by_rules.history.iter().any(|seen| seen.awaits_acceptance);
-    let hold = hold.filter(|hold| is_waiting || holds::is_visible(hold, view.registry.group, call.is_admin()));
+    let group = view.registry.group;
+    let visibility = holds::HoldVisibility::read(call, group, hold.as_slice()).await;
+    let visibility = visibility.unwrap_or_else(|_| holds::HoldVisibility::new(call.is_admin()));
+    let hold = hold.filter(|hold| is_waiting || visibility.includes(hold, group));
     explained.by_rules.is_held = hold.is_some();
     explained.by_rules.is_held_for_all_groups = hold.is_some_and(|hold| rules.binds_others(hold));
 }
