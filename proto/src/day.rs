@@ -3,9 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-use chrono::NaiveDate;
-
 use crate::time::Timestamp;
+use crate::value_text;
 
 /// A day of UTC: days since 1970-01-01.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -36,10 +35,10 @@ impl Day {
     }
 }
 
-/// Formats as `2026-11-27`.
+/// Formats as `2026-11-27`. A day after the year 9999 becomes the last day of that year.
 impl fmt::Display for Day {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        i32::try_from(self.0).ok().and_then(NaiveDate::from_epoch_days).unwrap_or(NaiveDate::MAX).fmt(f)
+        write!(f, "{}", self.start().to_utc().date())
     }
 }
 
@@ -52,14 +51,9 @@ impl FromStr for Day {
     type Err = DayError;
 
     fn from_str(text: &str) -> Result<Self, DayError> {
-        let date: NaiveDate = text.parse().map_err(|_| DayError)?;
-        // chrono also accepts signs, spaces and fewer digits. Only the exact form is allowed here.
-        let is_exact = text.len() == "2026-11-27".len() && date.to_string() == text;
-        if !is_exact {
-            return Err(DayError);
-        }
-
-        u32::try_from(date.to_epoch_days()).map(Self).map_err(|_| DayError)
+        let day = value_text::time(text).map(Self::of).ok_or(DayError)?;
+        // Days are parts of stored names, so each has only one spelling.
+        if day.to_string() == text { Ok(day) } else { Err(DayError) }
     }
 }
 
@@ -80,9 +74,12 @@ mod tests {
             (20_818, "2026-12-31"),
             (20_819, "2027-01-01"),
             (47_541, "2100-03-01"),
+            (2_932_896, "9999-12-31"),
         ] {
             assert_eq!((Day(day).to_string().as_str(), text.parse()), (text, Ok(Day(day))), "{day}");
         }
+        assert_eq!(Day(u32::MAX).to_string(), "9999-12-31");
+
         let last = Day(20_784).after(1).start().before(std::time::Duration::from_millis(1));
         assert_eq!((Day::of(last), Day::of(Day(20_785).start())), (Day(20_784), Day(20_785)));
     }

@@ -46,6 +46,7 @@ pub mod records;
 pub mod text;
 pub mod text_file;
 pub mod time;
+pub mod time_format;
 pub mod trace;
 pub mod value_text;
 pub mod wire;

@@ -3,9 +3,14 @@
 use std::fmt;
 use std::time::Duration;
 
+use jiff::civil::DateTime;
+
 pub const MINUTE: Duration = Duration::from_mins(1);
 pub const HOUR: Duration = Duration::from_hours(1);
 pub const DAY: Duration = Duration::from_hours(24);
+
+/// Calendar arithmetic starts here, and avoids `jiff::Timestamp`, whose range ends a day before the year 9999 does.
+const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
 /// How far the clocks of nodes and gateways may differ. A measured difference also includes the transit time of the
 /// message that carried the timestamp.
@@ -51,6 +56,16 @@ arithmetic!(Timestamp);
 arithmetic!(Monotonic);
 
 impl Timestamp {
+    /// The time at which it is `utc` in UTC. `None` if that is before 1970.
+    pub fn from_utc(utc: DateTime) -> Option<Self> {
+        Duration::try_from(utc.duration_since(EPOCH)).ok().map(|since_epoch| Self(millis(since_epoch)))
+    }
+
+    /// The date and the time of day in UTC. A time after the year 9999 becomes the end of that year.
+    pub fn to_utc(self) -> DateTime {
+        EPOCH.saturating_add(Duration::from_millis(self.0))
+    }
+
     /// The age of a recorded time. `None` if it lies in the future: a clock was wrong, and the age is unknown.
     pub fn age_of(self, recorded: Self) -> Option<Duration> {
         (recorded <= self.after(CLOCK_TOLERANCE)).then(|| self.since(recorded))

@@ -18,7 +18,6 @@
 
 use std::fmt;
 use std::str::FromStr;
-use std::time::{Duration, UNIX_EPOCH};
 
 use object_store::path::Path;
 use roadstead_proto::cache::entry::ObjectKey;
@@ -26,6 +25,7 @@ use roadstead_proto::day::Day;
 use roadstead_proto::epoch::FencingToken;
 use roadstead_proto::image::digest::{Algorithm, Digest, decode_hex};
 use roadstead_proto::time::Timestamp;
+use roadstead_proto::{time_format, value_text};
 
 use crate::blob::PutPart;
 
@@ -336,16 +336,15 @@ impl BackupName {
         let (time, suffix) = text.split_at(text.find('Z')? + 1);
         let kind = BackupKind::ALL.into_iter().find(|kind| kind.suffix() == suffix)?;
 
-        let with_colons = [time.get(..13)?, time.get(13..15)?, time.get(15..)?].join(":");
-        let since_epoch = humantime::parse_rfc3339(&with_colons).ok()?.duration_since(UNIX_EPOCH).ok()?;
-        Some(Self::new(Timestamp(since_epoch.as_secs() * 1000), kind))
+        // Only the spelling that is stored names a backup.
+        let name = Self::new(value_text::time(time)?, kind);
+        (name.to_string() == text).then_some(name)
     }
 }
 
 impl fmt::Display for BackupName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(self.time.0));
-        write!(f, "{}{}", time.to_string().replace(':', ""), self.kind.suffix())
+        write!(f, "{}{}", time_format::rfc3339(self.time).replace(':', ""), self.kind.suffix())
     }
 }
 

@@ -2,6 +2,9 @@
 
 use std::process::Command;
 
+use roadstead_proto::clock::{Clock as _, SystemClock};
+use roadstead_proto::time::MINUTE;
+use roadstead_proto::time_format;
 use roadstead_testkit::documentation::page;
 use roadstead_testkit::{POLL_INTERVAL, Process, Roadstead, TIMEOUT, command, files};
 
@@ -150,8 +153,7 @@ async fn invented_backups_neither_stop_nor_displace_the_real_ones() {
     until("a backup is written", || written() > 0).await;
 
     for minutes in 20..40 {
-        let time = std::time::SystemTime::now() + std::time::Duration::from_secs(minutes * 60);
-        let name = humantime::format_rfc3339_seconds(time).to_string().replace(':', "");
+        let name = time_format::rfc3339(SystemClock.now().after(minutes * MINUTE)).replace(':', "");
         let folder = env.data("blobs/backups").join(name);
         std::fs::create_dir(&folder).unwrap();
         std::fs::write(folder.join("0.last"), "invented").unwrap();

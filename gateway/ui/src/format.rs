@@ -5,7 +5,7 @@ use std::borrow::Borrow;
 use std::time::Duration;
 
 use askama::filters::Safe;
-use chrono::{DateTime, Datelike as _, FixedOffset, NaiveTime};
+use jiff::civil::DateTime;
 use roadstead_api::Time;
 use roadstead_proto::text;
 pub use roadstead_proto::text::{abbreviated, account, count, counted, list, sentence, share, short_id, span};
@@ -66,18 +66,18 @@ impl LocalClock {
         Self { now, zone }
     }
 
-    fn local(&self, at: Timestamp) -> DateTime<FixedOffset> {
+    fn local(&self, at: Timestamp) -> DateTime {
         self.zone.local(at)
     }
 
-    /// Formats with a pattern of `strftime`.
+    /// Formats with a pattern of `strftime` that names no time zone.
     pub fn format(&self, at: Timestamp, pattern: &'static str) -> String {
-        self.local(at).format(pattern).to_string()
+        self.local(at).strftime(pattern).to_string()
     }
 
     /// The start of the day that contains `at`, in the browser's time zone.
     pub fn midnight(&self, at: Timestamp) -> Timestamp {
-        self.zone.timestamp(self.local(at).date_naive().and_time(NaiveTime::MIN))
+        self.zone.timestamp(self.local(at).start_of_day())
     }
 
     /// The time `span` before now, in the form that API queries take.
@@ -125,7 +125,7 @@ impl LocalClock {
     }
 
     fn element(&self, at: Timestamp, text: &str) -> Safe<String> {
-        let title = self.format(at, "%-d %B %Y, %H:%M:%S UTC%:z");
+        let title = self.format(at, "%-d %B %Y, %H:%M:%S UTC") + &self.zone.offset_text(at);
         Safe(format!(r#"<time datetime="{}" title="{title}">{text}</time>"#, Time::from(at)))
     }
 }
@@ -187,6 +187,21 @@ mod tests {
 
         let midnight = clock.midnight(Time::parse("2026-03-29T12:00:00Z").unwrap());
         assert_eq!(Some(midnight), Time::parse("2026-03-28T23:00:00Z"));
+    }
+
+    #[test]
+    fn the_first_and_the_last_time_are_shown_in_any_zone() {
+        for (zone, at, title) in [
+            ("-210", 0, "31 December 1969, 20:30:00 UTC-03:30"),
+            ("0", u64::MAX, "31 December 9999, 23:59:59 UTC+00:00"),
+            ("840", u64::MAX, "31 December 9999, 23:59:59 UTC+14:00"),
+        ] {
+            let clock = LocalClock::new(Timestamp(at), Zone::parse(zone).unwrap());
+
+            let Safe(element) = clock.exact(&Timestamp(at).into());
+            assert!(element.contains(title), "{element}");
+            assert!(clock.midnight(Timestamp(at)) <= Timestamp(at));
+        }
     }
 
     #[test]

@@ -4,14 +4,16 @@
 //! `60~1774746000:120~1792890000:60`. Offsets are in minutes east of UTC, and times in seconds since 1970. The server
 //! thus needs no database of zones, and always agrees with the visitor's own clock.
 
-use chrono::{DateTime, FixedOffset, NaiveDateTime, Offset as _, Utc};
+use jiff::SignedDuration;
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
 use roadstead_proto::time::Timestamp;
 
 /// The default is UTC.
 #[derive(Debug, Clone, Default)]
 pub struct Zone {
     /// Each offset with the time from which it applies, oldest first.
-    offsets: Vec<(Timestamp, FixedOffset)>,
+    offsets: Vec<(Timestamp, Offset)>,
 }
 
 impl Zone {
@@ -20,33 +22,40 @@ impl Zone {
         for part in cookie.split('~') {
             let (seconds, minutes) = part.split_once(':').unwrap_or(("0", part));
             let from = Timestamp(seconds.parse::<u64>().ok()?.checked_mul(1000)?);
-            offsets.push((from, FixedOffset::east_opt(i32::from(minutes.parse::<i16>().ok()?) * 60)?));
+            offsets.push((from, Offset::from_seconds(i32::from(minutes.parse::<i16>().ok()?) * 60).ok()?));
         }
         Some(Self { offsets })
     }
 
-    fn offset_at(&self, at: Timestamp) -> FixedOffset {
-        self.offsets.iter().rfind(|(from, _)| *from <= at).map_or(Utc.fix(), |(_, offset)| *offset)
+    /// How far the clocks of the zone are ahead of UTC at a time.
+    fn offset_at(&self, at: Timestamp) -> SignedDuration {
+        let offset = self.offsets.iter().rfind(|(from, _)| *from <= at).map_or(Offset::UTC, |(_, offset)| *offset);
+        offset.duration_since(Offset::UTC)
     }
 
-    pub fn local(&self, at: Timestamp) -> DateTime<FixedOffset> {
-        let millis = i64::try_from(at.0).unwrap_or_default();
-        DateTime::from_timestamp_millis(millis).unwrap_or_default().with_timezone(&self.offset_at(at))
+    /// What the clocks of the zone show at a time.
+    pub fn local(&self, at: Timestamp) -> DateTime {
+        at.to_utc().saturating_add(self.offset_at(at))
     }
 
     /// When the clocks of the zone show `local`. Within the hour of a change, either offset may be used.
-    pub fn timestamp(&self, local: NaiveDateTime) -> Timestamp {
-        let with_offset = |offset: FixedOffset| {
-            let millis = local.and_utc().timestamp_millis() - i64::from(offset.local_minus_utc()) * 1000;
-            Timestamp(u64::try_from(millis).unwrap_or_default())
-        };
-        let estimate = with_offset(self.offset_at(with_offset(Utc.fix())));
+    pub fn timestamp(&self, local: DateTime) -> Timestamp {
+        let with_offset =
+            |offset: SignedDuration| Timestamp::from_utc(local.saturating_sub(offset)).unwrap_or_default();
+        let estimate = with_offset(self.offset_at(with_offset(SignedDuration::ZERO)));
         with_offset(self.offset_at(estimate))
+    }
+
+    /// The offset at a time as in RFC 3339, such as `+00:00` or `-03:30`.
+    pub fn offset_text(&self, at: Timestamp) -> String {
+        let east = self.offset_at(at).as_mins();
+        let sign = if east < 0 { '-' } else { '+' };
+        format!("{sign}{:02}:{:02}", east.abs() / 60, east.abs() % 60)
     }
 
     /// The name of the offset at a time, such as `UTC`, `UTC+1` or `UTC-3:30`.
     pub fn name_at(&self, at: Timestamp) -> String {
-        let east = self.offset_at(at).local_minus_utc() / 60;
+        let east = self.offset_at(at).as_mins();
         let sign = if east < 0 { '-' } else { '+' };
         match (east.abs() / 60, east.abs() % 60) {
             (0, 0) => "UTC".to_owned(),

@@ -6,13 +6,13 @@ use std::io::Write;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::time::SystemTime;
 
 use anyhow::{Context as _, ensure};
 use roadstead_loadtest::driver::process::{describe_machine, processor_time};
 use roadstead_loadtest::driver::scenario::{BUILT_IN, Load, Scenario};
 use roadstead_loadtest::driver::units::Span;
 use roadstead_loadtest::puller::{ClientKind, ImageName};
+use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::text_file;
 use roadstead_synthetic::registry::{Config, Upstream};
 use tokio_util::sync::CancellationToken;
@@ -317,7 +317,7 @@ async fn test(args: Args, has_begun: &Cell<bool>, stop: &CancellationToken) -> a
     let mut drivers = Drivers::gather(args.access, args.drivers, args.drivers_listen).await?;
 
     has_begun.set(true);
-    let started_at = SystemTime::now();
+    let started_at = SystemClock.now();
     let mut loads: Vec<_> = plan.scenario.loads.iter().map(|load| LoadResult::new(load, &plan.servers)).collect();
     let incomplete = match rounds::play(&plan, &mut drivers, stop, &mut loads).await {
         Err(error) if !loads[0].has_begun() => return Err(error),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use roadstead_proto::value_text;
+use roadstead_proto::{time_format, value_text};
 use serde::{Deserialize, Serialize};
 
 /// The longest duration that a scenario may contain. A longer one is a mistake, and could overflow time arithmetic.
@@ -45,7 +45,7 @@ impl TryFrom<String> for Span {
 
 impl From<Span> for String {
     fn from(span: Span) -> Self {
-        humantime::format_duration(span.0).to_string()
+        time_format::duration_in_parts(span.0)
     }
 }
 

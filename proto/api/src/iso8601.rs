@@ -1,14 +1,11 @@
 //! Formats and parses timestamps in the management API: ISO 8601, UTC, milliseconds.
 
-use std::time::{Duration, UNIX_EPOCH};
-
 use roadstead_proto::time::Timestamp;
-use roadstead_proto::value_text;
+use roadstead_proto::{time_format, value_text};
 
 /// Formats a timestamp: `2026-11-27T21:15:48.123Z`. Times after the year 9999 become its end.
 pub fn format(at: Timestamp) -> String {
-    let at = UNIX_EPOCH + Duration::from_millis(at.min(value_text::LAST_TIME).0);
-    humantime::format_rfc3339_millis(at).to_string()
+    time_format::rfc3339_millis(at)
 }
 
 /// Parses a timestamp of a request parameter. A date without a time means the beginning of that day.

@@ -4,6 +4,7 @@
 use object_store::{ClientConfigKey, ClientOptions};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use roadstead_https::{Certificates, HttpVersion, PemError, client_builder};
+use roadstead_proto::value_text;
 
 /// Returns a client builder that trusts the certificate authorities in `pem` besides those of the system.
 ///
@@ -18,7 +19,7 @@ pub(super) fn builder(pem: Option<&[u8]>, options: &ClientOptions) -> Result<req
         .https_only(option(ClientConfigKey::AllowHttp) != "true")
         .dns_resolver(RandomFirstAddress)
         .user_agent(concat!("roadstead/", env!("CARGO_PKG_VERSION")));
-    Ok(match humantime::parse_duration(&option(ClientConfigKey::ConnectTimeout)) {
+    Ok(match value_text::duration(&option(ClientConfigKey::ConnectTimeout)) {
         Ok(timeout) => builder.connect_timeout(timeout),
         Err(_) => builder,
     })

@@ -56,6 +56,7 @@ fn parse(meta: &ObjectMeta) -> Option<ListedObject> {
     Some(ListedObject { key, part, size: meta.size, modified: modified(meta) })
 }
 
+/// When the object was written, or zero if the store gives a time before 1970.
 pub(super) fn modified(meta: &ObjectMeta) -> Timestamp {
     Timestamp(u64::try_from(meta.last_modified.timestamp_millis()).unwrap_or(0))
 }

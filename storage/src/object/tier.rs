@@ -152,8 +152,8 @@ impl BlobStore for ObjectTier {
 
         self.probe().await?;
         let probe = self.inner.store.head(&paths::PROBE.into()).await;
-        let written_at = probe.map_err(failed_to(Operation::Probe))?.last_modified;
-        Ok(u64::try_from(written_at.timestamp_millis()).ok().map(Timestamp))
+        let written_at = list::modified(&probe.map_err(failed_to(Operation::Probe))?);
+        Ok((written_at > Timestamp(0)).then_some(written_at))
     }
 
     async fn presign(&self, key: &ObjectKey, ttl: Duration) -> Result<Option<SignedUrl>> {

@@ -2,9 +2,9 @@
 
 use std::io;
 use std::sync::Mutex;
-use std::time::{Duration, UNIX_EPOCH};
 
 use http::Request;
+use jiff::{SignedDuration, Timestamp};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
@@ -89,13 +89,11 @@ async fn play_rounds(
     let path = "v4/groups/default/-/virtual_registries/container/registries";
     let created = run.call("POST", path, json!({ "name": REGISTRIES[0] })).await?;
     // Rules have dates in whole seconds of the cluster's clock.
-    let created_at =
-        humantime::parse_rfc3339(created["created_at"].as_str().unwrap_or_default()).map_err(io::Error::other)?;
-    let since_1970 = created_at.duration_since(UNIX_EPOCH).map_err(io::Error::other)?;
-    let start = env.now() - since_1970.as_secs_f64().fract() + 1.0;
+    let created_at: Timestamp = created["created_at"].as_str().unwrap_or_default().parse().map_err(io::Error::other)?;
+    let start = env.now() - created_at.as_duration().as_secs_f64().fract() + 1.0;
     let time = |at: Seconds| {
-        let seconds = Duration::from_secs(since_1970.as_secs() + 1) + Duration::from_secs_f64((at - start).round());
-        humantime::format_rfc3339_seconds(UNIX_EPOCH + seconds).to_string()
+        let seconds = created_at.as_second() + 1 + (at - start).round() as i64;
+        (Timestamp::UNIX_EPOCH + SignedDuration::from_secs(seconds)).to_string()
     };
     let second = run.call("POST", path, json!({ "name": REGISTRIES[1] })).await?;
     let fields = json!({ "name": "ruled", "url": url, "stands_for": HOST, "host_only": false, "ttl_seconds": 1 });

@@ -4,7 +4,8 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use roadstead_proto::value_text;
+use roadstead_proto::time::HOUR;
+use roadstead_proto::{time_format, value_text};
 
 /// A duration: `30s`, `5m`, `24h`, `7d`, `1h 30m`, or `0`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,14 +25,10 @@ impl fmt::Display for DurationText {
     /// Formats the duration as a whole number of hours if possible, else of minutes, else of seconds. One day is `24h`,
     /// because the documented defaults are written that way.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let millis = self.0.as_millis();
-        for (unit, name) in [(3_600_000, "h"), (60_000, "m"), (1000, "s")] {
-            if millis > 0 && millis.is_multiple_of(unit) {
-                return write!(f, "{}{name}", millis / unit);
-            }
+        if self.0.as_millis() == 0 {
+            return f.write_str("0");
         }
-
-        if millis == 0 { f.write_str("0") } else { write!(f, "{millis}ms") }
+        f.write_str(&time_format::duration_in_one_unit(self.0, HOUR))
     }
 }
 

@@ -65,6 +65,19 @@ async fn a_cleanup_is_set_changed_and_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_cleanup_period_below_one_day_is_refused() {
+    let console = Console::new().await;
+    for options in ["--unused-for 6m", "--unused-for 0", "--unused-for 30d --every 1h"] {
+        let refusal = console.fails(64, &words(&format!("cache cleanup-policy update {options}")));
+        assert!(refusal.contains("is less than one day"), "{options}: {refusal}");
+    }
+    assert!(console.does(&words("cache cleanup-policy show")).contains("until the storage is full"));
+
+    let advised = console.does(&words("cache cleanup-policy update --unused-for 6months"));
+    assert!(advised.contains("pulled for 183 days"), "{advised}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_backup_on_request_has_the_newest_change() {
     let console = Console::new().await;
     console.does(&words("registry create newest"));

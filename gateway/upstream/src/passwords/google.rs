@@ -2,13 +2,14 @@
 //! signs a token with it. Otherwise the token of the machine or pod is fetched from Google's metadata server. To act as
 //! another service account, that token is then exchanged by `generateAccessToken`.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use http::Request;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use object_store::gcp::GoogleCloudStorageBuilder;
 use roadstead_base::config::variable;
 use roadstead_proto::configuration::secret::Secret;
+use roadstead_proto::value_text;
 
 use super::cloud_api::{CloudApi, Login, RenewalResult, string_field, with_body};
 
@@ -43,10 +44,8 @@ async fn impersonate(api: &CloudApi, token: &str, account: &str) -> Result<(Stri
     let body = r#"{"scope":["https://www.googleapis.com/auth/cloud-platform"]}"#;
     let response = api.json(with_body(head, body.to_owned())?).await?;
 
-    let end = humantime::parse_rfc3339(string_field(&response, "expireTime")?)
-        .ok()
-        .and_then(|end| end.duration_since(UNIX_EPOCH).ok());
-    let lifetime = api.lifetime(end.map(|end| end.as_secs_f64()), USUAL_LIFETIME);
+    let end = value_text::time(string_field(&response, "expireTime")?);
+    let lifetime = api.lifetime(end.map(|end| end.0 as f64 / 1000.0), USUAL_LIFETIME);
     Ok((string_field(&response, "accessToken")?.to_owned(), lifetime))
 }
 

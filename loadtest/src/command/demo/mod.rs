@@ -12,12 +12,13 @@ mod upstreams;
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::time::SystemTime;
 
 use anyhow::{Context as _, bail};
 use roadstead_loadtest::puller::Access;
+use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::text::shell_word;
 use roadstead_proto::time::DAY;
+use roadstead_proto::time_format;
 use roadstead_synthetic::registry::Profile;
 use serde::Deserialize;
 use serde_json::Value;
@@ -156,7 +157,7 @@ async fn publish_updates(roadstead: &LocalRoadstead, upstreams: &Upstreams, flee
 async fn roll_back(roadstead: &LocalRoadstead) -> anyhow::Result<()> {
     let node = NODE.most_popular();
     let reason = "the latest build breaks the storefront's tests";
-    let until = humantime::format_rfc3339_seconds(SystemTime::now() + 30 * DAY);
+    let until = time_format::rfc3339(SystemClock.now().after(30 * DAY));
     let pin = format!(r#"image pin {} {} --reason "{reason}" --until {until}"#, node.name(), build(&node, 0).digest());
     roadstead.run(&pin).await.map(drop)
 }

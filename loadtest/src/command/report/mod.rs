@@ -8,11 +8,13 @@ mod title;
 mod verdict;
 
 use std::fmt;
-use std::time::SystemTime;
 
 use askama::Template;
 pub(super) use results::{Cost, LoadResult};
 use roadstead_loadtest::driver::scenario::Scenario;
+use roadstead_proto::clock::{Clock as _, SystemClock};
+use roadstead_proto::time::Timestamp;
+use roadstead_proto::time_format;
 use serde::Serialize;
 
 #[derive(Debug, Serialize, Template)]
@@ -44,14 +46,13 @@ pub(super) struct Setup {
 
 impl Setup {
     pub(super) fn new(
-        started_at: SystemTime,
+        started_at: Timestamp,
         rounds: u32,
         servers: Vec<String>,
         drivers: Vec<String>,
         scenario: String,
     ) -> Self {
-        let [started_at, ended_at] =
-            [started_at, SystemTime::now()].map(|time| humantime::format_rfc3339_seconds(time).to_string());
+        let [started_at, ended_at] = [started_at, SystemClock.now()].map(time_format::rfc3339);
 
         let mut command = "roadstead-loadtest".to_owned();
         for argument in std::env::args().skip(1) {

@@ -12,14 +12,15 @@
 
 use std::fmt;
 use std::str::FromStr;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use super::definition::{Effect, Rule, RuleFields};
 use crate::configuration::check_name::CheckName;
 use crate::configuration::team::TeamPattern;
 use crate::day::Day;
 use crate::image::name::split_tag;
-use crate::time::Timestamp;
+use crate::time::{DAY, Timestamp};
+use crate::time_format;
 
 /// The text is not a [`Rule`]. The error message is meant to follow the invalid text in a sentence.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -49,22 +50,16 @@ fn form(effect: Effect) -> &'static str {
 
 /// Formats a time as `2027-01-15` if it is midnight, and otherwise as `2027-01-15T08:00:00Z`, rounded up to a second.
 pub fn time_text(at: Timestamp) -> String {
-    // The last time that RFC 3339 can express.
-    const LAST_SECOND: u64 = 253_402_300_799;
     if Day::of(at).start() == at {
         return Day::of(at).to_string();
     }
 
-    let seconds = Duration::from_secs(at.0.div_ceil(1000).min(LAST_SECOND));
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + seconds).to_string()
+    time_format::rfc3339(at.after(Duration::from_millis(999)))
 }
 
 /// Formats a duration in the largest unit that divides it exactly: `3d`, `36h`.
 pub fn duration_text(duration: Duration) -> String {
-    let seconds = duration.as_secs();
-    let mut units = [(24 * 3600, 'd'), (3600, 'h'), (60, 'm')].into_iter();
-    let (length, unit) = units.find(|(length, _)| seconds.is_multiple_of(*length)).unwrap_or((1, 's'));
-    format!("{}{unit}", seconds / length)
+    time_format::duration_in_one_unit(duration, DAY)
 }
 
 impl fmt::Display for Rule {

@@ -22,12 +22,12 @@ pub enum Command {
     /// Set the cleanup policy
     #[command(alias = "create")]
     Update {
-        /// Delete images that have not been pulled for this long, such as 30d
-        #[arg(long, value_name = "DURATION")]
-        unused_for: DurationText,
+        /// Delete images that have not been pulled for this long, such as 30d; at least one day
+        #[arg(long, value_name = "DURATION", value_parser = days)]
+        unused_for: i64,
         /// How often the cleanup runs: 1d, 7d, 14d, 30d or 90d [default: unchanged, or 7d]
-        #[arg(long, value_name = "DURATION")]
-        every: Option<DurationText>,
+        #[arg(long, value_name = "DURATION", value_parser = days)]
+        every: Option<i64>,
         #[command(flatten)]
         scope: Scope,
     },
@@ -55,8 +55,8 @@ pub async fn run(api: &Api, command: Command) -> Result {
         Command::Update { unused_for, every, .. } => {
             let fields = CleanupPolicySpec {
                 enabled: Some(true),
-                keep_n_days_after_download: Some(days(unused_for)),
-                cadence: every.map(days),
+                keep_n_days_after_download: Some(unused_for),
+                cadence: every,
                 ..CleanupPolicySpec::default()
             };
             let endpoint = if stored.is_some() { v1::UPDATE_CLEANUP_POLICY } else { v1::CREATE_CLEANUP_POLICY };
@@ -72,8 +72,13 @@ pub async fn run(api: &Api, command: Command) -> Result {
     Ok(policy.map_or_else(|| CommandOutput::new(OFF, Value::Null), output))
 }
 
-fn days(span: DurationText) -> i64 {
-    i64::try_from(span.0.as_secs().div_ceil(DAY.as_secs())).unwrap_or(i64::MAX)
+/// Parses a duration as the number of days that the server stores. It is rounded up, so that no image is deleted early.
+fn days(text: &str) -> Result<i64, String> {
+    let DurationText(duration) = text.parse()?;
+    if duration < DAY {
+        return Err(format!("`{text}` is less than one day; write days or months, such as 30d or 6months"));
+    }
+    Ok(i64::try_from(duration.as_secs().div_ceil(DAY.as_secs())).unwrap_or(i64::MAX))
 }
 
 fn output(policy: Received<CleanupPolicy>) -> CommandOutput {

@@ -15,6 +15,7 @@ use roadstead_api::{CheckReport, CheckTask, ReportedFinding};
 use roadstead_cli_common::connection::TOKEN_VARIABLE;
 use roadstead_proto::records::checks::{FINDINGS_MAX, Finding, OUTPUT_MAX, sort_findings};
 use roadstead_proto::text::counted;
+use roadstead_proto::time_format::duration_in_parts;
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::json;
 use tokio::sync::oneshot;
@@ -120,9 +121,7 @@ impl Program<'_> {
         let is_silent = messages.trim_ascii().is_empty();
         let (has_passed, conclusion) = match (status, &findings) {
             _ if is_flood => (false, format!("the program was killed, because it printed {} MiB", STREAM_MAX >> 20)),
-            (Err(_), _) => {
-                (false, format!("the program was killed after {}", humantime::format_duration(self.timeout)))
-            }
+            (Err(_), _) => (false, format!("the program was killed after {}", duration_in_parts(self.timeout))),
             (Ok(status), findings) => match (status??, findings) {
                 (status, Some(Err(error))) if status.success() => {
                     (false, format!("the program's output is not valid SARIF: {error}"))

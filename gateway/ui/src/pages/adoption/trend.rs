@@ -1,7 +1,7 @@
 //! The chart of the weekly share of pulls that use hardened images.
 
-use chrono::NaiveDate;
 use roadstead_api::{Adoption, AdoptionCounts, AdoptionWeek};
+use roadstead_proto::value_text;
 
 use crate::components::{Chart, Series};
 use crate::format::{percent, share};
@@ -46,9 +46,9 @@ pub fn chart(adoption: &Adoption) -> Option<Chart> {
 
 /// Formats a date of the adoption report. These dates are in UTC, and are not converted to the browser's time zone.
 fn day(date: &str, pattern: &str) -> String {
-    match date.parse::<NaiveDate>() {
-        Ok(parsed) => parsed.format(pattern).to_string(),
-        Err(_) => date.to_owned(),
+    match value_text::time(date) {
+        Some(start) => start.to_utc().strftime(pattern).to_string(),
+        None => date.to_owned(),
     }
 }
 

@@ -1,8 +1,8 @@
 //! The period that the audit log page shows.
 
-use chrono::{NaiveDate, NaiveDateTime, NaiveTime};
-use roadstead_api::Time;
+use jiff::civil::DateTime;
 use roadstead_proto::time::{DAY, Timestamp};
+use roadstead_proto::value_text::{self, WrittenTime};
 
 use crate::error::{PageError, Result};
 use crate::fields::Fields;
@@ -46,22 +46,24 @@ impl Period {
     }
 }
 
-/// Parses a time in UTC, or a time or a day in the browser's zone. As the end of a period, a day is included.
+/// Parses a time with an offset, or a time or a day in the browser's zone. As the end of a period, a day is included.
 fn time(query: &Fields, name: &'static str, clock: &LocalClock) -> Result<Option<Timestamp>> {
     let Some(text) = query.optional(name) else { return Ok(None) };
 
-    let parsed = if text.ends_with('Z') {
-        Time::parse(&text)
-    } else {
-        let day = text.parse::<NaiveDate>().ok().and_then(|day| if name == "to" { day.succ_opt() } else { Some(day) });
-        let local = NaiveDateTime::parse_from_str(&text, FIELD).or_else(|_| text.parse()).ok();
-        local.or(day.map(|day| day.and_time(NaiveTime::MIN))).map(|local| clock.zone.timestamp(local))
+    let local = match value_text::written_time(&text) {
+        Some(WrittenTime::Exact(at)) => return Ok(Some(at)),
+        Some(WrittenTime::Local(local)) => local,
+        Some(WrittenTime::Date(date)) if name == "to" => DateTime::from(date).saturating_add(DAY),
+        Some(WrittenTime::Date(date)) => date.into(),
+        None => return Err(PageError::field(name, "must be a date and a time")),
     };
-    parsed.map(Some).ok_or_else(|| PageError::field(name, "must be a date and a time"))
+    Ok(Some(clock.zone.timestamp(local)))
 }
 
 #[cfg(test)]
 mod tests {
+    use roadstead_api::Time;
+
     use super::*;
     use crate::zone::Zone;
 
@@ -73,6 +75,7 @@ mod tests {
             ("from=2026-10-01&to=2026-10-31", "2026-09-30T22:00:00Z", Some("2026-10-31T23:00:00Z"), "2026-10-01T00:00"),
             ("from=2026-12-01T08:30", "2026-12-01T07:30:00Z", None, "2026-12-01T08:30"),
             ("from=2026-12-01T08:30:00Z", "2026-12-01T08:30:00Z", None, "2026-12-01T09:30"),
+            ("from=2026-12-01T08:30-02:00", "2026-12-01T10:30:00Z", None, "2026-12-01T11:30"),
         ] {
             let period = Period::of(&Fields::parse(query.as_bytes()), &clock).ok().unwrap();
 
