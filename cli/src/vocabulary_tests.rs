@@ -19,8 +19,8 @@ const RETIRED: [(&str, &str); 7] = [
 /// The terms of other products, and a field of the stored audit records.
 const ALLOWED: [&str; 3] = ["service principal", "node pool", "`principal"];
 
-/// The pages that need the names of the code, of the API or of earlier releases.
-const EXEMPT: [&str; 3] = ["developers/", "reference/endpoints", "running/backup-and-upgrade"];
+/// The pages that need the names of the code or of earlier releases.
+const EXEMPT: [&str; 2] = ["developers/", "running/backup-and-upgrade"];
 
 fn retired_terms(place: &str, text: &str) -> Vec<String> {
     let text = ALLOWED.iter().fold(text.to_lowercase(), |text, allowed| text.replace(allowed, ""));

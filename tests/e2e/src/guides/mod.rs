@@ -38,6 +38,7 @@ async fn the_production_server_serves_only_clients_with_a_token() {
     sandbox.run(&page("running/one-server").block_after("<!-- commands: pull -->").commands().join("\n"));
     assert!(follow(sandbox, &page("running/one-server").chapter("5. Add your upstreams")).contains("public.ecr.aws"));
     installation.follow("reference/api");
+    assert!(installation.follow("reference/endpoints").contains("next_cursor"));
     assert!(installation.follow("reference/audit").contains("laptop"));
 
     // This comes last, because the page also rotates the admin token.
