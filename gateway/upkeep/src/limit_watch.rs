@@ -13,6 +13,7 @@ use roadstead_cache::cluster::session::Session;
 use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::configuration::upstream::AutomaticLimits;
 use roadstead_proto::limits;
 use roadstead_proto::metadata::query::{AllowancesQuery, Consistency};
 use roadstead_proto::metadata::{MetaError, MetaStore, MetaStoreExt as _};
@@ -33,9 +34,12 @@ const WARN_EVERY: Duration = Duration::from_hours(1);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Limit {
     AuditLog,
+    AutomaticUpstreams,
     CacheEntries,
+    ClientAutomaticUpstreams,
     Configuration,
     Digests,
+    GroupAutomaticUpstreams,
     GroupConfiguration,
     IdentityProviders,
     NodeVolume,
@@ -50,11 +54,14 @@ pub enum Limit {
 }
 
 impl Limit {
-    const ALL: [Self; 15] = [
+    const ALL: [Self; 18] = [
         Self::AuditLog,
+        Self::AutomaticUpstreams,
         Self::CacheEntries,
+        Self::ClientAutomaticUpstreams,
         Self::Configuration,
         Self::Digests,
+        Self::GroupAutomaticUpstreams,
         Self::GroupConfiguration,
         Self::IdentityProviders,
         Self::NodeVolume,
@@ -72,9 +79,12 @@ impl Limit {
     pub fn label(self) -> &'static str {
         match self {
             Self::AuditLog => "audit_log",
+            Self::AutomaticUpstreams => "automatic_upstreams",
             Self::CacheEntries => "cache_entries",
+            Self::ClientAutomaticUpstreams => "client_automatic_upstreams",
             Self::Configuration => "configuration",
             Self::Digests => "digests",
+            Self::GroupAutomaticUpstreams => "group_automatic_upstreams",
             Self::GroupConfiguration => "group_configuration",
             Self::IdentityProviders => "identity_providers",
             Self::NodeVolume => "node_volume",
@@ -267,6 +277,29 @@ pub fn count_objects(snapshot: &Snapshot, settings: &Limits) -> Vec<Reading> {
         ] {
             readings.push(Reading::of_count(limit, Some(group.id), used, max));
         }
+    }
+
+    readings.extend(count_automatic_upstreams(snapshot));
+    readings
+}
+
+/// Of a group's clients, only the one that has caused the most upstreams gets a reading.
+fn count_automatic_upstreams(snapshot: &Snapshot) -> Vec<Reading> {
+    let mut counts: HashMap<GroupId, HashMap<&str, usize>> = HashMap::new();
+    for view in snapshot.owned_upstreams.values() {
+        if let Some(client) = &view.upstream.settings.created_for {
+            *counts.entry(view.upstream.group).or_default().entry(client).or_default() += 1;
+        }
+    }
+
+    let AutomaticLimits { per_client, per_group, total } = AutomaticLimits::DEFAULT;
+    let of_all = counts.values().flat_map(HashMap::values).sum();
+    let mut readings = vec![Reading::of_count(Limit::AutomaticUpstreams, None, of_all, total)];
+    for (group, by_client) in counts {
+        let of_group = by_client.values().sum();
+        let of_client = by_client.into_values().max().unwrap_or(0);
+        readings.push(Reading::of_count(Limit::GroupAutomaticUpstreams, Some(group), of_group, per_group));
+        readings.push(Reading::of_count(Limit::ClientAutomaticUpstreams, Some(group), of_client, per_client));
     }
     readings
 }

@@ -247,6 +247,19 @@ pub struct StatisticsRow {
     pub is_withdrawn: bool,
 }
 
+impl StatisticsRow {
+    /// The `rule` of a row in the series of refused images that counts direct pulls from `host`. Such a row has no upstream
+    /// that would tell the host.
+    pub fn rule_of_direct_pulls(host: &str) -> String {
+        format!("{DIRECT_PULL} {host}")
+    }
+
+    /// The inverse of [`Self::rule_of_direct_pulls`].
+    pub fn host_of_direct_pulls(&self) -> Option<&str> {
+        self.rule.as_deref()?.strip_prefix(DIRECT_PULL)?.strip_prefix(' ')
+    }
+}
+
 /// Sums the half hours of a series that overlap a time span. A day whose half hours are not stored counts as a whole.
 ///
 /// Each `by_` field groups the sums by a label, like `GROUP BY` in SQL. Sums are always grouped by rule.

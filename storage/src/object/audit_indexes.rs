@@ -12,7 +12,7 @@ use roadstead_proto::day::Day;
 use super::error::{failed_to, ignore_missing};
 use super::handle::ObjectStoreState;
 use super::local_store::{blocking, stalled};
-use crate::error::{Operation, Result};
+use crate::error::{Operation, Result, StorageError};
 use crate::paths::{self, IndexName, IndexPart};
 
 /// An index as it was listed. Some of its files may be missing.
@@ -24,8 +24,9 @@ pub struct StoredIndex {
 }
 
 impl StoredIndex {
+    /// Whether it has all its files, and its seal is not [broken](AuditIndexes::discard).
     pub fn is_complete(&self) -> bool {
-        self.sizes.len() == IndexPart::ALL.len()
+        self.sizes.len() == IndexPart::ALL.len() && self.sizes.get(&IndexPart::Seal) == Some(&0)
     }
 }
 
@@ -83,5 +84,14 @@ impl AuditIndexes {
             ignore_missing(removed).map_err(failed_to(Operation::Delete))?;
         }
         Ok(())
+    }
+
+    /// Makes sure that an index is never used again. If the store refuses to delete it, its seal is broken instead, by
+    /// giving that file a content.
+    pub async fn discard(&self, name: IndexName) -> Result<()> {
+        match self.delete(name).await {
+            Err(StorageError::Rejected { .. }) => self.put(name, IndexPart::Seal, Bytes::from_static(b"broken")).await,
+            deleted => deleted,
+        }
     }
 }

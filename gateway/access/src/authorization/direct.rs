@@ -12,7 +12,7 @@ use roadstead_proto::configuration::rule::{Effect, GroupRule};
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::{Reference, RepositoryName};
 use roadstead_proto::image::namespace::{HUB, Namespace};
-use roadstead_proto::policy::{DirectObstacle, ImageRules};
+use roadstead_proto::policy::{ClientRules, DirectObstacle, ImageRules};
 use roadstead_proto::time::Timestamp;
 use url::Url;
 
@@ -96,6 +96,12 @@ impl DirectRequest {
         ImageRequest { host: Some(host), is_to_mirror: true, repository, reference: Some(reference) }
     }
 
+    /// The same request to the default port of its host. `None` if it names no other port.
+    fn without_port(&self) -> Option<Self> {
+        let host: Namespace = self.host.without_port().parse().ok()?;
+        (host != self.host).then(|| Self { host, ..self.clone() })
+    }
+
     /// Whether the request may be for a name that belongs to `host`. Engines send a name without a host as Docker Hub's.
     fn may_mean(&self, host: &str) -> bool {
         [host, HUB].contains(&self.host.as_str())
@@ -118,12 +124,13 @@ pub fn decide(
     let registry = access.registry;
     let upstreams = upstreams_of(registry, request);
     let client_rules = registry.policy.for_client(&registry.registry.name, || access.client(), now);
-    // The client is sent to the host that it has named, whose images an upstream may know under another.
-    let names = upstreams.iter().map(|(view, repository)| view.full_name(repository)).chain([request.full_name()]);
-    let rules: Vec<(ImageRules, FullName)> = names.map(|name| (client_rules.of_image(&name), name)).collect();
+    let rules: Vec<(ImageRules, FullName)> =
+        names_of(request, &upstreams).map(|name| (client_rules.of_image(&name), name)).collect();
+    let whole_host = if upstreams.is_empty() { WholeHost::of(registry, &client_rules, request) } else { None };
 
+    let mut all_rules = rules.iter().map(|(rules, _)| rules).chain(whole_host.iter().flat_map(|host| &host.rules));
     if let Some(digest) = request.reference.digest()
-        && let Some(recall) = rules.iter().find_map(|(rules, _)| rules.recall(*digest))
+        && let Some(recall) = all_rules.find_map(|rules| rules.recall(*digest))
     {
         return refuse(Denial::of_recall(recall));
     }
@@ -153,11 +160,12 @@ pub fn decide(
     let is_unasked = matches!(question, OriginQuestion::NoUpstream);
     let obstacle = rules
         .iter()
-        .find_map(|(rules, name)| obstacle_of_rules(rules, name))
+        .find_map(|(rules, name)| obstacle_of_rules(rules, |rule| exception_to(rule, name)))
         .or_else(|| obstacle_of_filters(&upstreams))
         .or_else(|| obstacle_of_owners(registry, request, &upstreams, is_unasked))
         .or_else(|| obstacle_of_source(snapshot, registry, request, source?))
-        .or_else(|| obstacle_of_claims(snapshot, registry, request, &upstreams));
+        .or_else(|| obstacle_of_claims(snapshot, registry, request, &upstreams))
+        .or_else(|| whole_host.as_ref()?.obstacle(snapshot, registry, request, source));
     obstacle.map_or(DirectDecision::Redirect, refuse)
 }
 
@@ -172,9 +180,61 @@ fn upstreams_of(registry: &RegistryView, request: &DirectRequest) -> Vec<Place> 
     of_host.upstreams.iter().map(|view| (Arc::clone(view), repository.clone())).collect()
 }
 
-fn obstacle_of_rules(rules: &ImageRules, name: &FullName) -> Option<Denial> {
+/// The client is sent to the host that it has named, whose images an upstream may know under another.
+fn names_of(request: &DirectRequest, upstreams: &[Place]) -> impl Iterator<Item = FullName> {
+    upstreams.iter().map(|(view, repository)| view.full_name(repository)).chain([request.full_name()])
+}
+
+/// What restricts the host of a request for another port than 443, which no upstream has. The same registry may answer
+/// there, so the port would otherwise be a way around all of it.
+struct WholeHost {
+    request: DirectRequest,
+    upstreams: Vec<Place>,
+    rules: Vec<ImageRules>,
+    /// Whether a rule names the port. The settings of the host's upstreams then do not apply to it.
+    is_port_named: bool,
+}
+
+impl WholeHost {
+    fn of(registry: &RegistryView, client_rules: &ClientRules, at_port: &DirectRequest) -> Option<Self> {
+        let request = at_port.without_port()?;
+        let upstreams = upstreams_of(registry, &request);
+
+        let rules_at_port = client_rules.of_image(&at_port.full_name());
+        let naming_port = rules_at_port.naming_port(&request.full_name());
+        let rules: Vec<_> = names_of(&request, &upstreams)
+            .map(|name| client_rules.of_image(&name).at_other_port(&naming_port))
+            .collect();
+        Some(Self { request, upstreams, rules, is_port_named: !naming_port.is_empty() })
+    }
+
+    fn obstacle(
+        &self,
+        snapshot: &Snapshot,
+        registry: &RegistryView,
+        at_port: &DirectRequest,
+        source: Option<&RepositorySource>,
+    ) -> Option<Denial> {
+        let Self { request, upstreams, rules, is_port_named } = self;
+        let exception = |rule: &GroupRule| format!("{} add `allow {}`", who_can_lift(rule), at_port.full_name());
+        let obstacle = rules
+            .iter()
+            .find_map(|rules| obstacle_of_rules(rules, exception))
+            .or_else(|| obstacle_of_claims(snapshot, registry, request, upstreams));
+        if *is_port_named {
+            return obstacle;
+        }
+
+        obstacle
+            .or_else(|| obstacle_of_filters(upstreams))
+            .or_else(|| obstacle_of_owners(registry, request, upstreams, false))
+            .or_else(|| obstacle_of_source(snapshot, registry, request, source?))
+    }
+}
+
+fn obstacle_of_rules(rules: &ImageRules, remedy: impl Fn(&GroupRule) -> String) -> Option<Denial> {
     Some(match rules.obstacle_of_direct_pull()? {
-        DirectObstacle::Rule(rule) => Denial::of_rule_against_direct_pull(rule, exception_to(rule, name)),
+        DirectObstacle::Rule(rule) => Denial::of_rule_against_direct_pull(rule, remedy(rule)),
         DirectObstacle::Hold(hold) => Denial::of_direct_pull(
             "a hold after a recall".to_owned(),
             format!("it lasts until {}", hold.way_out(rules.binds_others(hold))),
@@ -182,9 +242,13 @@ fn obstacle_of_rules(rules: &ImageRules, name: &FullName) -> Option<Denial> {
     })
 }
 
+fn who_can_lift(rule: &GroupRule) -> &'static str {
+    if rule.is_inherited { "an admin can" } else { "a maintainer can" }
+}
+
 /// What would keep `rule` from forbidding direct pulls of `name`.
-fn exception_to(GroupRule { rule, is_inherited, .. }: &GroupRule, name: &FullName) -> String {
-    let who = if *is_inherited { "an admin can" } else { "a maintainer can" };
+fn exception_to(entry @ GroupRule { rule, .. }: &GroupRule, name: &FullName) -> String {
+    let who = who_can_lift(entry);
     // Nothing without a tag is more specific than a rule for the very repository.
     if rule.effect == Effect::Pin || !rule.image.as_str().contains('*') {
         return format!("{who} delete it");

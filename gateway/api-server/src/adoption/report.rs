@@ -214,6 +214,7 @@ impl<'a> AdoptionReport<'a> {
             unchecked_images: self.lookups.values().filter(|lookup| matches!(lookup, Lookup::Unchecked)).count() as u64,
             failed_images: self.lookups.values().filter(|lookup| matches!(lookup, Lookup::Failed)).count() as u64,
             is_complete: self.is_complete,
+            ..Adoption::default()
         }
     }
 }

@@ -197,6 +197,7 @@ impl Examiner {
         for (former, upstream) in lineup::changed_filters(old, new) {
             hazards.extend(rules::filtered_out(former, upstream, registry.group, &usage).await);
         }
+        usage.name_gap(&mut hazards);
         hazards
     }
 

@@ -76,6 +76,10 @@ pub(super) async fn hazards(
         let message = "Not all images in use could be examined, so the rules may refuse some of them.".to_owned();
         hazards.push(Hazard { kind: HazardKind::PullsRefused, message });
     }
+    // A gap concerns all groups alike.
+    if let Some((_, usage)) = changes.first() {
+        usage.name_gap(&mut hazards);
+    }
     hazards
 }
 

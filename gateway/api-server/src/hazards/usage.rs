@@ -5,32 +5,41 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use roadstead_api::RecordGap;
+use roadstead_api::hazard::Hazard;
 use roadstead_proto::configuration::registry::{GroupId, UpstreamId};
 use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::metadata::query::Consistency;
 use roadstead_proto::metadata::{MetaError, MetaStoreExt as _};
 use roadstead_proto::records::facts::{IN_USE, ImageInUse, InUseQuery};
+use roadstead_proto::records::marks::ONGOING;
 use roadstead_proto::records::notices::ClientsQuery;
 
 use crate::adoption::weeks::PulledImage;
 use crate::services::CommonServices;
 
-#[derive(Default)]
 pub(super) struct Usage {
     /// Each tag of the digests in use, and the repository alone for those without a tag.
     pub(super) images: BTreeSet<PulledImage>,
-    /// Whether images may be missing, because the metadata could not be read. That is not an error, because the caller
-    /// can accept the resulting hazard, and the change may be urgent.
+    /// Whether images may be missing, because the metadata could not be read, or a gateway's pulls are not arriving. That
+    /// is not an error, because the caller can accept the resulting hazard, and the change may be urgent.
+    ///
+    /// A gap that has ended does not count, or one crash would make every change hazardous for 90 days.
     pub(super) is_incomplete: bool,
+    /// The latest gap in the records of the images in use.
+    gap: Option<RecordGap>,
 }
 
 impl Usage {
     pub(super) async fn read(common: &CommonServices, group: GroupId) -> Self {
-        // The pulls that this gateway has just served count too.
-        common.statistics.flush().await;
+        let now = common.clock.now();
+        // This also reports the pulls that this gateway has just served.
+        let coverage = common.completeness.of_counts(now.before(IN_USE)..ONGOING).await;
+        let gap = coverage.gaps.first();
 
-        let mut usage = Self::default();
-        let mut query = InUseQuery { group, name: None, now: common.clock.now(), with_platforms: true, after: None };
+        let is_incomplete = gap.is_some_and(|gap| gap.to > common.clock.now());
+        let mut usage = Self { images: BTreeSet::new(), is_incomplete, gap: gap.map(RecordGap::from) };
+        let mut query = InUseQuery { group, name: None, now, with_platforms: true, after: None };
         loop {
             let Ok(page) = common.meta.query(&query, Consistency::Local).await else {
                 return Self { is_incomplete: true, ..usage };
@@ -51,6 +60,14 @@ impl Usage {
         let by_digest = (facts.tags.is_empty() && facts.indexes.is_empty()).then_some(None);
         for tag in facts.tags.into_iter().map(Some).chain(by_digest) {
             self.images.insert(PulledImage { group, upstream, repository: repository.clone(), tag });
+        }
+    }
+
+    /// Adds what the records lack to hazards that were found from them.
+    pub(super) fn name_gap(&self, hazards: &mut [Hazard]) {
+        let Some(gap) = &self.gap else { return };
+        for hazard in hazards {
+            hazard.message = format!("{} {}", hazard.message, gap.sentence());
         }
     }
 

@@ -3,6 +3,7 @@
 pub(crate) mod admission_changes;
 pub(crate) mod company;
 pub(crate) mod completion;
+pub(crate) mod direct_pulls;
 pub(crate) mod lint;
 pub(crate) mod team_case;
 pub(crate) mod trial;

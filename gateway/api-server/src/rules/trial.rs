@@ -4,7 +4,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use roadstead_api::{DeniedImage, RuleTrial};
+use roadstead_api::{Coverage, DeniedImage, RuleTrial};
+use roadstead_metadata::snapshot::Snapshot;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{Group, GroupId, UpstreamId};
 use roadstead_proto::configuration::rule::{Effect, GroupRule, GroupRules, Rule, Rules, RulesError, UpstreamPolicy};
@@ -13,8 +14,10 @@ use roadstead_proto::configuration::upstream::Upstream;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::policy::Policies;
 use roadstead_proto::records::statistics::Counts;
+use roadstead_proto::text::counted;
 use roadstead_proto::time::Timestamp;
 
+use super::direct_pulls::DirectPulls;
 use crate::adoption::weeks::{AccountPulls, PulledImage, TeamCache, WeekOfPulls, puller_counts};
 use crate::adoption::work_limit::WorkLimit;
 
@@ -42,6 +45,8 @@ pub struct RuleTrialReport<'a> {
     upstream_pulls: u64,
     total: Counts,
     refused: BTreeMap<(PulledImage, String), Counts>,
+    /// The direct pulls that the rule would have stopped, by group, name and account. They are not in `total`.
+    direct: BTreeMap<(GroupId, FullName, String), Counts>,
     is_complete: bool,
 }
 
@@ -50,6 +55,13 @@ fn full_name(configuration: &Configuration, image: &PulledImage) -> FullName {
         Some(upstream) => upstream.full_name(image.group, &image.repository),
         // The host of a deleted upstream is no longer known.
         None => FullName::from_stored(image.repository.as_str()),
+    }
+}
+
+/// Removes the teams of an account that has pulled in `pulled_in` from those of `group` that are `unseen`.
+fn note_pull(unseen: &mut Vec<TeamPattern>, group: Option<&Group>, pulled_in: GroupId, account: &str) {
+    if let Some(group) = group.filter(|group| group.id == pulled_in) {
+        unseen.retain(|team| !team.selects(account, &group.teams.all_of(account)));
     }
 }
 
@@ -136,6 +148,7 @@ impl<'a> RuleTrialReport<'a> {
             upstream_pulls: 0,
             total: Counts::default(),
             refused: BTreeMap::new(),
+            direct: BTreeMap::new(),
             is_complete: true,
         }
     }
@@ -154,9 +167,7 @@ impl<'a> RuleTrialReport<'a> {
             }
 
             let examine = || {
-                if let Some(group) = self.group.filter(|group| group.id == pulls.image.group) {
-                    self.unseen.retain(|team| !team.selects(&pulls.account, &group.teams.all_of(&pulls.account)));
-                }
+                note_pull(&mut self.unseen, self.group, pulls.image.group, &pulls.account);
                 (self.applies)(&pulls)
             };
             let Some(applies) = self.work.run(examine).await else {
@@ -180,6 +191,38 @@ impl<'a> RuleTrialReport<'a> {
         }
     }
 
+    /// Adds direct pulls to the trial of a group's `rule`. `policies` are those after it has been added. Whatever the
+    /// effect of a rule is, it can only stop such a pull.
+    pub(crate) async fn add_direct(
+        &mut self,
+        (all, is_complete): (Vec<DirectPulls>, bool),
+        snapshot: &Snapshot,
+        policies: &Policies,
+        rule: &Rule,
+        now: Timestamp,
+    ) {
+        self.is_complete &= is_complete;
+        let at = rule.from.map_or(now, |from| from.max(now));
+
+        for pulls in all {
+            let examine = || {
+                note_pull(&mut self.unseen, self.group, pulls.group, &pulls.account);
+                pulls.stopping_rule(snapshot, policies, at)
+            };
+            let Some(stopping) = self.work.run(examine).await else {
+                self.is_complete = false;
+                return;
+            };
+
+            self.upstream_pulls = self.upstream_pulls.saturating_add(pulls.counts.pulls);
+            let is_inherited = self.group.is_some_and(|group| group.id != pulls.group);
+            if stopping.is_some_and(|entry| entry.rule == *rule && entry.is_inherited == is_inherited) {
+                let key = (pulls.group, pulls.name(), pulls.account);
+                self.direct.entry(key).or_default().add(pulls.counts);
+            }
+        }
+    }
+
     /// The images that the rule matches, each with the accounts that have pulled it.
     pub fn matched(&self) -> BTreeMap<&PulledImage, Vec<&str>> {
         let mut matched = BTreeMap::<_, Vec<_>>::new();
@@ -199,12 +242,10 @@ impl<'a> RuleTrialReport<'a> {
         }
     }
 
-    pub fn finish(mut self, days: u32) -> RuleTrial {
-        let keys = || self.refused.keys();
-        let pullers: HashSet<_> = keys().map(|(image, account)| (image.group, account)).collect();
-        let teams: HashSet<_> =
-            keys().map(|(image, account)| (image.group, self.team_names.of(image.group, account))).collect();
-        let images: HashSet<_> = keys().map(|(image, _)| (&image.repository, &image.tag)).collect();
+    /// `coverage` is that of the statistics for these `days`.
+    pub fn finish(mut self, days: u32, coverage: Coverage) -> RuleTrial {
+        let images: HashSet<_> = self.refused.keys().map(|(image, _)| (&image.repository, &image.tag)).collect();
+        let direct_images: HashSet<_> = self.direct.keys().map(|(_, name, _)| name).collect();
 
         let refused = self.refused.iter().map(|((image, account), counts)| DeniedImage {
             group_id: image.group.0,
@@ -213,7 +254,24 @@ impl<'a> RuleTrialReport<'a> {
             by: puller_counts(self.team_names.of(image.group, account), account, *counts),
         });
         let mut refused: Vec<DeniedImage> = refused.collect();
+        for ((group, name, account), counts) in &self.direct {
+            self.total.add(*counts);
+            let by = puller_counts(self.team_names.of(*group, account), account, *counts);
+            refused.push(DeniedImage { group_id: group.0, image: name.to_string(), tag: Some("*".to_owned()), by });
+        }
         refused.sort_by_key(|denied| Reverse(denied.by.pulls));
+
+        let pullers = refused.iter().map(|denied| (denied.group_id, &denied.by.who)).collect::<HashSet<_>>().len();
+        let teams = refused.iter().map(|denied| (denied.group_id, &denied.by.team)).collect::<HashSet<_>>().len();
+
+        let mut notes = Vec::new();
+        if !self.direct.is_empty() {
+            let pulls = counted(self.direct.values().map(|counts| counts.pulls).sum::<u64>(), "direct pull");
+            notes.push(format!(
+                "This includes {pulls} from the origin, which the rule would have refused for every tag."
+            ));
+        }
+        notes.extend(coverage.gap_sentences());
 
         let unseen: &[TeamPattern] = if self.is_complete { &self.unseen } else { &[] };
         RuleTrial {
@@ -222,18 +280,19 @@ impl<'a> RuleTrialReport<'a> {
                 .iter()
                 .map(|team| format!("No team `{}` has pulled in the last {days} days.", team.as_str()))
                 .collect(),
-            notes: Vec::new(),
+            notes,
             hazards: Vec::new(),
             days: days.into(),
             upstream_pulls: self.upstream_pulls,
             pulls: self.total.pulls,
-            pullers: pullers.len() as u64,
-            teams: teams.len() as u64,
-            images: images.len() as u64,
+            pullers: pullers as u64,
+            teams: teams as u64,
+            images: (images.len() + direct_images.len()) as u64,
             last_pulled_at: (!self.total.is_zero()).then(|| self.total.last_pulled_at.unwrap_or_default().into()),
             refused,
             has_other_groups: false,
             is_complete: self.is_complete,
+            coverage,
         }
     }
 }
@@ -294,7 +353,7 @@ mod tests {
 
             let mut report = RuleTrialReport::new(&configuration, &upstream, &added.parse().unwrap()).unwrap();
             report.add(Some(week())).await;
-            let trial = report.finish(7);
+            let trial = report.finish(7, Coverage::default());
 
             assert_eq!((trial.pulls, trial.upstream_pulls), (expected, 15), "{current:?} {added}");
         }

@@ -100,7 +100,8 @@ impl AuditRetention {
             *bytes = bytes.saturating_sub(deleted);
             stored = stored.saturating_sub(deleted);
             for index in indexes.iter().filter(|index| index.name.span.day() == day) {
-                self.segments.indexes().delete(index.name).await?;
+                // The indexer tries again, and warns if that fails too.
+                let _ = self.segments.indexes().discard(index.name).await;
                 stored = stored.saturating_sub(index_size(index));
             }
             if !is_expired {

@@ -14,6 +14,7 @@ use roadstead_proto::image::name::{RepositoryName, Tag};
 use roadstead_proto::records::statistics::{
     Counts, DIRECT_PULL, HalfHour, Series, StatisticsRow, UNKNOWN_DIGEST, account_label,
 };
+use roadstead_proto::time::Timestamp;
 
 use super::pull_counts::{Change, Effect, PullCounter, ServedPull};
 use super::store::Statistics;
@@ -123,6 +124,23 @@ impl<'a> DigestLabels<'a> {
         })
     }
 
+    /// The daily row from which previews of rules count direct pulls. It has no tag, because a rule that names one stops
+    /// the direct pulls of all.
+    fn row_of_direct_pulls(&self, at: Timestamp, pulls: u64) -> Option<StatisticsRow> {
+        let DigestOutcome::Direct { host, .. } = self.outcome else { return None };
+        let (kind, account) = self.account;
+        Some(StatisticsRow {
+            start: HalfHour::of(at).start(),
+            series: Series::RefusedImages,
+            registry: Some(self.registry),
+            repository: Some(self.repository.clone()),
+            account: Some(account_label(kind, account)),
+            rule: Some(StatisticsRow::rule_of_direct_pulls(host)),
+            counts: Counts { pulls, last_pulled_at: Some(at), ..Counts::default() },
+            ..StatisticsRow::default()
+        })
+    }
+
     fn row(self, counts: Counts, snapshot: &Snapshot) -> StatisticsRow {
         let upstream = self.upstream.and_then(|id| snapshot.registries.get(&self.registry)?.upstream(id));
         let (kind, account) = self.account;
@@ -214,6 +232,10 @@ impl CountedBatch<'_> {
         let mut sums: HashMap<_, Counts, SeededHasher> = HashMap::default();
         for (record, Effect { counts, .. }) in &self.requests {
             let Some(labels) = DigestLabels::of(record) else { continue };
+            if let Some(row) = labels.row_of_direct_pulls(record.at, counts.lookups) {
+                add(row);
+            }
+
             let times =
                 Counts { first_pulled_at: Some(record.at), last_pulled_at: Some(record.at), ..Counts::default() };
             sums.entry(labels).or_default().add(Counts {

@@ -124,10 +124,30 @@ async fn a_maintainers_recall_binds_every_group_and_reveals_no_name_to_another()
     let by_name = api.maintainer().get(&format!("{HOLDS}?repository={SECRET}")).await;
     assert_eq!(by_name.body, json!([]));
 
-    assert_eq!(api.other_maintainer().get(THEIR_HOLDS).await.each("name"), [SECRET]);
-    let listed = succeeded(api.other_maintainer().get(THEIR_DECISIONS).await).to_string();
-    assert!(listed.contains(SECRET) && !listed.contains(APP), "{listed}");
+    assert_eq!(api.other_maintainer().get(THEIR_HOLDS).await.each("name"), [APP, SECRET]);
     assert_eq!(api.admin().get(HOLDS).await.each("name"), [APP, SECRET]);
+}
+
+#[tokio::test]
+async fn a_group_sees_the_companys_holds_only_of_the_repositories_that_it_has_pulled() {
+    let api = with_two_groups().await;
+    let internal = "corp.example/internal";
+    for (repository, seed) in [("app", 3), ("internal", 4)] {
+        api.gateway.upstream().push(repository, "2", &image(seed));
+        api.pull_as(SHOP, &format!("{repository}:2")).await;
+        api.until_recorded_at(UpstreamId(1), &format!("{repository}:2"), image(seed).digest()).await;
+        api.recall(image(seed).digest()).await;
+    }
+    assert_eq!(api.admin().get(HOLDS).await.each("name"), [APP, internal]);
+
+    for path in [THEIR_HOLDS, THEIR_DECISIONS, "/api/v1/attention"] {
+        let answer = succeeded(api.other_maintainer().get(path).await).to_string();
+        assert!(answer.contains(APP) && !answer.contains(internal), "{path}: {answer}");
+    }
+    for (name, is_held) in [(APP, true), (internal, false)] {
+        let explained = api.other_maintainer().get(&format!("/api/v1/explain?registry_id=2&image={name}:1")).await;
+        assert_eq!(succeeded(explained)["is_held"] == true, is_held, "{name}");
+    }
 }
 
 #[tokio::test]
@@ -139,7 +159,7 @@ async fn a_recall_holds_the_private_repository_from_which_an_evicted_image_was_p
 
     succeeded(api.maintainer().post(&format!("{DECISIONS}/recall"), recall_of(2)).await);
 
-    assert_eq!(api.other_maintainer().get(THEIR_HOLDS).await.each("name"), [SECRET]);
+    assert_eq!(api.other_maintainer().get(THEIR_HOLDS).await.each("name"), [APP, SECRET]);
     assert_eq!(api.maintainer().get(HOLDS).await.each("name"), [APP]);
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use reqwest::Method;
-use roadstead_api::NO_FALLBACK_HEADER;
+use roadstead_api::{NO_FALLBACK_HEADER, RuleTrial};
 use roadstead_proto::clock::Clock as _;
 use roadstead_proto::configuration::direct_entry::{
     ANNOUNCES_DIRECT_ENTRY, BEFORE_ORIGIN_HEADER, DirectEntry, TICKET_HEADER,
@@ -16,9 +16,9 @@ use roadstead_proto::metadata::command::{Command, PutToken};
 use roadstead_synthetic::registry::{Auth, Config, Fault, Profile, TokenAuth, Upstream};
 use serde_json::{Value, json};
 
-use super::helpers::{DATA, DAY, HUB, SHOP, image, rule};
+use super::helpers::{DATA, DAY, HUB, RULES, SHOP, image, rule};
 use crate::support::api::ApiFixture;
-use crate::support::gateway::{Answer, GatewayFixture, eventually, follow_origin};
+use crate::support::gateway::{Answer, GatewayFixture, eventually, follow_origin, pause_time};
 use crate::support::internet::PublicHosts;
 
 /// The position of the company's own registry, `corp.example`.
@@ -296,6 +296,108 @@ async fn no_spelling_of_a_host_escapes_a_denial() {
     for name in names {
         assert_eq!(runner.statuses(name).await, [404, 403, 404, 403, 403], "{name}");
     }
+}
+
+#[tokio::test]
+async fn a_restriction_of_a_host_covers_its_other_ports_until_a_rule_names_one() {
+    let api = server().await;
+    let (runner, name) = (Runner::new(&api, SHOP), "registry.example:8443/acme/app");
+    let exception = format!("allow {name}");
+
+    for text in
+        ["deny registry.example/**", "deny registry.example/acme/app", "require registry.example/** passes scan"]
+    {
+        assert!(runner.is_redirected(name).await, "before `{text}`");
+
+        api.add_rule(text).await;
+        let refusal = runner.refusal(name).await;
+        assert!(refusal.contains(text) && refusal.contains(&format!("add `{exception}`")), "{refusal}");
+
+        api.add_rule(&exception).await;
+        assert!(runner.is_redirected(name).await, "`{text}` with `{exception}`");
+        assert!(!runner.statuses("registry.example:8444/acme/app").await.contains(&307), "{text}");
+
+        api.remove_rule(&exception).await;
+        api.remove_rule(text).await;
+    }
+
+    api.recall(&format!("registry.example/acme/app@{}", image(3).digest())).await;
+    assert!(runner.refusal(name).await.contains("roadstead image accept registry.example/acme/app"));
+}
+
+#[tokio::test]
+async fn a_groups_rule_for_a_port_does_not_lift_the_companys_denial_of_the_host() {
+    let api = server().await;
+    let (runner, name) = (Runner::new(&api, OUTSIDER), "registry.example:8443/acme/app");
+    api.add_rule("deny registry.example/**").await;
+    change(&api, "groups/2/rules", json!({ "add": [rule(&format!("allow {name}"))] })).await;
+
+    assert!(runner.refusal(name).await.contains(&format!("an admin can add `allow {name}`")));
+
+    api.add_rule(&format!("allow {name}")).await;
+    assert!(runner.is_redirected(name).await);
+}
+
+#[tokio::test]
+async fn the_filters_of_a_host_cover_its_other_ports_unless_an_upstream_has_the_port() {
+    let api = server().await;
+    let (runner, name) = (Runner::new(&api, SHOP), "corp.example:8443/acme/app");
+    change(&api, "upstreams/2", json!({ "filters": [rule("deny acme/**:latest")] })).await;
+    assert!(runner.refusal(name).await.contains("filters of upstream `second`"));
+
+    api.add_rule("deny corp.example/**").await;
+    change(&api, "upstreams/1", json!({ "stands_for": "corp.example:8443" })).await;
+
+    assert!(runner.is_redirected(name).await);
+}
+
+#[tokio::test]
+async fn a_preview_counts_the_direct_pulls_that_its_rule_would_stop() {
+    let api = server().await;
+    for (token, name) in [(SHOP, PRIVATE), (SHOP, LOCAL), (DATA, LOCAL)] {
+        assert_eq!(Runner::new(&api, token).direct(Method::HEAD, name, "manifests/1").await.status, 307);
+    }
+    let tried = async |text: &str| -> RuleTrial {
+        serde_json::from_value(api.admin().get(&format!("{RULES}/trial?rule={text}")).await.body).unwrap()
+    };
+    eventually("the pulls are counted", async || tried("deny **").await.pulls == 3).await;
+
+    for (text, pulls, teams) in [
+        ("deny docker.io/acme/**", 1, 1),
+        ("deny localhost:5000/**", 2, 2),
+        ("deny localhost/**", 2, 2),
+        ("deny ** for token:rst_maintainer", 1, 1),
+        ("deny **:latest", 3, 2),
+        ("require ** passes scan", 3, 2),
+        ("deny docker.io/other/**", 0, 0),
+        ("cooldown ** 3d", 0, 0),
+    ] {
+        let trial = tried(text).await;
+        assert_eq!((trial.pulls, trial.teams, trial.upstream_pulls), (pulls, teams, 3), "{text}: {trial:?}");
+        assert_eq!(trial.notes.concat().contains("direct pull"), pulls > 0, "{text}: {trial:?}");
+        assert!(trial.is_complete && trial.doubts.is_empty(), "{text}: {trial:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_recall_is_announced_to_the_teams_that_have_pulled_the_image_directly() {
+    pause_time();
+    let api = server().await;
+    let digest = image(2).digest().to_owned();
+    let shop = api.add_webhook(json!({ "name": "a", "teams": [format!("token:{SHOP}")] })).await;
+    let data = api.add_webhook(json!({ "name": "b", "teams": [format!("token:{DATA}")] })).await;
+    assert!(Runner::new(&api, SHOP).is_redirected(LOCAL).await);
+    assert_eq!(Runner::new(&api, DATA).direct(Method::HEAD, LOCAL, "manifests/other").await.status, 307);
+    let who = async || api.admin().get(&format!("/api/v1/pullers?image={digest}")).await.body["pullers"].clone();
+    eventually("the pull is recorded", async || who().await[0]["is_direct"] == true).await;
+
+    api.recall(&digest).await;
+
+    let notices = api.next_notices(&shop, 1).await;
+    let notice = &notices[0];
+    assert_eq!([&notice["kind"], &notice["image"], &notice["digest"]], ["recalled", LOCAL, digest.as_str()]);
+    assert_eq!(notice["teams"], json!([format!("token:{SHOP}")]));
+    assert!(data.notices().is_empty());
 }
 
 #[tokio::test]

@@ -1,9 +1,11 @@
 //! A gauge shows how close the fullest group is to each limit.
 
-use roadstead_proto::configuration::registry::GroupId;
+use roadstead_proto::configuration::registry::{GroupId, RegistryId};
+use roadstead_proto::configuration::upstream::{AutomaticHost, AutomaticLimits};
 use roadstead_proto::limits::GROUP_RULES_MAX;
-use roadstead_proto::metadata::MetaStoreExt as _;
+use roadstead_proto::metadata::command::Command;
 use roadstead_proto::metadata::query::{Consistency, EntryCountsQuery};
+use roadstead_proto::metadata::{MetaStore as _, MetaStoreExt as _};
 use serde_json::json;
 
 use super::helpers::{RULES, image, rule, with_one_upstream};
@@ -39,6 +41,27 @@ async fn the_gauge_has_the_usage_of_the_fullest_group() {
     for limit in ["cache_entries", "digests"] {
         let percent = usage(&api, limit).await.unwrap();
         assert!((1..80).contains(&percent), "{limit}: {percent}");
+    }
+}
+
+#[tokio::test]
+async fn automatic_upstreams_are_counted_for_each_client_and_group_and_in_all() {
+    let mut api = with_one_upstream().await;
+    assert_eq!(api.admin().patch("/api/v1/registries/1", json!({ "auto_upstreams": true })).await.status, 200);
+    for number in 0..50 {
+        let host = AutomaticHost::new(&format!("host-{number}.example").parse().unwrap()).unwrap();
+        let settings = host.settings(if number < 40 { "token:shop" } else { "token:data" }.to_owned());
+        let creation =
+            Command::CreateAutomaticUpstream { registry: RegistryId(1), settings, limits: AutomaticLimits::DEFAULT };
+        api.gateway.meta.propose(creation).await.unwrap();
+    }
+
+    api.gateway.restart().await;
+
+    for (limit, percent) in
+        [("client_automatic_upstreams", 20), ("group_automatic_upstreams", 5), ("automatic_upstreams", 1)]
+    {
+        eventually(limit, async || usage(&api, limit).await == Some(percent)).await;
     }
 }
 

@@ -19,7 +19,7 @@ const WEBHOOKS: &str = "/api/v1/groups/1/webhooks";
 const MINUTE: Duration = Duration::from_mins(1);
 
 impl ApiFixture {
-    async fn add_webhook(&self, mut fields: Value) -> Receiver {
+    pub(super) async fn add_webhook(&self, mut fields: Value) -> Receiver {
         let receiver = Receiver::start().await;
         fields["address"] = json!(receiver.address);
         let added = self.maintainer().put(WEBHOOKS, fields).await;
@@ -32,7 +32,7 @@ impl ApiFixture {
     }
 
     /// Waits for this many further notices to the first webhook, and returns them.
-    async fn next_notices(&self, receiver: &Receiver, count: usize) -> Vec<Value> {
+    pub(super) async fn next_notices(&self, receiver: &Receiver, count: usize) -> Vec<Value> {
         self.until_first_webhook("pending", |pending| pending == count).await;
         let earlier = receiver.notices().len();
         self.wait(10 * MINUTE).await;

@@ -114,6 +114,30 @@ impl EventKind {
 }
 
 impl Event {
+    fn new(kind: EventKind, name: &FullName, digest: Digest, subject: String, predicate: String) -> Self {
+        Self {
+            kind,
+            name: name.clone(),
+            subject,
+            tag: None,
+            digest,
+            new_digest: None,
+            predicate,
+            at: None,
+            accounts: BTreeSet::new(),
+            may_have_unknown_clients: false,
+        }
+    }
+
+    /// The event of a digest that `recall` blocks. `rules` are those of `name`.
+    pub(super) fn of_recall(name: &FullName, digest: Digest, recall: &DigestDecision, rules: &ImageRules) -> Self {
+        let reason = recall.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+        let by = by_company(rules.is_inherited(recall.group));
+        let predicate = format!("({}) was recalled{by}{reason}", short_id(&digest.to_string()));
+        let event = Self::new(EventKind::Recalled, name, digest, format!("{digest} {}", recall.at.0), predicate);
+        Self { at: Some(recall.at), ..event }
+    }
+
     /// Identifies the event in all reviews.
     pub(super) fn identity(&self) -> String {
         format!("{} {} {}", self.kind.name(), self.name, self.subject)
@@ -150,18 +174,7 @@ impl ImageUse<'_> {
     }
 
     fn event(&self, kind: EventKind, subject: String, predicate: String) -> Event {
-        Event {
-            kind,
-            name: self.name.clone(),
-            subject,
-            tag: self.tag.map(Tag::to_string),
-            digest: self.digest,
-            new_digest: None,
-            predicate,
-            at: None,
-            accounts: BTreeSet::new(),
-            may_have_unknown_clients: false,
-        }
+        Event { tag: self.tag.map(Tag::to_string), ..Event::new(kind, self.name, self.digest, subject, predicate) }
     }
 
     fn recall(&self, digest: Digest) -> Option<&DigestDecision> {
@@ -229,11 +242,8 @@ impl ImageUse<'_> {
         let digest = self.digest;
         let short = || short_id(&digest.to_string());
         if let Some(recall) = self.recall(digest) {
-            let reason = recall.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-            let by = by_company(self.rules.is_inherited(recall.group));
-            let predicate = format!("({}) was recalled{by}{reason}", short());
-            let event = self.event(EventKind::Recalled, format!("{digest} {}", recall.at.0), predicate);
-            return vec![Event { at: Some(recall.at), ..event }];
+            let event = Event::of_recall(self.name, digest, recall, self.rules);
+            return vec![Event { tag: self.tag.map(Tag::to_string), ..event }];
         }
 
         let mut events = Vec::new();

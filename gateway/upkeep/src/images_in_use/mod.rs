@@ -9,6 +9,7 @@
 
 mod changes;
 mod delivery;
+mod direct_pulls;
 mod events;
 mod notice;
 pub mod reader;

@@ -4,6 +4,7 @@
 //! has passed. The clients of a repository are read only if something has happened to it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,12 +32,12 @@ use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep};
 use tracing::debug;
 
-use super::TICK;
 use super::changes::{GroupSignals, Scope};
 use super::events::{Event, EventKind};
 use super::notice::{self, Recipients};
 use super::reader::{RepositoryReader, registries_of};
 use super::repository::{Clients, Repository, Viewer};
+use super::{TICK, direct_pulls};
 
 /// How often all images are reviewed. That finds what depends only on time, such as the date of a rule coming near.
 const REVIEW_ALL_EVERY: Duration = Duration::from_hours(1);
@@ -76,6 +77,9 @@ struct Review<'a> {
     recipients: &'a mut Recipients,
     /// What the records of who pulled cover. It is read when the first repository needs it.
     coverage: OnceCell<Coverage>,
+    /// The recalls of direct pulls that have not been reported yet, by their identity. If other clients have got the same
+    /// image from Roadstead, one notice names them all.
+    direct_recalls: BTreeMap<String, Event>,
     now: Timestamp,
 }
 
@@ -150,6 +154,7 @@ impl Reviewer {
                 registries: registries_of(&snapshot, group.id),
                 recipients,
                 coverage: OnceCell::new(),
+                direct_recalls: BTreeMap::new(),
                 now,
             };
             if let Err(error) = review.run(scope).await {
@@ -173,7 +178,7 @@ impl Reviewer {
 impl Review<'_> {
     async fn run(&mut self, scope: Scope) -> Result<(), MetaError> {
         match scope {
-            Scope::All => self.review_images(None).await,
+            Scope::All => self.review_all().await,
             Scope::Names(names) => {
                 for name in names {
                     self.review_images(Some(name)).await?;
@@ -181,6 +186,25 @@ impl Review<'_> {
                 Ok(())
             }
         }
+    }
+
+    async fn review_all(&mut self) -> Result<(), MetaError> {
+        if !self.group.webhooks.is_empty() {
+            let meta = &*self.reviewer.meta;
+            self.direct_recalls = direct_pulls::recall_events(meta, self.group.id, &self.policy, self.now).await?;
+        }
+        self.review_images(None).await?;
+
+        let mut events = Vec::from_iter(mem::take(&mut self.direct_recalls).into_values());
+        for event in &mut events {
+            event.may_have_unknown_clients = !self.coverage().await.gaps.is_empty();
+        }
+        self.add_notices(&events).await
+    }
+
+    async fn coverage(&self) -> &Coverage {
+        let period = self.now.before(IN_USE)..self.now;
+        self.coverage.get_or_init(|| self.reviewer.completeness.of_reported_counts(period)).await
     }
 
     /// Reviews the images under one full name, or all.
@@ -208,7 +232,12 @@ impl Review<'_> {
             return Ok(());
         }
         let clients = self.read_clients(repository).await?;
-        let events = self.events(repository, &clients).await;
+        let mut events = self.events(repository, &clients).await;
+        for event in &mut events {
+            if let Some(direct) = self.direct_recalls.remove(&event.identity()) {
+                event.accounts.extend(direct.accounts);
+            }
+        }
         self.add_notices(&events).await
     }
 
@@ -289,8 +318,7 @@ impl Review<'_> {
         let own = upstreams.filter(|view| view.full_name(repository.path) == repository.name);
         let own: HashSet<UpstreamId> = own.map(|view| view.upstream.id).collect();
 
-        let coverage =
-            self.coverage.get_or_init(|| self.reviewer.completeness.of_reported_counts(from..self.now)).await;
+        let coverage = self.coverage().await;
         let mut clients = Clients::default();
         loop {
             let page = self.reviewer.meta.query(&query, Consistency::Local).await?;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::usage::UsageFormat;
 use crate::hazard::Hazard;
-use crate::{Effect, GroupName, Time};
+use crate::{Coverage, Effect, GroupName, Time};
 
 /// Selects the pulls that the report on the adoption of hardened images covers.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -48,6 +48,9 @@ pub struct Adoption {
     pub failed_images: u64,
     /// False if the report is partial, because the usage data or one of its lists exceeded a size limit.
     pub is_complete: bool,
+    /// Which pulls may be missing from the usage data.
+    #[serde(default)]
+    pub coverage: Coverage,
 }
 
 impl Adoption {
@@ -243,7 +246,8 @@ pub struct RuleTrial {
     /// Warnings about likely mistakes, such as a replacement that does not exist. Commands and forms ask for
     /// confirmation.
     pub doubts: Vec<String>,
-    /// Remarks about whom a rule of the group `default` binds. They need no confirmation.
+    /// Remarks that need no confirmation: whom a rule of the group `default` binds, which direct pulls it would stop, and
+    /// the gaps in `coverage`.
     #[serde(default)]
     pub notes: Vec<String>,
     /// The hazards of adding the rule to the group. Empty for an upstream's filter.
@@ -270,6 +274,9 @@ pub struct RuleTrial {
     pub has_other_groups: bool,
     /// False if the result is partial, because the usage data or the list of affected pulls exceeded a size limit.
     pub is_complete: bool,
+    /// Which pulls of the examined days may be missing from the usage data.
+    #[serde(default)]
+    pub coverage: Coverage,
 }
 
 /// The pulls of one image by one token, CI project or person that a tested rule would have refused.
@@ -279,7 +286,7 @@ pub struct DeniedImage {
     pub group_id: u64,
     /// The full name of the pulled image.
     pub image: String,
-    /// The tag; null for pulls by digest.
+    /// The tag; null for pulls by digest, and `*` for direct pulls, which are counted for the whole repository.
     pub tag: Option<String>,
     #[serde(flatten)]
     pub by: PullerCounts,

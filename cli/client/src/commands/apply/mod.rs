@@ -133,7 +133,9 @@ pub async fn run(
 
     if dry_run {
         if adds_objects && !desired.rules.is_empty() {
-            consequences.push("The rules will be checked once the new upstreams and registries exist.".to_owned());
+            let note = "The hazards of the rules were examined, but some likely mistakes in them can be found only once the \
+                        new upstreams and registries exist.";
+            consequences.push(note.to_owned());
         }
         consequences.extend(hazards.iter().map(|hazard| format!("Hazard {}: {}", hazard.kind, hazard.message)));
         let footer = lines(&consequences) + "Nothing was changed, because this is a dry run.\n";

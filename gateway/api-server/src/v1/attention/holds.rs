@@ -8,8 +8,19 @@ use roadstead_proto::configuration::hold::Hold;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::text::{shell_word, short_id};
 
+use super::Findings;
 use super::item::{Scope, ago, item, subject};
-use crate::v1::policy::holds::is_visible;
+use crate::call::Call;
+use crate::error::ApiError;
+use crate::v1::policy::holds::HoldVisibility;
+
+/// Adds the company's holds of the repositories that the caller's group has in use to the scope.
+pub(super) async fn widen(call: &Call, scope: &mut Scope<'_>) -> Result<Findings, ApiError> {
+    let policy = scope.snapshot.policies.of(call.caller.group);
+    let open: Vec<_> = policy.decisions().open_holds().collect();
+    scope.holds = HoldVisibility::read(call, call.caller.group, &open).await?;
+    Ok(Findings::default())
+}
 
 pub(super) fn items(scope: &Scope<'_>) -> Vec<AttentionItem> {
     let mut holds = BTreeMap::new();
@@ -26,7 +37,7 @@ pub(super) fn visible<'a>(scope: &Scope<'a>) -> Vec<(GroupId, &'a Hold)> {
     let open = |(group, view): (GroupId, &'a RegistryView)| {
         view.policy.decisions().open_holds().map(move |hold| (group, hold))
     };
-    by_group.into_iter().flat_map(open).filter(|(group, hold)| is_visible(hold, *group, scope.is_admin)).collect()
+    by_group.into_iter().flat_map(open).filter(|(group, hold)| scope.holds.includes(hold, *group)).collect()
 }
 
 fn describe(scope: &Scope<'_>, group: GroupId, hold: &Hold) -> AttentionItem {

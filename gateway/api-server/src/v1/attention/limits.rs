@@ -56,9 +56,12 @@ fn describe(scope: &Scope<'_>, reading: &Reading) -> AttentionItem {
 fn name(limit: Limit) -> &'static str {
     match limit {
         Limit::AuditLog => "the size of the audit log",
+        Limit::AutomaticUpstreams => "the total number of automatic upstreams",
         Limit::CacheEntries => "cache entries",
+        Limit::ClientAutomaticUpstreams => "the automatic upstreams of one token or CI project",
         Limit::Configuration => "the total size of the configuration",
         Limit::Digests => "tracked digests",
+        Limit::GroupAutomaticUpstreams => "automatic upstreams",
         Limit::GroupConfiguration => "the size of the configuration",
         Limit::IdentityProviders => "identity providers",
         Limit::NodeVolume => "disk space for the metadata",
@@ -77,6 +80,9 @@ fn name(limit: Limit) -> &'static str {
 fn remedy(limit: Limit) -> &'static str {
     match limit {
         Limit::AuditLog => "Raise the storage budget, or copy the oldest records elsewhere before they are deleted.",
+        Limit::AutomaticUpstreams | Limit::ClientAutomaticUpstreams | Limit::GroupAutomaticUpstreams => {
+            "At the limit, pulls from new hosts fail. Delete automatic upstreams, or replace them with your own."
+        }
         Limit::CacheEntries => "Too many images are in use or protected to be dropped. Raise `entries_per_group`.",
         Limit::Configuration => "Remove obsolete pins, recalls and releases, and revoke unused tokens.",
         Limit::Digests | Limit::Tags => "Raise `entries_per_group`. Deleting images does not help.",

@@ -9,7 +9,6 @@ use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::text::{account, count, sentence, short_id};
 
 use super::item::{Scope, item, subject};
-use crate::v1::policy::holds::is_visible;
 
 /// How long a recall is listed. One that is made on a Friday afternoon is still there on Monday morning.
 const LISTED_FOR: Duration = Duration::from_hours(3 * 24);
@@ -69,7 +68,7 @@ fn describe(scope: &Scope<'_>, recalls: &[&DigestDecision]) -> Option<AttentionI
 fn repository<'a>(scope: &Scope<'a>, recall: &DigestDecision) -> Option<&'a FullName> {
     for &view in &scope.registries {
         let holds = view.policy.decisions().holds();
-        let mut visible = holds.filter(|hold| is_visible(hold, view.registry.group, scope.is_admin));
+        let mut visible = holds.filter(|hold| scope.holds.includes(hold, view.registry.group));
         if let Some(hold) = visible.find(|hold| hold.group == recall.group && hold.recalls.contains(&recall.digest)) {
             return Some(&hold.name);
         }

@@ -1,5 +1,6 @@
 //! The handlers that list and end the holds of repositories.
 
+use std::collections::HashSet;
 use std::future::ready;
 
 use roadstead_api::{AcceptRepository, DecisionEffects, GroupName, HoldsQuery, RepositoryHold, v1};
@@ -11,6 +12,9 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::RepositoryName;
 use roadstead_proto::metadata::command::Command;
+use roadstead_proto::metadata::query::Consistency;
+use roadstead_proto::metadata::{MetaError, MetaStoreExt as _};
+use roadstead_proto::records::facts::InUseQuery;
 use roadstead_proto::text::short_id;
 
 use super::decisions::needs_admin;
@@ -35,11 +39,13 @@ async fn list(call: Call, group_name: GroupName, query: HoldsQuery) -> Result<Re
     let configuration = call.configuration().await?;
     let group = call.group(&configuration, &group_name)?.id;
 
-    let is_listed = |hold: &&Hold| match &query.repository {
-        Some(name) => hold.name.as_str() == name,
-        None => is_visible(hold, group, call.is_admin()),
-    };
-    let holds: Vec<_> = open_holds(&call, &configuration, group).filter(is_listed).collect();
+    let mut holds: Vec<_> = open_holds(&call, &configuration, group).collect();
+    if let Some(name) = &query.repository {
+        holds.retain(|hold| hold.name.as_str() == name);
+    } else {
+        let visibility = HoldVisibility::read(&call, group, &holds).await?;
+        holds.retain(|hold| visibility.includes(hold, group));
+    }
     call.page_of(holds, |hold| shown(&configuration, hold))
 }
 
@@ -126,10 +132,50 @@ fn open_holds<'a>(
     open.filter(move |hold| hold.covers(group) || (is_admin && hold.group.is_none_or(|author| author == group)))
 }
 
-/// Whether a caller may learn the name of a hold that covers `group`. The company also holds repositories that are private
-/// to itself or to other groups.
-pub(crate) fn is_visible(hold: &Hold, group: GroupId, is_admin: bool) -> bool {
-    is_admin || hold.only_in.or(hold.group) == Some(group)
+/// Decides whether a caller may learn the name of a hold. The company also holds repositories that are private to itself or
+/// to other groups, so a group sees only its own holds, and the open ones of the repositories that it has in use.
+pub(crate) struct HoldVisibility {
+    is_admin: bool,
+    in_use: HashSet<(GroupId, FullName)>,
+}
+
+impl HoldVisibility {
+    /// Knows of no repository in use yet.
+    pub(crate) fn new(is_admin: bool) -> Self {
+        Self { is_admin, in_use: HashSet::new() }
+    }
+
+    /// Prepares to decide about `holds` in `group`.
+    pub(crate) async fn read(call: &Call, group: GroupId, holds: &[&Hold]) -> Result<Self, MetaError> {
+        let mut visibility = Self::new(call.is_admin());
+        for hold in holds {
+            if hold.is_open()
+                && hold.covers(group)
+                && !visibility.includes(hold, group)
+                && is_in_use(call, group, &hold.name).await?
+            {
+                visibility.in_use.insert((group, hold.name.clone()));
+            }
+        }
+        Ok(visibility)
+    }
+
+    pub(crate) fn includes(&self, hold: &Hold, group: GroupId) -> bool {
+        self.is_admin
+            || hold.only_in.or(hold.group) == Some(group)
+            || (hold.is_open() && hold.covers(group) && self.in_use.contains(&(group, hold.name.clone())))
+    }
+}
+
+async fn is_in_use(call: &Call, group: GroupId, name: &FullName) -> Result<bool, MetaError> {
+    let mut query = InUseQuery { group, name: Some(name.clone()), now: call.now(), with_platforms: true, after: None };
+    loop {
+        let page = call.common.meta.query(&query, Consistency::Local).await?;
+        if !page.images.is_empty() || page.next.is_none() {
+            return Ok(!page.images.is_empty());
+        }
+        query.after = page.next;
+    }
 }
 
 pub(super) fn shown(configuration: &Configuration, hold: &Hold) -> RepositoryHold {

@@ -5,11 +5,13 @@ use std::sync::atomic::Ordering;
 
 use futures::{Stream, StreamExt as _};
 use http::HeaderValue;
-use roadstead_api::{Adoption, AdoptionQuery, UsageFormat, csv, v1};
+use roadstead_api::{Adoption, AdoptionQuery, Coverage, UsageFormat, csv, v1};
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{GroupId, RegistryId};
 use roadstead_proto::day::Day;
+use roadstead_proto::records::marks::ONGOING;
 use roadstead_proto::records::statistics::Series;
+use roadstead_proto::time::Timestamp;
 
 use super::usage::INCOMPLETE;
 use crate::adoption::report::AdoptionReport;
@@ -53,7 +55,7 @@ async fn show(call: ReportCall, query: AdoptionQuery) -> Result<Reply<Adoption>,
 
     // An image whose counterpart is still unknown has no lines, so that also makes the export incomplete.
     let reply = Reply::csv(&*adoption);
-    if adoption.is_complete && adoption.unchecked_images == 0 && adoption.failed_images == 0 {
+    if adoption.is_conclusive() && adoption.coverage.gaps.is_empty() {
         return Ok(reply);
     }
     Ok(reply.with([(INCOMPLETE, HeaderValue::from_static("true"))].into_iter().collect()))
@@ -69,6 +71,7 @@ async fn compute_report(
     call.common.snapshots.wait_for(configuration.revision).await;
     let mut report = AdoptionReport::new(&call.services.hardened_tags, &configuration, &call.snapshot(), group);
 
+    let coverage = coverage_of_days(&call, days).await;
     let filter = PullFilter { group, registry: registry.map(RegistryId), repository: None };
     let mut weeks = read_weeks(&call, Series::Images, filter, days).await;
     let mut rows_read = 0;
@@ -85,7 +88,7 @@ async fn compute_report(
         report.add_refused(position, week).await;
     }
 
-    let mut adoption = report.finish();
+    let mut adoption = Adoption { coverage, ..report.finish() };
     rules::add(&mut adoption, &call.snapshot(), call.now()).await;
     let pullers: usize = adoption.images.iter().map(|image| 1 + image.pullers.len()).sum();
     let rows = pullers + (1 + adoption.teams.len()) * adoption.weeks.len();
@@ -95,6 +98,16 @@ async fn compute_report(
 pub(crate) fn within(name: &'static str, number: Option<u64>, default: u32, most: u32) -> Result<u32, ApiError> {
     let number = u32::try_from(number.unwrap_or(default.into())).ok().filter(|number| (1..=most).contains(number));
     number.ok_or_else(|| ApiError::field(name, format_args!("must be 1 to {most}")))
+}
+
+/// When the last `days` days have begun. Today is one of them.
+pub(crate) fn start_of_days(call: &ReportCall, days: u32) -> Timestamp {
+    Day::of(call.now()).before(days.saturating_sub(1)).start()
+}
+
+/// What the statistics of the last `days` days lack. Call it before reading them.
+pub(crate) async fn coverage_of_days(call: &ReportCall, days: u32) -> Coverage {
+    Coverage::from(&call.common.completeness.of_counts(start_of_days(call, days)..ONGOING).await)
 }
 
 /// Reads the pulls of the last `days` days, the newest week first.

@@ -12,7 +12,8 @@
 //! A gateway can upload a file days late, and a search cannot afford to list a large region's files. So an index is valid
 //! only while its *seal* exists, which is an empty file. The builder writes the seal before it lists the files, and each
 //! upload then [deletes the indexes](invalidate) of the spans that it concerns. Either the builder sees the file, or the
-//! uploader sees the seal. No clock takes part in this.
+//! uploader sees the seal. No clock takes part in this. In a bucket that refuses deletions, the uploader gives the seal a
+//! content, which invalidates the index too.
 //!
 //! Files can also be copied, changed or deleted by hand, and an old index can be put back. An index therefore has a
 //! fingerprint of the listing from which it was built. [`AuditIndexer`] compares it once a day, and a search does so

@@ -8,6 +8,7 @@ use roadstead_proto::image::digest::Digest;
 use roadstead_storage::error::StorageError;
 use roadstead_storage::object::{IndexSpan, SegmentFolder, SegmentKind, SegmentName, Segments};
 use serde::{Deserialize, Serialize};
+use tracing::warn;
 
 use crate::audit::replay::REACH;
 use crate::audit::spool::{LATE_LINES, first_record_at};
@@ -56,7 +57,7 @@ impl Listing {
     }
 }
 
-/// Deletes the indexes that lack a file. Call it after the file was uploaded, and keep the file until it has succeeded.
+/// Discards the indexes that lack a file. Call it after the file was uploaded, and keep the file until it has succeeded.
 pub(in crate::audit) async fn invalidate(segments: &Segments, name: &SegmentName) -> Result<(), StorageError> {
     if name.folder().kind() != SegmentKind::Pulls {
         return Ok(());
@@ -70,9 +71,16 @@ pub(in crate::audit) async fn invalidate(segments: &Segments, name: &SegmentName
             Err(StorageError::Rejected { .. }) => return Ok(()),
             listed => listed?,
         };
-        for index in stored {
-            if depends_on(index.name.span, name) {
-                indexes.delete(index.name).await?;
+        for index in stored.into_iter().filter(|index| depends_on(index.name.span, name)) {
+            match indexes.discard(index.name).await {
+                // A retry would fail too, and keep all later files from being uploaded.
+                Err(error @ StorageError::Rejected { .. }) => warn!(
+                    name = %index.name,
+                    %error,
+                    "an outdated index of the audit log can be neither deleted nor changed, so searches may miss \
+                     records: delete that day's folder in audit-index/, and let the gateways write there"
+                ),
+                discarded => discarded?,
             }
         }
     }

@@ -338,6 +338,35 @@ async fn the_log_works_in_a_bucket_that_refuses_indexes() {
 }
 
 #[tokio::test]
+async fn a_late_upload_invalidates_an_index_that_cannot_be_deleted() {
+    let fixture = with_busy_days(2).await;
+    let late = with_waiting_file(&fixture, days_ago(1)).await;
+    fixture.store.fail_at(Op::Delete, "audit-index/", When::Always, FaultKind::Refused);
+
+    assert!(late.upload().await);
+
+    assert_eq!(spans(&fixture).await, [IndexSpan::of_day(Day::of(days_ago(2)))]);
+    assert_eq!(found(&fixture, search_for("late")).await.len(), 1);
+}
+
+#[tokio::test]
+async fn indexes_that_are_read_only_stop_neither_uploads_nor_retention() {
+    let fixture = fixture().await;
+    store(&fixture, &[AUDIT_KEPT_DAYS + 1, 1].map(|age| Pull::of(APP, days_ago(age)))).await;
+    catch_up(&mut indexer(&fixture)).await;
+    let late = with_waiting_file(&fixture, days_ago(1)).await;
+    for operation in [Op::Delete, Op::Put] {
+        fixture.store.fail_at(operation, "audit-index/", When::Always, FaultKind::Refused);
+    }
+
+    assert!(late.upload().await);
+    assert_eq!(found(&fixture, search_for("late")).await.len(), 1);
+
+    fixture.retention.apply(&mut StoredDays::default()).await.unwrap();
+    assert_eq!(fixture.segments.days().await.unwrap(), [Day::of(days_ago(1))]);
+}
+
+#[tokio::test]
 async fn an_upload_during_a_build_leaves_no_index_that_lacks_it() {
     let fixture = fixture().await;
     store(&fixture, &[Pull::of(APP, days_ago(1))]).await;

@@ -232,6 +232,7 @@ fn gaps(adoption: &Adoption) -> Vec<State> {
     if !adoption.is_complete {
         gaps.push(State::new(Sign::Warn, "The usage data is incomplete, so the actual numbers are higher."));
     }
+    gaps.extend(adoption.coverage.gap_sentences().into_iter().map(|gap| State::new(Sign::Warn, gap)));
     if adoption.unchecked_images > 0 {
         let images = counted(adoption.unchecked_images, "image");
         let text = format!("Still looking for hardened counterparts of {images}. Reload the page in a minute.");

@@ -7,13 +7,13 @@ use axum::Router;
 use axum::response::{Html, IntoResponse as _};
 use axum::routing::{get, post};
 use http::StatusCode;
-use roadstead_api::{AttentionQuery, FullRegistry, RecentPulls, v1};
+use roadstead_api::{AttentionQuery, CoverageQuery, FullRegistry, RecentPulls, v1};
 
 use self::savings::SavingsSection;
 use super::attention::AttentionList;
 use super::registries::install_command;
 use super::upstream_health::{UpstreamHealth, UpstreamTable};
-use crate::components::{Badge, Command, Form, Prose, Sign, Unavailable};
+use crate::components::{Badge, Command, Form, Prose, Sign, State, Unavailable};
 use crate::error::Result;
 use crate::visit::Visit;
 
@@ -30,6 +30,8 @@ struct Overview<'a> {
     status: Status,
     /// The section on what the cache has saved. `None` if nothing was pulled in the last 30 days.
     savings: Result<Option<SavingsSection>>,
+    /// What the statistics of those 30 days lack.
+    gaps: Vec<State>,
     /// The registry that the getting-started instructions use. It is set only while there are no pulls to show.
     registry: Option<FullRegistry>,
     /// The table of upstreams, with the failing ones first.
@@ -116,8 +118,9 @@ async fn set_price(visit: Visit) -> Result {
 
 async fn render(visit: &Visit, price: Option<Form>) -> Result {
     // The status is shown even if the rest cannot be read, as in an outage of the metadata.
-    let (status, savings, upstreams, registries) = tokio::join!(
+    let (status, gaps, savings, upstreams, registries) = tokio::join!(
         Status::read(visit),
+        gaps_in_statistics(visit),
         SavingsSection::read(visit, price),
         upstream_health(visit),
         visit.registries()
@@ -137,7 +140,15 @@ async fn render(visit: &Visit, price: Option<Form>) -> Result {
     upstreams.truncate(UPSTREAMS_SHOWN);
     let upstreams = UpstreamTable { rows: upstreams };
 
-    visit.page("Overview", &Overview { visit, status, savings, registry, upstreams, upstream_count })
+    visit.page("Overview", &Overview { visit, status, savings, gaps, registry, upstreams, upstream_count })
+}
+
+async fn gaps_in_statistics(visit: &Visit) -> Vec<State> {
+    let gaps = match visit.api.call(v1::SHOW_COVERAGE.fields(&CoverageQuery::default())).await {
+        Ok(coverage) => coverage.gap_sentences(),
+        Err(error) => vec![format!("The statistics could not be checked for gaps. {}", error.sentence())],
+    };
+    gaps.into_iter().map(|gap| State::new(Sign::Warn, gap)).collect()
 }
 
 async fn upstream_health(visit: &Visit) -> Result<Vec<UpstreamHealth>> {
