@@ -216,7 +216,7 @@ impl FromStr for UpstreamTable {
 pub fn name_and_url(text: &str) -> Option<(String, String)> {
     if text.contains("://") {
         let host = text.parse::<UpstreamUrl>().ok()?.normalised_host();
-        return (!host.contains('/')).then(|| (host, text.to_owned()));
+        return Namespace::host(&host).is_ok().then(|| (host, text.to_owned()));
     }
 
     let url = match KnownRegistry::find(text) {
@@ -256,6 +256,7 @@ mod tests {
             ("https://harbor.example/v2/proxy", None),
             ("https://user:hunter2@registry.example", None),
             ("user:hunter2", None),
+            ("http://=hunter2", None),
             ("ecr", None),
             ("mine", None),
         ] {

@@ -141,7 +141,8 @@ fn half_a_sign_in_is_refused() {
 }
 
 proptest! {
-    /// The name of a flag ends at the first `=`, and the rest is the URL. An error never repeats the URL.
+    /// The name of a flag ends at the first `=`, and the rest is the URL. Without one, it is the host. An error never
+    /// repeats the URL.
     #[test]
     fn a_flag_is_a_name_and_an_address(
         name in "[a-zA-Z0-9 ._-]{0,9}|[a-z]{1,3}[\n\t]?[a-z]{0,3}|(https?://)?[a-z]{0,3}",
@@ -153,9 +154,12 @@ proptest! {
         match flags(&[&text]) {
             Ok(upstreams) => {
                 let upstream = upstreams.into_iter().next().unwrap();
-                let (name, url) = text.split_once('=').unwrap();
-                prop_assert_eq!(upstream.settings.name.as_str(), name.trim());
-                prop_assert_eq!(Ok(upstream.settings.url), url.parse());
+                if let Some((name, url)) = text.split_once('=') {
+                    prop_assert_eq!(upstream.settings.name.as_str(), name.trim());
+                    prop_assert_eq!(Ok(upstream.settings.url), url.parse());
+                } else {
+                    prop_assert!(text.to_lowercase().contains(&upstream.settings.name.to_lowercase()));
+                }
                 prop_assert!(!upstream.settings.name.is_empty() && !upstream.settings.name.contains(char::is_control));
             }
             Err(error) => {
