@@ -98,6 +98,7 @@ async fn a_tag_that_is_pinned_to_an_unavailable_digest_is_not_shown_as_served() 
     pin(&env, &admin, missing.digest()).await;
     let html = admin.open(PAGE).await.html;
     assert!(html.contains("pulls fail unless an upstream has it") && !html.contains("Serving "), "{html}");
+    assert!(!html.contains("Recall newest image"), "this pin is no rollback: {html}");
 
     assert_eq!(env.get(&roadstead, "manifests/1").await.status(), 403);
     until_it_shows(&admin, PAGE, "the last pull did not find it at any upstream").await;

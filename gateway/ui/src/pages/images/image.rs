@@ -200,7 +200,8 @@ async fn choose_registry<'a>(
 
 /// Whether a pin makes the tag serve an earlier digest than `newest`.
 fn is_rolled_back(explained: &Explanation, newest: &TagDigest, served: &str) -> bool {
-    explained.pin().is_some() && newest.digest != served
+    let is_earlier = explained.by_rules.history.iter().any(|seen| seen.digest == served && seen != newest);
+    explained.pin().is_some() && is_earlier
 }
 
 fn sign_of(result: &CheckResult) -> Sign {

@@ -22,7 +22,7 @@ use self::pull_limit::PullLimitSection;
 use super::pull_paths;
 use super::upstream_health::{UpstreamHealth, UpstreamTable};
 use crate::api::List;
-use crate::components::{Badge, Command, Form, Pager, Prose, Sign};
+use crate::components::{Badge, Command, Form, Pager, Prose, Sign, State};
 use crate::error::{PageError, Result};
 use crate::format;
 use crate::visit::Visit;
