@@ -173,6 +173,8 @@ impl<'a> ApiSession<'a> {
             let path =
                 if path.ends_with("/explain") || path.ends_with("/pulled") { format!("{path}?{query}") } else { path };
             let path = if path.ends_with("/trial") { format!("{path}?rule=deny+**") } else { path };
+            let needs_digest = path.ends_with("/recall_preview");
+            let path = if needs_digest { format!("{path}?digest=sha256:{:064}", 0) } else { path };
             let needs_image = path.ends_with("/image") || path.ends_with("/history");
             let path = if needs_image { format!("{path}?image={REPOSITORY}") } else { path };
             let (status, answer) = self.call(Method::GET, &path, Value::Null).await;
