@@ -1,7 +1,36 @@
 //! Simulates a company that leaves a cooldown, two checks and notices switched on for months.
 //!
 //! It fails if a pull gets anything but the image that the rules select, if a recall notice does not arrive, or if the
-//! idle server uses 5 % of a core. `docs/developers/performance.md` describes the workload and its simplifications.
+//! idle server uses 5 % of a core. Only the first pull of a new tag may be refused, until its checks have run.
+//!
+//! A gateway and a node run in one process, with a clock that skips from day to day. Clients, workers, the upstream and
+//! the webhook receivers are in another, and use HTTP.
+//!
+//! # Workload
+//!
+//! The company has 400 projects in 40 teams. Each team has a webhook, and one more covers all teams. The receivers
+//! respond to one message in twenty with 503. The cooldown is three days. The projects start with 20,000 tags, and on
+//! each of 120 days:
+//!
+//! - The upstream publishes 450 rebuilds and 50 new tags. One rebuild in fifty is unsigned, and fails its check.
+//! - Projects pull the new and rebuilt tags, the tags whose cooldown ends, a sixtieth of all other tags, 200 base
+//!   images, and 100 images by digest.
+//! - 100 anonymous runners, each with a new address, pull five base images each.
+//! - Two digests in use are recalled. Every team that pulled one in the last 60 days must get a notice.
+//!
+//! # Simplifications
+//!
+//! - Images have one platform, all share one configuration and one layer, and clients download only manifests. The
+//!   memory therefore includes no cached layers. Real platforms and layers each add about 0.6 kB to the state.
+//! - Workers run no program and pull nothing, so a first pull barely waits for them. They run all first checks, but
+//!   only about 200 of the rechecks that are due each day.
+//! - A scan reports 10 findings, or 300 for one image in a hundred. Real images often have more, and the 26 MB of
+//!   findings grow in proportion.
+//! - Each day's traffic comes in one burst, while the server paces its background work in real time. Reviews and sweeps
+//!   therefore run less than once per simulated day, and the latency of notices is not measured.
+//! - For the idle figure, no worker polls. The clock skips an hour, and the CPU time of the work that follows is spread
+//!   over that hour. The daily sweep is not included.
+//! - Backups are off, and nothing is evicted.
 
 mod catalog;
 mod client;
@@ -13,7 +42,7 @@ mod workers;
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use http::Method;
@@ -21,8 +50,10 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use roadstead_loadtest::driver::process::{current_resident, describe_machine, peak_resident, processor_time};
 use roadstead_node::testing::fill;
+use roadstead_proto::clock::{Clock as _, SystemClock};
 use roadstead_proto::text::size;
 use roadstead_proto::time::{DAY, HOUR, MINUTE};
+use roadstead_proto::time_format;
 use roadstead_synthetic::registry::{self, Upstream};
 use serde_json::{Map, json};
 
@@ -180,7 +211,7 @@ async fn configure(client: &Client, receivers: &Receivers) -> Result<Vec<String>
     }
 
     // As the guide recommends, the checks only warn until the workers have gone through the images in use.
-    let from = humantime::format_rfc3339_seconds(SystemTime::now() + DAY * 2 + DAY / 2).to_string();
+    let from = time_format::rfc3339(SystemClock.now().after(DAY * 2 + DAY / 2));
     let mut rules = vec![json!({ "effect": "cooldown", "image": "**", "delay": format!("{COOLDOWN_DAYS}d") })];
     for check in Check::ALL {
         rules.push(json!({ "effect": "require", "image": "**", "check": check.name(), "from": from }));
