@@ -234,7 +234,7 @@ async function story({ newPage, inspect, step }) {
     await berlin.getByRole("table").waitFor();
     await inspect(berlin, "audit-period");
     const [download] = await Promise.all([berlin.waitForEvent("download"), click("Download CSV", berlin)]);
-    assert.match(readFileSync(await download.path(), "utf8"), /^time,who,what,.*\r\n\d{4}-/);
+    assert.match(readFileSync(await download.path(), "utf8"), /^\uFEFFtime,who,what,.*\r\n\d{4}-/);
   });
 
   await step("without JavaScript, a token signs in and an upstream moves", async () => {
