@@ -178,8 +178,10 @@ def start_public_hosts(stack: ExitStack, directory: Path, locations: str) -> Ser
         f"ip address add {PUBLIC_ADDRESS}/32 dev lo",
         "mount --bind hosts /etc/hosts",
         f"{certificate} -subj /CN=authority -keyout ca.key -out ca.pem",
-        f"{certificate} -subj /CN=hosts -CA ca.pem -CAkey ca.key -keyout hosts.key -out hosts.pem "
-        f"-addext subjectAltName=DNS:*.{DOMAIN} -addext basicConstraints=CA:FALSE",
+        (
+            f"{certificate} -subj /CN=hosts -CA ca.pem -CAkey ca.key -keyout hosts.key -out hosts.pem "
+            f"-addext subjectAltName=DNS:*.{DOMAIN} -addext basicConstraints=CA:FALSE"
+        ),
     ]:
         subprocess.run(line.split(), cwd=directory, capture_output=True, check=True)
 
