@@ -74,6 +74,12 @@ impl Fleet {
         request.basic_auth("ci", Some(token)).header("roadstead-no-fallback", "1").send().await
     }
 
+    /// Sends one request for a path of Docker Hub, as a runner in `fallback` mode does.
+    pub(crate) async fn send_to_mirror(&self, method: Method, token: &str, path: &str) -> reqwest::Result<Response> {
+        let request = self.client.request(method, format!("{}/all/v2/{path}?ns=docker.io", self.url));
+        request.basic_auth("ci", Some(token)).send().await
+    }
+
     /// Signs in as `docker login` does.
     pub(crate) async fn log_in(&self, password: &str) -> StatusCode {
         let request = self.client.get(format!("{}/jwt/auth?service=dependency_proxy", self.url));

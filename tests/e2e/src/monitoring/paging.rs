@@ -216,8 +216,9 @@ async fn runners_that_pull_some_private_or_denied_images_from_the_origin_page_no
 
     for (number, repository) in ["acme/private", "library/app3", "library/app4"].repeat(5).into_iter().enumerate() {
         let image = Image::builder(number as u64).layers(&[10; 8]).build();
-        let send =
-            async |method, path| company.fleet.send(method, &company.token, &format!("{repository}/{path}")).await;
+        let send = async |method, path| {
+            company.fleet.send_to_mirror(method, &company.token, &format!("{repository}/{path}")).await
+        };
         assert!(send(Method::HEAD, "manifests/1".to_owned()).await.unwrap().status().is_client_error());
         for blob in image.blobs() {
             send(Method::GET, format!("blobs/{}", blob.digest())).await.unwrap();
