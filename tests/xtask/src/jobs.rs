@@ -197,7 +197,7 @@ pub const JOBS: &[Job] = &[
     ]),
     job("long-export", Long, "the export of a million pulls from the audit log", &[
         // The allocator otherwise keeps freed memory, which would hide how much the export needs.
-        "MIMALLOC_PURGE_DELAY=0 cargo test --workspace --locked --release --test it -- --ignored --nocapture audit_export::",
+        "MIMALLOC_PURGE_DELAY=0 cargo test --workspace --locked --profile bench --test it -- --ignored --nocapture audit_export::",
     ]),
     job("long-benchmarks", Long, "the loss of a leader, and a garbage collection", &["cargo bench --workspace --locked --bench failover --bench collection"]),
     job("newest-docker", Long, "the tests of clients and runners with the newest release of Docker; needs the internet", &[
