@@ -4424,7 +4424,7 @@ pub struct TagChanged {
 pub struct Change {
     #[prost(uint64, tag = "1")]
     pub revision: u64,
-    #[prost(oneof = "change::Kind", tags = "2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "change::Kind", tags = "2, 3, 4, 5, 6, 7")]
     pub kind: ::core::option::Option<change::Kind>,
 }
 /// Nested message and enum types in `Change`.
@@ -4443,8 +4443,6 @@ pub mod change {
         Passes(super::PassesChanged),
         #[prost(message, tag = "7")]
         Image(super::ImageChanged),
-        #[prost(message, tag = "8")]
-        Source(super::SourceChanged),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4464,10 +4462,14 @@ pub struct ImageChanged {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfigurationChanged {}
+/// A gateway of the previous release cannot get past a kind of change that it does not know, and would miss every later
+/// recall. It ignores unknown fields, so a new kind is a field of this message, with no entries.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct EntriesEvicted {
     #[prost(message, repeated, tag = "1")]
     pub entries: ::prost::alloc::vec::Vec<EntryRef>,
+    #[prost(message, optional, tag = "2")]
+    pub source: ::core::option::Option<SourceChanged>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Outcome {

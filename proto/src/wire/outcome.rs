@@ -5,6 +5,7 @@ use super::field_types::WireField;
 use crate::metadata::outcome::{Changed, CompletionResult, Outcome, WatchEvent};
 use crate::metadata::refusal::Refusal;
 use crate::pb::meta::v1 as pb;
+use crate::pb::meta::v1::change::Kind;
 use crate::pb::meta::v1::outcome::Outcome as Pb;
 
 /// Expands to the protobuf enum value for a `Refusal` variant. The first identifier is used: both `kind!(A)` and
@@ -161,13 +162,41 @@ variant_by_variant! {
     Changed => change::Kind;
     messages {
         [Changed::Configuration] = Configuration as ConfigurationChanged {},
-        [Changed::Evicted(entries)] = Evicted as EntriesEvicted { entries },
         [Changed::Image { group, name }] = Image as ImageChanged { group, name },
-        [Changed::Source(key, source)] = Source as SourceChanged { key, source },
         [Changed::Tag(entry, row)] = Tag as TagChanged { entry, row },
     }
     values {
         [Changed::Purged(entry)] = Purged(entry),
         [Changed::Passes(change)] = Passes(change),
+    }
+    to {
+        Changed::Evicted(entries) => Kind::Evicted(pb::EntriesEvicted { entries: entries.to_wire(), source: None }),
+        Changed::Source(key, source) => {
+            let source = Some(pb::SourceChanged { key: key.to_wire(), source: source.to_wire() });
+            Kind::Evicted(pb::EntriesEvicted { entries: Vec::new(), source })
+        }
+    }
+    from {
+        Kind::Evicted(pb::EntriesEvicted { source: Some(m), .. }) => Changed::Source(
+            WireField::from_wire(m.key, "SourceChanged", "key")?,
+            WireField::from_wire(m.source, "SourceChanged", "source")?,
+        ),
+        Kind::Evicted(m) => Changed::Evicted(WireField::from_wire(m.entries, "EntriesEvicted", "entries")?),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cache::source::SourceKey;
+    use crate::configuration::registry::RegistryId;
+
+    #[test]
+    fn a_changed_source_has_a_kind_that_gateways_of_the_previous_release_know() {
+        let key = SourceKey { registry: RegistryId(1), repository: "library/alpine".parse().unwrap() };
+        let sent: Kind = Changed::Source(key, None).to_wire();
+
+        let Kind::Evicted(pb::EntriesEvicted { entries, source }) = sent else { panic!("{sent:?}") };
+        assert!(entries.is_empty() && source.is_some());
     }
 }

@@ -89,7 +89,8 @@ fn history(rows: &dyn Rows, runs: &[Marks]) -> Result<MarksHistory, RowsError> {
 /// Versions 0.1 and 0.2 recorded only when the end of a gateway was noticed, which may have been at its next start.
 fn history_without_marks(rows: &dyn Rows) -> Result<MarksHistory, RowsError> {
     let mut history = MarksHistory::default();
-    for lost in LOST_GATEWAYS.values(rows, ())? {
+    // A restore ends every session, and has a gap of its own.
+    for lost in LOST_GATEWAYS.values(rows, ())?.into_iter().filter(|lost| !lost.is_from_before_restore) {
         let crash = Gap::everywhere(RecordSet::Counts, GapCause::Crash, Timestamp(0), lost.at);
         history.gaps.push(Gap { gateway: Some(lost.gateway), region: Some(lost.region), ..crash });
     }
