@@ -5,9 +5,9 @@ use std::path::Path;
 
 use roadstead_proto::limits::BLOB_MEMORY_DEFAULT;
 
-/// Memory that the default leaves free: about 700 MiB for a busy single server whose other caches are full, and the
+/// Memory that the default leaves free: about 1.1 GiB for a busy single server whose other caches are full, and the
 /// rest for the operating system.
-const OTHER_BYTES: u64 = 896 << 20;
+const OTHER_BYTES: u64 = 1408 << 20;
 const LEAST_BYTES: u64 = 64 << 20;
 
 pub(super) fn default_blob_memory() -> u64 {
@@ -56,7 +56,7 @@ mod tests {
         for (cgroup, file, limit, mebibytes) in [
             ("0::/", "/sys/fs/cgroup/memory.max", "max\n", 4096),
             ("0::/", "/sys/fs/cgroup/memory.max", "2147483648\n", 512),
-            ("0::/system.slice/roadstead.service", "/sys/fs/cgroup/system.slice/memory.max", "1073741824\n", 128),
+            ("0::/system.slice/roadstead.service", "/sys/fs/cgroup/system.slice/memory.max", "1610612736\n", 128),
             ("5:cpu:/\n4:memory:/docker/1f", "/sys/fs/cgroup/memory/memory.limit_in_bytes", "536870912\n", 64),
         ] {
             let files =
