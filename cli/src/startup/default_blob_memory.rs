@@ -5,7 +5,7 @@ use std::path::Path;
 
 use roadstead_proto::limits::BLOB_MEMORY_DEFAULT;
 
-/// Memory that the default leaves free: about 1.1 GiB for a busy single server whose other caches are full, and the
+/// Memory that the default leaves free: about 1.2 GiB for a busy single server whose other caches are full, and the
 /// rest for the operating system.
 const OTHER_BYTES: u64 = 1408 << 20;
 const LEAST_BYTES: u64 = 64 << 20;
