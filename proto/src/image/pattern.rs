@@ -106,9 +106,6 @@ impl Pattern {
         if rest == [PatternToken::DoubleStar] {
             return input.text.starts_with(start);
         }
-        if rest == [PatternToken::Star] {
-            return input.text.strip_prefix(start).is_some_and(|segment| !segment.contains(&b'/'));
-        }
 
         // The matcher keeps one bit for each position in the text. Names and tags have at most 255 bytes, so four
         // `u64`s are enough. For those sizes it gets a fixed array, which fits into registers.

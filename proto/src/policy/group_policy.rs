@@ -101,11 +101,7 @@ impl Policy {
 
     /// The names under which the company's rules judge an image, each with whether it is trusted.
     pub(super) fn company_names(&self, name: &FullName) -> Vec<(FullName, bool)> {
-        // The company knows most images by the same name as the group.
-        let at = |host: &str, path: &str| match name.as_str().strip_prefix(host) {
-            Some(rest) if rest == path => name.clone(),
-            _ => FullName::from_stored([host, path].concat()),
-        };
+        let at = |host: &str, path: &str| FullName::from_stored([host, path].concat());
 
         let mut names = Vec::new();
         for (known_by, path) in hosts_of(name, &self.company_hosts) {
