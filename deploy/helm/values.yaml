@@ -197,7 +197,7 @@ gateways:
   # Additional volumes and mounts, in pod spec format. They are also added to the Jobs that read `config`.
   extraVolumes: []
   extraVolumeMounts: []
-  # A quarter of the memory limit is used to cache layers. Ephemeral storage must cover `config.blob_disk`, plus
+  # Up to a quarter of the memory limit is used to cache layers. Ephemeral storage must cover `config.blob_disk`, plus
   # downloads in progress.
   resources:
     requests: {cpu: 500m, memory: 1Gi, ephemeral-storage: 10Gi}

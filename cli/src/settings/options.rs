@@ -124,7 +124,7 @@ pub(crate) struct PullOptions {
     #[arg(long = "protected-image", value_name = "IMAGE", value_delimiter = ',', hide_short_help = true)]
     pub(crate) protected_images: Vec<ProtectedImages>,
 
-    /// Memory for frequently pulled layers [default: a quarter of the machine's memory, or of the container's limit]
+    /// Memory for frequently pulled layers [default: up to a quarter of the machine's or container's memory]
     #[arg(long, value_name = "SIZE", hide_short_help = true)]
     pub(crate) blob_memory: Option<SizeText>,
 
