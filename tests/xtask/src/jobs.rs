@@ -227,7 +227,7 @@ pub const JOBS: &[Job] = &[
     ]),
     job("generate", Task, "the Rust code for proto/schema", &["cargo run --locked -p roadstead-proto-generate"]),
     job("freeze", Task, "record the fixtures of this release in tests/formats; the argument is its version, such as 0.2", &[
-        ".ci/tools linters",
+        ".ci/tools e2e linters",
         "cargo test --workspace --locked --test it -- --ignored record_the_fixture",
         r#"buf build proto/schema --exclude-source-info --output "tests/formats/$1.binpb.gz""#,
         RECORD_LOG,
