@@ -4,13 +4,14 @@ use std::fmt::Display;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use roadstead_api::Time;
+use roadstead_api::schema::{JsonSchema, schema_of};
 use roadstead_cli_common::api::Received;
 use roadstead_cli_common::arguments::Format;
 use roadstead_cli_common::text_forms::{UNKNOWN, aligned, aligned_rows, csv, fitted, shown, terminal};
 use roadstead_proto::clock::{Clock as _, SystemClock};
 pub(super) use roadstead_proto::text::size;
 use roadstead_proto::time::Timestamp;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 pub(super) const INCOMPLETE: &str = "The usage data was truncated at a limit, so these numbers are too low.\n";
 
@@ -21,6 +22,10 @@ pub(crate) struct CommandOutput {
     /// `None` for an early part of the text, whose data is in the JSON of a later output.
     json: Option<Value>,
     /// `None` if the CSV has the rows of `json`.
+    rows: Option<Value>,
+    /// The columns that the CSV has even without rows.
+    fields: Vec<String>,
+    /// A CSV that is not made from rows.
     csv: Option<String>,
     /// What CSV has no place for, such as a warning that rows are left out.
     remarks: String,
@@ -37,14 +42,18 @@ impl CommandOutput {
 
     /// The first part of a text whose rest takes long. It prints nothing as JSON, which must be a single document.
     pub(super) fn early_text(text: String) -> Self {
-        Self { text, json: None, csv: None, remarks: String::new(), is_verbatim: false }
+        Self { text, json: None, rows: None, fields: Vec::new(), csv: None, remarks: String::new(), is_verbatim: false }
     }
 
     /// The output for a list: a table with one row per item. If the list is empty, the message in `none` is printed
     /// instead.
-    pub(super) fn list<T>(columns: &[(&str, impl Fn(&T) -> String)], items: Received<Vec<T>>, none: &str) -> Self {
+    pub(super) fn list<T: JsonSchema>(
+        columns: &[(&str, impl Fn(&T) -> String)],
+        items: Received<Vec<T>>,
+        none: &str,
+    ) -> Self {
         let text = if items.is_empty() { format!("{none}\n") } else { rows(columns, &items) };
-        Self::new(text, items.into_json())
+        Self::new(text, items.into_json()).with_fields_of::<T>()
     }
 
     /// The output for a single object: one line per column, with the heading followed by the value.
@@ -60,14 +69,25 @@ impl CommandOutput {
     }
 
     /// Sets the rows of the CSV, for a command whose JSON has more than its main table.
-    pub(super) fn with_rows(self, rows: &Value) -> Self {
-        Self { csv: Some(csv(rows)), ..self }
+    pub(super) fn with_rows(self, rows: Value) -> Self {
+        Self { rows: Some(rows), ..self }
     }
 
     /// Like [`Self::with_rows`], for the rows in one field of the JSON.
     pub(super) fn with_rows_at(self, pointer: &str) -> Self {
-        let csv = self.json.as_ref().and_then(|json| json.pointer(pointer)).map(csv);
-        Self { csv, ..self }
+        let rows = self.json.as_ref().and_then(|json| json.pointer(pointer)).cloned();
+        Self { rows, ..self }
+    }
+
+    /// Adds columns that the CSV has whatever its rows are, so that an empty list has a header too.
+    pub(super) fn with_fields(mut self, fields: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.fields.extend(fields.into_iter().map(Into::into));
+        self
+    }
+
+    /// Like [`Self::with_fields`], for rows of a type of the API.
+    pub(super) fn with_fields_of<T: JsonSchema>(self) -> Self {
+        self.with_fields(schema_of::<T>()["properties"].as_object().into_iter().flat_map(Map::keys))
     }
 
     /// Sets a CSV that has its own columns.
@@ -98,7 +118,11 @@ impl CommandOutput {
             Format::Table if self.is_verbatim => self.text.clone(),
             Format::Table => fitted(&self.text, terminal::widths().stdout),
             Format::Json => self.json.as_ref().map(|json| format!("{json:#}\n")).unwrap_or_default(),
-            Format::Csv => self.csv.clone().or_else(|| self.json.as_ref().map(csv)).unwrap_or_default(),
+            Format::Csv if let Some(csv) = &self.csv => csv.clone(),
+            Format::Csv => {
+                let rows = self.rows.as_ref().or(self.json.as_ref());
+                rows.map(|rows| csv(rows, &self.fields)).unwrap_or_default()
+            }
         }
     }
 }

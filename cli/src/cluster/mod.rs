@@ -125,7 +125,7 @@ async fn perform(admin: &NodeAdmin, command: NodeCommand) -> Result<String> {
             Ok(match if json { Format::Json } else { output } {
                 Format::Table => status::table(&cluster, SystemClock.now()),
                 Format::Json => format!("{:#}\n", status::json(&cluster)),
-                Format::Csv => csv(&status::json(&cluster)["nodes"]),
+                Format::Csv => csv(&status::json(&cluster)["nodes"], &[]),
             })
         }
         NodeCommand::Add { id, address, learner, .. } => members::add(admin, id, &address, !learner).await,

@@ -124,6 +124,18 @@ impl LocalClock {
         self.element(at, &self.exact_text(at))
     }
 
+    /// Rewrites the API's timestamps in a sentence of the server as [`Self::exact_text`]. The times in a quoted rule have
+    /// no milliseconds, and so stay as they are.
+    pub fn localised(&self, sentence: &str) -> String {
+        let mut text = sentence.to_owned();
+        for word in sentence.split(' ').map(|word| word.trim_end_matches(['.', ','])) {
+            if let Some(at) = Time::parse(word).filter(|at| Time::from(*at).as_str() == word) {
+                text = text.replace(word, &self.exact_text(at));
+            }
+        }
+        text
+    }
+
     fn element(&self, at: Timestamp, text: &str) -> Safe<String> {
         let title = self.format(at, "%-d %B %Y, %H:%M:%S UTC") + &self.zone.offset_text(at);
         Safe(format!(r#"<time datetime="{}" title="{title}">{text}</time>"#, Time::from(at)))
@@ -187,6 +199,18 @@ mod tests {
 
         let midnight = clock.midnight(Time::parse("2026-03-29T12:00:00Z").unwrap());
         assert_eq!(Some(midnight), Time::parse("2026-03-28T23:00:00Z"));
+    }
+
+    #[test]
+    fn the_times_in_a_sentence_are_local_unless_they_are_part_of_a_rule() {
+        let clock = LocalClock::new(Timestamp(0), Zone::parse("60").unwrap());
+        let rule = "The rule `deny a from 2027-01-05 until 2027-01-06T08:00:00Z for b` applies.";
+
+        assert_eq!(clock.localised(rule), rule);
+        assert_eq!(
+            clock.localised("From 2027-01-05T08:07:12.345Z to 2027-01-05T23:00:00.000Z."),
+            "From 5 Jan 2027 09:07:12 UTC+1 to 6 Jan 2027 00:00:00 UTC+1."
+        );
     }
 
     #[test]

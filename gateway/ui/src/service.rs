@@ -210,7 +210,7 @@ fn error_page(browser: &Browser, caller: Option<&Caller>, error: &PageError) -> 
     }
 
     if !error.hazards().is_empty() {
-        let page = HazardPage::new(error.hazards(), &browser.form, browser.uri.path());
+        let page = HazardPage::new(error.hazards(), &browser.form, browser.uri.path(), &browser.clock);
         return layout::render(browser, caller, "Make this change?", &page)
             .unwrap_or_else(|error| error.status.into_response());
     }

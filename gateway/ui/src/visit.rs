@@ -203,7 +203,7 @@ impl Visit {
         if question.is_answered(&self.form) {
             return Ok(None);
         }
-        self.page(&question.title, &question.page(&self.form, &[])).map(Some)
+        self.page(&question.title, &question.page(&self.form, &[], &self.clock)).map(Some)
     }
 
     /// Returns the confirmation page for `question`. Once the visitor has confirmed, sends `request` instead, and
@@ -225,7 +225,7 @@ impl Visit {
     /// Returns the confirmation page for `question`, with the hazards of `request`.
     pub async fn ask_about<T>(&self, question: Question, request: Request<T>) -> Result {
         if !request.operation.can_be_previewed() {
-            return self.page(&question.title, &question.page(&self.form, &[]));
+            return self.page(&question.title, &question.page(&self.form, &[], &self.clock));
         }
         self.ask_about_all(question, vec![request.into()]).await
     }
@@ -233,7 +233,7 @@ impl Visit {
     /// Returns the confirmation page for `question`, with the hazards of several requests.
     pub async fn ask_about_all(&self, question: Question, steps: Vec<PreviewStep>) -> Result {
         let hazards = self.api.call(v1::PREVIEW_CHANGES.fields(&PreviewFields { steps })).await?.hazards;
-        self.page(&question.title, &question.page(&self.form, &hazards))
+        self.page(&question.title, &question.page(&self.form, &hazards, &self.clock))
     }
 
     /// Fails if the API would refuse one of these requests, so that a refused form has sent none of them.

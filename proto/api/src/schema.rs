@@ -5,7 +5,7 @@
 
 use roadstead_proto::configuration::registry::GroupRef;
 use roadstead_proto::text::is_deceptive;
-use schemars::JsonSchema;
+pub use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize as _, Deserializer};

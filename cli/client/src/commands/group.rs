@@ -1,13 +1,14 @@
 //! `roadstead group`: lists, creates and deletes groups. A group is a tenant with its own registries, upstreams and
 //! tokens.
 
-use roadstead_api::{FullRegistry, Group, RegistryFields, Role, v1};
+use roadstead_api::{FullRegistry, Group, GroupDeletion, RegistryFields, Role, v1};
 use roadstead_cli_common::api::{Api, ApiError, Received};
 use roadstead_cli_common::text_forms::shown;
 use roadstead_proto::configuration::registry::{GroupError, GroupRef};
-use roadstead_proto::text::shell_word;
+use roadstead_proto::text::{list, shell_word};
 use serde_json::json;
 
+use crate::consent::Consent;
 use crate::error::Result;
 use crate::find::identify;
 use crate::names::Names;
@@ -44,6 +45,8 @@ pub enum Command {
     Delete {
         /// The group, by ID or path
         group: String,
+        #[command(flatten)]
+        consent: Consent,
     },
 }
 
@@ -58,8 +61,17 @@ pub async fn run(api: &Api, command: Command) -> Result {
             Ok(CommandOutput::one(&COLUMNS, api.call(action, v1::SHOW_GROUP.id(group.as_str().into())).await?))
         }
         Command::Create { path, registry } => create(api, &path, registry).await,
-        Command::Delete { group } => {
+        Command::Delete { group, consent } => {
             let action = format!("delete group `{}`", shown(&group));
+            let consequences = async || {
+                let request = v1::PREVIEW_GROUP_DELETION.id(group.as_str().into());
+                let GroupDeletion { is_possible, lost } = api.call(&action, request).await?.into_value();
+                if !is_possible || lost.is_empty() {
+                    return Ok(Vec::new());
+                }
+                Ok(vec![format!("This also deletes {} of group `{group}`.", list(&lost))])
+            };
+            consent.ask_about(consequences).await?;
             api.call(action, v1::DELETE_GROUP.id(group.as_str().into())).await?;
             Ok(CommandOutput::new(format!("Deleted group `{}`.\n", shown(&group)), json!({ "deleted": group })))
         }

@@ -326,7 +326,11 @@ const COLUMNS: [NamedColumn<FullRegistry>; 8] = [
     (GROUP, |registry, names| names.group(registry.common.group_id)),
     ("NAME", |registry, _| cell(&registry.common.name)),
     ("UPSTREAMS", |registry, _| cell(registry.registry_upstreams.len())),
-    ("ACCESS", |registry, _| cell(if registry.needs_token { "token required" } else { "anonymous" })),
+    ("ACCESS", |registry, _| match registry {
+        FullRegistry { only_accounts_need_token: true, .. } => cell("token for upstreams with an account"),
+        FullRegistry { needs_token: true, .. } => cell("token required"),
+        _ => cell("anonymous"),
+    }),
     ("PREFIX", |registry, names| names.pull_prefix(registry)),
     ("DESCRIPTION", |registry, _| optional(registry.common.description.as_ref())),
     ("UPDATED", |registry, _| time(&registry.common.updated_at)),

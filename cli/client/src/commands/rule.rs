@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, anyhow, bail};
-use roadstead_api::{FullRegistry, GroupName, Request, Rule, RuleChange, RuleTrial, RuleTrialQuery, v1};
+use roadstead_api::{FullRegistry, GroupName, InheritedRule, Request, Rule, RuleChange, RuleTrial, RuleTrialQuery, v1};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_proto::configuration::rule as domain;
 use roadstead_proto::text::Note;
@@ -164,7 +164,7 @@ struct Group<'a> {
     standing: Standing,
     rules: Received<Vec<Rule>>,
     /// The rules of `default` that the group may see.
-    inherited: Vec<Rule>,
+    inherited: Vec<InheritedRule>,
 }
 
 impl<'a> Group<'a> {
@@ -194,18 +194,19 @@ impl<'a> Group<'a> {
             (self.registry.is_none() || rule.registry.is_none() || rule.registry == self.registry)
                 && search.is_none_or(|text| rule.mentions(text))
         };
-        let [own, inherited] =
-            [&*self.rules, &self.inherited].map(|rules| Vec::from_iter(rules.iter().filter(is_listed)));
+        let own = Vec::from_iter(self.rules.iter().filter(is_listed));
+        let inherited = Vec::from_iter(self.inherited.iter().map(|inherited| &inherited.rule).filter(is_listed));
+        let text = list(self.standing, &own, &inherited, &self.inherited);
         let rows = json!([&own[..], &inherited[..]].concat());
 
         let output = match search {
             Some(_) if own.is_empty() && inherited.is_empty() => {
                 CommandOutput::new("No rules match.\n".to_owned(), json!([]))
             }
-            Some(_) => CommandOutput::new(list(self.standing, &own, &inherited), json!(own)),
-            None => CommandOutput::new(list(self.standing, &own, &inherited), self.rules.into_json()),
+            Some(_) => CommandOutput::new(text, json!(own)),
+            None => CommandOutput::new(text, self.rules.into_json()),
         };
-        output.with_rows(&rows)
+        output.with_rows(rows).with_fields_of::<Rule>().with_fields(["group"])
     }
 
     /// Tries a rule, and returns it with full names.
@@ -259,7 +260,8 @@ impl<'a> Group<'a> {
     /// The rule with exactly this text. With `--registry`, a rule for all registries does not count.
     fn stored(&self, text: &str) -> Option<Rule> {
         let own = self.rules.iter().filter(|rule| self.registry.is_none() || rule.registry == self.registry);
-        own.chain(&self.inherited).find(|rule| rule.to_string() == text).cloned()
+        let inherited = self.inherited.iter().map(|inherited| &inherited.rule);
+        own.chain(inherited).find(|rule| rule.to_string() == text).cloned()
     }
 
     /// Says what can be typed to select a rule.

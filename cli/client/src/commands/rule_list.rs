@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use roadstead_api::{Caller, Effect, GroupName, Role, Rule};
+use roadstead_api::{Caller, Effect, GroupName, InheritedRule, Role, Rule};
 use roadstead_cli_common::text_forms::UNKNOWN;
 
 use crate::output::cell;
@@ -35,7 +35,9 @@ impl Standing {
     }
 }
 
-pub(super) fn list(standing: Standing, own: &[&Rule], inherited: &[&Rule]) -> String {
+/// `own` and `inherited` are the rules to list. A search may have left out some of `all_inherited`.
+pub(super) fn list(standing: Standing, own: &[&Rule], inherited: &[&Rule], all_inherited: &[InheritedRule]) -> String {
+    let section = |heading: &str, rules: &[&Rule]| section(heading, rules, all_inherited);
     let mut parts = match standing {
         Standing::OnlyGroup => vec![section("RULE", own)],
         Standing::Company { is_admin } => {
@@ -62,7 +64,7 @@ pub(super) fn list(standing: Standing, own: &[&Rule], inherited: &[&Rule]) -> St
 }
 
 /// Empty if there are no rules.
-fn section(heading: &str, rules: &[&Rule]) -> String {
+fn section(heading: &str, rules: &[&Rule], inherited: &[InheritedRule]) -> String {
     if rules.is_empty() {
         return String::new();
     }
@@ -73,6 +75,9 @@ fn section(heading: &str, rules: &[&Rule]) -> String {
         let message = message(rule);
         if message != UNKNOWN {
             let _ = writeln!(text, "  {message}");
+        }
+        if let Some(by) = InheritedRule::overruling(inherited, rule) {
+            let _ = writeln!(text, "  Overruled: no effect where `{}` applies.", cell(by));
         }
     }
     text

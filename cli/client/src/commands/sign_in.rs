@@ -133,9 +133,8 @@ struct Listing {
 
 async fn list(api: &Api) -> Result {
     let Listing { mut headings, mut rules, json } = load(api).await?;
-    let row =
-        |cells: &[String]| -> Value { headings.iter().map(|name| name.to_lowercase()).zip(cells.to_vec()).collect() };
-    let rows = rules.iter().map(|(cells, _)| row(cells)).collect();
+    let fields = Vec::from_iter(headings.iter().map(|name| name.to_lowercase()));
+    let rows = rules.iter().map(|(cells, _)| Value::from_iter(fields.iter().cloned().zip(cells.clone()))).collect();
 
     let text = if rules.is_empty() {
         "Only Roadstead tokens are accepted. To add a sign-in rule, see `roadstead sign-in create --help`.\n".to_owned()
@@ -147,7 +146,7 @@ async fn list(api: &Api) -> Result {
         }
         aligned(&headings, rules.into_iter().map(|(cells, _)| cells))
     };
-    Ok(CommandOutput::new(text, json).with_rows(&rows))
+    Ok(CommandOutput::new(text, json).with_rows(rows).with_fields(fields))
 }
 
 async fn show(api: &Api, rule: &str) -> Result {

@@ -84,7 +84,7 @@ pub async fn run(api: &Api, say: impl Fn(CommandOutput)) -> Result<()> {
     json["last_day"] = json!(last_day);
     json["registries"] = registries.into_json();
     json["failing_upstreams"] = json!(failing_upstreams);
-    say(CommandOutput::new(text, json).with_rows_at("/registries"));
+    say(CommandOutput::new(text, json).with_rows_at("/registries").with_fields_of::<FullRegistry>());
     Ok(())
 }
 

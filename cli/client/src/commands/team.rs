@@ -226,5 +226,5 @@ fn output(teams: Members) -> CommandOutput {
         aligned(&["TEAM", "MEMBERS"], teams.iter().map(|(name, members)| vec![cell(name), joined(members)]))
     };
     let rows = teams.iter().map(|(name, members)| json!({ "name": name, "members": members })).collect();
-    CommandOutput::new(text, json!(Teams { teams })).with_rows(&rows)
+    CommandOutput::new(text, json!(Teams { teams })).with_rows(rows).with_fields(["name", "members"])
 }

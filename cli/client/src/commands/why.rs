@@ -107,7 +107,8 @@ pub async fn run(api: &Api, flags: Flags, machine: &Machine, say: impl Fn(Comman
         text.push_str("\nThe metadata nodes have no quorum, so recent requests at other gateways are missing.\n");
     }
     let (rows, is_complete) = (csv_rows(&why), why.is_complete && !why.has_more_groups);
-    say(CommandOutput::new(text, why.into_json()).with_rows(&rows).complete_if(is_complete));
+    let fields = ["image", "at", "request_id", "cause", "summary", "pulls"];
+    say(CommandOutput::new(text, why.into_json()).with_rows(rows).with_fields(fields).complete_if(is_complete));
 
     ensure!(is_found, "no cause was found; run `roadstead image explain IMAGE` to see what a pull would do now");
     Ok(())

@@ -10,16 +10,16 @@ const LEADING: [&str; 4] = ["id", "name", "image", "tag"];
 /// The fields whose values people choose freely, and which may therefore look like numbers.
 const NAMES: [&str; 4] = ["name", "tag", "team", "path"];
 
-/// Renders a list with a row for each item, and any other value as one row. Each field is a column. An empty list gives
-/// an empty text, because its fields are unknown.
-pub fn csv(json: &Value) -> String {
+/// Renders a list with a row for each item, and any other value as one row. Each field is a column. So is each of
+/// `known_fields`, even if no row has it, which gives an empty list its header.
+pub fn csv(json: &Value, known_fields: &[String]) -> String {
     let rows = json.as_array().map_or(std::slice::from_ref(json), Vec::as_slice);
-    if !rows.iter().any(Value::is_object) {
+    if known_fields.is_empty() && !rows.iter().any(Value::is_object) {
         return rows.iter().map(|row| line([cell("", row)])).collect();
     }
 
-    let fields: BTreeSet<&str> =
-        rows.iter().filter_map(Value::as_object).flat_map(|row| row.keys()).map(String::as_str).collect();
+    let of_rows = rows.iter().filter_map(Value::as_object).flat_map(|row| row.keys());
+    let fields: BTreeSet<&str> = of_rows.chain(known_fields).map(String::as_str).collect();
     let mut fields = Vec::from_iter(fields);
     fields.sort_by_key(|field| LEADING.iter().position(|leading| leading == field).unwrap_or(LEADING.len()));
 
@@ -62,13 +62,13 @@ mod tests {
         ]);
 
         let expected = ["id,name,tag,bytes,failure,owns", r#"1,'=1+1,'3.10,-5,,"a/**, b""#, r#"2,b,,,"{""at"":7}","#];
-        assert_eq!(csv(&items), expected.join("\r\n") + "\r\n");
+        assert_eq!(csv(&items, &[]), expected.join("\r\n") + "\r\n");
     }
 
     #[test]
     fn an_object_is_one_row_and_a_list_of_texts_has_no_heading() {
-        assert_eq!(csv(&json!({ "deleted": 3 })), "deleted\r\n3\r\n");
-        assert_eq!(csv(&json!(["a:1", "b:2"])), "a:1\r\nb:2\r\n");
-        assert_eq!(csv(&json!([])), "");
+        assert_eq!(csv(&json!({ "deleted": 3 }), &[]), "deleted\r\n3\r\n");
+        assert_eq!(csv(&json!(["a:1", "b:2"]), &[]), "a:1\r\nb:2\r\n");
+        assert_eq!(csv(&json!([]), &[]), "");
     }
 }

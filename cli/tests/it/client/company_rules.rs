@@ -105,3 +105,17 @@ async fn the_company_is_told_which_of_its_rules_bind_all_groups() {
     assert!(as_lead(&console, &["rule", "try", "deny gcr.io/**"]).contains("Only an admin"));
     assert!(console.does(&["group", "create", "more"]).contains("The rules of group `default` bind it too"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_list_marks_a_rule_that_the_company_overrules() {
+    let rules = "{ effect = 'deny', image = 'quay.io/**' }, { effect = 'deny', image = 'secret.example/**' }";
+    let console = company(rules, "shop").await;
+    for rule in ["allow quay.io/a/b", "allow ghcr.io/a/b", "allow secret.example/a"] {
+        as_lead(&console, &["rule", "create", rule, "--yes"]);
+    }
+
+    let listed = as_lead(&console, &["rule", "list"]);
+
+    assert!(listed.contains("allow quay.io/a/b\n  Overruled: no effect where `deny quay.io/**` applies."), "{listed}");
+    assert_eq!(listed.matches("Overruled").count(), 1, "a rule for a private host stays hidden: {listed}");
+}

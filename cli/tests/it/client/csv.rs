@@ -34,6 +34,30 @@ async fn every_table_can_be_printed_as_csv() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_empty_list_has_the_header_that_it_would_have_with_rows() {
+    let console = Console::new().await;
+    let csv = |command: &str| console.does(&[command.split(' ').collect(), vec!["--output", "csv"]].concat());
+    let growing = ["rule list", "team list", "image list", "cache list", "upstream filter list local"];
+    let others = ["webhook list", "backup list", "sign-in list", "check list", "check status --all-groups", "why"];
+    let reports = ["image withheld", "usage adoption", "usage pull-limit"];
+    for command in growing.iter().chain(&others).chain(&reports) {
+        let header = csv(command);
+        assert!(header.lines().count() == 1 && header.contains(','), "{command}: {header}");
+    }
+    let headers = growing.map(csv);
+
+    console.env.pull(&console.roadstead, TAG).await;
+    console.does(&["team", "create", "shop", "shop/**"]);
+    console.does(&["rule", "create", "cooldown ** 3d", "--yes"]);
+    console.does(&["upstream", "filter", "create", "local", "deny internal/**"]);
+
+    for (command, header) in growing.into_iter().zip(headers) {
+        console.until(|| csv(command).lines().count() > 1).await;
+        assert!(csv(command).starts_with(&header), "{command}: {header}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_options_of_single_commands_give_the_same_csv() {
     let console = Console::new().await;
     console.env.pull(&console.roadstead, TAG).await;

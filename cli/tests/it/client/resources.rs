@@ -358,3 +358,29 @@ async fn the_command_that_unlink_prints_restores_pulls() {
 
     console.env.pull(&console.roadstead, "1").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_registry_says_which_pulls_need_a_token() {
+    let console = Console::new().await;
+    assert!(console.does(&["registry", "list"]).contains("anonymous"));
+    console.env.write("password", "secret");
+
+    let account = ["--username", "me", "--password-file", "password", "--no-test", "--yes"];
+    console.does(&[&["upstream", "create", "corp", &console.env.upstream.url()], &account[..]].concat());
+
+    let listed = console.does(&["registry", "list"]);
+    assert!(listed.contains("token for upstreams with an account"), "{listed}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lone_star_in_a_filter_denies_every_image_and_allows_none() {
+    let console = Console::new().await;
+    let filter = |verb, text| ["upstream", "filter", verb, "local", text, "--yes"];
+
+    console.does(&filter("create", "deny *:1"));
+
+    assert_eq!(console.json(&["upstream", "filter", "list", "local"])[0]["image"], "**");
+    assert_eq!(console.env.get(&console.roadstead, "manifests/1").await.status(), 403);
+    assert!(console.fails(64, &filter("create", "allow *")).contains("is ambiguous"));
+    assert!(console.does(&filter("delete", "deny *:1")).contains("No filters"));
+}

@@ -85,6 +85,23 @@ async fn a_group_is_deleted_once_it_is_empty() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn deleting_a_group_asks_about_what_is_deleted_with_it() {
+    let console = Console::new().await;
+    console.does(&["group", "create", "shop"]);
+    console.does(&["team", "create", "web", "web/**", "--group", "shop"]);
+    console.does(&["rule", "create", "deny quay.io/**", "--group", "shop", "--yes"]);
+    let delete = ["group", "delete", "shop"];
+    assert!(console.fails(1, &delete).contains("still has registries"), "a refusal needs no question");
+    console.does(&["registry", "delete", "shop", "--yes"]);
+
+    let question = console.fails(1, &delete);
+
+    assert!(question.contains("This also deletes 1 team and 1 rule of group `shop`."), "{question}");
+    assert!(console.does(&["team", "list", "--group", "shop"]).contains("web/**"));
+    console.does(&["group", "delete", "shop", "--yes"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn errors_name_what_is_missing() {
     let console = Console::new().await;
 

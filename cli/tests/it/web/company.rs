@@ -212,3 +212,14 @@ async fn only_an_admin_is_offered_to_undo_the_company_recall_or_to_end_its_hold(
     company.admin.send("/ui/policy/recalls/undo?group=2", &undo).await;
     assert_page(&company.of_shop, SHOP_RECALLS, &["No recalls or releases"], &[]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rule_that_the_company_overrules_is_marked() {
+    let company = Company::new().await;
+    company.run("rule|create|allow quay.io/a/b|--group|shop|--yes");
+    assert_page(&company.of_shop, SHOP_RULES, &[], &["Overruled"]).await;
+
+    company.run("rule|create|deny quay.io/**|--yes");
+
+    assert_page(&company.of_shop, SHOP_RULES, &["Overruled", "the company rule “deny quay.io/**” applies"], &[]).await;
+}

@@ -65,7 +65,11 @@ async fn the_pages_that_count_pulls_name_the_gap_of_a_crash() {
     let roadstead = env.start();
 
     let browser = Browser::admin(&env, &roadstead).await;
-    for page in pages {
+    let pullers = format!("/ui/who?image={}", env.image.digest());
+    for page in pages.into_iter().chain(["/ui/audit", &pullers]) {
         eventually(page, async || browser.open(page).await.html.contains("may be missing, because")).await;
+
+        let html = browser.open(page).await.html;
+        assert!(html.contains(" UTC may be missing") && !html.contains("Z may be missing"), "{page}: {html}");
     }
 }

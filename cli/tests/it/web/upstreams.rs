@@ -175,3 +175,15 @@ async fn a_trailing_slash_in_the_url_keeps_the_password() {
     assert_eq!(save(&format!("{url}/"), "").await.status, 303);
     assert!(save(&format!("{url}/other"), "").await.html.contains("be blank"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lone_star_in_a_filter_is_expanded_or_refused() {
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
+
+    for (filter, expected) in [("*:latest", "Add the filter “deny **:latest”?"), ("allow *", "is ambiguous")] {
+        let html = admin.send("/ui/upstreams/1/filters", &[("filter", filter)]).await.html;
+        assert!(html.contains(expected), "{filter}: {html}");
+    }
+}

@@ -245,7 +245,7 @@ impl Call {
     }
 
     /// The configuration that a command would lead to. Changes nothing.
-    pub(super) async fn configuration_after(&self, command: &Command) -> Result<Configuration, ApiError> {
+    pub(crate) async fn configuration_after(&self, command: &Command) -> Result<Configuration, ApiError> {
         let proposal = Proposal { at: self.now(), command: self.limited(command, false, None) };
         Ok(self.common.newest_available(&DryRunQuery(vec![proposal])).await?.configuration)
     }

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use roadstead_api::DeniedImage;
+use roadstead_api::{self as api, DeniedImage};
+use roadstead_metadata::snapshot::RegistryView;
 use roadstead_proto::cache::object::DEFAULT_GROUP;
 use roadstead_proto::configuration::Configuration;
 use roadstead_proto::configuration::registry::{Group, GroupId};
@@ -12,6 +13,7 @@ use roadstead_proto::configuration::team::{ANONYMOUS, GROUP_PREFIX, TeamPattern}
 use roadstead_proto::image::full_name::FullName;
 use roadstead_proto::image::name::Tag;
 use roadstead_proto::policy::ImageRules;
+use roadstead_proto::time::Timestamp;
 
 use super::completion::RuleCheck;
 use super::group_names;
@@ -93,20 +95,31 @@ impl RuleCheck<'_> {
 
     /// Names the company's rule that overrules a rule of `group`, if the group may see it.
     fn overruled(&self, configuration: &Configuration, group: &Group, rule: &Rule) -> Option<String> {
-        let at = rule.from.map_or(self.call.now(), |from| from.max(self.call.now()));
-        // No rule is likely to single out this name or tag, unless the new one does.
-        let name = FullName::from_stored(rule.image.as_str().replace("**", "x/x").replace('*', "x"));
-        let tag: Tag = rule.tag.as_ref().map_or("x", |tag| tag.as_str()).replace('*', "x").parse().ok()?;
-
-        let rules = self.registries.first()?.rules_for(String::new, at).of_image(&name);
-        let company = configuration.group(GroupId::COMPANY)?;
-        let shown = inherited_rules::shown(&overruling(&rules, rule, &tag)?.rule, company, group)?;
+        let shown = overruled_by(configuration, self.registries.first()?, group, rule, self.call.now())?;
         Some(format!(
             "This rule has no effect where the rule `{shown}`{} applies. Only an admin can make an exception to that \
              one.",
             shown.source()
         ))
     }
+}
+
+/// The company's rule that overrules a rule of `group` in one of its registries, if the group may see it.
+pub(crate) fn overruled_by(
+    configuration: &Configuration,
+    registry: &RegistryView,
+    group: &Group,
+    rule: &Rule,
+    now: Timestamp,
+) -> Option<api::Rule> {
+    let at = rule.from.map_or(now, |from| from.max(now));
+    // No other rule is likely to single out this name or tag.
+    let name = FullName::from_stored(rule.image.as_str().replace("**", "x/x").replace('*', "x"));
+    let tag: Tag = rule.tag.as_ref().map_or("x", |tag| tag.as_str()).replace('*', "x").parse().ok()?;
+
+    let rules = registry.rules_for(String::new, at).of_image(&name);
+    let company = configuration.group(GroupId::COMPANY)?;
+    inherited_rules::shown(&overruling(&rules, rule, &tag)?.rule, company, group)
 }
 
 /// The inherited one of `rules` that keeps the group's own `rule` from changing what `tag` gets.

@@ -253,7 +253,7 @@ impl ApiFixture {
                 }
                 admins(filled(&format!("old-{number}")), None)
             }
-            "deleteGroup" => {
+            "deleteGroup" | "previewGroupDeletion" => {
                 let made = self.made("/api/v1/groups", json!({ "path": format!("g{number}") })).await;
                 admins(filled(&made.to_string()), None)
             }

@@ -4,6 +4,7 @@ use askama::Template;
 use roadstead_api::hazard::{AcceptedHazards, Hazard, fingerprint};
 
 use crate::fields::Fields;
+use crate::format::LocalClock;
 use crate::submissions::SUBMISSION;
 
 const ANSWER: &str = "confirmed";
@@ -30,6 +31,7 @@ pub struct Question {
 pub struct QuestionPage<'a> {
     question: &'a Question,
     hazards: &'a [Hazard],
+    clock: &'a LocalClock,
     form: Fields,
     is_outdated: bool,
 }
@@ -75,10 +77,10 @@ impl Question {
     }
 
     /// The page that asks this question. Its answer also accepts `hazards`.
-    pub fn page<'a>(&'a self, form: &Fields, hazards: &'a [Hazard]) -> QuestionPage<'a> {
+    pub fn page<'a>(&'a self, form: &Fields, hazards: &'a [Hazard], clock: &'a LocalClock) -> QuestionPage<'a> {
         let is_outdated = self.is_outdated(form);
         let form = also_accepting(form, hazards).with(ASKED, self.fingerprint());
-        QuestionPage { question: self, hazards, form, is_outdated }
+        QuestionPage { question: self, hazards, clock, form, is_outdated }
     }
 }
 
@@ -96,14 +98,15 @@ fn also_accepting(form: &Fields, hazards: &[Hazard]) -> Fields {
 #[template(path = "components/hazards.html")]
 pub struct HazardPage<'a> {
     hazards: &'a [Hazard],
+    clock: &'a LocalClock,
     form: Fields,
     back: String,
 }
 
 impl<'a> HazardPage<'a> {
     /// `path` is the address of the form. Cancelling leads to the page of its object, such as `/ui/upstreams/2`.
-    pub fn new(hazards: &'a [Hazard], form: &Fields, path: &str) -> Self {
+    pub fn new(hazards: &'a [Hazard], form: &Fields, path: &str, clock: &'a LocalClock) -> Self {
         let back = path.split('/').take(4).collect::<Vec<_>>().join("/");
-        Self { hazards, form: also_accepting(form, hazards), back }
+        Self { hazards, clock, form: also_accepting(form, hazards), back }
     }
 }

@@ -158,8 +158,8 @@ async fn render_form(
 
     let mut notes = Vec::new();
     if let Some((rule, trial)) = &tried {
-        notes.extend(trial.warnings().into_iter().map(|warning| State::new(Sign::Bad, warning)));
-        notes.extend(trial.notes.iter().map(|note| State::new(Sign::Warn, note.as_str())));
+        notes.extend(trial.warnings().iter().map(|warning| State::new(Sign::Bad, visit.clock.localised(warning))));
+        notes.extend(trial.notes.iter().map(|note| State::new(Sign::Warn, visit.clock.localised(note))));
         let rules = visit.api.call(v1::LIST_GROUP_RULES.id(scope.id())).await?;
         if let Some(former) = Rule::displaced(&rules, rule).map(Rule::to_string)
             && former != values.text("edited")

@@ -15,16 +15,17 @@ use crate::{
     CheckReport, CheckResult, CheckTask, CleanupPolicy, CleanupPolicySpec, Cluster, ConnectionTest,
     ConnectionTestFields, Coverage, CoverageQuery, DecisionEffects, DigestDecision, Expiry, Explanation,
     ExplanationQuery, FilterList, ForgetSourcesFields, ForgottenSources, FullRegistry, FullUpstream, Garbage,
-    GarbageFields, GitLab, GitLabChange, Group, GroupName, GroupQuery, GroupSpec, HistoryQuery, HoldReview, HoldsQuery,
-    IdentityProvider, IdentityProviderSpec, ImageDetails, ImageDetailsQuery, ImagePurgeFields, ImageQuery, Images,
-    KnownImage, Link, LinkPosition, LoginToken, Machines, NewToken, ProposedSecret, PullLimitUse, PullPaths, Pulled,
-    PulledQuery, Pullers, PullersQuery, PurgedImage, Recall, RecallPreview, RecallPreviewQuery, Refusals,
-    RegistryFields, RegistrySpec, Release, RemovedHost, RepositoryHold, Resealed, Revocation, RotateToken,
-    RotatedToken, Rule, RuleChange, RuleTrial, RuleTrialQuery, Savings, SavingsQuery, ScheduledWarmUp, Scrub, Secrets,
-    SharedLinkFields, SignInRule, SignInRuleSpec, SigningKey, Storage, StorageQuery, StoredBackup, Teams, TeamsChange,
-    Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery, UndoDecisions, UnlinkedUpstreamFields, UpstreamOrder,
-    UpstreamSpec, Usage, UsageQuery, VoidChecks, VoidedChecks, WarmUpFields, WarmUpSpec, WarmedImage, Webhook,
-    WebhookChange, WebhookName, WebhookSecret, WebhookSpec, Why, WhyQuery, WithheldQuery, WithheldTags,
+    GarbageFields, GitLab, GitLabChange, Group, GroupDeletion, GroupName, GroupQuery, GroupSpec, HistoryQuery,
+    HoldReview, HoldsQuery, IdentityProvider, IdentityProviderSpec, ImageDetails, ImageDetailsQuery, ImagePurgeFields,
+    ImageQuery, Images, InheritedRule, KnownImage, Link, LinkPosition, LoginToken, Machines, NewToken, ProposedSecret,
+    PullLimitUse, PullPaths, Pulled, PulledQuery, Pullers, PullersQuery, PurgedImage, Recall, RecallPreview,
+    RecallPreviewQuery, Refusals, RegistryFields, RegistrySpec, Release, RemovedHost, RepositoryHold, Resealed,
+    Revocation, RotateToken, RotatedToken, Rule, RuleChange, RuleTrial, RuleTrialQuery, Savings, SavingsQuery,
+    ScheduledWarmUp, Scrub, Secrets, SharedLinkFields, SignInRule, SignInRuleSpec, SigningKey, Storage, StorageQuery,
+    StoredBackup, Teams, TeamsChange, Token, TokenSpec, Traffic, TrafficFilter, TrafficQuery, UndoDecisions,
+    UnlinkedUpstreamFields, UpstreamOrder, UpstreamSpec, Usage, UsageQuery, VoidChecks, VoidedChecks, WarmUpFields,
+    WarmUpSpec, WarmedImage, Webhook, WebhookChange, WebhookName, WebhookSecret, WebhookSpec, Why, WhyQuery,
+    WithheldQuery, WithheldTags,
 };
 
 // Groups, and the caller.
@@ -40,6 +41,9 @@ pub const CREATE_GROUP: Endpoint<(), GroupSpec, Group> =
     Endpoint::post("createGroup", "/api/v1/groups", "Create a group").role(Role::Admin);
 pub const SHOW_GROUP: Endpoint<GroupName, (), Group> =
     Endpoint::get("showGroup", "/api/v1/groups/{id}", "Show a group");
+pub const PREVIEW_GROUP_DELETION: Endpoint<GroupName, (), GroupDeletion> =
+    Endpoint::get("previewGroupDeletion", "/api/v1/groups/{id}/deletion", "Show what would be deleted with a group")
+        .role(Role::Admin);
 pub const DELETE_GROUP: Endpoint<GroupName, (), ()> =
     Endpoint::delete("deleteGroup", "/api/v1/groups/{id}", "Delete a group with its teams, webhooks and policy")
         .role(Role::Admin);
@@ -159,7 +163,7 @@ pub const TRY_FILTER: Endpoint<u64, RuleTrialQuery, RuleTrial> =
 pub const LIST_GROUP_RULES: Endpoint<GroupName, (), Vec<Rule>> =
     Endpoint::get("listGroupRules", "/api/v1/groups/{id}/rules", "List the rules and pins of a group")
         .outlives_quorum();
-pub const LIST_INHERITED_RULES: Endpoint<GroupName, (), Vec<Rule>> = Endpoint::get(
+pub const LIST_INHERITED_RULES: Endpoint<GroupName, (), Vec<InheritedRule>> = Endpoint::get(
     "listInheritedRules",
     "/api/v1/groups/{id}/rules/inherited",
     "List the rules and pins for public hosts that a group inherits from `default`",

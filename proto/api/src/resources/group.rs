@@ -24,6 +24,15 @@ pub struct Group {
     pub created_at: Time,
 }
 
+/// What deleting a group would delete with it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct GroupDeletion {
+    /// False if the deletion would be refused, for example because the group still has a registry.
+    pub is_possible: bool,
+    /// A phrase for each kind of object that would be lost, such as `2 teams`. The wording may change.
+    pub lost: Vec<String>,
+}
+
 /// Creates a group.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct GroupSpec {

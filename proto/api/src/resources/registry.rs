@@ -48,6 +48,10 @@ pub struct FullRegistry {
     /// Whether pulls need a token. This follows from `anonymous_pull` and from the gateway's own setting. If the gateway
     /// allows only local pulls without a token, it is true as soon as one of the upstreams has an account.
     pub needs_token: bool,
+    /// Whether only the pulls that use an upstream's account need a token on the server's own machine. Implies
+    /// `needs_token`.
+    #[serde(default)]
+    pub only_accounts_need_token: bool,
     /// Whether clients on other machines can also pull without a token.
     pub is_public: bool,
     /// The upstreams of the virtual registry, in lookup order. Automatic upstreams are left out.

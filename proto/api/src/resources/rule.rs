@@ -55,6 +55,25 @@ pub struct Rule {
     pub group: Option<String>,
 }
 
+/// A rule of the group `default` that binds another group.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct InheritedRule {
+    #[serde(flatten)]
+    pub rule: Rule,
+    /// The group's own rules, as text, that have no effect where this rule applies.
+    #[serde(default)]
+    pub overrules: Vec<String>,
+}
+
+impl InheritedRule {
+    /// The one of `all` that overrules the group's rule `own`.
+    pub fn overruling<'a>(all: &'a [Self], own: &Rule) -> Option<&'a Rule> {
+        let text = own.to_string();
+        let found = all.iter().find(|inherited| own.group.is_none() && inherited.overrules.contains(&text));
+        found.map(|inherited| &inherited.rule)
+    }
+}
+
 names! {
     /// The effect of a rule.
     Effect from domain::Effect {
@@ -115,6 +134,18 @@ pub struct FilterList {
     /// Guards against concurrent edits: the change is refused unless this equals the upstream's current `updated_at`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub if_updated_at: Option<Time>,
+}
+
+/// What a person means by a filter. As in a rule, a lone `*` stands for every image, unless it would let images through.
+/// Taken as written, it would match no name with a slash, and so nothing at Docker Hub.
+pub fn expanded_filter(filter: domain::Rule) -> Result<domain::Rule, &'static str> {
+    if filter.image.as_str() != "*" {
+        return Ok(filter);
+    }
+    if filter.effect != domain::Effect::Deny {
+        return Err("is ambiguous; write ** for all images, or name a folder, as in library/*");
+    }
+    Ok(domain::Rule { image: "**".parse().expect("this is a valid pattern"), ..filter })
 }
 
 impl From<&domain::Rule> for Rule {

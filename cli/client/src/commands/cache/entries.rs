@@ -165,7 +165,9 @@ pub(crate) async fn list(api: &Api, flags: ListFlags) -> Result {
     if upstream.is_none() {
         notes += &shared_upstreams::note(api).await?;
     }
-    Ok(CommandOutput::new(text, entries.iter().map(|listed| json!(listed.entry)).collect()).and(&notes))
+    Ok(CommandOutput::new(text, entries.iter().map(|listed| json!(listed.entry)).collect())
+        .with_fields_of::<CacheEntry>()
+        .and(&notes))
 }
 
 /// Converts an image name into the substring to search for in the paths of entries: `alpine:3.20` becomes

@@ -69,7 +69,7 @@ pub async fn run(api: &Api, command: Command, say: impl Fn(CommandOutput)) -> Re
             let is_complete = storage.is_complete && storage.uses.len() < STORAGE_USES_MAX;
             let output = CommandOutput::new(storage_text(&storage, &names), storage.into_json());
             let note = shared_upstreams::note(api).await?;
-            output.with_rows_at("/uses").complete_if(is_complete).and(&note)
+            output.with_rows_at("/uses").with_fields_of::<StorageUse>().complete_if(is_complete).and(&note)
         }
     };
 

@@ -1,5 +1,6 @@
 //! Shows the results and the queues of all groups in one table.
 
+use roadstead_api::schema::JsonSchema;
 use roadstead_api::{CheckFilter, CheckResult, CheckState, Group, GroupName, v1};
 use roadstead_cli_common::api::Api;
 use roadstead_proto::configuration::registry::GroupId;
@@ -48,7 +49,7 @@ async fn groups(api: &Api) -> Result<Vec<Group>> {
     Ok(api.list("list groups", v1::LIST_GROUPS).await?.into_value())
 }
 
-fn output<T: Serialize>(columns: &[Column<T>], all: &[InGroup<T>], none: &str) -> CommandOutput {
+fn output<T: Serialize + JsonSchema>(columns: &[Column<T>], all: &[InGroup<T>], none: &str) -> CommandOutput {
     let head: Vec<_> = [GROUP].into_iter().chain(columns.iter().map(|(heading, _)| *heading)).collect();
     let line = |InGroup { group, item }: &InGroup<T>| {
         [cell(group)].into_iter().chain(columns.iter().map(|(_, render)| render(item))).collect::<Vec<_>>()
@@ -56,5 +57,5 @@ fn output<T: Serialize>(columns: &[Column<T>], all: &[InGroup<T>], none: &str) -
 
     let rows = table(&head, all.iter().map(line), usize::MAX);
     let text = if all.is_empty() { format!("{none}\n") } else { rows.trim_start().to_owned() };
-    CommandOutput::new(text, json!(all))
+    CommandOutput::new(text, json!(all)).with_fields(["group"]).with_fields_of::<T>()
 }

@@ -159,7 +159,7 @@ pub async fn run(api: &Api, command: Command, authorities: Option<&Path>) -> Res
             let all = api.list_first(limit, "list the checks", request).await?;
             let more = if all.len() == limit { "Increase --limit to see any further results.\n" } else { "" };
             let text = if all.is_empty() { format!("{empty}\n") } else { rows_with_reasons(&COLUMNS, &all, failure) };
-            Ok(CommandOutput::new(text, all.into_json()).and(more))
+            Ok(CommandOutput::new(text, all.into_json()).with_fields_of::<CheckResult>().and(more))
         }
         Command::Status { group, .. } => {
             let group = find::group(api, group).await?;

@@ -16,7 +16,8 @@ use crate::error::Result;
 pub(super) async fn fetch(api: &Api, registry: &FullRegistry) -> Result<Option<Vec<String>>> {
     let group = GroupName::Id(registry.common.group_id);
     let mut listed = api.call("list the rules", v1::LIST_GROUP_RULES.id(group.clone())).await?.into_value();
-    listed.extend(api.call("list the rules", v1::LIST_INHERITED_RULES.id(group)).await?.into_value());
+    let inherited = api.call("list the rules", v1::LIST_INHERITED_RULES.id(group)).await?.into_value();
+    listed.extend(inherited.into_iter().map(|inherited| inherited.rule));
 
     let rules: Result<Vec<Rule>, _> = listed.iter().map(roadstead_api::Rule::to_domain).collect();
     let rules = rules.context("cannot read the server's rules; use the same version of `roadstead` as the server")?;

@@ -266,7 +266,11 @@ async fn server(
 
     let found = found.map_err(|error| Check::failed("registry", &*error))?;
     let upstreams = found.registry_upstreams.len() as u64;
-    let open = if found.needs_token { "pulls require a token" } else { "anonymous pulls are allowed" };
+    let open = match found {
+        FullRegistry { only_accounts_need_token: true, .. } => "those with an account require a token",
+        FullRegistry { needs_token: true, .. } => "pulls require a token",
+        _ => "anonymous pulls are allowed",
+    };
     let says = format!("registry `{}` has {}; {open}", names.registry(found.id()), counted(upstreams, "upstream"));
     let outcome = if upstreams > 0 { Passed } else { Failed };
     checks.push(Check::new("registry", outcome, says));

@@ -58,7 +58,7 @@ pub(super) async fn list(api: &Api, group: GroupName, wanted: Decisions) -> Resu
     } else {
         rows_with_reasons(&COLUMNS, &decisions, |decision| decision.reason.clone())
     };
-    Ok(CommandOutput::new(text, json!(decisions)))
+    Ok(CommandOutput::new(text, json!(decisions)).with_fields_of::<DigestDecision>())
 }
 
 /// Whether one of `digests` is released. This follows a change that has succeeded, so a failure is not reported.

@@ -41,8 +41,11 @@ const COLUMNS: [NamedColumn<Image>; 6] = [
     ("PULLS", |image, _| count(image.pulls)),
     ("USED", |image, _| age(&image.last_used_at)),
     ("NOTES", |image, _| {
+        let has_lost_tags = image.deleted_tags.as_ref().is_some_and(|tags| tags.served_until.is_none());
         let notes = [
             image.failed_at.is_some().then_some("failing"),
+            (image.failing_pins > 0).then_some("pin unavailable"),
+            has_lost_tags.then_some("tag deleted"),
             image.denied.then_some("denied"),
             image.hardened.then_some("hardened"),
             image.replaceable.then_some("replaceable"),
@@ -86,7 +89,7 @@ pub(super) async fn list(api: &Api, ListFlags { text, group, only, sort, limit }
     };
 
     let incomplete = if is_complete { "" } else { INCOMPLETE };
-    Ok(CommandOutput::new(text, json!(images)).and(more).and(&shared).and(incomplete))
+    Ok(CommandOutput::new(text, json!(images)).with_fields_of::<Image>().and(more).and(&shared).and(incomplete))
 }
 
 /// Renders a table of the images that the caller's group has pulled through other groups' upstreams. The table is built

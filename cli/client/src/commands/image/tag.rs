@@ -57,7 +57,7 @@ impl Image {
 
 pub(super) async fn history(api: &Api, image: Image) -> Result {
     let found = image.look_up(api).await?;
-    Ok(output(&found, "").with_rows(&json!(found.named.by_rules.history)))
+    Ok(output(&found, "").with_rows(json!(found.named.by_rules.history)).with_fields_of::<TagDigest>())
 }
 
 pub(super) async fn pin(api: &Api, flags: PinFlags) -> Result {

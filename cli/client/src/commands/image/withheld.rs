@@ -75,5 +75,5 @@ pub(super) async fn list(api: &Api, WithheldFlags { text, group, state, limit }:
     } else {
         "No tags are withheld. Every tag in use serves its newest image.\n".to_owned()
     };
-    Ok(CommandOutput::new(text, json!(tags)).and(&notes))
+    Ok(CommandOutput::new(text, json!(tags)).with_fields_of::<WithheldTag>().and(&notes))
 }

@@ -2,7 +2,7 @@
 //! written as text, such as `deny internal/**`.
 
 use anyhow::ensure;
-use roadstead_api::{FilterList, FullUpstream, Rule, v1};
+use roadstead_api::{FilterList, FullUpstream, Rule, expanded_filter, v1};
 use roadstead_cli_common::api::{Api, Received};
 use roadstead_cli_common::text_forms::shown;
 use roadstead_proto::configuration::rule as domain;
@@ -18,8 +18,8 @@ pub(super) const LONG_ABOUT: &str = "\
 Manage the filters that decide which images an upstream may serve.
 
 A filter is `allow IMAGE[:TAG]` or `deny IMAGE[:TAG]`. In both patterns, * matches any characters except slashes,
-and ** matches any characters. If several filters match, the most specific one wins. If there is an `allow` filter,
-images that match no filter are denied.
+and ** matches any characters. A lone *, as in `deny *:latest`, is expanded to **. If several filters match, the most
+specific one wins. If there is an `allow` filter, images that match no filter are denied.
 
 The next upstream can still serve a denied name. To block an image at all upstreams, use `roadstead rule`.";
 
@@ -76,8 +76,17 @@ pub(super) async fn run(api: &Api, command: Command) -> Result {
             .await
         }
         Command::Delete(Selection { upstream, filters, acceptance }) => {
-            let deleted = parse(&filters)?;
+            let written: Vec<_> = filters.iter().map(|text| as_written(text)).collect::<Result<_, _>>()?;
             edit(api, &upstream, &acceptance, |filters| {
+                // A stored filter may have a lone `*`.
+                let stored_or_expanded = |filter: domain::Rule| {
+                    let exact = Rule::from(&filter);
+                    match expanded_filter(filter) {
+                        Ok(expanded) if position(filters, &exact).is_none() => Rule::from(&expanded),
+                        _ => exact,
+                    }
+                };
+                let deleted = Vec::from_iter(written.into_iter().map(stored_or_expanded));
                 for filter in &deleted {
                     ensure!(
                         position(filters, filter).is_some(),
@@ -122,6 +131,10 @@ pub(super) fn parse(texts: &[String]) -> Result<Vec<Rule>, InputError> {
 }
 
 fn parse_one(text: &str) -> Result<domain::Rule, InputError> {
+    expanded_filter(as_written(text)?).map_err(|error| InputError::Invalid(format!("`{}` {error}", shown(text))))
+}
+
+fn as_written(text: &str) -> Result<domain::Rule, InputError> {
     text.parse().map_err(|_| {
         InputError::Invalid(format!(
             "`{}` is not a filter; write `allow IMAGE[:TAG]` or `deny IMAGE[:TAG]`, with the image in lower case",

@@ -12,7 +12,7 @@ use std::ffi::OsString;
 use anyhow::bail;
 use roadstead_api::error::ApiErrorCode;
 use roadstead_api::{
-    ConnectionFields, ConnectionTestFields, FullRegistry, FullUpstream, GroupName, GroupQuery, UpstreamSpec,
+    ConnectionFields, ConnectionTestFields, FullRegistry, FullUpstream, GroupName, GroupQuery, Upstream, UpstreamSpec,
     cache_is_lost, v1,
 };
 use roadstead_proto::text::shell_word;
@@ -202,7 +202,7 @@ pub async fn run(
         Command::List { group, registry } => match number::<FullRegistry>(api, registry).await? {
             Some(registry) => {
                 let (text, json) = in_lookup_order(api, registry).await?;
-                CommandOutput::new(text, json)
+                CommandOutput::new(text, json).with_fields_of::<Upstream>().with_fields(["registry_upstream"])
             }
             None => {
                 let all =

@@ -48,7 +48,8 @@ pub async fn run(api: &Api, flags: Flags) -> Result {
     let names = Names::load(api).await?;
     let text = adoption_text(&adoption, &names, flags.limit);
     let (rows, is_complete) = (csv_rows(&adoption), adoption.is_complete);
-    Ok(CommandOutput::new(text, adoption.into_json()).with_rows(&rows).complete_if(is_complete))
+    let fields = ["name", "tag", "registry_id", "counterpart", "pulls", "teams"];
+    Ok(CommandOutput::new(text, adoption.into_json()).with_rows(rows).with_fields(fields).complete_if(is_complete))
 }
 
 /// A row for each image that can be replaced.

@@ -4,7 +4,8 @@ mod adoption;
 mod tables;
 
 use roadstead_api::{
-    FullRegistry, FullUpstream, GroupName, RecordSource, SavingsQuery, Time, TrafficFilter, TrafficGrouping, v1,
+    FullRegistry, FullUpstream, GroupName, ManifestDownloads, RecordSource, SavingsPart, SavingsQuery, Time,
+    TrafficFilter, TrafficGrouping, v1,
 };
 use roadstead_cli_common::api::Api;
 use roadstead_cli_common::arguments::named;
@@ -96,14 +97,20 @@ pub async fn run(api: &Api, command: Command) -> Result {
             let savings = api.call(ACTION, v1::SHOW_SAVINGS.fields(&query)).await?;
             let text = tables::savings(&savings, by, &Names::load(api).await?);
             let is_complete = savings.span.is_complete;
-            Ok(CommandOutput::new(text, savings.into_json()).with_rows_at("/parts").complete_if(is_complete))
+            Ok(CommandOutput::new(text, savings.into_json())
+                .with_rows_at("/parts")
+                .with_fields_of::<SavingsPart>()
+                .complete_if(is_complete))
         }
         Command::PullLimit(filter) => {
             let filter = filter.resolve(api).await?;
             let limit = api.call(ACTION, v1::SHOW_PULL_LIMIT_USE.fields(&filter)).await?;
             let text = tables::pull_limit(&limit, &Names::load(api).await?);
             let is_complete = limit.span.is_complete;
-            Ok(CommandOutput::new(text, limit.into_json()).with_rows_at("/accounts").complete_if(is_complete))
+            Ok(CommandOutput::new(text, limit.into_json())
+                .with_rows_at("/accounts")
+                .with_fields_of::<ManifestDownloads>()
+                .complete_if(is_complete))
         }
         Command::Adoption(flags) => adoption::run(api, flags).await,
     }

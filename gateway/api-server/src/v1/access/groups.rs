@@ -3,13 +3,15 @@
 use std::collections::HashSet;
 use std::future::ready;
 
-use roadstead_api::{self as api, GroupName, GroupSpec, Teams, TeamsChange, v1};
+use roadstead_api::{self as api, GroupDeletion, GroupName, GroupSpec, Teams, TeamsChange, v1};
 use roadstead_proto::configuration::Configuration;
+use roadstead_proto::configuration::decision::DecisionKind;
 use roadstead_proto::configuration::registry::{Group, GroupId};
 use roadstead_proto::configuration::team::Team;
 use roadstead_proto::configuration::team::TeamPattern;
 use roadstead_proto::limits::TEAM_PATTERNS_MAX;
 use roadstead_proto::metadata::command::Command;
+use roadstead_proto::text::counted;
 
 use crate::call::{Call, ChangeOptions, find_group};
 use crate::error::ApiError;
@@ -25,6 +27,7 @@ pub(super) fn routes() -> Vec<Route> {
         Route::new(v1::LIST_GROUPS, list),
         Route::new(v1::CREATE_GROUP, create),
         Route::new(v1::SHOW_GROUP, show),
+        Route::new(v1::PREVIEW_GROUP_DELETION, preview_deletion),
         Route::new(v1::DELETE_GROUP, delete),
     ]
 }
@@ -53,6 +56,27 @@ async fn create(call: Call, fields: GroupSpec) -> Result<api::Group, ApiError> {
 async fn show(call: Call, group_name: GroupName) -> Result<api::Group, ApiError> {
     let group = call.load_group(&group_name).await?;
     Ok(api::Group::from(&group))
+}
+
+async fn preview_deletion(call: Call, group_name: GroupName) -> Result<GroupDeletion, ApiError> {
+    let configuration = call.configuration().await?;
+    let group = call.group(&configuration, &group_name)?;
+    let after = call.configuration_after(&Command::DeleteGroup(group.id)).await?;
+
+    let decided = |kind: DecisionKind| {
+        let own = configuration.decisions.iter().filter(|decision| decision.only_group() == Some(group.id));
+        own.filter(|decision| decision.kind == kind && decision.cause.is_none() && !decision.is_marker()).count()
+    };
+    let counts = [
+        (group.teams.as_slice().len(), "team"),
+        (group.webhooks.len(), "webhook"),
+        (group.rules.to_vec().len(), "rule"),
+        (decided(DecisionKind::Recalled), "recall"),
+        (decided(DecisionKind::Released), "release"),
+    ];
+    let present = counts.into_iter().filter(|(count, _)| *count > 0);
+    let lost = present.map(|(count, noun)| counted(count as u64, noun)).collect();
+    Ok(GroupDeletion { is_possible: after.group(group.id).is_none(), lost })
 }
 
 async fn delete(call: Call, group_name: GroupName) -> Result<(), ApiError> {

@@ -27,10 +27,11 @@ use roadstead_proto::time::Timestamp;
 
 use super::adoption::read_weeks;
 use super::deleted_tags::Place;
+use super::failing_pins;
 use super::storage::for_each_object;
 use crate::adoption::report::AdoptionReport;
 use crate::adoption::weeks::{PullFilter, TeamCache};
-use crate::call::ReportCall;
+use crate::call::{AllServicesCall, Call, DiagnosisCall, FromCall as _, ReportCall};
 use crate::error::ApiError;
 use crate::image_listing::{ImageKey, ImageListing, ListedImage};
 use crate::reply::Reply;
@@ -49,7 +50,9 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![Route::new(v1::LIST_IMAGES, list)]
 }
 
-async fn list(call: ReportCall, query: ImageQuery) -> Result<Reply<Images>, ApiError> {
+async fn list(call: AllServicesCall, query: ImageQuery) -> Result<Reply<Images>, ApiError> {
+    let diagnosis = DiagnosisCall::from_call(Call::clone(&call), &call.services);
+    let call = ReportCall::from_call(Call::clone(&call), &call.services);
     let configuration = call.configuration_for_page().await?;
     let group = call.listed_group(&configuration, query.group_id.as_ref())?;
     let listing = match &query.image {
@@ -112,6 +115,8 @@ async fn list(call: ReportCall, query: ImageQuery) -> Result<Reply<Images>, ApiE
         for image in &mut images {
             image.deleted_tags = deleted_tags(&call, &listing, image).await?;
         }
+        // After the time limit, the remaining pins count as working.
+        tokio::time::timeout(STATES_TIMEOUT, states.add_failing_pins(&diagnosis, &mut images)).await.ok();
     }
 
     let similar = if matching.all == 0 { search.and_then(|text| listing.similar(&text)) } else { None };
@@ -173,6 +178,13 @@ impl ImageStates {
         match statuses.repositories.get(key) {
             Some(status) => Some(status.state.into()),
             None => statuses.is_complete.then_some(TagState::Serving),
+        }
+    }
+
+    async fn add_failing_pins(&self, call: &DiagnosisCall, images: &mut [Image]) {
+        for image in images.iter_mut().filter(|image| image.tags_in_state > 0) {
+            let Some(statuses) = self.0.get(&UpstreamId(image.upstream_id)) else { continue };
+            image.failing_pins = failing_pins::count(call, statuses, image).await;
         }
     }
 
@@ -264,6 +276,7 @@ pub(super) fn shown(
         tags_in_state: 0,
         refuses_pulls: false,
         deleted_tags: None,
+        failing_pins: 0,
         last_used_at: image.last_used().into(),
         failed_at: failed_at(call, image).map(Into::into),
         denied: is_denied_by_registries

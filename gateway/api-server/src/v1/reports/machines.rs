@@ -12,7 +12,6 @@ use roadstead_api::{
     AUDIT_EVENTS_MAX, Coverage, EventKind, Machine, Machines, Puller, Record, RecordBody, RecordKind, Time, v1,
 };
 use roadstead_proto::configuration::registry::TokenId;
-use roadstead_proto::configuration::rule::time_text;
 use roadstead_proto::configuration::token::Token;
 use roadstead_proto::limits;
 use roadstead_proto::records::story::Cause;
@@ -184,7 +183,8 @@ async fn last_pulls(call: &ReportCall, filter: AuditFilter, from: Timestamp, to:
     let looked_back_to = search.cursor.map(|cursor| cursor.reached().after(Duration::from_millis(1)));
 
     let mut missing = Vec::from_iter(
-        gap_at.map(|at| format!("Audit records from around {} were lost. `roadstead audit` shows why.", time_text(at))),
+        gap_at
+            .map(|at| format!("Audit records from around {} were lost. `roadstead audit` shows why.", Time::from(at))),
     );
     let coverage = Coverage::from(&coverage);
     missing.extend(coverage.gap_sentences().into_iter().chain(coverage.reach()));

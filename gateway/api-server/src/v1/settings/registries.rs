@@ -40,11 +40,13 @@ pub(super) fn full_registry(call: &SettingsCall, configuration: &Configuration, 
     let mut upstreams =
         configuration.configured_links_of(registry.id).filter_map(|link| configuration.upstream(link.upstream));
     let has_account = upstreams.any(|upstream| upstream.settings.has_account());
+    let needs_token = !authorization::is_open(registry, call.common.anonymous_pull.allows_all(has_account));
 
     FullRegistry {
         common: registry.into(),
         anonymous_pull: registry.anonymous_pull,
-        needs_token: !authorization::is_open(registry, call.common.anonymous_pull.allows_all(has_account)),
+        needs_token,
+        only_accounts_need_token: needs_token && call.common.anonymous_pull.is_possible(),
         is_public: authorization::is_open(registry, call.common.anonymous_pull == AnonymousPull::On),
         registry_upstreams: RegistryUpstream::list(configuration, registry.id),
         pull_prefix: registry.pull_prefix(),

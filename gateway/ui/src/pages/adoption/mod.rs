@@ -90,7 +90,7 @@ async fn show(visit: Visit) -> Result {
         weeks,
         badge,
         detail,
-        gaps: gaps(&adoption),
+        gaps: gaps(&adoption, &visit.clock),
         adoption: &adoption,
         trend: trend::chart(&adoption),
         teams: Pager::first(8, PATH, &visit.query, "teams", adoption.teams.len()),
@@ -220,7 +220,7 @@ fn summarise(adoption: &Adoption, weeks: u64) -> (Badge, String) {
 }
 
 /// Warnings that explain why the numbers of the report may be too low.
-fn gaps(adoption: &Adoption) -> Vec<State> {
+fn gaps(adoption: &Adoption, clock: &format::LocalClock) -> Vec<State> {
     let mut gaps = Vec::new();
     if adoption.failed_images > 0 {
         let images = counted(adoption.failed_images, "image");
@@ -232,7 +232,7 @@ fn gaps(adoption: &Adoption) -> Vec<State> {
     if !adoption.is_complete {
         gaps.push(State::new(Sign::Warn, "The usage data is incomplete, so the actual numbers are higher."));
     }
-    gaps.extend(adoption.coverage.gap_sentences().into_iter().map(|gap| State::new(Sign::Warn, gap)));
+    gaps.extend(adoption.coverage.gap_sentences().iter().map(|gap| State::new(Sign::Warn, clock.localised(gap))));
     if adoption.unchecked_images > 0 {
         let images = counted(adoption.unchecked_images, "image");
         let text = format!("Still looking for hardened counterparts of {images}. Reload the page in a minute.");

@@ -136,7 +136,7 @@ pub async fn show(visit: Visit) -> Result {
         title: format::account(name),
         badge,
         detail,
-        gaps: gaps(&adoption),
+        gaps: gaps(&adoption, &visit.clock),
         rows: Pager::first(Pager::ROWS, TEAM_PATH, &visit.query, "images", replacements.len()),
         replacements,
         registries,

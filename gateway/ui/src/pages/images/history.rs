@@ -157,7 +157,7 @@ impl<'a> History<'a> {
             }
             None => return None,
         };
-        Some(State::new(Sign::Warn, text))
+        Some(State::new(Sign::Warn, self.visit.clock.localised(&text)))
     }
 
     fn rule(&self) -> Option<&Rule> {

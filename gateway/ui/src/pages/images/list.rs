@@ -180,6 +180,10 @@ fn state_filters(query: &Fields, found: &Images, current: Option<TagState>) -> V
 fn badge(image: &Image) -> Option<Badge> {
     let badge = match image.state {
         _ if image.denied => Badge::new(Sign::Bad, "All tags denied"),
+        // Another state comes first only if it makes pulls fail too.
+        _ if image.failing_pins > 0 && !image.refuses_pulls => {
+            Badge::new(Sign::Bad, format!("{} pinned, pulls fail", counted(image.failing_pins, "tag")))
+        }
         None => Badge::new(Sign::Dot, "Unknown"),
         // The status covers only tags in use. If nobody has pulled the image, a rule may still refuse its first pull.
         Some(TagState::Serving) if image.pulls == 0 => Badge::new(Sign::Dot, "Cached"),

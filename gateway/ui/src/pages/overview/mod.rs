@@ -148,7 +148,7 @@ async fn gaps_in_statistics(visit: &Visit) -> Vec<State> {
         Ok(coverage) => coverage.gap_sentences(),
         Err(error) => vec![format!("The statistics could not be checked for gaps. {}", error.sentence())],
     };
-    gaps.into_iter().map(|gap| State::new(Sign::Warn, gap)).collect()
+    gaps.iter().map(|gap| State::new(Sign::Warn, visit.clock.localised(gap))).collect()
 }
 
 async fn upstream_health(visit: &Visit) -> Result<Vec<UpstreamHealth>> {

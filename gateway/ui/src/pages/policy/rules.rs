@@ -1,7 +1,7 @@
 //! The tab that lists the rules and pins of a group, and those that it inherits from the company.
 
 use askama::Template;
-use roadstead_api::{Effect, RefusedPulls, Rule, TrafficFilter, v1};
+use roadstead_api::{Effect, InheritedRule, RefusedPulls, Rule, TrafficFilter, v1};
 use roadstead_proto::time::{DAY, Timestamp};
 
 use super::scope::{RULES, Scope};
@@ -54,6 +54,8 @@ struct RuleRow {
     refused: String,
     /// Which groups the rule binds. Only the company's rules say so, and only while other groups exist.
     reach: Option<&'static str>,
+    /// The company's rule that takes precedence over this one.
+    overruled_by: Option<String>,
     /// `None` if the visitor may not change the rule.
     edit: Option<String>,
     /// The URL of the form that turns a warning into a replacement, if the rule suggests another image.
@@ -63,7 +65,8 @@ struct RuleRow {
 pub async fn show(visit: Visit) -> Result {
     let scope = Scope::of(&visit).await?;
     let mut all = visit.api.call(v1::LIST_GROUP_RULES.id(scope.id())).await?;
-    all.extend(visit.api.call(v1::LIST_INHERITED_RULES.id(scope.id())).await?);
+    let of_company = visit.api.call(v1::LIST_INHERITED_RULES.id(scope.id())).await?;
+    all.extend(of_company.iter().map(|inherited| inherited.rule.clone()));
 
     let search = Some(visit.query.text("q")).filter(|text| !text.is_empty() || all.len() > UNSEARCHED_MAX);
     all.retain(|rule| search.is_none_or(|text| rule.mentions(text)));
@@ -76,8 +79,11 @@ pub async fn show(visit: Visit) -> Result {
 
     let table = |heading: &'static str, name: &str, rules: &[Rule], has_refusals: bool| {
         let pager = Pager::page(RULES, &visit.query, name, rules.len());
-        let rows: Vec<_> =
-            pager.of(rules).iter().map(|rule| RuleRow::new(&scope, rule, refusals, visit.clock.now)).collect();
+        let rows: Vec<_> = pager
+            .of(rules)
+            .iter()
+            .map(|rule| RuleRow::new(&scope, rule, &of_company, refusals, visit.clock.now))
+            .collect();
         let has_actions = rows.iter().any(|row| row.edit.is_some());
         RuleTable { heading, rows, pager, has_refusals, has_actions, delete: scope.link(rule_form::DELETE) }
     };
@@ -99,7 +105,13 @@ impl RulesTab<'_> {
 }
 
 impl RuleRow {
-    fn new(scope: &Scope, rule: &Rule, refusals: Option<&[RefusedPulls]>, now: Timestamp) -> Self {
+    fn new(
+        scope: &Scope,
+        rule: &Rule,
+        inherited: &[InheritedRule],
+        refusals: Option<&[RefusedPulls]>,
+        now: Timestamp,
+    ) -> Self {
         let line = rule.to_string();
         let status = match rule.to_domain() {
             Ok(rule) if rule.has_ended(now) => Some(Badge::new(Sign::Dot, "Expired")),
@@ -118,6 +130,7 @@ impl RuleRow {
             status,
             refused: refused.map_or_else(|| "–".to_owned(), format::count),
             reach: scope.binds_others.then(|| reach(rule)),
+            overruled_by: InheritedRule::overruling(inherited, rule).map(|by| rule_form::short(&by.to_string())),
             edit: scope.may_change_rule(rule).then(|| rule_form::edit_address(scope, rule, rule.effect)),
             replace: can_replace.then(|| rule_form::edit_address(scope, rule, Effect::Replace)),
         }

@@ -2,7 +2,7 @@
 
 use askama::Template;
 use axum::extract::Path;
-use roadstead_api::{DecisionKind, Group, GroupName, GroupSpec, RegistryFields, Token, v1};
+use roadstead_api::{Group, GroupName, GroupSpec, RegistryFields, Token, v1};
 
 use super::frame::{GROUPS, Headline};
 use super::grant::Groups;
@@ -82,21 +82,7 @@ fn counted_parts<const N: usize>(counts: [(usize, &str); N]) -> Vec<String> {
 
 /// What does not keep a group from being deleted, and is deleted with it.
 async fn deleted_with(visit: &Visit, id: u64) -> Result<Vec<String>> {
-    let group = || GroupName::Id(id);
-    let teams = visit.api.call(v1::LIST_TEAMS.id(group())).await?.teams;
-    let webhooks = visit.api.call(v1::LIST_WEBHOOKS.id(group())).await?;
-    let rules = visit.api.call(v1::LIST_GROUP_RULES.id(group())).await?;
-    let mut decisions = visit.list(v1::LIST_DECISIONS.id(group())).await?;
-    decisions.retain(|decision| decision.group_id == Some(id) && decision.cause.is_none());
-    let recalls = decisions.iter().filter(|decision| decision.kind == DecisionKind::Recalled).count();
-
-    Ok(counted_parts([
-        (teams.len(), "team"),
-        (webhooks.len(), "webhook"),
-        (rules.len(), "rule"),
-        (recalls, "recall"),
-        (decisions.len() - recalls, "release"),
-    ]))
+    Ok(visit.api.call(v1::PREVIEW_GROUP_DELETION.id(GroupName::Id(id))).await?.lost)
 }
 
 pub async fn create(visit: Visit) -> Result {

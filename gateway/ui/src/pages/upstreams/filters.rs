@@ -1,7 +1,7 @@
 //! Adds and deletes the filters of an upstream.
 
 use axum::extract::Path;
-use roadstead_api::{Effect, FilterList, FullUpstream, Rule, RuleTrialQuery, v1};
+use roadstead_api::{Effect, FilterList, FullUpstream, Rule, RuleTrialQuery, expanded_filter, v1};
 use roadstead_proto::configuration::rule as domain;
 
 use super::address;
@@ -49,6 +49,7 @@ pub async fn add(visit: &Visit, upstream: &FullUpstream) -> Result {
         format!("deny {}", form.text("filter"))
     };
     let parsed: domain::Rule = text.parse().map_err(|error| PageError::field("filter", error))?;
+    let parsed = expanded_filter(parsed).map_err(|error| PageError::field("filter", format!("this filter {error}")))?;
     let rule = Rule {
         instead: form.optional("instead"),
         reason: form.optional("message").map(|text| text.replace("\r\n", " ")),
@@ -94,7 +95,7 @@ async fn past_pulls(visit: &Visit, upstream: &FullUpstream, rule: &Rule) -> Opti
         ""
     };
     let summary = format!("This filter would {refused} in the last 7 days.{scope}");
-    Some([vec![summary], trial.coverage.gap_sentences()].concat().join(" "))
+    Some(visit.clock.localised(&[vec![summary], trial.coverage.gap_sentences()].concat().join(" ")))
 }
 
 fn consequence(upstream: &FullUpstream, rule: &Rule) -> String {

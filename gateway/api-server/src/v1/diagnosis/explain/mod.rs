@@ -53,7 +53,7 @@ pub(crate) fn routes() -> Vec<Route> {
     vec![Route::new(v1::EXPLAIN, explain), history::route()]
 }
 
-async fn explain(
+pub(crate) async fn explain(
     call: DiagnosisCall,
     ExplanationQuery { registry_id, image, team }: ExplanationQuery,
 ) -> Result<Explanation, ApiError> {
