@@ -104,6 +104,7 @@ async fn a_tag_that_is_pinned_to_an_unavailable_digest_is_not_shown_as_served() 
     until_it_shows(&admin, PAGE, "the last pull did not find it at any upstream").await;
     assert_eq!(admin.open(PAGE).await.headline(), format!("{}:1 Pulls fail", env.full_name(REPOSITORY)));
     until_it_shows(&admin, "/ui/images", "1 tag pinned, pulls fail").await;
+    until_it_shows(&admin, "/ui/policy/withheld", "Pulls fail. The newest digest is").await;
 
     let uncached = Image::builder(8).layers(&[100]).build();
     env.upstream.push(REPOSITORY, "other", &uncached);

@@ -3,17 +3,24 @@
 use roadstead_api::{GroupName, Rule, TagState, WithheldQuery, WithheldTag, WithheldTags, v1};
 use roadstead_proto::cache::object::DEFAULT_GROUP;
 
-use crate::call::ReportCall;
+use crate::call::{AllServicesCall, Call, DiagnosisCall, FromCall as _, ReportCall};
 use crate::error::ApiError;
 use crate::reply::Reply;
 use crate::router::Route;
 use crate::tag_statuses::{Recency, TagRow, TagStatuses};
+use crate::v1::reports::failing_pins;
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![Route::new(v1::LIST_WITHHELD_TAGS, list)]
 }
 
-async fn list(call: ReportCall, group_name: GroupName, query: WithheldQuery) -> Result<Reply<WithheldTags>, ApiError> {
+async fn list(
+    call: AllServicesCall,
+    group_name: GroupName,
+    query: WithheldQuery,
+) -> Result<Reply<WithheldTags>, ApiError> {
+    let diagnosis = DiagnosisCall::from_call(Call::clone(&call), &call.services);
+    let call = ReportCall::from_call(Call::clone(&call), &call.services);
     let configuration = call.configuration_for_page().await?;
     let group = call.group(&configuration, &group_name)?.id;
     let statuses = TagStatuses::of_group(&call.services.tag_statuses, &call.common, group, Recency::Current).await?;
@@ -24,7 +31,17 @@ async fn list(call: ReportCall, group_name: GroupName, query: WithheldQuery) -> 
             && query.state.is_none_or(|state| TagState::from(row.status.state) == state)
             && (search.is_empty() || format!("{}:{}", row.name, row.tag).to_ascii_lowercase().contains(&search))
     };
-    let (tags, extent) = call.page.cut(statuses.tags.iter().filter(matches), withheld_tag);
+    let (rows, extent) = call.page.cut(statuses.tags.iter().filter(matches), TagRow::clone);
+
+    let mut tags = Vec::from_iter(rows.iter().map(withheld_tag));
+    let examination = async {
+        for (row, tag) in rows.iter().zip(&mut tags) {
+            if failing_pins::fails(&diagnosis, row).await {
+                tag.served = None;
+            }
+        }
+    };
+    tokio::time::timeout(failing_pins::TIMEOUT, examination).await.ok();
 
     let body = WithheldTags {
         tags,

@@ -115,8 +115,7 @@ async fn list(call: AllServicesCall, query: ImageQuery) -> Result<Reply<Images>,
         for image in &mut images {
             image.deleted_tags = deleted_tags(&call, &listing, image).await?;
         }
-        // After the time limit, the remaining pins count as working.
-        tokio::time::timeout(STATES_TIMEOUT, states.add_failing_pins(&diagnosis, &mut images)).await.ok();
+        tokio::time::timeout(failing_pins::TIMEOUT, states.add_failing_pins(&diagnosis, &mut images)).await.ok();
     }
 
     let similar = if matching.all == 0 { search.and_then(|text| listing.similar(&text)) } else { None };

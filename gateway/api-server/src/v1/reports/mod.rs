@@ -4,7 +4,7 @@ pub(crate) mod adoption;
 pub(crate) mod audit;
 pub(crate) mod coverage;
 mod deleted_tags;
-mod failing_pins;
+pub(crate) mod failing_pins;
 mod filters;
 pub(crate) mod image;
 mod image_filter;
