@@ -33,6 +33,16 @@ async fn a_watch_from_a_dropped_revision_fails() {
 }
 
 #[tokio::test]
+async fn a_watch_leaves_out_changes_that_were_read_before_they_were_published() {
+    let feed = ChangeFeed::new(8, Revision(0));
+    let mut watch = feed.watch(Revision(2)).unwrap();
+    for revision in 1..=3 {
+        feed.publish(change(revision));
+    }
+    assert_eq!(watch.next_change().await, Ok(change(3)));
+}
+
+#[tokio::test]
 async fn a_slow_watcher_is_disconnected() {
     let feed = ChangeFeed::new(2, Revision(0));
     let mut watch = feed.watch(Revision(0)).unwrap();

@@ -40,7 +40,7 @@ pub struct Watch(Source);
 
 #[derive(Debug)]
 enum Source {
-    Feed { backlog: VecDeque<WatchEvent>, receiver: broadcast::Receiver<WatchItem> },
+    Feed { after: Revision, backlog: VecDeque<WatchEvent>, receiver: broadcast::Receiver<WatchItem> },
     Relay(mpsc::Receiver<Result<WatchEvent, MetaError>>),
 }
 
@@ -106,7 +106,7 @@ impl ChangeFeed {
 
         let backlog = window.changes.iter().filter(|change| change.revision > after).cloned();
         let backlog = backlog.map(WatchEvent::Changed).chain([WatchEvent::Progress(window.reached)]).collect();
-        Ok(Watch(Source::Feed { backlog, receiver: self.sender.subscribe() }))
+        Ok(Watch(Source::Feed { after, backlog, receiver: self.sender.subscribe() }))
     }
 }
 
@@ -124,17 +124,25 @@ impl Watch {
     /// host has stopped.
     pub async fn next(&mut self) -> Result<WatchEvent, MetaError> {
         match &mut self.0 {
-            Source::Feed { backlog, receiver } => {
+            Source::Feed { after, backlog, receiver } => {
                 if let Some(event) = backlog.pop_front() {
                     return Ok(event);
                 }
-                match receiver.recv().await {
-                    Ok(Ok(event)) => Ok(event),
-                    Ok(Err(Skipped)) | Err(broadcast::error::RecvError::Lagged(_)) => Err(MetaError::Compacted),
-                    Err(broadcast::error::RecvError::Closed) => Err(stopped()),
-                }
+                next_after(receiver, *after).await
             }
             Source::Relay(events) => events.recv().await.unwrap_or_else(|| Err(stopped())),
+        }
+    }
+}
+
+/// A change can be read before it is published, so the feed may still send changes that the watcher has seen.
+async fn next_after(receiver: &mut broadcast::Receiver<WatchItem>, after: Revision) -> Result<WatchEvent, MetaError> {
+    loop {
+        match receiver.recv().await {
+            Ok(Ok(WatchEvent::Changed(change))) if change.revision <= after => {}
+            Ok(Ok(event)) => return Ok(event),
+            Ok(Err(Skipped)) | Err(broadcast::error::RecvError::Lagged(_)) => return Err(MetaError::Compacted),
+            Err(broadcast::error::RecvError::Closed) => return Err(stopped()),
         }
     }
 }
