@@ -25,6 +25,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use command::Command;
+use roadstead_allocator as _;
 use roadstead_cli_common::exit;
 use roadstead_cli_common::text_forms::terminal;
 use roadstead_https::Proxies;
@@ -33,9 +34,6 @@ use rustix::process::umask;
 use serde::de::DeserializeOwned;
 use settings::Overrides;
 use startup::bucket_check;
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     terminal::measure();

@@ -9,9 +9,7 @@ mod costs;
 use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
-
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+use roadstead_allocator as _;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 

@@ -1,7 +1,6 @@
 //! Which tasks run in the background of a gateway.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -13,17 +12,10 @@ use roadstead_cache::listing::Lister;
 use roadstead_cache::metadata_cache::MetadataCache;
 use roadstead_metadata::configuration_watch::Snapshots;
 use roadstead_proto::metadata::outcome::Changed;
-use roadstead_records::audit::{AuditRetention, AuditSpace, AuditTasks};
+use roadstead_records::audit::{AuditRetention, AuditTasks};
 use roadstead_records::marks::Reporter;
-use roadstead_upkeep::cleanup::AgeLimits;
-use roadstead_upkeep::entry_quota::EntryQuota;
-use roadstead_upkeep::facts_quota::FactsQuota;
-use roadstead_upkeep::images_in_use::{ImageChanges, ImagesInUse};
-use roadstead_upkeep::limit_watch::LimitWatch;
-use roadstead_upkeep::store_space::SpaceManager;
-use roadstead_upkeep::unused_upstreams::UnusedUpstreams;
-use roadstead_upkeep::warm_up_schedule::WarmUpSchedule;
-use roadstead_upkeep::{credential_alerts, expiry_watch, migration, sweep};
+use roadstead_upkeep::images_in_use::ImageChanges;
+use roadstead_upkeep::tasks::Upkeep;
 use roadstead_upstream::UpstreamClient;
 use roadstead_upstream::authentication::known_repositories;
 use tokio_util::sync::CancellationToken;
@@ -40,8 +32,8 @@ pub(super) fn start(
     lister: Arc<Lister>,
     stop: &CancellationToken,
 ) -> TaskTracker {
-    let Services { meta, keyring, clock_check, fetch, .. } = services;
-    let FetchServices { session, snapshots, clock, metadata, client, .. } = fetch;
+    let Services { meta, keyring, fetch, .. } = services;
+    let FetchServices { session, snapshots, metadata, client, .. } = fetch;
     let tasks = TaskTracker::new();
     // Boxed, so that tokio's task code is compiled only once for all of them.
     let spawn = |task: BoxFuture<'static, ()>| {
@@ -62,31 +54,17 @@ pub(super) fn start(
     spawn(until(stop, first_signing_key::run(Arc::clone(meta), Arc::clone(snapshots), Arc::clone(keyring))));
     spawn(until(stop, known_repositories::load(Arc::clone(meta), snapshots.current(), Arc::clone(client))));
     spawn(until(stop, Arc::clone(&services.pull_health).load()));
-    spawn(until(stop, migration::derive_sources(Arc::clone(meta))));
-    spawn(until(stop, migration::migrate_records(Arc::clone(meta))));
 
-    // Tasks that write the audit log, statistics and backups, and that warn about credentials, limits, clocks and
-    // the object store.
+    // Tasks that write the audit log and the statistics.
     for task in recording_tasks(services, inputs.audit_tasks, inputs.reporter, stop) {
         spawn(task);
     }
-    spawn(until(stop, credential_alerts::run(inputs.refusals, Arc::clone(&services.audit), Arc::clone(clock))));
-    spawn(until(stop, expiry_watch::run(services.expiries.clone(), Arc::clone(snapshots), Arc::clone(clock))));
-    spawn(until(stop, limit_watch(services, Arc::clone(&inputs.audit_retention.space)).run()));
-    spawn(until(stop, Arc::clone(clock_check).run()));
-    spawn(until(stop, export_attention(api, fetch.metrics.attention.clone())));
-    spawn(until(stop, inputs.store_check.run()));
-    spawn(until(stop, Arc::clone(&services.backups).run()));
 
-    // Tasks that delete old cache content, download images on a schedule, and watch those in use.
-    spawn(until(stop, sweep::run(Arc::clone(meta), Arc::clone(clock_check))));
-    spawn(until(stop, unused_upstreams(services).run()));
-    spawn(until(stop, age_limits(services).run()));
-    spawn(until(stop, entry_quota(services).run()));
-    spawn(until(stop, facts_quota(services).run()));
-    spawn(until(stop, space_manager(services, inputs.audit_retention).run()));
-    spawn(until(stop, warm_up_schedule(services).run()));
-    spawn(until(stop, images_in_use(services, image_changes).run()));
+    // Tasks that no request waits for.
+    spawn(until(stop, export_attention(api, fetch.metrics.attention.clone())));
+    for task in upkeep(services, &image_changes, &inputs.audit_retention).tasks(inputs.store_check, inputs.refusals) {
+        spawn(until(stop, task));
+    }
 
     tasks
 }
@@ -175,82 +153,36 @@ fn until(stop: &CancellationToken, task: impl Future<Output = ()> + Send + 'stat
     Box::pin(stop.clone().run_until_cancelled_owned(task).map(drop))
 }
 
-fn unused_upstreams(services: &Services) -> UnusedUpstreams {
-    UnusedUpstreams {
-        meta: Arc::clone(&services.meta),
-        clock_check: Arc::clone(&services.clock_check),
-        audit: Arc::clone(&services.audit),
-        protected: services.config.space.protected_images.clone(),
-    }
-}
-
-fn age_limits(services: &Services) -> AgeLimits {
-    AgeLimits {
-        meta: Arc::clone(&services.meta),
-        usage: Arc::clone(&services.usage),
-        audit: Arc::clone(&services.audit),
-        clock_check: Arc::clone(&services.clock_check),
-        metrics: services.fetch.metrics.upkeep.clone(),
-        protected: services.config.space.protected_images.clone(),
-    }
-}
-
-fn entry_quota(services: &Services) -> EntryQuota {
-    EntryQuota {
-        meta: Arc::clone(&services.meta),
-        usage: Arc::clone(&services.usage),
-        clock_check: Arc::clone(&services.clock_check),
-        metrics: services.fetch.metrics.upkeep.clone(),
-        objects: Arc::clone(&services.fetch.objects),
-        entries_per_group: services.config.limits.entries_per_group,
-    }
-}
-
-fn facts_quota(services: &Services) -> FactsQuota {
-    let FetchServices { session, snapshots, metrics, .. } = services.fetch.clone();
-    let limit = services.config.limits.entries_per_group;
-    FactsQuota { meta: Arc::clone(&services.meta), session, snapshots, metrics: metrics.upkeep, limit }
-}
-
-fn limit_watch(services: &Services, audit: Arc<AuditSpace>) -> LimitWatch {
-    let FetchServices { session, snapshots, metrics, .. } = services.fetch.clone();
-    let limits = services.config.limits;
-    LimitWatch { meta: Arc::clone(&services.meta), session, snapshots, audit, metrics: metrics.upkeep, limits }
-}
-
-fn space_manager(services: &Services, audit: AuditRetention) -> SpaceManager {
-    let FetchServices { store, objects, session, snapshots, metrics, .. } = services.fetch.clone();
-    SpaceManager {
-        audit,
-        audit_reader: Arc::clone(&services.audit_reader),
-        meta: Arc::clone(&services.meta),
+fn upkeep<'a>(
+    services: &'a Services,
+    image_changes: &'a Arc<ImageChanges>,
+    audit_retention: &'a AuditRetention,
+) -> Upkeep<'a> {
+    let Services { config, fetch, meta, clock_check, expiries, scrubber, backups, warm_up, webhooks, .. } = services;
+    let Services { audit, audit_reader, usage, completeness, .. } = services;
+    let FetchServices { snapshots, session, clock, store, disk, objects, metrics, .. } = fetch;
+    Upkeep {
+        config,
+        meta,
+        snapshots,
+        session,
+        clock,
+        clock_check,
+        expiries,
         store,
-        disk: services.fetch.disk.clone(),
+        disk,
         objects,
-        session,
-        snapshots,
-        metrics: metrics.upkeep,
-        scrubber: Arc::clone(&services.scrubber),
-        settings: services.config.space.clone(),
-        url_expiry: services.config.redirects.as_ref().map_or(Duration::ZERO, |redirects| redirects.expiry),
+        scrubber,
+        backups,
+        warm_up,
+        image_changes,
+        webhooks,
+        audit,
+        audit_reader,
+        audit_retention,
+        usage,
+        completeness,
+        metrics: &metrics.upkeep,
+        registry_metrics: &metrics.registries,
     }
-}
-
-fn warm_up_schedule(services: &Services) -> WarmUpSchedule {
-    let FetchServices { session, snapshots, metrics, .. } = services.fetch.clone();
-    WarmUpSchedule {
-        warm_up: Arc::clone(&services.warm_up),
-        meta: Arc::clone(&services.meta),
-        session,
-        snapshots,
-        metrics: metrics.registries,
-        configuration_per_group: services.config.limits.configuration_per_group,
-    }
-}
-
-fn images_in_use(services: &Services, changes: Arc<ImageChanges>) -> ImagesInUse {
-    let FetchServices { session, snapshots, metrics, .. } = services.fetch.clone();
-    let (meta, webhooks) = (Arc::clone(&services.meta), Arc::clone(&services.webhooks));
-    let completeness = Arc::clone(&services.completeness);
-    ImagesInUse { meta, completeness, session, snapshots, changes, webhooks, metrics: metrics.upkeep }
 }

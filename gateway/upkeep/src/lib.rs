@@ -2,17 +2,18 @@
 //! notices and alerts.
 
 pub mod backups;
-pub mod cleanup;
-pub mod credential_alerts;
-pub mod entry_quota;
+mod cleanup;
+mod credential_alerts;
+mod entry_quota;
 pub mod expiry_watch;
-pub mod facts_quota;
+mod facts_quota;
 pub mod images_in_use;
 pub mod limit_watch;
 pub mod metrics;
-pub mod migration;
+mod migration;
 pub mod store_space;
-pub mod sweep;
-pub mod unused_upstreams;
+mod sweep;
+pub mod tasks;
+mod unused_upstreams;
 pub mod warm_up_schedule;
 pub mod webhook_client;

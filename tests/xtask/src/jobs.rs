@@ -128,7 +128,7 @@ pub const JOBS: &[Job] = &[
         "the Terraform modules for AWS", &[BUILD, ".ci/aws \"$@\""]),
     job("load-balancers", Guards(&["docs/running/load-balancers.md", "docs/running/cluster.md", "gateway/base/src/http_server/", "tests/e2e/src/load_balancers.rs"]),
         "the documented HAProxy and nginx", &[TOOLS, BUILD, e2e!("test(/^load_balancers::/)")]),
-    job("load-driver", Guards(&["loadtest/", "docs/running/load-tests.md", "gateway/ui/assets/style.css", "tests/e2e/src/load_driver.rs", "tests/e2e/browser/"]),
+    job("load-driver", Guards(&["cli/allocator/", "loadtest/", "docs/running/load-tests.md", "gateway/ui/assets/style.css", "tests/e2e/src/load_driver.rs", "tests/e2e/browser/"]),
         "the load driver, its scenarios and its report", &[TOOLS, BUILD, e2e!("test(/^load_driver::/)")]),
     job("screenshots", Guards(&["gateway/ui/", "loadtest/src/command/demo/", "tests/e2e/browser/", "tests/e2e/src/demo.rs", "tests/e2e/src/pictures.rs"]),
         "the script that takes the pictures, which go to target/pictures", &[

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{join_all, try_join_all};
+use futures::future::{BoxFuture, join_all, try_join_all};
 use roadstead_proto::day::Day;
 use roadstead_proto::limits;
 use roadstead_proto::offload::offload;
@@ -111,7 +111,12 @@ impl Lines {
     }
 
     /// Returns the next lines. If it has to list or read a file first, it does only that, and returns none.
-    pub(super) async fn step(&mut self) -> Result<Vec<Line>, AuditError> {
+    pub(super) fn step(&mut self) -> BoxFuture<'_, Result<Vec<Line>, AuditError>> {
+        // Boxed, so that it is compiled with this crate. A release build does not optimise those that search the log.
+        Box::pin(self.advance())
+    }
+
+    async fn advance(&mut self) -> Result<Vec<Line>, AuditError> {
         let unread_end = self.end_of_unread();
         let mut lines = Vec::new();
         while lines.len() < LINES_OF_A_STEP

@@ -25,6 +25,7 @@ const DELETIONS: usize = 16;
 
 /// Keeps the audit log of a region within its limits of age and size. Only one gateway of the region should use it at a
 /// time.
+#[derive(Clone)]
 pub struct AuditRetention {
     pub segments: Segments,
     pub space: Arc<AuditSpace>,

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use roadstead_base::telemetry::log_limit::LogLimit;
 use roadstead_proto::limits;
 use roadstead_storage::blob::BlobStore;
@@ -47,14 +48,16 @@ impl StoreCheck {
     }
 
     /// Checks the store before the first pull. Returns a warning for the operator if nothing can be stored.
-    pub async fn at_start(&mut self) -> Option<String> {
-        match self.check(FIRST_STORE_CHECK_TIMEOUT).await.err()? {
-            CheckError::Owner(error @ OwnerError::Other { .. }) => Some(error.to_string()),
-            error => Some(format!(
-                "the object store is failing, so nothing is cached until it works again: {}",
-                with_causes(&error)
-            )),
-        }
+    pub fn at_start(&mut self) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async {
+            match self.check(FIRST_STORE_CHECK_TIMEOUT).await.err()? {
+                CheckError::Owner(error @ OwnerError::Other { .. }) => Some(error.to_string()),
+                error => Some(format!(
+                    "the object store is failing, so nothing is cached until it works again: {}",
+                    with_causes(&error)
+                )),
+            }
+        })
     }
 
     /// Repeats the check for ever, and more often while nothing can be stored.

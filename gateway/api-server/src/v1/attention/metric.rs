@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use roadstead_api::{AttentionKind, AttentionSeverity, ClusterNode};
 use roadstead_base::metrics::KeyValue;
 use tokio::time::{sleep, timeout};
@@ -24,7 +25,12 @@ const ATTENTION_COUNTED_EVERY: Duration = Duration::from_secs(2);
 const COUNTS_PER_PROBE: usize = 5;
 
 /// Keeps `roadstead_attention_errors` and `roadstead_recent_pulls` up to date. Never returns.
-pub async fn export_attention(services: Arc<Services>, metrics: AttentionMetrics) {
+pub fn export_attention(services: Arc<Services>, metrics: AttentionMetrics) -> BoxFuture<'static, ()> {
+    // Boxed, so that it is compiled with this crate, which a release build does not optimise.
+    Box::pin(export_for_ever(services, metrics))
+}
+
+async fn export_for_ever(services: Arc<Services>, metrics: AttentionMetrics) {
     let mut nodes = Vec::new();
     loop {
         if let Ok(probed) = timeout(SOURCE_TIMEOUT, ClusterReader::of(&services).nodes()).await {
