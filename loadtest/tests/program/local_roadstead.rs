@@ -92,11 +92,12 @@ async fn the_demo_matches_its_tour_and_leaves_nothing_behind() {
     command.env("ROADSTEAD_BIN", server);
 
     let demo = Process::spawn(command);
-    demo.printed_line("Press Ctrl-C to stop the demo");
-    let link = demo.printed_line("  http://").trim().to_owned();
-    let printed = demo.printed_so_far();
-    let commands = printed.split("\n\n").find(|block| block.starts_with("  export")).unwrap();
     let visit = async {
+        demo.printed_line_after_progress("Press Ctrl-C to stop the demo");
+        let link = demo.printed_line("  http://").trim().to_owned();
+        let printed = demo.printed_so_far();
+        let commands = printed.split("\n\n").find(|block| block.starts_with("  export")).unwrap();
+
         assert_eq!(printed.matches("rst_").count(), 1, "only the commands have a token:\n{printed}");
         open_pages_of_tour(&link).await;
         handle_incident(commands);
@@ -106,8 +107,9 @@ async fn the_demo_matches_its_tour_and_leaves_nothing_behind() {
     let had_data = !is_empty(temporary.path());
 
     demo.signal(Signal::INT);
-    assert_eq!(demo.ended().code, Some(0));
+    let ended = demo.ended();
     visited.unwrap();
+    assert_eq!(ended.code, Some(0));
     assert!(had_data && is_empty(temporary.path()));
     let mut processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     assert!(

@@ -10,7 +10,7 @@ pub(crate) fn visit(script: &str) {
     sandbox.set("ROADSTEAD_BIN", roadstead_program());
     sandbox.set("TMPDIR", sandbox.path(""));
     let demo = sandbox.start("demo", "roadstead-loadtest demo");
-    let exports = demo.printed_line("  export ");
+    let exports = demo.printed_line_after_progress("  export ");
 
     sandbox.set("ROADSTEAD_SCREENSHOTS", std::env::var_os("ROADSTEAD_SCREENSHOTS").unwrap_or_default());
     let script = repository(&format!("tests/e2e/browser/{script}"));

@@ -7,7 +7,7 @@ use std::time::Instant;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::{Process, Roadstead, Sandbox, TIMEOUT, command, run};
+use crate::{POLL_INTERVAL, Process, Roadstead, Sandbox, TIMEOUT, command, run};
 
 /// The key that encrypts the passwords of upstreams, which is the same on all gateways.
 pub const SECRET_KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
@@ -179,6 +179,7 @@ impl Cluster {
                     return last;
                 }
             }
+            std::thread::sleep(POLL_INTERVAL);
         }
         panic!("the status did not come to be as awaited: {last:#}");
     }

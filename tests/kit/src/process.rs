@@ -95,6 +95,18 @@ impl Process {
         line
     }
 
+    /// Like [`Self::printed_line`], for a process that has much work to do first. Waits for as long as it logs progress.
+    #[track_caller]
+    pub fn printed_line_after_progress(&self, beginning: &str) -> String {
+        loop {
+            let progress = self.logged_so_far();
+            if let Some(line) = self.printed.wait_for(|line| line.starts_with(beginning)) {
+                return line;
+            }
+            assert!(self.logged_so_far() != progress, "`{beginning}…` was not printed. It stopped after:\n{progress}");
+        }
+    }
+
     /// Waits for a log line that contains this text, and returns it.
     #[track_caller]
     pub fn logged(&self, text: &str) -> String {

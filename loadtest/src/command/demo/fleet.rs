@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::{StreamExt as _, stream};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use roadstead_loadtest::puller::{Access, ClientKind, Options, Session, SharedTally};
@@ -20,7 +20,10 @@ const FAILING_JOBS: [(&str, &str); 2] =
     [("acme/data/reports", "library/node:16"), ("acme/search/api", "library/ruby:4.3")];
 
 const JOBS_AT_ONCE: usize = 16;
+const JOBS_PER_PROGRESS_LINE: usize = 100;
 const PAUSE_BETWEEN_JOBS: Duration = Duration::from_secs(2);
+/// How long a job that has to succeed is retried.
+const RETRY_FOR: Duration = Duration::from_mins(1);
 
 pub(super) struct Fleet {
     url: String,
@@ -72,9 +75,31 @@ impl Fleet {
         let mut runs = Vec::new();
         for job in jobs {
             let is_first = downloaded.insert(job.served(0).name());
-            runs.push(self.run_job(job, if is_first { ClientKind::Containerd } else { ClientKind::Manifests }));
+            let client = if is_first { ClientKind::Containerd } else { ClientKind::Manifests };
+            runs.push(self.run_with_retries(job, client));
         }
-        stream::iter(runs).buffer_unordered(JOBS_AT_ONCE).try_collect().await
+
+        let total = runs.len();
+        let mut results = stream::iter(runs).buffer_unordered(JOBS_AT_ONCE).zip(stream::iter(1_usize..));
+        while let Some((result, finished)) = results.next().await {
+            result?;
+            if finished.is_multiple_of(JOBS_PER_PROGRESS_LINE) {
+                eprintln!("  {finished} of {total} have finished");
+            }
+        }
+        Ok(())
+    }
+
+    /// On a busy machine, a pull can be refused because the check of its image has not finished in time.
+    async fn run_with_retries(&self, job: &Job, client: ClientKind) -> anyhow::Result<()> {
+        let mut first_failure = None;
+        loop {
+            let Err(error) = self.run_job(job, client).await else { return Ok(()) };
+            if first_failure.get_or_insert_with(Instant::now).elapsed() >= RETRY_FOR {
+                return Err(error);
+            }
+            tokio::time::sleep(PAUSE_BETWEEN_JOBS).await;
+        }
     }
 
     async fn run_job(&self, job: &Job, client: ClientKind) -> anyhow::Result<()> {

@@ -66,7 +66,7 @@ async fn serve() -> anyhow::Result<()> {
     eprintln!("Running {} CI jobs", jobs.len());
     let access = Access::new(None, None, "linux/amd64".parse().expect("it is a platform"))?;
     let fleet = Fleet::new(roadstead.url.clone(), access, jobs);
-    fleet.run_each_job().await?;
+    with_reasons(&roadstead, fleet.run_each_job().await).await?;
 
     eprintln!("Publishing new images for the policy to act on");
     add_cooldown(&roadstead).await?;
@@ -82,6 +82,13 @@ async fn serve() -> anyhow::Result<()> {
         never = fleet.keep_running(&compromised) => never,
         message = roadstead.ended() => bail!(message),
     }
+}
+
+/// Adds the server's list of failed pulls to the error of a job, because its records end with the demo.
+async fn with_reasons(roadstead: &LocalRoadstead, jobs: anyhow::Result<()>) -> anyhow::Result<()> {
+    let Err(error) = jobs else { return Ok(()) };
+    let Ok(reasons) = roadstead.run("why").await else { return Err(error) };
+    bail!("{error:#}\n\n{}", String::from_utf8_lossy(&reasons).trim_end())
 }
 
 fn publish_first_builds(upstreams: &Upstreams, jobs: &[Job]) {
@@ -145,7 +152,7 @@ async fn publish_updates(roadstead: &LocalRoadstead, upstreams: &Upstreams, flee
         let image = repository.most_popular();
         upstreams.publish(&image, 1);
         roadstead.run(&format!("image warm {}", image.name())).await?;
-        fleet.run_jobs_using(&image).await?;
+        with_reasons(roadstead, fleet.run_jobs_using(&image).await).await?;
     }
 
     // This is the corrected image. Within the TTL, Roadstead sees it only once a recall makes it look for a fix.
