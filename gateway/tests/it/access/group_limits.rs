@@ -26,9 +26,10 @@ async fn with_small_log() -> ApiFixture {
     ApiFixture::over(GatewayFixture::with_budget(100_000_000).await).await
 }
 
-/// Ten local rules of 2 kB, which differ from those of other rounds.
+/// Ten local rules, which differ from those of other rounds. Each is a little longer than the 1,024 characters that a
+/// record keeps.
 fn long_rules(effect: &str, round: u32) -> Value {
-    let teams: Vec<_> = (0..10).map(|team| format!("{team:0200}")).collect();
+    let teams: Vec<_> = (0..6).map(|team| format!("{team:0200}")).collect();
     let rule = |number| json!({ "effect": effect, "image": format!("a.example/r{round}-{number}"), "teams": teams, "registry": "default" });
     json!({ "rules": (0..10).map(rule).collect::<Vec<_>>() })
 }
@@ -110,7 +111,10 @@ async fn a_group_without_room_in_the_log_can_still_block_images_and_that_is_reco
     let mut round = 0;
     while api.maintainer().patch(RULES, long_rules("deny", round)).await.status == 200 {
         round += 1;
+        assert!(round < 60, "the changes of rules are not limited");
     }
+    // Hundreds of small changes follow, and each would parse the long rules several times.
+    assert_eq!(api.admin().patch(RULES, json!({ "rules": [] })).await.status, 200);
     while api.maintainer().patch(REGISTRY, json!({ "anonymous_pull": round % 2 == 0 })).await.status == 200 {
         round += 1;
         assert!(round < 5000, "the changes are not limited");

@@ -142,9 +142,17 @@ impl ApiClient<'_> {
         self.call(Method::GET, path, None).await
     }
 
-    /// The records of the newest events in the audit log, as a list.
+    /// The records of the newest events in the audit log, as a list. On a busy machine, a page can run out of time
+    /// before it has found any.
     pub(crate) async fn audit_records(self, query: &str) -> Reply {
-        let reply = self.get(&format!("/api/v1/audit/events?{query}")).await;
+        let path = format!("/api/v1/audit/events?{query}");
+        let mut reply = self.get(&path).await;
+        while reply.body["events"] == json!([])
+            && let Some(cursor) = reply.body["next_cursor"].as_str()
+        {
+            let next_page = format!("{path}&cursor={cursor}");
+            reply = self.get(&next_page).await;
+        }
         Reply { body: records_of(&reply.body).into(), ..reply }
     }
 
