@@ -340,6 +340,7 @@ impl Log {
     /// same job.
     fn is_of_client(&self, line: &str, symptom: Symptom) -> bool {
         matches!(symptom, Symptom::OfClient(Cause::ClientPlatform | Cause::ClientUnpack | Cause::ClientSettings))
+            || symptom == Symptom::OfClient(Cause::InvalidRequest)
             || (symptom == Symptom::OfClient(Cause::ClientDiskFull) && (self.is_pulling || line.contains("/var/lib/")))
             || matches!(line, "unexpected eof" | "no space left on device")
             || has_any(line, &CLIENT_PHRASES)

@@ -8,7 +8,7 @@
 use super::symptom::{has_any, symptoms_in};
 use crate::configuration::prefix::BY_NUMBER;
 use crate::image::digest::Digest;
-use crate::image_reference::{ImageReference, takes_value, with_reference};
+use crate::image_reference::{ImageReference, takes_value, with_reference, without_command};
 
 /// Longest request id that a gateway accepts from a client.
 const REQUEST_ID_MAX: usize = 64;
@@ -16,7 +16,7 @@ const REQUEST_ID_MAX: usize = 64;
 /// Words that are usually followed by an image name, in lower case.
 const BEFORE_IMAGE: [&str; 7] = ["image", "pull", "pulled", "pulling", "pullimage", "reference", "repository"];
 /// Ordinary words of error messages that could be mistaken for a one-word image name.
-const PROSE: [&str; 21] = [
+const PROSE: [&str; 22] = [
     "blob",
     "complete",
     "config",
@@ -26,6 +26,7 @@ const PROSE: [&str; 21] = [
     "error",
     "failed",
     "forbidden",
+    "format",
     "http",
     "is",
     "layer",
@@ -112,6 +113,27 @@ pub(super) fn is_guess(image: &ImageReference, text: &str) -> bool {
                 .any(|[first, second, word]| word.text == name && announces_image(first, second))
     };
     !name.contains(['/', ':']) && !text.lines().filter(|line| line.contains(&name)).any(introduces)
+}
+
+/// Corrects a name that is invalid only because a host after its first segment has a port, as in
+/// `cache.example/all/corp.example:5000/app`. `None` for any other text.
+pub(super) fn without_inner_port(name: &str) -> Option<String> {
+    let (first, rest) = name.split_once('/')?;
+    let (up_to_port, rest) = rest.split_once(':')?;
+    let (port, path) = rest.split_once('/')?;
+    let is_host = up_to_port.rsplit('/').next()?.contains('.') && port.parse::<u16>().is_ok();
+    if !is_host || name.contains(char::is_whitespace) || parse(name).is_some() {
+        return None;
+    }
+
+    let corrected = format!("{first}/{up_to_port}/{path}");
+    parse(&corrected).is_some().then_some(corrected)
+}
+
+/// The last name in `text` that [`without_inner_port`] can correct.
+pub(super) fn name_with_inner_port(text: &str) -> Option<&str> {
+    let words = text.lines().rev().flat_map(words_of);
+    words.map(|word| without_command(word.text)).find(|name| without_inner_port(name).is_some())
 }
 
 fn is_separator(char: char) -> bool {

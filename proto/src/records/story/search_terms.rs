@@ -6,8 +6,10 @@ use std::fmt;
 
 use super::ci_log::{self, NO_ERROR};
 pub use super::mentions::is_request_id;
-use super::mentions::{failed_digests, images_in, is_guess, marked, request_ids_in};
-use super::symptom::{SYMPTOMS, Symptom, has_any, symptoms_in};
+use super::mentions::{
+    failed_digests, images_in, is_guess, marked, name_with_inner_port, request_ids_in, without_inner_port,
+};
+use super::symptom::{INVALID_NAME, SYMPTOMS, Symptom, has_any, symptoms_in};
 use super::{Cause, Story};
 use crate::configuration::registry::RegistryId;
 use crate::image::digest::Digest;
@@ -37,6 +39,8 @@ pub struct SearchTerms {
     full_name: Option<String>,
     /// The host of the image in an error. It may be that of Roadstead.
     host: Option<Namespace>,
+    /// A name that clients refuse, because it has a port in the middle.
+    name_with_port: Option<String>,
     digests: Vec<Digest>,
     symptoms: Vec<Symptom>,
     /// Whether the images were taken from a log in which no pull error was recognised.
@@ -71,7 +75,9 @@ impl SearchTerms {
         // be a CI log, and is first reduced to its last failed pull.
         let is_text_form = text.starts_with('(') && in_command.is_some();
         let reduced = if is_text_form { None } else { ci_log::reduced(text) };
-        let text = reduced.as_deref().unwrap_or(text);
+        // A client refuses a name with a port in the middle, so such a name alone stands for that error.
+        let is_refused = in_command.and_then(without_inner_port).is_some();
+        let text = if is_refused { INVALID_NAME } else { reduced.as_deref().unwrap_or(text) };
 
         let request_ids = request_ids_in(text).chain(word.filter(|id| is_request_id(id.as_bytes())));
         let digests = text.lines().flat_map(failed_digests).chain(marked(text, "(digest ")).chain(word);
@@ -97,6 +103,11 @@ impl SearchTerms {
             images,
             host: if full_name.is_some() { None } else { host },
             full_name,
+            name_with_port: if text.contains(INVALID_NAME) {
+                name_with_inner_port(&whole).map(str::to_owned)
+            } else {
+                None
+            },
             digests: last_distinct(digests.filter_map(|digest| digest.parse().ok())),
             symptoms: symptoms_in(text),
         };
@@ -212,6 +223,11 @@ impl SearchTerms {
             Symptom::OfClient(cause) => Some(*cause),
             Symptom::Status(_) | Symptom::BrokenLayer | Symptom::NoFailure => None,
         }
+    }
+
+    /// The name to pull instead, if the text has one that is invalid only because of a port in the middle.
+    pub fn name_without_port(&self) -> Option<String> {
+        without_inner_port(self.name_with_port.as_deref()?)
     }
 
     /// Whether the search terms contain the id of the request that `story` records.
@@ -353,6 +369,9 @@ impl fmt::Display for SearchTerms {
         }
         if let Some(host) = &self.host {
             write!(f, "(host {host}) ")?;
+        }
+        if let Some(name) = &self.name_with_port {
+            write!(f, "(invalid {name}) ")?;
         }
         for digest in &self.digests {
             write!(f, "(digest {digest}) ")?;

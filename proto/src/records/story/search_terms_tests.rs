@@ -380,3 +380,24 @@ proptest! {
         prop_assert_eq!(SearchTerms::of(&terms.to_string()), terms);
     }
 }
+
+#[test]
+fn a_name_with_a_port_in_the_middle_is_corrected() {
+    let name = "127.0.0.1:8080/all/corp.example:5000/team/app:1.0";
+    let corrected = Some("127.0.0.1:8080/all/corp.example/team/app:1.0");
+
+    for (text, expected) in [
+        (name.to_owned(), corrected),
+        (format!("docker pull {name}"), corrected),
+        (format!("$ docker pull {name}\ninvalid reference format"), corrected),
+        (format!("Error: parsing reference \"docker://{name}\": invalid reference format"), corrected),
+        ("invalid reference format".to_owned(), None),
+        ("$ curl https://corp.example:5000/team/app\ninvalid reference format".to_owned(), None),
+    ] {
+        let terms = SearchTerms::of(&text);
+        assert_eq!(terms.cause_at_client(), Some(Cause::InvalidRequest), "{text}");
+        assert_eq!(terms.name_without_port().as_deref(), expected, "{text}");
+        assert_eq!(SearchTerms::of(&terms.to_string()), terms, "{text}");
+    }
+    assert_eq!(SearchTerms::of("corp.example:5000/team/app:1.0").cause_at_client(), None);
+}

@@ -13,13 +13,14 @@ pub(super) enum Symptom {
 }
 
 pub(super) const NO_FAILURE: &str = "(no failed pull)";
+pub(super) const INVALID_NAME: &str = "invalid reference format";
 
 /// Each kind of pull error, with the lower-case phrases that identify it in a client's output. The first phrase is also
 /// used as the kind's display text.
 ///
 /// The order matters. If a text matches several kinds, only the earliest in this list decides whether the fault lies
 /// with the client.
-pub(super) const SYMPTOMS: [(Symptom, &[&str]); 15] = [
+pub(super) const SYMPTOMS: [(Symptom, &[&str]); 16] = [
     (Symptom::OfClient(Cause::ClientDiskFull), &["no space left on device", "disk quota exceeded"]),
     (
         Symptom::OfClient(Cause::ClientPlatform),
@@ -43,13 +44,13 @@ pub(super) const SYMPTOMS: [(Symptom, &[&str]); 15] = [
             "error getting credentials",
             "cannot connect to the docker daemon",
             "while trying to connect to the docker",
-            "invalid reference format",
             "source image rejected",
             "short-name resolution enforced",
             "did not resolve to an alias",
             "with pull policy of never",
         ],
     ),
+    (Symptom::OfClient(Cause::InvalidRequest), &[INVALID_NAME]),
     (Symptom::Status(401), &["401 unauthorized", "401 (unauthorized)", "statuscode: 401", "unauthorized:"]),
     (
         Symptom::Status(403),

@@ -52,6 +52,8 @@ const SURVIVED: &str = "Clients carry on if a build cache or a signature is miss
 const LOST_LAYER: &str = "Clients request only the layers that a manifest lists, so the upstream has probably lost this \
                           one, for example in a garbage collection. Push the image again, or contact the registry's \
                           operator.";
+const INVALID_NAME: &str = "If a host after the registry's prefix has a port, leave out the port. Otherwise, check the \
+                            name for capital letters, spaces and empty variables.";
 
 pub(crate) fn routes() -> Vec<Route> {
     vec![Route::with_anonymous(v1::WHY, why, why_without_token)]
@@ -332,6 +334,7 @@ fn build_answer(
             Some(story) => not_found_advice(story)
                 .or_else(|| deleted_tag_advice(story, caller))
                 .unwrap_or_else(|| cause.advice(story.upstream())),
+            None if cause == api::Cause::InvalidRequest => invalid_name_advice(terms),
             None => cause.advice(None),
         },
         None => without_cause.to_owned(),
@@ -374,6 +377,12 @@ fn not_found_advice(story: &story::Story) -> Option<String> {
     (story.operation == "blob").then(|| LOST_LAYER.to_owned())
 }
 
+/// The advice for a name that the client has refused itself.
+fn invalid_name_advice(terms: &SearchTerms) -> String {
+    let Some(name) = terms.name_without_port() else { return INVALID_NAME.to_owned() };
+    format!("A port is not allowed in the middle of a name. Leave out the port, and pull {name} instead.")
+}
+
 /// The advice for a deleted tag, with the command that pins it to the stored image.
 fn deleted_tag_advice(story: &story::Story, caller: Option<&AuthenticatedPrincipal>) -> Option<String> {
     if story.cause != Cause::TagDeleted {
@@ -408,6 +417,7 @@ fn summary_at_client(cause: Cause) -> &'static str {
             "The image has no variant for the client's platform (operating system and CPU architecture)."
         }
         Cause::ClientUnpack => "The client has downloaded the image, but cannot unpack it.",
+        Cause::InvalidRequest => "The client refuses the image name, so it sends no request.",
         Cause::ClientSettings => "The pull fails because of the client's own configuration.",
         _ => "The client cannot reach the server, or does not trust its certificate.",
     }
