@@ -372,7 +372,11 @@ impl fmt::Display for Denial {
                          {host} with `roadstead upstream create`, or ask an admin to run `roadstead upstream link`"
                     )
                 }
-                Effect::Pin => write!(f, "{rule} pins it to a digest that is neither cached nor available upstream"),
+                Effect::Pin => write!(
+                    f,
+                    "{rule} pins it to a digest that is neither cached nor available upstream; correct the pin with \
+                     `roadstead image pin`, or remove it with `roadstead image unpin`"
+                ),
                 _ => write!(f, "the image is blocked by {rule}{}", rule.advice()),
             },
             Reason::NoAllowedTag(rule) => write!(

@@ -103,6 +103,8 @@ async fn a_pin_whose_digest_is_gone_is_named_in_the_refusal() {
     api.add_rule(&format!("pin corp.example/app:1 to {}", image(9).digest())).await;
     let refused = api.request_as(SHOP, "app/manifests/1").await;
     assert!(refused.status == 403 && refused.message().contains("pins it to a digest that is neither"), "{refused:?}");
+    let story = api.admin().story(refused.header("x-request-id")).await;
+    assert!(story["summary"].to_string().contains("or remove it with `roadstead image unpin`"), "{story}");
     assert!(api.explained("app:1").await["steps"].to_string().contains("That digest is not in the cache"));
 }
 

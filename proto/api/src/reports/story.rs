@@ -272,7 +272,9 @@ impl Cause {
                 "The last image of the tag is still stored. `roadstead image pin` serves it again. If the registry has \
                  lost all its images, run `roadstead upstream update UPSTREAM --on-not-found stale` instead."
             }
-            Self::Rule => "Use a different image, or contact whoever has blocked this one.",
+            Self::Rule => {
+                "If the reason does not say what to do, use a different image, or contact whoever has blocked this one."
+            }
             Self::CheckPending => {
                 "Retry the pull: the image is served as soon as it passes the check. `roadstead check status` shows \
                  whether workers are keeping up."
