@@ -37,12 +37,19 @@ fn meanings(registry: &Arc<RegistryView>, request: &ImageRequest) -> Vec<(Arc<Up
     with_prefix
 }
 
-/// Whether `pattern` leaves out the port of `host`, although mirror requests can also reach that host on port 443.
-fn is_port_ambiguous(registry: &RegistryView, host: &Namespace, pattern: &str) -> bool {
+/// The reason to refuse a `pattern` that leaves out the port of `host`, if mirror requests can also reach that host on
+/// port 443. A rule has only one host, so it would miss the pulls from the other port.
+fn missing_port(registry: &RegistryView, host: &Namespace, pattern: &str, path: &str) -> Option<String> {
     let name = host.without_port();
-    name != host.as_str()
-        && !pattern.to_ascii_lowercase().contains(host.as_str())
-        && (registry.hosts.contains_key(name) || may_create_upstream(registry, name))
+    if name == host.as_str() || pattern.to_ascii_lowercase().contains(host.as_str()) {
+        return None;
+    }
+
+    if registry.hosts.contains_key(name) {
+        return Some(format!("`{pattern}` is ambiguous; write {host}/{path} or {name}:443/{path}"));
+    }
+    let reason = "needs the upstream's port, because port 443 could get an automatic upstream";
+    may_create_upstream(registry, name).then(|| format!("`{pattern}` {reason}; write {host}/{path}"))
 }
 
 /// The pattern for a lone `*`, which is meant for every image and not only for Docker Hub's official ones. That is not
@@ -99,11 +106,11 @@ impl RuleCheck<'_> {
             let segments = request.repository.as_str().split('/').count() - usize::from(is_completed);
             let path = pattern.rmatch_indices('/').nth(segments - 1).map_or(pattern, |(at, _)| &pattern[at + 1..]);
             for (view, repository) in work.run(|| meanings(registry, &request)).await.unwrap_or_default() {
-                if let Some(host) = request.host.as_ref().filter(|host| is_port_ambiguous(registry, host, pattern))
+                if let Some(host) = &request.host
                     && !view.policy.owns(&repository)
+                    && let Some(reason) = missing_port(registry, host, pattern, path)
                 {
-                    let choices = format!("{host}/{path} or {}:443/{path}", host.without_port());
-                    return Err(ApiError::field(field, format_args!("`{pattern}` is ambiguous; write {choices}")));
+                    return Err(ApiError::field(field, reason));
                 }
 
                 let name = if view.is_hub() {

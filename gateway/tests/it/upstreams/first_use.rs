@@ -333,7 +333,7 @@ async fn a_rule_needs_the_port_if_its_name_can_mean_two_images() {
     fixture.add_private(&format!("{HOST}:5000"), &[]).await;
 
     let trial = fixture.try_denial(&format!("{HOST}/app")).await;
-    assert!(trial.contains(&format!("is ambiguous; write {HOST}:5000/app or {HOST}:443/app")), "{trial}");
+    assert!(trial.contains(&format!("; write {HOST}:5000/app")) && !trial.contains(":443"), "{trial}");
     for (written, stored) in [(":5000", ":5000"), (":443", "")] {
         let trial = fixture.try_denial(&format!("{HOST}{written}/app")).await;
         assert!(trial.contains(&format!(r#""rule":"deny {HOST}{stored}/app""#)), "{trial}");
@@ -342,6 +342,30 @@ async fn a_rule_needs_the_port_if_its_name_can_mean_two_images() {
     fixture.api.admin().patch("/api/v1/registries/1", json!({ "auto_upstreams": false })).await;
     let trial = fixture.try_denial(&format!("{HOST}/app")).await;
     assert!(trial.contains(&format!(r#""rule":"deny {HOST}:5000/app""#)), "{trial}");
+}
+
+#[tokio::test]
+async fn a_rule_is_offered_both_ports_if_both_have_an_upstream() {
+    let fixture = Fixture::start().await;
+    fixture.add_private(&format!("{HOST}:5000"), &[]).await;
+    assert_eq!(fixture.get(&format!("app/manifests/1?ns={HOST}")).await.digest(), fixture.image.digest());
+
+    let trial = fixture.try_denial(&format!("{HOST}/app")).await;
+    assert!(trial.contains(&format!("is ambiguous; write {HOST}:5000/app or {HOST}:443/app")), "{trial}");
+    for port in [5000, 443] {
+        let trial = fixture.try_denial(&format!("{HOST}:{port}/app")).await;
+        assert!(trial.contains(r#""doubts":[]"#), "{trial}");
+    }
+}
+
+#[tokio::test]
+async fn a_rule_that_lacks_the_port_of_a_later_upstream_is_reported() {
+    let fixture = Fixture::start().await;
+    fixture.api.add_rule(&format!("deny {HOST}/**")).await;
+    fixture.add_private(&format!("{HOST}:5000"), &[]).await;
+
+    let items = fixture.api.admin().get("/api/v1/attention").await.body["items"].to_string();
+    assert!(items.contains(&format!("does not apply to {HOST}:5000, because it leaves out the port")), "{items}");
 }
 
 #[tokio::test]
