@@ -6,28 +6,16 @@ use roadstead_proto::metadata::outcome::Outcome;
 use roadstead_proto::metadata::query::{DRY_RUN_IDS, DryRun};
 use roadstead_proto::metadata::row::Counters;
 
+use crate::configuration::size_limit;
 use crate::rows::{MemoryRows, Rows, RowsError, RowsMut as _};
-use crate::table::{ADMIN_TOKENS, COUNTERS, FORMER_SECRETS, REVOKED_SECRETS, TableId};
+use crate::table::{ADMIN_TOKENS, COUNTERS, FORMER_SECRETS, REVOKED_SECRETS};
 use crate::{apply, read};
 
-/// The tables that decide the outcome of a change that can have hazards.
-const COPIED: [TableId; 10] = [
-    TableId::Groups,
-    TableId::Pins,
-    TableId::Registries,
-    TableId::Prefixes,
-    TableId::Upstreams,
-    TableId::Links,
-    TableId::Tokens,
-    TableId::IdentityProviders,
-    TableId::SignInRules,
-    TableId::GitLab,
-];
-
-/// The result depends only on the configuration and the proposals.
+/// The result depends only on the configuration and the proposals. It has every table of the configuration, because a
+/// gateway compares it with the stored one, and would take whatever is missing for removed.
 pub(crate) fn run(rows: &dyn Rows, proposals: &[Proposal]) -> Result<DryRun, RowsError> {
     let mut copy = MemoryRows::default();
-    for table in COPIED {
+    for table in size_limit::TABLES {
         for (key, value) in rows.scan(table, &[], None, usize::MAX)? {
             copy.put(table, &key, &value)?;
         }

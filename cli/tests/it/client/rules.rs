@@ -222,6 +222,25 @@ async fn a_cooldown_does_not_take_back_unasked_what_clients_have_got() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_question_of_a_new_rule_counts_releases_and_recalls() {
+    let (console, newer) = with_moved_tag().await;
+    assert_eq!(served(&console).await, newer);
+    console.until(|| console.json(&["rule", "try", "cooldown ** 3d"])["hazards"][0].is_object()).await;
+
+    // The tag has no image to go back to.
+    let older = console.env.image.digest();
+    console.does(&["image", "recall", older, "--reason", "poisoned", "--no-hold"]);
+    let question = console.fails(1, &["rule", "add", "cooldown ** 3d"]);
+    assert!(question.contains("It would refuse 1 image"), "{question}");
+
+    // A released image is served under any cooldown, so there is nothing to ask.
+    console.does(&["rule", "add", "cooldown ** 3d", "--yes"]);
+    console.does(&["image", "release", IMAGE]);
+    console.does(&["rule", "add", "cooldown ** 4d"]);
+    assert_eq!(served(&console).await, newer);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_rule_does_not_refuse_unasked_an_image_in_use() {
     let console = Console::new().await;
     console.env.pull(&console.roadstead, TAG).await;

@@ -21,7 +21,7 @@ use crate::table::{Key as _, LINKS, TableId, UPSTREAMS};
 use crate::{ApplyError, Context};
 
 /// The tables that make up the configuration.
-const TABLES: [TableId; 14] = [
+pub(crate) const TABLES: [TableId; 14] = [
     TableId::Groups,
     TableId::Pins,
     TableId::DigestDecisions,
