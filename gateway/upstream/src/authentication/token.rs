@@ -281,7 +281,10 @@ impl TokenFetch {
             }
             Err(response) => {
                 if signed_in && (response.may_refuse_password() || response.is_other_rejection()) {
-                    let sign_in = async { self.fetch_without_repository(Some(&response)).await.map(drop) };
+                    let sign_in = async {
+                        let checked = self.fetch_without_repository(Some(&response)).await;
+                        checked.map(drop).map_err(|fault| response.explain(fault))
+                    };
                     match guard.check_password(&self.account, sign_in).await {
                         // The token request got no 401, and the password check got 400. The 400 means that this endpoint
                         // requires a scope, and such an endpoint answers a wrong password with 401. So the password is

@@ -138,6 +138,17 @@ impl StatusResponse {
         UpstreamFault::CredentialsRefused(self.status, self.explanation.clone())
     }
 
+    /// Completes the `fault` of a password check that this response has led to. The check names no repository, and
+    /// Chainguard says that a password has expired only to a request that names one.
+    pub(crate) fn explain(&self, fault: UpstreamFault) -> UpstreamFault {
+        match fault {
+            UpstreamFault::CredentialsRefused(status, None) if !is_missing(self.status) => {
+                UpstreamFault::CredentialsRefused(status, self.explanation.clone())
+            }
+            fault => fault,
+        }
+    }
+
     fn unexpected_status(&self) -> UpstreamFault {
         let Self { status, retry_after, .. } = *self;
         let explanation = self.explanation.clone();

@@ -202,7 +202,9 @@ impl SignIn<'_> {
         let account = UpstreamAccount::of(self.view);
         match sent.filter(|sent| sent.is_password()) {
             Some(sent) if is_unproven || response.may_refuse_password() || (miss.is_ok() && sent.answers.is_hidden) => {
-                guard.check_password(&account, Box::pin(self.verify_password(sent, response))).await?;
+                let sign_in =
+                    async { self.verify_password(sent, response).await.map_err(|fault| response.explain(fault)) };
+                guard.check_password(&account, Box::pin(sign_in)).await?;
             }
             Some(_) => guard.record(&account, &miss),
             // The error may have come from a proxy, so `/v2/` is requested to confirm that the registry itself is up. A

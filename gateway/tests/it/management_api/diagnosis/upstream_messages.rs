@@ -60,6 +60,22 @@ async fn every_fault_and_miss_has_its_explanation() {
 }
 
 #[tokio::test]
+async fn a_rejected_password_keeps_an_explanation_that_the_check_of_the_password_lacks() {
+    let api = signed_in().await;
+    let for_repository = error(400, "BAD_REQUEST", MESSAGE).on(Kind::Token).times(1);
+    let without_repository = error(403, "FORBIDDEN", "Forbidden").on(Kind::Token).skip(1);
+    api.gateway.upstream().set_faults([for_repository, without_repository]);
+
+    // The second pull meets the pause.
+    for _ in 0..2 {
+        let answer = api.gateway.get(&manifest("a", "1")).await;
+
+        let story = story_for(api.admin(), &answer).await;
+        assert!(story.contains("refuses the stored credentials") && story.contains(MESSAGE), "{story}");
+    }
+}
+
+#[tokio::test]
 async fn a_group_that_only_uses_an_upstream_does_not_see_its_explanations() {
     let api = signed_in().await;
     let gateway = &api.gateway;
