@@ -1,7 +1,8 @@
 //! Finds the images in use that a change of rules or teams replaces with an image that cannot be served.
 //!
 //! Only certain failures count: the registry has no upstream for the replacement or denies it, or its upstreams respond
-//! with 404. An upstream that fails or is slow must not block a change.
+//! with 404. An upstream that fails or is slow must not block a change. One that the first pull may create does not count
+//! as an upstream, because it has no account, and catalogues of hardened images often need one.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
@@ -30,7 +31,7 @@ use roadstead_upstream::requests::manifest_requests;
 use super::policy_changes::{AffectedGroups, PolicyChange};
 use super::usage::{Clients, Usage};
 use crate::adoption::work_limit::WorkLimit;
-use crate::rules::lint::is_at_known_new_host;
+use crate::rules::lint::may_create_upstream;
 use crate::services::CommonServices;
 
 /// The most requests that one examination sends to upstreams. A mistake in a wildcard rule shows in the first few.
@@ -53,6 +54,8 @@ struct ReplacedPull {
 enum Route {
     /// It refuses the pull, for this reason.
     Refused(String),
+    /// It refuses the pull for this reason, unless the replacement's host serves it to an automatic upstream.
+    NewHost(String),
     Asks(Candidate),
 }
 
@@ -76,10 +79,12 @@ pub(super) async fn hazard(
     let snapshot = Snapshot::build(after.clone(), &common.keyring);
     let mut work = WorkLimit::default();
     let mut failures = Vec::new();
+    let mut at_new_hosts = Vec::new();
     let mut asked = Vec::new();
     for pull in &pulls {
         match work.run(|| route(&snapshot, pull, common.clock.now())).await.flatten() {
             Some(Route::Refused(reason)) => failures.push((pull, reason)),
+            Some(Route::NewHost(reason)) => at_new_hosts.push((pull, reason)),
             Some(Route::Asks(candidate)) => asked.push((pull, candidate)),
             None => {}
         }
@@ -92,6 +97,9 @@ pub(super) async fn hazard(
         }
     }
 
+    let subject = if failures.is_empty() { "Unless that image is public, pulls" } else { "Pulls" };
+    failures.append(&mut at_new_hosts);
+
     let (ReplacedPull { name, tag, .. }, reason) = failures.first()?;
     let images: BTreeSet<_> = failures.iter().map(|(pull, _)| (&pull.name, &pull.tag)).collect();
     let images = counted(images.len() as u64, "image");
@@ -102,7 +110,7 @@ pub(super) async fn hazard(
         groups.add(change);
     }
 
-    let message = format!("{reason}. Pulls of {images} in use would fail, such as {name}:{tag}.{groups}");
+    let message = format!("{reason}. {subject} of {images} in use would fail, such as {name}:{tag}.{groups}");
     Some(Hazard { kind: HazardKind::PullsRefused, message })
 }
 
@@ -222,8 +230,13 @@ fn route(snapshot: &Snapshot, pull: &ReplacedPull, now: Timestamp) -> Option<Rou
     }
 
     let (name, target) = (&registry.registry.name, &pull.target);
-    if serving(registry, target).is_none() && !is_at_known_new_host(registry, target) {
-        return Some(Route::Refused(format!("Registry `{name}` has no upstream for the replacement {target}")));
+    if serving(registry, target).is_none() {
+        let reason = format!("Registry `{name}` has no upstream for the replacement {target}");
+        return Some(if may_create_upstream(registry, target) {
+            Route::NewHost(reason)
+        } else {
+            Route::Refused(reason)
+        });
     }
     match authorization::candidates(&access.with_account(Some(&pull.account)), request, now) {
         Ok(candidates) => candidates.all().iter().find(|found| found.replaced.is_some()).cloned().map(Route::Asks),

@@ -25,6 +25,20 @@ async fn a_team_gets_the_replacement_under_every_form_of_the_name_and_others_kee
 }
 
 #[tokio::test]
+async fn a_replacement_is_a_hazard_even_if_its_first_pull_could_create_an_upstream() {
+    let api = with_python().await;
+    api.admin().patch("/api/v1/registries/1", json!({ "auto_upstreams": true })).await;
+    api.pull_as(SHOP, "all/docker.io/library/python:3.9").await;
+
+    let trial = format!("{RULES}/trial?rule=replace docker.io/library/python:3.9 with cgr.dev/acme/python:3.13");
+    let expected = "Registry `default` has no upstream for the replacement cgr.dev/acme/python. Unless that image is \
+                    public, pulls of 1 image in use would fail, such as docker.io/library/python:3.9.";
+    eventually("the pull is counted", async || api.admin().get(&trial).await.body["hazards"][0].is_object()).await;
+
+    assert_eq!(api.admin().get(&trial).await.body["hazards"][0]["message"], expected);
+}
+
+#[tokio::test]
 async fn the_original_is_still_served_by_its_digest_until_a_rule_denies_it() {
     let api = with_python().await;
     api.add_rule(REPLACE).await;
