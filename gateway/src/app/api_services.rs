@@ -94,6 +94,7 @@ pub(super) fn api_services(services: &Services) -> api::Services {
             stories: Arc::clone(&services.stories),
             objects: Arc::clone(&objects),
             client: Arc::clone(&client),
+            resolver: Arc::clone(&services.resolver),
             hardened_tags: TagLists::new(Arc::clone(&client), Arc::clone(&clock)),
             image_listings: ReportCache::new(storage_counts.clone(), SMALL_LISTING_KEPT),
             adoption_reports: ReportCache::new(usage_reports.clone(), Duration::ZERO),

@@ -97,7 +97,9 @@ impl PageError {
             return self.sentence();
         }
 
-        crate::format::sentence(&format!("{}: {}", field.replace('_', " "), self.message))
+        // The API words its reasons to follow the name of the field. Those of a page may be whole sentences.
+        let separator = if self.api.is_some() { " " } else { ": " };
+        crate::format::sentence(&format!("{}{separator}{}", field.replace('_', " "), self.message))
     }
 
     /// The message with a capital letter and a full stop.

@@ -23,7 +23,7 @@ fn is_empty(directory: &Path) -> bool {
 
 /// The pages that the tour links to, each with text that the tour promises.
 const TOUR: [(&str, &str); 16] = [
-    ("/ui/", "No issues"),
+    ("/ui/", "Nothing needs attention"),
     ("/ui/images/docker.io/library/golang:1.25", "181bf0be596f"),
     ("/ui/who?image=181bf0be596f", "acme/platform/"),
     ("/ui/who?image=docker.io/library/golang:1.25", "16725904b83f"),

@@ -29,7 +29,7 @@ async function story({ newPage, inspect, step }) {
     await page.goto("/ui/");
     await page.getByLabel("Token").fill(token);
     await page.keyboard.press("Enter");
-    await headline("Overview No issues");
+    await headline("Overview Nothing needs attention");
     await click("Take the tour");
     await tour.getByText("Start with a healthy fleet").waitFor();
     await row(/Last 30 days [\d.]+\sTB/).waitFor();

@@ -22,7 +22,7 @@ async function pictures({ newPage, step }) {
     await page.goto("/ui/");
     await page.getByLabel("Token").fill(token);
     await page.keyboard.press("Enter");
-    await headline("Overview No issues");
+    await headline("Overview Nothing needs attention");
     await take("overview", "light");
   });
 

@@ -121,7 +121,7 @@ async function story({ newPage, inspect, step }) {
     await click(/^Roll back/);
     await page.getByLabel("Reason").fill("the new one crashes");
     await inspect(page, "rule-pin");
-    await addRule();
+    await click("Roll back");
     await headline(/3\.13 Pinned$/);
     await inspect(page, "image-pinned");
     assert.equal(pulled("data"), original);

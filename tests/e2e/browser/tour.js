@@ -35,7 +35,7 @@ async function story({ newPage, inspect, step }) {
 
   await step("the link of the first start signs in", async () => {
     await page.goto(readFileSync(`${work}/banner`, "utf8").match(/http:\S+\/ui\/sign-in\S+/)[0]);
-    await headline("Overview No issues");
+    await headline("Overview Nothing needs attention");
     await page.getByRole("heading", { name: "Get started" }).waitFor();
     await page.locator("pre", { hasText: "client-config install docker" }).waitFor();
     await inspect(page, "overview-empty");
@@ -117,7 +117,7 @@ async function story({ newPage, inspect, step }) {
     await page.getByText("The first pull has arrived").waitFor();
     pulls(2, "dhi.io/python:3.13");
     await page.reload();
-    await headline("Overview No issues");
+    await headline("Overview Nothing needs attention");
     await inspect(page, "overview-well");
   });
 

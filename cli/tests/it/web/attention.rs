@@ -17,7 +17,7 @@ async fn the_overview_status_and_doctor_show_the_same_items_and_warnings_fail_ne
         assert!(output.status.success(), "{args:?}: {output:?}");
         String::from_utf8(output.stdout).unwrap()
     };
-    assert_eq!(admin.open("/ui/").await.headline(), "Overview No issues");
+    assert_eq!(admin.open("/ui/").await.headline(), "Overview Nothing needs attention");
     assert!(run(&["status"]).contains("Nothing needs attention."));
 
     let digest = format!("sha256:{}", "ab".repeat(32));

@@ -123,7 +123,7 @@ async fn a_maintainer_of_the_company_is_offered_only_local_changes() {
         ("/ui/settings/teams", "Edit bound"),
         ("/ui/policy/rule", "All registries of all groups"),
         ("/ui/policy/rule", "group:NAME"),
-        ("/ui/policy/rule?effect=pin", "Save rule"),
+        ("/ui/policy/rule?effect=pin", "Save pin"),
         ("/ui/images/library/demo:1?registry=1", "Pin…"),
     ];
     for (target, action) in for_all {

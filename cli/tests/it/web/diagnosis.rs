@@ -54,7 +54,7 @@ async fn the_overview_gives_no_all_clear_after_a_restart_in_an_outage() {
     let overview = Browser::admin(&env, &roadstead).await.open("/ui/").await.html;
 
     assert!(overview.contains("Status incomplete") && overview.contains("Failed earlier"), "{overview}");
-    assert!(!overview.contains("No issues") && !overview.contains("Healthy"), "{overview}");
+    assert!(!overview.contains("Nothing needs attention") && !overview.contains("Healthy"), "{overview}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -43,6 +43,7 @@ async fn without_a_token_every_link_leads_to_a_page_and_its_heading() {
     assert!(pages["/ui/docs/start/demo.md"].contains("<a href=\"/ui/policy/recalls\">"));
     assert!(pages.contains_key("/ui/docs/images/why.png") && pages.contains_key("/ui/docs/SECURITY.md"));
     assert!(pages["/ui/docs/running/helm.md"].contains("<code>deploy/helm/values.yaml</code>"));
+    assert!(pages["/ui/docs/reference/commands.md"].contains("<code><span class=\"nowrap\">--owns</span>"));
     assert_eq!(stranger.open("/ui/docs/book.toml").await.status, 404);
 
     // A browser shows a drawing only if it has the right media type.

@@ -54,11 +54,33 @@ fn digest_page(env: &TestEnv, image: &Image) -> String {
     format!("/ui/who?group=1&image={}@{}", env.full_name(REPOSITORY), image.digest())
 }
 
+/// The target of the link on the tag's page that has this label.
+async fn link(admin: &Browser, label: &str) -> String {
+    let html = admin.open(PAGE).await.html;
+    let (before, _) = html.split_once(&format!(">{label}</a>")).unwrap_or_else(|| panic!("{label}: {html}"));
+    let (_, target) = before.rsplit_once("href=\"").unwrap();
+    target.split('"').next().unwrap().replace("&#38;", "&")
+}
+
 /// The text of the recall form, from the heading `after` on.
 async fn outlook(admin: &Browser, page: &str, after: &str) -> String {
     let html = admin.open(page).await.html;
     let (_, rest) = html.split_once(after).unwrap_or_else(|| panic!("{after}: {html}"));
     rest.split("<h3>").next().unwrap().to_owned()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_form_of_a_rollback_is_named_like_its_link() {
+    let (env, _roadstead, admin) = after_a_pull().await;
+    publish(&env, &admin).await;
+
+    let form = admin.open(&link(&admin, "Roll back…").await).await;
+    let preview = admin.send(RULE_FORM, &form.hidden_fields("Preview impact")).await;
+
+    for page in [form, preview] {
+        assert_eq!(page.headline(), "Roll back a tag");
+        assert!(page.html.contains(">Roll back</button>"), "{}", page.html);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -99,6 +121,8 @@ async fn a_tag_that_is_pinned_to_an_unavailable_digest_is_not_shown_as_served() 
     let html = admin.open(PAGE).await.html;
     assert!(html.contains("pulls fail unless an upstream has it") && !html.contains("Serving "), "{html}");
     assert!(!html.contains("Recall newest image"), "this pin is no rollback: {html}");
+    assert!(!html.contains(">Recall…</a>"), "the digest may not exist: {html}");
+    assert!(html.contains("but most clients, including Docker, do not show it"), "{html}");
 
     assert_eq!(env.get(&roadstead, "manifests/1").await.status(), 403);
     until_it_shows(&admin, PAGE, "the last pull did not find it at any upstream").await;
@@ -160,6 +184,21 @@ async fn the_list_shows_that_pulls_of_a_deleted_tag_fail() {
     eventually("pulls fail", async || env.get(&roadstead, "manifests/1").await.status() == 404).await;
 
     until_it_shows(&admin, "/ui/images", "1 deleted tag, pulls fail").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_page_of_a_deleted_tag_offers_a_pin_that_serves_it_again() {
+    let (env, roadstead, admin) = after_a_pull().await;
+    env.upstream.clear();
+    eventually("pulls fail", async || env.get(&roadstead, "manifests/1").await.status() == 404).await;
+    let summary = "the tag is no longer available at “local”. Pin it to serve the cached image again.";
+    until_it_shows(&admin, PAGE, summary).await;
+
+    let form = admin.open(&link(&admin, "Pin…").await).await.html;
+    assert!(form.contains(env.image.digest()) && !form.contains("does not exist"), "{form}");
+
+    pin(&env, &admin, env.image.digest()).await;
+    env.pull(&roadstead, TAG).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -161,6 +161,37 @@ async fn a_private_upstream_with_a_port_has_a_pull_command_that_works() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_client_setup_has_a_pull_command_for_every_upstream() {
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
+
+    for number in 2..=7 {
+        let (name, url) = (format!("corp{number}"), format!("{}/{number}", env.upstream.url()));
+        let host = format!("{name}.example");
+        let fields = [("name", name.as_str()), ("url", &url), ("stands_for", &host), ("accept_hazards", "all")];
+        let added = admin.send("/ui/registries/1/add", &[&SETTINGS[..], &fields].concat()).await;
+        assert_eq!(added.status, 303, "{}", added.html);
+
+        let html = admin.open(&added.location).await.html;
+        assert!(html.contains(&format!("/all/{host}/IMAGE:TAG")), "{html}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_password_without_a_username_is_refused_in_a_sentence() {
+    let env = TestEnv::new().await;
+    let roadstead = env.start();
+    let admin = Browser::admin(&env, &roadstead).await;
+    let url = env.upstream.url();
+
+    let fields = [("name", "corp"), ("url", &url), ("username", ""), ("password", "secret"), ("action", "test")];
+    let html = admin.send("/ui/registries/1/add", &fields).await.html;
+
+    assert!(html.contains("The test did not run. Username can&#39;t be blank."), "{html}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_trailing_slash_in_the_url_keeps_the_password() {
     let env = TestEnv::new().await;
     let roadstead = env.start();

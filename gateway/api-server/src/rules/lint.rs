@@ -125,8 +125,8 @@ impl RuleCheck<'_> {
         })
     }
 
-    /// Asks the upstreams for a manifest of an image, or for its list of tags. `None` if it exists or has a wildcard,
-    /// and also if an upstream fails or is slow, because an outage must not block a change.
+    /// Asks the upstreams for a manifest of an image, or for its list of tags. `None` if it exists, is a cached digest
+    /// or has a wildcard, and also if an upstream fails or is slow, because an outage must not block a change.
     async fn why_missing(&self, registry: &RegistryView, name: &str, reference: Option<Reference>) -> Option<String> {
         let caller = Principal::Authenticated(self.call.caller.clone());
         let access =
@@ -146,6 +146,12 @@ impl RuleCheck<'_> {
 
         let is_missing = async {
             for view in &candidate.permit.registry().upstreams {
+                if let Some(Reference::Digest(digest)) = &candidate.reference
+                    && self.call.services.resolver.cached_manifest(&candidate.permit, view, digest).await.is_some()
+                {
+                    return false;
+                }
+
                 let answer = match &candidate.reference {
                     Some(reference) => manifest_requests::head(client, view, repository, reference, &deadline)
                         .await
@@ -159,6 +165,10 @@ impl RuleCheck<'_> {
             true
         };
         let is_missing = tokio::time::timeout(limits::SMALL_REQUEST_TIMEOUT, is_missing).await.unwrap_or(false);
-        is_missing.then(|| "does not exist".to_owned())
+        let reason = match candidate.reference {
+            Some(Reference::Digest(_)) => "does not exist, so pulls of the tag would fail",
+            _ => "does not exist",
+        };
+        is_missing.then(|| reason.to_owned())
     }
 }

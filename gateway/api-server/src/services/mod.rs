@@ -98,6 +98,7 @@ pub struct ReportServices {
     /// This gateway's bookkeeping for the object store: how full it is, and which objects are being read.
     pub objects: Arc<StoredObjects>,
     pub client: Arc<UpstreamClient>,
+    pub resolver: Arc<Resolver>,
     pub hardened_tags: TagLists,
     /// The cached lists of images, by group. `None` stands for all groups.
     pub image_listings: ReportCache<Option<GroupId>, ImageListing>,

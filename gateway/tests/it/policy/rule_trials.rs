@@ -53,7 +53,8 @@ async fn a_missing_pinned_digest_and_a_wildcard_that_replaces_a_pulled_image_by_
     let api = with_python().await;
     let missing = image(9).digest().to_owned();
     let trial = api.try_rule(&format!("pin dhi.io/python:3.13 to {missing}")).await;
-    assert_eq!(trial.body["doubts"], json!([format!("The digest {missing} does not exist.")]));
+    let doubt = format!("The digest {missing} does not exist, so pulls of the tag would fail.");
+    assert_eq!(trial.body["doubts"], json!([doubt]));
 
     api.pull_as(SHOP, "all/dhi.io/python:3.13").await;
     eventually("the pull is counted", async || {

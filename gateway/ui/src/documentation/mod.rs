@@ -137,6 +137,21 @@ fn anchor(title: &str) -> String {
     title.to_lowercase().replace(' ', "-").replace(|char: char| !char.is_alphanumeric() && !"-_".contains(char), "")
 }
 
+/// Renders `text` so that no line ends inside an option such as `--owns`. Browsers otherwise break after any hyphen.
+fn with_whole_options(text: &str) -> Vec<Event<'static>> {
+    let is_separator = |char: char| !char.is_ascii_alphanumeric() && char != '-';
+    let mut events = Vec::new();
+    for mut piece in text.split_inclusive(is_separator) {
+        let word = piece.trim_end_matches(is_separator);
+        if word.strip_prefix("--").is_some_and(|name| name.starts_with(char::is_alphabetic)) {
+            events.push(Event::Html(format!(r#"<span class="nowrap">{word}</span>"#).into()));
+            piece = &piece[word.len()..];
+        }
+        events.push(Event::Text(piece.to_owned().into()));
+    }
+    events
+}
+
 impl Page {
     fn new(path: &str, markdown: &str) -> Self {
         let mut parsed = Parser::new_ext(markdown, Options::ENABLE_TABLES);
@@ -184,6 +199,12 @@ impl Page {
                     events.extend([Event::Html(r#"<div class="table" tabindex="0">"#.into()), event]);
                 }
                 Event::End(TagEnd::Table) => events.extend([event, Event::Html("</div>".into())]),
+                Event::Text(text) if text.contains("--") => events.extend(with_whole_options(&text)),
+                Event::Code(text) if text.contains("--") => {
+                    events.push(Event::Html("<code>".into()));
+                    events.extend(with_whole_options(&text));
+                    events.push(Event::Html("</code>".into()));
+                }
                 // The only HTML in the pages is comments.
                 Event::Html(_) => {}
                 Event::InlineHtml(text) => events.push(Event::Text(text)),

@@ -22,7 +22,7 @@ const TRIAL_DAYS: u64 = 28;
 /// Maximum number of rows in the table of past pulls that the rule would have affected.
 const ROWS: usize = 10;
 const EFFECTS: &[(&str, &str)] = &[
-    ("warn", "Warn – pulls succeed with a warning, though some clients do not show it"),
+    ("warn", "Warn – pulls succeed with a warning, though most clients do not show it"),
     ("replace", "Replace – pulls get the alternative image instead"),
     ("deny", "Deny – pulls fail"),
     ("allow", "Allow – makes an exception to a broader rule that warns, replaces or denies"),
@@ -250,6 +250,10 @@ impl RulePage<'_> {
         self.form.values.has("edited")
     }
 
+    fn is_rollback(&self) -> bool {
+        self.form.values.has("rollback")
+    }
+
     fn may_save(&self) -> bool {
         if self.effect == "pin" { self.scope.may_change_all } else { self.scope.may_change }
     }
@@ -259,10 +263,19 @@ impl RulePage<'_> {
             _ if !self.may_save() => "Rule preview",
             "pin" if self.is_edit() => "Edit pin",
             _ if self.is_edit() => "Edit rule",
+            "pin" if self.is_rollback() => "Roll back a tag",
             "pin" => "New pin",
             "cooldown" => "New cooldown",
             "require" => "New required check",
             _ => "New rule",
+        }
+    }
+
+    fn save_label(&self) -> &'static str {
+        match self.effect {
+            "pin" if self.is_rollback() => "Roll back",
+            "pin" => "Save pin",
+            _ => "Save rule",
         }
     }
 
@@ -346,7 +359,7 @@ impl RulePage<'_> {
 
     fn hidden(&self) -> impl Iterator<Item = (&str, &str)> {
         let fixed: &[&str] = match self.effect {
-            "pin" | "cooldown" | "require" => &["effect", "page", "edited"],
+            "pin" | "cooldown" | "require" => &["effect", "page", "edited", "rollback"],
             _ => &["page", "edited"],
         };
         self.form.values.iter().filter(|(name, _)| fixed.contains(name))

@@ -178,7 +178,8 @@ impl<'a> History<'a> {
             return None;
         }
         if self.is_superseded(seen) && seen.missing_check.is_none() {
-            let form = pin_address(self.registry, self.explained, &seen.digest, self.page);
+            let values = pin_fields(self.explained, &seen.digest, self.page).with("rollback", "yes");
+            let form = rule_form::address(self.registry, &values);
             return may_pin(self.visit, self.group, self.explained).then_some(("Roll back", form));
         }
 
@@ -199,11 +200,11 @@ pub fn may_pin(visit: &Visit, group: u64, explained: &Explanation) -> bool {
     visit.may_change_all(group) && explained.pin().is_none_or(|pin| pin.group.is_none())
 }
 
-/// The URL of the form that pins the explained tag to `digest`, and then returns to the page of the image `page`.
-pub fn pin_address(registry: u64, explained: &Explanation, digest: &str, page: &str) -> String {
+/// The values of the form that pins the explained tag to `digest`, and then returns to the page of the image `page`.
+pub fn pin_fields(explained: &Explanation, digest: &str, page: &str) -> Fields {
     let Explanation { name, reference, .. } = explained;
     let values = Fields::of("effect", "pin").with("image", format!("{name}:{reference}")).with("digest", digest);
-    rule_form::address(registry, &values.with("page", page))
+    values.with("page", page)
 }
 
 /// Reads the clients of each digest.

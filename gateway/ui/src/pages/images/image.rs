@@ -3,6 +3,7 @@
 use askama::Template;
 use axum::extract::Path;
 use futures::future::join_all;
+use roadstead_api::forecast::pin_caveat;
 use roadstead_api::{
     CheckResult, CheckState, Explanation, ExplanationQuery, FullRegistry, HistoryQuery, ImageDetails,
     ImageDetailsQuery, ImageTag, Rule, TagDigest, TeamPulls, Time, Usage, v1,
@@ -10,7 +11,7 @@ use roadstead_api::{
 use roadstead_proto::image_reference::{ImageReference, with_reference};
 
 use super::forecast::{self, Reason};
-use super::history::{History, may_pin, pin_address};
+use super::history::{History, may_pin, pin_fields};
 use super::{SharedImages, is_attachment, split_reference, status};
 use crate::components::{Badge, Bar, Command, ImageName, Pager, Sign, State, Unavailable};
 use crate::error::{PageError, Result};
@@ -204,6 +205,12 @@ fn is_rolled_back(explained: &Explanation, newest: &TagDigest, served: &str) -> 
     explained.pin().is_some() && is_earlier
 }
 
+/// Whether a pin names a digest that is not cached and that the tag has never had, so that it may not exist.
+fn is_unknown_pin(explained: &Explanation, served: &str) -> bool {
+    let is_in_history = explained.by_rules.history.iter().any(|seen| seen.digest == served);
+    explained.pin().is_some() && !is_in_history && pin_caveat(explained).is_some()
+}
+
 fn sign_of(result: &CheckResult) -> Sign {
     status::check_sign(result.state, result.has_passed)
 }
@@ -243,10 +250,11 @@ impl ImagePage<'_> {
         recall.is_some_and(|recall| company::is_inherited(recall.group_id, self.registry.common.group_id))
     }
 
-    /// The form that pins the tag to the digest that it serves. `None` if there is nothing to pin.
+    /// The form that pins the tag to the digest that it serves, or served until it was deleted. `None` if there is
+    /// nothing to pin.
     fn pin_address(&self) -> Option<String> {
-        let digest = status::served(self.named).filter(|_| self.history.is_some())?;
-        Some(pin_address(self.registry.common.id, self.named, digest, self.name))
+        let digest = status::permitted(self.named).filter(|_| self.history.is_some())?;
+        Some(rule_form::address(self.registry.common.id, &pin_fields(self.named, digest, self.name)))
     }
 
     /// The label and URL of the link to the recall. It is for the served digest, or else for the newest one. After a
@@ -259,7 +267,7 @@ impl ImagePage<'_> {
             (Some(digest), _) if let Some(newest) = newest.filter(|seen| is_rolled_back(explained, seen, digest)) => {
                 (if newest.is_recalled() { "View recall" } else { "Recall newest image…" }, newest.digest.as_str())
             }
-            (Some(digest), _) if !self.is_fallback(digest) => ("Recall…", digest),
+            (Some(digest), _) if !self.is_fallback(digest) && !is_unknown_pin(explained, digest) => ("Recall…", digest),
             (_, Some(recall)) => ("View recall", recall.digest.as_str()),
             (Some(_), None) => return None,
             (None, None) => match newest {

@@ -56,7 +56,12 @@ pub fn in_state(subject: &str, state: TagState) -> String {
 
 /// The digest that pulls get. `None` if they are refused, if the tag is gone, or if the digest is not known yet.
 pub fn served(explained: &Explanation) -> Option<&str> {
-    let digest = explained.digest.as_deref().filter(|_| !is_denied(explained) && !is_gone(explained))?;
+    permitted(explained).filter(|_| !is_gone(explained))
+}
+
+/// Like [`served`], but also the last digest of a tag that is gone, which a pin would serve again.
+pub fn permitted(explained: &Explanation) -> Option<&str> {
+    let digest = explained.digest.as_deref().filter(|_| !is_denied(explained))?;
     let is_recalled = explained.by_rules.history.iter().any(|seen| seen.digest == digest && seen.is_recalled());
     (!is_recalled).then_some(digest)
 }
@@ -147,6 +152,10 @@ pub fn summary(explained: &Explanation, clock: &LocalClock) -> String {
     match digest {
         _ if let Some(failure) = download_failure(explained) => {
             sentences.push(format!("Pulls fail, because {failure}"))
+        }
+        None if is_complete && is_gone(explained) && by_rules.replaces.is_none() => {
+            let (answer, _) = availability(explained, &time);
+            sentences.push(format!("Pulls fail, because the tag {answer} Pin it to serve the cached image again."));
         }
         Some(digest) if !causes.is_empty() && explained.served_until.is_none() => {
             sentences.push(format!("Serving {digest}."))

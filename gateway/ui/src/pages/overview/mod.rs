@@ -85,7 +85,7 @@ impl Status {
             None if pulls.as_ref().is_some_and(RecentPulls::have_mostly_failed) => {
                 Badge::new(Sign::Warn, "Most pulls failed")
             }
-            None if is_complete => Badge::new(Sign::Well, "No issues"),
+            None if is_complete => Badge::new(Sign::Well, "Nothing needs attention"),
             None => Badge::new(Sign::Waiting, "Status incomplete"),
         };
         let updated_at = visit.clock.format(visit.clock.now, "%H:%M");

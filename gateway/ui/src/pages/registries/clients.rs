@@ -8,9 +8,6 @@ use crate::components::{Command, Prose};
 use crate::pages::pull_paths;
 use crate::visit::Visit;
 
-/// The most upstreams for which a pull command is shown. Each upstream's own page has its command too.
-const EXAMPLES_MAX: usize = 5;
-
 #[derive(Template)]
 #[template(path = "registries/clients.html")]
 pub struct Clients {
@@ -32,8 +29,9 @@ impl Clients {
     pub fn of(visit: &Visit, registry: &FullRegistry, paths: &PullPaths) -> Self {
         let word = visit.quoted_host();
         let base_url = &visit.base_url;
-        let pulls = paths.upstreams.iter().filter_map(|upstream| pull_paths::command(visit, upstream));
-        let mut pulls: Vec<String> = pulls.take(EXAMPLES_MAX).collect();
+        // There can be a thousand automatic upstreams, so their commands are only on their own pages.
+        let configured = paths.upstreams.iter().filter(|upstream| registry.link_to(upstream.upstream_id).is_some());
+        let mut pulls: Vec<String> = configured.filter_map(|upstream| pull_paths::command(visit, upstream)).collect();
         pulls.dedup();
         if pulls.is_empty() {
             pulls.push(format!("docker pull {word}/{}/HOST/IMAGE:TAG", registry.pull_prefix));
