@@ -91,9 +91,10 @@ async fn check_and_set_again(env: &TestEnv, server: &Roadstead, before: StateBef
 
     assert_eq!(uncached().await, 502, "the upstream has not become anonymous");
     assert_eq!(server.metric("roadstead_upstream_credentials_refused").await, 1.0);
-    let needs_attention =
-        async || Process::spawn(client(env, server, "status")).ended().output().contains("--password-file");
-    eventually("the password needs attention", needs_attention).await;
+    let status = || Process::spawn(client(env, server, "status --output json")).ended().output();
+    eventually("the password needs attention", async || status().contains("--password-file")).await;
+    let said = status();
+    assert!(said.contains("has no usable password") && !said.contains("first rejection"), "{said}");
 
     let tested = Process::spawn(client(env, server, "webhook test chat")).ended();
     assert!(tested.code == Some(1) && tested.output().contains("was discarded"), "{}", tested.output());

@@ -126,9 +126,15 @@ fn failure_item(scope: &Scope<'_>, upstream: &Upstream, failure: &SourceFailure)
     let argument = scope.snapshot.upstream_argument(upstream.id);
     let is_own = scope.can_see(upstream.group);
     let test = format!("roadstead upstream test {argument}");
-    let (kind, state, remedy, command) = if failure.refuses_credentials {
-        let update = format!("roadstead upstream update {argument} --password-file FILE");
+    let update = format!("roadstead upstream update {argument} --password-file FILE");
+    // An upstream whose password was discarded is never contacted, so it rejects nothing.
+    let is_discarded = upstream.settings.credentials.as_ref().is_some_and(|stored| stored.password.is_discarded());
+    let is_rejected = failure.refuses_credentials && !is_discarded;
+
+    let (kind, state, remedy, command) = if is_rejected {
         (CredentialsRefused, "refuses its credentials", "Store a new password.", update)
+    } else if is_discarded {
+        (CredentialsRefused, "has no usable password", "Store its password again.", update)
     } else if failure.renewal_failed {
         (UpstreamFailing, "cannot renew its password", "Check its keys, its role or its password file.", test)
     } else {
@@ -143,7 +149,7 @@ fn failure_item(scope: &Scope<'_>, upstream: &Upstream, failure: &SourceFailure)
     let summary = format!("{} {state}.", title(scope, upstream));
     let cause =
         sentence(&format!("the last error at gateway `{}` was: {}", failure.gateway, failure.explain(scope.is_admin)));
-    let duration = if failure.refuses_credentials { " for a day from the first rejection" } else { "" };
+    let duration = if is_rejected { " for a day from the first rejection" } else { "" };
     let advice =
         format!("{cause} Cached images are still served, unconfirmed{duration}, but other pulls may fail. {remedy}");
     AttentionItem { command: (is_own && scope.is_maintainer).then_some(command), ..item(kind, Error, summary, advice) }
