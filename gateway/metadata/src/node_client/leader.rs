@@ -94,10 +94,13 @@ where
             return Err(failure);
         }
 
-        if let CallFailure::NotExecuted(MetaError::NotLeader { leader: Some(leader) }) = &failure
-            && !members.has_timed_out(leader)
-        {
-            queue.push_front(leader.clone());
+        // The named leader may not be among the configured addresses, so it is called even if it has timed out before.
+        if let CallFailure::NotExecuted(MetaError::NotLeader { leader: Some(leader) }) = &failure {
+            if members.has_timed_out(leader) {
+                queue.push_back(leader.clone());
+            } else {
+                queue.push_front(leader.clone());
+            }
         }
         called.push(address);
         last = failure;
@@ -148,6 +151,7 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use futures::future::Either;
+    use roadstead_rpc::status::to_status;
     use roadstead_rpc::{Connect, Connection, Dialer};
     use tonic::Response;
 
@@ -202,6 +206,22 @@ mod tests {
             let answer = call(&members, Instant::now() + limits::META_LEADER_TIMEOUT, effects, send).await;
             assert!(answer.is_ok(), "{milliseconds} ms: {answer:?}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_that_is_not_configured_is_called_again_after_a_timeout() {
+        let members = Members::new(vec!["follower:1".to_owned()], Dialer::through(Arc::new(Unreachable)));
+        members.record_timeout("leader:1");
+        let called = AtomicUsize::new(0);
+        let send = |_, _| async {
+            match called.fetch_add(1, Ordering::Relaxed) {
+                0 => Err(to_status(&MetaError::NotLeader { leader: Some("leader:1".to_owned()) })),
+                _ => Ok(Response::new(())),
+            }
+        };
+
+        call(&members, Instant::now() + limits::META_LEADER_TIMEOUT, SideEffects::Once, send).await.unwrap();
+        assert_eq!(members.leader().as_deref(), Some("leader:1"));
     }
 
     #[tokio::test(start_paused = true)]
