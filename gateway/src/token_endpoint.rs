@@ -21,7 +21,7 @@ use roadstead_access::authentication::jwt::{self, JwtGrant, Subject};
 use roadstead_access::authentication::outdated_secrets::RejectedToken;
 use roadstead_access::authentication::scope::Scopes;
 use roadstead_access::authentication::{Authenticator, Principal};
-use roadstead_access::authorization::{self, ImageRequest};
+use roadstead_access::authorization::{self, ImageRequest, NoCandidate};
 use roadstead_api::iso8601;
 use roadstead_base::config::AnonymousPull;
 use roadstead_base::http_server::request_body::{self, BodyError};
@@ -137,15 +137,21 @@ impl TokenEndpoint {
             client,
             operation: "token",
             registry: address.and_then(|address| address.registry.or(self.mirror_registry)),
-            image: address.map(|address| ImageRequest {
-                host: None,
-                is_to_mirror: address.registry.is_none(),
-                repository: address.repository.clone(),
-                reference: None,
-            }),
+            image: address.map(|address| self.image_request(&snapshot, address)),
             // A token request does not show how the client is configured.
             may_fall_back: false,
         }
+    }
+
+    /// The image that a scope names. Its prefix must have been resolved.
+    fn image_request(&self, snapshot: &Snapshot, address: &RepositoryAddress) -> ImageRequest {
+        let registry = address.registry.or(self.mirror_registry).and_then(|id| snapshot.registries.get(&id));
+        let (host, repository) =
+            match registry.and_then(|view| authorization::split_host(view, &address.repository, None)) {
+                Some((host, path)) => (Some(host), path),
+                None => (None, address.repository.clone()),
+            };
+        ImageRequest { host, is_to_mirror: address.registry.is_none(), repository, reference: None }
     }
 
     /// The token whose outdated secret is the request's password, if there is one.
@@ -275,9 +281,23 @@ impl TokenEndpoint {
 
     /// Whether the request names images, and anonymous clients may pull all of them.
     fn are_open(&self, snapshot: &Snapshot, scopes: &Scopes, anonymous_pull: AnonymousPull) -> bool {
-        let mut addresses = scopes.iter().map(|address| by_prefix(snapshot, address, self.mirror_registry)).peekable();
-        addresses.peek().is_some()
-            && addresses.all(|address| self.may_pull(snapshot, &Principal::Anonymous, &address, anonymous_pull))
+        let mut addresses = scopes.iter().peekable();
+        addresses.peek().is_some() && addresses.all(|address| self.is_open(snapshot, address, anonymous_pull))
+    }
+
+    /// Whether an anonymous pull of `written` would not be asked for a token. If it would, a wrong password has to be
+    /// refused at the sign-in, because the pull no longer shows that the client had one.
+    fn is_open(&self, snapshot: &Snapshot, written: &RepositoryAddress, anonymous_pull: AnonymousPull) -> bool {
+        let address = by_prefix(snapshot, written, self.mirror_registry);
+        let Some(registry) = address.registry.or(self.mirror_registry) else { return false };
+        let Ok(access) = authorization::registry_access(snapshot, &Principal::Anonymous, registry, anonymous_pull)
+        else {
+            return false;
+        };
+
+        // Without a prefix, the name may be meant for a mirror whose address names the registry.
+        let request = ImageRequest { is_to_mirror: address == *written, ..self.image_request(snapshot, &address) };
+        !matches!(authorization::candidates(&access, request, self.clock.now()), Err(NoCandidate::NeedsToken))
     }
 
     /// Whether the token may include a scope for `address`. The result is false both for an unknown registry and for

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use reqwest::Method;
-use roadstead_base::config::Timeouts;
+use roadstead_base::config::{AnonymousPull, Timeouts};
 use roadstead_base::telemetry::Telemetry;
 use roadstead_proto::configuration::registry::GroupId;
 use roadstead_proto::configuration::rule::OwnedImages;
@@ -408,6 +408,50 @@ async fn only_the_group_of_an_expired_token_learns_that_it_has_expired() {
     assert_eq!(story["summary"], "The client's token expired at 1970-01-01T00:16:41.000Z.");
     assert_eq!(story["who"], "token:old");
     assert_eq!(api.maintainer().why(id(&answer)).await["cause"], Value::Null);
+}
+
+#[tokio::test]
+async fn a_local_client_with_a_rotated_token_is_identified_if_the_image_needs_a_token() {
+    let gateway = GatewayFixture::with(vec![Config::default(), Config::default()], |settings| {
+        settings[0].name = "corp.example".to_owned();
+        settings[0].owns = OwnedImages::parse(&["team/**"]).unwrap();
+        settings[0].credentials = Some(GatewayFixture::credentials("robot", "hunter2"));
+    });
+    let api = ApiFixture::over(gateway.await).await;
+
+    let created = api.admin().post("/api/v1/tokens", json!({ "name": "ci", "group_id": 1, "role": "reader" })).await;
+    let rotate = format!("/api/v1/tokens/{}/rotate", created.id());
+    assert!(api.admin().post(&rotate, json!({ "overlap_seconds": 0 })).await.body["token"].is_string());
+    let previous = format!("Bearer {}", created.body["token"].as_str().unwrap());
+
+    let (mut config, components) = api.gateway.parts("local", Telemetry::new().unwrap());
+    config.anonymous_pull = AnonymousPull::Local;
+    let local = OtherGateway::start("local", config, components).await;
+    let sign_in = async |image: &str| {
+        let url = format!("{}/jwt/auth?scope=repository:virtual_registries/container/1/{image}:pull", local.base());
+        api.gateway.request_url(Method::GET, &url, &[("authorization", &previous)]).await
+    };
+    assert_eq!(sign_in("public/app").await.status, 200);
+    let refused = sign_in("corp.example/team/app").await;
+    assert!(refused.status == 401 && refused.message().contains("the password is not a valid token"), "{refused:?}");
+
+    let story = api.admin().story(id(&refused)).await;
+    assert_eq!(story["summary"], "The client's token has been rotated, and its previous secret is rejected.");
+    assert_eq!((&story["who"], &story["name"]), (&json!("token:ci"), &json!("corp.example/team/app")));
+}
+
+#[tokio::test]
+async fn a_name_with_a_port_in_the_middle_is_corrected() {
+    let api = ApiFixture::open().await;
+
+    for (text, advice) in [
+        ("cache.example/all/corp.example:5000/team/app:1", "pull cache.example/all/corp.example/team/app:1 instead"),
+        ("invalid reference format", "leave out the port"),
+    ] {
+        let why = api.reader().why(text).await;
+        assert_eq!(why["cause"], "invalid_request");
+        assert!(why["advice"].as_str().unwrap().contains(advice), "{why}");
+    }
 }
 
 #[tokio::test]
